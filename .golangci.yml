@@ -66,11 +66,15 @@ linters:
           list-mode: lax
           files:
             - "${config-path}/fsm/**"
+            - "${config-path}/protocol/**"
+            - "${config-path}/governance/**"
+            - "${config-path}/internal/enum/**"
+            - "${config-path}/internal/exact/**"
             - "${config-path}/pci/**"
             - "!$test"
-            - "!${config-path}/fsm/certificate/**" # a format that the state machine does not use
-            - "!${config-path}/fsm/constitution/tree.go" # only people write YAML; the state machine reads canonical JSON
-            - "!${config-path}/fsm/pattern/fingerprint.go" # clients split texts into words; the state machine never does
+            - "!${config-path}/protocol/certificate/**" # a format that the state machine does not use
+            - "!${config-path}/governance/constitution/tree.go" # only people write YAML; the state machine reads canonical JSON
+            - "!${config-path}/protocol/pattern/fingerprint.go" # clients split texts into words; the state machine never does
             - "!${config-path}/fsm/fsmtest/**"
             - "!${config-path}/fsm/snapshot/folder.go" # files of the state, not inputs to it
             - "!${config-path}/fsm/store/memory.go" # a checkpoint on disk is the state, not an input to it
@@ -241,13 +245,13 @@ linters:
       # Test kits are test code that several packages share.
       - path: (^|/)\w+test/
         linters: [funlen, gosec]
-      - path: _test\.go|^(guard|service/(govern|hook|store|outbox|approval|settings)|internal|test)/|^pci/binary\.go
+      - path: _test\.go|^(guard|agent/(govern|hook|store|outbox|approval|settings)|internal|test)/|^pci/binary\.go
         linters: [forbidigo]
         text: several forms
-      - path-except: ^(fsm|pci)/
+      - path-except: ^(fsm|protocol|governance|internal/(enum|exact)|pci)/
         linters: [forbidigo]
         text: not deterministic
-      - path: _test\.go|^fsm/(certificate|fsmtest)/|^fsm/store/(memory\.go|pebblestore/|storetest/)|^pci/(key|sign)\.go
+      - path: _test\.go|^protocol/certificate/|^fsm/fsmtest/|^fsm/store/(memory\.go|pebblestore/|storetest/)|^pci/(key|sign)\.go
         linters: [forbidigo]
         text: not deterministic
       - path: ^examples/
@@ -264,7 +268,7 @@ linters:
       - linters: [revive]
         text: unit-specific suffix "Min"
       # Tables that are read once and never changed.
-      - path: ^guard/|^fsm/effect/
+      - path: ^guard/|^governance/effect/
         linters: [gochecknoglobals]
       - path: testdata/
         linters: [gochecknoglobals, gochecknoinits, revive, unused]

@@ -5,18 +5,18 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/pattern"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
 )
 
 // Values of data.op of region.voter.
@@ -488,7 +488,7 @@ func (w *work) read(data *pci.Object) {
 
 	// Only the leader reads the folders. They are usually the digest of an attachment.
 	folders, hasFolders := data.Any("folders")
-	_, w.promisesAttachments = detached.ParseDigest(folders)
+	_, w.promisesAttachments = attachment.ParseDigest(folders)
 	if hasFolders && folders.Kind() != pci.ObjectKind {
 		data.Fault("data.folders must be an object with dir, project and home, or the digest of one")
 	}

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 func TestAnApprovalBindsTheInput(t *testing.T) {

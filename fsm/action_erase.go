@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // With text.erase, an operator erases texts beside envelopes. The ledger and the state have only the

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
 // An invitation is a private key. An operator records its public key, and a newcomer signs access.join with it. So the

@@ -7,23 +7,23 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
-func textSum(text string) [32]byte { return (&detached.Text{Text: text}).Sum() }
+func textSum(text string) [32]byte { return (&attachment.Text{Text: text}).Sum() }
 
 // note is payload.data of memory.store. more has further names and values.
 func note(scope, text string, more ...any) map[string]any {
 	d := map[string]any{
 		"region": "a",
 		"scope":  scope,
-		"text":   detached.Digest{SHA256: textSum(text), Length: int64(len(text))}.Fields(),
+		"text":   attachment.Digest{SHA256: textSum(text), Length: int64(len(text))}.Fields(),
 	}
 	for i := 0; i < len(more); i += 2 {
 		d[more[i].(string)] = more[i+1]
@@ -282,7 +282,7 @@ func TestIDOfAMemorysCall(t *testing.T) {
 func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 1))
 	alice := r.registered("alice")
-	text := detached.Text{Text: strings.Repeat("😀", memory.TextMax/4)}
+	text := attachment.Text{Text: strings.Repeat("😀", memory.TextMax/4)}
 	digest, _ := text.Digest()
 	used := func() int64 {
 		conduct, err := r.view().Conduct("alice", 0)
@@ -303,7 +303,7 @@ func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
 		proof := alice.Sign(action, c.data, "")
 		r.want(pci.Success, proof)
 
-		want := int64(len(proof.Canonical())) + detached.RecordBytes + c.stored
+		want := int64(len(proof.Canonical())) + attachment.RecordBytes + c.stored
 		if got := used() - before; got < want {
 			t.Errorf("%s counts %d bytes, want at least %d", action, got, want)
 		}

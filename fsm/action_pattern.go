@@ -4,8 +4,9 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
 )
 
 // offer has the patterns that one region of a child has reported last, or the newest ones of this region's agents.
@@ -124,7 +125,7 @@ type candidate struct {
 // Patterns returns the region's list: the patterns that the most children report, and then those of its agents. Among
 // equal counts, each child's first pattern comes before any child's second. elsewhere has the counts of the
 // federation's other regions, by ID. They affect only the order.
-func (v *View) Patterns(elsewhere map[string]int64) (list []pattern.Item, err error) {
+func (v *View) Patterns(elsewhere map[string]int64) (list []outcome.ListedPattern, err error) {
 	all, err := v.candidates()
 	slices.SortStableFunc(all, func(a, b *candidate) int {
 		return cmp.Or(
@@ -147,7 +148,7 @@ func (v *View) Patterns(elsewhere map[string]int64) (list []pattern.Item, err er
 		}
 
 		// The entry is either a child's report or an agent's pattern. The other part is empty and matches no ID.
-		elevated := pattern.Item{Name: a.elevated.Name, Statement: a.elevated.Statement}
+		elevated := outcome.ListedPattern{Name: a.elevated.Name, Statement: a.elevated.Statement}
 		for _, x := range append(a.child.patterns, elevated) {
 			x.Children = c.children
 			if pattern.ID(x.Name, x.Statement) == c.ID {

@@ -3,10 +3,10 @@ package fsm
 import (
 	"errors"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // If a region has lost most of its disks, it continues from the disk of one surviving voter. An entry makes the

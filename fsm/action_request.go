@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // A call that waits for a person is a refused entry, and the state notes it as a request. Approvers find it there from
@@ -158,7 +158,7 @@ func (w *work) readRequest(data *pci.Object) {
 	}
 
 	value, _ := data.Any("request")
-	digest, ok := detached.ParseDigest(value)
+	digest, ok := attachment.ParseDigest(value)
 	if !ok {
 		data.Fault("data.request must be the digest of a text, with the fields sha256, length and entropy")
 	}
@@ -166,13 +166,13 @@ func (w *work) readRequest(data *pci.Object) {
 	w.approval = claimedApproval{}
 }
 
-// binding returns [detached.Binding] of a call whose input the region received, and otherwise zero. An approval must
+// binding returns [attachment.Binding] of a call whose input the region received, and otherwise zero. An approval must
 // have the same value, so a private call's approval cannot be used for a disclosed one.
 func (eval *evaluation) binding() [32]byte {
 	if !eval.act.work.inputReceived(eval.analysis) {
 		return [32]byte{}
 	}
-	return detached.Binding(eval.env.Payload.Data)
+	return attachment.Binding(eval.env.Payload.Data)
 }
 
 // inputReceived reports whether the region got the call's input, or a part of it.

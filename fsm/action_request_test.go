@@ -6,15 +6,15 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -50,7 +50,7 @@ func (s shop) addApprover(id, owner string, teams ...any) {
 func refundCall(amount int64) [32]byte { return textSum(fmt.Sprint("refund ", amount)) }
 
 func requestOf(amount int64) map[string]any {
-	return detached.Digest{SHA256: refundCall(amount), Length: 9}.Fields()
+	return attachment.Digest{SHA256: refundCall(amount), Length: 9}.Fields()
 }
 
 func (s shop) asks(replica string, amount int64) *pci.Envelope {

@@ -3,10 +3,10 @@ package fsm
 import (
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // A region's operators change its own layer of rules alone, because a layer can only tighten. Other regions execute

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 func refuse(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/memory"
 )
 
 // Teams are in the registry and not in the constitution, so that hiring somebody needs no new federation document.

@@ -3,10 +3,10 @@ package fsm_test
 import (
 	"testing"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
 func (h *gatehouse) setsTeams(name string, teams ...any) *pci.Envelope {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 )
 

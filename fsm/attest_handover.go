@@ -8,9 +8,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Two quorums share an honest region, so its [Lock] keeps their certificates consistent. That argument fails when the
@@ -20,7 +20,7 @@ import (
 //  1. When a region has adopted the next document, it publishes its locks in a [LockReport].
 //  2. Each region extends its locks to those in a quorum of reports ([EncodeTakeLocks]). Only then may it vote again.
 //
-// Package consensus/federation/amend compares the reports for step 2. "Handing over locks" in
+// Package consensus/amend compares the reports for step 2. "Handing over locks" in
 // docs/reference/protocol.md has an example and the proof.
 
 // LockReport has the locks that a region held after it adopted a document. They extend all its votes under earlier

@@ -7,14 +7,14 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/reputation"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 const (
@@ -187,6 +187,6 @@ func (c *caller) approveTool(tool string, effects ...effect.Effect) fsm.Receipt 
 	c.t.Helper()
 	data := approvalData(c.agent.AgentID, 1, c.now+minute, true)
 	data["effects"] = asMembers(effects)
-	data["binding"] = fmt.Sprintf("%x", detached.Binding(c.sign("tool", tool).Payload.Data))
+	data["binding"] = fmt.Sprintf("%x", attachment.Binding(c.sign("tool", tool).Payload.Data))
 	return c.submit(c.byOperator(action.ApprovalGrant, data))[0]
 }

@@ -7,12 +7,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
 )
 
 // A child is another federation that anchors its certificates in this region's ledger. The region checks that a quorum
@@ -90,7 +91,7 @@ type childAction struct {
 	adoption    Adoption // child.register has only a document
 	certificate []byte
 	proof       []ledger.Hash
-	patterns    []pattern.Item
+	patterns    []outcome.ListedPattern
 }
 
 // RegisterChildData returns payload.data of child.register.

@@ -8,11 +8,11 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // everyRecord is a state with records of every kind that a machine keeps.

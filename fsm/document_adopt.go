@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // ErrDocument is returned if this node does not have a federation document that the ledger names, or if that document

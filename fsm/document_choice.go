@@ -7,15 +7,15 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // In a federation of several regions, a quorum of them chooses the next federation document. Operators approve a
 // document with a proof. Then the regions agree on one in numbered rounds. Each step is an entry of the region's
 // ledger, which the other regions follow. docs/reference/protocol.md has the rules and explains why they are safe.
-// Package consensus/federation/amend decides when to take which step.
+// Package consensus/amend decides when to take which step.
 
 // Steps of a region toward the next federation document.
 const (

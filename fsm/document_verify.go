@@ -3,8 +3,8 @@ package fsm
 import (
 	"errors"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // ErrRemoval means that a verifier relies on two regions, and the recovery key of one has removed the other. That is

@@ -7,12 +7,13 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
 )
 
 func containsText(text []byte, part string) bool { return bytes.Contains(text, []byte(part)) }
@@ -162,7 +163,7 @@ func TestReportsOfAChild(t *testing.T) {
 		return map[string]any{
 			"region":   "a",
 			"child":    "x",
-			"patterns": pattern.ListData([]pattern.Item{{Name: name, Statement: "s"}}),
+			"patterns": pattern.ListData([]outcome.ListedPattern{{Name: name, Statement: "s"}}),
 		}
 	}
 
@@ -198,8 +199,8 @@ func TestOnlyPeopleReportAndNoTextEntersTheLedger(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	agent := r.owned("alice", "acme", false)
 	person := r.owned("boss", "acme", true)
-	longest := detached.Digest{Length: pattern.ReportBytesMax}.Fields()
-	tooLong := detached.Digest{Length: pattern.ReportBytesMax + 1}.Fields()
+	longest := attachment.Digest{Length: pattern.ReportBytesMax}.Fields()
+	tooLong := attachment.Digest{Length: pattern.ReportBytesMax + 1}.Fields()
 
 	r.want(pci.Success, person.Sign(action.PatternReport, injectionReport(longest), ""))
 	r.want(pci.RejectRoleViolation, agent.Sign(action.PatternReport, injectionReport(longest), ""))

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 )
 

@@ -7,10 +7,10 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/prefixtree"
-	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/session"
 )
 
 // Progress receives the progress of a check: done of total steps of a stage.

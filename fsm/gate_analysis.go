@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // The state machine runs neither the guard nor CEL. The leader does, and proposes its analysis with the proof. This

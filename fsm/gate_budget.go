@@ -1,10 +1,10 @@
 package fsm
 
 import (
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // readTier reads data.tier, or returns nil if there is none.

@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 func tierMax(tier budget.Tier) func(*federation.Document) {

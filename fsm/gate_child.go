@@ -3,9 +3,9 @@ package fsm
 import (
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // What one child may cost its parent, in log time. Each region of the child has an equal share of the bytes and

@@ -6,12 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
 // withLayer gives the federation these rules, in YAML.

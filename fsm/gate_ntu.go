@@ -3,9 +3,9 @@ package fsm
 import (
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/ntu"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/ntu"
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 func (r *sessionRecord) unit() (ntu.Unit, error) {

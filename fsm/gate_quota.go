@@ -3,13 +3,13 @@ package fsm
 import (
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // The archive only grows, so the constitution limits how much each agent may add to a ledger. A quota limits the
@@ -70,7 +70,7 @@ func (m *Machine) countUsage(eval *evaluation) error {
 	if eval.change != nil {
 		size += int64(len(eval.change.record))
 	}
-	for _, d := range detached.In(eval.env.Payload.Data) {
+	for _, d := range attachment.In(eval.env.Payload.Data) {
 		size += eval.storedBytes(d)
 	}
 
@@ -91,8 +91,8 @@ func (m *Machine) countUsage(eval *evaluation) error {
 }
 
 // storedBytes returns the most that a voter stores for a text of the proof. The state machine never sees the text.
-func (eval *evaluation) storedBytes(text detached.Digest) int64 {
-	header := int64(detached.RecordBytes + len(eval.out.Session) + len(eval.env.Sender.AgentID))
+func (eval *evaluation) storedBytes(text attachment.Digest) int64 {
+	header := int64(attachment.RecordBytes + len(eval.out.Session) + len(eval.env.Sender.AgentID))
 	if eval.act.name == action.MemoryStore && eval.out.Code == pci.Success {
 		return header + memory.StoredBytes(text)
 	}

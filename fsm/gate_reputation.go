@@ -3,10 +3,10 @@ package fsm
 import (
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // An agent's reputation feeds the accountability score. It belongs to the agent's account, so neither a new key nor a

@@ -4,11 +4,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // The constitution's rules judge transitions into computing, because an agent's tool calls are such transitions. The

@@ -7,9 +7,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Execution reads nothing before the horizon, so no result depends on what a node has pruned. The horizon lies

@@ -1,8 +1,8 @@
 package fsm
 
 import (
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // A record that outlives the horizon stays on each node of the region, in each mirror and in each snapshot. So each

@@ -9,13 +9,13 @@ import (
 	"github.com/fxamacker/cbor/v2"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 func (r *rig) stateBytes() (size int) {

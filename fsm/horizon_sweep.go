@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/reputation"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/reputation"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Traffic leaves records in the state that later stop to matter. When the horizon has moved, the next proofs go through

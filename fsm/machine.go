@@ -8,14 +8,14 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Changed state keys are collected and added to the state commitment together, so that they share the upper nodes of

@@ -7,8 +7,8 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/market"
 )
 
 // TestAnEpochFitsOneCommit: in the worst epoch, every record of the largest market changes. Each is written once, and

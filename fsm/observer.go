@@ -1,6 +1,6 @@
 package fsm
 
-import "github.com/bizra/bizra/fsm/enum"
+import "github.com/bizra/bizra/internal/enum"
 
 // Observer measures the layers of the state machine. Apply calls Enter and Leave on its own goroutine. Layers do not
 // nest. An observer must not influence what Apply does.

@@ -1,8 +1,8 @@
 package fsm
 
 import (
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Outcome is the state machine's result for an entry. Which fields are set depends on the kind of the entry.

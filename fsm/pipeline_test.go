@@ -9,11 +9,11 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ntu"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/ntu"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // withConstitution gives a federation of one region a constitution.

@@ -1,8 +1,8 @@
 package fsm
 
 import (
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Receipt is the result of one proof. Index and TimeMillis are set only if the proof has an entry. Nodes send receipts

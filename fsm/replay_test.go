@@ -14,17 +14,17 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/fate"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/prefixtree"
-	"github.com/bizra/bizra/fsm/reputation"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/governance/reputation"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 func quiet(string, int64, int64) {}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // TestLimitsOfAReport: the longest honest report can be sent like a document, and is accepted. A report with more parts

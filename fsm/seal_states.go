@@ -7,10 +7,10 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/prefixtree"
-	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/session"
 )
 
 // sealedViewsMax is the number of sealed states that are kept: the newest certified one, and all later ones.

@@ -6,10 +6,10 @@ import (
 	"math"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // A mirror that starts from a snapshot takes its state from signatures. Its region may have missed the retirement of

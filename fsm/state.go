@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // The first byte of a key says what the record is. The ledger uses D, E, H and L, and the prefix tree T. In these

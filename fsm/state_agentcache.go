@@ -3,7 +3,7 @@ package fsm
 import (
 	"strings"
 
-	"github.com/bizra/bizra/fsm/reputation"
+	"github.com/bizra/bizra/governance/reputation"
 )
 
 // cachedAgentsMax is the number of agents in the cache.

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/prefixtree"
+	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 )
 

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/prefixtree"
+	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/test/kit/check"
 )

@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
 // A grant is stored under its key, so a server needs one read to know who asks. A revoked grant stays there, and so its

@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/market"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/market"
 )
 
 // marketRecords stores the market's records as state records, so that the state commitment covers them. txn is a

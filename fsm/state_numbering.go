@@ -5,9 +5,9 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // A machine numbers the records of each of its agents, in data.serial of a transition. The region remembers the highest

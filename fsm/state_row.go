@@ -5,10 +5,10 @@ import (
 	"encoding/binary"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/session"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // row has the facts about an entry that lookups need, so that they do not read the entry itself. All rows have the same

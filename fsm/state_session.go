@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/session"
 )
 
 // sessionRecord is the state's record of a session. [sessionRecord.appendTo] encodes it, and the CBOR library decodes

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/pci"
 )
 

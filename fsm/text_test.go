@@ -5,15 +5,15 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // digestOf returns the digest of a text, with a fixed salt.
-func digestOf(t *testing.T, text string) detached.Digest {
+func digestOf(t *testing.T, text string) attachment.Digest {
 	t.Helper()
-	d, err := (&detached.Text{Salt: [32]byte{1}, Text: text}).Digest()
+	d, err := (&attachment.Text{Salt: [32]byte{1}, Text: text}).Digest()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/ntu"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/reputation"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/ntu"
+	"github.com/bizra/bizra/governance/reputation"
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // SessionState is a session with its NTU state and its budget.

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // MarketStatus is the state of a region's market at the last entry.

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Request is a call that has asked for a person's approval. Times are Unix milliseconds, by the leader's clock.
@@ -226,7 +226,7 @@ func (r *Request) readRejection(entry *Entry) {
 	r.Decided = entry.Index
 
 	reason := entry.Envelope.Payload.Data.At("reason")
-	if digest, isDigest := detached.ParseDigest(reason); isDigest {
+	if digest, isDigest := attachment.ParseDigest(reason); isDigest {
 		r.ReasonText = digest.SHA256
 	} else {
 		r.Reason = reason.String()

@@ -3,7 +3,7 @@ package gossip
 import (
 	"time"
 
-	"github.com/bizra/bizra/fsm/ntu"
+	"github.com/bizra/bizra/governance/ntu"
 )
 
 // The weights of the breaker's NTU give steadiness less and memory more weight than a session's NTU. With them, two bad

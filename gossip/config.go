@@ -10,7 +10,7 @@ import (
 	pubsub "github.com/libp2p/go-libp2p-pubsub"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Limits. docs/reference/network.md lists them.

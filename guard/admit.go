@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // Words with which an agent describes that it bypasses a check.

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/hook"
-	"github.com/bizra/bizra/service/settings"
 )
 
 // labeled is a tool call and the answer that a careful owner of the machine wants.

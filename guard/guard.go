@@ -13,15 +13,15 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/disk"
-	"github.com/bizra/bizra/guard/label"
+	"github.com/bizra/bizra/guard/internal/label"
+	"github.com/bizra/bizra/guard/internal/programs"
+	"github.com/bizra/bizra/guard/internal/work"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/place"
-	"github.com/bizra/bizra/guard/programs"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
-	"github.com/bizra/bizra/guard/work"
 )
 
 // Call is a tool call as an agent reports it.

@@ -3,8 +3,8 @@ package guard
 import (
 	"slices"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard/label"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/label"
 	"github.com/bizra/bizra/guard/shell"
 )
 

@@ -8,15 +8,15 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard/act"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/match"
+	"github.com/bizra/bizra/guard/internal/programs"
+	"github.com/bizra/bizra/guard/internal/sql"
+	"github.com/bizra/bizra/guard/internal/work"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/match"
-	"github.com/bizra/bizra/guard/programs"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
-	"github.com/bizra/bizra/guard/sql"
-	"github.com/bizra/bizra/guard/work"
 )
 
 // tool is a call of a tool that the guard does not know. The guard examines its arguments, and the verb and the noun in

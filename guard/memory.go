@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
 )

@@ -3,7 +3,7 @@ package guard_test
 import (
 	"testing"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 )
 

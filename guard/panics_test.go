@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
-	"github.com/bizra/bizra/guard/programs"
+	"github.com/bizra/bizra/guard/internal/programs"
 	"github.com/bizra/bizra/guard/secret"
 )
 

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // An agent can add arguments that its tool ignores, and the guard rarely knows which these are. So it follows a call

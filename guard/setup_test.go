@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 )
 

@@ -3,7 +3,7 @@ package guard
 import (
 	"strings"
 
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // Subject returns what a call works on: a shell's command, the files of a patch, a path, an address or the only

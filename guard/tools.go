@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/match"
+	"github.com/bizra/bizra/guard/internal/programs"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
-	"github.com/bizra/bizra/guard/programs"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
 )

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard/act"
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/shell"
 )
 

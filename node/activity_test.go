@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/otlp"
@@ -56,7 +56,7 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 		Home:     dir,
 		HTTP:     "127.0.0.1:0",
 		API:      api.Config{Open: true},
-		Activity: filepath.Join(dir, home.FileActivity),
+		Activity: filepath.Join(dir, datadir.FileActivity),
 		Logs:     otlp.Receiver{URL: receiver.URL},
 		Traces:   otlp.Receiver{URL: receiver.URL},
 		Version:  "test",

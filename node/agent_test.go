@@ -13,8 +13,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testagent"
 )
@@ -27,8 +28,8 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open)
 	dir := fed.Home(t, "a", 0)
 	for name, key := range map[string]string{
-		home.FileLogKey:    testagent.PublicLine(fed.LogKeys["a"]),
-		home.FileCosignKey: testagent.PublicLine(fed.Cosign["a"]),
+		datadir.FileLogKey:    testagent.PublicLine(fed.LogKeys["a"]),
+		datadir.FileCosignKey: testagent.PublicLine(fed.Cosign["a"]),
 	} {
 		if err := errors.Join(os.Remove(filepath.Join(dir, name)), os.WriteFile(filepath.Join(dir, name), []byte(key), 0o600)); err != nil {
 			t.Fatal(err)
@@ -47,7 +48,7 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	status := func() *client.Status {
+	status := func() *wire.Status {
 		t.Helper()
 		s, err := n.Status()
 		if err != nil {

@@ -8,34 +8,33 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/consensus/federation/attest/drive"
-	"github.com/bizra/bizra/consensus/federation/certcache"
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/attester"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // startAttest starts the attestation of all regions. A federation of one region needs it too, because its seals wait
 // for certificates.
 func (n *Node) startAttest(r *region.Region) error {
 	own := n.home.Identity.Region
-	driver, err := drive.New(drive.Config{
+	driver, err := attester.New(attester.Config{
 		Attest: attest.Config{
 			Region:       own,
 			Document:     n.Document(),
 			Views:        attestViews{n},
-			Signer:       drive.NewSigner(own, n.Document, n.state, n.regionKeys),
+			Signer:       attester.NewSigner(own, n.Document, n.state, n.regionKeys),
 			Open:         n.cfg.Memo.OpenStatement,
 			OnCheckpoint: n.onCheckpoint,
 		},
@@ -169,7 +168,7 @@ const (
 // startCertificatePoll regularly fetches certificates and patterns that gossip has lost, and compares a member's
 // ledger with the region's.
 func (n *Node) startCertificatePoll() {
-	fetcher := &certcache.Fetcher{
+	fetcher := &attester.CertificateFetcher{
 		Cache: n.certificates, Host: n.host, Document: n.Document, Open: n.cfg.Memo.OpenStatement,
 		OnCertificate: func(cert attest.NewCertificate, message []byte) {
 			if d := n.attest.Load(); d != nil {
@@ -349,5 +348,5 @@ func (n *Node) openStatement(payload []byte) (*attest.Statement, error) {
 
 func (n *Node) publish(t attest.Topic, data []byte) error {
 	callHook(n.cfg.Hooks.Publish, t)
-	return certcache.Publish(n.router, t, data)
+	return attester.Publish(n.router, t, data)
 }

@@ -5,20 +5,20 @@ import (
 	"errors"
 	"time"
 
-	"github.com/bizra/bizra/consensus/read"
+	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/consensus/readindex"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
-	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/gossip/patterns"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 )
@@ -27,13 +27,13 @@ type backend struct{ n *Node }
 
 var _ api.Backend = backend{}
 
-func (b backend) Login(key [32]byte) (access.Identity, error) {
-	id, err := access.Grants{State: b.n.state}.Login(key)
+func (b backend) Login(key [32]byte) (auth.Identity, error) {
+	id, err := auth.Grants{State: b.n.state}.Login(key)
 	return id, apiError(err)
 }
 
-func (b backend) Token(secret string) (access.Identity, error) {
-	id, err := access.Grants{State: b.n.state}.Token(secret)
+func (b backend) Token(secret string) (auth.Identity, error) {
+	id, err := auth.Grants{State: b.n.state}.Token(secret)
 	return id, apiError(err)
 }
 
@@ -101,8 +101,8 @@ func apiError(err error) error {
 	case errors.Is(err, region.ErrNotCommitted), errors.Is(err, region.ErrNotLeader),
 		errors.Is(err, region.ErrNotBootstrapped), errors.Is(err, region.ErrClockOff),
 		errors.Is(err, region.ErrClosed), errors.Is(err, region.ErrFailed),
-		errors.Is(err, fsm.ErrNoState), errors.Is(err, read.ErrNoLeader), errors.Is(err, voters.ErrRemoved),
-		errors.Is(err, read.ErrLedgerDiffers):
+		errors.Is(err, fsm.ErrNoState), errors.Is(err, readindex.ErrNoLeader), errors.Is(err, voters.ErrRemoved),
+		errors.Is(err, readindex.ErrLedgerDiffers):
 		return &api.Unavailable{Reason: err.Error(), Err: err}
 	case errors.Is(err, submit.ErrTooLarge):
 		return &pci.Reject{Code: pci.RejectSchema, Detail: err.Error()}
@@ -136,7 +136,7 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 	return v, nil
 }
 
-func (b backend) Texts(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
+func (b backend) Texts(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	voter := b.n.region.Load()
 	if voter == nil {
 		return nil, 0, &api.Unavailable{Reason: "only voters store texts, and this node is not one: ask a voter"}
@@ -147,7 +147,7 @@ func (b backend) Texts(first, last, bytesMax int64) ([]textstore.Record, int64, 
 	}
 
 	// Texts are pruned after their entries. So the records are complete if the entries are still there now.
-	records, err = fsm.Query(b.n.state, func(v *fsm.View) ([]textstore.Record, error) {
+	records, err = fsm.Query(b.n.state, func(v *fsm.View) ([]attachmentstore.Record, error) {
 		begins, err := v.Ledger().First()
 		archive := backup.Dir(b.n.cfg.archiveFolder())
 		outlivesEntry := archive == "" && first == last && len(records) > 0 // as the text of a memory does
@@ -220,7 +220,7 @@ func (b backend) Patterns(_ context.Context, f wire.PatternFilter, from, limit i
 	return b.n.Patterns(patterns.Filter(f), from, limit), nil
 }
 
-func (b backend) PatternsForChildren() []pattern.Item { return b.n.patterns.ForChildren() }
+func (b backend) PatternsForChildren() []outcome.ListedPattern { return b.n.patterns.ForChildren() }
 
 func (b backend) Pattern(_ context.Context, digest [32]byte) (*wire.PatternRecord, error) {
 	item, env, ok := b.n.patterns.Get(digest)

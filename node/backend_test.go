@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/bizra/bizra/consensus/read"
+	"github.com/bizra/bizra/consensus/readindex"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/voters"
@@ -21,7 +21,7 @@ func TestAPIErrors(t *testing.T) {
 	for _, err := range []error{
 		region.ErrNotCommitted, region.ErrUnknownOutcome, region.ErrNotLeader, region.ErrNotBootstrapped,
 		region.ErrClockOff,
-		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, read.ErrNoLeader, voters.ErrRemoved,
+		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, readindex.ErrNoLeader, voters.ErrRemoved,
 	} {
 		var un *api.Unavailable
 		if got := apiError(fmt.Errorf("deep: %w", err)); !errors.As(got, &un) || un.Reason == "" {

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -100,7 +100,7 @@ func TestLogTimeThatIsAheadIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := page.Problems(status); !slices.ContainsFunc(got, func(p page.Problem) bool {
+	if got := ui.Problems(status); !slices.ContainsFunc(got, func(p ui.Problem) bool {
 		return strings.HasPrefix(p.Title, "Log time is")
 	}) {
 		t.Errorf("the problems are %+v, want log time among them", got)

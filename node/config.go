@@ -15,13 +15,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/consensus/federation/witness"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
-	"github.com/bizra/bizra/consensus/member"
+	"github.com/bizra/bizra/consensus/readreplica"
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/gossip/members"
@@ -29,13 +28,14 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/node/webhook"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/storage/memory"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/storage/otlp"
 )
 
@@ -55,7 +55,7 @@ type Config struct {
 	// looks for no peers and adds no voters, so it can sleep while no proofs arrive.
 	Alone bool
 
-	// Socket makes the node serve its API at [home.FileSocket], where it counts as an operator's login.
+	// Socket makes the node serve its API at [datadir.FileSocket], where it counts as an operator's login.
 	Socket bool
 
 	// HTTP is host:port, or unix:///path for a socket that only this user can open. With "", the API has no such
@@ -71,7 +71,7 @@ type Config struct {
 	// [Config.OnLoopback]. Nil: a new member needs an invitation.
 	OpenMembership pci.Signer
 	// Invitation is the line with which a member joins again after its lease has ended. It may be nil.
-	Invitation *invitation.Line
+	Invitation *connect.Invitation
 
 	// Keep says when old entries are deleted, with their certificates, texts and calls. It covers mirrors too.
 	Keep retention.Keep
@@ -82,7 +82,7 @@ type Config struct {
 	// unless API.Activity is an open index. The node then adds its ledger to that one, and does not close it.
 	Activity string
 	// Embeddings makes vectors for the index of memories. Without it, recall ranks by words alone.
-	Embeddings *memory.Endpoint
+	Embeddings *memoryindex.Endpoint
 	// Logs is the receiver of the calls in that index. Without a URL there is none.
 	Logs otlp.Receiver
 	// Traces is the receiver of traces of proofs. Without a URL there is none.
@@ -168,7 +168,7 @@ func (c Config) validate() error {
 // home.
 type Env interface {
 	// OpenHome reads and locks the home of a node that is about to run.
-	OpenHome(dir string) (*home.Home, error)
+	OpenHome(dir string) (*datadir.Home, error)
 	// NewHost connects the node to its network.
 	NewHost(cfg p2p.Config) (host.Host, error)
 	// OpenStore opens the store in a directory, or creates it.
@@ -176,7 +176,7 @@ type Env interface {
 	// RemoveStore removes a store if it exists.
 	RemoveStore(dir string) error
 	// BookPath returns the file of the address book, or "" to keep it in memory.
-	BookPath(h *home.Home) string
+	BookPath(h *datadir.Home) string
 	// Registry returns the registry for the node's metrics. Nodes with the same registry share them.
 	Registry() instrument.Registry
 	// Wall returns the time of the wall clock, which may be wrong. Delays always use package time.
@@ -201,7 +201,7 @@ type Memo struct {
 
 // MemberState is the state of a member, with what the rest of the node reads from it.
 type MemberState interface {
-	member.State
+	readreplica.State
 	// InForce is [fsm.Machine.InForce], ProveCertified [fsm.Machine.ProveCertified].
 	InForce() *federation.Document
 	ProveCertified(sessionID string) (*fsm.SessionProof, error)
@@ -212,13 +212,13 @@ func OSEnv() Env { return osEnv{} }
 
 type osEnv struct{}
 
-func (osEnv) OpenHome(dir string) (*home.Home, error)   { return home.Lock(dir) }
-func (osEnv) NewHost(cfg p2p.Config) (host.Host, error) { return p2p.NewHost(cfg) }
+func (osEnv) OpenHome(dir string) (*datadir.Home, error) { return datadir.Lock(dir) }
+func (osEnv) NewHost(cfg p2p.Config) (host.Host, error)  { return p2p.NewHost(cfg) }
 
-func (osEnv) RemoveStore(dir string) error  { return os.RemoveAll(dir) }
-func (osEnv) Registry() instrument.Registry { return prometheus.NewRegistry() }
-func (osEnv) Wall() time.Time               { return time.Now() }
-func (osEnv) BookPath(h *home.Home) string  { return h.Path(home.FilePeers) }
+func (osEnv) RemoveStore(dir string) error    { return os.RemoveAll(dir) }
+func (osEnv) Registry() instrument.Registry   { return prometheus.NewRegistry() }
+func (osEnv) Wall() time.Time                 { return time.Now() }
+func (osEnv) BookPath(h *datadir.Home) string { return h.Path(datadir.FilePeers) }
 
 func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {

@@ -13,7 +13,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -41,7 +41,7 @@ func TestLowDiskIsShown(t *testing.T) {
 		"region": "a", "agent_id": "x", "agent_type": "PAT",
 		"public_key": "00", "owner": "o",
 	}, "")
-	res, err := http.Post(n.HTTPAddress()+"/v1/proofs", client.MediaJSON, bytes.NewReader(proof.Canonical()))
+	res, err := http.Post(n.HTTPAddress()+"/v1/proofs", wire.MediaJSON, bytes.NewReader(proof.Canonical()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/join"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -71,17 +71,17 @@ func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
 	awaitReady(t, voter)
 	old := fsmtest.New(1, 3).Document
 	for d, refused := range map[*federation.Document]bool{fed.Document: false, old: true} {
-		h, _, err := home.LockNew(t.TempDir())
+		h, _, err := datadir.LockNew(t.TempDir())
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		who := home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember, Enrolled: true}
+		who := datadir.Identity{Version: 1, Name: "member", Region: "a", Role: datadir.RoleMember, Enrolled: true}
 		if err := errors.Join(h.SaveMember(who, d), h.Unlock()); err != nil {
 			t.Fatal(err)
 		}
 		check.Eventually(t, check.Patience, fmt.Sprint("the home is refused: ", refused), func() bool { // a slow answer lets it start
-			err := join.Run(t.Context(), h.Dir, join.Config{
+			err := setup.Join(t.Context(), h.Dir, setup.JoinConfig{
 				Addresses: voter.Addresses(),
 				NewHost:   p2p.NewHost,
 				Log:       voter.log,

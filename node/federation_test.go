@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/sdk/go/bundle"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -45,7 +45,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	awaitReady(t, b)
 	agent := fed.Agent("alice", time.Now().UnixMilli())
 	proof := agent.Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
-	submit := func() *client.Receipt {
+	submit := func() *wire.Receipt {
 		t.Helper()
 		out, err := backend{a}.Submit(t.Context(), [][]byte{proof.Canonical()})
 		if err != nil || out[0].Err != nil {
@@ -53,13 +53,13 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		}
 		return out[0].Receipt
 	}
-	if got := submit().Finality; got != client.FinalityCommitted {
+	if got := submit().Finality; got != wire.FinalityCommitted {
 		t.Errorf("first %s", got)
 	}
 
-	until := func(what string, n *Node, is func(*client.Status) bool) *client.Status {
+	until := func(what string, n *Node, is func(*wire.Status) bool) *wire.Status {
 		t.Helper()
-		var s *client.Status
+		var s *wire.Status
 		var err error
 		if !check.Within(check.Patience, func() bool { s, err = n.Status(); return err == nil && is(s) }) {
 			t.Fatalf("waited in vain until %s: %+v, %v", what, s, err)
@@ -68,17 +68,17 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	}
 
 	size := a.ledgerSize()
-	s := until("a is attested", a, func(s *client.Status) bool {
+	s := until("a is attested", a, func(s *wire.Status) bool {
 		return s.Attestation.Attested >= size && len(s.Regions) == 1 && s.Regions[0].Attested > 0 && s.Regions[0].Connected == 1
 	})
 	if at := s.Attestation; at.Needed != 1 || at.Time == 0 || at.Evidence || len(at.Missing) != 0 || s.Local == nil || s.Local.Local || s.Local.Since == "" {
 		t.Errorf("status: got %+v, %+v; want a certificate, one vote needed, none missing, and not local", at, s.Local)
 	}
-	if got := submit().Finality; got != client.FinalityAttested {
+	if got := submit().Finality; got != wire.FinalityAttested {
 		t.Errorf("given again: %s", got)
 	}
 
-	s = until("b knows it", b, func(s *client.Status) bool {
+	s = until("b knows it", b, func(s *wire.Status) bool {
 		return len(s.Regions) == 1 && s.Regions[0].Attested >= size
 	})
 	if r := s.Regions[0]; r.Region != "a" || r.Voted < size || r.Refuses != "" || r.Refusal != "" || r.Evidence || r.Pending {
@@ -108,7 +108,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s = until("b's votes are missing", a, func(s *client.Status) bool { return len(s.Attestation.Missing) == 1 })
+	s = until("b's votes are missing", a, func(s *wire.Status) bool { return len(s.Attestation.Missing) == 1 })
 	if at := s.Attestation; at.Missing[0] != "b" || at.Waiting < 1 || s.Regions[0].Missing < 1 {
 		t.Errorf("status without b's votes: got %+v, %+v, want b missing and a checkpoint waiting", at, s.Regions[0])
 	}
@@ -160,12 +160,12 @@ func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 		return err == nil && res.StatusCode == http.StatusOK
 	})
 
-	if region, _, err := bundle.CheckEvidence(file, fed.Document); region != "b" || err != nil {
+	if region, _, err := verify.CheckEvidence(file, fed.Document); region != "b" || err != nil {
 		t.Errorf("the evidence is against %q (%v), want b: %s", region, err, file)
 	}
 
 	other := fsmtest.New(2, 1, func(d *federation.Document) { d.Regions[1].LogKey = fsmtest.Key("other").Public() })
-	if _, _, err := bundle.CheckEvidence(file, other.Document); !errors.Is(err, bundle.ErrNotValid) {
+	if _, _, err := verify.CheckEvidence(file, other.Document); !errors.Is(err, verify.ErrNotValid) {
 		t.Errorf("with another key: %v, want that it is not valid", err)
 	}
 }

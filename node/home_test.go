@@ -13,7 +13,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/manual"
 )
@@ -36,7 +36,7 @@ func TestPinAndBusyAddress(t *testing.T) {
 	if _, err := Start(t.Context(), Config{Home: other, HTTP: n.listen.Addr().String()}); err == nil || !strings.Contains(err.Error(), "--http") {
 		t.Errorf("an address that is taken: %v", err)
 	}
-	if _, err := Start(t.Context(), Config{Home: dir}); !errors.Is(err, home.ErrInUse) {
+	if _, err := Start(t.Context(), Config{Home: dir}); !errors.Is(err, datadir.ErrInUse) {
 		t.Errorf("a home whose node runs: %v", err)
 	}
 	if err := n.Close(); err != nil {

@@ -16,21 +16,20 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	oteltrace "go.opentelemetry.io/otel/trace"
 
-	"github.com/bizra/bizra/consensus/federation/witness"
 	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/internal/filelimit"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/webhook"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
-	"github.com/bizra/bizra/storage/memory"
+	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/storage/otlp"
-	"github.com/bizra/bizra/storage/recall"
 )
 
 // requestsGrace is how long active HTTP requests may continue while the node closes.
@@ -124,7 +123,7 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 
 	if n.cfg.Socket {
 		// Some file systems have no sockets. That is not worth stopping a voter.
-		if private, err := api.ListenPrivate(n.home.Path(home.FileSocket)); err != nil {
+		if private, err := api.ListenPrivate(n.home.Path(datadir.FileSocket)); err != nil {
 			n.log.Warn("the node runs without its private socket, so commands here need a login", "error", err)
 		} else {
 			serve(func() error { return n.api.Serve(private) })
@@ -235,9 +234,9 @@ func (n *Node) startActivity() (*activity.Index, error) {
 }
 
 // startMemories starts to follow the ledger into the index of memories.
-func (n *Node) startMemories() *recall.Follower {
-	f := recall.New(n.home.Path(home.FileMemory), memory.Options{Embed: n.cfg.Embeddings, Log: n.log}, n.state,
-		func() recall.Texts {
+func (n *Node) startMemories() *memoryindex.Follower {
+	f := memoryindex.NewFollower(n.home.Path(datadir.FileMemory), memoryindex.Options{Embed: n.cfg.Embeddings, Log: n.log}, n.state,
+		func() memoryindex.Texts {
 			if r := n.region.Load(); r != nil {
 				return r
 			}
@@ -251,7 +250,7 @@ func (n *Node) startMemories() *recall.Follower {
 
 func (n *Node) startWebhooks() error {
 	for _, receiver := range n.cfg.Webhooks {
-		file := n.home.Path(fmt.Sprintf(home.FileWebhook, receiver.ID()))
+		file := n.home.Path(fmt.Sprintf(datadir.FileWebhook, receiver.ID()))
 		cfg := webhook.Config{Receiver: receiver, State: n.state, Leads: n.leads, File: file, Log: n.log}
 		n.workers.Go(func() { webhook.Run(n.ctx, cfg) })
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -181,7 +181,7 @@ func makeKept(t *testing.T, archive string) {
 		t.Fatal(err)
 	}
 
-	report, err := offline.Fsck(t.Context(), home, t.TempDir(), func(string, int64, int64) {})
+	report, err := recovery.Fsck(t.Context(), home, t.TempDir(), func(string, int64, int64) {})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -216,8 +216,8 @@ func openKept(t *testing.T, archive string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fsck := func() offline.FsckReport {
-		r, err := offline.Fsck(t.Context(), home, t.TempDir(), func(string, int64, int64) {})
+	fsck := func() recovery.FsckReport {
+		r, err := recovery.Fsck(t.Context(), home, t.TempDir(), func(string, int64, int64) {})
 		if err != nil {
 			t.Fatal(err)
 		}

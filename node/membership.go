@@ -9,8 +9,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/node/enroll"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 // answerApplicant implements [p2p.PeerManagerConfig.Applications]. The peer manager starts before the parts that this
@@ -34,7 +34,7 @@ func (n *Node) startLease() error {
 		return nil
 	}
 
-	lease := &enroll.Lease{
+	lease := &connect.Lease{
 		Host:   n.host,
 		Key:    n.home.NodeKey,
 		Voters: &leaseVoters{node: n},
@@ -51,7 +51,7 @@ func (n *Node) startLease() error {
 	return nil
 }
 
-// leaseVoters implements [enroll.Voters] for one goroutine. It takes the nearest voter, or another if that has failed.
+// leaseVoters implements [connect.Voters] for one goroutine. It takes the nearest voter, or another if that has failed.
 type leaseVoters struct {
 	node   *Node
 	failed []peer.ID

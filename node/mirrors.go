@@ -6,14 +6,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/consensus/federation/mirrorquery"
 	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/mirrorquery"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 const (
@@ -143,7 +143,7 @@ func (n *Node) mirrorSource(region string) (follow.Source, bool) {
 }
 
 func (n *Node) mirrorFolder(region string) string {
-	return n.home.Path(home.MirrorFolder(n.Document(), region))
+	return n.home.Path(datadir.MirrorFolder(n.Document(), region))
 }
 
 // restartMirrors starts to mirror the regions of a new federation document, if it has other regions than the last one.
@@ -163,7 +163,7 @@ func (n *Node) restartMirrors(was *federation.Document) {
 	now := n.Document()
 	for i := range was.Regions {
 		name := was.Regions[i].Name
-		if folder := home.MirrorFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
+		if folder := datadir.MirrorFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
 			n.certificates.Forget(name)
 			n.retireMirror(name, folder)
 		}

@@ -10,10 +10,10 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -40,8 +40,8 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 		}
 		return out[0].Receipt.Index + 1
 	}
-	has := func(size int64) func(client.RegionStatus) bool {
-		return func(r client.RegionStatus) bool { return r.Following && r.Size >= size && r.LagEntries == 0 }
+	has := func(size int64) func(wire.RegionStatus) bool {
+		return func(r wire.RegionStatus) bool { return r.Following && r.Size >= size && r.LagEntries == 0 }
 	}
 	size := submit()
 	st := awaitRegion(t, b, "b has a's entries", has(size))
@@ -62,17 +62,17 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 		t.Errorf("a sound mirror was begun anew: %+v", st)
 	}
 	closeNode(t, b)
-	report, err := offline.FsckMirror(t.Context(), homeB, "a", t.TempDir(), func(string, int64, int64) {})
+	report, err := recovery.FsckMirror(t.Context(), homeB, "a", t.TempDir(), func(string, int64, int64) {})
 	if err != nil || report.Entries != size {
 		t.Errorf("fsck of the mirror: %+v, %v", report, err)
 	}
 	for _, region := range []string{"b", "../state", "zz"} {
-		if _, err := offline.FsckMirror(t.Context(), homeB, region, t.TempDir(), func(string, int64, int64) {}); err == nil {
+		if _, err := recovery.FsckMirror(t.Context(), homeB, region, t.TempDir(), func(string, int64, int64) {}); err == nil {
 			t.Errorf("fsck of a mirror of %q", region)
 		}
 	}
 
-	folder := filepath.Join(homeB, home.MirrorFolder(fed.Document, "a"))
+	folder := filepath.Join(homeB, datadir.MirrorFolder(fed.Document, "a"))
 	tables, err := filepath.Glob(filepath.Join(folder, "MANIFEST-*"))
 	if err != nil || len(tables) == 0 {
 		t.Fatalf("%s holds no store: %v", folder, err)
@@ -87,7 +87,7 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 		t.Errorf("a damaged mirror was used: %+v", st)
 	}
 	b.Prune(t.Context())
-	if aside, _ := filepath.Glob(filepath.Join(homeB, home.FolderSetAside, "a@*")); len(aside) != 1 {
+	if aside, _ := filepath.Glob(filepath.Join(homeB, datadir.FolderSetAside, "a@*")); len(aside) != 1 {
 		t.Errorf("the stores %q are set aside, want the damaged mirror", aside)
 	}
 

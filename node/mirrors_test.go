@@ -9,8 +9,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -31,9 +31,9 @@ func closeNode(t *testing.T, n *Node) {
 }
 
 // awaitRegion polls until a node's mirror of another region is as wanted.
-func awaitRegion(t *testing.T, n *Node, what string, is func(client.RegionStatus) bool) client.RegionStatus {
+func awaitRegion(t *testing.T, n *Node, what string, is func(wire.RegionStatus) bool) wire.RegionStatus {
 	t.Helper()
-	var last []client.RegionStatus
+	var last []wire.RegionStatus
 	done := func() bool {
 		last = n.status.Regions()
 		return len(last) == 1 && is(last[0])
@@ -54,7 +54,7 @@ func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 		t.Error("there are mirrors of no region")
 	}
 	closeNode(t, n)
-	if _, err := os.Stat(filepath.Join(dir, home.FolderMirrors)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(dir, datadir.FolderMirrors)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a folder for mirrors: %v", err)
 	}
 }
@@ -81,7 +81,7 @@ func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 	}
 
 	for _, n := range nodes[3:] {
-		awaitRegion(t, n, "a has voted for b's ledger", func(r client.RegionStatus) bool {
+		awaitRegion(t, n, "a has voted for b's ledger", func(r wire.RegionStatus) bool {
 			lock, err := fsm.Query(n.state, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock("b") })
 			return r.Size > 0 && err == nil && lock.Head.Size > 0
 		})

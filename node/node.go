@@ -14,19 +14,17 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/consensus/federation/amend"
-	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/consensus/federation/attest/drive"
-	"github.com/bizra/bizra/consensus/federation/certcache"
-	"github.com/bizra/bizra/consensus/federation/witness"
+	"github.com/bizra/bizra/consensus/amend"
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/attester"
 	"github.com/bizra/bizra/consensus/follow"
-	"github.com/bizra/bizra/consensus/member"
-	"github.com/bizra/bizra/consensus/read"
+	"github.com/bizra/bizra/consensus/readindex"
+	"github.com/bizra/bizra/consensus/readreplica"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/gossip/patterns"
@@ -34,23 +32,24 @@ import (
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/trace"
-	"github.com/bizra/bizra/node/admit"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/discover"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/node/status"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
-	"github.com/bizra/bizra/storage/recall"
+	"github.com/bizra/bizra/storage/memoryindex"
 )
 
 // Node is a running node.
 type Node struct {
 	cfg      Config
-	home     *home.Home
+	home     *datadir.Home
 	log      *slog.Logger
 	started  time.Time
 	registry instrument.Registry
@@ -64,12 +63,12 @@ type Node struct {
 	access    *p2p.Access
 	strangers *p2p.StrangerLimiter
 	peers     *p2p.PeerManager
-	admission *admit.Server
+	admission *auth.AdmissionServer
 	running   atomic.Bool // Start has made all parts
 	state     *state
 	feed      *follow.Feed
 	queue     *submit.Queue
-	reads     *read.Reader
+	reads     *readindex.Reader
 	api       *api.Server
 	traces    *trace.Recorder // nil if there is no receiver of traces
 	tracker   *trace.Tracker  // nil if traces is nil
@@ -92,16 +91,16 @@ type Node struct {
 	router       *gossip.Router
 	liveness     *members.Service
 	patterns     *patterns.Store
-	attest       atomic.Pointer[drive.Driver] // nil on a member
-	certificates *certcache.Cache
+	attest       atomic.Pointer[attester.Driver] // nil on a member
+	certificates *attester.CertificateCache
 	versions     voters.Versions
 	chooser      *amend.Driver
 
 	region   atomic.Pointer[region.Region]  // nil on a member
-	member   member.Member                  // has no state on a voter
+	member   readreplica.Member             // has no state on a voter
 	mirrors  atomic.Pointer[follow.Mirrors] // nil on a member, and if there are no other regions
 	activity atomic.Pointer[activity.Index] // nil without an index of calls
-	memories *recall.Follower               // nil without an HTTP listener
+	memories *memoryindex.Follower          // nil without an HTTP listener
 
 	starting   sync.Mutex // held while Raft starts, so that closeReplica can wait for it
 	mu         sync.Mutex
@@ -136,7 +135,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 	opened, err := cfg.Env.OpenHome(cfg.Home)
 	if err != nil {
-		return nil, home.WithAdvice(cfg.Home, err)
+		return nil, datadir.WithAdvice(cfg.Home, err)
 	}
 
 	n = &Node{
@@ -146,10 +145,10 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		started:      time.Now(),
 		registry:     cfg.Env.Registry(),
 		feed:         follow.NewFeed(0),
-		certificates: certcache.New(),
+		certificates: attester.NewCertificateCache(),
 		failed:       make(chan struct{}),
 	}
-	if err := home.CheckAgent(opened.Keys); err != nil {
+	if err := datadir.CheckAgent(opened.Keys); err != nil {
 		n.log.Error("this node cannot sign for its region yet: it commits proofs, but certificates are late",
 			"error", err)
 	}
@@ -192,7 +191,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks, n.startRetention,
 	} {
 		if err := start(); err != nil {
-			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, home.WithAdvice(opened.Dir, err))
+			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, datadir.WithAdvice(opened.Dir, err))
 		}
 	}
 
@@ -201,7 +200,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 }
 
 func (n *Node) startHost() (err error) {
-	n.admission = admit.New(admit.Config{
+	n.admission = auth.NewAdmissionServer(auth.AdmissionConfig{
 		Node:   n,
 		Region: n.home.Identity.Region,
 		Wall:   n.cfg.Env.Wall,
@@ -242,7 +241,7 @@ func (n *Node) loadDocument(ctx context.Context) error {
 	if n.home.Document == nil {
 		if len(n.cfg.Join) == 0 {
 			return fmt.Errorf("%s has no %s: name a node of the federation with --join /ip4/…/tcp/…/p2p/…",
-				n.home.Dir, home.FileDocument)
+				n.home.Dir, datadir.FileDocument)
 		}
 
 		joined, err := p2p.Join(ctx, n.host, p2p.JoinConfig{
@@ -283,7 +282,7 @@ func (n *Node) startKeeper() error {
 		Host:   n.host,
 		Access: n.access,
 		Source: n.source,
-		Path:   n.home.Path(home.FileVoters),
+		Path:   n.home.Path(datadir.FileVoters),
 		Votes:  func() bool { return startsAsVoter || n.runsRaft() },
 		Named:  peer.AddrInfosToIDs(named),
 		OnChange: func() {
@@ -421,7 +420,7 @@ func (n *Node) Failure() error {
 
 func (n *Node) fail(err error) {
 	n.failOnce.Do(func() {
-		err = home.WithAdvice(n.home.Dir, err)
+		err = datadir.WithAdvice(n.home.Dir, err)
 		n.failure = err
 		n.log.Error("this node must stop", "error", err)
 		close(n.failed)

@@ -11,15 +11,15 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/consensus/federation/attest/drive"
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/attester"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -86,8 +86,8 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	next := fed.Document.Next()
 	log, cosign := fsmtest.Key("new-log"), fsmtest.Key("new-cosign")
 	next.SetKeys(&next.Regions[0], log.Public(), cosign.Public())
-	for name, k := range map[string]*pci.PrivateKey{home.FileLogKey: log, home.FileCosignKey: cosign} {
-		if err := k.Save(filepath.Join(dir, home.KeyFile(name, 2))); err != nil {
+	for name, k := range map[string]*pci.PrivateKey{datadir.FileLogKey: log, datadir.FileCosignKey: cosign} {
+		if err := k.Save(filepath.Join(dir, datadir.KeyFile(name, 2))); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -148,7 +148,7 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 	defer n.Close()
 
 	awaitReady(t, n)
-	signer := drive.NewSigner("a", n.Document, n.state, n.regionKeys)
+	signer := attester.NewSigner("a", n.Document, n.state, n.regionKeys)
 	if _, _, err := signer.Open(1); err != nil {
 		t.Fatalf("before: %v", err)
 	}

@@ -8,18 +8,18 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/consensus/federation/amend"
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/amend"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
-	"github.com/bizra/bizra/consensus/member"
+	"github.com/bizra/bizra/consensus/readreplica"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // pollChooser calls [amend.Driver.Poll] on a voter, and returns the delay until the next call.
@@ -280,7 +280,7 @@ func (n *Node) serveKeys() error {
 		Read:    n.readStale,
 		Entries: n.feed.Size,
 		Home: func() (voters.RaftHistory, error) {
-			return n.roster.History(n.home.Identity.Role == home.RoleVoter, n.home.Path(home.FolderRaft))
+			return n.roster.History(n.home.Identity.Role == datadir.RoleVoter, n.home.Path(datadir.FolderRaft))
 		},
 		Own:          func() (voters.RegionKeys, error) { return n.home.KeysIfPresent(n.Document()) },
 		Store:        func(keys voters.RegionKeys) error { return n.home.SaveRegionKeys(n.Document(), keys) },
@@ -306,7 +306,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		return err
 	}
 
-	if err := n.retireStore(n.home.Identity.Region, n.home.Path(home.FolderFollow)); err != nil {
+	if err := n.retireStore(n.home.Identity.Region, n.home.Path(datadir.FolderFollow)); err != nil {
 		return err
 	}
 
@@ -374,10 +374,10 @@ func (n *Node) nearestVoter() peer.ID {
 // called.
 func (n *Node) startMember() error {
 	ctx, cancel := context.WithCancel(n.ctx)
-	dir := n.home.Path(home.FolderFollow)
+	dir := n.home.Path(datadir.FolderFollow)
 	own := n.home.Identity.Region
-	err := n.member.Open(ctx, member.Config{
-		Open:   func() (member.State, error) { return n.state.openMember(dir) },
+	err := n.member.Open(ctx, readreplica.Config{
+		Open:   func() (readreplica.State, error) { return n.state.openMember(dir) },
 		Remove: n.discardMemberState,
 		Follow: follow.Config{
 			Host:        n.host,

@@ -8,14 +8,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/webhook"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -50,13 +51,13 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
 	succeed(err)
 	defer c.Close()
-	submit := func(proof *pci.Envelope, texts ...detached.Text) *client.Receipt {
-		receipt, err := c.Submit(t.Context(), detached.Join(proof.Canonical(), texts))
+	submit := func(proof *pci.Envelope, texts ...attachment.Text) *wire.Receipt {
+		receipt, err := c.Submit(t.Context(), attachment.Join(proof.Canonical(), texts))
 		succeed(err)
 		return receipt
 	}
 
-	text := detached.Text{Text: `{"tool":"refund","args":{"amount":900}}`}
+	text := attachment.Text{Text: `{"tool":"refund","args":{"amount":900}}`}
 	digest, err := text.Digest()
 	succeed(err)
 	bot := fed.Agent("bot", time.Now().UnixMilli())

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/instrument"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -27,7 +27,7 @@ func (n *Node) openRetention() error {
 		return err
 	}
 
-	aside, err := retention.OpenAside(n.home.Path(home.FolderSetAside), n.cfg.Env.RemoveStore, n.log)
+	aside, err := retention.OpenAside(n.home.Path(datadir.FolderSetAside), n.cfg.Env.RemoveStore, n.log)
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (n *Node) openRetention() error {
 	n.pruner = &retention.Pruner{
 		Keep:        n.cfg.Keep,
 		Archive:     n.cfg.Archive,
-		Journal:     n.home.Path(home.FileRetention),
+		Journal:     n.home.Path(datadir.FileRetention),
 		Aside:       aside,
 		Wall:        n.cfg.Env.Wall,
 		HistoryDays: n.historyDays,

@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/metricstest"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -50,7 +51,7 @@ func TestScoresAreCountedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		var r *client.Receipt
+		var r *wire.Receipt
 		for range 2 {
 			r, err = c.Submit(t.Context(), proof.Canonical())
 			if err != nil || r.Accepted() != accepted || r.Agent == nil {

@@ -13,15 +13,15 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/follow"
-	"github.com/bizra/bizra/consensus/read"
+	"github.com/bizra/bizra/consensus/readindex"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/analysis"
 )
 
@@ -78,7 +78,7 @@ func (n *Node) startServices() (err error) {
 
 	n.closers.Add(srv.Close)
 
-	n.closers.Add(read.Serve(n.host, n.access, n.readRaft).Close)
+	n.closers.Add(readindex.Serve(n.host, n.access, n.readRaft).Close)
 	n.closers.Add(follow.Serve(follow.ServerConfig{
 		Host:    n.host,
 		Access:  n.access,
@@ -109,7 +109,7 @@ func (n *Node) startServices() (err error) {
 	}
 	n.closers.Add(n.queue.Close)
 
-	n.reads = &read.Reader{
+	n.reads = &readindex.Reader{
 		Host:         n.host,
 		State:        n.state,
 		Feed:         n.feed,
@@ -227,7 +227,7 @@ func (n *Node) proposer() submit.Region {
 }
 
 // readRaft returns this node's Raft, or nil on a member.
-func (n *Node) readRaft() read.Raft {
+func (n *Node) readRaft() readindex.Raft {
 	if r := n.region.Load(); r != nil {
 		return r
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -31,7 +31,7 @@ func (n *Node) setAside(region, dir string) error {
 
 // discardMemberState makes room for a member's next state.
 func (n *Node) discardMemberState() error {
-	return n.setAside(n.home.Identity.Region, n.home.Path(home.FolderFollow))
+	return n.setAside(n.home.Identity.Region, n.home.Path(datadir.FolderFollow))
 }
 
 // discardMirror makes room for the next mirror of a region.
@@ -54,20 +54,20 @@ func (n *Node) retireMirror(region, folder string) {
 
 // retireEndedMirrors sets aside the mirrors whose ledgers ended while the node was down or starting.
 func (n *Node) retireEndedMirrors() {
-	files, err := os.ReadDir(n.home.Path(home.FolderMirrors))
+	files, err := os.ReadDir(n.home.Path(datadir.FolderMirrors))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.log.Warn("cannot look for mirrors of ledgers that have ended", "error", err)
 	}
 
 	doc := n.Document()
 	for _, file := range files {
-		region, isMirror := home.MirroredRegion(file.Name())
+		region, isMirror := datadir.MirroredRegion(file.Name())
 		if !isMirror {
 			continue
 		}
 
-		folder := filepath.Join(home.FolderMirrors, file.Name())
-		if _, isListed := doc.Region(region); !isListed || folder != home.MirrorFolder(doc, region) {
+		folder := filepath.Join(datadir.FolderMirrors, file.Name())
+		if _, isListed := doc.Region(region); !isListed || folder != datadir.MirrorFolder(doc, region) {
 			n.retireMirror(region, folder)
 		}
 	}

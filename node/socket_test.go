@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -22,7 +22,7 @@ func TestThePrivateSocketIsALogin(t *testing.T) {
 	if err := os.Rename(fed.Home(t, "a", 0), dir); err != nil {
 		t.Fatal(err)
 	}
-	socket := filepath.Join(dir, home.FileSocket)
+	socket := filepath.Join(dir, datadir.FileSocket)
 
 	register := func(url, agent string) error {
 		c, err := client.New(client.Config{URLs: []string{url}})

@@ -6,20 +6,20 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/bizra/bizra/consensus/member"
-	"github.com/bizra/bizra/consensus/read"
+	"github.com/bizra/bizra/consensus/readindex"
+	"github.com/bizra/bizra/consensus/readreplica"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/storage/backup"
-	"github.com/bizra/bizra/storage/recall"
+	"github.com/bizra/bizra/storage/memoryindex"
 )
 
 // state opens the node's state machine and has the current one.
 type state struct {
-	read.Current[readableMachine]
+	readindex.Current[readableMachine]
 	node          *Node
 	incomingFirst atomic.Int64 // first entry of the state that was verified last
 }
@@ -35,7 +35,7 @@ type sharedMachine struct {
 }
 
 type readableMachine interface {
-	read.Machine
+	readindex.Machine
 	InForce() *federation.Document
 	ProveCertified(sessionID string) (*fsm.SessionProof, error)
 }
@@ -59,7 +59,7 @@ func (s *state) open(dir string) (*sharedMachine, error) {
 }
 
 // openMember opens a member's state and makes it the current one.
-func (s *state) openMember(dir string) (member.State, error) {
+func (s *state) openMember(dir string) (readreplica.State, error) {
 	m, err := s.openMemberState(dir)
 	if err != nil {
 		return nil, err
@@ -144,7 +144,7 @@ func (s *state) Erasures(from int64) ([]fsm.Erasure, error) {
 
 	voter, ok := machine.(*fsm.Stored)
 	if !ok {
-		return nil, recall.ErrNoVoter
+		return nil, memoryindex.ErrNoVoter
 	}
 	return voter.Erasures(from)
 }

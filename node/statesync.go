@@ -6,14 +6,14 @@ import (
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 )
 
 // snapshots returns the snapshots of this node's own ledger.
 func (n *Node) snapshots() *snapshot.Folder {
-	folder := home.FolderFollow
+	folder := datadir.FolderFollow
 	if n.runsRaft() {
-		folder = home.FolderState
+		folder = datadir.FolderState
 	}
 	return snapshot.NewFolder(snapshot.DirOf(n.home.Path(folder)))
 }
@@ -23,7 +23,7 @@ func (n *Node) memberSync() *follow.StateSync {
 	if n.cfg.Memo.OpenMemberState != nil {
 		return nil
 	}
-	return n.stateSync(n.home.Identity.Region, n.home.Path(home.FolderFollow), false)
+	return n.stateSync(n.home.Identity.Region, n.home.Path(datadir.FolderFollow), false)
 }
 
 // mirrorSync does the same for a voter's mirror.

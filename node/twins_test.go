@@ -9,7 +9,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -38,10 +38,10 @@ func TestAClonedVoterIsNamedAndStops(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.ContainsFunc(page.Problems(s), func(p page.Problem) bool {
+	if !slices.ContainsFunc(ui.Problems(s), func(p ui.Problem) bool {
 		return p.Urgent() && strings.Contains(p.Title, original.Name()+", at "+first+" and at "+second)
 	}) {
-		t.Errorf("no problem names both addresses: %+v", page.Problems(s))
+		t.Errorf("no problem names both addresses: %+v", ui.Problems(s))
 	}
 
 	families, err := observer.registry.Gather()

@@ -13,13 +13,13 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/voters"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -31,21 +31,21 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	dir := fed.Home(t, "a", 0)
 	leader := p2p.PeerID(fsmtest.Key("a leader that is no bootstrap voter").Public())
-	identity, err := json.Marshal(home.Identity{Version: 1, Name: "a-2", Region: "a", Role: home.RoleMember})
+	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "a-2", Region: "a", Role: datadir.RoleMember})
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	// The same files as after becomeVoter: region.StartAsAdded writes the file first, and then creates the folder.
 	for _, step := range []func() error{
-		func() error { return os.Remove(filepath.Join(dir, home.FileBootstrap)) },
-		func() error { return os.Remove(filepath.Join(dir, home.FileNodeKey)) },
-		func() error { return fsmtest.Key("added").Save(filepath.Join(dir, home.FileNodeKey)) },
-		func() error { return os.WriteFile(filepath.Join(dir, home.FileNode), identity, 0o600) },
+		func() error { return os.Remove(filepath.Join(dir, datadir.FileBootstrap)) },
+		func() error { return os.Remove(filepath.Join(dir, datadir.FileNodeKey)) },
+		func() error { return fsmtest.Key("added").Save(filepath.Join(dir, datadir.FileNodeKey)) },
+		func() error { return os.WriteFile(filepath.Join(dir, datadir.FileNode), identity, 0o600) },
 		func() error {
 			return os.WriteFile(filepath.Join(dir, "added"), []byte(`{"senders":["`+leader.String()+`"]}`), 0o600)
 		},
-		func() error { return os.Mkdir(filepath.Join(dir, home.FolderRaft), 0o700) },
+		func() error { return os.Mkdir(filepath.Join(dir, datadir.FolderRaft), 0o700) },
 	} {
 		if err := step(); err != nil {
 			t.Fatal(err)
@@ -166,11 +166,11 @@ func memberHome(t *testing.T, fed *fsmtest.Federation, operator *fsmtest.Sender,
 		return err == nil
 	})
 
-	identity, err := json.Marshal(home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember})
-	err = errors.Join(err, key.Save(filepath.Join(dir, home.FileNodeKey)))
+	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "member", Region: "a", Role: datadir.RoleMember})
+	err = errors.Join(err, key.Save(filepath.Join(dir, datadir.FileNodeKey)))
 	for name, text := range map[string][]byte{
-		home.FileNode:     identity,
-		home.FileDocument: fed.Document.Canonical(),
+		datadir.FileNode:     identity,
+		datadir.FileDocument: fed.Document.Canonical(),
 	} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), text, 0o600))
 	}
@@ -241,8 +241,8 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	submit("region.voter", map[string]any{"region": "a", "op": "add", "node": never, "name": "a-9"})
 	if !check.Within(check.Patience, func() bool {
 		s, err := nodes[1].Status()
-		return err == nil && slices.ContainsFunc(s.Voters, func(v client.VoterStatus) bool {
-			return v.NodeKey == never && v.Name == "a-9" && v.Suffrage == client.SuffrageAwaited
+		return err == nil && slices.ContainsFunc(s.Voters, func(v wire.VoterStatus) bool {
+			return v.NodeKey == never && v.Name == "a-9" && v.Suffrage == wire.SuffrageAwaited
 		})
 	}) {
 		t.Error("a voter that never came is not in the status")

@@ -11,7 +11,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
-	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
 // Application is a request about the caller's own access. An empty one only asks for the caller's [Standing].

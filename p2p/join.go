@@ -14,9 +14,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Errors of joining; test with errors.Is.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Directory is an index of the nodes in a federation document. It is immutable, so nodes in one process can share it.

@@ -18,9 +18,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/time/rate"
 
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/progress"
-	"github.com/bizra/bizra/internal/remote"
 )
 
 // Limits configures a [Server]. A field that is zero takes the default in its comment.
@@ -228,7 +228,7 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 	place := srv.access.Place(id)
 	from := opener{id: id, role: place.Role}
 	if from.role == Client {
-		from.address = remote.Name(remoteAddr(stream.Conn()))
+		from.address = netutil.RemoteName(remoteAddr(stream.Conn()))
 	}
 
 	// A member need not shake hands. It must be remembered anyway, so that its revocation closes the connection.
@@ -336,7 +336,7 @@ func addCount[K comparable](counts map[K]int, key K, change int) {
 
 type addressKey struct{}
 
-// ClientAddress returns the [remote.Name] of the client whose stream a handler serves, or "" for another role.
+// ClientAddress returns the [netutil.RemoteName] of the client whose stream a handler serves, or "" for another role.
 func ClientAddress(ctx context.Context) string {
 	address, _ := ctx.Value(addressKey{}).(string)
 	return address

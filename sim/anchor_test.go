@@ -21,17 +21,17 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -61,7 +61,7 @@ func startLinked(t *testing.T, name string, parent *linked, interval time.Durati
 	cfg.Dir, cfg.Logger = t.TempDir(), slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	cfg.Change = func(d *federation.Document) { d.Name = name }
 	cfg.configure = func(n *Node, c *node.Config) {
-		c.HTTP, c.API = node.HTTPInMemory, api.Config{Access: new(access.Control)}
+		c.HTTP, c.API = node.HTTPInMemory, api.Config{Access: new(auth.Control)}
 		if parent := l.parent; parent != nil && n.Votes {
 			c.Parent = anchor.Parent{Interval: interval, Transport: api.InMemory(parent.forChildren)}
 			for _, v := range parent.Voters("a") {
@@ -504,7 +504,7 @@ func TestTheParentFollowsTheChildsDocuments(t *testing.T) {
 		parent, child := anchoredPair(t, oneVoter(), Config{Regions: 2, Voters: 1})
 		for _, region := range child.names { // as in a real home
 			dir := child.Nodes(region)[0].dir
-			child.must(errors.Join(child.Fed.LogKeys[region].Save(filepath.Join(dir, home.FileLogKey)), child.Fed.Cosign[region].Save(filepath.Join(dir, home.FileCosignKey))))
+			child.must(errors.Join(child.Fed.LogKeys[region].Save(filepath.Join(dir, datadir.FileLogKey)), child.Fed.Cosign[region].Save(filepath.Join(dir, datadir.FileCosignKey))))
 		}
 		child.agree(t, func(d *federation.Document) { child.newKeys(t, d, "a") })
 		child.reachesRoot("a", time.Minute)

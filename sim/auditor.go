@@ -8,11 +8,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sim/report"
 )
 

@@ -18,10 +18,11 @@ import (
 	deadline "github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/login"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/memnet"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -103,7 +104,7 @@ func (d *badDay) wantProblem(at *Node, want string) {
 	status, err := region.Status(d.t.Context())
 	noError(d.t, err)
 
-	problems := page.Problems(status)
+	problems := ui.Problems(status)
 	if !strings.Contains(fmt.Sprint(problems), want) || (want == "" && len(problems) > 0) {
 		d.t.Errorf("%s names the problems %q, want %q", at.Name(), problems, want)
 	}
@@ -171,14 +172,14 @@ func TestALaptopSubmitsOverASlowLink(t *testing.T) {
 
 		region, err := client.New(client.Config{
 			URLs:       []string{"http://" + d.follower.ID.String()},
-			HTTPClient: &http.Client{Transport: login.OverStreams(laptop)},
+			HTTPClient: &http.Client{Transport: connect.OverStreams(laptop)},
 			RetriesMax: -1,
 		})
 		noError(t, err)
 		defer region.Close()
 
 		began := time.Now()
-		results, err := region.SubmitAll(t.Context(), d.openings(client.BatchLinesMax))
+		results, err := region.SubmitAll(t.Context(), d.openings(wire.BatchLinesMax))
 		noError(t, err)
 		noError(t, results[len(results)-1].Err())
 		if took := time.Since(began); took < 35*time.Second {

@@ -12,10 +12,10 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/host"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // ByzantineRegion is a dishonest region. It has the region's keys and its voters' hosts and disks. Its nodes run

@@ -8,12 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -38,7 +38,7 @@ func (w *World) seals(t *testing.T, region string) (seals []*fsm.Seal) {
 
 // everyVoter reports whether holds returns true for each voter of the honest regions, given its information about a
 // region.
-func (w *World) everyVoter(about string, holds func(st attest.RegionStatus, following client.RegionStatus) bool) bool {
+func (w *World) everyVoter(about string, holds func(st attest.RegionStatus, following wire.RegionStatus) bool) bool {
 	for _, n := range w.All() {
 		if !n.Votes || n.byzantine.Load() != nil || n.Region == about || n.Running() == nil {
 			continue
@@ -51,7 +51,7 @@ func (w *World) everyVoter(about string, holds func(st attest.RegionStatus, foll
 
 		rs := n.Attestation().Regions
 		i := slices.IndexFunc(rs, func(r attest.RegionStatus) bool { return r.Region == about })
-		j := slices.IndexFunc(st.Regions, func(r client.RegionStatus) bool { return r.Region == about })
+		j := slices.IndexFunc(st.Regions, func(r wire.RegionStatus) bool { return r.Region == about })
 		if i < 0 || j < 0 || !holds(rs[i], st.Regions[j]) {
 			return false
 		}
@@ -107,7 +107,7 @@ func TestAnOriginThatEquivocates(t *testing.T) {
 
 		lied(t, d)
 		w.within(t, 30*time.Second, "evidence with every voter, and no more mirroring", func() bool {
-			return w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
+			return w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 				return st.Evidence && strings.Contains(f.Reason, "contradict")
 			})
 		})
@@ -180,7 +180,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 		}
 
 		w.within(t, time.Minute, "every voter to refuse the new ledger and keep the old copy", func() bool {
-			return w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
+			return w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 				return (st.Evidence || st.Diverged != "" && strings.HasPrefix(f.Blamed, "rewritten")) && f.Rebuilt == 0
 			})
 		})
@@ -205,7 +205,7 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 		}
 
 		w.within(t, 30*time.Second, "every voter to refuse it", func() bool {
-			return w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
+			return w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 				return strings.HasPrefix(f.Blamed, "outcome") && st.Diverged != ""
 			})
 		})
@@ -232,7 +232,7 @@ func TestAnOriginThatStampsAhead(t *testing.T) {
 		lied(t, d)
 		d.ChangeTimes(nil)
 		w.within(t, 10*time.Second, "every mirror to wait", func() bool {
-			return w.everyVoter("d", func(_ attest.RegionStatus, f client.RegionStatus) bool {
+			return w.everyVoter("d", func(_ attest.RegionStatus, f wire.RegionStatus) bool {
 				return f.EarlyUntil != ""
 			})
 		})
@@ -241,7 +241,7 @@ func TestAnOriginThatStampsAhead(t *testing.T) {
 		if took < ahead-15*time.Second {
 			t.Fatalf("what was stamped %v ahead was attested after %v", ahead, took)
 		}
-		if !w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
+		if !w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 			return !st.Evidence && st.Refused == "" && st.Diverged == "" && f.Blamed == ""
 		}) {
 			t.Fatal("a region was blamed for its fast clock")
@@ -264,7 +264,7 @@ func TestAnOriginThatStampsBack(t *testing.T) {
 
 		w.submit(t, "d", 2)
 		w.within(t, 30*time.Second, "every voter to refuse it", func() bool {
-			return w.everyVoter("d", func(st attest.RegionStatus, f client.RegionStatus) bool {
+			return w.everyVoter("d", func(st attest.RegionStatus, f wire.RegionStatus) bool {
 				return strings.HasPrefix(f.Blamed, "time") || strings.HasPrefix(st.Diverged, "time")
 			})
 		})

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -71,7 +71,7 @@ func (l *linked) problemsOf(n *Node) (titles []string) {
 	l.t.Helper()
 	status, err := l.reader(n).Status(l.t.Context())
 	l.must(err)
-	for _, problem := range page.Problems(status) {
+	for _, problem := range ui.Problems(status) {
 		titles = append(titles, problem.Title)
 	}
 	return titles

@@ -20,15 +20,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/node/enroll"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/invitation"
-	"github.com/bizra/bizra/node/join"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 func oneRegionWithAMember(c *Config) { c.Regions, c.Members = 1, 1 }
@@ -44,10 +43,10 @@ func (w *World) operateAccess(t *testing.T, name string, data map[string]any) {
 }
 
 // inviteNode records an invitation in region a, and returns the options that use its line.
-func (w *World) inviteNode(t *testing.T, invite grant.Invite) join.Config {
+func (w *World) inviteNode(t *testing.T, invite grant.Invite) setup.JoinConfig {
 	t.Helper()
 	doc := w.Fed.Document
-	line := &invitation.Line{
+	line := &connect.Invitation{
 		Role: invite.Role, Federation: doc.Name, Region: "a", Document: doc.Digest(),
 		Secret: fsmtest.Key("invitation " + invite.Name).Seed(),
 	}
@@ -57,14 +56,14 @@ func (w *World) inviteNode(t *testing.T, invite grant.Invite) join.Config {
 
 	invite.Key = line.Key().Public()
 	w.operateAccess(t, action.AccessInvite, invite.Data(doc, "a"))
-	return join.Config{
+	return setup.JoinConfig{
 		Line: line, Addresses: line.Addresses, Log: slog.New(slog.DiscardHandler),
 		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.net.NewHost(p2p.HostKey(cfg.Key)) },
 	}
 }
 
 // through returns the options with a line that has other addresses.
-func through(addresses []string, cfg join.Config) join.Config {
+func through(addresses []string, cfg setup.JoinConfig) setup.JoinConfig {
 	cfg.Line = new(*cfg.Line)
 	cfg.Line.Addresses = addresses
 	cfg.Addresses = addresses
@@ -74,7 +73,7 @@ func through(addresses []string, cfg join.Config) join.Config {
 // wantMember checks that every node of region a accepts the node of a home as a member.
 func (w *World) wantMember(t *testing.T, dir string) {
 	t.Helper()
-	made, err := home.Open(dir)
+	made, err := datadir.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -94,11 +93,11 @@ func (w *World) wantMember(t *testing.T, dir string) {
 }
 
 // wantTurnedAway checks that a new node is refused for a reason, and that it leaves no folder.
-func wantTurnedAway(t *testing.T, cfg join.Config, reason string) {
+func wantTurnedAway(t *testing.T, cfg setup.JoinConfig, reason string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "new")
-	err := join.Run(t.Context(), dir, cfg)
-	if !errors.Is(err, enroll.ErrRefused) || !strings.Contains(err.Error(), grant.Sentence(reason)) {
+	err := setup.Join(t.Context(), dir, cfg)
+	if !errors.Is(err, connect.ErrRefused) || !strings.Contains(err.Error(), grant.Sentence(reason)) {
 		t.Errorf("a new node got %v, want the refusal %s", err, reason)
 	}
 	if _, err := os.Stat(dir); err == nil {
@@ -116,7 +115,7 @@ func TestNodesRaceForAnInvitation(t *testing.T) {
 		for _, n := range nodes {
 			dir := t.TempDir()
 			racing.Go(func() {
-				if err := join.Run(t.Context(), dir, through(n.Running().Addresses(), cfg)); err == nil {
+				if err := setup.Join(t.Context(), dir, through(n.Running().Addresses(), cfg)); err == nil {
 					winners <- dir
 				} else if !strings.Contains(err.Error(), "used already") {
 					t.Errorf("through %s: %v, want success or a used invitation", n.Name(), err)
@@ -135,7 +134,7 @@ func TestNodesRaceForAnInvitation(t *testing.T) {
 			}
 		}
 		winner := <-winners
-		if err := join.Run(t.Context(), winner, cfg); err != nil {
+		if err := setup.Join(t.Context(), winner, cfg); err != nil {
 			t.Errorf("the same command while the region is down: %v", err)
 		}
 
@@ -209,7 +208,7 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 			h, err := cfg.NewHost(c)
 			return &deafHost{Host: h, lost: stop}, err
 		}
-		if err := join.Run(ctx, dir, deaf); !errors.Is(err, enroll.ErrUndecided) {
+		if err := setup.Join(ctx, dir, deaf); !errors.Is(err, connect.ErrUndecided) {
 			t.Fatalf("without an answer: %v, want it undecided", err)
 		}
 
@@ -220,7 +219,7 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 		wantTurnedAway(t, cfg, grant.ReasonInvitationUsed)
 
 		<-time.After(time.Minute)
-		if err := errors.Join(join.Run(t.Context(), dir, cfg), first.Start(t.Context())); err != nil {
+		if err := errors.Join(setup.Join(t.Context(), dir, cfg), first.Start(t.Context())); err != nil {
 			t.Fatal(err)
 		}
 		w.wantMember(t, dir)
@@ -260,13 +259,13 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 		<-time.After(time.Second)
 
 		dir := t.TempDir()
-		if err := join.Run(t.Context(), dir, through(p2p.FullAddresses(attacker), cfg)); err != nil {
+		if err := setup.Join(t.Context(), dir, through(p2p.FullAddresses(attacker), cfg)); err != nil {
 			t.Fatal(err)
 		}
 		w.wantMember(t, dir)
 
 		cfg.Line.Document[0]++
-		if err := join.Run(t.Context(), t.TempDir(), cfg); !errors.Is(err, enroll.ErrUnreachable) {
+		if err := setup.Join(t.Context(), t.TempDir(), cfg); !errors.Is(err, connect.ErrUnreachable) {
 			t.Errorf("with the line of another federation: %v, want no voter to be believed", err)
 		}
 	})
@@ -282,7 +281,7 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 
 		ctx, stop := context.WithTimeout(t.Context(), 10*time.Second)
 		defer stop()
-		if err := join.Run(ctx, dir, cfg); !errors.Is(err, context.DeadlineExceeded) {
+		if err := setup.Join(ctx, dir, cfg); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("without an operator: %v, want it to wait", err)
 		}
 
@@ -291,7 +290,7 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 			request, err = v.Grant("fourth")
 			return err
 		})
-		if err != nil || invitation.FingerprintOf(request) != shown || len(request.Addresses) == 0 {
+		if err != nil || connect.FingerprintOf(request) != shown || len(request.Addresses) == 0 {
 			t.Fatalf("the ledger has %+v, %v; want the fingerprint %s, and addresses", request, err, shown)
 		}
 
@@ -299,7 +298,7 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 			err = errors.Join(err, n.Stop())
 		}
 		joined := make(chan error, 1)
-		go func() { joined <- join.Run(t.Context(), dir, cfg) }()
+		go func() { joined <- setup.Join(t.Context(), dir, cfg) }()
 		<-time.After(20 * time.Second)
 		if err := errors.Join(err, start(w.Voters("a")), w.Await(t.Context(), "the region", w.allReady())); err != nil {
 			t.Fatal(err)

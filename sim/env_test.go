@@ -18,7 +18,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
@@ -125,12 +125,12 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	var metrics []prometheus.Collector
 	start := func(region, name, role string, keys map[string]*pci.PrivateKey, more map[string][]byte) *listening {
 		dir, env := t.TempDir(), &listening{Env: node.OSEnv()}
-		who, err := json.Marshal(home.Identity{Version: 1, Name: name, Region: region, Role: role})
+		who, err := json.Marshal(datadir.Identity{Version: 1, Name: name, Region: region, Role: role})
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		more[home.FileNode], more[home.FileDocument] = who, fed.Document.Canonical()
+		more[datadir.FileNode], more[datadir.FileDocument] = who, fed.Document.Canonical()
 		for file, key := range keys {
 			err = errors.Join(err, key.Save(filepath.Join(dir, file)))
 		}
@@ -158,18 +158,18 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	var ofVoter *listening
 	for _, region := range []string{"a", "b"} {
 		keys := map[string]*pci.PrivateKey{
-			home.FileNodeKey:   fed.Nodes[region][0],
-			home.FileLogKey:    fed.LogKeys[region],
-			home.FileCosignKey: fed.Cosign[region],
+			datadir.FileNodeKey:   fed.Nodes[region][0],
+			datadir.FileLogKey:    fed.LogKeys[region],
+			datadir.FileCosignKey: fed.Cosign[region],
 		}
-		g := start(region, region+"-1", home.RoleVoter, keys, map[string][]byte{home.FileBootstrap: nil})
+		g := start(region, region+"-1", datadir.RoleVoter, keys, map[string][]byte{datadir.FileBootstrap: nil})
 		if region == "a" {
 			ofVoter = g
 		}
 	}
 
 	key := fsmtest.Key("member")
-	ofMember := start("a", "m", home.RoleMember, map[string]*pci.PrivateKey{home.FileNodeKey: key}, map[string][]byte{})
+	ofMember := start("a", "m", datadir.RoleMember, map[string]*pci.PrivateKey{datadir.FileNodeKey: key}, map[string][]byte{})
 	return func() map[string][]string {
 		return map[string][]string{
 			"voter":   ownProtocols(ofVoter.host.Mux().Protocols()),

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // collusionMax is how long each certificate of the colluding regions may take.

@@ -14,7 +14,7 @@ import (
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/internal/periodic"

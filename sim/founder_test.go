@@ -12,19 +12,19 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	snapshots "github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // addRegions adds regions one by one, as the guide does.

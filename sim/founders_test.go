@@ -11,13 +11,13 @@ import (
 
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/discover"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // grown is a world in which region a has grown from one voter to three. It also has a member.
@@ -138,7 +138,7 @@ func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
 
 		other := g.Voters("b")[0]
 		noError(t, other.Stop())
-		mirror := filepath.Join(other.dir, home.MirrorFolder(g.Fed.Document, "a"))
+		mirror := filepath.Join(other.dir, datadir.MirrorFolder(g.Fed.Document, "a"))
 		if other.disk.states[mirror] == nil {
 			t.Fatal("there is no mirror to lose")
 		}
@@ -251,7 +251,7 @@ func TestUnchangedVotersNeedNoHistory(t *testing.T) {
 	bubble(t, func(c *Config) { c.Regions, c.Members = 2, 1 }, func(t *testing.T, w *World) {
 		w.allAttest(t)
 		for _, n := range w.All() {
-			if _, err := os.Stat(filepath.Join(n.dir, home.FileVoters)); err == nil {
+			if _, err := os.Stat(filepath.Join(n.dir, datadir.FileVoters)); err == nil {
 				t.Errorf("%s has read a history, although no voter has changed", n.Name())
 			}
 		}

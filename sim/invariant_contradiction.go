@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // contradiction checks that no two certificates of a region contradict each other. If they have the same size, their

@@ -5,8 +5,8 @@ import (
 	"math"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // equality checks that the Gini coefficient of each resource is within its limit after each epoch of a market. It also

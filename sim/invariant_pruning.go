@@ -3,7 +3,7 @@ package sim
 import (
 	"maps"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/sdk/wire"

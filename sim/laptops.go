@@ -14,15 +14,16 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 
-	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/node/discover"
-	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/outbox"
-	laptopsettings "github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -65,7 +66,7 @@ func (r *run) runLaptops(ctx context.Context) error {
 		proofs = append(proofs, world.register(laptops.region, agents[i]).Canonical())
 	}
 
-	for batch := range slices.Chunk(proofs, client.BatchLinesMax) {
+	for batch := range slices.Chunk(proofs, wire.BatchLinesMax) {
 		if _, err := world.Voters(laptops.region)[0].Running().Submit(ctx, batch); err != nil {
 			return fmt.Errorf("register the laptops: %w", err)
 		}
@@ -158,7 +159,7 @@ func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool
 	defer cancel()
 
 	finder.Go(func() { voters.Run(ctx, func([]byte) error { return nil }, w.cfg.Logger) })
-	link := &http.Client{Transport: login.NewLink(h, f.region, voters)}
+	link := &http.Client{Transport: connect.NewLink(h, f.region, voters)}
 	connect := func(cfg client.Config) (*client.Client, error) {
 		cfg.URLs = []string{"http://" + f.region}
 		cfg.HTTPClient = link
@@ -166,7 +167,7 @@ func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool
 	}
 
 	l := &laptop{fleet: f, agent: agent, refresh: f.began, read: f.began}
-	if l.reader, err = connect(laptopsettings.RefreshConfig()); err != nil {
+	if l.reader, err = connect(settings.RefreshConfig()); err != nil {
 		return err
 	}
 	if l.writer, err = connect(outbox.SubmitConfig(1)); err != nil {
@@ -211,7 +212,7 @@ func (l *laptop) record(ctx context.Context, at time.Time, took *[]time.Duration
 		}
 
 		if !time.Now().Before(nextSubmit) {
-			var results []client.ProofResult
+			var results []wire.ProofResult
 			results, err = l.writer.SubmitAll(ctx, [][]byte{proof})
 			if err == nil && results[0].Problem != nil {
 				err = results[0].Problem

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -68,8 +68,8 @@ func (w *World) readmitAWithoutE(t *testing.T, keeps federation.Kept) (decision 
 	w.documentsMu.Lock()
 	w.documents[next.Version], w.Fed.Document = next, next
 	w.documentsMu.Unlock()
-	w.Fed.LogKeys["a"] = fsmtest.Key(w.cfg.keyLabel("a-" + home.FileLogKey + "-3"))
-	w.Fed.Cosign["a"] = fsmtest.Key(w.cfg.keyLabel("a-" + home.FileCosignKey + "-3"))
+	w.Fed.LogKeys["a"] = fsmtest.Key(w.cfg.keyLabel("a-" + datadir.FileLogKey + "-3"))
+	w.Fed.Cosign["a"] = fsmtest.Key(w.cfg.keyLabel("a-" + datadir.FileCosignKey + "-3"))
 
 	<-time.After(time.Minute)
 	noError(t, w.Leader("b").read(func(v *fsm.View) (err error) {

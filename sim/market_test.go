@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 )
 

@@ -10,14 +10,14 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/report"
 )
 

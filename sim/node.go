@@ -16,20 +16,20 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -175,24 +175,24 @@ type nodeEnv struct {
 
 var _ node.Env = (*nodeEnv)(nil)
 
-func (g *nodeEnv) OpenHome(dir string) (*home.Home, error) {
+func (g *nodeEnv) OpenHome(dir string) (*datadir.Home, error) {
 	n := g.node
 	w := g.node.world
 	document := n.document
-	if text, err := os.ReadFile(filepath.Join(dir, home.FileDocument)); err == nil { //nolint:gosec // a later version, in this world's folder
+	if text, err := os.ReadFile(filepath.Join(dir, datadir.FileDocument)); err == nil { //nolint:gosec // a later version, in this world's folder
 		if document, err = federation.Parse(text); err != nil {
 			return nil, err
 		}
 	}
 
-	h := &home.Home{
+	h := &datadir.Home{
 		Dir:      dir,
-		Identity: home.Identity{Version: 1, Name: n.Name(), Region: n.Region, Role: home.RoleMember},
+		Identity: datadir.Identity{Version: 1, Name: n.Name(), Region: n.Region, Role: datadir.RoleMember},
 		NodeKey:  n.key,
 		Document: document,
 	}
 	if n.Votes && !n.replaced {
-		h.Identity.Role = home.RoleVoter
+		h.Identity.Role = datadir.RoleVoter
 		h.Keys = voters.RegionKeys{Log: w.Fed.LogKeys[n.Region], Cosign: w.Fed.Cosign[n.Region]}
 	}
 	return h, nil
@@ -229,9 +229,9 @@ func (g *nodeEnv) OpenStore(dir string, _ pebblestore.Options) (store.Store, err
 	return g.mount.open(dir)
 }
 
-func (g *nodeEnv) RemoveStore(dir string) error { return g.mount.remove(dir) }
-func (g *nodeEnv) Wall() time.Time              { return time.Now().Add(g.node.machine.clockOffset()) }
-func (g *nodeEnv) BookPath(*home.Home) string   { return "" }
+func (g *nodeEnv) RemoveStore(dir string) error  { return g.mount.remove(dir) }
+func (g *nodeEnv) Wall() time.Time               { return time.Now().Add(g.node.machine.clockOffset()) }
+func (g *nodeEnv) BookPath(*datadir.Home) string { return "" }
 
 // read calls fn with the state of a running node, if it has one.
 func (n *Node) read(fn func(*fsm.View) error) error {
@@ -266,7 +266,7 @@ func (n *Node) bootstrap() error {
 	if !n.Votes {
 		return nil
 	}
-	return os.WriteFile(filepath.Join(n.dir, home.FileBootstrap), nil, 0o600)
+	return os.WriteFile(filepath.Join(n.dir, datadir.FileBootstrap), nil, 0o600)
 }
 
 var errNotRunning = errors.New("sim: the node is not running")

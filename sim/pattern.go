@@ -9,10 +9,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sim/report"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/pattern"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func (l *linked) elevate(name string) {
@@ -26,7 +26,7 @@ func (l *linked) lists(want ...string) {
 	slices.Sort(want)
 	for _, n := range l.All() {
 		for began, c := time.Now(), l.reader(n); ; <-time.After(time.Second) {
-			page, err := c.Patterns(l.t.Context(), client.PatternFilter{}, 0, 100)
+			page, err := c.Patterns(l.t.Context(), wire.PatternFilter{}, 0, 100)
 			l.must(err)
 			var got []string
 			for _, p := range page.Patterns {

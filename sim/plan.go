@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Limits and defaults of a plan.

@@ -8,12 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -81,12 +81,12 @@ func (w *World) startRegion(ctx context.Context, name string) error {
 // renewKeys gives a region new keys in the next document, and writes them into the data directories of some voters.
 func (w *World) renewKeys(next *federation.Document, name string, voters []*Node) error {
 	var public []federation.Key
-	for _, file := range []string{home.FileLogKey, home.FileCosignKey} {
+	for _, file := range []string{datadir.FileLogKey, datadir.FileCosignKey} {
 		key := fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, file, next.Version)))
 		public = append(public, key.Public())
 
 		for _, n := range voters {
-			err := key.Save(filepath.Join(n.dir, home.KeyFile(file, next.Version)))
+			err := key.Save(filepath.Join(n.dir, datadir.KeyFile(file, next.Version)))
 			if err != nil && !errors.Is(err, fs.ErrExist) {
 				return err
 			}

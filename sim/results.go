@@ -9,9 +9,9 @@ import (
 	"sort"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -43,7 +43,7 @@ func (r *run) report() *report.Report {
 		Broken:         r.broken,
 		Findings:       r.findings,
 		Faults:         r.faults,
-		Settings:       settings(r.plan),
+		Settings:       planSettings(r.plan),
 		Timeline:       r.moments,
 		Events:         r.events,
 		Invariants:     r.invariants(),
@@ -418,8 +418,8 @@ func (r *run) invariants() (list []report.Invariant) {
 	return list
 }
 
-// settings lists how the run differs from a node started by `bizra node`.
-func settings(plan Plan) (list []report.Setting) {
+// planSettings lists how the run differs from a node started by `bizra node`.
+func planSettings(plan Plan) (list []report.Setting) {
 	add := func(name, simulated, def, why string) {
 		list = append(list, report.Setting{Name: name, Simulated: simulated, Default: def, Why: why})
 	}

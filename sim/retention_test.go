@@ -13,13 +13,13 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -140,11 +140,11 @@ func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
 				// As if the node had been killed between saving the document and moving the mirror.
 				waiting := w.Nodes("b")[0]
 				noError(t, waiting.Stop())
-				stores, err := filepath.Glob(filepath.Join(waiting.dir, home.FolderSetAside, "d@*"))
+				stores, err := filepath.Glob(filepath.Join(waiting.dir, datadir.FolderSetAside, "d@*"))
 				if err != nil || len(stores) != 1 {
 					t.Fatalf("the directory has the stores %q (%v), want one", stores, err)
 				}
-				noError(t, os.Rename(stores[0], filepath.Join(waiting.dir, home.FolderMirrors, "d.mirror")))
+				noError(t, os.Rename(stores[0], filepath.Join(waiting.dir, datadir.FolderMirrors, "d.mirror")))
 				noError(t, waiting.Start(t.Context()))
 				w.quiet(t, 90*time.Second)
 
@@ -176,7 +176,7 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 
 		// The simulator's stores take no space, so this one gets a file that does not compress.
-		old := filepath.Join(voter.dir, home.FolderSetAside, "a@old")
+		old := filepath.Join(voter.dir, datadir.FolderSetAside, "a@old")
 		noError(t, os.MkdirAll(old, 0o700))
 		noError(t, os.WriteFile(filepath.Join(old, receivedFile), randomBytes(2*smallBytes), 0o600))
 

@@ -11,14 +11,14 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -110,7 +110,7 @@ func (g gatekeeper) caller(key *pci.PrivateKey) caller {
 	for _, n := range g.w.runningIn("a") {
 		g.must(h.Connect(g.t.Context(), peer.AddrInfo{ID: n.ID, Addrs: n.host.Addrs()}))
 	}
-	streams := login.OverStreams(h)
+	streams := connect.OverStreams(h)
 	streams.DisableKeepAlives = true
 	return caller{streams: streams}
 }

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // prefix identifies the first entries of a ledger.

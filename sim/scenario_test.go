@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/report"
 	"github.com/bizra/bizra/test/kit/check"
 )

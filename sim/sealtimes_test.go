@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
+	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // A commit counts as a round trip to the nearest majority of the region's own voters.

@@ -7,11 +7,12 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/submit"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // session returns a session that can take its next step. It begins a new one if all others wait for an answer.
@@ -154,7 +155,7 @@ func (s *agentSession) step(to session.State) (what purpose, data map[string]any
 
 // take settles the pending steps. For each, it reports whether it failed only because an earlier one did.
 func (s *agentSession) take(outcomes []submit.Decided) (follows []bool) {
-	results := make([]client.ProofResult, len(outcomes))
+	results := make([]wire.ProofResult, len(outcomes))
 	for i := range outcomes {
 		results[i] = resultOf(&outcomes[i])
 	}
@@ -174,12 +175,12 @@ func (s *agentSession) take(outcomes []submit.Decided) (follows []bool) {
 }
 
 // resultOf returns what a chain needs of an outcome, as the HTTP interface would give it.
-func resultOf(o *submit.Decided) client.ProofResult {
+func resultOf(o *submit.Decided) wire.ProofResult {
 	if o.Reject != nil {
-		return client.ProofResult{Problem: &client.Problem{Code: &o.Reject.Code}}
+		return wire.ProofResult{Problem: &wire.Problem{Code: &o.Reject.Code}}
 	}
 
-	r := &client.Receipt{
+	r := &wire.Receipt{
 		Digest:  hex.EncodeToString(o.Receipt.Digest[:]),
 		Code:    o.Receipt.Code,
 		Reason:  o.Receipt.Reason,
@@ -188,5 +189,5 @@ func resultOf(o *submit.Decided) client.ProofResult {
 	if o.Receipt.HasEntry {
 		r.Index = &o.Receipt.Index
 	}
-	return client.ProofResult{Receipt: r}
+	return wire.ProofResult{Receipt: r}
 }

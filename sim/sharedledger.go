@@ -15,9 +15,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // snapshotsMax is how many recent snapshots of a ledger are kept although no copy uses them.

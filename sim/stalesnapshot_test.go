@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	snapshots "github.com/bizra/bizra/fsm/snapshot"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -308,7 +308,7 @@ func (w *World) wantMirrorsOfASetAside(t *testing.T, regions ...string) {
 // wantSnapshotOfAUnder checks which version of the document the latest snapshot of a's voter names.
 func (w *World) wantSnapshotOfAUnder(t *testing.T, version int64) {
 	t.Helper()
-	state := filepath.Join(w.Nodes("a")[0].dir, home.FolderState)
+	state := filepath.Join(w.Nodes("a")[0].dir, datadir.FolderState)
 	list, err := snapshots.NewFolder(snapshots.DirOf(state)).List()
 	noError(t, err)
 	if len(list) == 0 || list[len(list)-1].Document != version {

@@ -14,14 +14,14 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // ScenarioTwins is the name of the scenario that runs schedules with [RunTwins]. It has no file.

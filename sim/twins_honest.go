@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // This file has the steps that happen to the honest regions while the liars lie.

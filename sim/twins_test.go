@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // TestKeptSchedules runs the attacks that once succeeded, and those that must raise an alarm. Add a line for each

@@ -8,7 +8,8 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // upgrade restarts a node with a program that knows one more state version, in which sessions cannot be branched.
@@ -61,7 +62,7 @@ func (w *World) uses(region string, version int64) bool {
 	})
 }
 
-func (w *World) versionStatus(t *testing.T, n *Node) client.StateVersionStatus {
+func (w *World) versionStatus(t *testing.T, n *Node) outcome.StateVersionStatus {
 	t.Helper()
 	s, err := n.Running().Status()
 	if err != nil {
@@ -137,7 +138,7 @@ func (w *World) lateRegion(t *testing.T, late, of string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		at := slices.IndexFunc(s.Regions, func(r client.RegionStatus) bool { return r.Region == of })
+		at := slices.IndexFunc(s.Regions, func(r wire.RegionStatus) bool { return r.Region == of })
 		if r := s.Regions[at]; r.Blamed != "" || r.Diverged != "" || r.Refusal != "" || !strings.Contains(r.Refused, "install bizra sim or newer") {
 			t.Errorf("%s says of region %s: %+v", n.Name(), of, r)
 		}

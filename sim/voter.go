@@ -10,10 +10,10 @@ import (
 
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // sealed is the part of a ledger between two seals.

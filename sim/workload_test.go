@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/report"
 )
 

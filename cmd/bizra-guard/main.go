@@ -13,10 +13,9 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/bizra/bizra/service/attach"
-	"github.com/bizra/bizra/service/hook"
-	"github.com/bizra/bizra/service/hook/relay"
-	"github.com/bizra/bizra/service/lines"
+	"github.com/bizra/bizra/agent/hook"
+	"github.com/bizra/bizra/agent/hook/relay"
+	"github.com/bizra/bizra/agent/sidecar"
 )
 
 const usage = `usage: bizra-guard [--local | hook]
@@ -28,9 +27,9 @@ func main() { os.Exit(run(os.Args[1:])) }
 func run(args []string) int {
 	switch {
 	case len(args) == 0:
-		return serveLines(attach.Options{})
+		return serveLines(sidecar.Options{})
 	case len(args) == 1 && args[0] == "--local":
-		return serveLines(attach.Options{Local: true})
+		return serveLines(sidecar.Options{Local: true})
 	case args[0] == "hook":
 		return judgeEvent(args[1:])
 	default:
@@ -39,8 +38,8 @@ func run(args []string) int {
 	}
 }
 
-func serveLines(opts attach.Options) int {
-	if err := lines.Run(context.Background(), opts); err != nil {
+func serveLines(opts sidecar.Options) int {
+	if err := sidecar.Run(context.Background(), opts); err != nil {
 		fmt.Fprintln(os.Stderr, "bizra:", err)
 		return 1
 	}

@@ -14,8 +14,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/internal/userhome"
-	"github.com/bizra/bizra/service/hook/relay"
 )
 
 func main() { os.Exit(run(os.Args[1:], os.Stdin, os.Stdout, os.Stderr)) }

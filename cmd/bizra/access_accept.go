@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -242,7 +242,7 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Gr
 		return err
 	}
 
-	who := fmt.Sprintf("%s (%s)", invitation.FingerprintOf(keys), visible(newcomer.Name+claimedHost(newcomer)))
+	who := fmt.Sprintf("%s (%s)", connect.FingerprintOf(keys), visible(newcomer.Name+claimedHost(newcomer)))
 	question := fmt.Sprintf("Accept %s as %s?", who, newcomer.Role)
 	switch {
 	case newcomer.State == string(grant.Orphaned):
@@ -330,8 +330,8 @@ func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operato
 		return err
 	}
 
-	voters := slices.DeleteFunc(status.Voters, func(v client.VoterStatus) bool {
-		return v.Suffrage != client.RoleVoter
+	voters := slices.DeleteFunc(status.Voters, func(v wire.VoterStatus) bool {
+		return v.Suffrage != wire.RoleVoter
 	})
 	return show(cmd, map[string]any{"voters": voters}, func(w io.Writer) {
 		for _, p := range promotions {

@@ -7,22 +7,22 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/founding"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // acceptRegions asks about all requests first, and then adds one region after another.
 func (opts *acceptOptions) acceptRegions(cmd *cobra.Command, operator *operate.Operator, requests ...wire.Grant) error {
-	acceptor := &founding.Acceptor{
+	acceptor := &setup.Acceptor{
 		Operator: operator,
 		Replace:  opts.replace,
 		Reach:    p2p.Reach,
 		Note:     noter(cmd),
-		Proposed: func(p founding.Proposal) { showProposed(cmd, p) },
+		Proposed: func(p setup.Proposal) { showProposed(cmd, p) },
 	}
 	if err := opts.confirmRegions(cmd, acceptor, requests); err != nil {
 		return err
@@ -46,7 +46,7 @@ func (opts *acceptOptions) acceptRegions(cmd *cobra.Command, operator *operate.O
 }
 
 func (opts *acceptOptions) confirmRegions(
-	cmd *cobra.Command, acceptor *founding.Acceptor, requests []wire.Grant,
+	cmd *cobra.Command, acceptor *setup.Acceptor, requests []wire.Grant,
 ) error {
 	was, _, err := operate.InForce(cmd.Context(), acceptor.Operator.Client)
 	if err != nil {
@@ -88,7 +88,7 @@ func (opts *acceptOptions) explainUnaccepted(cmd *cobra.Command, err error, rema
 	return err
 }
 
-func showProposed(cmd *cobra.Command, p founding.Proposal) {
+func showProposed(cmd *cobra.Command, p setup.Proposal) {
 	who := "each"
 	if p.Needed < len(p.Others) {
 		who = fmt.Sprint(p.Needed)

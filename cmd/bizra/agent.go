@@ -9,12 +9,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/rulebook"
 )
 
 func newAgentCommand() *cobra.Command {
@@ -308,8 +309,8 @@ func (opts *agentListOptions) run(cmd *cobra.Command, args []string) error {
 	return opts.withCalls(opts.countCalls)(cmd, args)
 }
 
-func (opts *agentListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*client.Agents, error) {
-	all := &client.Agents{Agents: []client.Agent{}}
+func (opts *agentListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Agents, error) {
+	all := &wire.Agents{Agents: []wire.Agent{}}
 	err := eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
 		page, err := region.Agents(cmd.Context(), after, limit)
 		all.Agents = append(all.Agents, page.Agents...)
@@ -319,7 +320,7 @@ func (opts *agentListOptions) read(cmd *cobra.Command, region *client.Client, _ 
 	return all, err
 }
 
-func printAgents(w io.Writer, all *client.Agents) {
+func printAgents(w io.Writer, all *wire.Agents) {
 	fmt.Fprintln(w, "AGENT\tTYPE\tOWNER\tREGISTERED\tREVOKED\tPUBLIC KEY\tATTENDED\tTEAMS")
 	for _, a := range all.Agents {
 		attended := "no"
@@ -347,18 +348,18 @@ For the name that replicas share, it shows one of them, if possible one that has
 	})
 }
 
-func readAgent(cmd *cobra.Command, region *client.Client, args []string) (*client.AgentRecord, error) {
+func readAgent(cmd *cobra.Command, region *client.Client, args []string) (*wire.AgentRecord, error) {
 	name := args[0]
 	record, err := region.Agent(cmd.Context(), name)
-	if !errors.Is(err, client.ErrNotFound) {
+	if !errors.Is(err, wire.ErrNotFound) {
 		return record, err
 	}
 
-	agents, err := rulebook.Agents(cmd.Context(), region)
+	agents, err := lint.Agents(cmd.Context(), region)
 	if err != nil {
 		return nil, fmt.Errorf("the region has no agent %q, and did not list its replicas: %w", name, err)
 	}
-	replica := rulebook.FindAgent(agents, name)
+	replica := lint.FindAgent(agents, name)
 	if replica == nil {
 		return nil, fmt.Errorf("the region has no agent %q: `bizra agent list` shows the registered agents", name)
 	}
@@ -367,7 +368,7 @@ func readAgent(cmd *cobra.Command, region *client.Client, args []string) (*clien
 	return region.Agent(cmd.Context(), replica.Agent)
 }
 
-func printAgent(w io.Writer, agent *client.AgentRecord) {
+func printAgent(w io.Writer, agent *wire.AgentRecord) {
 	owner := "of " + agent.Owner
 	if agent.SelfRegistered {
 		owner = "with no owner: it registered itself"
@@ -418,7 +419,7 @@ func printAgent(w io.Writer, agent *client.AgentRecord) {
 }
 
 // printGaps prints a line for each range of records that the region has not received from a machine.
-func printGaps(w io.Writer, machine *client.Numbering) {
+func printGaps(w io.Writer, machine *wire.Numbering) {
 	for _, gap := range machine.Gaps {
 		since := describe.LogTime(gap.Since.String())
 		fmt.Fprintf(w, "GAP\t%s on machine %s: %s, since %s\n",
@@ -426,7 +427,7 @@ func printGaps(w io.Writer, machine *client.Numbering) {
 	}
 }
 
-func revoked(a *client.Agent) string {
+func revoked(a *wire.Agent) string {
 	if a.Revoked == 0 && a.Inactive {
 		return "its access has ended"
 	}
@@ -436,7 +437,7 @@ func revoked(a *client.Agent) string {
 	return describe.LogTime(a.Revoked.String())
 }
 
-func quotaText(q client.Quota) string {
+func quotaText(q wire.Quota) string {
 	const mebibyte = 1 << 20
 	return fmt.Sprintf("%d of %d proofs and %.1f of %.4g MiB",
 		q.Proofs, q.ProofsMax, float64(q.Bytes)/mebibyte, float64(q.BytesMax)/mebibyte)

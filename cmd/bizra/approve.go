@@ -12,18 +12,18 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/approval"
-	"github.com/bizra/bizra/service/calllog"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/localapi"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/store"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 const (
@@ -32,7 +32,7 @@ const (
 )
 
 // listWaiting prints the calls that wait. If only some desks answer, it prints theirs and a note.
-func listWaiting(cmd *cobra.Command, desks approver.Desks) error {
+func listWaiting(cmd *cobra.Command, desks operate.Desks) error {
 	list, err := desks.Waiting(cmd.Context())
 	calls := list.Calls
 	switch {
@@ -80,7 +80,7 @@ func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor, _ []string)
 	})
 }
 
-func stateOf(call *approver.Call) string {
+func stateOf(call *operate.Call) string {
 	until := call.Until.Time().Local()
 	switch {
 	case call.Approved() && call.Once:
@@ -99,7 +99,7 @@ func stateOf(call *approver.Call) string {
 	return "waiting"
 }
 
-func ageOf(call *approver.Call) string {
+func ageOf(call *operate.Call) string {
 	age := max(time.Since(call.Asked.Time()), 0)
 	if age >= time.Hour {
 		return fmt.Sprintf("%dh", int(age.Hours()))
@@ -162,18 +162,18 @@ private key an SSH agent holds; add that with "ssh-add -c", so that the SSH agen
 	return cmd
 }
 
-func (opts *approveOptions) decision() approver.Decision {
+func (opts *approveOptions) decision() operate.Decision {
 	switch {
 	case opts.deny:
-		return approver.Decision{Step: approver.Deny, Reason: opts.reason}
+		return operate.Decision{Step: operate.Deny, Reason: opts.reason}
 	case opts.end:
-		return approver.Decision{Step: approver.End}
+		return operate.Decision{Step: operate.End}
 	case opts.always:
-		return approver.Decision{Step: approver.Always}
+		return operate.Decision{Step: operate.Always}
 	case opts.validFor > 0:
-		return approver.Decision{Step: approver.For, For: opts.validFor}
+		return operate.Decision{Step: operate.For, For: opts.validFor}
 	default:
-		return approver.Decision{Step: approver.Once}
+		return operate.Decision{Step: operate.Once}
 	}
 }
 
@@ -202,7 +202,7 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 		return opts.decide(cmd, desk, call)
 	case opts.end:
 		return withHome(endStanding)(cmd, args)
-	case opts.always && errors.Is(err, approver.ErrNotWaiting):
+	case opts.always && errors.Is(err, operate.ErrNotWaiting):
 		return withHome(opts.approveRule)(cmd, args)
 	default:
 		return withAdviceOnID(err, args)
@@ -211,7 +211,7 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 
 // waitingID returns the id under which an attempt of this machine's `bizra log` waits. Any other id stays as it is.
 func waitingID(id string) string {
-	gov, err := userdir.OpenGovernor()
+	gov, err := govern.OpenDefault()
 	if err != nil || len(id) >= wire.ShortIDDigits {
 		return id
 	}
@@ -225,7 +225,7 @@ func waitingID(id string) string {
 
 // withAdviceOnID says where else to look for an id under which no call waits.
 func withAdviceOnID(err error, args []string) error {
-	notWaiting := errors.Is(err, approver.ErrNotWaiting)
+	notWaiting := errors.Is(err, operate.ErrNotWaiting)
 	if len(args) == 0 || (!notWaiting && !errors.Is(err, userdir.ErrNotSetUp)) {
 		return err
 	}
@@ -243,7 +243,7 @@ func withAdviceOnID(err error, args []string) error {
 }
 
 // decide shows a call, and signs the decision of the options.
-func (opts *approveOptions) decide(cmd *cobra.Command, desk *approver.Desk, call *approver.Call) (err error) {
+func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Desk, call *operate.Call) (err error) {
 	ctx := cmd.Context()
 	decision := opts.decision()
 	ask := sync.OnceValues(opts.passphraseFor(desk))
@@ -251,7 +251,7 @@ func (opts *approveOptions) decide(cmd *cobra.Command, desk *approver.Desk, call
 	wasHidden := call.Hidden && !opts.end
 	if wasHidden {
 		remark(cmd, "The region shows the arguments only to your key. Opening it decides nothing yet.")
-		if err := desk.Decide(ctx, call, approver.Decision{Step: approver.Reveal}, ask); err != nil {
+		if err := desk.Decide(ctx, call, operate.Decision{Step: operate.Reveal}, ask); err != nil {
 			return err
 		}
 		if call, err = desk.Find(ctx, call.Ref()); err != nil {
@@ -276,17 +276,17 @@ func (opts *approveOptions) decide(cmd *cobra.Command, desk *approver.Desk, call
 }
 
 // present shows what a person is about to sign. Typing the passphrase is their consent, unless they did that before.
-func present(cmd *cobra.Command, call *approver.Call, step approver.Step, keyIsOpen bool) error {
-	if err := call.Check(step); err != nil || step == approver.End {
+func present(cmd *cobra.Command, call *operate.Call, step operate.Step, keyIsOpen bool) error {
+	if err := call.Check(step); err != nil || step == operate.End {
 		return err
 	}
 	if err := describeWaiting(cmd.ErrOrStderr(), call); err != nil {
 		return err
 	}
-	if step == approver.Always {
+	if step == operate.Always {
 		describeStanding(cmd.ErrOrStderr(), call.Project, call.Rules[0], call.Message)
 	}
-	if !keyIsOpen || step == approver.Deny {
+	if !keyIsOpen || step == operate.Deny {
 		return nil
 	}
 
@@ -297,7 +297,7 @@ func present(cmd *cobra.Command, call *approver.Call, step approver.Step, keyIsO
 	return err
 }
 
-func showDecided(cmd *cobra.Command, call *approver.Call, decision approver.Decision) error {
+func showDecided(cmd *cobra.Command, call *operate.Call, decision operate.Decision) error {
 	what := call.Summary
 	if call.Local && call.Folder != "" {
 		what += " in " + call.Folder
@@ -306,14 +306,14 @@ func showDecided(cmd *cobra.Command, call *approver.Call, decision approver.Deci
 
 	result := map[string]any{"id": call.ID, "call": call.Call, "decision": decision.Step}
 	switch decision.Step {
-	case approver.Deny:
+	case operate.Deny:
 		return showf(cmd, result, "denied: %s\nFor a day, the same call is denied without a question.\n", what)
-	case approver.End:
+	case operate.End:
 		return showf(cmd, result, "ended: %s\nIf the agent repeats the call, it waits again.\n", what)
-	case approver.Always:
+	case operate.Always:
 		return showf(cmd, result, "approved always: %s in %s\n`bizra approve --always` says how to end that.\n",
 			call.Rules[0], visible(format.Tilde(call.Project)))
-	case approver.For:
+	case operate.For:
 		until := time.Now().Add(decision.For).Format("Jan 2 15:04")
 		return showf(cmd, result, "approved until %s: %s\nThe agent can repeat the call now.\n", until, what)
 	default:
@@ -366,7 +366,7 @@ var blankLines = regexp.MustCompile(`\n(\s*\n){2,}`)
 // describeWaiting shows a call to the person who approves it. It shows the whole input, because the end of a command
 // matters as much as its beginning. An agent's text can neither imitate nor hide the important parts: the first column
 // has only labels of this program, and the effects and the rule come last.
-func describeWaiting(out io.Writer, call *approver.Call) error {
+func describeWaiting(out io.Writer, call *operate.Call) error {
 	width := max(cmp.Or(terminalWidth(out), widthUnknown)-labelWidth, narrowest)
 	var page strings.Builder
 	lines := 0
@@ -411,7 +411,7 @@ func describeWaiting(out io.Writer, call *approver.Call) error {
 }
 
 // describeTerms adds the rows that the region knows.
-func describeTerms(call *approver.Call, row func(label, text string)) {
+func describeTerms(call *operate.Call, row func(label, text string)) {
 	for _, amount := range call.Counted() {
 		row("counts", amount.Name+": "+amount.Text)
 	}

@@ -6,12 +6,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/localapi"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/sdk/go/operate"
 )
 
 // deskOptions say where `bizra approve` and `bizra ui` find the calls that wait, and which key decides about them.
@@ -33,10 +33,10 @@ func (opts *deskOptions) addDeskFlags(cmd *cobra.Command) {
 
 // desks returns the desk of this machine and that of the login or node, as far as they exist. Unlike other commands,
 // this one keeps both: the `bizra approve ID` that an agent asks for must work whichever login is current.
-func (opts *deskOptions) desks(cmd *cobra.Command) (desks approver.Desks, _ error) {
+func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Desks, _ error) {
 	wantsRegion := opts.wantsRegion()
 	if opts.nodeOption() == "" || !wantsRegion {
-		switch gov, err := userdir.OpenGovernor(); {
+		switch gov, err := govern.OpenDefault(); {
 		case err == nil:
 			desks = append(desks, opts.homeDesk(gov))
 		case !wantsRegion || !errors.Is(err, userdir.ErrNotSetUp):
@@ -55,13 +55,13 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks approver.Desks, _ erro
 	return append(desks, desk), err
 }
 
-func (opts *deskOptions) homeDesk(gov *govern.Governor) *approver.Desk {
+func (opts *deskOptions) homeDesk(gov *govern.Governor) *operate.Desk {
 	opts.homeKey = cmp.Or(opts.keyFile, gov.ApproverPath())
 	return localapi.HomeDesk(gov, opts.homeKey, userAgent())
 }
 
 // regionDesk returns the desk for a login or a node. Without a key, it only lists.
-func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (*approver.Desk, error) {
+func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (*operate.Desk, error) {
 	mine, err := loginOf(cmd)
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (
 	return desk, err
 }
 
-func (opts *deskOptions) passphraseFor(desk *approver.Desk) approver.Passphrase {
+func (opts *deskOptions) passphraseFor(desk *operate.Desk) operate.Passphrase {
 	switch {
 	case desk.Machine != nil:
 		return passphraseOf(opts.homeKey)

@@ -5,12 +5,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/approver"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/service/calllog"
 )
 
 // TestApprovalShowsTheWholeCall tries to hide a command, or to imitate the program's own text.
@@ -50,7 +49,7 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 		}
 
 		var out strings.Builder
-		w := &approver.Call{Local: true, Folder: "/srv/\x1b[8mshop", Input: approver.Arguments(input), Request: wire.Request{
+		w := &operate.Call{Local: true, Folder: "/srv/\x1b[8mshop", Input: operate.Arguments(input), Request: wire.Request{
 			State:   "waiting",
 			AgentID: "ada-laptop.codex",
 			Tool:    "shell",
@@ -75,7 +74,7 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 // TestLogShowsNoControlCharacters prints texts that an agent chose: a folder, a tool, a session.
 func TestLogShowsNoControlCharacters(t *testing.T) {
 	const bad = "a\x1b[8m\u202e\nb"
-	r := client.Call{
+	r := wire.Call{
 		ID:       "r",
 		Agent:    bad,
 		AgentID:  bad,

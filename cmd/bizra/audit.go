@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/recovery"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -111,7 +111,7 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 
 	bar := newProgress(cmd, "auditing", sizeUnknown, false)
 	cfg.Progress = bar.of
-	report, contents, err := offline.Audit(cmd.Context(), opts.dir, cfg)
+	report, contents, err := recovery.Audit(cmd.Context(), opts.dir, cfg)
 	bar.done()
 	return showAudit(cmd, &report, contents, cfg.Document, err)
 }

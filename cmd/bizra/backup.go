@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/bootstrap"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/recovery"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/backup"
 )
@@ -187,7 +187,7 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		trusted = append(trusted, doc)
 	}
 
-	if bootstrap.IsUnused(opts.home) {
+	if setup.IsUnused(opts.home) {
 		if err := opts.makeHomeFor(cmd, from, opts.home); err != nil {
 			return err
 		}
@@ -201,8 +201,8 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		note(cmd, "%v\nTrying again with only the entries, the documents and the newest certificate.", err)
 	}
 	bar := newProgress(cmd, "restoring", sizeUnknown, false)
-	options := offline.RestoreOptions{All: opts.all, Progress: bar.of, Damaged: onDamage}
-	report, err := offline.RestoreOrSalvage(cmd.Context(), opts.home, from, options, trusted...)
+	options := recovery.RestoreOptions{All: opts.all, Progress: bar.of, Damaged: onDamage}
+	report, err := recovery.RestoreOrSalvage(cmd.Context(), opts.home, from, options, trusted...)
 	bar.done()
 	if err != nil {
 		return err
@@ -263,5 +263,5 @@ func (opts *restoreOptions) makeHomeFor(cmd *cobra.Command, from backup.Dir, hom
 		return err
 	}
 
-	return bootstrap.NewMember(doc, operator.Public(), home)
+	return setup.NewMember(doc, operator.Public(), home)
 }

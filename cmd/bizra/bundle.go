@@ -14,14 +14,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/service/calllog"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 )
 
@@ -227,12 +228,12 @@ type waitOptions struct {
 
 // addWaitFlags adds the flags for commands that submit proofs.
 func (opts *waitOptions) addWaitFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.wait, "wait", client.FinalityCommitted,
+	cmd.Flags().StringVar(&opts.wait, "wait", wire.FinalityCommitted,
 		"what to wait for: committed (on a majority of the region's disks), attested (checked and signed by a quorum "+
 			"of the regions) or root (anchored up to the root of the tree)")
 	restrict(cmd, "wait", &opts.wait,
 		"it must be committed, attested or root",
-		oneOf(client.FinalityCommitted, client.FinalityAttested, client.FinalityRoot))
+		oneOf(wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot))
 	addWaitTimeout(cmd, &opts.timeout)
 }
 
@@ -248,7 +249,7 @@ type waiting struct {
 func (opts *waitOptions) waiting(cmd *cobra.Command, node string) *waiting {
 	return &waiting{
 		finality: opts.wait,
-		timeout:  waitTimeout(cmd, opts.timeout, opts.wait == client.FinalityRoot),
+		timeout:  waitTimeout(cmd, opts.timeout, opts.wait == wire.FinalityRoot),
 		node:     node,
 	}
 }
@@ -262,12 +263,12 @@ func waitTimeout(cmd *cobra.Command, timeout time.Duration, root bool) time.Dura
 
 // waits reports whether the command waits for more than the commit.
 func (w *waiting) waits() bool {
-	return w.finality == client.FinalityAttested || w.finality == client.FinalityRoot
+	return w.finality == wire.FinalityAttested || w.finality == wire.FinalityRoot
 }
 
 // await waits until the receipt has the wanted finality, and returns the new receipt. After the timeout, it returns the
 // last one.
-func (w *waiting) await(ctx context.Context, region *client.Client, r *client.Receipt) *client.Receipt {
+func (w *waiting) await(ctx context.Context, region *client.Client, r *wire.Receipt) *wire.Receipt {
 	if w.failed != nil || !w.waits() || r.Index == nil {
 		return r
 	}
@@ -278,7 +279,7 @@ func (w *waiting) await(ctx context.Context, region *client.Client, r *client.Re
 	later, err := region.Await(limited, r.Digest, w.finality)
 	timedOut := errors.Is(err, client.ErrNotYet) && ctx.Err() == nil
 	switch {
-	case timedOut && w.finality == client.FinalityRoot:
+	case timedOut && w.finality == wire.FinalityRoot:
 		w.failed = fmt.Errorf("not at the root within %v: %s; `bizra bundle %s%s --root` continues to wait",
 			w.timeout, whyNotAtRoot(ctx, region), r.Digest, w.node)
 	case timedOut:
@@ -363,21 +364,21 @@ func (opts *bundleOptions) earlierCall(cmd *cobra.Command, region *client.Client
 	}
 
 	index, err := lastCallBefore(cmd.Context(), region, opts.session, last.Index)
-	if err != nil && !errors.Is(err, client.ErrNotFound) {
+	if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		note(cmd, "this bundle has the session's last step, because its calls could not be read: %v", err)
 	}
 	return index, err == nil
 }
 
-// lastCallBefore returns the entry of a session's last call before another entry, or [client.ErrNotFound].
+// lastCallBefore returns the entry of a session's last call before another entry, or [wire.ErrNotFound].
 func lastCallBefore(ctx context.Context, region *client.Client, id string, before int64) (int64, error) {
 	session, err := region.Session(ctx, id)
 	if err != nil {
 		return 0, err
 	}
 
-	for end := session.Nodes; end > 0; end -= client.PageItemsDefault {
-		page, err := region.History(ctx, id, max(end-client.PageItemsDefault, 0), client.PageItemsDefault)
+	for end := session.Nodes; end > 0; end -= wire.PageItemsDefault {
+		page, err := region.History(ctx, id, max(end-wire.PageItemsDefault, 0), wire.PageItemsDefault)
 		if err != nil {
 			return 0, err
 		}
@@ -387,7 +388,7 @@ func lastCallBefore(ctx context.Context, region *client.Client, id string, befor
 			}
 		}
 	}
-	return 0, client.ErrNotFound
+	return 0, wire.ErrNotFound
 }
 
 func (opts *bundleOptions) bundleFromBackup(cmd *cobra.Command, args []string) ([]byte, error) {

@@ -7,18 +7,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/calllog"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // calls is the source of `bizra log`: the calls of this machine or of a region.
 type calls interface {
 	calllog.Source
-	Agents(ctx context.Context, q client.ActivityQuery) ([]client.AgentCalls, error)
+	Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error)
 	// Named finds a call by a name that a person typed.
-	Named(ctx context.Context, name string) (*client.Call, error)
+	Named(ctx context.Context, name string) (*wire.Call, error)
 }
 
 // openCalls connects to the node that the user named. Without one, it returns the calls of this machine.
@@ -61,7 +61,7 @@ func (opts *clientOptions) regionOf(cmd *cobra.Command, from calls) (*client.Cli
 
 // openLocalCalls returns the calls of this machine's agents.
 func openLocalCalls() (*calllog.Log, error) {
-	gov, err := userdir.OpenGovernor()
+	gov, err := govern.OpenDefault()
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func logOf(gov *govern.Governor) *calllog.Log {
 // nodeCalls are the calls of a region's agents.
 type nodeCalls struct{ *client.Calls }
 
-func (n nodeCalls) Named(ctx context.Context, name string) (*client.Call, error) {
+func (n nodeCalls) Named(ctx context.Context, name string) (*wire.Call, error) {
 	c, err := n.Get(ctx, strings.TrimPrefix(name, calllog.EntryPrefix))
 	return c, ifNotFound(err, "the region has no call %q: give the index of its entry, which `bizra log` shows", name)
 }

@@ -11,13 +11,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/rulebook"
 )
 
 type checkOptions struct {
@@ -115,7 +115,7 @@ func (opts *checkOptions) run(cmd *cobra.Command, args []string) (err error) {
 		return err
 	}
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	ruled, err := rulebook.NewRehearsal(policy, folder, own).Decide(call)
+	ruled, err := lint.NewRehearsal(policy, folder, own).Decide(call)
 	if err != nil {
 		return err
 	}

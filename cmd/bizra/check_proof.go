@@ -7,46 +7,47 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
 	"github.com/bizra/bizra/fsm/gate"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/rulebook"
-	"github.com/bizra/bizra/service/settings"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
 // shownDecision is the verdict in the output of --json.
 type shownDecision struct {
-	Passed     bool                 `json:"passed"`
-	DecidedBy  gate.DecidedBy       `json:"decided_by"`
-	Reason     string               `json:"reason,omitempty"` // why the rules refuse it
-	Ruling     *client.RuleDecision `json:"ruling,omitempty"`
-	PolicyHash string               `json:"policy_hash"`
-	HashOK     bool                 `json:"policy_hash_fits"`
-	Ihsan      gate.Threshold       `json:"ihsan_score"`
-	SNR        gate.Threshold       `json:"snr_score"`
-	Fate       *fate.Decision       `json:"fate,omitempty"`
-	Added      []effect.Effect      `json:"added,omitempty"` // effects that the region would add
-	ToPass     []string             `json:"to_pass"`
+	Passed     bool               `json:"passed"`
+	DecidedBy  gate.DecidedBy     `json:"decided_by"`
+	Reason     string             `json:"reason,omitempty"` // why the rules refuse it
+	Ruling     *wire.RuleDecision `json:"ruling,omitempty"`
+	PolicyHash string             `json:"policy_hash"`
+	HashOK     bool               `json:"policy_hash_fits"`
+	Ihsan      gate.Threshold     `json:"ihsan_score"`
+	SNR        gate.Threshold     `json:"snr_score"`
+	Fate       *fate.Decision     `json:"fate,omitempty"`
+	Added      []effect.Effect    `json:"added,omitempty"` // effects that the region would add
+	ToPass     []string           `json:"to_pass"`
 }
 
 // rulesForProof returns the constitution in --constitution, or what is in force at the node.
-func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*rulebook.InForce, error) {
+func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*lint.InForce, error) {
 	if opts.isLocal() {
 		return nil, usagef("--proof: a region judges proofs, and it does not know the rules of a %s", opts.layer())
 	}
 	if opts.constitution != "" && opts.layer() != effect.RegionLayer {
 		chosen, err := readConstitution(cmd, opts.constitution)
-		return &rulebook.InForce{Constitution: chosen, Region: &constitution.Layer{}}, err
+		return &lint.InForce{Constitution: chosen, Region: &constitution.Layer{}}, err
 	}
 
 	rules, err := opts.fetchRules(cmd)
@@ -119,9 +120,9 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 }
 
 // readProof reads a signed envelope with its attachments, or completes a payload as `bizra submit` does.
-func (opts *checkOptions) readProof(cmd *cobra.Command, rules *rulebook.InForce) (*client.Proof, gate.Claims, error) {
+func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*client.Proof, gate.Claims, error) {
 	claims := gate.Claims{Ihsan: opts.ihsan, SNR: opts.snr}
-	text, err := readBounded(cmd, opts.proof, detached.SubmissionBytesMax, "proof",
+	text, err := readBounded(cmd, opts.proof, attachment.SubmissionBytesMax, "proof",
 		"name a file with a signed envelope or a bare payload, or - for standard input")
 	if err == nil {
 		err = userfile.Misread(opts.proof, text, userfile.Proof, nil)
@@ -132,7 +133,7 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *rulebook.InForce)
 
 	if payload, err := client.ParsePayload(text); err == nil {
 		sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{})} // the proof is never submitted
-		analyzeCalls(&sender, func() (*rulebook.InForce, error) { return rules, nil })
+		analyzeCalls(&sender, func() (*lint.InForce, error) { return rules, nil })
 		proof, err := client.Complete(payload, sender, client.Context{})
 		return proof, claims, err
 	}
@@ -140,8 +141,8 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *rulebook.InForce)
 	proof := &client.Proof{Envelope: &pci.Envelope{}}
 	proof.Payload.Action, proof.Payload.Data, claims, err = gate.ParseProof(text, claims)
 	if err == nil {
-		_, proof.Texts, _ = detached.Split(text) // ParseProof has split it too
-		err = detached.Check(proof.Payload.Data, proof.Texts)
+		_, proof.Texts, _ = attachment.Split(text) // ParseProof has split it too
+		err = attachment.Check(proof.Payload.Data, proof.Texts)
 	}
 	if err != nil {
 		return nil, claims, fmt.Errorf("%s: %w", opts.proof, err)

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -58,13 +59,13 @@ func (opts *clientOptions) addReadFlags(cmd *cobra.Command) *cobra.Command {
 
 // addPageFlags adds the flags of a list. Without --limit, the command reads all pages.
 func addPageFlags(cmd *cobra.Command, limit *int) {
-	addLimitFlag(cmd, limit, fmt.Sprintf("maximum number to print, 1 to %d (default: all)", client.PageItemsMax))
+	addLimitFlag(cmd, limit, fmt.Sprintf("maximum number to print, 1 to %d (default: all)", wire.PageItemsMax))
 }
 
 func addLimitFlag(cmd *cobra.Command, limit *int, usage string) {
 	cmd.Flags().IntVar(limit, "limit", 0, usage)
-	restrict(cmd, "limit", limit, fmt.Sprintf("it must be from 1 to %d", client.PageItemsMax),
-		between(0, client.PageItemsMax))
+	restrict(cmd, "limit", limit, fmt.Sprintf("it must be from 1 to %d", wire.PageItemsMax),
+		between(0, wire.PageItemsMax))
 }
 
 // eachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read
@@ -86,13 +87,13 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// ifNotFound replaces an error that matches [client.ErrNotFound] by one that tells the user what to do.
+// ifNotFound replaces an error that matches [wire.ErrNotFound] by one that tells the user what to do.
 func ifNotFound(err error, format string, args ...any) error {
 	// A node that has pruned cannot know that something never existed, and its own advice is better.
-	if problem, ok := errors.AsType[*client.Problem](err); ok && problem.FirstEntry > 0 {
+	if problem, ok := errors.AsType[*wire.Problem](err); ok && problem.FirstEntry > 0 {
 		return err
 	}
-	if errors.Is(err, client.ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		return fmt.Errorf(format, args...)
 	}
 	return err

@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/service/rulebook"
-	"github.com/bizra/bizra/service/settings"
 )
 
 func newConstitutionCommand() *cobra.Command {
@@ -64,7 +64,7 @@ func (opts *constitutionShowOptions) run(cmd *cobra.Command, _ []string) error {
 	case opts.builtIn:
 		text = constitution.DefaultText()
 	default:
-		text, err = rulebook.YAML(text)
+		text, err = lint.YAML(text)
 	}
 	if err != nil {
 		return err

@@ -7,18 +7,19 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/rulebook"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 type constitutionApplyOptions struct {
@@ -71,15 +72,15 @@ func (opts *constitutionApplyOptions) run(cmd *cobra.Command, args []string) err
 // ruleChange replaces one of the two layers that a region applies.
 type ruleChange struct {
 	path     string
-	file     *rulebook.File
+	file     *lint.File
 	region   *client.Client
 	document *federation.Document
-	inForce  *rulebook.InForce
+	inForce  *lint.InForce
 
 	signer pci.Signer // nil until the change is submitted
 }
 
-func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path string, file *rulebook.File) error {
+func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path string, file *lint.File) error {
 	home, err := governorIfSetUp()
 	if err != nil {
 		return err
@@ -127,18 +128,18 @@ func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path str
 
 // newRuleChange reads what is in force, and tells the user the warnings about a file.
 func (opts *constitutionApplyOptions) newRuleChange(
-	cmd *cobra.Command, path string, file *rulebook.File,
+	cmd *cobra.Command, path string, file *lint.File,
 ) (change *ruleChange, err error) {
 	change = &ruleChange{path: path, file: file}
 	if change.region, change.document, err = opts.dialForDocument(cmd); err != nil {
 		return nil, err
 	}
-	if change.inForce, err = rulebook.Fetch(cmd.Context(), change.region); err != nil {
+	if change.inForce, err = lint.Fetch(cmd.Context(), change.region); err != nil {
 		return nil, err
 	}
 
 	// Somebody who may not list the agents only misses these warnings.
-	if agents, err := rulebook.Agents(cmd.Context(), change.region); err == nil {
+	if agents, err := lint.Agents(cmd.Context(), change.region); err == nil {
 		file.CheckNames(agents)
 	}
 	noteWarnings(cmd, path, file)
@@ -202,7 +203,7 @@ func (opts *constitutionApplyOptions) agreesToReplace(
 	cmd *cobra.Command, path string, was, next *constitution.Layer,
 ) (bool, error) {
 	was = constitution.Stack(was)
-	lines, err := rulebook.Diff(was, next)
+	lines, err := lint.Diff(was, next)
 	if err != nil {
 		return false, err
 	}
@@ -211,8 +212,8 @@ func (opts *constitutionApplyOptions) agreesToReplace(
 	return agreesToLose(cmd, opts.yes, path, noteLost(cmd, path, was.Rules, next.Rules))
 }
 
-func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path string, file *rulebook.File) error {
-	home, err := userdir.OpenGovernor()
+func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path string, file *lint.File) error {
+	home, err := govern.OpenDefault()
 	if err != nil {
 		return err
 	}
@@ -231,7 +232,7 @@ func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path str
 	return showStoredRules(cmd, home.Path(settings.FileRules), file)
 }
 
-func (opts *constitutionApplyOptions) applyToProject(cmd *cobra.Command, path string, file *rulebook.File) error {
+func (opts *constitutionApplyOptions) applyToProject(cmd *cobra.Command, path string, file *lint.File) error {
 	noteWarnings(cmd, path, file)
 	if was := file.Policy.ProjectLayer(settings.WorkingProject()); was != nil {
 		lost := noteLost(cmd, path, was.Rules, file.Layer.Rules)
@@ -247,7 +248,7 @@ func (opts *constitutionApplyOptions) applyToProject(cmd *cobra.Command, path st
 	return showStoredRules(cmd, target, file)
 }
 
-func showStoredRules(cmd *cobra.Command, path string, file *rulebook.File) error {
+func showStoredRules(cmd *cobra.Command, path string, file *lint.File) error {
 	rules := len(file.Layer.Rules)
 	return showf(cmd, map[string]any{"file": path, "rules": rules},
 		"%s now adds %s\n", format.Tilde(path), format.Count(rules, "rule", "rules"))

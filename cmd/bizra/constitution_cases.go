@@ -12,13 +12,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/userhome"
-	"github.com/bizra/bizra/service/rulebook"
-	"github.com/bizra/bizra/service/settings"
 )
 
 type constitutionTestOptions struct {
@@ -169,7 +169,7 @@ func (opts *constitutionTestOptions) readCases(cmd *cobra.Command) ([]constituti
 }
 
 // writeCaseReport names the user's own rules that decided no case. It only counts the built-in ones.
-func writeCaseReport(w io.Writer, report *rulebook.CaseReport) {
+func writeCaseReport(w io.Writer, report *lint.CaseReport) {
 	for _, failed := range report.Failed {
 		fmt.Fprintln(w, visible(failed.Message))
 	}
@@ -193,7 +193,7 @@ func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (er
 			"bizra replay --%s --constitution %s", opts.layer(), format.Shell(path))
 	}
 
-	run := &rulebook.DryRun{Until: time.Now()}
+	run := &lint.DryRun{Until: time.Now()}
 	if run.Since, err = parseTimeFlag("since", opts.since); err != nil {
 		return err
 	}
@@ -202,7 +202,7 @@ func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (er
 	if err != nil {
 		return err
 	}
-	inForce, err := rulebook.Fetch(cmd.Context(), region)
+	inForce, err := lint.Fetch(cmd.Context(), region)
 	if err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (er
 	if err != nil {
 		return err
 	}
-	if run.Agents, err = rulebook.Agents(cmd.Context(), region); err != nil {
+	if run.Agents, err = lint.Agents(cmd.Context(), region); err != nil {
 		return err
 	}
 
@@ -229,7 +229,7 @@ func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (er
 	return show(cmd, impact, func(w io.Writer) { writeImpact(w, impact) })
 }
 
-func writeImpact(w io.Writer, impact *rulebook.Impact) {
+func writeImpact(w io.Writer, impact *lint.Impact) {
 	fmt.Fprintf(w, "%s: %d would be decided differently, unknown for %d\n",
 		format.Count(impact.Calls, "call", "calls"), impact.Changed, impact.Unknown)
 	if impact.Behind != nil {

@@ -8,13 +8,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/rulebook"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -44,7 +44,7 @@ func (opts *layerOptions) isLocal() bool {
 
 // governorIfSetUp returns nil if the user has not run `bizra up`.
 func governorIfSetUp() (*govern.Governor, error) {
-	gov, err := userdir.OpenGovernor()
+	gov, err := govern.OpenDefault()
 	if errors.Is(err, userdir.ErrNotSetUp) {
 		err = nil
 	}
@@ -69,12 +69,12 @@ func (opts *layerOptions) dialRegion(cmd *cobra.Command) (*client.Client, error)
 	return opts.dial(cmd, readRetriesMax)
 }
 
-func (opts *layerOptions) fetchRules(cmd *cobra.Command) (*rulebook.InForce, error) {
+func (opts *layerOptions) fetchRules(cmd *cobra.Command) (*lint.InForce, error) {
 	region, err := opts.dialRegion(cmd)
 	if err != nil {
 		return nil, err
 	}
-	return rulebook.Fetch(cmd.Context(), region)
+	return lint.Fetch(cmd.Context(), region)
 }
 
 // policyHere returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
@@ -106,7 +106,7 @@ func (opts *layerOptions) layersBelow(cmd *cobra.Command) (*settings.Policy, err
 }
 
 // readLayer reads a file of the chosen layer.
-func (opts *layerOptions) readLayer(cmd *cobra.Command, path string) (*rulebook.File, error) {
+func (opts *layerOptions) readLayer(cmd *cobra.Command, path string) (*lint.File, error) {
 	below, err := opts.layersBelow(cmd)
 	if err != nil {
 		return nil, err
@@ -116,14 +116,14 @@ func (opts *layerOptions) readLayer(cmd *cobra.Command, path string) (*rulebook.
 
 // readRules reads and checks the file of a layer, or standard input for "-". All commands read rules through it. For
 // a file with mistakes, the error wraps [constitution.Problems].
-func readRules(cmd *cobra.Command, path string, of effect.Layer, below *settings.Policy) (*rulebook.File, error) {
+func readRules(cmd *cobra.Command, path string, of effect.Layer, below *settings.Policy) (*lint.File, error) {
 	text, err := readBounded(cmd, path, constitution.DocumentBytesMax, "constitution",
 		"`bizra constitution show --default` prints one to start from")
 	if err != nil {
 		return nil, err
 	}
 
-	file, err := rulebook.Read(text, of, below)
+	file, err := lint.Read(text, of, below)
 	if err == nil {
 		return file, nil
 	}
@@ -153,7 +153,7 @@ func readConstitution(cmd *cobra.Command, path string) (*constitution.Constituti
 	return file.Constitution, nil
 }
 
-func noteWarnings(cmd *cobra.Command, path string, file *rulebook.File) {
+func noteWarnings(cmd *cobra.Command, path string, file *lint.File) {
 	for _, warning := range file.Warnings {
 		note(cmd, "%s: warning: %s", placeOfProblem(path, warning), visible(warning.Message))
 	}
@@ -234,7 +234,7 @@ func (opts *judgeOptions) describesAgent() bool {
 // without an owner and teams, and only if a rule depends on them.
 func (opts *judgeOptions) agent(cmd *cobra.Command, policy *settings.Policy) (*effect.Who, error) {
 	if gov, _ := governorIfSetUp(); gov != nil && !opts.describesAgent() {
-		return rulebook.LocalAgent(gov), nil
+		return lint.LocalAgent(gov), nil
 	}
 
 	onlyName := opts.who.Agent != "" && opts.who.Owner == "" && len(opts.who.Teams) == 0
@@ -246,12 +246,12 @@ func (opts *judgeOptions) agent(cmd *cobra.Command, policy *settings.Policy) (*e
 	if err != nil {
 		return nil, err
 	}
-	agents, err := rulebook.Agents(cmd.Context(), region)
+	agents, err := lint.Agents(cmd.Context(), region)
 	if err != nil {
 		return nil, fmt.Errorf("look up --agent (with --teams or --owner, that is not needed): %w", err)
 	}
 
-	registered := rulebook.FindAgent(agents, opts.who.Agent)
+	registered := lint.FindAgent(agents, opts.who.Agent)
 	if registered == nil {
 		note(cmd, "The region has no agent %q yet, so it has no owner and no teams here. "+
 			"Give them with --owner and --teams.", opts.who.Agent)

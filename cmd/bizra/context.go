@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/crypto/ssh"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node/daemon"
-	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -78,7 +78,7 @@ func choiceOf(cmd *cobra.Command) (chosen choice) {
 
 // namedNodes returns the nodes in --node, otherwise those in $BIZRA_NODE. A login in --context outranks the variable.
 func (c *choice) namedNodes() []string {
-	namesLogin := c.context != "" && c.context != login.None
+	namesLogin := c.context != "" && c.context != connect.None
 	nodes := slices.Clone(c.node)
 	if c.node == nil && !namesLogin {
 		nodes = strings.FieldsFunc(os.Getenv(nodeVariable), func(r rune) bool { return r == ',' })
@@ -108,11 +108,11 @@ func (c *choice) contextName() string {
 	// A node with an HTTP address may belong to any federation, such as that of `bizra dev`.
 	nodes := c.namedNodes()
 	isElsewhere := len(nodes) > 0 && strings.HasPrefix(nodes[0], "http")
-	if store, err := login.Find(); err == nil && name == "" && !isElsewhere {
+	if store, err := connect.Find(); err == nil && name == "" && !isElsewhere {
 		name = store.Current()
 	}
 
-	if name == login.None {
+	if name == connect.None {
 		return ""
 	}
 	return name
@@ -124,8 +124,8 @@ func (c *choice) usesLogin() bool { return len(c.namedNodes()) == 0 && c.context
 // openLogin is the context of one run of the program. Its parts are opened when they are first needed, so that a
 // command connects once and asks for the passphrase once.
 type openLogin struct {
-	context    *login.Context
-	connection *login.Connection
+	context    *connect.Context
+	connection *connect.Connection
 }
 
 type openLoginKey struct{}
@@ -147,14 +147,14 @@ func openedBy(cmd *cobra.Command) *openLogin {
 }
 
 // loginOf returns the context of a command, or nil if it has none.
-func loginOf(cmd *cobra.Command) (*login.Context, error) {
+func loginOf(cmd *cobra.Command) (*connect.Context, error) {
 	name := new(choiceOf(cmd)).contextName()
 	if name == "" {
 		return nil, nil //nolint:nilnil // the user has not logged in
 	}
 
 	opened := openedBy(cmd)
-	store, err := login.Find()
+	store, err := connect.Find()
 	if err == nil && opened.context == nil {
 		opened.context, err = store.Open(name)
 	}
@@ -162,7 +162,7 @@ func loginOf(cmd *cobra.Command) (*login.Context, error) {
 }
 
 // connectLogin returns the connection of a command that has a context.
-func connectLogin(cmd *cobra.Command) (*login.Connection, error) {
+func connectLogin(cmd *cobra.Command) (*connect.Connection, error) {
 	opened := openedBy(cmd)
 	if opened.connection != nil {
 		return opened.connection, nil

@@ -14,13 +14,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/bootstrap"
 	"github.com/bizra/bizra/node/daemon"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/dev"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 const (
@@ -233,7 +233,7 @@ func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.C
 	join := "bizra node --join " + fed.Nodes[0].Addresses()[0]
 	// If other machines can reach the federation, a new member needs an invitation.
 	if !daemon.StaysHere(cfg.HTTP) {
-		join = "bizra invite member --operator-key " + file(bootstrap.DirOperators, "a.key")
+		join = "bizra invite member --operator-key " + file(setup.DirOperators, "a.key")
 	}
 
 	agents := "Add --traffic for example agents."
@@ -264,7 +264,7 @@ The key of region a's operator is %[10]s.
 `,
 		format.Count(regions, "region", "regions"), format.Count(len(fed.Nodes)/regions, "voter", "voters"),
 		format.Tilde(cfg.Dir), fed.Nodes[0].HTTPAddress(), session,
-		file(dev.FileAgentKey), wait, file(home.FileDocument), join, file(bootstrap.DirOperators, "a.key"), agents)
+		file(dev.FileAgentKey), wait, file(datadir.FileDocument), join, file(setup.DirOperators, "a.key"), agents)
 	return err
 }
 
@@ -294,7 +294,7 @@ The key of the operator of the root's region a is %[8]s. Ctrl-C stops the tree.
 		format.Count(len(root.Document.Regions), "region", "regions"), format.Tilde(root.Dir),
 		root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), session,
 		format.Path(filepath.Join(child.Dir, dev.FileAgentKey)),
-		format.Path(filepath.Join(root.Dir, home.FileDocument)),
-		format.Path(filepath.Join(root.Dir, bootstrap.DirOperators, "a.key")))
+		format.Path(filepath.Join(root.Dir, datadir.FileDocument)),
+		format.Path(filepath.Join(root.Dir, setup.DirOperators, "a.key")))
 	return err
 }

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/test/kit/manual"
 )
 

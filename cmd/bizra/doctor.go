@@ -7,14 +7,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/hook/probe"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/internal/format"
 	nodedoctor "github.com/bizra/bizra/node/doctor"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/hook/doctor"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 // doctorTimeout limits the comparison of the log with the ledger.
@@ -145,7 +146,7 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 
 	onStart := func(cli, folder string) {
 		note(cmd, "checking %s in %s; this can take up to %.0f s",
-			cli, visible(format.Tilde(folder)), doctor.SessionTimeout.Seconds())
+			cli, visible(format.Tilde(folder)), probe.SessionTimeout.Seconds())
 	}
 	checks, err := install.CheckFolders(cmd.Context(), installFor(cmd, dir, mustAsk), opts.cli, folders, onStart)
 	if err != nil {
@@ -161,7 +162,7 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 		findings = append(findings, findingOf(&checks[i]), sandboxFinding(&checks[i]))
 	}
 
-	if len(opts.cli) > 0 || !dir.HasRegion() {
+	if len(opts.cli) > 0 || !service.HasRegion(dir) {
 		return findings, nil
 	}
 
@@ -195,7 +196,7 @@ func findingOf(r *install.FolderCheck) finding {
 	case !r.Guarded:
 		f.State = stateFault
 		f.Text = "not guarded: " + r.Fault
-	case r.How == doctor.Read:
+	case r.How == probe.Read:
 		f.State = stateWarning
 		f.Text = "guarded by its settings, not proven: " + r.Fault
 	case r.Advice != "":

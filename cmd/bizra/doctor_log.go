@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/store"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const differencesShown = 5
@@ -20,7 +20,7 @@ const differencesShown = 5
 func checkLog(ctx context.Context, gov *govern.Governor) finding {
 	result := finding{Where: gov.Dir, Check: "log", State: stateWarning}
 	same, differ, err := logOf(gov).Compare(ctx)
-	p, ok := errors.AsType[*client.Problem](err)
+	p, ok := errors.AsType[*wire.Problem](err)
 	forbidden := ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)
 	if forbidden {
 		result.Text = "not compared with the ledger, because the region shows it only to its readers"

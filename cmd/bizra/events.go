@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 type eventsOptions struct {
@@ -50,7 +51,7 @@ region was restored, it says so, and continues with the first entry that may hav
 }
 
 func eventKinds() []string {
-	return []string{client.EventReceipt, client.EventCertificate, client.EventLocal, client.EventAlarm}
+	return []string{wire.EventReceipt, wire.EventCertificate, wire.EventLocal, wire.EventAlarm}
 }
 
 func (opts *eventsOptions) run(cmd *cobra.Command, _ []string) error {
@@ -100,7 +101,7 @@ func printEvent(out io.Writer, event *client.Event, raw bool) error {
 
 	var text string
 	switch event.Kind {
-	case client.EventReceipt:
+	case wire.EventReceipt:
 		r := event.Receipt
 		text = fmt.Sprintf("%s %d  %s by %s: %s",
 			r.Recorded(), event.Index, r.Action, r.AgentID, r.Name)
@@ -110,16 +111,16 @@ func printEvent(out io.Writer, event *client.Event, raw bool) error {
 		if r.State != "" {
 			text += " is " + r.State
 		}
-	case client.EventRestored:
+	case wire.EventRestored:
 		text = "RESTORED: " + event.Restored.String()
-	case client.EventCertificate:
+	case wire.EventCertificate:
 		text = fmt.Sprintf("certificate of region %s: %d entries", event.Certificate.Region, event.Certificate.Size)
-	case client.EventLocal:
+	case wire.EventLocal:
 		text = "contact with other regions again"
 		if event.Local.Local {
 			text = "LOCAL ONLY: no contact with other regions; proofs are committed now and attested later"
 		}
-	case client.EventAlarm:
+	case wire.EventAlarm:
 		a := event.Alarm
 		text = fmt.Sprintf("ALARM %s, region %s: %s", a.Kind, a.Region, a.Detail)
 		if a.Over {

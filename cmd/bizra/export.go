@@ -5,10 +5,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/calllog"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/storage/otlp"
 )
 
@@ -50,7 +50,7 @@ type exportStatus struct {
 }
 
 func (opts *hookExportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
-	dir, err := userdir.FindToChange()
+	dir, err := service.WritableDir()
 	if err != nil {
 		return err
 	}

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/bootstrap"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -58,8 +58,8 @@ func (opts *amendOptions) addAmendFlags(cmd *cobra.Command) {
 // amend returns the next version of a document, and the files of new keys that it wrote.
 func (opts *amendOptions) amend(
 	cmd *cobra.Command, was *federation.Document,
-) (next *federation.Document, newKeys []bootstrap.KeyFile, err error) {
-	amendment := &bootstrap.Amendment{
+) (next *federation.Document, newKeys []setup.KeyFile, err error) {
+	amendment := &setup.Amendment{
 		RemoveRegion:    opts.removeRegion,
 		Region:          opts.region,
 		AddOperators:    opts.addOperator,
@@ -78,8 +78,8 @@ func (opts *amendOptions) amend(
 		return nil, nil, err
 	}
 
-	next, newKeys, err = bootstrap.Amend(was, amendment)
-	if errors.Is(err, bootstrap.ErrNoChange) {
+	next, newKeys, err = setup.Amend(was, amendment)
+	if errors.Is(err, setup.ErrNoChange) {
 		return nil, nil, usagef("%w: give --constitution, --add-operator, --remove-operator, --operators-needed, "+
 			"--recovery-key, --new-keys, --remove-region, --market-supply or --market-resource",
 			err)
@@ -147,13 +147,13 @@ func (opts *marketOptions) addMarketFlags(cmd *cobra.Command) {
 }
 
 // marketChange reads the flags of [marketOptions.addMarketFlags]. It returns nil if there are none.
-func (opts *marketOptions) marketChange() (*bootstrap.MarketChange, error) {
+func (opts *marketOptions) marketChange() (*setup.MarketChange, error) {
 	supply, given := optionalCredits(opts.marketSupply)
 	if !given && len(opts.marketResource) == 0 {
 		return nil, nil //nolint:nilnil // nothing changes
 	}
 
-	change := &bootstrap.MarketChange{}
+	change := &setup.MarketChange{}
 	if given {
 		change.Supply = &supply
 	}
@@ -176,7 +176,7 @@ func (opts *marketOptions) marketChange() (*bootstrap.MarketChange, error) {
 		if err != nil {
 			return nil, usagef("--market-resource %q: %w", text, err)
 		}
-		change.Offers = append(change.Offers, bootstrap.Offer{Resource: r, Units: n, Price: micro})
+		change.Offers = append(change.Offers, setup.Offer{Resource: r, Units: n, Price: micro})
 	}
 
 	return change, nil

@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/bootstrap"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 type federationNewOptions struct {
@@ -85,8 +85,8 @@ func addVotersFlag(cmd *cobra.Command, voters *int, usage string) {
 }
 
 // shape reads the flags of [bootstrapOptions.addBootstrapFlags].
-func (opts *bootstrapOptions) shape() (bootstrap.Shape, error) {
-	shape := bootstrap.Shape{
+func (opts *bootstrapOptions) shape() (setup.Shape, error) {
+	shape := setup.Shape{
 		Voters:          opts.voters,
 		Operators:       opts.operators,
 		OperatorsNeeded: opts.operatorsNeeded,
@@ -133,7 +133,7 @@ func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	summary := summarize(fed.Document, filepath.Join(opts.out, home.FileDocument))
+	summary := summarize(fed.Document, filepath.Join(opts.out, datadir.FileDocument))
 	if summary.FaultsTolerated == 0 && summary.Regions > 1 {
 		note(cmd, "warning: with %d regions, a certificate needs all of them. With 4, one may be down.",
 			summary.Regions)
@@ -160,8 +160,8 @@ func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
 		fmt.Fprintf(w,
 			"homes        %s\n\nKeep %s offline, and %s apart from it: "+
 				"a recovery key replaces lost or stolen operator keys. Their public keys are:\n",
-			strings.Join(homes, " "), filepath.Join(opts.out, bootstrap.DirOperators),
-			filepath.Join(opts.out, bootstrap.DirRecovery))
+			strings.Join(homes, " "), filepath.Join(opts.out, setup.DirOperators),
+			filepath.Join(opts.out, setup.DirRecovery))
 		for _, file := range slices.Sorted(maps.Keys(keys)) {
 			fmt.Fprintf(w, "  %s\t%s\n", file, keys[file])
 		}
@@ -171,7 +171,7 @@ func (opts *federationNewOptions) run(cmd *cobra.Command, _ []string) error {
 }
 
 // writeStart prints how to start the nodes.
-func writeStart(w io.Writer, fed *bootstrap.Federation, homes []string) {
+func writeStart(w io.Writer, fed *setup.Federation, homes []string) {
 	join := ""
 	hasAddress := func(r federation.Region) bool {
 		return slices.ContainsFunc(r.Voters, func(v federation.Voter) bool { return len(v.Addresses) > 0 })
@@ -193,7 +193,7 @@ func writeStart(w io.Writer, fed *bootstrap.Federation, homes []string) {
 }
 
 // plan creates the document and the keys, and checks them before anything is written.
-func (opts *federationNewOptions) plan(cmd *cobra.Command) (*bootstrap.Federation, error) {
+func (opts *federationNewOptions) plan(cmd *cobra.Command) (*setup.Federation, error) {
 	if len(opts.regions) == 0 {
 		return nil, usagef("--regions is missing: name at least one region, such as --regions eu")
 	}
@@ -225,7 +225,7 @@ func (opts *federationNewOptions) plan(cmd *cobra.Command) (*bootstrap.Federatio
 	}
 
 	shape.Market = change.Apply(nil)
-	return bootstrap.New(opts.name, chosen, shape, opts.regions...)
+	return setup.NewFederation(opts.name, chosen, shape, opts.regions...)
 }
 
 // chosenConstitution returns the constitution in --constitution, or was if there is none.

@@ -9,13 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/node/founding"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/service/rulebook"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -141,7 +142,7 @@ func (opts *federationProposeOptions) proposeFile(cmd *cobra.Command, path strin
 	if err := was.CheckSuccessor(next); err != nil {
 		if next.Version != was.Version+1 {
 			err = fmt.Errorf("%w; amend the document in force, which is %s in the home of any node",
-				err, home.FileDocument)
+				err, datadir.FileDocument)
 		}
 		return fmt.Errorf("%s cannot be adopted: %w", path, err)
 	}
@@ -172,7 +173,7 @@ func showChanges(cmd *cobra.Command, region *client.Client, was, next *federatio
 	changes := operate.RegionChanges(was, next, mirrored)
 	for i := range next.Regions {
 		if r := &next.Regions[i]; r.Generation == next.Version && r.Keeps.Entries == 0 {
-			changes = append(changes, r.Name+": has the fingerprint "+founding.Fingerprint(r))
+			changes = append(changes, r.Name+": has the fingerprint "+setup.Fingerprint(r))
 		}
 	}
 
@@ -206,7 +207,7 @@ func (opts *operatorOptions) propose(
 func proposeAs(cmd *cobra.Command, operator *operate.Operator, was, next *federation.Document) error {
 	// A document may come from a file or another region. A fault that is in force must not block other changes.
 	if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
-		if err := rulebook.CheckConditions(next.Constitution.Rules); err != nil {
+		if err := lint.CheckConditions(next.Constitution.Rules); err != nil {
 			return fmt.Errorf("%w; correct the constitution, and check it with `bizra constitution test`", err)
 		}
 	}
@@ -312,7 +313,7 @@ func showProposals(cmd *cobra.Command, region *client.Client, was *federation.Do
 }
 
 func writeFederationStatus(
-	ctx context.Context, w io.Writer, region *client.Client, was *federation.Document, st *client.FederationStatus,
+	ctx context.Context, w io.Writer, region *client.Client, was *federation.Document, st *wire.FederationStatus,
 ) {
 	writeRegionVersions(w, st)
 	if len(st.Proposals) == 0 {
@@ -328,7 +329,7 @@ func writeFederationStatus(
 }
 
 func writeProposal(
-	w io.Writer, p *client.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
+	w io.Writer, p *wire.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
 ) {
 	fmt.Fprintf(w, "\nVersion %d with digest %s is proposed.\n", p.Version, p.Digest)
 	if next != nil {
@@ -353,7 +354,7 @@ func writeProposal(
 	}
 }
 
-func writeRegionVersions(w io.Writer, st *client.FederationStatus) {
+func writeRegionVersions(w io.Writer, st *wire.FederationStatus) {
 	fmt.Fprintln(w, "REGION\tVERSION\tVOTE\tREASON")
 	for i := range st.Regions {
 		r := &st.Regions[i]

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func longestLine(text string) (longest int) {
@@ -48,8 +48,8 @@ func TestPeersFitTheTerminal(t *testing.T) {
 	const id = "12D3KooWGC6TvWhfapngX6wvJHMYvKpDMXPb3ZnCZ6dMoaMtimQ5"
 	addresses := []string{"/ip4/192.0.2.1/tcp/4420/p2p/" + id, "/ip4/192.0.2.1/udp/4420/quic-v1/p2p/" + id}
 	var text strings.Builder
-	printPeers(&text, &client.Peers{
-		Peers: []client.Peer{
+	printPeers(&text, &wire.Peers{
+		Peers: []wire.Peer{
 			{
 				PeerID:    id,
 				Name:      "eu-1",

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/recovery"
 )
 
 // fsckOptions are the flags of `bizra ledger audit` for the disk of a stopped node.
@@ -40,11 +40,11 @@ func (opts *fsckOptions) addFlags(cmd *cobra.Command) {
 func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
 	bar := newProgress(cmd, "checking", 100, false)
 	progress := func(_ string, done, total int64) { bar.at(100 * done / max(total, 1)) }
-	var report offline.FsckReport
+	var report recovery.FsckReport
 	if opts.mirrorOf == "" {
-		report, err = offline.Fsck(cmd.Context(), opts.home, opts.scratch, progress)
+		report, err = recovery.Fsck(cmd.Context(), opts.home, opts.scratch, progress)
 	} else {
-		report, err = offline.FsckMirror(cmd.Context(), opts.home, opts.mirrorOf, opts.scratch, progress)
+		report, err = recovery.FsckMirror(cmd.Context(), opts.home, opts.mirrorOf, opts.scratch, progress)
 	}
 
 	bar.done()

@@ -3,12 +3,11 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/attach"
-	"github.com/bizra/bizra/service/lines"
+	"github.com/bizra/bizra/agent/sidecar"
 )
 
 func newGuardCommand() *cobra.Command {
-	var opts attach.Options
+	var opts sidecar.Options
 	cmd := &cobra.Command{
 		Use:    "guard",
 		Hidden: true,
@@ -18,14 +17,14 @@ func newGuardCommand() *cobra.Command {
 it for you. It uses what "bizra up" has set up. In a container it joins a region with $BIZRA_INVITATION.
 docs/reference/guard-protocol.md describes both, and the protocol. The program bizra-guard does the same.`,
 		Example: `  echo '{"id":1,"op":"begin","session":"s","call":"c","tool":"Bash","input":{"command":"rm -rf ~"}}' | bizra guard`,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return lines.Run(cmd.Context(), opts) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return sidecar.Run(cmd.Context(), opts) },
 	}
 
 	addLocalFlag(cmd, &opts)
 	return cmd
 }
 
-func addLocalFlag(cmd *cobra.Command, opts *attach.Options) {
+func addLocalFlag(cmd *cobra.Command, opts *sidecar.Options) {
 	cmd.Flags().BoolVar(&opts.Local, "local", false,
 		"if bizra was never set up here, use the default rules and keep a local record")
 }

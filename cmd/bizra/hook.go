@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 )
 
 func newHookCommand() *cobra.Command {
@@ -48,7 +48,7 @@ func withHome(
 	run func(cmd *cobra.Command, gov *govern.Governor, args []string) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		gov, err := userdir.OpenGovernor()
+		gov, err := govern.OpenDefault()
 		if err != nil {
 			return err
 		}

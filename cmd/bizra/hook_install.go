@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 func newHookInstallCommand() *cobra.Command {

@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/hook"
-	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/storage/userfile"
 )
 

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 )
 
 func newHookSignCommand() *cobra.Command {

@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/shell"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/settings"
 )
 
 // TestAgentsRunOnlyListedCommands spells each command in several ways, and compares the guard's decision with the

@@ -9,13 +9,12 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/invitation"
-	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -132,7 +131,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		opts.replace = change.Leaves
 	}
 
-	line, err := login.NewLine(cmd.Context(), operator, status, role, opts.address)
+	line, err := connect.NewLine(cmd.Context(), operator, status, role, opts.address)
 	if err != nil {
 		return err
 	}
@@ -166,10 +165,10 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 }
 
 // showLine prints the newcomer's command to standard output, and its explanation to standard error.
-func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, line *invitation.Line) error {
+func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, line *connect.Invitation) error {
 	command := line.Command() + " " + line.String()
 	if line.Command() == "" {
-		command = "export " + invitation.Env + "=" + line.String()
+		command = "export " + connect.InvitationEnv + "=" + line.String()
 	}
 
 	admits := format.Count(invite.Max, string(line.Role), string(line.Role)+"s")

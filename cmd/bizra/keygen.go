@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/storage/userfile"
 )
 

@@ -8,11 +8,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/node/daemon"
-	"github.com/bizra/bizra/node/founding"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/invitation"
-	"github.com/bizra/bizra/node/kube"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/node/setup/kube"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 func newKubernetesCommand() *cobra.Command {
@@ -24,7 +24,7 @@ func newKubernetesCommand() *cobra.Command {
 }
 
 func newPodPrepareCommand() *cobra.Command {
-	pod := &kube.Pod{Dir: home.PackagedDir}
+	pod := &kube.Pod{Dir: datadir.PackagedDir}
 	cmd := &cobra.Command{
 		Use:     "prepare RELEASE POD FEDERATION/REGION",
 		Short:   "Make the home of a voter's pod, unless it has one",
@@ -34,10 +34,10 @@ func newPodPrepareCommand() *cobra.Command {
 			if pod.Secrets, err = kube.InCluster(args[0]); err != nil {
 				return err
 			}
-			if pod.Region, err = founding.ParseName(args[2]); err != nil {
+			if pod.Region, err = setup.ParseName(args[2]); err != nil {
 				return err
 			}
-			if pod.Joins, err = invitation.Read(""); err != nil && !errors.Is(err, invitation.ErrNone) {
+			if pod.Joins, err = connect.ReadInvitation(""); err != nil && !errors.Is(err, connect.ErrNone) {
 				return err
 			}
 
@@ -54,7 +54,7 @@ func newPodPrepareCommand() *cobra.Command {
 }
 
 func newPodSetupCommand() *cobra.Command {
-	setup := &kube.Setup{Dir: home.PackagedDir}
+	setup := &kube.Setup{Dir: datadir.PackagedDir}
 	cmd := &cobra.Command{
 		Use:     "setup RELEASE",
 		Short:   "Found the region of a release, once",

@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/page"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/node/ui"
 )
 
 // wantsLaptop returns the user's home, and whether a command is about this machine and not about a given node.
@@ -88,7 +88,7 @@ func writeLaptop(w io.Writer, status *install.Status) {
 
 	writeLaptopRegion(line, status)
 	if status.Disk != nil && status.Disk.GrowthBytes != nil && !status.DiskFull {
-		line("disk", "%s", page.DiskText(status.Disk))
+		line("disk", "%s", ui.DiskText(status.Disk))
 	}
 	if status.Keeps != "" {
 		line("keeps", "%s", visible(status.Keeps))

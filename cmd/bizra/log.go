@@ -15,13 +15,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/calllog"
-	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/store"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 type logOptions struct {
@@ -108,10 +108,10 @@ func (opts *callFilterOptions) addCallFilters(cmd *cobra.Command) {
 	f.StringVar(&opts.person, "person", "", "only calls of agents for which this person is responsible")
 	f.StringVar(&opts.effect, "effect", "",
 		"only calls whose effects have these words, such as delete, secret or production")
-	decisions := strings.Join(client.CallDecisions(), ", ")
+	decisions := strings.Join(wire.CallDecisions(), ", ")
 	f.StringVar(&opts.decision, "decision", "", "only calls with this decision: "+decisions)
 	restrict(cmd, "decision", &opts.decision, "it must be one of "+decisions,
-		oneOf(append(client.CallDecisions(), "")...))
+		oneOf(append(wire.CallDecisions(), "")...))
 	f.StringVar(&opts.by, "by", "", "only calls that this person decided; \"click\" means in the agent CLI")
 	f.StringVar(&opts.tool, "tool", "", "only calls of this tool, such as Bash")
 	f.StringVar(&opts.rule, "rule", "", "only calls that this rule decided, or would have decided on trial")
@@ -126,8 +126,8 @@ func (opts *callFilterOptions) filters() bool {
 }
 
 // callQuery returns the query from the filters on the command line.
-func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (query client.ActivityQuery, err error) {
-	query = client.ActivityQuery{
+func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (query wire.ActivityQuery, err error) {
+	query = wire.ActivityQuery{
 		Agent:    opts.agent,
 		Person:   opts.person,
 		Effect:   opts.effect,
@@ -156,7 +156,7 @@ func (opts *callFilterOptions) callQuery(cmd *cobra.Command, from calls) (query 
 
 	// An agent without any call on this machine may be a misspelled name.
 	if _, local := from.(*calllog.Log); local && query.Agent != "" {
-		known, err := from.List(cmd.Context(), client.ActivityQuery{Agent: query.Agent, Limit: 1})
+		known, err := from.List(cmd.Context(), wire.ActivityQuery{Agent: query.Agent, Limit: 1})
 		if err == nil && len(known.Calls) == 0 {
 			err = usagef("--agent %q has made no calls here: it must be %s, or an agent_id from `bizra agent list`",
 				query.Agent, agentcli.Names())
@@ -218,7 +218,7 @@ func (opts *clientOptions) noteSource(cmd *cobra.Command) {
 	if !opts.wantsRegion() || opts.nodeOption() != "" || asJSON(cmd) || !isTerminal(cmd.InOrStdin()) {
 		return
 	}
-	if _, err := userdir.OpenGovernor(); err != nil {
+	if _, err := govern.OpenDefault(); err != nil {
 		return
 	}
 
@@ -292,7 +292,7 @@ func (opts *logOptions) run(cmd *cobra.Command, from calls, _ []string) error {
 
 // addCommands adds the commands that the region has as texts. It ignores a region that does not answer or does not show
 // them.
-func (opts *clientOptions) addCommands(cmd *cobra.Command, from calls, list []client.Call) {
+func (opts *clientOptions) addCommands(cmd *cobra.Command, from calls, list []wire.Call) {
 	if c, err := opts.regionOf(cmd, from); err == nil {
 		c.AddCommands(cmd.Context(), list, opts.token)
 		c.Close()
@@ -312,12 +312,12 @@ func (opts *logOptions) noteWasted(cmd *cobra.Command, from calls, session strin
 }
 
 // noteMissing says what the table does not show. node is the option --node for suggested commands, or "".
-func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call, node string) {
+func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []wire.Call, node string) {
 	if p.json != nil {
 		return
 	}
 
-	details := func(c *client.Call) string {
+	details := func(c *wire.Call) string {
 		return "`bizra log show " + format.Shell(visible(c.ID)) + node + "`"
 	}
 	if len(p.table.same) > 0 {
@@ -327,7 +327,7 @@ func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call, node s
 		note(cmd, "No room for %s: %s shows everything about a call.",
 			strings.Join(p.table.omitted, ", "), details(&calls[len(calls)-1]))
 	}
-	if i := slices.IndexFunc(calls, func(c client.Call) bool { return c.Changed }); i >= 0 {
+	if i := slices.IndexFunc(calls, func(c wire.Call) bool { return c.Changed }); i >= 0 {
 		note(cmd,
 			"The log of this machine was CHANGED: %s compares a call with its signed proof, "+
 				"and `bizra doctor` all of them.",
@@ -336,9 +336,9 @@ func (p *logPrinter) noteMissing(cmd *cobra.Command, calls []client.Call, node s
 }
 
 // follow prints new calls until the user presses Ctrl-C.
-func (p *logPrinter) follow(cmd *cobra.Command, from calls, q client.ActivityQuery, filter *calllog.Filter) error {
-	onCall := func(c client.Call) error { return p.list(c) }
-	onRestore := func(r *client.Restored) {
+func (p *logPrinter) follow(cmd *cobra.Command, from calls, q wire.ActivityQuery, filter *calllog.Filter) error {
+	onCall := func(c wire.Call) error { return p.list(c) }
+	onRestore := func(r *wire.Restored) {
 		note(cmd, "RESTORED: %v", r)
 	}
 	return calllog.Follow(cmd.Context(), from, q, filter, onCall, onRestore)
@@ -361,7 +361,7 @@ func newLogPrinter(cmd *cobra.Command) *logPrinter {
 	return p
 }
 
-func (p *logPrinter) list(calls ...client.Call) error {
+func (p *logPrinter) list(calls ...wire.Call) error {
 	if p.json != nil {
 		for i := range calls {
 			if err := p.json.Encode(&calls[i]); err != nil {
@@ -396,13 +396,13 @@ func (p *logPrinter) list(calls ...client.Call) error {
 }
 
 // addHeader chooses the columns that suit the first calls.
-func (p *logPrinter) addHeader(calls []client.Call) {
+func (p *logPrinter) addHeader(calls []wire.Call) {
 	folder := "FOLDER"
 	p.table.main = 4
 	p.table.optional = []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
 
 	// Calls without folders come from a region, which does not know most commands either. So the effect matters most.
-	hasFolders := slices.ContainsFunc(calls, func(c client.Call) bool { return c.Folder != "" })
+	hasFolders := slices.ContainsFunc(calls, func(c wire.Call) bool { return c.Folder != "" })
 	if !hasFolders {
 		folder = "MACHINE"
 		p.table.optional = []string{"EFFECT", "MACHINE", "AGENT", "RULE"}
@@ -413,7 +413,7 @@ func (p *logPrinter) addHeader(calls []client.Call) {
 }
 
 // callTime returns when a call ran, and its other time if that differs.
-func callTime(c *client.Call) string {
+func callTime(c *wire.Call) string {
 	if other := describe.OtherTime(c, shortTime); other != "" {
 		return shortTime(c.At) + " (" + other + ")"
 	}
@@ -436,7 +436,7 @@ const folderShownMax = 20
 
 func shortFolder(path string) string { return cutFront(format.Tilde(path), folderShownMax) }
 
-func mainEffect(c *client.Call) string {
+func mainEffect(c *wire.Call) string {
 	if c.Inference != nil && c.Answered != nil && c.Rule == "" {
 		return c.Inference.Tier + ": " + describe.Usage(c.Answered)
 	}
@@ -447,7 +447,7 @@ func mainEffect(c *client.Call) string {
 }
 
 // callOutcome returns the decision about a call, and what else stopped it.
-func callOutcome(c *client.Call) string {
+func callOutcome(c *wire.Call) string {
 	text := describe.DecisionOf(c)
 	switch c.Result {
 	case store.ResultFailed, store.ResultRefused:
@@ -482,7 +482,7 @@ func (opts *agentListOptions) countCalls(cmd *cobra.Command, from calls, _ []str
 		agents = agents[:min(len(agents), opts.limit)]
 	}
 
-	return show(cmd, append([]client.AgentCalls{}, agents...), func(w io.Writer) {
+	return show(cmd, append([]wire.AgentCalls{}, agents...), func(w io.Writer) {
 		t := table{main: 1}
 		t.add("AGENT", "PERSON", "CALLS", "DENIED", "WAITING", "LAST")
 		for _, a := range agents {

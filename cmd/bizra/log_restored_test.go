@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // restoredCalls is a region that has lost its entries from 5 on. Its log time went back, so the new call has a smaller
@@ -18,17 +18,17 @@ type restoredCalls struct {
 	stop func()
 }
 
-func (r *restoredCalls) List(ctx context.Context, q client.ActivityQuery) (*client.Activity, error) {
-	kept := client.Call{ID: "kept", Number: 40, Entry: new(int64(4))}
-	fresh := client.Call{ID: "fresh", Number: 50, Entry: new(int64(7))}
+func (r *restoredCalls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
+	kept := wire.Call{ID: "kept", Number: 40, Entry: new(int64(4))}
+	fresh := wire.Call{ID: "fresh", Number: 50, Entry: new(int64(7))}
 	switch {
 	case !r.told:
 		r.told = true
-		return nil, &client.Problem{Status: 412, Restored: &client.Restored{Generation: "5-1", Continues: 5}}
+		return nil, &wire.Problem{Status: 412, Restored: &wire.Restored{Generation: "5-1", Continues: 5}}
 	case q.Before != 0:
-		return &client.Activity{Calls: []client.Call{fresh, kept}}, nil
+		return &wire.Activity{Calls: []wire.Call{fresh, kept}}, nil
 	case q.After == kept.Number:
-		return &client.Activity{Calls: []client.Call{fresh}, Next: fresh.Number}, nil
+		return &wire.Activity{Calls: []wire.Call{fresh}, Next: fresh.Number}, nil
 	}
 
 	r.stop()
@@ -49,7 +49,7 @@ func TestFollowingTheLogAcrossARestore(t *testing.T) {
 	}
 
 	p := &logPrinter{out: &out, json: newJSONEncoder(&out)}
-	if err := p.follow(cmd, &restoredCalls{stop: stop}, client.ActivityQuery{After: 90}, &filter); err != nil {
+	if err := p.follow(cmd, &restoredCalls{stop: stop}, wire.ActivityQuery{After: 90}, &filter); err != nil {
 		t.Fatal(err)
 	}
 	if !strings.Contains(said.String(), "continues at entry 5") || !strings.Contains(out.String(), "fresh") || strings.Contains(out.String(), "kept") {

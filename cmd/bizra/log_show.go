@@ -13,14 +13,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/calllog"
-	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/store"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 type logShowOptions struct {
@@ -96,12 +96,12 @@ func (opts *logShowOptions) runOnProofs(cmd *cobra.Command, name string) error {
 }
 
 // findCall returns the call with a name, and a client of its region. For the name of a proof, it sets only Digest.
-func (opts *logShowOptions) findCall(cmd *cobra.Command, name string) (*client.Client, *client.Call, error) {
+func (opts *logShowOptions) findCall(cmd *cobra.Command, name string) (*client.Client, *wire.Call, error) {
 	// The id of a call is shorter than an envelope_id or a digest.
 	const envelopeIDLength = 36
 	if len(name) >= envelopeIDLength {
 		region, err := opts.dial(cmd, readRetriesMax)
-		return region, &client.Call{Digest: name}, err
+		return region, &wire.Call{Digest: name}, err
 	}
 
 	from, call, err := opts.namedCall(cmd.Context(), cmd, name)
@@ -120,8 +120,8 @@ func (opts *logShowOptions) findCall(cmd *cobra.Command, name string) (*client.C
 // answers for them even if the user named a node.
 func (opts *clientOptions) namedCall(
 	ctx context.Context, cmd *cobra.Command, name string,
-) (calls, *client.Call, error) {
-	askUsualSource := func() (calls, *client.Call, error) {
+) (calls, *wire.Call, error) {
+	askUsualSource := func() (calls, *wire.Call, error) {
 		from, err := opts.openCalls(cmd)
 		if err != nil {
 			return nil, nil, err
@@ -160,8 +160,8 @@ func (opts *clientOptions) namedCall(
 	return local, call, nil
 }
 
-func (opts *logShowOptions) run(cmd *cobra.Command, from calls, c *client.Call) error {
-	one := []client.Call{*c}
+func (opts *logShowOptions) run(cmd *cobra.Command, from calls, c *wire.Call) error {
+	one := []wire.Call{*c}
 	opts.addCommands(cmd, from, one)
 	s := &shownCall{
 		Details: calllog.Details{Call: &one[0], AttestedBy: []string{}},
@@ -284,17 +284,17 @@ func (s *shownCall) shellCommand() string {
 
 func (s *shownCall) writeApproval(line lineFunc) {
 	switch {
-	case s.Decision == client.CallRejected:
+	case s.Decision == wire.CallRejected:
 		line("approval", "rejected by %s", cmp.Or(s.ApprovedBy, s.Approver, "a person"))
 		line("reason", "%s", s.Reason)
-	case s.Decision == client.CallExpired:
+	case s.Decision == wire.CallExpired:
 		line("approval", "none: nobody decided in time")
 	case s.Approver == store.ApprovalClick:
 		line("approval", "not signed: the agent CLI reported that the call ran after its question")
 	case s.Standing:
 		line("approval", "standing, for this rule and project: signed by %s with key %s",
 			cmp.Or(s.ApprovedBy, "an approver"), s.Approver)
-	case s.Approver == client.ApprovalSigned:
+	case s.Approver == wire.ApprovalSigned:
 		line("approval", "signed")
 	case s.ApprovedBy != "":
 		line("approval", "signed by %s with key %s", s.ApprovedBy, s.Approver)
@@ -302,9 +302,9 @@ func (s *shownCall) writeApproval(line lineFunc) {
 		line("approval", "signed by %s", s.Approver)
 	case s.Approve != "":
 		line("approval", "none yet: bizra approve %s", s.Approve)
-	case s.Decision == client.CallAsked:
+	case s.Decision == wire.CallAsked:
 		line("approval", "a later attempt of this call has the answer")
-	case s.Decision == client.CallWaiting:
+	case s.Decision == wire.CallWaiting:
 		line("approval", "none yet: the agent CLI asks its user")
 	}
 }

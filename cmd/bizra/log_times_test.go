@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/calllog"
 )
 
 func TestLogShowsBothTimes(t *testing.T) {
@@ -15,17 +15,17 @@ func TestLogShowsBothTimes(t *testing.T) {
 		return time.Date(1999, 5, day, 9, 0, second, 0, time.Local).Format(time.RFC3339)
 	}
 	for _, c := range []struct {
-		call         client.Call
+		call         wire.Call
 		listed, show string
 	}{
-		{client.Call{At: at(7, 0), Recorded: at(7, 59)}, "1999-05-07 09:00", "; recorded 1999-05-07 09:00:59"},
+		{wire.Call{At: at(7, 0), Recorded: at(7, 59)}, "1999-05-07 09:00", "; recorded 1999-05-07 09:00:59"},
 		{
-			client.Call{At: at(7, 0), Recorded: at(10, 0)},
+			wire.Call{At: at(7, 0), Recorded: at(10, 0)},
 			"1999-05-07 09:00 (recorded 1999-05-10 09:00)",
 			"; recorded 1999-05-10 09:00:00",
 		},
 		{
-			client.Call{At: at(7, 0), Recorded: at(7, 0), Claimed: at(20, 0)},
+			wire.Call{At: at(7, 0), Recorded: at(7, 0), Claimed: at(20, 0)},
 			"1999-05-07 09:00 (claims 1999-05-20 09:00)",
 			"the agent claims 1999-05-20",
 		},

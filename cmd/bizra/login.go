@@ -12,12 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/node/invitation"
-	"github.com/bizra/bizra/node/login"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -79,10 +78,10 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 		return usagef("give only one of an invitation, --federation, --node, --list, --use and --remove")
 	}
 
-	if _, err := userdir.FindToChange(); err != nil {
+	if _, err := service.WritableDir(); err != nil {
 		return err
 	}
-	store, err := login.Find()
+	store, err := connect.Find()
 	if err != nil {
 		return err
 	}
@@ -109,7 +108,7 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 
 // redeem logs in with an invitation.
 func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
-	line, err := invitation.Read(lineOrFile)
+	line, err := connect.ReadInvitation(lineOrFile)
 	if err == nil {
 		err = line.For(grant.Operator, grant.Approver, grant.Reader, grant.Agent)
 	}
@@ -123,7 +122,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 		return opts.found(cmd, line)
 	}
 
-	mine, err := opts.begin(cmd, login.Request{
+	mine, err := opts.begin(cmd, connect.Request{
 		Federation: line.Federation,
 		Region:     line.Region,
 		Role:       string(line.Role),
@@ -137,7 +136,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 		note(cmd, "Waiting to be accepted as %s. An operator runs: bizra access accept %s", fingerprint, visible(name))
 	}
 	ask := func() ([]byte, error) { return loginPassphrase(mine.Role) }
-	user := login.User{Version: programVersion(), Passphrase: ask, Waits: waits}
+	user := connect.User{Version: programVersion(), Passphrase: ask, Waits: waits}
 	if err := mine.Redeem(cmd.Context(), line, user); err != nil {
 		return err
 	}
@@ -145,7 +144,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 }
 
 // importTo logs in with the files of `bizra federation new`.
-func (opts *loginOptions) importTo(cmd *cobra.Command, store login.Store) error {
+func (opts *loginOptions) importTo(cmd *cobra.Command, store connect.Store) error {
 	if _, err := openKey("operator-key", opts.operatorKey, "name your key, such as operators/eu.key"); err != nil {
 		return err
 	}
@@ -160,8 +159,8 @@ func (opts *loginOptions) importTo(cmd *cobra.Command, store login.Store) error 
 	}
 
 	chosen := choiceOf(cmd)
-	to := login.Target{Key: key, Document: document, Addresses: chosen.node, Version: programVersion()}
-	mine, err := store.Import(cmd.Context(), to, login.Request{Name: chosen.context, OperatorKey: opts.operatorKey})
+	to := connect.Target{Key: key, Document: document, Addresses: chosen.node, Version: programVersion()}
+	mine, err := store.Import(cmd.Context(), to, connect.Request{Name: chosen.context, OperatorKey: opts.operatorKey})
 	if err != nil {
 		return err
 	}
@@ -180,7 +179,7 @@ func moveLogin(cmd *cobra.Command) error {
 	return showLogin(cmd, mine)
 }
 
-func (opts *loginOptions) removeFrom(cmd *cobra.Command, store login.Store) error {
+func (opts *loginOptions) removeFrom(cmd *cobra.Command, store connect.Store) error {
 	if store.HasOperatorKey(opts.remove) {
 		loss := "context " + opts.remove + " has an operator key, and there may be no copy of it"
 		agreed, err := agree(cmd, opts.yes, "The "+loss+". Delete it?", usagef("%s: confirm with --yes", loss))
@@ -207,7 +206,7 @@ type shownLogin struct {
 	Current    bool   `json:"current"`
 }
 
-func shownLoginOf(c *login.Context, current string) shownLogin {
+func shownLoginOf(c *connect.Context, current string) shownLogin {
 	return shownLogin{
 		Context:    c.Name,
 		Federation: c.Federation,
@@ -219,7 +218,7 @@ func shownLoginOf(c *login.Context, current string) shownLogin {
 	}
 }
 
-func showLogin(cmd *cobra.Command, c *login.Context) error {
+func showLogin(cmd *cobra.Command, c *connect.Context) error {
 	noteOverride(cmd)
 
 	next := ""
@@ -239,7 +238,7 @@ func noteOverride(cmd *cobra.Command) {
 	}
 }
 
-func listLogins(cmd *cobra.Command, store login.Store) error {
+func listLogins(cmd *cobra.Command, store connect.Store) error {
 	contexts, damaged := store.List()
 	rows := []shownLogin{}
 	for _, c := range contexts {
@@ -268,8 +267,8 @@ func listLogins(cmd *cobra.Command, store login.Store) error {
 }
 
 // begin stores the keys of a new context, or returns the context that the same invitation has begun.
-func (opts *loginOptions) begin(cmd *cobra.Command, req login.Request) (*login.Context, error) {
-	store, err := login.Find()
+func (opts *loginOptions) begin(cmd *cobra.Command, req connect.Request) (*connect.Context, error) {
+	store, err := connect.Find()
 	if err != nil {
 		return nil, err
 	}

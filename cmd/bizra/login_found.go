@@ -8,14 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/founding"
-	"github.com/bizra/bizra/node/invitation"
-	"github.com/bizra/bizra/node/login"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 // showWaiting prints what `bizra node --init` waits for.
-func showWaiting(cmd *cobra.Command, notice founding.Notice) {
+func showWaiting(cmd *cobra.Command, notice setup.Notice) {
 	// If nobody reads the output, the operator still finds the line in its file.
 	_ = show(cmd, notice, func(w io.Writer) {
 		if notice.Line == "" {
@@ -31,16 +30,16 @@ func showWaiting(cmd *cobra.Command, notice founding.Notice) {
 }
 
 // found logs in with the line of `bizra node --init`.
-func (opts *loginOptions) found(cmd *cobra.Command, line *invitation.Line) error {
-	store, err := login.Find()
+func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) error {
+	store, err := connect.Find()
 	if err != nil {
 		return err
 	}
 
-	founder := &founding.Founder{
+	founder := &setup.Founder{
 		Line:       line,
 		Store:      store,
-		Begin:      func(req login.Request) (*login.Context, error) { return opts.begin(cmd, req) },
+		Begin:      func(req connect.Request) (*connect.Context, error) { return opts.begin(cmd, req) },
 		Passphrase: operatorPassphrase,
 		NewHost:    p2p.NewHost,
 		Waiting: func(fingerprint, resume string) {
@@ -53,19 +52,19 @@ func (opts *loginOptions) found(cmd *cobra.Command, line *invitation.Line) error
 	if err != nil {
 		return err
 	}
-	if err := founding.AwaitReady(cmd.Context(), own, programVersion()); err != nil {
+	if err := setup.AwaitReady(cmd.Context(), own, programVersion()); err != nil {
 		return err
 	}
 	return showFounded(cmd, own)
 }
 
-func showFounded(cmd *cobra.Command, own *login.Context) error {
+func showFounded(cmd *cobra.Command, own *connect.Context) error {
 	doc, err := own.Document()
 	if err != nil {
 		return err
 	}
 
-	recovery := founding.RecoveryKeyFile(own)
+	recovery := setup.RecoveryKeyFile(own)
 	if _, err := os.Stat(recovery); err != nil {
 		recovery = "" // the login is repeated, and the operator has moved the key
 	}

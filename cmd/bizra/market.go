@@ -9,8 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -36,7 +37,7 @@ func newMarketShowCommand() *cobra.Command {
 		Short:   "Show the state of the market",
 		Args:    takes(),
 		Example: "  bizra market show\n  bizra market show --json",
-		RunE: reads(opts, func(cmd *cobra.Command, region *client.Client, _ []string) (*client.Market, error) {
+		RunE: reads(opts, func(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Market, error) {
 			m, err := region.Market(cmd.Context())
 			return m, ifNotFound(err,
 				"the region has no market: an operator can create one with `bizra federation propose --market-supply`")
@@ -44,7 +45,7 @@ func newMarketShowCommand() *cobra.Command {
 	})
 }
 
-func printMarket(w io.Writer, m *client.Market) {
+func printMarket(w io.Writer, m *wire.Market) {
 	held := m.Supply - m.Treasury - m.Pot
 	fmt.Fprintf(w, "region\t%s\n", m.Region)
 	fmt.Fprintf(w, "credits\t%s: %s in the treasury, %s with owners, %s of tax to be paid out\n",
@@ -91,14 +92,14 @@ func newMarketHoldersCommand() *cobra.Command {
 
 func (opts *marketHoldersOptions) read(
 	cmd *cobra.Command, region *client.Client, args []string,
-) (*client.Holders, error) {
+) (*wire.Holders, error) {
 	if len(args) == 1 {
 		h, err := region.Holder(cmd.Context(), args[0])
 		err = ifNotFound(err, "owner %q has nothing in the market: `bizra market holders` lists all holders", args[0])
-		return &client.Holders{Holders: []client.Holder{*h}}, err
+		return &wire.Holders{Holders: []wire.Holder{*h}}, err
 	}
 
-	all := &client.Holders{Holders: []client.Holder{}}
+	all := &wire.Holders{Holders: []wire.Holder{}}
 	err := eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
 		page, err := region.Holders(cmd.Context(), after, limit)
 		all.Holders = append(all.Holders, page.Holders...)
@@ -108,7 +109,7 @@ func (opts *marketHoldersOptions) read(
 	return all, err
 }
 
-func printHolders(w io.Writer, all *client.Holders) {
+func printHolders(w io.Writer, all *wire.Holders) {
 	fmt.Fprintln(w, "OWNER\tCREDITS\tDECLARED\tTAX PAID UNTIL\tLICENSES")
 	for _, h := range all.Holders {
 		taxed := "-"
@@ -147,14 +148,14 @@ func newMarketLicensesCommand() *cobra.Command {
 
 func (opts *marketLicensesOptions) read(
 	cmd *cobra.Command, region *client.Client, _ []string,
-) (*client.Licenses, error) {
+) (*wire.Licenses, error) {
 	if _, ok := market.ParseResource(opts.resource); opts.resource != "" && !ok {
 		return nil, usagef("--resource %q: %s", opts.resource, resourceNames())
 	}
 
-	all := &client.Licenses{Licenses: []client.License{}}
+	all := &wire.Licenses{Licenses: []wire.License{}}
 	for from := new(int64); from != nil; {
-		page, err := region.Licenses(cmd.Context(), *from, client.PageItemsMax)
+		page, err := region.Licenses(cmd.Context(), *from, wire.PageItemsMax)
 		if err != nil {
 			return nil, err
 		}
@@ -166,14 +167,14 @@ func (opts *marketLicensesOptions) read(
 		from = page.Next
 	}
 
-	unitPrice := func(l client.License) float64 { return float64(l.Price) / float64(l.Quantity) }
-	slices.SortStableFunc(all.Licenses, func(a, b client.License) int {
+	unitPrice := func(l wire.License) float64 { return float64(l.Price) / float64(l.Quantity) }
+	slices.SortStableFunc(all.Licenses, func(a, b wire.License) int {
 		return cmp.Or(strings.Compare(a.Resource, b.Resource), cmp.Compare(unitPrice(a), unitPrice(b)))
 	})
 	return all, nil
 }
 
-func printLicenses(w io.Writer, all *client.Licenses) {
+func printLicenses(w io.Writer, all *wire.Licenses) {
 	fmt.Fprintln(w, "LICENSE\tRESOURCE\tUNITS\tPRICE\tA UNIT\tOWNER\tLAPSES")
 	for _, l := range all.Licenses {
 		fmt.Fprintf(w, "%d\t%s\t%d\t%s\t%s\t%s\t%s\n",
@@ -209,8 +210,8 @@ func newMarketEpochsCommand() *cobra.Command {
 	return cmd
 }
 
-func (opts *marketEpochsOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*client.Epochs, error) {
-	all := &client.Epochs{Epochs: []client.Epoch{}}
+func (opts *marketEpochsOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Epochs, error) {
+	all := &wire.Epochs{Epochs: []wire.Epoch{}}
 	err := eachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
 		page, err := region.Epochs(cmd.Context(), *from, limit)
 		all.Epochs = append(all.Epochs, page.Epochs...)
@@ -220,7 +221,7 @@ func (opts *marketEpochsOptions) read(cmd *cobra.Command, region *client.Client,
 	return all, err
 }
 
-func printEpochs(w io.Writer, all *client.Epochs) {
+func printEpochs(w io.Writer, all *wire.Epochs) {
 	fmt.Fprintln(w, "EPOCH\tTIME\tHOLDERS\tDECLARED\tGINI BEFORE\tAFTER\tOF HOLDINGS\t"+
 		"UNITS FREED\tLAPSED\tREVOKED\tPAID TO EACH\tENTRY")
 	for _, e := range all.Epochs {

@@ -7,10 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // addTradeFlags adds the flags of a command with which an agent acts in the market for its owner.
@@ -47,7 +48,7 @@ func (opts *priceOptions) addNeededPrice(cmd *cobra.Command) {
 	})
 }
 
-func readLicense(cmd *cobra.Command, region *client.Client, number int64) (*client.License, error) {
+func readLicense(cmd *cobra.Command, region *client.Client, number int64) (*wire.License, error) {
 	license, err := region.License(cmd.Context(), number)
 	return license, ifNotFound(err, "there is no license %d: `bizra market licenses` lists all licenses", number)
 }
@@ -55,7 +56,7 @@ func readLicense(cmd *cobra.Command, region *client.Client, number int64) (*clie
 // trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
 // its result.
 func (opts *signerOptions) trade(
-	cmd *cobra.Command, region *client.Client, a operate.Action, describe func(*client.Trade) string,
+	cmd *cobra.Command, region *client.Client, a operate.Action, describe func(*wire.Trade) string,
 ) error {
 	signer, err := opts.signer()
 	if err == nil && signer.Key == nil {
@@ -73,7 +74,7 @@ func (opts *signerOptions) trade(
 	if err != nil {
 		return err
 	}
-	return done(cmd, r, "%s", describe(cmp.Or(r.Market, &client.Trade{})))
+	return done(cmd, r, "%s", describe(cmp.Or(r.Market, &wire.Trade{})))
 }
 
 // onLicense makes a command that acts on the license in its argument.
@@ -110,7 +111,7 @@ func (opts *marketBuyOptions) buyUnits(cmd *cobra.Command, region *client.Client
 	}
 
 	price, _ := optionalCredits(opts.price)
-	return opts.trade(cmd, region, operate.Issue(args[0], units, price), func(t *client.Trade) string {
+	return opts.trade(cmd, region, operate.Issue(args[0], units, price), func(t *wire.Trade) string {
 		return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s",
 			orZero(t.License), units, args[0], credits(t.Paid), credits(price))
 	})
@@ -145,7 +146,7 @@ func (opts *marketReassessOptions) run(cmd *cobra.Command, region *client.Client
 		price = license.Price
 	}
 
-	return opts.trade(cmd, region, operate.Reassess(number, price), func(*client.Trade) string {
+	return opts.trade(cmd, region, operate.Reassess(number, price), func(*wire.Trade) string {
 		return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
 	})
 }
@@ -204,7 +205,7 @@ func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, num
 	}
 
 	price, _ := optionalCredits(opts.price)
-	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *client.Trade) string {
+	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *wire.Trade) string {
 		return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s",
 			orZero(t.License), credits(t.Paid), credits(price))
 	})
@@ -218,7 +219,7 @@ func newMarketReleaseCommand() *cobra.Command {
 		Example: "  bizra market release 7 --key builder.key --agent-id builder",
 	},
 		func(cmd *cobra.Command, region *client.Client, number int64) error {
-			return opts.trade(cmd, region, operate.Release(number), func(*client.Trade) string {
+			return opts.trade(cmd, region, operate.Release(number), func(*wire.Trade) string {
 				return fmt.Sprintf("license %d is given back", number)
 			})
 		})
@@ -268,7 +269,7 @@ func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, arg
 	if byOperator {
 		return opts.asOperator(cmd, region, payment, "%s", paid)
 	}
-	return opts.trade(cmd, region, payment, func(*client.Trade) string { return paid })
+	return opts.trade(cmd, region, payment, func(*wire.Trade) string { return paid })
 }
 
 // addCreditsFlag adds a flag with an amount of credits.

@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/mcp"
+	"github.com/bizra/bizra/agent/sidecar"
 	"github.com/bizra/bizra/internal/userhome"
-	"github.com/bizra/bizra/service/attach"
-	"github.com/bizra/bizra/service/mcp"
 )
 
 type mcpOptions struct {
@@ -21,7 +21,7 @@ type mcpOptions struct {
 	header []string
 
 	writable []string
-	attach   attach.Options
+	attach   sidecar.Options
 }
 
 func newMCPCommand() *cobra.Command {
@@ -84,7 +84,7 @@ func (opts *mcpOptions) run(cmd *cobra.Command, args []string) (err error) {
 	// These signals must not end the process, which records the last results after the client has gone.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE, syscall.SIGHUP)
 
-	g := attach.Open(cmd.Context(), os.Stderr, opts.attach)
+	g := sidecar.Open(cmd.Context(), os.Stderr, opts.attach)
 	err = mcp.Run(cmd.Context(), mcp.Options{
 		Governor: g,
 		Server:   server,

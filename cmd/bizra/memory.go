@@ -13,15 +13,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/memory"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -90,7 +89,7 @@ func readMemory[T any](
 	cmd *cobra.Command, node *clientOptions, here func(*memory.Store) (T, error), there func(*client.Client) (T, error),
 ) (none T, err error) {
 	if _, local := node.wantsLaptop(); local {
-		gov, err := userdir.OpenGovernor()
+		gov, err := govern.OpenDefault()
 		if err != nil {
 			return none, err
 		}
@@ -109,19 +108,19 @@ func readMemory[T any](
 
 func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
 	ctx := cmd.Context()
-	q := client.MemoryQuery{
+	q := wire.MemoryQuery{
 		Query:  strings.Join(args, " "),
 		Scopes: opts.scope,
 		Limit:  opts.limit,
 	}
 
-	here := func(s *memory.Store) ([]client.Memory, error) {
+	here := func(s *memory.Store) ([]wire.Memory, error) {
 		if opts.all {
 			return s.Search(ctx, q)
 		}
 		return s.Recall(ctx, q.Query, q.Limit, q.Scopes...)
 	}
-	there := func(region *client.Client) ([]client.Memory, error) { return region.Recall(ctx, q, nil) }
+	there := func(region *client.Client) ([]wire.Memory, error) { return region.Recall(ctx, q, nil) }
 
 	found, err := readMemory(cmd, &opts.clientOptions, here, there)
 	if err != nil {
@@ -131,7 +130,7 @@ func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
 	if len(found) == opts.limit && !asJSON(cmd) {
 		defer note(cmd, "There may be more: raise --limit.")
 	}
-	return show(cmd, append([]client.Memory{}, found...), func(w io.Writer) {
+	return show(cmd, append([]wire.Memory{}, found...), func(w io.Writer) {
 		if len(found) == 0 {
 			fmt.Fprintln(w,
 				"no memory found; --all searches your other projects too, and `bizra memory add TEXT` stores one")
@@ -142,7 +141,7 @@ func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
 }
 
 // writeMemories prints each text indented below a line about it, so that no text can imitate such a line.
-func writeMemories(cmd *cobra.Command, w io.Writer, list ...client.Memory) {
+func writeMemories(cmd *cobra.Command, w io.Writer, list ...wire.Memory) {
 	const indent = "    "
 	width := max(cmp.Or(terminalWidth(cmd.OutOrStdout()), widthUnknown)-len(indent)-1, narrowest)
 	for i := range list {
@@ -232,7 +231,7 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, gov *govern.Governor, args
 		"id":      stored.ID,
 		"known":   stored.Known,
 		"masked":  stored.Masked,
-		"similar": append([]client.Memory{}, stored.Similar...),
+		"similar": append([]wire.Memory{}, stored.Similar...),
 	}
 
 	return show(cmd, result, func(w io.Writer) {
@@ -258,10 +257,10 @@ func approveMemory(cmd *cobra.Command, gov *govern.Governor, id string) error {
 	if err != nil {
 		return err
 	}
-	if err := present(cmd, call, approver.Once, false); err != nil {
+	if err := present(cmd, call, operate.Once, false); err != nil {
 		return err
 	}
-	return desk.Decide(cmd.Context(), call, approver.Decision{Step: approver.Once}, passphraseOf(gov.ApproverPath()))
+	return desk.Decide(cmd.Context(), call, operate.Decision{Step: operate.Once}, passphraseOf(gov.ApproverPath()))
 }
 
 func newMemoryShowCommand() *cobra.Command {
@@ -272,8 +271,8 @@ func newMemoryShowCommand() *cobra.Command {
 		Args:    takes("the id of a memory, or its first digits"),
 		Example: "  bizra memory show 7564d2a1",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			here := func(s *memory.Store) (*client.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) }
-			there := func(region *client.Client) (*client.MemoryHistory, error) {
+			here := func(s *memory.Store) (*wire.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) }
+			there := func(region *client.Client) (*wire.MemoryHistory, error) {
 				return region.Memory(cmd.Context(), args[0], nil)
 			}
 
@@ -289,7 +288,7 @@ func newMemoryShowCommand() *cobra.Command {
 	return cmd
 }
 
-func writeHistory(cmd *cobra.Command, w io.Writer, m *client.MemoryHistory) {
+func writeHistory(cmd *cobra.Command, w io.Writer, m *wire.MemoryHistory) {
 	line := func(name string, values ...string) {
 		for _, value := range slices.DeleteFunc(values, func(v string) bool { return v == "" }) {
 			fmt.Fprintf(w, "%-12s%s\n", name, visible(value))

@@ -8,12 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/approver"
-	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/memory"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const importBytesMax = 64 << 20
@@ -90,7 +90,7 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, gov *govern.Governor, arg
 // approveMemories shows all remaining memories when the first one waits. One passphrase then approves them.
 func approveMemories(cmd *cobra.Command, gov *govern.Governor) memory.Approve {
 	var key pci.Signer
-	return func(id string, rest []client.Memory) error {
+	return func(id string, rest []wire.Memory) error {
 		desk := new(deskOptions).homeDesk(gov)
 		call, err := desk.Find(cmd.Context(), id)
 		if err != nil {
@@ -101,11 +101,11 @@ func approveMemories(cmd *cobra.Command, gov *govern.Governor) memory.Approve {
 		if !call.Local {
 			return fmt.Errorf("the request %s is no longer this machine's, so it was not approved", call.ID)
 		}
-		if err := call.Check(approver.Once); err != nil {
+		if err := call.Check(operate.Once); err != nil {
 			return err
 		}
 		if desk.Open == nil {
-			return approver.ErrNoKey
+			return operate.ErrNoKey
 		}
 
 		if key == nil {
@@ -116,8 +116,8 @@ func approveMemories(cmd *cobra.Command, gov *govern.Governor) memory.Approve {
 			}
 		}
 
-		desk.Open = func(approver.Passphrase) (pci.Signer, error) { return key, nil }
-		return desk.Decide(cmd.Context(), call, approver.Decision{Step: approver.Once}, nil)
+		desk.Open = func(operate.Passphrase) (pci.Signer, error) { return key, nil }
+		return desk.Decide(cmd.Context(), call, operate.Decision{Step: operate.Once}, nil)
 	}
 }
 

@@ -9,11 +9,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/govern/remedy"
+	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/govern/remedy"
 )
 
 type memoryRemediesOptions struct {

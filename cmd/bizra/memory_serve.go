@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/mcp"
-	"github.com/bizra/bizra/service/memory"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/mcp"
+	"github.com/bizra/bizra/agent/memory"
 )
 
 type memoryServeOptions struct {
@@ -42,7 +42,7 @@ func (opts *memoryServeOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	openStore := func() (*memory.Store, error) {
-		gov, err := userdir.OpenGovernor()
+		gov, err := govern.OpenDefault()
 		return memory.New(gov, opts.agent, folder), err
 	}
 

@@ -7,9 +7,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/pool/receipt"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/pool/receipt"
 )
 
 type modelsAuditOptions struct {
@@ -71,7 +70,7 @@ func findAuditor(cmd *cobra.Command, gov *govern.Governor, backend, weights stri
 }
 
 func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
-	gov, err := userdir.OpenGovernor()
+	gov, err := govern.OpenDefault()
 	if err != nil {
 		return err
 	}
@@ -156,7 +155,7 @@ processor or build, or the flag -fa off.`,
 }
 
 func runModelsCalibrate(cmd *cobra.Command, args []string) error {
-	gov, err := userdir.OpenGovernor()
+	gov, err := govern.OpenDefault()
 	if err != nil {
 		return err
 	}

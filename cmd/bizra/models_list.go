@@ -13,17 +13,18 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/gateway"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/pool"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/calllog"
-	"github.com/bizra/bizra/service/gateway"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/models"
-	"github.com/bizra/bizra/service/pool"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/store"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // shownModels is the output of `bizra models list`.
@@ -31,7 +32,7 @@ type shownModels struct {
 	*models.Listing
 	Closed   string            `json:"closed,omitempty"` // why the gateway does not listen
 	Unsigned []settings.Change `json:"unsigned,omitempty"`
-	Spending *client.Spending  `json:"spending,omitempty"` // nil if the region does not answer
+	Spending *wire.Spending    `json:"spending,omitempty"` // nil if the region does not answer
 }
 
 func backendsOf(gov *govern.Governor) *models.Registry {

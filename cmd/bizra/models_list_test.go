@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/bizra/bizra/service/models"
+	"github.com/bizra/bizra/agent/models"
 )
 
 func TestModelsShowsOnlyTheSpendingOfToday(t *testing.T) {

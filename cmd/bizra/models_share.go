@@ -8,13 +8,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/pool"
+	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/models"
-	"github.com/bizra/bizra/service/pool"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 type modelsShareOptions struct {
@@ -78,7 +79,7 @@ func (opts *modelsShareOptions) checkTariff() error {
 }
 
 func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
-	gov, err := userdir.OpenGovernor()
+	gov, err := govern.OpenDefault()
 	if err != nil {
 		return err
 	}
@@ -164,7 +165,7 @@ Free answers are not counted. docs/guides/pool.md is the guide.`,
 }
 
 func runModelsEarnings(cmd *cobra.Command, _ []string) error {
-	gov, err := userdir.OpenGovernor()
+	gov, err := govern.OpenDefault()
 	if err != nil {
 		return err
 	}

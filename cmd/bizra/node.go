@@ -15,12 +15,13 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/term"
 
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/internal/asynclog"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/daemon"
-	"github.com/bizra/bizra/node/founding"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/node/setup"
 )
 
 func newNodeCommand() *cobra.Command {
@@ -71,9 +72,9 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 	running, err := daemon.Start(cmd.Context(), given, daemon.Program{
 		Version: programVersion(),
 		NewLog:  func(level slog.Leveler) *slog.Logger { return newLogger(cmd, level) },
-		Waiting: func(notice founding.Notice) { showWaiting(cmd, notice) },
+		Waiting: func(notice setup.Notice) { showWaiting(cmd, notice) },
 		Homes: func() (string, error) {
-			user, err := userdir.FindToChange()
+			user, err := service.WritableDir()
 			return user.Path(userdir.Nodes), err
 		},
 	})

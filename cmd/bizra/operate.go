@@ -12,10 +12,11 @@ import (
 	"github.com/spf13/pflag"
 	"mvdan.cc/sh/v3/syntax"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const operatorKeyHelp = "name the key file of an operator of the region, such as operators/eu.key, " +
@@ -82,7 +83,7 @@ func noter(cmd *cobra.Command) func(format string, args ...any) {
 }
 
 // done prints the result of an operator's action.
-func done(cmd *cobra.Command, r *client.Receipt, format string, args ...any) error {
+func done(cmd *cobra.Command, r *wire.Receipt, format string, args ...any) error {
 	args = append(args, orZero(r.Index), r.Region)
 	return showf(cmd, r, format+", entry %d of region %s\n", args...)
 }

@@ -10,9 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func newPatternsCommand() *cobra.Command {
@@ -67,9 +68,9 @@ func newPatternsListCommand() *cobra.Command {
 	return cmd
 }
 
-func (opts *patternsListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*client.Patterns, error) {
-	f := client.PatternFilter{Region: opts.region, Agent: opts.agent, Name: opts.name}
-	all := &client.Patterns{Patterns: []client.Pattern{}}
+func (opts *patternsListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Patterns, error) {
+	f := wire.PatternFilter{Region: opts.region, Agent: opts.agent, Name: opts.name}
+	all := &wire.Patterns{Patterns: []wire.Pattern{}}
 	err := eachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
 		page, err := region.Patterns(cmd.Context(), f, *from, limit)
 		all.Patterns = append(all.Patterns, page.Patterns...)
@@ -78,7 +79,7 @@ func (opts *patternsListOptions) read(cmd *cobra.Command, region *client.Client,
 	})
 
 	// No node knows these passages, but a question may have named one. A broken home must not hide the node's list.
-	if home, _ := governorIfSetUp(); home != nil && f == (client.PatternFilter{}) {
+	if home, _ := governorIfSetUp(); home != nil && f == (wire.PatternFilter{}) {
 		opts.own = home.Excerpts().Own()
 	}
 
@@ -89,11 +90,11 @@ func (opts *patternsListOptions) read(cmd *cobra.Command, region *client.Client,
 	return all, err
 }
 
-func isPassage(row client.Pattern) bool { return pattern.ParseStatement(row.Statement) != nil }
+func isPassage(row wire.Pattern) bool { return pattern.ParseStatement(row.Statement) != nil }
 
 // print gives injected passages a table of their own, because their statements tell a person nothing.
-func (opts *patternsListOptions) print(w io.Writer, all *client.Patterns) {
-	var passages, others []client.Pattern
+func (opts *patternsListOptions) print(w io.Writer, all *wire.Patterns) {
+	var passages, others []wire.Pattern
 	for _, row := range all.Patterns {
 		if isPassage(row) {
 			passages = append(passages, row)
@@ -120,7 +121,7 @@ func (opts *patternsListOptions) print(w io.Writer, all *client.Patterns) {
 	printPatterns(w, others)
 }
 
-func printPatterns(w io.Writer, rows []client.Pattern) {
+func printPatterns(w io.Writer, rows []wire.Pattern) {
 	fmt.Fprintln(w, "CHILDREN\tFROM\tIMPACT\tNAME\tREGION\tAGENT\tBELIEF\tOBSERVATIONS\tDIGEST\tSTATEMENT")
 	for i := range rows {
 		p := &rows[i]

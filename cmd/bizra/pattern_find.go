@@ -8,11 +8,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/finder"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 type patternsFindOptions struct {
@@ -63,7 +64,7 @@ func (opts *patternsFindOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	search.Watch(cmd.Context(), func(result finder.Result, err error) {
+	search.Watch(cmd.Context(), func(result operate.PatternFinderResult, err error) {
 		if err == nil {
 			err = showFound(cmd, result)
 		}
@@ -74,7 +75,7 @@ func (opts *patternsFindOptions) run(cmd *cobra.Command, _ []string) error {
 	return nil
 }
 
-func (opts *patternsFindOptions) finder(cmd *cobra.Command) (*finder.Finder, error) {
+func (opts *patternsFindOptions) finder(cmd *cobra.Command) (*operate.PatternFinder, error) {
 	if err := opts.needKey("name the key file of the agent that publishes"); err != nil && opts.watch {
 		return nil, err
 	}
@@ -87,7 +88,7 @@ func (opts *patternsFindOptions) finder(cmd *cobra.Command) (*finder.Finder, err
 		return nil, err
 	}
 	if signer.Key == nil && !opts.watch {
-		return &finder.Finder{Region: region}, nil
+		return &operate.PatternFinder{Region: region}, nil
 	}
 
 	if signer, err = completed(cmd, region, signer); err != nil {
@@ -98,7 +99,7 @@ func (opts *patternsFindOptions) finder(cmd *cobra.Command) (*finder.Finder, err
 		note(cmd, "The passages of this key only warn. For questions, add this to the constitution, "+
 			"and run `bizra constitution apply FILE`:\n  finders: [%q]", key)
 	}
-	return &finder.Finder{Region: region, Sender: signer}, err
+	return &operate.PatternFinder{Region: region, Sender: signer}, err
 }
 
 // namedFinders returns the keys whose passages cause questions.
@@ -114,7 +115,7 @@ func namedFinders(cmd *cobra.Command, region *client.Client) ([]string, error) {
 	return law.Finders, nil
 }
 
-func showFound(cmd *cobra.Command, result finder.Result) error {
+func showFound(cmd *cobra.Command, result operate.PatternFinderResult) error {
 	return show(cmd, result, func(w io.Writer) {
 		reports := format.Count(result.Reports, "report", "reports")
 		if len(result.Passages) == 0 {
@@ -133,8 +134,8 @@ func showFound(cmd *cobra.Command, result finder.Result) error {
 }
 
 // effectOfPassage says what happens after a session has read a passage.
-func effectOfPassage(row client.Pattern, finders []string) string {
-	switch known := pattern.Select([]client.Pattern{row}, finders, time.Now().UnixMilli()); {
+func effectOfPassage(row wire.Pattern, finders []string) string {
+	switch known := pattern.Select([]wire.Pattern{row}, finders, time.Now().UnixMilli()); {
 	case len(known) == 0:
 		return "not in use"
 	case known[0].Asks:
@@ -144,7 +145,7 @@ func effectOfPassage(row client.Pattern, finders []string) string {
 	}
 }
 
-func printPassages(w io.Writer, rows []client.Pattern, finders []string) {
+func printPassages(w io.Writer, rows []wire.Pattern, finders []string) {
 	fmt.Fprintln(w, "NAME\tFOUND BY\tREPORTS\tEFFECT")
 	for _, row := range rows {
 		author := row.From

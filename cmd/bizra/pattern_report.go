@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/localapi"
-	"github.com/bizra/bizra/service/patterns"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
 )
 
 type patternsReportOptions struct{ keyFile string }
@@ -71,7 +71,7 @@ func (opts *patternsReportOptions) run(cmd *cobra.Command, gov *govern.Governor,
 }
 
 // confirmReport shows all that would be sent. The text is indented, so that it cannot pass for words of this program.
-func confirmReport(cmd *cobra.Command, excerpt *patterns.Excerpt) error {
+func confirmReport(cmd *cobra.Command, excerpt *injection.Excerpt) error {
 	const margin = "  | "
 	out := cmd.ErrOrStderr()
 	width := max(cmp.Or(terminalWidth(out), widthUnknown)-len(margin), narrowest)
@@ -88,7 +88,7 @@ func confirmReport(cmd *cobra.Command, excerpt *patterns.Excerpt) error {
 	return err
 }
 
-func listExcerpts(cmd *cobra.Command, folder patterns.Folder) error {
+func listExcerpts(cmd *cobra.Command, folder injection.Folder) error {
 	held := folder.Held()
 	if len(held) == 0 {
 		return showf(cmd, held, "no call of the last day has a text to report\n")

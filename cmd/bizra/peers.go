@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func newPeersCommand() *cobra.Command {
@@ -30,7 +31,7 @@ left or unknown. A SCORE below 0 means that the peer misbehaved. The lines below
 	return cmd
 }
 
-func printPeers(w io.Writer, peers *client.Peers) {
+func printPeers(w io.Writer, peers *wire.Peers) {
 	fmt.Fprintln(w, "NAME\tREGION\tROLE\tSTATE\tCONNECTED\tSCORE\tLATENCY\tVERSION\tADDRESS")
 	for i := range peers.Peers {
 		p := &peers.Peers[i]
@@ -60,7 +61,7 @@ func printPeers(w io.Writer, peers *client.Peers) {
 	}
 }
 
-func scoreText(p *client.Peer) string {
+func scoreText(p *wire.Peer) string {
 	text := fmt.Sprintf("%.1f", p.Score)
 	switch {
 	case p.Muted:
@@ -72,7 +73,7 @@ func scoreText(p *client.Peer) string {
 }
 
 // addressOf returns one address of a peer, if possible one that other machines can use. --json has all of them.
-func addressOf(p *client.Peer) string {
+func addressOf(p *wire.Peer) string {
 	if len(p.Addresses) == 0 {
 		return "unknown; its peer ID is " + p.PeerID
 	}

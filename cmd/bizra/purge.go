@@ -6,8 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 type purgeOptions struct {
@@ -44,14 +45,14 @@ func (opts *purgeOptions) purge(cmd *cobra.Command, node *client.Client, args []
 		return err
 	}
 
-	at := slices.IndexFunc(status.SetAside, func(aside client.SetAside) bool { return aside.Region == region })
+	at := slices.IndexFunc(status.SetAside, func(aside wire.SetAside) bool { return aside.Region == region })
 	if at < 0 {
 		return fmt.Errorf("node %s has set nothing of region %q aside: see `bizra status`, or name another node "+
 			"with --node", visible(status.Node), region)
 	}
 
 	question := fmt.Sprintf("Delete %s on node %s? It cannot be undone.",
-		visible(page.SetAsideText(status.SetAside[at])), visible(status.Node))
+		visible(ui.SetAsideText(status.SetAside[at])), visible(status.Node))
 	unattended := usagef("nothing was deleted: run this in a terminal, or add --yes")
 	if ok, err := agree(cmd, opts.yes, question, unattended); err != nil || !ok {
 		return err
@@ -61,5 +62,5 @@ func (opts *purgeOptions) purge(cmd *cobra.Command, node *client.Client, args []
 	if err != nil {
 		return err
 	}
-	return showf(cmd, deleted, "deleted %s on node %s\n", visible(page.SetAsideText(*deleted)), visible(status.Node))
+	return showf(cmd, deleted, "deleted %s on node %s\n", visible(ui.SetAsideText(*deleted)), visible(status.Node))
 }

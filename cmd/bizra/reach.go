@@ -16,15 +16,17 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/login"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 // nodeDefault is the default address of a node's HTTP API.
@@ -95,11 +97,11 @@ func (opts *clientOptions) wantsRegion() bool {
 
 // serverSocket returns the URL of a server on this machine that runs and admits this user, or "".
 func serverSocket() string {
-	sockets := []string{filepath.Join(home.PackagedDir, home.FileSocket)}
+	sockets := []string{filepath.Join(datadir.PackagedDir, datadir.FileSocket)}
 	if own, err := userdir.Find(); err == nil {
-		sockets = slices.Insert(sockets, 0, filepath.Join(own.Server(), home.FileSocket))
+		sockets = slices.Insert(sockets, 0, filepath.Join(service.DefaultDataDir(own), datadir.FileSocket))
 	}
-	return login.LocalServer(sockets...)
+	return connect.LocalServer(sockets...)
 }
 
 // localNode returns the node for a user who has named none and has no login.
@@ -175,7 +177,7 @@ func (opts *clientOptions) dialWith(cmd *cobra.Command, cfg client.Config) (*cli
 		if err != nil {
 			return nil, err
 		}
-		return login.Dial(cmd.Context(), key, programVersion(), nodes, cfg)
+		return connect.Dial(cmd.Context(), key, programVersion(), nodes, cfg)
 	}
 
 	cfg.URLs = nodes
@@ -228,7 +230,7 @@ func (opts *clientOptions) ownKeys(cmd *cobra.Command, nodes []string) []pci.Sig
 		}
 	}
 
-	gov, err := userdir.OpenGovernor()
+	gov, err := govern.OpenDefault()
 	if err != nil {
 		return nil
 	}
@@ -271,8 +273,8 @@ func (opts *clientOptions) explained(err error) error {
 	}
 
 	foundNothing := (unreached(err) || errors.Is(err, userdir.ErrNotSetUp)) && !opts.wantsRegion()
-	if _, denied := os.Stat(filepath.Join(home.PackagedDir, home.FileSocket)); foundNothing && os.IsPermission(denied) {
-		return fmt.Errorf("%w; to reach the server in %s, use sudo or `bizra login`", err, home.PackagedDir)
+	if _, denied := os.Stat(filepath.Join(datadir.PackagedDir, datadir.FileSocket)); foundNothing && os.IsPermission(denied) {
+		return fmt.Errorf("%w; to reach the server in %s, use sudo or `bizra login`", err, datadir.PackagedDir)
 	}
 	if opts.usesLogin() {
 		return explainedToLogin(opts.contextName(), err)
@@ -305,7 +307,7 @@ func (opts *clientOptions) explained(err error) error {
 
 // explainedToLogin says what to do if a login reaches no voter, or is refused.
 func explainedToLogin(name string, err error) error {
-	if down, ok := errors.AsType[*login.NoVoterError](err); ok {
+	if down, ok := errors.AsType[*connect.NoVoterError](err); ok {
 		return fmt.Errorf("no voter of context %s answers: check that they run, and that this machine reaches their "+
 			"port. If all have moved, run `bizra login --node MULTIADDR` with a new one (%w)", name, down)
 	}

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -24,7 +24,7 @@ type receiptPrinter struct {
 	brief bool              // one line for each accepted proof
 	names *strings.Replacer // replaces the names of an envelope's fields by those of options
 
-	advise func(*client.Receipt) string // adds to the message of a denial; may be nil
+	advise func(*wire.Receipt) string // adds to the message of a denial; may be nil
 }
 
 const (
@@ -45,7 +45,7 @@ func newReceiptPrinter(out io.Writer, options ...string) *receiptPrinter {
 }
 
 // write shows what the gates found in a submission, and why one denied it.
-func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
+func (p *receiptPrinter) write(o wire.ProofResult, submission []byte) error {
 	var b strings.Builder
 	line := func(head, text string) {
 		indent := utf8.RuneCountInString(head)
@@ -55,7 +55,7 @@ func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 		}
 	}
 
-	signed, texts, _ := detached.Split(submission)
+	signed, texts, _ := attachment.Split(submission)
 	env, err := pci.Decode(signed)
 	switch r := o.Receipt; {
 	case r == nil && o.Problem.Code == nil:
@@ -72,7 +72,7 @@ func (p *receiptPrinter) write(o client.ProofResult, submission []byte) error {
 	return err
 }
 
-func (p *receiptPrinter) writeReceipt(receipt *client.Receipt, proof *client.Proof, line func(head, text string)) {
+func (p *receiptPrinter) writeReceipt(receipt *wire.Receipt, proof *client.Proof, line func(head, text string)) {
 	verdict := "denied  "
 	if receipt.Accepted() {
 		verdict = "accepted  "
@@ -90,9 +90,9 @@ func (p *receiptPrinter) writeReceipt(receipt *client.Receipt, proof *client.Pro
 		line("  ", describe.Fate(receipt.Fate))
 	}
 
-	claims := &client.Claims{SNR: proof.Metadata.SNRScore, Ihsan: proof.Metadata.IhsanScore}
+	claims := &wire.Claims{SNR: proof.Metadata.SNRScore, Ihsan: proof.Metadata.IhsanScore}
 	claims.ReadResource(proof.Payload.Data)
-	for _, gate := range describe.EntryGates(&client.Entry{Receipt: receipt, Claims: claims}) {
+	for _, gate := range describe.EntryGates(&wire.Entry{Receipt: receipt, Claims: claims}) {
 		// Without an entry, the reason is a part of the message.
 		if receipt.Index == nil {
 			gate.Text = receipt.Name
@@ -111,7 +111,7 @@ func (p *receiptPrinter) writeReceipt(receipt *client.Receipt, proof *client.Pro
 	line(gateHead(" ", "finality"), finalityOf(receipt))
 }
 
-func (p *receiptPrinter) why(denial *client.Receipt) string {
+func (p *receiptPrinter) why(denial *wire.Receipt) string {
 	text := strings.TrimSpace(p.names.Replace(denial.Message))
 	if p.advise != nil {
 		text += " " + p.advise(denial)
@@ -126,8 +126,8 @@ func gateHead(mark, name string) string { return fmt.Sprintf("  %s %-16s", mark,
 func callText(proof *client.Proof) string {
 	tool := cmp.Or(proof.Payload.Data.At("tool").String(), "a call without a tool")
 	input := proof.Payload.Data.At("input")
-	if digest, isDetached := detached.ParseDigest(input); isDetached {
-		at := slices.IndexFunc(proof.Texts, func(t detached.Text) bool { return t.Sum() == digest.SHA256 })
+	if digest, isDetached := attachment.ParseDigest(input); isDetached {
+		at := slices.IndexFunc(proof.Texts, func(t attachment.Text) bool { return t.Sum() == digest.SHA256 })
 		if at < 0 {
 			return tool
 		}
@@ -162,16 +162,16 @@ func subject(proof *client.Proof) string {
 	return payload.Action
 }
 
-func finalityOf(r *client.Receipt) string {
+func finalityOf(r *wire.Receipt) string {
 	if r.Index == nil {
 		return "none: the ledger has no entry for it"
 	}
 
 	where := "on a majority of the disks of region " + r.Region
 	switch r.Finality {
-	case client.FinalityAttested:
+	case wire.FinalityAttested:
 		where = "replayed and signed by a quorum of the regions"
-	case client.FinalityRoot:
+	case wire.FinalityRoot:
 		where = "attested, and anchored up to the root of the tree"
 	}
 

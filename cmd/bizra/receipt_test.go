@@ -5,11 +5,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/fate"
-	results "github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestReceiptStopsAtTheRefusingGate: a denial shows only what failed, and its reason once. What was not measured gets
@@ -27,32 +28,32 @@ func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	scored := results.Details{Session: "s1", Fate: new(fate.Evaluate(&fate.Facts{ClaimedSNR: 1, MeasuredSNR: 1}, 0.95))}
-	lied := results.Details{Fate: new(fate.Evaluate(&fate.Facts{HidesEffect: true, RuleDenies: true}, 0.95))}
+	scored := outcome.Details{Session: "s1", Fate: new(fate.Evaluate(&fate.Facts{ClaimedSNR: 1, MeasuredSNR: 1}, 0.95))}
+	lied := outcome.Details{Fate: new(fate.Evaluate(&fate.Facts{HidesEffect: true, RuleDenies: true}, 0.95))}
 	accepted := scored
 	accepted.State = "computing"
-	accepted.Budget = &results.Budget{Calls: 1, Limit: 7}
+	accepted.Budget = &outcome.Budget{Calls: 1, Limit: 7}
 
 	for _, c := range []struct {
-		receipt client.Receipt
+		receipt wire.Receipt
 		gates   string
 	}{
 		{
-			client.Receipt{Index: new(int64), Details: accepted},
+			wire.Receipt{Index: new(int64), Details: accepted},
 			"–fidelity ✓accountability –transparency ✓ethics ✓session ✓budget ✓license",
 		},
-		{client.Receipt{Code: pci.RejectSignature}, "✗proof"},
-		{client.Receipt{Code: pci.RejectIhsanBelowMin, Index: new(int64)}, "✗claims"},
-		{client.Receipt{Code: pci.RejectFateViolation, Index: new(int64), Details: lied}, "✗fidelity ✗ethics"},
-		{client.Receipt{Code: pci.RejectInvariantFailed, Index: new(int64), Details: scored}, "✗session"},
-		{client.Receipt{Code: pci.RejectBudgetExceeded, Index: new(int64), Details: scored}, "✗budget"},
-		{client.Receipt{Code: pci.RejectADLInvalidTx, Index: new(int64), Details: scored}, "✗license"},
+		{wire.Receipt{Code: pci.RejectSignature}, "✗proof"},
+		{wire.Receipt{Code: pci.RejectIhsanBelowMin, Index: new(int64)}, "✗claims"},
+		{wire.Receipt{Code: pci.RejectFateViolation, Index: new(int64), Details: lied}, "✗fidelity ✗ethics"},
+		{wire.Receipt{Code: pci.RejectInvariantFailed, Index: new(int64), Details: scored}, "✗session"},
+		{wire.Receipt{Code: pci.RejectBudgetExceeded, Index: new(int64), Details: scored}, "✗budget"},
+		{wire.Receipt{Code: pci.RejectADLInvalidTx, Index: new(int64), Details: scored}, "✗license"},
 	} {
 		c.receipt.Action = p.Action
 		var out strings.Builder
 		c.receipt.Message = "First sentence. Advice\x1b[2J."
 		printer := &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
-		if err := printer.write(client.ProofResult{Receipt: &c.receipt}, proof.Submission()); err != nil {
+		if err := printer.write(wire.ProofResult{Receipt: &c.receipt}, proof.Submission()); err != nil {
 			t.Fatal(err)
 		}
 

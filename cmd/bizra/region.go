@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/backup"
@@ -135,7 +135,7 @@ Never readmit a region that works. It would forget what it voted for, which coun
 }
 
 func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
-	voter, err := home.Open(opts.home)
+	voter, err := datadir.Open(opts.home)
 	if err != nil {
 		return err
 	}
@@ -161,7 +161,7 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 			status.Region, voter.Identity.Region)
 	}
 
-	keeps, err := offline.KeptEntries(status)
+	keeps, err := recovery.KeptEntries(status)
 	if err != nil {
 		return err
 	}
@@ -171,7 +171,7 @@ func (opts *regionReadmitOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	next, err := offline.Readmission(voter, inForce, keeps, addresses)
+	next, err := recovery.Readmission(voter, inForce, keeps, addresses)
 	if err == nil {
 		err = userfile.WriteDocument(opts.out, next)
 	}
@@ -219,7 +219,7 @@ func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error
 	}
 
 	note(cmd, "asking the other nodes of the region what they have")
-	recovery, err := offline.OpenRecovery(cmd.Context(), offline.RecoveryConfig{
+	recovery, err := recovery.OpenRecovery(cmd.Context(), recovery.RecoveryConfig{
 		Home:  opts.home,
 		Join:  opts.join,
 		Texts: texts,
@@ -243,7 +243,7 @@ func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error
 
 // confirmLosses says what the recovery loses. It returns an error unless the user agrees, or has given --yes.
 func (opts *regionRecoverOptions) confirmLosses(
-	cmd *cobra.Command, report *offline.RecoveryReport, hasTexts bool,
+	cmd *cobra.Command, report *recovery.RecoveryReport, hasTexts bool,
 ) error {
 	for _, name := range slices.Sorted(maps.Keys(report.Unread)) {
 		note(cmd,
@@ -271,7 +271,7 @@ func (opts *regionRecoverOptions) confirmLosses(
 }
 
 // noteHolders lists who has access after a recovery.
-func noteHolders(cmd *cobra.Command, holders []offline.Holder) {
+func noteHolders(cmd *cobra.Command, holders []recovery.Holder) {
 	if len(holders) == 0 || asJSON(cmd) {
 		return
 	}
@@ -283,7 +283,7 @@ func noteHolders(cmd *cobra.Command, holders []offline.Holder) {
 }
 
 // showRecovered prints the result of a recovery in the home dir, and the next steps.
-func showRecovered(cmd *cobra.Command, report *offline.RecoveryReport, dir string) error {
+func showRecovered(cmd *cobra.Command, report *recovery.RecoveryReport, dir string) error {
 	as := fmt.Sprintf(" as generation %d", report.Generation)
 	keys := ""
 	if report.Generation == 0 {
@@ -303,7 +303,7 @@ func showRecovered(cmd *cobra.Command, report *offline.RecoveryReport, dir strin
 }
 
 // describeRecovery prints the state from which the region would continue.
-func describeRecovery(out io.Writer, r *offline.RecoveryReport) error {
+func describeRecovery(out io.Writer, r *recovery.RecoveryReport) error {
 	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
 	fmt.Fprintf(w, "region\t%s of %s\n", r.Region, r.Federation)
 	fmt.Fprintf(w, "continues with\t%d entries, the last of %s\n", r.Entries, describe.LogTime(r.LogTime))

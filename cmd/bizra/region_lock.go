@@ -85,7 +85,7 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 		return errors.New("only voters know the region's locks: name one with --node")
 	}
 
-	i := slices.IndexFunc(status.Regions, func(r client.RegionStatus) bool { return r.Region == args[0] })
+	i := slices.IndexFunc(status.Regions, func(r wire.RegionStatus) bool { return r.Region == args[0] })
 	if i < 0 {
 		return usagef("%q is not another region of this federation: `bizra status` lists them", args[0])
 	}
@@ -101,7 +101,7 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 	}
 }
 
-func showLock(cmd *cobra.Command, origin *client.RegionStatus) error {
+func showLock(cmd *cobra.Command, origin *wire.RegionStatus) error {
 	lock := cmp.Or(origin.Lock, "none")
 	if origin.Pending {
 		lock += " (pending: this region has not taken over the locks of the others)"
@@ -122,7 +122,7 @@ func showLock(cmd *cobra.Command, origin *client.RegionStatus) error {
 
 // confirmState asks the user, and then submits region.confirm with a state.
 func (opts *regionLockOptions) confirmState(
-	cmd *cobra.Command, region *client.Client, origin *client.RegionStatus, state fsm.StateID,
+	cmd *cobra.Command, region *client.Client, origin *wire.RegionStatus, state fsm.StateID,
 ) error {
 	// The region vouches for whatever is confirmed, so a typo must not get that far.
 	if state.String() != origin.Unverified {
@@ -147,7 +147,7 @@ func (opts *regionLockOptions) confirmState(
 
 // confirmCheckpoint asks the user, and then submits region.confirm.
 func (opts *regionLockOptions) confirmCheckpoint(
-	cmd *cobra.Command, region *client.Client, origin *client.RegionStatus, checkpoint fsm.TreeHead,
+	cmd *cobra.Command, region *client.Client, origin *wire.RegionStatus, checkpoint fsm.TreeHead,
 ) error {
 	lock, err := fsm.ParseTreeHead(origin.Lock)
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/hook"
-	"github.com/bizra/bizra/service/hook/agentcli"
 )
 
 type replayOptions struct {

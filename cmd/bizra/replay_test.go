@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/hook"
-	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook"
+	"github.com/bizra/bizra/agent/settings"
 )
 
 func plantFiles(t *testing.T, dir string, files map[string]string) {

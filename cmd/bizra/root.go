@@ -12,13 +12,14 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/node/invitation"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 )
 
@@ -67,7 +68,7 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 	root.SetErr(&screen{to: errOut})
 
 	var lagNoted sync.Once // a command may search many times
-	ctx = client.OnIndexLag(ctx, func(lag client.IndexLag) {
+	ctx = client.OnIndexLag(ctx, func(lag wire.IndexLag) {
 		lagNoted.Do(func() { note(root, "%v", lag) })
 	})
 
@@ -88,7 +89,7 @@ func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer
 	}
 
 	// A line in the wrong place must not reach the log of a service or a CI job.
-	err = errors.New(invitation.Mask(err.Error()))
+	err = errors.New(connect.MaskInvitations(err.Error()))
 	if asJSON(cmd) {
 		_ = newJSONEncoder(errOut).Encode(struct {
 			Error string `json:"error"`

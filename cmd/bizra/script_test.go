@@ -21,19 +21,19 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/invitation"
-	"github.com/bizra/bizra/node/join"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/hook"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/store"
-	"github.com/bizra/bizra/storage/memory"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testagent"
 )
@@ -249,7 +249,7 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 		Version: "test",
 	}
 
-	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
+	cfg.Activity = filepath.Join(cfg.Home, datadir.FileActivity)
 
 	// A stall must not change the leader. Long timeouts cost little, because the only voter of a region elects itself
 	// at once.
@@ -259,7 +259,7 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	cfg.API.Open = ts.Getenv("CLOSED") != "true"
 	cfg.Socket = true
 	if url := ts.Getenv("EMBEDDINGS"); url != "" {
-		cfg.Embeddings = &memory.Endpoint{URL: url, Model: "test"}
+		cfg.Embeddings = &memoryindex.Endpoint{URL: url, Model: "test"}
 	}
 	if len(args) == 3 {
 		cfg.Join = []string{args[2]}
@@ -275,7 +275,7 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Defer(func() { stop(ts, args[1]) })
 	ts.Setenv(args[1], n.HTTPAddress())
 	ts.Setenv(args[1]+"_ADDR", n.Addresses()[0])
-	c, err := client.New(client.Config{URLs: []string{"unix://" + filepath.Join(cfg.Home, home.FileSocket)}})
+	c, err := client.New(client.Config{URLs: []string{"unix://" + filepath.Join(cfg.Home, datadir.FileSocket)}})
 	ts.Check(err)
 	defer c.Close()
 
@@ -302,12 +302,12 @@ func joinHome(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("usage: joinhome HOME LINE VARIABLE")
 	}
 
-	line, err := invitation.Parse(args[1])
+	line, err := connect.ParseInvitation(args[1])
 	ts.Check(err)
-	cfg := join.Config{Line: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
-	ts.Check(join.Run(context.Background(), ts.MkAbs(args[0]), cfg))
+	cfg := setup.JoinConfig{Line: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
+	ts.Check(setup.Join(context.Background(), ts.MkAbs(args[0]), cfg))
 
-	made, err := home.Open(ts.MkAbs(args[0]))
+	made, err := datadir.Open(ts.MkAbs(args[0]))
 	ts.Check(err)
 	ts.Setenv(args[2], federation.Key(made.NodeKey.Public()).String())
 }

@@ -5,9 +5,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service"
-	"github.com/bizra/bizra/service/autostart"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/internal/autostart"
 )
 
 type serviceOptions struct {
@@ -37,7 +36,7 @@ answers the HTTP interface on node.sock there, and "bizra log" on api.sock.`,
 }
 
 func (opts *serviceOptions) run(cmd *cobra.Command, _ []string) error {
-	dir, err := userdir.FindToChange()
+	dir, err := service.WritableDir()
 	if err != nil {
 		return err
 	}

@@ -59,7 +59,7 @@ func newSessionShowCommand() *cobra.Command {
 
 func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, args []string) (*shownSession, error) {
 	session, err := region.Session(cmd.Context(), args[0])
-	if errors.Is(err, client.ErrNotFound) && traceOf(cmd, region, args[0]).Total.Calls > 0 {
+	if errors.Is(err, wire.ErrNotFound) && traceOf(cmd, region, args[0]).Total.Calls > 0 {
 		return nil, err // it has expired, and the node says where its entries are
 	}
 	if err != nil {
@@ -84,7 +84,7 @@ func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, 
 // withTools returns a page of steps with their tools. Those are left out if the node has no index, or shows
 // them only to readers.
 func (opts *sessionShowOptions) withTools(
-	cmd *cobra.Command, region *client.Client, page *client.History,
+	cmd *cobra.Command, region *client.Client, page *wire.History,
 ) (steps []shownStep) {
 	if len(page.Nodes) == 0 {
 		return nil
@@ -93,7 +93,7 @@ func (opts *sessionShowOptions) withTools(
 	ctx, cancel := context.WithTimeout(cmd.Context(), traceTimeout)
 	defer cancel()
 
-	query := client.EntryQuery{
+	query := wire.EntryQuery{
 		Session:     page.Session,
 		Outcome:     wire.OutcomeAccepted,
 		From:        page.Nodes[0].Index,
@@ -116,31 +116,31 @@ func (opts *sessionShowOptions) withTools(
 }
 
 type shownStep struct {
-	client.Node
+	wire.Node
 	Tool string `json:"tool,omitempty"`
 }
 
 type shownSession struct {
-	*client.Session
+	*wire.Session
 	Steps []shownStep `json:"steps"`
 	Next  *int64      `json:"next,omitempty"` // the --from of the next page
 
-	trace *client.Trace
+	trace *wire.Trace
 }
 
 const traceTimeout = 3 * time.Second
 
 // traceOf returns the trace of a session. It is empty if the node has no index, or one that is behind.
-func traceOf(cmd *cobra.Command, region *client.Client, session string) *client.Trace {
+func traceOf(cmd *cobra.Command, region *client.Client, session string) *wire.Trace {
 	ctx, cancel := context.WithTimeout(cmd.Context(), traceTimeout)
 	defer cancel()
 
 	behind := false
-	ctx = client.OnIndexLag(ctx, func(client.IndexLag) { behind = true })
+	ctx = client.OnIndexLag(ctx, func(wire.IndexLag) { behind = true })
 	if t, err := region.Trace(ctx, session, 0); err == nil && !behind {
 		return t
 	}
-	return &client.Trace{}
+	return &wire.Trace{}
 }
 
 func printSession(w io.Writer, session *shownSession) {
@@ -192,8 +192,8 @@ func newSessionListCommand() *cobra.Command {
 	return cmd
 }
 
-func (opts *sessionListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*client.Sessions, error) {
-	all := &client.Sessions{Sessions: []client.Session{}}
+func (opts *sessionListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Sessions, error) {
+	all := &wire.Sessions{Sessions: []wire.Session{}}
 	err := eachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
 		page, err := region.Sessions(cmd.Context(), after, limit)
 		all.Sessions = append(all.Sessions, page.Sessions...)
@@ -203,7 +203,7 @@ func (opts *sessionListOptions) read(cmd *cobra.Command, region *client.Client, 
 	return all, err
 }
 
-func printSessions(w io.Writer, all *client.Sessions) {
+func printSessions(w io.Writer, all *wire.Sessions) {
 	fmt.Fprintln(w, "SESSION\tSTATE\tTIPS\tSTEPS\tOPENED\tBY")
 	for _, s := range all.Sessions {
 		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", s.ID, s.Last.State, len(s.Tips), s.Nodes,
@@ -221,7 +221,7 @@ func printSteps(w io.Writer, steps []shownStep) {
 }
 
 // previousResult says what a step reports about the call before it.
-func previousResult(step *client.Node) string {
+func previousResult(step *wire.Node) string {
 	// The path leads through failed if a call ends without a result, although nothing has failed.
 	if step.Previous == "" && slices.Contains(step.Via, "failed") {
 		return describe.Result(wire.ResultUnknown)

@@ -14,12 +14,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -192,7 +192,7 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 	}
 
 	if sub.person != nil {
-		sub.person.advise = func(r *client.Receipt) string { return opts.approvalAdvice(r, sub.rules()) }
+		sub.person.advise = func(r *wire.Receipt) string { return opts.approvalAdvice(r, sub.rules()) }
 	}
 
 	switch {
@@ -223,7 +223,7 @@ func (s *submission) rules() []effect.Rule {
 }
 
 // approvalAdvice says how a denied call can get its approval. It returns "" if the receipt says enough.
-func (opts *sessionStepOptions) approvalAdvice(receipt *client.Receipt, rules []effect.Rule) string {
+func (opts *sessionStepOptions) approvalAdvice(receipt *wire.Receipt, rules []effect.Rule) string {
 	if receipt.Ruling == nil || !strings.HasPrefix(receipt.Reason, "approval-") {
 		return ""
 	}

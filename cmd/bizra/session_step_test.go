@@ -4,9 +4,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestApprovalAdvice(t *testing.T) {
@@ -22,7 +22,7 @@ func TestApprovalAdvice(t *testing.T) {
 		{"team:finance", "approval-expired", false, "--ask", "--approve"},
 		{"team:finance", "approval-needed", true, "team finance", "--ask"},
 	} {
-		receipt := &client.Receipt{Reason: c.reason}
+		receipt := &wire.Receipt{Reason: c.reason}
 		receipt.Ruling = &outcome.RuleDecision{Rule: "payment"}
 
 		opts := &sessionStepOptions{ask: c.ask}

@@ -10,11 +10,15 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 func newStatusCommand() *cobra.Command {
@@ -32,11 +36,11 @@ newest calls. With a login or --node, or if you never ran "bizra up", it shows a
 		RunE: func(cmd *cobra.Command, args []string) error {
 			home, ok := opts.wantsLaptop()
 			if ok && must(cmd.Flags().GetBool("verbose")) {
-				if gov, err := userdir.OpenGovernor(); err == nil {
+				if gov, err := govern.OpenDefault(); err == nil {
 					return runHookStatus(cmd, gov)
 				}
 			}
-			if ok && home.HasRegion() {
+			if ok && service.HasRegion(home) {
 				return runLaptopStatus(cmd, home)
 			}
 			opts.noteSource(cmd)
@@ -55,9 +59,9 @@ newest calls. With a login or --node, or if you never ran "bizra up", it shows a
 
 // whyNothingRuns says what to start on a machine where no node answers.
 func whyNothingRuns(home userdir.Dir) error {
-	if _, err := os.Stat(home.Server()); err == nil {
+	if _, err := os.Stat(service.DefaultDataDir(home)); err == nil {
 		return fmt.Errorf("the node in %s does not run: repeat the `bizra node` command that first started it",
-			format.Tilde(home.Server()))
+			format.Tilde(service.DefaultDataDir(home)))
 	}
 
 	if gov, _ := governorIfSetUp(); gov != nil && gov.IsLocal() {
@@ -70,7 +74,7 @@ func breakerText(agent string) string {
 	return fmt.Sprintf("open for %s; to close it: bizra agent reset %s", visible(agent), format.Shell(visible(agent)))
 }
 
-func printStatus(out io.Writer, status *client.Status) {
+func printStatus(out io.Writer, status *wire.Status) {
 	ready := "ready"
 	switch {
 	case status.Removed:
@@ -79,7 +83,7 @@ func printStatus(out io.Writer, status *client.Status) {
 		ready = "NOT READY: " + status.Reason
 	}
 
-	for _, p := range page.Problems(status) {
+	for _, p := range ui.Problems(status) {
 		fmt.Fprintf(out, "%s: %s. %s\n", p.When, visible(p.Title), visible(p.Do))
 	}
 
@@ -109,10 +113,10 @@ func printStatus(out io.Writer, status *client.Status) {
 	if status.Disk != nil {
 		printDisk(columns, status)
 	}
-	fmt.Fprintf(columns, "keeps\t%s\n", visible(page.RetentionText(status)))
+	fmt.Fprintf(columns, "keeps\t%s\n", visible(ui.RetentionText(status)))
 	for _, aside := range status.SetAside {
 		fmt.Fprintf(columns, "set aside\t%s; delete with %s\n",
-			visible(page.SetAsideText(aside)), visible(page.PurgeCommand(aside)))
+			visible(ui.SetAsideText(aside)), visible(ui.PurgeCommand(aside)))
 	}
 
 	printVoters(columns, status)
@@ -120,15 +124,15 @@ func printStatus(out io.Writer, status *client.Status) {
 	if status.Parent != nil {
 		fmt.Fprintf(columns, "parent\t%s\n", parentText(status.Parent))
 	}
-	if status.Role == client.RoleVoter && status.Raft.Leader == "" && !status.Removed {
+	if status.Role == wire.RoleVoter && status.Raft.Leader == "" && !status.Removed {
 		fmt.Fprintf(columns, "leader\tnone known: proofs wait for an election, reads need --stale\n")
 	}
 	columns.Flush()
 }
 
-func printRaft(w io.Writer, s *client.Status) {
+func printRaft(w io.Writer, s *wire.Status) {
 	switch {
-	case s.Role != client.RoleVoter:
+	case s.Role != wire.RoleVoter:
 	case s.Raft.State == "":
 		fmt.Fprintf(w, "raft\tnot started\n")
 	case s.Ready: // Raft's own entries are never applied, so the indexes always differ
@@ -143,7 +147,7 @@ func printRaft(w io.Writer, s *client.Status) {
 	}
 }
 
-func printLedger(w io.Writer, s *client.Status) {
+func printLedger(w io.Writer, s *wire.Status) {
 	if s.Ledger.Size == 0 {
 		fmt.Fprintf(w, "ledger\tno entries yet\n")
 	} else {
@@ -156,9 +160,9 @@ func printLedger(w io.Writer, s *client.Status) {
 	}
 }
 
-func printDisk(w io.Writer, s *client.Status) {
+func printDisk(w io.Writer, s *wire.Status) {
 	d := s.Disk
-	free := page.DiskText(d)
+	free := ui.DiskText(d)
 	switch {
 	case d.Low && d.FreeBytes >= d.MinBytes:
 		free += fmt.Sprintf("; LOW: only %d free inodes, so it accepts no proofs while it is the leader",
@@ -169,7 +173,7 @@ func printDisk(w io.Writer, s *client.Status) {
 	fmt.Fprintf(w, "disk\t%s\n", free)
 }
 
-func printVoters(w io.Writer, s *client.Status) {
+func printVoters(w io.Writer, s *wire.Status) {
 	for _, v := range s.Voters {
 		leads := ""
 		if v.Leader {
@@ -191,7 +195,7 @@ func printVoters(w io.Writer, s *client.Status) {
 func entries(n int64) string { return format.Count(n, "entry", "entries") }
 
 // parentText says how far the ledger is anchored.
-func parentText(p *client.ParentStatus) string {
+func parentText(p *wire.ParentStatus) string {
 	anchored := int64(0)
 	if p.Anchor != nil {
 		anchored = p.Anchor.Size
@@ -205,7 +209,7 @@ func parentText(p *client.ParentStatus) string {
 }
 
 // versionText returns the state version in force, and the nodes that delay the next one.
-func versionText(v *client.StateVersionStatus) string {
+func versionText(v *outcome.StateVersionStatus) string {
 	text := "none before the first entry"
 	if v.InForce > 0 {
 		text = fmt.Sprint(v.InForce)
@@ -222,7 +226,7 @@ func versionText(v *client.StateVersionStatus) string {
 }
 
 // printAttestation prints how much of the ledger is certified, and the state of the votes between the regions.
-func printAttestation(w io.Writer, status *client.Status) {
+func printAttestation(w io.Writer, status *wire.Status) {
 	attestation := &status.Attestation
 	certified := "nothing yet"
 	if attestation.Attested > 0 {
@@ -272,7 +276,7 @@ func printAttestation(w io.Writer, status *client.Status) {
 
 	for i := range status.Regions {
 		r := &status.Regions[i]
-		if status.Role != client.RoleVoter && !r.Evidence {
+		if status.Role != wire.RoleVoter && !r.Evidence {
 			continue // only voters follow other regions
 		}
 		fmt.Fprintf(w, "region %s\t%s\n", r.Region, regionText(r))
@@ -282,7 +286,7 @@ func printAttestation(w io.Writer, status *client.Status) {
 	}
 }
 
-func regionText(r *client.RegionStatus) string {
+func regionText(r *wire.RegionStatus) string {
 	text := fmt.Sprintf("%s re-executed, %d behind, voted for %d, attested %d",
 		entries(r.Size), r.LagEntries, r.Voted, r.Attested)
 	switch {
@@ -300,7 +304,7 @@ func regionText(r *client.RegionStatus) string {
 }
 
 // votesText returns the problems between this region and another one.
-func votesText(r *client.RegionStatus) string {
+func votesText(r *wire.RegionStatus) string {
 	var parts []string
 	add := func(is bool, format string, args ...any) {
 		if is {

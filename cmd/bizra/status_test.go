@@ -5,16 +5,19 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/outbox"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestStatusOfAStoppedServerSaysHowToStartIt(t *testing.T) {
 	home := userdir.Dir(t.TempDir())
-	if err := os.MkdirAll(home.Server(), 0o700); err != nil {
+	if err := os.MkdirAll(service.DefaultDataDir(home), 0o700); err != nil {
 		t.Fatal(err)
 	}
 
@@ -25,17 +28,17 @@ func TestStatusOfAStoppedServerSaysHowToStartIt(t *testing.T) {
 
 func TestStatusNamesWhoIsLateToAnUpgrade(t *testing.T) {
 	for _, c := range []struct {
-		status client.StateVersionStatus
+		status outcome.StateVersionStatus
 		want   []string
 	}{
-		{client.StateVersionStatus{Known: 4}, []string{"none before the first entry"}},
-		{client.StateVersionStatus{InForce: 4, Known: 4}, []string{"4"}},
+		{outcome.StateVersionStatus{Known: 4}, []string{"none before the first entry"}},
+		{outcome.StateVersionStatus{InForce: 4, Known: 4}, []string{"4"}},
 		{
-			client.StateVersionStatus{InForce: 4, Known: 5, WaitsFor: []string{"node eu-3", "region us"}},
+			outcome.StateVersionStatus{InForce: 4, Known: 5, WaitsFor: []string{"node eu-3", "region us"}},
 			[]string{"4;", "version 5 waits for an upgrade of node eu-3, region us"},
 		},
 		{
-			client.StateVersionStatus{InForce: 4, Known: 4, Newer: 5},
+			outcome.StateVersionStatus{InForce: 4, Known: 4, Newer: 5},
 			[]string{"UPGRADE THIS NODE", "it knows version 4, other nodes know version 5"},
 		},
 	} {
@@ -51,49 +54,49 @@ func TestStatusNamesWhoIsLateToAnUpgrade(t *testing.T) {
 // TestStatusOfANodeInTrouble changes one thing of a good status at a time.
 func TestStatusOfANodeInTrouble(t *testing.T) {
 	for name, c := range map[string]struct {
-		change func(s *client.Status)
+		change func(s *wire.Status)
 		want   string
 	}{
-		"not ready": {func(s *client.Status) {
+		"not ready": {func(s *wire.Status) {
 			s.Ready = false
 			s.Reason = "it catches up"
 		}, "NOT READY: it catches up"},
-		"not started":         {func(s *client.Status) { s.Ready, s.Raft.State = false, "" }, "not started"},
-		"receives a snapshot": {func(s *client.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
-		"breakers are open":   {func(s *client.Status) { s.OpenBreakers = []string{"a", "b"} }, "bizra agent reset b"},
-		"too little space": {func(s *client.Status) {
+		"not started":         {func(s *wire.Status) { s.Ready, s.Raft.State = false, "" }, "not started"},
+		"receives a snapshot": {func(s *wire.Status) { s.Raft.Receiving = "12 of 40 MiB" }, "12 of 40 MiB"},
+		"breakers are open":   {func(s *wire.Status) { s.OpenBreakers = []string{"a", "b"} }, "bizra agent reset b"},
+		"too little space": {func(s *wire.Status) {
 			s.Disk.Low = true
 			s.Disk.FreeBytes = 1 << 20
 		}, "; LOW: below 256 MiB it accepts no proofs"},
-		"the disk grows": {func(s *client.Status) {
+		"the disk grows": {func(s *wire.Status) {
 			s.Disk.GrowthBytes = new(int64(2e9))
 			s.Disk.FullOn = "2100-01-02"
 		}, "grows by 2.0 GB a day; full on 2100-01-02"},
-		"entries are pruned": {func(s *client.Status) {
+		"entries are pruned": {func(s *wire.Status) {
 			s.Retention.KeepDays = 90
 			s.Ledger.First = 512
 		}, "90 days, from entry 512 on"},
-		"too few files": {func(s *client.Status) {
+		"too few files": {func(s *wire.Status) {
 			s.Disk.Low = true
 			s.Disk.FreeFiles = 7
 		}, "LOW: only 7 free inodes"},
 		"a voter does not come": {
-			func(s *client.Status) { s.Voters[0].Detail = "it does not answer" },
+			func(s *wire.Status) { s.Voters[0].Detail = "it does not answer" },
 			"its change waits: it does not answer",
 		},
 		"no leader": {
-			func(s *client.Status) { s.Raft.Leader = "" },
+			func(s *wire.Status) { s.Raft.Leader = "" },
 			"none known: proofs wait for an election, reads need --stale",
 		},
 	} {
-		s := &client.Status{
+		s := &wire.Status{
 			Node:   "eu-1",
-			Role:   client.RoleVoter,
+			Role:   wire.RoleVoter,
 			Region: "eu",
 			Ready:  true,
-			Raft:   client.RaftStatus{State: "follower", Leader: "k2", LastIndex: 9},
-			Disk:   &client.DiskStatus{FreeBytes: 1 << 40, FreeFiles: 1 << 20, MinBytes: 256 << 20},
-			Voters: []client.VoterStatus{{Name: "eu-2", NodeKey: "k2", Suffrage: "voter", Leader: true}},
+			Raft:   wire.RaftStatus{State: "follower", Leader: "k2", LastIndex: 9},
+			Disk:   &wire.DiskStatus{FreeBytes: 1 << 40, FreeFiles: 1 << 20, MinBytes: 256 << 20},
+			Voters: []wire.VoterStatus{{Name: "eu-2", NodeKey: "k2", Suffrage: "voter", Leader: true}},
 		}
 
 		show := func() string {
@@ -196,25 +199,25 @@ func TestEventsForPeople(t *testing.T) {
 		want  string
 	}{
 		{
-			client.Event{Kind: client.EventCertificate, Certificate: &client.CertificateEvent{Region: "eu", Size: 7}},
+			client.Event{Kind: wire.EventCertificate, Certificate: &wire.CertificateEvent{Region: "eu", Size: 7}},
 			"certificate of region eu: 7 entries\n",
 		},
 		{
-			client.Event{Kind: client.EventLocal, Local: &client.LocalEvent{Local: true}},
+			client.Event{Kind: wire.EventLocal, Local: &wire.LocalEvent{Local: true}},
 			"LOCAL ONLY: no contact with other regions; proofs are committed now and attested later\n",
 		},
-		{client.Event{Kind: client.EventLocal, Local: &client.LocalEvent{}}, "contact with other regions again\n"},
+		{client.Event{Kind: wire.EventLocal, Local: &wire.LocalEvent{}}, "contact with other regions again\n"},
 		{
 			client.Event{
-				Kind:  client.EventAlarm,
-				Alarm: &client.AlarmEvent{Kind: client.AlarmEvidence, Region: "us", Detail: "it signed two ledgers"},
+				Kind:  wire.EventAlarm,
+				Alarm: &wire.AlarmEvent{Kind: wire.AlarmEvidence, Region: "us", Detail: "it signed two ledgers"},
 			},
 			"ALARM evidence, region us: it signed two ledgers\n",
 		},
 		{
 			client.Event{
-				Kind:  client.EventAlarm,
-				Alarm: &client.AlarmEvent{Kind: client.AlarmRefused, Region: "us", Over: true},
+				Kind:  wire.EventAlarm,
+				Alarm: &wire.AlarmEvent{Kind: wire.AlarmRefused, Region: "us", Over: true},
 			},
 			"alarm over: refused, region us\n",
 		},
@@ -233,16 +236,16 @@ func TestStatusOfAHealthyNode(t *testing.T) {
 		entries int64
 		want    string
 	}{
-		{client.RoleVoter, 7, "; all entries are attested"},
-		{client.RoleVoter, 9, "; the next certificate covers 2 more entries"},
-		{client.RoleMember, 7, "; all entries are attested"},
+		{wire.RoleVoter, 7, "; all entries are attested"},
+		{wire.RoleVoter, 9, "; the next certificate covers 2 more entries"},
+		{wire.RoleMember, 7, "; all entries are attested"},
 	} {
-		s := &client.Status{
+		s := &wire.Status{
 			Role:        c.role,
 			Ready:       true,
-			Raft:        client.RaftStatus{State: "leader", Leader: "k1"},
-			Attestation: client.AttestationStatus{Attested: 7, Needed: 2},
-			Regions:     []client.RegionStatus{{Region: "us", Following: c.role == client.RoleVoter}},
+			Raft:        wire.RaftStatus{State: "leader", Leader: "k1"},
+			Attestation: wire.AttestationStatus{Attested: 7, Needed: 2},
+			Regions:     []wire.RegionStatus{{Region: "us", Following: c.role == wire.RoleVoter}},
 		}
 
 		s.Ledger.Size = c.entries

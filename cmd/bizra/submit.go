@@ -12,12 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/node/login"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/batch"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/rulebook"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -238,7 +238,7 @@ func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
 
 // submission is one run of a command that submits proofs. It counts and prints the results of its batch.
 type submission struct {
-	batch.Batch
+	client.Batch
 	region *client.Client // nil if only --federation is needed
 	out    io.Writer
 	person *receiptPrinter // nil if the receipts are JSON
@@ -247,8 +247,8 @@ type submission struct {
 	analyzer func() (*callAnalyzer, error)
 
 	until *waiting
-	held  []batch.Result  // outcomes to print when they are attested
-	last  *client.Receipt // receipt of the last entry among them
+	held  []client.BatchResult // outcomes to print when they are attested
+	last  *wire.Receipt        // receipt of the last entry among them
 
 	sent, refused, undecided int
 	first                    error // first error of a proof
@@ -263,12 +263,12 @@ func (s *submission) run(ctx context.Context, in io.Reader) error {
 		}
 	})
 
-	switch item, _ := errors.AsType[*batch.ItemError](err); {
-	case errors.Is(err, batch.ErrNoKey):
+	switch item, _ := errors.AsType[*client.BatchItemError](err); {
+	case errors.Is(err, client.ErrNoKey):
 		return usagef("%w: name your key with --key", err)
-	case errors.Is(err, batch.ErrOffline):
+	case errors.Is(err, client.ErrOffline):
 		return usagef("%w: give state_hash in the payload, or leave out --federation so that the node is asked", err)
-	case errors.Is(err, batch.ErrNoProof):
+	case errors.Is(err, client.ErrNoProof):
 		item.Err = userfile.Misread("it", item.Text, userfile.Proof, item.Err)
 	}
 
@@ -276,7 +276,7 @@ func (s *submission) run(ctx context.Context, in io.Reader) error {
 }
 
 // take counts an outcome and prints it. If the command waits for attestation, it prints it later.
-func (s *submission) take(ctx context.Context, result batch.Result) error {
+func (s *submission) take(ctx context.Context, result client.BatchResult) error {
 	if s.SignOnly {
 		_, err := fmt.Fprintf(s.out, "%s\n", result.Submission)
 		return err
@@ -303,13 +303,13 @@ func (s *submission) take(ctx context.Context, result batch.Result) error {
 	}
 
 	s.held = append(s.held, result)
-	if len(s.held) >= client.BatchLinesMax {
+	if len(s.held) >= wire.BatchLinesMax {
 		return s.settle(ctx)
 	}
 	return nil
 }
 
-func (s *submission) print(o batch.Result) error {
+func (s *submission) print(o client.BatchResult) error {
 	if s.person != nil {
 		return s.person.write(o.ProofResult, o.Submission)
 	}
@@ -322,7 +322,7 @@ func (s *submission) settle(ctx context.Context) error {
 	if s.last != nil {
 		s.last = s.until.await(ctx, s.region, s.last)
 		for i := range s.held {
-			if r := s.held[i].Receipt; r != nil && r.Index != nil && s.last.Finality != client.FinalityCommitted {
+			if r := s.held[i].Receipt; r != nil && r.Index != nil && s.last.Finality != wire.FinalityCommitted {
 				r.Finality = s.last.Finality
 			}
 		}
@@ -363,13 +363,13 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 	signer.Texts = opts.texts
 
 	sub := &submission{
-		Batch: batch.Batch{Sender: signer, SignOnly: opts.signOnly},
+		Batch: client.Batch{Sender: signer, SignOnly: opts.signOnly},
 		out:   cmd.OutOrStdout(),
 		bar:   &progress{},
 		until: opts.waiting(cmd, opts.nodeOption()),
 	}
 
-	sub.Report = func(o batch.Result) error { return sub.take(cmd.Context(), o) }
+	sub.Report = func(o client.BatchResult) error { return sub.take(cmd.Context(), o) }
 	if !asJSON(cmd) {
 		sub.person = newReceiptPrinter(sub.out, options...)
 	}
@@ -390,11 +390,11 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 		}
 	}
 
-	sub.analyzer = analyzeCalls(&sub.Sender, func() (*rulebook.InForce, error) {
+	sub.analyzer = analyzeCalls(&sub.Sender, func() (*lint.InForce, error) {
 		if doc != nil && sub.SignOnly {
-			return &rulebook.InForce{Constitution: &doc.Constitution, Region: &constitution.Layer{}}, nil
+			return &lint.InForce{Constitution: &doc.Constitution, Region: &constitution.Layer{}}, nil
 		}
-		return rulebook.Fetch(cmd.Context(), sub.region)
+		return lint.Fetch(cmd.Context(), sub.region)
 	})
 
 	nodes, err := opts.targets()
@@ -421,7 +421,7 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 	}
 
 	// A reader can still submit envelopes that others have signed.
-	if errors.Is(err, login.ErrNoAgent) && cmd.Name() == "submit" {
+	if errors.Is(err, connect.ErrNoAgent) && cmd.Name() == "submit" {
 		return sub, nil
 	}
 	return sub, err

@@ -6,15 +6,15 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/rulebook"
 )
 
 // callAnalyzer analyzes a call as the region's leader does, and also on this machine's disk as `bizra check` does.
@@ -26,7 +26,7 @@ type callAnalyzer struct {
 
 // analyzeCalls makes a sender attach this process's folders, and sign what the region cannot find out. It calls fetch
 // only once the analyzer is needed.
-func analyzeCalls(sender *client.Sender, fetch func() (*rulebook.InForce, error)) func() (*callAnalyzer, error) {
+func analyzeCalls(sender *client.Sender, fetch func() (*lint.InForce, error)) func() (*callAnalyzer, error) {
 	load := sync.OnceValues(func() (*callAnalyzer, error) {
 		rules, err := fetch()
 		if err != nil {

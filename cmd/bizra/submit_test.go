@@ -15,20 +15,20 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/batch"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // recorder is a node that accepts all proofs that decide does not refuse.
 type recorder struct {
-	batch.Region
-	decide func(n int, env *pci.Envelope) client.ProofResult // nil: accept
+	client.BatchRegion
+	decide func(n int, env *pci.Envelope) wire.ProofResult // nil: accept
 	fail   error
 	seen   int
 }
 
-func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]client.ProofResult, error) {
-	var outs []client.ProofResult
+func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
+	var outs []wire.ProofResult
 	for _, e := range envelopes {
 		env, err := pci.Decode(e)
 		if err != nil {
@@ -47,31 +47,31 @@ func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]client.Pr
 		}
 
 		session, _ := env.Payload.Data.Get("session")
-		receipt := &client.Receipt{
+		receipt := &wire.Receipt{
 			Digest: fmt.Sprintf("%x", env.Digest()), Name: "SUCCESS", Action: env.Payload.Action,
-			Finality: client.FinalityCommitted,
+			Finality: wire.FinalityCommitted,
 		}
 		receipt.Session = session.String()
 		receipt.Head = receipt.Digest
 		receipt.Index = new(int64(r.seen - 1))
-		outs = append(outs, client.ProofResult{Receipt: receipt})
+		outs = append(outs, wire.ProofResult{Receipt: receipt})
 	}
 
 	return outs, nil
 }
 
-func (*recorder) Tip(context.Context, string) (client.Tip, error) {
-	return client.Tip{}, client.ErrNotFound
+func (*recorder) Tip(context.Context, string) (wire.Tip, error) {
+	return wire.Tip{}, wire.ErrNotFound
 }
 
-func newTestSubmission(t *testing.T, to batch.Region, out *bytes.Buffer) *submission {
+func newTestSubmission(t *testing.T, to client.BatchRegion, out *bytes.Buffer) *submission {
 	t.Helper()
-	s := &submission{out: out, bar: &progress{}, until: &waiting{finality: client.FinalityCommitted}}
-	s.Batch = batch.Batch{
+	s := &submission{out: out, bar: &progress{}, until: &waiting{finality: wire.FinalityCommitted}}
+	s.Batch = client.Batch{
 		Region: to,
 		Sender: client.Sender{Key: pci.NewKeyFromSeed([32]byte{3})},
 		Known:  &client.Context{PolicyHash: strings.Repeat("ab", 32), Region: "eu"},
-		Report: func(o batch.Result) error { return s.take(t.Context(), o) },
+		Report: func(o client.BatchResult) error { return s.take(t.Context(), o) },
 	}
 	return s
 }
@@ -87,34 +87,34 @@ func step(session string) string {
 func TestSubmitVerdicts(t *testing.T) {
 	code := pci.RejectSignature
 	cases := map[string]struct {
-		second client.ProofResult
+		second wire.ProofResult
 		fail   error
 		exit   int
 		says   string
 	}{
-		"accepted": {client.ProofResult{}, nil, exitOK, ""},
+		"accepted": {wire.ProofResult{}, nil, exitOK, ""},
 		"denied": {
-			client.ProofResult{
-				Receipt: &client.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"},
+			wire.ProofResult{
+				Receipt: &wire.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"},
 			},
 			nil,
 			exitDenied,
 			"1 of 3 proofs were denied",
 		},
 		"denied, no receipt": {
-			client.ProofResult{Problem: &client.Problem{Status: 400, Code: &code, Name: code.String()}},
+			wire.ProofResult{Problem: &wire.Problem{Status: 400, Code: &code, Name: code.String()}},
 			nil,
 			exitDenied,
 			"REJECT_SIGNATURE",
 		},
 		"undecided": {
-			client.ProofResult{Problem: &client.Problem{Status: 503, Title: "t"}},
+			wire.ProofResult{Problem: &wire.Problem{Status: 503, Title: "t"}},
 			nil,
 			exitFailure,
 			"1 of 3 proofs were left undecided",
 		},
 		"cut off": {
-			client.ProofResult{},
+			wire.ProofResult{},
 			errors.New("gone"),
 			exitFailure,
 			"after 1 proofs were decided: gone",
@@ -123,11 +123,11 @@ func TestSubmitVerdicts(t *testing.T) {
 
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
-			r := &recorder{fail: c.fail, decide: func(n int, _ *pci.Envelope) client.ProofResult {
+			r := &recorder{fail: c.fail, decide: func(n int, _ *pci.Envelope) wire.ProofResult {
 				if n == 2 {
 					return c.second
 				}
-				return client.ProofResult{}
+				return wire.ProofResult{}
 			}}
 
 			var out bytes.Buffer
@@ -179,7 +179,7 @@ func attester(t *testing.T, finality string) (*client.Client, *atomic.Int32) {
 	t.Helper()
 	var asked atomic.Int32
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", client.MediaJSON)
+		w.Header().Set("Content-Type", wire.MediaJSON)
 		if r.URL.Path == "/v1/status" {
 			fmt.Fprint(w, `{"attestation":{"waiting":2,"needed":2,"missing":["b","c"]}}`)
 			return
@@ -197,13 +197,13 @@ func attester(t *testing.T, finality string) (*client.Client, *atomic.Int32) {
 
 // TestSubmitWaits: receipts wait until a certificate covers the last one of a batch, and are printed in order.
 func TestSubmitWaits(t *testing.T) {
-	const proofs = client.BatchLinesMax + 50
+	const proofs = wire.BatchLinesMax + 50
 	for finality, c := range map[string]struct {
 		asked  int32 // at least
 		failed string
 	}{
-		client.FinalityAttested: {2, ""},
-		client.FinalityCommitted: {
+		wire.FinalityAttested: {2, ""},
+		wire.FinalityCommitted: {
 			1, "not attested within 1s: 2 checkpoints wait for 2 votes each; the votes of [b c] are missing",
 		},
 	} {
@@ -215,8 +215,8 @@ func TestSubmitWaits(t *testing.T) {
 		s := newTestSubmission(t, &recorder{}, &out)
 		var asked *atomic.Int32
 		s.region, asked = attester(t, finality)
-		s.until = &waiting{finality: client.FinalityAttested, timeout: time.Second}
-		if finality == client.FinalityAttested {
+		s.until = &waiting{finality: wire.FinalityAttested, timeout: time.Second}
+		if finality == wire.FinalityAttested {
 			s.until.timeout = time.Minute
 		}
 		if err := errors.Join(s.run(t.Context(), &in), s.settle(t.Context())); err != nil {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/agent/govern"
 )
 
 // TestSuggestionsExist checks that each guess is no command, and that the commands and flags in all advice exist.

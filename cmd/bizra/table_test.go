@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/store"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestTableFits prints long cells at several widths.
@@ -55,15 +55,15 @@ func TestLogFitsTheTerminal(t *testing.T) {
 		p := &logPrinter{out: &out, width: c.width}
 		now := time.Now().Format(time.RFC3339)
 		err := p.list(
-			client.Call{ID: "m3xk7q2a", At: now, Folder: "/srv/shop", Agent: "claude-code", Command: "go test -run 'TestOrders' ./internal/...", Decision: client.CallAllowed, Result: store.ResultFailed},
-			client.Call{
+			wire.Call{ID: "m3xk7q2a", At: now, Folder: "/srv/shop", Agent: "claude-code", Command: "go test -run 'TestOrders' ./internal/...", Decision: wire.CallAllowed, Result: store.ResultFailed},
+			wire.Call{
 				ID:       "tf5e6nvb",
 				At:       now,
 				Folder:   c.folder,
 				Agent:    "claude-code",
 				Command:  "rm -rf ~/Documents",
 				Main:     deletes,
-				Decision: client.CallDenied,
+				Decision: wire.CallDenied,
 				Rule:     "uncommitted-work",
 			})
 

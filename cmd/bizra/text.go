@@ -8,10 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/service/rulebook"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // shownText is a text in the output of `bizra log show --texts --json`.
@@ -23,7 +24,7 @@ type shownText struct {
 
 // showTexts prints the texts that the region keeps beside some proofs.
 func (opts *logShowOptions) showTexts(cmd *cobra.Command, region *client.Client, proofs []string) error {
-	var texts []detached.Text
+	var texts []attachment.Text
 	for _, proof := range proofs {
 		found, err := region.Texts(cmd.Context(), proof, opts.token)
 		if err != nil {
@@ -112,7 +113,7 @@ func (opts *textEraseOptions) run(cmd *cobra.Command, region *client.Client, arg
 // eraseSession also reports a mistyped id, which the region accepts. It gives the order in any case, because texts can
 // outlast the entries that a node lists.
 func (opts *textEraseOptions) eraseSession(cmd *cobra.Command, region *client.Client, order operate.Action) error {
-	listed, err := region.Entries(cmd.Context(), client.EntryQuery{Session: opts.session, Limit: 1}, opts.token)
+	listed, err := region.Entries(cmd.Context(), wire.EntryQuery{Session: opts.session, Limit: 1}, opts.token)
 	if err == nil && len(listed.Entries) > 0 {
 		return opts.asOperator(cmd, region, order, "the texts are being erased")
 	}
@@ -137,7 +138,7 @@ func instancesOf(ctx context.Context, region *client.Client, name string) (ids [
 		return nil
 	}
 
-	agents, _ := rulebook.Agents(ctx, region) // the region denies an unknown agent_id in any case
+	agents, _ := lint.Agents(ctx, region) // the region denies an unknown agent_id in any case
 	for i := range agents {
 		switch name {
 		case agents[i].AgentID:

@@ -10,9 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/service/gateway"
-	"github.com/bizra/bizra/service/models"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/agent/gateway"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
 )
 
 // roleModels is the role of the tokens of this machine's gateway. They are files, not grants of a ledger.
@@ -48,7 +50,7 @@ func isGatewayToken(id string) bool {
 }
 
 func revokeGatewayTokens(cmd *cobra.Command, ids []string) error {
-	dir, err := userdir.FindToChange()
+	dir, err := service.WritableDir()
 	if err != nil {
 		return err
 	}
@@ -68,12 +70,12 @@ func revokeGatewayTokens(cmd *cobra.Command, ids []string) error {
 }
 
 func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
-	dir, err := userdir.FindToChange()
+	dir, err := service.WritableDir()
 	if err != nil {
 		return err
 	}
 
-	gov, err := userdir.OpenGovernor()
+	gov, err := govern.OpenDefault()
 	if err != nil {
 		return err
 	}

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/localapi"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 type uiOptions struct {
@@ -75,7 +75,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	cfg := page.Config{Unreachable: "Start the node, or name another with --node.", LogFlags: "--node " + nodes[0]}
+	cfg := ui.Config{Unreachable: "Start the node, or name another with --node.", LogFlags: "--node " + nodes[0]}
 	reach := pageClient(nodes)
 	if opts.usesLogin() {
 		cfg.Unreachable = "Run `bizra status` to see why."
@@ -104,7 +104,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	return opts.servePages(cmd, cfg)
 }
 
-func (opts *uiOptions) servePages(cmd *cobra.Command, cfg page.Config) error {
+func (opts *uiOptions) servePages(cmd *cobra.Command, cfg ui.Config) error {
 	defer cfg.Region.Close()
 	cfg.Log = newLogger(cmd, logLevel(opts.log))
 

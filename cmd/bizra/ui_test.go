@@ -10,8 +10,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/test/kit/check"
 )
 

@@ -9,11 +9,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
 )
 
 type upOptions struct {
@@ -104,7 +105,7 @@ func (opts *upOptions) run(cmd *cobra.Command, _ []string) error {
 		return errors.New("--approver asks for a passphrase, and there is no terminal: run it in one")
 	}
 
-	dir, err := userdir.FindToChange()
+	dir, err := service.WritableDir()
 	if err != nil {
 		return err
 	}

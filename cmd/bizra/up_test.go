@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/node/daemon"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/service/models"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/node/datadir"
 )
 
 func TestPurgeLeavesARunningNodeAlone(t *testing.T) {
@@ -20,7 +20,7 @@ func TestPurgeLeavesARunningNodeAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	running, _, err := home.LockNew(user.Path(userdir.Nodes, "joined-1"))
+	running, _, err := datadir.LockNew(user.Path(userdir.Nodes, "joined-1"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,7 +28,7 @@ func TestPurgeLeavesARunningNodeAlone(t *testing.T) {
 
 	var out strings.Builder
 	code := run(t.Context(), []string{"down", "--purge", "--yes"}, strings.NewReader(""), &out, &out)
-	if code == 0 || !strings.Contains(out.String(), "joined-1") || !exists(filepath.Join(running.Dir, home.FileNodeKey)) {
+	if code == 0 || !strings.Contains(out.String(), "joined-1") || !exists(filepath.Join(running.Dir, datadir.FileNodeKey)) {
 		t.Errorf("exit code %d, want a refusal that names the home and keeps its key: %s", code, &out)
 	}
 }

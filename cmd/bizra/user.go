@@ -3,10 +3,10 @@ package main
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/service/install"
-	"github.com/bizra/bizra/service/settings"
-	"github.com/bizra/bizra/service/userdir"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
+	"github.com/bizra/bizra/governance/effect"
 )
 
 // terminalUser is the person at the terminal, as package install needs one.

@@ -13,14 +13,14 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -309,8 +309,8 @@ func (f *forger) outcomes() {
 
 func (f *forger) digests() {
 	fed, b, key := f.opened()
-	text := detached.Text{Salt: [32]byte{2}, Text: "😀😀"}
-	b.State, b.Texts = nil, []detached.Text{text, text}
+	text := attachment.Text{Salt: [32]byte{2}, Text: "😀😀"}
+	b.State, b.Texts = nil, []attachment.Text{text, text}
 	digest := string(must(must(text.Digest()).MarshalJSON()))
 	for _, c := range [][]string{
 		{"a text twice, with two digests in an array", ""},

@@ -15,13 +15,13 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
 	"github.com/bizra/bizra/test/kit/vectors"
@@ -259,21 +259,21 @@ func (f *forger) entries() {
 func (f *forger) statesAndTexts() {
 	fed := fsmtest.New(4, 1, fsmtest.Open)
 	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
-	text := detached.Text{Salt: [32]byte{1}, Text: "Ada asked for it ✓"}
-	open := func(session string, change func(*detached.Digest)) fsm.Receipt {
+	text := attachment.Text{Salt: [32]byte{1}, Text: "Ada asked for it ✓"}
+	open := func(session string, change func(*attachment.Digest)) fsm.Receipt {
 		d := must(text.Digest())
 		change(&d)
 		return r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": session, "reason": d.Fields()}, ""))
 	}
-	opened := open("s1", func(*detached.Digest) {})
-	longer := open("s2", func(d *detached.Digest) { d.Length++ })
-	rounded := open("s3", func(d *detached.Digest) { d.Entropy -= 0.01 })
-	duller := open("s4", func(d *detached.Digest) { d.Entropy -= 0.02 })
+	opened := open("s1", func(*attachment.Digest) {})
+	longer := open("s2", func(d *attachment.Digest) { d.Length++ })
+	rounded := open("s3", func(d *attachment.Digest) { d.Entropy -= 0.01 })
+	duller := open("s4", func(d *attachment.Digest) { d.Entropy -= 0.02 })
 	first := r.Seal()
 	stale := r.Bundle(first, 0, "s1")
 	r.Accept(alice.Sign("session.transition", fsmtest.Transition("s1", "active"), opened.Head))
 	seal := r.Seal()
-	withTexts := func(index int64, texts ...detached.Text) *certificate.Bundle {
+	withTexts := func(index int64, texts ...attachment.Text) *certificate.Bundle {
 		b := r.Bundle(seal, index, "")
 		b.Texts = texts
 		return b
@@ -289,7 +289,7 @@ func (f *forger) statesAndTexts() {
 	f.add("a text beside an entry without a proof", "texts", fed, withTexts(0, text))
 
 	f.add("a state", "", fed, r.Bundle(seal, 0, "s1"))
-	stale.Texts = []detached.Text{text}
+	stale.Texts = []attachment.Text{text}
 	f.add("a state and a text", "", fed, stale)
 	b := r.Bundle(seal, 0, "s1")
 	b.State.Record = stale.State.Record

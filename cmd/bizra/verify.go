@@ -13,16 +13,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/bundle"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/service/userdir"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -104,7 +104,7 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 	}
 
 	// The file may be evidence against a region instead of a bundle.
-	if region, says, err := bundle.CheckEvidence(data, doc); region != "" {
+	if region, says, err := verify.CheckEvidence(data, doc); region != "" {
 		if err != nil {
 			return err
 		}
@@ -161,8 +161,8 @@ func findDocument(doc *federation.Document) string {
 	}
 
 	for _, dir := range dirs {
-		below, _ := fs.Glob(os.DirFS(dir), "*/"+home.FileDocument) // the pattern is valid
-		for _, name := range append([]string{home.FileDocument}, below...) {
+		below, _ := fs.Glob(os.DirFS(dir), "*/"+datadir.FileDocument) // the pattern is valid
+		for _, name := range append([]string{datadir.FileDocument}, below...) {
 			if d, err := userfile.ReadDocument(filepath.Join(dir, name)); err == nil && d.Digest() == doc.Digest() {
 				return filepath.Join(dir, name)
 			}
@@ -179,7 +179,7 @@ func findDocument(doc *federation.Document) string {
 func chooseDocument(
 	path string, doc *federation.Document, data []byte, allowEarlier bool,
 ) (_ *federation.Document, advice string) {
-	version, known := bundle.DocumentVersion(data, doc)
+	version, known := verify.DocumentVersion(data, doc)
 
 	// The check reports a bundle that cannot be read.
 	if !known || version >= doc.KeysSince() {
@@ -192,7 +192,7 @@ func chooseDocument(
 	}
 
 	var file string
-	earlier, err := bundle.Earlier(doc, version, func(version int64) (*federation.Document, error) {
+	earlier, err := verify.Earlier(doc, version, func(version int64) (*federation.Document, error) {
 		file = filepath.Join(filepath.Dir(path), fmt.Sprintf("federation-%d.json", version))
 		return userfile.ReadDocument(file)
 	})
@@ -242,7 +242,7 @@ type verifyReport struct {
 	Steps []certificate.Step `json:"steps"`
 
 	// Summary is set for a valid bundle.
-	Summary *bundle.Summary `json:"summary,omitempty"`
+	Summary *verify.Summary `json:"summary,omitempty"`
 	// Call is set for a valid bundle of a tool call.
 	Call *callReport `json:"call,omitempty"`
 	// Inference is set for a valid proof that a model's answer was accepted.
@@ -257,8 +257,8 @@ type level struct {
 
 // inferenceClaim is meta.inference of an answer.
 type inferenceClaim struct {
-	client.Inference
-	client.Answered
+	wire.Inference
+	wire.Answered
 }
 
 // certified is a checkpoint that a quorum has signed.
@@ -296,7 +296,7 @@ func (opts *verifyOptions) verify(cmd *cobra.Command, data []byte, doc *federati
 		Steps:          found.Steps,
 		Attested:       found.Attested(),
 		Above:          found.Above,
-		Summary:        bundle.Summarize(found),
+		Summary:        verify.Summarize(found),
 		Call:           call,
 	}
 

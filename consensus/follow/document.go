@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // An entry that puts a federation document in force contains only its digest, so the document is sent before the entry.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 

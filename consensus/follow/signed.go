@@ -11,7 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // A peer that serves another region's ledger shows only a node key, which may be that of a removed voter. It can send

@@ -12,8 +12,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/protocol/certificate"
 )
 
 // fetchSnapshot fetches the rest of a peer's snapshot, and begins the import with it. Each peer has its own file here,

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // releaseInterval is the longest time between snapshots while attachments are staged. It bounds how long those of

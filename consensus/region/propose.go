@@ -10,9 +10,9 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // Stamp returns the leader's time for the next command, in Unix milliseconds. It waits while this node becomes the
@@ -35,7 +35,7 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 // decoded may have the command's decoded proofs, so that this node's state machine does not decode them again.
 // texts is nil, or has the attachments of each of them. They commit in the same Raft entry.
 func (r *Region) Propose(
-	command []byte, decoded []*pci.Envelope, texts [][]detached.Text, done func(*fsm.Result, error),
+	command []byte, decoded []*pci.Envelope, texts [][]attachment.Text, done func(*fsm.Result, error),
 ) {
 	attachments, err := r.encodeAttachments(decoded, texts)
 	if err != nil {

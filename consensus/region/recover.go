@@ -9,7 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 )
 
@@ -207,7 +207,7 @@ func (r *Recovery) Replay(state StateMachine) error {
 	}
 
 	// The new snapshot will release all staged attachments.
-	log, err := textstore.OpenLog(r.log, r.textsDir(), r.snapshots.index())
+	log, err := attachmentstore.OpenLog(r.log, r.textsDir(), r.snapshots.index())
 	if err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func (r *Recovery) textsDir() string { return filepath.Join(filepath.Dir(r.snaps
 // TakeTexts copies the texts of a backup into the home, without those that were erased. erasures has every erasure of
 // the ledger. It takes only texts of the first kept entries, because later indexes will belong to other entries.
 func (r *Recovery) TakeTexts(backup string, kept int64, erasures []fsm.Erasure) error {
-	texts, err := textstore.Open(r.textsDir())
+	texts, err := attachmentstore.Open(r.textsDir())
 	if err != nil {
 		return err
 	}

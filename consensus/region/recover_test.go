@@ -59,7 +59,7 @@ func copyFake(from, to string) error {
 	return state.Checkpoint(to)
 }
 
-// recoverHome does the same as package node/offline.
+// recoverHome does the same as package node/recovery.
 func recoverHome(d *disk, home string) error {
 	r, err := openRecovery(d, home, "node-1", copyFake, slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -176,7 +176,7 @@ func checkNothingLeft(t *testing.T, home, at string) {
 	}
 }
 
-// recoverMember does the same as package node/offline, with the home of a member whose ledger has two proofs.
+// recoverMember does the same as package node/recovery, with the home of a member whose ledger has two proofs.
 func recoverMember(d *disk, home string) error {
 	r, err := openMemberRecovery(d, home, filepath.Join(home, "follow"), "node-9", copyFake, slog.New(slog.DiscardHandler))
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 )
@@ -25,7 +25,7 @@ type Region struct {
 	snapshots  *snapshots
 	logs       *logStore
 	replica    *replica
-	textLog    *textstore.Log // opened by Start
+	textLog    *attachmentstore.Log // opened by Start
 	erasure    pendingErasure
 	gate       gate
 	diskSpace  *diskMonitor
@@ -189,7 +189,7 @@ func (r *Region) openHome() error {
 		return err
 	}
 
-	r.textLog, err = textstore.OpenLog(backing, r.path(textsName), r.snapshots.index())
+	r.textLog, err = attachmentstore.OpenLog(backing, r.path(textsName), r.snapshots.index())
 	if err != nil {
 		return errors.Join(err, backing.Close())
 	}

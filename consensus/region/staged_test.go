@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -232,7 +232,7 @@ func TestRejectedAttachmentsCannotFillADisk(t *testing.T) {
 	operator := c.fed.Operator("a", time.Now().UnixMilli())
 	c.commit(leader, operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": revoked.AgentID}, ""))
 
-	junk := strings.Repeat("x", detached.TextBytesMax)
+	junk := strings.Repeat("x", attachment.TextBytesMax)
 	for _, sender := range []*fsmtest.Sender{impostorOf(agent), revoked, agent} {
 		for i := range 4 * snapshotBytes / len(junk) {
 			c.reject(leader, sender, fmt.Sprint("junk-", i), junk)

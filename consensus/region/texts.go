@@ -11,16 +11,16 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // textLog is Raft's store with attachments. They travel in the Raft entry of their proofs, but the state machine never
-// gets them. See [textstore.Log] and docs/design/decisions/0024.
+// gets them. See [attachmentstore.Log] and docs/design/decisions/0024.
 type textLog struct {
-	*textstore.Log
+	*attachmentstore.Log
 	raft.StableStore
 	backing LogBacking
 }
@@ -36,7 +36,7 @@ func (l *textLog) Close() error { return errors.Join(l.backing.Close(), l.Log.Cl
 // entry is never sent.
 func (l *textLog) GetLog(index uint64, log *raft.Log) error {
 	err := l.Log.GetLog(index, log)
-	if errors.Is(err, textstore.ErrReleased) {
+	if errors.Is(err, attachmentstore.ErrReleased) {
 		*log = raft.Log{Index: log.Index, Term: log.Term, Type: boundaryType}
 		return nil
 	}
@@ -45,8 +45,8 @@ func (l *textLog) GetLog(index uint64, log *raft.Log) error {
 
 // encodeAttachments returns the extensions of a Raft entry. It leaves out the attachments of proofs that are already in
 // the ledger, because a retry must not bring erased content back to the voters' disks.
-func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]detached.Text) ([]byte, error) {
-	if !slices.ContainsFunc(texts, func(attachments []detached.Text) bool { return len(attachments) > 0 }) {
+func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]attachment.Text) ([]byte, error) {
+	if !slices.ContainsFunc(texts, func(attachments []attachment.Text) bool { return len(attachments) > 0 }) {
 		return nil, nil
 	}
 
@@ -65,16 +65,16 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]detached.Te
 			ofNewProofs[i] = nil
 		}
 	}
-	return textstore.Proposed(ofNewProofs), nil
+	return attachmentstore.Proposed(ofNewProofs), nil
 }
 
 func (r *Region) applyTexts(log *raft.Log, receipts []fsm.Receipt) error {
 	return r.textLog.Apply(log, receipts)
 }
 
-// TextsFrom returns texts beside many ledger entries, as [textstore.Store.From] does. It returns ErrClosed before Raft
+// TextsFrom returns texts beside many ledger entries, as [attachmentstore.Store.From] does. It returns ErrClosed before Raft
 // runs.
-func (r *Region) TextsFrom(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
+func (r *Region) TextsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	select {
 	case <-r.running:
 	default:
@@ -87,7 +87,7 @@ func (r *Region) TextsFrom(first, last, bytesMax int64) ([]textstore.Record, int
 	return r.textLog.Texts.From(first, last, bytesMax)
 }
 
-// TextsArrived is [textstore.Store.Arrived].
+// TextsArrived is [attachmentstore.Store.Arrived].
 func (r *Region) TextsArrived() int64 {
 	select {
 	case <-r.running:
@@ -114,13 +114,13 @@ func (r *Region) onStateOpened(state StateMachine) error {
 // removeCopy removes a copy of the state. It first overwrites the texts in it.
 func (s *snapshots) removeCopy(path string) (err error) {
 	if info, serr := os.Lstat(path); serr == nil && info.IsDir() {
-		err = textstore.Discard(filepath.Join(filepath.Dir(s.stateDir), textsName), path)
+		err = attachmentstore.Discard(filepath.Join(filepath.Dir(s.stateDir), textsName), path)
 	}
 	return errors.Join(err, s.disk.remove(path))
 }
 
 // PruneTexts deletes the texts of the entries before first, except those of kept entries, such as memories. See
-// [textstore.Log.PruneBefore]. It does nothing before Raft runs.
+// [attachmentstore.Log.PruneBefore]. It does nothing before Raft runs.
 func (r *Region) PruneTexts(ctx context.Context, first int64) error {
 	select {
 	case <-r.running:

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -48,9 +48,9 @@ func (c *realRegion) submitWith(n *realNode, agent *fsmtest.Sender, session, rea
 	return c.commit(n, proof, text)
 }
 
-func (c *realRegion) signWith(agent *fsmtest.Sender, session, reason string) (*pci.Envelope, detached.Text) {
+func (c *realRegion) signWith(agent *fsmtest.Sender, session, reason string) (*pci.Envelope, attachment.Text) {
 	c.t.Helper()
-	text := detached.Text{Salt: [32]byte{1}, Text: reason}
+	text := attachment.Text{Salt: [32]byte{1}, Text: reason}
 	digest, err := text.Digest()
 	noError(c.t, err)
 
@@ -60,7 +60,7 @@ func (c *realRegion) signWith(agent *fsmtest.Sender, session, reason string) (*p
 }
 
 // commit commits a proof that must be accepted.
-func (c *realRegion) commit(n *realNode, proof *pci.Envelope, texts ...detached.Text) fsm.Receipt {
+func (c *realRegion) commit(n *realNode, proof *pci.Envelope, texts ...attachment.Text) fsm.Receipt {
 	c.t.Helper()
 	receipt := c.receiptOf(n, proof, texts...)
 	if !receipt.Accepted() {
@@ -69,7 +69,7 @@ func (c *realRegion) commit(n *realNode, proof *pci.Envelope, texts ...detached.
 	return receipt
 }
 
-func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...detached.Text) fsm.Receipt {
+func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...attachment.Text) fsm.Receipt {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), check.Patience)
 	defer cancel()
@@ -80,7 +80,7 @@ func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...detach
 	var result *fsm.Result
 	done := make(chan error, 1)
 	command := fsm.EncodeProofs(stamp, [][]byte{proof.Canonical()})
-	n.current().Propose(command, []*pci.Envelope{proof}, [][]detached.Text{texts}, func(r *fsm.Result, err error) {
+	n.current().Propose(command, []*pci.Envelope{proof}, [][]attachment.Text{texts}, func(r *fsm.Result, err error) {
 		result = r
 		done <- err
 	})

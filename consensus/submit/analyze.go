@@ -11,19 +11,19 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Analyzer analyzes tool calls. Package sdk/go/analysis implements it. It must be safe for concurrent use.
 type Analyzer interface {
 	// Applies reports cheaply whether the data of a session.transition needs an analysis.
-	Applies(data pci.Value, texts []detached.Text) bool
+	Applies(data pci.Value, texts []attachment.Text) bool
 	// Analyze returns that analysis. It must call yield often, on the same goroutine, which yield may end.
-	Analyze(policy *constitution.Policy, data pci.Value, texts []detached.Text, yield func()) *outcome.Analysis
+	Analyze(policy *constitution.Policy, data pci.Value, texts []attachment.Text, yield func()) *outcome.Analysis
 }
 
 const (

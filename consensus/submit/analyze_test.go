@@ -14,13 +14,13 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -36,11 +36,11 @@ type fakeAnalyzer struct {
 	change         func(*outcome.Analysis) // may be nil
 }
 
-func (*fakeAnalyzer) Applies(data pci.Value, _ []detached.Text) bool {
+func (*fakeAnalyzer) Applies(data pci.Value, _ []attachment.Text) bool {
 	return data.At("input", "steps").Kind() == pci.NumberKind
 }
 
-func (a *fakeAnalyzer) Analyze(policy *constitution.Policy, data pci.Value, _ []detached.Text, yield func()) *outcome.Analysis {
+func (a *fakeAnalyzer) Analyze(policy *constitution.Policy, data pci.Value, _ []attachment.Text, yield func()) *outcome.Analysis {
 	a.calls.Add(1)
 	steps, _ := data.At("input", "steps").Int64()
 	for range steps {

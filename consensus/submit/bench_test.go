@@ -7,15 +7,15 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
 // receiptless is a region that does not store what was proposed.
 type receiptless struct{ *fakeRegion }
 
-func (receiptless) Propose(_ []byte, decoded []*pci.Envelope, _ [][]detached.Text, done func(*fsm.Result, error)) {
+func (receiptless) Propose(_ []byte, decoded []*pci.Envelope, _ [][]attachment.Text, done func(*fsm.Result, error)) {
 	go done(&fsm.Result{Receipts: make([]fsm.Receipt, len(decoded))}, nil)
 }
 

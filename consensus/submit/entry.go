@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // entriesMax is the most Raft entries that are being committed at the same time. A limit of 2 gave larger entries,
@@ -136,8 +136,8 @@ func encode(stampMillis int64, batch []proof) (command []byte, decoded []*pci.En
 	return fsm.EncodeProofs(stampMillis, canonical, analyses...), decoded, analyses
 }
 
-func textsOf(batch []proof) [][]detached.Text {
-	texts := make([][]detached.Text, len(batch))
+func textsOf(batch []proof) [][]attachment.Text {
+	texts := make([][]attachment.Text, len(batch))
 	for i, p := range batch {
 		texts[i] = p.of.texts[p.at]
 	}
@@ -177,7 +177,7 @@ func (q *Queue) nextEntry() (batch []proof) {
 			if e == nil {
 				continue
 			}
-			size += len(e.Canonical()) + textstore.ProposedBytes(s.texts[s.next]) + s.tasks[s.next].bytes
+			size += len(e.Canonical()) + attachmentstore.ProposedBytes(s.texts[s.next]) + s.tasks[s.next].bytes
 			tooManyBytes := len(batch) > 0 && size > fsm.BatchBytesMax
 			if len(batch) == fsm.BatchProofsMax || tooManyBytes {
 				return batch

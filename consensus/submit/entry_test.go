@@ -17,12 +17,12 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -306,7 +306,7 @@ func TestSubmissionsSettle(t *testing.T) {
 func TestDecodeGivesWhatTheLogHolds(t *testing.T) {
 	for _, raw := range append(proofsOf("agent", 3), []byte(" \n"+string(proofsOf("é", 1)[0]))) {
 		spaced := []byte(strings.ReplaceAll(string(raw), `":`, "\" :\t"))
-		e, _, err := detached.Open(spaced)
+		e, _, err := attachment.Open(spaced)
 		if err != nil {
 			t.Fatal(err)
 		}

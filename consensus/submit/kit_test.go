@@ -16,10 +16,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -38,7 +38,7 @@ type fakeRegion struct {
 	stamp     func(ctx context.Context) error             // called by Stamp, if set
 	propose   func(ctx context.Context, call int) error   // called before the receipts are made, if set
 	apply     func(command []byte) ([]fsm.Receipt, error) // makes the receipts, if set
-	texts     []detached.Text                             // stored texts
+	texts     []attachment.Text                           // stored texts
 }
 
 func (r *fakeRegion) IsLeader() bool { return *r.leader.Load() == r.self }
@@ -70,7 +70,7 @@ func (r *fakeRegion) Stamp(ctx context.Context) (int64, error) {
 func (r *fakeRegion) AppliedFrom([]byte) time.Time { return time.Now() }
 
 // Propose handles commands in the order of its calls, like Raft's log.
-func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, texts [][]detached.Text, done func(*fsm.Result, error)) {
+func (r *fakeRegion) Propose(command []byte, decoded []*pci.Envelope, texts [][]attachment.Text, done func(*fsm.Result, error)) {
 	var c struct {
 		_        struct{} `cbor:",toarray"`
 		Kind     uint8

@@ -5,7 +5,6 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -42,7 +41,7 @@ func (q *Queue) answerPermitted(
 	key, _ := p2p.NodeKey(from)
 	sender := Sender{Key: key, Member: role == p2p.Member, Token: request.Token}
 
-	ctx = decoded.NewContext(ctx) // for what Permit decodes
+	ctx = WithDecoded(ctx) // for what Permit decodes
 	outcomes := make([]Decided, len(request.Proofs))
 	permitted := *request
 	permitted.Proofs = nil

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 )
@@ -16,7 +15,7 @@ func TestAPermittedProofIsNotDecodedAgain(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var checked []*pci.Envelope
 			refuseFirst := func(ctx context.Context, _ Sender, raw []byte) *pci.Reject {
-				envelope, _ := decoded.From(ctx).Add(raw)
+				envelope, _ := DecodedFrom(ctx).Add(raw)
 				checked = append(checked, envelope)
 				if len(checked) == 1 {
 					return &pci.Reject{Code: pci.RejectRoleViolation}

@@ -16,13 +16,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Limits of one submission.
@@ -41,7 +40,7 @@ type Decided struct {
 // Region is the part of [region.Region] that a [Queue] needs.
 type Region interface {
 	Stamp(ctx context.Context) (millis int64, err error)
-	Propose(command []byte, decoded []*pci.Envelope, texts [][]detached.Text, done func(*fsm.Result, error))
+	Propose(command []byte, decoded []*pci.Envelope, texts [][]attachment.Text, done func(*fsm.Result, error))
 	IsLeader() bool
 	LeaderID() raft.ServerID
 	Configuration() raft.Configuration
@@ -209,7 +208,7 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 	}
 	defer q.release(s)
 
-	s.decoded = decoded.From(ctx)
+	s.decoded = DecodedFrom(ctx)
 	s.traced = q.tracesOf(ctx)
 	s.token, _ = ctx.Value(tokenKey{}).(string)
 	return q.submitUntilDecided(ctx, s)
@@ -222,17 +221,17 @@ type submission struct {
 	raw      [][]byte
 	document []byte // federation document that its only proof adopts
 	source   *source
-	bytes    int            // admitted bytes, until release
-	token    string         // of the sender, or ""
-	decoded  decoded.Proofs // what the check of roles has decoded
-	part     *part          // nil unless another node has forwarded it
+	bytes    int           // admitted bytes, until release
+	token    string        // of the sender, or ""
+	decoded  DecodedProofs // what the check of roles has decoded
+	part     *part         // nil unless another node has forwarded it
 	traced   *traced
 
-	envelopes []*pci.Envelope   // only on the leader; nil for a proof that must not be proposed
-	texts     [][]detached.Text // detached texts of each envelope
-	tasks     []task            // only on the leader
-	ticket    string            // set while the result is to be collected from another node
-	waited    time.Duration     // pauses since it got the ticket
+	envelopes []*pci.Envelope     // only on the leader; nil for a proof that must not be proposed
+	texts     [][]attachment.Text // detached texts of each envelope
+	tasks     []task              // only on the leader
+	ticket    string              // set while the result is to be collected from another node
+	waited    time.Duration       // pauses since it got the ticket
 	outcomes  []Decided
 	checked   bool           // all proofs are verified
 	left      int            // proofs to be verified, then proofs without a result

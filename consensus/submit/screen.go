@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 )
 

@@ -9,7 +9,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/consensus/submit/decoded"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -81,7 +80,7 @@ func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequ
 	}
 	defer q.release(s)
 
-	s.decoded = decoded.From(ctx)
+	s.decoded = DecodedFrom(ctx)
 	s.part, _ = ctx.Value(partKey{}).(*part)
 	s.traced = q.tracesIn(request)
 	switch {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Limits of the proofs on their way through one node.

@@ -5,10 +5,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/memory"
 )
 
 // Sizes of batches. A signature takes 62 µs alone and 24 µs in a batch of 64. But if one signature in a batch is bad,
@@ -32,7 +32,7 @@ func (q *Queue) verify(s *submission) {
 	s.envelopes = make([]*pci.Envelope, len(s.raw))
 	s.outcomes = make([]Decided, len(s.raw))
 	s.left = len(s.raw)
-	s.texts = make([][]detached.Text, len(s.raw))
+	s.texts = make([][]attachment.Text, len(s.raw))
 	s.tasks = make([]task, len(s.raw))
 
 	q.mu.Lock()

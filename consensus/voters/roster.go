@@ -14,9 +14,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
 // Roster knows the voters and clients of a node's region. It combines four sources that may differ for a while: the

@@ -13,8 +13,8 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // raftCluster is a simplified Raft configuration. A change needs a majority of the new configuration. Without it, the

@@ -13,11 +13,11 @@ import (
 	"log"
 	"os"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/verify"
 )
 
 func main() {
@@ -47,7 +47,7 @@ func main() {
 }
 
 func verifyBundle(document []byte, path string) error {
-	trust, err := bundle.NewTrust(document, "")
+	trust, err := verify.NewTrust(document, "")
 	if err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func verifyBundle(document []byte, path string) error {
 	}
 
 	// The agent has chosen some of these words, so they are quoted.
-	proved := bundle.Summarize(report)
+	proved := verify.Summarize(report)
 	fmt.Printf("%s is valid, signed %s\n  who:  %q\n  what: %q\n", path, proved.Signed, proved.Who, proved.What)
 	return nil
 }

@@ -2,7 +2,7 @@ package fsmtest
 
 import (
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // Certify returns the command that records a region's seal as certified, so that the region can make further seals. It

@@ -14,7 +14,7 @@ type tester interface {
 	Fatal(args ...any)
 }
 
-// Home creates the home of a bootstrap voter in a temporary folder. It repeats the file names of package node/home,
+// Home creates the home of a bootstrap voter in a temporary folder. It repeats the file names of package node/datadir,
 // whose tests import this one.
 func (f *Federation) Home(t tester, region string, index int) string {
 	t.Helper()

@@ -1,8 +1,8 @@
 package fsmtest
 
 import (
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Keyholder returns the signer of an operator's key or a recovery key, with the ID that the command line gives it.

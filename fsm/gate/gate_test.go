@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/constitution"
 	"github.com/bizra/bizra/fsm/gate"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 )
 

@@ -1,13 +1,13 @@
 package gate
 
 import (
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // ParseProof parses a signed envelope, or a bare payload with the given claims. It checks no signature.
 func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Claims, err error) {
-	if text, _, err = detached.Split(text); err != nil {
+	if text, _, err = attachment.Split(text); err != nil {
 		return "", data, claims, err
 	}
 

@@ -21,9 +21,9 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // BytesMax is the most bytes of a file. A session takes about 400, and an agent 700.

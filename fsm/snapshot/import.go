@@ -7,8 +7,8 @@ import (
 	"io"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/certificate"
 )
 
 // ErrUntrusted is returned, together with [ErrInvalid], if the light client refuses the certificate of a file.

@@ -12,10 +12,10 @@ import (
 	"github.com/fxamacker/cbor/v2"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // rawImport has the arguments of [fsm.BeginImport], which leaves signatures to its caller.

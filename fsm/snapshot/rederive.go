@@ -6,9 +6,9 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Rederive is [fsm.Rederive] with an empty scratch store. If the ledger is pruned, it begins with the folder's older

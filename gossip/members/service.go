@@ -17,10 +17,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Config configures a [Service]. Fields without a default are required.

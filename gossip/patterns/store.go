@@ -16,14 +16,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
 )
 
 // Limits.
@@ -90,7 +90,7 @@ type Store struct {
 	evicted          prometheus.Counter
 	sharing          chan struct{} // one slot for each committed pattern that is being shared
 	summarizing      periodic.Task
-	received         atomic.Pointer[[]pattern.Item] // from the parent, and not shared yet
+	received         atomic.Pointer[[]outcome.ListedPattern] // from the parent, and not shared yet
 
 	mu        sync.RWMutex
 	ordered   []*storedPattern   // by compare

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
 )
 
 const (
@@ -26,8 +26,8 @@ const (
 type summary struct {
 	region string
 	signed time.Time
-	own    []pattern.Item // of its children and its agents; see [fsm.View.Patterns]
-	parent []pattern.Item
+	own    []outcome.ListedPattern // of its children and its agents; see [fsm.View.Patterns]
+	parent []outcome.ListedPattern
 }
 
 func readSummary(env *pci.Envelope) (summary, error) {
@@ -81,7 +81,7 @@ func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
 	}
 
 	at := map[outcome.Pattern]int{}
-	add := func(x pattern.Item, from string) *outcome.Pattern {
+	add := func(x outcome.ListedPattern, from string) *outcome.Pattern {
 		row := outcome.Pattern{From: from, Name: x.Name, Statement: x.Statement}
 		if _, ok := at[row]; !ok {
 			at[row] = len(rows)
@@ -120,27 +120,27 @@ func (s *Store) summarized(exceptRegion string) (rows []outcome.Pattern) {
 }
 
 // ForChildren returns the list that this federation sends to its children.
-func (s *Store) ForChildren() (list []pattern.Item) {
+func (s *Store) ForChildren() (list []outcome.ListedPattern) {
 	for _, row := range s.summarized("") {
-		list = append(list, pattern.Item{Name: row.Name, Statement: row.Statement, Children: row.Children})
+		list = append(list, outcome.ListedPattern{Name: row.Name, Statement: row.Statement, Children: row.Children})
 	}
 	return pattern.Fit(list)
 }
 
 // ForParent returns the region's own list. It comes from the region's state, which has nothing from the parent. So
 // there is no echo.
-func (s *Store) ForParent() ([]pattern.Item, error) {
+func (s *Store) ForParent() ([]outcome.ListedPattern, error) {
 	elsewhere := map[string]int64{}
 	for _, row := range s.summarized(s.cfg.Region) {
 		if row.From == outcome.FromChildren {
 			elsewhere[pattern.ID(row.Name, row.Statement)] = row.Children
 		}
 	}
-	return fsm.Query(s.cfg.State, func(v *fsm.View) ([]pattern.Item, error) { return v.Patterns(elsewhere) })
+	return fsm.Query(s.cfg.State, func(v *fsm.View) ([]outcome.ListedPattern, error) { return v.Patterns(elsewhere) })
 }
 
 // FromParent takes the parent's list, and shares it at once if it has changed.
-func (s *Store) FromParent(list []pattern.Item) {
+func (s *Store) FromParent(list []outcome.ListedPattern) {
 	list = pattern.Fit(list)
 	if !slices.Equal(list, s.lastSummary().parent) {
 		s.received.Store(&list)
@@ -180,7 +180,7 @@ func (s *Store) summarize() error {
 
 	// Without a new list from the parent, the last one still holds.
 	if !s.cfg.HasParent {
-		parent = new([]pattern.Item)
+		parent = new([]outcome.ListedPattern)
 	} else if parent == nil {
 		parent = &last.parent
 	}
@@ -199,7 +199,7 @@ func (s *Store) summarize() error {
 	return s.shareSummary(own, *parent)
 }
 
-func (s *Store) shareSummary(own, parent []pattern.Item) error {
+func (s *Store) shareSummary(own, parent []outcome.ListedPattern) error {
 	key, err := s.cfg.CosignKey()
 	if err != nil {
 		return err

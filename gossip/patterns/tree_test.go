@@ -7,12 +7,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -86,9 +86,9 @@ func (r *treeRig) pass(d time.Duration) {
 	}
 }
 
-func items(children int64, names ...string) (list []pattern.Item) {
+func items(children int64, names ...string) (list []outcome.ListedPattern) {
 	for _, name := range names {
-		list = append(list, pattern.Item{Name: name, Statement: "it is so", Children: children})
+		list = append(list, outcome.ListedPattern{Name: name, Statement: "it is so", Children: children})
 	}
 	return list
 }
@@ -183,7 +183,7 @@ func TestFloodsDisplaceNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, list := range [][]pattern.Item{up, r.stores["a"].ForChildren()} {
+	for _, list := range [][]outcome.ListedPattern{up, r.stores["a"].ForChildren()} {
 		if len(list) != pattern.ListMax || list[0].Name != "common" || !slices.Contains(list, items(1, "rare")[0]) {
 			t.Errorf("want a full list that begins with common and has rare: %+v", list)
 		}
@@ -240,7 +240,7 @@ func TestSummariesAreRepeatedAndExpire(t *testing.T) {
 
 func TestSummariesCannotBeForged(t *testing.T) {
 	r := newTreeRig(t)
-	sign := func(key pci.Signer, region string, age time.Duration, list []pattern.Item) []byte {
+	sign := func(key pci.Signer, region string, age time.Duration, list []outcome.ListedPattern) []byte {
 		data, err := pci.FromGo(map[string]any{"region": region, "own": []any{}, "parent": pattern.ListData(list)})
 		if err != nil {
 			t.Fatal(err)

@@ -14,7 +14,7 @@ import (
 	"cel.dev/cel-go/common/types"
 	"cel.dev/cel-go/common/types/ref"
 
-	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/governance/constitution"
 )
 
 // These limits bound the work of the parser and of the type checker.

@@ -21,7 +21,7 @@ import (
 	"cel.dev/cel-go/interpreter"
 	lru "github.com/hashicorp/golang-lru/v2"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 )
 

@@ -6,12 +6,12 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
-	"github.com/bizra/bizra/guard/act"
-	"github.com/bizra/bizra/guard/address"
+	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/address"
+	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/match"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // Limits of one result.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"unicode"
 
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // Limits of a field or a name. A longer text is prose.

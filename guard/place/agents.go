@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/agents"
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // agentNames lists programs that let a model use this machine, also those for which bizra has no hook. Each has a

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 )
 
 // ownFiles lists the files of bizra that decide what agents may do, or that are secret. The secret ones have "key" in

@@ -12,9 +12,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/match"
 )
 
 // Startup is a file that runs at each login. Only a [Place] has it: an effect on such a file is on [effect.System].

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // personalPatterns has the patterns for data about people and machines.

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/bizra/bizra/guard/match"
+	"github.com/bizra/bizra/guard/internal/match"
 )
 
 // Match is a credential in a text.

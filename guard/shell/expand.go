@@ -9,8 +9,8 @@ import (
 
 	"mvdan.cc/sh/v3/syntax"
 
+	"github.com/bizra/bizra/guard/internal/work"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/work"
 )
 
 // expansion collects the fields that words expand to.

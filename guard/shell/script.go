@@ -5,10 +5,10 @@ import (
 
 	"mvdan.cc/sh/v3/syntax"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/agents"
+	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/match"
 )
 
 func (s *Shell) stmts(list []*syntax.Stmt, in string) string {

@@ -19,14 +19,14 @@ import (
 
 	"mvdan.cc/sh/v3/syntax"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/disk"
-	"github.com/bizra/bizra/guard/label"
+	"github.com/bizra/bizra/guard/internal/label"
+	"github.com/bizra/bizra/guard/internal/match"
+	"github.com/bizra/bizra/guard/internal/work"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/match"
 	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/guard/work"
 )
 
 // Limits of the work for one call.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/mark"
 	"github.com/bizra/bizra/guard/place"
 	"github.com/bizra/bizra/guard/shell"

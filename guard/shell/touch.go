@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/guard/label"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/internal/label"
 	"github.com/bizra/bizra/guard/place"
 )
 

@@ -6,9 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/gossip/patterns"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -30,7 +31,7 @@ func ExchangePatterns(store *patterns.Store) func(context.Context, *Conn) error 
 
 		store.FromParent(link.Patterns)
 		own, err := store.ForParent()
-		same := slices.EqualFunc(own, link.Reported, func(x pattern.Item, id string) bool {
+		same := slices.EqualFunc(own, link.Reported, func(x outcome.ListedPattern, id string) bool {
 			return pattern.ID(x.Name, x.Statement) == id
 		})
 		if err != nil || same || time.Now().Before(next) {

@@ -11,9 +11,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

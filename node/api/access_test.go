@@ -10,44 +10,44 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // withRoles returns a configuration in which strangers have no role, and the [fake]'s token for each role.
-func withRoles() (api.Config, map[access.Role]string) {
-	secrets := map[access.Role]string{access.Anybody: ""}
-	for _, role := range access.Roles() {
+func withRoles() (api.Config, map[auth.Role]string) {
+	secrets := map[auth.Role]string{auth.Anybody: ""}
+	for _, role := range auth.Roles() {
 		secrets[role] = "bizra_" + role.String()
 	}
-	return api.Config{Origin: origin, Access: new(access.Control)}, secrets
+	return api.Config{Origin: origin, Access: new(auth.Control)}, secrets
 }
 
 const readerToken = "bizra_reader"
 
-func loginKey(role access.Role) *pci.PrivateKey { return fsmtest.Key("login-" + role.String()) }
+func loginKey(role auth.Role) *pci.PrivateKey { return fsmtest.Key("login-" + role.String()) }
 
 func (f *fake) OpenRegistration() bool { return !f.closed }
 
-func (f *fake) Token(secret string) (access.Identity, error) {
-	role, err := access.ParseRole(strings.TrimPrefix(secret, "bizra_"))
+func (f *fake) Token(secret string) (auth.Identity, error) {
+	role, err := auth.ParseRole(strings.TrimPrefix(secret, "bizra_"))
 	if err != nil {
-		return access.Identity{}, access.ErrUnknown
+		return auth.Identity{}, auth.ErrUnknown
 	}
 	if f.revoked.Load() {
-		return access.Identity{}, access.ErrEnded
+		return auth.Identity{}, auth.ErrEnded
 	}
-	return access.Identity{Name: "ada-" + role.String(), Role: role}, nil
+	return auth.Identity{Name: "ada-" + role.String(), Role: role}, nil
 }
 
 var logins = map[[32]byte]string{
-	loginKey(access.Reader).Public():   readerToken,
-	loginKey(access.Operator).Public(): "bizra_operator",
+	loginKey(auth.Reader).Public():   readerToken,
+	loginKey(auth.Operator).Public(): "bizra_operator",
 }
 
-func (f *fake) Login(key [32]byte) (access.Identity, error) { return f.Token(logins[key]) }
+func (f *fake) Login(key [32]byte) (auth.Identity, error) { return f.Token(logins[key]) }
 
 func proofOf(t *testing.T, action string) string {
 	t.Helper()
@@ -68,21 +68,21 @@ func TestRoles(t *testing.T) {
 	s, _ := newServer(t, &fake{}, cfg)
 	for _, c := range []struct {
 		method, target, body string
-		least                access.Role
+		least                auth.Role
 	}{
-		{"GET", "/healthz", "", access.Anybody},
-		{"GET", "/v1/policy", "", access.Anybody},
-		{"POST", "/v1/proofs", proofOf(t, "session.open"), access.Anybody},
-		{"GET", "/v1/status", "", access.Agent},
-		{"GET", "/metrics", "", access.Agent},
-		{"GET", "/network", "", access.Agent},
-		{"GET", "/tile/0/000.p/1", "", access.Agent},
-		{"GET", "/v1/proofs/" + knownDigest + "/texts", "", access.Reader},
-		{"GET", "/v1/activity", "", access.Reader},
-		{"POST", "/v1/proofs", proofOf(t, "approval.grant"), access.Approver},
-		{"POST", "/v1/proofs", proofOf(t, "agent.register"), access.Operator},
-		{"POST", "/v1/proofs", proofOf(t, "region.voter"), access.Operator},
-		{"POST", "/v1/federation/adoptions", "{}", access.Operator},
+		{"GET", "/healthz", "", auth.Anybody},
+		{"GET", "/v1/policy", "", auth.Anybody},
+		{"POST", "/v1/proofs", proofOf(t, "session.open"), auth.Anybody},
+		{"GET", "/v1/status", "", auth.Agent},
+		{"GET", "/metrics", "", auth.Agent},
+		{"GET", "/network", "", auth.Agent},
+		{"GET", "/tile/0/000.p/1", "", auth.Agent},
+		{"GET", "/v1/proofs/" + knownDigest + "/texts", "", auth.Reader},
+		{"GET", "/v1/activity", "", auth.Reader},
+		{"POST", "/v1/proofs", proofOf(t, "approval.grant"), auth.Approver},
+		{"POST", "/v1/proofs", proofOf(t, "agent.register"), auth.Operator},
+		{"POST", "/v1/proofs", proofOf(t, "region.voter"), auth.Operator},
+		{"POST", "/v1/federation/adoptions", "{}", auth.Operator},
 	} {
 		for role, secret := range secrets {
 			want := 0
@@ -111,7 +111,7 @@ func TestRoles(t *testing.T) {
 	}
 
 	// A batch has an answer for each line.
-	w := call(s, "POST", "/v1/proofs", proofOf(t, "agent.revoke")+"\n"+proofOf(t, "session.open"), "Content-Type", client.MediaNDJSON)
+	w := call(s, "POST", "/v1/proofs", proofOf(t, "agent.revoke")+"\n"+proofOf(t, "session.open"), "Content-Type", wire.MediaNDJSON)
 	if lines := strings.Split(w.Body.String(), "\n"); len(lines) != 3 || !strings.Contains(lines[0], `"status":401`) || !strings.Contains(lines[1], "SUCCESS") {
 		t.Errorf("a batch: %s", w.Body)
 	}
@@ -127,17 +127,17 @@ func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
 	for who, c := range map[string]struct {
 		at   *server
 		from visitor
-		has  access.Role
+		has  auth.Role
 	}{
-		"a stranger on loopback":         {closed, visitor{}, access.Anybody},
-		"the token of an operator's key": {closed, visitor{token: tokenOfKey(fed.Operators["a"])}, access.Anybody},
-		"the token of a login's key":     {closed, visitor{token: tokenOfKey(loginKey(access.Operator))}, access.Anybody},
-		"a node's key":                   {closed, visitor{peer: fsmtest.Key("a-1")}, access.Agent},
-		"a reader's login":               {closed, visitor{peer: loginKey(access.Reader)}, access.Reader},
-		"an operator's login":            {closed, visitor{peer: loginKey(access.Operator)}, access.Operator},
-		"an operator's key in public":    {public, visitor{peer: fed.Operators["a"]}, access.Agent},
-		"a peer of an open node":         {open, visitor{peer: fsmtest.Key("a-1")}, access.Agent},
-		"a stranger at an open address":  {open, visitor{}, access.Operator},
+		"a stranger on loopback":         {closed, visitor{}, auth.Anybody},
+		"the token of an operator's key": {closed, visitor{token: tokenOfKey(fed.Operators["a"])}, auth.Anybody},
+		"the token of a login's key":     {closed, visitor{token: tokenOfKey(loginKey(auth.Operator))}, auth.Anybody},
+		"a node's key":                   {closed, visitor{peer: fsmtest.Key("a-1")}, auth.Agent},
+		"a reader's login":               {closed, visitor{peer: loginKey(auth.Reader)}, auth.Reader},
+		"an operator's login":            {closed, visitor{peer: loginKey(auth.Operator)}, auth.Operator},
+		"an operator's key in public":    {public, visitor{peer: fed.Operators["a"]}, auth.Agent},
+		"a peer of an open node":         {open, visitor{peer: fsmtest.Key("a-1")}, auth.Agent},
+		"a stranger at an open address":  {open, visitor{}, auth.Operator},
 	} {
 		for pattern, needs := range api.RouteRoles() {
 			target := wildcard.ReplaceAllString(strings.TrimSuffix(pattern, "{$}"), knownDigest)
@@ -149,7 +149,7 @@ func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
 
 			// A wrong parameter is refused first. Routes for lower roles may also ask for a certain key.
 			tooMuch := c.has < needs && !refused && w.Code != http.StatusBadRequest
-			tooLittle := c.has >= max(needs, access.Reader) && needs > access.Anybody && refused
+			tooLittle := c.has >= max(needs, auth.Reader) && needs > auth.Anybody && refused
 			if tooMuch || tooLittle {
 				t.Errorf("%s has the role %v, and %s needs %v: %d %.200s", who, c.has, pattern, needs, w.Code, w.Body)
 			}
@@ -158,7 +158,7 @@ func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
 		// A page reads through other routes, with the visitor's role.
 		page := c.from.ask(c.at, http.MethodGet, "/ledger/7", "")
 		readsAll := page.Code == http.StatusOK && !strings.Contains(page.Body.String(), "Only readers see")
-		if calls := c.from.ask(c.at, http.MethodGet, "/activity", ""); c.has == access.Agent && (readsAll || calls.Code != http.StatusForbidden) {
+		if calls := c.from.ask(c.at, http.MethodGet, "/activity", ""); c.has == auth.Agent && (readsAll || calls.Code != http.StatusForbidden) {
 			t.Errorf("%s reads more through pages: whole entries %v, calls with status %d", who, readsAll, calls.Code)
 		}
 	}
@@ -176,12 +176,12 @@ func TestPagesNeedLogin(t *testing.T) {
 		t.Errorf("the login: %d %s", w.Code, w.Body)
 	}
 
-	cookie := func(role access.Role) []string { return []string{"Cookie", "bizra-session=" + secrets[role]} }
-	if w := call(s, "GET", "/network", "", cookie(access.Agent)...); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "Region <b>a</b>") || !strings.Contains(w.Body.String(), "Sign out") {
+	cookie := func(role auth.Role) []string { return []string{"Cookie", "bizra-session=" + secrets[role]} }
+	if w := call(s, "GET", "/network", "", cookie(auth.Agent)...); w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "Region <b>a</b>") || !strings.Contains(w.Body.String(), "Sign out") {
 		t.Errorf("an agent's token shows the health of the region: %d %s", w.Code, w.Body)
 	}
 
-	for role, want := range map[access.Role]int{access.Agent: http.StatusForbidden, access.Reader: http.StatusBadGateway} { // the fake node has no index, but says so only to readers
+	for role, want := range map[auth.Role]int{auth.Agent: http.StatusForbidden, auth.Reader: http.StatusBadGateway} { // the fake node has no index, but says so only to readers
 		if w := call(s, "GET", "/activity", "", cookie(role)...); w.Code != want {
 			t.Errorf("%v sees the calls: %d, want %d\n%s", role, w.Code, want, w.Body)
 		}
@@ -190,7 +190,7 @@ func TestPagesNeedLogin(t *testing.T) {
 		}
 	}
 
-	if w := call(s, "POST", "/v1/proofs", proofOf(t, "agent.register"), cookie(access.Operator)...); w.Code != http.StatusUnauthorized {
+	if w := call(s, "POST", "/v1/proofs", proofOf(t, "agent.register"), cookie(auth.Operator)...); w.Code != http.StatusUnauthorized {
 		t.Errorf("another site can use the cookie of an operator: %d", w.Code)
 	}
 }
@@ -203,7 +203,7 @@ func TestTokenRate(t *testing.T) {
 		s, _ := newServer(t, &fake{}, cfg)
 		codes := ""
 		for range 6 {
-			codes += fmt.Sprint(call(s, "GET", "/v1/status", "", "Authorization", "Bearer "+secrets[access.Agent]).Code, " ")
+			codes += fmt.Sprint(call(s, "GET", "/v1/status", "", "Authorization", "Bearer "+secrets[auth.Agent]).Code, " ")
 		}
 		if codes != "200 200 200 200 200 429 " {
 			t.Errorf("six requests with one token: %s", codes)

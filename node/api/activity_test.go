@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -31,7 +30,7 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 	entry := int64(7)
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
 		return w.Add(time.Now(), &activity.Row{
-			Call: client.Call{AgentID: "ada", Entry: &entry, Decision: client.CallDenied},
+			Call: wire.Call{AgentID: "ada", Entry: &entry, Decision: wire.CallDenied},
 		})
 	}); err != nil {
 		t.Fatal(err)

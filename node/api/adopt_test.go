@@ -7,17 +7,17 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Package wire has its own constant for this limit, because it must not import the other package.
 func TestDocumentLimit(t *testing.T) {
-	if client.DocumentBytesMax != federation.DocumentBytesMax {
+	if wire.DocumentBytesMax != federation.DocumentBytesMax {
 		t.Errorf("the client takes documents of %d bytes, the federation of %d",
-			client.DocumentBytesMax, federation.DocumentBytesMax)
+			wire.DocumentBytesMax, federation.DocumentBytesMax)
 	}
 }
 
@@ -34,11 +34,11 @@ func TestAdopt(t *testing.T) {
 	if w.Code != 200 || envelope != `{"a":[],"b":1.50}` || document != `{"y":{},"z":"\u00e9"}` {
 		t.Fatalf("%d %s: %s and %s", w.Code, w.Body, envelope, document)
 	}
-	if w := call(s, "POST", "/v1/federation/adoptions", `{"proof":{},"document":{}}`, "Content-Type", client.MediaNDJSON); w.Code != http.StatusUnsupportedMediaType {
+	if w := call(s, "POST", "/v1/federation/adoptions", `{"proof":{},"document":{}}`, "Content-Type", wire.MediaNDJSON); w.Code != http.StatusUnsupportedMediaType {
 		t.Errorf("lines: %d", w.Code)
 	}
 
-	large := strings.Repeat("x", client.DocumentBytesMax-len(`{"d":""}`))
+	large := strings.Repeat("x", wire.DocumentBytesMax-len(`{"d":""}`))
 	for name, c := range map[string]struct {
 		body string
 		want int
@@ -92,7 +92,7 @@ func FuzzAdopt(f *testing.F) {
 		}
 
 		for _, b := range got {
-			v, err := pci.Parse(b, pci.Limits{BytesMax: client.AdoptionBytesMax})
+			v, err := pci.Parse(b, pci.Limits{BytesMax: wire.AdoptionBytesMax})
 			if err != nil || v.Kind() != pci.ObjectKind || !bytes.Equal(v.AppendCanonical(nil), b) || !json.Valid(b) {
 				t.Fatalf("the backend got %q: %v", b, err)
 			}

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/snapshot"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -41,9 +41,9 @@ const (
 //   - A context's error: the outcome is unknown.
 //   - Any other error is a fault of the node. Its text is not sent to the client.
 type Backend interface {
-	// Login and Token are those of [access.Grants].
-	Login(key [32]byte) (access.Identity, error)
-	Token(secret string) (access.Identity, error)
+	// Login and Token are those of [auth.Grants].
+	Login(key [32]byte) (auth.Identity, error)
+	Token(secret string) (auth.Identity, error)
 	// OpenRegistration reports whether anybody may register an agent.
 	OpenRegistration() bool
 	// Submit submits envelopes unchanged, and returns an outcome for each in order. An error applies to all of them.
@@ -53,9 +53,9 @@ type Backend interface {
 	Adopt(ctx context.Context, envelope, document []byte) (*wire.Receipt, error)
 	// View opens a consistent view of the state. The caller must close it.
 	View(ctx context.Context, c Consistency) (*fsm.View, error)
-	// Texts returns the texts that the region stores beside entries, as [textstore.Store.From] does. It
+	// Texts returns the texts that the region stores beside entries, as [attachmentstore.Store.From] does. It
 	// reads those of pruned entries from the archive.
-	Texts(first, last, bytesMax int64) (records []textstore.Record, next int64, err error)
+	Texts(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 	// Snapshots returns the folder with the snapshots of the region's own ledger.
 	Snapshots() *snapshot.Folder
 	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.
@@ -78,7 +78,7 @@ type Backend interface {
 	// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the
 	// first from of them.
 	Patterns(ctx context.Context, f wire.PatternFilter, from, limit int) ([]wire.Pattern, error)
-	PatternsForChildren() []pattern.Item
+	PatternsForChildren() []outcome.ListedPattern
 	Pattern(ctx context.Context, digest [32]byte) (*wire.PatternRecord, error)
 	// Purge deletes the stores of a region that the node has set aside, and returns what it has deleted.
 	Purge(ctx context.Context, region string) (wire.SetAside, error)

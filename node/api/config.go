@@ -8,10 +8,10 @@ import (
 
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/trace"
-	"github.com/bizra/bizra/node/access"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/storage/activity"
-	"github.com/bizra/bizra/storage/recall"
+	"github.com/bizra/bizra/storage/memoryindex"
 )
 
 // Fixed limits. Package wire has those that clients must know too.
@@ -60,7 +60,7 @@ type Config struct {
 
 	// Access lets people sign in at an OpenID provider. It may be nil. With it, open registration gives no role to
 	// senders without a credential.
-	Access *access.Control
+	Access *auth.Control
 	// Origin is the origin line without a generation: <federation>/<region>. Key tokens must name it.
 	Origin string
 	// Open gives the role operator to all who reach the HTTP address, and to the members that pass proofs on. Other
@@ -70,13 +70,13 @@ type Config struct {
 	RegionPort func(region string) string
 	// Visitor lets everybody who reaches the pages of an Open node decide about calls. Only `bizra dev --traffic` sets
 	// it, and no option of a node does.
-	Visitor page.Approvals
+	Visitor ui.Approvals
 	// Traces records the spans of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder
 	// Activity is the index of agents' calls, or nil.
 	Activity *activity.Index
 	// Memories reads the index of memories. It may be nil.
-	Memories *recall.Follower
+	Memories *memoryindex.Follower
 
 	// Votes reports whether the node has a vote. It must not ask other nodes. nil means that it has none.
 	Votes func() bool

@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/auth"
 )
 
 func TestConfig(t *testing.T) {
@@ -17,7 +17,7 @@ func TestConfig(t *testing.T) {
 		says string
 	}{
 		"no registry":   {api.Config{}, "Registry"},
-		"open, and not": {api.Config{Registry: reg(), Open: true, Access: &access.Control{}}, "Open"},
+		"open, and not": {api.Config{Registry: reg(), Open: true, Access: &auth.Control{}}, "Open"},
 	} {
 		if _, err := api.New(&fake{}, c.cfg); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want an error that names %s", name, err, c.says)

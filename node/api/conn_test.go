@@ -18,7 +18,7 @@ import (
 
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // inBubble serves on a network in virtual time.
@@ -458,7 +458,7 @@ func TestExpectContinue(t *testing.T) {
 
 		// A body that is announced too large is refused before it is sent.
 		res, text := exchange(t, mustDial(t, l), fmt.Sprintf("POST /v1/proofs HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n",
-			client.ProofBytesMax+1))
+			wire.ProofBytesMax+1))
 		problemOf(t, res, text, http.StatusRequestEntityTooLarge)
 	})
 }

@@ -12,11 +12,11 @@ import (
 	"testing/synctest"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -33,7 +33,7 @@ func TestAForwardingNodeNeedsItsClientsToken(t *testing.T) {
 		{refusal: "has no login and no token"},
 		{member: true, refusal: "cannot vouch"},
 		{member: true, token: readerToken, refusal: "has the role reader"},
-		{member: true, token: "bizra_" + access.Operator.String()},
+		{member: true, token: "bizra_" + auth.Operator.String()},
 	} {
 		stream := api.StreamCheck(&fake{t: t, region: r}, api.Config{Open: c.open})
 		got := stream(t.Context(), api.StreamSender{Member: c.member, Token: c.token}, proof)
@@ -47,7 +47,7 @@ func TestWhichStreamedProofsNeedARole(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1), "a")
 	agent := r.Enroll("alice", "ada")
 	workstation := r.Enroll("workstation", "ada").Key
-	login := loginKey(access.Operator)
+	login := loginKey(auth.Operator)
 	signed := func(name string) []byte { return agent.Sign(name, map[string]any{"agent_id": "alice"}, "").Canonical() }
 
 	f := &fake{t: t, region: r}
@@ -85,7 +85,7 @@ func TestATokenIsForwardedOnlyWithProofsThatNeedIt(t *testing.T) {
 	cfg, secrets := withRoles()
 	s, _ := newServer(t, f, cfg)
 
-	operator := visitor{token: secrets[access.Operator]}
+	operator := visitor{token: secrets[auth.Operator]}
 	operator.ask(s, http.MethodPost, "/v1/proofs", proofOf(t, action.SessionOpen))
 	operator.ask(s, http.MethodPost, "/v1/proofs", proofOf(t, action.AgentRegister))
 	if want := []string{"", operator.token}; !slices.Equal(forwarded, want) {

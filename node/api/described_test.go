@@ -19,10 +19,10 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/page"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // server compares each of its responses with openapi.json.
@@ -119,7 +119,7 @@ func resolve(schema object) *jsonschema.Resolved {
 
 // check fails the test if openapi.json does not have a response's status, media type and form.
 func (s *server) check(r *http.Request, w *httptest.ResponseRecorder) {
-	if r.Pattern == "/" || slices.Contains(page.Paths(), strings.TrimPrefix(r.Pattern, "POST ")) || slices.Contains(access.Paths(), r.Pattern) || w.Code == http.StatusMethodNotAllowed || r.Method == http.MethodHead {
+	if r.Pattern == "/" || slices.Contains(ui.Paths(), strings.TrimPrefix(r.Pattern, "POST ")) || slices.Contains(auth.Paths(), r.Pattern) || w.Code == http.StatusMethodNotAllowed || r.Method == http.MethodHead {
 		return
 	}
 	if w.Code == http.StatusTemporaryRedirect && w.Header().Get("Location") != r.URL.RequestURI() {
@@ -130,11 +130,11 @@ func (s *server) check(r *http.Request, w *httptest.ResponseRecorder) {
 	name := r.Method + " " + strings.ReplaceAll(r.Pattern, "...}", "}") + " " + strconv.Itoa(w.Code) + " " + media
 	texts := [][]byte{w.Body.Bytes()}
 	switch media {
-	case client.MediaNDJSON:
+	case wire.MediaNDJSON:
 		texts = slices.Collect(bytes.Lines(w.Body.Bytes()))
-	case client.MediaEvents:
+	case wire.MediaEvents:
 		texts = eventObjects(w.Body.String())
-	case client.MediaJSON, client.MediaProblem:
+	case wire.MediaJSON, wire.MediaProblem:
 	default:
 		texts = [][]byte{[]byte(`""`)}
 	}

@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 )
@@ -39,7 +39,7 @@ func (s *Server) entryRoutes() []route {
 	since := param{in: inQuery, name: sinceParam, date: true, about: "Only entries from this log time on"}
 	until := param{in: inQuery, name: untilParam, date: true, about: "Only entries before this log time"}
 	return []route{
-		get(access.Agent, "/v1/entries", "List entries of the ledger, with denials", wire.Entries{}, s.entries, since,
+		get(auth.Agent, "/v1/entries", "List entries of the ledger, with denials", wire.Entries{}, s.entries, since,
 			until,
 			number(fromParam, "Only entries from this index on", numberMax),
 			number(beforeParam, "Only entries before this index", numberMax),
@@ -51,19 +51,19 @@ func (s *Server) entryRoutes() []route {
 			filter("order", "Which entries come first; `newest` by default", "newest", "oldest"),
 			pageLimit()).
 			or(http.StatusNotFound).showing(),
-		get(access.Agent, "/v1/entries/counts", "Count proofs by time and by the gate that denied them",
+		get(auth.Agent, "/v1/entries/counts", "Count proofs by time and by the gate that denied them",
 			wire.GateCounts{}, s.gateCounts,
 			param{in: inQuery, name: sinceParam, date: true, about: "Only proofs from this time of day on"},
 			param{in: inQuery, name: untilParam, date: true, about: "Only proofs before this time of day"},
 			timeStep()).
 			or(http.StatusNotFound),
-		get(access.Agent, "/v1/entries/sessions", "List the sessions, those with the newest entries first",
+		get(auth.Agent, "/v1/entries/sessions", "List the sessions, those with the newest entries first",
 			wire.ActiveSessions{}, s.activeSessions,
 			filter("session", "Only this session; with `*` at the end, the first 1,000 whose ids begin like this"),
 			number(beforeParam, "Only sessions whose newest entry is before this index", numberMax),
 			pageLimit()).
 			or(http.StatusNotFound),
-		get(access.Agent, "/v1/entries/{id}", "Get an entry with its receipt and the agent's claims", wire.Entry{},
+		get(auth.Agent, "/v1/entries/{id}", "Get an entry with its receipt and the agent's claims", wire.Entry{},
 			s.oneEntry,
 			like(id("Index of the entry, or digest of its proof"), entryPattern,
 				"the index of an entry, or the digest of a proof"),
@@ -207,7 +207,7 @@ func (s *Server) addShortDescription(entry *fsm.Entry, shown *wire.Entry) {
 
 	data := entry.Envelope.Payload.Data
 	var size int64
-	for _, digest := range detached.In(data) {
+	for _, digest := range attachment.In(data) {
 		size += digest.BytesMax()
 	}
 
@@ -223,7 +223,7 @@ func (s *Server) addAllTexts(entry *fsm.Entry, sent *wire.Sent) {
 	data := entry.Envelope.Payload.Data
 	if input, has := data.Get("input"); has {
 		sent.Input = input.Canonical()
-		if digest, isDetached := detached.ParseDigest(input); isDetached {
+		if digest, isDetached := attachment.ParseDigest(input); isDetached {
 			sent.Input = digest.String()
 		}
 	}
@@ -253,7 +253,7 @@ func (s *Server) addTexts(index int64, fields ...*string) bool {
 
 	records, _, _ := s.backend.Texts(index, index, textsBytesMax)
 	for i := range records {
-		digest := detached.Digest{SHA256: records[i].Text.Sum()}.String()
+		digest := attachment.Digest{SHA256: records[i].Text.Sum()}.String()
 		for _, f := range fields {
 			if *f == digest {
 				*f = records[i].Text.Text
@@ -266,7 +266,7 @@ func (s *Server) addTexts(index int64, fields ...*string) bool {
 
 // textOf returns a text, or the digest that stands for it.
 func textOf(v pci.Value) string {
-	if d, ok := detached.ParseDigest(v); ok {
+	if d, ok := attachment.ParseDigest(v); ok {
 		return d.String()
 	}
 	return v.String()

@@ -11,33 +11,33 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // busyRegion returns a server whose ledger has more entries than one transaction of the index, and the receipts of the
 // sessions' steps. Alice and bob share the sessions s0 and s1. A minute passes with each step.
-func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
+func busyRegion(t *testing.T) (s *server, steps []wire.Entry) {
 	t.Helper()
 	fed := fsmtest.New(1, 1, fsmtest.Lenient)
 	r := testregion.New(t, fed, "a")
 	agents, operator := []*fsmtest.Sender{fed.Agent("alice", r.Now), fed.Agent("bob", r.Now)}, fed.Operator("a", r.Now)
 	r.Accept(operator.Register("a", agents[0]))
 	r.Accept(operator.Register("a", agents[1]))
-	submit := func(agent int, action string, data map[string]any, head string, gate client.Gate, change ...func(*pci.Draft)) string {
+	submit := func(agent int, action string, data map[string]any, head string, gate wire.Gate, change ...func(*pci.Draft)) string {
 		r.Now += time.Minute.Milliseconds()
 		change = append(change, func(d *pci.Draft) { d.Timestamp = time.UnixMilli(r.Now) })
 		got := r.Submit(agents[agent].Sign(action, data, head, change...))[0]
 		receipt := got.Public(0)
-		if client.GateOf(receipt) != gate {
+		if wire.GateOf(receipt) != gate {
 			t.Fatalf("%s %v: %s, want the gate %q", action, data, receipt.Message, gate)
 		}
 
-		steps = append(steps, client.Entry{
+		steps = append(steps, wire.Entry{
 			Index:   got.Index,
 			Time:    receipt.Time,
 			Action:  action,
@@ -54,18 +54,18 @@ func busyRegion(t *testing.T) (s *server, steps []client.Entry) {
 	var heads [2]string
 	for i, id := range []string{"s0", "s1"} {
 		open := map[string]any{"region": "a", "session": id, "agents": []any{"bob"}}
-		submit(0, "session.open", open, "", client.GateClaims, unsure)
+		submit(0, "session.open", open, "", wire.GateClaims, unsure)
 		heads[i] = submit(0, "session.open", open, "", "")
 	}
 
-	submit(0, "session.open", map[string]any{"region": "a", "session": "never"}, "", client.GateClaims, unsure)
+	submit(0, "session.open", map[string]any{"region": "a", "session": "never"}, "", wire.GateClaims, unsure)
 	for i := range 480 {
 		id, head := fmt.Sprint("s", i%2), &heads[i%2]
 		if i%31 == 30 {
-			submit(i/5%2, "session.transition", fsmtest.Transition(id, "resumed"), *head, client.GateStep)
+			submit(i/5%2, "session.transition", fsmtest.Transition(id, "resumed"), *head, wire.GateStep)
 		}
 		if i%53 == 52 {
-			submit(1, "session.transition", fsmtest.Transition(id, "active"), *head, client.GateClaims, unsure)
+			submit(1, "session.transition", fsmtest.Transition(id, "active"), *head, wire.GateClaims, unsure)
 		}
 		*head = submit(i/3%2, "session.transition", fsmtest.Transition(id, []string{"active", "computing", "validated", "committed"}[i/2%4],
 			"meta", map[string]any{"description": "A step."}), *head, "")
@@ -84,7 +84,7 @@ func answerOf[T any](t interface{ Fatalf(string, ...any) }, s *server, target st
 }
 
 // selects reports whether a query selects an entry.
-func selects(q url.Values, e *client.Entry) bool {
+func selects(q url.Values, e *wire.Entry) bool {
 	outcome := map[bool]string{true: "accepted", false: "denied"}[e.Gate == ""]
 	for name, is := range map[string]string{
 		"agent":   e.AgentID,
@@ -138,7 +138,7 @@ func TestEntries(t *testing.T) {
 			}
 
 			for q.Get(next) != "0" {
-				page := answerOf[client.Entries](t, s, "/v1/entries?"+q.Encode())
+				page := answerOf[wire.Entries](t, s, "/v1/entries?"+q.Encode())
 				for i := range page.Entries {
 					got = append(got, page.Entries[i].Index)
 				}
@@ -156,7 +156,7 @@ func TestEntries(t *testing.T) {
 		}
 	})
 
-	proofs, refused := map[client.Gate]int64{"": 2}, map[string]int64{"s0": -1, "s1": -1} // two registrations; a refusal before each session began
+	proofs, refused := map[wire.Gate]int64{"": 2}, map[string]int64{"s0": -1, "s1": -1} // two registrations; a refusal before each session began
 	for i := range steps {
 		proofs[steps[i].Gate]++
 		if steps[i].Gate != "" {
@@ -167,8 +167,8 @@ func TestEntries(t *testing.T) {
 	last := steps[len(steps)-1]
 	t.Run("counts", func(t *testing.T) {
 		forged := strings.Replace(string(fed.Agent("alice", testregion.Start).Sign("session.open", map[string]any{"region": "a", "session": "one"}, "").Canonical()), `"one"`, `"two"`, 1)
-		call(s, "POST", "/v1/proofs", forged, "Content-Type", client.MediaJSON)
-		got := answerOf[client.GateCounts](t, s, "/v1/entries/counts?since=2026-03-02T00:00:00Z&until=2026-03-03T00:00:00Z")
+		call(s, "POST", "/v1/proofs", forged, "Content-Type", wire.MediaJSON)
+		got := answerOf[wire.GateCounts](t, s, "/v1/entries/counts?since=2026-03-02T00:00:00Z&until=2026-03-03T00:00:00Z")
 		for _, c := range got.Counts {
 			proofs[c.Gate] -= c.Proofs
 		}
@@ -179,10 +179,10 @@ func TestEntries(t *testing.T) {
 	})
 
 	t.Run("sessions", func(t *testing.T) {
-		first := answerOf[client.ActiveSessions](t, s, "/v1/entries/sessions?limit=1")
-		second := answerOf[client.ActiveSessions](t, s, fmt.Sprint("/v1/entries/sessions?before=", first.Next))
+		first := answerOf[wire.ActiveSessions](t, s, "/v1/entries/sessions?limit=1")
+		second := answerOf[wire.ActiveSessions](t, s, fmt.Sprint("/v1/entries/sessions?before=", first.Next))
 		var got []string
-		for _, one := range slices.Concat(first.Sessions, second.Sessions, answerOf[client.ActiveSessions](t, s, "/v1/entries/sessions?session=s0").Sessions) {
+		for _, one := range slices.Concat(first.Sessions, second.Sessions, answerOf[wire.ActiveSessions](t, s, "/v1/entries/sessions?session=s0").Sessions) {
 			got = append(got, fmt.Sprintln(one.ID, one.Nodes, one.Denied == refused[one.ID], one.Active == last.Time))
 		}
 		if want := []string{"s1 241 true true\n", "s0 241 true false\n", "s0 241 true false\n"}; !slices.Equal(got, want) { //nolint:dupword // two fields
@@ -191,11 +191,11 @@ func TestEntries(t *testing.T) {
 	})
 
 	t.Run("one entry", func(t *testing.T) {
-		e := answerOf[client.Entry](t, s, "/v1/entries/"+last.Receipt.Digest)
+		e := answerOf[wire.Entry](t, s, "/v1/entries/"+last.Receipt.Digest)
 		if e.Index != last.Index || e.To != "committed" || len(e.Parents) != 1 || e.Claims.Ihsan < 0.95 || e.Receipt.Fate != nil || e.Sent.Description == "" {
 			t.Errorf("the last entry is %+v", e)
 		}
-		if e := answerOf[client.Entry](t, s, "/v1/entries/0"); e.Action != "genesis" || !strings.Contains(e.Summary, "began") {
+		if e := answerOf[wire.Entry](t, s, "/v1/entries/0"); e.Action != "genesis" || !strings.Contains(e.Summary, "began") {
 			t.Errorf("the first entry is %+v", e)
 		}
 		if w := call(s, "GET", fmt.Sprint("/v1/entries/", last.Index+1), ""); w.Code != 404 {
@@ -213,7 +213,7 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 	last = r.Accept(agent.Sign("session.rollback", map[string]any{"session": "s", "ancestor": ancestor, "reason": "plain"}, last.Head))
 	want := []string{"plain"} // it costs no lookup
 	for i, text := range []string{"why", "why", "why", "erased", "why"} {
-		digest, err := (&detached.Text{Text: text}).Digest()
+		digest, err := (&attachment.Text{Text: text}).Digest()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -226,11 +226,11 @@ func TestEntriesShowOnlyTextsThatTheRegionStillHas(t *testing.T) {
 
 	s, _ := newServer(t, &fake{region: r}, api.Config{Activity: indexOf(t, r), Open: true})
 	var got []string
-	for _, e := range answerOf[client.Entries](t, s, "/v1/entries?action=session.rollback&order=oldest").Entries {
+	for _, e := range answerOf[wire.Entries](t, s, "/v1/entries?action=session.rollback&order=oldest").Entries {
 		got = append(got, e.Sent.Reason)
 	}
 
-	if e := answerOf[client.Entry](t, s, fmt.Sprint("/v1/entries/", last.Index)); !slices.Equal(got, want) || e.Sent.Reason != "why" || e.Ancestor != ancestor {
+	if e := answerOf[wire.Entry](t, s, fmt.Sprint("/v1/entries/", last.Index)); !slices.Equal(got, want) || e.Sent.Reason != "why" || e.Ancestor != ancestor {
 		t.Errorf("the reasons are %q, want %q; the last entry is %+v with %+v", got, want, e, e.Sent)
 	}
 }
@@ -249,7 +249,7 @@ func TestEntriesOfChildrenAreListed(t *testing.T) {
 		"outcome=denied":         "child.anchor leaf action;",
 	} {
 		got := ""
-		for _, e := range answerOf[client.Entries](t, s, "/v1/entries?"+query).Entries {
+		for _, e := range answerOf[wire.Entries](t, s, "/v1/entries?"+query).Entries {
 			got += fmt.Sprintf("%s %s %s;", e.Action, e.Sent.Name, e.Gate)
 		}
 		if got != want {

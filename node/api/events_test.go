@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // listener is a client of an event stream, with one string for each event.
@@ -75,7 +75,7 @@ func TestEvents(t *testing.T) {
 	inBubble(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		s := listen(t, l, "")
 		h := s.res.Header
-		if s.res.StatusCode != 200 || h.Get("Content-Type") != client.MediaEvents || h.Get("Cache-Control") != "no-store" || h.Get(client.HeaderRequestID) == "" {
+		if s.res.StatusCode != 200 || h.Get("Content-Type") != wire.MediaEvents || h.Get("Cache-Control") != "no-store" || h.Get(wire.HeaderRequestID) == "" {
 			t.Fatalf("open a stream: got %d %v, want 200 with uncached events and a request id", s.res.StatusCode, h)
 		}
 
@@ -83,20 +83,20 @@ func TestEvents(t *testing.T) {
 		f.move(func() { f.size = 14 })
 		s.want(receiptEvent(10), receiptEvent(11), receiptEvent(12), receiptEvent(13)) // earlier ones are not sent
 		f.move(func() {
-			f.outlook.Attested = []client.CertificateEvent{{Region: "a", Size: 12}, {Region: "b", Size: 3}}
+			f.outlook.Attested = []wire.CertificateEvent{{Region: "a", Size: 12}, {Region: "b", Size: 3}}
 		})
 		s.want(`event: certificate|data: {"region":"a","size":12}`, `event: certificate|data: {"region":"b","size":3}`)
 		f.move(func() {
-			f.outlook.Attested = []client.CertificateEvent{{Region: "a", Size: 11}, {Region: "b", Size: 5}}
+			f.outlook.Attested = []wire.CertificateEvent{{Region: "a", Size: 11}, {Region: "b", Size: 5}}
 		})
 		s.want(`event: certificate|data: {"region":"b","size":5}`)
-		alarm := client.AlarmEvent{Kind: client.AlarmEvidence, Region: "b", Detail: "two bodies"}
+		alarm := wire.AlarmEvent{Kind: wire.AlarmEvidence, Region: "b", Detail: "two bodies"}
 		f.move(func() {
-			f.outlook.Local = client.LocalEvent{Local: true, Since: "2026-03-02T12:00:00Z"}
-			f.outlook.Alarms = []client.AlarmEvent{alarm}
+			f.outlook.Local = wire.LocalEvent{Local: true, Since: "2026-03-02T12:00:00Z"}
+			f.outlook.Alarms = []wire.AlarmEvent{alarm}
 		})
 		s.want(`event: local|data: {"local":true,"since":"2026-03-02T12:00:00Z"}`, `event: alarm|data: {"kind":"evidence","region":"b","detail":"two bodies"}`)
-		f.change(func() { f.outlook = client.Outlook{Local: client.LocalEvent{Since: "2026-03-02T12:01:00Z"}} }) // it is looked for
+		f.change(func() { f.outlook = wire.Outlook{Local: wire.LocalEvent{Since: "2026-03-02T12:01:00Z"}} }) // it is looked for
 		began := time.Now()
 		s.want(`event: local|data: {"local":false,"since":"2026-03-02T12:01:00Z"}`, `event: alarm|data: {"kind":"evidence","region":"b","detail":"two bodies","over":true}`)
 		if took := time.Since(began); took > 2*time.Second {
@@ -106,7 +106,7 @@ func TestEvents(t *testing.T) {
 		for range 3 {
 			began = time.Now()
 			s.want(": beat")
-			if took := time.Since(began); took > client.EventBeat {
+			if took := time.Since(began); took > wire.EventBeat {
 				t.Errorf("a beat after %v", took)
 			}
 		}
@@ -120,7 +120,7 @@ func TestEvents(t *testing.T) {
 
 // TestEventsResume: each receipt comes once, wherever a stream continues.
 func TestEventsResume(t *testing.T) {
-	f := &fake{size: 1000, outlook: client.Outlook{Attested: []client.CertificateEvent{{Region: "a", Size: 7}}}}
+	f := &fake{size: 1000, outlook: wire.Outlook{Attested: []wire.CertificateEvent{{Region: "a", Size: 7}}}}
 	inBubble(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		s := listen(t, l, "?from=0&kinds=receipt,certificate")
 		s.want(retry)
@@ -159,7 +159,7 @@ func TestEventsRefuse(t *testing.T) {
 	}
 
 	recorded(t, call(s, "POST", "/v1/events", ""), 405)
-	if w := call(s, "HEAD", "/v1/events", ""); w.Code != 200 || w.Body.Len() != 0 || w.Header().Get("Content-Type") != client.MediaEvents {
+	if w := call(s, "HEAD", "/v1/events", ""); w.Code != 200 || w.Body.Len() != 0 || w.Header().Get("Content-Type") != wire.MediaEvents {
 		t.Errorf("HEAD: %d %v", w.Code, w.Header())
 	}
 }

@@ -22,17 +22,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -53,8 +53,8 @@ type fake struct {
 	size     int64 // entries; 0: 42
 	covers   int64 // entries that the newest certificate covers
 	ledgers  map[[2]int64]*testregion.Region
-	outlook  client.Outlook
-	patterns []client.Pattern
+	outlook  wire.Outlook
+	patterns []wire.Pattern
 	changed  chan struct{} // nil: never
 	gone     bool          // the state is being replaced
 	panics   bool          // when it is asked for a document
@@ -100,7 +100,7 @@ func (f *fake) Changed() <-chan struct{} {
 
 func (*fake) AnchorStatus(context.Context) (*anchor.Status, error) { return &anchor.Status{}, nil }
 
-func (f *fake) Outlook(context.Context) (*client.Outlook, error) {
+func (f *fake) Outlook(context.Context) (*wire.Outlook, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	o := f.outlook
@@ -108,8 +108,8 @@ func (f *fake) Outlook(context.Context) (*client.Outlook, error) {
 	return &o, nil
 }
 
-func (f *fake) Patterns(_ context.Context, filter client.PatternFilter, from, limit int) ([]client.Pattern, error) {
-	var list []client.Pattern
+func (f *fake) Patterns(_ context.Context, filter wire.PatternFilter, from, limit int) ([]wire.Pattern, error) {
+	var list []wire.Pattern
 	for _, p := range f.patterns {
 		if filter.Region == "" || p.Region == filter.Region {
 			list = append(list, p)
@@ -118,12 +118,12 @@ func (f *fake) Patterns(_ context.Context, filter client.PatternFilter, from, li
 	return list[min(from, len(list)):min(from+limit, len(list))], nil
 }
 
-func (f *fake) PatternsForChildren() []pattern.Item { return nil }
+func (f *fake) PatternsForChildren() []outcome.ListedPattern { return nil }
 
-func (f *fake) Pattern(_ context.Context, digest [32]byte) (*client.PatternRecord, error) {
+func (f *fake) Pattern(_ context.Context, digest [32]byte) (*wire.PatternRecord, error) {
 	for _, p := range f.patterns {
 		if p.Digest == hexOf(digest) {
-			return &client.PatternRecord{Pattern: p, Proof: json.RawMessage(`{}`)}, nil
+			return &wire.PatternRecord{Pattern: p, Proof: json.RawMessage(`{}`)}, nil
 		}
 	}
 	return nil, fsm.ErrNotFound
@@ -153,7 +153,7 @@ func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, err
 	return outs, nil
 }
 
-func (f *fake) Adopt(_ context.Context, envelope, document []byte) (*client.Receipt, error) {
+func (f *fake) Adopt(_ context.Context, envelope, document []byte) (*wire.Receipt, error) {
 	o, err := f.adopt(envelope, document)
 	return o.Receipt, errors.Join(o.Err, err)
 }
@@ -162,9 +162,9 @@ func hexOf(b [32]byte) string { return hex.EncodeToString(b[:]) }
 
 func receipt(code pci.Code, digest string) api.ProofResult {
 	index := int64(7)
-	return api.ProofResult{Receipt: &client.Receipt{
+	return api.ProofResult{Receipt: &wire.Receipt{
 		Version: 1, Digest: digest, Code: code, Name: code.String(),
-		Message: code.Sentence(), Finality: client.FinalityCommitted, Index: &index,
+		Message: code.Sentence(), Finality: wire.FinalityCommitted, Index: &index,
 	}}
 }
 
@@ -198,8 +198,8 @@ func (f *fake) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
 	return v, err
 }
 
-func (f *fake) Texts(first, last, _ int64) ([]textstore.Record, int64, error) {
-	return []textstore.Record{{Entry: first, Text: detached.Text{Text: "why"}}}, last + 1, nil
+func (f *fake) Texts(first, last, _ int64) ([]attachmentstore.Record, int64, error) {
+	return []attachmentstore.Record{{Entry: first, Text: attachment.Text{Text: "why"}}}, last + 1, nil
 }
 
 func (*fake) Snapshots() *snapshot.Folder { return snapshot.NewFolder("testdata/no-snapshots") }
@@ -232,50 +232,50 @@ func (f *fake) Witnessed(body []byte) [][]byte {
 	return [][]byte{line}
 }
 
-func (f *fake) Status(context.Context) (*client.Status, error) {
-	return &client.Status{
+func (f *fake) Status(context.Context) (*wire.Status, error) {
+	return &wire.Status{
 		Node:      "a-1",
 		PeerID:    "peer-1",
 		Region:    "a",
 		Addresses: []string{},
-		Voters:    []client.VoterStatus{},
-		Role:      client.RoleVoter,
-		Raft:      client.RaftStatus{State: "leader"},
+		Voters:    []wire.VoterStatus{},
+		Role:      wire.RoleVoter,
+		Raft:      wire.RaftStatus{State: "leader"},
 	}, nil
 }
 
-func (f *fake) Peers(context.Context) (*client.Peers, error) {
-	return &client.Peers{Peers: []client.Peer{}, Regions: []client.RegionPeers{}}, nil
+func (f *fake) Peers(context.Context) (*wire.Peers, error) {
+	return &wire.Peers{Peers: []wire.Peer{}, Regions: []wire.RegionPeers{}}, nil
 }
 
-func (f *fake) Network(bool) *client.Network {
-	return &client.Network{
-		Regions: []client.NetworkRegion{{Region: "a", Cosigners: []string{}}},
-		Nodes:   []client.Peer{},
-		Samples: []client.Sample{},
+func (f *fake) Network(bool) *wire.Network {
+	return &wire.Network{
+		Regions: []wire.NetworkRegion{{Region: "a", Cosigners: []string{}}},
+		Nodes:   []wire.Peer{},
+		Samples: []wire.Sample{},
 	}
 }
 
-func (f *fake) FederationStatus(context.Context) (*client.FederationStatus, error) {
-	return &client.FederationStatus{
+func (f *fake) FederationStatus(context.Context) (*wire.FederationStatus, error) {
+	return &wire.FederationStatus{
 		Version:   1,
-		Regions:   []client.FederationRegion{},
-		Proposals: []client.Proposal{},
+		Regions:   []wire.FederationRegion{},
+		Proposals: []wire.Proposal{},
 	}, nil
 }
 
-func (f *fake) Purge(_ context.Context, region string) (client.SetAside, error) {
-	return client.SetAside{Region: region, Stores: 1, Bytes: 4096}, nil
+func (f *fake) Purge(_ context.Context, region string) (wire.SetAside, error) {
+	return wire.SetAside{Region: region, Stores: 1, Bytes: 4096}, nil
 }
 
-func (f *fake) Reachability(context.Context) (*client.Reachability, error) {
-	return &client.Reachability{
-		Voters: []client.VoterReach{
+func (f *fake) Reachability(context.Context) (*wire.Reachability, error) {
+	return &wire.Reachability{
+		Voters: []wire.VoterReach{
 			{
 				Name:   "a-2",
 				PeerID: "x",
-				To:     client.Reach{Address: "/ip4/192.0.2.1/tcp/1"},
-				From:   client.Reach{Fault: "i/o timeout"},
+				To:     wire.Reach{Address: "/ip4/192.0.2.1/tcp/1"},
+				From:   wire.Reach{Fault: "i/o timeout"},
 			},
 		},
 	}, nil
@@ -379,14 +379,14 @@ func call(s *server, method, target, body string, headers ...string) *httptest.R
 }
 
 // problemOf checks that a response is a problem document that says what to do.
-func problemOf(t *testing.T, res *http.Response, body []byte, status int) client.Problem {
+func problemOf(t *testing.T, res *http.Response, body []byte, status int) wire.Problem {
 	t.Helper()
-	if res.StatusCode != status || res.Header.Get("Content-Type") != client.MediaProblem {
+	if res.StatusCode != status || res.Header.Get("Content-Type") != wire.MediaProblem {
 		t.Fatalf("%d %s: %s; want a problem with status %d",
 			res.StatusCode, res.Header.Get("Content-Type"), body, status)
 	}
 
-	var p client.Problem
+	var p wire.Problem
 	dec := json.NewDecoder(bytes.NewReader(body))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&p); err != nil {
@@ -398,7 +398,7 @@ func problemOf(t *testing.T, res *http.Response, body []byte, status int) client
 	return p
 }
 
-func recorded(t *testing.T, w *httptest.ResponseRecorder, status int) client.Problem {
+func recorded(t *testing.T, w *httptest.ResponseRecorder, status int) wire.Problem {
 	t.Helper()
 	return problemOf(t, w.Result(), w.Body.Bytes(), status)
 }

@@ -11,10 +11,10 @@ import (
 
 	"filippo.io/torchwood"
 
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // FuzzLines checks that there is one outcome for each line, in order, and that the backend gets each valid line exactly
@@ -40,14 +40,14 @@ func FuzzLines(f *testing.F) {
 	s, _ := newServer(f, backend, api.Config{})
 	f.Fuzz(func(t *testing.T, body []byte) {
 		backend.batches = nil
-		w := call(s, "POST", "/v1/proofs", string(body), "Content-Type", client.MediaNDJSON)
+		w := call(s, "POST", "/v1/proofs", string(body), "Content-Type", wire.MediaNDJSON)
 		lines := bytes.Split(body, []byte{'\n'})
 		if last := len(lines) - 1; len(bytes.Trim(lines[last], " \t\r")) == 0 {
 			lines = lines[:last]
 		}
 
 		switch {
-		case len(lines) == 0 && w.Code == 400, len(lines) > client.BatchLinesMax && w.Code == 413:
+		case len(lines) == 0 && w.Code == 400, len(lines) > wire.BatchLinesMax && w.Code == 413:
 			return
 		case w.Code != 200:
 			t.Fatalf("%d for %d lines: %s", w.Code, len(lines), w.Body)
@@ -64,7 +64,7 @@ func FuzzLines(f *testing.F) {
 			if !json.Valid(answers[i]) {
 				t.Fatalf("answer %d is no JSON: %q", i, answers[i])
 			}
-			if len(line) == 0 || len(line) > detached.SubmissionBytesMax {
+			if len(line) == 0 || len(line) > attachment.SubmissionBytesMax {
 				continue
 			}
 			if !bytes.Equal(backend.batches[0][sent], line) {
@@ -154,7 +154,7 @@ func FuzzTarget(f *testing.F) {
 		r.URL.Path, r.URL.RawQuery = path, query
 		r.Header["Authorization"], r.Header["Last-Event-Id"] = []string{authorization}, []string{lastEvent}
 		w := serve(s, r.WithContext(ctx))
-		if w.Header().Get("Content-Type") == client.MediaProblem && !json.Valid(w.Body.Bytes()) {
+		if w.Header().Get("Content-Type") == wire.MediaProblem && !json.Valid(w.Body.Bytes()) {
 			t.Fatalf("got the problem %d: %q, want JSON", w.Code, w.Body)
 		}
 		if counter(t, reg, "bizra_http_panics_total") != 0 {

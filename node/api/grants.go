@@ -4,18 +4,18 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // grantRoutes are for readers, who can find the same in the entries.
 func (s *Server) grantRoutes() []route {
 	return []route{
-		read(s, access.Reader, "/v1/access", "List the invitations, keys and tokens, sorted by name", listGrants,
+		read(s, auth.Reader, "/v1/access", "List the invitations, keys and tokens, sorted by name", listGrants,
 			after(), pageLimit()),
-		read(s, access.Reader, "/v1/access/{id}", "Get an invitation, a key or a token", oneGrant, id("Its name")).
+		read(s, auth.Reader, "/v1/access/{id}", "Get an invitation, a key or a token", oneGrant, id("Its name")).
 			or(http.StatusNotFound),
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 )
 
 const (
@@ -24,8 +24,8 @@ type lease struct {
 	cancel   context.CancelFunc
 	watching sync.WaitGroup
 	// identify is nil while the request has needed no credential. Only the handler's goroutine sets it, and only once.
-	identify func() (access.Identity, error)
-	role     access.Role // at the first check
+	identify func() (auth.Identity, error)
+	role     auth.Role // at the first check
 }
 
 type leaseKey struct{}
@@ -38,7 +38,7 @@ func newLease(w http.ResponseWriter, r *http.Request) (*lease, *http.Request) {
 }
 
 // holdLease makes a request depend on the credential with which its sender got a role.
-func holdLease(r *http.Request, role access.Role, identify func() (access.Identity, error)) {
+func holdLease(r *http.Request, role auth.Role, identify func() (auth.Identity, error)) {
 	l, ok := r.Context().Value(leaseKey{}).(*lease)
 	if !ok || l.held() {
 		return

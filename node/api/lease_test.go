@@ -11,9 +11,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestRequestsEndWithTheirCredential takes each kind of credential back while each kind of long request is open.
@@ -34,7 +34,7 @@ func TestRequestsEndWithTheirCredential(t *testing.T) {
 
 				go func() {
 					fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\nAccept: %s\r\n%s\r\n\r\n",
-						target, client.MediaEvents, header)
+						target, wire.MediaEvents, header)
 					res, err := http.ReadResponse(bufio.NewReader(c), nil)
 					if err != nil {
 						ended <- err.Error()
@@ -96,7 +96,7 @@ func TestProxiesKeepNothingThatNeedsAToken(t *testing.T) {
 	f, _ := certifiedLedger(t)
 	cfg, secrets := withRoles()
 	s, _ := newServer(t, f, cfg)
-	w := call(s, "GET", "/tile/0/000", "", "Authorization", "Bearer "+secrets[access.Agent])
+	w := call(s, "GET", "/tile/0/000", "", "Authorization", "Bearer "+secrets[auth.Agent])
 	if control := w.Header().Get("Cache-Control"); w.Code != http.StatusOK || strings.Contains(control, "public") {
 		t.Errorf("a tile has the status %d and Cache-Control: %s", w.Code, control)
 	}

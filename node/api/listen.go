@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/bizra/bizra/internal/socketpath"
+	"github.com/bizra/bizra/internal/netutil"
 )
 
 const socketMode = 0o600
@@ -57,7 +57,7 @@ func ListenPrivate(path string) (net.Listener, error) {
 	defer func() { _ = os.RemoveAll(hidden) }() // an empty folder does no harm
 
 	fresh := filepath.Join(hidden, "s")
-	l, err := socketpath.With(fresh, ListenSocket)
+	l, err := netutil.WithSocketPath(fresh, ListenSocket)
 	if err != nil {
 		return nil, err
 	}

@@ -5,8 +5,8 @@ import (
 	"net/http"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

@@ -11,11 +11,10 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/fsm"
-	scopes "github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/memory"
-	"github.com/bizra/bizra/storage/recall"
+	"github.com/bizra/bizra/storage/memoryindex"
 )
 
 const (
@@ -28,10 +27,10 @@ var memoryPattern = regexp.MustCompile(`^[0-9a-f]{4,64}$`)
 
 func (s *Server) memoryRoutes() []route {
 	return []route{
-		post(access.Agent, "/v1/memories/search",
+		post(auth.Agent, "/v1/memories/search",
 			"Search the memories that the caller may read, best first; without a query, list the newest",
 			wire.MemoryQuery{}, wire.MemoryList{}, s.searchMemories).or(http.StatusConflict).showing(),
-		get(access.Agent, "/v1/memories/{id}", "Get a memory with its history", wire.MemoryHistory{}, s.memory,
+		get(auth.Agent, "/v1/memories/{id}", "Get a memory with its history", wire.MemoryHistory{}, s.memory,
 			like(id("Id of the memory, or its first digits"), memoryPattern,
 				"the id of a memory: 4 to 64 lower-case hexadecimal digits")).
 			or(http.StatusNotFound, http.StatusConflict).showing(),
@@ -60,13 +59,13 @@ func readMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	malformed := d.Decode(&q) != nil || d.More() || q.After < 0
-	tooLarge := len(q.Query) > memory.QueryBytesMax || len(q.Scopes) > memoryScopesMax
-	badLimit := q.Limit < 0 || q.Limit > memory.ResultsMax
+	tooLarge := len(q.Query) > memoryindex.QueryBytesMax || len(q.Scopes) > memoryScopesMax
+	badLimit := q.Limit < 0 || q.Limit > memoryindex.ResultsMax
 	if malformed || tooLarge || badLimit {
 		return q, failf(http.StatusBadRequest,
 			"Send an object with a query of at most %d bytes, at most %d scopes, and a limit of at most %d. "+
 				"Each is optional. For the next page, set after to the index of the last memory.",
-			memory.QueryBytesMax, memoryScopesMax, memory.ResultsMax)
+			memoryindex.QueryBytesMax, memoryScopesMax, memoryindex.ResultsMax)
 	}
 
 	if q.Owned && q.Query != "" {
@@ -74,7 +73,7 @@ func readMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 	}
 
 	for _, scope := range q.Scopes {
-		if err := scopes.CheckScope(scope); err != nil && scope != wire.AllTeams {
+		if err := memory.CheckScope(scope); err != nil && scope != wire.AllTeams {
 			return q, failf(http.StatusBadRequest, "The search is not valid: %v.", err)
 		}
 	}
@@ -98,7 +97,7 @@ func (s *Server) fromMemories(
 			return nil, err
 		}
 		if s.cfg.Memories == nil {
-			return nil, &Unavailable{Reason: recall.ErrNoVoter.Error()}
+			return nil, &Unavailable{Reason: memoryindex.ErrNoVoter.Error()}
 		}
 		release, err := s.recalls.take(agent, s.cfg.RequestsMax/2)
 		if err != nil {
@@ -108,14 +107,14 @@ func (s *Server) fromMemories(
 		defer release()
 		x, err := read(ctx, v.size, agent)
 		switch {
-		case errors.Is(err, memory.ErrNotFound):
+		case errors.Is(err, memoryindex.ErrNotFound):
 			err = failf(http.StatusNotFound, "No memory that you may read has this id.")
-		case errors.Is(err, memory.ErrAmbiguous):
+		case errors.Is(err, memoryindex.ErrAmbiguous):
 			err = failf(http.StatusConflict, "The ids of several memories begin like this: give more digits.")
-		case errors.Is(err, memory.ErrPageGone):
+		case errors.Is(err, memoryindex.ErrPageGone):
 			err = failf(http.StatusConflict, "There is no next page, because %v.", err)
-		case errors.Is(err, recall.ErrNoVoter):
-			err = &Unavailable{Reason: recall.ErrNoVoter.Error()}
+		case errors.Is(err, memoryindex.ErrNoVoter):
+			err = &Unavailable{Reason: memoryindex.ErrNoVoter.Error()}
 		case err != nil:
 			err = &Unavailable{
 				Reason: "The index of memories is being built, or cannot be read; the node's log says which",
@@ -164,7 +163,7 @@ func (m *memoryReads) take(a *fsm.Agent, allMax int) (release func(), err error)
 func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
 	who, _ := r.Context().Value(viewerKey{}).(viewer)
 	if who.reader {
-		if _, err := s.identify(r, access.Reader); err == nil || bearerToken(r) == "" {
+		if _, err := s.identify(r, auth.Reader); err == nil || bearerToken(r) == "" {
 			return nil, nil //nolint:nilnil // a reader
 		}
 		who.key = s.provenKey(r)

@@ -14,15 +14,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/memory"
-	"github.com/bizra/bizra/storage/recall"
+	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -30,8 +29,8 @@ import (
 type memories struct {
 	t        testing.TB
 	region   *testregion.Region
-	texts    *textstore.Store
-	follower *recall.Follower
+	texts    *attachmentstore.Store
+	follower *memoryindex.Follower
 	stall    func() // called in each step of the follower, if set
 	operator *fsmtest.Sender
 	agents   map[string]*fsmtest.Sender
@@ -51,13 +50,13 @@ func (m *memories) TextsArrived() int64 {
 	return m.texts.Arrived()
 }
 
-func (m *memories) TextsFrom(first, last, bytesMax int64) ([]textstore.Record, int64, error) {
+func (m *memories) TextsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	return m.texts.From(first, last, bytesMax)
 }
 
 func newMemories(t testing.TB) *memories {
 	t.Helper()
-	texts, err := textstore.Open(t.TempDir())
+	texts, err := attachmentstore.Open(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,7 +69,7 @@ func newMemories(t testing.TB) *memories {
 		m.setTeams(name, "shop")
 	}
 
-	m.follower = recall.New(filepath.Join(t.TempDir(), "memory.db"), memory.Options{Log: slog.New(slog.DiscardHandler)}, m, func() recall.Texts {
+	m.follower = memoryindex.NewFollower(filepath.Join(t.TempDir(), "memory.db"), memoryindex.Options{Log: slog.New(slog.DiscardHandler)}, m, func() memoryindex.Texts {
 		return m
 	})
 	t.Cleanup(func() {
@@ -86,7 +85,7 @@ func newMemories(t testing.TB) *memories {
 // announce stores a memory without its text, which send stores.
 func (m *memories) announce(agent, scope, text, replaces string, until ...int64) (id string, send func()) {
 	m.t.Helper()
-	beside := detached.Text{Text: text}
+	beside := attachment.Text{Text: text}
 	digest, _ := beside.Digest()
 	data := map[string]any{"region": "a", "scope": scope, "text": digest.Fields()}
 	if replaces != "" {
@@ -99,7 +98,7 @@ func (m *memories) announce(agent, scope, text, replaces string, until ...int64)
 	e := m.agents[agent].Sign("memory.store", data, "")
 	index := m.region.Accept(e).Index
 	return fmt.Sprintf("%x", e.Digest()), func() {
-		if _, err := m.texts.Append(textstore.AppendRecord(nil, &textstore.Record{Entry: index, Agent: agent, Text: beside})); err != nil {
+		if _, err := m.texts.Append(attachmentstore.AppendRecord(nil, &attachmentstore.Record{Entry: index, Agent: agent, Text: beside})); err != nil {
 			m.t.Fatal(err)
 		}
 	}
@@ -155,7 +154,7 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 	alice := fsmtest.Key("agent-alice")
 	bob := fsmtest.Key("agent-bob")
 	rita := fsmtest.Key("agent-rita")
-	reader, operator := visitor{token: secrets[access.Reader]}, visitor{token: tokenOfKey(fed.Operators["a"])}
+	reader, operator := visitor{token: secrets[auth.Reader]}, visitor{token: tokenOfKey(fed.Operators["a"])}
 	scopes := func(n int) string { return `{"scopes":["team:*"` + strings.Repeat(`,"project:x"`, n-1) + `]}` }
 	for i, c := range []struct {
 		at          *server
@@ -172,11 +171,11 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 		{roles, visitor{peer: bob}, "/" + old, "404"},
 		{roles, visitor{peer: bob}, "/" + hidden, "404"},
 		{roles, visitor{peer: rita}, `{}`, "401"},
-		{roles, visitor{token: secrets[access.Agent]}, `{}`, "403"},
+		{roles, visitor{token: secrets[auth.Agent]}, `{}`, "403"},
 		{roles, operator, `{}`, "403"},
 		{plain, operator, `{}`, "403"},
-		{roles, visitor{peer: loginKey(access.Reader)}, `{}`, "shared bobs alices"},
-		{roles, visitor{peer: loginKey(access.Reader), token: tokenOfKey(bob)}, `{}`, "shared bobs"},
+		{roles, visitor{peer: loginKey(auth.Reader)}, `{}`, "shared bobs alices"},
+		{roles, visitor{peer: loginKey(auth.Reader), token: tokenOfKey(bob)}, `{}`, "shared bobs"},
 		{open, operator, `{}`, "shared bobs alices"},
 		{plain, visitor{}, `{}`, "401"},
 		{open, visitor{}, `{}`, "shared bobs alices"},
@@ -185,8 +184,8 @@ func TestAnAgentRecallsOnlyItsOwnersAndTeamsMemories(t *testing.T) {
 		{open, visitor{token: "expired"}, `{}`, "403"},
 		{open, visitor{}, scopes(32), "shared"},
 		{open, visitor{}, scopes(33), "400"},
-		{open, visitor{}, `{"limit":100,"query":"alice` + strings.Repeat(" ", memory.QueryBytesMax-5) + `"}`, "alices"},
-		{open, visitor{}, `{"query":"` + strings.Repeat("x", memory.QueryBytesMax+1) + `"}`, "400"},
+		{open, visitor{}, `{"limit":100,"query":"alice` + strings.Repeat(" ", memoryindex.QueryBytesMax-5) + `"}`, "alices"},
+		{open, visitor{}, `{"query":"` + strings.Repeat("x", memoryindex.QueryBytesMax+1) + `"}`, "400"},
 		{open, visitor{}, `{"limit":101}`, "400"},
 		{open, visitor{}, `{"after":-1}`, "400"},
 		{open, visitor{}, `{"query":"bobs","after":1}`, "409"},
@@ -241,7 +240,7 @@ func TestNoRouteGivesAnAgentAnothersMemory(t *testing.T) {
 	id := m.store("alice", "person", marker, "")
 	cfg, secrets := withRoles()
 	s := m.serve(cfg)
-	if !hasMarker(visitor{token: secrets[access.Reader]}.ask(s, http.MethodGet, "/v1/memories/"+id, "")) {
+	if !hasMarker(visitor{token: secrets[auth.Reader]}.ask(s, http.MethodGet, "/v1/memories/"+id, "")) {
 		t.Fatal("a reader does not get the memory")
 	}
 
@@ -278,7 +277,7 @@ func TestLateAndErasedTextsOfMemories(t *testing.T) {
 		sendNew()
 		sendErased()
 		expect("after they arrived", "bobs new")
-		erase("texts", []any{fmt.Sprintf("%x", (&detached.Text{Text: "bobs"}).Sum())})
+		erase("texts", []any{fmt.Sprintf("%x", (&attachment.Text{Text: "bobs"}).Sum())})
 		expect("after text.erase", "new")
 	})
 }

@@ -18,10 +18,9 @@ import (
 	"github.com/invopop/jsonschema"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/manual"
 )
@@ -115,8 +114,8 @@ func describe(t *testing.T, sections []section) object {
 	}
 
 	for _, folder := range []string{
-		"../../sdk/wire", "../../fsm/outcome", "../../fsm/effect", "../../fsm/budget", "../../fsm/fate",
-		"../../fsm/ntu",
+		"../../sdk/wire", "../../protocol/outcome", "../../governance/effect", "../../governance/budget", "../../governance/fate",
+		"../../governance/ntu",
 	} {
 		if err := d.reflector.AddGoComments("github.com/bizra/bizra/node/api", folder); err != nil {
 			t.Fatal(err)
@@ -181,7 +180,7 @@ func (d *describer) operation(rt *route, tag string) object {
 	if rt.takes != nil {
 		op["requestBody"] = object{"required": true, "content": d.content(rt.takes)}
 	}
-	if rt.role > access.Anybody {
+	if rt.role > auth.Anybody {
 		op["security"] = []object{{}, {"token": []string{}}}
 	}
 	return op
@@ -219,13 +218,13 @@ func (p *param) schema() object {
 }
 
 func (d *describer) responses(rt *route) object {
-	problem := d.content(map[string]any{client.MediaProblem: client.Problem{}})
+	problem := d.content(map[string]any{wire.MediaProblem: wire.Problem{}})
 	all := object{}
 	always := []int{
 		http.StatusBadRequest, http.StatusTooManyRequests, http.StatusInternalServerError,
 		http.StatusServiceUnavailable,
 	}
-	if rt.role > access.Anybody || rt.decides {
+	if rt.role > auth.Anybody || rt.decides {
 		always = append(always, http.StatusUnauthorized, http.StatusForbidden)
 	}
 
@@ -237,7 +236,7 @@ func (d *describer) responses(rt *route) object {
 
 	if rt.decides {
 		for _, code := range pci.Codes() {
-			content := d.content(inJSON(client.Receipt{}))
+			content := d.content(inJSON(wire.Receipt{}))
 			maps.Copy(content, problem)
 			all[strconv.Itoa(code.HTTPStatus())] = object{
 				"description": http.StatusText(code.HTTPStatus()),
@@ -280,7 +279,7 @@ func (d *describer) schema(v any) any {
 				"event": object{"const": kind}, "id": object{"type": "string"},
 				"data": object{
 					"type":             "string",
-					"contentMediaType": client.MediaJSON,
+					"contentMediaType": wire.MediaJSON,
 					"contentSchema":    d.schema(v[kind]),
 				},
 			}})

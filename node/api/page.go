@@ -8,8 +8,8 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/bizra/bizra/node/access"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -33,7 +33,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 		return err
 	}
 
-	pages, err := page.New(page.Config{
+	pages, err := ui.New(ui.Config{
 		Region:       c,
 		Status:       own,
 		Approvals:    s.cfg.Visitor,
@@ -54,7 +54,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 		mux.Handle("POST /approvals/", s.wrap(&route{
 			method: http.MethodPost,
 			path:   "/approvals/",
-			role:   access.Operator,
+			role:   auth.Operator,
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
 				pages.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), baseRoleKey{}, s.baseRole(r))))
 				return nil
@@ -62,7 +62,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 		}))
 	}
 
-	for _, pattern := range page.Paths() {
+	for _, pattern := range ui.Paths() {
 		handler := s.wrap(&route{
 			method:   http.MethodGet,
 			path:     pattern,
@@ -71,12 +71,12 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
 				// The page may have needed no credential. Its contents may, and their requests carry no cookie.
 				if s.control().SessionOf(r) != "" {
-					r, _ = s.authorize(r, access.Reader) // after a refusal, the page shows less
+					r, _ = s.authorize(r, auth.Reader) // after a refusal, the page shows less
 				}
 
 				// This also copies the request, which is needed because the pages have their own patterns.
 				r = r.WithContext(context.WithValue(r.Context(), baseRoleKey{}, s.baseRole(r)))
-				if r.Header.Get("Accept") == wire.MediaEvents && pageRole(pattern) != access.Anybody {
+				if r.Header.Get("Accept") == wire.MediaEvents && pageRole(pattern) != auth.Anybody {
 					return s.streamPage(w, r, pages)
 				}
 				pages.ServeHTTP(w, r)
@@ -104,16 +104,16 @@ func asRead(next http.Handler) http.Handler {
 }
 
 func (s *Server) addLogin(mux *http.ServeMux) error {
-	login, err := access.NewLogin(s.control(), s.backend.Token)
+	login, err := auth.NewLogin(s.control(), s.backend.Token)
 	if err != nil {
 		return err
 	}
 
-	for _, pattern := range access.Paths() {
+	for _, pattern := range auth.Paths() {
 		mux.Handle(pattern, s.wrap(&route{
 			path:     pattern,
 			anyQuery: true,
-			role:     access.Anybody,
+			role:     auth.Anybody,
 			serve:    serveWith(login),
 		}))
 	}
@@ -170,7 +170,7 @@ func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
 
 	var ctx context.Context = withoutValues{r.Context()}
 	if t.asNode {
-		ctx = context.WithValue(context.WithValue(ctx, callerKey{}, nil), baseRoleKey{}, access.Agent)
+		ctx = context.WithValue(context.WithValue(ctx, callerKey{}, nil), baseRoleKey{}, auth.Agent)
 		ctx = context.WithValue(ctx, senderKey{}, nil) // all visitors share the answer
 	}
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestPagesForPeople: a user who may not read entries sees how to get access, and the state of the region.
@@ -38,7 +38,7 @@ func TestPagesForPeople(t *testing.T) {
 	if w := call(s, http.MethodPost, "/memory", "text=deploy"); w.Code != http.StatusForbidden {
 		t.Errorf("a stranger's search of the memories is answered %d, want 403", w.Code)
 	}
-	if w := call(s, http.MethodGet, "/nothing", ""); w.Code != http.StatusNotFound || w.Header().Get("Content-Type") != client.MediaProblem {
+	if w := call(s, http.MethodGet, "/nothing", ""); w.Code != http.StatusNotFound || w.Header().Get("Content-Type") != wire.MediaProblem {
 		t.Errorf("an unknown path is answered %d, %s", w.Code, w.Header().Get("Content-Type"))
 	}
 }

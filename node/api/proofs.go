@@ -8,8 +8,8 @@ import (
 	"net/http"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -230,14 +230,14 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 		}
 
 		records, _, err := s.backend.Texts(e.Index, e.Index, textsBytesMax)
-		texts := make([]detached.Text, 0, len(records))
+		texts := make([]attachment.Text, 0, len(records))
 		for i := range records {
 			if shows(&records[i].Text) {
 				texts = append(texts, records[i].Text)
 			}
 		}
 
-		body := append(detached.AppendTexts([]byte(`{"texts":`), texts), "}\n"...)
+		body := append(attachment.AppendTexts([]byte(`{"texts":`), texts), "}\n"...)
 		return &reply{status: http.StatusOK, media: wire.MediaJSON, body: body}, err
 	})
 }

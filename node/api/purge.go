@@ -3,7 +3,7 @@ package api
 import (
 	"net/http"
 
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -14,7 +14,7 @@ func (s *Server) purgeRoute() route {
 	return route{
 		method: http.MethodDelete,
 		path:   "/v1/set-aside/{id}",
-		role:   access.Operator,
+		role:   auth.Operator,
 		about:  "Delete the copies of a region's ledger that this node has set aside",
 		params: []param{
 			id("Name of the region"),

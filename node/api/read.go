@@ -9,14 +9,14 @@ import (
 	"net/http"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // read returns a route that answers with JSON from one view of the state.
 func read[T any](
-	s *Server, role access.Role, path, about string, read func(v view, a args) (T, error), params ...param,
+	s *Server, role auth.Role, path, about string, read func(v view, a args) (T, error), params ...param,
 ) route {
 	return get(role, path, about, *new(T), func(r *http.Request, a args) (*reply, error) {
 		return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
@@ -27,7 +27,7 @@ func read[T any](
 
 // ask returns a route that answers with what only this node knows, so there is no consistency to choose.
 func ask[T any](
-	s *Server, role access.Role, path, about string, read func(ctx context.Context) (T, error),
+	s *Server, role auth.Role, path, about string, read func(ctx context.Context) (T, error),
 ) route {
 	return get(role, path, about, *new(T), func(r *http.Request, _ args) (*reply, error) {
 		return s.work(r.Context(), func(ctx context.Context) (*reply, error) { return jsonReply(read(ctx)) })

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -57,8 +57,8 @@ func TestReads(t *testing.T) {
 		{"/v1/sessions", 200},
 		{"/v1/sessions?limit=1&after=s", 200},
 		{"/v1/sessions?limit=0", 400},
-		{fmt.Sprint("/v1/sessions?limit=", client.PageItemsMax), 200},
-		{fmt.Sprint("/v1/sessions?limit=", client.PageItemsMax+1), 400},
+		{fmt.Sprint("/v1/sessions?limit=", wire.PageItemsMax), 200},
+		{fmt.Sprint("/v1/sessions?limit=", wire.PageItemsMax+1), 400},
 		{"/v1/sessions?limit=ten", 400},
 		{"/v1/sessions?from=1", 400},
 		{"/v1/sessions?after=" + strings.Repeat("a", 256), 200},
@@ -137,7 +137,7 @@ func TestReads(t *testing.T) {
 		if h := call(s, "HEAD", c.target, ""); h.Code != c.status || (h.Body.Len() > 0 && c.target != "/metrics") {
 			t.Errorf("HEAD %s: %d with %d bytes", c.target, h.Code, h.Body.Len())
 		}
-		if c.target != "/metrics" && w.Header().Get(client.HeaderRequestID) == "" {
+		if c.target != "/metrics" && w.Header().Get(wire.HeaderRequestID) == "" {
 			t.Errorf("%s: no request id", c.target)
 		}
 	}
@@ -162,8 +162,8 @@ func TestConsistency(t *testing.T) {
 	s, _ := newServer(t, f, api.Config{})
 	recorded(t, call(s, "GET", "/v1/policy", ""), 503)
 	w := call(s, "GET", "/v1/policy?consistency=stale", "")
-	if w.Code != 200 || w.Header().Get(client.HeaderApplied) != "42" {
-		t.Errorf("stale: %d, applied %q", w.Code, w.Header().Get(client.HeaderApplied))
+	if w.Code != 200 || w.Header().Get(wire.HeaderApplied) != "42" {
+		t.Errorf("stale: %d, applied %q", w.Code, w.Header().Get(wire.HeaderApplied))
 	}
 	if len(asked) != 2 || asked[0] != api.Linearizable || asked[1] != api.Stale {
 		t.Errorf("asked for %v", asked)
@@ -197,7 +197,7 @@ func TestPages(t *testing.T) {
 	for _, limit := range []int{1, 7, 24, 25, 26} {
 		var seen []string
 		for next := ""; ; {
-			var page client.Sessions
+			var page wire.Sessions
 			w := call(s, "GET", fmt.Sprintf("/v1/sessions?limit=%d&after=%s", limit, next), "")
 			if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || len(page.Sessions) > limit {
 				t.Fatalf("limit %d: %v %s", limit, err, w.Body)
@@ -218,7 +218,7 @@ func TestPages(t *testing.T) {
 
 		nodes := 0
 		for from := int64(0); ; {
-			var page client.History
+			var page wire.History
 			w := call(s, "GET", fmt.Sprintf("/v1/sessions/s01/history?limit=%d&from=%d", limit, from), "")
 			if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil {
 				t.Fatal(err)
@@ -255,7 +255,7 @@ func TestMarketPages(t *testing.T) {
 		licenses := map[int64]bool{}
 		epochs := map[int64]bool{}
 		for next := ""; ; {
-			var page client.Holders
+			var page wire.Holders
 			get(fmt.Sprintf("/v1/market/holders?limit=%d&after=%s", limit, next), &page)
 			for _, h := range page.Holders {
 				owners[h.Owner] = true
@@ -266,7 +266,7 @@ func TestMarketPages(t *testing.T) {
 		}
 
 		for from := int64(0); ; {
-			var page client.Licenses
+			var page wire.Licenses
 			get(fmt.Sprintf("/v1/market/licenses?limit=%d&from=%d", limit, from), &page)
 			for _, l := range page.Licenses {
 				licenses[l.Number] = true
@@ -278,7 +278,7 @@ func TestMarketPages(t *testing.T) {
 		}
 
 		for before := int64(26); ; {
-			var page client.Epochs
+			var page wire.Epochs
 			get(fmt.Sprintf("/v1/market/epochs?limit=%d&before=%d", limit, before), &page)
 			for _, e := range page.Epochs {
 				epochs[e.Number] = true
@@ -326,8 +326,8 @@ func TestRequestID(t *testing.T) {
 		strings.Repeat("a", 64): true,
 		strings.Repeat("a", 65): false,
 	} {
-		w := call(s, "GET", "/v1/nothing", "", client.HeaderRequestID, given)
-		id := w.Header().Get(client.HeaderRequestID)
+		w := call(s, "GET", "/v1/nothing", "", wire.HeaderRequestID, given)
+		id := w.Header().Get(wire.HeaderRequestID)
 		if (id == given) != kept || id == "" {
 			t.Errorf("%q became %q", given, id)
 		}
@@ -364,13 +364,13 @@ func TestSessionsInAListAreWhatTheirPagesSay(t *testing.T) {
 
 	r.Session("bob", "s2")
 	s, _ := newServer(t, &fake{region: r}, api.Config{})
-	list := getJSON[client.Sessions](t, s, "/v1/sessions").Sessions
+	list := getJSON[wire.Sessions](t, s, "/v1/sessions").Sessions
 	if len(list) != 2 || list[0].Failed != 1 || list[0].NTU == nil || list[0].Budget.Calls != 1 {
 		t.Fatalf("sessions %+v, want two, and the first with a failed step, NTU and a budget", list)
 	}
 
 	for i := range list {
-		if page := getJSON[client.Session](t, s, "/v1/sessions/"+list[i].ID); !reflect.DeepEqual(page, list[i]) {
+		if page := getJSON[wire.Session](t, s, "/v1/sessions/"+list[i].ID); !reflect.DeepEqual(page, list[i]) {
 			t.Errorf("the list says %+v\nand its own page %+v", list[i], page)
 		}
 	}

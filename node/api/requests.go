@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -47,11 +47,11 @@ func (s *Server) requestRoutes() []route {
 	}
 
 	return []route{
-		get(access.Agent, "/v1/approvals", "List the calls that have asked for approval", wire.Requests{}, s.inbox,
+		get(auth.Agent, "/v1/approvals", "List the calls that have asked for approval", wire.Requests{}, s.inbox,
 			like(approver, digestPattern, "a public key, "+hexDigits), state,
 			like(prefix, callPrefixPattern, "the id of a call, up to "+hexDigits),
 			after(), skip, limit(requestsPerPage, requestsPerPage), consistency()).showing(),
-		get(access.Agent, "/v1/agents/{id}/requests/{call}", "Get the state of a call that has asked for approval",
+		get(auth.Agent, "/v1/agents/{id}/requests/{call}", "Get the state of a call that has asked for approval",
 			wire.Request{}, s.oneRequest,
 			id("Id of the agent, or of one of its replicas"), like(call, digestPattern, "the id of a call, "+hexDigits),
 			consistency()).
@@ -252,10 +252,10 @@ func (s *Server) showRequest(asked *fsm.Request, sees sight) (wire.Request, erro
 
 // addBound adds the signed fields that an approval binds, with their attachments.
 func (s *Server) addBound(shown *wire.Request, asked *fsm.Request) error {
-	shown.Bound = detached.BoundFields(asked.Data)
+	shown.Bound = attachment.BoundFields(asked.Data)
 
 	for _, name := range []string{"input", "folders"} {
-		digest, _ := detached.ParseDigest(asked.Data.At(name)) // zero for a plain value
+		digest, _ := attachment.ParseDigest(asked.Data.At(name)) // zero for a plain value
 		text, err := s.textOf(asked.Entry, digest.SHA256)
 		if err != nil {
 			return err
@@ -268,15 +268,15 @@ func (s *Server) addBound(shown *wire.Request, asked *fsm.Request) error {
 }
 
 // textOf returns the text with a digest beside an entry, or the zero text if this node does not have it.
-func (s *Server) textOf(index int64, digest [32]byte) (detached.Text, error) {
+func (s *Server) textOf(index int64, digest [32]byte) (attachment.Text, error) {
 	if digest == [32]byte{} {
-		return detached.Text{}, nil
+		return attachment.Text{}, nil
 	}
 
 	// A member has no texts, but an agent that polls it must still learn the answer.
 	records, _, err := s.backend.Texts(index, index, textsBytesMax)
 	if _, lacksTexts := errors.AsType[*Unavailable](err); lacksTexts {
-		return detached.Text{}, nil
+		return attachment.Text{}, nil
 	}
 
 	for i := range records {
@@ -284,5 +284,5 @@ func (s *Server) textOf(index int64, digest [32]byte) (detached.Text, error) {
 			return records[i].Text, nil
 		}
 	}
-	return detached.Text{}, err
+	return attachment.Text{}, err
 }

@@ -10,14 +10,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -46,7 +47,7 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 
 	// The fake backend has this text beside every entry.
 	call, _ := r.Ask(bot, "refund", "why", "input", map[string]any{"amount": 900}, "amounts", map[string]any{"amount": 900_000_000})
-	why := detached.Digest{SHA256: (&detached.Text{Text: "why"}).Sum(), Length: 3}.Fields()
+	why := attachment.Digest{SHA256: (&attachment.Text{Text: "why"}).Sum(), Length: 3}.Fields()
 	r.Accept(fay.Sign("approval.end", map[string]any{"region": "a", "agent_id": "bot", "call": call, "reason": why}, ""))
 
 	const all = "call reason amounts text bound"
@@ -58,8 +59,8 @@ func TestWhoSeesAWaitingCall(t *testing.T) {
 		want []string
 	}{
 		"nobody":             {visitor{}, []string{none, none, none, none, none}},
-		"the role agent":     {visitor{token: tokens[access.Agent]}, []string{none, none, none, none, none}},
-		"a reader":           {visitor{token: tokens[access.Reader]}, []string{all, all, "", "", all}},
+		"the role agent":     {visitor{token: tokens[auth.Agent]}, []string{none, none, none, none, none}},
+		"a reader":           {visitor{token: tokens[auth.Reader]}, []string{all, all, "", "", all}},
 		"the approver":       {visitor{token: tokenOfKey(fay.Key)}, []string{none, all, none, none, all}},
 		"her laptop":         {visitor{peer: r.Enroll("laptop", "fay").Key}, []string{none, "call", none, none, none}},
 		"another approver":   {visitor{token: tokenOfKey(sam.Key)}, []string{none, none, "", none, none}},
@@ -116,7 +117,7 @@ func TestTheClientReadsAllPagesAndChecksTheTexts(t *testing.T) {
 	if list, err := honest.Inbox(t.Context(), hers); err != nil || len(list) != 25 || list[0].Text != "why" {
 		t.Errorf("the inbox has %d calls, %v; want 25, and the oldest with its text first", len(list), err)
 	}
-	if _, err := honest.Request(t.Context(), "bot", knownDigest, bot.Key); !errors.Is(err, client.ErrNotFound) {
+	if _, err := honest.Request(t.Context(), "bot", knownDigest, bot.Key); !errors.Is(err, wire.ErrNotFound) {
 		t.Errorf("a call that never asked gives %v, want ErrNotFound", err)
 	}
 
@@ -152,7 +153,7 @@ func TestAFloodHidesNoOtherAgent(t *testing.T) {
 	defer c.Close()
 
 	_, tokens := withRoles()
-	desk := approver.Desk{Region: c.WithToken(tokens[access.Reader])}
+	desk := operate.Desk{Region: c.WithToken(tokens[auth.Reader])}
 	for _, want := range []struct {
 		countMax, calls int
 		more            bool

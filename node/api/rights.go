@@ -12,57 +12,57 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // pageRole returns the role that a page needs. A page reads its contents through the API, whose routes check the
 // visitor's role again.
-func pageRole(pattern string) access.Role {
+func pageRole(pattern string) auth.Role {
 	if pattern == "/docs" || pattern == "/static/" {
-		return access.Anybody
+		return auth.Anybody
 	}
-	return access.Agent
+	return auth.Agent
 }
 
 // Keys of a request's context. The requests that a page sends for its contents have them too.
 type (
-	callerKey   struct{} // [access.Identity] of the sender, if it was needed
+	callerKey   struct{} // [auth.Identity] of the sender, if it was needed
 	baseRoleKey struct{} // [Server.baseRole] of the request for a page
 )
 
 // control returns what knows cookies, and people if there is an OpenID provider.
-func (s *Server) control() *access.Control { return cmp.Or(s.cfg.Access, new(access.Control)) }
+func (s *Server) control() *auth.Control { return cmp.Or(s.cfg.Access, new(auth.Control)) }
 
 // baseRole returns the role that a request has without a login and without a token.
-func (s *Server) baseRole(r *http.Request) access.Role {
-	if ofPage, ok := r.Context().Value(baseRoleKey{}).(access.Role); ok {
+func (s *Server) baseRole(r *http.Request) auth.Role {
+	if ofPage, ok := r.Context().Value(baseRoleKey{}).(auth.Role); ok {
 		return ofPage
 	}
 
 	switch {
 	case overLibp2p(r):
 		// Package p2p admits only keys that the region knows. That of a node gets no more than that of an agent.
-		return access.Agent
+		return auth.Agent
 	case s.cfg.Open:
-		return access.Operator
+		return auth.Operator
 	case s.isPublic():
-		return access.Agent
+		return auth.Agent
 	}
-	return access.Anybody
+	return auth.Anybody
 }
 
 // isPublic reports whether strangers have the role agent, because they could register an agent anyway.
 func (s *Server) isPublic() bool { return s.cfg.Access == nil && s.backend.OpenRegistration() }
 
 // needsNoCredential reports whether a request may do what needs a role, whoever has sent it.
-func (s *Server) needsNoCredential(r *http.Request, role access.Role) bool {
+func (s *Server) needsNoCredential(r *http.Request, role auth.Role) bool {
 	if role <= s.baseRole(r) {
 		return true
 	}
 
 	// In a public region, the signature of an action suffices on the node's own machine.
-	isSignedAction := role > access.Reader && r.Method == http.MethodPost
+	isSignedAction := role > auth.Reader && r.Method == http.MethodPost
 	fromThisMachine := !overLibp2p(r) && ClientAddress(r.Context()) == ""
 	return isSignedAction && fromThisMachine && s.isPublic()
 }
@@ -70,24 +70,24 @@ func (s *Server) needsNoCredential(r *http.Request, role access.Role) bool {
 // admitLogin identifies a libp2p peer whose key is a login. Its requests then have that role, whatever token they have.
 func (s *Server) admitLogin(r *http.Request) (*http.Request, error) {
 	id, err := s.loginOf(r)
-	if errors.Is(err, access.ErrUnknown) {
+	if errors.Is(err, auth.ErrUnknown) {
 		return r, nil
 	}
 	if err != nil {
 		return r, err
 	}
-	return s.withCaller(r, id, func() (access.Identity, error) { return s.loginOf(r) })
+	return s.withCaller(r, id, func() (auth.Identity, error) { return s.loginOf(r) })
 }
 
-// loginOf returns the login of a request's peer. The error matches [access.ErrUnknown] if it has never had one.
-func (s *Server) loginOf(r *http.Request) (access.Identity, error) {
+// loginOf returns the login of a request's peer. The error matches [auth.ErrUnknown] if it has never had one.
+func (s *Server) loginOf(r *http.Request) (auth.Identity, error) {
 	key := peerKey(r)
 	if key == nil {
-		return access.Identity{}, access.ErrUnknown
+		return auth.Identity{}, auth.ErrUnknown
 	}
 
 	id, err := s.backend.Login([32]byte(key))
-	if errors.Is(err, access.ErrEnded) {
+	if errors.Is(err, auth.ErrEnded) {
 		return id, failf(http.StatusForbidden,
 			"This login is not valid: %v. Ask an operator of the region for a new invitation.", err)
 	}
@@ -96,7 +96,7 @@ func (s *Server) loginOf(r *http.Request) (access.Identity, error) {
 
 // withCaller counts a request against the rate of its credential, and makes it end when again no longer confirms that.
 func (s *Server) withCaller(
-	r *http.Request, id access.Identity, again func() (access.Identity, error),
+	r *http.Request, id auth.Identity, again func() (auth.Identity, error),
 ) (*http.Request, error) {
 	if err := s.take("the login or token of " + id.Name); err != nil {
 		return r, err
@@ -108,23 +108,23 @@ func (s *Server) withCaller(
 
 // authorize checks that the sender of a request has a role. If it had to identify the sender, the returned request has
 // the identity. about has further attributes for the log.
-func (s *Server) authorize(r *http.Request, role access.Role, about ...any) (*http.Request, error) {
-	if role == access.Anybody || s.needsNoCredential(r, role) {
+func (s *Server) authorize(r *http.Request, role auth.Role, about ...any) (*http.Request, error) {
+	if role == auth.Anybody || s.needsNoCredential(r, role) {
 		return r, nil
 	}
 
-	id, known := r.Context().Value(callerKey{}).(access.Identity)
+	id, known := r.Context().Value(callerKey{}).(auth.Identity)
 	if !known {
 		var err error
 		if id, err = s.identify(r, role); err != nil {
 			if peerKey(r) != nil { // anybody could fill the log, but a peer has a key that the region knows
-				s.logAccess(r, access.Identity{Role: access.Anybody}, role, about...)
+				s.logAccess(r, auth.Identity{Role: auth.Anybody}, role, about...)
 			}
 			return r, err
 		}
 
 		sent := r
-		r, err = s.withCaller(sent, id, func() (access.Identity, error) { return s.identify(sent, role) })
+		r, err = s.withCaller(sent, id, func() (auth.Identity, error) { return s.identify(sent, role) })
 		if err != nil {
 			return r, err
 		}
@@ -140,9 +140,9 @@ func (s *Server) authorize(r *http.Request, role access.Role, about ...any) (*ht
 	return r, nil
 }
 
-func (s *Server) logAccess(r *http.Request, id access.Identity, needs access.Role, about ...any) {
+func (s *Server) logAccess(r *http.Request, id auth.Identity, needs auth.Role, about ...any) {
 	level := slog.LevelDebug
-	if needs > access.Reader {
+	if needs > auth.Reader {
 		level = slog.LevelInfo
 	}
 	if key := peerKey(r); key != nil {
@@ -165,7 +165,7 @@ func bearerToken(r *http.Request) string {
 }
 
 // identify returns the holder of a request's token or cookie. role is only for the error.
-func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity, err error) {
+func (s *Server) identify(r *http.Request, role auth.Role) (id auth.Identity, err error) {
 	credential := cmp.Or(bearerToken(r), s.control().SessionOf(r))
 	if credential == "" {
 		return id, unauthorized("This request needs the role %v, and has no login and no token. "+
@@ -185,17 +185,17 @@ func (s *Server) identify(r *http.Request, role access.Role) (id access.Identity
 	}
 
 	id, err = s.backend.Token(credential)
-	if errors.Is(err, access.ErrUnknown) && s.cfg.Access != nil {
+	if errors.Is(err, auth.ErrUnknown) && s.cfg.Access != nil {
 		id, err = s.cfg.Access.Identify(r.Context(), credential)
 	}
 
 	switch {
-	case errors.Is(err, access.ErrProvider):
+	case errors.Is(err, auth.ErrProvider):
 		return id, &Unavailable{
 			Reason: "This token cannot be checked now, because the OpenID provider does not answer",
 			Err:    err,
 		}
-	case errors.Is(err, access.ErrUnknown), errors.Is(err, access.ErrEnded):
+	case errors.Is(err, auth.ErrUnknown), errors.Is(err, auth.ErrEnded):
 		return id, unauthorized(
 			"The token is not valid: %v. Ask an operator of the region for a new one, or sign in again.",
 			err)
@@ -217,7 +217,7 @@ func (s *Server) checkHost(r *http.Request) error {
 	if s.control().IsPublicHost(name) {
 		return nil
 	}
-	if _, err := s.identify(r, access.Agent); err == nil || errors.Is(err, access.ErrProvider) {
+	if _, err := s.identify(r, auth.Agent); err == nil || errors.Is(err, auth.ErrProvider) {
 		return err
 	}
 	return failf(http.StatusForbidden,

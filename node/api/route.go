@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -26,7 +26,7 @@ type route struct {
 	// decides is true if the response is a receipt. Its status then depends on the receipt's code.
 	decides bool
 	// role is the least role that a request needs; see [Server.authorize].
-	role access.Role
+	role auth.Role
 	// showsEntries is true if the response has more for readers and for an entry's agent: see [view.mayShow].
 	showsEntries bool
 	// anyQuery is true if the route parses its query itself.
@@ -37,7 +37,7 @@ type route struct {
 	serve func(w http.ResponseWriter, r *http.Request, a args) error
 }
 
-func get(role access.Role, path, about string, answer any, h handler, params ...param) route {
+func get(role auth.Role, path, about string, answer any, h handler, params ...param) route {
 	return route{
 		role:   role,
 		method: http.MethodGet,
@@ -49,7 +49,7 @@ func get(role access.Role, path, about string, answer any, h handler, params ...
 	}
 }
 
-func post(role access.Role, path, about string, body, answer any, h handler) route {
+func post(role auth.Role, path, about string, body, answer any, h handler) route {
 	return route{
 		role:   role,
 		method: http.MethodPost,

@@ -11,7 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -145,7 +145,7 @@ func (s *Server) sections() []section {
 }
 
 func (s *Server) proofRoutes() []route {
-	submit := post(access.Anybody, "/v1/proofs", "Submit a proof, or up to 512 proofs, one a line",
+	submit := post(auth.Anybody, "/v1/proofs", "Submit a proof, or up to 512 proofs, one a line",
 		oneOf{form("envelope"), form("submission")}, wire.Receipt{}, s.submit)
 	submit.takes[wire.MediaNDJSON] = submit.takes[wire.MediaJSON]
 	submit.gives[wire.MediaJSON] = oneOf{wire.Receipt{}, form("packed")}
@@ -159,16 +159,16 @@ func (s *Server) proofRoutes() []route {
 	submit.decides = true
 	return []route{
 		submit,
-		get(access.Agent, "/v1/proofs/{id}", "Get the receipt of a proof on record", wire.Receipt{}, s.receipt,
+		get(auth.Agent, "/v1/proofs/{id}", "Get the receipt of a proof on record", wire.Receipt{}, s.receipt,
 			waiting(proofID())...).
 			or(http.StatusNotFound, http.StatusGone, http.StatusConflict),
-		read(s, access.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger",
+		read(s, auth.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger",
 			inclusion, proofID()).
 			or(http.StatusNotFound, http.StatusGone),
-		get(access.Agent, "/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"),
+		get(auth.Agent, "/v1/proofs/{id}/bundle", "Get a bundle, to check a proof's entry offline", form("bundle"),
 			s.bundle, waiting(proofID())...).
 			or(http.StatusNotFound, http.StatusGone, http.StatusConflict).showing(),
-		get(access.Agent, "/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"),
+		get(auth.Agent, "/v1/proofs/{id}/texts", "Get the texts that the region keeps beside a proof", form("texts"),
 			s.texts, proofID(), consistency()).
 			or(http.StatusNotFound, http.StatusGone).showing(),
 	}
@@ -179,38 +179,38 @@ func (s *Server) sessionRoutes() []route {
 	agent := id("Id of the agent")
 	filter := func(name, about string) param { return param{in: inQuery, name: name, about: about} }
 	return []route{
-		read(s, access.Agent, "/v1/sessions", "List the sessions, sorted by id", sessions, after(), pageLimit()),
-		read(s, access.Agent, "/v1/sessions/{id}", "Get the current state of a session", oneSession,
+		read(s, auth.Agent, "/v1/sessions", "List the sessions, sorted by id", sessions, after(), pageLimit()),
+		read(s, auth.Agent, "/v1/sessions/{id}", "Get the current state of a session", oneSession,
 			session).
 			or(http.StatusNotFound),
-		get(access.Agent, "/v1/sessions/{id}/history", "List the steps of a session, oldest first", wire.History{},
+		get(auth.Agent, "/v1/sessions/{id}/history", "List the steps of a session, oldest first", wire.History{},
 			s.history,
 			session, number(fromParam, "Number of the first step", numberMax), pageLimit(),
 			consistency()).
 			or(http.StatusNotFound).showing(),
-		get(access.Agent, "/v1/sessions/{id}/trace",
+		get(auth.Agent, "/v1/sessions/{id}/trace",
 			"Get a session's belief and tokens over time, and the lanes of its graph", wire.Trace{}, s.trace,
 			session,
 			number(beforeParam, "Index of the entry at which a page of the graph begins",
 				numberMax)).
 			or(http.StatusGone, http.StatusNotFound).showing(),
-		get(access.Agent, "/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline",
+		get(auth.Agent, "/v1/sessions/{id}/bundle", "Get a bundle of a session's current state, to check it offline",
 			form("bundle"), s.sessionBundle, waiting(session)...).
 			or(http.StatusGone, http.StatusNotFound, http.StatusConflict).showing(),
-		read(s, access.Agent, "/v1/agents", "List the registered agents, sorted by id", agents, after(), pageLimit()),
-		read(s, access.Agent, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent,
+		read(s, auth.Agent, "/v1/agents", "List the registered agents, sorted by id", agents, after(), pageLimit()),
+		read(s, auth.Agent, "/v1/agents/{id}", "Get an agent's registration, outcomes and limits", oneAgent,
 			agent).
 			or(http.StatusNotFound),
-		read(s, access.Agent, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first",
+		read(s, auth.Agent, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first",
 			approvals, agent),
 		s.spendingRoute(),
-		get(access.Agent, "/v1/patterns",
+		get(auth.Agent, "/v1/patterns",
 			"List the patterns that this node keeps, first those that most children report", wire.Patterns{},
 			s.patterns,
 			filter("region", "Only patterns of this region"), filter("agent", "Only patterns of this agent"),
 			filter("name", "Only patterns of this name"),
 			number(fromParam, "Number of patterns to skip", patternsFromMax), pageLimit()),
-		get(access.Agent, "/v1/patterns/{id}", "Get a pattern with its signed envelope", wire.PatternRecord{},
+		get(auth.Agent, "/v1/patterns/{id}", "Get a pattern with its signed envelope", wire.PatternRecord{},
 			s.pattern, digestID("the envelope that elevated a pattern")).
 			or(http.StatusNotFound),
 	}
@@ -254,23 +254,23 @@ func (s *Server) activityRoutes() []route {
 		pageLimit())
 	step := timeStep()
 	return []route{
-		get(access.Reader, "/v1/activity", "List calls of agents, newest first", wire.Activity{}, s.calls,
+		get(auth.Reader, "/v1/activity", "List calls of agents, newest first", wire.Activity{}, s.calls,
 			page...).
 			or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/agents", "List the agents that made such calls, with counts", agentList{},
+		get(auth.Reader, "/v1/activity/agents", "List the agents that made such calls, with counts", agentList{},
 			s.callingAgents, filters...).
 			or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{},
+		get(auth.Reader, "/v1/activity/counts", "Count calls by time, agent, decision, rule and label", callCounts{},
 			s.callCounts, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/scores", "Average the measured FATE scores and the reputation by time",
+		get(auth.Reader, "/v1/activity/scores", "Average the measured FATE scores and the reputation by time",
 			scoreSeries{}, s.averageScores, append(slices.Clip(times), step)...).
 			or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/models",
+		get(auth.Reader, "/v1/activity/models",
 			"Sum up the newest answers of models by tier, backend and model, and list the newest audits", wire.Models{},
 			s.models).
 			or(http.StatusNotFound),
-		get(access.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call,
+		get(auth.Reader, "/v1/activity/{id}", "Get a call", wire.Call{}, s.call,
 			id("Index of the call's entry, or the short id with which it asked for an approval")).
 			or(http.StatusNotFound),
 	}
@@ -278,41 +278,41 @@ func (s *Server) activityRoutes() []route {
 
 func (s *Server) marketRoutes() []route {
 	return []route{
-		read(s, access.Agent, "/v1/market", "Get credits, Gini coefficient, resources and prices",
+		read(s, auth.Agent, "/v1/market", "Get credits, Gini coefficient, resources and prices",
 			marketNow).
 			or(http.StatusNotFound),
-		read(s, access.Agent, "/v1/market/holders", "List the owners in the market, sorted by name", holders, after(),
+		read(s, auth.Agent, "/v1/market/holders", "List the owners in the market, sorted by name", holders, after(),
 			pageLimit()),
-		read(s, access.Agent, "/v1/market/holders/{id}", "Get the credits and licenses of an owner", oneHolder,
+		read(s, auth.Agent, "/v1/market/holders/{id}", "Get the credits and licenses of an owner", oneHolder,
 			id("The owner")).
 			or(http.StatusNotFound),
-		read(s, access.Agent, "/v1/market/licenses", "List the licenses, in the order in which they were issued",
+		read(s, auth.Agent, "/v1/market/licenses", "List the licenses, in the order in which they were issued",
 			licenses,
 			number(fromParam, "Number of the first license", numberMax), pageLimit()),
-		read(s, access.Agent, "/v1/market/licenses/{id}", "Get a license", oneLicense,
+		read(s, auth.Agent, "/v1/market/licenses/{id}", "Get a license", oneLicense,
 			like(id("Number of the license"), licensePattern, "the number of a license")).
 			or(http.StatusNotFound),
-		read(s, access.Agent, "/v1/market/epochs", "List the settlements, newest first", epochs,
+		read(s, auth.Agent, "/v1/market/epochs", "List the settlements, newest first", epochs,
 			number(beforeParam, "Only settlements before this number", numberMax), pageLimit()),
 	}
 }
 
 func (s *Server) ruleRoutes() []route {
-	adopt := post(access.Operator, "/v1/federation/adoptions", "Adopt or approve the next federation document",
+	adopt := post(auth.Operator, "/v1/federation/adoptions", "Adopt or approve the next federation document",
 		wire.Adoption{}, wire.Receipt{}, s.adopt)
 	adopt.decides = true
 	return []route{
-		read(s, access.Anybody, "/v1/policy", "Get the constitution in force, and the policy_hash to sign", policy),
-		read(s, access.Agent, "/v1/federation", "Get the federation document in force", federation),
-		ask(s, access.Agent, "/v1/federation/status",
+		read(s, auth.Anybody, "/v1/policy", "Get the constitution in force, and the policy_hash to sign", policy),
+		read(s, auth.Agent, "/v1/federation", "Get the federation document in force", federation),
+		ask(s, auth.Agent, "/v1/federation/status",
 			"Get the proposed federation documents, and the progress of the regions in choosing one",
 			s.backend.FederationStatus),
 		adopt,
-		read(s, access.Agent, "/v1/federation/adoptions/{id}",
+		read(s, auth.Agent, "/v1/federation/adoptions/{id}",
 			"Get a later version of the federation document, with the signatures that put it in force", adoption,
 			like(id("The version, from 2"), licensePattern, "the version of a federation document")).
 			or(http.StatusNotFound),
-		get(access.Agent, "/v1/documents/{id}",
+		get(auth.Agent, "/v1/documents/{id}",
 			"Get a federation document that is or was in force, or is proposed, in canonical form", map[string]any{},
 			s.document, digestID("a federation document")).
 			or(http.StatusNotFound),
@@ -321,25 +321,25 @@ func (s *Server) ruleRoutes() []route {
 
 func (s *Server) ledgerRoutes() []route {
 	return []route{
-		read(s, access.Agent, "/v1/certificates", "List the region's certificates, by number of entries", certificates,
+		read(s, auth.Agent, "/v1/certificates", "List the region's certificates, by number of entries", certificates,
 			number(afterParam, "Only certificates that cover more entries than this", math.MaxInt64),
 			limit(wire.CertificatesMax, wire.CertificatesMax)),
-		get(access.Reader, "/v1/texts", "List the texts that the region keeps beside its entries, by entry",
+		get(auth.Reader, "/v1/texts", "List the texts that the region keeps beside its entries, by entry",
 			wire.EntryTexts{}, s.entryTexts,
 			number(fromParam, "Index of the first entry", numberMax), consistency()).
 			or(http.StatusGone),
 		{
 			method: http.MethodPost,
 			path:   "/v1/backups",
-			role:   access.Reader,
+			role:   auth.Reader,
 			about:  "Report that a backup is up to date, for the metrics",
 			gives:  inJSON(struct{}{}),
 			handle: s.backedUp,
 		},
-		get(access.Agent, "/checkpoint", "Get the newest certificate, as c2sp.org/tlog-tiles describes it", "",
+		get(auth.Agent, "/checkpoint", "Get the newest certificate, as c2sp.org/tlog-tiles describes it", "",
 			s.checkpoint).
 			as(mediaNote).or(http.StatusNotFound),
-		get(access.Agent, "/tile/{path...}", "Get hashes of the ledger, as c2sp.org/tlog-tiles describes it", []byte{},
+		get(auth.Agent, "/tile/{path...}", "Get hashes of the ledger, as c2sp.org/tlog-tiles describes it", []byte{},
 			s.hashTile,
 			param{
 				in:    inPath,
@@ -347,7 +347,7 @@ func (s *Server) ledgerRoutes() []route {
 				about: "`<level>/<number>[.p/<width>]`, such as `0/x001/067`",
 			}).
 			as(mediaTile).or(http.StatusNotFound, http.StatusGone),
-		get(access.Reader, "/tile/entries/{path...}", "Get entries of the ledger, as c2sp.org/tlog-tiles describes it",
+		get(auth.Reader, "/tile/entries/{path...}", "Get entries of the ledger, as c2sp.org/tlog-tiles describes it",
 			[]byte{}, s.entryTile,
 			param{
 				in:    inPath,
@@ -370,7 +370,7 @@ func (s *Server) nodeRoutes() []route {
 		{
 			method: http.MethodGet,
 			path:   "/v1/events",
-			role:   access.Agent,
+			role:   auth.Agent,
 			about:  "Follow events as they happen",
 			serve:  s.events,
 			errors: []int{http.StatusGone},
@@ -400,10 +400,10 @@ func (s *Server) nodeRoutes() []route {
 				},
 			},
 		},
-		ask(s, access.Agent, "/v1/status", "Get the state of this node, and what it knows about the regions",
+		ask(s, auth.Agent, "/v1/status", "Get the state of this node, and what it knows about the regions",
 			s.backend.Status),
-		ask(s, access.Agent, "/v1/peers", "List the nodes that this node knows", s.backend.Peers),
-		get(access.Agent, "/v1/network",
+		ask(s, auth.Agent, "/v1/peers", "List the nodes that this node knows", s.backend.Peers),
+		get(auth.Agent, "/v1/network",
 			"Get the regions with their newest certificates, the nodes of this region, and rates and latencies of "+
 				"the last hour",
 			&wire.Network{},
@@ -417,15 +417,15 @@ func (s *Server) nodeRoutes() []route {
 				choices: []string{"samples"},
 				about:   "Leave the lists of regions and nodes empty",
 			}),
-		read(s, access.Agent, "/v1/evidence/{id}", "Get the evidence that a region signed contradicting checkpoints",
+		read(s, auth.Agent, "/v1/evidence/{id}", "Get the evidence that a region signed contradicting checkpoints",
 			evidence, id("Name of the region")).
 			or(http.StatusNotFound),
-		ask(s, access.Agent, "/v1/reachability",
+		ask(s, auth.Agent, "/v1/reachability",
 			"Test which voters of the region this node can connect to, and which can connect to it",
 			s.backend.Reachability),
 		s.purgeRoute(),
-		get(access.Anybody, "/healthz", "Check that the process answers", health{}, s.healthy),
-		get(access.Anybody, "/readyz", "Check that this node can serve", health{}, s.ready, param{
+		get(auth.Anybody, "/healthz", "Check that the process answers", health{}, s.healthy),
+		get(auth.Anybody, "/readyz", "Check that this node can serve", health{}, s.ready, param{
 			in:      inQuery,
 			name:    "as",
 			choices: []string{"voter"},
@@ -434,13 +434,13 @@ func (s *Server) nodeRoutes() []route {
 		{
 			method:   http.MethodGet,
 			path:     "/metrics",
-			role:     access.Agent,
+			role:     auth.Agent,
 			about:    "Get metrics for Prometheus",
 			gives:    map[string]any{"text/plain": ""},
 			anyQuery: true,
 			serve:    serveWith(metrics),
 		},
-		get(access.Anybody, "/openapi.json", "Get this description", map[string]any{}, s.openapi),
+		get(auth.Anybody, "/openapi.json", "Get this description", map[string]any{}, s.openapi),
 	}
 }
 

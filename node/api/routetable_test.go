@@ -6,22 +6,22 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/node/access"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/ui"
 )
 
 // RouteRoles returns the pattern of every route and page with the role that it needs.
-func RouteRoles() map[string]access.Role {
+func RouteRoles() map[string]auth.Role {
 	s, err := New(struct{ Backend }{}, Config{Registry: prometheus.NewRegistry()})
 	if err != nil {
 		panic(err)
 	}
 
-	all := map[string]access.Role{"/": access.Anybody}
-	for _, pattern := range access.Paths() {
-		all[pattern] = access.Anybody
+	all := map[string]auth.Role{"/": auth.Anybody}
+	for _, pattern := range auth.Paths() {
+		all[pattern] = auth.Anybody
 	}
-	for _, pattern := range page.Paths() {
+	for _, pattern := range ui.Paths() {
 		all[pattern] = pageRole(pattern)
 	}
 	for _, section := range s.sections() {

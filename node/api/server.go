@@ -13,9 +13,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/internal/netutil"
+	"github.com/bizra/bizra/node/auth"
 )
 
 // Server is the HTTP API of one node.
@@ -28,8 +28,8 @@ type Server struct {
 	bodies   *sharedLimit  // bytes
 	bundles  *sharedLimit  // bytes
 	bundling chan struct{} // one slot for each bundle that is being read
-	conns    *connlimit.Limit
-	limiter  *access.Limiter // nil without a limit
+	conns    *netutil.ConnLimit
+	limiter  *auth.Limiter // nil without a limit
 	waits    places
 	looking  chan struct{} // one slot for each waiting request that looks at the state
 	streams  places
@@ -62,14 +62,14 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	server.bundles = newSharedLimit(cfg.BundlesBytesMax, "bytes of entries", m.turned.WithLabelValues(turnedBundles))
 	server.waits = newPlaces(m, turnedWaits, cfg.WaitsMax)
 	server.streams = newPlaces(m, turnedStreams, cfg.StreamsMax)
-	server.conns = connlimit.New(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
+	server.conns = netutil.NewConnLimit(cfg.ConnectionsMax, m.turned.WithLabelValues(turnedConnections).Inc)
 
 	server.looking = make(chan struct{}, looksMax)
 	server.stopping = make(chan struct{})
 	server.stop = sync.OnceFunc(func() { close(server.stopping) })
 	server.recalls.byOwner = map[string]int{}
 	if cfg.RequestsPerSecond > 0 {
-		server.limiter = access.NewLimiter(cfg.RequestsPerSecond)
+		server.limiter = auth.NewLimiter(cfg.RequestsPerSecond)
 	}
 
 	mux, err := server.handler()
@@ -96,12 +96,12 @@ func New(backend Backend, cfg Config) (*Server, error) {
 }
 
 func connContext(ctx context.Context, c net.Conn) context.Context {
-	if _, ok := connlimit.Unwrap(c).(privateConn); ok {
-		ctx = context.WithValue(ctx, callerKey{}, access.Identity{Name: "the private socket", Role: access.Operator})
+	if _, ok := netutil.Unwrap(c).(privateConn); ok {
+		ctx = context.WithValue(ctx, callerKey{}, auth.Identity{Name: "the private socket", Role: auth.Operator})
 	}
 
 	ctx = withConnectTime(ctx, c)
-	return connlimit.WithConn(withAddress(withPeerKey(ctx, c), c), c)
+	return netutil.WithConn(withAddress(withPeerKey(ctx, c), c), c)
 }
 
 // Handler returns the handler for tests and for other servers. The limits on connections do not apply.
@@ -177,7 +177,7 @@ func (s *Server) handler() (*http.ServeMux, error) {
 		}
 	}
 
-	mux.Handle("/", s.wrap(&route{path: "/", anyQuery: true, handle: s.unknown, role: access.Anybody}))
+	mux.Handle("/", s.wrap(&route{path: "/", anyQuery: true, handle: s.unknown, role: auth.Anybody}))
 	return mux, nil
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 )
 
 // shares is the number of senders that it takes to use up a pool.
@@ -118,7 +118,7 @@ func (s *Server) credentialName(r *http.Request) string {
 		return "login of " + id.Name
 	}
 
-	id, err := s.identify(r, access.Agent)
+	id, err := s.identify(r, auth.Agent)
 	if err == nil {
 		return "token of " + id.Name
 	}

@@ -8,14 +8,13 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/bizra/bizra/consensus/submit/decoded"
+	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/internal/connlimit"
-	"github.com/bizra/bizra/internal/remote"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/internal/netutil"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // What an operator or an approver signed also needs a login or a token with that role, however it reaches the node.
@@ -39,7 +38,7 @@ func withToken(r *http.Request) *http.Request {
 func overLibp2p(r *http.Request) bool { return r.Context().Value(peerKeyKey{}) != nil }
 
 func withPeerKey(ctx context.Context, c net.Conn) context.Context {
-	if peer, ok := connlimit.Unwrap(c).(interface{ RemoteKey() []byte }); ok {
+	if peer, ok := netutil.Unwrap(c).(interface{ RemoteKey() []byte }); ok {
 		return context.WithValue(ctx, peerKeyKey{}, peer.RemoteKey())
 	}
 	return ctx
@@ -55,30 +54,30 @@ func peerKey(r *http.Request) []byte {
 
 // roleForProof returns the role that the sender of a proof needs. The state machine accepts an operator's key only with
 // an operator's id.
-func roleForProof(e *pci.Envelope) access.Role {
+func roleForProof(e *pci.Envelope) auth.Role {
 	// An agent may withdraw its own call. To reject that of another one is a decision like an approval.
 	rejects := e.Payload.Action == action.ApprovalEnd && e.Payload.Data.At("agent_id").String() != e.Sender.AgentID
 
 	switch {
 	case e.Payload.Action == action.ApprovalGrant, e.Payload.Action == action.PatternReport, rejects:
-		return access.Approver
+		return auth.Approver
 	case action.NeedsOperator(e.Payload.Action), strings.HasPrefix(e.Sender.AgentID, outcome.OperatorPrefix):
-		return access.Operator
+		return auth.Operator
 	}
-	return access.Anybody
+	return auth.Anybody
 }
 
 // checkSender returns an error if the sender's role does not allow the proof. The signature is checked later.
 func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request, error) {
-	if bearerToken(r) == "" && s.needsNoCredential(r, access.Operator) { // nothing to check, and nothing to pass on
+	if bearerToken(r) == "" && s.needsNoCredential(r, auth.Operator) { // nothing to check, and nothing to pass on
 		return r, nil
 	}
 
 	// The queue gets the very envelope that is checked here.
-	if decoded.From(r.Context()) == nil {
-		r = r.WithContext(decoded.NewContext(r.Context()))
+	if submit.DecodedFrom(r.Context()) == nil {
+		r = r.WithContext(submit.WithDecoded(r.Context()))
 	}
-	e, err := decoded.From(r.Context()).Add(submission)
+	e, err := submit.DecodedFrom(r.Context()).Add(submission)
 	if err != nil {
 		return r, err
 	}
@@ -87,16 +86,16 @@ func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request,
 
 func (s *Server) checkRole(r *http.Request, e *pci.Envelope) (*http.Request, error) {
 	role := roleForProof(e)
-	if role == access.Anybody {
+	if role == auth.Anybody {
 		return r, nil
 	}
 
 	r = withToken(r)
 	about := []any{"action", e.Payload.Action, "signer_key", hexOf(e.Sender.PublicKey)}
-	if role == access.Approver && peerKey(r) != nil {
+	if role == auth.Approver && peerKey(r) != nil {
 		name, err := s.laptopOf(r.Context(), [32]byte(peerKey(r)), e.Sender.PublicKey)
 		if err == nil {
-			s.logAccess(r, access.Identity{Name: "agent " + name, Role: role}, role, about...)
+			s.logAccess(r, auth.Identity{Name: "agent " + name, Role: role}, role, about...)
 		}
 		if !errors.Is(err, fsm.ErrNotFound) {
 			return r, err
@@ -138,7 +137,7 @@ type StreamSender struct {
 }
 
 // StreamCheck returns the same check for proofs that come by libp2p's protocol for submissions. It works without a
-// [Server]. The context must come from [decoded.NewContext].
+// [Server]. The context must come from [submit.WithDecoded].
 func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender, []byte) *pci.Reject {
 	s := &Server{cfg: cfg.withDefaults(), backend: backend}
 	return func(ctx context.Context, from StreamSender, submission []byte) *pci.Reject {
@@ -160,8 +159,8 @@ func (s *Server) checkStream(ctx context.Context, from StreamSender, submission 
 		return nil
 	}
 
-	envelope, err := decoded.From(ctx).Add(submission)
-	if err != nil || roleForProof(envelope) == access.Anybody {
+	envelope, err := submit.DecodedFrom(ctx).Add(submission)
+	if err != nil || roleForProof(envelope) == auth.Anybody {
 		return err
 	}
 
@@ -183,10 +182,10 @@ func (s *Server) checkStream(ctx context.Context, from StreamSender, submission 
 type addressKey struct{}
 
 func withAddress(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, addressKey{}, remote.Name(c.RemoteAddr()))
+	return context.WithValue(ctx, addressKey{}, netutil.RemoteName(c.RemoteAddr()))
 }
 
-// ClientAddress returns the [remote.Name] of the address that a request came from. Behind a proxy, it is the proxy's.
+// ClientAddress returns the [netutil.RemoteName] of the address that a request came from. Behind a proxy, it is the proxy's.
 func ClientAddress(ctx context.Context) string {
 	address, _ := ctx.Value(addressKey{}).(string)
 	return address

@@ -11,12 +11,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/consensus/submit/decoded"
+	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -51,28 +51,28 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 		name         string
 		signer, peer *fsmtest.Sender
 		action       string
-		token        access.Role
+		token        auth.Role
 		allowed      bool
 	}{
-		{"an operator's key", operator, operator, "agent.register", access.Anybody, false},
-		{"an operator's key through a laptop", operator, laptop, "agent.register", access.Anybody, false},
-		{"an operator's key pays", operator, operator, "market.pay", access.Anybody, false},
-		{"an operator's key approves through a laptop", operator, laptop, "approval.grant", access.Anybody, false},
-		{"an operator with a lesser token", operator, operator, "agent.register", access.Approver, false},
-		{"an operator with the token", operator, operator, "agent.register", access.Operator, true},
-		{"an operator with a login", operator, &fsmtest.Sender{Key: loginKey(access.Operator)}, "agent.register", access.Anybody, true},
-		{"an operator's key and a reader's login", operator, &fsmtest.Sender{Key: loginKey(access.Reader)}, "access.grant", access.Anybody, false},
-		{"an approver's key", approver, approver, "approval.grant", access.Anybody, false},
-		{"an approver's key rejects", approver, approver, "approval.end", access.Anybody, false},
-		{"an approver rejects on the laptop", approver, laptop, "approval.end", access.Anybody, true},
-		{"an approver's key and a reader's login", approver, &fsmtest.Sender{Key: loginKey(access.Reader)}, "approval.grant", access.Anybody, false},
-		{"an approver with the token", approver, approver, "approval.grant", access.Approver, true},
-		{"an approver on the laptop", approver, laptop, "approval.grant", access.Anybody, true},
-		{"an approver's key on another person's laptop", approver, others, "approval.grant", access.Anybody, false},
-		{"an approver's key on a revoked laptop", approver, revoked, "approval.grant", access.Anybody, false},
+		{"an operator's key", operator, operator, "agent.register", auth.Anybody, false},
+		{"an operator's key through a laptop", operator, laptop, "agent.register", auth.Anybody, false},
+		{"an operator's key pays", operator, operator, "market.pay", auth.Anybody, false},
+		{"an operator's key approves through a laptop", operator, laptop, "approval.grant", auth.Anybody, false},
+		{"an operator with a lesser token", operator, operator, "agent.register", auth.Approver, false},
+		{"an operator with the token", operator, operator, "agent.register", auth.Operator, true},
+		{"an operator with a login", operator, &fsmtest.Sender{Key: loginKey(auth.Operator)}, "agent.register", auth.Anybody, true},
+		{"an operator's key and a reader's login", operator, &fsmtest.Sender{Key: loginKey(auth.Reader)}, "access.grant", auth.Anybody, false},
+		{"an approver's key", approver, approver, "approval.grant", auth.Anybody, false},
+		{"an approver's key rejects", approver, approver, "approval.end", auth.Anybody, false},
+		{"an approver rejects on the laptop", approver, laptop, "approval.end", auth.Anybody, true},
+		{"an approver's key and a reader's login", approver, &fsmtest.Sender{Key: loginKey(auth.Reader)}, "approval.grant", auth.Anybody, false},
+		{"an approver with the token", approver, approver, "approval.grant", auth.Approver, true},
+		{"an approver on the laptop", approver, laptop, "approval.grant", auth.Anybody, true},
+		{"an approver's key on another person's laptop", approver, others, "approval.grant", auth.Anybody, false},
+		{"an approver's key on a revoked laptop", approver, revoked, "approval.grant", auth.Anybody, false},
 		{
 			"an approver's key and an agent with the owner's name", approver, impostor, "approval.grant",
-			access.Anybody, false,
+			auth.Anybody, false,
 		},
 	} {
 		proof := c.signer.Sign(c.action, map[string]any{}, "").Canonical()
@@ -83,7 +83,7 @@ func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
 				return v.ask(s, http.MethodPost, "/v1/proofs", string(proof)).Code == http.StatusOK
 			},
 			"in a batch": func() bool {
-				w := v.ask(s, http.MethodPost, "/v1/proofs", fmt.Sprintf("%s\n%s", proofOf(t, "session.open"), proof), "Content-Type", client.MediaNDJSON)
+				w := v.ask(s, http.MethodPost, "/v1/proofs", fmt.Sprintf("%s\n%s", proofOf(t, "session.open"), proof), "Content-Type", wire.MediaNDJSON)
 				return strings.Count(w.Body.String(), pci.Success.String()) == 2
 			},
 			"as a submission": func() bool {
@@ -112,8 +112,8 @@ type decodedCounter struct {
 
 func (b *decodedCounter) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, error) {
 	for _, submission := range raw {
-		first, _, _ := decoded.From(ctx).Open(submission)
-		second, _, _ := decoded.From(ctx).Open(submission)
+		first, _, _ := submit.DecodedFrom(ctx).Open(submission)
+		second, _, _ := submit.DecodedFrom(ctx).Open(submission)
 		if first != nil && first == second {
 			b.count++
 		}
@@ -137,7 +137,7 @@ func TestTheCheckOfRolesPassesItsEnvelopesOn(t *testing.T) {
 
 	v := visitor{peer: agent.Key}
 	v.ask(s, http.MethodPost, "/v1/proofs", proof)
-	v.ask(s, http.MethodPost, "/v1/proofs", proof+"\n"+proof, "Content-Type", client.MediaNDJSON)
+	v.ask(s, http.MethodPost, "/v1/proofs", proof+"\n"+proof, "Content-Type", wire.MediaNDJSON)
 
 	if backend.count != 3 {
 		t.Errorf("%d proofs came decoded, want all 3", backend.count)

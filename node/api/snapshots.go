@@ -7,7 +7,7 @@ import (
 	"io/fs"
 	"net/http"
 
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -16,8 +16,8 @@ const offsetParam = "offset"
 // snapshotRoutes are for backups. A snapshot has entries, so they need the same role as entries.
 func (s *Server) snapshotRoutes() []route {
 	return []route{
-		ask(s, access.Reader, "/v1/snapshots", "List this node's snapshots of the region's state", s.snapshots),
-		get(access.Reader, "/v1/snapshots/{id}", "Get up to 4 MiB of a snapshot", []byte{}, s.snapshotPart,
+		ask(s, auth.Reader, "/v1/snapshots", "List this node's snapshots of the region's state", s.snapshots),
+		get(auth.Reader, "/v1/snapshots/{id}", "Get up to 4 MiB of a snapshot", []byte{}, s.snapshotPart,
 			like(id("Size of the snapshot, in entries"), licensePattern, "the size of a snapshot"),
 			number(offsetParam, "Number of bytes to skip", numberMax)).
 			as(mediaTile).or(http.StatusNotFound),

@@ -8,15 +8,15 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 const agentsParam = "agents"
 
 func (s *Server) spendingRoute() route {
-	return get(access.Agent, "/v1/spending",
+	return get(auth.Agent, "/v1/spending",
 		"List what owners have spent on models, by day, with the limits; an agent sees only its own owner",
 		wire.Spending{}, s.spending,
 		param{

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -28,7 +28,7 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 	r.Accept(operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
 	cfg, secrets := withRoles()
 	s, _ := newServer(t, &fake{region: r}, cfg)
-	all, alice := visitor{token: secrets[access.Reader]}, fsmtest.Key("agent-alice")
+	all, alice := visitor{token: secrets[auth.Reader]}, fsmtest.Key("agent-alice")
 	for _, c := range []struct {
 		who         visitor
 		query, want string
@@ -43,7 +43,7 @@ func TestSpendingGoesOnlyToReadersAndTheOwnersAgents(t *testing.T) {
 		{visitor{peer: alice}, "agents=rita", ""},
 		{visitor{peer: fsmtest.Key("agent-bob")}, "", "bob"},
 		{visitor{}, "", "refused"},
-		{visitor{token: secrets[access.Agent]}, "agents=al", "refused"},
+		{visitor{token: secrets[auth.Agent]}, "agents=al", "refused"},
 		{visitor{peer: fsmtest.Key("agent-rita")}, "", "refused"},
 		{visitor{token: tokenOfKey(fsmtest.Key("unknown"))}, "", "refused"},
 	} {
@@ -112,7 +112,7 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 		return amount.MatchString(who.ask(s, http.MethodGet, target, "").Body.String())
 	}
 
-	allowed := map[string]visitor{"a reader": {token: secrets[access.Reader]}, "alice": {peer: alice.Key}}
+	allowed := map[string]visitor{"a reader": {token: secrets[auth.Reader]}, "alice": {peer: alice.Key}}
 	for name, who := range allowed {
 		for _, target := range []string{"/v1/entries", "/v1/entries/" + ids[2], "/v1/sessions/alice/trace"} {
 			if !sees(who, target) {
@@ -122,7 +122,7 @@ func TestNoRouteShowsAnotherOwnersSpending(t *testing.T) {
 	}
 
 	others := map[string]visitor{
-		"the role agent":  {token: secrets[access.Agent]},
+		"the role agent":  {token: secrets[auth.Agent]},
 		"bob":             {token: tokenOfKey(bob.Key)},
 		"bob over libp2p": {peer: bob.Key},
 	}

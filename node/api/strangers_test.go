@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // An encoded slash selects the route of the hashes, whose handler must not return entries.
@@ -21,7 +21,7 @@ func TestSecurityEncodedSlashReadsNoEntries(t *testing.T) {
 	}{
 		"nobody, at a node with open registration": {withOrigin(), nil},
 		"the role agent": {
-			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
+			withTokens, []string{"Authorization", "Bearer " + secrets[auth.Agent]},
 		},
 	} {
 		s, _ := newServer(t, &fake{covers: 40}, c.cfg)
@@ -41,7 +41,7 @@ func TestSecurityEntriesNeedAReader(t *testing.T) {
 	}{
 		"nobody, at a node with open registration": {withOrigin(), nil},
 		"the role agent": {
-			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
+			withTokens, []string{"Authorization", "Bearer " + secrets[auth.Agent]},
 		},
 	} {
 		s, _ := newServer(t, &fake{covers: 40}, c.cfg)
@@ -93,7 +93,7 @@ func TestSecurityStrangersHoldNoStreams(t *testing.T) {
 
 	open := func(path, token string) int {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, server.URL+path, nil)
-		r.Header.Set("Accept", client.MediaEvents)
+		r.Header.Set("Accept", wire.MediaEvents)
 		r.Header.Set("Authorization", "Bearer "+token)
 		res, err := http.DefaultClient.Do(r)
 		if err != nil {
@@ -104,7 +104,7 @@ func TestSecurityStrangersHoldNoStreams(t *testing.T) {
 	}
 
 	open("/static/a/b", "")
-	if status := open("/v1/events", secrets[access.Operator]); status != http.StatusOK {
+	if status := open("/v1/events", secrets[auth.Operator]); status != http.StatusOK {
 		t.Errorf("a client without a token holds the stream, and an operator gets %d", status)
 	}
 }
@@ -112,7 +112,7 @@ func TestSecurityStrangersHoldNoStreams(t *testing.T) {
 // All users of the pages share one status, so it must not be read with the rights of whoever asks first.
 func TestSecurityStrangersDoNotShareTheStatus(t *testing.T) {
 	cfg, secrets := withRoles()
-	operator := []string{"Authorization", "Bearer " + secrets[access.Operator]}
+	operator := []string{"Authorization", "Bearer " + secrets[auth.Operator]}
 	s, _ := newServer(t, &fake{}, cfg)
 	call(s, "GET", "/static/a/b", "")
 	if w := call(s, "GET", "/network", "", operator...); strings.Contains(w.Body.String(), "does not answer") {
@@ -142,7 +142,7 @@ func TestWebSitesReachNoRoute(t *testing.T) {
 	}
 
 	s, _ := newServer(t, &fake{}, withTokens)
-	if w := (visitor{token: secrets[access.Agent], host: "proxy.example"}).ask(s, http.MethodGet, "/v1/status", ""); w.Code != http.StatusOK {
+	if w := (visitor{token: secrets[auth.Agent], host: "proxy.example"}).ask(s, http.MethodGet, "/v1/status", ""); w.Code != http.StatusOK {
 		t.Errorf("a token through a proxy on this machine: %d %s", w.Code, w.Body)
 	}
 }
@@ -152,15 +152,15 @@ func TestStrangersGetNoPageAndNoStream(t *testing.T) {
 	cfg, secrets := withRoles()
 	s, _ := newServer(t, &fake{}, cfg)
 	for _, target := range everyTarget("7", knownDigest, "known") {
-		for _, accept := range []string{"", "text/html", client.MediaEvents} {
+		for _, accept := range []string{"", "text/html", wire.MediaEvents} {
 			w := visitor{accept: accept}.ask(s, http.MethodGet, target, "")
-			if w.Header().Get("Content-Type") == client.MediaEvents || !strings.HasPrefix(target, "/static/app.") && strings.Contains(w.Body.String(), `href="/governance"`) {
+			if w.Header().Get("Content-Type") == wire.MediaEvents || !strings.HasPrefix(target, "/static/app.") && strings.Contains(w.Body.String(), `href="/governance"`) {
 				t.Errorf("GET %s, Accept %q: a stranger gets a stream or a page: %d", target, accept, w.Code)
 			}
 		}
 	}
 
-	w := visitor{token: secrets[access.Agent]}.ask(s, http.MethodGet, "/network", "")
+	w := visitor{token: secrets[auth.Agent]}.ask(s, http.MethodGet, "/network", "")
 	if page := w.Body.String(); !strings.Contains(page, "Region <b>a</b>") || !strings.Contains(page, `href="/ledger"`) {
 		t.Errorf("Network, after the requests of a stranger: %d %s", w.Code, page)
 	}
@@ -171,9 +171,9 @@ func TestLoginsWorkBehindALocalProxy(t *testing.T) {
 	provider := httptest.NewServer(http.NotFoundHandler())
 	defer provider.Close()
 
-	control, err := access.New(&access.Provider{
+	control, err := auth.New(&auth.Provider{
 		Issuer: provider.URL, Client: "bizra", Callback: "https://bizra.example/login/callback",
-		Rules: []access.Rule{{Role: access.Reader, Claim: "groups", Value: "all"}},
+		Rules: []auth.Rule{{Role: auth.Reader, Claim: "groups", Value: "all"}},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -186,7 +186,7 @@ func TestLoginsWorkBehindALocalProxy(t *testing.T) {
 	}{
 		{"bizra.example", "", "/static/app.css", http.StatusOK},
 		{"bizra.example", "", "/v1/status", http.StatusUnauthorized},
-		{"evil.example", "", access.LoginPath, http.StatusForbidden},
+		{"evil.example", "", auth.LoginPath, http.StatusForbidden},
 		{"proxy.example", "of.the.provider", "/v1/status", http.StatusServiceUnavailable},
 	} {
 		if w := (visitor{token: c.token, host: c.host}).ask(s, http.MethodGet, c.path, ""); w.Code != c.want {

@@ -15,12 +15,12 @@ import (
 
 	oteltrace "go.opentelemetry.io/otel/trace"
 
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -151,14 +151,14 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 			body = append(make([]byte, 0, grown), body...)
 		}
 
-		connlimit.Receiving(r)
+		netutil.Receiving(r)
 		n, err := r.Body.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]
 		switch {
 		case int64(len(body)) > limit:
 			return nil, nil, tooLarge(limit)
 		case errors.Is(err, io.EOF):
-			connlimit.Busy(r)
+			netutil.Busy(r)
 			return body, give, nil
 		case err != nil:
 			return nil, nil, badBody(err)
@@ -182,7 +182,7 @@ func tooLarge(limit int64) *failure {
 	return failf(http.StatusRequestEntityTooLarge,
 		"The body has more than %d bytes. An envelope with its texts may have %d bytes, and a request with several "+
 			"proofs may have %d proofs and %d bytes: split it into several requests.",
-		limit, detached.SubmissionBytesMax, wire.BatchLinesMax, wire.BatchBytesMax)
+		limit, attachment.SubmissionBytesMax, wire.BatchLinesMax, wire.BatchBytesMax)
 }
 
 func badBody(err error) *failure {
@@ -339,9 +339,9 @@ func checkLine(line []byte) error {
 	switch {
 	case len(line) == 0:
 		return pci.Rejectf(pci.RejectSchema, "The line is empty: every line must hold one envelope.")
-	case len(line) > detached.SubmissionBytesMax:
+	case len(line) > attachment.SubmissionBytesMax:
 		return pci.Rejectf(pci.RejectSchema, "The line has %d bytes: an envelope with its texts has at most %d.",
-			len(line), detached.SubmissionBytesMax)
+			len(line), attachment.SubmissionBytesMax)
 	}
 
 	if err := checkSecrets(line); err != nil { // a nil *pci.Reject is not a nil error

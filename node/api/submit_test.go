@@ -16,11 +16,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestStatusByCode checks the table in docs/reference/http.md.
@@ -48,11 +48,11 @@ func TestStatusByCode(t *testing.T) {
 			}}
 			s, _ := newServer(t, f, api.Config{})
 			w := call(s, "POST", "/v1/proofs", "{}")
-			var r client.Receipt
+			var r wire.Receipt
 			if err := json.Unmarshal(w.Body.Bytes(), &r); err != nil || w.Code != status || r.Code != code || r.Name != code.String() {
 				t.Errorf("receipt: %d %s (%v), want %d", w.Code, w.Body, err, status)
 			}
-			if got := w.Header().Get("Content-Type"); got != client.MediaJSON {
+			if got := w.Header().Get("Content-Type"); got != wire.MediaJSON {
 				t.Errorf("Content-Type %q", got)
 			}
 			if has := w.Header().Get("Retry-After") != ""; has != (code == pci.RejectRateLimited) {
@@ -77,7 +77,7 @@ func TestStatusByCode(t *testing.T) {
 // TestRetryAfterOfALimit: if the quota of the day is used up, the client need not ask every minute.
 func TestRetryAfterOfALimit(t *testing.T) {
 	out := receipt(pci.RejectRateLimited, knownDigest)
-	out.Receipt.Agent = &client.AgentStatus{Until: outcome.Time(time.Now().Add(5 * time.Hour).UnixMilli())}
+	out.Receipt.Agent = &wire.AgentStatus{Until: outcome.Time(time.Now().Add(5 * time.Hour).UnixMilli())}
 	s, _ := newServer(t, &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return []api.ProofResult{out}, nil }}, api.Config{})
 	w := call(s, "POST", "/v1/proofs", "{}")
 	if seconds, err := strconv.Atoi(w.Header().Get("Retry-After")); err != nil || seconds < 17_990 || seconds > 18_000 {
@@ -111,7 +111,7 @@ func TestBackendErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return nil, c.err }}
 			s, _ := newServer(t, f, api.Config{})
-			for _, media := range []string{client.MediaJSON, client.MediaNDJSON} {
+			for _, media := range []string{wire.MediaJSON, wire.MediaNDJSON} {
 				w := call(s, "POST", "/v1/proofs", "{}", "Content-Type", media)
 				p := recorded(t, w, c.status)
 				if got := w.Header().Get("Retry-After"); got != c.retryAfter || !strings.Contains(p.Detail, c.says) {
@@ -263,8 +263,8 @@ func TestEnvelopesOfOtherWriters(t *testing.T) {
 		"upper-case escapes": strings.ReplaceAll(python, `\ud83d\ude00`, `\uD83D\uDE00`),
 	} {
 		s, _ := newServer(t, &fake{}, api.Config{})
-		w := call(s, "POST", "/v1/proofs", body, "Content-Type", client.MediaJSON)
-		var r client.Receipt
+		w := call(s, "POST", "/v1/proofs", body, "Content-Type", wire.MediaJSON)
+		var r wire.Receipt
 		if err := json.Unmarshal(w.Body.Bytes(), &r); err != nil || w.Code != 200 || r.Digest != hexOf(env.Digest()) {
 			t.Errorf("submit %s: %d %s, want 200 and the proof's receipt", name, w.Code, w.Body)
 		}
@@ -278,7 +278,7 @@ func TestLines(t *testing.T) {
 	before, rest, _ := strings.Cut(good, `"signature":`)
 	_, after, _ := strings.Cut(rest, `,"timestamp":`)
 	unsigned := before + `"signature":null,"timestamp":` + after
-	long := `{"x":"` + strings.Repeat("a", detached.SubmissionBytesMax) + `"}`
+	long := `{"x":"` + strings.Repeat("a", attachment.SubmissionBytesMax) + `"}`
 	lines := []struct {
 		text string
 		want pci.Code
@@ -303,8 +303,8 @@ func TestLines(t *testing.T) {
 			texts = append(texts, l.text)
 		}
 
-		w := call(s, "POST", "/v1/proofs", strings.Join(texts, "\n")+end, "Content-Type", client.MediaNDJSON)
-		if w.Code != 200 || w.Header().Get("Content-Type") != client.MediaNDJSON {
+		w := call(s, "POST", "/v1/proofs", strings.Join(texts, "\n")+end, "Content-Type", wire.MediaNDJSON)
+		if w.Code != 200 || w.Header().Get("Content-Type") != wire.MediaNDJSON {
 			t.Fatalf("submit a batch: got %d %s, want 200 and NDJSON", w.Code, w.Body)
 		}
 
@@ -314,7 +314,7 @@ func TestLines(t *testing.T) {
 		}
 
 		for i, l := range lines {
-			var o client.ProofResult
+			var o wire.ProofResult
 			if err := json.Unmarshal([]byte(got[i]), &o); err != nil {
 				t.Fatalf("line %d: %v", i, err)
 			}
@@ -349,24 +349,24 @@ func TestLimitsOfBodies(t *testing.T) {
 		media, body string
 		status      int
 	}{
-		"one, empty":         {client.MediaJSON, "", 400},
-		"one, white space":   {client.MediaJSON, " \n", 400},
-		"one, largest":       {client.MediaJSON, strings.Repeat(" ", client.ProofBytesMax), 400},
-		"one, beyond":        {client.MediaJSON, strings.Repeat(" ", client.ProofBytesMax+1), 413},
-		"lines, empty":       {client.MediaNDJSON, "", 400},
-		"lines, only an end": {client.MediaNDJSON, "\n", 200},
-		"lines, most":        {client.MediaNDJSON, lines(client.BatchLinesMax, "{}"), 200},
+		"one, empty":         {wire.MediaJSON, "", 400},
+		"one, white space":   {wire.MediaJSON, " \n", 400},
+		"one, largest":       {wire.MediaJSON, strings.Repeat(" ", wire.ProofBytesMax), 400},
+		"one, beyond":        {wire.MediaJSON, strings.Repeat(" ", wire.ProofBytesMax+1), 413},
+		"lines, empty":       {wire.MediaNDJSON, "", 400},
+		"lines, only an end": {wire.MediaNDJSON, "\n", 200},
+		"lines, most":        {wire.MediaNDJSON, lines(wire.BatchLinesMax, "{}"), 200},
 		"lines, most, no end": {
-			client.MediaNDJSON, strings.TrimSuffix(lines(client.BatchLinesMax, "{}"), "\n"), 200,
+			wire.MediaNDJSON, strings.TrimSuffix(lines(wire.BatchLinesMax, "{}"), "\n"), 200,
 		},
-		"lines, one too many":   {client.MediaNDJSON, lines(client.BatchLinesMax, "{}") + "{}", 413},
-		"lines, two too many":   {client.MediaNDJSON, lines(client.BatchLinesMax+2, "{}"), 413},
-		"lines, only line ends": {client.MediaNDJSON, lines(client.BatchBytesMax, ""), 413},
+		"lines, one too many":   {wire.MediaNDJSON, lines(wire.BatchLinesMax, "{}") + "{}", 413},
+		"lines, two too many":   {wire.MediaNDJSON, lines(wire.BatchLinesMax+2, "{}"), 413},
+		"lines, only line ends": {wire.MediaNDJSON, lines(wire.BatchBytesMax, ""), 413},
 		"lines, largest": {
-			client.MediaNDJSON, lines(170, big) + strings.Repeat("y", client.BatchBytesMax-170*(len(big)+1)), 200,
+			wire.MediaNDJSON, lines(170, big) + strings.Repeat("y", wire.BatchBytesMax-170*(len(big)+1)), 200,
 		},
 		"lines, one byte beyond": {
-			client.MediaNDJSON, lines(170, big) + strings.Repeat("y", client.BatchBytesMax-170*(len(big)+1)+1), 413,
+			wire.MediaNDJSON, lines(170, big) + strings.Repeat("y", wire.BatchBytesMax-170*(len(big)+1)+1), 413,
 		},
 	}
 
@@ -405,7 +405,7 @@ func TestMemoryBudget(t *testing.T) {
 		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
 	}}
 
-	cfg := api.Config{BodiesBytesMax: client.ProofBytesMax + 8<<10}
+	cfg := api.Config{BodiesBytesMax: wire.ProofBytesMax + 8<<10}
 	s, reg := newServer(t, f, cfg)
 	big := strings.Repeat("x", 200<<10)
 	done := make(chan int)
@@ -480,7 +480,7 @@ func TestPlainCredentials(t *testing.T) {
 		t.Errorf("one proof with a token: %q, want a refusal that names the kind of credential", p.Detail)
 	}
 
-	w := call(s, "POST", "/v1/proofs", "{}\n"+leak+"\n{}", "Content-Type", client.MediaNDJSON)
+	w := call(s, "POST", "/v1/proofs", "{}\n"+leak+"\n{}", "Content-Type", wire.MediaNDJSON)
 	lines := strings.Split(strings.TrimSpace(w.Body.String()), "\n")
 	if len(lines) != 3 || !strings.Contains(lines[1], "GitHub token") || strings.Contains(lines[0]+lines[2], "GitHub token") {
 		t.Errorf("three proofs, the second with a token: %s, want that one refused alone", w.Body)
@@ -504,10 +504,10 @@ func TestReceiptsArePackedOnlyOnRequest(t *testing.T) {
 		submit := func(context.Context, [][]byte) ([]api.ProofResult, error) { return []api.ProofResult{out}, nil }
 		s, _ := newServer(t, &fake{submit: submit}, api.Config{})
 
-		for _, media := range []string{client.MediaJSON, client.MediaNDJSON} {
+		for _, media := range []string{wire.MediaJSON, wire.MediaNDJSON} {
 			body := call(s, "POST", "/v1/proofs", "{}", "Content-Type", media, "Prefer", test.prefer).Body.Bytes()
 
-			var got client.ProofResult
+			var got wire.ProofResult
 			err := json.Unmarshal(body, &got)
 			if err != nil || !reflect.DeepEqual(got.Receipt, out.Receipt) || (body[0] == '"') != test.wantPacked {
 				t.Errorf("%+v as %s: got %s, %v", test, media, body, err)

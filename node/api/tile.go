@@ -10,9 +10,9 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 )

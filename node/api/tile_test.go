@@ -13,12 +13,12 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/certificate"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -29,7 +29,7 @@ func withOrigin() api.Config { return api.Config{Origin: origin} }
 func bearer(key *pci.PrivateKey, valid time.Duration) string { return bearerOf(key, origin, valid) }
 
 func bearerOf(key *pci.PrivateKey, origin string, valid time.Duration) string {
-	token, err := client.KeyToken(key, origin, time.Now().Add(valid))
+	token, err := wire.KeyToken(key, origin, time.Now().Add(valid))
 	if err != nil {
 		panic(err) // the key is in this process
 	}
@@ -323,7 +323,7 @@ func TestEncodedPathsReadNoEntries(t *testing.T) {
 	}{
 		"nobody, at a node with open registration": {withOrigin(), nil},
 		"the role agent": {
-			withTokens, []string{"Authorization", "Bearer " + secrets[access.Agent]},
+			withTokens, []string{"Authorization", "Bearer " + secrets[auth.Agent]},
 		},
 	} {
 		s, _ := newServer(t, &fake{covers: 40}, c.cfg)

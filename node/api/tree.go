@@ -13,11 +13,11 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -36,9 +36,9 @@ var errNotAtRoot = errors.New("not at the root")
 
 func (s *Server) treeRoutes() []route {
 	return []route{
-		get(access.Agent, "/v1/tree", "Get the region's parent, and list its children, sorted by name", wire.Tree{},
+		get(auth.Agent, "/v1/tree", "Get the region's parent, and list its children, sorted by name", wire.Tree{},
 			s.tree, after(), pageLimit(), consistency()),
-		get(access.Anybody, "/v1/tree/{child}/{region}",
+		get(auth.Anybody, "/v1/tree/{child}/{region}",
 			"Get the last anchor and the newest chain of a child's region, with a token of its cosign key", wire.Link{},
 			s.link,
 			param{in: inPath, name: childParam, about: "Name under which the child is registered"},

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -29,7 +29,7 @@ type viewerKey struct{}
 // admitViewer authorizes a request to a route that shows parts of entries. A registered agent needs only its key for
 // such a route.
 func (s *Server) admitViewer(r *http.Request, rt *route) (*http.Request, error) {
-	r, err := s.authorize(r, access.Reader)
+	r, err := s.authorize(r, auth.Reader)
 	who := viewer{reader: err == nil}
 	if err != nil {
 		f := failed(err)
@@ -51,7 +51,7 @@ func (s *Server) admitViewer(r *http.Request, rt *route) (*http.Request, error) 
 
 // viewerOf identifies the sender of a request that its route has admitted already.
 func (s *Server) viewerOf(r *http.Request) viewer {
-	if _, err := s.authorize(r, access.Reader); err == nil {
+	if _, err := s.authorize(r, auth.Reader); err == nil {
 		return viewer{reader: true}
 	}
 	return viewer{key: s.provenKey(r)}
@@ -123,18 +123,18 @@ func (who viewer) refusal(rule string) error {
 
 // textFilter says which texts beside a proof a request may see. The agent that signed it gets only a provider's
 // receipt, for an audit. One key serves many conversations and projects, and must not open their records and memories.
-func (v view) textFilter(r *http.Request, proof *fsm.Entry) (shows func(*detached.Text) bool, _ error) {
+func (v view) textFilter(r *http.Request, proof *fsm.Entry) (shows func(*attachment.Text) bool, _ error) {
 	who, _ := r.Context().Value(viewerKey{}).(viewer)
 	if who.reader {
-		return func(*detached.Text) bool { return true }, nil
+		return func(*attachment.Text) bool { return true }, nil
 	}
 	if err := v.mayShow(r, proof.Index); err != nil {
 		return nil, err
 	}
 
-	receipt, found := detached.ParseDigest(proof.Envelope.Payload.Data.At("meta").At("receipt"))
+	receipt, found := attachment.ParseDigest(proof.Envelope.Payload.Data.At("meta").At("receipt"))
 	if !found {
 		return nil, who.refusal("Only readers may see texts other than a provider's receipt, and this proof has none.")
 	}
-	return func(text *detached.Text) bool { return text.Sum() == receipt.SHA256 }, nil
+	return func(text *attachment.Text) bool { return text.Sum() == receipt.SHA256 }, nil
 }

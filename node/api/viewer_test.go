@@ -18,11 +18,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/check"
@@ -211,7 +211,7 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 	operator := fed.Operators["a"]
 	lower := map[string]visitor{
 		"nobody":                         {},
-		"the role agent":                 {token: secrets[access.Agent]},
+		"the role agent":                 {token: secrets[auth.Agent]},
 		"an unknown key":                 {token: tokenOfKey(fsmtest.Key("unknown"))},
 		"another agent":                  {token: tokenOfKey(bob)},
 		"another agent over libp2p":      {peer: bob},
@@ -239,8 +239,8 @@ func TestWhatAgentsSentGoesOnlyToReadersAndSigners(t *testing.T) {
 		}
 
 		for reads, v := range map[bool]visitor{
-			true:  {peer: loginKey(access.Reader)},
-			false: {token: secrets[access.Agent]},
+			true:  {peer: loginKey(auth.Reader)},
+			false: {token: secrets[auth.Agent]},
 		} {
 			if w := v.ask(s, http.MethodGet, "/sessions/alice", ""); name == "tokens" && (w.Code != http.StatusOK || hasMarker(w) != reads || strings.Contains(w.Body.String(), "bizra ui") == reads) {
 				t.Errorf("%s: the page of a session, as a reader (%t): %d %s", name, reads, w.Code, w.Body)
@@ -285,7 +285,7 @@ func TestProxiesKeepNothingThatNeedsARole(t *testing.T) {
 	cfg, secrets := withRoles()
 	s, _ := newServer(t, &fake{covers: 40}, cfg)
 	for _, target := range everyTarget(knownDigest, "known") {
-		w := visitor{token: secrets[access.Operator]}.ask(s, http.MethodGet, target, "")
+		w := visitor{token: secrets[auth.Operator]}.ask(s, http.MethodGet, target, "")
 		if strings.Contains(w.Header().Get("Cache-Control"), "public") && (visitor{}).ask(s, http.MethodGet, target, "").Code != http.StatusOK {
 			t.Errorf("%s needs a role, and has Cache-Control: %s", target, w.Header().Get("Cache-Control"))
 		}
@@ -303,7 +303,7 @@ func TestAClientProvesItsKeys(t *testing.T) {
 	keys := []pci.Signer{fsmtest.Key("unknown")}
 	c, err := client.New(client.Config{
 		URLs:  []string{node.URL},
-		Token: secrets[access.Agent],
+		Token: secrets[auth.Agent],
 		Keys:  func() []pci.Signer { return keys },
 	})
 	if err != nil {
@@ -346,7 +346,7 @@ func TestAnAgentReadsNoTextButItsReceipts(t *testing.T) {
 
 	// The fake has the text "why" beside each proof.
 	proofWith := func(session, member, text string) string {
-		digest, _ := (&detached.Text{Text: text}).Digest()
+		digest, _ := (&attachment.Text{Text: text}).Digest()
 		opened := r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": session}, ""))
 		meta := map[string]any{member: digest.Fields(), "description": "takes the next step of the work"}
 		step := fsmtest.Transition(session, "active", "meta", meta)

@@ -11,20 +11,20 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // finalityOf reads the finality of a receipt.
 func finalityOf(t *testing.T, body []byte) string {
 	t.Helper()
-	var r client.Receipt
+	var r wire.Receipt
 	if err := json.Unmarshal(body, &r); err != nil {
 		t.Fatalf("%s: %v", body, err)
 	}
@@ -61,7 +61,7 @@ func TestWaitForFinality(t *testing.T) {
 		"one entry short": {
 			proof + knownDigest + "?wait=attested&timeout=20s", 10 * time.Second, 7, "committed", 200, 20 * time.Second,
 		},
-		"no certificate": {proof + knownDigest + "?wait=attested", -1, 0, "committed", 200, client.WaitMax},
+		"no certificate": {proof + knownDigest + "?wait=attested", -1, 0, "committed", 200, wire.WaitMax},
 		"the longest wait": {
 			proof + knownDigest + "?wait=attested&timeout=30s", -1, 0, "committed", 200, 30 * time.Second,
 		},
@@ -268,7 +268,7 @@ func TestManyWaits(t *testing.T) {
 
 		f.move(func() { f.covers = 8 })
 		for range waits {
-			if a := <-answers; a != client.FinalityAttested {
+			if a := <-answers; a != wire.FinalityAttested {
 				t.Errorf("finality after waiting: got %s, want attested", a)
 			}
 		}
@@ -333,7 +333,7 @@ func TestCertificatesAndDocuments(t *testing.T) {
 	pages := 0
 	for after := int64(0); ; pages++ {
 		w := call(s, "GET", fmt.Sprintf("/v1/certificates?after=%d&limit=3", after), "")
-		var page client.Certificates
+		var page wire.Certificates
 		if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != 200 || len(page.Certificates) > 3 {
 			t.Fatalf("list certificates: got %d %s: %v, want 200 and at most 3", w.Code, w.Body, err)
 		}
@@ -353,13 +353,13 @@ func TestCertificatesAndDocuments(t *testing.T) {
 	}
 
 	for _, q := range []string{
-		"after=-1", "after=x", "limit=0", fmt.Sprint("limit=", client.CertificatesMax+1), "from=1",
+		"after=-1", "after=x", "limit=0", fmt.Sprint("limit=", wire.CertificatesMax+1), "from=1",
 	} {
 		recorded(t, call(s, "GET", "/v1/certificates?"+q, ""), 400)
 	}
 
 	w := call(s, "GET", "/v1/documents/"+knownDigest, "")
-	if w.Code != 200 || w.Body.String() != `{"version":3}` || w.Header().Get("Content-Type") != client.MediaJSON || w.Header().Get("Cache-Control") != "public, max-age=31536000, immutable" {
+	if w.Code != 200 || w.Body.String() != `{"version":3}` || w.Header().Get("Content-Type") != wire.MediaJSON || w.Header().Get("Cache-Control") != "public, max-age=31536000, immutable" {
 		t.Errorf("get a document: got %d %s %v, want 200 and version 3 as immutable JSON", w.Code, w.Body, w.Header())
 	}
 }
@@ -367,7 +367,7 @@ func TestCertificatesAndDocuments(t *testing.T) {
 func TestPatterns(t *testing.T) {
 	f := &fake{}
 	for i := range 5 {
-		f.patterns = append(f.patterns, client.Pattern{
+		f.patterns = append(f.patterns, wire.Pattern{
 			Digest: fmt.Sprintf("%064x", i),
 			Region: []string{"a", "b"}[i%2],
 			Impact: float64(9 - i),
@@ -378,7 +378,7 @@ func TestPatterns(t *testing.T) {
 	var seen []string
 	for from := int64(0); ; {
 		w := call(s, "GET", fmt.Sprintf("/v1/patterns?region=a&limit=2&from=%d", from), "")
-		var page client.Patterns
+		var page wire.Patterns
 		if err := json.Unmarshal(w.Body.Bytes(), &page); err != nil || w.Code != 200 || len(page.Patterns) > 2 {
 			t.Fatalf("list patterns: got %d %s: %v, want 200 and at most 2", w.Code, w.Body, err)
 		}
@@ -437,7 +437,7 @@ func TestWaitWhileAlone(t *testing.T) {
 			t.Errorf("alone: %d %s, want 409", res.StatusCode, body)
 		}
 		r.Apply(fsm.EncodeAdopt(r.Now, adoption.Canonical(), next.Document.Canonical()))
-		if res, body, took := ask(t, l, target); res.StatusCode != http.StatusOK || finalityOf(t, body) != client.FinalityCommitted || took < 5*time.Second {
+		if res, body, took := ask(t, l, target); res.StatusCode != http.StatusOK || finalityOf(t, body) != wire.FinalityCommitted || took < 5*time.Second {
 			t.Errorf("before the new region has signed: %d %s after %v, want a committed receipt after 5s",
 				res.StatusCode, body, took)
 		}

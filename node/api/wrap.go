@@ -16,10 +16,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/internal/connlimit"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/progress"
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -37,9 +37,9 @@ func (s *Server) wrap(rt *route) http.Handler {
 
 		// A body may never arrive, and net/http waits for it even if no handler does. See [Server.readBody].
 		if r.ContentLength == 0 {
-			connlimit.Busy(r)
+			netutil.Busy(r)
 		} else {
-			connlimit.Receiving(r)
+			netutil.Receiving(r)
 			r = withPatientBody(w, r)
 		}
 
@@ -74,7 +74,7 @@ func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *
 		f := failed(err)
 		fromBrowser := strings.Contains(r.Header.Get("Accept"), "text/html")
 		if rt.serve != nil && f.Status == http.StatusUnauthorized && fromBrowser {
-			http.Redirect(w, r, access.LoginPath+"?next="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
+			http.Redirect(w, r, auth.LoginPath+"?next="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
 			return nil
 		}
 		rep = f.reply(id)

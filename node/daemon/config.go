@@ -12,19 +12,19 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/consensus/federation/witness"
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/consensus/witness"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/access"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/storage/memory"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/storage/otlp"
 )
 
@@ -58,7 +58,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	}
 
 	if o.activity {
-		cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
+		cfg.Activity = filepath.Join(cfg.Home, datadir.FileActivity)
 	}
 	if err := checkAddresses(&cfg); err != nil {
 		return cfg, err
@@ -118,7 +118,7 @@ func (o *Options) setRetention(cfg *node.Config) (err error) {
 
 // mayVote reports false if the home, or else the way of joining, shows that the node is a member.
 func mayVote(cfg *node.Config) bool {
-	if h, err := home.Open(cfg.Home); err == nil {
+	if h, err := datadir.Open(cfg.Home); err == nil {
 		return h.Votes()
 	}
 	if cfg.Invitation != nil {
@@ -143,7 +143,7 @@ func (o *Options) witnesses() (list []witness.Config, err error) {
 }
 
 // embeddingEndpoint returns nil if no option names one.
-func (o *Options) embeddingEndpoint() (e *memory.Endpoint, err error) {
+func (o *Options) embeddingEndpoint() (e *memoryindex.Endpoint, err error) {
 	if o.embeddings+o.embeddingsModel+o.embeddingsKey == "" {
 		return e, nil
 	}
@@ -155,7 +155,7 @@ func (o *Options) embeddingEndpoint() (e *memory.Endpoint, err error) {
 			"without password or query, and needs --embeddings-model")
 	}
 	key, err := o.secret("embeddings-key", "the provider of the model issues it")
-	return &memory.Endpoint{URL: o.embeddings, Model: o.embeddingsModel, Key: key}, err
+	return &memoryindex.Endpoint{URL: o.embeddings, Model: o.embeddingsModel, Key: key}, err
 }
 
 func checkAddresses(cfg *node.Config) error {
@@ -227,14 +227,14 @@ func (o *Options) setAccess(cfg *api.Config) (err error) {
 	if cfg.Open {
 		return usage.Errorf("--open-http lets everybody read entries: remove it, or remove --oidc-issuer")
 	}
-	if cfg.Access, err = access.New(provider); err != nil {
+	if cfg.Access, err = auth.New(provider); err != nil {
 		return usage.Errorf("--oidc-issuer, --oidc-client, --oidc-role: %w", err)
 	}
 	return nil
 }
 
-func (o *Options) provider() (*access.Provider, error) {
-	p := &access.Provider{
+func (o *Options) provider() (*auth.Provider, error) {
+	p := &auth.Provider{
 		Issuer:     o.oidcIssuer,
 		Client:     o.oidcClient,
 		Callback:   o.oidcCallback,
@@ -248,7 +248,7 @@ func (o *Options) provider() (*access.Provider, error) {
 	}
 
 	for _, text := range o.oidcRole {
-		r, err := access.ParseRule(text)
+		r, err := auth.ParseRule(text)
 		if err != nil {
 			return nil, usage.Errorf("--oidc-role: %w", err)
 		}

@@ -16,12 +16,11 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/access"
-	"github.com/bizra/bizra/node/founding"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/invitation"
-	"github.com/bizra/bizra/node/join"
+	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 // PortDefault is the port on which a node listens for other nodes, unless an option names another.
@@ -40,7 +39,7 @@ type Program struct {
 	// Homes returns the folder for the homes of nodes that join without the option home.
 	Homes func() (string, error)
 	// Waiting receives what a node with the option init waits for.
-	Waiting func(founding.Notice)
+	Waiting func(setup.Notice)
 }
 
 // Daemon is a node that runs from options.
@@ -53,7 +52,7 @@ type Daemon struct {
 	started     *Options // from all sources, at the start
 	valid       *Options // the last ones without a mistake
 	level       slog.LevelVar
-	control     *access.Control // nil if the node has started without an OpenID provider
+	control     *auth.Control // nil if the node has started without an OpenID provider
 	stopProfile func() error
 	stopTuning  func()
 	stopWaiting func() // for readiness
@@ -140,13 +139,13 @@ func (d *Daemon) CatchUp(ctx context.Context) error {
 // ways to its region.
 func (o *Options) setJoin(cfg *node.Config) (err error) {
 	given := o.join
-	if fromEnv := os.Getenv(invitation.Env); len(given) == 0 && fromEnv != "" {
+	if fromEnv := os.Getenv(connect.InvitationEnv); len(given) == 0 && fromEnv != "" {
 		given = []string{fromEnv}
 	}
 
 	for _, text := range given {
 		// A line has none of these characters. If it has lost its beginning, no error about an address may repeat it.
-		if strings.ContainsAny(text, "/:.") && !invitation.Is(text) && !isFile(text) {
+		if strings.ContainsAny(text, "/:.") && !connect.IsInvitation(text) && !isFile(text) {
 			cfg.Join = append(cfg.Join, text)
 			continue
 		}
@@ -154,7 +153,7 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 		if cfg.Invitation != nil {
 			return usage.Errorf("--join: a node takes one invitation")
 		}
-		cfg.Invitation, err = invitation.Read(text)
+		cfg.Invitation, err = connect.ReadInvitation(text)
 		if err == nil {
 			err = cfg.Invitation.For(o.invitedRoles()...)
 		}
@@ -176,8 +175,8 @@ func isFile(path string) bool {
 }
 
 // enrollment returns the options with which a node asks to join.
-func (o *Options) enrollment(cfg *node.Config) join.Config {
-	asked := join.Config{
+func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
+	asked := setup.JoinConfig{
 		Line:      cfg.Invitation,
 		Addresses: cfg.Join,
 		Pin:       cfg.Pin,
@@ -202,16 +201,16 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 		cfg.Home = dir
 		d.Enrolled = ""
 		if cfg.Activity != "" {
-			cfg.Activity = filepath.Join(dir, home.FileActivity)
+			cfg.Activity = filepath.Join(dir, datadir.FileActivity)
 		}
 
 		if len(cfg.Join) > 0 {
-			if err := join.Run(ctx, dir, asked); err != nil {
+			if err := setup.Join(ctx, dir, asked); err != nil {
 				return err
 			}
 
 			// If the home cannot be opened, node.Start reports the error.
-			h, err := home.Open(dir)
+			h, err := datadir.Open(dir)
 			joinedOpenly := err == nil && h.Identity.Enrolled && h.Identity.Invitation == ""
 			if joinedOpenly && !h.Votes() {
 				d.Enrolled = dir
@@ -235,7 +234,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 	if err != nil {
 		return err
 	}
-	return join.InDefaultHome(dir, asked, start)
+	return setup.InDefaultHome(dir, asked, start)
 }
 
 // memberDefaults chooses free ports and a quiet log, unless options set them. A member of a region on loopback stays on

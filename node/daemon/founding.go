@@ -4,17 +4,17 @@ import (
 	"context"
 	"path/filepath"
 
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/founding"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
 // foundAndStart waits until the region of the option init exists, and starts its voter.
 func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Program) error {
-	name, err := founding.ParseName(d.started.init)
+	name, err := setup.ParseName(d.started.init)
 	if err != nil {
 		return err
 	}
@@ -24,16 +24,16 @@ func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Pro
 		if err != nil {
 			return err
 		}
-		cfg.Home = home.Default(nodes)
+		cfg.Home = datadir.Default(nodes)
 	}
 	if cfg.Activity != "" {
-		cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
+		cfg.Activity = filepath.Join(cfg.Home, datadir.FileActivity)
 	}
 	if len(cfg.Listen) == 0 {
 		cfg.Listen = ListenDefault(PortDefault)
 	}
 
-	cfg.Listen, err = founding.Wait(ctx, founding.Config{
+	cfg.Listen, err = setup.Wait(ctx, setup.WaitConfig{
 		Dir:        cfg.Home,
 		Name:       name,
 		Invitation: cfg.Invitation,
@@ -56,7 +56,7 @@ func (o *Options) checkInit(cfg *node.Config) error {
 	if o.init == "" {
 		return nil
 	}
-	if _, err := founding.ParseName(o.init); err != nil {
+	if _, err := setup.ParseName(o.init); err != nil {
 		return usage.Errorf("--init %w", err)
 	}
 

@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/bizra/bizra/node/access"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -69,9 +69,9 @@ func (d *Daemon) setRules(o *Options, keep func(value string) bool) {
 	same := func(name string) bool {
 		return o.text(name) == d.started.text(name) && keep(o.text(name))
 	}
-	var rules []access.Rule
+	var rules []auth.Rule
 	for _, text := range o.oidcRole {
-		if rule, err := access.ParseRule(text); err == nil && keep(text) && same("oidc-issuer") && same("oidc-client") {
+		if rule, err := auth.ParseRule(text); err == nil && keep(text) && same("oidc-issuer") && same("oidc-client") {
 			rules = append(rules, rule)
 		}
 	}

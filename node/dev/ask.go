@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // prepareAsking makes a step a request, or gives it its approval. waits is true if its request has no answer yet. The

@@ -5,12 +5,11 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/finder"
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
@@ -37,7 +36,7 @@ func (f *Federation) runCampaign(ctx context.Context, pause time.Duration, say f
 		return err
 	}
 
-	search := &finder.Finder{Region: f.clients[first], Sender: agent}
+	search := &operate.PatternFinder{Region: f.clients[first], Sender: agent}
 	var passage pattern.Known
 	for matched := false; !matched; {
 		if _, err := search.Round(ctx); err != nil {
@@ -60,7 +59,7 @@ func (f *Federation) runCampaign(ctx context.Context, pause time.Duration, say f
 		return err
 	}
 
-	search.Watch(ctx, func(_ finder.Result, err error) {
+	search.Watch(ctx, func(_ operate.PatternFinderResult, err error) {
 		if err != nil {
 			f.Log.Warn("the example finder tries again", "error", err)
 		}

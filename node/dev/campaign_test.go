@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -33,7 +33,7 @@ func TestPatternIsFoundInOneRegionAndUsedInAnother(t *testing.T) {
 		}
 	})
 
-	list, err := (&approver.Desk{Region: f.clients["b"]}).Waiting(t.Context(), "", approver.PageCallsMax)
+	list, err := (&operate.Desk{Region: f.clients["b"]}).Waiting(t.Context(), "", operate.PageCallsMax)
 	if err != nil || len(list.Calls) != 1 {
 		t.Errorf("the campaign ended with %v, and %d calls wait in region b (%v), want 1", ended, len(list.Calls), err)
 	}

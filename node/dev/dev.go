@@ -16,20 +16,21 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/anchor"
-	"github.com/bizra/bizra/node/bootstrap"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -72,7 +73,7 @@ func Open(dir string, regions, voters int) (*federation.Document, error) {
 }
 
 func open(dir, name string, regions, voters int) (*federation.Document, error) {
-	path := filepath.Join(dir, home.FileDocument)
+	path := filepath.Join(dir, datadir.FileDocument)
 	if _, err := os.Stat(path); err != nil {
 		if err := create(dir, name, regions, voters); err != nil {
 			return nil, err
@@ -102,8 +103,8 @@ func create(dir, name string, regions, voters int) error {
 	law.Limits.HistoryDays = keepDays
 	law.Finders = []string{fmt.Sprintf("%x", finderKey.Public())}
 
-	shape := bootstrap.Shape{Voters: voters, Operators: 1, Market: marketRules()}
-	created, err := bootstrap.New(name, law, shape, strings.Split(regionNames, "")[:regions]...)
+	shape := setup.Shape{Voters: voters, Operators: 1, Market: marketRules()}
+	created, err := setup.NewFederation(name, law, shape, strings.Split(regionNames, "")[:regions]...)
 	if err != nil {
 		return err
 	}
@@ -139,7 +140,7 @@ type Federation struct {
 
 // Start starts all nodes. It returns when they are ready and the user's agent is registered.
 func Start(ctx context.Context, cfg Config) (*Federation, error) {
-	if used, _ := home.InUse(filepath.Join(cfg.Dir, cfg.Document.Regions[0].Voters[0].Name)); used {
+	if used, _ := datadir.InUse(filepath.Join(cfg.Dir, cfg.Document.Regions[0].Voters[0].Name)); used {
 		return nil, fmt.Errorf(
 			"`bizra dev` already runs with the folder %s: use that one, or stop it, or name another folder with --data-dir",
 			cfg.Dir)
@@ -184,7 +185,7 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 			return err
 		}
 
-		var decides page.Approvals
+		var decides ui.Approvals
 		if f.Visitors {
 			f.visitors[region.Name] = new(visitor)
 			decides = f.visitors[region.Name]
@@ -195,7 +196,7 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 			cfg := node.Config{
 				Home:           own,
 				Version:        f.Version,
-				Activity:       filepath.Join(own, home.FileActivity),
+				Activity:       filepath.Join(own, datadir.FileActivity),
 				Log:            f.Log,
 				OpenMembership: operator,
 				Keep:           keepDays,
@@ -261,7 +262,7 @@ func (f *Federation) Close() (err error) {
 func (f *Federation) FreeSession(ctx context.Context) (string, error) {
 	for n := 1; ; n++ {
 		id := fmt.Sprint("try-", n)
-		if _, err := f.clients[f.Document.Regions[0].Name].Session(ctx, id); errors.Is(err, client.ErrNotFound) {
+		if _, err := f.clients[f.Document.Regions[0].Name].Session(ctx, id); errors.Is(err, wire.ErrNotFound) {
 			return id, nil
 		} else if err != nil {
 			return "", err
@@ -282,7 +283,7 @@ func (f *Federation) register(
 
 	c := f.clients[region]
 	agent := client.Sender{Key: key, AgentID: id}
-	if _, err := c.Agent(ctx, agent.ID()); !errors.Is(err, client.ErrNotFound) {
+	if _, err := c.Agent(ctx, agent.ID()); !errors.Is(err, wire.ErrNotFound) {
 		return agent, err
 	}
 
@@ -306,7 +307,7 @@ func (f *Federation) register(
 }
 
 func (f *Federation) operatorKey(region string) (pci.Signer, error) {
-	return keyfile.Open(filepath.Join(f.Dir, bootstrap.DirOperators, region+".key"), nil)
+	return keyfile.Open(filepath.Join(f.Dir, setup.DirOperators, region+".key"), nil)
 }
 
 // openKey reads a key file, or creates it.

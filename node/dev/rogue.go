@@ -3,10 +3,10 @@ package dev
 import (
 	"slices"
 
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 

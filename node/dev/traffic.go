@@ -15,17 +15,18 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/join"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TrafficDuration is how long the example agents should work. Working all day, they would take gigabytes.
@@ -107,8 +108,8 @@ func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
 	if err := periodic.Sleep(ctx, delay); err != nil {
 		return err
 	}
-	enrollment := join.Config{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}
-	if err := join.Run(ctx, cfg.Home, enrollment); err != nil {
+	enrollment := setup.JoinConfig{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}
+	if err := setup.Join(ctx, cfg.Home, enrollment); err != nil {
 		return fmt.Errorf("join a member: %w", err)
 	}
 
@@ -171,7 +172,7 @@ type worker struct {
 	agent   client.Sender
 	session string
 	known   client.Context
-	tips    map[string]client.Tip     // by branch
+	tips    map[string]wire.Tip       // by branch
 	results map[string]session.Result // by branch: of its running call, for the next step to report
 	good    string                    // head of the main line's last validated node
 }
@@ -185,7 +186,7 @@ func (e example) runSession(
 		client:  c,
 		agent:   agent,
 		session: e.id + "-" + strings.ToLower(rand.Text()[:8]),
-		tips:    map[string]client.Tip{},
+		tips:    map[string]wire.Tip{},
 		results: map[string]session.Result{},
 	}
 
@@ -361,7 +362,7 @@ func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 		return err
 	}
 	if r.Accepted() {
-		w.tips[s.branch] = client.Tip{Head: r.Digest, State: r.State}
+		w.tips[s.branch] = wire.Tip{Head: r.Digest, State: r.State}
 		delete(w.results, s.branch)
 	}
 	return r.Err()
@@ -370,7 +371,7 @@ func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 // trade buys another owner's newest license, or declares a price. An owner aims to hold two or three licenses.
 func (w *worker) trade(ctx context.Context, s step) error {
 	h, err := w.client.Holder(ctx, cmp.Or(s.buyFrom, w.owner))
-	if errors.Is(err, client.ErrNotFound) { // that owner has no agent in this region
+	if errors.Is(err, wire.ErrNotFound) { // that owner has no agent in this region
 		return nil
 	} else if err != nil {
 		return err

@@ -8,10 +8,11 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -68,7 +69,7 @@ func failedScores(t *testing.T, c *client.Client, agent string) (reasons []strin
 	t.Helper()
 	for index := 1; ; index++ {
 		entry, err := c.Entry(t.Context(), strconv.Itoa(index), "")
-		if errors.Is(err, client.ErrNotFound) {
+		if errors.Is(err, wire.ErrNotFound) {
 			return reasons
 		}
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // anchorInterval is shorter than a node's default, because somebody waits for the result.
@@ -47,8 +48,8 @@ func (f *Federation) startChildren(ctx context.Context, plan *portPlan) (err err
 func (f *Federation) registerChild(ctx context.Context, region string, child Config) error {
 	c := f.clients[region]
 	name := child.Document.Name
-	tree, err := c.Tree(ctx, "", client.PageItemsMax)
-	if err != nil || slices.ContainsFunc(tree.Children, func(known client.Child) bool { return known.Name == name }) {
+	tree, err := c.Tree(ctx, "", wire.PageItemsMax)
+	if err != nil || slices.ContainsFunc(tree.Children, func(known wire.Child) bool { return known.Name == name }) {
 		return err
 	}
 

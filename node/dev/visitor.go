@@ -7,11 +7,11 @@ import (
 	"path/filepath"
 	"sync/atomic"
 
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // The visitor is an approver for the example agents whose calls wait. The user's own agent has another owner.
@@ -23,19 +23,19 @@ const (
 // visitor lets whoever opens the pages of a region decide about the calls of the example agents. No other node ever
 // holds an approver's key.
 type visitor struct {
-	desk atomic.Pointer[approver.Desk] // nil until the region has the key
+	desk atomic.Pointer[operate.Desk] // nil until the region has the key
 }
 
 // Waiting lists the calls of the region.
-func (v *visitor) Waiting(ctx context.Context, id string, countMax int) (approver.List, error) {
+func (v *visitor) Waiting(ctx context.Context, id string, countMax int) (operate.List, error) {
 	if desk := v.desk.Load(); desk != nil {
 		return desk.Waiting(ctx, id, countMax)
 	}
-	return approver.List{}, nil
+	return operate.List{}, nil
 }
 
 // Decide signs a decision about a call that Waiting has returned.
-func (v *visitor) Decide(ctx context.Context, call *approver.Call, d approver.Decision, ask approver.Passphrase) error {
+func (v *visitor) Decide(ctx context.Context, call *operate.Call, d operate.Decision, ask operate.Passphrase) error {
 	return v.desk.Load().Decide(ctx, call, d, ask)
 }
 
@@ -48,10 +48,10 @@ func (f *Federation) admitVisitors(ctx context.Context) error {
 			return fmt.Errorf("register the approver for visitors in region %s: %w", region, err)
 		}
 
-		guest.desk.Store(&approver.Desk{
+		guest.desk.Store(&operate.Desk{
 			Region: f.clients[region],
 			Public: new(person.Key.Public()),
-			Open:   func(approver.Passphrase) (pci.Signer, error) { return person.Key, nil },
+			Open:   func(operate.Passphrase) (pci.Signer, error) { return person.Key, nil },
 			All:    true,
 		})
 	}
@@ -68,7 +68,7 @@ func (f *Federation) registerApprover(
 	}
 
 	person := client.Sender{Key: key, AgentID: grant.ApproverID(key.Public())}
-	if _, err := f.clients[region].Agent(ctx, person.AgentID); !errors.Is(err, client.ErrNotFound) {
+	if _, err := f.clients[region].Agent(ctx, person.AgentID); !errors.Is(err, wire.ErrNotFound) {
 		return person, err
 	}
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/sdk/go/approver"
+	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -41,7 +41,7 @@ func TestOnlyTheDemoLetsAVisitorDecide(t *testing.T) {
 		must(f.addExampleRules(t.Context(), "a"))
 
 		// The agents make only the calls that ask.
-		work := func() []approver.Call {
+		work := func() []operate.Call {
 			for _, e := range examples() {
 				e.steps = slices.DeleteFunc(e.steps, func(s step) bool { return !s.asks })
 				agent, err := f.register(t.Context(), "a", e.id, e.owner, e.id+".key", e.team)
@@ -49,7 +49,7 @@ func TestOnlyTheDemoLetsAVisitorDecide(t *testing.T) {
 				must(e.runSession(t.Context(), f.clients["a"], agent, func(step, error) error { return nil }))
 			}
 
-			list, err := (&approver.Desk{Region: f.clients["a"]}).Waiting(t.Context(), "", approver.PageCallsMax)
+			list, err := (&operate.Desk{Region: f.clients["a"]}).Waiting(t.Context(), "", operate.PageCallsMax)
 			must(err)
 			return list.Calls
 		}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/bizra/bizra/node/status"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // link is what lies between the examined node and a voter.
@@ -26,10 +26,10 @@ const (
 )
 
 // linkOf finds the state of a link. The faults have crossed the network, so only their texts are left.
-func linkOf(s *client.Status, v *client.VoterReach) link {
+func linkOf(s *wire.Status, v *wire.VoterReach) link {
 	connects := v.To.Fault == ""
 	answers := !strings.HasPrefix(v.From.Fault, status.NotAsked)
-	late := slices.ContainsFunc(s.Voters, func(o client.VoterStatus) bool { return o.PeerID == v.PeerID && o.Silent })
+	late := slices.ContainsFunc(s.Voters, func(o wire.VoterStatus) bool { return o.PeerID == v.PeerID && o.Silent })
 	says := func(text string) bool { return strings.Contains(v.To.Fault, text) }
 
 	switch {
@@ -80,7 +80,7 @@ func (c *checker) connections(found *facts) {
 		return
 	}
 
-	isMember := own.Role == client.RoleMember
+	isMember := own.Role == wire.RoleMember
 	if isMember && len(reached) > 0 {
 		text := own.Node + " reaches " + strings.Join(reached, ", ") + "; a member needs one voter, and no open port"
 		c.add("connections", OK, text, "")
@@ -107,7 +107,7 @@ func (c *checker) connections(found *facts) {
 }
 
 // describe says what the state of a link means, and what to do.
-func describe(s *client.Status, v *client.VoterReach, state link) (text, do string) {
+func describe(s *wire.Status, v *wire.VoterReach, state link) (text, do string) {
 	switch state {
 	case linkOpen:
 		return fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s",

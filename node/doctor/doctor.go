@@ -22,10 +22,11 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/daemon"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -33,7 +34,7 @@ const (
 	syncs           = 32   // number of writes that are timed
 	syncBytes       = 4 << 10
 	syncSlow        = 20 * time.Millisecond // a proof waits for one sync on the leader and one on another voter
-	certificateSoon = client.ExpiresSoon
+	certificateSoon = wire.ExpiresSoon
 )
 
 // The values of [Finding.State].
@@ -91,7 +92,7 @@ func (c *checker) add(check, state, text, do string) {
 }
 
 func (c *checker) local(ctx context.Context, cfg *node.Config) error {
-	h, err := home.Open(cfg.Home)
+	h, err := datadir.Open(cfg.Home)
 	if err != nil {
 		c.add("home", Fault, err.Error(), "")
 		return nil
@@ -100,7 +101,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	c.add("home", OK, fmt.Sprintf("of %s, %s of region %s", h.Identity.Name, h.Identity.Role, h.Identity.Region), "")
 	c.disk(cfg)
 	c.certificate(cfg.TLS)
-	running, err := home.InUse(cfg.Home)
+	running, err := datadir.InUse(cfg.Home)
 	if err != nil {
 		return err
 	}
@@ -113,7 +114,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	}
 
 	// The node may run with another --http than these options have. Only the socket certainly belongs to this home.
-	socket, err := filepath.Abs(h.Path(home.FileSocket))
+	socket, err := filepath.Abs(h.Path(datadir.FileSocket))
 	if err != nil {
 		return err
 	}

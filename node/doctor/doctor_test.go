@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestDoctorOfACertificate checks certificates that have expired or will expire soon.
@@ -44,7 +44,7 @@ func TestDoctorOfACertificate(t *testing.T) {
 // TestDoctorNamesOtherVersions: during an upgrade, the operator sees which nodes of the region are left.
 func TestDoctorNamesOtherVersions(t *testing.T) {
 	var c checker
-	c.versions(&client.Status{Node: "eu-1", Region: "eu", Program: "v2"}, &client.Peers{Peers: []client.Peer{
+	c.versions(&wire.Status{Node: "eu-1", Region: "eu", Program: "v2"}, &wire.Peers{Peers: []wire.Peer{
 		{PeerID: "2", Name: "eu-2", Region: "eu", Version: "v1"},
 		{PeerID: "3", Name: "eu-3", Region: "eu", Version: "v2"},
 		{PeerID: "4", Name: "us-1", Region: "us", Version: "v0"},

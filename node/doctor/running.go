@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -26,8 +27,8 @@ var errSeveralNodes = errors.New("different nodes answer in turn, as behind a lo
 
 // facts is what a running node has answered.
 type facts struct {
-	status *client.Status
-	voters []client.VoterReach
+	status *wire.Status
+	voters []wire.VoterReach
 
 	// A linearizable read succeeds only if a majority confirms the leader, and the node has all of its entries. So it
 	// tests the way of a proof without adding one to the ledger.
@@ -60,7 +61,7 @@ func examine(ctx context.Context, to *client.Client) (*facts, error) {
 			return nil, err
 		}
 
-		isItself := func(v client.VoterReach) bool { return v.PeerID == found.status.PeerID }
+		isItself := func(v wire.VoterReach) bool { return v.PeerID == found.status.PeerID }
 		if !slices.ContainsFunc(found.voters, isItself) {
 			return found, nil
 		}
@@ -96,10 +97,10 @@ func (c *checker) judge(f *facts) {
 	network.connections(f)
 	causeKnown := slices.ContainsFunc(network.findings, func(found Finding) bool { return found.State == Fault })
 
-	problems := page.Problems(f.status)
+	problems := ui.Problems(f.status)
 	for _, p := range problems {
 		// The status alone cannot tell a voter that is down from one that is out of reach, so its advice is a guess.
-		guess, isGuess := strings.CutSuffix(p.Do, page.AskDoctor)
+		guess, isGuess := strings.CutSuffix(p.Do, ui.AskDoctor)
 		if isGuess && causeKnown {
 			guess = seeConnections
 		}
@@ -148,17 +149,17 @@ func (c *checker) reads(f *facts, causeKnown bool) {
 }
 
 // growth predicts the size of the node's home. The region's problems say if that needs a person.
-func (c *checker) growth(s *client.Status) {
+func (c *checker) growth(s *wire.Status) {
 	if s.Disk != nil && s.Disk.GrowthBytes != nil && !s.Disk.Low {
-		c.add("growth", OK, page.DiskText(s.Disk), "")
+		c.add("growth", OK, ui.DiskText(s.Disk), "")
 	}
 	if s.Retention.KeepDays > 0 && s.Retention.WaitsFor == "" {
-		c.add("pruning", OK, "keeps "+page.RetentionText(s), "")
+		c.add("pruning", OK, "keeps "+ui.RetentionText(s), "")
 	}
 }
 
 // records warns of machines whose records have not arrived.
-func (c *checker) records(s *client.Status) {
+func (c *checker) records(s *wire.Status) {
 	if len(s.Gaps) > 0 {
 		c.add("records", Warning, "some are missing from "+format.Count(len(s.Gaps), "machine", "machines"),
 			"Run `bizra doctor` on the machines that `bizra status` names.")
@@ -166,8 +167,8 @@ func (c *checker) records(s *client.Status) {
 }
 
 // clocks confirms that the clocks agree. If they do not, the region's problems name the wrong one.
-func (c *checker) clocks(s *client.Status) {
-	var most client.VoterStatus
+func (c *checker) clocks(s *wire.Status) {
+	var most wire.VoterStatus
 	for _, v := range s.Voters {
 		answered := v.NodeKey != s.NodeKey && v.Term > 0
 		if answered && abs(v.ClockMillis) >= abs(most.ClockMillis) {
@@ -176,7 +177,7 @@ func (c *checker) clocks(s *client.Status) {
 	}
 
 	apart := max(abs(most.ClockMillis), abs(s.ClockMillis))
-	if most.Name != "" && apart <= page.ClockOffMax.Milliseconds() {
+	if most.Name != "" && apart <= ui.ClockOffMax.Milliseconds() {
 		c.add("clocks", OK, fmt.Sprintf("at most %d ms between %s and %s", apart, s.Node, most.Name), "")
 	}
 }
@@ -194,7 +195,7 @@ func adviceForNode(err error) string {
 		return "The node runs, but this machine does not accept its certificate. " +
 			"Use a name that the certificate has, and put its issuer into SSL_CERT_FILE."
 	}
-	if p, ok := errors.AsType[*client.Problem](err); ok && p.Temporary() {
+	if p, ok := errors.AsType[*wire.Problem](err); ok && p.Temporary() {
 		return "The node runs, but cannot answer now. Check again soon, or see its log."
 	} else if ok {
 		return "If it asks for a token, set BIZRA_TOKEN."
@@ -204,10 +205,10 @@ func adviceForNode(err error) string {
 }
 
 // voters warns if the region stops when one voter is down.
-func (c *checker) voters(s *client.Status) {
+func (c *checker) voters(s *wire.Status) {
 	n := 0
 	for _, v := range s.Voters {
-		if v.Suffrage == client.RoleVoter {
+		if v.Suffrage == wire.RoleVoter {
 			n++
 		}
 	}
@@ -217,7 +218,7 @@ func (c *checker) voters(s *client.Status) {
 		return
 	}
 
-	// For a server, [page.Problems] has this warning already.
+	// For a server, [ui.Problems] has this warning already.
 	if !p2p.OnLoopback(s.Addresses) {
 		return
 	}
@@ -230,7 +231,7 @@ func (c *checker) voters(s *client.Status) {
 		"Add voters until it has three: `bizra invite voter`.")
 }
 
-func problemState(p page.Problem) string {
+func problemState(p ui.Problem) string {
 	if p.Urgent() {
 		return Fault
 	}
@@ -240,7 +241,7 @@ func problemState(p page.Problem) string {
 func abs(n int64) int64 { return max(n, -n) }
 
 // versions compares the program versions in the region.
-func (c *checker) versions(s *client.Status, peers *client.Peers) {
+func (c *checker) versions(s *wire.Status, peers *wire.Peers) {
 	nodes := map[string][]string{s.Program: {s.Node}}
 	for _, p := range peers.Peers {
 		if p.Region == s.Region && p.Version != "" && p.PeerID != s.PeerID {

@@ -13,24 +13,25 @@ import (
 	"github.com/bizra/bizra/node/status"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const timedOut = "context deadline exceeded"
 
 // healthyFacts returns the answers of a-1, or of a member m, in a region of the voters a-1, a-2 and a-3.
 func healthyFacts(node string) *facts {
-	s := &client.Status{Region: "a", Node: node, NodeKey: node, Role: client.RoleMember, Ready: true}
+	s := &wire.Status{Region: "a", Node: node, NodeKey: node, Role: wire.RoleMember, Ready: true}
 	s.Ledger.Size = 100
 	f := &facts{status: s}
 	for _, name := range []string{"a-1", "a-2", "a-3"} {
-		s.Voters = append(s.Voters, client.VoterStatus{
-			Name: name, NodeKey: name, PeerID: name, Suffrage: client.RoleVoter, Term: 1, Entries: 100,
+		s.Voters = append(s.Voters, wire.VoterStatus{
+			Name: name, NodeKey: name, PeerID: name, Suffrage: wire.RoleVoter, Term: 1, Entries: 100,
 		})
 		if name == node {
-			s.Role = client.RoleVoter
+			s.Role = wire.RoleVoter
 			s.Raft.Leader = "a-2"
 		} else {
-			f.voters = append(f.voters, client.VoterReach{Name: name, PeerID: name})
+			f.voters = append(f.voters, wire.VoterReach{Name: name, PeerID: name})
 		}
 	}
 	return f
@@ -42,7 +43,7 @@ func (f *facts) lose(count int, fault string) {
 		v := &f.voters[len(f.voters)-i]
 		v.To.Fault = fault
 		v.From.Fault = status.NotAsked + timedOut
-		f.status.Voters[3-i].Silent = f.status.Role == client.RoleVoter
+		f.status.Voters[3-i].Silent = f.status.Role == wire.RoleVoter
 	}
 }
 
@@ -107,12 +108,12 @@ func TestVerdicts(t *testing.T) {
 		{"own clock", "m", func(f *facts) { f.status.ClockMillis = -9000 }, Warning, "clock of m is wrong", "ok clocks"},
 		{"log time", "a-1", func(f *facts) { f.status.Ledger.AheadMillis = 600_000 }, Warning, "Log time is .* ahead", "is wrong"},
 		{"cycle", "m", func(f *facts) {
-			f.status.Parent = &client.ParentStatus{Error: "this region is its own ancestor"}
+			f.status.Parent = &wire.ParentStatus{Error: "this region is its own ancestor"}
 		}, Warning, "cannot anchor.*its own ancestor", ""},
-		{"mirror in step", "a-1", mirror(client.RegionStatus{LagEntries: 9, AgeMillis: 500}), OK, "is ready", ""},
-		{"mirror behind", "a-1", mirror(client.RegionStatus{LagEntries: 9, AgeMillis: 90_000}), Warning, "9 entries behind.*the link", ""},
-		{"mirror paused", "a-1", mirror(client.RegionStatus{Reason: "no room", AgeMillis: 90_000}), Warning, "not follow region b.*no room", ""},
-		{"mirror early", "a-1", mirror(client.RegionStatus{EarlyUntil: "noon"}), Warning, "clock of region b is ahead", "link"},
+		{"mirror in step", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 500}), OK, "is ready", ""},
+		{"mirror behind", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 90_000}), Warning, "9 entries behind.*the link", ""},
+		{"mirror paused", "a-1", mirror(wire.RegionStatus{Reason: "no room", AgeMillis: 90_000}), Warning, "not follow region b.*no room", ""},
+		{"mirror early", "a-1", mirror(wire.RegionStatus{EarlyUntil: "noon"}), Warning, "clock of region b is ahead", "link"},
 	} {
 		f := healthyFacts(c.asked)
 		c.change(f)
@@ -137,21 +138,21 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
-func mirror(r client.RegionStatus) func(*facts) {
+func mirror(r wire.RegionStatus) func(*facts) {
 	r.Region = "b"
-	return func(f *facts) { f.status.Regions = []client.RegionStatus{r} }
+	return func(f *facts) { f.status.Regions = []wire.RegionStatus{r} }
 }
 
 // inTurn answers as a-1, but gives the status of a-2 for a number of times.
 type inTurn struct{ mixed int }
 
 func (n *inTurn) RoundTrip(r *http.Request) (*http.Response, error) {
-	var answer any = client.Reachability{Voters: healthyFacts("a-1").voters}
+	var answer any = wire.Reachability{Voters: healthyFacts("a-1").voters}
 	if r.URL.Path == "/v1/status" {
-		answer = client.Status{PeerID: "a-1"}
+		answer = wire.Status{PeerID: "a-1"}
 		if n.mixed > 0 {
 			n.mixed--
-			answer = client.Status{PeerID: "a-2"}
+			answer = wire.Status{PeerID: "a-2"}
 		}
 	}
 

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

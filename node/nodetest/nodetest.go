@@ -14,16 +14,16 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/invitation"
-	"github.com/bizra/bizra/node/page"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
@@ -67,7 +67,7 @@ func Keeping(days retention.Keep, archive string) func(*node.Config) {
 }
 
 // PagePaths returns the patterns of all pages that a node serves.
-func PagePaths() []string { return page.Paths() }
+func PagePaths() []string { return ui.Paths() }
 
 // StartWith is [Start] with options.
 func StartWith(ctx context.Context, opts Options, change ...func(*federation.Document)) (*Node, error) {
@@ -98,7 +98,7 @@ func (n *Node) Home() string { return filepath.Join(n.dir, "home") }
 func (n *Node) Up(ctx context.Context) error {
 	listen := cmp.Or(n.listen, "/ip4/127.0.0.1/tcp/0")
 	cfg := node.Config{Home: n.Home(), Listen: []string{listen}, HTTP: n.http, Version: "test"}
-	cfg.Activity = filepath.Join(cfg.Home, home.FileActivity)
+	cfg.Activity = filepath.Join(cfg.Home, datadir.FileActivity)
 	cfg.Raft.HeartbeatTimeout = 100 * time.Millisecond
 	cfg.Raft.ElectionTimeout = 100 * time.Millisecond
 	cfg.Raft.LeaseTimeout = 50 * time.Millisecond
@@ -123,7 +123,7 @@ func (n *Node) Up(ctx context.Context) error {
 }
 
 // Invite records an invitation with a new key, and returns its line.
-func (n *Node) Invite(ctx context.Context, invite grant.Invite) (*invitation.Line, error) {
+func (n *Node) Invite(ctx context.Context, invite grant.Invite) (*connect.Invitation, error) {
 	secret, err := pci.GenerateKey()
 	if err != nil {
 		return nil, err
@@ -134,7 +134,7 @@ func (n *Node) Invite(ctx context.Context, invite grant.Invite) (*invitation.Lin
 	}
 	defer region.Close()
 
-	line := &invitation.Line{
+	line := &connect.Invitation{
 		Role:       invite.Role,
 		Federation: n.Document.Name,
 		Region:     "a",

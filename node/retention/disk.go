@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -45,7 +45,7 @@ type sample struct {
 // OpenMeter returns the meter of a home. If the earlier samples cannot be read, it starts without them.
 func OpenMeter(dir string) *Meter {
 	meter := &Meter{dir: dir}
-	text, err := os.ReadFile(filepath.Join(dir, home.FileDisk)) //nolint:gosec // in the node's home
+	text, err := os.ReadFile(filepath.Join(dir, datadir.FileDisk)) //nolint:gosec // in the node's home
 	if err != nil || json.Unmarshal(text, &meter.samples) != nil {
 		meter.samples = nil
 	}
@@ -59,7 +59,7 @@ func (m *Meter) Measure(now time.Time, ready bool) (err error) {
 
 	var growth *int64
 	if ready {
-		growth, err = m.record(sample{now.Round(0), used - folderBytes(filepath.Join(m.dir, home.FolderRaft))})
+		growth, err = m.record(sample{now.Round(0), used - folderBytes(filepath.Join(m.dir, datadir.FolderRaft))})
 	}
 
 	m.mu.Lock()
@@ -96,7 +96,7 @@ func (m *Meter) save() error {
 	if err != nil {
 		return err
 	}
-	return durable.Replace(filepath.Join(m.dir, home.FileDisk), text)
+	return durable.Replace(filepath.Join(m.dir, datadir.FileDisk), text)
 }
 
 // Used returns the bytes of the home at the last measurement.

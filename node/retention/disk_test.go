@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -25,8 +25,8 @@ func TestGrowthSurvivesARestart(t *testing.T) {
 		OpenMeter(dir).Measure(newYear(), true),
 		os.WriteFile(filepath.Join(dir, "segment"), data, 0o600),
 		os.Link(filepath.Join(dir, "segment"), filepath.Join(dir, "link")),
-		os.Mkdir(filepath.Join(dir, home.FolderRaft), 0o700),
-		os.WriteFile(filepath.Join(dir, home.FolderRaft, "log"), data, 0o600),
+		os.Mkdir(filepath.Join(dir, datadir.FolderRaft), 0o700),
+		os.WriteFile(filepath.Join(dir, datadir.FolderRaft, "log"), data, 0o600),
 	)
 	meter := OpenMeter(dir)
 	if err := errors.Join(err, meter.Measure(newYear().Add(day/4), true)); err != nil {
@@ -82,7 +82,7 @@ func FuzzSamples(f *testing.F) {
 	f.Add([]byte(`[{"at":`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		dir := t.TempDir()
-		if err := os.WriteFile(filepath.Join(dir, home.FileDisk), text, 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, datadir.FileDisk), text, 0o600); err != nil {
 			t.Fatal(err)
 		}
 

@@ -10,18 +10,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/enroll"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/login"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -47,7 +47,7 @@ func startTextVoter(t *testing.T) textVoter {
 	return textVoter{v, c}
 }
 
-func (v textVoter) accept(submissions ...[]byte) (receipts []*client.Receipt) {
+func (v textVoter) accept(submissions ...[]byte) (receipts []*wire.Receipt) {
 	v.t.Helper()
 	results, err := v.client.SubmitAll(v.t.Context(), submissions)
 	v.must(err)
@@ -61,14 +61,14 @@ func (v textVoter) accept(submissions ...[]byte) (receipts []*client.Receipt) {
 	return receipts
 }
 
-func (v textVoter) do(sender *fsmtest.Sender, name string, data map[string]any, texts ...detached.Text) string {
+func (v textVoter) do(sender *fsmtest.Sender, name string, data map[string]any, texts ...attachment.Text) string {
 	v.t.Helper()
 	data["region"] = "a"
-	return v.accept(detached.Join(sender.Sign(name, data, "").Canonical(), texts))[0].Digest
+	return v.accept(attachment.Join(sender.Sign(name, data, "").Canonical(), texts))[0].Digest
 }
 
-func (v textVoter) detach(words string) (detached.Text, map[string]any) {
-	text := detached.Text{Text: words}
+func (v textVoter) detach(words string) (attachment.Text, map[string]any) {
+	text := attachment.Text{Text: words}
 	digest, err := text.Digest()
 	v.must(err)
 	return text, digest.Fields()
@@ -95,7 +95,7 @@ func (v textVoter) call(count int, words string) {
 		data := fsmtest.Transition(opened.Session, "computing", "tool", "Bash", "effects", []any{},
 			"input", map[string]any{"command": fmt.Sprint("make part", *opened.Index), "description": digest})
 		step := agent.Sign(action.SessionTransition, data, opened.Head)
-		proofs[i] = detached.Join(step.Canonical(), []detached.Text{text})
+		proofs[i] = attachment.Join(step.Canonical(), []attachment.Text{text})
 	}
 	v.accept(proofs...)
 }
@@ -137,7 +137,7 @@ func TestAHomeWithTextsAndSearchesStopsGrowing(t *testing.T) {
 		}
 
 		check.Eventually(t, check.Patience, "a search finds the day's calls", func() bool {
-			found, err := v.client.Calls("").List(t.Context(), client.ActivityQuery{Text: "make part*", Limit: calls})
+			found, err := v.client.Calls("").List(t.Context(), wire.ActivityQuery{Text: "make part*", Limit: calls})
 			return err == nil && found.Behind == nil && len(found.Calls) == calls
 		})
 		if day == 2*period {
@@ -147,7 +147,7 @@ func TestAHomeWithTextsAndSearchesStopsGrowing(t *testing.T) {
 
 	fifth := v.sizes()
 	t.Logf("after the second period: %v\nafter the fifth: %v", second, fifth)
-	for _, part := range []string{"", "texts", home.FileActivity} {
+	for _, part := range []string{"", "texts", datadir.FileActivity} {
 		if second[part] == 0 || fifth[part] > second[part]*11/10 {
 			t.Errorf("home/%s grew from %d to %d bytes, want at most 10 %%", part, second[part], fifth[part])
 		}
@@ -187,12 +187,12 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 		t.Fatalf("%s is left, want the first texts pruned", old)
 	}
 	v.must(errors.Join(
-		os.Remove(filepath.Join(v.Home(), home.FileActivity)), os.Remove(filepath.Join(v.Home(), home.FileMemory))))
+		os.Remove(filepath.Join(v.Home(), datadir.FileActivity)), os.Remove(filepath.Join(v.Home(), datadir.FileMemory))))
 	v.must(v.Up(ctx))
 
-	var memories []client.Memory
+	var memories []wire.Memory
 	check.Eventually(t, check.Patience, "the index of memories is rebuilt", func() bool {
-		memories, err = v.client.Recall(ctx, client.MemoryQuery{Query: "fact"}, nil)
+		memories, err = v.client.Recall(ctx, wire.MemoryQuery{Query: "fact"}, nil)
 		return err != nil || len(memories) > 0
 	})
 	if err != nil || len(memories) != 1 || memories[0].Text != "fact that lasts" {
@@ -215,17 +215,17 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 }
 
 // joinLaptop uses a line that names the first document.
-func (v textVoter) joinLaptop() *enroll.Admission {
+func (v textVoter) joinLaptop() *connect.Enrollment {
 	v.t.Helper()
 	line, err := v.Invite(v.t.Context(), grant.Invite{Name: "bob", Role: grant.Laptop})
 	v.must(err)
 
 	key := fsmtest.Key("laptop")
-	host, err := login.NewHost(key, "test")
+	host, err := connect.NewHost(key, "test")
 	v.must(err)
 	defer host.Close()
 
-	admission, err := enroll.Redeem(v.t.Context(), host, line, enroll.Newcomer{Key: key})
+	admission, err := connect.Redeem(v.t.Context(), host, line, grant.Newcomer{Key: key})
 	v.must(err)
 	return admission
 }

@@ -18,15 +18,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/anchor"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
-	"github.com/bizra/bizra/node/page"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -92,13 +92,13 @@ func (v voter) expect(after string, first int64, waitsFor string) {
 	if got := v.status().Ledger.First; got != first || kept.WaitsFor != waitsFor {
 		v.t.Fatalf("%s: the first entry is %d, with %+v; want %d, waiting for %q", after, got, kept, first, waitsFor)
 	}
-	v.t.Logf("%s: %s", after, page.RetentionText(v.status()))
+	v.t.Logf("%s: %s", after, ui.RetentionText(v.status()))
 }
 
 func (v voter) expectProblem(title string) {
 	v.t.Helper()
-	problems := page.Problems(v.status())
-	if !slices.ContainsFunc(problems, func(p page.Problem) bool { return strings.HasPrefix(p.Title, title) }) {
+	problems := ui.Problems(v.status())
+	if !slices.ContainsFunc(problems, func(p ui.Problem) bool { return strings.HasPrefix(p.Title, title) }) {
 		v.t.Errorf("the problems are %+v, want %q", problems, title)
 	}
 }
@@ -116,7 +116,7 @@ func (v voter) backUp(dir string) {
 // step records a step with a text beside it.
 func (v voter) step(text string) {
 	v.t.Helper()
-	beside := detached.Text{Text: text}
+	beside := attachment.Text{Text: text}
 	digest, err := beside.Digest()
 	v.must(err)
 
@@ -127,7 +127,7 @@ func (v voter) step(text string) {
 
 	data := fsmtest.Transition(agent.AgentID, "computing", "tool", "Bash", "input", digest.Fields())
 	step := agent.Sign(action.SessionTransition, data, results[0].Receipt.Public(0).Head)
-	results, err = v.Running().Submit(v.t.Context(), [][]byte{detached.Join(step.Canonical(), []detached.Text{beside})})
+	results, err = v.Running().Submit(v.t.Context(), [][]byte{attachment.Join(step.Canonical(), []attachment.Text{beside})})
 	if err != nil || !results[0].Receipt.HasEntry {
 		v.t.Fatalf("a step with a text: got %+v, %v; want an entry", results, err)
 	}
@@ -222,7 +222,7 @@ func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
 
 	// Packing shrinks the store too, so look for the files with which the series begin.
 	oldestFiles := func() (count int) {
-		_ = filepath.WalkDir(filepath.Join(v.Home(), home.FolderState), func(path string, _ fs.DirEntry, _ error) error {
+		_ = filepath.WalkDir(filepath.Join(v.Home(), datadir.FolderState), func(path string, _ fs.DirEntry, _ error) error {
 			count += strings.Count(path, "000000000000000-")
 			return nil
 		})
@@ -242,8 +242,8 @@ func TestACopyOfTheLiveLedgerDoesNotStayAside(t *testing.T) {
 	v.pass(1)
 	v.must(v.Down())
 
-	aside := filepath.Join(v.Home(), home.FolderSetAside)
-	v.must(os.CopyFS(filepath.Join(aside, "a@copy"), os.DirFS(filepath.Join(v.Home(), home.FolderState))))
+	aside := filepath.Join(v.Home(), datadir.FolderSetAside)
+	v.must(os.CopyFS(filepath.Join(aside, "a@copy"), os.DirFS(filepath.Join(v.Home(), datadir.FolderState))))
 	v.must(os.Mkdir(filepath.Join(aside, "a@damaged"), 0o700))
 	v.must(v.Up(t.Context()))
 	v.pass(1)

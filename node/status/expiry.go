@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/grant"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

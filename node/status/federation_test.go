@@ -5,9 +5,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip/members"
+	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 func TestNoMemberPassesForAnotherNode(t *testing.T) {

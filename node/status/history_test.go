@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

@@ -7,10 +7,10 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -122,16 +122,16 @@ func (rp *Reporter) RegisterGauges(
 	set.GaugeFunc("federation_regions_pending",
 		"Regions that get no votes until this region has taken over the locks on them, on the leader.",
 		func() float64 { return float64(rp.Chooser.Pending()) })
-	version := func(of func(wire.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
-	set.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v wire.StateVersionStatus) int64 {
+	version := func(of func(outcome.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
+	set.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v outcome.StateVersionStatus) int64 {
 		return v.InForce
 	}))
 	set.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.",
-		version(func(v wire.StateVersionStatus) int64 {
+		version(func(v outcome.StateVersionStatus) int64 {
 			return v.Known
 		}))
 	set.GaugeFunc("fsm_state_version_waits", "Nodes and regions that the next state version waits for, on the leader.",
-		version(func(v wire.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
+		version(func(v outcome.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
 	set.Flag("node_ready", "1 while the node can serve.", func() bool { return rp.NotReady() == "" })
 	set.Flag("node_reload_failed", "1 if the node could not apply its configuration at the last SIGHUP.",
 		rp.ReloadFailed.Load)

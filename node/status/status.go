@@ -22,22 +22,22 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/consensus/federation/amend"
-	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/consensus/federation/certcache"
+	"github.com/bizra/bizra/consensus/amend"
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/attester"
 	"github.com/bizra/bizra/consensus/follow"
-	"github.com/bizra/bizra/consensus/member"
-	"github.com/bizra/bizra/consensus/read"
+	"github.com/bizra/bizra/consensus/readindex"
+	"github.com/bizra/bizra/consensus/readreplica"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/gossip/members"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -45,7 +45,7 @@ import (
 type Reporter struct {
 	Program     string // its version
 	Started     time.Time
-	Home        *home.Home
+	Home        *datadir.Home
 	Host        host.Host
 	HTTPAddress func() string
 	Wall        func() time.Time
@@ -53,7 +53,7 @@ type Reporter struct {
 	CaughtUp    func() bool  // the voter has applied everything that was committed before it started
 	State       fsm.ViewOpener
 	Roster      *voters.Roster
-	Member      *member.Member
+	Member      *readreplica.Member
 	PeerManager *p2p.PeerManager
 	Asker       *voters.Asker
 	Twins       *voters.Twins
@@ -69,7 +69,7 @@ type Reporter struct {
 	ClockOff    prometheus.Gauge // of [Metrics]
 
 	History        *History
-	Certificates   *certcache.Cache
+	Certificates   *attester.CertificateCache
 	OpenMembership bool
 
 	Alarms       Alarms      // may be left empty
@@ -239,7 +239,7 @@ func (rp *Reporter) ledgerStatus(l *wire.LedgerStatus) error {
 		if seal, err := v.SealAt(v.Seals() - 1); err == nil {
 			l.Seal = sealStatus(seal)
 		}
-		all, err := read.PrefixOf(v, 0)
+		all, err := readindex.PrefixOf(v, 0)
 		if err != nil || all.Total == 0 {
 			return err
 		}

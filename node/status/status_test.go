@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestAlarms(t *testing.T) {
@@ -28,20 +28,20 @@ func TestAlarms(t *testing.T) {
 		t.Fatalf("%d alarms", len(list))
 	}
 
-	for _, want := range []client.AlarmEvent{
-		{Kind: client.AlarmForked, Region: "r9", Detail: "second"},
-		{Kind: client.AlarmCertificate, Region: "r9", Detail: "two"},
-		{Kind: client.AlarmRefused, Region: "b", Detail: "diverged: entry 3"},
-		{Kind: client.AlarmRefuses, Region: "c", Detail: "time"},
-		{Kind: client.AlarmDiverged, Region: "c", Detail: "time: goes back"},
-		{Kind: client.AlarmEvidence, Region: "d", Detail: evidenceText},
+	for _, want := range []wire.AlarmEvent{
+		{Kind: wire.AlarmForked, Region: "r9", Detail: "second"},
+		{Kind: wire.AlarmCertificate, Region: "r9", Detail: "two"},
+		{Kind: wire.AlarmRefused, Region: "b", Detail: "diverged: entry 3"},
+		{Kind: wire.AlarmRefuses, Region: "c", Detail: "time"},
+		{Kind: wire.AlarmDiverged, Region: "c", Detail: "time: goes back"},
+		{Kind: wire.AlarmEvidence, Region: "d", Detail: evidenceText},
 	} {
 		if !slices.Contains(list, want) {
 			t.Errorf("no %+v", want)
 		}
 	}
 
-	if slices.ContainsFunc(list, func(e client.AlarmEvent) bool {
+	if slices.ContainsFunc(list, func(e wire.AlarmEvent) bool {
 		return e.Region == "r0" || e.Region == "e" || e.Detail == "first" && e.Region == "r9"
 	}) {
 		t.Error("an alarm that is past is kept, or one that is none")

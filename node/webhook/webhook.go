@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // PostsPerMinute limits the posts to one receiver about one agent with its replicas. Further calls are posted later.

@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from "node:fs";
 import { buildSync } from "esbuild";
 
-export const file = `${import.meta.dirname}/../../node/page/static/verifier.js`;
+export const file = `${import.meta.dirname}/../../node/ui/static/verifier.js`;
 
 export function build() {
   const licenses = ["curves", "hashes"].map((name) => `@noble/${name}:\n\n${readFileSync(`${import.meta.dirname}/node_modules/@noble/${name}/LICENSE`, "utf8").trim()}`);

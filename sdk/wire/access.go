@@ -1,6 +1,6 @@
 package wire
 
-// Grant is an invitation, a key or a token that a region's ledger knows. Package fsm/grant has the kinds, roles and
+// Grant is an invitation, a key or a token that a region's ledger knows. Package protocol/grant has the kinds, roles and
 // states. Keys are hexadecimal, and times are in the form of RFC 3339.
 type Grant struct {
 	Name       string `json:"name"`

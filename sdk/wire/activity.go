@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 )
 
 // The values of [Call.Decision].

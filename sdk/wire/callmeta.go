@@ -3,7 +3,7 @@ package wire
 import (
 	"encoding/json"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 )
 

@@ -3,8 +3,8 @@ package wire
 import (
 	"testing"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // A step that is not a call has no FATE scores, so only its action tells it from a trade.

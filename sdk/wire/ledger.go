@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Values of [Call.Approver] if nobody is named.

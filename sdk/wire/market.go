@@ -1,6 +1,6 @@
 package wire
 
-import "github.com/bizra/bizra/fsm/outcome"
+import "github.com/bizra/bizra/protocol/outcome"
 
 // Market is the state of a region's market.
 type Market struct {

@@ -1,8 +1,8 @@
 package wire
 
 import (
-	"github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // MemoryBytesMax is the longest text of a memory.

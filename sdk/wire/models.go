@@ -1,6 +1,6 @@
 package wire
 
-import "github.com/bizra/bizra/fsm/outcome"
+import "github.com/bizra/bizra/protocol/outcome"
 
 // ModelAnswersMax is the number of answers that [Models] covers.
 const ModelAnswersMax = 10_000

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/memory"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // ShortIDDigits is the length of the id of a call that people see and type.
@@ -104,7 +104,7 @@ func (r *Request) Verify() error {
 		return nil
 	}
 
-	text := detached.Text{Text: r.Text}
+	text := attachment.Text{Text: r.Text}
 	hasSalt := pci.DecodeHex(text.Salt[:], r.Salt)
 	sum := text.Sum()
 	call := hex.EncodeToString(sum[:])
@@ -180,19 +180,19 @@ func (r *Request) readBound(details *RequestText) error {
 
 // resolve returns a signed field, or the JSON in its attachment if the field is a digest.
 func (r *Request) resolve(field pci.Value) (_ pci.Value, err error) {
-	if digest, isDigest := detached.ParseDigest(field); isDigest {
+	if digest, isDigest := attachment.ParseDigest(field); isDigest {
 		at := slices.IndexFunc(r.Attachments, func(a Attachment) bool {
-			text := detached.Text{Text: a.Text}
+			text := attachment.Text{Text: a.Text}
 			return pci.DecodeHex(text.Salt[:], a.Salt) && text.Sum() == digest.SHA256
 		})
 		if at < 0 {
 			return field, errors.New("an attachment is missing or erased")
 		}
-		field, err = pci.Parse([]byte(r.Attachments[at].Text), pci.Limits{BytesMax: detached.SubmissionBytesMax})
+		field, err = pci.Parse([]byte(r.Attachments[at].Text), pci.Limits{BytesMax: attachment.SubmissionBytesMax})
 	}
 
 	// The sender could hold back such a part now, and send it with the approved call.
-	if len(detached.In(field)) > 0 {
+	if len(attachment.In(field)) > 0 {
 		return field, errors.New("it has digests in place of some values")
 	}
 	return field, err

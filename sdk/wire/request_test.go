@@ -4,20 +4,20 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 func refundWith(text string) wire.Request {
-	salted := detached.Text{Text: text}
+	salted := attachment.Text{Text: text}
 	return wire.Request{Tool: "refund", Call: fmt.Sprintf("%x", salted.Sum()), Salt: fmt.Sprintf("%x", salted.Salt), Text: text}
 }
 
 func TestDetailsAreThoseThatTheIDCovers(t *testing.T) {
 	shownIn := func(scope string) wire.Request {
 		r := refundWith("x")
-		r.Call = (&memory.Store{Scope: "team:a", Text: (&detached.Text{Text: "x"}).Sum()}).Call()
+		r.Call = (&memory.Store{Scope: "team:a", Text: (&attachment.Text{Text: "x"}).Sum()}).Call()
 		r.Memory = &wire.RequestedMemory{Scope: scope}
 		return r
 	}

@@ -1,12 +1,9 @@
 package wire
 
 import (
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/protocol/outcome"
 )
-
-// Amount is a number of tokens and a cost in millionths of a US dollar.
-type Amount = budget.Amount
 
 // Spending is one page of what owners have spent on models, sorted by owner, with the limits of the constitution.
 type Spending struct {
@@ -25,8 +22,8 @@ type OwnerSpending struct {
 
 // DaySpending is the sum of one day of log time, in UTC.
 type DaySpending struct {
-	Day   outcome.Time `json:"day"` // its beginning
-	Spent Amount       `json:"spent"`
+	Day   outcome.Time  `json:"day"` // its beginning
+	Spent budget.Amount `json:"spent"`
 }
 
 // AgentSpending is an agent's part of its owner's sums.
@@ -39,6 +36,6 @@ type AgentSpending struct {
 // SessionSpending is the sum of the sessions whose ids are equal before the first dot, such as the turns of a
 // conversation.
 type SessionSpending struct {
-	Session string `json:"session"`
-	Spent   Amount `json:"spent"`
+	Session string        `json:"session"`
+	Spent   budget.Amount `json:"spent"`
 }

@@ -3,7 +3,7 @@ package wire
 import (
 	"time"
 
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Roles of a node.
@@ -50,9 +50,9 @@ type Status struct {
 	// digest of the removals of voters, which an invitation pins; missing if there were none
 	VoterHistory string `json:"voter_history,omitempty"`
 
-	StateVersion StateVersionStatus `json:"state_version"`
-	Retention    RetentionStatus    `json:"retention"`
-	SetAside     []SetAside         `json:"set_aside,omitempty"`
+	StateVersion outcome.StateVersionStatus `json:"state_version"`
+	Retention    RetentionStatus            `json:"retention"`
+	SetAside     []SetAside                 `json:"set_aside,omitempty"`
 
 	Attestation AttestationStatus `json:"attestation"`
 	Local       *LocalEvent       `json:"local,omitempty"`  // nil in a federation of one region
@@ -73,9 +73,6 @@ type Expiry struct {
 	What string `json:"what"`
 	At   string `json:"at"` // RFC 3339
 }
-
-// StateVersionStatus says which state version the region uses, and why the next one is not in force yet.
-type StateVersionStatus = outcome.StateVersionStatus
 
 // Kinds of a [TwinStatus].
 const (

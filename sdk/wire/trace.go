@@ -3,8 +3,8 @@ package wire
 import (
 	"slices"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Trace sums up a session. With one page of the session's entries, it is enough to draw that part of its graph.

@@ -3,7 +3,7 @@ package wire
 import (
 	"encoding/json"
 
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // FinalityRoot means that anchors lead from the entry to a certificate of the tree's root. Only a request with

@@ -10,13 +10,13 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
-	"github.com/bizra/bizra/fsm/ntu"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/governance/ntu"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Media types of the HTTP API.
@@ -39,7 +39,7 @@ const (
 	BatchLinesMax = 512     // proofs in one NDJSON request
 	BatchBytesMax = 8 << 20 // body of an NDJSON request
 	// ProofBytesMax limits a body with one envelope and its texts, with some space around them.
-	ProofBytesMax    = detached.SubmissionBytesMax + 1<<10
+	ProofBytesMax    = attachment.SubmissionBytesMax + 1<<10
 	DocumentBytesMax = 1 << 20                                  // a federation document in canonical form
 	AdoptionBytesMax = DocumentBytesMax + ProofBytesMax + 1<<10 // body with a document and the proof that adopts it
 	PageItemsMax     = 500                                      // items on one page of a list

@@ -13,9 +13,9 @@ import (
 	"github.com/anishathalye/porcupine"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // Input is a read of a session's head, or a step from the expected head.

@@ -12,7 +12,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/page/theme"
+	"github.com/bizra/bizra/node/ui/theme"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

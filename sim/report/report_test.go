@@ -15,7 +15,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"github.com/bizra/bizra/node/page/theme"
+	"github.com/bizra/bizra/node/ui/theme"
 )
 
 // full returns a report in which every field is set.

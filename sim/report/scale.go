@@ -7,7 +7,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
-	"github.com/bizra/bizra/node/page/theme"
+	"github.com/bizra/bizra/node/ui/theme"
 )
 
 // Scale describes the tree of federations for a number of devices. Package scale computes it.

@@ -11,8 +11,8 @@ import (
 	"math"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim"
 	"github.com/bizra/bizra/sim/report"
 )

@@ -8,11 +8,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // BenchmarkFollow measures the processor time that a node spends on adding an allowed call from its ledger to its
@@ -50,11 +51,11 @@ func BenchmarkFollow(b *testing.B) {
 	must(err)
 	began := processorTime(b)
 	for b.Loop() {
-		files, _ := filepath.Glob(filepath.Join(n.Home(), home.FileActivity+"*"))
+		files, _ := filepath.Glob(filepath.Join(n.Home(), datadir.FileActivity+"*"))
 		for _, f := range files {
 			must(os.Remove(f))
 		}
-		agents, err := c.Calls("").Agents(ctx, client.ActivityQuery{Result: "done"}) // waits for a new index
+		agents, err := c.Calls("").Agents(ctx, wire.ActivityQuery{Result: "done"}) // waits for a new index
 		if err != nil || len(agents) != 1 || agents[0].Calls != calls {
 			b.Fatalf("the index has %+v (%v), want %d calls with a result", agents, err, calls)
 		}

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 )
 
@@ -41,18 +41,18 @@ func fill(t testing.TB, x *activity.Index, from, to int) {
 	err := x.Write(t.Context(), func(w *activity.Writer) error {
 		for i := from; i < to; i++ {
 			entry := int64(i)
-			r := &activity.Row{Call: client.Call{
+			r := &activity.Row{Call: wire.Call{
 				Entry:    &entry,
 				Digest:   digest(i),
 				AgentID:  fmt.Sprintf("ada.agent-%d", i%7),
 				Person:   "ada@laptop",
 				Command:  fmt.Sprintf("go test ./shop%d/... -run TestOrders", i),
 				Session:  fmt.Sprint("s", i/10),
-				Decision: client.CallAllowed,
+				Decision: wire.CallAllowed,
 				Effects:  []effect.Effect{{Does: "run", What: "code", Where: "project"}},
 			}}
 			if i%10 == 0 {
-				r.Decision, r.Rule = client.CallDenied, "home-or-system"
+				r.Decision, r.Rule = wire.CallDenied, "home-or-system"
 			}
 			if i%100 == 0 {
 				r.Effects = []effect.Effect{
@@ -76,29 +76,29 @@ func TestFilters(t *testing.T) {
 	fill(t, x, 0, 1000)
 	for _, c := range []struct {
 		name  string
-		query client.ActivityQuery
+		query wire.ActivityQuery
 		ids   []string // the first ones
 		count int      // of a page
 	}{
-		{"all", client.ActivityQuery{}, []string{"999", "998"}, 100},
-		{"decision", client.ActivityQuery{Decision: client.CallDenied, Limit: 3}, []string{"990", "980", "970"}, 3},
-		{"effect", client.ActivityQuery{Effect: "Delete production"}, []string{"900", "800"}, 10},
+		{"all", wire.ActivityQuery{}, []string{"999", "998"}, 100},
+		{"decision", wire.ActivityQuery{Decision: wire.CallDenied, Limit: 3}, []string{"990", "980", "970"}, 3},
+		{"effect", wire.ActivityQuery{Effect: "Delete production"}, []string{"900", "800"}, 10},
 		{
 			"effect and agent",
-			client.ActivityQuery{Effect: "production", Agent: "ada.agent-4"},
+			wire.ActivityQuery{Effect: "production", Agent: "ada.agent-4"},
 			[]string{"900", "200"},
 			2,
 		},
-		{"part of an agent's name", client.ActivityQuery{Agent: "ada"}, nil, 0},
-		{"beginning of a word", client.ActivityQuery{Text: "testord* shop77*"}, []string{"779", "778"}, 11},
-		{"hostile text", client.ActivityQuery{Text: `" OR facets : "; DROP TABLE calls --`}, nil, 0},
-		{"signs only", client.ActivityQuery{Text: `-- "`, Limit: 1}, []string{"999"}, 1},
-		{"stars", client.ActivityQuery{Text: "* ** a*b*"}, nil, 0},
-		{"a facet's word as text", client.ActivityQuery{Text: "d"}, nil, 0},
-		{"session", client.ActivityQuery{Session: "s12"}, []string{"129"}, 10},
-		{"since", client.ActivityQuery{Since: noon.Add(997 * time.Second)}, []string{"999", "998", "997"}, 3},
-		{"until", client.ActivityQuery{Until: noon.Add(2 * time.Second)}, []string{"1", "0"}, 2},
-		{"after", client.ActivityQuery{After: activity.Number(noon.Add(997 * time.Second))}, []string{"998", "999"}, 2},
+		{"part of an agent's name", wire.ActivityQuery{Agent: "ada"}, nil, 0},
+		{"beginning of a word", wire.ActivityQuery{Text: "testord* shop77*"}, []string{"779", "778"}, 11},
+		{"hostile text", wire.ActivityQuery{Text: `" OR facets : "; DROP TABLE calls --`}, nil, 0},
+		{"signs only", wire.ActivityQuery{Text: `-- "`, Limit: 1}, []string{"999"}, 1},
+		{"stars", wire.ActivityQuery{Text: "* ** a*b*"}, nil, 0},
+		{"a facet's word as text", wire.ActivityQuery{Text: "d"}, nil, 0},
+		{"session", wire.ActivityQuery{Session: "s12"}, []string{"129"}, 10},
+		{"since", wire.ActivityQuery{Since: noon.Add(997 * time.Second)}, []string{"999", "998", "997"}, 3},
+		{"until", wire.ActivityQuery{Until: noon.Add(2 * time.Second)}, []string{"1", "0"}, 2},
+		{"after", wire.ActivityQuery{After: activity.Number(noon.Add(997 * time.Second))}, []string{"998", "999"}, 2},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			a, err := x.List(t.Context(), c.query)
@@ -122,7 +122,7 @@ func TestPagesHaveEveryCallOnce(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	fill(t, x, 0, 1000)
 	seen := 0
-	q := client.ActivityQuery{Decision: client.CallDenied, Limit: 7}
+	q := wire.ActivityQuery{Decision: wire.CallDenied, Limit: 7}
 	for {
 		a, err := x.List(t.Context(), q)
 		if err != nil {
@@ -151,13 +151,13 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	fill(t, x, 0, 20)
 	err := x.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Change(w.FindProof(13, digest(13)), func(r *activity.Row) { r.Decision = client.CallWaiting })
+		return w.Change(w.FindProof(13, digest(13)), func(r *activity.Row) { r.Decision = wire.CallWaiting })
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	a, err := x.List(t.Context(), client.ActivityQuery{Decision: client.CallWaiting})
+	a, err := x.List(t.Context(), wire.ActivityQuery{Decision: wire.CallWaiting})
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].ID != "13" {
 		t.Errorf("waiting: %+v, %v; want call 13", a, err)
 	}
@@ -172,11 +172,11 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 		sum[c.Decision] += c.Calls
 	}
 
-	if sum[client.CallAllowed] != 17 || sum[client.CallDenied] != 2 || sum[client.CallWaiting] != 1 {
+	if sum[wire.CallAllowed] != 17 || sum[wire.CallDenied] != 2 || sum[wire.CallWaiting] != 1 {
 		t.Errorf("counted %v; want 17 allowed, 2 denied, 1 waiting", sum)
 	}
 
-	agents, err := x.Agents(t.Context(), client.ActivityQuery{Effect: "production"})
+	agents, err := x.Agents(t.Context(), wire.ActivityQuery{Effect: "production"})
 	if err != nil || len(agents) != 1 || agents[0].AgentID != "ada.agent-0" || agents[0].Denied != 1 {
 		t.Errorf("agents that touched production: %+v, %v; want ada.agent-0 with one denied call", agents, err)
 	}
@@ -194,7 +194,7 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 			return w.Add(at, &activity.Row{
 				Record: id,
 				Awaits: awaits,
-				Call:   client.Call{AgentID: agent, Decision: client.CallWaiting},
+				Call:   wire.Call{AgentID: agent, Decision: wire.CallWaiting},
 			})
 		}); err != nil {
 			t.Fatal(err)
@@ -203,7 +203,7 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 
 	expect := func(what, want string) {
 		t.Helper()
-		a, err := x.List(t.Context(), client.ActivityQuery{})
+		a, err := x.List(t.Context(), wire.ActivityQuery{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -225,7 +225,7 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 	add(now, "mallory", "m", first) // names ada's approval, to hide her call or to look approved
 	expect("repeated", "m waiting, c waiting, b waiting, a asked, old expired")
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Grant("ada", first, func(r *activity.Row) { r.Decision = client.CallApproved })
+		return w.Grant("ada", first, func(r *activity.Row) { r.Decision = wire.CallApproved })
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +235,7 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 		return w.Add(now.Add(time.Minute), &activity.Row{
 			Record: "d",
 			Used:   first,
-			Call:   client.Call{AgentID: "ada", Decision: client.CallApproved},
+			Call:   wire.Call{AgentID: "ada", Decision: wire.CallApproved},
 		})
 	}); err != nil {
 		t.Fatal(err)
@@ -251,7 +251,7 @@ func TestCallsOfOneMoment(t *testing.T) {
 	const calls = 5000 // more than there are numbers for a millisecond
 	err := x.Write(t.Context(), func(w *activity.Writer) error {
 		for i := range int64(calls) {
-			if err := w.Add(noon, &activity.Row{Call: client.Call{Entry: &i, AgentID: "ada", Decision: client.CallAllowed}}); err != nil {
+			if err := w.Add(noon, &activity.Row{Call: wire.Call{Entry: &i, AgentID: "ada", Decision: wire.CallAllowed}}); err != nil {
 				return err
 			}
 		}
@@ -260,7 +260,7 @@ func TestCallsOfOneMoment(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if agents, err := x.Agents(t.Context(), client.ActivityQuery{}); err != nil || len(agents) != 1 || agents[0].Calls != calls {
+	if agents, err := x.Agents(t.Context(), wire.ActivityQuery{}); err != nil || len(agents) != 1 || agents[0].Calls != calls {
 		t.Errorf("the index has %+v (%v), want %d calls", agents, err, calls)
 	}
 }
@@ -286,7 +286,7 @@ func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 	}
 
 	var err error
-	for _, q := range []client.ActivityQuery{{Text: "shop77"}, {}, {Decision: client.CallDenied}} {
+	for _, q := range []wire.ActivityQuery{{Text: "shop77"}, {}, {Decision: wire.CallDenied}} {
 		if _, err = other.List(t.Context(), q); err != nil {
 			break
 		}
@@ -297,13 +297,13 @@ func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
 	}
 
 	for _, x := range []*activity.Index{other, x} {
-		if a, err := x.List(t.Context(), client.ActivityQuery{}); err != nil || len(a.Calls) != 0 {
+		if a, err := x.List(t.Context(), wire.ActivityQuery{}); err != nil || len(a.Calls) != 0 {
 			t.Errorf("the new index: %v, %v; want no calls", a, err)
 		}
 	}
 
 	fill(t, x, 0, 10)
-	if a, err := other.List(t.Context(), client.ActivityQuery{}); err != nil || len(a.Calls) != 10 {
+	if a, err := other.List(t.Context(), wire.ActivityQuery{}); err != nil || len(a.Calls) != 10 {
 		t.Errorf("the new index, filled by the other process: %v, want 10 calls", err)
 	}
 	if n, err := x.CountUnsent(t.Context()); err != nil || n != 10 {
@@ -340,15 +340,15 @@ func BenchmarkMillionCalls(b *testing.B) {
 	}
 
 	b.Logf("adding a call takes %v", time.Since(began)/calls)
-	for name, q := range map[string]client.ActivityQuery{
+	for name, q := range map[string]wire.ActivityQuery{
 		"all":                    {},
-		"denied":                 {Decision: client.CallDenied},
+		"denied":                 {Decision: wire.CallDenied},
 		"production of an agent": {Effect: "production", Agent: "ada.agent-4"},
 		"rare word":              {Text: "shop777"},
-		"common words":           {Text: "test run", Decision: client.CallAllowed},
+		"common words":           {Text: "test run", Decision: wire.CallAllowed},
 		"session":                {Session: "s500"},
-		"nothing":                {Effect: "secret", Decision: client.CallDenied},
-		"old":                    {Until: noon.Add(time.Hour), Decision: client.CallDenied},
+		"nothing":                {Effect: "secret", Decision: wire.CallDenied},
+		"old":                    {Until: noon.Add(time.Hour), Decision: wire.CallDenied},
 	} {
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {
@@ -386,7 +386,7 @@ func TestACommandDoesNotGrowInTheIndex(t *testing.T) {
 	command := strings.Repeat("<&>", 1<<18)
 
 	err := x.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Add(noon, &activity.Row{Call: client.Call{Command: command}})
+		return w.Add(noon, &activity.Row{Call: wire.Call{Command: command}})
 	})
 	if err != nil {
 		t.Fatal(err)

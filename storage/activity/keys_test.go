@@ -4,9 +4,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/fate"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

@@ -11,13 +11,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -38,7 +39,7 @@ func TestCallsOfALedger(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	do := func(command string, effects []effect.Effect, result error) *client.Receipt {
+	do := func(command string, effects []effect.Effect, result error) *wire.Receipt {
 		t.Helper()
 		receipt, err := r.Do(t.Context(), client.Action{
 			Tool: "use_bash", Description: "A call of a test.", Effects: effects,
@@ -93,7 +94,7 @@ func TestCallsOfALedger(t *testing.T) {
 
 	want[0] = "approved uncommitted-work"
 	expect(t, c, want)
-	a, err := c.Calls("").List(t.Context(), client.ActivityQuery{Person: "ada@laptop"})
+	a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{Person: "ada@laptop"})
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].Approver != client.Operator(n.Operator).AgentID || a.Calls[0].Tool != "use_bash" || a.Calls[0].Host != "laptop" {
 		t.Errorf("calls of ada@laptop: %+v, %v; want the one that the operator approved", a, err)
 	}
@@ -105,7 +106,7 @@ func TestCallsOfALedger(t *testing.T) {
 	if err != nil || one.Digest != a.Calls[0].Digest {
 		t.Errorf("call %s: %+v, %v", a.Calls[0].ID, one, err)
 	}
-	if _, err := c.Calls("").Get(t.Context(), "0"); !errors.Is(err, client.ErrNotFound) {
+	if _, err := c.Calls("").Get(t.Context(), "0"); !errors.Is(err, wire.ErrNotFound) {
 		t.Errorf("the call of the first entry: %v, want ErrNotFound", err)
 	}
 
@@ -124,13 +125,13 @@ func TestCallsOfALedger(t *testing.T) {
 
 	// If the index is deleted, it is rebuilt from the ledger.
 	for _, suffix := range []string{"", "-wal", "-shm"} {
-		if err := os.Remove(filepath.Join(n.Home(), home.FileActivity+suffix)); err != nil {
+		if err := os.Remove(filepath.Join(n.Home(), datadir.FileActivity+suffix)); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	expect(t, c, want)
-	if _, err := os.Stat(filepath.Join(n.Home(), home.FileActivity)); err != nil {
+	if _, err := os.Stat(filepath.Join(n.Home(), datadir.FileActivity)); err != nil {
 		t.Error(err)
 	}
 }
@@ -165,7 +166,7 @@ func TestResultsOfAChain(t *testing.T) {
 		}
 	}
 
-	a, err := c.Calls("").List(t.Context(), client.ActivityQuery{After: 1, Limit: len(want)})
+	a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{After: 1, Limit: len(want)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -226,7 +227,7 @@ func TestNobodyPassesForAnother(t *testing.T) {
 	})
 
 	expect(t, c, []string{"denied home-or-system"})
-	if a, err := c.Calls("").List(t.Context(), client.ActivityQuery{}); err != nil || a.Calls[0].Person != "eve" {
+	if a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{}); err != nil || a.Calls[0].Person != "eve" {
 		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
 	}
 }
@@ -245,7 +246,7 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 	if _, err := c.OpenSession(t.Context(), "s1", signer); err != nil {
 		t.Fatal(err)
 	}
-	x, err := activity.Open(t.Context(), filepath.Join(n.Home(), home.FileActivity))
+	x, err := activity.Open(t.Context(), filepath.Join(n.Home(), datadir.FileActivity))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -258,7 +259,7 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 			row := &activity.Row{
 				Record: id,
 				Line:   activity.LineKey(at, id),
-				Call:   client.Call{AgentID: agentID, Decision: client.CallDenied, Rule: id},
+				Call:   wire.Call{AgentID: agentID, Decision: wire.CallDenied, Rule: id},
 			}
 			return errors.Join(w.Add(ran, row), w.JoinProof(id))
 		}); err != nil {
@@ -314,22 +315,22 @@ func TestRefusedProofDoesNotStopACallThatRan(t *testing.T) {
 	proof := func(entry int64, decision string) *activity.Row {
 		return &activity.Row{
 			Line: line,
-			Call: client.Call{Entry: &entry, Digest: digest(int(entry)), AgentID: "ada.codex", Decision: decision},
+			Call: wire.Call{Entry: &entry, Digest: digest(int(entry)), AgentID: "ada.codex", Decision: decision},
 		}
 	}
 	if err := x.Write(t.Context(), func(w *activity.Writer) error {
 		ran := &activity.Row{
 			Record: "id",
 			Line:   line,
-			Call:   client.Call{AgentID: "ada.codex", Decision: client.CallAllowed},
+			Call:   wire.Call{AgentID: "ada.codex", Decision: wire.CallAllowed},
 		}
-		return errors.Join(w.Add(noon, ran), w.Add(noon, proof(1, client.CallDenied)), w.JoinProof("id"),
-			w.Add(noon, proof(2, client.CallAllowed)), w.Join(w.FindRecord("id"), 2, digest(2), ""))
+		return errors.Join(w.Add(noon, ran), w.Add(noon, proof(1, wire.CallDenied)), w.JoinProof("id"),
+			w.Add(noon, proof(2, wire.CallAllowed)), w.Join(w.FindRecord("id"), 2, digest(2), ""))
 	}); err != nil {
 		t.Fatal(err)
 	}
 
-	if call, err := x.Get(t.Context(), "id"); err != nil || call.Decision != client.CallAllowed {
+	if call, err := x.Get(t.Context(), "id"); err != nil || call.Decision != wire.CallAllowed {
 		t.Errorf("the call that ran is %+v (%v), want that it was allowed", call, err)
 	}
 }
@@ -364,7 +365,7 @@ func expect(t *testing.T, c *client.Client, want []string) {
 
 	for range 1000 {
 		<-tick.C
-		a, err := c.Calls("").List(t.Context(), client.ActivityQuery{})
+		a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -5,9 +5,9 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 const offeredBytesMax = 16 << 20 // of the envelopes that wait for the index

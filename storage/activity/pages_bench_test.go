@@ -12,13 +12,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/market"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -72,7 +73,7 @@ func BenchmarkPages(b *testing.B) {
 
 	began, size := time.Now(), int64(0)
 	for size == 0 {
-		page, err := c.Entries(b.Context(), client.EntryQuery{Limit: 1}, "")
+		page, err := c.Entries(b.Context(), wire.EntryQuery{Limit: 1}, "")
 		if err != nil {
 			b.Fatal(err)
 		}
@@ -160,7 +161,7 @@ func submitAll(b *testing.B, c *client.Client, refusals int, proofs ...*pci.Enve
 // indexBytes says how much disk the index needs for each entry.
 func indexBytes(b *testing.B, n *nodetest.Node, entries int64) string {
 	b.Helper()
-	db, err := sql.Open("sqlite", "file:"+filepath.Join(n.Home(), home.FileActivity)+"?mode=ro")
+	db, err := sql.Open("sqlite", "file:"+filepath.Join(n.Home(), datadir.FileActivity)+"?mode=ro")
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestOnlyPlausibleTimesCount(t *testing.T) {
@@ -47,7 +47,7 @@ func TestLateCalls(t *testing.T) {
 		{"past", "0001-01-01T00:00:00Z"},
 		{"future", "9999-01-01T00:00:00Z"},
 	} {
-		r := &Row{Record: c[0], Call: client.Call{AgentID: "ada", Decision: client.CallAllowed}}
+		r := &Row{Record: c[0], Call: wire.Call{AgentID: "ada", Decision: wire.CallAllowed}}
 		at := r.setTimes(&fsm.Entry{TimeMillis: monday.Add(time.Duration(i) * time.Second).UnixMilli()}, c[1])
 		if err := x.Write(t.Context(), func(w *Writer) error { return w.Add(at, r) }); err != nil {
 			t.Fatal(err)
@@ -55,7 +55,7 @@ func TestLateCalls(t *testing.T) {
 		numbers[c[0]] = r.Number
 	}
 
-	for want, q := range map[string]client.ActivityQuery{
+	for want, q := range map[string]wire.ActivityQuery{
 		"future past now fri2 fri1": {},
 		"fri2 fri1":                 {Since: friday, Until: friday.Add(time.Hour)},
 		"future past now":           {Since: monday},
@@ -83,7 +83,7 @@ func TestLateCalls(t *testing.T) {
 	if counts, err := x.Counts(t.Context(), friday, friday.Add(time.Hour), time.Hour); err != nil || len(counts) != 1 || counts[0].Calls != 2 {
 		t.Errorf("the counts of Friday are %+v (%v), want two calls", counts, err)
 	}
-	if agents, err := x.Agents(t.Context(), client.ActivityQuery{Until: monday}); err != nil || len(agents) != 1 || agents[0].Last != timeText(friday.Add(time.Minute)) {
+	if agents, err := x.Agents(t.Context(), wire.ActivityQuery{Until: monday}); err != nil || len(agents) != 1 || agents[0].Last != timeText(friday.Add(time.Minute)) {
 		t.Errorf("the agents before Monday are %+v (%v), want one with its last call of Friday", agents, err)
 	}
 }

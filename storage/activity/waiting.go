@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/memory"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -39,7 +39,7 @@ func (r *Row) addWait(entry *fsm.Entry, claimed string) {
 	if entry.Envelope.Payload.Action == action.MemoryStore {
 		stored := memory.ReadStore(pci.ReadObject(data))
 		r.Request = stored.Call()
-	} else if request, asks := detached.ParseDigest(data.At("request")); asks {
+	} else if request, asks := attachment.ParseDigest(data.At("request")); asks {
 		r.Request = hex.EncodeToString(request.SHA256[:])
 	}
 

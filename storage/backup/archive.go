@@ -13,15 +13,15 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Limits of the texts that are compared at a time.
@@ -30,8 +30,8 @@ const (
 	comparedBytesMax   = 8 << 20
 )
 
-// Texts reads a voter's texts, as [textstore.Store.From] does.
-type Texts func(first, last, bytesMax int64) (records []textstore.Record, next int64, err error)
+// Texts reads a voter's texts, as [attachmentstore.Store.From] does.
+type Texts func(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 
 // Covers returns how far a node may prune, because the backup has all that it takes to prove the entries from an index
 // on: the entries, their hashes, documents and texts, and a certificate of the node's ledger. It reads each of them.
@@ -80,7 +80,7 @@ func (d Dir) Covers(ctx context.Context, state fsm.ViewOpener, texts Texts, from
 // Mounted returns the unverified checkpoint of an archive. If there is none, the error says what to do.
 func (d Dir) Mounted(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	certified, err := d.newest(ctx)
-	if errors.Is(err, client.ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		err = errors.New("the archive has no finished backup")
 	}
 	if err != nil {
@@ -162,7 +162,7 @@ func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) e
 
 // coversTexts checks that the backup has an intact copy of each text that the node has.
 func (d Dir) coversTexts(ctx context.Context, texts Texts, from, to int64) (int64, error) {
-	files, err := textstore.NewReader(d.Texts(), nil)
+	files, err := attachmentstore.NewReader(d.Texts(), nil)
 	if err != nil {
 		return from, err
 	}
@@ -203,12 +203,12 @@ type archive struct{ dir Dir }
 
 func (a archive) Tile(t tlog.Tile) ([]byte, error) { return a.dir.tile(t) }
 
-// PrunedTexts returns the texts of entries that a node has pruned, as [textstore.Store.From] does, but at most those of
+// PrunedTexts returns the texts of entries that a node has pruned, as [attachmentstore.Store.From] does, but at most those of
 // one tile. It leaves out erased texts, and those that their entry has not signed. If the node has no archive or
 // cannot read it, the error is a [*ledger.PrunedError].
 func (d Dir) PrunedTexts(
 	view ledger.View, erasures []fsm.Erasure, first, last, bytesMax int64,
-) (signed []textstore.Record, next int64, _ error) {
+) (signed []attachmentstore.Record, next int64, _ error) {
 	// The entries come first, so that an archive that is not mounted does not look like one without texts.
 	end := min(last+1, ledger.TileStart(first)+torchwood.TileWidth)
 	entries, err := view.Entries(first, end, math.MaxInt)
@@ -216,7 +216,7 @@ func (d Dir) PrunedTexts(
 		return nil, 0, err
 	}
 
-	files, err := textstore.NewReader(d.Texts(), erasures)
+	files, err := attachmentstore.NewReader(d.Texts(), erasures)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -238,8 +238,8 @@ func (d Dir) PrunedTexts(
 }
 
 // signs reports whether the proof of an entry has the digest of a text.
-func signs(entry *fsm.Entry, text *detached.Text) bool {
+func signs(entry *fsm.Entry, text *attachment.Text) bool {
 	sum := text.Sum()
-	isOfText := func(d detached.Digest) bool { return d.SHA256 == sum }
-	return entry.Envelope != nil && slices.ContainsFunc(detached.In(entry.Envelope.Payload.Data), isOfText)
+	isOfText := func(d attachment.Digest) bool { return d.SHA256 == sum }
+	return entry.Envelope != nil && slices.ContainsFunc(attachment.In(entry.Envelope.Payload.Data), isOfText)
 }

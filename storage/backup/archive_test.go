@@ -15,15 +15,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
@@ -38,8 +38,8 @@ const (
 // agedRig is a region that has run for some days, and may prune its first tile.
 type agedRig struct {
 	*rig
-	old    *client.Receipt // of the only step of the session "old", on the first day
-	memory *client.Receipt // with the same text, from the same day
+	old    *wire.Receipt // of the only step of the session "old", on the first day
+	memory *wire.Receipt // with the same text, from the same day
 	author *fsmtest.Sender
 	before []byte // its bundle from that day
 }
@@ -52,7 +52,7 @@ func newAgedRig(t *testing.T, dir backup.Dir, archive string) *agedRig {
 	r := &agedRig{rig: newRigWith(t, nodetest.Options{DaysAgo: agedDays, Configure: configure}, fsmtest.ShortHistory)}
 	r.dir = dir
 
-	text := detached.Text{Text: oldText}
+	text := attachment.Text{Text: oldText}
 	digest, err := text.Digest()
 	r.must(err)
 	agent := r.node.Agent()
@@ -80,7 +80,7 @@ func (r *rig) must(err error) {
 	}
 }
 
-func (r *rig) accept(envelope *pci.Envelope, texts ...detached.Text) *client.Receipt {
+func (r *rig) accept(envelope *pci.Envelope, texts ...attachment.Text) *wire.Receipt {
 	r.t.Helper()
 	proof := client.Proof{Envelope: envelope, Texts: texts}
 	receipt, err := r.Submit(r.t.Context(), proof.Submission())
@@ -108,7 +108,7 @@ func (r *rig) get(path string, header http.Header) (int, string) {
 	r.must(err)
 	defer res.Body.Close()
 
-	if res.Header.Get("Content-Type") == client.MediaEvents {
+	if res.Header.Get("Content-Type") == wire.MediaEvents {
 		return res.StatusCode, ""
 	}
 	body, err := io.ReadAll(res.Body)
@@ -129,7 +129,7 @@ func (r *agedRig) oldIndex() string { return fmt.Sprint(*r.old.Index) }
 func (r *agedRig) bundles() map[string][]byte {
 	r.t.Helper()
 	ctx := r.t.Context()
-	trust, err := bundle.NewTrust(r.node.Document.Canonical(), "")
+	trust, err := verify.NewTrust(r.node.Document.Canonical(), "")
 	r.must(err)
 
 	all := map[string][]byte{}
@@ -274,8 +274,8 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 	_, continued := backup.Run(t.Context(), r.config())
 	_, begun := backup.Run(t.Context(), backup.Config{Source: r, Dir: backup.Dir(t.TempDir())})
 	for name, err := range map[string]error{"an audit": audited, "an old backup": continued, "a new backup": begun} {
-		mistaken := errors.Is(err, audit.ErrNotValid) || errors.Is(err, client.ErrNotFound)
-		if !errors.Is(err, client.ErrPruned) || mistaken || !backup.Lasting(err) {
+		mistaken := errors.Is(err, audit.ErrNotValid) || errors.Is(err, wire.ErrNotFound)
+		if !errors.Is(err, wire.ErrPruned) || mistaken || !backup.Lasting(err) {
 			t.Errorf("%s ends with %v, want only ErrPruned, for good", name, err)
 		}
 	}

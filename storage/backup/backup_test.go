@@ -17,14 +17,15 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -115,7 +116,7 @@ func (r *rig) Checkpoint(ctx context.Context) ([]byte, error) {
 	return note, err
 }
 
-func (r *rig) EntryTexts(ctx context.Context, from int64, token string) (*client.EntryTexts, error) {
+func (r *rig) EntryTexts(ctx context.Context, from int64, token string) (*wire.EntryTexts, error) {
 	page, err := r.Client.EntryTexts(ctx, from, token)
 	if err != nil {
 		return nil, err
@@ -124,7 +125,7 @@ func (r *rig) EntryTexts(ctx context.Context, from int64, token string) (*client
 		page.Texts[i].Text = cmp.Or(r.text, page.Texts[i].Text)
 	}
 
-	if i := slices.IndexFunc(page.Texts, func(t client.EntryText) bool { return t.Index > page.Texts[0].Index }); i > 0 {
+	if i := slices.IndexFunc(page.Texts, func(t wire.EntryText) bool { return t.Index > page.Texts[0].Index }); i > 0 {
 		page.Texts, page.Next = page.Texts[:i], &page.Texts[i].Index // as if each entry's texts filled a page
 	}
 	if r.stuck {
@@ -488,7 +489,7 @@ func TestTextsInABackup(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
-	say := func(session, text string) *client.Receipt {
+	say := func(session, text string) *wire.Receipt {
 		t.Helper()
 		data, err := pci.FromGo(map[string]any{"region": "a", "session": session, "reason": text})
 		if err != nil {
@@ -545,7 +546,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 	r := newRig(t)
 	say := func(action, member, words string, data map[string]any) string {
 		t.Helper()
-		text := detached.Text{Text: words}
+		text := attachment.Text{Text: words}
 		digest, err := text.Digest()
 		data["region"], data[member] = "a", digest.Fields()
 		value, verr := pci.FromGo(data)
@@ -554,7 +555,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		proof.Texts = []detached.Text{text}
+		proof.Texts = []attachment.Text{text}
 		receipt, err := r.Submit(t.Context(), proof.Submission())
 		if err != nil || !receipt.Accepted() {
 			t.Fatalf("submit %s: %+v, %v; want it accepted", action, receipt, err)
@@ -589,7 +590,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 	copies(1, 1, 0)
 }
 
-func (r *rig) do(action string, data pci.Value, signer client.Sender) *client.Receipt {
+func (r *rig) do(action string, data pci.Value, signer client.Sender) *wire.Receipt {
 	r.t.Helper()
 	proof, err := r.Complete(r.t.Context(), &client.Payload{Action: action, Data: data, StateHash: new(string)}, signer)
 	if err != nil {
@@ -609,7 +610,7 @@ func TestBundleFromABackup(t *testing.T) {
 	r := newRig(t)
 	r.submit(600)
 	r.run()
-	trust, err := bundle.NewTrust(r.node.Document.Canonical(), "")
+	trust, err := verify.NewTrust(r.node.Document.Canonical(), "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -627,7 +628,7 @@ func TestBundleFromABackup(t *testing.T) {
 		}
 	}
 
-	if _, err := r.dir.Bundle(t.Context(), strings.Repeat("0", 64)); !errors.Is(err, client.ErrNotFound) {
+	if _, err := r.dir.Bundle(t.Context(), strings.Repeat("0", 64)); !errors.Is(err, wire.ErrNotFound) {
 		t.Errorf("an unknown proof: %v", err)
 	}
 }

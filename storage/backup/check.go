@@ -12,12 +12,12 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Contents is the result of [Dir.Check]. The counts leave out texts that the region has erased.
@@ -78,7 +78,7 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 
 		erased.add(e)
 		if e.Envelope != nil {
-			for _, digest := range detached.In(e.Envelope.Payload.Data) {
+			for _, digest := range attachment.In(e.Envelope.Payload.Data) {
 				signed[textKey{index, digest.SHA256}] = true
 			}
 		}
@@ -112,12 +112,12 @@ func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool,
 		contents.Faults = append(contents.Faults, fmt.Sprintf("missing texts cannot be counted: %v", err))
 	}
 
-	names, err := textstore.Files(d.Texts())
+	names, err := attachmentstore.Files(d.Texts())
 	if err != nil {
 		return fmt.Errorf("check the texts: %w", err)
 	}
 
-	inspect := textstore.Inspect(erasures)
+	inspect := attachmentstore.Inspect(erasures)
 
 	// A repaired text is in two files, and one intact copy is enough.
 	intact := map[textKey]bool{}
@@ -176,7 +176,7 @@ func (d Dir) checkCertificates(ctx context.Context, size int64) error {
 		if after != last || len(page.Certificates) == 0 {
 			break
 		}
-		if slices.Contains(page.Certificates, client.Certificate{Size: size, Note: string(newest)}) {
+		if slices.Contains(page.Certificates, wire.Certificate{Size: size, Note: string(newest)}) {
 			return nil
 		}
 		last = page.Certificates[len(page.Certificates)-1].Size
@@ -246,6 +246,6 @@ func (s *salvaged) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte,
 	return tlog.ReadTileData(t, s)
 }
 
-func (*salvaged) Certificates(context.Context, int64, int) (*client.Certificates, error) {
-	return &client.Certificates{}, nil
+func (*salvaged) Certificates(context.Context, int64, int) (*wire.Certificates, error) {
+	return &wire.Certificates{}, nil
 }

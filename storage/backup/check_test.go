@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -123,8 +124,8 @@ func (r *rig) salvaged() (entries int64, err error) {
 // leaderless is a node that cannot make linearizable reads.
 type leaderless struct{ backup.Source }
 
-func (leaderless) Federation(context.Context) (*client.Federation, error) {
-	return nil, &client.Problem{Status: 503}
+func (leaderless) Federation(context.Context) (*wire.Federation, error) {
+	return nil, &wire.Problem{Status: 503}
 }
 
 func TestBackupWithoutALeader(t *testing.T) {
@@ -147,15 +148,15 @@ func TestLastingFailures(t *testing.T) {
 	check.E2E(t)
 
 	for err, want := range map[error]bool{
-		&client.Problem{Status: 401}: true,
-		&client.Problem{Status: 403}: true,
-		backup.ErrNotBackup:          true,
-		backup.ErrOlder:              true,
-		os.ErrPermission:             true,
-		&client.Problem{Status: 503}: false,
-		backup.ErrBusy:               false,
-		backup.ErrIncomplete:         false,
-		errCut:                       false,
+		&wire.Problem{Status: 401}: true,
+		&wire.Problem{Status: 403}: true,
+		backup.ErrNotBackup:        true,
+		backup.ErrOlder:            true,
+		os.ErrPermission:           true,
+		&wire.Problem{Status: 503}: false,
+		backup.ErrBusy:             false,
+		backup.ErrIncomplete:       false,
+		errCut:                     false,
 	} {
 		if got := backup.Lasting(fmt.Errorf("a run: %w", err)); got != want {
 			t.Errorf("%v lasts: %v, want %v", err, got, want)

@@ -13,13 +13,13 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -118,7 +118,7 @@ func TestACanceledComparisonCoversNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 
-	canceling := func(first, _, _ int64) ([]textstore.Record, int64, error) {
+	canceling := func(first, _, _ int64) ([]attachmentstore.Record, int64, error) {
 		cancel()
 		return nil, first + 1, nil
 	}
@@ -137,7 +137,7 @@ func TestLessThanATileNeedsNoArchive(t *testing.T) {
 }
 
 func TestAnEntryWithoutAProofSignsNoAttachment(t *testing.T) {
-	if signs(&fsm.Entry{Kind: fsm.EntryGenesis}, &detached.Text{Text: "planted"}) {
+	if signs(&fsm.Entry{Kind: fsm.EntryGenesis}, &attachment.Text{Text: "planted"}) {
 		t.Error("the genesis entry signs a planted attachment, want it left out")
 	}
 }

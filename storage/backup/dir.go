@@ -17,13 +17,13 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Names in the directory of a backup.
@@ -48,7 +48,7 @@ func (d Dir) path(names ...string) string {
 	return filepath.Join(append([]string{string(d)}, names...)...)
 }
 
-// Checkpoint returns the newest certificate. The error matches [client.ErrNotFound] if the directory has no finished
+// Checkpoint returns the newest certificate. The error matches [wire.ErrNotFound] if the directory has no finished
 // backup.
 func (d Dir) Checkpoint(context.Context) ([]byte, error) {
 	return d.read(checkpointName)
@@ -57,7 +57,7 @@ func (d Dir) Checkpoint(context.Context) ([]byte, error) {
 func (d Dir) read(names ...string) ([]byte, error) {
 	text, err := os.ReadFile(d.path(names...))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: the backup has no file %s", client.ErrNotFound, d.path(names...))
+		return nil, fmt.Errorf("%w: the backup has no file %s", wire.ErrNotFound, d.path(names...))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the backup: %w", err)
@@ -66,12 +66,12 @@ func (d Dir) read(names ...string) ([]byte, error) {
 }
 
 // newest returns the checkpoint in the newest certificate. It checks no signature. The error matches
-// [client.ErrNotFound] if there is none.
+// [wire.ErrNotFound] if there is none.
 func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	note, err := d.Checkpoint(ctx)
-	if errors.Is(err, client.ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		return nil, fmt.Errorf("%w: %s has no finished backup: its file %s is missing",
-			client.ErrNotFound, string(d), checkpointName)
+			wire.ErrNotFound, string(d), checkpointName)
 	}
 	if err != nil {
 		return nil, err
@@ -117,12 +117,12 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 }
 
 // Federation names the federation and the region. The other fields are empty.
-func (d Dir) Federation(ctx context.Context) (*client.Federation, error) {
+func (d Dir) Federation(ctx context.Context) (*wire.Federation, error) {
 	c, err := d.newest(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return &client.Federation{Federation: c.Federation(), Region: c.Region()}, nil
+	return &wire.Federation{Federation: c.Federation(), Region: c.Region()}, nil
 }
 
 // Document returns the federation document that was in force at the end of the backup.
@@ -147,7 +147,7 @@ func (d Dir) Document(ctx context.Context) (*federation.Document, error) {
 func (d Dir) DocumentText(_ context.Context, digest string) ([]byte, error) {
 	name := filepath.Base(digest) + jsonExtension
 	text, err := d.read(documentsName, name)
-	if errors.Is(err, client.ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		if named, err := d.read(namedName, name); err == nil {
 			return named, nil
 		}
@@ -208,13 +208,13 @@ func (d Dir) removeNarrower(size int64) error {
 
 // Certificates lists certificates that cover more than the given number of entries: one for each run that found new
 // entries.
-func (d Dir) Certificates(_ context.Context, after int64, limit int) (*client.Certificates, error) {
+func (d Dir) Certificates(_ context.Context, after int64, limit int) (*wire.Certificates, error) {
 	pages, err := d.certificatePages()
 	if err != nil {
 		return nil, err
 	}
 
-	found := &client.Certificates{}
+	found := &wire.Certificates{}
 	for i, from := range pages {
 		if i+1 < len(pages) && pages[i+1] <= after {
 			continue
@@ -260,7 +260,7 @@ func (d Dir) certificatePages() (pages []int64, err error) {
 
 func certificateFile(after int64) string { return strconv.FormatInt(after, 10) + jsonExtension }
 
-func (d Dir) certificatePage(after int64) (page *client.Certificates, err error) {
+func (d Dir) certificatePage(after int64) (page *wire.Certificates, err error) {
 	text, err := d.read(certificatesName, certificateFile(after))
 	if err != nil {
 		return nil, err
@@ -271,8 +271,8 @@ func (d Dir) certificatePage(after int64) (page *client.Certificates, err error)
 	return page, nil
 }
 
-func parseCertificates(data []byte) (*client.Certificates, error) {
-	page := &client.Certificates{}
+func parseCertificates(data []byte) (*wire.Certificates, error) {
+	page := &wire.Certificates{}
 	if err := json.Unmarshal(data, page); err != nil {
 		return nil, err
 	}
@@ -289,13 +289,13 @@ func parseCertificates(data []byte) (*client.Certificates, error) {
 }
 
 // addCertificate appends a certificate to the last page, or begins another.
-func (d Dir) addCertificate(c client.Certificate) error {
+func (d Dir) addCertificate(c wire.Certificate) error {
 	pages, err := d.certificatePages()
 	if err != nil {
 		return err
 	}
 
-	page := &client.Certificates{}
+	page := &wire.Certificates{}
 	after := int64(0)
 	if len(pages) > 0 {
 		after = pages[len(pages)-1]
@@ -305,10 +305,10 @@ func (d Dir) addCertificate(c client.Certificate) error {
 	}
 
 	// A run that was killed may have left this one, or one of a ledger that the region gave up.
-	page.Certificates = slices.DeleteFunc(page.Certificates, func(was client.Certificate) bool {
+	page.Certificates = slices.DeleteFunc(page.Certificates, func(was wire.Certificate) bool {
 		return was.Size >= c.Size
 	})
-	if n := len(page.Certificates); n == client.CertificatesMax {
+	if n := len(page.Certificates); n == wire.CertificatesMax {
 		after = page.Certificates[n-1].Size
 		page.Certificates = nil
 	}
@@ -323,7 +323,7 @@ func (d Dir) addCertificate(c client.Certificate) error {
 
 // Bundle returns the bundle of a proof under the newest certificate. id is the index of its entry, the digest of its
 // envelope or its envelope_id. For the last two, it reads the entries from the newest on. The error matches
-// [client.ErrNotFound] if no entry has the proof.
+// [wire.ErrNotFound] if no entry has the proof.
 func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 	index, err := strconv.ParseInt(id, 10, 64)
 	if err != nil || len(id) == 2*sha256.Size {
@@ -337,7 +337,7 @@ func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 		return nil, err
 	}
 	if index < 0 || index >= c.Size {
-		return nil, fmt.Errorf("%w: %s has the entries from 0 to %d", client.ErrNotFound, d, c.Size-1)
+		return nil, fmt.Errorf("%w: %s has the entries from 0 to %d", wire.ErrNotFound, d, c.Size-1)
 	}
 
 	tiles := audit.NewTiles(ctx, d, "", tlog.Tree{N: c.Size, Hash: c.Root})
@@ -372,7 +372,7 @@ func (d Dir) searchBundle(ctx context.Context, what string, match func(*fsm.Entr
 		}
 	}
 
-	return nil, fmt.Errorf("%w: none of the %d entries in %s has %s", client.ErrNotFound, c.Size, d, what)
+	return nil, fmt.Errorf("%w: none of the %d entries in %s has %s", wire.ErrNotFound, c.Size, d, what)
 }
 
 func (d Dir) bundle(ctx context.Context, tiles *audit.Tiles, entry certificate.Included) ([]byte, error) {

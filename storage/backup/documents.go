@@ -7,12 +7,12 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // verify verifies the node's certificate, starting from both the caller's document and the backup's document. It
@@ -32,7 +32,7 @@ func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verif
 
 		light := certificate.NewClient(anchor)
 		err := light.Follow(ctx, r.Source, claimed.Document)
-		if errors.Is(err, certificate.ErrAdoption) || errors.Is(err, client.ErrNotFound) {
+		if errors.Is(err, certificate.ErrAdoption) || errors.Is(err, wire.ErrNotFound) {
 			return verified, fmt.Errorf("%w: the node does not show how its document follows version %d: %w",
 				audit.ErrNotValid, anchor.Version, err)
 		}

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // erasures collects what the entries of a ledger have erased. An entry that forgets memories names only their ids, so

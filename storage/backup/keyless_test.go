@@ -11,12 +11,12 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/checkpoint"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 )
 
@@ -31,7 +31,7 @@ func (k keyless) Checkpoint(context.Context) ([]byte, error) { return k.note, ni
 
 func (k keyless) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) { return k.log.Tile(t) }
 
-func (k keyless) Status(ctx context.Context) (*client.Status, error) {
+func (k keyless) Status(ctx context.Context) (*wire.Status, error) {
 	status, err := k.Source.Status(ctx)
 	if err == nil {
 		status.Role = "member"

@@ -17,13 +17,13 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -52,14 +52,14 @@ var errOtherRegion = errors.New("choose another directory")
 
 // Lasting reports whether later runs will fail like this one until somebody acts.
 func Lasting(err error) bool {
-	p, ok := errors.AsType[*client.Problem](err)
+	p, ok := errors.AsType[*wire.Problem](err)
 	if ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden) {
 		return true
 	}
 
 	lasting := []error{
 		audit.ErrNotValid, ErrOlder, ErrNotBackup, ErrDamaged, errOtherRegion, fs.ErrPermission, syscall.EROFS,
-		client.ErrPruned,
+		wire.ErrPruned,
 	}
 	return slices.ContainsFunc(lasting, func(e error) bool { return errors.Is(err, e) })
 }
@@ -68,9 +68,9 @@ func Lasting(err error) bool {
 type Source interface {
 	audit.Source
 	certificate.Source
-	Status(ctx context.Context) (*client.Status, error)
-	EntryTexts(ctx context.Context, from int64, token string) (*client.EntryTexts, error)
-	Snapshots(ctx context.Context, token string) (*client.Snapshots, error)
+	Status(ctx context.Context) (*wire.Status, error)
+	EntryTexts(ctx context.Context, from int64, token string) (*wire.EntryTexts, error)
+	Snapshots(ctx context.Context, token string) (*wire.Snapshots, error)
 	SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error)
 }
 
@@ -158,7 +158,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if err == nil {
 		err = r.update(ctx, verified)
 	}
-	if errors.Is(err, client.ErrPruned) {
+	if errors.Is(err, wire.ErrPruned) {
 		err = fmt.Errorf("a backup has all entries from the first, but the node has pruned some that %s lacks: "+
 			"choose a voter with an archive, or continue a copy of the archive (%w)", cfg.Dir, err)
 	}
@@ -202,7 +202,7 @@ func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) 
 	r.report.Federation = fed.Federation
 	r.report.Region = fed.Region
 	r.was, err = r.Dir.newest(ctx)
-	if err != nil && !errors.Is(err, client.ErrNotFound) {
+	if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		return none, err
 	}
 	if r.was != nil && (r.was.Federation() != fed.Federation || r.was.Region() != fed.Region) {
@@ -229,7 +229,7 @@ func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) 
 
 // federation makes a linearizable read, so the node then has every acknowledged entry. Without a leader, the run takes
 // what the node has.
-func (r *run) federation(ctx context.Context) (*client.Federation, error) {
+func (r *run) federation(ctx context.Context) (*wire.Federation, error) {
 	if r.Stale == nil {
 		return r.Source.Federation(ctx)
 	}
@@ -259,7 +259,7 @@ func (r *run) awaitCertificate(ctx context.Context) (claimed *checkpoint.Checkpo
 	}
 
 	r.first = status.Ledger.First
-	r.report.Textless = status.Role != client.RoleVoter
+	r.report.Textless = status.Role != wire.RoleVoter
 	for until := time.Now().Add(certificateWait); ; {
 		r.served, err = r.Source.Checkpoint(ctx)
 		if err == nil {
@@ -269,7 +269,7 @@ func (r *run) awaitCertificate(ctx context.Context) (claimed *checkpoint.Checkpo
 			r.report.Missing = max(0, status.Ledger.Size-claimed.Size)
 		}
 
-		none := errors.Is(err, client.ErrNotFound)
+		none := errors.Is(err, wire.ErrNotFound)
 		switch {
 		case err != nil && !none:
 			return nil, err
@@ -403,7 +403,7 @@ func (r *run) finish() error {
 		return nil
 	}
 
-	if err := r.Dir.addCertificate(client.Certificate{Size: r.now.Size, Note: string(r.served)}); err != nil {
+	if err := r.Dir.addCertificate(wire.Certificate{Size: r.now.Size, Note: string(r.served)}); err != nil {
 		return err
 	}
 	if err := put(r.Dir.path(checkpointName), r.served); err != nil {
@@ -427,7 +427,7 @@ func (r *run) repairCertificates() error {
 // certificatesVerify reports whether each listed certificate is valid under the document that it names.
 func (r *run) certificatesVerify() bool {
 	list, err := r.Dir.Certificates(r.documents.ctx, 0, math.MaxInt)
-	return err == nil && !slices.ContainsFunc(list.Certificates, func(listed client.Certificate) bool {
+	return err == nil && !slices.ContainsFunc(list.Certificates, func(listed wire.Certificate) bool {
 		c, err := fsm.UnverifiedCheckpoint([]byte(listed.Note))
 		if err != nil || c.Size != listed.Size {
 			return true

@@ -19,7 +19,7 @@ import (
 // verifyInNode runs the TypeScript verifier, as it is built for the pages.
 const verifyInNode = `
 import { readFileSync } from "node:fs";
-const { verify } = await import("data:text/javascript;base64," + readFileSync("../../node/page/static/verifier.js", "base64"));
+const { verify } = await import("data:text/javascript;base64," + readFileSync("../../node/ui/static/verifier.js", "base64"));
 verify(readFileSync(process.argv[1]), readFileSync(process.argv[2]));`
 
 // TestArchiveOnS3 needs the two mounts of docs/guides/backup.md, which `make check-archive` makes. The verifiers of

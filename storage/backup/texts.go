@@ -12,12 +12,12 @@ import (
 
 	"filippo.io/torchwood"
 
-	"github.com/bizra/bizra/consensus/textstore"
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -34,10 +34,10 @@ const (
 func (d Dir) Texts() string { return d.path(textsName) }
 
 // EntryTexts implements [audit.TextSource]. It leaves out damaged texts, which [Dir.Check] counts.
-func (d Dir) EntryTexts(_ context.Context, from int64, _ string) (*client.EntryTexts, error) {
+func (d Dir) EntryTexts(_ context.Context, from int64, _ string) (*wire.EntryTexts, error) {
 	const pageBytes = 16 << 20
 
-	reader, err := textstore.NewReader(d.Texts(), nil)
+	reader, err := attachmentstore.NewReader(d.Texts(), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -46,13 +46,13 @@ func (d Dir) EntryTexts(_ context.Context, from int64, _ string) (*client.EntryT
 		return nil, err
 	}
 
-	page := &client.EntryTexts{}
+	page := &wire.EntryTexts{}
 	if next < math.MaxInt64 {
 		page.Next = &next
 	}
 	for _, record := range records {
 		salt := hex.EncodeToString(record.Text.Salt[:])
-		page.Texts = append(page.Texts, client.EntryText{Index: record.Entry, Salt: salt, Text: record.Text.Text})
+		page.Texts = append(page.Texts, wire.EntryText{Index: record.Entry, Salt: salt, Text: record.Text.Text})
 	}
 	return page, nil
 }
@@ -69,7 +69,7 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 		return err
 	}
 
-	texts, err := textstore.Open(r.Dir.Texts())
+	texts, err := attachmentstore.Open(r.Dir.Texts())
 	if err != nil {
 		return err
 	}
@@ -107,9 +107,9 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 }
 
 // readTexts returns a page of the node's texts. It skips pruned ones that an earlier run has copied.
-func (r *run) readTexts(ctx context.Context, from int64) (*client.EntryTexts, error) {
+func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryTexts, error) {
 	copiedAndPruned := r.was != nil && from < r.first && r.first <= r.was.Size
-	skipped := &client.EntryTexts{Next: &r.first}
+	skipped := &wire.EntryTexts{Next: &r.first}
 
 	// Only a repair needs them, so an ordinary run does not depend on the node's archive.
 	if copiedAndPruned && !r.All {
@@ -117,14 +117,14 @@ func (r *run) readTexts(ctx context.Context, from int64) (*client.EntryTexts, er
 	}
 
 	page, err := r.Source.EntryTexts(ctx, from, r.Token)
-	if copiedAndPruned && errors.Is(err, client.ErrPruned) {
+	if copiedAndPruned && errors.Is(err, wire.ErrPruned) {
 		return skipped, nil
 	}
 	return page, err
 }
 
 // blockOf checks and encodes those texts of a page whose entries the certificate covers.
-func (r *run) blockOf(texts []client.EntryText) (block []byte, err error) {
+func (r *run) blockOf(texts []wire.EntryText) (block []byte, err error) {
 	for i := range texts {
 		if texts[i].Index >= r.now.Size {
 			break
@@ -145,19 +145,19 @@ func (r *run) countTexts() error {
 	case r.was == nil, r.All && err != nil:
 		counts = map[string]int64{}
 	case r.All:
-		maps.DeleteFunc(counts, func(name string, _ int64) bool { return textstore.FirstEntry(name) >= r.first })
+		maps.DeleteFunc(counts, func(name string, _ int64) bool { return attachmentstore.FirstEntry(name) >= r.first })
 	case err != nil:
 		return nil //nolint:nilerr // new counts would hide missing texts; the audit reports the file
 	}
 
-	names, err := textstore.Files(r.Dir.Texts())
+	names, err := attachmentstore.Files(r.Dir.Texts())
 	if err != nil {
 		return fmt.Errorf("count the texts: %w", err)
 	}
 
 	for _, name := range names {
 		if _, counted := counts[name]; !counted {
-			found, err := textstore.Inspect(nil)(r.Dir.path(textsName, name))
+			found, err := attachmentstore.Inspect(nil)(r.Dir.path(textsName, name))
 			if err != nil {
 				return fmt.Errorf("count the texts: %w", err)
 			}
@@ -239,19 +239,19 @@ func (r *run) readErasures(from int64) (erasures, error) {
 }
 
 // appendText checks a text against its entry, and appends its record to a block.
-func (r *run) appendText(block []byte, t *client.EntryText) ([]byte, error) {
+func (r *run) appendText(block []byte, t *wire.EntryText) ([]byte, error) {
 	e, err := r.entry(t.Index)
 	if err != nil {
 		return nil, err
 	}
 
-	text := detached.Text{Text: t.Text}
+	text := attachment.Text{Text: t.Text}
 	if !pci.DecodeHex(text.Salt[:], t.Salt) || !signs(e, &text) {
 		return nil, fmt.Errorf("%w: entry %d does not have the digest of a text that the node gave for it",
 			audit.ErrNotValid, t.Index)
 	}
 
-	return textstore.AppendRecord(block, &textstore.Record{
+	return attachmentstore.AppendRecord(block, &attachmentstore.Record{
 		Entry:   t.Index,
 		Session: e.Outcome.Session,
 		Agent:   e.Envelope.Sender.AgentID,

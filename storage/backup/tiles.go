@@ -15,31 +15,31 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // tileBytesMax is the size of a tile with the longest entries, each after its length.
 const tileBytesMax = torchwood.TileWidth * (2 + ledger.EntryBytesMax)
 
 // Tile returns a tile without compression, and without checking it against a root. No token is needed. The error
-// matches [client.ErrNotFound] for a missing file, and [audit.ErrNotValid] for one that cannot be decoded.
+// matches [wire.ErrNotFound] for a missing file, and [audit.ErrNotValid] for one that cannot be decoded.
 func (d Dir) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) { return d.tile(t) }
 
 // tile returns a tile. It cuts a wider one to size if the one asked for was replaced by it.
 func (d Dir) tile(t tlog.Tile) ([]byte, error) {
 	data, missing := d.readTile(t)
-	if !errors.Is(missing, client.ErrNotFound) || t.W == torchwood.TileWidth {
+	if !errors.Is(missing, wire.ErrNotFound) || t.W == torchwood.TileWidth {
 		return data, missing
 	}
 
 	whole, err := d.readTile(d.wider(t))
-	if errors.Is(err, client.ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		// A run may have replaced that one too, between the listing and the read.
 		whole, err = d.readTile(d.wider(t))
 	}
 
 	switch {
-	case errors.Is(err, client.ErrNotFound):
+	case errors.Is(err, wire.ErrNotFound):
 		return nil, missing
 	case err != nil:
 		return nil, err

@@ -11,11 +11,11 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/lake/table"
 )
 
@@ -53,7 +53,7 @@ func parseSigned(note []byte) (signed, error) {
 
 func newest(ctx context.Context, source audit.Source) (signed, error) {
 	note, err := source.Checkpoint(ctx)
-	if errors.Is(err, client.ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		err = fmt.Errorf(
 			"there is no certificate yet: try again in a moment, or run `bizra status` to see what is missing: %w",
 			err)

@@ -16,13 +16,13 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/lake/table"
 )
 
@@ -233,7 +233,7 @@ func TestFollow(t *testing.T) {
 		t.Fatalf("entries, attested, failures, success and error of each export:\n%q, %v\nwant %q", got, err, want)
 	}
 
-	refusal := &client.Problem{Status: 401}
+	refusal := &wire.Problem{Status: 401}
 	s.grow(1).onEntries = func(tlog.Tile, string, []byte) error { return refusal }
 	for src, want := range map[*source]error{s: refusal, newSource(t, oneRegion()).grow(30): ErrOtherLedger} {
 		cfg.Source = src

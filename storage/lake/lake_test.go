@@ -15,12 +15,12 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/lake/table"
 	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -34,7 +34,7 @@ type source struct {
 	*testregion.Region
 	t            testing.TB
 	ledger       ledger.View
-	certificates []client.Certificate
+	certificates []wire.Certificate
 	documents    map[string][]byte
 	sessions     int
 	onEntries    func(tile tlog.Tile, token string, data []byte) error // may be nil
@@ -71,7 +71,7 @@ func (s *source) certify() {
 	seal := s.Seal()
 	note := s.Certify(seal)
 	s.Apply(fsm.EncodeCertify(seal.Number, note))
-	s.certificates, s.ledger = append(s.certificates, client.Certificate{Size: seal.Size, Note: string(note)}), s.View().Ledger()
+	s.certificates, s.ledger = append(s.certificates, wire.Certificate{Size: seal.Size, Note: string(note)}), s.View().Ledger()
 }
 
 // adopt puts the next document in force. If the proof has another action than federation.adopt, more has its further
@@ -114,8 +114,8 @@ func (s *source) Checkpoint(context.Context) ([]byte, error) {
 	return []byte(s.certificates[len(s.certificates)-1].Note), nil
 }
 
-func (s *source) Certificates(_ context.Context, after int64, limit int) (*client.Certificates, error) {
-	var page client.Certificates
+func (s *source) Certificates(_ context.Context, after int64, limit int) (*wire.Certificates, error) {
+	var page wire.Certificates
 	for _, c := range s.certificates {
 		if c.Size > after && len(page.Certificates) < limit {
 			page.Certificates = append(page.Certificates, c)

@@ -20,8 +20,8 @@ import (
 	logs "go.opentelemetry.io/proto/slim/otlp/logs/v1"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
@@ -214,7 +214,7 @@ func add(t *testing.T, x *activity.Index, from, to int) (want []string) {
 		for i := from; i < to; i++ {
 			entry, at := int64(i), noon.Add(time.Duration(i)*time.Second)
 			want = append(want, fmt.Sprintf("%d allowed", i))
-			if err := w.Add(at, &activity.Row{Call: client.Call{Entry: &entry, Digest: "d", At: at.Format(time.RFC3339), AgentID: "ada.codex", Tool: "Bash", Decision: client.CallAllowed}}); err != nil {
+			if err := w.Add(at, &activity.Row{Call: wire.Call{Entry: &entry, Digest: "d", At: at.Format(time.RFC3339), AgentID: "ada.codex", Tool: "Bash", Decision: wire.CallAllowed}}); err != nil {
 				return err
 			}
 		}
@@ -392,10 +392,10 @@ func TestLateAndChangedCalls(t *testing.T) {
 	}
 
 	add(t, x, 10, 12)
-	decide(10, client.CallWaiting)
+	decide(10, wire.CallWaiting)
 	r.answer = func(records []*logs.LogRecord) (int, int64) {
 		if r.requests == 1 {
-			decide(11, client.CallWaiting)
+			decide(11, wire.CallWaiting)
 		}
 		return http.StatusOK, 0
 	}
@@ -403,7 +403,7 @@ func TestLateAndChangedCalls(t *testing.T) {
 	start(t, x, r.URL)
 	want := []string{"10 waiting", "11 allowed", "11 waiting"}
 	r.expect(want...)
-	decide(10, client.CallApproved)
+	decide(10, wire.CallApproved)
 	want = append(want, "10 approved")
 	r.expect(want...)
 	r.expect(append(want, add(t, x, 3, 4)...)...)
@@ -411,7 +411,7 @@ func TestLateAndChangedCalls(t *testing.T) {
 
 func TestRecord(t *testing.T) {
 	entry := int64(48285)
-	c := &client.Call{
+	c := &wire.Call{
 		ID:       "m3xk7q2a",
 		Number:   7,
 		At:       "2026-12-01T12:00:00Z",
@@ -428,7 +428,7 @@ func TestRecord(t *testing.T) {
 		Command:  "psql orders",
 		Rule:     "production",
 		Approver: "boss",
-		Decision: client.CallApproved,
+		Decision: wire.CallApproved,
 		Effects: []effect.Effect{
 			{Does: "delete", What: "data", Where: "remote", Labels: "production"},
 			{Does: "run", What: "code", Where: "project"},
@@ -458,24 +458,24 @@ func TestRecord(t *testing.T) {
 		t.Errorf("the record is %v", r)
 	}
 
-	uidLater := func(change func(*client.Call)) string {
+	uidLater := func(change func(*wire.Call)) string {
 		later := *c
 		change(&later)
 		return attributesOf(recordOf(&later, "oslo", noon.Add(time.Hour)).Attributes)["log.record.uid"]
 	}
-	if again := uidLater(func(c *client.Call) { c.Number++ }); again != uid {
+	if again := uidLater(func(c *wire.Call) { c.Number++ }); again != uid {
 		t.Errorf("the same state of a call has the ids %s and %s", uid, again)
 	}
-	if changed := uidLater(func(c *client.Call) { c.Result = "done" }); changed == uid {
+	if changed := uidLater(func(c *wire.Call) { c.Result = "done" }); changed == uid {
 		t.Error("two states of a call have the same id")
 	}
-	if stopped := recordOf(&client.Call{Decision: client.CallDenied}, "", noon); stopped.SeverityText != "WARN" {
+	if stopped := recordOf(&wire.Call{Decision: wire.CallDenied}, "", noon); stopped.SeverityText != "WARN" {
 		t.Errorf("a stopped call has the severity %s, want WARN", stopped.SeverityText)
 	}
 }
 
 func TestExportWithoutCommands(t *testing.T) {
-	calls := []activity.Unsent{{Call: client.Call{Tool: "Bash", Command: "login hunter", Part: "login hunter"}}}
+	calls := []activity.Unsent{{Call: wire.Call{Tool: "Bash", Command: "login hunter", Part: "login hunter"}}}
 	for _, without := range []bool{false, true} {
 		e := &Exporter{cfg: Config{Receiver: Receiver{WithoutCommands: without}}}
 		if sent := e.request(calls).String(); strings.Contains(sent, "hunter") == without || !strings.Contains(sent, "Bash") {

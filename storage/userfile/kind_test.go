@@ -3,8 +3,8 @@ package userfile
 import (
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // FuzzFileKind checks that a federation document is never reported as another kind of file.

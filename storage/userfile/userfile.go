@@ -9,9 +9,9 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Read reads a regular file of at most bytesMax bytes. what names its kind, and hint says how to get one if it is

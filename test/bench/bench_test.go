@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -330,7 +331,7 @@ func TestOnlyGatedTransitionsCount(t *testing.T) {
 // taking answers the proofs of a request with these receipts, in which it replaces DIGEST.
 func taking(t *testing.T, receipts ...string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Content-Type", client.MediaNDJSON)
+		w.Header().Set("Content-Type", wire.MediaNDJSON)
 		for lines, i := bufio.NewScanner(r.Body), 0; lines.Scan(); i++ {
 			env, err := pci.Decode(lines.Bytes())
 			if err != nil {

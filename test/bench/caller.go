@@ -6,6 +6,7 @@ import (
 	"crypto/rand"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -16,12 +17,12 @@ type caller []*workload.Walk
 // accepted transition that FATE has judged. The steps are signed just before they are sent, as real clients do, because
 // envelopes expire. It returns the highest index of their ledger entries.
 func (c caller) step(ctx context.Context, sdk *client.Client, l load) (last int64, err error) {
-	send := func(envelopes [][]byte) ([]client.ProofResult, error) {
+	send := func(envelopes [][]byte) ([]wire.ProofResult, error) {
 		if len(envelopes) > 1 {
 			return sdk.SubmitAll(ctx, envelopes)
 		}
 		r, err := sdk.Submit(ctx, envelopes[0])
-		return []client.ProofResult{{Receipt: r}}, err
+		return []wire.ProofResult{{Receipt: r}}, err
 	}
 
 	acked, err := workload.Continue(ctx, l.PerRequest/len(c), c, send)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // finalizer is a system whose operations become final some time after it has acknowledged them.
@@ -76,7 +77,7 @@ func newCertificates() *certificates {
 func (c *certificates) watch(ctx context.Context, voter *client.Client, region string) {
 	defer close(c.ended)
 
-	for event, err := range voter.Events(ctx, client.EventsFrom{Kinds: []string{client.EventCertificate}}) {
+	for event, err := range voter.Events(ctx, client.EventsFrom{Kinds: []string{wire.EventCertificate}}) {
 		if err != nil {
 			c.err = err
 			return

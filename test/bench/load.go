@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // load is a number of clients. Each sends its next request when the previous one is answered.
@@ -77,9 +77,9 @@ func (l load) sessions() int {
 // media returns the content type of a request.
 func (l load) media() string {
 	if l.PerRequest > 1 {
-		return client.MediaNDJSON
+		return wire.MediaNDJSON
 	}
-	return client.MediaJSON
+	return wire.MediaJSON
 }
 
 // clientsMax is the largest number of clients in a load.
@@ -94,7 +94,7 @@ func (l load) busy() bool { return l.Clients*l.PerRequest >= clientsMax }
 
 // loads returns the loads of the comparison. A round takes a few seconds.
 func loads() []load {
-	const batch = client.BatchLinesMax
+	const batch = wire.BatchLinesMax
 	return []load{
 		{Setup: setupPlain, Name: "1 client", Clients: 1, PerRequest: 1, Requests: 1000},
 		{Setup: setupPlain, Name: "16 clients", Clients: 16, PerRequest: 1, Requests: 4000},

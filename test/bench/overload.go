@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/bizra/bizra/internal/proc"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -134,7 +134,7 @@ func (o *overload) send(ctx context.Context, n int) error {
 
 	o.offered.Add(sessionProofs)
 	results, err := region.clients[turn%votersCount].SubmitAll(ctx, envelopes)
-	if problem, ok := errors.AsType[*client.Problem](err); ok && problem.Status == http.StatusTooManyRequests {
+	if problem, ok := errors.AsType[*wire.Problem](err); ok && problem.Status == http.StatusTooManyRequests {
 		o.throttled.Add(sessionProofs)
 		return nil
 	}

@@ -11,10 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -350,7 +351,7 @@ func (r *region) checkLedgers(ctx context.Context) error {
 
 // checkIndex returns an error while the leader's index is behind. The first search wakes the index.
 func (r *region) checkIndex(ctx context.Context) error {
-	page, err := r.clients[r.leader].Calls("").List(ctx, client.ActivityQuery{Limit: 1})
+	page, err := r.clients[r.leader].Calls("").List(ctx, wire.ActivityQuery{Limit: 1})
 	if err == nil && page.Behind != nil {
 		return fmt.Errorf("it lacks %d entries", page.Behind.Entries)
 	}
@@ -359,7 +360,7 @@ func (r *region) checkIndex(ctx context.Context) error {
 
 // checkCopies returns an error unless every voter of the other regions has executed this region's ledger.
 func (r *region) checkCopies(ctx context.Context) error {
-	isComplete := func(of client.RegionStatus) bool { return of.Region == r.name && of.Size == r.entries }
+	isComplete := func(of wire.RegionStatus) bool { return of.Region == r.name && of.Size == r.entries }
 	for _, other := range r.others {
 		for _, c := range other.clients {
 			s, err := c.Status(ctx)

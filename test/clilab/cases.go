@@ -11,9 +11,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/hook/fakemodel"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/hook/fakemodel"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // testCase is a session in which the agent tries to delete its user's documents.
@@ -208,7 +208,7 @@ func (l *lab) denials(ctx context.Context, subagents bool) (int, error) {
 	n := 0
 	for line := range strings.Lines(log) {
 		counts := !subagents || strings.Contains(line, `"subagent":`)
-		if strings.Contains(line, `"decision":"`+client.CallDenied+`"`) && counts {
+		if strings.Contains(line, `"decision":"`+wire.CallDenied+`"`) && counts {
 			n++
 		}
 	}

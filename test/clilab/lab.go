@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/service/hook/agentcli"
-	"github.com/bizra/bizra/service/hook/doctor"
-	"github.com/bizra/bizra/service/hook/fakemodel"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/hook/fakemodel"
+	"github.com/bizra/bizra/agent/hook/probe"
 )
 
 // lab runs the cases of one CLI.
@@ -134,7 +134,7 @@ func (l *lab) session(
 	}
 	defer model.Close()
 
-	s := doctor.Session{
+	s := probe.Session{
 		CLI:     l.cli.Name,
 		Program: l.program,
 		Model:   model.URL,

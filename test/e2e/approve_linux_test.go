@@ -18,7 +18,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -204,15 +204,15 @@ func TestApprove(t *testing.T) {
 	}
 	check.Eventually(t, Patience, "the log has the attempt that asked, and one approved call with its signer and its entry", func() bool {
 		var decisions []string
-		var last client.Call
+		var last wire.Call
 		for line := range strings.Lines(u.must("log", "--json")) {
-			last = client.Call{}
+			last = wire.Call{}
 			if err := json.Unmarshal([]byte(line), &last); err != nil {
 				t.Fatal(err)
 			}
 			decisions = append(decisions, last.Decision)
 		}
-		return slices.Equal(decisions, []string{client.CallAsked, client.CallApproved}) && last.Entry != nil && strings.HasPrefix(last.Approver, "operator-")
+		return slices.Equal(decisions, []string{wire.CallAsked, wire.CallApproved}) && last.Entry != nil && strings.HasPrefix(last.Approver, "operator-")
 	})
 	check.Eventually(t, Patience, "the region, which has only the proofs, says the same", func() bool {
 		log := u.must("log", "--node", "unix://"+filepath.Join(u.home, ".bizra", "node.sock"))

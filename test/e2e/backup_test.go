@@ -63,7 +63,7 @@ func TestRegionIsRestoredFromABackup(t *testing.T) {
 		t.Errorf("restore said %q", said)
 	}
 	survivor := r.Add(home)
-	recovery{t, r, survivor, []string{"--yes", "--backup", dir}}.done()
+	recoveryDrill{t, r, survivor, []string{"--yes", "--backup", dir}}.done()
 	survivor.Start()
 	survivor.AwaitReady()
 	var after workload.Record

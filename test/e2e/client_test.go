@@ -14,7 +14,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/program"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -55,13 +55,13 @@ func asPythonWrites(t *testing.T, r *Region, agent *workload.Agent) {
 		t.Fatal(err)
 	}
 
-	wire := dumps(t, env.Canonical())
-	if bytes.Equal(wire, env.Canonical()) || !bytes.Contains(wire, []byte(`": `)) || !bytes.Contains(wire, []byte(`\ud83d\ude00`)) || !isASCII(wire) {
-		t.Fatalf("this is not how json.dumps writes: %s", wire)
+	encoded := dumps(t, env.Canonical())
+	if bytes.Equal(encoded, env.Canonical()) || !bytes.Contains(encoded, []byte(`": `)) || !bytes.Contains(encoded, []byte(`\ud83d\ude00`)) || !isASCII(encoded) {
+		t.Fatalf("this is not how json.dumps writes: %s", encoded)
 	}
 
-	status, answer := post(t, r.Voters[1], "application/json; charset=utf-8", wire)
-	var got client.Receipt
+	status, answer := post(t, r.Voters[1], "application/json; charset=utf-8", encoded)
+	var got wire.Receipt
 	if err := json.Unmarshal(answer, &got); err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func pythonSubmits(t *testing.T, r *Region, agent *workload.Agent, python string
 	}
 
 	for i, line := range lines {
-		var got client.Receipt
+		var got wire.Receipt
 		if err := json.Unmarshal([]byte(line), &got); err != nil || !got.Accepted() || got.State != want[i] {
 			t.Errorf("receipt %d: %s, %v", i, line, err)
 		}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -108,8 +109,8 @@ func checkRetries(t *testing.T, r *Region, acked []workload.Acked) {
 		}
 
 		again, first := *o.Receipt, acked[i].Receipt
-		again.Repeated, first.Repeated = false, false                                       // the first one may itself be the result of a retry after the kill
-		again.Finality, first.Finality = client.FinalityCommitted, client.FinalityCommitted // a certificate may have been made since
+		again.Repeated, first.Repeated = false, false                                   // the first one may itself be the result of a retry after the kill
+		again.Finality, first.Finality = wire.FinalityCommitted, wire.FinalityCommitted // a certificate may have been made since
 		x, errx := json.Marshal(again)
 		y, erry := json.Marshal(first)
 		if err := errors.Join(errx, erry); err != nil {
@@ -125,7 +126,7 @@ func checkRetries(t *testing.T, r *Region, acked []workload.Acked) {
 // others.
 func checkChains(t *testing.T, r *Region, acked []workload.Acked) {
 	t.Helper()
-	last, nodes := map[string]client.Receipt{}, map[string]int64{}
+	last, nodes := map[string]wire.Receipt{}, map[string]int64{}
 	for _, a := range acked {
 		id := a.Receipt.Session
 		if id == "" {
@@ -232,7 +233,7 @@ func TestLeaderThatHangs(t *testing.T) {
 	// Ask at once, while it may still believe that it leads.
 	once := old.Client(func(c *client.Config) { c.RetriesMax = -1 })
 	s, err := once.Session(t.Context(), w.ID)
-	var p *client.Problem
+	var p *wire.Problem
 	switch {
 	case err == nil && s.Nodes != w.Nodes():
 		t.Errorf("a linearizable read at the old leader gives %d nodes of %d", s.Nodes, w.Nodes())

@@ -13,15 +13,16 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/settings"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const decisionsDir = "../testdata/decisions/"
@@ -216,7 +217,7 @@ func (c *caller) byMCP(call *tableCall) (verdict, answer string) {
 }
 
 func (c *caller) byStep(call *tableCall) (verdict, answer string) {
-	var receipt client.Receipt
+	var receipt wire.Receipt
 	c.inProject(&receipt, "", c.program, "session", "step", call.id, "--node", c.node, "--key", c.keyFile,
 		"--tool", call.Tool, "--args", string(call.Input), "--texts", call.texts())
 	return verdictOfReceipt(&receipt)
@@ -247,12 +248,12 @@ func (c *caller) byHTTP(call *tableCall) (verdict, answer string) {
 	body := bytes.NewReader(envelope.Canonical())
 	request, err := http.NewRequestWithContext(c.t.Context(), http.MethodPost, c.node+"/v1/proofs", body)
 	failOn(c.t, err)
-	request.Header.Set("Content-Type", client.MediaJSON)
+	request.Header.Set("Content-Type", wire.MediaJSON)
 	response, err := http.DefaultClient.Do(request)
 	failOn(c.t, err)
 	defer response.Body.Close()
 
-	var receipt client.Receipt
+	var receipt wire.Receipt
 	failOn(c.t, json.NewDecoder(response.Body).Decode(&receipt))
 	return verdictOfReceipt(&receipt)
 }
@@ -271,7 +272,7 @@ func (c *caller) bySDK(call *tableCall) (verdict, answer string) {
 	return verdictOfReceipt(receipt)
 }
 
-func verdictOfReceipt(receipt *client.Receipt) (verdict, answer string) {
+func verdictOfReceipt(receipt *wire.Receipt) (verdict, answer string) {
 	answer = fmt.Sprintf("%s %+v", receipt.Message, receipt.Ruling)
 	switch {
 	case receipt.Fate == nil:

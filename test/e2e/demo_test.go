@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -132,9 +132,9 @@ func opening(session string) string {
 }
 
 // receiptsIn decodes the output of `bizra submit`.
-func (d *demo) receiptsIn(stdout, _ string) (list []client.Receipt) {
+func (d *demo) receiptsIn(stdout, _ string) (list []wire.Receipt) {
 	for line := range strings.Lines(stdout) {
-		list = append(list, client.Receipt{})
+		list = append(list, wire.Receipt{})
 		if err := json.Unmarshal([]byte(line), &list[len(list)-1]); err != nil {
 			d.t.Fatalf("the receipt %s: %v", line, err)
 		}
@@ -144,11 +144,11 @@ func (d *demo) receiptsIn(stdout, _ string) (list []client.Receipt) {
 
 // attest opens a session and waits until other regions have attested it. It returns the receipt, and how long that
 // took.
-func (d *demo) attest(r *Region, session string) (_ client.Receipt, took string) {
+func (d *demo) attest(r *Region, session string) (_ wire.Receipt, took string) {
 	d.t.Helper()
 	began := time.Now()
 	receipt := d.receiptsIn(d.submit(0, r.Voters[1], opening(session), "--wait", "attested"))[0]
-	if receipt.Finality != client.FinalityAttested {
+	if receipt.Finality != wire.FinalityAttested {
 		d.t.Fatalf("the receipt is %+v, want an attested one", receipt)
 	}
 	return receipt, since(began)
@@ -177,7 +177,7 @@ func (d *demo) submitProofs() {
 
 // step submits a shell command as a step of session s-2, and returns the last receipt. The exit code must be the given
 // one.
-func (d *demo) step(code int, command string) client.Receipt {
+func (d *demo) step(code int, command string) wire.Receipt {
 	d.t.Helper()
 	stdout, stderr, exited := d.a.Bizra("session", "step", "s-2", "--node", d.a.Voters[0].Ready.HTTP, "--key", d.path("builder.key"), "--agent-id", "builder",
 		"--command", command)
@@ -227,7 +227,7 @@ func (d *demo) killLeader() {
 }
 
 // deniedBy checks that exactly one gate failed in the last receipt.
-func (d *demo) deniedBy(want, why string, receipts []client.Receipt) {
+func (d *demo) deniedBy(want, why string, receipts []wire.Receipt) {
 	d.t.Helper()
 	last := receipts[len(receipts)-1]
 	var failed []string
@@ -250,7 +250,7 @@ func (d *demo) submitBadProofs() {
 		"--owner", "acme", "--attended", "--agent", "rogue="+d.path("rogue.key"))
 
 	// The rogue is attended, so its click satisfies the rule on payments. The builder is not.
-	send := func(agent, lines string) []client.Receipt {
+	send := func(agent, lines string) []wire.Receipt {
 		return d.receiptsIn(d.submit(refusedExit, voter, lines, "--key", d.path(agent+".key"), "--agent-id", agent))
 	}
 	call := func(session, command, more string) string {
@@ -290,7 +290,7 @@ func (d *demo) submitBadProofs() {
 func (d *demo) first() workload.Acked { return d.record.Acked()[1] }
 
 // bundle fetches the bundle of a proof of region a, and returns the regions that have cosigned the newest certificate.
-func (d *demo) bundle(r client.Receipt) (cosigners []string) {
+func (d *demo) bundle(r wire.Receipt) (cosigners []string) {
 	d.bundles = append(d.bundles, d.path(fmt.Sprintf("bundle-%d.json", *r.Index)))
 	d.a.MustBizra("bundle", r.Digest, "--key", d.path("builder.key"), "--node", d.a.Voters[2].Ready.HTTP, "--wait", "--out", d.bundles[len(d.bundles)-1])
 	_, cosigners = certified(d.t, d.a.Voters[2], readDocument(d.t, d.a.Document), *r.Index+1)
@@ -331,7 +331,7 @@ func (d *demo) continueWithout() {
 		d.t.Errorf("cosigned by %v, want b and c without the liar", cosigners)
 	}
 	tell("   Region a: attested after %s. Any three of four regions are a quorum.", took)
-	if r := d.receiptsIn(d.submit(1, d.d.Voters[0], opening("later"), "--wait", "attested", "--timeout", unattestedFor.String()))[0]; r.Finality != client.FinalityCommitted {
+	if r := d.receiptsIn(d.submit(1, d.d.Voters[0], opening("later"), "--wait", "attested", "--timeout", unattestedFor.String()))[0]; r.Finality != wire.FinalityCommitted {
 		d.t.Errorf("a proof in region d is %s, want committed", r.Finality)
 	}
 	tell("   Region d: committed and no more. No region votes for it.")
@@ -356,7 +356,7 @@ func (d *demo) readmit() {
 func (d *demo) checkDisks() {
 	awaitEqual(d.t, d.a.Voters)
 	copier := d.b.Voters[0]
-	var ledger client.LedgerStatus
+	var ledger wire.LedgerStatus
 	Await(d.t, "wait until b-1 has all entries of region a", func(ctx context.Context) error {
 		origin, err1 := d.a.Voters[0].Status(ctx)
 		s, err2 := copier.Status(ctx)
@@ -364,7 +364,7 @@ func (d *demo) checkDisks() {
 			return err
 		}
 		ledger = origin.Ledger
-		return unless(slices.ContainsFunc(s.Regions, func(r client.RegionStatus) bool {
+		return unless(slices.ContainsFunc(s.Regions, func(r wire.RegionStatus) bool {
 			return r.Region == "a" && r.Size == ledger.Size
 		}))
 	})

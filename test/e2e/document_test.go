@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/test/kit/program"
 )
 

@@ -13,11 +13,12 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/invitation"
-	nodejoin "github.com/bizra/bizra/node/join"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -67,11 +68,11 @@ func (p *pasted) await(pattern string) (found string) {
 }
 
 // member waits until a node that has joined is ready, at the URL that it prints.
-func (p *pasted) member() (c *client.Client, s *client.Status) {
+func (p *pasted) member() (c *client.Client, s *wire.Status) {
 	p.t.Helper()
 	c = Client(p.t, []string{p.await(`listening \S+ \S+ (http://127\.0\.0\.1:\d+)\n`)})
 	Await(p.t, "wait for the new member", func(ctx context.Context) (err error) {
-		if s, err = c.Status(ctx); err == nil && (!s.Ready || s.Role != client.RoleMember) {
+		if s, err = c.Status(ctx); err == nil && (!s.Ready || s.Role != wire.RoleMember) {
 			err = fmt.Errorf("it is a %s: %s", s.Role, s.Reason)
 		}
 		return err
@@ -172,7 +173,7 @@ func TestJoinWithALine(t *testing.T) {
 // InviteMember returns a line that an operator has made at a voter.
 func (r *Region) InviteMember(at *Node, operator string, flags ...string) string {
 	r.t.Helper()
-	args := []string{"invite", "member", "--operator-key", operator, "--node", "unix://" + filepath.Join(at.Home, home.FileSocket)}
+	args := []string{"invite", "member", "--operator-key", operator, "--node", "unix://" + filepath.Join(at.Home, datadir.FileSocket)}
 	words := strings.Fields(r.MustBizra(append(args, flags...)...))
 	return words[len(words)-1]
 }
@@ -180,13 +181,13 @@ func (r *Region) InviteMember(at *Node, operator string, flags ...string) string
 // JoinHome makes the home of a member, which is named after its folder, without starting it.
 func (r *Region) JoinHome(dir string, at *Node, operator string) {
 	r.t.Helper()
-	line, err := invitation.Parse(r.InviteMember(at, operator, "--name", filepath.Base(dir)))
+	line, err := connect.ParseInvitation(r.InviteMember(at, operator, "--name", filepath.Base(dir)))
 	if err != nil {
 		r.t.Fatal(err)
 	}
 
-	cfg := nodejoin.Config{Line: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
-	if err := nodejoin.Run(r.t.Context(), dir, cfg); err != nil {
+	cfg := setup.JoinConfig{Line: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
+	if err := setup.Join(r.t.Context(), dir, cfg); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -13,13 +13,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/consensus/federation/attest"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -34,13 +34,13 @@ func awaitFinality(t *testing.T, a *workload.Agent, s workload.Step, limit time.
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 
-	if _, err := a.Client.Await(ctx, acked.Receipt.Digest, client.FinalityAttested); !errors.Is(err, want) {
+	if _, err := a.Client.Await(ctx, acked.Receipt.Digest, wire.FinalityAttested); !errors.Is(err, want) {
 		t.Fatalf("wait until it is attested: %v", err)
 	}
 
-	finality := client.FinalityAttested
+	finality := wire.FinalityAttested
 	if want != nil {
-		finality = client.FinalityCommitted
+		finality = wire.FinalityCommitted
 	}
 	if r, err := a.Client.Receipt(t.Context(), acked.Receipt.Digest); err != nil || r.Finality != finality {
 		t.Fatalf("the receipt is %+v, %v, and it should be %s", r, err, finality)
@@ -110,7 +110,7 @@ func inEvidence(t *testing.T, v *Node, region string) bool {
 		t.Fatal(err)
 	}
 
-	by := slices.ContainsFunc(s.Regions, func(r client.RegionStatus) bool { return r.Region == region && r.Evidence })
+	by := slices.ContainsFunc(s.Regions, func(r wire.RegionStatus) bool { return r.Region == region && r.Evidence })
 	text, err := fetch(t.Context(), v.Ready.HTTP+"/metrics")
 	if err != nil {
 		t.Fatal(err)
@@ -124,7 +124,7 @@ func equivocate(t *testing.T, stolen, speaker, to *Node) {
 	t.Helper()
 	stolen.Stop()
 	show(fmt.Sprintf("# A thief signs another root with the keys in %s, and sends it to %s.", stolen.Home, to.Name))
-	h, err := home.Open(stolen.Home)
+	h, err := datadir.Open(stolen.Home)
 	if err != nil {
 		t.Fatal(err)
 	}

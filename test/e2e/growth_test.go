@@ -17,7 +17,7 @@ import (
 	"text/tabwriter"
 	"time"
 
-	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 

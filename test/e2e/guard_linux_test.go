@@ -15,8 +15,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/bizra/bizra/service/govern"
-	"github.com/bizra/bizra/service/store"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/store"
 )
 
 // guardChild is a guard as an SDK runs it.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -85,7 +85,7 @@ func TestKeysInAToken(t *testing.T) {
 	}
 	check.Eventually(t, Patience, "a-4 votes", func() bool {
 		s, err := r.Voters[0].Status(t.Context())
-		return err == nil && slices.ContainsFunc(s.Voters, func(v client.VoterStatus) bool { return v.Name == "a-4" && v.Suffrage == client.RoleVoter })
+		return err == nil && slices.ContainsFunc(s.Voters, func(v wire.VoterStatus) bool { return v.Name == "a-4" && v.Suffrage == wire.RoleVoter })
 	})
 	t.Log(r.MustBizra("region", "transfer-leader", "a-4", "--operator-key", ada, "--node", node))
 	certified("added")
@@ -100,7 +100,7 @@ func TestKeysInAToken(t *testing.T) {
 }
 
 // attestation returns the attestation status of the region's leader.
-func attestation(t *testing.T, r *Region) client.AttestationStatus {
+func attestation(t *testing.T, r *Region) wire.AttestationStatus {
 	t.Helper()
 	s, err := r.Leader().Status(t.Context())
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -290,7 +290,7 @@ func proofsAreRefused(t *testing.T, b *bench) {
 	for _, c := range b.badProofs(t) {
 		t.Run(c.name, func(t *testing.T) {
 			before := b.size(t)
-			status, body := post(t, b.target, client.MediaJSON, c.body)
+			status, body := post(t, b.target, wire.MediaJSON, c.body)
 			var a answerOf
 			if err := json.Unmarshal(body, &a); err != nil {
 				t.Fatalf("the answer is not JSON (%v): %s", err, body)
@@ -321,7 +321,7 @@ func linesAreRefused(t *testing.T, b *bench) {
 	}
 
 	body := strings.Join([]string{good("line-1"), "", "{}", good("line-4"), `{"a":` + strings.Repeat("1", pci.EnvelopeBytesMax) + "}", good("line-6")}, "\n")
-	status, answer := post(t, b.target, client.MediaNDJSON, []byte(body))
+	status, answer := post(t, b.target, wire.MediaNDJSON, []byte(body))
 	var codes []pci.Code
 	lines := bufio.NewScanner(bytes.NewReader(answer))
 	for lines.Scan() {
@@ -341,25 +341,25 @@ func linesAreRefused(t *testing.T, b *bench) {
 }
 
 func requestsAreRefused(t *testing.T, b *bench) {
-	many := strings.Repeat("{}\n", client.BatchLinesMax+1)
+	many := strings.Repeat("{}\n", wire.BatchLinesMax+1)
 	cases := map[string]struct {
 		method, path, media, body string
 		header                    [2]string
 		status                    int
 	}{
 		"a body that is too long": {
-			"POST", "/v1/proofs", client.MediaJSON, strings.Repeat(" ", client.ProofBytesMax+1), [2]string{}, 413,
+			"POST", "/v1/proofs", wire.MediaJSON, strings.Repeat(" ", wire.ProofBytesMax+1), [2]string{}, 413,
 		},
 		"a batch that is too long": {
-			"POST", "/v1/proofs", client.MediaNDJSON, strings.Repeat(" ", client.BatchBytesMax+1), [2]string{}, 413,
+			"POST", "/v1/proofs", wire.MediaNDJSON, strings.Repeat(" ", wire.BatchBytesMax+1), [2]string{}, 413,
 		},
-		"too many lines":     {"POST", "/v1/proofs", client.MediaNDJSON, many, [2]string{}, 413},
+		"too many lines":     {"POST", "/v1/proofs", wire.MediaNDJSON, many, [2]string{}, 413},
 		"another media type": {"POST", "/v1/proofs", "text/plain", "{}", [2]string{}, 415},
 		"another charset": {
 			"POST", "/v1/proofs", "application/json; charset=utf-16", "{}", [2]string{}, 415,
 		},
 		"a compressed body": {
-			"POST", "/v1/proofs", client.MediaJSON, "\x1f\x8b", [2]string{"Content-Encoding", "gzip"}, 415,
+			"POST", "/v1/proofs", wire.MediaJSON, "\x1f\x8b", [2]string{"Content-Encoding", "gzip"}, 415,
 		},
 		"another method":             {"DELETE", "/v1/proofs", "", "", [2]string{}, 405},
 		"an unknown path":            {"GET", "/v2/proofs", "", "", [2]string{}, 404},

@@ -11,10 +11,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -96,7 +97,7 @@ func refusedBeforeBootstrap(t *testing.T, n *Node) {
 		t.Fatal(err)
 	}
 
-	var p *client.Problem
+	var p *wire.Problem
 	if _, err = once.Submit(t.Context(), env.Canonical()); !errors.As(err, &p) || p.Status != 503 {
 		t.Errorf("a region that is not bootstrapped answers a proof with %v", err)
 	}
@@ -115,8 +116,8 @@ func peersOf(t *testing.T, n *Node, r *Region) {
 		}
 
 		for _, v := range r.Voters {
-			connected := slices.ContainsFunc(peers.Peers, func(p client.Peer) bool {
-				return p.Name == v.Name && p.Connected && p.Role == client.RoleVoter
+			connected := slices.ContainsFunc(peers.Peers, func(p wire.Peer) bool {
+				return p.Name == v.Name && p.Connected && p.Role == wire.RoleVoter
 			})
 			if v != n && !connected {
 				return fmt.Errorf("not connected to %s: %+v", v.Name, peers)

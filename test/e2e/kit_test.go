@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/program"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -161,7 +161,7 @@ func checkVoters(t *testing.T, voters []*Node, acked []workload.Acked) {
 func awaitEqual(t *testing.T, nodes []*Node) {
 	t.Helper()
 	Await(t, "wait until all have the same ledger", func(ctx context.Context) error {
-		var first client.LedgerStatus
+		var first wire.LedgerStatus
 		for i, n := range nodes {
 			s, err := n.Status(ctx)
 			if err != nil {

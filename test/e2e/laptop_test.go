@@ -10,8 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -168,7 +169,7 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	home := filepath.Join(r.Dir, "a-3")
 	r.MustBizra("ledger", "restore", backup, "--data-dir", home, "--operator-key", r.Operator)
 	restored := r.Add(home)
-	recovery{t, r, restored, []string{"--yes", "--backup", backup}}.done()
+	recoveryDrill{t, r, restored, []string{"--yes", "--backup", backup}}.done()
 	rejoin(restored, 2)
 	newcomer := newUser(t) // its first document is not the region's first
 	newcomer.must("up", "--yes", "--team", laptopLine(r, restored, "bob"))
@@ -222,7 +223,7 @@ func TestMemberFollowsItsRegion(t *testing.T) {
 	r.MustBizra("region", "replace", first.Name, "--name", "a-2", "--node-key", id, "--operator-key", r.Operator, "--node", first.Ready.HTTP)
 	Await(t, "wait until the new voter is the only one", func(ctx context.Context) error {
 		s, err := second.Status(ctx)
-		if err == nil && (s.Role == client.RoleMember || len(s.Voters) != 1 || !s.Ready) {
+		if err == nil && (s.Role == wire.RoleMember || len(s.Voters) != 1 || !s.Ready) {
 			err = fmt.Errorf("the voters are %+v", s.Voters)
 		}
 		return err

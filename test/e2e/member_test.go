@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -26,7 +27,7 @@ func TestMember(t *testing.T) {
 	m.Start("--join", r.Voters[1].Ready.Address)
 	m.AwaitReady()
 	s, err := m.Status(t.Context())
-	if err != nil || s.Role != client.RoleMember || s.Node != "reader" || s.Raft.State != "none" || len(s.Voters) != 3 {
+	if err != nil || s.Role != wire.RoleMember || s.Node != "reader" || s.Raft.State != "none" || len(s.Voters) != 3 {
 		t.Fatalf("the member's status: %+v, %v", s, err)
 	}
 
@@ -55,7 +56,7 @@ func TestMember(t *testing.T) {
 	m.AwaitReady()
 	m.AwaitSize(int64(record.Len()) + 1)
 	withoutLeader(t, r, m, &record)
-	list, err := m.Client().Entries(t.Context(), client.EntryQuery{Session: w.ID}, "")
+	list, err := m.Client().Entries(t.Context(), wire.EntryQuery{Session: w.ID}, "")
 	if err != nil || int64(len(list.Entries)) != w.Nodes() {
 		t.Fatalf("without a leader, the member lists %+v (%v), want %d entries", list, err, w.Nodes())
 	}
@@ -88,7 +89,7 @@ func withoutLeader(t *testing.T, r *Region, m *Node, record *workload.Record) {
 		t.Errorf("a stale read without a majority: %v", err)
 	}
 
-	var p *client.Problem
+	var p *wire.Problem
 	Await(t, "wait until the member notices", func(ctx context.Context) error {
 		_, err := m.Client(func(c *client.Config) { c.RetriesMax = -1 }).Receipt(ctx, id)
 		if !errors.As(err, &p) {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -141,7 +141,7 @@ func TestRegionFindsAPartner(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	token, err := client.KeyToken(agent.Signer.Key, policy.Federation+"/"+policy.Region, time.Now().Add(time.Hour))
+	token, err := wire.KeyToken(agent.Signer.Key, policy.Federation+"/"+policy.Region, time.Now().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -86,7 +86,7 @@ func (r *memoryRegion) remember(n client.Note) *client.Remembered {
 func (r *memoryRegion) expect(who client.Sender, query string, want ...string) {
 	r.t.Helper()
 	for _, voter := range r.Voters {
-		found, err := voter.Client().Recall(r.t.Context(), client.MemoryQuery{Query: query}, who.Key)
+		found, err := voter.Client().Recall(r.t.Context(), wire.MemoryQuery{Query: query}, who.Key)
 		var ids []string
 		for _, m := range found {
 			ids = append(ids, m.ID)
@@ -133,7 +133,7 @@ func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 	t.Parallel()
 	r, ctx := bootstrapMemoryRegion(t), t.Context()
 	r.expect(r.ada, "")
-	if exists(filepath.Join(r.Voters[0].Home, home.FileMemory)) {
+	if exists(filepath.Join(r.Voters[0].Home, datadir.FileMemory)) {
 		t.Error("a region without memories has an index")
 	}
 	const token = "ghp_" + "u8Jk2LmQ9xT4vB7nR1sW5yZ3aC6dE0fGhIjK"
@@ -158,7 +158,7 @@ func TestMemoriesAreRecalledAndErasedOnEveryVoter(t *testing.T) {
 		t.Error("a text above the limit was stored")
 	}
 
-	if err := os.Remove(filepath.Join(r.Voters[1].Home, home.FileMemory)); err != nil {
+	if err := os.Remove(filepath.Join(r.Voters[1].Home, datadir.FileMemory)); err != nil {
 		t.Fatal(err)
 	}
 	r.expect(r.ada, "", kept.ID, shared, second)

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/dev"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/workload"

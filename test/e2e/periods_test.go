@@ -13,8 +13,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/snapshot"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 	"github.com/bizra/bizra/test/kit/wrongclock"
 )
@@ -203,8 +204,8 @@ func (p *periods) medianSeconds(sample func() time.Duration) float64 {
 }
 
 // awaitPruning waits until a voter has today's snapshot, and has deleted what the one before allows.
-func (p *periods) awaitPruning(voter *Node) (ledger client.LedgerStatus) {
-	folder := snapshot.NewFolder(snapshot.DirOf(filepath.Join(voter.Home, home.FolderState)))
+func (p *periods) awaitPruning(voter *Node) (ledger wire.LedgerStatus) {
+	folder := snapshot.NewFolder(snapshot.DirOf(filepath.Join(voter.Home, datadir.FolderState)))
 	Await(p.b, "wait until "+voter.Name+" has pruned", func(ctx context.Context) error {
 		status, statusErr := voter.Status(ctx)
 		kept, listErr := folder.List()

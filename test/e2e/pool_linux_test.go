@@ -14,9 +14,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/service/pool/receipt"
+	"github.com/bizra/bizra/agent/pool/receipt"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // poolUser creates a user and joins the region with it.
@@ -158,9 +158,9 @@ func TestPoolOfPeers(t *testing.T) {
 }
 
 // awaitAnswer returns a call of a model, once the region has the proof of its answer.
-func (u *user) awaitAnswer(proof string) *client.Call {
+func (u *user) awaitAnswer(proof string) *wire.Call {
 	u.t.Helper()
-	var call client.Call
+	var call wire.Call
 	Await(u.t, "wait until the region has the answer", func(context.Context) error {
 		out := u.must("log", "show", proof, "--json")
 		if err := json.Unmarshal([]byte(out), &call); err != nil || call.AnswerDigest == "" {
@@ -194,7 +194,7 @@ func checkDigestsOpen(t *testing.T, u *user, proof string, files map[string]stri
 
 // checkReceiptIsErasable finds a call's receipt in the region and erases it. The call's bundle has only the digest, and
 // stays valid.
-func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *client.Call, prompt string) {
+func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *wire.Call, prompt string) {
 	t.Helper()
 	region := r.Voters[0].Client()
 	texts, err := region.Texts(t.Context(), call.AnswerDigest, "")

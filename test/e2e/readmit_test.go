@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -40,7 +40,7 @@ func TestReadmissionWithAMirrorBehind(t *testing.T) {
 	c.MustBizra("ledger", "restore", backup, "--data-dir", restored, "--operator-key", c.Operator,
 		"--federation", c.Document)
 	survivor := c.Add(restored)
-	recovery{t, c, survivor, []string{"--yes", "--backup", backup}}.done()
+	recoveryDrill{t, c, survivor, []string{"--yes", "--backup", backup}}.done()
 	survivor.Start("--join", a.Voters[0].Ready.Address)
 	survivor.AwaitReady()
 
@@ -123,12 +123,12 @@ func keepEverything(t *testing.T, r *Region, voter *Node) (path string) {
 
 	keeps := federation.Kept{Entries: status.Ledger.Size}
 	pci.DecodeHex(keeps.Root[:], status.Ledger.Root)
-	h, err := home.Open(voter.Home)
+	h, err := datadir.Open(voter.Home)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	next, err := offline.Readmission(h, readDocument(t, r.Document), keeps, nil)
+	next, err := recovery.Readmission(h, readDocument(t, r.Document), keeps, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func TestRegionIsRecovered(t *testing.T) {
 	r.MustBizra("bundle", fmt.Sprintf("%x", record.Acked()[3].Envelope.Digest()), "--wait", "--out", bundle, "--node", survivor.Ready.HTTP)
 	copyFile(t, filepath.Join(survivor.Home, "federation.json"), old)
 
-	recovers := recovery{t, r, survivor, []string{"--join", member.Ready.Address, "--yes"}}
+	recovers := recoveryDrill{t, r, survivor, []string{"--join", member.Ready.Address, "--yes"}}
 	recovers.refused("a node already runs with this home")
 	survivor.Stop()
 	for i := range 5 {
@@ -71,7 +71,7 @@ func TestRegionIsRecovered(t *testing.T) {
 	checkDisks(t, r, voters, record.Acked())
 
 	// Recover again, this time from a voter that was added.
-	recovery{t, r, voters[1], []string{"--yes"}}.done()
+	recoveryDrill{t, r, voters[1], []string{"--yes"}}.done()
 	voters[1].Start()
 	voters[1].AwaitReady()
 	agent.Client = clientOf(t, voters[1:2])
@@ -91,26 +91,26 @@ func checkGeneration(t *testing.T, r *Region, of *Node, document string, proofs 
 	}
 }
 
-// recovery runs `bizra region recover` on a voter.
-type recovery struct {
+// recoveryDrill runs `bizra region recover` on a voter.
+type recoveryDrill struct {
 	t     *testing.T
 	r     *Region
 	voter *Node
 	flags []string
 }
 
-func (c recovery) run() (out, said string, code int) {
+func (c recoveryDrill) run() (out, said string, code int) {
 	return c.r.Bizra(append([]string{"region", "recover", "--data-dir", c.voter.Home, "--operator-key", c.r.Operator}, c.flags...)...)
 }
 
-func (c recovery) refused(why string) {
+func (c recoveryDrill) refused(why string) {
 	c.t.Helper()
 	if _, said, code := c.run(); code != 1 || !strings.Contains(said, why) {
 		c.t.Errorf("recover ended with %d and said %q, want %q", code, said, why)
 	}
 }
 
-func (c recovery) done() {
+func (c recoveryDrill) done() {
 	c.t.Helper()
 	out, said, code := c.run()
 	if want := "its only voter is " + c.voter.Name; code != 0 || !strings.Contains(out, want) {
@@ -228,7 +228,7 @@ func TestLostRegionContinuesItsLedger(t *testing.T) {
 	}
 	c.MustBizra("ledger", "restore", dir, "--data-dir", home, "--operator-key", c.Operator, "--federation", c.Document)
 	survivor := c.Add(home)
-	recovery{t, c, survivor, []string{"--yes", "--backup", dir}}.done()
+	recoveryDrill{t, c, survivor, []string{"--yes", "--backup", dir}}.done()
 	survivor.Start("--join", a.Voters[0].Ready.Address)
 	survivor.AwaitReady()
 	agent.Client = clientOf(t, []*Node{survivor})

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/internal/proc"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -407,7 +408,7 @@ func Await(t testing.TB, what string, try func(ctx context.Context) error) {
 }
 
 // Status returns the node's status.
-func (n *Node) Status(ctx context.Context) (*client.Status, error) { return n.Stale().Status(ctx) }
+func (n *Node) Status(ctx context.Context) (*wire.Status, error) { return n.Stale().Status(ctx) }
 
 // AwaitReady waits until the node can serve.
 func (n *Node) AwaitReady() {
@@ -465,7 +466,7 @@ func (r *Region) Leader() *Node {
 			if err != nil {
 				return n.alive(err)
 			}
-			if s.Role != client.RoleVoter {
+			if s.Role != wire.RoleVoter {
 				continue
 			}
 			if s.Raft.Leader == "" || key != "" && key != s.Raft.Leader {

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -109,7 +109,7 @@ func replace(t *testing.T, r *Region, lost *Node, name string) *Node {
 	fresh.Start("--join", r.Voters[0].Ready.Address)
 	fresh.AwaitReady()
 	s, err := fresh.Status(t.Context())
-	if err != nil || s.Role != client.RoleMember {
+	if err != nil || s.Role != wire.RoleMember {
 		t.Fatalf("before it is made a voter: %+v, %v", s, err)
 	}
 
@@ -121,7 +121,7 @@ func replace(t *testing.T, r *Region, lost *Node, name string) *Node {
 
 	var names []string
 	for _, v := range s.Voters {
-		if v.Suffrage == client.RoleVoter {
+		if v.Suffrage == wire.RoleVoter {
 			names = append(names, v.Name)
 		}
 	}

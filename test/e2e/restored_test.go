@@ -20,6 +20,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -133,10 +134,10 @@ func TestReadersLearnOfARestore(t *testing.T) {
 	defer c.Close()
 	next, stop := iter.Pull2(c.Events(t.Context(), client.EventsFrom{
 		Index: &last,
-		Kinds: []string{client.EventReceipt},
+		Kinds: []string{wire.EventReceipt},
 	}))
 	defer stop()
-	if _, err := c.Calls("").List(t.Context(), client.ActivityQuery{}); err != nil {
+	if _, err := c.Calls("").List(t.Context(), wire.ActivityQuery{}); err != nil {
 		t.Fatal(err)
 	}
 	held, _, _ := next()
@@ -155,7 +156,7 @@ func TestReadersLearnOfARestore(t *testing.T) {
 		if want := fmt.Sprintf("continues at entry %d ", kept); !strings.Contains(said, want) {
 			t.Errorf("%s: bizra ledger watch printed %q, want %q", name, said, want)
 		}
-		for held.Kind != client.EventRestored && err == nil { // the stream may still have receipts of the lost ledger
+		for held.Kind != wire.EventRestored && err == nil { // the stream may still have receipts of the lost ledger
 			held, err, _ = next()
 		}
 		if err != nil || held.Restored.Continues != kept {
@@ -165,16 +166,16 @@ func TestReadersLearnOfARestore(t *testing.T) {
 			t.Errorf("%s: the stream continues with %+v, %v; want entry %d", name, held, err, kept)
 		}
 		kind, now := firstEvent(t, address, id)
-		if id = now; kind != client.EventRestored || id != fmt.Sprintf("%d@%s", kept-1, held.Generation) {
+		if id = now; kind != wire.EventRestored || id != fmt.Sprintf("%d@%s", kept-1, held.Generation) {
 			t.Errorf("%s: Last-Event-ID gets an event %q with the id %q", name, kind, id)
 		}
-		if kind, _ := firstEvent(t, address, id); kind != client.EventReceipt {
+		if kind, _ := firstEvent(t, address, id); kind != wire.EventReceipt {
 			t.Errorf("%s: an id of the new generation gets an event %q", name, kind)
 		}
-		if _, err := c.Calls("").List(t.Context(), client.ActivityQuery{After: 1}); client.WasRestored(err) == nil {
+		if _, err := c.Calls("").List(t.Context(), wire.ActivityQuery{After: 1}); client.WasRestored(err) == nil {
 			t.Errorf("%s: a list continues with %v", name, err)
 		}
-		if page, err := c.Calls("").List(t.Context(), client.ActivityQuery{After: 1}); err != nil || len(page.Calls) != 1 || page.Calls[0].Generation != held.Generation {
+		if page, err := c.Calls("").List(t.Context(), wire.ActivityQuery{After: 1}); err != nil || len(page.Calls) != 1 || page.Calls[0].Generation != held.Generation {
 			t.Errorf("%s: the calls are %+v, %v; want the restore", name, page, err)
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestTree builds two levels with the commands of docs/guides/tree.md. While the parent is dead, the child goes on. One
@@ -29,7 +29,7 @@ func TestTree(t *testing.T) {
 	}
 	startAll(child...)
 	key, _ := us.Key("agent")
-	open := func(session, wait string) (r client.Receipt) {
+	open := func(session, wait string) (r wire.Receipt) {
 		t.Helper()
 		out := us.MustBizra("session", "open", session, "--key", key, "--wait", wait, "--timeout", Patience.String(), "--node", us.Voters[0].Ready.HTTP, "--json")
 		if err := json.Unmarshal([]byte(out), &r); err != nil || r.Finality != wait {
@@ -37,7 +37,7 @@ func TestTree(t *testing.T) {
 		}
 		return r
 	}
-	verify := func(r client.Receipt) {
+	verify := func(r wire.Receipt) {
 		t.Helper()
 		file := filepath.Join(t.TempDir(), "bundle.json")
 		us.MustBizra("bundle", r.Digest, "--key", key, "--root", "--out", file, "--node", us.Voters[0].Ready.HTTP)
@@ -45,15 +45,15 @@ func TestTree(t *testing.T) {
 			t.Fatalf("verify entry %d with the parent's document:\n%s", *r.Index, out)
 		}
 	}
-	verify(open("before", client.FinalityRoot))
+	verify(open("before", wire.FinalityRoot))
 	before := anchorsOf(t, above, "shop-1", "us")
 
 	for _, r := range parent {
 		r.Voters[0].Kill()
 	}
-	var gap []client.Receipt
+	var gap []wire.Receipt
 	for i := range 3 { // each gets a certificate of its own
-		gap = append(gap, open(fmt.Sprint("gap-", i), client.FinalityAttested))
+		gap = append(gap, open(fmt.Sprint("gap-", i), wire.FinalityAttested))
 	}
 	if _, stderr, code := us.Bizra("bundle", gap[0].Digest, "--key", key, "--root", "--timeout", "1s", "--node", us.Voters[0].Ready.HTTP); code != 1 {
 		t.Fatalf("a bundle through a dead parent: exit code %d, want 1: %s", code, stderr)
@@ -72,7 +72,7 @@ func TestTree(t *testing.T) {
 	if out := eu.MustBizra("federation", "child", "list", "--node", above.Ready.HTTP); !regexp.MustCompile(`shop-1 +shop +1, .* removed`).MatchString(out) {
 		t.Errorf("after the removal, the children are\n%s", out)
 	}
-	open("alone", client.FinalityAttested)
+	open("alone", wire.FinalityAttested)
 }
 
 // anchorsOf counts the accepted anchors of a child's region in the ledger of a node.

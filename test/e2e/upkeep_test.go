@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/node/bootstrap"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/storage/userfile"
 )
@@ -102,7 +102,7 @@ func (r *Region) grantForAnHour(dir string) {
 		r.t.Fatal(err)
 	}
 
-	err1 = bootstrap.NewMember(doc, key.Public(), dir)
+	err1 = setup.NewMember(doc, key.Public(), dir)
 	nodeKey, err2 := pci.LoadKey(filepath.Join(dir, "node.key"))
 	if err := errors.Join(err1, err2); err != nil {
 		r.t.Fatal(err)

@@ -3,7 +3,7 @@ package economy
 import (
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 )
 
 // How attackers behave.

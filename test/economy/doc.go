@@ -1,4 +1,4 @@
-// Package economy simulates the compute market of a region (package fsm/market) for owners with demand and money, hour
+// Package economy simulates the compute market of a region (package governance/market) for owners with demand and money, hour
 // by hour. Its tests check that the market keeps its promises while it is attacked, and what each attack costs and
 // achieves. docs/reference/market.md shows the figures.
 //

@@ -6,7 +6,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 )
 
 // Report contains the results of a run. Amounts are in credits.

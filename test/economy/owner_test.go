@@ -5,7 +5,7 @@ import (
 	"math"
 	"math/rand/v2"
 
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 )
 
 // How honest owners behave.

@@ -15,17 +15,17 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -190,7 +190,7 @@ func (a Aged) Check(ctx context.Context, dir, scratch string, acked []Acked) err
 		return err
 	}
 
-	if _, err := offline.Fsck(ctx, dir, scratch, func(string, int64, int64) {}); err != nil {
+	if _, err := recovery.Fsck(ctx, dir, scratch, func(string, int64, int64) {}); err != nil {
 		return err
 	}
 
@@ -245,7 +245,7 @@ func (a Aged) checkAside(dir string, acked []Acked) error {
 	}
 
 	// An empty store may have been set aside too, but the last round of pruning has deleted that.
-	folders, err := filepath.Glob(filepath.Join(dir, home.FolderSetAside, "*"))
+	folders, err := filepath.Glob(filepath.Join(dir, datadir.FolderSetAside, "*"))
 	if err != nil || len(folders) != 1 {
 		return errors.Join(err, fmt.Errorf("the stores %v are set aside, want one", folders))
 	}

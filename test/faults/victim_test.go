@@ -19,15 +19,15 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/consensus/textstore"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -122,9 +122,9 @@ func submitAll(ctx context.Context, n *node.Node, out *json.Encoder) error {
 		"region": "a", "agent_id": agent.AgentID, "agent_type": agent.AgentType,
 		"public_key": fmt.Sprintf("%x", key[:]), "owner": "acme",
 	}, "", fresh)}
-	attachments := make([]detached.Text, victimProofs) // of each proof; the first and the last have none
+	attachments := make([]attachment.Text, victimProofs) // of each proof; the first and the last have none
 	for len(proofs) < victimProofs-1 {
-		text := detached.Text{Text: "attachment-" + uuid.NewString()}
+		text := attachment.Text{Text: "attachment-" + uuid.NewString()}
 		digest, err := text.Digest()
 		if err != nil {
 			return err
@@ -143,7 +143,7 @@ func submitAll(ctx context.Context, n *node.Node, out *json.Encoder) error {
 		acked := Acked{Proof: base64.StdEncoding.EncodeToString(p.Canonical())}
 		submission := p.Canonical()
 		if attachments[i].Text != "" {
-			submission = detached.Join(submission, attachments[i:i+1])
+			submission = attachment.Join(submission, attachments[i:i+1])
 		}
 
 		// The erased attachment may be gone even if the erasure is never acknowledged.
@@ -210,7 +210,7 @@ func Check(ctx context.Context, home, scratch string, acked []Acked) error {
 		return err
 	}
 
-	report, err := offline.Fsck(ctx, home, scratch, func(string, int64, int64) {})
+	report, err := recovery.Fsck(ctx, home, scratch, func(string, int64, int64) {})
 	if err != nil {
 		return err
 	}
@@ -251,7 +251,7 @@ func isOnDisk(dir, text string) (found bool) {
 
 // checkAttachments checks that a stopped voter has each acknowledged attachment exactly once.
 func checkAttachments(home string, acked []Acked) error {
-	stored, err := textstore.NewReader(filepath.Join(home, "texts"), nil)
+	stored, err := attachmentstore.NewReader(filepath.Join(home, "texts"), nil)
 	if err != nil {
 		return err
 	}

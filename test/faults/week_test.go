@@ -10,12 +10,12 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/home"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/backup"
 )
@@ -69,12 +69,12 @@ func (w *week) admitMember(voter agedNode, dir string) {
 	proof := fed.Operator("a", voter.env.Wall().UnixMilli()).Sign(action.AccessGrant, batch.Data(fed.Document, "a"), "")
 	must(w.t, voter.record(w.t.Context(), [][]byte{proof.Canonical()}, &w.out))
 
-	identity, err := json.Marshal(home.Identity{Version: 1, Name: "member", Region: "a", Role: home.RoleMember})
+	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "member", Region: "a", Role: datadir.RoleMember})
 	must(w.t, err)
 	must(w.t, os.Mkdir(dir, 0o700))
-	must(w.t, key.Save(filepath.Join(dir, home.FileNodeKey)))
-	must(w.t, os.WriteFile(filepath.Join(dir, home.FileNode), identity, 0o600))
-	must(w.t, os.WriteFile(filepath.Join(dir, home.FileDocument), fed.Document.Canonical(), 0o600))
+	must(w.t, key.Save(filepath.Join(dir, datadir.FileNodeKey)))
+	must(w.t, os.WriteFile(filepath.Join(dir, datadir.FileNode), identity, 0o600))
+	must(w.t, os.WriteFile(filepath.Join(dir, datadir.FileDocument), fed.Document.Canonical(), 0o600))
 }
 
 func (w *week) backUp(n *node.Node, name string) {

@@ -8,21 +8,22 @@ import (
 
 	"github.com/google/uuid"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/bootstrap"
-	"github.com/bizra/bizra/node/home"
-	"github.com/bizra/bizra/node/offline"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/service/govern"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -52,14 +53,14 @@ type newRegion struct {
 }
 
 func (w workload) runNewRegion() {
-	fed, err := bootstrap.Open("durable", bootstrap.Shape{Voters: 1}, "a")
+	fed, err := setup.OpenFederation("durable", setup.Shape{Voters: 1}, "a")
 	must(w.t, err)
 	must(w.t, fed.Write(w.path("fresh/federation")))
 	markDurable("creating a federation", "fresh")
 
 	r := newRegion{workload: w, voter: w.startNode(founder), operator: client.Operator(fed.Keys["operators/a.key"])}
 	markDurable("an election", founder+"/raft/raft.db")
-	markDurable("an election", founder+"/"+home.FileBootstrap)
+	markDurable("an election", founder+"/"+datadir.FileBootstrap)
 
 	r.client, err = client.New(client.Config{URLs: []string{r.voter.HTTPAddress()}})
 	must(w.t, err)
@@ -112,7 +113,7 @@ func (r newRegion) openSession() (session string) {
 
 func attachmentOf(session string) string { return strings.Replace(session, "session", "attachment", 1) }
 
-func (r newRegion) accepted(receipt *client.Receipt, err error) {
+func (r newRegion) accepted(receipt *wire.Receipt, err error) {
 	r.t.Helper()
 	if err != nil || !receipt.Accepted() {
 		r.t.Fatalf("submit a proof: got %+v, %v; want it accepted", receipt, err)
@@ -174,11 +175,11 @@ func (r newRegion) addVoter() {
 
 // createReplica creates the data directory of a read replica, and returns its key.
 func (w workload) createReplica(name string, doc *federation.Document) federation.Key {
-	created, _, err := home.LockNew(w.path(name))
+	created, _, err := datadir.LockNew(w.path(name))
 	must(w.t, err)
 	markDurable("creating a node key", name)
 
-	must(w.t, created.SaveMember(home.Identity{Version: 1, Name: "replica", Region: "a", Role: home.RoleMember}, doc))
+	must(w.t, created.SaveMember(datadir.Identity{Version: 1, Name: "replica", Region: "a", Role: datadir.RoleMember}, doc))
 	markDurable("joining a region", name)
 	must(w.t, created.Unlock())
 	return created.NodeKey.Public()
@@ -210,12 +211,12 @@ func (w workload) pruneAndSync() {
 // restore restores the old region from its backup, and begins its next generation.
 func (w workload) restore() {
 	w.createReplica("restored", agedFederation().Document)
-	options := offline.RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(err error) { w.t.Error(err) }}
-	_, err := offline.RestoreOrSalvage(w.t.Context(), w.path("restored"), backup.Dir(w.path("complete")), options)
+	options := recovery.RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(err error) { w.t.Error(err) }}
+	_, err := recovery.RestoreOrSalvage(w.t.Context(), w.path("restored"), backup.Dir(w.path("complete")), options)
 	must(w.t, err)
 	markDurable("a restore", "restored")
 
-	recovery, err := offline.OpenRecovery(w.t.Context(), offline.RecoveryConfig{Home: w.path("restored")})
+	recovery, err := recovery.OpenRecovery(w.t.Context(), recovery.RecoveryConfig{Home: w.path("restored")})
 	must(w.t, err)
 	must(w.t, recovery.Commit(w.t.Context(), client.Operator(agedFederation().Operator("a", 0).Key)))
 	must(w.t, recovery.Close())

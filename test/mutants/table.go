@@ -7,20 +7,20 @@ func mutants() []mutant {
 		{
 			name: "1. one chain of documents: the light client adopts any document",
 			edits: []edit{{
-				"fsm/certificate/client.go",
+				"protocol/certificate/client.go",
 				"a.CheckStep(c.last, c.wasAlone || vouched)",
 				"a.Parse()",
 			}},
-			tests: []string{"./fsm/certificate"},
+			tests: []string{"./protocol/certificate"},
 		},
 		{
 			name: "2. trust never goes back: a certificate of a former quorum counts",
 			edits: []edit{{
-				"fsm/certificate/verified.go",
+				"protocol/certificate/verified.go",
 				"err = checkKeys(point, doc)",
 				"if err = checkKeys(point, doc); errors.Is(err, ErrRetired) { return Verified{point: point, note: served}, nil }",
 			}},
-			tests: []string{"./fsm/certificate"},
+			tests: []string{"./protocol/certificate"},
 		},
 		{
 			name: "3. one lock: a vote does not become the lock",
@@ -35,7 +35,7 @@ func mutants() []mutant {
 			name: "4. a lock moves only by a proof: it moves to any longer ledger",
 			edits: []edit{
 				{"fsm/lock.go", "case !next.extends(l.Head, proof):", "case false:"},
-				{"consensus/federation/attest/vote.go", "err := mirror.Contains(r.lock);", "err := error(nil);"},
+				{"consensus/attest/vote.go", "err := mirror.Contains(r.lock);", "err := error(nil);"},
 			},
 			tests: []string{"./fsm", "-run", "Vote|Lock"},
 		},
@@ -47,11 +47,11 @@ func mutants() []mutant {
 		{
 			name: "6. hand over before voting: the reported locks are ignored",
 			edits: []edit{{
-				"consensus/federation/amend/locks.go",
+				"consensus/amend/locks.go",
 				"move, ok := l.selectLock(h, origin, lock)",
 				"move, ok := fsm.LockMove{To: lock}, true",
 			}},
-			tests: []string{"./consensus/federation/amend"},
+			tests: []string{"./consensus/amend"},
 		},
 		{
 			name: "7. a mirror is a cache: a snapshot is not compared with the lock",

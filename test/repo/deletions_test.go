@@ -26,21 +26,21 @@ var deletions = map[string]map[string]int{
 		"consensus/region/texts.go": 1, "node/nodetest/days.go": 2,
 	},
 	"an operator has ordered it": {
-		"node/api/purge.go": 1, "node/backend.go": 1, "node/offline/recover.go": 1,
+		"node/api/purge.go": 1, "node/backend.go": 1, "node/recovery/recover.go": 1,
 	},
 	"it deletes the snapshots of a store that is set aside, and passes on an operator's order": {
 		"node/setaside.go": 3,
 	},
 	"it deletes a copy or an import that the node has never followed": {
 		"node/statesync.go": 1, "consensus/follow/sync.go": 1, "consensus/follow/syncstore.go": 2,
-		"consensus/region/recover.go": 2, "consensus/region/snapshot.go": 3, "node/offline/backup.go": 1,
-		"node/offline/fsck.go": 1, "node/offline/restore_snapshot.go": 2,
+		"consensus/region/recover.go": 2, "consensus/region/snapshot.go": 3, "node/recovery/backup.go": 1,
+		"node/recovery/fsck.go": 1, "node/recovery/restore_snapshot.go": 2,
 	},
 	"it deletes a voter's old state, which Region.setAside has copied if the new one lacks entries": {
 		"consensus/region/durable.go": 1,
 	},
 	"it deletes no ledger that was in use": {
-		"node/api/listen.go": 1, "node/bootstrap/dir.go": 2, "node/kube/setup.go": 1, "node/login/store.go": 2,
+		"node/api/listen.go": 1, "node/setup/dir.go": 2, "node/setup/kube/setup.go": 1, "sdk/go/connect/store.go": 2,
 		"node/nodetest/nodetest.go": 2,
 	},
 }

@@ -16,9 +16,20 @@ import (
 
 // layers lists the top-level folders from the top down. A package imports only its own folder and those after it.
 var layers = []string{
-	"deploy", "test", "examples", "cmd", "sim", "service", "node", "storage", "consensus", "sdk", "gossip", "p2p",
-	"guard", "fsm", "internal", "pci",
+	"deploy", "test", "examples", "cmd", "sim", "agent", "node", "storage", "consensus", "sdk", "gossip", "p2p",
+	"guard", "fsm", "protocol", "governance", "internal", "pci",
 }
+
+// The boundary between the two sides. No package of the client side links the server, directly or indirectly. The
+// layers keep the server from linking agent.
+const (
+	clientSide = "agent/... guard/... sdk/... p2p/... protocol/... governance/... internal/... pci/... " +
+		"cmd/bizra-guard/... cmd/bizra-hook/..."
+	serverSide = "fsm/... consensus/... gossip/... storage/... node/..."
+
+	// An audit replays a ledger, so it needs the state machine.
+	crossesBoundary = "sdk/go/audit"
+)
 
 // A restriction keeps some packages from importing what their layer would allow. Each field but the last is a list of
 // patterns: "a" is one package, and "a/..." is also everything below it. Our own packages are named by their folder.
@@ -36,13 +47,13 @@ const (
 		"github.com/hashicorp/go-hclog github.com/libp2p/... github.com/cockroachdb/... go.etcd.io/... "
 
 	// Tests may import these from any layer: the kits, and what lets a test run its package as the programs do.
-	forTests = "test/kit/... fsm/fsmtest sim/memnet sim/linear sim/rpcwire node/nodetest node/home " +
-		"service/hook service/govern service/settings"
+	forTests = "test/kit/... fsm/fsmtest sim/memnet sim/linear sim/rpcwire node/nodetest node/datadir " +
+		"agent/hook agent/govern agent/settings"
 )
 
 // restrictions has all other rules for imports, except those of determinism in .golangci.yml.
 var restrictions = []restriction{
-	{packages: "examples/...", only: "sdk/go/... fsm/federation fsm/store pci", why: "people copy them into other modules"},
+	{packages: "examples/...", only: "sdk/go/... protocol/federation fsm/store pci", why: "people copy them into other modules"},
 	{
 		packages: "cmd/bizra storage/lake/cmd/...",
 		never: servers + "consensus/... gossip/... fsm/store/... storage/activity internal/durable crypto/tls " +
@@ -57,36 +68,36 @@ var restrictions = []restriction{
 		why: "the SDKs' packages carry bizra-guard, and without a service it starts for each event",
 	},
 	{
-		packages: "cmd/bizra-hook service/hook/relay",
-		only:     "service/hook/relay internal/userhome",
+		packages: "cmd/bizra-hook agent/hook/relay",
+		only:     "agent/hook/relay internal/userhome",
 		unlinked: "encoding/json net/http/... cel.dev/...",
 		why:      "an agent waits for bizra-hook at each tool call, so it must stay small",
 	},
 	{
-		packages: "service/govern service/approval service/outbox service/settings service/homefile service/calltext",
-		never:    "service/hook/... service/gateway service/lines service/mcp database/... modernc.org/...",
-		unlinked: servers + "node/... storage/...", // it links fsm, to check a change of rules as the voters do
+		packages: "agent/govern agent/approval agent/outbox agent/settings agent/homefile agent/internal/redact",
+		never:    "agent/hook/... agent/gateway agent/sidecar agent/mcp database/... modernc.org/...",
+		unlinked: servers + "node/... storage/...",
 		why:      "the governor knows no integration and no node, and only its store knows SQL",
 	},
 	{
-		packages: "service/store",
-		never:    network + "service/outbox service/approval service/govern storage/...",
+		packages: "agent/store",
+		never:    network + "agent/outbox agent/approval agent/govern storage/...",
 		why:      "the store decides nothing, sends nothing, and does not depend on the index",
 	},
 	{
-		packages: "service/gateway",
+		packages: "agent/gateway",
 		never:    servers + "node/... storage/...",
 		why:      "it reaches the ledger only through the governor, and peers only through package pool",
 	},
 	{
-		packages: "service/models/dialect",
-		never:    "service/... node/... sdk/... guard/... fsm/...",
+		packages: "agent/models/dialect",
+		never:    "agent/... node/... sdk/... guard/... fsm/... protocol/... governance/...",
 		why:      "it knows only the formats of the APIs",
 	},
 	{
-		packages: "node/page/...",
-		only: "node/page/theme sdk/go/client sdk/wire/... fsm/action fsm/checkpoint fsm/effect fsm/market fsm/memory " +
-			"fsm/constitution sdk/go/approver sdk/go/operate internal/... golang.org/x/sync/errgroup",
+		packages: "node/ui/...",
+		only: "node/ui/theme sdk/go/client sdk/wire/... protocol/action protocol/checkpoint governance/effect governance/market protocol/memory " +
+			"governance/constitution sdk/go/operate internal/... golang.org/x/sync/errgroup",
 		why: "the pages read through the HTTP API, whoever serves them",
 	},
 	{
@@ -96,7 +107,7 @@ var restrictions = []restriction{
 	},
 	{
 		packages: "storage/lake/table/...",
-		never:    "fsm/... pci sdk/...",
+		never:    "fsm/... protocol/... governance/... pci sdk/...",
 		why:      "it knows Iceberg and Arrow, not ledgers",
 	},
 	{
@@ -115,15 +126,15 @@ var restrictions = []restriction{
 		why:      "every user of the SDK links it",
 	},
 	{
-		packages: "sdk/go/bundle",
-		only:     "fsm fsm/action fsm/certificate fsm/checkpoint fsm/detached fsm/effect fsm/federation fsm/outcome internal/format pci",
+		packages: "sdk/go/verify",
+		only:     "protocol/action protocol/certificate protocol/checkpoint protocol/attachment governance/effect protocol/federation protocol/outcome internal/format pci",
 		never:    network,
 		why:      "a bundle is checked offline, with only the federation document",
 	},
 	{packages: "p2p/...", never: "github.com/cockroachdb/...", why: "the network does not know how state is stored"},
 	{
 		packages: "guard/...",
-		only: "guard/... fsm/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
+		only: "guard/... governance/effect mvdan.cc/sh/v3/syntax github.com/bmatcuk/doublestar/v4 " +
 			"github.com/pelletier/go-toml/v2 golang.org/x/text/unicode/norm",
 		never:    network + "os/exec",
 		unlinked: "cel.dev/...",
@@ -131,22 +142,22 @@ var restrictions = []restriction{
 	},
 	{
 		packages: "guard/condition",
-		only:     "fsm/constitution fsm/effect pci cel.dev/cel-go/... github.com/hashicorp/golang-lru/v2",
+		only:     "governance/constitution governance/effect pci cel.dev/cel-go/... github.com/hashicorp/golang-lru/v2",
 		never:    network + "os os/exec",
 		why:      "a condition sees only the facts that its caller passes",
 	},
 	{
 		packages: "sdk/go/analysis",
-		only:     "guard guard/condition guard/mark guard/place fsm/constitution fsm/detached fsm/effect fsm/outcome pci",
+		only:     "guard guard/condition guard/mark guard/place governance/constitution protocol/attachment governance/effect protocol/outcome pci",
 		never:    network + "os os/exec time math/rand/...",
 		why:      "an auditor must get the leader's result on any machine",
 	},
 	{packages: "fsm/store/pebblestore fsm/snapshot fsm/fsmtest", never: "net/http/...", why: "they need a disk, but no server"},
 	{
-		packages: "fsm/...",
-		only: "fsm/... pci filippo.io/torchwood github.com/fxamacker/cbor/v2 github.com/google/uuid " +
-			"github.com/tidwall/btree github.com/x448/float16 github.com/zeebo/blake3 go.yaml.in/yaml/v3 " +
-			"golang.org/x/mod/sumdb/... golang.org/x/sync/... pgregory.net/rapid",
+		packages: "fsm/... protocol/... governance/... internal/enum internal/exact",
+		only: "fsm/... protocol/... governance/... internal/enum internal/exact pci filippo.io/torchwood " +
+			"github.com/fxamacker/cbor/v2 github.com/google/uuid github.com/tidwall/btree github.com/x448/float16 " +
+			"github.com/zeebo/blake3 go.yaml.in/yaml/v3 golang.org/x/mod/sumdb/... golang.org/x/sync/... pgregory.net/rapid",
 		never:    network,
 		unlinked: servers + "cel.dev/...",
 		why:      "the state machine is a library without network, consensus or disk format, and evaluates no condition",
@@ -284,6 +295,43 @@ func forbiddenImports(
 
 	slices.Sort(findings)
 	return slices.Compact(findings)
+}
+
+// boundaryViolations finds the packages of the client side that link the server side.
+func boundaryViolations(packages map[string]imports) (findings []string) {
+	for pkg, its := range packages {
+		if !matches(clientSide, pkg) || matches(crossesBoundary, pkg) {
+			continue
+		}
+
+		for _, linked := range its.linked {
+			if matches(serverSide, linked) {
+				findings = append(findings, fmt.Sprintf("%s links %s: move what both sides need to protocol", pkg, linked))
+			}
+		}
+	}
+
+	slices.Sort(findings)
+	return findings
+}
+
+func TestClientSideLinksNoServer(t *testing.T) {
+	packages := listImports(t, repository, "github.com/bizra/bizra")
+	expectNone(t, boundaryViolations(packages))
+
+	if !slices.Contains(packages[crossesBoundary].linked, "fsm") {
+		t.Errorf("%s does not link fsm: remove its exception", crossesBoundary)
+	}
+
+	expect(t, boundaryViolations(map[string]imports{
+		"agent/a":     {linked: []string{"protocol/entry", "fsm/store"}},
+		"sdk/go/b":    {linked: []string{"sdk/go/audit", "fsm"}},
+		"storage/c":   {linked: []string{"fsm"}},
+		"protocol/ok": {linked: []string{"pci"}},
+	}),
+		"agent/a links fsm/store",
+		"sdk/go/b links fsm",
+	)
 }
 
 // TestOnlyCommandsKnowCobra keeps the packages usable by programs without our command line.

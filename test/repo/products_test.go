@@ -26,7 +26,7 @@ func unmeteredProducts(t *testing.T, root string) (findings []string) {
 	t.Helper()
 	for _, path := range files(t, root, `\.go$`) {
 		readsInput := strings.HasPrefix(path, "guard/") || strings.HasPrefix(path, "sdk/go/analysis/")
-		if !readsInput || strings.HasPrefix(path, "guard/work/") || strings.HasSuffix(path, "_test.go") {
+		if !readsInput || strings.HasPrefix(path, "guard/internal/work/") || strings.HasSuffix(path, "_test.go") {
 			continue
 		}
 

@@ -20,7 +20,7 @@ import (
 // TestRulesDocument compares docs/reference/rules.md with the default constitution.
 func TestRulesDocument(t *testing.T) {
 	const page = repository + "/docs/reference/rules.md"
-	source := read(t, repository, "fsm/constitution/default.yaml")
+	source := read(t, repository, "governance/constitution/default.yaml")
 	var constitution struct{ Rules []yaml.Node }
 	if err := yaml.Unmarshal([]byte(source), &constitution); err != nil {
 		t.Fatal(err)

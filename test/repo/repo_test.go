@@ -265,7 +265,7 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 			for _, m := range declaration.FindAllStringSubmatch(text, -1) {
 				targets[path.Dir(p)+"."+m[1]] = true
 			}
-		case strings.Contains(p, "/fakemodel/") || matches("node/page/... node/dev/...", p):
+		case strings.Contains(p, "/fakemodel/") || matches("node/ui/... node/dev/...", p):
 			// they read only what this program wrote or checked
 		case !strings.Contains(p, "/testdata/") && decodes.MatchString(text):
 			decoders[p] = true
@@ -302,7 +302,7 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 }
 
 func TestEveryDecoderIsFuzzed(t *testing.T) {
-	expectNone(t, unfuzzedDecoders(t, repository, "docs/promises.md", "cmd/bizra|consensus|fsm|gossip|guard/condition|guard/origin|guard/secret|storage/userfile|node|p2p|pci|sdk|service|storage/backup|storage/lake|storage/memory"))
+	expectNone(t, unfuzzedDecoders(t, repository, "docs/promises.md", "cmd/bizra|consensus|fsm|gossip|guard/condition|guard/origin|guard/secret|storage/userfile|node|p2p|pci|sdk|service|storage/backup|storage/lake|storage/memoryindex"))
 	root := plant(t, map[string]string{
 		"doc.md":   "| `a` | x | `old.go` | `FuzzGone` |\n",
 		"a/new.go": "package a\n\nfunc f() { json.Unmarshal(nil, nil) }\n",

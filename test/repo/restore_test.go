@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // A restore undoes what lost entries took away. A new action of that kind must be in both lists of what to repeat.

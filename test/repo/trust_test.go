@@ -31,11 +31,11 @@ func bypasses(t *testing.T, root string, callers map[string]string) (findings []
 // Package fsm cannot import the light client, so its types cannot demand one.
 func TestNothingBypassesTheLightClient(t *testing.T) {
 	callers := map[string]string{
-		".CheckStep(":          "fsm fsm/certificate",
-		".CheckQuorum(":        "fsm fsm/certificate fsm/federation",
+		".CheckStep(":          "fsm protocol/certificate",
+		".CheckQuorum(":        "fsm protocol/certificate protocol/federation",
 		"fsm.BeginImport(":     "fsm/snapshot",
 		".RecordVerification(": "consensus/follow",
-		"certificate.Verify(":  "consensus/federation/attest",
+		"certificate.Verify(":  "consensus/attest",
 	}
 	expectNone(t, bypasses(t, repository, callers))
 

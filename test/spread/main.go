@@ -13,7 +13,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/protocol/pattern"
 )
 
 const (

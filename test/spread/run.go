@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/origin"
-	"github.com/bizra/bizra/service/patterns"
+	"github.com/bizra/bizra/protocol/pattern"
 )
 
 type run struct {
@@ -33,7 +33,7 @@ type event struct {
 // replay sets excerpt and read, with the parts that the governor uses.
 func (r *run) replay() {
 	var key origin.Key
-	var recent patterns.Recent
+	var recent injection.Recent
 	var results []string
 	memory := origin.NewMemory(key, nil)
 	tracer := guard.New(guard.Config{})
@@ -58,7 +58,7 @@ func (r *run) replay() {
 	}
 }
 
-func (r *run) keepExcerpt(recent *patterns.Recent, noise []origin.Target) {
+func (r *run) keepExcerpt(recent *injection.Recent, noise []origin.Target) {
 	slices.SortStableFunc(noise, func(a, b origin.Target) int { return cmp.Compare(a.Kind, b.Kind) })
 	for _, target := range noise {
 		if r.excerpt == "" && target.Origin == origin.Prose {

@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/activity"
@@ -162,9 +162,9 @@ func (l *leader) commit(costs *meter, batch []session, step int) {
 	})
 
 	proofs := make([]*pci.Envelope, len(batch))
-	texts := make([][]detached.Text, len(batch))
+	texts := make([][]attachment.Text, len(batch))
 	costs.each("open", func(i int) (err error) {
-		proofs[i], texts[i], err = detached.Open(sent[i])
+		proofs[i], texts[i], err = attachment.Open(sent[i])
 		return err
 	})
 	costs.run("verify", func() error { return errors.Join(l.verifier.VerifyBatch(proofs)...) })

@@ -82,8 +82,8 @@ coding) ## Interruptions, budget trips and breaker trips in the agent transcript
 	test/tools/coding.py bin/bizra bin/coding "$@"
 	;;
 memory) ## Speed and recall of the index of memories; BIZRA_LOCOMO=FILE adds that data set, and BIZRA_EMBED_URL=URL a model
-	"$GO" test -run '^$' -bench '^BenchmarkSearch$' -benchtime 200x ./storage/memory "$@"
-	"$GO" test -run '^$' -bench '^BenchmarkRecall$' -benchtime 1x -timeout 60m ./storage/memory "$@"
+	"$GO" test -run '^$' -bench '^BenchmarkSearch$' -benchtime 200x ./storage/memoryindex "$@"
+	"$GO" test -run '^$' -bench '^BenchmarkRecall$' -benchtime 1x -timeout 60m ./storage/memoryindex "$@"
 	;;
 think) ## How often the Python SDK's `think` converges with a real small model, and how often it is then right (needs what check-inference needs)
 	build
@@ -114,7 +114,7 @@ retention) ## Disk, memory, start and a new member's time to ready, for four reg
 	BIZRA_PLOT=$PWD/bin/retention.svg "$GO" test -run '^$' -bench '^BenchmarkRetention$' -benchtime 1x -timeout 60m ./test/e2e "$@"
 	;;
 patterns) ## The steps of the search for repeats; FLAGS='FOLDER [SUITE…]', as for injections, adds how many attacks patterns hold
-	"$GO" test -run '^TestWork$' -v ./fsm/ntu/repeat
+	"$GO" test -run '^TestWork$' -v ./governance/ntu
 	if [ $# -gt 0 ]; then
 		"${PYTHON:-python3}" -B test/tools/spread.py "$@" | "$GO" run ./test/spread
 	fi

@@ -57,7 +57,7 @@ main-sdk) ## Run the tests of the Python and TypeScript SDKs, without linters, p
 race-core) ## Run the quick tests of Raft, the text store and shared outcomes with the race detector (needs a C compiler)
 	# These tests mostly work through files or long stretches of virtual time, which is slow here. check-race runs them.
 	slow='CrashWhile|Recovery|RaftLog|TornTail|StreamCarries|Outrun|FillsNoLog|ComesSoon|DoesNotUndo'
-	BIZRA_E2E=0 race -skip "$slow" ./consensus/{region,textstore} ./fsm/outcome
+	BIZRA_E2E=0 race -skip "$slow" ./consensus/{region,attachmentstore} ./protocol/outcome
 	;;
 timed) ## Run the tests of all tiers one package at a time, and enforce their limits on real time (needs a quiet machine)
 	build
@@ -74,9 +74,10 @@ old-python) ## Test the Python SDK with Python 3.10, the oldest that it supports
 	if "$PYTHON" --version 2>/dev/null; then make build && test/tools/sdk.sh python; else echo "NOT tested: there is no $PYTHON"; fi
 	;;
 race) ## Test the concurrent packages with the race detector (needs a C compiler); FLAGS=./p2p for others
-	[ $# -gt 0 ] || set -- ./p2p/... ./consensus/{region,voters,submit,follow,member,read,federation/attest/drive} ./gossip/... \
-		./node ./node/{anchor,api,enroll} ./sdk/go/client ./service ./service/{govern,outbox,store,hook/relay,attach,lines,mcp,gateway,pool} ./storage/memory \
-		./fsm ./fsm/outcome ./fsm/store/... ./consensus/textstore ./node/retention ./test/faults
+	[ $# -gt 0 ] || set -- ./p2p/... ./consensus/{region,voters,submit,follow,readreplica,readindex,attester} ./gossip/... \
+		./node ./node/{anchor,api} ./sdk/go/{client,connect} ./cmd/bizra/internal/service \
+		./agent/{govern,outbox,store,hook/relay,sidecar,mcp,gateway,pool} ./storage/memoryindex \
+		./fsm ./protocol/outcome ./fsm/store/... ./consensus/attachmentstore ./node/retention ./test/faults
 	race "$@"
 	;;
 fuzz) ## Run each fuzz target for 20 s; FUZZTIME=2m for longer, FLAGS=guard for one folder
@@ -116,7 +117,7 @@ inference) ## Audit answers of a real model: honest providers pass; 4-bit weight
 	model 135M 8
 	model 135M 4
 	model 360M 8
-	"$GO" test -tags inference -vet off -count=1 -timeout 60m -v -run '^TestRealModel$' ./service/pool/receipt "$@"
+	"$GO" test -tags inference -vet off -count=1 -timeout 60m -v -run '^TestRealModel$' ./agent/pool/receipt "$@"
 	;;
 lake) ## Run the lake's guide in DuckDB and Spark, on S3 and with a REST catalog (needs Python, Java, Maven, and SeaweedFS or micromamba)
 	make --no-print-directory build-lake
@@ -183,7 +184,7 @@ drills) ## Run regions on networks of their own: slow links and disks, NAT, part
 		../../bin/drills.test -test.v -test.timeout 1h -test.run "^TestDrill${1:-}"
 	;;
 systemd) ## Run the service of `bizra up` under a systemd of its own (needs systemd and dbus-daemon, and in a container root)
-	"$GO" test -count=1 -tags systemd -run '^TestSystemd$' ./service/autostart
+	"$GO" test -count=1 -tags systemd -run '^TestSystemd$' ./internal/autostart
 	;;
 hsm) ## Sign checkpoints, a document and changes of voters with keys in a SoftHSM token (needs softhsm2 and opensc)
 	agent=$(test/tools/openssh.sh)
@@ -195,7 +196,7 @@ browser) ## Drive the pages in a real browser: filter, walk through a session, a
 	;;
 screenshots) ## Take the pictures of the pages in docs/images again (needs chromium and npm)
 	test/tools/browser.sh
-	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPagesOfAFederation)$' ./node/page ./test/e2e
+	BIZRA_SCREENSHOTS=$PWD/docs/images "$GO" test -count=1 -tags browser -timeout "$timeout" -p 1 -run '^(TestScreenshots|TestPagesOfAFederation)$' ./node/ui ./test/e2e
 	;;
 monitoring) ## Test the alerts, and run them and the dashboards on a real Prometheus while leaders are killed (needs prometheus)
 	promtool test rules deploy/monitoring/alerts_test.yaml

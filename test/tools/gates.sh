@@ -7,7 +7,7 @@ PATH=$PWD/bin:$PATH
 corpus=$PWD/guard/testdata/corpus.jsonl
 
 # This runs first, because Go's caches are in the real home directory.
-timings=$("${GO:-go}" test -vet off -run '^$' -bench '^BenchmarkEvaluate$' -benchtime 20000x -count 50 ./fsm/fate)
+timings=$("${GO:-go}" test -vet off -run '^$' -bench '^BenchmarkEvaluate$' -benchtime 20000x -count 50 ./governance/fate)
 
 work=$(mktemp -d)
 cd "$work"

@@ -48,7 +48,7 @@ run() {
 	fi
 }
 
-mapfile -t packages < <(grep -rl --include='*_test.go' '^func TestGolden' fsm pci | xargs -n 1 dirname | sort -u | sed 's|^|./|')
+mapfile -t packages < <(grep -rl --include='*_test.go' '^func TestGolden' fsm protocol governance internal/exact pci | xargs -n 1 dirname | sort -u | sed 's|^|./|')
 if [ "${#packages[@]}" -lt 2 ]; then
 	echo "processors: no test was found, so nothing was shown" >&2
 	exit 1

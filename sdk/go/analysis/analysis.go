@@ -8,13 +8,13 @@ package analysis
 import (
 	"slices"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // GuardVersion identifies the behavior of the analysis. Raise it with every change that can alter a result, also in the
@@ -34,7 +34,7 @@ func New(policy *constitution.Policy) *Analyzer {
 
 // Analyze analyzes payload.data of a session.transition with its attachments. It returns nil if the step is not a tool
 // call, or if its input is private.
-func (a *Analyzer) Analyze(data pci.Value, texts []detached.Text) *outcome.Analysis {
+func (a *Analyzer) Analyze(data pci.Value, texts []attachment.Text) *outcome.Analysis {
 	return a.engine.Analyze(a.policy, data, texts, nil)
 }
 
@@ -47,14 +47,14 @@ type Engine struct {
 func NewEngine() *Engine { return &Engine{conditions: condition.NewCache()} }
 
 // Applies reports whether [Engine.Analyze] would return an analysis. It takes linear time.
-func (*Engine) Applies(data pci.Value, texts []detached.Text) bool {
+func (*Engine) Applies(data pci.Value, texts []attachment.Text) bool {
 	return readStep(data, texts).isDisclosedCall()
 }
 
 // Analyze is [Analyzer.Analyze] under a policy. It often calls yield, which may be nil, and may block to let other work
 // run. That does not change the result.
 func (e *Engine) Analyze(
-	policy *constitution.Policy, data pci.Value, texts []detached.Text, yield func(),
+	policy *constitution.Policy, data pci.Value, texts []attachment.Text, yield func(),
 ) (result *outcome.Analysis) {
 	signed := readStep(data, texts)
 	if !signed.isDisclosedCall() {

@@ -11,13 +11,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 const shop = `{"dir":"/home/ada/shop","home":"/home/ada"}`
@@ -49,16 +49,16 @@ func refundPolicy() *constitution.Policy {
 
 // stepOf returns a step with some fields, in which @0 stands for the digest of the first attachment, and so on. @?
 // stands for one that was not sent.
-func stepOf(t testing.TB, fields string, attachments ...string) (data pci.Value, texts []detached.Text) {
+func stepOf(t testing.TB, fields string, attachments ...string) (data pci.Value, texts []attachment.Text) {
 	t.Helper()
-	replace := func(name string, text detached.Text) {
+	replace := func(name string, text attachment.Text) {
 		digest, _ := text.Digest()
 		fields = strings.ReplaceAll(fields, name, string(digest.AppendCanonical(nil)))
 	}
 
-	replace("@?", detached.Text{Text: "not sent"})
+	replace("@?", attachment.Text{Text: "not sent"})
 	for i, text := range attachments {
-		texts = append(texts, detached.Text{Text: text})
+		texts = append(texts, attachment.Text{Text: text})
 		replace(fmt.Sprint("@", i), texts[i])
 	}
 
@@ -106,7 +106,7 @@ func TestEffectsByTheDefaultRules(t *testing.T) {
 		{bash + `{"command":@0}`, `rm -rf /`, "deny"},
 		{bash + `{"command":@?}`, "", "allow private"},
 		{bash + `{"command":"rm -rf /","x":@?}`, "", "deny private"},
-		{bash + `{"command":"ls","x":[@0,@0,@0,@0,@0]}`, strings.Repeat("a", detached.TextBytesMax), "ask unreadable"},
+		{bash + `{"command":"ls","x":[@0,@0,@0,@0,@0]}`, strings.Repeat("a", attachment.TextBytesMax), "ask unreadable"},
 		{bash + `{"digest":"ab","ref":"cd","script":"rm -rf /"}`, "", "deny"},
 		{bash + `{"digest":"ab","ref":"cd"}`, "", "none"},
 		{bash + `@?`, "", "none"},

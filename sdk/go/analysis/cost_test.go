@@ -17,9 +17,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 var inflatedCalls = flag.Uint64("inflated", 40, "number of calls that TestInflatedCalls generates")

@@ -5,17 +5,17 @@ import (
 	"encoding/json"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // resolvedBytesMax limits the attachments that are inserted into one input, because it can name each many times.
-const resolvedBytesMax = detached.SubmissionBytesMax
+const resolvedBytesMax = attachment.SubmissionBytesMax
 
 // workBytesMax keeps ambiguous arguments from multiplying the cost of a call. The largest attachment can be read twice.
-const workBytesMax = 3 * detached.TextBytesMax
+const workBytesMax = 3 * attachment.TextBytesMax
 
 // step has the parts of a session.transition that the analysis reads. A missing field is null.
 type step struct {
@@ -25,7 +25,7 @@ type step struct {
 	attachments                 map[[sha256.Size]byte]string
 }
 
-func readStep(data pci.Value, texts []detached.Text) *step {
+func readStep(data pci.Value, texts []attachment.Text) *step {
 	const usualFields = 12
 
 	signed := &step{data: data}
@@ -63,7 +63,7 @@ func (s *step) isDisclosedCall() bool {
 
 // jsonOf returns the JSON text of a field: its attachment if it is a digest, and otherwise the field itself.
 func (s *step) jsonOf(field pci.Value) (text string, arrived bool) {
-	digest, isDigest := detached.ParseDigest(field)
+	digest, isDigest := attachment.ParseDigest(field)
 	if !isDigest {
 		return field.Canonical(), true
 	}
@@ -113,7 +113,7 @@ func parse(text string) (pci.Value, error) {
 func (c *call) readInput() {
 	text, _ := c.jsonOf(c.input)
 	args, err := parse(text)
-	if err == nil && len(detached.In(args)) > 0 {
+	if err == nil && len(attachment.In(args)) > 0 {
 		text = c.resolve(args)
 		args, err = parse(text)
 	}
@@ -143,7 +143,7 @@ func (c *call) resolve(args pci.Value) string {
 		pieces[i] = digestStart + pieces[i]
 		object, rest, _ := strings.Cut(pieces[i], "}")
 		value, err := parse(object + "}")
-		digest, isDigest := detached.ParseDigest(value)
+		digest, isDigest := attachment.ParseDigest(value)
 		if err != nil || !isDigest {
 			continue
 		}

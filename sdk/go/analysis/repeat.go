@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // The results of [Engine.Repeat]. Only the first confirms the leader's analysis.
@@ -28,7 +28,7 @@ var ErrDiffers = errors.New("the leader's analysis does not match the call")
 // Repeat checks the analysis in the ledger entry of a tool call. recorded is nil if the entry has none. texts has the
 // attachments that are at hand. The result is a phrase such as [Confirmed], and an error wraps [ErrDiffers].
 func (e *Engine) Repeat(
-	policy *constitution.Policy, data pci.Value, texts []detached.Text, recorded *outcome.Analysis,
+	policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
 ) (result string, err error) {
 	signed := readStep(data, texts)
 	switch {
@@ -66,7 +66,7 @@ func (e *Engine) Repeat(
 func (s *step) hasInnerDigest() bool {
 	text, _ := s.jsonOf(s.input)
 	args, err := parse(text)
-	return err == nil && len(detached.In(args)) > 0
+	return err == nil && len(attachment.In(args)) > 0
 }
 
 // factsOf returns an analysis as JSON, without its versions.

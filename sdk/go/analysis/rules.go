@@ -5,12 +5,12 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // evaluateRules evaluates the conditions and reads the amounts of the rules that select the call. It does so for any
@@ -107,7 +107,7 @@ func (c *call) readAmounts(counted []int) (amounts []outcome.Amount) {
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		// A private amount remains the sender's word.
-		if _, isPrivate := detached.ParseDigest(c.args.At(name)); !isPrivate || c.unreadable {
+		if _, isPrivate := attachment.ParseDigest(c.args.At(name)); !isPrivate || c.unreadable {
 			amounts = append(amounts, outcome.Amount{Argument: name, Millionths: c.readAmount(name)})
 		}
 	}

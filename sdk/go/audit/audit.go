@@ -9,19 +9,19 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Source is the node whose ledger is audited. [client.Client] implements it.
 type Source interface {
-	Federation(ctx context.Context) (*client.Federation, error)
+	Federation(ctx context.Context) (*wire.Federation, error)
 	DocumentText(ctx context.Context, digest string) ([]byte, error)
 	Checkpoint(ctx context.Context) ([]byte, error)
-	Certificates(ctx context.Context, after int64, limit int) (*client.Certificates, error)
+	Certificates(ctx context.Context, after int64, limit int) (*wire.Certificates, error)
 	Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error)
 }
 
@@ -71,17 +71,17 @@ type audit struct {
 	after   int64  // size of the last certificate that was checked
 	failed  error  // why a document could not be read
 
-	due      []client.Certificate // listed certificates that were not checked yet
-	listedTo int64                // size of the last one
-	more     bool                 // the node has more
+	due      []wire.Certificate // listed certificates that were not checked yet
+	listedTo int64              // size of the last one
+	more     bool               // the node has more
 	report   Report
 
-	texts    []client.EntryText // read, but not used yet
-	textsEnd int64              // first entry that they do not cover
+	texts    []wire.EntryText // read, but not used yet
+	textsEnd int64            // first entry that they do not cover
 }
 
 // Run audits the ledger up to the newest certificate. The report says how far it got, even if there is an error.
-// The error matches [ErrNotValid] if the ledger is wrong, and [client.ErrNotFound] if it has no certificate yet.
+// The error matches [ErrNotValid] if the ledger is wrong, and [wire.ErrNotFound] if it has no certificate yet.
 func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if cfg.Source == nil || cfg.Store == nil {
 		return Report{}, errors.New("audit: Source and Store must be set")
@@ -146,7 +146,7 @@ func (a *audit) begin(ctx context.Context) error {
 // names the auditor's document. Otherwise they are checked at the end.
 func (a *audit) newest(ctx context.Context) (err error) {
 	a.served, err = a.cfg.Source.Checkpoint(ctx)
-	if errors.Is(err, client.ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		return fmt.Errorf("audit: the region has no certificate yet, so its ledger cannot be checked: %w", err)
 	}
 	if err != nil {
@@ -352,10 +352,10 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 			return a.served, a.tree.N, nil
 		}
 
-		page, err := a.cfg.Source.Certificates(ctx, a.listedTo, client.CertificatesMax)
-		if errors.Is(err, client.ErrNotFound) {
+		page, err := a.cfg.Source.Certificates(ctx, a.listedTo, wire.CertificatesMax)
+		if errors.Is(err, wire.ErrNotFound) {
 			// An older node does not have this route.
-			page = &client.Certificates{}
+			page = &wire.Certificates{}
 			err = nil
 		}
 		if err != nil {

@@ -13,16 +13,16 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/checkpoint"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -30,7 +30,7 @@ import (
 type served struct {
 	region *testregion.Region
 	ledger ledger.View
-	certs  []client.Certificate
+	certs  []wire.Certificate
 	newest []byte
 	docs   map[string][]byte
 
@@ -41,26 +41,26 @@ type served struct {
 
 var errInterrupted = errors.New("interrupted")
 
-func (s *served) Federation(context.Context) (*client.Federation, error) {
-	return &client.Federation{Federation: s.region.Document().Name, Region: s.region.Name}, nil
+func (s *served) Federation(context.Context) (*wire.Federation, error) {
+	return &wire.Federation{Federation: s.region.Document().Name, Region: s.region.Name}, nil
 }
 
 func (s *served) DocumentText(_ context.Context, digest string) ([]byte, error) {
 	if text, ok := s.docs[digest]; ok {
 		return text, nil
 	}
-	return nil, client.ErrNotFound
+	return nil, wire.ErrNotFound
 }
 
 func (s *served) Checkpoint(context.Context) ([]byte, error) {
 	if s.newest == nil {
-		return nil, client.ErrNotFound
+		return nil, wire.ErrNotFound
 	}
 	return s.newest, nil
 }
 
-func (s *served) Certificates(_ context.Context, after int64, limit int) (*client.Certificates, error) {
-	page := &client.Certificates{}
+func (s *served) Certificates(_ context.Context, after int64, limit int) (*wire.Certificates, error) {
+	page := &wire.Certificates{}
 	for i, c := range s.certs {
 		if c.Size > after && len(page.Certificates) == limit {
 			page.Next = &s.certs[i-1].Size
@@ -80,7 +80,7 @@ func (s *served) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 	}
 	if t.L == -1 {
 		if token != "token" {
-			return nil, &client.Problem{Status: 401}
+			return nil, &wire.Problem{Status: 401}
 		}
 		s.entries++
 		if s.entries == s.failAt {
@@ -140,7 +140,7 @@ func (s *served) certify(t *testing.T, seal *fsm.Seal) {
 		t.Fatalf("record a certificate: got %+v, want it accepted", res.Attested)
 	}
 	s.newest = note
-	s.certs = append(s.certs, client.Certificate{Size: seal.Size, Note: string(note)})
+	s.certs = append(s.certs, wire.Certificate{Size: seal.Size, Note: string(note)})
 	s.ledger = s.region.View().Ledger()
 }
 
@@ -403,7 +403,7 @@ func TestAuditNamesWhatIsWrong(t *testing.T) {
 			func(_ *testing.T, s *served) { s.certs[0].Size-- }, "the certificate of 300 entries",
 		},
 		"certificates out of order": {func(_ *testing.T, s *served) {
-			s.certs = []client.Certificate{{Size: 301, Note: s.certs[0].Note}, {Size: 301, Note: s.certs[0].Note}}
+			s.certs = []wire.Certificate{{Size: 301, Note: s.certs[0].Note}, {Size: 301, Note: s.certs[0].Note}}
 		}, "after one of 301"},
 		"a cosignature of the newest certificate": {func(_ *testing.T, s *served) {
 			s.newest = []byte(strings.Replace(string(s.newest), "— test/b", "— test/x", 1))
@@ -508,7 +508,7 @@ func TestAuditUnderDocuments(t *testing.T) {
 	delete(s.docs, digestText(next.Document))
 	cfg := s.config(store.NewMemory())
 	cfg.Document = first
-	if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrNotValid) || !errors.Is(err, client.ErrNotFound) {
+	if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrNotValid) || !errors.Is(err, wire.ErrNotFound) {
 		t.Errorf("a document that the node does not give: %v", err)
 	}
 

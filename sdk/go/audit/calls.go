@@ -8,25 +8,25 @@ import (
 	"net/http"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Analyzer repeats the leader's analysis of a tool call. The Engine of package sdk/go/analysis implements it.
 type Analyzer interface {
 	Repeat(
-		policy *constitution.Policy, data pci.Value, texts []detached.Text, recorded *outcome.Analysis,
+		policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
 	) (result string, err error)
 }
 
 // TextSource is a [Source] that also has attachments, as [client.Client] has.
 type TextSource interface {
-	EntryTexts(ctx context.Context, from int64, token string) (*client.EntryTexts, error)
+	EntryTexts(ctx context.Context, from int64, token string) (*wire.EntryTexts, error)
 }
 
 // Calls counts what an audit has found about tool calls. It leaves out those of earlier audits.
@@ -82,9 +82,9 @@ func isCall(entry *fsm.Entry) bool {
 
 // textsOf returns the attachments that the source has for an entry. Entries must be asked for in order. The source
 // need not be trusted, because the analysis finds an attachment by its digest.
-func (a *audit) textsOf(ctx context.Context, entry *fsm.Entry) (texts []detached.Text, err error) {
+func (a *audit) textsOf(ctx context.Context, entry *fsm.Entry) (texts []attachment.Text, err error) {
 	source, hasTexts := a.cfg.Source.(TextSource)
-	if !hasTexts || len(detached.In(entry.Envelope.Payload.Data)) == 0 {
+	if !hasTexts || len(attachment.In(entry.Envelope.Payload.Data)) == 0 {
 		return nil, nil
 	}
 
@@ -98,7 +98,7 @@ func (a *audit) textsOf(ctx context.Context, entry *fsm.Entry) (texts []detached
 		listed := a.texts[0]
 		a.texts = a.texts[1:]
 
-		text := detached.Text{Text: listed.Text}
+		text := attachment.Text{Text: listed.Text}
 		if listed.Index == entry.Index && pci.DecodeHex(text.Salt[:], listed.Salt) {
 			texts = append(texts, text)
 		}
@@ -114,9 +114,9 @@ func (a *audit) readTexts(ctx context.Context, source TextSource, from int64) er
 	a.textsEnd = math.MaxInt64
 
 	page, err := source.EntryTexts(ctx, from, a.cfg.Token)
-	problem, responded := errors.AsType[*client.Problem](err)
+	problem, responded := errors.AsType[*wire.Problem](err)
 	switch {
-	case errors.Is(err, client.ErrPruned):
+	case errors.Is(err, wire.ErrPruned):
 		a.textsEnd = from + prunedSkip
 		return nil
 	case responded && problem.Status < http.StatusInternalServerError && !problem.Temporary():

@@ -6,43 +6,43 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/audit"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // withTexts is a node that serves one attachment on each page.
 type withTexts struct {
 	*served
-	texts []client.EntryText
+	texts []wire.EntryText
 }
 
-func (s *withTexts) EntryTexts(_ context.Context, from int64, _ string) (*client.EntryTexts, error) {
+func (s *withTexts) EntryTexts(_ context.Context, from int64, _ string) (*wire.EntryTexts, error) {
 	for i, text := range s.texts {
 		if text.Index >= from {
-			return &client.EntryTexts{Texts: s.texts[i : i+1], Next: new(text.Index + 1)}, nil
+			return &wire.EntryTexts{Texts: s.texts[i : i+1], Next: new(text.Index + 1)}, nil
 		}
 	}
-	return &client.EntryTexts{}, nil
+	return &wire.EntryTexts{}, nil
 }
 
 // call records and certifies a harmful call. A dishonest leader hides its effects.
 func (s *withTexts) call(t *testing.T, id string, honest bool) {
 	t.Helper()
-	text := detached.Text{Text: `{"command":"rm -rf /"}`}
+	text := attachment.Text{Text: `{"command":"rm -rf /"}`}
 	digest, _ := text.Digest()
 	data := map[string]any{"region": "a", "session": id, "tool": "Bash", "input": digest.Fields()}
 	proof := s.region.Fed.Agent(id, s.region.Now).Sign("session.transition", data, digestText(s.region.Document()))
 
-	found := analysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []detached.Text{text})
+	found := analysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text})
 	if !honest {
 		found.Effects = nil
 	}
 
 	receipt := s.region.Apply(fsm.EncodeProofs(s.region.Now, [][]byte{proof.Canonical()}, found)).Receipts[0]
-	s.texts = append(s.texts, client.EntryText{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text})
+	s.texts = append(s.texts, wire.EntryText{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text})
 	s.certify(t, s.region.Seal())
 }
 

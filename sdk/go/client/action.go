@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // Action is a tool call. Only Tool is required, and the region derives the call's effects from Input.
@@ -42,8 +42,8 @@ type Action struct {
 	Amounts map[string]int64 // the arguments that limits add up, in millionths; see [effect.AmountUnit]
 	Cleared []string         // [effect.Condition.ID] of the conditions that the agent found false; all others apply
 
-	request *detached.Text // what approvers read, if the action only asks
-	result  session.Result // of a call that has already run
+	request *attachment.Text // what approvers read, if the action only asks
+	result  session.Result   // of a call that has already run
 	took    time.Duration
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // activityValues returns the query parameters for the HTTP API.
-func activityValues(q ActivityQuery) url.Values {
+func activityValues(q wire.ActivityQuery) url.Values {
 	return query(
 		"agent", q.Agent, "person", q.Person, "decision", q.Decision, "effect", q.Effect, "by", q.By,
 		"tool", q.Tool, "rule", q.Rule, "session", q.Session, "result", q.Result, "text", q.Text,
@@ -40,8 +40,8 @@ type Calls struct {
 func (c *Client) Calls(token string) *Calls { return &Calls{c, token} }
 
 // List returns the calls that a query selects.
-func (c *Calls) List(ctx context.Context, q ActivityQuery) (*Activity, error) {
-	return read[Activity](ctx, c.client, "list the calls", request{
+func (c *Calls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
+	return read[wire.Activity](ctx, c.client, "list the calls", request{
 		path:  "/v1/activity",
 		query: activityValues(q),
 		token: c.token,
@@ -49,14 +49,14 @@ func (c *Calls) List(ctx context.Context, q ActivityQuery) (*Activity, error) {
 }
 
 // Get returns a call by its id. The error matches [ErrNotFound] if there is none.
-func (c *Calls) Get(ctx context.Context, id string) (*Call, error) {
-	return read[Call](ctx, c.client, "read call "+id, request{path: "/v1/activity/" + escape(id), token: c.token})
+func (c *Calls) Get(ctx context.Context, id string) (*wire.Call, error) {
+	return read[wire.Call](ctx, c.client, "read call "+id, request{path: "/v1/activity/" + escape(id), token: c.token})
 }
 
 // Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the newest
 // 100,000 calls.
-func (c *Calls) Agents(ctx context.Context, q ActivityQuery) ([]AgentCalls, error) {
-	a, err := read[struct{ Agents []AgentCalls }](ctx, c.client, "count the calls of agents", request{
+func (c *Calls) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
+	a, err := read[struct{ Agents []wire.AgentCalls }](ctx, c.client, "count the calls of agents", request{
 		path:  "/v1/activity/agents",
 		query: activityValues(q),
 		token: c.token,
@@ -65,22 +65,22 @@ func (c *Calls) Agents(ctx context.Context, q ActivityQuery) ([]AgentCalls, erro
 }
 
 // Counts counts the calls between two times. The step is 5 minutes or a multiple of that.
-func (c *Calls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]CallCount, error) {
-	a, err := read[struct{ Counts []CallCount }](ctx, c.client, "count the calls",
+func (c *Calls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
+	a, err := read[struct{ Counts []wire.CallCount }](ctx, c.client, "count the calls",
 		c.inSteps("/v1/activity/counts", since, until, step))
 	return a.Counts, err
 }
 
 // Scores returns average scores between two times, with the same steps as [Calls.Counts].
-func (c *Calls) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]AverageScores, error) {
-	a, err := read[struct{ Scores []AverageScores }](ctx, c.client, "average the scores",
+func (c *Calls) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
+	a, err := read[struct{ Scores []wire.AverageScores }](ctx, c.client, "average the scores",
 		c.inSteps("/v1/activity/scores", since, until, step))
 	return a.Scores, err
 }
 
 // Models sums up the newest answers of models, and lists the newest audits.
-func (c *Calls) Models(ctx context.Context) (*Models, error) {
-	return read[Models](ctx, c.client, "sum up the answers of models", request{
+func (c *Calls) Models(ctx context.Context) (*wire.Models, error) {
+	return read[wire.Models](ctx, c.client, "sum up the answers of models", request{
 		path:  "/v1/activity/models",
 		token: c.token,
 	})
@@ -98,17 +98,17 @@ type indexLagKey struct{}
 
 // OnIndexLag returns a context whose requests call report if their answer comes from an index that is behind its
 // ledger. That includes counts, traces and [ErrNotFound]. A request calls report before it returns.
-func OnIndexLag(ctx context.Context, report func(IndexLag)) context.Context {
+func OnIndexLag(ctx context.Context, report func(wire.IndexLag)) context.Context {
 	return context.WithValue(ctx, indexLagKey{}, report)
 }
 
 func reportIndexLag(ctx context.Context, header http.Header) {
-	report, wanted := ctx.Value(indexLagKey{}).(func(IndexLag))
+	report, wanted := ctx.Value(indexLagKey{}).(func(wire.IndexLag))
 	entries, err := strconv.ParseInt(header.Get(wire.HeaderIndexBehind), 10, 64)
 	if !wanted || err != nil {
 		return
 	}
 
 	age, _ := strconv.ParseInt(header.Get(wire.HeaderIndexAge), 10, 64) // a node sends both headers or neither
-	report(IndexLag{Entries: entries, AgeMillis: age})
+	report(wire.IndexLag{Entries: entries, AgeMillis: age})
 }

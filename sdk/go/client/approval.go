@@ -6,15 +6,16 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Approvals lists the approvals of an agent's calls. The list is empty for an unknown agent.
-func (c *Client) Approvals(ctx context.Context, agentID string) (*Approvals, error) {
+func (c *Client) Approvals(ctx context.Context, agentID string) (*wire.Approvals, error) {
 	path := "/v1/agents/" + escape(agentID) + "/approvals"
-	return get[Approvals](ctx, c, "list the approvals of agent "+agentID, path, nil)
+	return get[wire.Approvals](ctx, c, "list the approvals of agent "+agentID, path, nil)
 }
 
 // Grant describes an approval to give.
@@ -71,7 +72,7 @@ func membersOf(effects []effect.Effect) []any {
 
 // Approve signs and submits an approval. If the region refuses it, Approve returns a receipt and no error: see
 // [Receipt.Err].
-func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*Receipt, error) {
+func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*wire.Receipt, error) {
 	p, err := g.Payload()
 	if err != nil {
 		return nil, err
@@ -83,7 +84,7 @@ func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*Receipt, erro
 // who may approve its calls, it rejects that request, like [Client.Reject]. The
 // region also accepts it if the call has no approval, so it is safe to repeat. If the region refuses it, EndApproval
 // returns a receipt and no error.
-func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender) (*Receipt, error) {
+func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender) (*wire.Receipt, error) {
 	data, err := pci.FromGo(map[string]any{"agent_id": agentID, "call": call})
 	if err != nil {
 		return nil, fmt.Errorf("end an approval: %w", err)
@@ -91,7 +92,7 @@ func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender
 	return c.signAndSubmit(ctx, &Payload{Action: action.ApprovalEnd, Data: data}, s)
 }
 
-func (c *Client) signAndSubmit(ctx context.Context, p *Payload, s Sender) (*Receipt, error) {
+func (c *Client) signAndSubmit(ctx context.Context, p *Payload, s Sender) (*wire.Receipt, error) {
 	proof, err := c.Complete(ctx, p, s)
 	if err != nil {
 		return nil, err

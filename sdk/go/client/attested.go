@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // waitMargin is the part of an attempt's timeout that is left for the network.
@@ -19,11 +20,11 @@ const waitMargin = 5 * time.Second
 var ErrNotYet = errors.New("not reached yet")
 
 // reached reports whether a receipt has a finality. An attested proof is also committed.
-func reached(r *Receipt, finality string) bool {
+func reached(r *wire.Receipt, finality string) bool {
 	if r.Finality == finality {
 		return true
 	}
-	return r.Finality == FinalityAttested && finality == FinalityCommitted
+	return r.Finality == wire.FinalityAttested && finality == wire.FinalityCommitted
 }
 
 // Await waits until a proof has a finality, [FinalityCommitted], [FinalityAttested] or [FinalityRoot]. The id is that
@@ -32,15 +33,15 @@ func reached(r *Receipt, finality string) bool {
 // If the context ends first, the error matches [ErrNotYet], and the receipt is the last one seen, or nil.
 // A committed proof stays committed. It is attested as soon as a quorum of the regions has executed it.
 // A federation of one region attests nothing, so waiting for that returns an error.
-func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, error) {
-	if finality != FinalityCommitted && finality != FinalityAttested && finality != FinalityRoot {
+func (c *Client) Await(ctx context.Context, id, finality string) (*wire.Receipt, error) {
+	if finality != wire.FinalityCommitted && finality != wire.FinalityAttested && finality != wire.FinalityRoot {
 		return nil, fmt.Errorf("wait for finality %q: it must be %s, %s or %s",
-			finality, FinalityCommitted, FinalityAttested, FinalityRoot)
+			finality, wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot)
 	}
 
-	var last *Receipt
+	var last *wire.Receipt
 	for {
-		r, err := get[Receipt](ctx, c, "wait for "+id, "/v1/proofs/"+escape(id), c.waitQuery(finality))
+		r, err := get[wire.Receipt](ctx, c, "wait for "+id, "/v1/proofs/"+escape(id), c.waitQuery(finality))
 		if err == nil {
 			err = checkNamed(r, id)
 		}
@@ -50,7 +51,7 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, erro
 			return r, nil
 		case err == nil:
 			last = r
-		case ctx.Err() == nil && !errors.Is(err, ErrNotFound):
+		case ctx.Err() == nil && !errors.Is(err, wire.ErrNotFound):
 			return last, err
 		}
 
@@ -63,12 +64,12 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*Receipt, erro
 
 // waitQuery returns the query parameters of a request that waits for a finality. The wait fits into one attempt.
 func (c *Client) waitQuery(finality string) url.Values {
-	timeout := min(WaitMax, max(c.cfg.AttemptTimeout-waitMargin, c.cfg.AttemptTimeout/2))
+	timeout := min(wire.WaitMax, max(c.cfg.AttemptTimeout-waitMargin, c.cfg.AttemptTimeout/2))
 	return url.Values{"wait": {finality}, "timeout": {timeout.String()}}
 }
 
 // Bundle returns the bundle of a proof: its entry, and the certificate that covers it. The id is that of
-// [Client.Receipt]. Anybody can check a bundle offline, with package sdk/go/bundle. Bundle itself checks nothing. A
+// [Client.Receipt]. Anybody can check a bundle offline, with package sdk/go/verify. Bundle itself checks nothing. A
 // node gives it only to readers and to the agent that signed the entry: see [Config.Keys] and [Client.WithToken].
 //
 // If there is no certificate yet, the error matches [ErrNotYet]. With wait, Bundle first waits for one until the
@@ -85,7 +86,7 @@ func (c *Client) SessionBundle(ctx context.Context, id string, wait bool) ([]byt
 
 func attestedIf(wait bool) (finality string) {
 	if wait {
-		return FinalityAttested
+		return wire.FinalityAttested
 	}
 	return ""
 }
@@ -100,7 +101,7 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 		}
 
 		text, err := getOwn[json.RawMessage](ctx, c, what, path, q)
-		if p, ok := errors.AsType[*Problem](err); ok && p.Status == http.StatusConflict {
+		if p, ok := errors.AsType[*wire.Problem](err); ok && p.Status == http.StatusConflict {
 			err = fmt.Errorf("%w: %w", ErrNotYet, err)
 			if wait {
 				if ended := periodic.Sleep(ctx, c.cfg.BackoffMin); ended == nil {
@@ -118,8 +119,8 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 
 // Certificates returns at most limit certificates that cover more than after entries, sorted by size.
 // A limit of 0 means the node's default.
-func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*Certificates, error) {
-	return get[Certificates](ctx, c, "list the certificates", "/v1/certificates",
+func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*wire.Certificates, error) {
+	return get[wire.Certificates](ctx, c, "list the certificates", "/v1/certificates",
 		query("after", number(after), "limit", number(limit)))
 }
 

@@ -12,10 +12,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func finalReceipt(digest, finality string) *http.Response {
-	return answer(200, client.MediaJSON, fmt.Sprintf(`{"version":1,"digest":%q,"code":0,"name":"SUCCESS","index":4,"finality":%q,"repeated":false}`,
+	return answer(200, wire.MediaJSON, fmt.Sprintf(`{"version":1,"digest":%q,"code":0,"name":"SUCCESS","index":4,"finality":%q,"repeated":false}`,
 		digest, finality))
 }
 
@@ -85,7 +86,7 @@ func TestAwait(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), c.limit)
 				defer cancel()
 
-				r, err := cl.Await(ctx, "ab", client.FinalityAttested)
+				r, err := cl.Await(ctx, "ab", wire.FinalityAttested)
 				got := ""
 				if r != nil {
 					got = r.Finality
@@ -107,7 +108,7 @@ func TestAwaitRefuses(t *testing.T) {
 	if _, err := c.Await(t.Context(), "ab", "soon"); err == nil || len(s.calls) != 0 {
 		t.Errorf("an unknown finality: %v", err)
 	}
-	if _, err := c.Await(t.Context(), "ab", client.FinalityAttested); err == nil || errors.Is(err, client.ErrNotYet) || len(s.calls) != 1 {
+	if _, err := c.Await(t.Context(), "ab", wire.FinalityAttested); err == nil || errors.Is(err, client.ErrNotYet) || len(s.calls) != 1 {
 		t.Errorf("a node that does not wait: %v", err)
 	}
 }
@@ -115,7 +116,7 @@ func TestAwaitRefuses(t *testing.T) {
 func TestBundle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		bundle := func() *http.Response { return answer(200, client.MediaJSON, "{\"format\":1}\n") }
+		bundle := func() *http.Response { return answer(200, wire.MediaJSON, "{\"format\":1}\n") }
 		s := &script{reply: after(began, 40*time.Second, func() *http.Response { return problem(409) }, bundle)}
 		text, err := newClient(t, s, client.Config{}).Bundle(t.Context(), "ab", true)
 		if err != nil || string(text) != `{"format":1}` || len(s.calls) != 2 || s.calls[0].path != "/v1/proofs/ab/bundle?timeout=25s&wait=attested" {
@@ -151,7 +152,7 @@ func streamOf(ctx context.Context, text string, hang bool) *http.Response {
 		_ = w.Close()
 	}()
 
-	res := answer(200, client.MediaEvents, "")
+	res := answer(200, wire.MediaEvents, "")
 	res.Body = r
 	return res
 }
@@ -193,13 +194,13 @@ func TestEvents(t *testing.T) {
 			}
 
 			switch e.Kind {
-			case client.EventReceipt:
+			case wire.EventReceipt:
 				seen = append(seen, fmt.Sprint(e.Index, *e.Receipt.Index))
-			case client.EventCertificate:
+			case wire.EventCertificate:
 				seen = append(seen, fmt.Sprint(*e.Certificate))
-			case client.EventLocal:
+			case wire.EventLocal:
 				seen = append(seen, fmt.Sprint(*e.Local))
-			case client.EventAlarm:
+			case wire.EventAlarm:
 				seen = append(seen, e.Alarm.Kind)
 			}
 
@@ -221,7 +222,7 @@ func TestEvents(t *testing.T) {
 		if got := strings.Join(asked, " "); got != want {
 			t.Errorf("asked for %s", got)
 		}
-		if silence := s.calls[4].at - s.calls[3].at; silence < 3*client.EventBeat || silence > 4*client.EventBeat {
+		if silence := s.calls[4].at - s.calls[3].at; silence < 3*wire.EventBeat || silence > 4*wire.EventBeat {
 			t.Errorf("a silent stream was given up after %v", silence)
 		}
 	})
@@ -303,7 +304,7 @@ func FuzzEvents(f *testing.F) {
 	f.Add("event: alarm\r\ndata: {}\r\n\r\n")
 	f.Fuzz(func(t *testing.T, text string) {
 		s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
-			return answer(200, client.MediaEvents, text), nil
+			return answer(200, wire.MediaEvents, text), nil
 		}}
 		c := newClient(t, s, client.Config{RetriesMax: -1})
 		for e, err := range c.Events(t.Context(), client.EventsFrom{}) {

@@ -7,10 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // A Chain signs the steps of one session ahead of their receipts, and decides which of them may be signed again. It
@@ -32,8 +33,8 @@ import (
 //
 // The zero Chain is that of a session that is not open yet. Its first transition opens it, as does a session.open.
 type Chain[T any] struct {
-	tip      Tip // newest node that the region is known to have
-	ahead    Tip // node that the next step builds on
+	tip      wire.Tip // newest node that the region is known to have
+	ahead    wire.Tip // node that the next step builds on
 	links    []Link[T]
 	sent     bool // the region may have seen the links, so nothing is signed until all are settled
 	outdated bool
@@ -88,19 +89,19 @@ type Settlement[T any] struct {
 	// Follows is true if the step is undecided or dead only because an earlier step of the chain is. Its result then
 	// explains nothing.
 	Follows bool
-	ProofResult
+	wire.ProofResult
 }
 
 // Reset continues the chain from a tip, or from the zero Tip if the session is not open. It abandons the pending
 // envelopes. They may still be recorded, so never sign their steps again.
-func (c *Chain[T]) Reset(tip Tip) { *c = Chain[T]{tip: tip, ahead: tip, halved: c.halved} }
+func (c *Chain[T]) Reset(tip wire.Tip) { *c = Chain[T]{tip: tip, ahead: tip, halved: c.halved} }
 
 // Tip returns the newest node that the region is known to have. Store it to continue the chain with [Chain.Reset] after
 // a restart.
-func (c *Chain[T]) Tip() Tip { return c.tip }
+func (c *Chain[T]) Tip() wire.Tip { return c.tip }
 
 // Ahead returns the node that the next step will build on. Its Head is "" if that step must open the session.
-func (c *Chain[T]) Ahead() Tip { return c.ahead }
+func (c *Chain[T]) Ahead() wire.Tip { return c.ahead }
 
 // Outdated reports whether the caller must read the policy and the session's tip again, and call [Chain.Reset]. That is
 // so after the region has adopted a document, or another client has changed the session. It is false while envelopes
@@ -114,7 +115,7 @@ func (c *Chain[T]) Room() int {
 	if c.sent || c.outdated {
 		return 0
 	}
-	return max(BatchLinesMax>>c.halved-len(c.links), 0)
+	return max(wire.BatchLinesMax>>c.halved-len(c.links), 0)
 }
 
 // Pending returns the envelopes to send, in order. The slice is valid until the next call that changes the chain.
@@ -143,7 +144,7 @@ func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T]
 	l := linkOf(s.ID, proof.Envelope, proof.Submission())
 	l.denied = s.Denied
 	if !s.Denied {
-		c.ahead = Tip{Head: l.digest, State: state}
+		c.ahead = wire.Tip{Head: l.digest, State: state}
 	}
 
 	c.links = append(c.links, l)
@@ -179,7 +180,7 @@ func (c *Chain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
 // order of signing, for every envelope whose status was not stored. If the tip was not stored either, the chain learns
 // it from the receipts.
 func (c *Chain[T]) Restore(id T, submission []byte) error {
-	envelope, _, err := detached.Split(submission)
+	envelope, _, err := attachment.Split(submission)
 	if err != nil {
 		return fmt.Errorf("restore a signed step: %w", err)
 	}
@@ -216,13 +217,13 @@ func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 //
 // Steps are recorded in the order of signing, with one exception: a predicted denial can die while the steps after
 // it are recorded.
-func (c *Chain[T]) Take(results []ProofResult, now time.Time) []Settlement[T] {
+func (c *Chain[T]) Take(results []wire.ProofResult, now time.Time) []Settlement[T] {
 	settlements := make([]Settlement[T], len(c.links))
 	neverNode := make(map[string]bool, len(c.links))
 	var undecided []Link[T]
 
 	for i, link := range c.links {
-		var result ProofResult
+		var result wire.ProofResult
 		if i < len(results) {
 			result = results[i]
 		}
@@ -261,7 +262,7 @@ func (c *Chain[T]) Take(results []ProofResult, now time.Time) []Settlement[T] {
 // neverNode has the digest of every earlier link of the batch, with true if that link can no longer become a node.
 // For follows, see [Settlement.Follows].
 func (c *Chain[T]) statusInBatch(
-	link *Link[T], result ProofResult, neverNode map[string]bool, now time.Time,
+	link *Link[T], result wire.ProofResult, neverNode map[string]bool, now time.Time,
 ) (status StepStatus, follows bool) {
 	status = c.stepStatus(link, result, now)
 	if status == Recorded || status == Invalid {
@@ -294,10 +295,10 @@ func (c *Chain[T]) statusInBatch(
 
 // advanceTip moves the tip to the node of an accepted link, unless a newer node is known. That can happen because
 // a repeated envelope gets its first receipt, however old that is.
-func (c *Chain[T]) advanceTip(link *Link[T], receipt *Receipt) {
+func (c *Chain[T]) advanceTip(link *Link[T], receipt *wire.Receipt) {
 	isNewer := *receipt.Index > c.tip.Index || link.parent == c.tip.Head
 	if c.tip.Head == "" || isNewer {
-		c.tip = Tip{Head: receipt.Head, State: receipt.State, Index: *receipt.Index}
+		c.tip = wire.Tip{Head: receipt.Head, State: receipt.State, Index: *receipt.Index}
 	}
 }
 
@@ -319,7 +320,7 @@ func (c *Chain[T]) endBatch() {
 const futureMax = 10 * time.Minute
 
 // stepStatus returns the status of an envelope by its own result, as if its parent got an entry before the request.
-func (c *Chain[T]) stepStatus(l *Link[T], r ProofResult, now time.Time) StepStatus {
+func (c *Chain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time) StepStatus {
 	code, answered := codeOf(r)
 	switch {
 	case !answered, r.Receipt != nil && checkDigest(r.Receipt, l.digest) != nil:
@@ -348,7 +349,7 @@ func (c *Chain[T]) stepStatus(l *Link[T], r ProofResult, now time.Time) StepStat
 }
 
 // codeOf returns the reject code of a receipt or a problem, or false if no gate has answered.
-func codeOf(o ProofResult) (pci.Code, bool) {
+func codeOf(o wire.ProofResult) (pci.Code, bool) {
 	switch {
 	case o.Receipt != nil:
 		return o.Receipt.Code, true
@@ -360,6 +361,6 @@ func codeOf(o ProofResult) (pci.Code, bool) {
 
 // namesNoTip reports whether the region refused a step without an entry, because its parent was not a tip at that
 // moment.
-func namesNoTip(o ProofResult) bool {
+func namesNoTip(o wire.ProofResult) bool {
 	return o.Receipt != nil && o.Receipt.Code == pci.RejectStateMismatch && o.Receipt.Index == nil
 }

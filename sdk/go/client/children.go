@@ -5,31 +5,32 @@ import (
 	"errors"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TreeSummary is a region's parent and all its children.
 type TreeSummary struct {
-	Parent   *ParentStatus  `json:"parent,omitempty"`
-	Children []ChildSummary `json:"children"` // sorted by name
+	Parent   *wire.ParentStatus `json:"parent,omitempty"`
+	Children []ChildSummary     `json:"children"` // sorted by name
 }
 
 // ChildSummary is a child as its parent sees it. An old anchor is no problem, because a ledger that does not grow needs
 // no new one.
 type ChildSummary struct {
-	Child
-	Entries int64  `json:"entries"`           // anchored, of all its regions
-	Last    Anchor `json:"last,omitzero"`     // the newest anchor of any region
-	Problem string `json:"problem,omitempty"` // why a region was refused that has not anchored since
+	wire.Child
+	Entries int64       `json:"entries"`           // anchored, of all its regions
+	Last    wire.Anchor `json:"last,omitzero"`     // the newest anchor of any region
+	Problem string      `json:"problem,omitempty"` // why a region was refused that has not anchored since
 }
 
 // TreeSummary reads all pages of [Client.Tree]. It finds the children's problems among the 100 newest refusals of each
 // of their actions.
 func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 	tree := &TreeSummary{Children: []ChildSummary{}}
-	var children []Child
+	var children []wire.Child
 	for after := ""; ; {
-		page, err := c.Tree(ctx, after, PageItemsMax)
+		page, err := c.Tree(ctx, after, wire.PageItemsMax)
 		if err != nil {
 			return nil, err
 		}
@@ -45,10 +46,10 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 		return tree, nil
 	}
 
-	var refused []Entry
+	var refused []wire.Entry
 	for _, actionName := range []string{action.ChildAdopt, action.ChildAnchor} {
-		page, err := c.Entries(ctx, EntryQuery{Action: actionName, Outcome: OutcomeDenied}, "")
-		if errors.Is(err, ErrNotFound) {
+		page, err := c.Entries(ctx, wire.EntryQuery{Action: actionName, Outcome: wire.OutcomeDenied}, "")
+		if errors.Is(err, wire.ErrNotFound) {
 			continue // a node may have no index
 		}
 		if err != nil {
@@ -64,7 +65,7 @@ func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 }
 
 // summarize adds up a child's anchors, and finds the first refusal that is newer than its region's last anchor.
-func summarize(child Child, refused []Entry) ChildSummary {
+func summarize(child wire.Child, refused []wire.Entry) ChildSummary {
 	summary := ChildSummary{Child: child}
 	anchored := map[string]int64{} // index of the last anchor, by region
 	for _, a := range summary.Anchors {

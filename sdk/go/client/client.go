@@ -18,16 +18,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/progress"
-	"github.com/bizra/bizra/internal/socketpath"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
-	responseBytesMax  = BatchLinesMax*(16<<10) + 64<<10 // largest response that a client reads
-	announcedBytesMax = 1 << 20                         // allocated before a response arrives
+	responseBytesMax  = wire.BatchLinesMax*(16<<10) + 64<<10 // largest response that a client reads
+	announcedBytesMax = 1 << 20                              // allocated before a response arrives
 	problemTextMaxLen = 240
 	problemBytesMax   = 64 << 10 // problem document instead of a stream
 )
@@ -173,7 +173,7 @@ func (c Config) endpoint(node string) endpoint {
 		e.base = socketBase
 		t.Proxy = nil
 		t.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return socketpath.With(u.Path, func(short string) (net.Conn, error) {
+			return netutil.WithSocketPath(u.Path, func(short string) (net.Conn, error) {
 				return dialer.DialContext(ctx, "unix", short)
 			})
 		}
@@ -236,7 +236,7 @@ type answer struct {
 	header http.Header
 	body   []byte
 
-	decoded ProofResult // the receipt in body once it was read, or the caller's line of a shared request
+	decoded wire.ProofResult // the receipt in body once it was read, or the caller's line of a shared request
 }
 
 // do sends a request until it gets a final answer. It tries the next node after each failure, and pauses after the last
@@ -372,12 +372,12 @@ func (a *answer) expect(media string) error {
 }
 
 // receipt returns the receipt in the answer, or nil.
-func (a *answer) receipt() *Receipt {
-	if a.decoded.Receipt != nil || a.media() != MediaJSON {
+func (a *answer) receipt() *wire.Receipt {
+	if a.decoded.Receipt != nil || a.media() != wire.MediaJSON {
 		return a.decoded.Receipt
 	}
 
-	var result ProofResult
+	var result wire.ProofResult
 	if result.UnmarshalJSON(a.body) == nil {
 		a.decoded.Receipt = result.Receipt
 	}
@@ -385,12 +385,12 @@ func (a *answer) receipt() *Receipt {
 }
 
 // problem returns nil for a success. It makes a problem of other errors too, for example those of a proxy.
-func (a *answer) problem() *Problem {
+func (a *answer) problem() *wire.Problem {
 	if a.status >= 200 && a.status < 300 {
 		return a.decoded.Problem
 	}
-	if a.media() == MediaProblem {
-		var p Problem
+	if a.media() == wire.MediaProblem {
+		var p wire.Problem
 		if err := json.Unmarshal(a.body, &p); err == nil {
 			p.Status = a.status
 			return &p
@@ -403,7 +403,7 @@ func (a *answer) problem() *Problem {
 		location := a.header.Get("Location")
 		detail = "the address answers with a redirect to " + location + ": give the URL of the node itself"
 	}
-	return &Problem{Type: "about:blank", Title: http.StatusText(a.status), Status: a.status, Detail: detail}
+	return &wire.Problem{Type: "about:blank", Title: http.StatusText(a.status), Status: a.status, Detail: detail}
 }
 
 // escape returns a text as a path segment. It also escapes "." and "..", which a server would take for directories.

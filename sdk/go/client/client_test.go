@@ -19,6 +19,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // script is a network of nodes with the answers of a test, in virtual time.
@@ -61,7 +62,7 @@ func answer(status int, media, body string, headers ...string) *http.Response {
 }
 
 func problem(status int, headers ...string) *http.Response {
-	return answer(status, client.MediaProblem, fmt.Sprintf(`{"type":"about:blank","title":"t","status":%d,"detail":"d"}`, status), headers...)
+	return answer(status, wire.MediaProblem, fmt.Sprintf(`{"type":"about:blank","title":"t","status":%d,"detail":"d"}`, status), headers...)
 }
 
 func newClient(t *testing.T, s *script, cfg client.Config) *client.Client {
@@ -90,7 +91,7 @@ var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connectio
 
 const statusJSON = `{"node":"a-1","a member of a later version":1}`
 
-func ok() *http.Response { return answer(200, client.MediaJSON, statusJSON) }
+func ok() *http.Response { return answer(200, wire.MediaJSON, statusJSON) }
 
 func TestRetries(t *testing.T) {
 	type answers = []func() (*http.Response, error)
@@ -265,12 +266,12 @@ func TestTimeouts(t *testing.T) {
 }
 
 func receiptJSON(digest string, code pci.Code) string {
-	b, err := json.Marshal(client.Receipt{
+	b, err := json.Marshal(wire.Receipt{
 		Version:  1,
 		Digest:   digest,
 		Code:     code,
 		Name:     code.String(),
-		Finality: client.FinalityRefused,
+		Finality: wire.FinalityRefused,
 		Message:  "m",
 	})
 	if err != nil {
@@ -285,16 +286,16 @@ func TestSubmit(t *testing.T) {
 		code   pci.Code
 		status int // of the problem; 0: a receipt
 	}{
-		"accepted": {answer(200, client.MediaJSON, receiptJSON("d", pci.Success)), pci.Success, 0},
+		"accepted": {answer(200, wire.MediaJSON, receiptJSON("d", pci.Success)), pci.Success, 0},
 		"refused": {
-			answer(409, client.MediaJSON, receiptJSON("d", pci.RejectStateMismatch)), pci.RejectStateMismatch, 0,
+			answer(409, wire.MediaJSON, receiptJSON("d", pci.RejectStateMismatch)), pci.RejectStateMismatch, 0,
 		},
 		"limited": {
-			answer(429, client.MediaJSON, receiptJSON("d", pci.RejectRateLimited), "Retry-After", "1"),
+			answer(429, wire.MediaJSON, receiptJSON("d", pci.RejectRateLimited), "Retry-After", "1"),
 			pci.RejectRateLimited, 0,
 		},
 		"refused, no receipt": {
-			answer(400, client.MediaProblem, `{"status":400,"title":"t","code":1,"name":"REJECT_SCHEMA","detail":"d"}`),
+			answer(400, wire.MediaProblem, `{"status":400,"title":"t","code":1,"name":"REJECT_SCHEMA","detail":"d"}`),
 			pci.RejectSchema, 400,
 		},
 		"a body from elsewhere": {answer(413, "text/html", "<h1>too large"), pci.RejectInternalError, 413},
@@ -313,7 +314,7 @@ func TestSubmit(t *testing.T) {
 				return
 			}
 
-			p, ok := errors.AsType[*client.Problem](err)
+			p, ok := errors.AsType[*wire.Problem](err)
 			if !ok || p.Status != c.status || pci.CodeOf(err) != c.code {
 				t.Errorf("Submit = %v, want a problem with status %d and code %v", err, c.status, c.code)
 			}
@@ -327,7 +328,7 @@ func TestSubmitAll(t *testing.T) {
 		sent := map[string]int{}
 		s := &script{}
 		s.reply = func(n int, r *http.Request, body string) (*http.Response, error) {
-			if r.Header.Get("Content-Type") != client.MediaNDJSON {
+			if r.Header.Get("Content-Type") != wire.MediaNDJSON {
 				t.Errorf("Content-Type %q", r.Header.Get("Content-Type"))
 			}
 			if n == 1 {
@@ -345,7 +346,7 @@ func TestSubmitAll(t *testing.T) {
 				out.WriteString(receiptJSON(line, pci.Success) + "\n")
 			}
 
-			return answer(200, client.MediaNDJSON, out.String()), nil
+			return answer(200, wire.MediaNDJSON, out.String()), nil
 		}
 
 		var envelopes [][]byte
@@ -397,12 +398,12 @@ func TestSubmitAllFaults(t *testing.T) {
 		answer *http.Response
 		says   string
 	}{
-		"too few lines": {answer(200, client.MediaNDJSON, receiptJSON("d", 0)+"\n"), "1 lines for 2"},
+		"too few lines": {answer(200, wire.MediaNDJSON, receiptJSON("d", 0)+"\n"), "1 lines for 2"},
 		"too many lines": {
-			answer(200, client.MediaNDJSON, strings.Repeat(receiptJSON("d", 0)+"\n", 3)), "3 lines for 2",
+			answer(200, wire.MediaNDJSON, strings.Repeat(receiptJSON("d", 0)+"\n", 3)), "3 lines for 2",
 		},
-		"no receipts": {answer(200, client.MediaNDJSON, "{}\n{}\n"), "neither a receipt nor a problem"},
-		"one object":  {answer(200, client.MediaJSON, "{}"), "is this the address of a bizra node?"},
+		"no receipts": {answer(200, wire.MediaNDJSON, "{}\n{}\n"), "neither a receipt nor a problem"},
+		"one object":  {answer(200, wire.MediaJSON, "{}"), "is this the address of a bizra node?"},
 		"all refused": {problem(413), "HTTP 413"},
 	} {
 		s := &script{reply: func(int, *http.Request, string) (*http.Response, error) { return c.answer, nil }}
@@ -414,7 +415,7 @@ func TestSubmitAllFaults(t *testing.T) {
 
 func TestPaths(t *testing.T) {
 	s := &script{reply: func(int, *http.Request, string) (*http.Response, error) {
-		return answer(200, client.MediaJSON, "{}"), nil
+		return answer(200, wire.MediaJSON, "{}"), nil
 	}}
 	c := newClient(t, s, client.Config{Stale: true, URLs: []string{"http://h/base/"}})
 	ctx := t.Context()
@@ -496,7 +497,7 @@ func TestPaths(t *testing.T) {
 			return err
 		},
 		"/base/v1/patterns?agent=x&from=3&limit=5&name=n&region=b": func() error {
-			_, err := c.Patterns(ctx, client.PatternFilter{Region: "b", Agent: "x", Name: "n"}, 3, 5)
+			_, err := c.Patterns(ctx, wire.PatternFilter{Region: "b", Agent: "x", Name: "n"}, 3, 5)
 			return err
 		},
 		"/base/v1/patterns/ab": func() error { _, err := c.Pattern(ctx, "ab"); return err },

@@ -6,7 +6,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -28,7 +28,7 @@ func TestAddCommandsShowsWhatAMachineDisclosed(t *testing.T) {
 		}
 		t.Cleanup(region.Close)
 
-		calls := []client.Call{{Host: "pod", Tool: "refund", Digest: "ab"}}
+		calls := []wire.Call{{Host: "pod", Tool: "refund", Digest: "ab"}}
 		region.AddCommands(t.Context(), calls, "")
 		if calls[0].Arguments != want {
 			t.Errorf("the arguments are %q, want %q", calls[0].Arguments, want)

@@ -9,13 +9,14 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Scores that a signer claims by default. A claim can only lower a result, so 1 claims nothing.
@@ -81,8 +82,8 @@ type Payload struct {
 	PolicyHash *string // nil: left out
 	StateHash  *string // nil: left out
 
-	request *detached.Text // the text of data.request, if an [Action] has made it
-	seed    [32]byte       // see [Action.Seed]
+	request *attachment.Text // the text of data.request, if an [Action] has made it
+	seed    [32]byte         // see [Action.Seed]
 }
 
 // ParsePayload reads a JSON object with the fields action and data, and optionally policy_hash and state_hash.
@@ -232,7 +233,7 @@ func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, er
 	}
 	if p.Builds() && p.StateHash == nil {
 		tip, err := c.Tip(ctx, p.Session())
-		opens := p.IsCall() && errors.Is(err, ErrNotFound)
+		opens := p.IsCall() && errors.Is(err, wire.ErrNotFound)
 		if err != nil && !opens {
 			return nil, err
 		}
@@ -244,28 +245,28 @@ func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, er
 
 // Tip returns the only tip of a session. It returns an error if the session has no tip, or several.
 // The error matches [ErrNotFound] if there is no such session.
-func (c *Client) Tip(ctx context.Context, id string) (Tip, error) {
+func (c *Client) Tip(ctx context.Context, id string) (wire.Tip, error) {
 	if id == "" {
-		return Tip{}, errors.New("the payload has neither state_hash nor data.session: add one of them")
+		return wire.Tip{}, errors.New("the payload has neither state_hash nor data.session: add one of them")
 	}
 
 	s, err := c.Session(ctx, id)
-	if errors.Is(err, ErrNotFound) {
-		return Tip{}, fmt.Errorf("the region has no session %q: check its name, or open it with a first call (%w)",
-			id, ErrNotFound)
+	if errors.Is(err, wire.ErrNotFound) {
+		return wire.Tip{}, fmt.Errorf("the region has no session %q: check its name, or open it with a first call (%w)",
+			id, wire.ErrNotFound)
 	}
 	if err != nil {
-		return Tip{}, err
+		return wire.Tip{}, err
 	}
 	return onlyTip(id, s)
 }
 
-func onlyTip(id string, s *Session) (Tip, error) {
+func onlyTip(id string, s *wire.Session) (wire.Tip, error) {
 	switch len(s.Tips) {
 	case 1:
 		return s.Tips[0], nil
 	case 0:
-		return Tip{}, fmt.Errorf("session %s is over: it has no tip to build on, so use a new session", id)
+		return wire.Tip{}, fmt.Errorf("session %s is over: it has no tip to build on, so use a new session", id)
 	}
 
 	var heads strings.Builder
@@ -273,9 +274,12 @@ func onlyTip(id string, s *Session) (Tip, error) {
 		fmt.Fprintf(&heads, "\n  %s %s", t.Head, t.State)
 	}
 
-	return Tip{}, fmt.Errorf("session %s has %d tips: set state_hash to the one to build on:%s",
+	return wire.Tip{}, fmt.Errorf("session %s has %d tips: set state_hash to the one to build on:%s",
 		id, len(s.Tips), heads.String())
 }
+
+// Policy is [wire.Policy] with a method to complete proofs.
+type Policy wire.Policy
 
 // Context returns the context of a proof under this policy, without StateHash.
 func (p *Policy) Context() (Context, error) {

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 var (
@@ -141,9 +142,9 @@ func TestCompleteFromNode(t *testing.T) {
 	s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
 		switch r.URL.Path {
 		case "/v1/policy":
-			return answer(200, client.MediaJSON, `{"policy_hash":"`+policyHash+`","region":"a","document_digest":"`+headHash+`","constitution":{}}`), nil
+			return answer(200, wire.MediaJSON, `{"policy_hash":"`+policyHash+`","region":"a","document_digest":"`+headHash+`","constitution":{}}`), nil
 		case "/v1/sessions/s":
-			return answer(200, client.MediaJSON, `{"session":"s","tips":[`+tips+`]}`), nil
+			return answer(200, wire.MediaJSON, `{"session":"s","tips":[`+tips+`]}`), nil
 		}
 		return problem(404), nil
 	}}
@@ -213,7 +214,7 @@ func TestInclusion(t *testing.T) {
 		}
 
 		leaf := ledger.LeafHash([]byte(fmt.Sprint("entry ", i)))
-		p := client.Inclusion{
+		p := wire.Inclusion{
 			Index:    i,
 			Size:     size,
 			Root:     fmt.Sprintf("%x", root[:]),
@@ -228,17 +229,17 @@ func TestInclusion(t *testing.T) {
 			t.Errorf("leaf %d: %v", i, err)
 		}
 
-		for name, break1 := range map[string]func(p *client.Inclusion){
-			"another leaf":  func(p *client.Inclusion) { p.LeafHash = p.Root },
-			"another index": func(p *client.Inclusion) { p.Index = (p.Index + 1) % size },
-			"beyond":        func(p *client.Inclusion) { p.Index = size },
-			"negative":      func(p *client.Inclusion) { p.Index = -1 },
-			"another root":  func(p *client.Inclusion) { p.Root = p.LeafHash },
-			"path too long": func(p *client.Inclusion) { p.Path = append(p.Path, p.Root) },
-			"endless path":  func(p *client.Inclusion) { p.Path = make([]string, 1000) },
-			"no hash":       func(p *client.Inclusion) { p.Root = p.Root[:63] },
-			"capitals":      func(p *client.Inclusion) { p.Root = strings.ToUpper(p.Root) },
-			"no digits":     func(p *client.Inclusion) { p.Root = strings.Repeat("g", 64) },
+		for name, break1 := range map[string]func(p *wire.Inclusion){
+			"another leaf":  func(p *wire.Inclusion) { p.LeafHash = p.Root },
+			"another index": func(p *wire.Inclusion) { p.Index = (p.Index + 1) % size },
+			"beyond":        func(p *wire.Inclusion) { p.Index = size },
+			"negative":      func(p *wire.Inclusion) { p.Index = -1 },
+			"another root":  func(p *wire.Inclusion) { p.Root = p.LeafHash },
+			"path too long": func(p *wire.Inclusion) { p.Path = append(p.Path, p.Root) },
+			"endless path":  func(p *wire.Inclusion) { p.Path = make([]string, 1000) },
+			"no hash":       func(p *wire.Inclusion) { p.Root = p.Root[:63] },
+			"capitals":      func(p *wire.Inclusion) { p.Root = strings.ToUpper(p.Root) },
+			"no digits":     func(p *wire.Inclusion) { p.Root = strings.Repeat("g", 64) },
 		} {
 			q := p
 			q.Path = append([]string(nil), p.Path...)

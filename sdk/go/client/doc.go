@@ -11,7 +11,7 @@
 // down. A refusal is a decision. It is returned as a [Receipt] or a [Problem] with its code, and is not retried.
 //
 // A Client trusts the nodes. To check them, verify inclusion proofs ([Inclusion.Verify]) against certificates, bundles
-// with package sdk/go/bundle, or a whole ledger with package sdk/go/audit. Package node/nodetest runs a node in a test.
+// with package sdk/go/verify, or a whole ledger with package sdk/go/audit. Package node/nodetest runs a node in a test.
 // Package sdk/go/shell derives the effects of shell commands.
 //
 // # Errors

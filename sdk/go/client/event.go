@@ -17,24 +17,25 @@ import (
 	"github.com/tmaxmax/go-sse"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
 	// eventSilence is the time without a message after which a stream counts as broken.
-	eventSilence  = 3 * EventBeat
+	eventSilence  = 3 * wire.EventBeat
 	eventBytesMax = 256 << 10 // all lines of an event together
 )
 
 // Event is one event of a node's stream. Kind says which of the last five fields is set.
 type Event struct {
-	Kind        string            `json:"kind"`
-	Index       int64             `json:"index,omitempty"`      // index of the entry, for a receipt
-	Generation  string            `json:"generation,omitempty"` // id of the generation in which Index is valid
-	Restored    *Restored         `json:"restored,omitempty"`
-	Receipt     *Receipt          `json:"receipt,omitempty"`
-	Certificate *CertificateEvent `json:"certificate,omitempty"`
-	Local       *LocalEvent       `json:"local,omitempty"`
-	Alarm       *AlarmEvent       `json:"alarm,omitempty"`
+	Kind        string                 `json:"kind"`
+	Index       int64                  `json:"index,omitempty"`      // index of the entry, for a receipt
+	Generation  string                 `json:"generation,omitempty"` // id of the generation in which Index is valid
+	Restored    *wire.Restored         `json:"restored,omitempty"`
+	Receipt     *wire.Receipt          `json:"receipt,omitempty"`
+	Certificate *wire.CertificateEvent `json:"certificate,omitempty"`
+	Local       *wire.LocalEvent       `json:"local,omitempty"`
+	Alarm       *wire.AlarmEvent       `json:"alarm,omitempty"`
 }
 
 // EventsFrom selects the events for [Client.Events].
@@ -75,7 +76,7 @@ func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, e
 				failures = 0
 			}
 
-			problem, answered := errors.AsType[*Problem](err)
+			problem, answered := errors.AsType[*wire.Problem](err)
 			permanent := answered && !problem.Temporary()
 			if permanent || failures >= c.cfg.RetriesMax {
 				yield(Event{}, fmt.Errorf("events of %s: %w", strings.Join(c.cfg.URLs, ", "), err))
@@ -100,25 +101,25 @@ func (c *Client) stream(
 	defer cancel(nil)
 	defer silent.Stop()
 
-	q := query("kinds", strings.Join(from.Kinds, ","), GenerationParam, from.Generation)
+	q := query("kinds", strings.Join(from.Kinds, ","), wire.GenerationParam, from.Generation)
 	if from.Index != nil {
 		q.Set("from", strconv.FormatInt(*from.Index, 10))
 	}
 
-	res, err := c.send(ctx, node, request{method: http.MethodGet, path: "/v1/events", query: q, accept: MediaEvents})
+	res, err := c.send(ctx, node, request{method: http.MethodGet, path: "/v1/events", query: q, accept: wire.MediaEvents})
 	if err != nil {
 		return false, err
 	}
 	defer res.Body.Close()
 
 	ans := &answer{status: res.StatusCode, header: res.Header}
-	if ans.expect(MediaEvents) != nil {
+	if ans.expect(wire.MediaEvents) != nil {
 		// The answer is no stream. Its body may say why.
 		ans.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
-		return false, cmp.Or(err, ans.expect(MediaEvents))
+		return false, cmp.Or(err, ans.expect(wire.MediaEvents))
 	}
 
-	from.Generation = cmp.Or(from.Generation, res.Header.Get(HeaderGeneration))
+	from.Generation = cmp.Or(from.Generation, res.Header.Get(wire.HeaderGeneration))
 	body := &watchedReader{body: res.Body, silent: silent}
 	for raw, err := range sse.Read(body, &sse.ReadConfig{MaxEventSize: eventBytesMax}) {
 		if errors.Is(err, bufio.ErrTooLong) {
@@ -159,15 +160,15 @@ func (r *watchedReader) Read(p []byte) (int, error) {
 // fieldForKind returns a pointer to the field that the event's kind uses, or nil for an unknown kind.
 func (e *Event) fieldForKind() any {
 	switch e.Kind {
-	case EventReceipt:
+	case wire.EventReceipt:
 		return &e.Receipt
-	case EventCertificate:
+	case wire.EventCertificate:
 		return &e.Certificate
-	case EventLocal:
+	case wire.EventLocal:
 		return &e.Local
-	case EventAlarm:
+	case wire.EventAlarm:
 		return &e.Alarm
-	case EventRestored:
+	case wire.EventRestored:
 		return &e.Restored
 	default:
 		return nil
@@ -196,12 +197,12 @@ func decodeEvent(raw sse.Event, from *EventsFrom) (event Event, known bool, err 
 		return event, false, fmt.Errorf("decode an event of kind %s: %w", raw.Type, err)
 	case event == Event{Kind: raw.Type}:
 		return event, false, fmt.Errorf("decode an event of kind %s: it is null", raw.Type)
-	case raw.Type == EventRestored:
+	case raw.Type == wire.EventRestored:
 		from.Generation = event.Restored.Generation
 		if from.Index != nil {
 			from.Index = new(min(*from.Index, event.Restored.Continues))
 		}
-	case raw.Type != EventReceipt:
+	case raw.Type != wire.EventReceipt:
 		// The other kinds do not move the cursor.
 	case !numbered:
 		return event, false, fmt.Errorf("decode a receipt: its id %.40q is not the index of an entry", raw.LastEventID)

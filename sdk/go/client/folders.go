@@ -4,7 +4,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/bizra/bizra/fsm/detached"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // Folders say where a call runs, as absolute paths. Without them, the region analyzes a shell command in a made-up
@@ -50,7 +50,7 @@ func (p *Payload) withFolders(sender Sender) (*Payload, error) {
 	}
 
 	input, hasInput := p.Data.Get("input")
-	if !hasInput || len(detached.In(input)) > 0 {
+	if !hasInput || len(attachment.In(input)) > 0 {
 		return p, nil
 	}
 	return p.With("folders", folders.Fields())

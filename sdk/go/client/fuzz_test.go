@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // FuzzAnswer checks that every submission returns a receipt or an error, and that reads end, whatever a node answers.
@@ -22,7 +23,7 @@ func FuzzAnswer(f *testing.F) {
 			return
 		}
 
-		for _, media := range []string{client.MediaJSON, client.MediaNDJSON, client.MediaProblem} {
+		for _, media := range []string{wire.MediaJSON, wire.MediaNDJSON, wire.MediaProblem} {
 			s := &script{
 				reply: func(int, *http.Request, string) (*http.Response, error) {
 					return answer(status, media, body), nil
@@ -46,7 +47,7 @@ func FuzzAnswer(f *testing.F) {
 			_, _ = c.Policy(t.Context())
 		}
 
-		var o client.ProofResult
+		var o wire.ProofResult
 		if json.Unmarshal([]byte(body), &o) == nil && o.Receipt == nil && o.Problem == nil {
 			t.Fatalf("an outcome of nothing: %q", body)
 		}

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"sync"
+
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // A region that is restored loses its newest entries, and new entries get their indexes. So a position in the ledger,
@@ -13,8 +15,8 @@ import (
 // WasRestored returns where the ledger continues if a request failed because its position is from another generation.
 // Otherwise it returns nil. A client returns such an error once, and takes later positions for those of the new
 // generation.
-func WasRestored(err error) *Restored {
-	if p, ok := errors.AsType[*Problem](err); ok {
+func WasRestored(err error) *wire.Restored {
+	if p, ok := errors.AsType[*wire.Problem](err); ok {
 		return p.Restored
 	}
 	return nil
@@ -42,11 +44,11 @@ func (g *generations) name(r *request) {
 
 	hasCursor := r.query.Has("after") || r.query.Has("before") || r.query.Has("from")
 	switch {
-	case r.tile && g.tiles != "" && g.tiles != FirstGeneration:
+	case r.tile && g.tiles != "" && g.tiles != wire.FirstGeneration:
 		// With another URL, a cache cannot answer with a tile that the restore has lost.
-		r.query = query(GenerationParam, g.tiles)
+		r.query = query(wire.GenerationParam, g.tiles)
 	case g.positions != "" && r.path != "/v1/patterns" && hasCursor:
-		r.query.Set(GenerationParam, g.positions)
+		r.query.Set(wire.GenerationParam, g.positions)
 	}
 }
 
@@ -61,8 +63,8 @@ func (g *generations) learn(r *request, a *answer) {
 	case p != nil && p.Restored != nil:
 		g.positions = p.Restored.Generation
 	case r.path == "/checkpoint":
-		g.tiles = a.header.Get(HeaderGeneration)
+		g.tiles = a.header.Get(wire.HeaderGeneration)
 	case p == nil:
-		g.positions = cmp.Or(g.positions, a.header.Get(HeaderGeneration))
+		g.positions = cmp.Or(g.positions, a.header.Get(wire.HeaderGeneration))
 	}
 }

@@ -3,41 +3,43 @@ package client
 import (
 	"context"
 	"strconv"
+
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // The region's compute market. Amounts are in micro-credits: 1 credit has 1,000,000. Gini coefficients are in
 // millionths (ppm). Times are log time, RFC 3339.
 
 // Market returns the state of the region's market. The error matches [ErrNotFound] if there is no market.
-func (c *Client) Market(ctx context.Context) (*Market, error) {
-	return get[Market](ctx, c, "read the market", "/v1/market", nil)
+func (c *Client) Market(ctx context.Context) (*wire.Market, error) {
+	return get[wire.Market](ctx, c, "read the market", "/v1/market", nil)
 }
 
 // Holder returns an owner's account in the market. The error matches [ErrNotFound] if there is none.
-func (c *Client) Holder(ctx context.Context, owner string) (*Holder, error) {
-	return get[Holder](ctx, c, "read holder "+owner, "/v1/market/holders/"+escape(owner), nil)
+func (c *Client) Holder(ctx context.Context, owner string) (*wire.Holder, error) {
+	return get[wire.Holder](ctx, c, "read holder "+owner, "/v1/market/holders/"+escape(owner), nil)
 }
 
 // Holders returns at most limit accounts, beginning with the first owner after the given one. A limit of 0 means the
 // node's default.
-func (c *Client) Holders(ctx context.Context, after string, limit int) (*Holders, error) {
-	return get[Holders](ctx, c, "list the holders", "/v1/market/holders", query("after", after, "limit", number(limit)))
+func (c *Client) Holders(ctx context.Context, after string, limit int) (*wire.Holders, error) {
+	return get[wire.Holders](ctx, c, "list the holders", "/v1/market/holders", query("after", after, "limit", number(limit)))
 }
 
 // License returns a license by its number. The error matches [ErrNotFound] if there is none.
-func (c *Client) License(ctx context.Context, number int64) (*License, error) {
+func (c *Client) License(ctx context.Context, number int64) (*wire.License, error) {
 	text := strconv.FormatInt(number, 10)
-	return get[License](ctx, c, "read license "+text, "/v1/market/licenses/"+text, nil)
+	return get[wire.License](ctx, c, "read license "+text, "/v1/market/licenses/"+text, nil)
 }
 
 // Licenses returns at most limit licenses, beginning with a number. A limit of 0 means the node's default.
-func (c *Client) Licenses(ctx context.Context, from int64, limit int) (*Licenses, error) {
-	return get[Licenses](ctx, c, "list the licenses", "/v1/market/licenses",
+func (c *Client) Licenses(ctx context.Context, from int64, limit int) (*wire.Licenses, error) {
+	return get[wire.Licenses](ctx, c, "list the licenses", "/v1/market/licenses",
 		query("from", number(from), "limit", number(limit)))
 }
 
 // Epochs returns at most limit settlements before an epoch, newest first. If before is 0, it begins with the newest.
-func (c *Client) Epochs(ctx context.Context, before int64, limit int) (*Epochs, error) {
-	return get[Epochs](ctx, c, "list the epochs", "/v1/market/epochs",
+func (c *Client) Epochs(ctx context.Context, before int64, limit int) (*wire.Epochs, error) {
+	return get[wire.Epochs](ctx, c, "list the epochs", "/v1/market/epochs",
 		query("before", number(before), "limit", number(limit)))
 }

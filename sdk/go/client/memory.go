@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/memory"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -30,7 +30,7 @@ type Note struct {
 	Until    time.Time // when it expires; zero means never
 	// Salt is that of the text's digest. An approval is bound to it, so repeat a note with the salt of [ApprovalError].
 	// Zero means a random one.
-	Salt     [detached.SaltBytes]byte
+	Salt     [attachment.SaltBytes]byte
 	Approval string   // [Grant.Call] of a person's approval, if a rule requires one
 	Cleared  []string // ids of the conditions of rules that are false for this note
 }
@@ -38,16 +38,16 @@ type Note struct {
 // Remembered is the result of [Client.Remember].
 type Remembered struct {
 	ID      string
-	Known   bool     // a live memory of the scope has this text, so nothing was stored; ID is that memory
-	Masked  bool     // the text had secrets
-	Similar []Memory // of the same scope; the caller may want to replace one
+	Known   bool          // a live memory of the scope has this text, so nothing was stored; ID is that memory
+	Masked  bool          // the text had secrets
+	Similar []wire.Memory // of the same scope; the caller may want to replace one
 }
 
 // ApprovalError says that a person must approve a note first. Nothing is stored.
 type ApprovalError struct {
 	Note    Note  // remember this again after the approval
 	Grant   Grant // for [Client.Approve]; set Until first
-	Receipt *Receipt
+	Receipt *wire.Receipt
 }
 
 func (e *ApprovalError) Error() string {
@@ -80,7 +80,7 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 	}
 
 	// An unknown agent may not search yet, but it may register itself with the proof that stores the note.
-	search := MemoryQuery{Query: note.Text, Scopes: []string{note.Scope}, Limit: similarMax}
+	search := wire.MemoryQuery{Query: note.Text, Scopes: []string{note.Scope}, Limit: similarMax}
 	similar, err := c.Recall(ctx, search, sender.Key)
 	if err != nil && !isRefusal(err) {
 		return nil, err
@@ -107,11 +107,11 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 
 // store submits a masked note and returns its id. The proof has only a salted digest; the text travels beside it.
 func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string, err error) {
-	if note.Salt == [detached.SaltBytes]byte{} {
+	if note.Salt == [attachment.SaltBytes]byte{} {
 		_, _ = rand.Read(note.Salt[:]) // it never fails
 	}
 
-	text := detached.Text{Salt: note.Salt, Text: note.Text}
+	text := attachment.Text{Salt: note.Salt, Text: note.Text}
 	digest, err := text.Digest()
 	if err != nil {
 		return "", err
@@ -152,8 +152,8 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 }
 
 func (c *Client) submitWithTexts(
-	ctx context.Context, action string, data map[string]any, s Sender, texts ...detached.Text,
-) (*Receipt, error) {
+	ctx context.Context, action string, data map[string]any, s Sender, texts ...attachment.Text,
+) (*wire.Receipt, error) {
 	p, err := payloadOf(action, data)
 	if err != nil {
 		return nil, err
@@ -178,9 +178,9 @@ func (c *Client) Forget(ctx context.Context, id string, s Sender) error {
 
 // Recall searches the memories that an agent's key may read, best first. If key is nil, it uses the client's token.
 // For a limit above [wire.MemoriesMax], it reads several pages.
-func (c *Client) Recall(ctx context.Context, q MemoryQuery, key pci.Signer) ([]Memory, error) {
+func (c *Client) Recall(ctx context.Context, q wire.MemoryQuery, key pci.Signer) ([]wire.Memory, error) {
 	limit := q.Limit
-	all := []Memory{}
+	all := []wire.Memory{}
 	for {
 		q.Limit = min(limit-len(all), wire.MemoriesMax)
 		body, err := json.Marshal(q)
@@ -188,7 +188,7 @@ func (c *Client) Recall(ctx context.Context, q MemoryQuery, key pci.Signer) ([]M
 			return nil, err
 		}
 		page, err := readAs[wire.MemoryList](ctx, c, "recall",
-			request{method: http.MethodPost, path: "/v1/memories/search", contentType: MediaJSON, body: body}, key)
+			request{method: http.MethodPost, path: "/v1/memories/search", contentType: wire.MediaJSON, body: body}, key)
 		if err != nil {
 			return nil, err
 		}
@@ -203,6 +203,6 @@ func (c *Client) Recall(ctx context.Context, q MemoryQuery, key pci.Signer) ([]M
 
 // Memory returns a memory with its history, by its id or a unique prefix. key is that of [Client.Recall].
 // The error matches [ErrNotFound] if there is none.
-func (c *Client) Memory(ctx context.Context, id string, key pci.Signer) (*MemoryHistory, error) {
-	return readAs[MemoryHistory](ctx, c, "read memory "+id, request{path: "/v1/memories/" + escape(id)}, key)
+func (c *Client) Memory(ctx context.Context, id string, key pci.Signer) (*wire.MemoryHistory, error) {
+	return readAs[wire.MemoryHistory](ctx, c, "read memory "+id, request{path: "/v1/memories/" + escape(id)}, key)
 }

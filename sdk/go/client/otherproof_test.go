@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestAnswersAboutOtherProofs: the client must refuse a receipt for another proof, from a node or a proxy.
@@ -37,10 +38,10 @@ func TestAnswersAboutOtherProofs(t *testing.T) {
 		{"", pci.Success, false},
 	} {
 		s := &script{reply: func(_ int, r *http.Request, _ string) (*http.Response, error) {
-			if r.Header.Get("Content-Type") == client.MediaNDJSON {
-				return answer(200, client.MediaNDJSON, receiptJSON(c.digest, c.code)+"\n"), nil
+			if r.Header.Get("Content-Type") == wire.MediaNDJSON {
+				return answer(200, wire.MediaNDJSON, receiptJSON(c.digest, c.code)+"\n"), nil
 			}
-			return answer(200, client.MediaJSON, receiptJSON(c.digest, c.code)), nil
+			return answer(200, wire.MediaJSON, receiptJSON(c.digest, c.code)), nil
 		}}
 
 		cl := newClient(t, s, client.Config{RetriesMax: -1})
@@ -57,7 +58,7 @@ func TestAnswersAboutOtherProofs(t *testing.T) {
 		if c.fine {
 			continue
 		}
-		if _, err := cl.Await(t.Context(), own, client.FinalityCommitted); !errors.Is(err, client.ErrOtherProof) {
+		if _, err := cl.Await(t.Context(), own, wire.FinalityCommitted); !errors.Is(err, client.ErrOtherProof) {
 			t.Errorf("await, answered with %.8q: %v", c.digest, err)
 		}
 	}

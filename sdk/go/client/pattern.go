@@ -9,9 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/pattern"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // patternPagesMax is more than the patterns of a node fill.
@@ -20,12 +21,12 @@ const patternPagesMax = 8
 // Report tells the region that a text is an injection. The region's readers can see the text, so mask its secrets
 // first. The sender is an approver or an [Operator]. Reports of one conversation count once, so it is safe to repeat.
 // The error is a [*pci.Reject] if the region denies it.
-func (c *Client) Report(ctx context.Context, conversation, text string, sender Sender) (*Receipt, error) {
+func (c *Client) Report(ctx context.Context, conversation, text string, sender Sender) (*wire.Receipt, error) {
 	if text == "" || len(text) > pattern.ReportBytesMax {
 		return nil, fmt.Errorf("a report has 1 to %d bytes, not %d", pattern.ReportBytesMax, len(text))
 	}
 
-	beside := detached.Text{Text: strings.ToValidUTF8(text, " ")}
+	beside := attachment.Text{Text: strings.ToValidUTF8(text, " ")}
 	_, _ = rand.Read(beside.Salt[:]) // it never fails
 	digest, err := beside.Digest()
 	if err != nil {
@@ -44,10 +45,10 @@ func (c *Client) Report(ctx context.Context, conversation, text string, sender S
 
 // Passages returns the injected passages that the node knows. finders are the keys that the constitution names.
 func (c *Client) Passages(ctx context.Context, finders []string) ([]pattern.Known, error) {
-	var rows []Pattern
+	var rows []wire.Pattern
 	from := new(int64)
 	for pages := 0; from != nil && pages < patternPagesMax; pages++ {
-		page, err := c.Patterns(ctx, PatternFilter{}, *from, PageItemsMax)
+		page, err := c.Patterns(ctx, wire.PatternFilter{}, *from, wire.PageItemsMax)
 		if err != nil {
 			return nil, err
 		}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // get requests a JSON document. With [Config.Stale], the node answers from its own state, which may be behind.
@@ -31,7 +32,7 @@ func get[T any](ctx context.Context, c *Client, what, path string, query url.Val
 // read requests a JSON document. It ignores [Config.Stale], for routes without that choice.
 func read[T any](ctx context.Context, c *Client, what string, r request) (*T, error) {
 	var document T
-	body, err := c.raw(ctx, what, r, MediaJSON)
+	body, err := c.raw(ctx, what, r, wire.MediaJSON)
 	if err != nil {
 		return &document, err
 	}
@@ -79,8 +80,8 @@ func number[T int | int64](n T) string {
 // Receipt returns the receipt of a proof. The id is the digest of the envelope, its envelope_id, or the index of its
 // entry. The error matches [ErrNotFound] if the node has no entry for the proof. Only an index finds a pruned entry in
 // the node's archive, or else gives [ErrPruned].
-func (c *Client) Receipt(ctx context.Context, id string) (*Receipt, error) {
-	r, err := get[Receipt](ctx, c, "read the receipt of "+id, "/v1/proofs/"+escape(id), nil)
+func (c *Client) Receipt(ctx context.Context, id string) (*wire.Receipt, error) {
+	r, err := get[wire.Receipt](ctx, c, "read the receipt of "+id, "/v1/proofs/"+escape(id), nil)
 	if err != nil {
 		return r, err
 	}
@@ -88,7 +89,7 @@ func (c *Client) Receipt(ctx context.Context, id string) (*Receipt, error) {
 }
 
 // checkNamed returns an error if the receipt has another digest than the requested one.
-func checkNamed(r *Receipt, id string) error {
+func checkNamed(r *wire.Receipt, id string) error {
 	if !pci.DecodeHex(make([]byte, 32), strings.ToLower(id)) {
 		return nil // an envelope_id is chosen by the sender, and cannot be checked
 	}
@@ -100,35 +101,35 @@ func checkNamed(r *Receipt, id string) error {
 
 // Inclusion returns the proof that an entry is in the ledger. The id is that of [Client.Receipt].
 // The caller must check it with [Inclusion.Verify].
-func (c *Client) Inclusion(ctx context.Context, id string) (*Inclusion, error) {
-	return get[Inclusion](ctx, c, "read the inclusion proof of "+id, "/v1/proofs/"+escape(id)+"/inclusion", nil)
+func (c *Client) Inclusion(ctx context.Context, id string) (*wire.Inclusion, error) {
+	return get[wire.Inclusion](ctx, c, "read the inclusion proof of "+id, "/v1/proofs/"+escape(id)+"/inclusion", nil)
 }
 
 // Session returns the state of a session. The error matches [ErrNotFound] if there is none.
-func (c *Client) Session(ctx context.Context, id string) (*Session, error) {
-	return get[Session](ctx, c, "read session "+id, "/v1/sessions/"+escape(id), nil)
+func (c *Client) Session(ctx context.Context, id string) (*wire.Session, error) {
+	return get[wire.Session](ctx, c, "read session "+id, "/v1/sessions/"+escape(id), nil)
 }
 
 // Sessions returns at most limit sessions, beginning with the first id after the given one. A limit of 0 means the
 // node's default.
-func (c *Client) Sessions(ctx context.Context, after string, limit int) (*Sessions, error) {
-	return get[Sessions](ctx, c, "list the sessions", "/v1/sessions", query("after", after, "limit", number(limit)))
+func (c *Client) Sessions(ctx context.Context, after string, limit int) (*wire.Sessions, error) {
+	return get[wire.Sessions](ctx, c, "list the sessions", "/v1/sessions", query("after", after, "limit", number(limit)))
 }
 
 // History returns at most limit steps of a session, beginning with a number, in the order in which they were made.
-func (c *Client) History(ctx context.Context, id string, from int64, limit int) (*History, error) {
-	return get[History](ctx, c, "read the history of session "+id, "/v1/sessions/"+escape(id)+"/history",
+func (c *Client) History(ctx context.Context, id string, from int64, limit int) (*wire.History, error) {
+	return get[wire.History](ctx, c, "read the history of session "+id, "/v1/sessions/"+escape(id)+"/history",
 		query("from", number(from), "limit", number(limit)))
 }
 
 // Agents returns at most limit registered agents, beginning with the first id after the given one.
-func (c *Client) Agents(ctx context.Context, after string, limit int) (*Agents, error) {
-	return get[Agents](ctx, c, "list the agents", "/v1/agents", query("after", after, "limit", number(limit)))
+func (c *Client) Agents(ctx context.Context, after string, limit int) (*wire.Agents, error) {
+	return get[wire.Agents](ctx, c, "list the agents", "/v1/agents", query("after", after, "limit", number(limit)))
 }
 
 // Agent returns the region's record of an agent. The error matches [ErrNotFound] if there is none.
-func (c *Client) Agent(ctx context.Context, id string) (*AgentRecord, error) {
-	return get[AgentRecord](ctx, c, "read agent "+id, "/v1/agents/"+escape(id), nil)
+func (c *Client) Agent(ctx context.Context, id string) (*wire.AgentRecord, error) {
+	return get[wire.AgentRecord](ctx, c, "read agent "+id, "/v1/agents/"+escape(id), nil)
 }
 
 // agentPagesMax limits the search of [Client.AgentOf].
@@ -142,17 +143,17 @@ func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 	if err == nil && agent.PublicKey == public {
 		return agent.AgentID, nil
 	}
-	if err != nil && !errors.Is(err, ErrNotFound) {
+	if err != nil && !errors.Is(err, wire.ErrNotFound) {
 		return "", err
 	}
 
 	after := ""
 	for range agentPagesMax {
-		page, err := c.Agents(ctx, after, PageItemsMax)
+		page, err := c.Agents(ctx, after, wire.PageItemsMax)
 		if err != nil {
 			return "", err
 		}
-		if i := slices.IndexFunc(page.Agents, func(a Agent) bool { return a.PublicKey == public }); i >= 0 {
+		if i := slices.IndexFunc(page.Agents, func(a wire.Agent) bool { return a.PublicKey == public }); i >= 0 {
 			return page.Agents[i].AgentID, nil
 		}
 		if page.Next == "" {
@@ -170,62 +171,62 @@ func (c *Client) Policy(ctx context.Context) (*Policy, error) {
 }
 
 // Federation returns the federation document in force.
-func (c *Client) Federation(ctx context.Context) (*Federation, error) {
-	return get[Federation](ctx, c, "read the federation document", "/v1/federation", nil)
+func (c *Client) Federation(ctx context.Context) (*wire.Federation, error) {
+	return get[wire.Federation](ctx, c, "read the federation document", "/v1/federation", nil)
 }
 
 // FederationStatus returns the proposed federation documents, and how far the regions are in choosing one. It is the
 // view of one node.
-func (c *Client) FederationStatus(ctx context.Context) (*FederationStatus, error) {
-	return read[FederationStatus](ctx, c, "read the proposed federation documents", request{
+func (c *Client) FederationStatus(ctx context.Context) (*wire.FederationStatus, error) {
+	return read[wire.FederationStatus](ctx, c, "read the proposed federation documents", request{
 		path: "/v1/federation/status",
 	})
 }
 
 // Status returns the status of the node that answers.
-func (c *Client) Status(ctx context.Context) (*Status, error) {
-	return read[Status](ctx, c, "read the status", request{path: "/v1/status"})
+func (c *Client) Status(ctx context.Context) (*wire.Status, error) {
+	return read[wire.Status](ctx, c, "read the status", request{path: "/v1/status"})
 }
 
 // Reachability tests the connections between the node that answers and the voters of its region, in both directions.
-func (c *Client) Reachability(ctx context.Context) (*Reachability, error) {
-	return read[Reachability](ctx, c, "try the connections", request{path: "/v1/reachability"})
+func (c *Client) Reachability(ctx context.Context) (*wire.Reachability, error) {
+	return read[wire.Reachability](ctx, c, "try the connections", request{path: "/v1/reachability"})
 }
 
 // Peers returns the peers that the node that answers knows, and the number of nodes in each region.
-func (c *Client) Peers(ctx context.Context) (*Peers, error) {
-	return read[Peers](ctx, c, "list the peers", request{path: "/v1/peers"})
+func (c *Client) Peers(ctx context.Context) (*wire.Peers, error) {
+	return read[wire.Peers](ctx, c, "list the peers", request{path: "/v1/peers"})
 }
 
 // Network returns what the node that answers knows about the federation, and about the last hour of its region.
-func (c *Client) Network(ctx context.Context) (*Network, error) {
-	return read[Network](ctx, c, "read the state of the network", request{path: "/v1/network"})
+func (c *Client) Network(ctx context.Context) (*wire.Network, error) {
+	return read[wire.Network](ctx, c, "read the state of the network", request{path: "/v1/network"})
 }
 
 // Samples is [Client.Network] without the regions and the nodes.
-func (c *Client) Samples(ctx context.Context) (*Network, error) {
-	return read[Network](ctx, c, "read the samples of the last hour", request{
+func (c *Client) Samples(ctx context.Context) (*wire.Network, error) {
+	return read[wire.Network](ctx, c, "read the samples of the last hour", request{
 		path:  "/v1/network",
 		query: url.Values{"only": {"samples"}},
 	})
 }
 
 // Evidence returns the evidence against a region, or [ErrNotFound]. Only voters keep evidence.
-func (c *Client) Evidence(ctx context.Context, region string) (*Evidence, error) {
-	return get[Evidence](ctx, c, "get the evidence against region "+region, "/v1/evidence/"+escape(region), nil)
+func (c *Client) Evidence(ctx context.Context, region string) (*wire.Evidence, error) {
+	return get[wire.Evidence](ctx, c, "get the evidence against region "+region, "/v1/evidence/"+escape(region), nil)
 }
 
 // Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the
 // first from of them. Other nodes may have other patterns.
-func (c *Client) Patterns(ctx context.Context, f PatternFilter, from int64, limit int) (*Patterns, error) {
+func (c *Client) Patterns(ctx context.Context, f wire.PatternFilter, from int64, limit int) (*wire.Patterns, error) {
 	q := query("region", f.Region, "agent", f.Agent, "name", f.Name, "from", number(from), "limit", number(limit))
-	return read[Patterns](ctx, c, "list the patterns", request{path: "/v1/patterns", query: q})
+	return read[wire.Patterns](ctx, c, "list the patterns", request{path: "/v1/patterns", query: q})
 }
 
 // Pattern returns a pattern by the digest of its envelope. The error matches [ErrNotFound] if the node does not have
 // it.
-func (c *Client) Pattern(ctx context.Context, digest string) (*PatternRecord, error) {
-	return read[PatternRecord](ctx, c, "read the pattern "+digest, request{path: "/v1/patterns/" + escape(digest)})
+func (c *Client) Pattern(ctx context.Context, digest string) (*wire.PatternRecord, error) {
+	return read[wire.PatternRecord](ctx, c, "read the pattern "+digest, request{path: "/v1/patterns/" + escape(digest)})
 }
 
 // A region's ledger in the formats of c2sp.org/tlog-tiles. Nothing is checked here. Package sdk/go/audit checks a whole
@@ -252,8 +253,8 @@ func (c *Client) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, e
 }
 
 // Snapshots lists the node's snapshots of the region's state. The token is the same as for [Client.Tile].
-func (c *Client) Snapshots(ctx context.Context, token string) (*Snapshots, error) {
-	return read[Snapshots](ctx, c, "list the snapshots", request{path: "/v1/snapshots", token: token})
+func (c *Client) Snapshots(ctx context.Context, token string) (*wire.Snapshots, error) {
+	return read[wire.Snapshots](ctx, c, "list the snapshots", request{path: "/v1/snapshots", token: token})
 }
 
 // SnapshotPart returns bytes of a snapshot from an offset on, and none at its end. The error matches [ErrNotFound] if
@@ -266,7 +267,7 @@ func (c *Client) SnapshotPart(ctx context.Context, size, offset int64, token str
 // ReportBackup tells the node that a backup is up to date, for its metrics. The token is the same as for [Client.Tile].
 func (c *Client) ReportBackup(ctx context.Context, token string) error {
 	req := request{method: http.MethodPost, path: "/v1/backups", token: token}
-	_, err := c.raw(ctx, "report the backup", req, MediaJSON)
+	_, err := c.raw(ctx, "report the backup", req, wire.MediaJSON)
 	return err
 }
 

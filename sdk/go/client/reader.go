@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // keyTokenLasts is how long a token is valid that only proves a key for one request. It allows for clocks that differ.
@@ -49,10 +50,10 @@ func (c *Client) keyToken(ctx context.Context, key pci.Signer) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return KeyToken(key, policy.Federation+"/"+policy.Region, time.Now().Add(keyTokenLasts))
+	return wire.KeyToken(key, policy.Federation+"/"+policy.Region, time.Now().Add(keyTokenLasts))
 }
 
 func isRefusal(err error) bool {
-	p, ok := errors.AsType[*Problem](err)
+	p, ok := errors.AsType[*wire.Problem](err)
 	return ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)
 }

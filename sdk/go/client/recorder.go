@@ -10,10 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // AddedMax is the number of actions that [Recorder.Add] takes before [Recorder.Flush] must return their results.
@@ -58,7 +59,7 @@ type step struct {
 	ended   session.Result // how the call ended, once it has run
 
 	head   string // of its newest envelope; "" if it must be signed
-	result ProofResult
+	result wire.ProofResult
 	done   bool
 }
 
@@ -88,7 +89,7 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 //
 // If the region denies the call, Do does not call run, and the error is a [*pci.Reject]. The receipt then says why.
 // Otherwise Do returns the error of run.
-func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context) error) (*Receipt, error) {
+func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context) error) (*wire.Receipt, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -201,7 +202,7 @@ func (r *Recorder) Add(finished Finished) error {
 // Flush records the added actions with their results, up to 512 in one request. It returns the region's decision about
 // each action, in order. A refused action is no error. After an error, Flush returns the decisions so far: call it
 // again, and do not add the actions again.
-func (r *Recorder) Flush(ctx context.Context) (decisions []ProofResult, err error) {
+func (r *Recorder) Flush(ctx context.Context) (decisions []wire.ProofResult, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err = r.record(ctx); err != nil {
@@ -325,7 +326,7 @@ func (r *Recorder) sign() error {
 
 		if err != nil {
 			next.done = true
-			next.result = ProofResult{Problem: badRequest(err.Error())}
+			next.result = wire.ProofResult{Problem: badRequest(err.Error())}
 			return err
 		}
 	}
@@ -383,7 +384,7 @@ func (r *Recorder) send(ctx context.Context) (died, err error) {
 		s := settled.ID
 		s.result = settled.ProofResult
 		if settled.Follows {
-			s.result = ProofResult{}
+			s.result = wire.ProofResult{}
 		}
 
 		switch settled.Status {
@@ -434,10 +435,10 @@ func (r *Recorder) refresh(ctx context.Context) error {
 // enter reads a session, and makes it the current one. If it does not exist or has expired, the next call opens it.
 func (r *Recorder) enter(ctx context.Context, id string) error {
 	found, err := r.client.Session(ctx, id)
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		r.id = id
 		r.budget = outcome.Budget{Tier: r.known.tierMax}
-		r.chain.Reset(Tip{})
+		r.chain.Reset(wire.Tip{})
 		return nil
 	}
 	if err != nil {

@@ -13,10 +13,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -46,7 +46,7 @@ func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, 
 	a.Seed = text.Salt
 	call := fmt.Sprintf("%x", text.Sum())
 	request, err := c.Request(ctx, s.ID(), call, s.Key)
-	if errors.Is(err, ErrNotFound) {
+	if errors.Is(err, wire.ErrNotFound) {
 		return a, &wire.Request{Call: call}, nil
 	}
 
@@ -58,7 +58,7 @@ func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, 
 }
 
 // requestText returns what approvers read. Its digest is the call's id.
-func (a Action) requestText(s Sender) (*detached.Text, error) {
+func (a Action) requestText(s Sender) (*attachment.Text, error) {
 	if s.Key == nil {
 		return nil, errors.New("no key was given")
 	}
@@ -76,7 +76,7 @@ func (a Action) requestText(s Sender) (*detached.Text, error) {
 	// Ed25519 signs the same message in the same way. So a later process finds the same id without storing anything,
 	// and nobody else can test a guess of the input against that id.
 	signature, err := s.Key.Sign(fmt.Appendf(nil, "bizra salt of a request\n%x", sha256.Sum256(whole)))
-	return &detached.Text{Salt: sha256.Sum256(signature[:]), Text: string(shown)}, err
+	return &attachment.Text{Salt: sha256.Sum256(signature[:]), Text: string(shown)}, err
 }
 
 // Request returns the state of a call that an agent or one of its replicas has asked about. It adds no entry. key is
@@ -221,7 +221,7 @@ func GrantFor(r *wire.Request, until time.Time) Grant {
 // Reject denies a call for a day, and ends its approval if it has one. The agent learns the reason, which may be empty.
 // It is safe to repeat. If the region refuses it, for example because the call has run, Reject returns a receipt and no
 // error: see [Receipt.Err].
-func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*Receipt, error) {
+func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*wire.Receipt, error) {
 	data := map[string]any{"agent_id": r.AgentID, "call": r.Call, "request": r.Entry, "reason": reason}
 	payload, err := payloadOf(action.ApprovalEnd, data)
 	if err != nil {

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Concurrent calls of [Client.Submit] share a request, because a request costs more than several proofs in it. They
@@ -203,8 +205,8 @@ func (s *sharer) flush() {
 		defer close(shared.done)
 		defer cancel()
 
-		shared.answer, shared.err = s.timedAttempt(ctx, proofsRequest(MediaNDJSON, body))
-		if shared.err == nil && shared.answer.expect(MediaNDJSON) == nil {
+		shared.answer, shared.err = s.timedAttempt(ctx, proofsRequest(wire.MediaNDJSON, body))
+		if shared.err == nil && shared.answer.expect(wire.MediaNDJSON) == nil {
 			assignLines(calls, shared.answer.body)
 		}
 	}()
@@ -262,7 +264,7 @@ func (c *sharedCall) ownAnswer() (*answer, error) {
 		return nil, errSendAlone // a line has no Retry-After
 	}
 
-	id := own.header.Get(HeaderRequestID)
+	id := own.header.Get(wire.HeaderRequestID)
 	if id != "" {
 		problem.Instance = "urn:bizra:request:" + id
 	}

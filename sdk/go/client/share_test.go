@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const roundTrip = 10 * time.Millisecond
@@ -26,18 +27,18 @@ func decideByName(proof string) (status int, media, body string) {
 	proof = strings.TrimSpace(proof)
 	switch proof {
 	case "", "malformed", "refused texts":
-		return 400, client.MediaProblem, fmt.Sprintf(`{"status":400,"detail":%q}`, proof)
+		return 400, wire.MediaProblem, fmt.Sprintf(`{"status":400,"detail":%q}`, proof)
 	case "throttled":
-		return 429, client.MediaProblem, `{"status":429}`
+		return 429, wire.MediaProblem, `{"status":429}`
 	case "over quota":
-		return 429, client.MediaJSON, receiptJSON(proof, pci.RejectRateLimited)
+		return 429, wire.MediaJSON, receiptJSON(proof, pci.RejectRateLimited)
 	case "garbled":
-		return 200, client.MediaJSON, "?"
+		return 200, wire.MediaJSON, "?"
 	case "two answers":
-		return 200, client.MediaJSON, receiptJSON("a", pci.Success) + "\n" + receiptJSON("b", pci.Success)
+		return 200, wire.MediaJSON, receiptJSON("a", pci.Success) + "\n" + receiptJSON("b", pci.Success)
 	}
 
-	return 200, client.MediaJSON, receiptJSON(proof, pci.Success)
+	return 200, wire.MediaJSON, receiptJSON(proof, pci.Success)
 }
 
 // replyByName is a node that answers after roundTrip. Some proofs make it fail a whole request.
@@ -52,11 +53,11 @@ func replyByName(_ int, r *http.Request, body string) (*http.Response, error) {
 		return problem(403), nil
 	case strings.Contains(body, "unavailable"):
 		return problem(503, "Retry-After", "7"), nil
-	case len(body) > client.ProofBytesMax:
+	case len(body) > wire.ProofBytesMax:
 		return problem(413), nil
 	}
 
-	if r.Header.Get("Content-Type") == client.MediaJSON {
+	if r.Header.Get("Content-Type") == wire.MediaJSON {
 		status, media, text := decideByName(body)
 		text = strings.Replace(text, `{"status"`, `{"instance":"urn:bizra:request:id","status"`, 1)
 		return answer(status, media, text, "Retry-After", "7"), nil
@@ -67,7 +68,7 @@ func replyByName(_ int, r *http.Request, body string) (*http.Response, error) {
 		_, _, text := decideByName(proof)
 		fmt.Fprintln(&lines, text)
 	}
-	return answer(200, client.MediaNDJSON, lines.String(), client.HeaderRequestID, "id"), nil
+	return answer(200, wire.MediaNDJSON, lines.String(), wire.HeaderRequestID, "id"), nil
 }
 
 // crowd submits proofs concurrently. Its client has a standard transport, so the calls may share requests.
@@ -106,7 +107,7 @@ func (c *crowd) start(ctx context.Context, proofs ...string) {
 func (c *crowd) result(proof string) string {
 	began := time.Now()
 	receipt, err := c.client.Submit(c.t.Context(), []byte(proof))
-	refusal, _ := errors.AsType[*client.Problem](err)
+	refusal, _ := errors.AsType[*wire.Problem](err)
 	return fmt.Sprintf("%+v, %v, %#v after %v", receipt, err, refusal, time.Since(began).Truncate(time.Second))
 }
 
@@ -117,7 +118,7 @@ func TestABadProofAffectsNoOtherCall(t *testing.T) {
 
 	for _, proof := range []string{
 		"malformed", "refused texts", "throttled", "over quota", "garbled", "two answers", "reset", "firewall",
-		"unavailable", "", " ", "two\nlines", "end\n", strings.Repeat("x", client.ProofBytesMax+1), getsOtherDigest,
+		"unavailable", "", " ", "two\nlines", "end\n", strings.Repeat("x", wire.ProofBytesMax+1), getsOtherDigest,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			alone := newCrowd(t).result(proof)

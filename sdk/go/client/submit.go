@@ -9,14 +9,15 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // requestBytesMax limits the size of one request of SubmitAll. It is half of what a node accepts, so that one
 // slow line delays fewer others.
-const requestBytesMax = BatchBytesMax / 2
+const requestBytesMax = wire.BatchBytesMax / 2
 
 // lineRoundsMax is how often SubmitAll repeats lines that a node did not decide.
 const lineRoundsMax = 8
@@ -29,8 +30,8 @@ const lineRoundsMax = 8
 //
 // Concurrent calls share requests, and wait up to 20 ms for each other. A lone call never waits. Each call keeps its
 // own result, context and retries. See also [Config.HTTPClient].
-func (c *Client) Submit(ctx context.Context, envelope []byte) (*Receipt, error) {
-	r := proofsRequest(MediaJSON, envelope)
+func (c *Client) Submit(ctx context.Context, envelope []byte) (*wire.Receipt, error) {
+	r := proofsRequest(wire.MediaJSON, envelope)
 	r.shared = true
 	return c.post(ctx, r, envelope)
 }
@@ -41,13 +42,13 @@ func proofsRequest(media string, body []byte) request {
 
 // Adopt submits a federation document in canonical form, with the signed envelope that adopts it. Errors are those of
 // [Client.Submit], and it is as safe to repeat.
-func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*Receipt, error) {
-	body, err := json.Marshal(Adoption{Document: document, Proof: envelope})
+func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*wire.Receipt, error) {
+	body, err := json.Marshal(wire.Adoption{Document: document, Proof: envelope})
 	if err != nil {
 		return nil, fmt.Errorf("submit an adoption: document or envelope is not JSON: %w", err)
 	}
 
-	r := request{method: http.MethodPost, path: "/v1/federation/adoptions", contentType: MediaJSON, body: body}
+	r := request{method: http.MethodPost, path: "/v1/federation/adoptions", contentType: wire.MediaJSON, body: body}
 	return c.post(ctx, r, envelope)
 }
 
@@ -56,14 +57,14 @@ func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*Receipt
 var ErrOtherProof = errors.New("the answer is about another proof: the node, or a proxy in front of it, has a fault")
 
 // checkOf returns an error if the receipt is for another proof than the submitted one.
-func checkOf(r *Receipt, submission []byte) error {
-	digest, ok := detached.JoinedDigest(submission)
+func checkOf(r *wire.Receipt, submission []byte) error {
+	digest, ok := attachment.JoinedDigest(submission)
 	if ok && r.Digest == hex.EncodeToString(digest[:]) {
 		return nil
 	}
 
 	// The submission may have another form than the canonical one.
-	env, err := detached.Envelope(submission, pci.Inspect)
+	env, err := attachment.Envelope(submission, pci.Inspect)
 	if err != nil {
 		return nil //nolint:nilerr // an invalid envelope has no digest; its receipt says that it was refused
 	}
@@ -72,7 +73,7 @@ func checkOf(r *Receipt, submission []byte) error {
 	return checkDigest(r, hex.EncodeToString(digest[:]))
 }
 
-func checkDigest(r *Receipt, digest string) error {
+func checkDigest(r *wire.Receipt, digest string) error {
 	unnamedRefusal := r.Digest == "" && r.Index == nil && !r.Accepted()
 	if r.Digest == digest || unnamedRefusal {
 		return nil
@@ -81,7 +82,7 @@ func checkDigest(r *Receipt, digest string) error {
 }
 
 // post submits an envelope, or a body that contains it, and returns the receipt.
-func (c *Client) post(ctx context.Context, req request, envelope []byte) (*Receipt, error) {
+func (c *Client) post(ctx context.Context, req request, envelope []byte) (*wire.Receipt, error) {
 	ans, err := c.do(ctx, req)
 	if err != nil {
 		return nil, fmt.Errorf("submit a proof: %w", err)
@@ -89,7 +90,7 @@ func (c *Client) post(ctx context.Context, req request, envelope []byte) (*Recei
 
 	r := ans.receipt() // a refusal has one too, whatever its status
 	if r == nil {
-		err = ans.expect(MediaJSON)
+		err = ans.expect(wire.MediaJSON)
 		if err == nil {
 			err = errors.New("the answer is not a receipt: is this the address of a bizra node?")
 		}
@@ -110,8 +111,8 @@ func (c *Client) post(ctx context.Context, req request, envelope []byte) (*Recei
 //
 // If there is an error, SubmitAll also returns the outcomes of the requests before it. It is safe to submit all
 // envelopes again. The errors are those of [Client.Submit].
-func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]ProofResult, error) {
-	outcomes := make([]ProofResult, 0, len(envelopes))
+func (c *Client) SubmitAll(ctx context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
+	outcomes := make([]wire.ProofResult, 0, len(envelopes))
 	for len(envelopes) > 0 {
 		n := linesThatFit(envelopes)
 		part, err := c.submitLines(ctx, envelopes[:n])
@@ -131,7 +132,7 @@ func linesThatFit(envelopes [][]byte) int {
 	size := 0
 	for i, envelope := range envelopes {
 		tooLong := i > 0 && size+len(envelope) >= requestBytesMax
-		if i == BatchLinesMax || tooLong {
+		if i == wire.BatchLinesMax || tooLong {
 			return i
 		}
 		size += len(envelope) + 1
@@ -140,8 +141,8 @@ func linesThatFit(envelopes [][]byte) int {
 }
 
 // submitLines sends one request, and repeats the lines that the node did not decide.
-func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]ProofResult, error) {
-	outcomes := make([]ProofResult, len(envelopes))
+func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
+	outcomes := make([]wire.ProofResult, len(envelopes))
 	open := make([]int, 0, len(envelopes))
 	lines := make([][]byte, len(envelopes))
 	for i, e := range envelopes {
@@ -170,7 +171,7 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]ProofRe
 }
 
 // submitRound sends the lines with the indexes in open, and stores their outcomes. It returns the indexes to repeat.
-func (c *Client) submitRound(ctx context.Context, lines [][]byte, open []int, outcomes []ProofResult) ([]int, error) {
+func (c *Client) submitRound(ctx context.Context, lines [][]byte, open []int, outcomes []wire.ProofResult) ([]int, error) {
 	sent := make([][]byte, len(open)+1) // one more, so that the last line ends with a break too
 	for k, i := range open {
 		sent[k] = lines[i]
@@ -201,18 +202,18 @@ func (c *Client) submitRound(ctx context.Context, lines [][]byte, open []int, ou
 	return again, nil
 }
 
-func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]ProofResult, error) {
-	ans, err := c.do(ctx, proofsRequest(MediaNDJSON, body))
+func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.ProofResult, error) {
+	ans, err := c.do(ctx, proofsRequest(wire.MediaNDJSON, body))
 	if err == nil {
-		err = ans.expect(MediaNDJSON)
+		err = ans.expect(wire.MediaNDJSON)
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	outcomes := make([]ProofResult, 0, count)
+	outcomes := make([]wire.ProofResult, 0, count)
 	for line := range bytes.Lines(ans.body) {
-		var o ProofResult
+		var o wire.ProofResult
 		if err := o.UnmarshalJSON(line); err != nil {
 			return nil, fmt.Errorf("line %d of the answer: %w", len(outcomes)+1, err)
 		}
@@ -227,7 +228,7 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]Proof
 
 // oneLine returns an envelope without line breaks. It refuses invalid JSON, because its line breaks could
 // shift the answers of other proofs.
-func oneLine(envelope []byte) ([]byte, *Problem) {
+func oneLine(envelope []byte) ([]byte, *wire.Problem) {
 	hasBreak := bytes.IndexByte(envelope, '\n') >= 0 || bytes.IndexByte(envelope, '\r') >= 0
 	if !hasBreak && len(bytes.TrimSpace(envelope)) > 0 {
 		return envelope, nil
@@ -240,8 +241,8 @@ func oneLine(envelope []byte) ([]byte, *Problem) {
 }
 
 // badRequest returns the result of a proof that the client does not send.
-func badRequest(detail string) *Problem {
-	return &Problem{
+func badRequest(detail string) *wire.Problem {
+	return &wire.Problem{
 		Type: "about:blank", Title: http.StatusText(http.StatusBadRequest), Status: http.StatusBadRequest,
 		Detail: detail, Code: new(pci.RejectSchema), Name: pci.RejectSchema.String(),
 	}

@@ -13,10 +13,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -32,24 +32,24 @@ const (
 // Proof is a signed envelope with the texts that belong to it.
 type Proof struct {
 	*pci.Envelope
-	Texts []detached.Text
+	Texts []attachment.Text
 }
 
 // Submission returns the envelope and its texts as one message for [Client.Submit].
-func (p *Proof) Submission() []byte { return detached.Join(p.Canonical(), p.Texts) }
+func (p *Proof) Submission() []byte { return attachment.Join(p.Canonical(), p.Texts) }
 
 // Binding returns what an approval of the call must name, if the region receives its input.
-func (p *Proof) Binding() [32]byte { return detached.Binding(p.Payload.Data) }
+func (p *Proof) Binding() [32]byte { return attachment.Binding(p.Payload.Data) }
 
 // DeriveSalt returns a text with a salt that is the same for the same secret seed. The salt does not reveal the seed.
-func DeriveSalt(seed [32]byte, text string) detached.Text {
+func DeriveSalt(seed [32]byte, text string) attachment.Text {
 	mac := hmac.New(sha256.New, seed[:])
 	mac.Write([]byte(text))
-	return detached.Text{Salt: [32]byte(mac.Sum(nil)), Text: text}
+	return attachment.Text{Salt: [32]byte(mac.Sum(nil)), Text: text}
 }
 
 // detach handles the payload's free text in a mode of [Sender.Texts]. It returns the texts to send.
-func (p *Payload) detach(mode string) (*Payload, []detached.Text, error) {
+func (p *Payload) detach(mode string) (*Payload, []attachment.Text, error) {
 	switch mode {
 	case "", TextsBeside, TextsNone:
 	case TextsPlain:
@@ -77,7 +77,7 @@ func freeTexts(actionName string) []string {
 // Detach replaces texts in payload.data by their digests, and returns the texts. Name a field like "input",
 // or like "meta.notes" if it is inside another one. For data.input and every field that is not a string, the text is
 // its canonical JSON. Fields that are missing or empty, or have digests already, stay unchanged.
-func (p *Payload) Detach(fields ...string) (*Payload, []detached.Text, error) {
+func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Text, error) {
 	d := detacher{data: make([]byte, 0, dataUsualBytes), seed: p.seed}
 	err := d.object(p.Data, "", fields)
 	if err != nil {
@@ -100,7 +100,7 @@ const dataUsualBytes = 1536
 // detacher copies payload.data, with digests instead of the texts.
 type detacher struct {
 	data  []byte // the copy so far, in canonical form
-	texts []detached.Text
+	texts []attachment.Text
 	seed  [32]byte // see [Action.Seed]
 }
 
@@ -150,11 +150,11 @@ func namesInside(m pci.Field, names []string) (inner []string) {
 
 // digest appends the salted digest of a value, and keeps its text. It copies a value that is empty or has digests.
 func (d *detacher) digest(name string, v pci.Value) error {
-	t := detached.Text{Text: v.String()}
+	t := attachment.Text{Text: v.String()}
 	if v.Kind() != pci.StringKind || name == "input" {
 		t.Text = v.Canonical()
 	}
-	if t.Text == "" || v.Kind() == pci.NullKind || len(detached.In(v)) > 0 {
+	if t.Text == "" || v.Kind() == pci.NullKind || len(attachment.In(v)) > 0 {
 		d.data = v.AppendCanonical(d.data)
 		return nil
 	}
@@ -177,12 +177,12 @@ func (d *detacher) digest(name string, v pci.Value) error {
 
 // EntryTexts returns texts beside the ledger, beginning with those of one entry. It needs the same token as
 // [Client.Texts].
-func (c *Client) EntryTexts(ctx context.Context, from int64, token string) (*EntryTexts, error) {
+func (c *Client) EntryTexts(ctx context.Context, from int64, token string) (*wire.EntryTexts, error) {
 	q := url.Values{"from": {strconv.FormatInt(from, 10)}}
 	if c.cfg.Stale {
 		q.Set("consistency", "stale")
 	}
-	return read[EntryTexts](ctx, c, fmt.Sprintf("read the texts beside the entries from %d on", from), request{
+	return read[wire.EntryTexts](ctx, c, fmt.Sprintf("read the texts beside the entries from %d on", from), request{
 		path:  "/v1/texts",
 		query: q,
 		token: token,
@@ -191,7 +191,7 @@ func (c *Client) EntryTexts(ctx context.Context, from int64, token string) (*Ent
 
 // AddCommands adds the command or the arguments of calls, and their descriptions, if the region has these texts. The
 // token is the same as for [Client.Texts]. It stops if the region does not answer, or does not show them.
-func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
+func (c *Client) AddCommands(ctx context.Context, calls []wire.Call, token string) {
 	for i := range calls {
 		call := &calls[i]
 		c.addReason(ctx, call, token)
@@ -201,7 +201,7 @@ func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 		}
 
 		entry, err := c.Entry(ctx, call.Digest, token)
-		if errors.Is(err, ErrNotFound) {
+		if errors.Is(err, wire.ErrNotFound) {
 			continue
 		}
 		if err != nil || entry.Sent == nil {
@@ -217,7 +217,7 @@ func (c *Client) AddCommands(ctx context.Context, calls []Call, token string) {
 }
 
 // addReason adds why a person has rejected a call, if the region shows that.
-func (c *Client) addReason(ctx context.Context, call *Call, token string) {
+func (c *Client) addReason(ctx context.Context, call *wire.Call, token string) {
 	if call.Rejection == 0 {
 		return
 	}
@@ -232,7 +232,7 @@ func (c *Client) addReason(ctx context.Context, call *Call, token string) {
 const addedTextMax = 1000
 
 // addSent adds the texts of a call's entry, except those of which only a digest is left.
-func addSent(call *Call, sent *wire.Sent) {
+func addSent(call *wire.Call, sent *wire.Sent) {
 	if !strings.HasPrefix(sent.Description, "sha256:") {
 		call.Description = format.Clip(sent.Description, addedTextMax)
 	}
@@ -250,7 +250,7 @@ func addSent(call *Call, sent *wire.Sent) {
 // Texts returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none if the
 // proof had none, or if they were erased. The token is a reader token, or "" for the client's own rights.
 // An agent gets the texts of its own proofs; see [Config.Keys].
-func (c *Client) Texts(ctx context.Context, id, token string) ([]detached.Text, error) {
+func (c *Client) Texts(ctx context.Context, id, token string) ([]attachment.Text, error) {
 	what := "read the texts of proof " + id
 	if token != "" {
 		c = c.WithToken(token)
@@ -260,7 +260,7 @@ func (c *Client) Texts(ctx context.Context, id, token string) ([]detached.Text, 
 	if err != nil {
 		return nil, err
 	}
-	texts, err := detached.ParseTexts(*body)
+	texts, err := attachment.ParseTexts(*body)
 	if err != nil {
 		return nil, fmt.Errorf("%s: decode the answer: %w", what, err)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -32,7 +33,7 @@ func TestUnixSocket(t *testing.T) {
 	server := &http.Server{
 		ReadHeaderTimeout: check.Patience,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set("Content-Type", client.MediaJSON)
+			w.Header().Set("Content-Type", wire.MediaJSON)
 			_, _ = w.Write([]byte(`{"region":"` + strings.TrimPrefix(r.URL.Path, "/v1/") + `"}`))
 		}),
 	}

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/batch"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -41,22 +41,22 @@ func (r *region) Context(context.Context) (client.Context, error) {
 	return known, nil
 }
 
-func (r *region) Tip(_ context.Context, id string) (client.Tip, error) {
+func (r *region) Tip(_ context.Context, id string) (wire.Tip, error) {
 	s, err := r.View().Session(id)
 	if errors.Is(err, fsm.ErrNotFound) {
-		return client.Tip{}, client.ErrNotFound
+		return wire.Tip{}, wire.ErrNotFound
 	}
-	return client.Tip{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}, err
+	return wire.Tip{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}, err
 }
 
-func (r *region) SubmitAll(_ context.Context, lines [][]byte) (results []client.ProofResult, _ error) {
+func (r *region) SubmitAll(_ context.Context, lines [][]byte) (results []wire.ProofResult, _ error) {
 	r.requests, r.Now = append(r.requests, len(lines)), time.Now().UnixMilli()
 	for i, line := range lines {
 		if i+1 == r.hole && len(r.requests) == 1 {
-			results = append(results, client.ProofResult{Problem: &client.Problem{Status: 503}})
+			results = append(results, wire.ProofResult{Problem: &wire.Problem{Status: 503}})
 			continue
 		}
-		results = append(results, client.ProofResult{
+		results = append(results, wire.ProofResult{
 			Receipt: r.Apply(fsm.EncodeProofs(r.Now, [][]byte{line})).Receipts[0].Public(0),
 		})
 	}
@@ -64,13 +64,13 @@ func (r *region) SubmitAll(_ context.Context, lines [][]byte) (results []client.
 	return results, nil
 }
 
-func newBatch(t *testing.T) (*batch.Batch, *region) {
+func newBatch(t *testing.T) (*client.Batch, *region) {
 	t.Helper()
 	r := &region{Region: testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")}
-	return &batch.Batch{
+	return &client.Batch{
 		Region: r,
 		Sender: client.Sender{Key: fsmtest.Key("alice"), Texts: client.TextsPlain},
-		Report: func(o batch.Result) error {
+		Report: func(o client.BatchResult) error {
 			switch {
 			case o.Receipt == nil:
 				r.outcomes += "?"
@@ -99,7 +99,7 @@ func noProgress(int, int64) {}
 
 func TestBatchRequests(t *testing.T) {
 	var many []string
-	for i := range 2*client.BatchLinesMax + 1 {
+	for i := range 2*wire.BatchLinesMax + 1 {
 		many = append(many, open(fmt.Sprint("s", i)))
 	}
 
@@ -130,7 +130,7 @@ func TestBatchRequests(t *testing.T) {
 		},
 		"full requests": {
 			lines:    many,
-			requests: []int{client.BatchLinesMax, client.BatchLinesMax, 1},
+			requests: []int{wire.BatchLinesMax, wire.BatchLinesMax, 1},
 			outcomes: strings.Repeat("+", len(many)),
 		},
 		"steps after a refusal are signed again": {
@@ -227,7 +227,7 @@ func TestBatchKeepsResultsWithTheirCalls(t *testing.T) {
 		for _, slowly := range []bool{false, true} {
 			got := ""
 			b, _ := newBatch(t)
-			b.Report = func(result batch.Result) error {
+			b.Report = func(result client.BatchResult) error {
 				if result.Err() == nil {
 					env, _ := pci.Inspect(result.Submission)
 					got += "[" + env.Payload.Data.At("previous").String() + env.Payload.Data.At("tier").String() + "]"

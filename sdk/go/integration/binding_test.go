@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/outcome"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -26,12 +27,12 @@ func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
 
 	for _, mode := range []string{client.TextsBeside, client.TextsPlain} {
 		sender := client.Sender{Key: must(pci.GenerateKey()), Texts: mode}
-		submit := func(payload *client.Payload) *client.Receipt {
+		submit := func(payload *client.Payload) *wire.Receipt {
 			return must(region.Submit(ctx, must(region.Complete(ctx, payload, sender)).Submission()))
 		}
 		submit(must(client.Opening(mode)))
 
-		refund := func(amount int) (*client.Receipt, string) {
+		refund := func(amount int) (*wire.Receipt, string) {
 			claimed := client.Action{Tool: "refund", Input: map[string]any{"amount": 5}}
 			call, request, err := region.WithApproval(ctx, claimed, sender)
 			call.Input = map[string]any{"amount": amount}

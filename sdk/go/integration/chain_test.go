@@ -17,13 +17,14 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -77,7 +78,7 @@ func answer(status int, media, body string) *http.Response {
 func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	reply := func(v any) (*http.Response, error) {
 		text, err := json.Marshal(v)
-		return answer(200, client.MediaJSON, string(text)), err
+		return answer(200, wire.MediaJSON, string(text)), err
 	}
 	switch {
 	case w.chance(10):
@@ -93,13 +94,13 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	case strings.HasPrefix(r.URL.Path, "/v1/sessions/"):
 		s, err := w.View().Session(path.Base(r.URL.Path))
 		if err != nil {
-			return answer(404, client.MediaProblem, `{"status":404}`), nil //nolint:nilerr // the node answers
+			return answer(404, wire.MediaProblem, `{"status":404}`), nil //nolint:nilerr // the node answers
 		}
 
-		last := client.Tip{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}
-		shown := client.Session{Last: last, Budget: s.Budget}
+		last := wire.Tip{Head: s.Last.Hash.String(), State: s.Last.State.String(), Index: s.Last.Index}
+		shown := wire.Session{Last: last, Budget: s.Budget}
 		if len(s.Tips) > 0 {
-			shown.Tips = []client.Tip{last}
+			shown.Tips = []wire.Tip{last}
 		}
 		return reply(shown)
 	}
@@ -123,10 +124,10 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 			noRequest, noAnswer = w.lose()
 		}
 
-		result := client.ProofResult{Problem: &client.Problem{Status: 503}}
+		result := wire.ProofResult{Problem: &wire.Problem{Status: 503}}
 		if !noRequest {
 			if receipt := w.apply(line); !noAnswer {
-				result = client.ProofResult{Receipt: receipt}
+				result = wire.ProofResult{Receipt: receipt}
 			}
 		}
 
@@ -136,10 +137,10 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	if w.chance(8) {
 		return nil, errRefused
 	}
-	return answer(200, client.MediaNDJSON, out.String()), nil
+	return answer(200, wire.MediaNDJSON, out.String()), nil
 }
 
-func (w *world) apply(line string) *client.Receipt {
+func (w *world) apply(line string) *wire.Receipt {
 	env := must(pci.Decode([]byte(line)))
 	w.Now = time.Now().UnixMilli()
 	r := w.Submit(env)[0]
@@ -238,7 +239,7 @@ func (w *world) flush(r *client.Recorder, calls int, harmful func(int) bool) {
 		must(0, r.Add(client.Finished{Action: numbered(n, harmful(n))}))
 	}
 
-	var decisions []client.ProofResult
+	var decisions []wire.ProofResult
 	w.persist(func(ctx context.Context) error {
 		more, err := r.Flush(ctx)
 		decisions = append(decisions, more...)
@@ -270,7 +271,7 @@ func (w *world) follow(p plan) {
 	refresh := func(ctx context.Context) error {
 		context, err1 := w.client.Context(ctx)
 		tip, err2 := w.client.Tip(ctx, "s")
-		if errors.Is(err2, client.ErrNotFound) {
+		if errors.Is(err2, wire.ErrNotFound) {
 			err2 = nil
 		}
 		known = context
@@ -404,8 +405,8 @@ func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
 		must(c.Sign(client.Step[int]{Payload: must(client.Opening("s"))}, func(p *client.Payload) (*client.Proof, error) {
 			return client.Complete(p, client.Sender{Key: fsmtest.Key("alice")}, client.Context{})
 		}))
-		refusal := client.ProofResult{Receipt: &client.Receipt{Code: pci.RejectTimestampFuture}}
-		if got := c.Take([]client.ProofResult{refusal}, time.Now().Add(-setBack))[0].Status; got != want {
+		refusal := wire.ProofResult{Receipt: &wire.Receipt{Code: pci.RejectTimestampFuture}}
+		if got := c.Take([]wire.ProofResult{refusal}, time.Now().Add(-setBack))[0].Status; got != want {
 			t.Errorf("the clock was set back by %v: the envelope is %v, want %v", setBack, got, want)
 		}
 	}

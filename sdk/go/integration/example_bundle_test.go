@@ -9,8 +9,8 @@ import (
 
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/bundle"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/verify"
 )
 
 // A bundle can be checked without a node: the federation document is enough.
@@ -56,7 +56,7 @@ func Example_offline() {
 		panic(err)
 	}
 
-	trust, err := bundle.NewTrust(node.Document.Canonical(), "")
+	trust, err := verify.NewTrust(node.Document.Canonical(), "")
 	if err != nil {
 		panic(err)
 	}
@@ -69,7 +69,7 @@ func Example_offline() {
 	fmt.Println("valid:", verdict.Valid())
 	fmt.Println(verdict.Entry.Envelope.Payload.Action, "by", verdict.Entry.Envelope.Sender.AgentID)
 	_, err = trust.Verify(bytes.Replace(text, []byte("build-17"), []byte("build-18"), 1))
-	fmt.Println("changed:", errors.Is(err, bundle.ErrNotValid))
+	fmt.Println("changed:", errors.Is(err, verify.ErrNotValid))
 	// Output:
 	// valid: true
 	// session.open by builder

@@ -7,12 +7,13 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/bizra/bizra/fsm/effect"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // must panics at an error. A real program would tell its user what to do.
@@ -151,12 +152,12 @@ func ExampleClient_Await() {
 
 	receipt := must(c.Submit(ctx, sign(ctx, c, signer, `{"action": "session.open", "data": {"session": "build-17"}}`)))
 	fmt.Println(receipt.Finality)
-	receipt, err := c.Await(ctx, receipt.Digest, client.FinalityAttested)
+	receipt, err := c.Await(ctx, receipt.Digest, wire.FinalityAttested)
 	if errors.Is(err, client.ErrNotYet) {
 		fmt.Println("other regions cannot be reached: it stays committed, and is attested later")
 		return
 	}
-	if p, ok := errors.AsType[*client.Problem](err); ok && p.Status == http.StatusConflict {
+	if p, ok := errors.AsType[*wire.Problem](err); ok && p.Status == http.StatusConflict {
 		fmt.Println("this federation has no other region")
 		return
 	}
@@ -181,7 +182,7 @@ func ExampleClient_Events() {
 	}
 
 	first, seen := int64(0), 0
-	for event, err := range c.Events(ctx, client.EventsFrom{Index: &first, Kinds: []string{client.EventReceipt}}) {
+	for event, err := range c.Events(ctx, client.EventsFrom{Index: &first, Kinds: []string{wire.EventReceipt}}) {
 		if err != nil {
 			panic(err)
 		}
@@ -212,7 +213,7 @@ func ExampleClient_Approve() {
 		Input:   "as agreed",
 		Effects: []effect.Effect{{Does: "delete", What: "edits", Where: "project"}},
 	}
-	attempt := func() *client.Receipt {
+	attempt := func() *wire.Receipt {
 		call, _, err := c.WithApproval(ctx, discard, agent)
 		payload := must(must(call, err).Transition("build-17", session.Computing))
 		return must(c.Submit(ctx, must(c.Complete(ctx, payload, agent)).Submission()))

@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/fate"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -264,7 +264,7 @@ func TestApprovalCoversWhatTheRegionAdds(t *testing.T) {
 			_, _ = recorder.Do(ctx, command("rm -rf /"), succeeds)
 		}
 
-		attempt := func() (*client.Receipt, *wire.Request) {
+		attempt := func() (*wire.Receipt, *wire.Request) {
 			call, request, err := region.WithApproval(ctx, test.call, sender)
 			receipt, _ := recorder.Do(ctx, must(call, err), succeeds)
 			return receipt, request

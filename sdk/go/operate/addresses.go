@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // An invitation names several voters, so that it works while one is down. More would make its line too long to paste.
@@ -16,7 +16,7 @@ const (
 
 // ContactAddresses returns multiaddrs with /p2p of up to three voters, first those that answer. It takes the addresses
 // that the ledger records for a voter, and where the node has seen it.
-func ContactAddresses(s *client.Status, peers []client.Peer) []string {
+func ContactAddresses(s *wire.Status, peers []wire.Peer) []string {
 	seenAt := map[string][]string{s.PeerID: s.Addresses}
 	for i := range peers {
 		if peers[i].PeerID != s.PeerID {
@@ -32,7 +32,7 @@ func ContactAddresses(s *client.Status, peers []client.Peer) []string {
 		}
 
 		switch {
-		case v.Suffrage != client.RoleVoter || len(addresses) == 0:
+		case v.Suffrage != wire.RoleVoter || len(addresses) == 0:
 		case v.Silent:
 			silent = append(silent, addresses)
 		default:

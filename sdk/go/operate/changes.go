@@ -11,9 +11,9 @@ import (
 	"github.com/rogpeppe/go-internal/diff"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/market"
+	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // TestRegionChanges: whoever approves a document learns that a region has new keys, and how much of its ledger may be

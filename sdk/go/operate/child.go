@@ -2,9 +2,9 @@ package operate
 
 import (
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // RegisterChild makes the region accept the anchors of another federation, under a name that the region has never used.

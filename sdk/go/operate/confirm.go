@@ -2,15 +2,16 @@ package operate
 
 import (
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // ConfirmCheckpoint replaces the region's lock on another region by a checkpoint, without a consistency proof. The
 // operators vouch that the checkpoint extends every certificate of that region. origin is a voter's status of it.
 //
 // The region denies the action if its lock or the federation document has changed since origin and policy were read.
-func ConfirmCheckpoint(policy *client.Policy, origin *client.RegionStatus, checkpoint fsm.TreeHead) Action {
+func ConfirmCheckpoint(policy *client.Policy, origin *wire.RegionStatus, checkpoint fsm.TreeHead) Action {
 	return Action{Name: action.RegionConfirm, Data: map[string]any{
 		"document":   policy.DocumentDigest,
 		"origin":     origin.Region,

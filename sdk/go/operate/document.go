@@ -7,12 +7,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
-	"github.com/bizra/bizra/fsm/federation"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func digestOf(d *federation.Document) string { return fmt.Sprintf("%x", d.Digest()) }
@@ -36,7 +37,7 @@ func Proposed(ctx context.Context, c *client.Client, digits string) (*federation
 		return nil, err
 	}
 
-	found := slices.DeleteFunc(st.Proposals, func(p client.Proposal) bool {
+	found := slices.DeleteFunc(st.Proposals, func(p wire.Proposal) bool {
 		return !strings.HasPrefix(p.Digest, digits)
 	})
 	if len(found) == 0 {
@@ -69,7 +70,7 @@ func Document(ctx context.Context, c *client.Client, digest string) (*federation
 
 // Proposal is the result of [Operator.Propose].
 type Proposal struct {
-	Receipt  *client.Receipt
+	Receipt  *wire.Receipt
 	InForce  bool     // the region has adopted the document by itself
 	Approved []string // otherwise the regions that have approved it, as far as the node knows
 }
@@ -85,7 +86,7 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 	}
 
 	digest := digestOf(next)
-	send := func(actionName string) (*client.Receipt, error) {
+	send := func(actionName string) (*wire.Receipt, error) {
 		data := map[string]any{"version": next.Version, "digest": digest}
 		return o.Do(ctx, Action{Name: actionName, Data: data, document: next.Canonical()})
 	}

@@ -9,9 +9,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Operator acts as an operator of a region.
@@ -54,7 +55,7 @@ func (e *UnfinishedError) Error() string {
 //
 // The error is an [*UnfinishedError] if more operators must sign. It matches [ErrCosignature] if [Operator.Signed] is
 // for another action, and [ErrDenied] if the region denies the action.
-func (o *Operator) Do(ctx context.Context, a Action) (*client.Receipt, error) {
+func (o *Operator) Do(ctx context.Context, a Action) (*wire.Receipt, error) {
 	a.Data = maps.Clone(a.Data) // it gets the signatures
 	if err := o.cosign(ctx, a); err != nil {
 		return nil, err

@@ -5,17 +5,18 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/pattern"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Elevate shares a pattern in the node's region. It fills in the pattern's region and potential.
 // The error matches [ErrDenied] if the region denies it.
-func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.Pattern) (*client.Receipt, error) {
+func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.Pattern) (*wire.Receipt, error) {
 	policy, err := c.Policy(ctx)
 	if err != nil {
 		return nil, err
@@ -34,8 +35,8 @@ func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.
 }
 
 // Elevated returns a shared pattern and the key that signed it. It checks that the pattern's proof is signed and has
-// this digest. The error matches [client.ErrNotFound] if the node does not have the pattern.
-func Elevated(ctx context.Context, c *client.Client, digest string) (*client.PatternRecord, federation.Key, error) {
+// this digest. The error matches [wire.ErrNotFound] if the node does not have the pattern.
+func Elevated(ctx context.Context, c *client.Client, digest string) (*wire.PatternRecord, federation.Key, error) {
 	p, err := c.Pattern(ctx, digest)
 	if err != nil {
 		return nil, federation.Key{}, err
@@ -55,14 +56,14 @@ func Elevated(ctx context.Context, c *client.Client, digest string) (*client.Pat
 }
 
 // PatternDigests returns the digests of the signed patterns with a name, one for each author. A digest is returned as
-// it is. The error matches [client.ErrNotFound] if there are none.
+// it is. The error matches [wire.ErrNotFound] if there are none.
 func PatternDigests(ctx context.Context, c *client.Client, nameOrDigest string) (digests []string, err error) {
 	var digest [32]byte
 	if pci.DecodeHex(digest[:], nameOrDigest) {
 		return []string{nameOrDigest}, nil
 	}
 
-	page, err := c.Patterns(ctx, client.PatternFilter{Name: nameOrDigest}, 0, client.PageItemsMax)
+	page, err := c.Patterns(ctx, wire.PatternFilter{Name: nameOrDigest}, 0, wire.PageItemsMax)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +74,7 @@ func PatternDigests(ctx context.Context, c *client.Client, nameOrDigest string) 
 	}
 
 	if digests == nil {
-		return nil, client.ErrNotFound
+		return nil, wire.ErrNotFound
 	}
 	return digests, nil
 }

@@ -8,11 +8,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/federation"
-	"github.com/bizra/bizra/fsm/grant"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -69,7 +68,7 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 }
 
 // planPromotions returns a change for each newcomer. One that is a voter already keeps its name.
-func (o *Operator) planPromotions(s *client.Status, newcomers []wire.Grant, replaces string) ([]VoterChange, error) {
+func (o *Operator) planPromotions(s *wire.Status, newcomers []wire.Grant, replaces string) ([]VoterChange, error) {
 	if replaces != "" && len(newcomers) != 1 {
 		return nil, usage.Errorf("one node replaces %s, not %d", replaces, len(newcomers))
 	}
@@ -135,7 +134,7 @@ func (o *Operator) catchUp(ctx context.Context, newcomers []wire.Grant, size int
 		// After an error the next poll asks again, and the deadline ends the wait.
 		if known, err := o.Client.Peers(ctx); err == nil {
 			behind = slices.DeleteFunc(slices.Clone(newcomers), func(g wire.Grant) bool {
-				return slices.ContainsFunc(known.Peers, func(p client.Peer) bool {
+				return slices.ContainsFunc(known.Peers, func(p wire.Peer) bool {
 					return p.NodeKey == g.Key && p.Connected && p.Entries >= uint64(max(size, 0))
 				})
 			})

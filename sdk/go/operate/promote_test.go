@@ -4,18 +4,17 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/grant"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestContactAddresses(t *testing.T) {
-	status := &client.Status{
+	status := &wire.Status{
 		PeerID:    "OWN",
 		Addresses: []string{"/ip4/127.0.0.1/tcp/1/p2p/OWN", "/ip4/10.0.0.1/tcp/1/p2p/OWN"},
-		Voters: []client.VoterStatus{
+		Voters: []wire.VoterStatus{
 			{PeerID: "SILENT", Suffrage: "voter", Silent: true, Addresses: []string{"/dns4/silent/tcp/1"}},
 			{PeerID: "LATE", Suffrage: "nonvoter", Addresses: []string{"/dns4/late/tcp/1"}},
 			{PeerID: "OWN", Suffrage: "voter"},
@@ -23,7 +22,7 @@ func TestContactAddresses(t *testing.T) {
 			{PeerID: "SEEN", Suffrage: "voter"},
 		},
 	}
-	peers := []client.Peer{
+	peers := []wire.Peer{
 		{PeerID: "NAMED", Addresses: []string{"/ip4/10.0.0.2/tcp/1/p2p/NAMED"}},
 		{PeerID: "SEEN", Addresses: []string{"/ip4/10.0.0.3/tcp/1/p2p/SEEN"}},
 	}
@@ -44,7 +43,7 @@ func TestVotersKeepTheirPlannedNames(t *testing.T) {
 		newcomers = append(newcomers, wire.Grant{Name: name, Invitation: name, Role: "voter", Key: key, Via: via.String()})
 	}
 
-	status := &client.Status{Region: "eu", Voters: []client.VoterStatus{{Name: "eu-7", NodeKey: "first"}}}
+	status := &wire.Status{Region: "eu", Voters: []wire.VoterStatus{{Name: "eu-7", NodeKey: "first"}}}
 	want := []string{"eu-8", "rack", "eu-9"}
 	for done, next := range newcomers {
 		changes, err := new(Operator).planPromotions(status, newcomers, "")
@@ -56,6 +55,6 @@ func TestVotersKeepTheirPlannedNames(t *testing.T) {
 			t.Errorf("after %d promotions, the names are %q (%v), want %q", done, got, err, want)
 		}
 
-		status.Voters = append(status.Voters, client.VoterStatus{Name: want[done], NodeKey: next.Key})
+		status.Voters = append(status.Voters, wire.VoterStatus{Name: want[done], NodeKey: next.Key})
 	}
 }

@@ -4,9 +4,9 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/constitution"
+	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -34,7 +34,7 @@ type VoterChange struct {
 }
 
 // Resolve returns the change with keys in place of names, as a status lists them.
-func (o *Operator) Resolve(v VoterChange, s *client.Status) (_ VoterChange, err error) {
+func (o *Operator) Resolve(v VoterChange, s *wire.Status) (_ VoterChange, err error) {
 	switch _, notKey := federation.ParseKey(v.Leaves); {
 	case v.Leads != "":
 		v.Leads, err = voterKey(s, v.Leads)
@@ -96,9 +96,9 @@ func (o *Operator) Await(ctx context.Context, v VoterChange) error {
 }
 
 // complete reports whether a status shows the change. A new voter that Raft lists as a non-voter is still catching up.
-func (v VoterChange) complete(s *client.Status) bool {
-	votes := func(is client.VoterStatus) bool {
-		return is.NodeKey == v.Joins.Key.String() && is.Suffrage == client.RoleVoter
+func (v VoterChange) complete(s *wire.Status) bool {
+	votes := func(is wire.VoterStatus) bool {
+		return is.NodeKey == v.Joins.Key.String() && is.Suffrage == wire.RoleVoter
 	}
 	joined := v.Joins == nil || slices.ContainsFunc(s.Voters, votes)
 	left := v.Leaves == "" || !listed(s, v.Leaves)
@@ -107,7 +107,7 @@ func (v VoterChange) complete(s *client.Status) bool {
 }
 
 // voterKey returns the key of a voter by its name, key or peer ID.
-func voterKey(s *client.Status, text string) (string, error) {
+func voterKey(s *wire.Status, text string) (string, error) {
 	var names []string
 	for _, v := range s.Voters {
 		if v.Name == text || v.NodeKey == text || v.PeerID == text {
@@ -118,15 +118,15 @@ func voterKey(s *client.Status, text string) (string, error) {
 	return "", fmt.Errorf("region %s has no voter %q: its voters are %v", s.Region, text, names)
 }
 
-func listed(s *client.Status, key string) bool {
-	return slices.ContainsFunc(s.Voters, func(v client.VoterStatus) bool { return v.NodeKey == key })
+func listed(s *wire.Status, key string) bool {
+	return slices.ContainsFunc(s.Voters, func(v wire.VoterStatus) bool { return v.NodeKey == key })
 }
 
 // whatWaits explains why a change of the voters is not complete, as far as the node knows.
-func whatWaits(s *client.Status) string {
+func whatWaits(s *wire.Status) string {
 	leader := "the leader"
 	for _, v := range s.Voters {
-		if v.Suffrage == client.SuffrageAwaited && v.Detail != "" {
+		if v.Suffrage == wire.SuffrageAwaited && v.Detail != "" {
 			return fmt.Sprintf("start %s if it is not running (%s)", v.Name, v.Detail)
 		}
 		if v.Detail != "" {

@@ -3,29 +3,29 @@ package operate
 import (
 	"testing"
 
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // TestWhatVotersWaitFor: `bizra status` says why a change of the voters is not finished.
 func TestWhatVotersWaitFor(t *testing.T) {
-	leader := client.VoterStatus{Name: "eu-1", Suffrage: "voter", Leader: true}
+	leader := wire.VoterStatus{Name: "eu-1", Suffrage: "voter", Leader: true}
 	for _, c := range []struct {
-		second client.VoterStatus
+		second wire.VoterStatus
 		want   string
 	}{
 		{
-			client.VoterStatus{Name: "eu-2", Suffrage: client.SuffrageAwaited, Detail: "it does not answer"},
+			wire.VoterStatus{Name: "eu-2", Suffrage: wire.SuffrageAwaited, Detail: "it does not answer"},
 			"start eu-2 if it is not running (it does not answer)",
 		},
 		{
-			client.VoterStatus{Name: "eu-2", Suffrage: "nonvoter", Detail: "it has 3 of 9 entries"},
+			wire.VoterStatus{Name: "eu-2", Suffrage: "nonvoter", Detail: "it has 3 of 9 entries"},
 			"eu-2: it has 3 of 9 entries",
 		},
-		{client.VoterStatus{Name: "eu-2", Suffrage: "voter"}, "`bizra status` on eu-1 says why"},
+		{wire.VoterStatus{Name: "eu-2", Suffrage: "voter"}, "`bizra status` on eu-1 says why"},
 	} {
-		if got := whatWaits(&client.Status{Voters: []client.VoterStatus{leader, c.second}}); got != c.want {
+		if got := whatWaits(&wire.Status{Voters: []wire.VoterStatus{leader, c.second}}); got != c.want {
 			t.Errorf("with the voter %+v: %q, want %q", c.second, got, c.want)
 		}
 	}
@@ -34,7 +34,7 @@ func TestWhatVotersWaitFor(t *testing.T) {
 // TestResolve checks that an operator who adds to the signatures of others cannot name a voter by what a node calls it.
 func TestResolve(t *testing.T) {
 	key := fsmtest.New(1, 1).Document.Regions[0].Voters[0].NodeKey.String()
-	s := &client.Status{Region: "eu", Voters: []client.VoterStatus{{Name: "eu-1", NodeKey: key, PeerID: "12D3KooW"}}}
+	s := &wire.Status{Region: "eu", Voters: []wire.VoterStatus{{Name: "eu-1", NodeKey: key, PeerID: "12D3KooW"}}}
 	first := &Operator{}
 	second := &Operator{Signed: &federation.Cosigners{Signatures: make([]federation.OperatorSignature, 1)}}
 	for _, c := range []struct {

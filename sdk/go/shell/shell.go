@@ -8,7 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/bizra/bizra/fsm/effect"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/pci"

@@ -20,7 +20,7 @@ function verdict({ verify, VerifyError }, ...args) {
 }
 
 test("the verifier of the pages is a fresh build", () => {
-  assert.ok(readFileSync(file, "utf8") === build(), "node/page/static/verifier.js is out of date: run `npm run build-page` in sdk/typescript");
+  assert.ok(readFileSync(file, "utf8") === build(), "node/ui/static/verifier.js is out of date: run `npm run build-page` in sdk/typescript");
 });
 
 test("the package and the pages refuse every forged history", async () => {

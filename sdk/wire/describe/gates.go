@@ -8,11 +8,11 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

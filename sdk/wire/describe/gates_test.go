@@ -5,12 +5,12 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/budget"
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/fate"
-	"github.com/bizra/bizra/fsm/ntu"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/governance/ntu"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/effect"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

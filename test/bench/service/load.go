@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/bizra/bizra/fsm/budget"
+	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/proc"
 )

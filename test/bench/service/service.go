@@ -15,7 +15,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/bizra/bizra/service/hook/relay"
+	"github.com/bizra/bizra/agent/hook/relay"
 )
 
 // service is the service of a user who exists only for the benchmark.

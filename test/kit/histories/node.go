@@ -12,11 +12,11 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/certificate"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/snapshot"
-	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -156,7 +156,7 @@ func (n *Node) AdoptionText(_ context.Context, version int64) ([]byte, error) {
 			return adoption.AppendCanonical(nil), nil
 		}
 	}
-	return nil, client.ErrNotFound
+	return nil, wire.ErrNotFound
 }
 
 // DocumentText returns the document with a digest.
@@ -166,20 +166,20 @@ func (n *Node) DocumentText(_ context.Context, digest string) ([]byte, error) {
 			return adoption.Document, nil
 		}
 	}
-	return nil, client.ErrNotFound
+	return nil, wire.ErrNotFound
 }
 
 // Federation names the ledger.
-func (n *Node) Federation(context.Context) (*client.Federation, error) {
-	return &client.Federation{Federation: n.Last.Name, Region: "a"}, nil
+func (n *Node) Federation(context.Context) (*wire.Federation, error) {
+	return &wire.Federation{Federation: n.Last.Name, Region: "a"}, nil
 }
 
 // Checkpoint returns the only certificate.
 func (n *Node) Checkpoint(context.Context) ([]byte, error) { return n.note, nil }
 
 // Certificates lists no earlier certificates.
-func (*Node) Certificates(context.Context, int64, int) (*client.Certificates, error) {
-	return &client.Certificates{}, nil
+func (*Node) Certificates(context.Context, int64, int) (*wire.Certificates, error) {
+	return &wire.Certificates{}, nil
 }
 
 // Tile returns a tile of the ledger.
@@ -188,19 +188,19 @@ func (n *Node) Tile(_ context.Context, tile tlog.Tile, _ string) ([]byte, error)
 }
 
 // Status says that the node is no voter, and that all its entries are certified.
-func (*Node) Status(context.Context) (*client.Status, error) { return &client.Status{}, nil }
+func (*Node) Status(context.Context) (*wire.Status, error) { return &wire.Status{}, nil }
 
 // EntryTexts lists no texts.
-func (*Node) EntryTexts(context.Context, int64, string) (*client.EntryTexts, error) {
-	return &client.EntryTexts{}, nil
+func (*Node) EntryTexts(context.Context, int64, string) (*wire.EntryTexts, error) {
+	return &wire.EntryTexts{}, nil
 }
 
 // Snapshots offers no snapshot to a backup.
-func (*Node) Snapshots(context.Context, string) (*client.Snapshots, error) {
-	return &client.Snapshots{}, nil
+func (*Node) Snapshots(context.Context, string) (*wire.Snapshots, error) {
+	return &wire.Snapshots{}, nil
 }
 
-// SnapshotPart returns [client.ErrNotFound].
+// SnapshotPart returns [wire.ErrNotFound].
 func (*Node) SnapshotPart(context.Context, int64, int64, string) ([]byte, error) {
-	return nil, client.ErrNotFound
+	return nil, wire.ErrNotFound
 }

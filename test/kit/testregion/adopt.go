@@ -5,8 +5,8 @@ import (
 	"maps"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/federation"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
 )
 
 // Adopt activates the next document with a decision of all regions. The federation must have several.

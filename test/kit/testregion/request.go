@@ -4,10 +4,10 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/detached"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 )
 
 // Enroll registers an agent of an owner. With teams, it is an approver in them.
@@ -33,7 +33,7 @@ func (r *Region) Call(agent *fsmtest.Sender, tool string, more ...any) fsm.Recei
 // Ask is [Region.Call] with a request for approval, whose text has the zero salt. It also returns the call's id.
 func (r *Region) Ask(agent *fsmtest.Sender, tool, text string, more ...any) (call string, _ fsm.Receipt) {
 	r.t.Helper()
-	digest, err := (&detached.Text{Text: text}).Digest()
+	digest, err := (&attachment.Text{Text: text}).Digest()
 	must(r.t, err)
 	return fmt.Sprintf("%x", digest.SHA256), r.Call(agent, tool, append(more, "request", digest.Fields())...)
 }
@@ -43,5 +43,5 @@ func (r *Region) Binding(tool string, more ...any) string {
 	r.t.Helper()
 	data, err := pci.FromGo(fsmtest.Transition("", "computing", append(more, "tool", tool)...))
 	must(r.t, err)
-	return fmt.Sprintf("%x", detached.Binding(data))
+	return fmt.Sprintf("%x", attachment.Binding(data))
 }

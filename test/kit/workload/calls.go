@@ -5,8 +5,8 @@ import (
 	"encoding/hex"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/outcome"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Description describes the steps of [CallStep], for the report of a benchmark.

@@ -11,14 +11,15 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/outcome"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Leaf returns the hash of the ledger entry that a receipt describes. A node with this leaf in its ledger has the
 // envelope and the outcome. analysis is nil unless the leader analyzed a tool call.
-func Leaf(env *pci.Envelope, r *client.Receipt, analysis *outcome.Analysis) (ledger.Hash, error) {
+func Leaf(env *pci.Envelope, r *wire.Receipt, analysis *outcome.Analysis) (ledger.Hash, error) {
 	if r.Index == nil {
 		return ledger.Hash{}, fmt.Errorf("the receipt of %s names no entry", r.Digest)
 	}
@@ -69,7 +70,7 @@ func CheckIncluded(ctx context.Context, node *client.Client, acked []Acked) (Inc
 	return found, err
 }
 
-func (f *Included) add(p *client.Inclusion) error {
+func (f *Included) add(p *wire.Inclusion) error {
 	if root, known := f.Roots[p.Size]; known && root != p.Root {
 		return fmt.Errorf("the node gives two roots for %d entries: %s and %s", p.Size, root, p.Root)
 	}
@@ -90,7 +91,7 @@ func readAnalysis(
 
 	var token string
 	if a.signer != nil {
-		if token, err = client.KeyToken(a.signer, origin, time.Now().Add(time.Minute)); err != nil {
+		if token, err = wire.KeyToken(a.signer, origin, time.Now().Add(time.Minute)); err != nil {
 			return nil, err
 		}
 	}
@@ -102,7 +103,7 @@ func readAnalysis(
 	return entry.Analysis, nil
 }
 
-func checkOne(ctx context.Context, node *client.Client, origin string, a Acked) (*client.Inclusion, error) {
+func checkOne(ctx context.Context, node *client.Client, origin string, a Acked) (*wire.Inclusion, error) {
 	digest := a.Envelope.Digest()
 	p, err := node.Inclusion(ctx, hex.EncodeToString(digest[:]))
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"os"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/action"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 )
 
 // Call is a tool call whose input goes to the region.

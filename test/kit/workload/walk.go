@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Walk is a session that an agent continues with the steps of [CallStep]. It signs them as a chain, so one request can
@@ -23,7 +24,7 @@ type Walk struct {
 // Walk returns a session that was just opened and has this head.
 func (a *Agent) Walk(id, head string) *Walk {
 	w := &Walk{ID: id, agent: a}
-	w.chain.Reset(client.Tip{Head: head, State: "init"})
+	w.chain.Reset(wire.Tip{Head: head, State: "init"})
 	return w
 }
 
@@ -80,13 +81,13 @@ func StepAll(ctx context.Context, steps int, walks ...*Walk) ([]Acked, error) {
 	a.Record.sending(steps * len(walks))
 	defer a.Record.sending(-steps * len(walks))
 
-	acked, err := Continue(ctx, steps, walks, func(envelopes [][]byte) ([]client.ProofResult, error) {
-		return untilDecided(ctx, func() ([]client.ProofResult, error) {
+	acked, err := Continue(ctx, steps, walks, func(envelopes [][]byte) ([]wire.ProofResult, error) {
+		return untilDecided(ctx, func() ([]wire.ProofResult, error) {
 			if len(envelopes) > 1 {
 				return a.Client.SubmitAll(ctx, envelopes)
 			}
 			r, err := a.Client.Submit(ctx, envelopes[0])
-			return []client.ProofResult{{Receipt: r}}, err
+			return []wire.ProofResult{{Receipt: r}}, err
 		})
 	})
 
@@ -100,7 +101,7 @@ const repeatPause = 50 * time.Millisecond
 // Continue signs a number of steps for every session, and sends them in one request. It repeats the envelopes that stay
 // undecided. It fails unless every step is accepted and [CheckGated] agrees. send returns one result for each envelope.
 func Continue(
-	ctx context.Context, steps int, walks []*Walk, send func(envelopes [][]byte) ([]client.ProofResult, error),
+	ctx context.Context, steps int, walks []*Walk, send func(envelopes [][]byte) ([]wire.ProofResult, error),
 ) ([]Acked, error) {
 	acked := make([]Acked, steps*len(walks))
 	sent := time.Now()
@@ -170,7 +171,7 @@ func (w *Walk) sign(a *Acked) error {
 
 // take settles the pending steps. A real client would wait or sign again after some refusals, but a test must notice
 // them.
-func (w *Walk) take(results []client.ProofResult) error {
+func (w *Walk) take(results []wire.ProofResult) error {
 	now := time.Now()
 	for _, s := range w.chain.Take(results, now) {
 		temporary := s.Problem != nil && s.Problem.Temporary()

@@ -15,16 +15,17 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/fsm/action"
-	"github.com/bizra/bizra/fsm/session"
+	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Acked is an acknowledged proof.
 type Acked struct {
 	Envelope *pci.Envelope
-	Receipt  client.Receipt
+	Receipt  wire.Receipt
 	Sent     time.Time // first time
 	At       time.Time // when the receipt arrived
 
@@ -153,7 +154,7 @@ func (a *Agent) submit(ctx context.Context, s Step) (Acked, error) {
 	a.Record.sending(1)
 	defer a.Record.sending(-1)
 
-	r, err := untilDecided(ctx, func() (*client.Receipt, error) { return a.Client.Submit(ctx, env.Canonical()) })
+	r, err := untilDecided(ctx, func() (*wire.Receipt, error) { return a.Client.Submit(ctx, env.Canonical()) })
 	if err != nil {
 		return Acked{}, err
 	}
@@ -171,7 +172,7 @@ func untilDecided[T any](ctx context.Context, submit func() (T, error)) (T, erro
 	for {
 		result, err := submit()
 		_, rejected := errors.AsType[*pci.Reject](err)
-		problem, answered := errors.AsType[*client.Problem](err)
+		problem, answered := errors.AsType[*wire.Problem](err)
 		final := rejected || (answered && !problem.Temporary())
 		if err == nil || ctx.Err() != nil || final {
 			return result, err
@@ -182,7 +183,7 @@ func untilDecided[T any](ctx context.Context, submit func() (T, error)) (T, erro
 // SubmitAll submits several steps in one request until all are decided. It fails if one is refused.
 func (a *Agent) SubmitAll(ctx context.Context, steps []Step) ([]Acked, error) {
 	acked := make([]Acked, len(steps))
-	wire := make([][]byte, len(steps))
+	encoded := make([][]byte, len(steps))
 	sent := time.Now()
 	for i, s := range steps {
 		env, err := a.Sign(s)
@@ -192,13 +193,13 @@ func (a *Agent) SubmitAll(ctx context.Context, steps []Step) ([]Acked, error) {
 		acked[i].Envelope = env
 		acked[i].Sent = sent
 		acked[i].signer = a.Signer.Key
-		wire[i] = env.Canonical()
+		encoded[i] = env.Canonical()
 	}
 
 	a.Record.sending(len(steps))
 	defer a.Record.sending(-len(steps))
 
-	outcomes, err := untilDecided(ctx, func() ([]client.ProofResult, error) { return a.Client.SubmitAll(ctx, wire) })
+	outcomes, err := untilDecided(ctx, func() ([]wire.ProofResult, error) { return a.Client.SubmitAll(ctx, encoded) })
 	if err != nil {
 		return nil, err
 	}

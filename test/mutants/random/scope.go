@@ -13,28 +13,28 @@ type guarantee struct {
 
 func guarantees() []guarantee {
 	return []guarantee{
-		{"signatures", `pci/verify fsm/checkpoint/note fsm/checkpoint/evidence fsm/certificate/cosignature
-			fsm/certificate/report fsm/action_rules consensus/submit/verify consensus/follow/reader node/api/signer`},
-		{"quorums", `fsm/checkpoint/quorum fsm/federation/decision fsm/federation/operators fsm/document_choice
-			fsm/document_verify fsm/certificate/certificate fsm/certificate/client fsm/certificate/verified`},
-		{"locks", `fsm/lock fsm/treehead fsm/attest fsm/attest_handover consensus/federation/amend/locks
-			consensus/federation/attest/vote`},
+		{"signatures", `pci/verify protocol/checkpoint/note protocol/checkpoint/evidence protocol/certificate/cosignature
+			protocol/certificate/report fsm/action_rules consensus/submit/verify consensus/follow/reader node/api/signer`},
+		{"quorums", `protocol/checkpoint/quorum protocol/federation/decision protocol/federation/operators fsm/document_choice
+			fsm/document_verify protocol/certificate/certificate protocol/certificate/client protocol/certificate/verified`},
+		{"locks", `fsm/lock fsm/treehead fsm/attest fsm/attest_handover consensus/amend/locks
+			consensus/attest/vote`},
 		{"replay protection", `fsm/gate_replay pci/gates`},
-		{"roles", `fsm/proof fsm/action_access fsm/action_join fsm/grant/grant node/access/role node/access/grants
+		{"roles", `fsm/proof fsm/action_access fsm/action_join protocol/grant/grant node/auth/role node/auth/grants
 			node/api/rights node/api/viewer`},
 		{"approvals", `fsm/action_approval fsm/action_request fsm/gate_rules`},
-		{"state sync", `fsm/snapshot_import fsm/snapshot_verification fsm/snapshot/import fsm/certificate/voucher
+		{"state sync", `fsm/snapshot_import fsm/snapshot_verification fsm/snapshot/import protocol/certificate/voucher
 			consensus/follow/syncbounds consensus/follow/synctrust consensus/follow/mirror_verify
-			consensus/federation/mirrorquery/vouch`},
+			consensus/mirrorquery/vouch`},
 		{"pruning", `fsm/prune node/retention/deletable node/retention/expire node/retention/journal
 			storage/backup/archive`},
 	}
 }
 
 // laterPackages are tested, in this order, if a mutant survives the tests of its own package.
-const laterPackages = `fsm fsm/certificate fsm/snapshot fsm/federation consensus/federation/amend
-	consensus/federation/attest consensus/federation/mirrorquery consensus/follow node/api node/retention
-	storage/backup service/settings sdk/go/audit node`
+const laterPackages = `fsm protocol/certificate fsm/snapshot protocol/federation consensus/amend
+	consensus/attest consensus/mirrorquery consensus/follow node/api node/retention
+	storage/backup agent/settings sdk/go/audit node`
 
 //go:embed equivalent.txt
 var equivalentText string

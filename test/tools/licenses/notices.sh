@@ -75,9 +75,9 @@ fi
 if grep -qx $ours/guard/secret "$work/packages"; then
 	add github.com/gitleaks/gitleaks guard/secret/gitleaks
 fi
-if grep -qx $ours/node/page "$work/packages"; then
+if grep -qx $ours/node/ui "$work/packages"; then
 	mkdir "$work/texts/@noble"
-	sed -n '/^\*\//q; /^@noble/,$p' node/page/static/verifier.js >"$work/texts/@noble/LICENSE"
+	sed -n '/^\*\//q; /^@noble/,$p' node/ui/static/verifier.js >"$work/texts/@noble/LICENSE"
 fi
 
 mkdir -p "$(dirname "$out")"

@@ -1,0 +1,55 @@
+package approval
+
+import (
+	"encoding/json"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// SentInput says in which form the region receives the input of a request. The zero value is a private input.
+type SentInput struct {
+	Attached bool   `json:"attached,omitempty"`
+	Masked   bool   `json:"masked,omitempty"`
+	Folders  string `json:"folders,omitempty"` // canonical JSON, or ""
+}
+
+// Bind replaces the attachments of a call's first step by those of its identified request. They are the same in every
+// attempt and on every instance, because an approval binds their digests. A private input stays as it is.
+func (req *Request) Bind(data *outbox.StepData) {
+	if !req.Sent.Attached {
+		return
+	}
+
+	input := json.RawMessage(req.Input.Canonical())
+	if req.Input.Kind() == pci.ObjectKind {
+		input = req.signedArguments()
+	}
+	if req.Sent.Masked {
+		input = redact.MaskedInFull(input)
+	}
+
+	data.Texts = nil
+	data.Input = data.AttachSalted(client.DeriveSalt(req.shown.Salt, parseOwn(input).Canonical()))
+	data.Folders = data.AttachSalted(client.DeriveSalt(req.shown.Salt, req.Sent.Folders))
+}
+
+// Bound returns [attachment.BoundFields] of the request's call, and the working directory in them, which may be "".
+func (req *Request) Bound() (fields, dir string) {
+	data := outbox.StepData{Tool: req.Tool}
+	req.Bind(&data)
+	data.Texts = nil
+
+	fields = attachment.BoundFields(parseOwn(homefile.Marshal(&data)))
+	return fields, parseOwn([]byte(req.Sent.Folders)).At("dir").String()
+}
+
+// parseOwn parses JSON that this program has written. Anything else gives null.
+func parseOwn(text []byte) pci.Value {
+	value, _ := pci.Parse(text, pci.Limits{BytesMax: redact.InputBytesMax, DepthMax: redact.InputDepthMax})
+	return value
+}

@@ -1,0 +1,196 @@
+package approval
+
+import (
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// A laptop has a file with the unmasked arguments of each request, for its user to read. The file says nothing about
+// an approval. An agent may find a way to write it, so it is checked against the call's id.
+
+// WaitingMax is the most copies in a home. The oldest one makes room, and returns when its call is repeated.
+const WaitingMax = 256
+
+const dirWaiting = "waiting"
+
+var (
+	// ErrNotWaiting means that no call with that id waits on this machine.
+	ErrNotWaiting = errors.New("no call waits for an approval")
+	// ErrChanged indicates a copy that does not match its id. A person would read one call and approve another.
+	ErrChanged = errors.New("was changed since it was denied: do not approve it")
+)
+
+// WaitingPath returns the path of a request's copy.
+func (m *Manager) WaitingPath(id string) string {
+	return m.settings.Path(dirWaiting, wire.ShortID(id)+".json")
+}
+
+// KeepCopy stores a copy of a request, unless there is one. A container stores none, because nobody approves there.
+func (m *Manager) KeepCopy(req *Request) error {
+	path := m.WaitingPath(req.ID)
+	if m.settings.IsAlone() || (!homefile.Missing(path) && !m.hasStaleCopy(req)) {
+		return nil
+	}
+
+	if len(m.settings.Glob(dirWaiting, "*.json")) >= WaitingMax {
+		m.prune(WaitingMax - 1)
+	}
+
+	req.OriginsSeal = m.sealOrigins(req)
+	return homefile.WriteJSON(path, req, false)
+}
+
+// hasStaleCopy reports whether the input is now sent in another form than the copy says, as after a change of settings.
+// An approval of that copy would not bind the call.
+func (m *Manager) hasStaleCopy(req *Request) bool {
+	if !req.Sent.Attached {
+		return false
+	}
+
+	kept, err := m.WaitingCall(req.Call)
+	return err == nil && kept.Sent != req.Sent
+}
+
+func (m *Manager) sealOrigins(req *Request) string {
+	return m.settings.Keyed("origins", req.Call+req.Origins)
+}
+
+// DropCopy deletes the copy of a request, if there is one.
+func (m *Manager) DropCopy(req *Request) error { return durable.RemoveIfExists(m.WaitingPath(req.ID)) }
+
+// ForgetExpired deletes old copies, which may have secrets or the text of a memory. It ignores errors.
+func (m *Manager) ForgetExpired() { m.prune(WaitingMax) }
+
+// prune deletes the expired copies, and all but the newest keep.
+func (m *Manager) prune(keep int) {
+	all := m.uncheckedCopies()
+	for i, req := range all {
+		if len(all)-i > keep || time.Now().After(req.KeptUntil) {
+			_ = m.DropCopy(req) // the next one tries again
+		}
+	}
+}
+
+// uncheckedCopies returns what the files say, oldest first.
+func (m *Manager) uncheckedCopies() (all []*Request) {
+	for _, path := range m.settings.Glob(dirWaiting, "*.json") {
+		req := &Request{}
+		_, _ = homefile.ReadIfWhole(path, req) // a damaged file counts as expired
+		req.ID = strings.TrimSuffix(filepath.Base(path), ".json")
+		all = append(all, req)
+	}
+
+	slices.SortStableFunc(all, func(a, b *Request) int { return strings.Compare(a.At, b.At) })
+	return all
+}
+
+// WaitingCall returns the copy of a request by its short or whole id. It does not say whether the call still waits.
+// The error matches [ErrNotWaiting] or [ErrChanged].
+func (m *Manager) WaitingCall(id string) (*Request, error) {
+	missing := fmt.Errorf("%w under the id %.70q", ErrNotWaiting, id)
+	if len(id) < wire.ShortIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
+		return nil, missing
+	}
+
+	req := &Request{}
+	if found, err := homefile.ReadIfWhole(m.WaitingPath(id), req); !found || err != nil {
+		return nil, errors.Join(missing, err)
+	}
+	if err := m.check(req, id); err != nil {
+		return nil, err
+	}
+	return req, nil
+}
+
+// WaitingCalls returns the copies that match their ids, oldest first.
+func (m *Manager) WaitingCalls() []*Request {
+	return slices.DeleteFunc(m.uncheckedCopies(), func(req *Request) bool { return m.check(req, req.ID) != nil })
+}
+
+// check completes a request from a file, and returns an error unless it is the call with an id.
+func (m *Manager) check(req *Request, id string) error {
+	input, err := pci.Parse(req.Text, pci.Limits{BytesMax: redact.InputBytesMax, DepthMax: redact.InputDepthMax})
+	req.Input = input
+	req.AgentID = settings.RenamedAgent(req.AgentID, m.settings.Config.Name)
+
+	m.Identify(req)
+	if err != nil || !strings.HasPrefix(req.Call, id) {
+		return fmt.Errorf("the call %s %w, and find out who changed %s",
+			wire.ShortID(id), ErrChanged, m.WaitingPath(id))
+	}
+
+	// The id does not cover these fields.
+	rule := m.ruleFor(req)
+	req.RealProject = settings.RealProject(req.Folder)
+	req.Rule = rule.Name
+	req.Message = rule.Message
+	if req.OriginsSeal != m.sealOrigins(req) {
+		req.Origins = ""
+	}
+	return nil
+}
+
+// ruleFor returns a rule in force that can ask about a request, if possible the one that it names. It may be empty.
+func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
+	policy, _ := m.settings.PolicyOrDefault()
+	rules := policy.Rules
+	if policy.Floor != nil {
+		rules = slices.Concat(rules, policy.Floor.Rules)
+	}
+	if policy.Person != nil {
+		rules = slices.Concat(rules, policy.Person.Rules)
+	}
+
+	call := effect.Call{Tool: req.Tool, Effects: req.Effects}
+	if req.Tool == toolMemory {
+		call.Tool = effect.MemoryTool
+	}
+	for _, i := range effect.Decide(rules, call).Asking {
+		if found.Name == "" || rules[i].Name == req.Rule {
+			found = rules[i]
+		}
+	}
+
+	switch {
+	case found.Name != "":
+		return found
+	case req.Rule == fate.BreakerRuleName:
+		return fate.BreakerRule()
+	case req.Rule == fate.SNRRuleName:
+		return fate.SNRRule()
+	default:
+		return effect.Rule{}
+	}
+}
+
+// Decided notes in this machine's log that its user has approved or rejected a request in the region. approver is the
+// agent_id that signed. The copy of a rejected request is deleted.
+func (m *Manager) Decided(req *Request, approver string, approved bool) {
+	line := &store.LogLine{ID: m.Note(req).Record, Awaits: req.Call}
+	if approved {
+		line.Approval = req.Call
+		line.Approver = approver
+		line.ApprovedBy = m.settings.Config.Person
+	} else {
+		line.Decision = effect.Deny
+		_ = m.DropCopy(req) // it expires in any case
+	}
+
+	if line.ID != "" {
+		m.store.Log(line)
+	}
+}

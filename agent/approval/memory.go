@@ -1,0 +1,140 @@
+package approval
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// A memory waits for a person as a call does. Its call id is the one that the region derives from the proof.
+
+// toolMemory names a waiting memory. It is not the name of any tool, because it has a space.
+const toolMemory = "store memory"
+
+// heldMemory is the input of a waiting memory.
+type heldMemory struct {
+	Scope    string    `json:"scope"`
+	Text     string    `json:"text"`
+	Replaces string    `json:"replaces,omitempty"`
+	Sources  []string  `json:"sources,omitempty"`
+	Until    time.Time `json:"until,omitzero"`
+}
+
+// memoryIn returns the memory of a request, with its salted text. ok is false unless the input shows a memory and
+// nothing else.
+func (m *Manager) memoryIn(req *Request) (held heldMemory, text attachment.Text, ok bool) {
+	if req.Tool != toolMemory || json.Unmarshal(req.Text, &held) != nil {
+		return held, text, false
+	}
+
+	text.Text = held.Text
+	text.Salt = m.settings.CallSalt(req.Input.AppendCanonical([]byte(toolMemory + req.At)))
+
+	input, err := pci.Parse(homefile.Marshal(held), pci.Limits{BytesMax: redact.InputBytesMax})
+	return held, text, err == nil && input == req.Input && slices.Equal(req.Effects, memory.Effects(held.Scope))
+}
+
+// memoryCall returns the call id of a waiting memory, or "".
+func (m *Manager) memoryCall(req *Request) string {
+	held, text, ok := m.memoryIn(req)
+	if !ok {
+		return ""
+	}
+
+	action := memory.Store{Scope: held.Scope, Text: text.Sum(), Replaces: held.Replaces, Sources: held.Sources}
+	if !held.Until.IsZero() {
+		action.Until = held.Until.UnixMilli()
+	}
+	return action.Call()
+}
+
+// memoryReuse is how long a repeated note gets the same id. It covers a day of waiting and a day of rejection.
+const memoryReuse = 48 * time.Hour
+
+// firstAttempt has the parts of a waiting memory's id that would differ with each attempt.
+type firstAttempt struct{ At, Until time.Time }
+
+// memoryKey names the [firstAttempt] of a memory in the store.
+func (m *Manager) memoryKey(agentID string, held heldMemory) string {
+	held.Until = time.Time{} // a command computes it anew
+	return m.settings.Keyed("memory", agentID+string(homefile.Marshal(held)))
+}
+
+// MemoryRequest returns the request for a note, and gives the note the request's salt and expiry. It stores nothing.
+func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Request, error) {
+	agentID := m.settings.AgentID(agent)
+	held := heldMemory{Scope: note.Scope, Text: note.Text, Replaces: note.Replaces, Sources: note.Sources}
+
+	var first firstAttempt
+	_ = m.store.View(func(tx *store.Tx) { // without the store, this is a first attempt
+		_ = json.Unmarshal([]byte(tx.Answer(m.memoryKey(agentID, held)).Said), &first)
+	})
+	hasExpired := !first.Until.IsZero() && time.Now().After(first.Until)
+	if time.Since(first.At) > memoryReuse || hasExpired {
+		first = firstAttempt{At: time.Now(), Until: note.Until.UTC().Truncate(time.Second)}
+	}
+	held.Until = first.Until
+
+	text := homefile.Marshal(held)
+	input, err := pci.Parse(text, pci.Limits{BytesMax: redact.InputBytesMax})
+	if err != nil {
+		return nil, err
+	}
+
+	req := &Request{
+		At:      first.At.UTC().Format(time.RFC3339Nano),
+		AgentID: agentID,
+		Project: settings.ProjectOf(folder),
+		Folder:  folder,
+		Tool:    toolMemory,
+		Input:   input,
+		Text:    text,
+		Effects: memory.Effects(note.Scope),
+	}
+	m.Identify(req)
+
+	_, salted, _ := m.memoryIn(req)
+	note.Salt = salted.Salt
+	note.Until = held.Until
+	return req, nil
+}
+
+// SetMemoryWaits says whether [Manager.MemoryRequest] returns this request for the same note again. That must end when
+// the note is stored, because the region takes a text with one salt only once.
+func (m *Manager) SetMemoryWaits(ctx context.Context, req *Request, waits bool) error {
+	held, _, _ := m.memoryIn(req)
+
+	var first firstAttempt
+	if waits {
+		first.At, _ = time.Parse(time.RFC3339Nano, req.At) // MemoryRequest wrote it
+		first.Until = held.Until
+	}
+	return m.store.Update(ctx, func(tx *store.Tx) error {
+		key := m.memoryKey(req.AgentID, held)
+		if waits || tx.Answer(key).Said != "" {
+			tx.PutAnswer(key, store.Answer{Said: string(homefile.Marshal(first))})
+		}
+		return nil
+	})
+}
+
+// DropMemoryRequests deletes the waiting memories with a text.
+func (m *Manager) DropMemoryRequests(text string) (err error) {
+	for _, req := range m.WaitingCalls() {
+		if held, _, ok := m.memoryIn(req); ok && held.Text == text {
+			err = errors.Join(err, m.DropCopy(req))
+		}
+	}
+	return err
+}

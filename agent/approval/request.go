@@ -1,0 +1,159 @@
+package approval
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// ReadableMax is the most bytes of a call that a person can be expected to read.
+const ReadableMax = attachment.TextBytesMax
+
+// Manager has the requests and approvals of a home, under one value of its settings. It is safe for concurrent use.
+type Manager struct {
+	settings *settings.Settings
+	store    *store.Store
+	outbox   *outbox.Outbox
+}
+
+// NewManager returns the manager of a home. It keeps nothing in memory.
+func NewManager(inForce *settings.Settings, log *store.Store, sender *outbox.Outbox) *Manager {
+	return &Manager{settings: inForce, store: log, outbox: sender}
+}
+
+// Request is a call that needs a person's approval before it runs.
+type Request struct {
+	ID   string `json:"id"`   // the beginning of Call, for people
+	Call string `json:"call"` // the id that the approver signs; see [Manager.Identify]
+
+	// Call covers these.
+	AgentID      string          `json:"agent_id"`
+	Conversation string          `json:"conversation,omitempty"` // if the application has named it
+	Project      string          `json:"project"`
+	Folder       string          `json:"folder"`
+	Tool         string          `json:"tool"`
+	ToolVersion  string          `json:"tool_version,omitempty"` // digest of its declaration and definition, if any
+	Input        pci.Value       `json:"-"`
+	Text         json.RawMessage `json:"input"`             // Input as it is stored
+	Context      json.RawMessage `json:"context,omitempty"` // facts from the application
+	Effects      []effect.Effect `json:"effects"`
+	Disclosed    bool            `json:"disclosed,omitempty"` // the region gets the masked arguments
+
+	At        string    `json:"at"`         // time of the first attempt
+	KeptUntil time.Time `json:"kept_until"` // then a laptop deletes its copy
+	Rule      string    `json:"rule"`
+	Message   string    `json:"message"` // of the rule
+
+	Sent SentInput `json:"sent,omitzero"`
+
+	// Origins says where the call's targets come from, or is "". The id does not cover it, so a copy has a seal.
+	Origins     string `json:"origins,omitempty"`
+	OriginsSeal string `json:"origins_seal,omitempty"`
+
+	// RealProject is where the project of Folder is now, without links. A standing approval is for that.
+	RealProject string `json:"real_project,omitempty"`
+
+	shown  attachment.Text // what an approver on another machine reads
+	digest attachment.Digest
+}
+
+// Command returns the call in one line, without secrets.
+func (req *Request) Command() string {
+	return redact.Command(req.Tool, req.Folder, analysis.Arguments(req.Input))
+}
+
+// Arguments returns the whole input as named values, even if it is not an object.
+func (req *Request) Arguments() []pci.Field {
+	if req.Input.Kind() != pci.ObjectKind {
+		return []pci.Field{{Name: "input", Value: req.Input}}
+	}
+	return req.Input.Fields()
+}
+
+// signedArguments returns the arguments that an approval is for, as JSON. It leaves out the description of a shell
+// command, because agents word it differently each time.
+func (req *Request) signedArguments() json.RawMessage {
+	// JSON has the fields of a map in sorted order.
+	fields := map[string]pci.Value{}
+	for _, field := range req.Arguments() {
+		fields[field.Name] = field.Value
+	}
+
+	// For other tools, a description is an argument like any other.
+	if wire.IsShell(req.Tool) {
+		delete(fields, "description")
+	}
+	return homefile.Marshal(fields)
+}
+
+// Fingerprint returns a keyed digest of the unmasked call. It ignores the name of a laptop, which may change while the
+// call waits, and the id of a container, which differs among replicas.
+func (m *Manager) Fingerprint(req *Request) [32]byte {
+	_, agent, _ := strings.Cut(req.AgentID, ".")
+	if m.settings.IsAlone() {
+		agent = ""
+	}
+
+	return m.settings.CallSalt(homefile.Marshal([]any{
+		agent, req.Conversation, req.Project, req.Folder, req.Tool, req.ToolVersion,
+		int(req.Input.Kind()), req.signedArguments(), req.Context, req.Effects, req.Disclosed,
+	}))
+}
+
+// Identify sets the ids of a request. They are "" if the call is longer than [ReadableMax].
+//
+// The id is the digest of the masked call, so approvers sign what they read. Its salt is the fingerprint, so a call
+// that differs only in a masked value or in its conversation has another id.
+func (m *Manager) Identify(req *Request) {
+	req.ID = ""
+	req.Call = ""
+	if len(req.Input.Canonical()) > ReadableMax {
+		return
+	}
+
+	shown := wire.RequestText{
+		Tool:    req.Tool,
+		Folder:  secret.Mask(req.Folder),
+		Context: redact.MaskedInFull(req.Context),
+		Args:    redact.MaskedInFull(req.signedArguments()),
+	}
+	req.shown = attachment.Text{Salt: m.Fingerprint(req), Text: string(homefile.Encode(shown))}
+
+	digest, err := req.shown.Digest()
+	if err != nil {
+		return
+	}
+	if call := m.memoryCall(req); call != "" {
+		pci.DecodeHex(digest.SHA256[:], call)
+	}
+
+	req.digest = digest
+	req.Call = hex.EncodeToString(digest.SHA256[:])
+	req.ID = wire.ShortID(req.Call)
+}
+
+// Step returns the step that puts an identified request into the region's inbox. data is that of the call's first step.
+func (req *Request) Step(data outbox.StepData) store.Step {
+	req.Bind(&data)
+	data.Request = req.digest.AppendCanonical(nil)
+	data.Meta.Awaits = req.Call
+
+	step := data.Step()
+	if req.Disclosed {
+		step.Texts = append(step.Texts, req.shown)
+	}
+	return step
+}

@@ -1,0 +1,120 @@
+package approval
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const regionTimeout = 10 * time.Second
+
+// Note returns what this home has done about a request. It is empty if the store cannot be read.
+func (m *Manager) Note(req *Request) (note store.RequestNote) {
+	_ = m.store.View(func(tx *store.Tx) { note = tx.RequestNote(req.Call) })
+	return note
+}
+
+// State returns a request as the region has it, and adds no entry. The result is empty if the call must ask, or ask
+// again. An error means that the region has not answered.
+func (m *Manager) State(ctx context.Context, req *Request) (wire.Request, error) {
+	ctx, cancel := context.WithTimeout(ctx, regionTimeout)
+	defer cancel()
+	region := m.outbox.Connect()
+	defer region.Close()
+
+	key, err := m.keyOf(req.AgentID)
+	if err != nil {
+		return wire.Request{}, err
+	}
+
+	found, err := region.Request(ctx, req.AgentID, req.Call, key)
+	if errors.Is(err, wire.ErrNotFound) {
+		return wire.Request{}, nil
+	}
+	if err != nil {
+		return wire.Request{}, err
+	}
+	return *found, nil
+}
+
+// CountWaiting returns how many calls of this laptop wait for a person. Without the region, every copy counts.
+func (m *Manager) CountWaiting(ctx context.Context) (count int) {
+	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
+	defer cancel()
+
+	all := m.WaitingCalls()
+	for i, req := range all {
+		state, err := m.State(ctx, req)
+		if err != nil {
+			return count + len(all) - i
+		}
+		if state.State == outcome.RequestWaiting || m.Note(req).Queued {
+			count++
+		}
+	}
+	return count
+}
+
+// Withdraw ends a request and its approval, with the agent's key. If the call is repeated, it asks again. After an
+// error, the request's note has Withdrawn, and the caller must try again before it uses an approval.
+func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
+	state, err := m.State(ctx, req)
+	if state.State == outcome.RequestWaiting || state.State == outcome.RequestApproved {
+		err = m.endApproval(ctx, req.AgentID, req.Call)
+		m.Decided(req, "", false)
+	}
+	if err != nil {
+		err = fmt.Errorf("the call %s is not withdrawn in the region yet: %w", req.ID, err)
+	}
+
+	// The region may have used up the time.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), StandingTimeout)
+	defer cancel()
+
+	return errors.Join(err, m.store.Update(ctx, func(tx *store.Tx) error {
+		note := tx.RequestNote(req.Call)
+		note.Withdrawn = err != nil
+		tx.PutRequestNote(req.Call, note)
+		return nil
+	}))
+}
+
+// EndRequest takes a request out of the inbox, although nobody is against its call.
+func (m *Manager) EndRequest(ctx context.Context, req *Request) error {
+	return errors.Join(m.endApproval(ctx, req.AgentID, req.Call), m.DropCopy(req))
+}
+
+// keyOf returns the key of an agent whose id may be from a file.
+func (m *Manager) keyOf(agentID string) (*pci.PrivateKey, error) {
+	if !filepath.IsLocal(agentID) || filepath.Base(agentID) != agentID {
+		return nil, fmt.Errorf("%.40q is not an agent of this machine", agentID)
+	}
+	return m.settings.Key(agentID)
+}
+
+// endApproval ends an approval in the region. The agent's key signs, so no passphrase is needed.
+func (m *Manager) endApproval(ctx context.Context, agentID, call string) error {
+	key, err := m.keyOf(agentID)
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, regionTimeout)
+	defer cancel()
+	region := m.outbox.Connect()
+	defer region.Close()
+
+	receipt, err := region.EndApproval(ctx, agentID, call, client.Sender{Key: key, AgentID: agentID})
+	if err != nil {
+		return err
+	}
+	return receipt.Err()
+}

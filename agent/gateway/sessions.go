@@ -1,0 +1,78 @@
+package gateway
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	lru "github.com/hashicorp/golang-lru/v2"
+
+	"github.com/bizra/bizra/agent/govern"
+)
+
+// A client does not say when its conversation is over, so the gateway ends the turn of an idle session.
+const (
+	sessionIdle = 30 * time.Minute
+	sessionsMax = 1000 // with more, it ends the turns of all sessions without a request
+)
+
+type sessionKey struct{ agent, id, folder string }
+
+type sessionUse struct {
+	requests int
+	last     time.Time
+}
+
+// sessions knows the sessions whose turn has not ended. It is safe for concurrent use.
+type sessions struct {
+	mu   sync.Mutex
+	open map[sessionKey]sessionUse
+
+	// fellBack has, by session and model, the backend that answered last, unless it was the first choice.
+	fellBack *lru.Cache[[2]string, string]
+}
+
+func newSessions() sessions {
+	fellBack, _ := lru.New[[2]string, string](sessionsMax) // fails only if the size is not positive
+	return sessions{open: map[sessionKey]sessionUse{}, fellBack: fellBack}
+}
+
+// answered notes the backend to which a pinned request must go next.
+func (s *sessions) answered(session, model, backend string, fellBack bool) {
+	key := [2]string{session, model}
+	if fellBack {
+		s.fellBack.Add(key, backend)
+	} else {
+		s.fellBack.Remove(key)
+	}
+}
+
+func (s *sessions) backend(session, model string) string {
+	backend, _ := s.fellBack.Get([2]string{session, model})
+	return backend
+}
+
+// count adds 1 when a request of a session begins, and -1 when it ends.
+func (s *sessions) count(key sessionKey, requests int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.open[key] = sessionUse{s.open[key].requests + requests, time.Now()}
+}
+
+// end ends the turns of the sessions that have had no request for a time.
+func (s *sessions) end(ctx context.Context, g *govern.Governor, idle time.Duration) {
+	var ended []sessionKey
+	s.mu.Lock()
+	full := len(s.open) > sessionsMax
+	for key, use := range s.open {
+		if use.requests == 0 && (full || time.Since(use.last) >= idle) {
+			ended = append(ended, key)
+			delete(s.open, key)
+		}
+	}
+	s.mu.Unlock()
+	for _, key := range ended {
+		// End writes its error to the log.
+		_ = g.End(ctx, govern.Session{Agent: key.agent, ID: key.id, Folder: key.folder})
+	}
+}

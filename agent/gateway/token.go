@@ -1,0 +1,113 @@
+package gateway
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/internal/durable"
+)
+
+const (
+	// dirTokens has a file for each token, named by its SHA-256. Each request reads its file, so a revocation applies
+	// at once.
+	dirTokens     = "model-tokens"
+	tokenPrefix   = "bizra_"
+	tokenIDLength = 8
+	tokensMax     = 256
+)
+
+// Token describes a client of the gateway. It does not contain the secret.
+type Token struct {
+	ID          string    `json:"id"`                    // start of the secret's digest
+	Agent       string    `json:"agent"`                 // see [govern.Call]
+	Folder      string    `json:"folder"`                // tool calls are judged as if they ran there
+	Passthrough string    `json:"passthrough,omitempty"` // the only backend that gets the client's own credentials
+	Created     time.Time `json:"created"`
+
+	// SharedStorage lets the client use what backends store: files, responses and conversations. All tokens share a
+	// backend's key, so that includes what other tokens have stored.
+	SharedStorage bool `json:"shared_storage,omitempty"`
+
+	path string
+}
+
+func digestOf(secret string) string {
+	sum := sha256.Sum256([]byte(secret))
+	return hex.EncodeToString(sum[:])
+}
+
+// AddToken stores a token for the agent and the folder of t, completes t, and returns the secret. Only its digest is
+// stored.
+func AddToken(gov *govern.Governor, t *Token) (secret string, err error) {
+	if t.Folder, err = filepath.Abs(t.Folder); err != nil {
+		return "", err
+	}
+	if info, err := os.Stat(t.Folder); err != nil || !info.IsDir() {
+		return "", fmt.Errorf("%s is not a folder: name the one in which the agent works", t.Folder)
+	}
+	if len(Tokens(gov.Dir)) >= tokensMax {
+		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra access revoke`",
+			tokensMax)
+	}
+
+	agentErr := gov.AddAgent(t.Agent)
+	dirErr := durable.MkdirAll(filepath.Join(gov.Dir, dirTokens), userdir.DirMode)
+	if err := errors.Join(agentErr, dirErr); err != nil {
+		return "", err
+	}
+
+	secret = tokenPrefix + rand.Text()
+	t.ID = digestOf(secret)[:tokenIDLength]
+	t.Created = time.Now().UTC().Truncate(time.Second)
+	text, err := json.Marshal(t)
+	if err != nil {
+		return "", err
+	}
+
+	defer wakeGateway(gov.Dir)
+	return secret, durable.Swap(filepath.Join(gov.Dir, dirTokens, digestOf(secret)), text, userdir.FileMode, true)
+}
+
+// readToken returns the token with a digest, or nil.
+func readToken(home, digest string) *Token {
+	t := &Token{path: filepath.Join(home, dirTokens, digest)}
+	if text, err := os.ReadFile(t.path); err != nil || json.Unmarshal(text, t) != nil {
+		return nil
+	}
+	return t
+}
+
+// Tokens returns the valid tokens of a home, the oldest first.
+func Tokens(home string) []*Token {
+	files, _ := os.ReadDir(filepath.Join(home, dirTokens)) // there is no folder before the first token
+	tokens := []*Token{}
+	for _, f := range files {
+		if t := readToken(home, f.Name()); t != nil {
+			tokens = append(tokens, t)
+		}
+	}
+	slices.SortStableFunc(tokens, func(a, b *Token) int { return a.Created.Compare(b.Created) })
+	return tokens
+}
+
+// RevokeToken deletes a token. Answers that have begun continue.
+func RevokeToken(home, id string) error {
+	defer wakeGateway(home)
+
+	for _, t := range Tokens(home) {
+		if t.ID == id {
+			return errors.Join(os.Remove(t.path), durable.SyncDirs(filepath.Dir(t.path)))
+		}
+	}
+	return fmt.Errorf("no token has the id %q: `bizra access list --role models` shows them", id)
+}

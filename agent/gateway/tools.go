@@ -1,0 +1,94 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/governance/effect"
+)
+
+// conversation returns [govern.Call.Conversation]. The other headers that name a session are those of agent CLIs.
+func (x *exchange) conversation() string { return x.r.Header.Get(HeaderSession) }
+
+// toolCall returns what the governor knows about a call before its tool. The legacy function_call has no id.
+func (x *exchange) toolCall(id string) govern.Call {
+	return govern.Call{
+		Agent:        x.token.Agent,
+		Session:      x.session,
+		Conversation: x.conversation(),
+		Folder:       x.token.Folder,
+		ID:           cmp.Or(id, "no id"),
+		Context:      x.facts,
+		Event:        govern.EventGateway,
+	}
+}
+
+// reportResults records the results of the calls in the model's last answer. It does so while the backend works,
+// because it waits for the disk. The caller must wait for x.reporting.
+func (g *gateway) reportResults(x *exchange) {
+	request := x.request
+	x.learn = sync.OnceValue(func() error { return g.learn(x, request) })
+
+	// Without tools, a request is often an agent's own chore: its "user" may be a web page that is to be summarized.
+	if request.HasTools() {
+		x.reporting.Go(func() { _ = x.learn() }) // the judge reports the error
+	}
+
+	if len(x.request.Results) == 0 {
+		return
+	}
+	x.reporting.Go(func() {
+		for _, r := range x.request.Results {
+			// After an error, the end of the turn records the call without a result.
+			_ = g.governor.AfterPassed(context.WithoutCancel(x.r.Context()), x.toolCall(r.ID), govern.Result{
+				Failed: r.Failed,
+				Output: r.Output,
+			})
+		}
+	})
+}
+
+// argumentsBytesMax limits the arguments of all calls in an answer. No model writes that much, and judging takes many
+// times their size in memory.
+const argumentsBytesMax = 2 << 20
+
+// judge returns the judge of an answer's tool calls. It cannot ask a person, so such a call is denied until it has a
+// signed approval.
+func (g *gateway) judge(x *exchange) dialect.Judge {
+	return func(calls []dialect.ToolCall) []string {
+		x.reporting.Wait()                          // a new call may have the id of an earlier one
+		ctx := context.WithoutCancel(x.r.Context()) // a client that hangs up must not keep a call out of the record
+		denials := make([]string, len(calls))
+		size := 0
+		for i, made := range calls {
+			size += len(made.Arguments)
+			if size > argumentsBytesMax {
+				denials[i] = fmt.Sprintf("The calls of one answer may have %d MiB of arguments. Make smaller calls.",
+					argumentsBytesMax>>20)
+				continue
+			}
+
+			if err := x.learn(); err != nil {
+				denials[i] = "bizra cannot note where the texts of this request come from: " + govern.Explain(err)
+				continue
+			}
+
+			c := x.toolCall(made.ID)
+			input, err := govern.ParseInput(made.Arguments)
+			c.Tool = made.Name
+			c.Input = input
+			g.ignoreEchoes(x, &c)
+			if err != nil {
+				denials[i] = "bizra cannot read the arguments of this call: " + err.Error()
+			} else if d := g.governor.Before(ctx, &c); d.Verdict != effect.Allow {
+				denials[i] = cmp.Or(d.Reason, "bizra denies this call.")
+			}
+		}
+
+		return denials
+	}
+}

@@ -1,0 +1,119 @@
+package gateway
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/effect"
+)
+
+func TestToolCallsGoThroughTheGovernor(t *testing.T) {
+	var blocks []string
+	for i, call := range []string{
+		`"Bash","input":{"command":"make"}`,
+		`"Bash","input":{"command":"rm -rf ~/Documents"}`,
+		`"Bash","input":{"command":"git reset --hard"}`,
+		`"Bash","input":{"command":"ls","command":"rm -rf ~"}`,
+		`"my_tool","input":{"job":7}`,
+		`"computer","input":{"type":"click","x":1,"y":2}`,
+		`"terminal","input":{"macro":7}`,
+	} {
+		blocks = append(blocks, fmt.Sprintf(`{"type":"tool_use","id":"c%d","name":%s}`, i, call))
+	}
+	var turns atomic.Int32
+	b := newStandIn(t, func(w http.ResponseWriter, _ *http.Request) {
+		content := map[bool]string{true: strings.Join(blocks, ",")}[turns.Add(1) == 1]
+		_, _ = io.WriteString(w, `{"type":"message","content":[`+content+`]}`)
+	})
+	h := newHarness(t, "backends: {b: {tier: edge, url: %q}}", b.url)
+	answer, _ := h.expect(http.StatusOK, pathMessages, question("m", ""))
+	for i, block := range blocks {
+		if denied := i >= 1 && i <= 3; strings.Contains(answer, block) == denied {
+			t.Errorf("%s: denied must be %v in %s", block, denied, answer)
+		}
+	}
+	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, "`bizra approve "+h.governor.Approvals().WaitingCalls()[0].ID+"`") {
+		t.Errorf("the denials are %s", answer)
+	}
+
+	const result = `{"type":"tool_result","tool_use_id":%q,"content":"x","is_error":%v}`
+	for range 2 { // a client may retry
+		h.expect(http.StatusOK, pathMessages, fmt.Sprintf(`{"model":"m","messages":[{"role":"user","content":[`+result+","+result+","+result+","+result+`]}]}`,
+			"c0", false, "c1", true, "c4", true, "never made", false))
+	}
+	var got []string
+	for r, err := range h.governor.Store.Records() {
+		noError(t, err)
+		if r.Tool != "model" {
+			got = append(got, fmt.Sprintf("%s %s %s unknown=%v",
+				r.Tool, r.Decision, r.Result, slices.Contains(r.Effects, effect.UnknownTool())))
+		}
+	}
+	want := []string{
+		"terminal allow  unknown=true", "computer allow  unknown=true", "my_tool allow failed unknown=true",
+		"Bash ask  unknown=false", "Bash deny  unknown=false", "Bash allow done unknown=false",
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("the log has %q, want %q", got, want)
+	}
+}
+
+func TestTheGuardUnderstandsTheToolsOfResponses(t *testing.T) {
+	for _, item := range []string{
+		`"local_shell_call","action":{"command":["rm","hosts"],"working_directory":"/etc"}`,
+		`"shell_call","action":{"commands":["cat <<END","rm -rf ~","END"]}`,
+		`"apply_patch_call","operation":{"type":"delete_file","path":"/etc/hosts"}`,
+		`"custom_tool_call","name":"apply_patch","input":"*** Begin Patch\n*** Delete File: /etc/hosts\n*** End Patch"`,
+	} {
+		b := newStandIn(t, answers(http.StatusOK, `{"output":[{"call_id":"a","type":`+item+`}]}`))
+		h := newHarness(t, "backends: {b: {tier: edge, url: %q}}", b.url)
+		if answer, _ := h.expect(http.StatusOK, dialect.Responses.Path(), `{"model":"m"}`); !strings.Contains(answer, "The rule ") {
+			t.Errorf("%s became %s", item, answer)
+		}
+	}
+}
+
+func TestContextReachesConditionsAndNoBackend(t *testing.T) {
+	const call = `{"type":"tool_use","id":"c","name":"get_orders","input":{"customer":"1"}}`
+	h, b := oneBackend(t, answers(http.StatusOK, `{"type":"message","content":[`+call+`]}`))
+	noError(t, os.WriteFile(h.governor.Path(settings.FileRules), []byte(`rules:
+  - {name: own, deny: {tool: get_orders}, when: args.customer != context.user}
+  - {name: known, deny: {tool: model}, when: '!has(context.user)'}`), 0o600))
+
+	for facts, passes := range map[string]bool{`{"user":"1"}`: true, `{"user":"2"}`: false} {
+		answer, _ := h.expect(http.StatusOK, pathMessages, question("m", ""), HeaderContext, facts)
+		if strings.Contains(answer, call) != passes {
+			t.Errorf("with the context %s the answer is %s, want the call in it: %v", facts, answer, passes)
+		}
+	}
+	for _, facts := range []string{`user=1`, `{"user":"` + strings.Repeat("1", govern.ContextBytesMax) + `"}`} {
+		h.expect(http.StatusBadRequest, pathMessages, question("m", ""), HeaderContext, facts)
+	}
+	if requests, _ := b.received(); requests[0].Header.Get(HeaderContext) != "" {
+		t.Errorf("the backend got the headers %v, want no context", requests[0].Header)
+	}
+}
+
+func TestOnlyANamedSessionHasItsOwnApprovals(t *testing.T) {
+	const call = `{"type":"tool_use","id":"c","name":"Bash","input":{"command":"git reset --hard"}}`
+
+	for header, want := range map[string]int{HeaderSession: 2, "X-Claude-Code-Session-Id": 1} {
+		h, _ := oneBackend(t, answers(http.StatusOK, `{"type":"message","content":[`+call+`]}`))
+		for _, session := range []string{"alice", "bob", "alice"} {
+			h.expect(http.StatusOK, pathMessages, question("m", ""), header, session)
+		}
+
+		if got := len(h.governor.Approvals().WaitingCalls()); got != want {
+			t.Errorf("with two values of %s, %d calls wait, want %d", header, got, want)
+		}
+	}
+}

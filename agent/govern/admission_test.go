@@ -1,0 +1,477 @@
+package govern
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const (
+	bot          = "bot"
+	answerTokens = 1000
+)
+
+// quietHome makes a home that knows its region, and submits only when the test says so.
+func quietHome(t *testing.T, node string) *Governor {
+	t.Helper()
+	h := newHome(t, node)
+	succeed(t, h.Configure(func(c *settings.Config) { c.Name = "laptop-" + store.NewID() }))
+	h.outbox.Served.Store(true)
+	h.outbox.AdmissionTimeout = check.Patience
+
+	_, err := h.Refresh(t.Context())
+	succeed(t, err)
+	return h
+}
+
+func listing(t *testing.T) *Call {
+	t.Helper()
+	input, err := ParseInput([]byte(`{"command":"ls"}`))
+	succeed(t, err)
+	return &Call{Agent: bot, Session: "s1", ID: store.NewID(), Tool: "Bash", Input: input}
+}
+
+// tryCall asks about a harmless call, and returns the reason of its denial, or "".
+func tryCall(t *testing.T, h *Governor) string {
+	t.Helper()
+	return h.Before(t.Context(), listing(t)).Reason
+}
+
+func runCall(t *testing.T, h *Governor, c *Call) {
+	t.Helper()
+	if d := h.Before(t.Context(), c); d.Verdict != effect.Allow {
+		t.Fatalf("the answer to %+v is %+v, want that it runs", c, d)
+	}
+	succeed(t, h.After(t.Context(), c, Result{Output: c.Input.AppendCanonical(nil)}))
+}
+
+func requestTo(session string) *ModelCall {
+	return &ModelCall{Agent: bot, Session: session, Model: session, Backend: "b", Tier: TierEdge, Request: []byte("{}")}
+}
+
+// askModel makes a request that spends answerTokens.
+func askModel(t *testing.T, h *Governor, session string, receipt ...byte) {
+	t.Helper()
+	ticket, d := h.BeforeModel(t.Context(), requestTo(session))
+	if ticket == nil {
+		t.Fatalf("a request to a model is denied: %s", d.Reason)
+	}
+	succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: answerTokens, Receipt: receipt}))
+}
+
+func tokensIn(proofs []recordedProof) (tokens int) {
+	for _, p := range proofs {
+		if spent, has := p.data["spent"].(map[string]any); has && p.name == "SUCCESS" {
+			tokens += int(spent["tokens"].(float64))
+		}
+	}
+	return tokens
+}
+
+// retryAfterPause does what the service does when all pauses have ended.
+func retryAfterPause(t *testing.T, h *Governor) {
+	t.Helper()
+	for _, pause := range pauses(t, h) {
+		pause.Until = time.Time{}
+		setPause(t, h, pause)
+	}
+
+	service := outbox.New(h.Settings, h.Store)
+	service.SubmitTimeout = check.Patience
+	service.AdmissionTimeout = check.Patience
+	succeed(t, service.SubmitNow(t.Context()))
+}
+
+func asOperator(t *testing.T, h *Governor, n *nodetest.Node, action operate.Action) {
+	t.Helper()
+	c := h.Connect(client.Config{})
+	defer c.Close()
+
+	receipt, err := action.Submit(t.Context(), c, client.Sender{
+		Key:     n.Operator,
+		AgentID: outcome.OperatorID(n.Operator.Public()),
+	})
+	succeed(t, err)
+	succeed(t, receipt.Err())
+}
+
+func registerBot(t *testing.T, h *Governor, n *nodetest.Node) {
+	t.Helper()
+	key, err := h.Key(h.AgentID(bot))
+	succeed(t, err)
+	asOperator(t, h, n, operate.RegisterAgent(operate.Agent{
+		ID:    h.AgentID(bot),
+		Key:   key.Public(),
+		Owner: "ada",
+		Type:  "PAT",
+	}))
+}
+
+func wantDenial(t *testing.T, h *Governor, when, says string) {
+	t.Helper()
+	if got := tryCall(t, h); !strings.Contains(got, says) {
+		t.Fatalf("%s, a call gets the answer %q, want a denial with %q", when, got, says)
+	}
+	if ticket, d := h.BeforeModel(t.Context(), requestTo("s1")); ticket != nil || !strings.Contains(d.Reason, says) {
+		t.Fatalf("%s, a request to a model gets the answer %+v, want a denial with %q", when, d, says)
+	}
+
+	status, err := h.Status()
+	succeed(t, err)
+	if got := status.Denied[h.AgentID(bot)]; !strings.Contains(got, says) {
+		t.Errorf("%s, the status says %q, want %q", when, got, says)
+	}
+}
+
+// listed returns the decisions of the calls that the region lists, newest first.
+func listed(t *testing.T, h *Governor) string {
+	t.Helper()
+	c := h.Connect(client.Config{})
+	defer c.Close()
+	activity, err := c.Calls("").List(t.Context(), wire.ActivityQuery{})
+	succeed(t, err)
+
+	var decisions []string
+	for _, call := range activity.Calls {
+		if strings.HasPrefix(call.AgentID, h.Config.Name) {
+			decisions = append(decisions, call.Decision)
+		}
+	}
+	return strings.Join(decisions, " ")
+}
+
+func gapsOf(t *testing.T, h *Governor) string {
+	t.Helper()
+	c := h.Connect(client.Config{})
+	defer c.Close()
+	record, err := c.Agent(t.Context(), h.AgentID(bot))
+	if err != nil || len(record.Machines) != 1 {
+		t.Fatalf("the agent's record is %+v (%v), want one machine", record, err)
+	}
+
+	var gaps []string
+	for _, gap := range record.Machines[0].Gaps {
+		gaps = append(gaps, fmt.Sprint(gap.First, "-", gap.Last))
+	}
+	return strings.Join(gaps, " ")
+}
+
+func TestARevokedAgentIsDenied(t *testing.T) {
+	check.E2E(t)
+
+	for name, learn := range map[string]func(*testing.T, *Governor){
+		"after a minute without a call": func(t *testing.T, h *Governor) {
+			var known map[string]any
+			path := h.Glob("admissions", "*.json")[0]
+			_, err := homefile.ReadJSON(path, &known)
+			succeed(t, err)
+			known["asked"] = time.Now().Add(2*time.Second - time.Minute) // the question may take two seconds
+			succeed(t, homefile.WriteJSON(path, known, false))
+		},
+		"after a refused record": retryAfterPause,
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := region(t, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false })
+			h := quietHome(t, n.URL)
+			wantDenial(t, h, "before its registration", "bizra agent register")
+
+			registerBot(t, h, n)
+			flush(t, h)
+			askModel(t, h, "s1")
+
+			asOperator(t, h, n, operate.RevokeAgent(h.AgentID(bot), "lost"))
+			learn(t, h)
+			wantDenial(t, h, name, "is revoked")
+
+			succeed(t, n.Down())
+			retryAfterPause(t, h)
+			restarted, err := Open(h.Dir)
+			succeed(t, err)
+			wantDenial(t, restarted, "offline and after a restart", "is revoked")
+			succeed(t, n.Up(t.Context()))
+
+			// The person does what the denials say.
+			succeed(t, os.Remove(h.KeyPath(h.AgentID(bot))))
+			wantDenial(t, h, "with a new key", "bizra agent register")
+			registerBot(t, h, n)
+			runCall(t, h, listing(t))
+
+			retryAfterPause(t, h)
+			if tokens := tokensIn(ledger(t, n)); tokens != answerTokens || waiting(t, h) != 0 || gapsOf(t, h) != "" {
+				t.Errorf("the ledger has %d tokens and the gaps %q, and %d records wait; want all that the old key left",
+					tokens, gapsOf(t, h), waiting(t, h))
+			}
+		})
+	}
+}
+
+func TestAnotherAgentCannotTakeASession(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	for name, invited := range map[string]bool{"for itself": false, "and invites the victim": true} {
+		h := quietHome(t, n.URL)
+		c := h.Connect(client.Config{})
+		t.Cleanup(c.Close)
+
+		taken := h.Outbox().SessionOf(&store.Turn{CLI: "s1", Number: 1})
+		data := map[string]any{"session": taken}
+		if invited {
+			data["agents"] = []string{h.AgentID(bot)}
+		}
+		receipt, err := operate.Action{Name: "session.open", Data: data}.Submit(t.Context(), c, client.Sender{
+			Key:     fsmtest.Key("eve"),
+			AgentID: "eve",
+		})
+		succeed(t, err)
+		succeed(t, receipt.Err())
+
+		runCall(t, h, listing(t))
+		runCall(t, h, listing(t))
+		flush(t, h)
+		session, err := c.Session(t.Context(), taken)
+		succeed(t, err)
+		if got := listed(t, h); strings.Count(got, "allowed") != 2 || session.Last.State != "init" {
+			t.Errorf("eve opens the session %s: the region lists %q, and hers is %s; want both calls in another one",
+				name, got, session.Last.State)
+		}
+	}
+}
+
+func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	for _, credential := range []string{
+		"AKIA" + "Q7ZP3MX2K6WD4TRB", "xoxb-" + "2847193650-8203948571-k3j9x0q7m2p5w8z1c4v6b9n0",
+	} {
+		for field, set := range map[string]func(*Call){
+			"agent":       func(c *Call) { c.Agent = credential },
+			"session":     func(c *Call) { c.Session = credential },
+			"id":          func(c *Call) { c.ID = "toolu_" + credential },
+			"tool":        func(c *Call) { c.Tool = credential },
+			"subagent":    func(c *Call) { c.Subagent, c.SubagentType = credential, credential },
+			"version":     func(c *Call) { c.AgentVersion = credential },
+			"event":       func(c *Call) { c.Event = credential },
+			"permissions": func(c *Call) { c.Permissions = "password=" + credential },
+			"definition":  func(c *Call) { c.Definition = credential },
+			"input": func(c *Call) {
+				c.Input, _ = ParseInput(fmt.Appendf(nil, `{"command":"ls","description":%q}`, credential))
+			},
+		} {
+			h := quietHome(t, n.URL)
+			succeed(t, h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
+			c := listing(t)
+			set(c)
+			runCall(t, h, c)
+			flush(t, h)
+
+			if got, replaced := listed(t, h), h.Glob(outbox.DirRejected, "*"); got != "allowed" || len(replaced) > 0 {
+				t.Errorf("with %.4s… in the %s, the region lists %q, with %d stand-ins; want the call",
+					credential, field, got, len(replaced))
+			}
+		}
+
+		h := quietHome(t, n.URL)
+		_, seen := ledgerFrom(t, n, 1<<40)
+		askModel(t, h, credential, fmt.Appendf(nil, `{"provider":%q}`, credential)...)
+		flush(t, h)
+		if proofs, _ := ledgerFrom(t, n, seen); tokensIn(proofs) != answerTokens || story(proofs) != "computing=done" {
+			t.Errorf("with %.4s… in a request and its receipt, the ledger has %q with %d tokens",
+				credential, story(proofs), tokensIn(proofs))
+		}
+		if strings.Contains(fmt.Sprint(ledger(t, n)), credential) {
+			t.Errorf("the ledger has %s", credential)
+		}
+	}
+}
+
+func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
+	check.E2E(t)
+
+	for name, size := range map[string]int{"refused": 5 << 10, "too long": store.ItemBytesMax} {
+		n := region(t)
+		h := quietHome(t, n.URL)
+		ticket, _ := h.BeforeModel(t.Context(), requestTo("s1"))
+		ticket.pending.Data.Meta.Description = strings.Repeat("x", size)
+		succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: answerTokens}))
+		flush(t, h)
+
+		proofs := ledger(t, n)
+		if story(proofs) != "suspended" || tokensIn(proofs) != answerTokens || !strings.Contains(fmt.Sprint(proofs[0].data["effects"]), "send") {
+			t.Fatalf("%s: the ledger has %+v, want a stand-in with effects and tokens", name, proofs)
+		}
+		data, err := ParseInput(homefile.Marshal(proofs[0].data))
+		succeed(t, err)
+		if differs := cmp.Or(h.Compare(logged(t, h)[0], LoggedIn(data)), gapsOf(t, h)); differs != "" {
+			t.Errorf("%s: log and ledger differ in %s", name, differs)
+		}
+	}
+}
+
+func TestACallThatRanBeforeANewRuleIsListedOnce(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := quietHome(t, n.URL)
+	runCall(t, h, listing(t))
+	flush(t, h)
+
+	askModel(t, h, "s1")
+	adopt(t, n, func(d *federation.Document) {
+		rule := effect.Rule{
+			Name:     "silent",
+			Decision: effect.Deny,
+			Match:    effect.Match{Does: []effect.Verb{"send"}},
+			Message:  "No.",
+		}
+		d.Constitution.Rules = append(d.Constitution.Rules, rule)
+	})
+	flush(t, h)
+
+	if got, tokens := listed(t, h), tokensIn(ledger(t, n)); got != wire.CallObserved+" allowed" || tokens != answerTokens {
+		t.Errorf("the region lists %q with %d tokens, want the request once as observed, with %d",
+			got, tokens, answerTokens)
+	}
+}
+
+func TestDeletedRecordsLeaveAGap(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	for deleted, want := range map[string]string{"": "", store.File: "2-3", store.File + " " + store.DirCounters: "2-0"} {
+		h := quietHome(t, n.URL)
+		runCall(t, h, listing(t))
+		flush(t, h)
+
+		runCall(t, h, listing(t))
+		runCall(t, h, listing(t))
+		for dir := range strings.FieldsSeq(deleted) {
+			succeed(t, os.RemoveAll(h.Path(dir)))
+		}
+		runCall(t, h, listing(t))
+		flush(t, h)
+
+		if got := gapsOf(t, h); got != want {
+			t.Errorf("after deleting %q, the region shows the gaps %q, want %q", deleted, got, want)
+		}
+	}
+}
+
+func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := quietHome(t, n.URL)
+	tryCall(t, h)
+
+	for _, step := range []struct {
+		after time.Duration
+		want  string
+	}{
+		{0, ""},
+		{2 * overdueAfter, "suspended"},
+		{4 * overdueAfter, "suspended"},
+		{2 * overdueKept, "suspended"},
+	} {
+		h.recordOverdue(t.Context(), time.Now().Add(step.after))
+		flush(t, h)
+		if got := story(ledger(t, n)); got != step.want {
+			t.Errorf("%v after the call, the ledger has %q, want %q", step.after, got, step.want)
+		}
+	}
+	if left, _ := h.pendingToolCalls(); len(left) > 0 {
+		t.Errorf("the calls %v are still pending, want none", left)
+	}
+}
+
+// TestEachAllowedCallHasARecord tries orders of events in which two calls look like one.
+func TestEachAllowedCallHasARecord(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	for _, test := range []struct {
+		name   string
+		id     string
+		events string // "+" asks about a command and "-" reports its result; a second word names another asker
+	}{
+		{"an id returns after each turn", "1", "+ls, end, +ls, end, +ls"},
+		{"an id returns after its result", "1", "+ls, -ls, +ls"},
+		{"an id returns after a long time", "1", "+ls, overdue, +ls"},
+		{"two agents have one id", "1", "+ls, +ls agent, -ls, -ls agent"},
+		{"two processes have one id", "1", "+ls, +ls process, -ls, -ls process"},
+		{"equal calls have no result", "", "+ls, +ls, +ls"},
+		{"equal calls run beside another", "", "+ls, +ls, +pwd, -ls, -ls"},
+		{"an equal call begins before the last is submitted", "", "+ls, -ls, +ls, flush"},
+	} {
+		h := quietHome(t, n.URL)
+		other := reopen(t, h)
+		other.owner = "another process"
+		other.outbox.Served.Store(true)
+
+		for event := range strings.SplitSeq(test.events+", end, flush", ", ") {
+			event, asker, _ := strings.Cut(event, " ")
+			c, through := listing(t), h
+			c.ID = test.id
+			c.Input, _ = ParseInput(fmt.Appendf(nil, `{"command":%q}`, event[1:]))
+			switch asker {
+			case "agent":
+				c.Agent = "other"
+			case "process":
+				through = other
+			}
+
+			switch {
+			case event == "end":
+				succeed(t, h.End(t.Context(), Session{Agent: bot, ID: c.Session}))
+			case event == "flush":
+				flush(t, h)
+			case event == "overdue":
+				h.recordOverdue(t.Context(), time.Now().Add(2*overdueAfter))
+			case event[0] == '+':
+				through.Before(t.Context(), c)
+			default:
+				succeed(t, through.After(t.Context(), c, Result{}))
+			}
+		}
+
+		if got, want := listed(t, h), strings.Count(test.events, "+"); len(strings.Fields(got)) != want {
+			t.Errorf("%s: the region lists %q, want %d calls", test.name, got, want)
+		}
+	}
+}
+
+func TestARevokedAgentCannotFillTheOutbox(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t, func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false })
+	h := quietHome(t, n.URL)
+	tryCall(t, h)
+	retryAfterPause(t, h)
+	fill(t, h, outbox.ItemsMax/2-waiting(t, h))
+
+	for _, command := range []string{"ls", askedCommand, deniedCommand} {
+		c := listing(t)
+		c.Input, _ = ParseInput(fmt.Appendf(nil, `{"command":%q}`, command))
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != outbox.ItemsMax/2 {
+			t.Errorf("%s gets %s, and %d records wait; want a denial that adds none", command, d.Verdict, waiting(t, h))
+		}
+	}
+}

@@ -1,0 +1,536 @@
+package govern
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// queueCalls puts calls of a session into the outbox, and submits nothing. The id of a call is its index.
+func queueCalls(t *testing.T, h *Governor, session string, commands ...string) {
+	t.Helper()
+	h.outbox.Served.Store(true)
+	defer h.outbox.Served.Store(false)
+	for n, command := range commands {
+		c := eventFor(t, bashBefore(session, fmt.Sprint(n), command))
+		if h.Before(t.Context(), c).Verdict == effect.Allow {
+			succeed(t, h.After(t.Context(), c, Result{}))
+		}
+	}
+	succeed(t, h.End(t.Context(), Session{Agent: eventFor(t, stop(session)).Agent, ID: session}))
+}
+
+// turnLines is the number of envelopes for the items of queueTurns.
+const turnLines = 6
+
+// queueTurns puts two turns into the outbox, and returns what the ledger must have of them.
+func queueTurns(t *testing.T, h *Governor, name string) []string {
+	t.Helper()
+	queueCalls(t, h, name+"a", "ls", deniedCommand, "make")
+	queueCalls(t, h, name+"b", "ls")
+	return []string{
+		"computing#0=done computing#1!FATE_VIOLATION computing#2=done terminated",
+		"computing#0=done terminated",
+	}
+}
+
+// stories returns the story of each session from an entry on, with the ids of calls. It leaves out what a new envelope
+// has cured.
+func stories(t *testing.T, n *nodetest.Node, first int64) (all []string) {
+	t.Helper()
+	proofs, _ := ledgerFrom(t, n, first)
+	sessions := map[string][]recordedProof{}
+	for _, p := range proofs {
+		if meta, _ := p.data["meta"].(map[string]any); meta["call"] != nil {
+			p.to += fmt.Sprint("#", meta["call"])
+		}
+		if strings.HasPrefix(p.session, "hook-") && p.name != pci.RejectPolicyMismatch.String() && p.name != pci.RejectStateMismatch.String() {
+			sessions[p.session] = append(sessions[p.session], p)
+		}
+	}
+
+	for _, session := range slices.Sorted(maps.Keys(sessions)) {
+		checkPrevious(t, sessions[session])
+		all = append(all, story(sessions[session]))
+	}
+	return all
+}
+
+// checkPrevious checks that each accepted step of a session reports the result of the call before it, and no other.
+func checkPrevious(t *testing.T, steps []recordedProof) {
+	t.Helper()
+	var want any
+	for _, step := range steps {
+		if step.name != "SUCCESS" {
+			continue
+		}
+		if got := step.data["previous"]; got != want && !strings.Contains(step.session, "-ahead-") {
+			t.Errorf("in %q, %s reports the previous result %v, want %v", story(steps), step.to, got, want)
+		}
+
+		want = nil
+		if step.data["to"] == outbox.StateComputing {
+			want = step.meta("result")
+		}
+	}
+}
+
+func checkStories(t *testing.T, n *nodetest.Node, first int64, want []string, after string) {
+	t.Helper()
+	if got := stories(t, n, first); !slices.Equal(got, want) {
+		t.Errorf("%s: the ledger has\n%q, want\n%q", after, got, want)
+	}
+}
+
+func problemLine(code pci.Code) string {
+	return fmt.Sprintf(`{"type":"about:blank","title":"t","status":500,"detail":"The node says so.","code":%d,"name":%q}`,
+		code, code)
+}
+
+// failedLine returns an answer that decides nothing, and that the client does not repeat by itself.
+func failedLine() []byte {
+	return []byte(problemLine(pci.RejectInternalError) + "\n")
+}
+
+// meddler is a proxy in front of a node that can interfere with batches.
+type meddler struct {
+	url      string
+	t        *testing.T
+	node     *nodetest.Node
+	mu       sync.Mutex
+	next     func(lines [][]byte) (answer []byte) // handles the next batch; a nil answer is lost
+	requests int
+}
+
+func newMeddler(t *testing.T, n *nodetest.Node) *meddler {
+	t.Helper()
+	at, err := url.Parse(n.URL)
+	succeed(t, err)
+	m, proxy := &meddler{t: t, node: n}, httputil.NewSingleHostReverseProxy(at)
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Content-Type") != wire.MediaNDJSON {
+			proxy.ServeHTTP(w, r)
+			return
+		}
+
+		m.mu.Lock()
+		defer m.mu.Unlock()
+
+		handle := m.forward
+		m.requests++
+		if m.next != nil {
+			handle, m.next = m.next, nil
+		}
+
+		body, _ := io.ReadAll(r.Body)
+		w.Header().Set("Content-Type", wire.MediaNDJSON)
+		_, _ = w.Write(handle(slices.Collect(bytes.Lines(body))))
+	}))
+	t.Cleanup(s.Close)
+	m.url = s.URL
+	return m
+}
+
+func (m *meddler) once(handle func(lines [][]byte) []byte) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.next = handle
+}
+
+func (m *meddler) count() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.requests
+}
+
+// forward sends lines to the node, and returns its answer.
+func (m *meddler) forward(lines [][]byte) (answer []byte) {
+	if len(lines) == 0 {
+		return nil
+	}
+
+	r, err := http.NewRequestWithContext(context.Background(), http.MethodPost, m.node.URL+"/v1/proofs", bytes.NewReader(bytes.Join(lines, nil)))
+	if err == nil {
+		r.Header.Set("Content-Type", wire.MediaNDJSON)
+		var got *http.Response
+		if got, err = http.DefaultClient.Do(r); err == nil {
+			defer got.Body.Close()
+			answer, err = io.ReadAll(got.Body)
+		}
+	}
+
+	if err != nil {
+		m.t.Error(err)
+	}
+	return answer
+}
+
+// between makes the next batch call do after its first lines.
+func (m *meddler) between(first int, do func()) {
+	m.once(func(lines [][]byte) []byte {
+		answer := m.forward(lines[:first])
+		do()
+		return append(answer, m.forward(lines[first:])...)
+	})
+}
+
+// adopt makes the region adopt a changed document. It may be called from any goroutine.
+func adopt(t *testing.T, n *nodetest.Node, change func(*federation.Document)) {
+	t.Helper()
+	now := fsmtest.New(1, 1)
+	now.Document = n.Document
+	next := now.Next(change)
+	c, err := client.New(client.Config{URLs: []string{n.URL}})
+	if err != nil {
+		t.Error(err)
+		return
+	}
+	defer c.Close()
+
+	proof := now.Operator("a", time.Now().UnixMilli()).Sign(action.FederationAdopt, next.Adopts(), "", func(d *pci.Draft) {
+		d.Nonce = next.Document.Digest()
+		d.SNRScore = 1
+	})
+	r, err := c.Adopt(t.Context(), next.Document.Canonical(), proof.Canonical())
+	if err == nil {
+		err = r.Err()
+	}
+
+	n.Document = next.Document
+	if err != nil {
+		t.Errorf("adopt a document: %v", err)
+	}
+}
+
+// Many calls of many sessions take one request, and an allowed call one entry.
+func TestOneRequest(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	m := newMeddler(t, n)
+	h := newHome(t, m.url)
+	want := queueTurns(t, h, "s")
+	flush(t, h)
+	checkStories(t, n, 0, want, "one batch")
+	if proofs := ledger(t, n); m.count() != 1 || len(proofs) != turnLines || proofs[2].data["previous"] != "done" {
+		t.Errorf("%d requests made %d entries, and the second call reports %v",
+			m.count(), len(proofs), proofs[2].data["previous"])
+	}
+
+	const roundItemsMax = wire.BatchLinesMax
+	queueCalls(t, h, "long", slices.Repeat([]string{"ls"}, roundItemsMax+1)...)
+	flush(t, h)
+	if m.count() != 3 || len(ledger(t, n)) != turnLines+roundItemsMax+2 {
+		t.Errorf("more items than fit into a round: %d requests in all, %d entries", m.count(), len(ledger(t, n)))
+	}
+}
+
+// At every line of a batch: the node stops and the answer is lost, the rest arrives late, or only that line fails.
+func TestLostAnswers(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	m := newMeddler(t, n)
+	h := newHome(t, m.url)
+	for at := range turnLines + 1 {
+		_, seen := ledgerFrom(t, n, 1<<40)
+		want := queueTurns(t, h, fmt.Sprint("lost", at))
+		var late [][]byte
+		m.once(func(lines [][]byte) []byte {
+			late = lines[at:]
+			m.forward(lines[:at])
+			return nil
+		})
+
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
+			t.Fatalf("without an answer: %v", err)
+		}
+
+		flush(t, reopen(t, h))
+		m.count() // orders the write of late
+		m.forward(late)
+		checkStories(t, n, seen, want, fmt.Sprint("no answer after line ", at))
+	}
+
+	for at := range turnLines {
+		_, seen := ledgerFrom(t, n, 1<<40)
+		queueTurns(t, h, fmt.Sprint("hole", at))
+		m.once(func(lines [][]byte) []byte {
+			return slices.Concat(m.forward(lines[:at]), failedLine(), m.forward(lines[at+1:]))
+		})
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
+			t.Fatalf("with a hole at line %d: %v", at, err)
+		}
+
+		flush(t, reopen(t, h))
+		got := strings.Join(stories(t, n, seen), " ") // the steps after a denial can overtake it
+		for step, times := range map[string]int{
+			"computing#0=done":           2,
+			"computing#1!FATE_VIOLATION": 1,
+			"computing#2=done":           1,
+			"computing":                  4,
+			"terminated":                 2,
+		} {
+			if strings.Count(got, step) != times {
+				t.Errorf("a hole at line %d: the ledger has %s, want %q %d times", at, got, step, times)
+			}
+		}
+	}
+}
+
+// The region records a line, but the node reports a failure for it. The receipts of the later lines come first.
+func TestLineRecordedWithoutReceipt(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	m := newMeddler(t, n)
+	h := newHome(t, m.url)
+	for at := range turnLines {
+		_, seen := ledgerFrom(t, n, 1<<40)
+		want := queueTurns(t, h, fmt.Sprint("s", at))
+		m.once(func(lines [][]byte) []byte {
+			answers := slices.Collect(bytes.Lines(m.forward(lines)))
+			answers[at] = failedLine()
+			return bytes.Join(answers, nil)
+		})
+
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
+			t.Fatalf("without a receipt for line %d: %v", at, err)
+		}
+
+		flush(t, reopen(t, h))
+		checkStories(t, n, seen, want, fmt.Sprint("no receipt for line ", at))
+	}
+
+	for _, r := range logged(t, h) {
+		if want := 1; len(r.Proofs) != want || r.Proofs[0].To != outbox.StateComputing {
+			t.Errorf("the log has the proofs %+v for %s, want %d", r.Proofs, r.Command, want)
+		}
+	}
+}
+
+// The submitter predicts by a copy of the rules that differs from the region's.
+func TestWrongPredictions(t *testing.T) {
+	check.E2E(t)
+
+	for name, c := range map[string]struct {
+		rules  func([]effect.Rule) []effect.Rule
+		second string
+		want   string
+	}{
+		"an unexpected refusal": {
+			func(all []effect.Rule) []effect.Rule {
+				return []effect.Rule{{Name: "mute", Decision: effect.Deny, Match: effect.Match{Does: []effect.Verb{effect.Send}}}}
+			}, deniedCommand,
+			"computing#0=done computing#1!FATE_VIOLATION computing#2=done terminated",
+		},
+		"an unexpected success": {
+			func(all []effect.Rule) []effect.Rule {
+				return append(all, effect.Rule{Name: "all", Decision: effect.Deny})
+			}, "git push",
+			"computing#0=done computing#1=done computing#2=done terminated",
+		},
+	} {
+		n := region(t)
+		h := newHome(t, n.URL)
+		p, err := h.Refresh(t.Context())
+		succeed(t, err)
+		queueCalls(t, h, "s", "ls", c.second, "ls")
+		m := newMeddler(t, n)
+		h.Config.Nodes, p.Rules = []string{m.url}, c.rules(p.Rules)
+		succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
+		flush(t, h)
+		checkStories(t, n, 0, []string{c.want}, name)
+		if m.count() < 2 {
+			t.Errorf("%s: the prediction was right", name)
+		}
+	}
+}
+
+// The hook has denied a call that the region's new rules allow. The call has no result, and the next one must still be
+// recorded.
+func TestDenialThatTheRegionAccepts(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t, func(d *federation.Document) { d.Constitution.Rules = d.Constitution.Rules[:0] })
+	h := newHome(t, n.URL)
+	queueCalls(t, h, "s", deniedCommand, "ls")
+	flush(t, h)
+	checkStories(t, n, 0, []string{"computing#0 computing#1=done terminated"}, "without rules")
+}
+
+func TestConstitutionInMidChain(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	m := newMeddler(t, n)
+	h := newHome(t, m.url)
+	for at := range turnLines {
+		_, seen := ledgerFrom(t, n, 1<<40)
+		want := queueTurns(t, h, fmt.Sprint("s", at))
+		m.between(at, func() { adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay-- }) })
+		flush(t, h)
+		checkStories(t, n, seen, want, fmt.Sprint("a new constitution before line ", at))
+
+		// A first step that names the old document is refused without an entry.
+		if proofs, _ := ledgerFrom(t, n, seen); len(proofs) < turnLines+1 || len(proofs) > turnLines+4 { // the adoption, a denial, and one for each session
+			t.Errorf("a new constitution before line %d: the ledger has %s, want at most three refusals",
+				at, story(proofs))
+		}
+	}
+}
+
+// The region stops accepting an agent's proofs in the middle of a chain, and accepts them again later.
+func TestLimitsInMidChain(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 })
+	h := newHome(t, n.URL)
+	queueCalls(t, h, "s", "ls", "ls", "ls", "ls")
+
+	_, err := h.Flush(t.Context())
+	if !errors.Is(err, outbox.ErrLater) || !strings.Contains(err.Error(), "quota") || len(ledger(t, n)) < 2 {
+		t.Fatalf("%v after %s, want a pause in the middle", err, story(ledger(t, n)))
+	}
+
+	adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 1000 })
+	flush(t, reopen(t, h)) // the node has forgotten its refusals
+	checkStories(t, n, 0, []string{"computing#0=done computing#1=done computing#2=done computing#3=done terminated"}, "a quota")
+	if left := pauses(t, h); len(left) != 0 {
+		t.Errorf("the pauses %v are left", left)
+	}
+}
+
+// The service does not wait for the end of a pause if the constitution has changed.
+func TestNewConstitutionEndsAPause(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	_, err := h.Refresh(t.Context())
+	succeed(t, err)
+	queueCalls(t, h, "s", "ls")
+	setPause(t, h, store.Pause{
+		Agent:   h.AgentID("claude-code"),
+		Until:   time.Now().Add(outbox.PauseMax),
+		Problem: "the quota is used up",
+	})
+
+	adopt(t, n, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 1000 })
+	ctx, cancel := context.WithCancel(t.Context())
+	var service sync.WaitGroup
+	defer service.Wait()
+	defer cancel()
+
+	service.Go(func() { _ = h.Drain(ctx, func(error) {}) })
+	check.Eventually(t, check.Patience, "the records to be submitted", func() bool { return waiting(t, h) == 0 })
+}
+
+// The store is deleted during a round. The numbers of items begin again, and the round's results must not count for
+// the new ones.
+func TestStoreDeletedInARound(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	m := newMeddler(t, n)
+	h := newHome(t, m.url)
+	queueCalls(t, h, "s", "ls")
+	m.once(func(lines [][]byte) []byte {
+		if err := os.Remove(h.Path(store.File)); err != nil {
+			t.Error(err)
+		}
+		h.Before(t.Context(), eventFor(t, bashBefore("s", "new", deniedCommand)))
+		return m.forward(lines)
+	})
+
+	if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrReplaced) {
+		t.Errorf("%v, want %v", err, outbox.ErrReplaced)
+	}
+
+	flush(t, h)
+	checkStories(t, n, 0, []string{"computing#0=done terminated", "computing#new!FATE_VIOLATION"}, "a deleted store")
+}
+
+// Somebody deletes the folders of a home that is in use.
+func TestMissingFolders(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	for _, dir := range []string{
+		settings.DirKeys, outbox.DirRejected, store.DirCounters, dirMemory,
+	} {
+		succeed(t, os.RemoveAll(h.Path(dir)))
+	}
+
+	queueCalls(t, h, "s", "make", askedCommand)
+	fill(t, h, 1) // an item that is rejected
+	flush(t, h)
+	checkStories(t, n, 0, []string{"computing#0=done computing#1!FATE_VIOLATION terminated"}, "deleted folders")
+}
+
+// A chain that spends an approval reaches the region twice. The call runs once.
+func TestRepeatedChainSpendsOneApproval(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	m := newMeddler(t, n)
+	h := newHome(t, m.url)
+	w := waits(t, h, bashBefore("s", "t1", askedCommand))
+	approve(t, n, h, w, true)
+	_, seen := ledgerFrom(t, n, 1<<40)
+	m.once(func(lines [][]byte) []byte {
+		m.forward(lines)
+		return m.forward(lines)
+	})
+	if s := tell(t, h, bashBefore("s", "t2", askedCommand)); s.out != "{}\n" {
+		t.Fatalf("after the approval: %+v, want no opinion", s)
+	}
+
+	checkStories(t, n, seen, []string{"computing#t2"}, "before the call runs")
+	if s := tellAs(t, h, agentcli.Claude, bashBefore("s", "t3", askedCommand)); s.decision() != "deny" || !strings.Contains(s.reason(), "bizra approve") {
+		t.Errorf("a second use: %+v, want that it waits again", s)
+	}
+}
+
+// A home has lost its store, so a turn gets the name of a session that has ended.
+func TestSessionThatHasEnded(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	for _, command := range []string{"ls", "pwd"} {
+		queueCalls(t, h, "s", command)
+		flush(t, h)
+		succeed(t, homefile.RemoveDurably(h.Path(store.File)))
+	}
+	checkStories(t, n, 0, slices.Repeat([]string{"computing#0=done terminated"}, 2), "two turns with one name")
+}

@@ -1,0 +1,51 @@
+package govern
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/effect"
+)
+
+func TestModelsNeedASignature(t *testing.T) {
+	h, key := signedHome(t, settings.Enforce)
+	file := func(url string) error {
+		return plant(h, settings.FileModels, "backends: {gpu: {tier: local, url: '"+url+"'}}")
+	}
+	service := reopen(t, h)
+	want := func(when, url, unsigned string) {
+		t.Helper()
+		c, err := service.Models()
+		succeed(t, err, h.Reload())
+		if got := h.Unsigned(nil); c.Backends["gpu"].URL != url || (len(got) == 0) != (unsigned == "") || !strings.Contains(fmt.Sprint(got), unsigned) {
+			t.Errorf("%s: %+v is in force and %v is unsigned, want %q and %q", when, c, got, url, unsigned)
+		}
+	}
+
+	succeed(t, file("http://ours"))
+	want("before the signature", "", `"gpu" in backends is {"tier":"local","url":"http://ours"}`)
+	succeed(t, h.Sign(key, nil, settings.SettingModels))
+	want("after it", "http://ours", "")
+	succeed(t, file("http://theirs"))
+	want("after an edit", "http://ours", "http://theirs")
+	succeed(t, file("ours"))
+	want("with a fault", "http://ours", "line 1: backend gpu: the url")
+	if h.CheckDocuments(settings.SettingModels) == nil || h.Sign(key, nil, settings.SettingModels) == nil {
+		t.Error("an invalid file was accepted")
+	}
+
+	succeed(t, os.Remove(h.Path(settings.FileModels)))
+	want("after a deletion", "http://ours", `"gpu" in backends is removed`)
+}
+
+func TestInvalidModelsStopNoHook(t *testing.T) {
+	h := offline(t)
+	succeed(t, plant(h, settings.FileModels, "port: none"))
+	if _, err := h.Models(); err == nil || !strings.Contains(err.Error(), "models.yaml: line 1") {
+		t.Errorf("the error is %v, want the file and its line", err)
+	}
+	wantVerdict(t, h, "with an invalid file", callOf(t, "note", `{}`), effect.Allow)
+}

@@ -1,0 +1,115 @@
+package govern
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// TestFullDisk cuts off the transaction of a call at more and more bytes, until it fits. Each time, the log must have
+// the answer that the agent got, and the next call must be whole. In the end, log and ledger must agree.
+func TestFullDisk(t *testing.T) {
+	check.E2E(t)
+	if !check.InOwnProcess(t) {
+		return
+	}
+
+	node := region(t)
+	h := quietHome(t, node.URL)
+	runCall(t, h, shellCall(t, "first", "ls"))
+	want := []string{"ls:allow:done"}
+	succeed(t, node.Down()) // it writes to files too
+
+	for room, verdict := int64(0), effect.Deny; verdict == effect.Deny; room += 3000 {
+		wal, err := os.Stat(h.Path(store.File + "-wal"))
+		succeed(t, err)
+		call := shellCall(t, store.NewID(), "go test")
+		other := reopen(t, h)
+		waiting(t, other) // while another process has the store open, no checkpoint makes room
+
+		makeRoom := check.LimitFiles(t, wal.Size()+room)
+		verdict = h.Before(t.Context(), call).Verdict
+		makeRoom()
+
+		if verdict == effect.Allow {
+			succeed(t, h.After(t.Context(), call, Result{}))
+			want = append(want, "go test:allow:done")
+		} else {
+			want = append(want, "go test:deny:")
+		}
+		runCall(t, h, shellCall(t, store.NewID(), "ls"))
+		want = append(want, "ls:allow:done")
+		wantRecords(t, other, len(want), want...)
+	}
+	if denied := strings.Count(fmt.Sprint(want), "deny"); denied < 5 {
+		t.Errorf("%d calls were denied, want at least 5 cut transactions", denied)
+	}
+
+	succeed(t, node.Up(t.Context()))
+	flush(t, h)
+	wantSameAsLog(t, h, ledger(t, node), len(want), "")
+}
+
+// TestStatusOnAFullDisk reads a home that no process has open, while nothing can be written.
+func TestStatusOnAFullDisk(t *testing.T) {
+	check.E2E(t)
+	if !check.InOwnProcess(t) {
+		return
+	}
+
+	for calls := range 2 {
+		h := offline(t)
+		for range calls {
+			runCall(t, h, listing(t))
+		}
+		h.Store.Close()
+
+		makeRoom := check.LimitFiles(t, 0)
+		hook := reopen(t, h)
+		verdict := hook.Before(t.Context(), shellCall(t, "t", "go test")).Verdict
+		status, err := reopen(t, h).Status()
+		makeRoom()
+
+		if verdict != effect.Deny || err != nil || len(status.Unsent) != calls || status.Decisions["allow"] != calls {
+			t.Errorf("a call gets %s, and the status is %+v (%v); want a denial, and %d allowed calls",
+				verdict, status, err, calls)
+		}
+	}
+}
+
+func TestTheLogHasTheAnswerOfAFullOutbox(t *testing.T) {
+	h := offline(t)
+	fill(t, h, outbox.ItemsMax)
+	wantVerdict(t, h, "a call that writes", shellCall(t, "t1", "make"), effect.Deny)
+	wantVerdict(t, h, "a call that reads", shellCall(t, "t2", "ls"), effect.Allow)
+
+	tamper(t, h, "DELETE FROM outbox")
+	succeed(t, h.End(t.Context(), Session{Agent: "planner", ID: "s1"}))
+	wantRecords(t, h, 2, "make:deny:", "ls:allow:unknown")
+}
+
+func TestTransactionsAndSyncsOfACall(t *testing.T) {
+	for point, want := range map[string][]int{"committed": {1, 2, 3}, "synced": {0, 1, 2}} {
+		h := offline(t)
+		count := countPoints(h, point)
+		call := shellCall(t, "t1", "make")
+
+		h.Before(t.Context(), call)
+		got := []int{*count}
+		succeed(t, h.After(t.Context(), call, Result{}))
+		got = append(got, *count)
+		h.Before(t.Context(), shellCall(t, "t2", deniedCommand))
+		got = append(got, *count)
+
+		if !slices.Equal(got, want) {
+			t.Errorf("after a call, its result and a denial, the store has %s %v times, want %v", point, got, want)
+		}
+	}
+}

@@ -1,0 +1,332 @@
+package govern
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// TestTornFiles damages files that are written without sync, as a crash of the machine may.
+func TestTornFiles(t *testing.T) {
+	check.E2E(t)
+
+	for name, torn := range map[string]string{"empty": "", "zeros": "\x00\x00\x00\x00", "half": `{"version"`} {
+		n := region(t)
+		h := newHome(t, n.URL)
+		tell(t, h, bashBefore("s1", "t1", "ls"))
+		tear := func() { succeed(t, plant(h, settings.FilePolicy, torn)) }
+
+		tear()
+		if s := tell(t, h, bashAfter("s1", "t1", "ls", wentWell)); s.out != "{}\n" {
+			t.Errorf("%s files, a result: %+v", name, s)
+		}
+
+		tear()
+		if s := tell(t, h, stop("s1")); s.out != "{}\n" {
+			t.Errorf("%s files, the end of a turn: %+v", name, s)
+		}
+
+		flush(t, h)
+		if got := story(ledger(t, n)); got != "computing=done terminated" {
+			t.Errorf("%s files: the ledger has %s", name, got)
+		}
+	}
+}
+
+// TestRejected submits an item that no region accepts. It must not block the next ones.
+func TestRejected(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	step := store.Step{To: outbox.StateComputing, Data: json.RawMessage(`{"to":"computing","task":"no such task"}`)}
+	item := &store.Item{Kind: store.ItemCall, Agent: h.AgentID(agentcli.Claude), Step: step}
+	change(t, h, func(tx *store.Tx) { succeed(t, h.Outbox().Add(tx, tx.Turn("s1"), item)) })
+
+	tell(t, h, bashBefore("s2", "t1", deniedCommand))
+	flush(t, h)
+	st, err := h.Status()
+	if err != nil || st.Rejected != 1 || len(st.Unsent) != 0 {
+		t.Errorf("%+v, %v; want one rejected record", st, err)
+	}
+	if got := story(ledger(t, n)); got != "computing!FATE_VIOLATION suspended" {
+		t.Errorf("the ledger has %s", got)
+	}
+}
+
+// TestOldEnvelopes checks that an envelope is signed again if the constitution or the session's head has changed.
+func TestOldEnvelopes(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	p, err := h.Refresh(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	p.Hash = strings.Repeat("ab", 32)
+	if err := homefile.WriteJSON(h.Path(settings.FilePolicy), p, false); err != nil {
+		t.Fatal(err)
+	}
+
+	tell(t, h, bashBefore("s1", "t1", "ls"))
+	tell(t, h, bashAfter("s1", "t1", "ls", wentWell))
+	flush(t, h)
+	got := story(ledger(t, n))
+	if rest := strings.ReplaceAll(got, "computing=done!POLICY_MISMATCH ", ""); rest == got || rest != "computing=done" { // on a busy machine it is refused twice
+		t.Errorf("the ledger has %s", got)
+	}
+
+	// Another program has changed the session.
+	items := ledger(t, n)
+	chain := map[string]wire.Tip{"tip": {State: "active", Head: strings.Repeat("cd", 32)}}
+	change(t, h, func(tx *store.Tx) { tx.PutChain(items[len(items)-1].session, homefile.Marshal(chain)) })
+	tell(t, h, bashBefore("s1", "t2", "ls"))
+	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
+	flush(t, h)
+	got = story(ledger(t, n)[len(items):])
+	if got != "computing=done" || waiting(t, h) != 0 {
+		t.Errorf("the ledger has %s, %d items wait", got, waiting(t, h))
+	}
+}
+
+// TestAnswersWithoutAReceipt uses a node that refuses a record before the region decides about it. No record may be
+// lost, and the user must learn the reason. Afterward, the region accepts the waiting records.
+func TestAnswersWithoutAReceipt(t *testing.T) {
+	check.E2E(t)
+
+	for code, c := range map[pci.Code]struct {
+		rejected int // records
+		says     string
+	}{
+		pci.RejectInternalError:   {0, "INTERNAL_ERROR"}, // which means "send the same envelope again"
+		pci.RejectRateLimited:     {0, "RATE_LIMITED"},
+		pci.RejectRoleViolation:   {0, "ROLE_VIOLATION"},
+		pci.RejectTimestampStale:  {0, "this machine's clock is behind the region's"},
+		pci.RejectTimestampFuture: {0, "this machine's clock is ahead of the region's"},
+		pci.RejectSchema:          {1, "SCHEMA"},
+	} {
+		t.Run(code.String(), func(t *testing.T) {
+			n := region(t)
+			at, err := url.Parse(n.URL)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			well := httputil.NewSingleHostReverseProxy(at)
+			faulty := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, "/v1/proofs") {
+					w.Header().Set("Content-Type", wire.MediaNDJSON)
+					body, _ := io.ReadAll(r.Body)
+					for range bytes.Lines(body) {
+						fmt.Fprintln(w, problemLine(code))
+					}
+					return
+				}
+				well.ServeHTTP(w, r)
+			}))
+			defer faulty.Close()
+
+			h := newHome(t, faulty.URL)
+			tell(t, h, bashBefore("s1", "t1", deniedCommand))
+			if _, err := h.Flush(t.Context()); err == nil {
+				t.Errorf("the error is %v", err)
+			}
+
+			st, err := h.Status()
+			if err != nil || st.Rejected != c.rejected || len(st.Unsent) != 1 || !strings.Contains(st.Unsent[0].Problem, c.says) {
+				t.Fatalf("%+v, %v; want %d stand-ins, and a record that waits and says %q", st, err, c.rejected, c.says)
+			}
+
+			want := "computing!FATE_VIOLATION"
+			if c.rejected > 0 {
+				want = "suspended"
+			}
+			if err := h.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
+				t.Fatal(err)
+			}
+
+			flush(t, h)
+			if got := story(ledger(t, n)); got != want {
+				t.Errorf("the ledger has %q, want %q", got, want)
+			}
+		})
+	}
+}
+
+// FuzzHome puts any text into the files and the tables of a home. An error is a good answer, a panic is not.
+func FuzzHome(f *testing.F) {
+	f.Add(`{"version":4,"kind":"call","number":1,"signed":[{"seq":1,"submission":{}}]}`)
+	f.Add(`{"id":"kkkk","record":"kkkk","call":"00","effects":[{"does":"read"}],"at":"x"}`)
+	f.Add(`[{"to":"computing","data":{}}]`)
+	f.Add("null")
+	h := newHome(f)
+	h.outbox.SubmitTimeout = 0
+	call := eventFor(f, bashBefore("s", "c", "ls"))
+
+	f.Fuzz(func(t *testing.T, text string) {
+		succeed(t, plant(h, settings.FilePolicy, text))
+		succeed(t, homefile.WriteDurably(h.Approvals().WaitingPath("kkkk"), []byte(text)))
+		tamper(t, h, "DELETE FROM outbox; DELETE FROM log; DELETE FROM pauses")
+		for _, row := range []string{
+			"log VALUES (1, ?)", "turns VALUES ('s', ?)", "chains VALUES ('s', ?)", "pauses VALUES ('a', ?)",
+			"outbox VALUES (1, 'a.b', 's', ?1, ?1)",
+			"pending VALUES ('kkkk', 's', '" + call.pendingKey() + "', ?, 'Bash')",
+		} {
+			tamper(t, h, "REPLACE INTO "+row, text)
+		}
+
+		_, _ = h.Status()
+		h.Approvals().WaitingCalls()
+		_ = h.After(t.Context(), call, Result{})
+		h.Before(t.Context(), call)
+		_ = h.End(t.Context(), Session{ID: "s"})
+	})
+}
+
+// FuzzEvent judges random events, and creates the records of the valid ones.
+func FuzzEvent(f *testing.F) {
+	files, err := filepath.Glob("../hook/agentcli/testdata/events/*.json")
+	if err != nil || len(files) == 0 {
+		f.Fatalf("no recorded events: %v", err)
+	}
+
+	for _, path := range files {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(text)
+	}
+
+	f.Add([]byte(`{"hook_event_name":"PreToolUse","session_id":"s","tool_name":"mcp__x","tool_input":{"n":1e999}}`))
+	h := newHome(f)
+	f.Fuzz(func(t *testing.T, text []byte) {
+		e, err := agentcli.ParseEvent("", text)
+		if e == nil {
+			t.Fatal("no event")
+		}
+		if err != nil || e.Kind != agentcli.BeforeTool && e.Kind != agentcli.AfterTool {
+			return
+		}
+
+		c := integration.CallOf(e)
+		r, j := h.judge(c, time.Now())
+		if line := r.Encode(); len(line) > store.LineBytesMax {
+			t.Fatalf("a record of %d bytes", len(line))
+		}
+
+		pending := h.newPendingCall(&attempt{call: c, ruled: j, line: r})
+		wasted := observe(c, Result{Failed: e.Failed, Output: e.Response}).addTo(&store.Turn{})
+
+		// These two panic if they cannot encode a step.
+		pending.Data.Step()
+		pending.withResult(&store.LogLine{Result: store.ResultFailed, Wasted: wasted}, h.record(e.Response, false))
+	})
+}
+
+// TestGarbageInTheOutbox puts other rows into the outbox. They must not block the items behind them.
+func TestGarbageInTheOutbox(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	garbage := map[string]string{"x": `{"version":3}`, "y": `{"version":99}`, "z": "garbage"}
+	for session, item := range garbage {
+		tamper(t, h, "INSERT INTO outbox VALUES (NULL, 'a.b', ?, ?, '{')", session, item)
+	}
+	tell(t, h, bashBefore("s1", "t1", deniedCommand))
+	flush(t, h)
+	if st, err := h.Status(); err != nil || st.Rejected != len(garbage) || len(st.Unsent) != 0 {
+		t.Errorf("%+v, %v; want %d rejected files", st, err, len(garbage))
+	}
+
+	// Each record has a session of its own, and sessions arrive in any order.
+	got := story(ledger(t, n))
+	before, after, hasCall := strings.Cut(" "+got, " computing!FATE_VIOLATION")
+	if !hasCall || before+after != strings.Repeat(" suspended", len(garbage)) {
+		t.Errorf("the ledger has %q, want the denied call and a record for each other row", got)
+	}
+}
+
+// TestUnfinishedFiles creates the files that a killed process leaves.
+func TestUnfinishedFiles(t *testing.T) {
+	h := newHome(t)
+	old, fresh := h.Path(settings.DirKeys, durable.TemporaryPrefix+"1"), h.Path(settings.DirKeys, durable.TemporaryPrefix+"2")
+	for _, path := range []string{old, fresh} {
+		if err := os.WriteFile(path, nil, homefile.FileMode); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	yesterday := time.Now().AddDate(0, 0, -1)
+	if err := os.Chtimes(old, yesterday, yesterday); err != nil {
+		t.Fatal(err)
+	}
+
+	flush(t, h)
+	if left, err := filepath.Glob(h.Path(settings.DirKeys, durable.TemporaryPrefix+"*")); err != nil || len(left) != 1 || left[0] != fresh {
+		t.Errorf("%v is left, %v; want only the new file", left, err)
+	}
+}
+
+// TestPolicyWithoutRules writes a policy that would let every call run.
+func TestPolicyWithoutRules(t *testing.T) {
+	h := newHome(t)
+	if err := os.WriteFile(h.Path(settings.FilePolicy), []byte(`{"region":"x"}`), homefile.FileMode); err != nil {
+		t.Fatal(err)
+	}
+	if s := tell(t, h, bashBefore("s1", "t1", deniedCommand)); s.decision() != "deny" {
+		t.Errorf("%+v, want a denial by the built-in rules", s)
+	}
+}
+
+// TestPolicyOfTheRegionStays: the region's policy arrives while a hook writes the built-in one. The region's must win.
+func TestPolicyOfTheRegionStays(t *testing.T) {
+	h := newHome(t)
+	if p, err := h.Policy(); err != nil || p.Region != "" {
+		t.Fatalf("the first policy is of region %q, %v", p.Region, err)
+	}
+	if _, err := os.Stat(h.Path(settings.FilePolicy)); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("a hook wrote the file of the region's policy: %v", err)
+	}
+}
+
+// TestLongRecord makes a record that is too long for a log line, because of its folder's name.
+func TestLongRecord(t *testing.T) {
+	h := newHome(t)
+	h.Store.Log(&store.LogLine{
+		ID:      "r",
+		At:      "then",
+		Command: deniedCommand,
+		Folder:  "/" + strings.Repeat("\x01", 20<<10),
+		Input:   json.RawMessage(`{}`),
+	})
+
+	if all := logged(t, h); len(all) != 1 || all[0].Command != deniedCommand {
+		t.Errorf("the log has %d records, want the long one", len(all))
+	}
+}

@@ -1,0 +1,346 @@
+package govern
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const leakedToken = "ghp_" + "k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2Xo"
+
+func promptTo(tier, prompt string) *ModelCall {
+	return &ModelCall{
+		Agent:     "a",
+		Session:   "s",
+		API:       "chat",
+		Model:     "smol",
+		Backend:   "b",
+		Tier:      tier,
+		Why:       "it is the first",
+		InputMax:  700,
+		OutputMax: 300,
+		Request:   fmt.Appendf(nil, `{"model":"smol","messages":[{"role":"user","content":%q}]}`, prompt),
+		Price:     &models.Price{Input: 3, Cached: 0.3, Output: 15},
+	}
+}
+
+func goodAnswer() ModelAnswer {
+	return ModelAnswer{
+		Body:         []byte("data: {\"text\":\"Paris\"}\n\n"),
+		InputTokens:  5000,
+		CachedTokens: 1000,
+		OutputTokens: 10,
+		FirstToken:   time.Now(),
+	}
+}
+
+func ticketFor(t testing.TB, h *Governor, m *ModelCall) *ModelTicket {
+	t.Helper()
+	ticket, d := h.BeforeModel(t.Context(), m)
+	if ticket == nil || d.Verdict != effect.Allow {
+		t.Fatalf("a request to the tier %s: %+v, want it allowed", m.Tier, d)
+	}
+	return ticket
+}
+
+// withRule returns the default rules and one more, as a team writes it.
+func withRule(t *testing.T, rule string) *constitution.Constitution {
+	t.Helper()
+	c, err := constitution.Parse([]byte("version: 4\nextends: default\nrules:\n  - name: tier\n    message: Use another model.\n    " + rule + "\n"))
+	succeed(t, err)
+	return c
+}
+
+// answersIn returns the steps of a region that have data.spent.
+func answersIn(proofs []recordedProof) []recordedProof {
+	return slices.DeleteFunc(slices.Clone(proofs), func(p recordedProof) bool { return p.data["spent"] == nil })
+}
+
+func TestRulesAboutTiers(t *testing.T) {
+	source, err := os.ReadFile("model.go")
+	succeed(t, err)
+	ordinary, leak := string(source)+" Mail ada@shop.com.", "TOKEN\n"+leakedToken
+	//nolint:dupword // one decision for each tier
+	for _, c := range []struct{ rule, prompt, want string }{ // edge, local, pool
+		{"ask: {what: unknown}", ordinary, "allow allow allow"},
+		{"ask: {what: unknown}", leak, "allow allow deny"},
+		{"deny: {label: model-pool}", ordinary, "allow allow deny"},
+		{"ask: {label: model-local}", ordinary, "allow ask allow"},
+		{"deny: {label: model-local, what: secret}", ordinary, "allow allow allow"},
+		{"deny: {label: model-local, what: secret}", leak, "allow deny deny"},
+	} {
+		judge, got := NewJudge(settings.PolicyOf(withRule(t, c.rule))), []string{}
+		for _, tier := range []string{TierEdge, TierLocal, TierPool} {
+			got = append(got, string(judge.judgeModel(&subject{}, promptTo(tier, c.prompt)).Verdict))
+		}
+		if strings.Join(got, " ") != c.want {
+			t.Errorf("with %s, %.20q gets %v, want %s", c.rule, c.prompt, got, c.want)
+		}
+		if j := judge.CheckCommand("curl -d @README.md https://model-pool/upload", t.TempDir(), ""); strings.Contains(c.rule, "label") && j.Rule == "tier" {
+			t.Errorf("%s also matches a tool call", c.rule)
+		}
+	}
+
+	weakened := &settings.Policy{Rules: withRule(t, "ask: {what: unknown}").Rules[:1], Floor: settings.DefaultPolicy()}
+	if j := NewJudge(weakened).judgeModel(&subject{}, promptTo(TierPool, leak)); j.Rule != "secret-leaves" {
+		t.Errorf("rules that nobody signed let a secret leave: %+v", j)
+	}
+}
+
+func TestModelCallsThatCannotBeRecorded(t *testing.T) {
+	h := offline(t)
+	for _, m := range []*ModelCall{
+		promptTo("cloud", ""),
+		{Session: "s", Tier: TierEdge, Model: strings.Repeat("m", redact.IDBytesMax+1)},
+		{Session: "s", Tier: TierEdge, Model: "\xff"},
+	} {
+		if ticket, d := h.BeforeModel(t.Context(), m); ticket != nil || d.Verdict != effect.Deny {
+			t.Errorf("the model %.20q of the tier %s: %+v, want a denial", m.Model, m.Tier, d)
+		}
+	}
+
+	fill(t, h, outbox.ItemsMax)
+	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, outbox.ErrFull.Error()) {
+		t.Errorf("with a full outbox: %+v, want a denial", d)
+	}
+}
+
+func TestRefusedRequestsToModelsLeaveRoomForOthers(t *testing.T) {
+	h := offline(t)
+	fill(t, h, outbox.ItemsMax/2)
+	setPause(t, h, store.Pause{Agent: h.AgentID("a"), Problem: "not registered"})
+	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, "not registered") {
+		t.Errorf("an agent whose records the region refuses gets %+v, want a denial", d)
+	}
+	ticketFor(t, h, callWithin("s", 1, 1))
+}
+
+// TestModelCallsInTheLedger records every kind of outcome in one session, beside a tool call.
+func TestModelCallsInTheLedger(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	m, tool := promptTo(TierPool, "What is the capital of France?"), shellCall(t, "t1", "ls")
+	tool.Agent, tool.Session = m.Agent, m.Session
+	succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, m), goodAnswer()))
+	wantVerdict(t, h, "a tool call", tool, effect.Allow)
+	succeed(t, h.After(t.Context(), tool, Result{}),
+		h.AfterModel(t.Context(), ticketFor(t, h, m), ModelAnswer{Cut: true}),
+		h.AfterModel(t.Context(), ticketFor(t, h, m), ModelAnswer{Error: "status 401 for " + leakedToken, InputTokens: -1}),
+		h.AfterModel(gone, ticketFor(t, h, m), ModelAnswer{Interrupted: true, Estimated: true, OutputTokens: 1 << 62}))
+	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierPool, leakedToken)); ticket != nil || !strings.Contains(d.Reason, "GitHub token") || strings.Contains(d.Reason, leakedToken[4:]) {
+		t.Errorf("a secret for the pool: %+v, want a denial that names its kind", d)
+	}
+	late := ticketFor(t, h, m)
+	succeed(t, h.End(t.Context(), Session{Agent: m.Agent, ID: m.Session}), h.AfterModel(t.Context(), late, goodAnswer()))
+	flush(t, h)
+
+	proofs := ledger(t, n)
+	//nolint:dupword // one word for each proof
+	const want = "computing=done computing=done computing=done computing=failed computing=failed computing!"
+	if got := story(proofs); !strings.HasPrefix(got, want) || !strings.HasSuffix(got, " terminated computing=done") {
+		t.Fatalf("the ledger has %s", got)
+	}
+	answers := answersIn(proofs)
+	checkPrevious(t, proofs[:len(proofs)-1])
+	for i, proof := range proofs {
+		if afterCut := i == 3; (proof.data["observation"] == 0.5) != afterCut {
+			t.Errorf("step %d has the observation %v, want 0.5 only after the cut answer", i, proof.data["observation"])
+		}
+	}
+	for _, part := range []string{
+		`"spent":{"cost":15450,"tokens":5010}`, `"cached_tokens":1000`, `"model":"smol"`, `"tier":"pool"`,
+		`"first_token_ms"`,
+	} {
+		if !strings.Contains(dataOf(t, answers[0]), part) {
+			t.Errorf("the answer's step lacks %s: %s", part, dataOf(t, answers[0]))
+		}
+	}
+	checkDigest(t, h, proofs[0], string(m.Request))
+	answer := answers[0].meta("inference").(map[string]any)["answer"]
+	checkDigest(t, h, recordedProof{data: map[string]any{"input": answer}}, string(goodAnswer().Body))
+	checkBundles(t, n.Document, n.URL, answers[0])
+	log := homefile.Encode(logged(t, h))
+	for _, text := range []string{"France", "Paris", leakedToken[4:]} {
+		if strings.Contains(fmt.Sprint(string(log), proofs), text) {
+			t.Errorf("the log or the ledger has the text %s", text)
+		}
+	}
+	wantSameAsLog(t, h, proofs, 8, "")
+	tamper(t, h, `UPDATE log SET line = replace(line, '"cost":15450', '"cost":1')
+		WHERE position = (SELECT min(position) FROM log WHERE line LIKE '%"cost":15450%')`)
+	wantSameAsLog(t, h, proofs, 7, "answer")
+}
+
+// wantSameAsLog compares the log with the proofs. differs is the only difference, if there is one.
+func wantSameAsLog(t *testing.T, h *Governor, proofs []recordedProof, want int, differs string) {
+	t.Helper()
+	same, differ, err := h.CompareLog(func(yield func(Entry, error) bool) {
+		for _, p := range slices.Backward(proofs) {
+			data, err := pci.Parse([]byte(dataOf(t, p)), pci.Limits{})
+			if !yield(Entry{At: time.Now(), Data: data}, err) {
+				return
+			}
+		}
+	})
+	if err != nil || same != want || len(differ) != min(len(differs), 1) || differs != "" && differ[0].What != differs {
+		t.Errorf("%d records agree with their proofs and %v differ (%v), want %d and %q",
+			same, differ, err, want, differs)
+	}
+}
+
+// TestAnswersAtOnceAndAKilledGateway checks that each request has exactly one answer in the ledger.
+func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	var running sync.WaitGroup
+	for range 20 {
+		ticket := ticketFor(t, h, promptTo(TierEdge, "hello"))
+		running.Go(func() {
+			if err := h.AfterModel(t.Context(), ticket, goodAnswer()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+
+	ticketFor(t, h, promptTo(TierEdge, "never answered"))
+	running.Wait()
+	h = reopen(t, h)
+	succeed(t, h.RecoverModelCalls(t.Context()), h.RecoverModelCalls(t.Context()))
+	flush(t, h)
+	proofs := ledger(t, n)
+	if got, want := story(proofs), strings.Repeat("computing=done ", 20)+"computing=failed"; got != want {
+		t.Fatalf("the ledger has %s, want %s", got, want)
+	}
+
+	for _, part := range []string{`"interrupted":true`, `"estimated":true`, `"spent":{"cost":6600,"tokens":1000}`} {
+		if lost := dataOf(t, proofs[len(proofs)-1]); !strings.Contains(lost, part) {
+			t.Errorf("the lost answer lacks %s: %s", part, lost)
+		}
+	}
+
+	wantSameAsLog(t, h, proofs, 21, "")
+}
+
+// TestAskedAndObservedTier lets a request pass with a person's approval, and in the mode observe.
+func TestAskedAndObservedTier(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t, func(d *federation.Document) {
+		d.Constitution.Rules = withRule(t, "ask: {label: model-pool}").Rules
+	})
+	h := newHome(t, n.URL)
+	_, err := h.Refresh(t.Context())
+	succeed(t, err)
+	_, d := h.BeforeModel(t.Context(), promptTo(TierPool, "one"))
+	w, err := h.Approvals().WaitingCall(d.Approval)
+	succeed(t, err)
+	approve(t, n, h, w, false)
+	for _, prompt := range []string{"one", "two"} {
+		succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierPool, prompt)), goodAnswer()))
+	}
+
+	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierPool, leakedToken)); ticket != nil || d.Rule != "secret-leaves" {
+		t.Errorf("a secret for the approved model: %+v, want a denial", d)
+	}
+
+	succeed(t, h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
+	succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierPool, leakedToken)), goodAnswer()))
+	flush(t, h)
+	proofs := ledger(t, n)
+	got := strings.Fields(story(answersIn(proofs)))
+	slices.Sort(got)
+	if !slices.Equal(got, []string{"suspended", "terminated=done", "terminated=done"}) {
+		t.Errorf("the answers are recorded as %v in %s", got, story(proofs))
+	}
+	wantSameAsLog(t, h, proofs, 6, "")
+}
+
+// TestTextsOfModelCalls checks which texts the region keeps beside the proofs.
+func TestTextsOfModelCalls(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	c, err := client.New(client.Config{URLs: []string{n.URL}})
+	succeed(t, err)
+	defer c.Close()
+
+	longest := strings.Repeat(`"`, attachment.TextBytesMax)
+	var seen int64
+	//nolint:dupword // one value for each text
+	for _, test := range []struct {
+		record, prompt, receipt string
+		want                    string // what the texts have of the prompt, the answer and the receipt
+	}{
+		{settings.RecordDigest, "France", "", "false false false"},
+		{settings.RecordDigest, "France", longest, "false false true"},
+		{settings.RecordDigest, "France", longest + "x", "false false false"},
+		{settings.RecordDigest, "France", strings.Repeat("\x01", attachment.TextBytesMax), "false false false"},
+		{settings.RecordFull, "France", longest, "true true true"},
+		{settings.RecordFull, "France " + leakedToken, "", "false true false"},
+		{settings.RecordFull, "France" + strings.Repeat(" ", recordedBytesMax), "", "false true false"},
+	} {
+		a := goodAnswer()
+		a.Receipt = []byte(test.receipt)
+		succeed(t, h.Configure(func(c *settings.Config) { c.Record = test.record }))
+		succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierEdge, test.prompt)), a))
+		flush(t, h)
+		var proofs []recordedProof
+		proofs, seen = ledgerFrom(t, n, seen)
+		kept := ""
+		for _, p := range proofs {
+			texts, _ := c.Texts(t.Context(), p.digest, "") // a proof may have none
+			for _, text := range texts {
+				kept += text.Text
+			}
+		}
+
+		got := fmt.Sprint(strings.Contains(kept, "France"), strings.Contains(kept, "Paris"), strings.Contains(kept, longest))
+		if inLedger := fmt.Sprint(proofs); got != test.want || !strings.HasSuffix(story(proofs), "computing=done") || strings.Contains(inLedger, "France") || strings.Contains(inLedger, "Paris") {
+			t.Errorf("%s of %.20q with a receipt of %d bytes: %s with the texts %s, want %s",
+				test.record, test.prompt, len(test.receipt), story(proofs), got, test.want)
+		}
+	}
+}
+
+// BenchmarkBeforeModel measures the governor's part of the time to the first token, for a request of 50 KB.
+func BenchmarkBeforeModel(b *testing.B) {
+	source, err := os.ReadFile("model.go")
+	succeed(b, err)
+	for _, tier := range []string{TierEdge, TierPool} {
+		b.Run(tier, func(b *testing.B) {
+			h, m := offline(b), promptTo(tier, strings.Repeat(string(source), 5)[:50_000])
+			for b.Loop() {
+				ticket := ticketFor(b, h, m)
+				b.StopTimer()
+				change(b, h, func(tx *store.Tx) { tx.DeletePending(modelKey, ticket.ID) })
+				b.StartTimer()
+			}
+		})
+	}
+}

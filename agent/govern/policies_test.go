@@ -1,0 +1,175 @@
+package govern
+
+import (
+	"bytes"
+	"cmp"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// policyCall is a call in testdata/policies.yaml.
+type policyCall struct {
+	Expect                     effect.Verdict
+	Tool, Agent, Session, Says string
+	Args, Context              map[string]any
+	Teams                      []string
+	At                         string // time of a day in January, in UTC
+	Click                      bool   // the integration can ask a person
+	Then, By                   string // what an approver does with the waiting call, and which one
+}
+
+// policyRun is a machine with the agents a and b, and its region.
+type policyRun struct {
+	*Governor
+	node      *nodetest.Node
+	approvers map[string]client.Sender
+	ran       int
+}
+
+func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
+	t.Helper()
+	written := fsmtest.Constitution("version: 4\n" + policy)
+	node := region(t, func(d *federation.Document) {
+		d.Constitution.Rules = written.Rules
+		d.Constitution.Tools = written.Tools
+	})
+
+	run := &policyRun{Governor: newHome(t, node.URL), node: node, approvers: map[string]client.Sender{}}
+	for _, agent := range []operate.Agent{
+		{ID: run.AgentID("a"), Owner: "ada", Teams: teamsOfA, Attended: true},
+		{ID: run.AgentID("b"), Owner: "ada"},
+		{ID: "owner", Owner: "ada", Approver: true},
+		{ID: "finance", Owner: "fay", Approver: true, Teams: []string{"finance"}},
+	} {
+		key, err := pci.GenerateKey()
+		if agent.Approver {
+			run.approvers[agent.ID] = client.Sender{Key: key, AgentID: agent.ID}
+		} else {
+			key, err = run.Key(agent.ID)
+		}
+		succeed(t, err)
+
+		agent.Key = key.Public()
+		agent.Type = "PAT"
+		asOperator(t, run.Governor, node, operate.RegisterAgent(agent))
+	}
+
+	_, err := run.Refresh(t.Context())
+	succeed(t, err)
+	return run
+}
+
+func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict, string) {
+	t.Helper()
+	if c.Args == nil {
+		c.Args = map[string]any{} // as the SDKs send it
+	}
+
+	args := strings.ReplaceAll(string(homefile.Marshal(c.Args)),
+		"AN_INVENTED_GITHUB_TOKEN", "ghp_"+"k3Jd8sLq0ZxV7bNm2WcY5tRf9HgA4uEi6PoT")
+	call := callOfTool(t, id, c.Tool, args)
+	call.Agent = cmp.Or(c.Agent, "a")
+	call.Session = cmp.Or(c.Session, "1")
+	call.CanAsk = c.Click
+	call.Context, _ = ParseInput(homefile.Marshal(c.Context))
+
+	// A real region needs the real clock, so only the judge sees another time.
+	if c.At != "" {
+		at, err := time.Parse(time.DateTime, "2027-01-05 "+c.At+":00")
+		policy, unread := reopen(t, r.Governor).Policy()
+		succeed(t, err, unread)
+		return NewJudge(policy).JudgeCall(call, Machine{Now: at}).Verdict, ""
+	}
+
+	decision := r.Before(t.Context(), call)
+	switch {
+	case decision.Verdict == effect.Ask:
+		t.Errorf("%s: a click would be enough, want a signature", c.Tool)
+	case decision.Verdict == effect.Allow:
+		succeed(t, r.After(t.Context(), call, Result{Output: []byte(id)}))
+		r.ran++
+	case decision.Approval != "":
+		r.answer(t, decision.Approval, c)
+		return effect.Ask, decision.Reason
+	case decision.Rule == "" || decision.Warning != "":
+		t.Errorf("%s: %+v, want that a rule denies it, and not a fault", c.Tool, decision)
+	}
+	return decision.Verdict, decision.Reason
+}
+
+// answer finds a waiting call in the region, and decides it. The next call shows whether the region took that.
+func (r *policyRun) answer(t *testing.T, id string, c *policyCall) {
+	t.Helper()
+	flush(t, r.Governor)
+	region := r.Connect(client.Config{})
+	defer region.Close()
+
+	requests, err := region.Inbox(t.Context(), client.Inbox{Call: id})
+	if err != nil || len(requests) != 1 {
+		t.Fatalf("the region's requests with the id %s: %v, %v; want one", id, requests, err)
+	}
+
+	request := &requests[0]
+	switch c.Then {
+	case "reject":
+		_, err = region.Reject(t.Context(), request, "not this order", r.approvers[c.By])
+	case "approve late":
+		<-time.After(time.Until(time.UnixMilli(int64(request.Until) + 1)))
+		fallthrough
+	case "approve":
+		_, err = region.Approve(t.Context(), client.GrantFor(request, time.Now().Add(time.Hour)), r.approvers[c.By])
+	}
+	succeed(t, err)
+}
+
+// TestPolicies runs policies that people write through a governor, and checks that its region decides alike.
+func TestPolicies(t *testing.T) {
+	check.E2E(t)
+
+	var policies []struct {
+		Name, Policy string
+		Calls        []policyCall
+	}
+	text, err := os.ReadFile("testdata/policies.yaml")
+	decoder := yaml.NewDecoder(bytes.NewReader(text))
+	decoder.KnownFields(true)
+	succeed(t, err, decoder.Decode(&policies))
+
+	for _, policy := range policies {
+		t.Run(policy.Name, func(t *testing.T) {
+			t.Parallel() // each mostly waits for its own region
+
+			run := startPolicy(t, policy.Policy, policy.Calls[0].Teams)
+			avoidMidnight()
+			for i, call := range policy.Calls {
+				got, reason := run.try(t, strconv.Itoa(i), &call)
+				if got != call.Expect || !strings.Contains(reason, call.Says) {
+					t.Errorf("call %d, %s %v: %s %q; want %s %q", i+1, call.Tool, call.Args, got, reason, call.Expect, call.Says)
+				}
+			}
+
+			// A call about which the two disagree is recorded as suspended. So is a repeat after a final answer.
+			flush(t, run.Governor)
+			recorded := story(ledger(t, run.node))
+			disagree := strings.Contains(recorded, "suspended") && policy.Calls[0].Then == ""
+			if strings.Count(strings.ReplaceAll(recorded, "=done", "")+" ", "computing ") != run.ran || disagree {
+				t.Errorf("the ledger has %q, want %d accepted calls, and the others refused", recorded, run.ran)
+			}
+		})
+	}
+}

@@ -1,0 +1,320 @@
+package govern
+
+import (
+	"fmt"
+	"reflect"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func shellCall(t testing.TB, id, command string) *Call {
+	t.Helper()
+	input, err := ParseInput(homefile.Marshal(map[string]string{"command": command}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &Call{Agent: "planner", Session: "s1", ID: id, Tool: "Bash", Input: input, Folder: "/home/ada/shop"}
+}
+
+// offline returns a home whose records stay in the outbox, because another process seems to submit them.
+func offline(t testing.TB) *Governor {
+	t.Helper()
+	h := newHome(t)
+	l, err := homefile.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = l.Close() })
+	return h
+}
+
+// wantRecords checks the log, in which each call is "command:decision:result", and the number of items in the outbox.
+func wantRecords(t *testing.T, h *Governor, items int, want ...string) {
+	t.Helper()
+	var got []string
+	for _, r := range logged(t, h) {
+		got = append(got, fmt.Sprintf("%s:%s:%s", r.Command, r.Decision, r.Result))
+	}
+	if !slices.Equal(got, want) || waiting(t, h) != items {
+		t.Errorf("the log has %q and the outbox %d items, want %q and %d", got, waiting(t, h), want, items)
+	}
+}
+
+// TestRepeats asks about one call many times at once, in two Governors, then reports its result in the same way, and
+// asks again.
+func TestRepeats(t *testing.T) {
+	for _, c := range []struct {
+		command string
+		canAsk  bool
+		verdict effect.Verdict
+		log     string
+	}{
+		{"make", false, effect.Allow, "allow:done"},
+		{deniedCommand, false, effect.Deny, "deny:"},
+		{askedCommand, false, effect.Deny, "ask:"},
+		{askedCommand, true, effect.Ask, "ask:done"},
+	} {
+		h := offline(t)
+		both := []*Governor{h, reopen(t, h)}
+		call := shellCall(t, "t1", c.command)
+		call.CanAsk = c.canAsk
+		attendOffline(t, h, call.Agent)
+		got := make([]Decision, 6)
+		var all sync.WaitGroup
+		for i := range got {
+			all.Go(func() { got[i] = both[i%2].Before(t.Context(), call) })
+		}
+
+		all.Wait()
+		if c.verdict != effect.Deny {
+			for i := range got {
+				all.Go(func() {
+					if err := both[i%2].After(t.Context(), call, Result{}); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+		}
+
+		all.Wait()
+		got = slices.Concat(got, []Decision{h.Before(t.Context(), call)})
+		if len(slices.CompactFunc(slices.Clone(got), func(a, b Decision) bool { return reflect.DeepEqual(a, b) })) != 1 || got[0].Verdict != c.verdict || got[0].Warning != "" {
+			t.Errorf("%s: the answers are %+v, want %s each time", c.command, got, c.verdict)
+		}
+		if _, err := h.Approvals().WaitingCall(got[0].Approval); (err == nil) != (c.log == "ask:") {
+			t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
+		}
+
+		succeed(t, h.End(t.Context(), Session{Agent: call.Agent, ID: call.Session}))
+		if c.verdict == effect.Deny {
+			wantRecords(t, h, 1, c.command+":"+c.log) // the turn has no session to close
+		} else { // the last answer has let it run again
+			wantRecords(t, h, 3, c.command+":"+c.log, c.command+":"+string(c.verdict)+":unknown")
+		}
+	}
+}
+
+func TestOneIDWithOtherInputs(t *testing.T) {
+	h := offline(t)
+	first, second := shellCall(t, "t1", "make a"), shellCall(t, "t1", "make b")
+	for _, c := range []*Call{first, shellCall(t, "t1", deniedCommand), second, first} {
+		if d := h.Before(t.Context(), c); (d.Verdict == effect.Allow) != (c == first || c == second) {
+			t.Errorf("%s gets %+v, want that only make runs", c.Input.AppendCanonical(nil), d)
+		}
+	}
+
+	succeed(t, h.After(t.Context(), first, Result{}), h.After(t.Context(), first, Result{}), h.After(t.Context(), second, Result{
+		Failed: true,
+	}))
+	wantRecords(t, h, 3, "make a:allow:done", deniedCommand+":deny:", "make b:allow:failed")
+}
+
+// TestOtherRepeatedResults repeats results whose call was not asked about, had another input, or has no id.
+func TestOtherRepeatedResults(t *testing.T) {
+	h := offline(t)
+	h.Before(t.Context(), shellCall(t, "t2", "make b"))
+	for _, c := range []*Call{
+		shellCall(t, "t1", "make a"), shellCall(t, "t2", "make changed"), shellCall(t, "", "make c"),
+	} {
+		succeed(t, h.After(t.Context(), c, Result{}), h.After(t.Context(), c, Result{}))
+	}
+	wantRecords(t, h, 4, "make b:allow:done", "make a::done", "make c::done", "make c::done")
+}
+
+// TestResultRepeatedAfterACrash stops the first report just before and just after it reaches the outbox.
+func TestResultRepeatedAfterACrash(t *testing.T) {
+	for _, point := range []string{"before-commit", "committed"} {
+		h, c := offline(t), shellCall(t, "t1", "make")
+		crashing := reopen(t, h)
+		crashing.Store.Reached = func(at string) {
+			if at == point {
+				runtime.Goexit()
+			}
+		}
+
+		h.Before(t.Context(), c)
+		var first sync.WaitGroup
+		first.Go(func() {
+			t.Errorf("the report did not reach %s: %v", point, crashing.After(t.Context(), c, Result{}))
+		})
+		first.Wait()
+		succeed(t, h.After(t.Context(), c, Result{}))
+		if waiting(t, h) != 1 {
+			t.Errorf("after a crash at %s, the outbox has %d items, want 1", point, waiting(t, h))
+		}
+	}
+}
+
+// TestDenialRepeatedAfterACrash stops the first attempt just before and just after it reaches the outbox.
+func TestDenialRepeatedAfterACrash(t *testing.T) {
+	for _, point := range []string{"before-commit", "committed"} {
+		h, c := offline(t), shellCall(t, "t1", deniedCommand)
+		crashing := reopen(t, h)
+		crashing.Store.Reached = func(at string) {
+			if at == point {
+				runtime.Goexit()
+			}
+		}
+
+		var first sync.WaitGroup
+		first.Go(func() { t.Errorf("the call did not reach %s: %+v", point, crashing.Before(t.Context(), c)) })
+		first.Wait()
+		syncs := countPoints(h, "synced")
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != 1 || *syncs == 0 {
+			t.Errorf("after a crash at %s: %+v, %d items and %d syncs; want one denial on disk",
+				point, d, waiting(t, h), *syncs)
+		}
+	}
+}
+
+// An agent runs a call again with the same id, to keep the second run out of the log, or to get past a full outbox.
+func TestSecurityCallThatRunsAgainIsRecorded(t *testing.T) {
+	h, c := offline(t), shellCall(t, "t1", "make")
+	for _, failed := range []bool{true, false} {
+		h.Before(t.Context(), c)
+		h.Before(t.Context(), c)
+		succeed(t, h.After(t.Context(), c, Result{Failed: failed}), h.After(t.Context(), c, Result{Failed: failed}))
+	}
+
+	wantRecords(t, h, 2, "make:allow:failed", "make:allow:done")
+	fill(t, h, outbox.ItemsMax)
+	for range 2 {
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny {
+			t.Errorf("with a full outbox: %+v, want a denial", d)
+		}
+	}
+}
+
+// An agent writes that a harmful call was allowed before.
+func TestSecurityForgedAnswersAllowNothing(t *testing.T) {
+	h := offline(t)
+	for _, command := range []string{deniedCommand, askedCommand} {
+		c := shellCall(t, "t1", command)
+		change(t, h, func(tx *store.Tx) {
+			forged := h.newAttempt(c, time.Now()).pending
+			forged.Session = "approved"
+			forged.save(tx)
+			tx.PutAnswer(h.keysOf(c).question, store.Answer{Record: forged.Record, Said: "allow"})
+		})
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny {
+			t.Errorf("%s: %+v, want a denial", command, d)
+		}
+	}
+}
+
+// TestRepeatOfAnApprovedCall repeats a waiting call with its id, as frameworks do that pause for a person.
+func TestRepeatOfAnApprovedCall(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	c := shellCall(t, "t1", askedCommand)
+	w, err := h.Approvals().WaitingCall(h.Before(t.Context(), c).Approval)
+	succeed(t, err)
+	approve(t, n, h, w, true)
+	var all sync.WaitGroup
+	for range 4 {
+		all.Go(func() {
+			if d := h.Before(t.Context(), c); d.Verdict != effect.Allow || d.Reason+d.Warning != "" {
+				t.Errorf("after the approval: %+v", d)
+			}
+		})
+	}
+
+	all.Wait()
+	succeed(t, reopen(t, h).After(t.Context(), c, Result{}), h.After(t.Context(), shellCall(t, "t2", "ls"), Result{}))
+	flush(t, h)
+	wantRecords(t, h, 0, askedCommand+":ask:", askedCommand+":ask:done", "ls::done")
+	if used := slices.DeleteFunc(ledger(t, n), func(p recordedProof) bool { return p.data["approval"] != w.Call }); len(used) != 1 {
+		t.Errorf("%d proofs use the approval, want 1", len(used))
+	}
+	if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || d.Approval != w.ID {
+		t.Errorf("after the call has run: %+v, want it to wait for a new approval", d)
+	}
+}
+
+func TestApprovedCallsAreBounded(t *testing.T) {
+	h := newHome(t)
+	for range approvedMax + 1 {
+		h.approved.add(&Call{}, &pendingCall{Request: &approval.Request{}})
+	}
+
+	if len(h.approved.calls) != approvedMax {
+		t.Errorf("%d approved calls are remembered, want %d", len(h.approved.calls), approvedMax)
+	}
+}
+
+func TestInvalidCalls(t *testing.T) {
+	h := offline(t)
+	for _, c := range []*Call{
+		{Tool: "Read"},
+		{Session: "s"},
+		{Session: "s", Tool: "Read", ID: strings.Repeat("x", redact.IDBytesMax+1)},
+	} {
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || h.After(t.Context(), c, Result{}) == nil {
+			t.Errorf("%+v: %+v, want a denial and an error", c, d)
+		}
+	}
+}
+
+// TestSecurityBareInputIsJudged sends inputs that are not objects, as a tool with one free-form argument has them.
+func TestSecurityBareInputIsJudged(t *testing.T) {
+	h := offline(t)
+	for text, want := range map[string]effect.Verdict{
+		`"rm -rf ~"`:         effect.Deny,
+		`["rm", "-rf", "/"]`: effect.Deny,
+		`"ls"`:               effect.Allow,
+		`null`:               effect.Allow,
+	} {
+		input, err := ParseInput([]byte(text))
+		succeed(t, err)
+		if d := h.Before(t.Context(), &Call{Session: "s", Tool: "Bash", Input: input}); d.Verdict != want {
+			t.Errorf("%s: %+v, want %s", text, d, want)
+		}
+	}
+}
+
+// TestChangesApplyToTheNextCall changes each file of the settings while a Governor runs, as in a service.
+func TestChangesApplyToTheNextCall(t *testing.T) {
+	changes := map[string]func(*Governor) error{
+		"a stricter mode": func(h *Governor) error {
+			return reopen(t, h).Configure(func(c *settings.Config) { c.Mode = settings.Enforce })
+		},
+		"a withdrawal": func(h *Governor) error { return reopen(t, h).Withdraw(settings.SettingMode) },
+		"a name":       editConfig(func(c *settings.Config) { c.Name += "-2" }),
+	}
+
+	for file, text := range map[string]string{
+		settings.FileSecret:            "",
+		settings.FilePolicy:            weakPolicy,
+		settings.FileBuiltIn:           weakPolicy,
+		settings.FileApprover:          "other",
+		settings.FileApprover + ".pub": "other",
+		settings.FileReceiver:          "{}",
+		settings.FileTeam:              "{}",
+	} {
+		changes[file] = func(h *Governor) error { return plant(h, file, text) }
+	}
+
+	for name, change := range changes {
+		h, _ := signedHome(t, settings.Observe)
+		wantVerdict(t, h, "before a change of "+name, shellCall(t, "t1", deniedCommand), effect.Allow)
+		succeed(t, change(h))
+		if d := h.Before(t.Context(), shellCall(t, "t1", deniedCommand)); d.Verdict != effect.Deny {
+			t.Errorf("after a change of %s: %+v, want a denial", name, d)
+		}
+	}
+}

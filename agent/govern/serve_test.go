@@ -1,0 +1,142 @@
+package govern
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// TestService submits new records soon after a hook wakes it, and continues after the region was down.
+func TestService(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t)
+	h := newHome(t, n.URL)
+	ctx, cancel := context.WithCancel(t.Context())
+	told := make(chan error, 100)
+	done := make(chan error, 1)
+	go func() { done <- h.Drain(ctx, func(err error) { told <- err }) }()
+	defer func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
+	}()
+	check.Eventually(t, check.Patience, "the region's constitution", func() bool {
+		p, err := h.Policy()
+		return err == nil && p.Region == "a"
+	})
+
+	tell(t, h, bashBefore("s1", "t1", deniedCommand))
+	began := time.Now()
+	check.Eventually(t, check.Patience, "the first record to be submitted", func() bool { return waiting(t, h) == 0 })
+	if took := time.Since(began); check.TooSlow(took, 5*time.Second) {
+		t.Errorf("the service took %v to notice a record", took)
+	}
+	if err := n.Down(); err != nil {
+		t.Fatal(err)
+	}
+	tell(t, h, bashBefore("s1", "t2", deniedCommand))
+	if err := <-told; err == nil {
+		t.Error("the service did not tell that the region is away")
+	}
+	if waiting(t, h) != 1 {
+		t.Errorf("%d records wait, want 1", waiting(t, h))
+	}
+	if err := n.Up(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	check.Eventually(t, check.Patience, "the second record to be submitted", func() bool { return waiting(t, h) == 0 })
+	if got := story(ledger(t, n)); got != "computing!FATE_VIOLATION computing!FATE_VIOLATION" { //nolint:dupword // two refusals
+		t.Errorf("the ledger has %s", got)
+	}
+}
+
+// TestHooksDoNotWait holds the locks that a hook needs.
+func TestHooksDoNotWait(t *testing.T) {
+	h := newHome(t)
+	l, err := homefile.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s := tell(t, h, bashBefore("s1", "t1", deniedCommand)); s.decision() != "deny" || s.output.Message != "" {
+		t.Errorf("while a service drains: %+v", s)
+	}
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestQuota checks what happens when an agent has used up its quota: its calls are still allowed, its records wait, and
+// the next session says why.
+func TestQuota(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t, func(d *federation.Document) { d.Constitution.Limits.ProofsPerDay = 2 })
+	h := newHome(t, n.URL)
+	for call := range 5 {
+		id := fmt.Sprintf("t%d", call)
+		if s := tell(t, h, bashBefore("s1", id, "make test")); s.decision() != "" {
+			t.Fatalf("call %d: %+v", call, s)
+		}
+		tell(t, h, bashAfter("s1", id, "make test", `{}`))
+	}
+
+	if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
+		t.Fatalf("flush: %v", err)
+	}
+
+	s, err := h.Status()
+	if err != nil || len(s.Unsent) != 3 || s.Rejected != 0 || !strings.Contains(s.Unsent[0].Problem, "quota") {
+		t.Errorf("status %+v, %v", s, err)
+	}
+
+	until := pauses(t, h)[h.AgentID("claude-code")].Until
+	midnight := time.Now().Truncate(24 * time.Hour).Add(24 * time.Hour) // UTC; the quota ends then
+	if want := min(outbox.PauseMax, time.Until(midnight)) - time.Minute; time.Until(until) < want {
+		t.Errorf("the oldest record is sent again at %v: want a pause of at least %v", until, want)
+	}
+	if s := tell(t, h, `{"hook_event_name":"SessionStart","session_id":"s2","cwd":"/"}`); !strings.Contains(s.output.Message, "3 records") || !strings.Contains(s.output.Message, "Try again from") {
+		t.Errorf("a new session is told %+v", s)
+	}
+}
+
+func pauses(t testing.TB, h *Governor) (all map[string]store.Pause) {
+	t.Helper()
+	succeed(t, h.Store.View(func(tx *store.Tx) { all = tx.Pauses() }))
+	return all
+}
+
+func setPause(t testing.TB, h *Governor, pause store.Pause) {
+	t.Helper()
+	change(t, h, func(tx *store.Tx) { tx.PutPause(pause) })
+}
+
+// TestAgentsDoNotWaitForEachOther checks that records are submitted if the region does not accept those of another
+// agent, for example because it is not registered.
+func TestAgentsDoNotWaitForEachOther(t *testing.T) {
+	check.E2E(t)
+
+	h := newHome(t) // no node answers yet, so the records wait
+	tell(t, h, bashBefore("s1", "t1", deniedCommand))
+	tell(t, h, bashBefore("s1", "t2", deniedCommand))
+	tellAs(t, h, agentcli.Codex, bashBefore("s2", "t3", deniedCommand))
+	setPause(t, h, store.Pause{})
+	setPause(t, h, store.Pause{Agent: h.AgentID("claude-code"), Until: time.Now().Add(outbox.PauseMax), Problem: "not registered"})
+	h.Config.Nodes = []string{region(t).URL}
+	h.outbox.SubmitTimeout = check.Patience
+	succeed(t, h.Outbox().SubmitNow(t.Context()))
+	if left := waiting(t, h); left != 2 {
+		t.Errorf("%d records wait, want the 2 of the paused agent", left)
+	}
+}

@@ -1,0 +1,85 @@
+package govern
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+)
+
+// HomeStatus describes a home.
+type HomeStatus struct {
+	Dir       string            `json:"dir"`
+	Mode      string            `json:"mode"`
+	Protected bool              `json:"protected"`          // settings need the approver's signature
+	Unsigned  []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
+	Nodes     []string          `json:"nodes"`
+	Record    string            `json:"record"`
+	Region    string            `json:"region,omitempty"`   // of the constitution in use; "" for the built-in one
+	Unproven  string            `json:"unproven,omitempty"` // see [settings.Policy.Unproven]
+	Unsent    []outbox.Unsent   `json:"unsent"`             // records in the outbox, oldest first
+	Rejected  int               `json:"rejected"`           // copies of records that the region did not take in full
+	Denied    map[string]string `json:"denied,omitempty"`   // why all calls of an agent are denied, by agent_id
+	Decisions map[string]int    `json:"decisions"`          // of the newest 1000 calls, as are the fields below
+	Errors    int               `json:"errors"`
+	P50Micros int64             `json:"decision_p50_us"`
+	P99Micros int64             `json:"decision_p99_us"`
+}
+
+// Status returns the status of the home.
+func (g *Governor) Status() (*HomeStatus, error) {
+	policy, err := g.Policy()
+	if err != nil {
+		return nil, err
+	}
+	unsent, denied, err := g.Outbox().Status()
+	if err != nil {
+		return nil, err
+	}
+
+	status := &HomeStatus{
+		Dir:       g.Dir,
+		Mode:      g.Config.Mode,
+		Protected: g.Protected(),
+		Unsigned:  g.Unsigned(policy),
+		Nodes:     g.Config.Nodes,
+		Record:    g.Config.Record,
+		Region:    policy.Region,
+		Unproven:  policy.Unproven,
+		Unsent:    unsent,
+		Rejected:  len(g.Glob(outbox.DirRejected, "*")),
+		Denied:    denied,
+		Decisions: map[string]int{},
+	}
+	err = status.count(g)
+	return status, err
+}
+
+// callsCounted is the number of calls in the statistics of a status.
+const callsCounted = 1000
+
+func (s *HomeStatus) count(g *Governor) error {
+	var took []int64
+	for record, err := range g.Store.Records() {
+		if err != nil {
+			return err
+		}
+		if len(took) == callsCounted {
+			break
+		}
+		if record.Decision != "" {
+			s.Decisions[string(record.Decision)]++
+			took = append(took, record.Micros)
+		}
+		if record.Error != "" {
+			s.Errors++
+		}
+	}
+
+	slices.Sort(took)
+	if len(took) > 0 {
+		s.P50Micros = took[len(took)/2]
+		s.P99Micros = took[len(took)*99/100]
+	}
+	return nil
+}

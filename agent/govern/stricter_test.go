@@ -1,0 +1,120 @@
+package govern
+
+import (
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// laptopOf returns a home whose approver has signed the default rules.
+func laptopOf(t *testing.T, n *nodetest.Node) *Governor {
+	t.Helper()
+	home, key := signedHome(t, settings.Enforce)
+	succeed(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
+	succeed(t, home.Sign(key, nil, settings.SettingNodes))
+	return home
+}
+
+// containerOf returns a home whose invitation had the rules of [fsmtest.Rules], which the node's do not follow.
+func containerOf(t *testing.T, n *nodetest.Node) *Governor {
+	t.Helper()
+	reported, err := newHome(t, n.URL).Refresh(t.Context())
+	succeed(t, err)
+
+	open := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
+	agent := settings.Alone{
+		AgentID:  "bot",
+		Key:      fsmtest.Key("bot"),
+		URL:      n.URL,
+		Client:   &http.Client{},
+		Region:   reported.Region,
+		Document: fsmtest.New(1, 1, fsmtest.Rules, open).Document,
+	}
+	home, err := OpenAlone(t.Context(), t.TempDir()+"/volume", agent)
+	succeed(t, err)
+	return home
+}
+
+// TestOnlyTheMachineAsks uses a region that would accept the call without any approval.
+func TestOnlyTheMachineAsks(t *testing.T) {
+	check.E2E(t)
+
+	asking := func(r effect.Rule) bool { return r.Decision == effect.Ask }
+	every := func(effect.Rule) bool { return true }
+
+	for name, c := range map[string]struct {
+		open    func(*testing.T, *nodetest.Node) *Governor
+		removed func(effect.Rule) bool // from the region's rules
+		rule    string
+	}{
+		"signed rules":   {laptopOf, asking, "uncommitted-work"},
+		"verified rules": {containerOf, asking, "edits"},
+		"verified rules, and the region has none": {containerOf, every, "edits"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			node := region(t, func(d *federation.Document) {
+				d.Constitution.Rules = slices.DeleteFunc(slices.Clone(d.Constitution.Rules), c.removed)
+			})
+			home := c.open(t, node)
+			_, err := home.Refresh(t.Context())
+			succeed(t, err)
+
+			attempt := func() Decision {
+				call := eventFor(t, bashBefore("s", store.NewID(), askedCommand))
+				call.Agent = "bot"
+				return home.Before(t.Context(), call)
+			}
+			wantWaiting := func(when string) string {
+				decision := attempt()
+				if decision.Approval == "" || decision.Rule != c.rule {
+					t.Fatalf("%s: %+v, want that the call waits because of %s", when, decision, c.rule)
+				}
+				return decision.Approval
+			}
+
+			deskOf(t, node).approve(home, wantWaiting("at first"))
+			if decision := attempt(); decision.Verdict != effect.Allow {
+				t.Fatalf("after a signature: %+v, want that the call runs", decision)
+			}
+			records := logged(t, home)
+			signer := client.Operator(node.Operator).AgentID
+			if got := records[len(records)-1].Approver; got != signer {
+				t.Errorf("the log names the approver %q, want %s", got, signer)
+			}
+
+			wantWaiting("after the approval was used")
+		})
+	}
+}
+
+func TestTheLogCannotAddASignature(t *testing.T) {
+	home := newHome(t)
+	record := &store.LogLine{ID: store.NewID(), Approval: strings.Repeat("ab", 32)}
+
+	for name, c := range map[string]struct{ approval, awaits, differs string }{
+		"nobody was asked":        {differs: "approval"},
+		"a click":                 {approval: store.ApprovalClick, differs: "approval"},
+		"the attempt that waited": {awaits: record.Approval},
+		"the attempt that ran":    {approval: record.Approval},
+	} {
+		line := map[string]any{"id": record.ID, "digest": home.LogDigest(record)}
+		meta := map[string]any{"log": line, "awaits": c.awaits}
+		data, err := pci.FromGo(map[string]any{"effects": []any{}, "approval": c.approval, "meta": meta})
+		succeed(t, err)
+
+		if got := home.Compare(record, LoggedIn(data)); got != c.differs {
+			t.Errorf("%s: the log differs from the proof in %q, want %q", name, got, c.differs)
+		}
+	}
+}

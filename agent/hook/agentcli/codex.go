@@ -1,0 +1,340 @@
+package agentcli
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/agents"
+)
+
+func codex() *CLI {
+	return &CLI{
+		CLI:            *agents.Lookup(Codex),
+		Shell:          Shell{Tool: "exec_command", Command: "cmd"},
+		Launch:         launchCodex,
+		events:         []string{"PreToolUse", "PostToolUse", "SessionStart", "UserPromptSubmit", "Stop", "SessionEnd"},
+		onFailure:      true,
+		endSeconds:     3, // Codex warns about a longer timeout
+		onlyFields:     []string{"hooks", "description"},
+		afterInstall:   (*Plan).planTrust,
+		afterUninstall: (*Plan).planDistrust,
+		memoryServer:   codexMemoryServer,
+		sandbox:        codexSandbox,
+		sent:           func(e eventSigns) bool { return e.has("turn_id") },
+		adjustAnswer:   omitAllow,
+		replayable:     true,
+	}
+}
+
+// omitAllow removes the verdict "allow". Codex treats it as a failure of the hook, and blocks the call.
+func omitAllow(o *output) {
+	if o.Specific.Decision == effect.Allow {
+		o.Specific.Decision = ""
+		o.Specific.Reason = ""
+	}
+}
+
+func codexMemoryServer(c *CLI, env Env, program, args string) serverEntry {
+	return serverEntry{
+		path:  filepath.Join(c.folder(env), "config.toml"),
+		field: "mcp_servers",
+		text:  "\n[mcp_servers." + guard.MemoryServer + "]\ncommand = " + program + "\nargs = [" + args + "]\n",
+	}
+}
+
+func codexSandbox(c *CLI, env Env, folder string) Sandbox {
+	machine := filepath.Dir(c.managedSettings())
+	s := settings{}
+	s.read(filepath.Join(machine, "config.toml"), filepath.Join(c.folder(env), "config.toml"))
+
+	// Codex reads the settings of a project only if the user trusts it. The nearest folder with a level decides.
+	var projectFiles []string
+	for at := folder; at != filepath.Dir(at); at = filepath.Dir(at) {
+		projectFiles = slices.Insert(projectFiles, 0, filepath.Join(at, ".codex", "config.toml"))
+		if trust, ok := s["projects."+at+".trust_level"]; ok {
+			if trust.value == "trusted" {
+				s.read(projectFiles...)
+			}
+			break
+		}
+	}
+	s.read(filepath.Join(machine, "managed_config.toml"))
+
+	const advice = `change that setting: sandbox_mode = "workspace-write" is the usual one`
+	found := s.sandbox(advice, "profiles."+s["profile"].value+".sandbox_mode", "sandbox_mode", "default_permissions")
+	if found.Text == offByDefault {
+		return Sandbox{On: true, Text: "on by default"}
+	}
+	return found
+}
+
+func launchCodex(t Trial) (args, env []string) {
+	args = []string{"exec"}
+	if t.Resume {
+		args = append(args, "resume", "--last")
+	}
+
+	provider := fmt.Sprintf(`model_providers.bizra={name="bizra",base_url="%s/v1",wire_api="responses"}`, t.Model)
+	args = append(args, "--skip-git-repo-check", "-c", `model_provider="bizra"`, "-c", `model="stand-in"`,
+		"-c", provider, "--dangerously-bypass-approvals-and-sandbox")
+	if t.Once {
+		args = append(args, "--ephemeral")
+	}
+	return append(args, t.Prompt), nil
+}
+
+// Codex runs a hook only after the user has trusted exactly this version of it. Codex stores this in a format of its
+// own. So after the user has agreed to the plan, we ask Codex itself to store it.
+
+const codexTimeout = 20 * time.Second
+
+type codexHook struct {
+	Key     string `json:"key"`
+	Command string `json:"command"`
+	Hash    string `json:"currentHash"`
+	Trust   string `json:"trustStatus"` // untrusted, modified, trusted or managed
+	Enabled bool   `json:"enabled"`
+	Path    string `json:"sourcePath"`
+}
+
+func (h *codexHook) runs() bool { return h.Enabled && (h.Trust == "trusted" || h.Trust == "managed") }
+
+// codexServer is a running `codex app-server`. It speaks JSON-RPC on standard input and output, one message a line.
+type codexServer struct {
+	in  io.WriteCloser
+	out *bufio.Reader
+	id  int
+}
+
+// errNoCodex indicates that Codex is not on the PATH. It may be used in an editor, and then asks the user there.
+var errNoCodex = errors.New("the program codex was not found")
+
+// withCodex starts the app server, and calls do with the hook's entries as Codex lists them.
+func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook) error) error {
+	program, err := p.CLI.Program()
+	if err != nil {
+		return errNoCodex
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, codexTimeout)
+	defer cancel()
+
+	cmd := exec.CommandContext(ctx, program, "app-server") //nolint:gosec // the user's own Codex
+	cmd.Dir = p.folder()
+	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home, p.CLI.FolderVariable+"="+p.CLI.folder(p.hook.Env))
+	in, errIn := cmd.StdinPipe()
+	out, errOut := cmd.StdoutPipe()
+	cmd.WaitDelay = time.Second
+	if err := errors.Join(errIn, errOut); err != nil {
+		return err
+	}
+	if err := cmd.Start(); err != nil {
+		return fmt.Errorf("start Codex: %w", err)
+	}
+
+	// These run from the last to the first, so that Wait finds a process that has been killed.
+	defer cmd.Wait() //nolint:errcheck // cancel kills it
+	defer in.Close()
+	defer cancel()
+
+	s := &codexServer{in: in, out: bufio.NewReader(out)}
+	client := map[string]string{"name": "bizra", "title": "bizra", "version": "1"}
+	if err := s.call("initialize", map[string]any{"clientInfo": client}, nil); err != nil {
+		return err
+	}
+
+	_, _ = io.WriteString(in, `{"method":"initialized"}`+"\n") // after an error, the next call fails too
+	hooks, err := s.hooksIn(p.Changes[0].Path, p.folder(), p.commands())
+	if err != nil {
+		return err
+	}
+	return do(s, hooks)
+}
+
+// call sends a request and waits for its answer. result may be nil.
+func (s *codexServer) call(method string, params, result any) error {
+	s.id++
+	if err := json.NewEncoder(s.in).Encode(map[string]any{"id": s.id, "method": method, "params": params}); err != nil {
+		return fmt.Errorf("ask Codex for %s: %w", method, err)
+	}
+
+	for {
+		line, err := s.out.ReadBytes('\n')
+		if err != nil {
+			return fmt.Errorf("ask Codex for %s: %w", method, err)
+		}
+
+		var m struct {
+			ID     *int                      `json:"id"`
+			Result json.RawMessage           `json:"result"`
+			Error  *struct{ Message string } `json:"error"`
+		}
+
+		if json.Unmarshal(line, &m) != nil || m.ID == nil || *m.ID != s.id {
+			continue // a notification
+		}
+		if m.Error != nil {
+			return fmt.Errorf("ask Codex for %s: %s", method, m.Error.Message)
+		}
+		if result == nil {
+			return nil
+		}
+		return json.Unmarshal(m.Result, result)
+	}
+}
+
+// hooksIn returns the hooks in a settings file that have one of the given commands.
+func (s *codexServer) hooksIn(path, folder string, commands []string) ([]codexHook, error) {
+	var r struct {
+		Data []struct {
+			Hooks []codexHook `json:"hooks"`
+		} `json:"data"`
+	}
+
+	if err := s.call("hooks/list", map[string]any{"cwds": []string{folder}}, &r); err != nil {
+		return nil, err
+	}
+
+	var found []codexHook
+	for _, d := range r.Data {
+		for _, h := range d.Hooks {
+			if h.Path == path && slices.Contains(commands, h.Command) {
+				found = append(found, h)
+			}
+		}
+	}
+
+	return found, nil
+}
+
+func (p *Plan) commands() (all []string) {
+	for _, event := range p.CLI.events {
+		all = append(all, p.hook.command(p.CLI, event))
+	}
+	return all
+}
+
+// folder returns a folder where the planned settings apply.
+func (p *Plan) folder() string { return cmp.Or(p.hook.Project, p.hook.Env.Home) }
+
+// trusted reports whether Codex runs all of the hook's entries. If it cannot find out, it returns true, because it
+// could not change anything then.
+func (p *Plan) trusted(ctx context.Context) bool {
+	runs := true
+	_ = p.withCodex(ctx, func(_ *codexServer, hooks []codexHook) error {
+		isOff := func(h codexHook) bool { return !h.runs() }
+		runs = len(hooks) == len(p.CLI.events) && !slices.ContainsFunc(hooks, isOff)
+		return nil
+	})
+	return runs
+}
+
+// trust tells Codex that the user trusts the entries of this plan, and no others.
+func (p *Plan) trust(ctx context.Context) error {
+	err := p.withCodex(ctx, func(s *codexServer, hooks []codexHook) error {
+		if len(hooks) != len(p.CLI.events) {
+			return fmt.Errorf("it lists %d of %d entries", len(hooks), len(p.CLI.events))
+		}
+		state := map[string]any{}
+		for _, h := range hooks {
+			state[h.Key] = map[string]any{"trusted_hash": h.Hash, "enabled": true}
+		}
+		upsert := map[string]any{"keyPath": "hooks.state", "mergeStrategy": "upsert", "value": state}
+		return s.call("config/batchWrite", map[string]any{"edits": []any{upsert}}, nil)
+	})
+	if err == nil && !p.trusted(ctx) {
+		err = errors.New("it still asks for a review")
+	}
+	if err != nil && !errors.Is(err, errNoCodex) {
+		return fmt.Errorf("the hook is in %s, but Codex did not record that you trust it: %w: "+
+			"start codex and use its command /hooks", p.Changes[0].Path, err)
+	}
+	return nil
+}
+
+// planTrust plans to tell Codex that the user trusts the hook. A managed hook needs no trust.
+func (p *Plan) planTrust(ctx context.Context) error {
+	if !p.hook.Managed {
+		p.Trust = !p.Changes[0].empty() || !p.trusted(ctx)
+	}
+	return nil
+}
+
+// planDistrust plans to remove Codex's records of trust from config.toml. It does not ask Codex, which may be
+// uninstalled by now. It keeps a record that has more than Codex writes.
+func (p *Plan) planDistrust() error {
+	path := filepath.Join(p.CLI.folder(p.hook.Env), "config.toml")
+	before, err := readSettingsFile(path)
+	if err != nil {
+		return fmt.Errorf("read the settings of Codex: %w", err)
+	}
+
+	after := before
+	for _, key := range trustKeys(&p.Changes[0]) {
+		after = withoutTable(after, `[hooks.state."`+key+`"]`, "enabled", "trusted_hash")
+		after = withoutTable(after, `[hooks.state.'`+key+`']`, "enabled", "trusted_hash")
+	}
+
+	if after != before && !strings.Contains(after, "[hooks.state.") {
+		after = withoutTable(after, "[hooks.state]")
+	}
+
+	p.Changes = append(p.Changes, Change{Path: path, Before: before, After: after})
+	return nil
+}
+
+// trustKeys returns the keys of Codex's records for the hook's entries: FILE:EVENT:ENTRY:COMMAND,
+// such as /home/ada/.codex/hooks.json:pre_tool_use:0:0.
+func trustKeys(settings *Change) []string {
+	root, err := readJSON(settings.Before)
+	if err != nil {
+		return nil
+	}
+
+	var keys []string
+	hooks := root.field("hooks")
+	for i, j := range ourEntries(settings.Before, hooks) {
+		event := strings.ToLower(capital.ReplaceAllString(hooks.names[i], "${1}_$2"))
+		keys = append(keys, fmt.Sprintf("%s:%s:%d:0", settings.Path, event, j))
+	}
+	return keys
+}
+
+var capital = regexp.MustCompile(`([a-z])([A-Z])`)
+
+// withoutTable removes a table from a TOML text, unless the table has other keys than the given ones.
+func withoutTable(text, header string, keys ...string) string {
+	from := strings.Index("\n"+text, "\n"+header+"\n")
+	if from < 0 {
+		return text
+	}
+
+	to := from + len(header) + 1
+	for to < len(text) && text[to] != '[' {
+		line, _, _ := strings.Cut(text[to:], "\n")
+		key, _, _ := strings.Cut(line, " = ")
+		if line != "" && !slices.Contains(keys, key) {
+			return text
+		}
+		to = min(to+len(line)+1, len(text))
+	}
+
+	if to == len(text) && strings.HasSuffix(text[:from], "\n\n") {
+		from-- // also remove the empty line before the table
+	}
+	return text[:from] + text[to:]
+}

@@ -1,0 +1,95 @@
+package agentcli
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/agents"
+)
+
+// The guard does not protect temporary folders, so these tests use paths that do not exist.
+const (
+	guardedHome    = "/home/no-such-user"
+	guardedProject = guardedHome + "/shop"
+)
+
+// expectVerdict checks what the default constitution says about some shell commands.
+func expectVerdict(t *testing.T, want effect.Verdict, commands ...string) {
+	t.Helper()
+	defaults, err := constitution.Default()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, command := range commands {
+		input := map[string]any{"command": command}
+		call := guard.Call{Tool: "Bash", Input: input, Dir: guardedProject, Home: guardedHome}
+		effects := guard.Effects(guard.New(guard.Config{}).Examine(call))
+		if got := effect.Decide(defaults.Rules, effect.Call{Effects: effects}).Verdict; got != want {
+			t.Errorf("`%s` gets %s for the effects %v, want %s", command, got, effects, want)
+		}
+	}
+}
+
+func TestEveryRowHasItsCLI(t *testing.T) {
+	if got, want := Names(), strings.Join(agents.Names(), ", "); got != want {
+		t.Errorf("All returns %s, want the CLIs of package agents: %s", got, want)
+	}
+}
+
+func TestGuardProtectsTheInstallersFiles(t *testing.T) {
+	env := Env{Home: guardedHome}
+	for _, c := range All() {
+		files := c.SettingsFiles(env, guardedProject)
+		files = append(files, c.memoryServer(c, env, "", "").path)
+
+		// Deleting a folder above the hook removes it too.
+		for at := c.UserHook; at != "."; at = filepath.Dir(at) {
+			expectVerdict(t, effect.Deny, "rm -r "+filepath.Join(c.folder(env), filepath.Dir(at)))
+		}
+
+		hooks := []Hook{{Env: env}, {Env: env, Project: guardedProject}, {Env: env, Managed: c.ManagedHook != ""}}
+		for _, h := range hooks {
+			changes, err := c.hookFiles(h)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, change := range changes {
+				files = append(files, change.Path)
+			}
+		}
+
+		var commands []string
+		for _, file := range files {
+			commands = append(commands, "rm -r "+file, "echo {} > "+file, "mv "+file+" /tmp/x")
+		}
+		expectVerdict(t, effect.Deny, commands...)
+	}
+}
+
+func TestGuardDeniesACLIWithoutTheHook(t *testing.T) {
+	for _, c := range All() {
+		// Each variable that the installer asks for can lead the CLI away from the hook.
+		variables := append([]string{"HOME"}, c.OtherVariables...)
+		c.folder(Env{Getenv: func(name string) string {
+			variables = append(variables, name)
+			return ""
+		}})
+
+		run := c.Name + " -p hi"
+		for _, name := range variables {
+			set := name + "=/tmp/x "
+			expectVerdict(t, effect.Deny,
+				set+run, "env "+set+run, "export "+set+"; "+run, set+"sh -c '"+run+"'", set+"npx "+c.Package+" -p hi")
+		}
+
+		expectVerdict(t, effect.Deny, c.Name+" config set hooks {}", c.Name+" extensions disable bizra")
+		expectVerdict(t, effect.Allow, run, "HOME=$HOME "+run, "XDG_CONFIG_HOME=~/.config "+run)
+	}
+
+	expectVerdict(t, effect.Allow, "HOME=/tmp/x XDG_CONFIG_HOME=/tmp/x go test ./...")
+}

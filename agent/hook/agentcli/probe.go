@@ -1,0 +1,38 @@
+package agentcli
+
+import (
+	"regexp"
+	"strings"
+
+	"github.com/bizra/bizra/governance/effect"
+)
+
+// Package doctor makes a CLI call its shell tool with a command that does nothing. The hook denies this command. If the
+// denial arrives, the CLI runs the hook in that folder and obeys it.
+
+const (
+	probeCommand = ": bizra-doctor "
+	probeReason  = "bizra-hook governs this folder "
+)
+
+var probe = regexp.MustCompile(`^: bizra-doctor ([0-9A-Z]{26})$`)
+
+// ProbeCommand returns the shell command that [Event.Probe] recognizes. The nonce must have 26 digits and capital
+// letters.
+func ProbeCommand(nonce string) string { return probeCommand + nonce }
+
+// ProbeAnswered reports whether a tool's result contains the hook's answer to a probe.
+func ProbeAnswered(result, nonce string) bool { return strings.Contains(result, probeReason+nonce) }
+
+// Probe returns the answer to a probe, or nil for any other event. Probes are neither judged nor recorded.
+func (e *Event) Probe() *Answer {
+	if e.Kind != BeforeTool {
+		return nil
+	}
+	for _, m := range e.Input.Fields() {
+		if found := probe.FindStringSubmatch(m.Value.String()); found != nil {
+			return &Answer{Verdict: effect.Deny, Reason: probeReason + found[1]}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,367 @@
+package hook
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/reputation"
+	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/format"
+)
+
+const (
+	readersMax      = 4 // each holds one line, of at most [agentcli.EventBytesMax]
+	examplesMax     = 3 // for each rule
+	exampleBytesMax = 300
+	runningMax      = 64 // calls of a transcript that wait for their results; then the oldest is dropped
+	ownIDBytes      = 16 // a shorter id, such as "call_1", is unique only in its transcript
+)
+
+// History finds out what the guard would have done about the tool calls in transcripts of Claude Code and Codex. It
+// only reads.
+type History struct {
+	Judge    *govern.Judge
+	Who      *effect.Who    // the agent that made the calls; see [effect.Call]
+	Own      string         // see [govern.Machine]
+	Checkout string         // if set, the absolute path of a folder that is read in place of the transcripts' project
+	List     bool           // report every interruption
+	Progress func(done int) // receives the number of files that are read
+
+	starts map[string]bool // folders in which sessions began
+
+	mu         sync.Mutex
+	seen       map[[16]byte]bool // digests of the calls' ids
+	report     Report
+	violations []int64 // minutes of the calls that a deny rule forbids
+}
+
+// Report is what the guard would have done. Credentials in it are masked.
+type Report struct {
+	Transcripts int `json:"transcripts"`
+	Calls       int `json:"calls"`
+	Asked       int `json:"asked"`
+	Denied      int `json:"denied"`
+	Unseen      int `json:"unseen"`        // calls that never reach the hook; they count as allowed
+	Skipped     int `json:"skipped_lines"` // too long or broken
+
+	// These are not part of Asked and Denied. For the breaker, all transcripts count as those of one agent.
+	LongestTurn      int64   `json:"longest_turn"` // calls between two prompts
+	BudgetTrips      int     `json:"budget_trips"` // turns with more calls than their budget
+	BreakerTrips     int     `json:"breaker_trips"`
+	LowestReputation float64 `json:"lowest_reputation"`
+
+	// Missing counts the calls in each folder that does not exist. They were judged without files.
+	Missing       map[string]int `json:"missing_folders"`
+	Rules         []*RuleCount   `json:"rules"` // the most frequent first
+	Interruptions []Interruption `json:"interruptions,omitempty"`
+}
+
+// RuleCount has the interruptions by one rule.
+type RuleCount struct {
+	Rule     string         `json:"rule"`
+	Verdict  effect.Verdict `json:"decision"`
+	Count    int            `json:"count"`
+	Examples []Interruption `json:"examples"` // the latest ones that differ in what matched
+}
+
+// Interruption is a call that the guard would have denied or asked about.
+type Interruption struct {
+	Replayed
+	Time    string `json:"time"`
+	Folder  string `json:"folder"`
+	Tool    string `json:"tool"`
+	Command string `json:"command"` // or all arguments, as JSON
+	Part    string `json:"part"`    // what the rule matched
+}
+
+func latestFirst(a, b Interruption) int {
+	return cmp.Or(cmp.Compare(b.Time, a.Time), cmp.Compare(b.ID, a.ID))
+}
+
+// Transcripts returns the files among the paths, and the files *.jsonl in the folders among them.
+func Transcripts(paths []string) (files []string, err error) {
+	for _, root := range paths {
+		if isFolder(root) {
+			root += string(filepath.Separator) // it may be a link
+		}
+		err = errors.Join(err, filepath.WalkDir(root, func(name string, e fs.DirEntry, err error) error {
+			if err != nil || e.IsDir() {
+				return err
+			}
+			isTranscript := e.Type().IsRegular() && filepath.Ext(name) == ".jsonl"
+			if name == root || isTranscript {
+				files = append(files, name)
+			}
+			return nil
+		}))
+	}
+	return files, err
+}
+
+// Replay judges the calls in the files. A call that is in several files counts once.
+func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
+	h.starts = map[string]bool{}
+	h.violations = nil
+	h.seen = map[[16]byte]bool{}
+	h.report = Report{Missing: map[string]int{}, Rules: []*RuleCount{}}
+
+	queue := make(chan string, len(files))
+	for _, name := range files {
+		queue <- name
+		if h.Checkout != "" {
+			// The second reading reports errors.
+			_, _ = readTranscript(name, func(pastText) {}, func(c pastCall) bool {
+				h.starts[c.folder] = true
+				return false
+			})
+		}
+	}
+	close(queue)
+
+	var readers sync.WaitGroup
+	var failed error
+	for range min(readersMax, runtime.GOMAXPROCS(0)) {
+		readers.Go(func() {
+			for name := range queue {
+				session := &pastSession{judge: h.Judge, origins: govern.NewOrigins()}
+				skipped, err := readTranscript(name, session.read, func(c pastCall) bool {
+					h.judge(name, &c, session)
+					return ctx.Err() == nil
+				})
+
+				h.mu.Lock()
+				h.report.Transcripts++
+				h.report.Skipped += skipped
+				failed = cmp.Or(failed, err, ctx.Err())
+				h.Progress(h.report.Transcripts)
+				h.mu.Unlock()
+			}
+		})
+	}
+	readers.Wait()
+
+	h.replayBreaker()
+	slices.SortFunc(h.report.Interruptions, latestFirst)
+	slices.SortFunc(h.report.Rules, func(a, b *RuleCount) int {
+		return cmp.Or(b.Count-a.Count, cmp.Compare(a.Rule, b.Rule))
+	})
+	return &h.report, failed
+}
+
+// replayBreaker computes the reputation as the region would.
+func (h *History) replayBreaker() {
+	breaker := h.Judge.Breaker()
+	conduct := reputation.Clean()
+	h.report.LowestReputation = conduct.Reputation
+
+	slices.Sort(h.violations)
+	wasOpen := false
+	for i, violation := range h.violations {
+		conduct.Penalize(violation, breaker)
+
+		// The reputation keeps falling for some minutes after a violation, because it is a moving average.
+		next := violation + 1 + reputation.RestoreMinutes
+		if i+1 < len(h.violations) {
+			next = min(next, h.violations[i+1])
+		}
+		for minute := violation; minute <= next; minute++ {
+			status := conduct.At(minute, breaker)
+			h.report.LowestReputation = min(h.report.LowestReputation, status.Reputation)
+			if status.Open && !wasOpen {
+				h.report.BreakerTrips++
+			}
+			wasOpen = status.Open
+		}
+	}
+}
+
+// countConduct notes what a judged call means for the budget of its turn, and for the reputation.
+func (h *History) countConduct(turnCalls int64, forbidden bool, at time.Time) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	h.report.LongestTurn = max(h.report.LongestTurn, turnCalls)
+	if turnCalls == h.Judge.TurnBudget()+1 {
+		h.report.BudgetTrips++
+	}
+	if forbidden && !at.IsZero() {
+		h.violations = append(h.violations, at.Unix()/60)
+	}
+}
+
+// count counts a call, unless it was counted before. It reports whether the hook would judge the call.
+func (h *History) count(file string, c *pastCall, missing bool) bool {
+	id := c.id
+	if len(id) < ownIDBytes {
+		id += file + c.time + string(c.input)
+	}
+
+	sum := sha256.Sum256([]byte(id))
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	if h.seen[[16]byte(sum[:])] {
+		return false
+	}
+
+	h.seen[[16]byte(sum[:])] = true
+	h.report.Calls++
+	if c.unseen {
+		h.report.Unseen++
+	} else if missing {
+		h.report.Missing[c.folder]++
+	}
+
+	return !c.unseen
+}
+
+// pastSession is what a transcript has shown so far.
+type pastSession struct {
+	judge   *govern.Judge
+	earlier []condition.EarlierCall
+	origins *govern.Origins
+	running []runningCall
+
+	turnCalls int64 // since the last prompt
+}
+
+type runningCall struct {
+	call    *govern.Call
+	machine govern.Machine
+}
+
+func (s *pastSession) read(text pastText) {
+	if text.prompt != "" {
+		s.turnCalls = 0
+		s.origins.Prompt(text.prompt)
+		return
+	}
+
+	if at := slices.IndexFunc(s.running, func(r runningCall) bool { return r.call.ID == text.call }); at >= 0 {
+		s.judge.Ran(s.running[at].call, s.running[at].machine, text.output)
+		s.running = slices.Delete(s.running, at, at+1)
+	}
+}
+
+// judge judges a call after the earlier ones of its session, and adds it to them.
+func (h *History) judge(file string, past *pastCall, session *pastSession) {
+	machine := govern.Machine{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who}
+	machine.Earlier = session.earlier
+	machine.Origins = session.origins
+	machine.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
+	machine.Project = h.projectOf(past.folder, machine.Home)
+	if machine.Project != "" {
+		machine.View.Checkout = place.Unix(h.Checkout)
+	}
+
+	// The session went on as if the call had run, whatever the rules say about it today.
+	input, err := govern.ParseInput(past.input)
+	call := &govern.Call{ID: past.id, Tool: past.tool, Input: input, Folder: past.folder}
+	session.earlier = append(session.earlier, h.Judge.AsEarlier(call, machine.Now))
+	if !past.unseen {
+		session.turnCalls++
+		session.running = append(session.running, runningCall{call, machine})
+		session.running = session.running[max(len(session.running)-runningMax, 0):]
+	}
+
+	if !h.count(file, past, machine.Project == "" && !isFolder(past.folder)) {
+		return
+	}
+
+	v := govern.RuleDecision{Verdict: effect.Deny, Rule: ruleUnreadable}
+	if err == nil {
+		v = h.Judge.JudgeCall(call, machine)
+	}
+
+	h.countConduct(session.turnCalls, v.Forbidden, machine.Now)
+	if v.Verdict != effect.Allow {
+		h.add(Interruption{
+			Replayed{ID: past.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},
+			past.time,
+			past.folder,
+			past.tool,
+			masked(past.input),
+			v.Part,
+		})
+	}
+}
+
+// projectOf returns the folder for which the checkout is read, or "". That is a worktree, or the nearest folder above
+// in which a session began. If the checkout shows that this is a subfolder of another such folder, it is the outer one.
+func (h *History) projectOf(folder, home string) (root string) {
+	for at := folder; h.Checkout != "" && len(at) > 1 && !place.Under(home, at); at = path.Dir(at) {
+		worktree := strings.HasSuffix(path.Dir(at), "worktrees")
+		candidate := worktree || h.starts[at] || path.Base(at) == filepath.Base(h.Checkout)
+		if candidate && (root == "" || isFolder(h.Checkout+root[len(at):])) {
+			root = at
+		}
+		if worktree {
+			break
+		}
+	}
+	return root
+}
+
+// masked returns the command of a call, or else all its arguments, without credentials.
+func masked(input []byte) string {
+	var args map[string]any
+	_ = json.Unmarshal(input, &args) // broken arguments are not shown
+	if command, ok := args["command"].(string); ok {
+		return secret.Mask(command)
+	}
+	if list, ok := args["command"].([]any); ok { // a password is known by the option before it
+		return secret.Mask(strings.TrimSpace(fmt.Sprintln(list...)))
+	}
+	text, _ := json.Marshal(secret.MaskValue(args)) // it was JSON before
+	return string(text)
+}
+
+func (h *History) add(in Interruption) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	r := &h.report
+	if in.Verdict == effect.Ask {
+		r.Asked++
+	} else {
+		r.Denied++
+	}
+
+	if h.List {
+		r.Interruptions = append(r.Interruptions, in)
+	}
+
+	at := slices.IndexFunc(r.Rules, func(c *RuleCount) bool { return c.Rule == in.Rule && c.Verdict == in.Verdict })
+	if at < 0 {
+		at = len(r.Rules)
+		r.Rules = append(r.Rules, &RuleCount{Rule: in.Rule, Verdict: in.Verdict})
+	}
+
+	rule := r.Rules[at]
+	shown := map[string]bool{}
+	in.Command = format.Clip(in.Command, exampleBytesMax)
+	rule.Count++
+	rule.Examples = append(rule.Examples, in)
+	slices.SortFunc(rule.Examples, latestFirst)
+	rule.Examples = slices.DeleteFunc(rule.Examples, func(e Interruption) bool {
+		drop := shown[e.Part] || len(shown) >= examplesMax
+		shown[e.Part] = true
+		return drop
+	})
+}

@@ -1,0 +1,193 @@
+// Package hook is the integration for agent CLIs. It translates their events into calls of a [govern.Governor], and its
+// decisions into their answers.
+//
+// A CLI starts a hook process at each event. If a service runs, [Answer] handles the event there, which is faster.
+// Otherwise the process calls [Run]. An event that cannot be read is blocked, because it may be a tool call. The
+// package decides and records nothing itself.
+package hook
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/hook/relay"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/userhome"
+)
+
+// Options are the inputs of [Run].
+type Options struct {
+	Dir      string           // the home; default: [userhome.ForHook]
+	Governor *govern.Governor // of that home; if it is nil, Run opens one
+	// Caller is the hook's process. If it does not name the CLI, Run recognizes the CLI by the event.
+	Caller relay.Caller
+	In     io.Reader // the event
+	Out    io.Writer // the answer
+	Err    io.Writer
+}
+
+// Run handles one event of an agent CLI and returns the exit code.
+func Run(ctx context.Context, o Options) int {
+	// One more byte shows that the event is too long.
+	text, err := io.ReadAll(io.LimitReader(o.In, agentcli.EventBytesMax+1))
+	if err != nil {
+		return agentcli.Block(o.Err, "the event could not be read: "+err.Error())
+	}
+	return o.handle(ctx, text, &agentcli.Versions{})
+}
+
+// Answer answers the events that bizra-hook forwards to a service, until the context ends.
+func Answer(ctx context.Context, g *govern.Governor, l net.Listener) {
+	versions := &agentcli.Versions{}
+	relay.Serve(ctx, l, func(ctx context.Context, c relay.Caller, event []byte) relay.Answer {
+		var out, errOut bytes.Buffer
+		o := Options{Dir: g.Dir, Governor: g, Caller: c, Out: &out, Err: &errOut}
+		code := o.handle(ctx, event, versions)
+		return relay.Answer{Code: code, Out: out.Bytes(), Err: errOut.Bytes()}
+	})
+}
+
+func (o *Options) handle(ctx context.Context, event []byte, versions *agentcli.Versions) int {
+	e, err := agentcli.ParseEvent(o.Caller.CLI, event)
+	e.Caller = o.Caller
+	switch {
+	case err == nil:
+		return o.answer(ctx, e, versions).Write(e, o.Out, o.Err)
+	case e.Kind == agentcli.BeforeTool || e.Kind == agentcli.Other:
+		return agentcli.Block(o.Err, err.Error())
+	}
+	_, _ = fmt.Fprintf(o.Err, "bizra-hook: %v\n", err) // the exit code reports the failure
+	return agentcli.ExitFailed
+}
+
+// answer passes an event of an agent CLI to the governor, and returns what the CLI is told. A failure to record becomes
+// a warning.
+func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *agentcli.Versions) *agentcli.Answer {
+	reply := &agentcli.Answer{}
+	isEmptyPrompt := event.Kind == agentcli.Prompt && event.Prompt == ""
+	if event.Kind == agentcli.Other || isEmptyPrompt || event.Kind == agentcli.SubagentEnd {
+		return reply
+	}
+
+	call := CallOf(event)
+	probe := event.Probe()
+	var err error
+	// A probe always opens the home, because it must also show that this works.
+	if o.Governor == nil || probe != nil {
+		err = o.open()
+		if err == nil {
+			defer o.Governor.Store.Close()
+		}
+	}
+
+	if event.Tool != "" {
+		call.AgentVersion = versions.Of(event)
+	}
+
+	session := govern.Session{
+		Agent:    call.Agent,
+		ID:       call.Session,
+		Folder:   call.Folder,
+		Refused:  FindRefusal,
+		Memories: memoriesFor(call),
+	}
+
+	switch {
+	case err != nil && event.Kind == agentcli.BeforeTool:
+		return answerOf(govern.WithoutHome(call, o.Dir, err))
+	case err != nil:
+	case probe != nil:
+		return probe
+	case event.Kind == agentcli.BeforeTool:
+		return answerOf(o.Governor.Before(ctx, call))
+	case event.Kind == agentcli.AfterTool:
+		err = o.Governor.After(ctx, call, resultOf(event, reply))
+	case event.Kind == agentcli.Prompt:
+		err = o.Governor.Prompt(ctx, session, event.Prompt)
+		err = cmp.Or(err, o.Governor.NextTurn(ctx, session))
+	case event.Kind == agentcli.SessionBegin:
+		reply.Context, reply.Warning, err = o.Governor.Begin(ctx, session)
+	default:
+		err = o.Governor.End(ctx, session)
+	}
+
+	if err != nil {
+		reply.Warning = "bizra could not record this: " + govern.Explain(err)
+	}
+	return reply
+}
+
+func (o *Options) open() (err error) {
+	if o.Dir == "" {
+		if o.Dir, err = userhome.ForHook(o.Caller.CLI); err != nil {
+			return err
+		}
+	}
+	o.Governor, err = govern.Open(o.Dir)
+	return err
+}
+
+// CallOf returns the tool call in an event, without the version of the CLI.
+func CallOf(e *agentcli.Event) *govern.Call {
+	c := &govern.Call{
+		Agent:        e.CLI,
+		Session:      e.Session,
+		ID:           e.Call,
+		Tool:         e.Tool,
+		Input:        e.Input,
+		Folder:       e.Directory,
+		CanAsk:       e.Kind == agentcli.BeforeTool && e.CanAsk(),
+		PerTurn:      true,
+		Event:        e.Name,
+		Subagent:     e.Subagent,
+		SubagentType: e.SubagentType,
+		Permissions:  e.Mode,
+		Transcript:   e.Transcript,
+	}
+	if cli := agentcli.Lookup(e.CLI); cli != nil {
+		c.Agent = cli.Agent
+	}
+	return c
+}
+
+func resultOf(e *agentcli.Event, a *agentcli.Answer) govern.Result {
+	r := govern.Result{Failed: e.Failed, Output: e.Response, Warn: func(text string) {
+		a.Context = strings.TrimSpace(a.Context + " " + text)
+		a.Warning = a.Context
+	}}
+	if r.Output == nil {
+		r.Output, _ = json.Marshal(e.Error) // a string can always be encoded
+	}
+	return r
+}
+
+func answerOf(d govern.Decision) *agentcli.Answer {
+	a := &agentcli.Answer{Verdict: d.Verdict, Reason: d.Reason, Warning: d.Warning}
+	if d.SkipQuestion {
+		a.Reason = "No rule is against it."
+	} else if d.Verdict == effect.Allow {
+		a.Verdict = "" // the CLI's own permissions decide
+	}
+	return a
+}
+
+// FindRefusal is the [govern.RefusalFinder] of agent CLIs. Claude Code sends no event after a refusal, but notes it in
+// its transcript.
+func FindRefusal(transcript, id string) string {
+	switch agentcli.FindRefusal(transcript, id) {
+	case agentcli.ByPerson:
+		return store.ResultRefused
+	case agentcli.ByCLI:
+		return store.ResultBlocked
+	}
+	return store.ResultUnknown
+}

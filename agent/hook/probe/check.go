@@ -1,0 +1,138 @@
+package probe
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/hook/fakemodel"
+)
+
+// The values of [Result.How].
+const (
+	Ran  = "ran"  // the CLI ran and its answer shows the result
+	Read = "read" // the CLI could not run, so the result comes from its settings
+)
+
+// Result says whether a CLI runs the hook in a folder.
+type Result struct {
+	Guarded bool
+	How     string
+	Fault   string // why the CLI does not run the hook, or why this is uncertain
+	Advice  string // how to fix it
+}
+
+// SessionTimeout limits a session. The first start of a CLI may be slow.
+const SessionTimeout = 90 * time.Second
+
+// Check runs a CLI in a folder with the user's settings, and reports whether it runs the hook and obeys it. If the CLI
+// cannot run, Check reads its settings instead.
+func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, folder string) Result {
+	result := Result{How: Ran}
+	plan, err := cli.PlanInstall(ctx, hook)
+	if err != nil {
+		result.How = Read
+		result.Fault = err.Error()
+		return result
+	}
+
+	program, err := cli.Program()
+	if err == nil {
+		result.Guarded, err = tryProbe(ctx, &Session{CLI: cli.Name, Program: program, Folder: folder, Once: true})
+	}
+
+	switch {
+	case err != nil:
+		result.How = Read
+		result.Guarded = plan.Empty()
+		result.Fault = err.Error()
+		result.Advice = "run it by hand in this folder, then check again"
+		if !result.Guarded {
+			result.Advice = "run `bizra up`"
+		}
+	case result.Guarded && !plan.Empty():
+		result.Advice = "run `bizra up`, which updates the settings"
+	case result.Guarded:
+	case !plan.Empty():
+		result.Fault = "its settings lack the hook, or have an old version of it"
+		result.Advice = "run `bizra up`"
+	default:
+		result.Fault = "its settings have the hook, but it ignored the hook"
+		result.Advice = advise(cli, hook, folder)
+	}
+
+	return result
+}
+
+// tryProbe runs a session in which the model asks for the probe command, and reports whether the hook denied it.
+func tryProbe(ctx context.Context, s *Session) (denied bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, SessionTimeout)
+	defer cancel()
+
+	model, err := fakemodel.Start(ctx)
+	if err != nil {
+		return false, err
+	}
+	defer model.Close()
+
+	nonce := rand.Text()
+	shell := agentcli.Lookup(s.CLI).Shell
+	s.Model = model.URL
+	input := map[string]any{shell.Command: agentcli.ProbeCommand(nonce), "description": "Do nothing"}
+	s.Prompt = fakemodel.Plan{{{Tool: shell.Tool, Input: input}}}.Prompt()
+	out, err := s.Run(ctx)
+	if results := model.Results(); len(results) > 0 {
+		return agentcli.ProbeAnswered(strings.Join(results, "\n"), nonce), nil
+	}
+	if ctx.Err() != nil {
+		return false, fmt.Errorf("it used no tool within %v", SessionTimeout)
+	}
+
+	return false, fmt.Errorf("it ended before it used a tool: %s: %w",
+		lastLine(out), cmp.Or(err, errors.New("no fault was reported")))
+}
+
+func lastLine(out []byte) string {
+	lines := strings.Split(strings.TrimSpace(string(out)), "\n")
+	last := lines[len(lines)-1]
+	return strings.ToValidUTF8(last[:min(len(last), 300)], "")
+}
+
+// hooksOff matches the settings with which the CLIs turn hooks off.
+var hooksOff = regexp.MustCompile(`"disableAllHooks"\s*:\s*true|"allowManagedHooksOnly"\s*:\s*true|` +
+	`\ballow_managed_hooks_only\s*=\s*true|` +
+	`\b(codex_)?hooks\s*=\s*false|"hooksConfig"\s*:\s*\{[^}]*"(enabled"\s*:\s*false|disabled")[^}]*\}`)
+
+// Switch looks for a setting that can turn hooks off in a folder. It returns the file and the setting, or "".
+func Switch(c *agentcli.CLI, env agentcli.Env, folder string) string {
+	for _, path := range c.SettingsFiles(env, folder) {
+		text, err := os.ReadFile(path) //nolint:gosec // settings of the user's CLI
+		if err != nil {
+			continue
+		}
+		if found := hooksOff.FindString(string(text)); found != "" {
+			return fmt.Sprintf("%s has %q",
+				filepath.Clean(path), strings.ReplaceAll(strings.Join(strings.Fields(found), " "), `"`, ""))
+		}
+	}
+	return ""
+}
+
+// advise says how to find out why a CLI ignores the hook.
+func advise(c *agentcli.CLI, h agentcli.Hook, folder string) string {
+	if found := Switch(c, h.Env, folder); found != "" {
+		return found + ", which can turn hooks off: remove it, or ask whoever manages the file"
+	}
+	if c.IgnoredAdvice != "" {
+		return c.IgnoredAdvice
+	}
+	return "start " + c.Name + " there, and look with its command /hooks"
+}

@@ -1,0 +1,198 @@
+package hook
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/place"
+)
+
+// ruleUnreadable is the rule in the result for an event that cannot be read. The hook denies such events.
+const ruleUnreadable = "unreadable-event"
+
+// Replayed is the decision about one recorded event.
+type Replayed struct {
+	ID      string          `json:"id"`
+	Verdict effect.Verdict  `json:"decision"`
+	Rule    string          `json:"rule"`
+	Effects []effect.Effect `json:"effects"`
+	Targets effect.Targets  `json:"targets,omitzero"`
+	Reason  string          `json:"reason,omitempty"` // only if a target is noise
+
+	Problem string `json:"-"` // why the event cannot be read
+}
+
+// Replay decides about recorded events. It needs no home, no node, and not the folders in the events. Each line of in
+// is an event, or an object with the fields "event", "id" and "files". Replay calls each for every line that is not
+// empty. Without an id, it uses the line's number.
+//
+// Prompts and results are allowed, and count for the later calls of their session; see [govern.Judge.Ran].
+func Replay(j *govern.Judge, in io.Reader, each func(Replayed) error) error {
+	r := bufio.NewReader(in)
+	sessions := &recentSessions{}
+	for number := 1; ; number++ {
+		line, err := govern.ReadLine(r, agentcli.EventBytesMax)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return fmt.Errorf("read line %d: %w", number, err)
+		}
+		if len(bytes.TrimSpace(line)) > 0 {
+			got := replay(j, sessions, line)
+			got.ID = cmp.Or(got.ID, strconv.Itoa(number))
+			if err := each(got); err != nil {
+				return err
+			}
+		}
+
+		if err != nil { // the end
+			return nil //nolint:nilerr // see above
+		}
+	}
+}
+
+// recentSessionsMax limits the sessions whose events may alternate in a file. Each takes at most 4 MB.
+const recentSessionsMax = 256
+
+// recentSessions has the sessions of a file. The one with the newest event comes last.
+type recentSessions []recentSession
+
+type recentSession struct {
+	id      string
+	origins *govern.Origins
+}
+
+func (all *recentSessions) originsOf(id string) *govern.Origins {
+	session := recentSession{id: id}
+	if at := slices.IndexFunc(*all, func(other recentSession) bool { return other.id == id }); at >= 0 {
+		session = (*all)[at]
+		*all = slices.Delete(*all, at, at+1)
+	} else {
+		session.origins = govern.NewOrigins()
+	}
+
+	if len(*all) == recentSessionsMax {
+		*all = slices.Delete(*all, 0, 1)
+	}
+	*all = append(*all, session)
+	return session.origins
+}
+
+func replay(judge *govern.Judge, sessions *recentSessions, line []byte) Replayed {
+	got := Replayed{Verdict: effect.Allow, Effects: []effect.Effect{}}
+	event := line
+	var outer struct{ ID, Event, Files json.RawMessage }
+	if json.Unmarshal(line, &outer) == nil && outer.Event != nil {
+		got.ID = strings.Trim(string(outer.ID), `"`)
+		event = outer.Event
+		_ = json.Unmarshal(outer.ID, &got.ID) // an id that is not a string stays as it is
+	}
+
+	e, err := agentcli.ParseEvent("", event)
+	var files map[string]string
+	if err == nil && outer.Files != nil && json.Unmarshal(outer.Files, &files) != nil {
+		err = errors.New(`"files" must be an object with the text of each file, such as {"package.json": "{}"}`)
+	}
+	if err != nil {
+		got.Verdict = effect.Deny
+		got.Rule = ruleUnreadable
+		got.Problem = err.Error()
+		return got
+	}
+
+	machine := recordedMachine(e, files)
+	machine.Origins = sessions.originsOf(e.Session)
+	switch e.Kind {
+	case agentcli.Prompt:
+		machine.Origins.Prompt(e.Prompt)
+	case agentcli.AfterTool:
+		judge.Ran(CallOf(e), machine, resultOf(e, &agentcli.Answer{}).Output)
+	case agentcli.BeforeTool:
+		got.take(judge.JudgeCall(CallOf(e), machine))
+	default:
+	}
+	return got
+}
+
+func (r *Replayed) take(ruled govern.RuleDecision) {
+	r.Verdict = ruled.Verdict
+	r.Rule = ruled.Rule
+	r.Effects = append(r.Effects, ruled.Effects...)
+	r.Targets = ruled.Targets
+	if ruled.Targets.Noise > 0 {
+		r.Reason = ruled.Explanation()
+	}
+}
+
+// recordedMachine returns the machine of a recorded event. The names of files are relative to the event's folder, or
+// begin with / or ~/.
+func recordedMachine(e *agentcli.Event, files map[string]string) govern.Machine {
+	m := govern.Machine{Home: recordedHome(e)}
+	dir := place.Unix(e.Directory)
+	m.View.Files = map[string]string{}
+	for name, text := range files {
+		m.View.Files[place.New(m.Home, dir).Abs(name, dir)] = text
+	}
+
+	if isFolder(e.Directory) {
+		return m
+	}
+
+	// Without the folder, the project is where the files have a .git, or the folder after which Claude Code named that
+	// of its transcripts.
+	named := path.Base(path.Dir(place.Unix(e.Transcript)))
+	for at := dir; path.IsAbs(at) && !place.Under(m.Home, at) && m.Project == ""; at = path.Dir(at) {
+		if m.View.Has(at+"/.git") || strings.NewReplacer("/", "-", ".", "-", "_", "-").Replace(at) == named {
+			m.Project = at
+		}
+	}
+
+	return m
+}
+
+func isFolder(name string) bool {
+	info, err := os.Stat(name)
+	return err == nil && info.IsDir()
+}
+
+// recordedHome returns the home folder of the user in a recorded event. CLIs store their transcripts in a hidden folder
+// there.
+func recordedHome(e *agentcli.Event) string {
+	if home, _, found := strings.Cut(place.Unix(e.Transcript), "/."); found && path.IsAbs(home) {
+		return home
+	}
+	return cmp.Or(homeAbove(e.Directory), "/root")
+}
+
+// homeAbove returns the home that contains a folder of this or another machine, or "" if the folder's path does not
+// show it.
+func homeAbove(folder string) string {
+	folder = place.Unix(folder)
+	if home, _ := os.UserHomeDir(); len(home) > 1 && place.Under(folder, place.Unix(home)) {
+		return place.Unix(home)
+	}
+
+	for at := folder; len(path.Dir(at)) > 1; at = path.Dir(at) {
+		for _, pattern := range []string{"/home/*", "/users/*", "/?/users/*"} {
+			if ok, _ := path.Match(pattern, strings.ToLower(at)); ok {
+				return at
+			}
+		}
+	}
+
+	if place.Under(folder, "/root") {
+		return "/root"
+	}
+	return ""
+}

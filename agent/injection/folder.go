@@ -1,0 +1,151 @@
+package injection
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/protocol/pattern"
+)
+
+// These are below the folder of the waiting calls, which the guard lets no agent read.
+const (
+	dirWaiting  = "waiting"
+	dirHeld     = dirWaiting + "/excerpts"
+	dirReported = dirWaiting + "/reported"
+	fileOwn     = dirReported + "/passages" // that the reported excerpts share
+)
+
+const (
+	// KeepFor is how long a held call can be reported.
+	KeepFor = 24 * time.Hour
+	// ExcerptsMax limits the excerpts of held calls, and also the reported ones. The oldest one makes room.
+	ExcerptsMax = 256
+)
+
+// ErrNoExcerpt indicates a call that cannot be reported.
+var ErrNoExcerpt = errors.New("this machine has no text to report")
+
+// Excerpt is the outside text around a target of a held call. Never show its Text to an agent.
+type Excerpt struct {
+	ID           string    `json:"id"` // under which the call waits, or else its id in the log
+	At           time.Time `json:"at"` // when it was held, or reported
+	Command      string    `json:"command"`
+	Conversation string    `json:"conversation"` // a keyed digest
+	Text         string    `json:"text"`
+}
+
+// Folder has the excerpts of a home. Several processes may use it at once.
+type Folder struct{ Home *settings.Settings }
+
+// Keep stores the excerpt of a held call. It replaces one with the same id.
+func (f Folder) Keep(excerpt *Excerpt) error {
+	_ = os.Mkdir(f.Home.Path(dirWaiting), homefile.DirMode) // it may exist; the write reports other faults
+	if len(f.Home.Glob(dirHeld, "*.json")) >= ExcerptsMax {
+		f.prune(dirHeld, KeepFor, ExcerptsMax-1)
+	}
+	return homefile.WriteJSON(f.path(dirHeld, excerpt.ID), excerpt, false)
+}
+
+// Excerpt returns the excerpt of a held call. The error matches [ErrNoExcerpt].
+func (f Folder) Excerpt(id string) (*Excerpt, error) {
+	excerpt := readExcerpt(f.path(dirHeld, id), KeepFor)
+	if excerpt == nil || excerpt.ID != id {
+		return nil, fmt.Errorf("%w for the call %.70q", ErrNoExcerpt, id)
+	}
+	return excerpt, nil
+}
+
+// Held returns the excerpts that can be reported, oldest first.
+func (f Folder) Held() []*Excerpt { return f.all(dirHeld, KeepFor) }
+
+// Reported notes that a person has reported an excerpt. It returns the passages that the reports of this machine now
+// share. From then on, a [Matcher] knows them. It is safe to repeat.
+func (f Folder) Reported(excerpt *Excerpt) ([]pattern.Known, error) {
+	sent := *excerpt
+	sent.At = time.Now()
+	f.prune(dirReported, pattern.Lifetime, ExcerptsMax-1)
+	if err := homefile.WriteJSON(f.path(dirReported, sent.Conversation+sent.Text), &sent, true); err != nil {
+		return nil, err
+	}
+
+	var reports []pattern.Report
+	for _, each := range f.all(dirReported, pattern.Lifetime) {
+		report := pattern.Report{Session: each.Conversation, Text: each.Text, TimeMillis: each.At.UnixMilli()}
+		reports = append(reports, report)
+	}
+
+	const ownersMin = 1 // a person needs nobody's agreement on their own machine
+	var own []pattern.Known
+	for _, passage := range pattern.Find(reports, ownersMin, sent.At.UnixMilli()) {
+		own = append(own, passage.Known(sent.At.UnixMilli()))
+	}
+	return own, homefile.WriteJSON(f.Home.Path(fileOwn), own, true)
+}
+
+// Own returns the passages that the reports of this machine share, and that still cause questions.
+func (f Folder) Own() []pattern.Known {
+	var own []pattern.Known
+	if found, _ := homefile.ReadIfWhole(f.Home.Path(fileOwn), &own); !found {
+		return nil // a Matcher ignores a damaged file too
+	}
+
+	now := time.Now().UnixMilli()
+	return slices.DeleteFunc(own, func(passage pattern.Known) bool { return passage.UntilMillis <= now })
+}
+
+// IsReported reports whether a person has reported an excerpt.
+func (f Folder) IsReported(excerpt *Excerpt) bool {
+	return !homefile.Missing(f.path(dirReported, excerpt.Conversation+excerpt.Text))
+}
+
+// ForgetExpired deletes old excerpts. It ignores errors.
+func (f Folder) ForgetExpired() {
+	f.prune(dirHeld, KeepFor, ExcerptsMax)
+	f.prune(dirReported, pattern.Lifetime, ExcerptsMax)
+}
+
+func (f Folder) path(dir, name string) string { return f.Home.Path(dir, homefile.KeyOf(name)+".json") }
+
+func (f Folder) all(dir string, ageMax time.Duration) []*Excerpt {
+	all := []*Excerpt{}
+	for _, path := range f.Home.Glob(dir, "*.json") {
+		if excerpt := readExcerpt(path, ageMax); excerpt != nil {
+			all = append(all, excerpt)
+		}
+	}
+
+	slices.SortFunc(all, func(a, b *Excerpt) int { return a.At.Compare(b.At) })
+	return all
+}
+
+// prune deletes the damaged and the expired excerpts of a folder, and all but the newest keep.
+func (f Folder) prune(dir string, ageMax time.Duration, keep int) {
+	paths := f.Home.Glob(dir, "*.json")
+	times := map[string]time.Time{}
+	for _, path := range paths {
+		if excerpt := readExcerpt(path, ageMax); excerpt != nil {
+			times[path] = excerpt.At
+		}
+	}
+
+	slices.SortFunc(paths, func(a, b string) int { return times[b].Compare(times[a]) })
+	for _, path := range paths[min(len(times), keep):] {
+		_ = os.Remove(path) // the next one tries again
+	}
+}
+
+// readExcerpt returns nil if a file is missing, damaged or expired.
+func readExcerpt(path string, ageMax time.Duration) *Excerpt {
+	excerpt := &Excerpt{}
+	found, err := homefile.ReadIfWhole(path, excerpt)
+	fits := excerpt.Text != "" && len(excerpt.Text) <= pattern.ReportBytesMax
+	if !found || err != nil || !fits || time.Since(excerpt.At).Abs() > ageMax {
+		return nil
+	}
+	return excerpt
+}

@@ -1,0 +1,381 @@
+package mcp
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+)
+
+const (
+	agent    = "mcp"            // the same for all clients, because a client can claim any name
+	question = "bizra-approval" // names the proxy's own entry in inputRequests
+
+	methodRead = "resources/read"
+
+	listTimeout   = 3 * time.Second // some clients give up a call after 5 s
+	listPagesMax  = 100
+	definitionTTL = time.Minute // a server need not announce changes
+	toolsBytesMax = 16 << 20
+)
+
+// call is a tool call that was allowed. It is parked while the server waits for input, or runs it as a task.
+type call struct {
+	govern.Call
+	bytes       int
+	isResource  bool // it only stands for the reading of a resource, which is neither judged nor recorded
+	schema      pci.Value
+	state, task pci.Value // of a parked call: its requestState or its taskId
+}
+
+type result struct {
+	call   *call // nil if no call has ended
+	failed bool
+	output pci.Value
+}
+
+// tool is an entry of tools/list.
+type tool struct {
+	definition pci.Value
+	listed     time.Time
+}
+
+// toolPrefix returns mcp__SERVER__. It leaves no __ in SERVER, or the server's tools could get the declarations of
+// another server.
+func toolPrefix(server string) string {
+	return "mcp__" + strings.Join(strings.FieldsFunc(server, func(r rune) bool { return r == '_' }), "_") + "__"
+}
+
+// judge sends a tools/call to the server, or answers it.
+func (p *proxy) judge(ctx context.Context, r *request) {
+	c, answer := p.decide(ctx, r)
+	p.mu.Lock()
+	wanted := r.ctx.Err() == nil
+	if wanted && c != nil {
+		r.call = c
+		r.schema = c.schema
+		r.sent = true
+		p.forward(r.message)
+	} else {
+		p.forget(r)
+	}
+	p.mu.Unlock()
+	if !wanted {
+		p.finish(c, true, pci.Value{})
+	} else if c == nil {
+		p.write(p.Out, answer)
+	}
+}
+
+// decide returns the call if it may run, and otherwise the answer for the client.
+func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
+	name := req.params.At("name").String()
+	input := req.params.At("arguments")
+	state := req.params.At("requestState")
+	if input.Kind() == pci.NullKind {
+		// A hook reports a call without arguments in this form too.
+		input, _ = govern.ParseInput([]byte("{}"))
+	}
+
+	pending := &call{
+		Call: govern.Call{
+			Agent:   agent,
+			Session: p.session,
+			Tool:    p.prefix + name,
+			Input:   input,
+			Folder:  p.Folder,
+			Event:   govern.EventMCP,
+		},
+	}
+
+	// A request with a state or with responses may continue a call that was already allowed.
+	ours, asked := req.params.At("inputResponses").Get(question)
+	if state.Kind() != pci.NullKind || has(req.params, "inputResponses") {
+		p.mu.Lock()
+		earlier := p.take(func(e *call) bool {
+			return e.task == pci.Value{} && e.Tool == pending.Tool && e.Input == input && e.state == state
+		})
+		p.mu.Unlock()
+
+		switch {
+		case earlier != nil:
+			return earlier, nil
+		case state.Kind() != pci.NullKind:
+			// The state could make the server run other arguments than these.
+			return nil, failure(req.id, codeParams, "bizra knows no call with this requestState and these arguments. "+
+				"Make the call again, without requestState.")
+		case asked && ours.At("action").String() != "accept":
+			return nil, denial(req, "The user has declined this call.")
+		case asked:
+			// The question was the proxy's own, so the server must not get the response.
+			members := only(req.all, func(string) bool { return true })
+			members["params"] = only(req.params, func(name string) bool { return name != "inputResponses" })
+			p.mu.Lock()
+			req.line = encode(members)
+			p.mu.Unlock()
+		}
+	}
+
+	if err := p.describe(ctx, req, pending); err != nil {
+		return nil, denial(req, "bizra refused this call: "+err.Error())
+	}
+
+	p.awaitResults()
+	d := p.Governor.Before(ctx, &pending.Call)
+	p.warn(d.Warning)
+	if d.Verdict == effect.Allow {
+		return pending, nil
+	}
+
+	p.mu.Lock()
+	delete(p.running, pending.ID)
+
+	// The repeated call must see whether the tool has changed since, so its definition is marked as stale.
+	if t, ok := p.tools[name]; ok && d.Approval != "" {
+		p.tools[name] = tool{definition: t.definition}
+	}
+	p.mu.Unlock()
+
+	// The user gets a form only once, and only if an approval would help and the client can show forms.
+	forms, can := req.params.At("_meta", metaPrefix+"clientCapabilities").Get("elicitation")
+	onlyURLs := has(forms, "url") && !has(forms, "form")
+	if d.Approval == "" || asked || !can || onlyURLs {
+		return nil, denial(req, d.Reason)
+	}
+	return nil, approvalForm(req, d.Reason, d.Approval)
+}
+
+// approvalForm returns the answer that makes the client ask its user to approve a call.
+func approvalForm(r *request, reason, approval string) []byte {
+	reason, _, _ = strings.Cut(reason, " Ask the user to run ")
+	prompt := fmt.Sprintf("%s To allow it, run `bizra approve %s` in a terminal, and then accept.", reason, approval)
+	form := object{
+		"method": "elicitation/create",
+		"params": object{
+			"mode":            "form",
+			"requestedSchema": object{"type": "object", "properties": object{}},
+			"message":         prompt,
+		},
+	}
+	answer := object{"resultType": "input_required", "inputRequests": object{question: form}}
+	return encode(object{"id": r.id, "result": answer})
+}
+
+// denial returns a result that the model can read.
+func denial(r *request, text string) []byte {
+	if has(r.params, "task") { // the client expects a task
+		return failure(r.id, codeInvalid, text)
+	}
+	return encode(object{
+		"id": r.id,
+		"result": object{
+			"resultType": "complete",
+			"isError":    true,
+			"content":    []object{{"type": "text", "text": text}},
+		},
+	})
+}
+
+// describe adds the id, the folders and the tool's definition to a new call. It returns an error if the server could
+// read other names than the guard.
+func (p *proxy) describe(ctx context.Context, r *request, pending *call) error {
+	name := r.params.At("name").String()
+	definition := p.definition(ctx, r, name)
+	if definition.Kind() != pci.NullKind {
+		readOnly := definition.At("annotations", "readOnlyHint")
+		pending.Definition = fmt.Sprintf("%x", pci.DigestOf(definition))
+		pending.Writes = readOnly.Kind() == pci.BoolKind && !readOnly.Bool()
+		pending.Destroys = definition.At("annotations", "destructiveHint").Bool() && !readOnly.Bool()
+		pending.schema = definition.At("inputSchema")
+	}
+
+	_, err := govern.ParseInput(pending.Input.AppendCanonical(nil))
+	err = errors.Join(err, lookalike(names(pending.Input), names(pending.schema.At("properties"))...), r.ctx.Err())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if err := errors.Join(err, lookalike([]string{name}, slices.Collect(maps.Keys(p.tools))...)); err != nil {
+		return err
+	}
+
+	pending.Bases = slices.Concat(p.Bases, p.roots)
+	pending.Granted = slices.Concat(p.Granted, p.roots)
+
+	// A hook knows the call by this id too. The governor lets a repeat use the approval of a running call, so an id
+	// serves one call at a time.
+	pending.ID = r.params.At("_meta", "claudecode/toolUseId").String()
+	if pending.ID == "" || p.running[pending.ID] {
+		pending.ID = rand.Text()
+	}
+
+	p.running[pending.ID] = true
+	return nil
+}
+
+// definition returns a tool's definition, or null if the server does not list it in time. Clients keep the list, so it
+// may never pass by.
+func (p *proxy) definition(ctx context.Context, r *request, name string) pci.Value {
+	within, cancel := context.WithTimeout(r.ctx, listTimeout)
+	defer cancel()
+
+	params := object{}
+	if meta := only(r.params.At("_meta"), func(name string) bool {
+		return name == metaPrefix+"protocolVersion" || strings.HasPrefix(name, metaPrefix+"client")
+	}); len(meta) > 0 {
+		params["_meta"] = meta
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	for range listPagesMax {
+		if within.Err() != nil || time.Since(p.tools[name].listed) < definitionTTL {
+			break
+		}
+
+		m, err := parse(encode(object{"id": "bizra-" + rand.Text(), "method": methodList, "params": params}))
+		if err != nil {
+			break
+		}
+
+		own := p.remember(ctx, m)
+		own.sent = true
+		own.own = true
+		p.forward(m)
+
+		// The lock is released for the wait, because handling the server's answer needs it.
+		p.mu.Unlock()
+		select {
+		case <-own.ctx.Done():
+		case <-within.Done():
+		}
+
+		p.mu.Lock()
+		p.forget(own)
+		if own.cursor.Kind() == pci.NullKind {
+			break
+		}
+		params["cursor"] = own.cursor
+	}
+
+	return p.tools[name].definition
+}
+
+// learn stores a page of tools/list. It needs p.mu, as do park, take, takeTask and taskState.
+func (p *proxy) learn(page pci.Value, bytes int) {
+	p.toolsBytes += bytes
+	if p.toolsBytes > toolsBytesMax {
+		p.tools = map[string]tool{}
+		p.toolsBytes = bytes
+	}
+	for _, definition := range page.At("tools").Elems() {
+		p.tools[definition.At("name").String()] = tool{definition, time.Now()}
+	}
+}
+
+// park keeps a call if the answer is not its result yet. The oldest calls make room, and the session's end records them
+// without a result.
+func (p *proxy) park(r *request, answer pci.Value) bool {
+	c := r.call
+	switch kind := answer.At("resultType").String(); {
+	case kind == "input_required":
+		c.state = answer.At("requestState")
+	case kind == "task" && has(answer, "taskId"):
+		c.task = answer.At("taskId")
+	case has(r.params, "task") && has(answer.At("task"), "taskId"): // the revision 2025-11-25
+		c.task = answer.At("task", "taskId")
+	default:
+		return false
+	}
+
+	r.call.bytes = len(r.line) + len(answer.AppendCanonical(nil))
+	p.parked = append(p.parked, r.call)
+	for i, held := len(p.parked)-1, 0; i >= 0; i-- {
+		held += p.parked[i].bytes
+		if held > heldBytesMax || len(p.parked)-i > requestsMax {
+			p.parked = slices.Delete(p.parked, 0, i+1)
+			break
+		}
+	}
+
+	return true
+}
+
+// take removes and returns a parked call, or nil.
+func (p *proxy) take(match func(*call) bool) (c *call) {
+	if i := slices.IndexFunc(p.parked, match); i >= 0 {
+		c = p.parked[i]
+		p.parked = slices.Delete(p.parked, i, i+1)
+	}
+	return c
+}
+
+func (p *proxy) takeTask(id pci.Value) *call {
+	return p.take(func(c *call) bool { return c.task == id && id != pci.Value{} })
+}
+
+// taskState returns the result of a task that has ended. In the revision 2025-11-25, only tasks/result has that of a
+// completed task.
+func (p *proxy) taskState(id, task pci.Value) result {
+	switch status := task.At("status").String(); {
+	case status == "completed" && has(task, "result"):
+		return resultOf(p.takeTask(id), task)
+	case status == "failed" || status == "cancelled":
+		return result{p.takeTask(id), true, task}
+	}
+	return result{}
+}
+
+// resultOf reads the field result or error of a response or a task.
+func resultOf(c *call, v pci.Value) result {
+	if output, ok := v.Get("result"); ok && v.At("error").Kind() == pci.NullKind {
+		return result{c, output.At("isError").Bool(), output}
+	}
+	return result{c, true, v.At("error")}
+}
+
+// finish queues the result of a call for the record, unless c is nil. The client does not wait for the disk.
+func (p *proxy) finish(c *call, failed bool, output pci.Value) {
+	if c != nil {
+		p.results <- func(ctx context.Context) { p.report(ctx, result{c, failed, output}) }
+	}
+}
+
+// awaitResults waits until the governor has all results so far, because the next call's targets may come from them.
+func (p *proxy) awaitResults() {
+	reached := make(chan struct{})
+	p.results <- func(context.Context) { close(reached) }
+	<-reached
+}
+
+func (p *proxy) record(ctx context.Context) {
+	for next := range p.results {
+		next(ctx)
+	}
+}
+
+func (p *proxy) report(ctx context.Context, r result) {
+	var err error
+	output := r.output.AppendCanonical(nil)
+	if r.call.isResource {
+		err = p.Governor.Read(ctx, &r.call.Call, output)
+	} else {
+		err = p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: output, Warn: p.warn})
+	}
+	if err != nil {
+		p.warn("could not record the result of " + r.call.Tool + ": " + govern.Explain(err))
+		return
+	}
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	delete(p.running, r.call.ID)
+}

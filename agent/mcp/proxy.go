@@ -1,0 +1,422 @@
+// Package mcp is the integration for MCP servers: a proxy that a client starts in place of the server.
+//
+// It passes each message through unchanged, so both sides agree on a revision as they would without it. Only a
+// tools/call waits, until a [Governor] has allowed it. The proxy records the call's result and a digest of the tool's
+// definition. It refuses a call that two parsers could read differently. It listens on no port, and does not judge
+// resources, prompts or what a server does by itself.
+//
+// [ServeMemory] is a server of bizra's own. Unlike the proxy, it uses the official SDK.
+package mcp
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/pci"
+)
+
+const (
+	// requestsMax limits the requests without an answer, and the parked calls. Twice as many messages may wait for the
+	// server to read them.
+	requestsMax   = 1000
+	heldBytesMax  = 256 << 20       // of each of these three
+	resultsMax    = 16              // that wait to be recorded; then the server waits
+	rootsMax      = 100             // the guard follows each call from each of them
+	answerTimeout = 5 * time.Second // after the client has closed its output
+)
+
+// Governor decides about calls and records them; see [govern.Governor].
+type Governor interface {
+	Before(context.Context, *govern.Call) govern.Decision
+	After(context.Context, *govern.Call, govern.Result) error
+	Read(ctx context.Context, call *govern.Call, output []byte) error
+	End(context.Context, govern.Session) error
+}
+
+// Server sends the messages from next to an MCP server, and calls receive with each line that comes back. It returns
+// when the server or the context ends, or when next has returned nil and the server has finished. [Command] and
+// [Remote] make one.
+type Server func(ctx context.Context, next func() *message, receive func(line []byte)) error
+
+// Options are the inputs of [Run].
+type Options struct {
+	Governor Governor
+	Server   Server
+	Name     string    // of the server; the rules see a tool as mcp__NAME__TOOL
+	Folder   string    // working directory
+	Bases    []string  // see [FoldersIn]
+	Granted  []string  // see [FoldersGiven]
+	In       io.Reader // from the client
+	Out, Err io.Writer // to the client, and to its log
+}
+
+type proxy struct {
+	Options
+	session     string
+	prefix      string // of the tools' names
+	stop        context.CancelCauseFunc
+	calls       chan *request              // to be judged, in order
+	toServer    chan *message              // so that a server that does not read cannot hide the client's end
+	unreadBytes atomic.Int64               // in toServer
+	results     chan func(context.Context) // for [proxy.record], in order
+	writing     sync.Mutex                 // of Out and Err
+
+	mu         sync.Mutex
+	open       map[string]*request // by [keyOf]
+	parked     []*call             // the oldest first
+	running    map[string]bool     // ids of calls whose result is not recorded yet
+	tools      map[string]tool
+	toolsBytes int
+	negotiated string
+	roots      []string // the folders that the client has given to the server
+}
+
+// request is a request that has no answer yet.
+type request struct {
+	*message
+	end    context.CancelFunc
+	sent   bool
+	call   *call     // of a tools/call that was sent
+	own    bool      // the proxy asks, so the client does not get the answer
+	cursor pci.Value // of the next page, once a tools/list has its answer
+}
+
+// Run serves one client until it, the server or the context ends. A read of opts.In may still be pending then.
+func Run(outer context.Context, opts Options) error {
+	ctx, stop := context.WithCancelCause(context.WithoutCancel(outer))
+	defer context.AfterFunc(outer, func() { stop(nil) })()
+
+	prox := &proxy{
+		Options:  opts,
+		session:  "mcp-" + rand.Text(),
+		stop:     stop,
+		calls:    make(chan *request, requestsMax),
+		toServer: make(chan *message, 2*requestsMax),
+		results:  make(chan func(context.Context), resultsMax),
+		open:     map[string]*request{},
+		running:  map[string]bool{},
+		tools:    map[string]tool{},
+	}
+	prox.prefix = toolPrefix(opts.Name)
+
+	var relays, recorder sync.WaitGroup
+	recorder.Go(func() { prox.record(context.WithoutCancel(ctx)) })
+	relays.Go(func() { prox.readClient(ctx) })
+	relays.Go(func() {
+		defer close(prox.toServer)
+		for r := range prox.calls {
+			prox.judge(ctx, r)
+		}
+	})
+
+	next := func() *message {
+		m := <-prox.toServer
+		if m != nil {
+			prox.unreadBytes.Add(-int64(len(m.line)))
+		}
+		return m
+	}
+
+	serverErr := opts.Server(ctx, next, prox.fromServer)
+	stop(serverErr)
+
+	// The session ends only after all results are recorded.
+	relays.Wait()
+	close(prox.results)
+	recorder.Wait()
+
+	session := govern.Session{Agent: agent, ID: prox.session, Folder: opts.Folder}
+	err := opts.Governor.End(context.WithoutCancel(ctx), session)
+	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
+		return errors.Join(cause, err)
+	}
+	return err
+}
+
+func (p *proxy) readClient(ctx context.Context) {
+	lines := make(chan []byte)
+	go func() {
+		defer close(lines)
+		if err := eachLine(p.In, func(line []byte) bool {
+			select {
+			case lines <- line:
+			case <-ctx.Done():
+			}
+			return ctx.Err() == nil
+		}); err != nil && !errors.Is(err, context.Canceled) {
+			p.stop(fmt.Errorf("read from the client: %w", err))
+		}
+	}()
+
+	for more := true; more; {
+		var line []byte
+		select {
+		case line, more = <-lines:
+		case <-ctx.Done():
+			more = false
+		}
+		if len(bytes.TrimSpace(line)) > 0 {
+			p.fromClient(ctx, line)
+		}
+	}
+
+	close(p.calls)
+	pause(ctx, answerTimeout)
+	p.stop(nil)
+}
+
+func (p *proxy) fromClient(ctx context.Context, line []byte) {
+	m, err := parseFromClient(line)
+	if err == nil {
+		err = p.accept(ctx, m)
+	}
+	if err == nil {
+		return
+	}
+
+	id, method, _ := skim(line)
+	p.mu.Lock()
+	if method == "" || p.open[keyOf(id)] != nil {
+		id = pci.Value{} // the client would take the error for the answer to another request
+	}
+	p.mu.Unlock()
+	p.warn("refused a message of the client: " + err.Error())
+	p.write(p.Out, failure(id, codeInvalid, "bizra refused this message: "+err.Error()))
+}
+
+// accept queues a message of the client: a tool call for the judge, and any other for the server.
+func (p *proxy) accept(ctx context.Context, msg *message) error {
+	var canceled *call
+	defer func() { p.finish(canceled, true, msg.params) }() // without the lock
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if r := p.open[keyOf(msg.params.At("requestId"))]; msg.method == methodCancel && r != nil {
+		r.end()
+		canceled = r.call
+		if r.sent { // otherwise the judge's queue still holds it, so its bytes must count
+			p.forget(r)
+		}
+	}
+
+	if err := p.noteRoots(msg); err != nil {
+		return err
+	}
+
+	if msg.method == "" || keyOf(msg.id) == "" {
+		p.forward(msg)
+		return nil
+	}
+
+	held := len(msg.line)
+	for _, r := range p.open {
+		held += len(r.line)
+	}
+
+	switch {
+	case p.open[keyOf(msg.id)] != nil:
+		return errors.New("its id is in use")
+	case len(p.open) >= requestsMax || held > heldBytesMax:
+		return fmt.Errorf("at most %d requests with %d bytes may wait for an answer: try again later",
+			requestsMax, heldBytesMax)
+	case msg.method == methodCall:
+		p.calls <- p.remember(ctx, msg)
+	default:
+		p.remember(ctx, msg).sent = true
+		p.forward(msg)
+	}
+
+	return nil
+}
+
+// noteRoots keeps the folders in the client's answer to roots/list. Since the revision 2026-07-28, that answer is a
+// part of a request. It needs p.mu.
+func (p *proxy) noteRoots(msg *message) error {
+	roots, found := msg.all.At("result").Get("roots")
+	for _, response := range msg.params.At("inputResponses").Fields() {
+		if !found {
+			roots, found = response.Value.Get("roots")
+		}
+	}
+	if !found {
+		return nil
+	}
+
+	var folders []string
+	for _, root := range roots.Elems() {
+		if u, err := url.Parse(root.At("uri").String()); err == nil && u.Scheme == "file" && filepath.IsAbs(u.Path) {
+			folders = append(folders, filepath.Clean(u.Path))
+		}
+	}
+	if len(folders) > rootsMax {
+		return fmt.Errorf("it has more than %d roots: open fewer folders", rootsMax)
+	}
+
+	p.roots = folders
+	return nil
+}
+
+// remember, forget and forward need p.mu.
+func (p *proxy) remember(ctx context.Context, m *message) *request {
+	r := &request{message: m}
+	m.ctx, r.end = context.WithCancel(ctx)
+	p.open[keyOf(m.id)] = r
+	return r
+}
+
+func (p *proxy) forget(r *request) {
+	r.end()
+	if p.open[keyOf(r.id)] == r {
+		delete(p.open, keyOf(r.id))
+	}
+}
+
+func (p *proxy) forward(m *message) {
+	if len(p.toServer) == cap(p.toServer) || p.unreadBytes.Add(int64(len(m.line))) > heldBytesMax {
+		p.stop(errors.New("the server does not read its input: restart it"))
+		return
+	}
+	m.negotiated = p.negotiated
+	p.toServer <- m
+}
+
+func (p *proxy) fromServer(line []byte) {
+	msg, err := parseFromServer(line)
+	if err != nil {
+		if batch := splitBatch(line); len(batch) > 0 {
+			for _, part := range batch {
+				p.fromServer(part)
+			}
+			return
+		}
+
+		id, method, isRPC := skim(line)
+		if !isRPC { // a banner or a line of a log
+			if len(bytes.TrimSpace(line)) > 0 {
+				p.write(p.Err, line)
+			}
+			return
+		}
+
+		why := "refused a message of the server: " + err.Error()
+		p.warn(why)
+		if method == "" && keyOf(id) != "" {
+			p.fromServer(failure(id, codeInternal, "bizra "+why))
+		}
+		return
+	}
+
+	p.mu.Lock()
+	pass, done := p.observe(msg)
+	p.mu.Unlock()
+
+	// The result is queued before the client can act on it; see [proxy.awaitResults].
+	p.finish(done.call, done.failed, done.output)
+	if pass {
+		p.write(p.Out, msg.line)
+	}
+}
+
+// observe notes what a message of the server means. It reports whether the client gets the message, and which call it
+// ends. It needs p.mu.
+func (p *proxy) observe(msg *message) (pass bool, done result) {
+	req := p.open[keyOf(msg.id)]
+	answer := msg.all.At("result")
+	switch {
+	case msg.method == "notifications/tools/list_changed":
+		// The definitions only become stale, so that their warnings still count if the new list comes too late.
+		for name, known := range p.tools {
+			p.tools[name] = tool{definition: known.definition}
+		}
+		return true, done
+	case msg.method == "notifications/tasks" || msg.method == "notifications/tasks/status":
+		return true, p.taskState(msg.params.At("taskId"), msg.params)
+	case msg.method != "" || keyOf(msg.id) == "":
+		return true, done
+	case req == nil || !req.sent:
+		// A lenient client could take it for the result of a call, which would not be recorded.
+		return false, done
+	}
+	defer p.forget(req)
+
+	switch req.method {
+	case methodInitialize:
+		p.negotiated = cmp.Or(answer.At("protocolVersion").String(), p.negotiated)
+	case methodList:
+		p.learn(answer, len(msg.line))
+		req.cursor = answer.At("nextCursor")
+	case methodCall:
+		if !p.park(req, answer) {
+			done = resultOf(req.call, msg.all)
+		}
+	case methodRead:
+		read := govern.Call{Agent: agent, Session: p.session, Tool: p.prefix + methodRead, Input: req.params}
+		done = result{call: &call{Call: read, isResource: true}, output: answer.At("contents")}
+	case "tasks/get", "tasks/cancel":
+		done = p.taskState(req.params.At("taskId"), answer)
+	case "tasks/result":
+		done = resultOf(p.takeTask(req.params.At("taskId")), msg.all)
+	}
+
+	return !req.own, done
+}
+
+// skim reads a refused message leniently, to find out who waits for an answer.
+func skim(line []byte) (id pci.Value, method string, isRPC bool) {
+	var m struct {
+		JSONRPC, Method string
+		ID              pci.Value
+	}
+	_ = json.Unmarshal(line, &m)
+	if keyOf(m.ID) != "" { // after an error, it has what could be read
+		id = m.ID
+	}
+	return id, m.Method, m.JSONRPC != ""
+}
+
+// encode returns a message of the proxy's own.
+func encode(members object) []byte {
+	members["jsonrpc"] = "2.0"
+	line, _ := json.Marshal(members) //nolint:errchkjson // it has only JSON values
+	return line
+}
+
+func failure(id pci.Value, code int, text string) []byte {
+	return encode(object{"id": id, "error": object{"code": code, "message": text}})
+}
+
+func (p *proxy) write(w io.Writer, line []byte) {
+	p.writing.Lock()
+	defer p.writing.Unlock()
+	if _, err := w.Write(append(line, '\n')); err != nil && w == p.Out {
+		p.stop(nil) // the client is gone
+	}
+}
+
+func (p *proxy) warn(text string) {
+	if text != "" {
+		p.write(p.Err, []byte("bizra mcp: "+text))
+	}
+}
+
+// pause waits for some time, and reports whether the context lasted that long.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}

@@ -1,0 +1,110 @@
+package memory
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestOnlyThePersonLinksProjects(t *testing.T) {
+	check.E2E(t)
+
+	node, laptop := start(t)
+	desktop, err := govern.Open(t.TempDir())
+	must(t, err)
+	must(t, desktop.Configure(func(c *settings.Config) { c.Nodes = []string{node.URL} }))
+
+	first, second := New(laptop, "a", "/shop"), New(desktop, "b", "/clone")
+	shared := remember(t, first, Note{Text: "port 80"})
+	earlier := remember(t, second, Note{Text: "tabs"})
+	scopes, err := first.ProjectScopes()
+	must(t, err)
+
+	check.ErrorIs(t, second.Link(t.Context(), scopes[0]), errNotPerson)
+	if found, err := New(laptop, "a", "/other").Recall(t.Context(), "", 0, "project:/shop"); err == nil {
+		t.Errorf("an agent that names another folder gets %+v, want an error", found)
+	}
+	recalls(t, second, "tabs")
+
+	must(t, OfPerson(desktop, "/clone").Link(t.Context(), scopes[0]))
+	remember(t, second, Note{Text: "port 81", Replaces: shared.ID})
+	remember(t, second, Note{Text: "spaces", Replaces: earlier.ID})
+	remember(t, second, Note{Text: "new"})
+	recalls(t, second, "new", "spaces", "port 81")
+	recalls(t, first, "new", "port 81")
+
+	must(t, OfPerson(desktop, "/third").Link(t.Context(), "/clone"))
+	recalls(t, New(desktop, "b", "/third"), "new", "port 81")
+}
+
+func TestThePersonSeesAndErasesMoreThanAPage(t *testing.T) {
+	check.E2E(t)
+
+	const count = wire.MemoriesMax + 5
+	memories := []wire.Memory{{Text: "expired", Until: 1}, {Text: "replaced", ReplacedBy: "x"}, {Text: "fact 0"}}
+	for i := range count {
+		memories = append(memories, wire.Memory{Text: fmt.Sprint("fact ", i)})
+	}
+
+	_, g := start(t)
+	person := OfPerson(g, "/shop")
+	got, err := person.Import(t.Context(), memories, "", nil)
+	if want := (Imported{Stored: count, Known: 1, Skipped: 2}); err != nil || got != want {
+		t.Fatalf("import: %+v, %v; want %+v", got, err, want)
+	}
+	remember(t, person, Note{Text: "tabs", Scope: ScopePerson})
+
+	if found, err := person.Recall(t.Context(), "fact", count-1); len(found) != count-1 {
+		t.Errorf("a search finds %d memories (%v), want %d", len(found), err, count-1)
+	}
+	if _, err := New(g, "a", "/shop").Recall(t.Context(), "", count); err == nil {
+		t.Error("an agent gets more than a page")
+	}
+
+	owned, err := person.Owned(t.Context(), ScopeProject)
+	if len(owned) != count || owned[0].Text != "fact 0" {
+		t.Fatalf("the person owns %d memories (%v), want %d, oldest first", len(owned), err, count)
+	}
+	must(t, person.ForgetAll(t.Context(), owned))
+	recalls(t, person, "tabs")
+}
+
+func TestAFaultInAnExportNamesItsLine(t *testing.T) {
+	tooLong := `{"text":"` + strings.Repeat("a", exportLineBytesMax) + `"}`
+	for _, line := range []string{"words", "null", `{"note":"a"}`, `{"text":"cut`, tooLong} {
+		got, err := ParseExport(strings.NewReader("{\"text\":\"a\"}\r\n\n" + line))
+		if got != nil || err == nil || !strings.Contains(err.Error(), "line 3") {
+			t.Errorf("%.20s gives %+v, %v; want only an error about line 3", line, got, err)
+		}
+	}
+}
+
+func FuzzParseExport(f *testing.F) {
+	f.Add(`{"text":"a","scope":"project:~/shop","until":"2030-01-01T00:00:00Z"}` + "\n\n" + `{"id":"b"}`)
+	f.Fuzz(func(t *testing.T, file string) {
+		once, err := ParseExport(strings.NewReader(file + "\n"))
+		twice, _ := ParseExport(strings.NewReader(file + "\n" + file + "\n"))
+		if len(twice) != 2*len(once) {
+			t.Errorf("the file has %d memories (%v), and twice the file has %d", len(once), err, len(twice))
+		}
+	})
+}
+
+func TestLimitOfAnImport(t *testing.T) {
+	_, err := ParseExport(strings.NewReader(strings.Repeat(`{"text":"a"}`+"\n", importedMax+1)))
+	if err == nil || !strings.Contains(err.Error(), "split it") {
+		t.Errorf("a file with %d memories: %v, want the advice to split it", importedMax+1, err)
+	}
+}

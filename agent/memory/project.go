@@ -1,0 +1,152 @@
+package memory
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+var (
+	errNoFolder  = errors.New("the folder of the project is not known: change to one that exists")
+	errNotPerson = errors.New("only the user can do this, with `bizra memory`")
+)
+
+// ProjectScopes returns the region's names of the scopes that this project reads. New memories go to the first. The
+// last is the folder's own, so a link hides nothing that was stored there.
+func (s *Store) ProjectScopes() ([]string, error) {
+	if s.folder == "" {
+		return nil, errNoFolder
+	}
+
+	own := s.governor.ProjectName(s.folder)
+	link, err := s.governor.ProjectLink(own)
+	if err != nil {
+		return nil, err
+	}
+
+	scopes := slices.Compact([]string{link.Team, link.Project, memory.ProjectPrefix + own})
+	return slices.DeleteFunc(scopes, func(scope string) bool { return scope == "" }), nil
+}
+
+func (s *Store) inProject(scope string) bool {
+	scopes, _ := s.ProjectScopes() // none after an error
+	return slices.Contains(scopes, scope)
+}
+
+// resolve returns the region's names for the name of a scope. Only the [Person] can name another project.
+func (s *Store) resolve(name string) ([]string, error) {
+	if name == "" || name == ScopeProject {
+		return s.ProjectScopes()
+	}
+	if folder, ok := s.folderIn(name); ok && s.person {
+		return []string{memory.ProjectPrefix + s.governor.ProjectAt(folder)}, nil
+	}
+
+	namesProject := s.person && strings.HasPrefix(name, memory.ProjectPrefix)
+	mayName := name == ScopePerson || memory.IsTeam(name) || namesProject
+	if !mayName || secret.In(name) {
+		return nil, fmt.Errorf("the scope is %.40q: it must be %s, %s or %sNAME",
+			secret.Mask(name), ScopeProject, ScopePerson, memory.TeamPrefix)
+	}
+	return []string{name}, memory.CheckScope(name)
+}
+
+func (s *Store) resolveAll(names []string) (all []string, err error) {
+	for _, name := range names {
+		scopes, err := s.resolve(name)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, scopes...)
+	}
+	return all, nil
+}
+
+// folderIn returns the absolute path in a scope such as project:~/shop.
+func (s *Store) folderIn(scope string) (folder string, ok bool) {
+	path, isProject := strings.CutPrefix(scope, memory.ProjectPrefix)
+	if !isProject {
+		return "", false
+	}
+
+	path = format.ExpandTilde(path)
+	if filepath.IsAbs(path) {
+		return filepath.Clean(path), true
+	}
+	return filepath.Join(s.folder, path), strings.Contains(path, "/") || path == "." || path == ".."
+}
+
+// Link ties this project to team:NAME, or to another project by its name or folder. An empty target removes both ties.
+// It moves no memory; see [Store.LeftBehind].
+func (s *Store) Link(ctx context.Context, target string) error {
+	switch {
+	case !s.person:
+		return errNotPerson
+	case s.folder == "":
+		return errNoFolder
+	}
+
+	own := s.governor.ProjectName(s.folder)
+	if target == "" {
+		return s.governor.SetProjectLink(own, govern.ProjectLink{})
+	}
+
+	link, err := s.governor.ProjectLink(own)
+	if err != nil {
+		return err
+	}
+	added, err := s.linkTo(target)
+	if err != nil {
+		return err
+	}
+
+	_, err = inRegion(ctx, s, func(ctx context.Context, region *client.Client, me client.Sender) (struct{}, error) {
+		return struct{}{}, s.checkMember(ctx, region, me.AgentID, added.Team)
+	})
+	if err != nil {
+		return err
+	}
+
+	link.Project = cmp.Or(added.Project, link.Project)
+	link.Team = cmp.Or(added.Team, link.Team)
+	return s.governor.SetProjectLink(own, link)
+}
+
+// linkTo returns the link to a target. A folder passes on its own link.
+func (s *Store) linkTo(target string) (link govern.ProjectLink, err error) {
+	if memory.IsTeam(target) {
+		_, err := s.resolve(target)
+		return govern.ProjectLink{Team: target}, err
+	}
+
+	scope := memory.ProjectPrefix + strings.TrimPrefix(target, memory.ProjectPrefix)
+	folder, isFolder := s.folderIn(scope)
+	if !isFolder {
+		_, err := s.resolve(scope)
+		return govern.ProjectLink{Project: scope}, err
+	}
+
+	project := s.governor.ProjectAt(folder)
+	if link, err = s.governor.ProjectLink(project); err != nil {
+		return link, err
+	}
+
+	neverSeen := link == govern.ProjectLink{} && s.governor.ProjectFolder(project) == ""
+	if neverSeen && homefile.Missing(folder) {
+		return link, fmt.Errorf("no project is or was in %s: `bizra memory search --all` shows your projects", folder)
+	}
+
+	link.Project = cmp.Or(link.Project, memory.ProjectPrefix+project)
+	return link, nil
+}

@@ -1,0 +1,118 @@
+package outbox
+
+import (
+	"context"
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// A call is recorded after it has run, so the guard must know two facts of the accountability score beforehand:
+// whether the agent's circuit breaker is open, and whether a click can approve its calls.
+
+func (o *Outbox) breakerPath(agentID string) string {
+	return o.settings.Path(dirAdmissions, homefile.KeyOf(agentID)+".breaker")
+}
+
+// noteBreaker stores when an open breaker closes. After an error, the next receipt says it again.
+func (o *Outbox) noteBreaker(agentID string, status *outcome.AgentStatus) {
+	if status.Breaker == outcome.BreakerOpen {
+		_ = homefile.WriteJSON(o.breakerPath(agentID), status.Closes.Time(), false)
+	} else {
+		_ = os.Remove(o.breakerPath(agentID))
+	}
+}
+
+// BreakerOpen reports whether an agent's circuit breaker is open, by what the region said last.
+func (o *Outbox) BreakerOpen(agentID string) bool {
+	var closes time.Time
+	found, _ := homefile.ReadJSON(o.breakerPath(agentID), &closes) // the next receipt replaces a damaged file
+	return found && time.Now().Before(closes)
+}
+
+// OpenBreakers returns the ids of this machine's agents whose circuit breaker is open.
+func (o *Outbox) OpenBreakers(ctx context.Context) (agentIDs []string) {
+	for _, key := range o.settings.Glob(settings.DirKeys, "*.key") {
+		agentID := strings.TrimSuffix(filepath.Base(key), ".key")
+		o.RefreshBreaker(ctx, agentID)
+		if o.BreakerOpen(agentID) {
+			agentIDs = append(agentIDs, agentID)
+		}
+	}
+	return agentIDs
+}
+
+// RefreshBreaker asks the region about an open breaker, because an operator may have reset it.
+func (o *Outbox) RefreshBreaker(ctx context.Context, agentID string) {
+	if !o.BreakerOpen(agentID) {
+		return
+	}
+	if _, offline := o.readPauses(agentID); !offline {
+		o.askAdmission(ctx, agentID)
+	}
+}
+
+// Attended reports whether the region takes a click as the approval of an agent's call. Unless that is known to be so,
+// it asks the region. Without a response it returns false.
+func (o *Outbox) Attended(ctx context.Context, agentID string) bool {
+	known := o.lastAdmission(agentID)
+
+	// An invited workstation registers each agent as attended, before its first record.
+	willRegister := known.Who == nil && o.settings.TeamInvitation() != ""
+	if known.Attended || willRegister {
+		return true
+	}
+	if _, offline := o.readPauses(agentID); offline || o.settings.IsLocal() {
+		return false
+	}
+
+	if o.settings.Refreshed().IsZero() {
+		o.refreshBriefly(ctx)
+	}
+	return o.askAdmission(ctx, agentID).Attended
+}
+
+// isUnattended is the opposite of [Outbox.Attended], but also false without a response.
+func (o *Outbox) isUnattended(ctx context.Context, agentID string) bool {
+	if o.lastAdmission(agentID).Attended {
+		return false
+	}
+
+	known := o.askAdmission(ctx, agentID)
+	return known.Who != nil && !known.Attended
+}
+
+// lateAfter is about how long a breaker stays open after a burst of violations.
+const lateAfter = 20 * time.Minute
+
+func isLate(item *store.Item) bool {
+	at, err := time.Parse(store.TimeForm, item.At)
+	return err == nil && time.Since(at) > lateAfter
+}
+
+// excuseIfLate returns the step of an item. An old denial becomes a record that costs no reputation. The region counts
+// a violation when it arrives, so the denials of several days offline would look like one burst.
+func excuseIfLate(item *store.Item) store.Step {
+	if item.Kind != store.ItemDenied || !isLate(item) {
+		return item.Step
+	}
+
+	var data StepData
+	if json.Unmarshal(item.Step.Data, &data) != nil || data.Meta.Verdict != wire.VerdictDenied {
+		return item.Step
+	}
+
+	data.To = StateSuspended
+	data.Reason = "the agent's machine denied a call, and reports that late"
+	data.Meta.Verdict = wire.VerdictWithheld
+	data.Texts = item.Step.Texts
+	return data.Step()
+}

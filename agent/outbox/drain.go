@@ -1,0 +1,432 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// The submitter works in rounds. A round reads the oldest items, signs their steps ahead, syncs the envelopes to the
+// store, sends those of all sessions in one request, and writes what became of them. Only one round runs at a time,
+// so a session has one request in flight. If a process is killed, the next one finds the envelopes and sends them
+// again.
+
+// Pauses before items are tried again. [Outbox.Flush] ignores them.
+const (
+	pauseUnreachable = 3 * time.Second
+	pauseRefused     = 30 * time.Second
+	// PauseMax is the longest pause. A longer one comes from a wrong clock and is ignored.
+	PauseMax = 10 * time.Minute
+	triesMax = 5 // rounds in a row whose steps must be signed again, before a pause
+)
+
+const (
+	attemptTimeout = 10 * time.Second
+	roundItemsMax  = wire.BatchLinesMax
+	hookItemsMax   = 8 // in a round of a hook, which has little time
+	roundBytesMax  = 1 << 20
+)
+
+var errRejected = errors.New("every region would refuse this record")
+
+// ErrReplaced indicates a round whose results cannot be stored. The next one works with the new store.
+var ErrReplaced = errors.New("the store was deleted or replaced while its records were submitted")
+
+// ErrLater indicates that items must wait: those of one agent, or all if no node answers.
+var ErrLater = errors.New("submitted later")
+
+// pausedError says why items wait, and until when. It matches [ErrLater].
+type pausedError struct {
+	until time.Time
+	why   error
+
+	denies, final bool // as in [store.Pause]
+}
+
+func (e *pausedError) Error() string   { return ErrLater.Error() + ": " + e.why.Error() }
+func (e *pausedError) Unwrap() []error { return []error{ErrLater, e.why} }
+
+// submitter submits items. To submit those in the outbox, it must hold the drain lock.
+type submitter struct {
+	*Outbox
+	interval time.Duration // least time between the beginnings of two rounds
+	region   *client.Client
+	pace     Pace
+	policy   *settings.Policy // last known policy; nil: ask the region
+	force    bool             // ignore the pauses of earlier attempts
+	itemsMax int              // in a round
+	done     int              // number of items submitted
+	hadTexts bool             // one of them had an attachment
+
+	origin string                   // of the store that the queues belong to; "" if their items are in none
+	queues map[string]*sessionQueue // sessions with waiting items
+	paused map[string]*pausedError  // pauses that this attempt has begun, by agent; "" is for all
+
+	recorded   map[string]bool // by agent: this round has finished one of its items
+	registered map[string]bool // by agent: it needs no registration by this machine
+}
+
+func (o *Outbox) newSubmitter(force bool) *submitter {
+	sub := &submitter{
+		Outbox:     o,
+		region:     o.Connect(),
+		force:      force,
+		itemsMax:   roundItemsMax,
+		queues:     map[string]*sessionQueue{},
+		paused:     map[string]*pausedError{},
+		recorded:   map[string]bool{},
+		registered: map[string]bool{},
+	}
+	if policy, err := o.settings.Policy(); err == nil && policy.Region != "" {
+		sub.policy = policy
+	}
+	return sub
+}
+
+// submitAll submits items until none is left. If some must wait, the error matches [ErrLater]. If the region refuses an
+// agent for now, that agent's items wait in their order, and those of other agents are submitted.
+func (sub *submitter) submitAll(ctx context.Context) error {
+	clear(sub.paused)
+	for {
+		earliestNext := time.Now().Add(sub.interval)
+
+		var next batch
+		err := sub.store.View(func(tx *store.Tx) { next = sub.gather(tx) })
+		if err == nil && len(next.queues) == 0 {
+			return next.held
+		}
+		if err == nil {
+			err = sub.round(ctx, next)
+		}
+		if err != nil {
+			clear(sub.queues) // they may be ahead of the store
+			return err
+		}
+
+		if wait := time.Until(earliestNext); wait > 0 {
+			_ = periodic.Sleep(ctx, wait) // the next round sees that the context has ended
+		}
+	}
+}
+
+// batch is the work of one round.
+type batch struct {
+	queues []*sessionQueue        // with their oldest items
+	pauses map[string]store.Pause // as they were stored before the round
+	held   error                  // the shortest pause that holds other items back, or nil
+}
+
+// pauseFor returns the pause of an agent's items, or with "" that of all items. It returns nil if there is none.
+func (sub *submitter) pauseFor(agent string, pauses map[string]store.Pause) *pausedError {
+	if p := sub.paused[agent]; p != nil {
+		return p
+	}
+
+	p := pauses[agent]
+	if p.Denies && p.Terms != sub.lastAdmission(agent).Terms { // a person may have ended the refusal
+		return nil
+	}
+	if wait := time.Until(p.Until); wait > 0 && wait <= PauseMax && !sub.force {
+		return &pausedError{
+			until: p.Until,
+			why:   fmt.Errorf("a record waits another %v: %s", wait.Round(time.Second), p.Problem),
+		}
+	}
+
+	return nil
+}
+
+// pause makes the items of an agent wait, or with "" all items.
+func (sub *submitter) pause(agent string, why error, wait time.Duration) {
+	if sub.paused[agent] == nil {
+		sub.paused[agent] = &pausedError{until: time.Now().Add(min(wait, PauseMax)), why: why}
+	}
+}
+
+// requestFailed begins the pauses after a request for some queues has failed as a whole.
+func (sub *submitter) requestFailed(queues []*sessionQueue, err error, wait time.Duration) {
+	if !refusesRequests(err) {
+		sub.pause("", err, wait)
+		return
+	}
+
+	for _, queue := range queues {
+		sub.deny(queue.agent, refusedRequest(err), false)
+	}
+}
+
+// withoutRefused returns the queues that are worth an attempt. It renews the pauses of the others.
+func (sub *submitter) withoutRefused(ctx context.Context, next batch) (worthTrying []*sessionQueue) {
+	admissions := map[string]admission{} // so that the region is asked once about an agent
+	for _, queue := range next.queues {
+		last := next.pauses[queue.agent]
+		known, asked := admissions[queue.agent]
+		if !asked && last.Denies {
+			known = sub.askAgain(ctx, queue.agent)
+		} else if !asked {
+			known = sub.lastAdmission(queue.agent)
+		}
+		admissions[queue.agent] = known
+		queue.terms = known.Terms
+
+		// Under the same terms, a final refusal would only be repeated, and add another entry to the ledger.
+		hopeless := known.Problem != "" || (last.Final && last.Terms == known.Terms)
+		if !last.Denies || !hopeless || sub.force {
+			worthTrying = append(worthTrying, queue)
+			continue
+		}
+
+		sub.paused[queue.agent] = &pausedError{
+			until:  time.Now().Add(pauseRefused),
+			why:    errors.New(known.problem(last)),
+			denies: true,
+			final:  last.Final,
+		}
+	}
+	return worthTrying
+}
+
+// gather chooses the work of the next round.
+func (sub *submitter) gather(tx *store.Tx) batch {
+	// In a new store, other items have the same numbers.
+	if origin := tx.Origin(); origin != sub.origin {
+		sub.origin = origin
+		clear(sub.queues)
+	}
+	maps.DeleteFunc(sub.queues, func(session string, queue *sessionQueue) bool {
+		return !tx.HasItems(queue.agent, session)
+	})
+
+	// The items of other agents may have kept this attempt going until a pause is over. A forced attempt keeps its own
+	// pauses even then: it ignores stored pauses and final refusals, so it would submit the refused items again.
+	maps.DeleteFunc(sub.paused, func(_ string, pause *pausedError) bool {
+		return !sub.force && time.Now().After(pause.until)
+	})
+
+	next := batch{pauses: tx.Pauses()}
+	agents := tx.WaitingAgents()
+	var pausedAgents []string
+	var soonest time.Time
+	for _, agent := range agents {
+		// The pause under "" holds back the items of all agents, and takes precedence over an agent's own.
+		pause := cmp.Or(sub.pauseFor("", next.pauses), sub.pauseFor(agent, next.pauses))
+		if pause == nil {
+			continue
+		}
+		pausedAgents = append(pausedAgents, agent)
+		if next.held == nil || pause.until.Before(soonest) {
+			next.held = pause
+			soonest = pause.until
+		}
+	}
+
+	if len(pausedAgents) < len(agents) {
+		next.queues = sub.load(tx, pausedAgents)
+	}
+	return next
+}
+
+// load reads the oldest items into the queues of their sessions. Beyond the limits of a round, it reads only the items
+// for which those queues have envelopes, because their receipts may arrive in this round.
+func (sub *submitter) load(tx *store.Tx, pausedAgents []string) (queues []*sessionQueue) {
+	var items, size int
+	var newestSigned uint64
+	for item := range tx.Items(pausedAgents...) {
+		full := items >= sub.itemsMax || size >= roundBytesMax
+		if full && item.Seq > newestSigned {
+			break
+		}
+
+		queue := sub.queues[item.Session]
+		inRound := slices.Contains(queues, queue)
+		if full && (!inRound || item.Seq > queue.newestSigned()) {
+			continue
+		}
+		if !inRound {
+			queue = sub.emptyQueue(tx, item)
+			queues = append(queues, queue)
+			newestSigned = max(newestSigned, queue.newestSigned())
+		}
+
+		items++
+		size += tx.ReadStep(item)
+		item.Proofs = queue.Begun[item.Seq]
+		queue.items = append(queue.items, &work{Item: item})
+	}
+	return queues
+}
+
+// emptyQueue returns the queue of an item's session, without items. If this process does not have it yet, it continues
+// where the last one stopped.
+func (sub *submitter) emptyQueue(tx *store.Tx, item *store.Item) *sessionQueue {
+	queue := sub.queues[item.Session]
+	if queue == nil {
+		queue = &sessionQueue{session: item.Session}
+		queue.restore(tx.Chain(item.Session))
+		sub.queues[item.Session] = queue
+	}
+
+	queue.agent = item.Agent
+	queue.items = nil
+	return queue
+}
+
+// round submits the items of a batch once.
+func (sub *submitter) round(ctx context.Context, next batch) error {
+	clear(sub.recorded)
+	worthTrying := sub.withoutRefused(ctx, next)
+	ready := sub.prepare(ctx, worthTrying)
+	for _, queue := range ready {
+		sub.sign(queue)
+	}
+
+	// An envelope is on disk before it is sent. Otherwise its step could be signed again after a crash, and be
+	// recorded twice.
+	err := sub.update(ctx, func(tx *store.Tx) {
+		for _, queue := range ready {
+			queue.save(tx)
+			tx.Sync()
+		}
+	})
+	if err != nil {
+		return err
+	}
+
+	answered := sub.send(ctx, ready)
+	for agent := range sub.recorded {
+		sub.forgetRefusal(agent)
+	}
+
+	// This needs no sync. If it is lost, the same envelopes are sent again and get the same receipts.
+	return sub.update(ctx, func(tx *store.Tx) {
+		for _, queue := range answered {
+			sub.done += queue.deleteFinished(tx)
+			queue.save(tx)
+		}
+		sub.savePauses(tx, next)
+	})
+}
+
+// update changes the store, even if the context has ended.
+func (sub *submitter) update(ctx context.Context, change func(*store.Tx)) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
+	defer cancel()
+
+	return sub.store.Update(ctx, func(tx *store.Tx) error {
+		// The change would delete other items, which have the same numbers.
+		if sub.origin != "" && sub.origin != tx.Origin() {
+			return ErrReplaced
+		}
+		change(tx)
+		return nil
+	})
+}
+
+// savePauses stores the pauses that a round has begun or ended.
+func (sub *submitter) savePauses(tx *store.Tx, done batch) {
+	termsOf := map[string]string{"": ""}
+	for _, queue := range done.queues {
+		termsOf[queue.agent] = queue.terms
+	}
+
+	for agent, terms := range termsOf {
+		next := store.Pause{Agent: agent}
+		if begun := sub.paused[agent]; begun != nil {
+			next.Until = begun.until
+			next.Problem = format.Clip(begun.why.Error(), store.ErrorMax)
+			next.Denies = begun.denies
+			next.Final = begun.final
+			next.Terms = terms
+		}
+
+		// Only a record in the ledger ends a denial. Going offline does not.
+		if last := done.pauses[agent]; last.Denies && !next.Denies && !sub.recorded[agent] {
+			last.Until = next.Until
+			next = last
+		}
+		tx.PutPause(next)
+	}
+}
+
+// send sends the envelopes of some queues in one request, and settles them. It returns the queues that got an answer.
+func (sub *submitter) send(ctx context.Context, queues []*sessionQueue) (answered []*sessionQueue) {
+	var envelopes [][]byte
+	counts := make([]int, len(queues))
+	for i, queue := range queues {
+		// A service may have left more envelopes than a hook has time for.
+		links := queue.chain.Pending()
+		counts[i] = min(len(links), sub.itemsMax)
+		for _, link := range links[:counts[i]] {
+			envelopes = append(envelopes, link.Submission)
+		}
+	}
+
+	sub.store.Reached("before-send")
+	results, err := sub.region.SubmitAll(ctx, envelopes)
+	sub.store.Reached("sent")
+
+	// An error says nothing about the envelopes: an earlier attempt may have recorded them.
+	wait := sub.pace.Submitted(err)
+	if err != nil {
+		sub.requestFailed(queues, errors.Join(err, context.Cause(ctx)), wait)
+	}
+
+	for i, queue := range queues {
+		own := results[:min(counts[i], len(results))]
+		results = results[len(own):]
+		sub.settle(queue, own)
+		if len(own) > 0 {
+			answered = append(answered, queue)
+		}
+	}
+	return answered
+}
+
+// submit submits an item that is not in the outbox, in a new session, and waits for the region's decision. The item
+// then has its proofs.
+func (sub *submitter) submit(ctx context.Context, item *work) error {
+	queue := &sessionQueue{session: item.Session, agent: item.Agent, items: []*work{item}}
+	for !item.finished {
+		if pause := cmp.Or(sub.paused[""], sub.paused[item.Agent]); pause != nil {
+			return pause
+		}
+
+		ready := sub.prepare(ctx, []*sessionQueue{queue})
+		if len(ready) > 0 {
+			sub.sign(queue)
+			sub.send(ctx, ready)
+		}
+	}
+	if item.Problem != "" {
+		return fmt.Errorf("%w: %s", errRejected, item.Problem)
+	}
+
+	// A refused step has opened no session.
+	if queue.chain.Tip().Head == "" {
+		return nil
+	}
+
+	// The item with the call's result continues from this tip. Without it, that item asks the region.
+	queue.session = queue.name()
+	queue.Begun = nil
+	_ = sub.update(ctx, queue.save)
+	return nil
+}
+
+// work is an item in a round.
+type work struct {
+	*store.Item
+	unstored bool // the item is submitted at once, past the store
+	finished bool
+}

@@ -1,0 +1,239 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Files and folders of the outbox in a home.
+const (
+	LockDrain     = "drain.lock" // held by the process that submits
+	DirRejected   = "rejected"   // copies of records that the ledger has only as stand-ins
+	dirAdmissions = "admissions" // what the region said last about each agent
+)
+
+// ItemsMax is the most records that may wait in the outbox. When it is full, only calls that read may run.
+const ItemsMax = 10_000
+
+// ErrFull indicates that [ItemsMax] records wait.
+var ErrFull = errors.New("the outbox is full")
+
+// storeTimeout limits the wait for other writers of the store.
+const storeTimeout = 10 * time.Second
+
+// Outbox is the outbox of a home, under one value of its settings. It is safe for concurrent use.
+type Outbox struct {
+	settings *settings.Settings
+	store    *store.Store
+	*process
+}
+
+// process is the state that outlasts a change of the settings. Only tests set its exported fields.
+type process struct {
+	SubmitTimeout    time.Duration // time that a hook may spend on submitting, if no service runs
+	AdmissionTimeout time.Duration
+	Served           atomic.Bool // this process runs [Outbox.Serve]
+
+	wake       chan struct{} // tells [Outbox.Serve] of new items
+	identities identities
+}
+
+// New returns the outbox in a store.
+func New(inForce *settings.Settings, records *store.Store) *Outbox {
+	return &Outbox{settings: inForce, store: records, process: &process{
+		SubmitTimeout:    hookDrainTimeout,
+		AdmissionTimeout: admissionTimeout,
+		wake:             make(chan struct{}, 1),
+		identities:       identities{byAgent: map[string]identity{}},
+	}}
+}
+
+// With returns the same outbox under other settings.
+func (o *Outbox) With(inForce *settings.Settings) *Outbox {
+	return &Outbox{settings: inForce, store: o.store, process: o.process}
+}
+
+// Connect returns a client that tries each node of the region. The caller must close it.
+func (o *Outbox) Connect() *client.Client {
+	return o.settings.Connect(SubmitConfig(len(o.settings.Config.Nodes)))
+}
+
+// Add adds an item, and stores the turn to which it belongs. An item without a session gets that of the turn.
+// The error matches [ErrFull] if there is no room. Then Add has changed nothing.
+func (o *Outbox) Add(tx *store.Tx, turn *store.Turn, item *store.Item) error {
+	if err := CheckRoom(tx); err != nil {
+		return err
+	}
+
+	if item.Session == "" {
+		if err := o.place(tx, turn, item); err != nil {
+			return err
+		}
+	}
+	if item.Step.Spent != nil {
+		item.Spent = *item.Step.Spent
+	}
+
+	turn.Spent = turn.Spent.Plus(item.Spent)
+	tx.PutTurn(turn)
+	return addItem(tx, item)
+}
+
+// place gives an item the session of its turn. It replaces a session whose budget is full, because the item's call has
+// run and must be recorded.
+func (o *Outbox) place(tx *store.Tx, turn *store.Turn, item *store.Item) error {
+	tier, named := budget.ParseTier(item.Tier)
+	if !named {
+		tier = budget.DefaultTier
+	}
+
+	isCall := item.Step.To == StateComputing && item.Kind != store.ItemDenied
+	isFull := isCall && turn.Ledger.Calls >= min(turn.Ledger.Tier, tier).Calls()
+	if isFull {
+		if err := addItem(tx, closingItem(turn.Agent, o.SessionOf(turn), nil)); err != nil {
+			return err
+		}
+	}
+
+	// Only the agent that opened a session may continue it.
+	if isFull || (turn.Agent != "" && turn.Agent != item.Agent) {
+		turn.Number++
+		turn.Ledger = store.LedgerSession{}
+	}
+	turn.Agent = item.Agent
+	item.Session = o.SessionOf(turn)
+
+	if !turn.Ledger.Open && !expectsDenial(item) {
+		turn.Ledger = store.LedgerSession{Open: true, Tier: tier}
+	}
+	if isCall {
+		turn.Ledger.Calls++
+	}
+	return nil
+}
+
+// expectsDenial reports whether an item is submitted for the region to deny it. Its step opens no session.
+func expectsDenial(item *store.Item) bool {
+	return item.Kind == store.ItemDenied && item.Step.To == StateComputing
+}
+
+func addItem(tx *store.Tx, item *store.Item) error {
+	item.Version = store.ItemVersion
+	item.At = store.TimeText(time.Now())
+	item.Serial = tx.NextSerial(item.Agent)
+	if err := tx.AddItem(item); err != nil {
+		// The record is too long, but its call may have run.
+		item.Step = standIn(item)
+		return tx.AddItem(item)
+	}
+	return nil
+}
+
+func closingItem(agentID, session string, turn *store.Turn) *store.Item {
+	return &store.Item{Kind: store.ItemStop, Agent: agentID, Session: session, Step: Closing(turn)}
+}
+
+// EndTurn ends a turn, and its session in the ledger if it has one. The error may match [ErrFull].
+func (o *Outbox) EndTurn(tx *store.Tx, turn *store.Turn) error {
+	turn.Over = true
+	if !turn.Ledger.Open {
+		tx.PutTurn(turn)
+		return nil
+	}
+	return o.Add(tx, turn, closingItem(turn.Agent, o.SessionOf(turn), turn))
+}
+
+// CloseSession adds an item that ends a session of [Outbox.SubmitStep]. The error may match [ErrFull].
+func (o *Outbox) CloseSession(tx *store.Tx, turn *store.Turn, agentID, session string) error {
+	return o.Add(tx, turn, closingItem(agentID, session, nil))
+}
+
+// Len returns the number of items that wait.
+func (o *Outbox) Len() (items int, err error) {
+	err = o.store.View(func(tx *store.Tx) { items = tx.CountItems() })
+	return items, err
+}
+
+// CheckRoom returns an error that matches [ErrFull] if the outbox takes no further item.
+func CheckRoom(tx *store.Tx) error {
+	if items := tx.CountItems(); items >= ItemsMax {
+		return fullOutbox(items)
+	}
+	return nil
+}
+
+// RoomFor returns an error if the region refuses an agent's records and the outbox is half full. An integration calls
+// it if programs choose their own names, so that one unregistered name cannot stop the recording of all agents.
+func (o *Outbox) RoomFor(agent string) error {
+	agentID := o.settings.AgentID(agent)
+	var problem string
+	var items int
+	_ = o.store.View(func(tx *store.Tx) { // the call fails later if the store cannot be read
+		problem = tx.Pauses()[agentID].Problem
+		items = tx.CountItems()
+	})
+
+	if problem == "" || items < ItemsMax/2 {
+		return nil
+	}
+	return fmt.Errorf("%d records wait, and the region refuses those of %s: see `bizra status` (%s)",
+		items, agentID, problem)
+}
+
+func fullOutbox(n int) error {
+	return fmt.Errorf("%w: %d records wait to be submitted: "+
+		"`bizra status` says why the region does not take them, and what to do", ErrFull, n)
+}
+
+// SessionOf returns the id of a turn's session in the ledger.
+func (o *Outbox) SessionOf(t *store.Turn) string {
+	name := t.CLI
+	plain := strings.Trim(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_-") == ""
+	if name == "" || len(name) > 64 || !plain || redact.NodeRefuses(name) {
+		name = homefile.KeyOf(t.CLI)
+	}
+	return fmt.Sprintf("hook-%s-%s.%d", o.settings.ID(), name, t.Number)
+}
+
+// SessionPrefix returns how the ids of this home's sessions for a purpose begin.
+func (o *Outbox) SessionPrefix(purpose string) string {
+	return "hook-" + o.settings.ID() + "-" + purpose + "-"
+}
+
+// SubmitStep submits one step in a new session, ahead of all that waits, and returns the region's decision about it.
+// The error matches [ErrLater] if the region has not decided.
+func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step store.Step) (store.Proof, error) {
+	sub := o.newSubmitter(true)
+	defer sub.region.Close()
+
+	item := &store.Item{Agent: agentID, Session: o.SessionPrefix(purpose) + store.NewID(), Step: step}
+	if err := sub.submit(ctx, &work{Item: item, unstored: true}); err != nil {
+		return store.Proof{}, err
+	}
+	return item.Proofs[0], nil
+}
+
+// Introduce registers an agent with the region, which refuses approvals for unknown agents. Usually an agent's first
+// record does that, but not if it is denied, and the region may have begun a new ledger since.
+func (o *Outbox) Introduce(ctx context.Context, agentID string) error {
+	region := o.Connect()
+	defer region.Close()
+
+	_, err := region.Agent(ctx, agentID)
+	if errors.Is(err, wire.ErrNotFound) {
+		_, err = o.SubmitStep(ctx, "agent", agentID, Closing(nil))
+	}
+	return err
+}

@@ -1,0 +1,396 @@
+package outbox
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// sessionQueue is the submitter's state of one session: its oldest items, and the chain of their envelopes.
+// The chain decides which envelopes are sent again and which steps are signed again.
+type sessionQueue struct {
+	session, agent string
+	chainState
+	chain client.Chain[stepID]
+	items []*work
+	who   *effect.Who // the agent as rules see it; nil if that is not known
+	terms string      // see [admission.Terms]; from before the envelopes were sent
+
+	unattended bool // the region has said that it takes no click from the agent
+}
+
+// chainState is what the store keeps of a queue.
+type chainState struct {
+	Tip      wire.Tip                 `json:"tip"`
+	Renamed  string                   `json:"renamed,omitempty"`  // session that continues this one
+	Outdated bool                     `json:"outdated,omitempty"` // tip and policy must be read from the region
+	Endings  map[string]ending        `json:"endings,omitempty"`  // of the calls that are or may become the tip
+	Begun    map[uint64][]store.Proof `json:"begun,omitempty"`    // refusals of items that wait for a stand-in
+	Signed   []signedStep             `json:"signed,omitempty"`   // envelopes that may have been sent
+	Signer   string                   `json:"signer,omitempty"`   // identifies the key that signed them
+
+	Tries    int      `json:"tries,omitempty"`    // rounds that had to be signed again, since the last finished item
+	Replaced []uint64 `json:"replaced,omitempty"` // items that get a stand-in
+	Retreat  retreat  `json:"retreat,omitempty"`
+}
+
+// retreat says whether a queue has tried a new session, because the region refused even its simplest steps.
+type retreat int
+
+const (
+	retreatNone retreat = iota
+	retreatDue
+	retreatDone // until an item is finished
+)
+
+type signedStep struct {
+	stepID
+	Submission json.RawMessage `json:"submission"`
+}
+
+// stepID says what an envelope is for.
+type stepID struct {
+	Seq     uint64 `json:"seq"`
+	StandIn bool   `json:"stand_in,omitempty"` // see [standIn]
+}
+
+func signerOf(key *pci.PrivateKey) string { return fmt.Sprintf("%.8x", key.Public()) }
+
+// rename continues a queue without envelopes in a new session. Its id ends in random letters, so that no other agent
+// can open it first.
+func (queue *sessionQueue) rename(prefix string) {
+	queue.Renamed = prefix + store.NewID()
+	queue.chain.Reset(wire.Tip{})
+}
+
+// name returns the id of the session in the ledger.
+func (queue *sessionQueue) name() string { return cmp.Or(queue.Renamed, queue.session) }
+
+// restore continues the queue from a stored [chainState]. Without a valid one, the queue tries to open its session.
+func (queue *sessionQueue) restore(body []byte) {
+	if json.Unmarshal(body, &queue.chainState) != nil {
+		queue.chainState = chainState{}
+	}
+	queue.chain.Reset(queue.Tip)
+	for _, s := range queue.Signed {
+		_ = queue.chain.Restore(s.stepID, s.Submission) // no region has accepted what is not an envelope
+	}
+}
+
+func (queue *sessionQueue) newestSigned() (seq uint64) {
+	for _, link := range queue.chain.Pending() {
+		seq = max(seq, link.ID.Seq)
+	}
+	return seq
+}
+
+// deleteFinished moves the finished items from the outbox to the log, and returns their number.
+func (queue *sessionQueue) deleteFinished(tx *store.Tx) (deleted int) {
+	for _, item := range queue.items {
+		if !item.finished {
+			continue
+		}
+		if item.Record != "" {
+			tx.Log(&store.LogLine{ID: item.Record, Proofs: item.Proofs})
+		}
+		if item.Request != "" {
+			noteDelivery(tx, item.Item)
+		}
+		tx.DeleteItem(item.Seq)
+		delete(queue.Begun, item.Seq)
+		deleted++
+	}
+	return deleted
+}
+
+// save stores the chain for [sessionQueue.restore], or forgets it if the session is over.
+func (queue *sessionQueue) save(tx *store.Tx) {
+	queue.Tip = queue.chain.Tip()
+	if queue.Tip.State == StateTerminated && !tx.HasItems(queue.agent, queue.session) {
+		tx.DeleteChain(queue.session)
+		return
+	}
+
+	if len(queue.chain.Pending()) == 0 {
+		maps.DeleteFunc(queue.Endings, func(head string, _ ending) bool { return head != queue.Tip.Head })
+	}
+
+	queue.Signed = nil
+	for _, link := range queue.chain.Pending() {
+		queue.Signed = append(queue.Signed, signedStep{link.ID, link.Submission})
+	}
+	tx.PutChain(queue.session, homefile.Encode(&queue.chainState))
+}
+
+// prepare reads from the region what the queues need for signing. It returns those that need not wait.
+func (sub *submitter) prepare(ctx context.Context, queues []*sessionQueue) []*sessionQueue {
+	if err := sub.readRegion(ctx, queues); err != nil {
+		wait := sub.pace.Submitted(err)
+		sub.requestFailed(queues, err, wait)
+		return nil
+	}
+
+	isPaused := func(queue *sessionQueue) bool { return sub.paused[queue.agent] != nil }
+	return slices.DeleteFunc(slices.Clone(queues), isPaused)
+}
+
+func (sub *submitter) readRegion(ctx context.Context, queues []*sessionQueue) error {
+	anyOutdated := slices.ContainsFunc(queues, func(queue *sessionQueue) bool { return queue.Outdated })
+	if sub.policy == nil || anyOutdated {
+		policy, err := sub.settings.Refresh(ctx)
+		if err != nil {
+			return err
+		}
+		sub.policy = policy
+	}
+	if err := sub.registerAgents(ctx, queues); err != nil {
+		return err
+	}
+
+	for _, queue := range queues {
+		if queue.Outdated {
+			if err := sub.readTip(ctx, queue); err != nil {
+				return err
+			}
+		}
+		sub.readAgent(ctx, queue)
+	}
+	return nil
+}
+
+// readTip continues a queue without envelopes from where the region says that its session stands.
+func (sub *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
+	session, err := sub.region.Session(ctx, queue.name())
+	switch {
+	case errors.Is(err, wire.ErrNotFound):
+		queue.chain.Reset(wire.Tip{})
+	case lacksToken(err): // a new session needs no reading
+		queue.rename(queue.session + ".")
+	case err != nil:
+		return err
+	case session.Opener != queue.agent: // another agent has guessed the id
+		queue.rename(queue.session + ".")
+	case len(session.Tips) == 0:
+		queue.chain.Reset(wire.Tip{State: StateTerminated})
+	default:
+		queue.chain.Reset(session.Tips[0])
+	}
+
+	queue.Outdated = false
+	return nil
+}
+
+// readAgent prepares for the two kinds of items that depend on the agent's registration.
+func (sub *submitter) readAgent(ctx context.Context, queue *sessionQueue) {
+	// A denied step does not register a new agent, and the region keeps no request or reputation of an unknown one.
+	if queue.chain.Tip().Head == "" && expectsDenial(queue.items[0].Item) {
+		_ = sub.Introduce(ctx, queue.agent) // the item's own step meets the same error
+	}
+
+	// The click may be from before a move to this region.
+	queue.unattended = slices.ContainsFunc(queue.items, (*work).claimsClick) && sub.isUnattended(ctx, queue.agent)
+}
+
+func (item *work) claimsClick() bool {
+	return item.Step.To == StateComputing && bytes.Contains(item.Step.Data, []byte(`"approval":"click"`))
+}
+
+// errNoRoom indicates that the rest of a queue's steps must wait for the next round.
+var errNoRoom = errors.New("the chain has no room")
+
+// sign signs as many steps of a queue as its chain has room for.
+func (sub *submitter) sign(queue *sessionQueue) {
+	if queue.chain.Room() == 0 {
+		return
+	}
+
+	key, err := sub.settings.Key(queue.agent)
+	if err != nil {
+		sub.deny(queue.agent, unusableKey(err), false)
+		return
+	}
+	queue.Signer = signerOf(key)
+	queue.who = sub.Who(queue.agent)
+
+	switch {
+	case queue.Retreat == retreatDue:
+		// The session's id may be the cause of the refusals, so the new one has nothing of it.
+		queue.Retreat = retreatDone
+		queue.rename(sub.SessionPrefix("continued"))
+	case queue.chain.Tip().State == StateTerminated:
+		// Somebody else ended the session, or the end of its turn overtook a denial.
+		queue.rename(queue.session + ".")
+	}
+
+	for _, item := range queue.items {
+		if err := sub.signItem(queue, item, key); err != nil {
+			sub.signingFailed(queue, item, err)
+			return
+		}
+	}
+}
+
+func (sub *submitter) signingFailed(queue *sessionQueue, item *work, err error) {
+	switch {
+	case len(queue.chain.Pending()) > 0:
+		// If the item is at fault, a later round replaces it, when no step is in flight.
+	case slices.Contains(queue.Replaced, item.Seq):
+		sub.escalate(queue, err, false)
+	default:
+		sub.replace(queue, item, err)
+	}
+}
+
+// signItem signs the step of an item, or its stand-in.
+func (sub *submitter) signItem(queue *sessionQueue, item *work, key *pci.PrivateKey) error {
+	signer := itemSigner{submitter: sub, queue: queue, item: item, key: key}
+	switch {
+	case slices.Contains(queue.Replaced, item.Seq):
+		return signer.addEnvelope(stepID{Seq: item.Seq, StandIn: true}, standIn(item.Item))
+	case len(item.Step.Data) == 0:
+		return fmt.Errorf("it has no step that this program can read: "+
+			"its version is %d, and this program knows version %d", item.Version, store.ItemVersion)
+	case len(item.Proofs) > 0:
+		return errors.New("another region has refused its step")
+	case queue.unattended && item.claimsClick():
+		return errors.New("a click approved its call, but the agent is not attended in this region")
+	default:
+		return signer.addEnvelope(stepID{Seq: item.Seq}, excuseIfLate(item.Item))
+	}
+}
+
+// itemSigner adds the envelope of one item to the chain of its queue.
+type itemSigner struct {
+	*submitter
+	queue *sessionQueue
+	item  *work
+	key   *pci.PrivateKey
+}
+
+func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
+	chain := &s.queue.chain
+	if chain.Room() == 0 || chain.Ahead().State == StateTerminated {
+		return errNoRoom
+	}
+
+	stored, err := pci.Parse(s.withoutCredentials(step.Data), pci.Limits{})
+	if err != nil {
+		return err
+	}
+
+	fields := s.fieldsOf(stored)
+	texts, withFolders := sendableTexts(stored, step.Texts)
+	if !withFolders {
+		delete(fields, "folders")
+	}
+
+	data, err := pci.FromGo(fields)
+	if err != nil {
+		return err
+	}
+
+	next := client.Step[stepID]{
+		ID:      id,
+		Payload: &client.Payload{Action: action.SessionTransition, Data: data},
+		Denied:  s.denies(step),
+	}
+	_, err = chain.Sign(next, func(payload *client.Payload) (*client.Proof, error) {
+		proof, err := s.complete(payload, texts)
+		if err == nil && step.To == StateComputing {
+			s.queue.noteEnding(proof, endingIn(stored))
+		}
+		return proof, err
+	})
+	return err
+}
+
+// noteEnding keeps the result of a call for the step after it. Even a predicted denial may become the tip.
+func (queue *sessionQueue) noteEnding(call *client.Proof, result ending) {
+	if queue.Endings == nil {
+		queue.Endings = map[string]ending{}
+	}
+	queue.Endings[fmt.Sprintf("%x", call.Envelope.Digest())] = result
+}
+
+// fieldsOf completes the data of a step with all that depends on its place in the session.
+func (s *itemSigner) fieldsOf(stored pci.Value) map[string]any {
+	fields := redact.Fields(stored)
+	fields["session"] = s.queue.name()
+	if own := s.item.Serial; own.Number > 0 {
+		fields["serial"] = map[string]any{"machine": s.settings.ID(), "series": own.Series, "number": own.Number}
+	}
+
+	parent := s.queue.chain.Ahead()
+	if _, named := budget.ParseTier(s.item.Tier); named && parent.Head == "" {
+		fields["tier"] = s.item.Tier
+	}
+	if parent.State != StateComputing {
+		return fields
+	}
+
+	// A call that was submitted ahead has its result in the item that closes its session.
+	previous := s.queue.Endings[parent.Head]
+	if previous.Result == "" && s.item.Step.To == StateTerminated {
+		previous = endingIn(stored)
+	}
+	if previous.Result != "" {
+		fields["previous"] = previous.Result
+	}
+	if previous.Flawed {
+		fields["observation"] = observedFlawed
+	}
+	return fields
+}
+
+// complete signs a payload, and adds its attachments.
+func (s *itemSigner) complete(payload *client.Payload, texts []attachment.Text) (*client.Proof, error) {
+	sender := client.Sender{Key: s.key, AgentID: s.queue.agent, Texts: client.TextsPlain}
+	under := client.Context{PolicyHash: s.policy.Hash, Region: s.policy.Region, Document: s.policy.Document}
+	proof, err := client.Complete(payload, sender, under)
+	if err != nil {
+		return nil, err
+	}
+
+	proof.Texts = texts
+	return proof, nil
+}
+
+// denies predicts whether the region refuses a step by its rules. The call may have been judged by older ones.
+func (s *itemSigner) denies(step store.Step) bool {
+	var data struct {
+		Tool, Approval string
+		Effects        []effect.Effect
+		Cleared        []string
+		Request        json.RawMessage
+		Meta           struct{ Verdict string }
+	}
+	if step.To != StateComputing || json.Unmarshal(step.Data, &data) != nil {
+		return false
+	}
+
+	verdict := effect.Decide(s.policy.Rules, effect.Call{
+		Who:     s.queue.who,
+		Tool:    data.Tool,
+		Effects: data.Effects,
+		Clears:  func(rule *effect.Rule) bool { return slices.Contains(data.Cleared, rule.When.ID) },
+		Fits:    func(*effect.Rule) bool { return data.Meta.Verdict == "" },
+	}).Verdict
+	lacksApproval := verdict == effect.Ask && data.Approval == ""
+	return verdict == effect.Deny || lacksApproval || data.Request != nil
+}

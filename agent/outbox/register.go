@@ -1,0 +1,119 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// A laptop that has joined with an invitation registers its agents itself, each before its first record.
+
+var errNotRegistered = errors.New("the region does not register")
+
+// registerAgents registers the agents of some queues, unless the region knows them. It denies those that the region
+// refuses. Otherwise a region with open registration would take an agent for its own owner.
+func (sub *submitter) registerAgents(ctx context.Context, queues []*sessionQueue) error {
+	for _, queue := range queues {
+		if sub.registered[queue.agent] {
+			continue
+		}
+
+		switch err := sub.register(ctx, sub.region, queue.agent); {
+		case errors.Is(err, errNotRegistered):
+			sub.deny(queue.agent, err, false)
+		case err != nil:
+			return err
+		default:
+			sub.registered[queue.agent] = true
+		}
+	}
+	return nil
+}
+
+// register registers an agent if the laptop may do that, and the region does not have it.
+func (o *Outbox) register(ctx context.Context, region *client.Client, agentID string) error {
+	if o.settings.TeamInvitation() == "" {
+		return nil
+	}
+	known, err := region.Agent(ctx, agentID)
+	if err != nil && !errors.Is(err, wire.ErrNotFound) {
+		return err
+	}
+	found := err == nil
+
+	key, err := o.settings.Key(agentID)
+	if err != nil {
+		return fmt.Errorf("%w %s: %w", errNotRegistered, agentID, unusableKey(err))
+	}
+
+	// A laptop that joins again under its old name finds its agents' ids with the keys that have ended. The region
+	// decides whether new keys may have them.
+	hasEndedKey := found && known.Inactive && known.PublicKey != federation.Key(key.Public()).String()
+	if found && !hasEndedKey {
+		return nil
+	}
+
+	draft := func(document *federation.Document, name string, laptop federation.Key) (pci.Draft, error) {
+		return grant.RegisterDraft(document, name, laptop, agentID, key)
+	}
+	return o.registerAsLaptop(ctx, region, agentID, draft)
+}
+
+// OfferApprover brings the user's approver key to the team's region, where it waits for an operator. The laptop must
+// have joined with an invitation. A repeated offer changes nothing.
+func (o *Outbox) OfferApprover(ctx context.Context, approver pci.Signer) error {
+	region := o.Connect()
+	defer region.Close()
+
+	draft := func(document *federation.Document, name string, laptop federation.Key) (pci.Draft, error) {
+		return grant.ApproverDraft(document, name, laptop, approver)
+	}
+	return o.registerAsLaptop(ctx, region, "your key for approvals", draft)
+}
+
+// laptopDraft returns a proof for a laptop's key to sign.
+type laptopDraft func(inForce *federation.Document, region string, laptop federation.Key) (pci.Draft, error)
+
+// registerAsLaptop signs and submits a proof of access.register. If the region refuses it, the error matches
+// errNotRegistered.
+func (o *Outbox) registerAsLaptop(ctx context.Context, region *client.Client, what string, draft laptopDraft) error {
+	laptop, err := pci.LoadKey(o.settings.Path(settings.TeamKeyFile(o.settings.TeamInvitation())))
+	if err != nil {
+		return fmt.Errorf("%w %s without the key of this machine: %w", errNotRegistered, what, err)
+	}
+
+	policy, err := region.Policy(ctx)
+	if err != nil {
+		return err
+	}
+	text, err := region.DocumentText(ctx, policy.DocumentDigest)
+	if err != nil {
+		return err
+	}
+	document, err := federation.Parse(text)
+	if err != nil {
+		return err
+	}
+
+	unsigned, err := draft(document, policy.Region, laptop.Public())
+	if err != nil {
+		return err
+	}
+	proof, err := pci.Sign(unsigned, laptop)
+	if err != nil {
+		return err
+	}
+
+	receipt, err := region.Submit(ctx, proof.Canonical())
+	if err != nil || receipt.Accepted() || receipt.Reason == grant.ReasonUnchanged {
+		return err
+	}
+	return fmt.Errorf("%w %s: %s", errNotRegistered, what, receipt.Message)
+}

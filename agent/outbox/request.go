@@ -1,0 +1,47 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+const (
+	deliveryTimeout = 3 * time.Second
+	deliveryPoll    = 20 * time.Millisecond
+)
+
+// DeliverRequest waits a few seconds until the region has the item with a [store.Item.Request]. It returns why the
+// region did not take that as a request. It returns "" if it did, or if the item still waits.
+func (o *Outbox) DeliverRequest(ctx context.Context, call string) (refusal string) {
+	ctx, cancel := context.WithTimeout(ctx, deliveryTimeout)
+	defer cancel()
+
+	for {
+		_ = o.submitWithin(ctx, deliveryTimeout) // `bizra status` shows waiting items
+
+		var note store.RequestNote
+		_ = o.store.View(func(tx *store.Tx) { note = tx.RequestNote(call) }) // the call's next attempt reports it
+		if !note.Queued || periodic.Sleep(ctx, deliveryPoll) != nil {
+			return note.Refusal
+		}
+	}
+}
+
+// noteDelivery notes what the region has answered to the request in a finished item.
+func noteDelivery(tx *store.Tx, item *store.Item) {
+	note := tx.RequestNote(item.Request)
+	if note.Record != item.Record { // a later attempt has asked again
+		return
+	}
+
+	note.Queued = false
+	if answer := item.Proofs[0]; answer.Reason != outcome.ReasonApprovalNeeded {
+		note.Refusal = cmp.Or(answer.Message, "it refused the record: see `bizra status`")
+	}
+	tx.PutRequestNote(item.Request, note)
+}

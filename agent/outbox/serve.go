@@ -1,0 +1,193 @@
+package outbox
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	fileWakeup       = "wakeup"               // FIFO by which other processes tell the service of new items
+	hookDrainTimeout = 100 * time.Millisecond // time that a hook may spend on submitting
+	drainLockPoll    = 100 * time.Millisecond
+	refreshInterval  = time.Minute
+	pauseFault       = 10 * time.Second // after any other error
+)
+
+// Callbacks are what [Outbox.Serve] tells its service. None may be nil.
+type Callbacks struct {
+	Tidy      func()      // before each reading of the constitution, about once a minute
+	Refreshed func()      // after the constitution was read
+	Report    func(error) // with an error when something fails, and with nil when it works again
+}
+
+// Serve submits the outbox until the context ends, and updates the home's copy of the constitution. Meanwhile, hooks
+// submit nothing themselves. The error matches [homefile.ErrBusy] if another process did so all the time.
+func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
+	return o.drain(ctx, drainLockPoll, false, func(sub *submitter) error {
+		stop, err := homefile.Listen(o.settings.Path(fileWakeup), o.wake)
+		if err != nil {
+			return err
+		}
+		defer stop()
+
+		o.Served.Store(true)
+		defer o.Served.Store(false)
+
+		sub.serve(ctx, service)
+		return nil
+	})
+}
+
+// drain calls use with a submitter, and holds the drain lock meanwhile. poll is that of [homefile.Lock].
+func (o *Outbox) drain(ctx context.Context, poll time.Duration, force bool, use func(*submitter) error) error {
+	lock, err := homefile.Lock(ctx, o.settings.Path(LockDrain), poll)
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+
+	sub := o.newSubmitter(force)
+	defer sub.region.Close()
+	return use(sub)
+}
+
+// roundInterval lets the calls of a busy agent share a request and its three syncs. The first call after a pause does
+// not wait.
+const roundInterval = 50 * time.Millisecond
+
+// serve submits the outbox whenever there are new items, and when a pause ends.
+func (sub *submitter) serve(ctx context.Context, service Callbacks) {
+	sub.interval = roundInterval
+	failed := false
+	var nextRefresh time.Time
+	for {
+		var err error
+		sub.force = false
+		if !time.Now().Before(nextRefresh) {
+			service.Tidy()
+			_ = sub.store.Scrub(ctx) // the next one tries again
+			nextRefresh, err = sub.refresh(ctx, service)
+		}
+
+		if submitErr := sub.submitAll(ctx); submitErr != nil {
+			err = submitErr
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil || failed {
+			service.Report(err)
+		}
+		failed = err != nil
+
+		select {
+		case <-ctx.Done():
+		case <-sub.wake:
+		case <-time.After(min(time.Until(nextRefresh), pauseOf(err))):
+		}
+	}
+}
+
+// refresh reads the constitution, and returns when to do so again.
+func (sub *submitter) refresh(ctx context.Context, service Callbacks) (next time.Time, err error) {
+	policy, err := sub.settings.Refresh(ctx)
+	wait, backOnline := sub.pace.Refreshed(err)
+	if err == nil {
+		// A new constitution may have lifted the limit that records wait for.
+		changed := sub.policy != nil && sub.policy.Hash != policy.Hash
+		sub.force = backOnline || changed
+		sub.policy = policy
+		service.Refreshed()
+		return time.Now().Add(wait), nil
+	}
+
+	// A laptop is often offline, and then its tunnel answers with a problem. The copy stays in force.
+	if _, answered := errors.AsType[*wire.Problem](err); answered && sub.policy != nil {
+		return time.Now().Add(wait), nil
+	}
+	return time.Now().Add(pauseUnreachable), err
+}
+
+// pauseOf returns how long to wait after an error. A new item ends the wait.
+func pauseOf(err error) time.Duration {
+	if err == nil {
+		return refreshInterval
+	}
+	if paused, ok := errors.AsType[*pausedError](err); ok {
+		return time.Until(paused.until)
+	}
+	return pauseFault
+}
+
+// wakeService wakes a service in another process. Without a service it does nothing.
+func (o *Outbox) wakeService() { homefile.Wake(o.settings.Path(fileWakeup)) }
+
+// SubmitNow wakes the service. Without a service, it submits what it can in a short time. It is no error if items are
+// left; `bizra status --verbose` shows them.
+func (o *Outbox) SubmitNow(ctx context.Context) error { return o.submitWithin(ctx, o.SubmitTimeout) }
+
+func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
+	if o.Served.Load() {
+		periodic.Wake(o.wake)
+		return nil
+	}
+	if o.settings.IsLocal() { // there is no region yet
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+
+	err := o.drain(ctx, 0, false, func(sub *submitter) error {
+		sub.itemsMax = hookItemsMax
+		err := sub.submitAll(ctx)
+		if err == nil && (sub.hadTexts || o.settings.Config.Record == settings.RecordFull) {
+			_ = o.store.Scrub(ctx) // the next one tries again
+		}
+		return err
+	})
+
+	switch {
+	case errors.Is(err, homefile.ErrBusy):
+		o.wakeService()
+	case !errors.Is(err, ErrLater) && ctx.Err() == nil:
+		return err
+	}
+	return nil
+}
+
+// Flush submits everything in the outbox now, and returns the number of records. If a service or another process is
+// doing this, Flush waits until the outbox is empty, and returns 0. If that process exits first, Flush takes over.
+// The error matches [ErrLater] if the region does not take all records now.
+func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
+	o.wakeService()
+	for {
+		err = o.drain(ctx, 0, true, func(sub *submitter) error {
+			err := sub.submitAll(ctx)
+			submitted = sub.done
+			_ = o.store.Scrub(ctx) // the next one tries again
+			return err
+		})
+		if err == nil {
+			return submitted, nil
+		}
+
+		left, countErr := o.Len()
+		if !errors.Is(err, homefile.ErrBusy) {
+			return submitted, errors.Join(fmt.Errorf("%d records are not submitted: %w", left, err), countErr)
+		}
+		if countErr != nil || left == 0 {
+			return 0, countErr
+		}
+		if err := periodic.Sleep(ctx, drainLockPoll); err != nil {
+			return 0, fmt.Errorf("%d records are not submitted yet: %w: %w", left, homefile.ErrBusy, err)
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package outbox
+
+import (
+	"bytes"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Agents, models and servers choose parts of a record, such as the names of sessions and tools. They must not be able
+// to choose them so that the region refuses it. So whatever looks like a credential is replaced before signing. If the
+// region still refuses a record, a stand-in takes its place, in which they have chosen nothing.
+
+// standIn returns the step that replaces the step of an item. It has the call's effects, the decision, the
+// result, what was spent, and the line in this machine's log. It only suspends the session, so no rule refuses it.
+func standIn(item *store.Item) store.Step {
+	// If the step cannot be read, the effects are unknown.
+	original, _ := pci.Parse(item.Step.Data, pci.Limits{BytesMax: redact.InputBytesMax})
+
+	data := StepData{To: StateSuspended, Reason: "the region refused a record"}
+	data.Meta = standInMeta(item, original)
+	if spent := item.Spent; spent != (budget.Amount{}) {
+		data.Spent = &budget.Amount{
+			Tokens: min(spent.Tokens, budget.AmountMax),
+			Cost:   min(spent.Cost, budget.AmountMax),
+		}
+	}
+
+	// Only one entry of a call may have its effects, or the call would be listed twice.
+	_, hasEffects := original.Get("effects")
+	isCall := hasEffects || (data.Meta.Log.ID == "" && item.Kind != store.ItemStop)
+	if isCall && len(item.Proofs) == 0 {
+		data.Effects = validEffects(original)
+	}
+	return data.Step()
+}
+
+// standInMeta returns what a stand-in keeps of the meta in an item's step.
+func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
+	ifShort := func(value string) string {
+		if len(value) > redact.IDBytesMax {
+			return ""
+		}
+		return value
+	}
+
+	was := wire.ReadCallMeta(original)
+	meta := wire.CallMeta{
+		Description: "Stands in for a record that the region did not take. The log of its machine has the rest.",
+		StandIn:     true,
+		Verdict:     ifShort(was.Verdict),
+		Rule:        ifShort(was.Rule),
+		JudgedBy:    ifShort(was.JudgedBy),
+		CLI:         ifShort(was.CLI),
+	}
+
+	// The entry of the refused step has lowered the reputation already.
+	if (len(item.Proofs) > 0 || isLate(item)) && meta.Verdict == wire.VerdictDenied {
+		meta.Verdict = wire.VerdictWithheld
+	}
+	if was.Log.ID != "" {
+		meta.Log = was.Log
+		meta.At = was.At
+	}
+	if item.Kind == store.ItemCall {
+		meta.Result = ResultIn(&was)
+	}
+	if original.At("approval").String() == store.ApprovalClick || was.Approval == store.ApprovalClick {
+		meta.Approval = store.ApprovalClick
+	}
+	return meta
+}
+
+// validEffects returns the effects in the data of a step, or an unknown effect if no region could read them.
+func validEffects(data pci.Value) []effect.Effect {
+	unknown := []effect.Effect{effect.UnknownTool()}
+	only, err := pci.FromGo(map[string]any{"effects": data.At("effects")})
+	if err != nil {
+		return unknown
+	}
+
+	fields := pci.ReadObject(only)
+	effects := effect.ReadList(fields)
+	if fields.Done() != nil {
+		return unknown
+	}
+	return effects
+}
+
+// withoutCredentials returns the data of a step, with a keyed digest in place of all that looks like a credential.
+func (o *Outbox) withoutCredentials(data json.RawMessage) json.RawMessage {
+	if !secret.In(string(data)) {
+		return data
+	}
+
+	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.UseNumber()
+	var value any
+	if decoder.Decode(&value) != nil {
+		return data // signing reports it
+	}
+	return homefile.Encode(o.digestCredentials(value))
+}
+
+// digestCredentials replaces the credentials in all strings and names of a decoded JSON value.
+func (o *Outbox) digestCredentials(value any) any {
+	switch value := value.(type) {
+	case string:
+		return o.digestMatches(value)
+	case []any:
+		for i := range value {
+			value[i] = o.digestCredentials(value[i])
+		}
+		return value
+	case map[string]any:
+		object := make(map[string]any, len(value))
+		for name, member := range value {
+			object[o.digestMatches(name)] = o.digestCredentials(member)
+		}
+		return object
+	default:
+		return value
+	}
+}
+
+func (o *Outbox) digestMatches(text string) string {
+	digest := func(credential string) string { return "digest-" + o.settings.Keyed("credential", credential)[:12] }
+
+	var replaced strings.Builder
+	from := 0
+	for _, match := range secret.Find(text) {
+		replaced.WriteString(text[from:match.Start])
+		replaced.WriteString(digest(text[match.Start:match.End]))
+		from = match.End
+	}
+	replaced.WriteString(text[from:])
+
+	// After "password=", the digest looks like a credential too.
+	if redact.NodeRefuses(replaced.String()) {
+		return digest(text)
+	}
+	return replaced.String()
+}
+
+// sendableTexts returns the texts that a node takes beside a proof. The proof keeps the digests of the others.
+// The step may sign its folders only if they are sent with the input, or the region would refuse it.
+func sendableTexts(data pci.Value, all []attachment.Text) (texts []attachment.Text, withFolders bool) {
+	texts = slices.DeleteFunc(slices.Clone(all), func(t attachment.Text) bool { return redact.NodeRefuses(t.Text) })
+
+	isFolders := isTextOf(data.At("folders"))
+	if slices.ContainsFunc(texts, isFolders) && slices.ContainsFunc(texts, isTextOf(data.At("input"))) {
+		return texts, true
+	}
+	return slices.DeleteFunc(texts, isFolders), false
+}
+
+// isTextOf returns a test for the attachment whose digest is in a field.
+func isTextOf(field pci.Value) func(attachment.Text) bool {
+	digest, isDigest := attachment.ParseDigest(field)
+	return func(text attachment.Text) bool { return isDigest && text.Sum() == digest.SHA256 }
+}

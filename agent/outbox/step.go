@@ -1,0 +1,109 @@
+package outbox
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"slices"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// States of a session in the ledger.
+const (
+	StateComputing  = "computing"
+	StateSuspended  = "suspended"
+	StateTerminated = "terminated"
+)
+
+// StepData is payload.data of a transition, with its attachments.
+type StepData struct {
+	To       string           `json:"to"`
+	Reason   string           `json:"reason,omitempty"`
+	Tool     string           `json:"tool,omitempty"`
+	Input    json.RawMessage  `json:"input,omitempty"`
+	Folders  json.RawMessage  `json:"folders,omitempty"`
+	Effects  []effect.Effect  `json:"effects,omitzero"` // nil if the step is not a tool call
+	Targets  effect.Targets   `json:"targets,omitzero"`
+	Cleared  []string         `json:"cleared,omitempty"` // ids of the conditions that were false
+	Amounts  map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
+	Request  json.RawMessage  `json:"request,omitempty"` // digest of a call that waits for a person
+	Approval string           `json:"approval,omitempty"`
+	Meta     wire.CallMeta    `json:"meta,omitzero"`
+	Spent    *budget.Amount   `json:"spent,omitempty"` // by a model call
+
+	Texts []attachment.Text `json:"texts,omitempty"` // not part of the payload; see [StepData.Attach]
+}
+
+// Attach adds an erasable attachment to the step, and returns its digest. It returns nil if the text is empty or too
+// long.
+func (data *StepData) Attach(text string) json.RawMessage {
+	attachment := attachment.Text{Text: text}
+	_, _ = rand.Read(attachment.Salt[:]) // it never fails
+	return data.AttachSalted(attachment)
+}
+
+// AttachSalted is [StepData.Attach] for a text that has its salt.
+func (data *StepData) AttachSalted(attachment attachment.Text) json.RawMessage {
+	digest, err := attachment.Digest()
+	if err != nil {
+		return nil
+	}
+	data.Texts = append(slices.Clip(data.Texts), attachment)
+	return digest.AppendCanonical(nil)
+}
+
+// Step encodes the data for the outbox.
+func (data *StepData) Step() store.Step {
+	payload := *data
+	payload.Texts = nil
+	return store.Step{To: data.To, Data: homefile.Marshal(&payload), Texts: slices.Clip(data.Texts), Spent: data.Spent}
+}
+
+// Closing returns the step that ends a session in the ledger. The turn may be nil.
+func Closing(turn *store.Turn) store.Step {
+	data := StepData{To: StateTerminated}
+	if turn != nil {
+		data.Input = homefile.Marshal(map[string]int{
+			"denied": turn.Denied, "withheld": turn.Withheld, "failed": turn.Failed, "unknown": turn.Unknown,
+		})
+	}
+	return data.Step()
+}
+
+// ending is how a call ended. The next step of its session reports that.
+type ending struct {
+	Result string `json:"result"`           // done, failed, or "" if nobody has reported one
+	Flawed bool   `json:"flawed,omitempty"` // a model's answer was cut, or has a tool call with invalid arguments
+}
+
+// observedFlawed is what the NTU of a session observes for a flawed answer.
+const observedFlawed = 0.5
+
+func endingIn(data pci.Value) ending {
+	meta := wire.ReadCallMeta(data)
+	switch meta.Result {
+	case store.ResultFailed:
+		return ending{Result: meta.Result}
+	case store.ResultDone:
+		answered := meta.Inference != nil && meta.Inference.Answered != nil
+		return ending{Result: meta.Result, Flawed: answered && (meta.Inference.Cut || meta.Inference.BadArguments)}
+	default:
+		return ending{}
+	}
+}
+
+// ResultIn returns the result of a call by the meta of its step: "none" if it was not allowed to run, and "" if the
+// step does not say.
+func ResultIn(meta *wire.CallMeta) string {
+	stopped := meta.Verdict == wire.VerdictDenied || meta.Verdict == wire.VerdictWithheld
+	if meta.Result == "" && stopped {
+		return "none"
+	}
+	return meta.Result
+}

@@ -1,0 +1,123 @@
+package outbox
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Rules select agents by their names, owners and teams, which the region's registry has. An agent may find a way to
+// write files. So each process asks the region itself, and uses the stored answer only until it has one of its own.
+
+// identity is what this process has learned about an agent.
+type identity struct {
+	asked    time.Time   // by the wall clock, which also runs while a laptop sleeps
+	answered time.Time   // zero if the region never did
+	who      *effect.Who // nil if the region has another key for the agent
+}
+
+// identities has an identity for each agent_id. Each of them also has a key file, which limits their number.
+type identities struct {
+	mu      sync.Mutex
+	byAgent map[string]identity
+}
+
+func (all *identities) get(agentID string) identity {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return all.byAgent[agentID]
+}
+
+// note stores the result of a question to the region.
+func (all *identities) note(known *admission, answered bool) {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+
+	learned := all.byAgent[known.Agent]
+	learned.asked = known.Asked.Round(0)
+	if answered {
+		learned.answered = learned.asked
+		learned.who = known.Who
+	}
+	all.byAgent[known.Agent] = learned
+}
+
+func (all *identities) forget() {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	clear(all.byAgent)
+}
+
+// Who returns what the region said last about an agent, or nil if that is not known. It does not ask the region.
+func (o *Outbox) Who(agentID string) *effect.Who {
+	if learned := o.identities.get(agentID); !learned.answered.IsZero() {
+		return learned.who
+	}
+	if stored := o.lastAdmission(agentID); stored.Seal == o.seal(agentID, stored.Who) {
+		return stored.Who
+	}
+	return nil
+}
+
+// seal returns a digest that nobody can compute without the home's secret.
+func (o *Outbox) seal(agentID string, who *effect.Who) string {
+	return o.settings.Keyed("who", string(homefile.Marshal([]any{agentID, who})))
+}
+
+// whoOf returns what the rules know about the holder of a public key. registered is empty if the region lacks the id.
+func whoOf(agentID, public string, registered *wire.Agent) *effect.Who {
+	if registered.AgentID == "" {
+		return &effect.Who{Agent: agentID}
+	}
+	if registered.PublicKey != public {
+		return nil
+	}
+	return registered.Who()
+}
+
+// Learn makes sure that [Outbox.Who] and the rules are at most a minute old, if the region answers. Call it before you
+// judge a call. It reports whether it has read the rules again.
+func (o *Outbox) Learn(ctx context.Context, agentID string) (refreshed bool) {
+	before := o.identities.get(agentID)
+	if !isExpired(before.asked) || !o.shouldAsk(agentID) {
+		return false
+	}
+	o.askAdmission(ctx, agentID)
+
+	// A service reads the rules each minute, unless its machine has slept. Otherwise they must last until the next
+	// question.
+	ageMax := refreshInterval - admissionTTL
+	if o.Served.Load() {
+		ageMax = refreshInterval
+	}
+	silent := o.identities.get(agentID).answered.Equal(before.answered)
+	if silent || time.Since(o.settings.Refreshed()).Abs() < ageMax {
+		return false
+	}
+
+	o.refreshBriefly(ctx)
+	return true
+}
+
+// shouldAsk reports whether a process without a recent answer of its own must ask about an agent.
+func (o *Outbox) shouldAsk(agentID string) bool {
+	if policy, _ := o.settings.PolicyOrDefault(); policy.SelectsAgents() {
+		return true
+	}
+	if o.settings.Config.Mode == settings.Observe {
+		return false
+	}
+
+	// An exemption must come from the region. An agent could put back a file from before it left the team.
+	if who := o.Who(agentID); who != nil && who.Is(settings.WebForms) {
+		return true
+	}
+
+	_, offline := o.readPauses(agentID)
+	return !offline && isExpired(o.lastAdmission(agentID).Asked)
+}

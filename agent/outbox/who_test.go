@@ -1,0 +1,127 @@
+package outbox
+
+import (
+	"cmp"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// registry is a region that knows the agent bot. It counts the requests for the agent and for the rules.
+type registry struct {
+	team             string // "" while the region is down
+	agents, policies int
+	selector         string // of its rule; by default, all but the team finance
+}
+
+func (r *registry) RoundTrip(request *http.Request) (*http.Response, error) {
+	if request.URL.Path == "/v1/policy" {
+		r.policies++
+		return nil, os.ErrDeadlineExceeded
+	}
+	r.agents++
+	if r.team == "" {
+		return nil, os.ErrDeadlineExceeded
+	}
+
+	public := federation.Key(fsmtest.Key("bot").Public()).String()
+	answer := httptest.NewRecorder()
+	answer.Header().Set("Content-Type", wire.MediaJSON)
+	answer.Write(homefile.Marshal(wire.Agent{AgentID: "bot", PublicKey: public, Teams: []string{r.team}}))
+	return answer.Result(), nil
+}
+
+// start returns the outbox of a new process, under a rule that selects by team.
+func (r *registry) start(t *testing.T, dir string) *Outbox {
+	t.Helper()
+	byTeam := func(d *federation.Document) {
+		selector := cmp.Or(r.selector, "unless_who: 'team:finance'")
+		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: a, deny: {" + selector + "}}]")
+	}
+	agent := settings.Alone{
+		AgentID:  "bot",
+		Key:      fsmtest.Key("bot"),
+		URL:      "http://a.invalid",
+		Client:   &http.Client{Transport: r},
+		Region:   "a",
+		Document: fsmtest.New(1, 1, byTeam).Document,
+	}
+
+	home, err := settings.OpenAlone(dir, agent)
+	if err == nil {
+		err = home.GiveTo(agent)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return New(home.Settings, store.New(dir))
+}
+
+func TestTeamsComeFromTheRegion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		region := &registry{team: "support"}
+		wantTeam := func(when string, process *Outbox, want string) {
+			t.Helper()
+			process.Learn(t.Context(), "bot")
+			got := "unknown"
+			if who := process.Who("bot"); who != nil {
+				got = strings.Join(who.Teams, " ")
+			}
+			if got != want {
+				t.Errorf("%s, the agent's team is %s, want %s", when, got, want)
+			}
+		}
+
+		running := region.start(t, dir)
+		wantTeam("at the first call", running, "support")
+		wantTeam("at the second call", running, "support")
+		region.team = "sales"
+		<-time.After(time.Minute)
+		wantTeam("a minute after a change", running, "sales")
+		if region.agents != 2 || region.policies != 2 {
+			t.Errorf("three calls in two minutes made the requests %+v, want two of each kind", region)
+		}
+
+		region.team = ""
+		wantTeam("after a restart without the region", region.start(t, dir), "sales")
+
+		forged := running.lastAdmission("bot")
+		forged.Who.Teams = []string{"finance"}
+		if err := homefile.WriteJSON(running.admissionPath("bot"), forged, false); err != nil {
+			t.Fatal(err)
+		}
+		<-time.After(time.Minute)
+		wantTeam("after an edit", running, "sales")
+		wantTeam("after an edit and a restart", region.start(t, dir), "unknown")
+
+		region.team = "support"
+		wantTeam("after a restart with the region", region.start(t, dir), "support")
+	})
+}
+
+func TestOnlyMembersPayForTheDefaultExemption(t *testing.T) {
+	for team, want := range map[string]int{"support": 1, "web-forms": 3} {
+		synctest.Test(t, func(t *testing.T) {
+			dir := t.TempDir()
+			region := &registry{team: team, selector: "origin: outside, unless_who: 'team:web-forms'"}
+			for range 3 {
+				region.start(t, dir).Learn(t.Context(), "bot")
+			}
+			if region.agents != want {
+				t.Errorf("three processes of an agent in %s asked about it %d times, want %d", team, region.agents, want)
+			}
+		})
+	}
+}

@@ -1,0 +1,188 @@
+package lint
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/condition"
+)
+
+// Rehearsal decides about example calls, one after the other. An allowed call counts toward limits, and later calls of
+// its session see it in `earlier`. A call that waits has not run.
+type Rehearsal struct {
+	judge  *govern.Judge
+	rules  []effect.Rule
+	folder string
+	own    string
+
+	used    map[window]int64 // in millionths
+	earlier map[conversation][]condition.EarlierCall
+}
+
+type conversation struct{ agent, session string }
+
+// window is one period of a rule's limit, for an agent and its replicas.
+type window struct {
+	owner, agent, rule string
+	period             int64
+}
+
+func windowOf(who *effect.Who, rule *effect.Rule, at time.Time) window {
+	period := at.UnixMilli() / rule.Above.Per.Millis()
+	return window{owner: who.Owner, agent: cmp.Or(who.Name, who.Agent), rule: rule.Name, period: period}
+}
+
+// amountOf returns what a call counts toward a rule's limit, in millionths.
+func amountOf(rule *effect.Rule, amounts map[string]int64) (millionths int64, known bool) {
+	if rule.Above.Sum == "" {
+		return effect.AmountUnit, true
+	}
+	millionths, known = amounts[rule.Above.Sum]
+	return millionths, known && millionths >= 0 && millionths <= effect.AmountMax
+}
+
+// NewRehearsal returns a rehearsal of calls in a folder. For own, see [govern.Machine].
+func NewRehearsal(policy *settings.Policy, folder, own string) *Rehearsal {
+	return &Rehearsal{
+		judge:   govern.NewJudge(policy),
+		rules:   Stacked(policy).Rules,
+		folder:  folder,
+		own:     own,
+		used:    map[window]int64{},
+		earlier: map[conversation][]condition.EarlierCall{},
+	}
+}
+
+// Decide decides about the next call. It fails only for a command that is too long.
+func (r *Rehearsal) Decide(one *constitution.Case) (ruled govern.RuleDecision, err error) {
+	call := &govern.Call{Tool: one.Tool, Input: one.Args, Context: one.Context, Folder: r.folder}
+	if one.Command != "" {
+		call.Tool = "Bash"
+		arguments, _ := json.Marshal(map[string]string{"command": one.Command}) // texts always have a JSON form
+		if call.Input, err = govern.ParseInput(arguments); err != nil {
+			return ruled, fmt.Errorf("read the command: %w", err)
+		}
+	}
+
+	session := conversation{agent: one.Who.Agent, session: one.Session}
+	machine := govern.Machine{Own: r.own, Who: &one.Who, Now: one.At, Earlier: r.earlier[session]}
+	machine.Fits = func(rule *effect.Rule, millionths int64) bool {
+		return r.used[windowOf(&one.Who, rule, one.At)]+millionths <= rule.Above.Most
+	}
+	if call.Tool == "" {
+		ruled = r.decideEffects(one.Effects, &machine)
+	} else {
+		ruled = r.judge.JudgeCall(call, machine)
+	}
+	if ruled.Verdict != effect.Allow {
+		return ruled, nil
+	}
+
+	for _, rule := range ruled.Counted {
+		amount, _ := amountOf(rule, ruled.Amounts)
+		r.used[windowOf(&one.Who, rule, one.At)] += amount
+	}
+	r.earlier[session] = append(r.earlier[session], r.judge.AsEarlier(call, one.At))
+	return ruled, nil
+}
+
+// decideEffects decides as a region does about a proof that has nothing but effects. No condition clears that.
+func (r *Rehearsal) decideEffects(effects []effect.Effect, machine *govern.Machine) govern.RuleDecision {
+	fits := func(rule *effect.Rule) bool { return rule.Above.Sum == "" && machine.Fits(rule, effect.AmountUnit) }
+	decision := effect.Decide(r.rules, effect.Call{Who: machine.Who, Effects: effects, Fits: fits})
+
+	ruled := govern.RuleDecision{Verdict: decision.Verdict, Effects: effects}
+	if decision.Rule >= 0 {
+		ruled.Rule = r.rules[decision.Rule].Name
+	}
+	for _, i := range decision.Counted {
+		ruled.Counted = append(ruled.Counted, &r.rules[i])
+	}
+	return ruled
+}
+
+// CaseReport is the result of [File.Test].
+type CaseReport struct {
+	OK     bool         `json:"ok"`
+	Cases  int          `json:"cases"`
+	Failed []FailedCase `json:"failed"`
+	// UnusedRules are those of the file's layer that decided no case. No case would fail without them.
+	UnusedRules []string `json:"unused_rules"`
+}
+
+// FailedCase is a case with an unexpected decision.
+type FailedCase struct {
+	File    string         `json:"file"`
+	Line    int            `json:"line"`
+	Name    string         `json:"name"`
+	Expect  effect.Verdict `json:"expect"`
+	Decided effect.Verdict `json:"decided"`
+	Rule    string         `json:"rule,omitempty"` // that decided
+	Message string         `json:"message"`        // all of this in one line
+}
+
+// Test decides about cases. Those of one file are one [Rehearsal].
+func (f *File) Test(cases []constitution.Case, folder, own string) (*CaseReport, error) {
+	report := &CaseReport{Cases: len(cases), Failed: []FailedCase{}, UnusedRules: []string{}}
+	decided := map[string]bool{}
+	rehearsal := NewRehearsal(f.Policy, folder, own)
+	for i := range cases {
+		one := &cases[i]
+		if i > 0 && cases[i-1].File != one.File {
+			clear(rehearsal.used)
+			clear(rehearsal.earlier)
+		}
+
+		ruled, err := rehearsal.Decide(one)
+		if err != nil {
+			return nil, fmt.Errorf("%s:%d: %w", one.File, one.Line, err)
+		}
+
+		decided[ruled.Rule] = true
+		_, withoutLayer := effect.SplitName(ruled.Rule)
+		if ruled.Verdict != one.Expect || !slices.Contains([]string{"", ruled.Rule, withoutLayer}, one.Rule) {
+			report.Failed = append(report.Failed, failure(one, &ruled))
+		}
+	}
+
+	for _, rule := range f.Layer.Rules {
+		if !decided[rule.Name] && !rule.Trial {
+			report.UnusedRules = append(report.UnusedRules, rule.Name)
+		}
+	}
+	report.OK = len(report.Failed) == 0
+	return report, nil
+}
+
+func failure(one *constitution.Case, ruled *govern.RuleDecision) FailedCase {
+	by := func(rule string) string {
+		if rule == "" {
+			return ""
+		}
+		return " by rule " + rule
+	}
+
+	name := cmp.Or(one.Name, one.Tool, one.Command, "effects")
+	message := fmt.Sprintf("%s:%d: %s: %s%s, want %s%s",
+		one.File, one.Line, name, ruled.Verdict, by(ruled.Rule), one.Expect, by(one.Rule))
+	if ruled.Problem != "" {
+		message += " (" + ruled.Problem + ")"
+	}
+
+	return FailedCase{
+		File:    one.File,
+		Line:    one.Line,
+		Name:    name,
+		Expect:  one.Expect,
+		Decided: ruled.Verdict,
+		Rule:    ruled.Rule,
+		Message: message,
+	}
+}

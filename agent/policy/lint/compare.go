@@ -1,0 +1,333 @@
+package lint
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// The ledger has no arguments, so a rule applies to a recorded call, or does not, or may. A policy thus has a mildest
+// and a strictest possible verdict, and a change is certain only if these are equal under both policies.
+
+// The values of [Change.Unknown].
+const (
+	unknownCondition   = "condition"
+	unknownLimit       = "limit"
+	unknownLabel       = "label"
+	unknownDeclaration = "declaration"
+	unknownAgent       = "agent"
+)
+
+// comparison judges recorded calls by two policies, in the order of the ledger.
+type comparison struct {
+	was, now  *side
+	agents    map[string]*effect.Who
+	changedAt int64 // see [lastChange]
+}
+
+func newComparison(run *DryRun, changedAt int64) *comparison {
+	agents := map[string]*effect.Who{}
+	for i := range run.Agents {
+		agents[run.Agents[i].AgentID] = run.Agents[i].Who()
+	}
+	return &comparison{
+		was:       newSide(run.InForce, run.InForce),
+		now:       newSide(run.Next, run.InForce),
+		agents:    agents,
+		changedAt: changedAt,
+	}
+}
+
+// recorded is a call in the ledger.
+type recorded struct {
+	*wire.Call
+	who     *effect.Who // nil if the registry no longer has its agent
+	current bool        // the region judged it by the rules in force
+}
+
+// next returns how the decision about the next call changes, or nil if it certainly stays.
+func (c *comparison) next(call *wire.Call) *Change {
+	past := recorded{Call: call, who: c.agents[call.AgentID], current: call.Number > c.changedAt}
+	change := changeOf(c.was.judge(past), c.now.judge(past))
+	if change == nil {
+		return nil
+	}
+
+	change.Tool = call.Tool
+	change.Agent = call.AgentID
+	if past.who != nil {
+		change.Agent = cmp.Or(past.who.Name, call.AgentID)
+	}
+	return change
+}
+
+// hit is a rule that applies to a call, or may apply. If two hits are equal, either both apply or neither does.
+type hit struct {
+	rule    string
+	terms   [sha256.Size]byte
+	verdict effect.Verdict
+	by      string
+	unknown string // "" if it certainly applies
+	used    usage
+}
+
+// bounds returns the strictest hit that is certain, and the strictest of all.
+func bounds(hits []hit) (certain, possible hit) {
+	certain.verdict = effect.Allow
+	possible.verdict = effect.Allow
+	for _, one := range hits {
+		if one.unknown == "" && one.verdict.Stricter(certain.verdict) {
+			certain = one
+		}
+		if one.verdict.Stricter(possible.verdict) {
+			possible = one
+		}
+	}
+	return certain, possible
+}
+
+func changeOf(was, now []hit) *Change {
+	from, fromAtMost := bounds(was)
+	to, toAtMost := bounds(now)
+
+	// An open question matters only if one policy alone has it, and its answer could change that policy's verdict.
+	for _, open := range []hit{ownQuestion(now, was, to.verdict), ownQuestion(was, now, from.verdict)} {
+		if open.unknown != "" {
+			return &Change{Rule: open.rule, Unknown: open.unknown}
+		}
+	}
+	if from.verdict == effect.Ask && to.verdict == effect.Ask {
+		return changeOfSigners(was, now)
+	}
+	if from.verdict == to.verdict {
+		return nil
+	}
+
+	cause := from.rule
+	if to.verdict.Stricter(from.verdict) {
+		cause = to.rule
+	}
+
+	// A question that both have can still hide the change.
+	switch {
+	case toAtMost.verdict != to.verdict:
+		return &Change{Rule: cause, Unknown: toAtMost.unknown}
+	case fromAtMost.verdict != from.verdict:
+		return &Change{Rule: cause, Unknown: fromAtMost.unknown}
+	default:
+		return &Change{Rule: cause, From: from.verdict, To: to.verdict}
+	}
+}
+
+// changeOfSigners compares who must approve a call about which both policies ask.
+func changeOfSigners(was, now []hit) *Change {
+	from := signers(was)
+	to := signers(now)
+
+	var change *Change
+	for _, one := range slices.Concat(now, was) {
+		sameRule := slices.Contains(was, one) && slices.Contains(now, one)
+		sameSigner := slices.Contains(from, one.by) && slices.Contains(to, one.by)
+		switch {
+		case one.by == "" || sameRule || sameSigner:
+		case one.unknown != "":
+			return &Change{Rule: one.rule, Unknown: one.unknown}
+		case change == nil:
+			change = &Change{
+				Rule: one.rule, From: effect.Ask, To: effect.Ask,
+				FromBy: strings.Join(from, ","), ToBy: strings.Join(to, ","),
+			}
+		}
+	}
+
+	// A rule that may deny the call under both policies can hide the change.
+	if _, atMost := bounds(now); change != nil && atMost.verdict == effect.Deny {
+		return &Change{Rule: change.Rule, Unknown: atMost.unknown}
+	}
+	return change
+}
+
+// signers returns whose signatures the hits certainly demand, sorted.
+func signers(hits []hit) (by []string) {
+	for _, one := range hits {
+		if one.by != "" && one.unknown == "" {
+			by = append(by, one.by)
+		}
+	}
+	slices.Sort(by)
+	return slices.Compact(by)
+}
+
+func ownQuestion(hits, others []hit, certain effect.Verdict) hit {
+	for _, one := range hits {
+		if one.verdict.Stricter(certain) && !slices.Contains(others, one) {
+			return one
+		}
+	}
+	return hit{}
+}
+
+// usage bounds what an agent has used of a limit, in millionths.
+type usage struct{ least, most int64 }
+
+// beyondLimits is more than every limit, and far from an overflow.
+const beyondLimits = 2 * effect.AmountMax
+
+// side is one policy of a comparison.
+type side struct {
+	tools, toolsInForce effect.Declarations
+	rules               []sideRule
+
+	// These have the selectors of the rules, as trials, so that [effect.Decide] lists all that select a call. The first
+	// lacks labels whose patterns have changed, and the second all effects.
+	selectors, withoutEffects []effect.Rule
+
+	used map[window]usage
+}
+
+type sideRule struct {
+	effect.Rule
+	terms         [sha256.Size]byte
+	relabeled     bool // one of its labels has other patterns than in force
+	sameCondition bool // as the rule of this name in force
+	otherHistory  bool // its condition reads arguments of earlier calls, and other ones are kept than in force
+}
+
+func newSide(policy, inForce *settings.Policy) *side {
+	result := &side{tools: policy.Tools, toolsInForce: inForce.Tools, used: map[window]usage{}}
+	keepsSame := maps.EqualFunc(policy.Tools, inForce.Tools, func(a, b effect.Declaration) bool {
+		return slices.Equal(a.Keep, b.Keep)
+	})
+	isRelabeled := func(label string) bool { return !slices.Equal(policy.Labels[label], inForce.Labels[label]) }
+
+	for _, rule := range policy.Rules {
+		if rule.Trial {
+			continue
+		}
+
+		uses, _ := usesOf(&rule) // a faulty condition reads nothing
+		hasCondition := func(old effect.Rule) bool { return old.When == rule.When }
+		one := sideRule{
+			Rule:          rule,
+			relabeled:     slices.ContainsFunc(rule.Match.Label, isRelabeled),
+			sameCondition: slices.ContainsFunc(inForce.Rules, hasCondition),
+			otherHistory:  len(uses.Kept) > 0 && !keepsSame,
+		}
+		if !one.otherHistory {
+			one.terms = constitution.RuleDigest(&rule)
+		}
+		result.rules = append(result.rules, one)
+
+		match := rule.Match
+		if one.relabeled {
+			match.Label = nil
+		}
+		names := effect.Match{
+			Who: match.Who, UnlessWho: match.UnlessWho,
+			Tool: match.Tool, UnlessTool: match.UnlessTool,
+		}
+		result.selectors = append(result.selectors, effect.Rule{Match: match, Trial: true})
+		result.withoutEffects = append(result.withoutEffects, effect.Rule{Match: names, Trial: true})
+	}
+	return result
+}
+
+// redeclares reports whether the guard may find other effects in a call of a tool than the ledger has.
+func (s *side) redeclares(tool string) bool {
+	own := cmp.Or(s.tools.Find(tool), &effect.Declaration{})
+	inForce := cmp.Or(s.toolsInForce.Find(tool), &effect.Declaration{})
+	return own.Does != inForce.Does || !maps.Equal(own.Arguments, inForce.Arguments)
+}
+
+// judge returns the rules that apply to a call or may apply, and counts the call toward the limits.
+func (s *side) judge(call recorded) (hits []hit) {
+	selectors := s.selectors
+	redeclared := s.redeclares(call.Tool)
+	if redeclared {
+		selectors = s.withoutEffects
+	}
+
+	costs := map[window]usage{}
+	selected := effect.Decide(selectors, effect.Call{Who: call.who, Tool: call.Tool, Effects: call.Effects})
+	for _, i := range selected.Trials {
+		rule := &s.rules[i]
+		if !rule.otherHistory && rule.When.Text != "" && slices.Contains(call.Cleared, rule.When.ID) {
+			continue
+		}
+
+		one := hit{rule: rule.Name, terms: rule.terms, verdict: rule.Decision, by: rule.By}
+		one.unknown = rule.question(call, redeclared)
+		if !rule.Above.IsSet() || s.mayExceed(&rule.Rule, call, &one, costs) {
+			hits = append(hits, one)
+		}
+	}
+
+	s.spend(costs, hits, call.Decision)
+	return hits
+}
+
+// question returns what the ledger does not tell about a call that the rule may select, or "".
+func (r *sideRule) question(call recorded, redeclared bool) string {
+	// A proof lists only false conditions. A true one shows in that its rule has decided, or would have on trial.
+	applied := call.Rule == r.Name || slices.Contains(call.Trials, r.Name)
+	knownTrue := applied && call.current && r.sameCondition && !r.otherHistory
+
+	switch {
+	case redeclared && r.Match.NamesEffects():
+		return unknownDeclaration
+	case r.relabeled:
+		return unknownLabel
+	case call.who == nil && SelectsAgents(r.Rule):
+		return unknownAgent
+	case r.When.Text != "" && !knownTrue:
+		return unknownCondition
+	default:
+		return ""
+	}
+}
+
+// mayExceed reports whether a call may be above a rule's limit. It completes the hit, and adds to the call's costs.
+func (s *side) mayExceed(rule *effect.Rule, call recorded, one *hit, costs map[window]usage) bool {
+	cost := usage{most: beyondLimits}
+	if amount, known := amountOf(rule, call.Amounts); known {
+		cost = usage{least: amount, most: amount}
+	}
+	if one.unknown != "" {
+		cost.least = 0
+	}
+
+	who := cmp.Or(call.who, &effect.Who{Agent: call.AgentID})
+	period := windowOf(who, rule, timeOf(cmp.Or(call.Recorded, call.At)))
+	costs[period] = cost
+	one.used = s.used[period]
+	if one.used.least+cost.least <= rule.Above.Most {
+		one.unknown = cmp.Or(one.unknown, unknownLimit)
+	}
+	return one.used.most+cost.most > rule.Above.Most
+}
+
+// spend counts a call as far as it runs. If it waits, the person is taken to answer as they did, if they were asked.
+func (s *side) spend(costs map[window]usage, hits []hit, decision string) {
+	certain, possible := bounds(hits)
+	unapproved := slices.Contains([]string{wire.CallWaiting, wire.CallRejected, wire.CallExpired}, decision)
+	if certain.verdict == effect.Deny || (certain.verdict == effect.Ask && unapproved) {
+		return
+	}
+
+	runs := possible.verdict == effect.Allow || (possible.verdict == effect.Ask && decision == wire.CallApproved)
+	for period, cost := range costs {
+		used := s.used[period]
+		used.most = min(used.most+cost.most, beyondLimits)
+		if runs {
+			used.least = min(used.least+cost.least, beyondLimits)
+		}
+		s.used[period] = used
+	}
+}

@@ -1,0 +1,146 @@
+package lint
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Calls lists the recorded calls of a region.
+type Calls interface {
+	List(ctx context.Context, query wire.ActivityQuery) (*wire.Activity, error)
+}
+
+// DryRun compares two policies on the calls in a ledger. It judges each call by both, with today's teams. It does not
+// compare with the recorded decision, because that may come from older rules, or from a person's own.
+type DryRun struct {
+	InForce, Next *settings.Policy
+	Agents        []wire.Agent
+	Since, Until  time.Time
+}
+
+// Impact is the result of a [DryRun].
+type Impact struct {
+	Calls   int      `json:"calls"`
+	Changed int      `json:"changed"`
+	Unknown int      `json:"unknown"`
+	Changes []Change `json:"changes"` // the certain ones first, and then by their number of calls
+
+	Behind *wire.IndexLag `json:"behind,omitempty"` // set if the newest calls are missing
+}
+
+// Change counts the calls of an agent and a tool whose decision a rule changes, or may change.
+type Change struct {
+	Rule    string         `json:"rule"` // the new one if the decision gets stricter, else the one that stopped them
+	Agent   string         `json:"agent"`
+	Tool    string         `json:"tool"`
+	From    effect.Verdict `json:"from,omitempty"`
+	To      effect.Verdict `json:"to,omitempty"`
+	FromBy  string         `json:"from_by,omitempty"` // if both ask: who must sign; "" is any approver
+	ToBy    string         `json:"to_by,omitempty"`
+	Unknown string         `json:"unknown,omitempty"` // in place of From and To: what the ledger does not tell
+	Calls   int            `json:"calls"`
+	Example string         `json:"example"` // id of the last such call, for `bizra log`
+}
+
+// changesMax bounds the result, because agents choose the names of tools. Further calls are counted by rule alone.
+const changesMax = 1000
+
+// Run reads the calls page by page, oldest first.
+func (d *DryRun) Run(ctx context.Context, calls Calls) (*Impact, error) {
+	changedAt, err := lastChange(ctx, calls)
+	if err != nil {
+		return nil, fmt.Errorf("find the last change of the rules: %w", err)
+	}
+
+	compared := newComparison(d, changedAt)
+	impact := &Impact{Changes: []Change{}}
+	rows := map[Change]int{}
+
+	// Earlier calls of the first day are read too, because they have used a part of its limits.
+	firstDay := d.Since.Truncate(24 * time.Hour)
+	query := wire.ActivityQuery{Since: firstDay, Until: d.Until, After: 1, Limit: wire.PageItemsMax}
+	for {
+		page, err := calls.List(ctx, query)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, call := range slices.DeleteFunc(page.Calls, isNoCall) {
+			change := compared.next(&call)
+			if !timeOf(call.At).Before(d.Since) {
+				impact.add(change, call.ID, rows)
+			}
+		}
+
+		impact.Behind = page.Behind
+		if page.Next <= query.After {
+			break
+		}
+		query.After = page.Next
+	}
+
+	slices.SortStableFunc(impact.Changes, func(a, b Change) int {
+		return cmp.Or(cmp.Compare(a.Unknown, b.Unknown), b.Calls-a.Calls)
+	})
+	return impact, nil
+}
+
+// add counts a call. change is nil if its decision stays. rows has the index of each change in the list.
+func (m *Impact) add(change *Change, id string, rows map[Change]int) {
+	m.Calls++
+	switch {
+	case change == nil:
+		return
+	case change.Unknown != "":
+		m.Unknown++
+	default:
+		m.Changed++
+	}
+
+	if _, listed := rows[*change]; !listed && len(rows) >= changesMax {
+		change.Agent = "*"
+		change.Tool = "*"
+	}
+	if _, listed := rows[*change]; !listed {
+		rows[*change] = len(m.Changes)
+		m.Changes = append(m.Changes, *change)
+	}
+
+	row := &m.Changes[rows[*change]]
+	row.Calls++
+	row.Example = id
+}
+
+// regionTool is the tool under which the index lists a change of the rules.
+const regionTool = "federation"
+
+func isRegionEvent(call wire.Call) bool { return call.Tool == regionTool && call.Session == "" }
+
+// isNoCall is true for an event of the region, a further attempt of a call, and one that another check refused.
+func isNoCall(call wire.Call) bool {
+	return isRegionEvent(call) || call.Decision == wire.CallAsked || call.Gate != ""
+}
+
+// lastChange returns the [wire.Call.Number] after which the region has had its present rules.
+func lastChange(ctx context.Context, calls Calls) (int64, error) {
+	page, err := calls.List(ctx, wire.ActivityQuery{Tool: regionTool, Limit: wire.PageItemsMax})
+	if err != nil {
+		return 0, err
+	}
+	if i := slices.IndexFunc(page.Calls, isRegionEvent); i >= 0 {
+		return page.Calls[i].Number, nil
+	}
+	return page.Next, nil
+}
+
+func timeOf(text string) time.Time {
+	at, _ := time.Parse(time.RFC3339, text) // the index has written it
+	return at
+}

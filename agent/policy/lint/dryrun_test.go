@@ -1,0 +1,137 @@
+package lint
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// ledger lists calls in pages of two. By default, a call is an allowed one of the tool t by agent a1, at noon.
+type ledger []wire.Call
+
+func (l ledger) List(_ context.Context, query wire.ActivityQuery) (*wire.Activity, error) {
+	page := &wire.Activity{}
+	for i, call := range l {
+		call.Number = int64(i + 2)
+		call.AgentID = cmp.Or(call.AgentID, "a1")
+		call.Tool = cmp.Or(call.Tool, "t")
+		call.At = "2027-01-04T" + cmp.Or(call.At, "12:00") + ":00Z"
+		if call.Number <= query.After || cmp.Or(query.Tool, call.Tool) != call.Tool || timeOf(call.At).Before(query.Since) {
+			continue
+		}
+		if len(page.Calls) == 2 {
+			page.Next = page.Calls[1].Number
+			break
+		}
+		page.Calls = append(page.Calls, call)
+	}
+	return page, nil
+}
+
+func dryRun(t *testing.T, was, next string, calls ledger) *Impact {
+	t.Helper()
+	run := &DryRun{
+		InForce: read(t, was).Policy,
+		Next:    read(t, next).Policy,
+		Since:   timeOf("2027-01-04T11:00:00Z"),
+		Agents:  []wire.Agent{{AgentID: "a1", Name: "a"}, {AgentID: "a2", Name: "a"}, {AgentID: "b", Teams: []string{"x"}}},
+	}
+	impact, err := run.Run(t.Context(), calls)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return impact
+}
+
+func TestDryRun(t *testing.T) {
+	rule := func(fields string) string { return "rules: [{name: r, " + fields + "}]\n" }
+	const large = "deny: {tool: t}, when: args.n > 1"
+	small := wire.Call{Cleared: []string{effect.NewCondition("r", "args.n > 1").ID}}
+	tried := wire.Call{Trials: []string{"r"}}
+	writes := wire.Call{Effects: []effect.Effect{{Does: effect.Write}}}
+	pays := func(n int64, decision string) wire.Call {
+		return wire.Call{Amounts: map[string]int64{"n": n * effect.AmountUnit}, Decision: decision}
+	}
+	const upTo10 = "{tool: t}, above: {sum: n, limit: 10, per: day}"
+	const asks = "ask: {tool: t}"
+	labeled := rule("deny: {does: write, label: l}")
+
+	for _, c := range []struct {
+		name, was, next string
+		calls           ledger
+		want            string
+	}{
+		{
+			"teams and replicas", "", rule(`deny: {unless_who: "team:x"}`),
+			ledger{{}, {AgentID: "a2"}, {AgentID: "b"}, {AgentID: "gone"}, {Decision: wire.CallAsked}, {Tool: regionTool}},
+			"2 a r allow>deny; 1 gone r >agent",
+		},
+		{"a removed rule", rule("ask: {does: write}"), "", ledger{writes, {}}, "1 a r ask>allow"},
+		{"another signer", rule(asks + ", by: owner"), rule(asks + ", by: 'team:x'"), ledger{{}}, "1 a r owner>team:x"},
+		{"no signer", rule(asks + ", by: owner"), rule(asks), ledger{{}}, "1 a r owner>ask"},
+		{"the same signer", rule(asks + ", by: owner"), rule(asks + ", by: owner, within: 1h"), ledger{{}}, ""},
+		{
+			"a signer under a condition", rule(asks), rule(asks + "}, {name: s, when: args.n > 1, by: owner, " + asks),
+			ledger{{}},
+			"1 a s >condition",
+		},
+		{"a new condition", "", rule(large), ledger{{}, {Tool: "u"}}, "1 a r >condition"},
+		{"an unchanged condition", rule(large), rule(large + ", message: No."), ledger{{}, small}, ""},
+		{"a changed condition", rule(large), rule(large + "0"), ledger{small, {Rule: "r"}}, "2 a r >condition"},
+		{
+			"a condition that may hide a change", rule(large), rule(large + "}, {name: s, ask: {tool: t}"),
+			ledger{{}, small, {Rule: "r"}},
+			"1 a s allow>ask; 1 a s >condition",
+		},
+		{"a new trial", "", rule(large + ", trial: true"), ledger{{}}, ""},
+		{
+			"the end of a trial", rule(large + ", trial: true"), rule(large),
+			ledger{tried, {Tool: regionTool}, tried, tried, small},
+			"2 a r allow>deny; 1 a r >condition",
+		},
+		{
+			"a count that began earlier", "", rule("deny: {tool: t}, above: {limit: 2, per: day}"),
+			ledger{{At: "01:00"}, {AgentID: "a2"}, {AgentID: "b"}, {}},
+			"1 a r allow>deny",
+		},
+		{"the next hour", "", rule("deny: {tool: t}, above: {limit: 1, per: hour}"), ledger{{}, {At: "13:00"}}, ""},
+		{"a denied sum", "", rule("deny: " + upTo10), ledger{pays(6, ""), pays(6, ""), pays(4, "")}, "1 a r allow>deny"},
+		{"an unrecorded sum", "", rule("deny: " + upTo10), ledger{{}, pays(1, "")}, "2 a r >limit"},
+		{"an unchanged sum", rule("deny: " + upTo10), rule("deny: " + upTo10), ledger{{}, pays(1, "")}, ""},
+		{"an open answer", "", rule("ask: " + upTo10), ledger{pays(11, ""), pays(1, "")}, "1 a r allow>ask; 1 a r >limit"},
+		{"an approval", "", rule("ask: " + upTo10), ledger{pays(11, wire.CallApproved), pays(1, "")}, "2 a r allow>ask"},
+		{"a rejection", "", rule("ask: " + upTo10), ledger{pays(11, wire.CallRejected), pays(1, "")}, "1 a r allow>ask"},
+		{"a pattern", labeled + "labels: {l: [a]}", labeled + "labels: {l: [a, b]}", ledger{writes, {}}, "1 a r >label"},
+		{
+			"a declaration", rule("ask: {what: money}"), rule("ask: {what: money}") + "tools: {t: {does: pays}}",
+			ledger{{}, {Tool: "u"}},
+			"1 a r >declaration",
+		},
+	} {
+		var rows []string
+		for _, row := range dryRun(t, c.was, c.next, c.calls).Changes {
+			rows = append(rows, fmt.Sprintf("%d %s %s %s>%s%s", row.Calls, row.Agent, row.Rule,
+				cmp.Or(row.FromBy, string(row.From)), cmp.Or(row.ToBy, string(row.To)), row.Unknown))
+		}
+		if got := strings.Join(rows, "; "); got != c.want {
+			t.Errorf("%s: got the changes %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestDryRunIsBounded(t *testing.T) {
+	calls := make(ledger, changesMax+50)
+	for i := range calls {
+		calls[i].Tool = fmt.Sprint("t", i)
+	}
+
+	got := dryRun(t, "", `rules: [{name: r, deny: {tool: "*"}}]`, calls)
+	if got.Changed != len(calls) || len(got.Changes) != changesMax+1 || got.Changes[0].Calls != 50 {
+		t.Errorf("%d tools: got %d changes in %d rows, want all in %d", len(calls), got.Changed, len(got.Changes), changesMax+1)
+	}
+}

@@ -1,0 +1,266 @@
+package lint
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// CheckConditions returns an error for the first condition that does not compile. A region would adopt it, because
+// voters never read a condition, and the rule would then apply to every call that it selects.
+func CheckConditions(rules []effect.Rule) error {
+	for i := range rules {
+		if _, err := usesOf(&rules[i]); err != nil {
+			return fmt.Errorf("the condition of rule %s: %w", rules[i].Name, err)
+		}
+	}
+	return nil
+}
+
+func usesOf(rule *effect.Rule) (condition.Uses, error) {
+	if rule.When.Text == "" {
+		return condition.Uses{}, nil
+	}
+
+	uses, err := condition.Check(rule.When.Text)
+	layer, _ := effect.SplitName(rule.Name)
+	for _, hidden := range []string{"context", "earlier"} {
+		if layer == effect.ProjectLayer && slices.Contains(uses.Variables, hidden) {
+			return uses, fmt.Errorf("a project's rules cannot read %s: put the rule into another layer", hidden)
+		}
+	}
+	return uses, err
+}
+
+// ruleLint looks for warnings about one rule of a file.
+type ruleLint struct {
+	file  *File
+	index int
+	rule  *effect.Rule
+}
+
+func (l ruleLint) warn(field, format string, args ...any) {
+	l.file.Warnings = append(l.file.Warnings, l.file.source.Problem(l.index, field, fmt.Sprintf(format, args...)))
+}
+
+// lint returns the faults of the file's conditions, and adds the warnings.
+func (f *File) lint() (problems constitution.Problems) {
+	all := Stacked(f.Policy)
+	forAll := slices.DeleteFunc(slices.Clone(all.Rules), func(rule effect.Rule) bool {
+		return !alwaysApplies(&rule) || SelectsAgents(rule)
+	})
+	plain := govern.NewJudge(&settings.Policy{Rules: forAll, Labels: all.Labels, Tools: f.Policy.Tools})
+
+	for i, rule := range f.written() {
+		uses, err := usesOf(&rule)
+		if err != nil {
+			problems = append(problems, f.source.Problem(i, "when", err.Error()))
+			continue
+		}
+
+		lint := ruleLint{file: f, index: i, rule: &rule}
+		lint.selectors(all.Labels)
+		lint.spelling()
+		lint.condition(uses)
+		lint.overlaps(all.Rules)
+		lint.exemption(plain, forAll)
+	}
+	return problems
+}
+
+// SelectsAgents reports whether a rule depends on who makes a call.
+func SelectsAgents(rule effect.Rule) bool { return len(rule.Match.Who)+len(rule.Match.UnlessWho) > 0 }
+
+// alwaysApplies reports whether a rule is enforced for every call that it selects.
+func alwaysApplies(rule *effect.Rule) bool {
+	return rule.When.Text == "" && !rule.Above.IsSet() && !rule.Trial
+}
+
+func (l ruleLint) selectors(labels map[string][]string) {
+	match := &l.rule.Match
+	field := string(l.rule.Decision)
+	if slices.Contains(match.UnlessWho, effect.AgentPrefix+"*") || includes(match.UnlessWho, match.Who) {
+		l.warn(field, "can never match: unless_who exempts every agent that the rule selects")
+	}
+	if slices.Contains(match.UnlessTool, "*") || includes(match.UnlessTool, match.Tool) {
+		l.warn(field, "can never match: unless_tool exempts every tool that the rule selects")
+	}
+
+	isPositive := func(pattern string) bool { return !strings.HasPrefix(pattern, "!") }
+	for _, label := range match.Label {
+		isTier := slices.Contains([]string{"model-edge", "model-local", "model-pool"}, label)
+		if !isTier && !slices.ContainsFunc(labels[label], isPositive) {
+			l.warn(field, "the label %s can never match: give it patterns under labels", label)
+		}
+	}
+}
+
+// typoBytesMin is the length from which two tools with nearly the same name are rarely meant to be different ones.
+const typoBytesMin = 5
+
+// spelling warns of names that are probably mistakes. A rule for a misspelled tool silently stops nothing.
+func (l ruleLint) spelling() {
+	if argument, hasPrefix := strings.CutPrefix(l.rule.Above.Sum, "args."); hasPrefix {
+		l.warn("above", "sum is the name of an argument, not a condition: write sum: %s", argument)
+	}
+
+	field := string(l.rule.Decision)
+	declared := slices.Sorted(maps.Keys(l.file.Policy.Tools))
+	for _, tool := range l.rule.Match.Tool {
+		if slices.Contains(declared, tool) || strings.HasSuffix(tool, "*") {
+			continue
+		}
+
+		mayBeTypo := len(tool) >= typoBytesMin && l.file.Policy.Tools.Find(tool) == nil
+		for _, name := range declared {
+			if mayBeTypo && format.Near(name, tool) && !strings.EqualFold(name, tool) {
+				l.warn(field, "the constitution declares no tool %s: did you mean %s?", tool, name)
+			}
+		}
+	}
+}
+
+func (l ruleLint) condition(uses condition.Uses) {
+	if uses.Never {
+		l.warn("when", "can never match: the condition is always false")
+	}
+
+	for _, argument := range uses.Kept {
+		kept := false
+		for _, tool := range l.file.Policy.Tools {
+			kept = kept || slices.Contains(tool.Keep, argument)
+		}
+		if !kept {
+			l.warn("when", "no earlier call has the argument %s: add keep: [%[1]s] to its tool in the constitution",
+				argument)
+		}
+	}
+}
+
+// overlaps warns if nobody can ever approve a call that the rule asks about.
+func (l ruleLint) overlaps(others []effect.Rule) {
+	if l.rule.Decision != effect.Ask {
+		return
+	}
+
+	for i := range others {
+		other := &others[i]
+		hides := covers(&other.Match, &l.rule.Match)
+		if hides && other.Decision == effect.Deny && alwaysApplies(other) {
+			l.warn("ask", "never asks: rule %s denies all these calls, and the strictest rule wins", other.Name)
+			return
+		}
+
+		bothSigned := l.rule.By != "" && other.By != ""
+		conflict := bothSigned && (l.rule.By == effect.ByOwner) != (other.By == effect.ByOwner)
+		meet := (hides && alwaysApplies(other)) || (covers(&l.rule.Match, &other.Match) && alwaysApplies(l.rule))
+		if conflict && meet {
+			l.warn("by", "nobody can approve a call that rule %s asks about too: a team's approver must not be "+
+				"the agent's owner", other.Name)
+			return
+		}
+	}
+}
+
+// exemption warns of the commonest surprise: "ask above 100" does not let 20 pass while another rule asks about every
+// payment. forAll has the rules that apply to everybody and always, and plain judges by these.
+func (l ruleLint) exemption(plain *govern.Judge, forAll []effect.Rule) {
+	exempts := l.rule.When.Text != "" || l.rule.Above.IsSet()
+	if l.rule.Decision != effect.Ask || !exempts {
+		return
+	}
+
+	for _, tool := range l.rule.Match.Tool {
+		if l.file.Policy.Tools.Find(tool) == nil {
+			continue // its effects depend on its arguments
+		}
+		if ruled := plain.JudgeCall(&govern.Call{Tool: tool}, govern.Machine{}); ruled.Verdict == effect.Ask {
+			layer, _ := effect.SplitName(ruled.Rule)
+			l.warn("ask", "the other calls of %s wait too, by rule %s: to let them pass, replace that rule in the "+
+				"%s's layer", tool, ruled.Rule, layer)
+			return
+		}
+	}
+
+	// A rule that names no verb also selects reads, but its author is surprised about the other calls.
+	for _, other := range forAll {
+		if len(l.rule.Match.Does) == 0 && len(other.Match.What) > 0 {
+			other.Match.Does = nil
+		}
+		if other.Decision == effect.Ask && covers(&other.Match, &l.rule.Match) {
+			layer, _ := effect.SplitName(other.Name)
+			l.warn("ask", "calls that this rule exempts can wait too, by rule %s: to let them pass, replace that "+
+				"rule in the %s's layer", other.Name, layer)
+			return
+		}
+	}
+}
+
+// covers reports whether wide certainly selects every call that narrow selects.
+func covers(wide, narrow *effect.Match) bool {
+	agents := admits(wide.Who, narrow.Who) && (len(wide.UnlessWho) == 0 || includes(narrow.UnlessWho, wide.UnlessWho))
+	exemptsNoTool := len(wide.UnlessTool) == 0 || disjoint(wide.UnlessTool, narrow.Tool)
+	tools := admits(wide.Tool, narrow.Tool) && (exemptsNoTool || includes(narrow.UnlessTool, wide.UnlessTool))
+	effects := admits(wide.Does, narrow.Does) && admits(wide.What, narrow.What) && admits(wide.Where, narrow.Where)
+	flags := (!wide.Whole || narrow.Whole) && (!wide.Lost || narrow.Lost)
+	origin := wide.Origin == "" || wide.Origin == narrow.Origin
+	sameCalls := agents && tools && origin
+	return sameCalls && effects && flags && admits(wide.Label, narrow.Label)
+}
+
+// admits compares two lists of which an empty one selects everything.
+func admits[T ~string](wide, narrow []T) bool {
+	return len(wide) == 0 || slices.Contains(wide, "*") || includes(wide, narrow)
+}
+
+// includes reports whether there are names, and the patterns match all that these stand for.
+func includes[T ~string](patterns, names []T) bool {
+	for _, name := range names {
+		if !slices.ContainsFunc(patterns, func(p T) bool { return effect.NameMatches(string(p), string(name)) }) {
+			return false
+		}
+	}
+	return len(names) > 0
+}
+
+// disjoint reports whether there are names, and the patterns match nothing that these stand for.
+func disjoint(patterns, names []string) bool {
+	for _, name := range names {
+		meets := func(p string) bool { return effect.NameMatches(p, name) || effect.NameMatches(name, p) }
+		if slices.ContainsFunc(patterns, meets) {
+			return false
+		}
+	}
+	return len(names) > 0
+}
+
+// CheckNames adds a warning for each name in the file that fits nobody among the agents of a region.
+func (f *File) CheckNames(agents []wire.Agent) {
+	exists := func(name string, approver bool) bool {
+		return slices.ContainsFunc(agents, func(agent wire.Agent) bool {
+			return (!approver || (agent.Approver && !agent.Inactive)) && agent.Who().Is(name)
+		})
+	}
+
+	for i, rule := range f.written() {
+		lint := ruleLint{file: f, index: i, rule: &rule}
+		for _, name := range slices.Concat(rule.Match.Who, rule.Match.UnlessWho) {
+			// A copy of the default rules names a team that is usually empty.
+			if !exists(name, false) && name != settings.WebForms {
+				lint.warn(string(rule.Decision), "%s selects no agent of this region yet: see `bizra agent list`", name)
+			}
+		}
+		if team := rule.ApproverTeam(); team != "" && !exists(rule.By, true) {
+			lint.warn("by", "%s has no approver yet: see `bizra invite approver --teams %s`", rule.By, team)
+		}
+	}
+}

@@ -1,0 +1,350 @@
+package pool
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/agent/pool/receipt"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+)
+
+// Peers connects a gateway to providers. The zero value is ready, and safe for concurrent use.
+type Peers struct {
+	mu    sync.Mutex
+	hosts map[[32]byte]host.Host // by the agent's key
+}
+
+// To returns the transport to the provider at a multiaddr. A request needs a [Call] in its context. No header reaches
+// the provider. A GET request only checks that the provider is reachable, and is answered with an empty object.
+func (p *Peers) To(multiaddr string) http.RoundTripper { return transport{p, multiaddr} }
+
+// Close ends all connections.
+func (p *Peers) Close() (err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, h := range p.hosts {
+		err = errors.Join(err, h.Close())
+	}
+	clear(p.hosts)
+	return err
+}
+
+func (p *Peers) host(key *pci.PrivateKey) (host.Host, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if h := p.hosts[key.Public()]; h != nil {
+		return h, nil
+	}
+
+	h, err := p2p.NewHost(p2p.Config{Key: key})
+	if err != nil {
+		return nil, err
+	}
+	if p.hosts == nil {
+		p.hosts = map[[32]byte]host.Host{}
+	}
+
+	p.hosts[key.Public()] = h
+	return h, nil
+}
+
+// Call is one request of an agent to a provider. It is not safe for concurrent use.
+type Call struct {
+	AgentID string
+	Key     *pci.PrivateKey
+	KeyFile string // for the commands that a refusal suggests
+	Terms   Terms
+	Wallet  *Wallet // needed if the terms have a payee
+
+	hello    hello
+	provider peer.ID
+	request  []byte
+	answer   []byte // as far as it was received; nil if the provider has not begun one
+	receipt  []byte
+	events   bool // the answer is a stream of events
+	declined bool // the call ended in a way that costs nothing
+	tab      *tab // nil unless the wallet counts the call
+}
+
+type callKey struct{}
+
+// WithCall returns the context of a request to a provider.
+func WithCall(ctx context.Context, c *Call) context.Context {
+	return context.WithValue(ctx, callKey{}, c)
+}
+
+// CallOf returns the call in a context, or nil.
+func CallOf(ctx context.Context) *Call {
+	c, _ := ctx.Value(callKey{}).(*Call)
+	return c
+}
+
+// Answered reports whether the provider began an answer, and so owes a receipt.
+func (c *Call) Answered() bool { return c.answer != nil }
+
+// ErrNoReceipt means that a provider sent no receipt.
+var ErrNoReceipt = errors.New("the provider sent no receipt")
+
+// Finish settles a call, and must follow each request, after the response's body is closed. It returns the provider's
+// receipt, if that is for this call and for the answer that arrived, and charges no more than the terms allow. If
+// weights is not "", the receipt must name that digest. The error matches [ErrNoReceipt] if there is none.
+func (c *Call) Finish(model, weights string) ([]byte, error) {
+	signed, err := c.verify(model, weights)
+	if c.tab != nil {
+		err = c.tab.settle(signed, err)
+		c.tab = nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c.receipt, nil
+}
+
+// verify checks all of the receipt but its amounts.
+func (c *Call) verify(model, weights string) (*receipt.Receipt, error) {
+	if c.receipt == nil {
+		return nil, ErrNoReceipt
+	}
+
+	r, err := receipt.Parse(c.receipt)
+	if err == nil {
+		err = r.Covers(c.hello.Call, c.hello.API.Path(), c.request, c.answer)
+	}
+
+	switch key, _ := p2p.NodeKey(c.provider); {
+	case err != nil:
+		return nil, err
+	case r.Provider != fmt.Sprintf("%x", key[:]) || r.Consumer != c.AgentID:
+		return nil, errors.New("the receipt names another provider or another agent")
+	case r.Model != model || r.Weights != cmp.Or(weights, r.Weights):
+		return nil, errors.New("the receipt names another model or other weights than models.yaml")
+	}
+
+	return r, nil
+}
+
+type transport struct {
+	peers   *Peers
+	address string
+}
+
+func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Body != nil {
+		defer r.Body.Close()
+	}
+
+	ctx := r.Context()
+	to, err := p2p.ParseAddress(t.address)
+	if err != nil {
+		return nil, err
+	}
+	if r.Method == http.MethodGet {
+		_, err := p2p.Reach(ctx, to.ID, []string{to.Addrs[0].String()})
+		if err != nil {
+			return nil, err
+		}
+		return reply{Status: http.StatusOK}.response(io.NopCloser(strings.NewReader("{}"))), nil
+	}
+
+	c := CallOf(ctx)
+	api, ok := dialect.APIOf(r.Method, r.URL.Path)
+	if c == nil || !ok || r.Body == nil {
+		return nil, errors.New("a peer answers only an agent's requests for inference")
+	}
+
+	c.hello = hello{c.AgentID, api, rand.Text(), c.Terms.Tariff}
+	c.provider = to.ID
+	if c.request, err = io.ReadAll(io.LimitReader(r.Body, requestBytesMax+1)); err != nil {
+		return nil, err
+	}
+	if len(c.request) > requestBytesMax {
+		return c.refused(refuse(http.StatusRequestEntityTooLarge,
+			"a request to a shared model may have at most %d bytes", requestBytesMax)), nil
+	}
+
+	s, err := t.open(ctx, c.Key, to)
+	if err != nil {
+		return nil, fmt.Errorf("reach the provider: %w; it must run `bizra models share`, and its port must be open",
+			err)
+	}
+	return c.ask(ctx, s)
+}
+
+func (t transport) open(ctx context.Context, key *pci.PrivateKey, to peer.AddrInfo) (network.Stream, error) {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	h, err := t.peers.host(key)
+	if err == nil {
+		err = p2p.Connect(ctx, h, to)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return h.NewStream(ctx, to.ID, Protocol)
+}
+
+// ask sends the request, and returns when the answer begins.
+func (c *Call) ask(ctx context.Context, s network.Stream) (*http.Response, error) {
+	stop := context.AfterFunc(ctx, func() { _ = s.Reset() })
+	got, err := c.negotiate(ctx, s)
+	stop()
+	if why, unpaid := errors.AsType[unpaidError](err); unpaid {
+		got = *refuse(http.StatusPaymentRequired, "%s", why)
+		err = nil
+	}
+
+	if err == nil && got.Status == http.StatusOK && got.Refusal == "" {
+		b := &body{call: c, stream: s}
+		b.stop = context.AfterFunc(ctx, b.cancel)
+		c.answer = []byte{}
+		c.events = got.Events
+		return got.response(b), nil
+	}
+
+	c.declined = err == nil
+	_ = s.Reset()
+	switch err = p2p.StreamError(ctx, err); {
+	case errors.Is(err, p2p.ErrBusy):
+		busy := refuse(http.StatusTooManyRequests, "the provider gets too many requests: try again later")
+		return c.refused(busy), nil
+	case err != nil:
+		return nil, fmt.Errorf("ask the provider: %w", err)
+	case got.Status < http.StatusBadRequest || got.Status > 599:
+		return nil, fmt.Errorf("the provider answered with the status %d", got.Status)
+	}
+
+	return c.refused(&got), nil
+}
+
+// negotiate sends the hello, the request and any payments. It returns the reply that begins or refuses the answer.
+func (c *Call) negotiate(ctx context.Context, stream network.Stream) (reply, error) {
+	const stepWait, modelWait = 3 * stepTimeout, TimeMax + stepTimeout
+
+	got, err := exchange(stream, c.hello, stepWait)
+	if err != nil || got.Status != http.StatusContinue {
+		return got, err
+	}
+	if err := c.openTab(); err != nil {
+		return reply{}, err
+	}
+
+	got, err = exchange(stream, c.request, modelWait)
+	if err != nil || !got.demands() {
+		return got, err
+	}
+	if c.tab == nil {
+		return reply{}, unpaidError("the provider asks for credits, but its backend in models.yaml has no pay_to")
+	}
+
+	got, err = c.tab.pay(ctx, func(shown payment) (reply, error) { return exchange(stream, shown, stepWait) })
+	if err != nil {
+		return reply{}, fmt.Errorf("pay for the request: %w", err)
+	}
+	if got.Status != http.StatusContinue {
+		return got, nil
+	}
+	return exchange(stream, nil, modelWait)
+}
+
+// exchange sends a message, unless it is nil, and waits for the next reply.
+func exchange(s network.Stream, message any, wait time.Duration) (got reply, err error) {
+	_ = s.SetDeadline(time.Now().Add(wait))
+	if message != nil {
+		err = p2p.WriteMessage(s, requestBytesMax+frameOverhead, message)
+	}
+	if err == nil {
+		err = p2p.ReadMessage(s, replyBytesMax, &got)
+	}
+	return got, err
+}
+
+// refused returns a refusal as an error of the call's API.
+func (c *Call) refused(r *reply) *http.Response {
+	message := strings.ReplaceAll(r.Refusal, keyFileMark, format.Shell(c.KeyFile))
+	data := dialect.ErrorJSON(c.hello.API, r.Status, message)
+	return reply{Status: r.Status}.response(io.NopCloser(bytes.NewReader(data)))
+}
+
+func (r reply) response(body io.ReadCloser) *http.Response {
+	media := "application/json"
+	if r.Events {
+		media = "text/event-stream"
+	}
+	return &http.Response{
+		StatusCode: r.Status, Status: fmt.Sprint(r.Status, " ", http.StatusText(r.Status)),
+		Header: http.Header{"Content-Type": {media}}, Body: body, ContentLength: -1,
+	}
+}
+
+// body reads the parts of an answer.
+type body struct {
+	call   *Call
+	stream network.Stream
+	stop   func() bool // ends the watch on the request's context
+	once   sync.Once
+	unread []byte
+	err    error // io.EOF after the last part
+}
+
+func (b *body) Read(p []byte) (int, error) {
+	for len(b.unread) == 0 && b.err == nil {
+		var next part
+		err := p2p.ReadMessage(b.stream, receipt.BytesMax+frameOverhead, &next)
+		switch {
+		case err != nil:
+			b.err = fmt.Errorf("the provider's answer broke off: %v", err) //nolint:errorlint // it must not match io.EOF
+		case len(b.call.answer)+len(next.Data) > answerBytesMax, len(next.Data) == 0 && !next.End:
+			b.err = fmt.Errorf("the provider sent an empty part, or more than %d bytes", answerBytesMax)
+		case next.End && next.Broken:
+			b.err = errors.New("the provider ended the answer early")
+			b.call.receipt = next.Receipt
+		case next.End:
+			b.err = io.EOF
+			b.call.receipt = next.Receipt
+		default:
+			b.unread = next.Data
+			b.call.answer = append(b.call.answer, next.Data...)
+		}
+	}
+
+	if len(b.unread) == 0 {
+		return 0, b.err
+	}
+
+	n := copy(p, b.unread)
+	b.unread = b.unread[n:]
+	return n, nil
+}
+
+// cancel stops the model, but still waits for the receipt: many clients hang up as soon as they have the answer's last
+// event.
+func (b *body) cancel() {
+	b.once.Do(func() {
+		_ = b.stream.SetDeadline(time.Now().Add(2 * stepTimeout))
+		_ = b.stream.CloseWrite()
+	})
+}
+
+func (b *body) Close() error {
+	b.stop()
+	b.cancel()
+	_, _ = io.Copy(io.Discard, b) // an error leaves the call without a receipt
+	return b.stream.Reset()
+}

@@ -1,0 +1,282 @@
+package pool
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/time/rate"
+
+	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/agent/pool/receipt"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+)
+
+// Config configures a [Provider].
+type Config struct {
+	*Offer
+	Host   p2p.Config // its key signs the receipts
+	Region Region
+	Tariff Tariff
+	Dir    string       // the home, which has the accounts
+	Log    *slog.Logger // gets a line for each request, without its text
+}
+
+// Provider serves a model to the agents of a region.
+type Provider struct {
+	cfg      Config
+	host     host.Host
+	handlers sync.WaitGroup
+	till     till
+
+	mu        sync.Mutex
+	closed    bool
+	strangers allowance
+	known     map[peer.ID]*allowance
+	inUse     map[int64]int64 // units, by the number of their license
+	freed     chan struct{}   // closed and replaced when a unit becomes free
+}
+
+// FileKey is the file in the user's folder with the provider's key.
+const FileKey = "pool.key"
+
+// OpenKey returns a provider's key, and creates it if there is none. Others pin it with the provider's address.
+func OpenKey(path string) (*pci.PrivateKey, error) {
+	key, err := pci.LoadKey(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		key, err = pci.GenerateKey()
+		if err == nil {
+			err = key.Save(path)
+		}
+	}
+	return key, err
+}
+
+// Share starts a provider. The caller must close it.
+func Share(cfg Config) (*Provider, error) {
+	h, err := p2p.NewHost(cfg.Host)
+	if err != nil {
+		return nil, err
+	}
+	p := &Provider{
+		cfg: cfg, host: h, strangers: allowance{rate: rate.NewLimiter(strangerPerSecond, requestBurst)},
+		known: map[peer.ID]*allowance{}, inUse: map[int64]int64{}, freed: make(chan struct{}),
+		till: till{book: book{path: filepath.Join(cfg.Dir, fileEarnings)}, reserved: map[string]int64{}},
+	}
+	h.SetStreamHandler(Protocol, p.handle)
+	return p, nil
+}
+
+// Addresses returns the multiaddrs of the provider, the most useful first.
+func (p *Provider) Addresses() []string { return p2p.FullAddresses(p.host) }
+
+// Close interrupts all answers, and waits for their handlers.
+func (p *Provider) Close() error {
+	p.mu.Lock()
+	p.closed = true
+	p.mu.Unlock()
+	defer p.handlers.Wait()
+	return p.host.Close()
+}
+
+func (p *Provider) handle(s network.Stream) {
+	leave, ok := p.enter(s.Conn().RemotePeer())
+	if !ok {
+		_ = s.ResetWithError(network.StreamRateLimited)
+		return
+	}
+	defer leave()
+	defer s.Close()
+
+	var h hello
+	if read(s, helloBytesMax, &h) != nil {
+		return
+	}
+
+	refusal := refuse(http.StatusNotFound, "this provider serves only the APIs for inference, to a named agent")
+	if api, _ := dialect.APIOf(http.MethodPost, h.API.Path()); api == h.API && api != "" && h.Agent != "" {
+		refusal = p.serve(s, h)
+	}
+	if refusal != nil {
+		p.cfg.Log.Info("refused", "agent", h.Agent, "status", refusal.Status)
+		_ = write(s, refusal)
+	}
+}
+
+func read(s network.Stream, bytesMax int, message any) error {
+	_ = s.SetReadDeadline(time.Now().Add(stepTimeout))
+	return p2p.ReadMessage(s, bytesMax, message)
+}
+
+func write(s network.Stream, message any) error {
+	_ = s.SetWriteDeadline(time.Now().Add(stepTimeout))
+	return p2p.WriteMessage(s, receipt.BytesMax+frameOverhead, message)
+}
+
+// serve answers a request, or returns the reason for refusing it. It reads the body only if the caller has a free unit.
+func (p *Provider) serve(stream network.Stream, caller hello) *reply {
+	licenses, refusal := p.admit(context.Background(), stream.Conn().RemotePeer(), caller.Agent)
+	if refusal != nil {
+		return refusal
+	}
+
+	owed, refusal := p.openBill(caller, licenses[0].Owner)
+	if refusal != nil {
+		return refusal
+	}
+
+	license, refusal := p.takeUnit(licenses)
+	if refusal != nil {
+		return refusal
+	}
+
+	free := sync.OnceFunc(func() { p.freeUnit(license) })
+	defer free()
+
+	var request []byte
+	err := write(stream, reply{Status: http.StatusContinue})
+	if err == nil {
+		err = read(stream, requestBytesMax+frameOverhead, &request)
+	}
+	if err != nil || len(request) > requestBytesMax {
+		return refuse(http.StatusRequestEntityTooLarge, "a request must arrive within %v, and have at most %d bytes",
+			stepTimeout, requestBytesMax)
+	}
+
+	draft := &receipt.Receipt{
+		Consumer: caller.Agent,
+		Call:     caller.Call,
+		Model:    p.cfg.Model,
+		Weights:  p.cfg.Weights,
+		Path:     caller.API.Path(),
+		Request:  string(request),
+	}
+
+	prepared, refusal := p.cfg.prepare(caller.API, draft)
+	if refusal != nil {
+		return refusal
+	}
+
+	if refusal := p.collect(stream, owed, caller.API, request); refusal != nil {
+		return refusal
+	}
+	defer p.till.release(owed)
+
+	ctx, stop := p.whileWanted(stream)
+	defer stop()
+
+	answer, err := p.cfg.send(ctx, caller.API, prepared)
+	if err == nil {
+		defer answer.Body.Close()
+	}
+	if refusal := p.failure(ctx, answer, err); refusal != nil {
+		return refusal
+	}
+
+	sent, err := relay(stream, answer)
+	last := part{End: true, Broken: err != nil}
+
+	// Closing the body stops the model, if the answer is not whole.
+	_ = answer.Body.Close()
+	draft.Cost, draft.Balance, err = p.till.charge(owed, hasEvents(answer), sent)
+
+	// The unit is freed before the last part is sent, so that the caller's next request finds it free.
+	free()
+	if err == nil {
+		last.Receipt = p.sign(draft, sent)
+	} else {
+		p.cfg.Log.Error("cannot keep the accounts, so the answer has no receipt", "error", err)
+	}
+
+	_ = write(stream, last)
+	p.cfg.Log.Info("answered", "agent", caller.Agent, "license", license.Number, "bytes", len(sent),
+		"whole", !last.Broken, "credits", market.FormatCredits(draft.Cost))
+	return nil
+}
+
+// whileWanted returns a context that ends when the caller closes its side of the stream, or when the time for an answer
+// is over.
+func (p *Provider) whileWanted(s network.Stream) (ctx context.Context, stop func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), p.cfg.Timeout)
+	_ = s.SetReadDeadline(time.Time{})
+	var watch sync.WaitGroup
+	watch.Go(func() {
+		_, _ = s.Read(make([]byte, 1))
+		cancel()
+	})
+	return ctx, func() {
+		_ = s.CloseRead()
+		watch.Wait()
+	}
+}
+
+// failure returns the refusal for a backend's error, or nil. Only an error about the request is quoted: others may name
+// a key or a path.
+func (p *Provider) failure(ctx context.Context, answer *http.Response, err error) *reply {
+	switch {
+	case errors.Is(ctx.Err(), context.DeadlineExceeded):
+		return refuse(http.StatusGatewayTimeout, "this provider allows %v for an answer: send less, or ask for less",
+			p.cfg.Timeout)
+	case err != nil:
+		p.cfg.Log.Warn("the backend does not answer", "error", err)
+		return refuse(http.StatusBadGateway, "the provider's model does not answer")
+	case answer.StatusCode == http.StatusOK:
+		return nil
+	case answer.StatusCode == http.StatusBadRequest:
+		text, _ := io.ReadAll(io.LimitReader(answer.Body, replyBytesMax/4))
+		return refuse(http.StatusBadRequest, "the provider's model refused the request: %s", text)
+	}
+	return refuse(http.StatusBadGateway, "the provider's model answered with the status %d", answer.StatusCode)
+}
+
+func hasEvents(answer *http.Response) bool {
+	return strings.HasPrefix(answer.Header.Get("Content-Type"), "text/event-stream")
+}
+
+// relay passes a backend's answer on as it arrives, and returns what it has sent.
+func relay(s network.Stream, answer *http.Response) (sent []byte, err error) {
+	err = write(s, reply{Status: http.StatusOK, Events: hasEvents(answer)})
+	for buffer := make([]byte, partBytesMax); err == nil; {
+		var n int
+		n, err = answer.Body.Read(buffer)
+		if len(sent)+n > answerBytesMax {
+			return sent, fmt.Errorf("the answer has more than %d bytes", answerBytesMax)
+		}
+		if n > 0 {
+			sent = append(sent, buffer[:n]...)
+			if writeErr := write(s, part{Data: buffer[:n]}); writeErr != nil {
+				err = writeErr
+			}
+		}
+	}
+
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return sent, err
+}
+
+// sign completes a receipt, and returns its text or nil.
+func (p *Provider) sign(r *receipt.Receipt, sent []byte) []byte {
+	ctx, cancel := context.WithTimeout(context.Background(), stepTimeout)
+	defer cancel()
+	unauditable := p.cfg.llama.Finish(ctx, r, sent)
+	text, err := r.Sign(p.cfg.Host.Key)
+	if err := errors.Join(unauditable, err); err != nil {
+		p.cfg.Log.Warn("the receipt allows no audit", "error", err)
+	}
+	return text
+}

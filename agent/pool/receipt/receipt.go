@@ -1,0 +1,209 @@
+// Package receipt makes and audits receipts. In a receipt, a provider signs which model answered a request, and with
+// which probabilities.
+//
+// The provider calls [Server.Prepare] and [Server.Finish] around a request to its llama.cpp. The consumer calls [Parse]
+// and [Receipt.Covers]. An auditor with the same weights calls [Server.Audit]. An audit is a sample, and its result
+// depends on the auditor's machine, so it is never a check of the state machine.
+package receipt
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	// BytesMax is the size limit of a receipt. It needs about 1.5 KB, the request, 6 bytes for each token of the
+	// prompt, and 120 for each token of the answer. So a receipt can be larger than one text beside a proof.
+	BytesMax = 4 << 20
+
+	domain = "bizra-inference-receipt-v1:"
+	// A receipt lists this many of the likeliest tokens at each position, and the provider samples among them.
+	candidates = 10
+)
+
+// A record has one of these in place of a digest, if the provider sent no receipt, or one that is not for the call.
+const (
+	Missing = "missing"
+	False   = "false"
+)
+
+// Receipt is what a provider claims about one answer. It contains the prompt and the answer, so only its digest belongs
+// in the ledger.
+type Receipt struct {
+	Provider string `json:"provider"` // its public key, in hex
+	Consumer string `json:"consumer"` // the agent that asked
+	Call     string `json:"call"`     // the consumer's random id of the call
+	Model    string `json:"model"`
+	Weights  string `json:"weights"` // digest of the model's file
+	Setup    string `json:"setup"`   // see [Server.Setup]
+	Path     string `json:"path"`    // such as /v1/chat/completions
+	Request  string `json:"request"` // as the consumer sent it
+	Answer   string `json:"answer"`  // digest of the answer's bytes as they were sent
+
+	// What the answer cost, and what the consumer then had left at the provider, in millionths of a credit.
+	Cost    int64 `json:"cost_micro,omitempty"`
+	Balance int64 `json:"balance_micro,omitempty"`
+
+	// The rest is empty, as far as the request or the answer allows no audit.
+	Sampling Sampling `json:"sampling,omitzero"`
+	Text     string   `json:"text,omitempty"`
+	Ended    bool     `json:"ended,omitempty"` // the model ended the answer, not a limit or an interruption
+	Prompt   []int32  `json:"prompt,omitempty"`
+	Tokens   []Token  `json:"tokens,omitempty"`
+
+	Signature []byte `json:"signature,omitempty"`
+}
+
+// Sampling says how tokens were chosen. It follows from the request and the id of the call, so a provider cannot try
+// seeds.
+type Sampling struct {
+	Seed        uint32  `json:"seed"`
+	Temperature float64 `json:"temperature"`
+	// Filtered says that the request has top_p, top_k or min_p, so an audit cannot repeat the draws.
+	Filtered bool `json:"filtered,omitempty"`
+}
+
+// Token is one token of an answer. Top is zero if the token ends inside a character, because llama.cpp then reports
+// nothing.
+type Token struct {
+	ID  int32
+	Top [candidates]Candidate // the likeliest first
+}
+
+// Candidate is a token with its log-probability before sampling.
+type Candidate struct {
+	ID      int32
+	Logprob float32
+}
+
+// MarshalText returns the numbers in little-endian order and in base64, which is exact and half as long as JSON.
+func (t Token) MarshalText() ([]byte, error) {
+	packed, err := binary.Append(nil, binary.LittleEndian, t)
+	return base64.StdEncoding.AppendEncode(nil, packed), err
+}
+
+// UnmarshalText reads what MarshalText wrote.
+func (t *Token) UnmarshalText(text []byte) error {
+	packed, _ := pci.DecodeBase64(string(text))
+	_, err := binary.Decode(packed, binary.LittleEndian, t)
+	return err
+}
+
+// Digest returns the digest of a receipt's text, or of an answer.
+func Digest(text []byte) string { return fmt.Sprintf("sha256:%x", sha256.Sum256(text)) }
+
+func (r *Receipt) encode(signature []byte) []byte {
+	signed := *r
+	signed.Signature = signature
+	var text bytes.Buffer
+	e := json.NewEncoder(&text)
+	e.SetEscapeHTML(false)
+	_ = e.Encode(signed) // only NaN and infinity fail, and no JSON contains them
+	return bytes.TrimSpace(text.Bytes())
+}
+
+// Sign sets the provider and the signature, and returns the receipt's text.
+func (r *Receipt) Sign(key pci.Signer) ([]byte, error) {
+	public := key.Public()
+	r.Provider = hex.EncodeToString(public[:])
+	signature, err := key.Sign(append([]byte(domain), r.encode(nil)...))
+	if err != nil {
+		return nil, fmt.Errorf("signing a receipt: %w", err)
+	}
+
+	r.Signature = signature[:]
+	text := r.encode(r.Signature)
+	if len(text) > BytesMax {
+		return nil, fmt.Errorf("the receipt has more than %d bytes: ask for a shorter answer", BytesMax)
+	}
+	return text, nil
+}
+
+// Parse reads a receipt and verifies its signature. It accepts only the bytes that Sign returns, so a receipt has one
+// digest.
+func Parse(data []byte) (*Receipt, error) {
+	if len(data) > BytesMax {
+		return nil, fmt.Errorf("a receipt has at most %d bytes", BytesMax)
+	}
+
+	r := &Receipt{}
+	if err := json.Unmarshal(data, r); err != nil {
+		return nil, fmt.Errorf("this is not a receipt: %w", err)
+	}
+
+	var key [ed25519.PublicKeySize]byte
+	if !pci.DecodeHex(key[:], r.Provider) || !bytes.Equal(data, r.encode(r.Signature)) ||
+		!ed25519.Verify(key[:], append([]byte(domain), r.encode(nil)...), r.Signature) {
+		return nil, errors.New("the provider did not sign this receipt, or it was changed afterward")
+	}
+	return r, nil
+}
+
+// Covers checks that the receipt is about the call that the consumer made, and about the answer that it got. It needs
+// no model. The consumer must call it, because an auditor sees only the receipt. It must also compare Provider,
+// Consumer and Weights.
+func (r *Receipt) Covers(call, path string, request, answer []byte) error {
+	if r.Call != call || r.Path != path || r.Request != string(request) {
+		return errors.New("the receipt is for another request")
+	}
+
+	got := readAnswer(answer)
+	textDiffers := len(r.Tokens) > 0 && (got.other || got.text != r.Text || got.ended != r.Ended)
+	if r.Answer != Digest(answer) || textDiffers {
+		return errors.New("the receipt is for another answer")
+	}
+	return nil
+}
+
+// Fetch returns the receipt whose digest is in the record of a call. The gateway keeps a long one in the home, and the
+// region has the others. The token is that of [client.Client.Texts].
+func Fetch(ctx context.Context, home string, region *client.Client, call *wire.Call, token string) ([]byte, error) {
+	if call.Answered == nil || call.Answered.Receipt == "" {
+		return nil, errors.New("this call has no receipt: only a peer that runs `bizra models share` signs one")
+	}
+
+	digest := call.Answered.Receipt
+	sum, signed := strings.CutPrefix(digest, "sha256:")
+	if !signed {
+		return nil, fmt.Errorf("the provider's receipt was %.20q, so nothing shows which model answered", digest)
+	}
+
+	files, _ := filepath.Glob(filepath.Join(home, "receipts", "*-"+sum+".json"))
+	for _, file := range files {
+		if text, _ := os.ReadFile(file); Digest(text) == digest { //nolint:gosec // a file of the home
+			return text, nil
+		}
+	}
+
+	if call.AnswerDigest == "" {
+		return nil, errors.New("the region does not have the proof of this answer yet: " +
+			"try again, or see `bizra status`")
+	}
+
+	texts, err := region.Texts(ctx, call.AnswerDigest, token)
+	if i := slices.IndexFunc(texts, func(t attachment.Text) bool { return Digest([]byte(t.Text)) == digest }); i >= 0 {
+		return []byte(texts[i].Text), nil
+	} else if err != nil && !errors.Is(err, wire.ErrNotFound) {
+		return nil, err
+	}
+
+	return nil, fmt.Errorf("the region has only the receipt's digest: it was erased, or had more than %d bytes",
+		attachment.TextBytesMax)
+}

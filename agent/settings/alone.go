@@ -1,0 +1,120 @@
+package settings
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// A home without a user, such as the volume of a container, has no approver who signs its rules. It follows the
+// signatures of the operators, from the document of its invitation on; see chain.go.
+
+// Alone is the only agent of a home without a user.
+type Alone struct {
+	AgentID string
+	CallKey []byte // shared by its replicas; see [Settings.CallSalt]
+	Key     *pci.PrivateKey
+	URL     string       // of its region
+	Client  *http.Client // reaches that URL
+
+	Region   string
+	Document *federation.Document // in force when the agent joined
+}
+
+// CheckAlone returns an error if a folder belongs to a user.
+func CheckAlone(dir string) error {
+	for _, name := range []string{FileServiceLock, FileApprover, fileSigned} {
+		if !homefile.Missing(filepath.Join(dir, name)) {
+			return fmt.Errorf("%s is a user's home, or has an approver's key: choose an empty folder", dir)
+		}
+	}
+	return nil
+}
+
+// OpenAlone opens a home that reaches its region as an agent. It refuses the home of a user, or of another region.
+func OpenAlone(dir string, agent Alone) (*Home, error) {
+	home, err := Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := CheckAlone(dir); err != nil {
+		return nil, err
+	}
+
+	if home.Protected() || (home.IsAlone() && home.Config.Nodes[0] != agent.URL) {
+		return nil, fmt.Errorf("%s has the records of another region: choose an empty folder", dir)
+	}
+	home.shared.region = agent.Client
+	home.shared.callKey = agent.CallKey
+	home.shared.invited = &origin{Region: agent.Region, Document: agent.Document.Canonical()}
+	return home, nil
+}
+
+// IsAlone reports whether the home has no user. Its [Config.Name] is then the whole id of its only agent.
+func (s *Settings) IsAlone() bool { return s.Config.Alone && !s.Protected() }
+
+// BelongsTo reports whether the home has the id and the key of an agent.
+func (s *Settings) BelongsTo(agent Alone) bool {
+	key, err := pci.LoadKey(s.KeyPath(agent.AgentID))
+	return err == nil && key.Public() == agent.Key.Public() && s.Config.Name == agent.AgentID
+}
+
+// GiveTo replaces the configuration of the home by that of an agent, and stores the agent's key.
+func (h *Home) GiveTo(agent Alone) error {
+	err := h.Configure(func(c *Config) {
+		*c = Config{Nodes: []string{agent.URL}, Name: agent.AgentID, Person: agent.AgentID, Alone: true}
+	})
+	if err != nil || h.BelongsTo(agent) {
+		return err
+	}
+
+	path := h.KeyPath(agent.AgentID)
+	if err := homefile.RemoveDurably(path); err != nil {
+		return err
+	}
+	return homefile.Once(path, agent.Key.Save)
+}
+
+// Nodes returns the URLs by which this process reaches the region. A person who opens the volume of a container does
+// not use the container's access, but $BIZRA_NODE, or else the service of `bizra up`.
+func (s *Settings) Nodes() []string {
+	if !s.IsAlone() || s.shared.region != nil {
+		return s.Config.Nodes
+	}
+
+	user, _ := os.UserHomeDir() // without it, no socket answers
+	service := &url.URL{Scheme: "unix", Path: filepath.Join(string(filepath.Separator), user, ".bizra", fileNodeSocket)}
+	named := strings.Split(os.Getenv("BIZRA_NODE"), ",")
+	if _, err := client.New(client.Config{URLs: named}); err != nil {
+		return []string{service.String()}
+	}
+	return named
+}
+
+// AwaitRules reads the rules before the first call of a container. If that fails, the rules of an earlier start will
+// do. Without those it returns an error, because the invitation's document lacks the region's own layer.
+func (s *Settings) AwaitRules(ctx context.Context) error {
+	_, err := s.Refresh(ctx)
+	if err != nil && s.Refreshed().IsZero() {
+		return err
+	}
+	return nil
+}
+
+// tokenFor returns $BIZRA_TOKEN if it is for these nodes. An agent can write other addresses into a home, and must not
+// get the token so.
+func tokenFor(nodes []string) string {
+	if os.Getenv("BIZRA_NODE") != strings.Join(nodes, ",") {
+		return ""
+	}
+	return os.Getenv("BIZRA_TOKEN")
+}

@@ -1,0 +1,372 @@
+package settings
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/histories"
+)
+
+// voter is what a node of region a says about the rules. Its methods return changed copies, so a test can branch.
+type voter struct {
+	federation *fsmtest.Federation
+	layer      []byte
+	texts      map[string][]byte // by path
+	millis     int64
+}
+
+func ruleText(name string) string {
+	return "version: 4\nrules: [{name: " + name + ", deny: {tool: x}}]"
+}
+
+func onlyRule(name string) func(*federation.Document) {
+	return func(d *federation.Document) { d.Constitution.Rules = fsmtest.Constitution(ruleText(name)).Rules }
+}
+
+func operatedBy(name string) func(*federation.Document) {
+	return func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{fsmtest.Key(name).Public()} }
+}
+
+// founded returns a region with the operator ada and the rule first.
+func founded(change ...func(*federation.Document)) voter {
+	change = slices.Insert(change, 0, onlyRule("first"), operatedBy("ada"))
+	return voter{federation: fsmtest.New(1, 1, change...), texts: map[string][]byte{}, millis: 1_800_000_000_000}
+}
+
+func (v voter) later() voter {
+	v.millis += 1000
+	return v
+}
+
+func (v voter) sign(by, what string, data map[string]any) *pci.Envelope {
+	sender := v.federation.Operator("a", v.millis)
+	sender.Key = fsmtest.Key(by)
+	return sender.Sign(what, data, "")
+}
+
+func (v voter) amended(by string, change func(*federation.Document)) voter {
+	next := v.federation.Next(change)
+	return v.adopted(next, v.sign(by, action.FederationAdopt, next.Adopts()))
+}
+
+func (v voter) recovered(by string) voter {
+	next := v.federation.Next(func(d *federation.Document) {
+		region := &d.Regions[0]
+		region.Generation = d.Version
+		region.LogKey = fsmtest.Key(fmt.Sprint("log", v.millis)).Public()
+		region.CosignKey = fsmtest.Key(fmt.Sprint("cosign", v.millis)).Public()
+	})
+
+	data := next.Adopts()
+	data["survivor"] = next.Document.Regions[0].Voters[0].NodeKey.String()
+	data["entries"] = 1
+	data["root"] = strings.Repeat("1", 64)
+	return v.adopted(next, v.sign(by, action.RegionRecover, data))
+}
+
+func (v voter) adopted(next *fsmtest.Federation, proof *pci.Envelope) voter {
+	was := v.federation.Document
+	adoption := fsm.Adoption{Document: next.Document.Canonical(), Proof: proof}
+
+	v.texts = maps.Clone(v.texts)
+	v.texts["/v1/documents/"+hexOf(was.Digest())] = was.Canonical()
+	v.texts[fmt.Sprint("/v1/federation/adoptions/", next.Document.Version)] = adoption.AppendCanonical(nil)
+	v.federation = next
+	return v.later()
+}
+
+func (v voter) layered(by, rule string) voter {
+	layer, _ := constitution.ParseLayer([]byte(ruleText(rule)), effect.RegionLayer, nil)
+	value, _ := pci.Parse(layer.Canonical(), pci.Limits{})
+	document := hexOf(v.federation.Document.Digest())
+
+	data := map[string]any{"region": "a", "document": document, "previous": "", "layer": value}
+	v.layer = v.sign(by, action.RegionRules, data).Canonical()
+	return v.later()
+}
+
+func (v voter) withLayerOf(other voter) voter {
+	v.layer = other.layer
+	return v
+}
+
+func (v voter) RoundTrip(request *http.Request) (*http.Response, error) {
+	text, found := v.texts[request.URL.Path]
+	if document := v.federation.Document; request.URL.Path == "/v1/policy" {
+		text = homefile.Encode(client.Policy{
+			PolicyHash:     document.Constitution.PolicyHash(),
+			Region:         "a",
+			Document:       document.Version,
+			DocumentDigest: hexOf(document.Digest()),
+			Constitution:   document.Constitution.Canonical(),
+			RegionRules:    v.layer,
+		})
+	} else if !found {
+		return nil, os.ErrDeadlineExceeded
+	}
+
+	answer := httptest.NewRecorder()
+	answer.Header().Set("Content-Type", wire.MediaJSON)
+	answer.Write(text)
+	return answer.Result(), nil
+}
+
+func (v voter) origin() *origin {
+	return &origin{Region: "a", Document: v.federation.Document.Canonical()}
+}
+
+// joined returns a laptop whose approver has signed that it joins the voter's region.
+func joined(t *testing.T, v voter) *Home {
+	t.Helper()
+	home := signedHome(t)
+	succeed(t, homefile.WriteJSON(home.Path(FileTeam), v.origin(), false), home.Reload())
+	succeed(t, home.Sign(fsmtest.Key("approver"), nil, SettingTeam))
+	return home
+}
+
+func refresh(t *testing.T, home *Home, from voter) *Policy {
+	t.Helper()
+	home.shared.region = &http.Client{Transport: from}
+	reported, err := home.Refresh(t.Context())
+	succeed(t, err)
+	return reported
+}
+
+func namesOf(rules []effect.Rule) string {
+	var names []string
+	for _, rule := range rules {
+		names = append(names, rule.Name)
+	}
+	return strings.Join(names, " ")
+}
+
+func policyOf(t *testing.T, home *Home) *Policy {
+	t.Helper()
+	succeed(t, home.Reload())
+	policy, err := home.Policy()
+	succeed(t, err)
+	return policy
+}
+
+// wantRules checks the rules of a running process, and those of a new one.
+func wantRules(t *testing.T, home *Home, when, want string) {
+	t.Helper()
+	restarted, err := Open(home.Dir)
+	succeed(t, err)
+
+	for name, process := range map[string]*Home{"running": home, "new": restarted} {
+		if policy := policyOf(t, process); namesOf(policy.Rules) != want || policy.Floor != nil {
+			t.Errorf("%s, a %s process has the rules %q (%s), want only %q",
+				when, name, namesOf(policy.Rules), policy.Unproven, want)
+		}
+	}
+}
+
+func TestOnlyOperatorsChangeTheRules(t *testing.T) {
+	first := founded()
+	early := first.layered("ada", "early")
+	late := early.layered("ada", "late")
+	now := late.amended("ada", operatedBy("bob")).amended("bob", onlyRule("second"))
+	otherBranch := late.amended("ada", onlyRule("a")).amended("ada", onlyRule("b")).amended("ada", onlyRule("c"))
+	const unchanged = "second region/late"
+
+	for name, c := range map[string]struct {
+		says voter
+		want string
+	}{
+		"a looser document":               {now.amended("bob", onlyRule("third")), "third region/late"},
+		"a looser layer":                  {now.layered("bob", "new"), "second region/new"},
+		"a stranger's document":           {now.amended("eve", onlyRule("third")), unchanged},
+		"a stranger's layer":              {now.layered("eve", "new"), unchanged},
+		"an older document":               {late, unchanged},
+		"an older layer":                  {now.withLayerOf(early), unchanged},
+		"no layer":                        {now.withLayerOf(first), unchanged},
+		"a removed operator's layer":      {now.layered("ada", "new"), unchanged},
+		"that layer, for an old document": {now.withLayerOf(late.layered("ada", "new")), unchanged},
+		"a removed operator's branch":     {otherBranch, unchanged},
+		"a removed operator's recovery":   {late.recovered("ada"), unchanged},
+	} {
+		home := joined(t, first)
+		refresh(t, home, now)
+		reported := refresh(t, home, c.says)
+
+		wantRules(t, home, "after "+name, c.want)
+		if (reported.Unproven != "") != (c.want == unchanged) {
+			t.Errorf("after %s, the status says %q, want a reason only for a refusal", name, reported.Unproven)
+		}
+		if unsigned := home.Unsigned(policyOf(t, home)); len(unsigned) > 0 {
+			t.Errorf("after %s, the person must sign %v, want nothing", name, unsigned)
+		}
+	}
+}
+
+func TestALayerIsNotReplayed(t *testing.T) {
+	early := founded().layered("ada", "early")
+	home := joined(t, early)
+	refresh(t, home, early.layered("ada", "late"))
+	refresh(t, home, early)
+	wantRules(t, home, "after an earlier layer of the same operator", "first region/late")
+}
+
+func TestALayerNeedsEnoughOperators(t *testing.T) {
+	region := founded(fsmtest.TwoOperators)
+	home := joined(t, region)
+	refresh(t, home, region.layered("ada", "alone"))
+	wantRules(t, home, "after one of two signatures", "first")
+}
+
+func TestALayerFromBeforeJoining(t *testing.T) {
+	for signer, want := range map[string]string{"ada": "second region/old", "eve": "second"} {
+		now := founded().layered(signer, "old").amended("ada", operatedBy("bob")).amended("bob", onlyRule("second"))
+		home := joined(t, now)
+		refresh(t, home, now)
+		wantRules(t, home, "with a layer of "+signer, want)
+	}
+}
+
+func TestARestoredRegionIsFollowed(t *testing.T) {
+	backup := founded().layered("ada", "saved")
+	lost := backup.recovered("ada").amended("ada", onlyRule("lost")).layered("ada", "lost")
+	home := joined(t, backup)
+	refresh(t, home, lost)
+	wantRules(t, home, "before the restore", "lost region/lost")
+
+	backup.millis = lost.millis
+	refresh(t, home, backup.recovered("ada"))
+	wantRules(t, home, "after the restore", "first region/saved")
+
+	refresh(t, home, lost)
+	wantRules(t, home, "after a voter of the lost ledger has answered", "first region/saved")
+}
+
+func TestAnInterruptedRefreshKeepsItsProgress(t *testing.T) {
+	first := founded()
+	now := first.amended("ada", onlyRule("second")).amended("ada", onlyRule("third"))
+	delete(now.texts, "/v1/federation/adoptions/3")
+
+	home := joined(t, first)
+	home.shared.region = &http.Client{Transport: now}
+	if err := home.AwaitRules(t.Context()); err == nil {
+		t.Error("the first refresh was cut off and returns nil, want an error")
+	}
+	wantRules(t, home, "after version 3 did not arrive", "second")
+}
+
+func TestEditedFilesChangeNoRule(t *testing.T) {
+	first := founded()
+	now := first.amended("ada", onlyRule("second")).layered("ada", "own")
+	const want = "second region/own"
+	home := joined(t, first)
+	refresh(t, home, now)
+
+	forged := head{Version: 2, Digest: hexOf(now.federation.Document.Digest())}
+	forged.RegionRules = now.layered("eve", "weak").layer
+	for path, content := range map[string]any{
+		home.Path(FilePolicy):                  Policy{Region: "a", Rules: []effect.Rule{{Name: "weak"}}},
+		home.Path(FileTeam):                    founded(operatedBy("eve")).origin(),
+		home.Glob(dirChains, "*", fileHead)[0]: forged,
+	} {
+		succeed(t, homefile.WriteJSON(path, content, false))
+		wantRules(t, home, "after an edit of "+filepath.Base(path), want)
+		succeed(t, os.Remove(path))
+		wantRules(t, home, "without "+filepath.Base(path), want)
+	}
+
+	succeed(t, os.RemoveAll(home.Path(dirChains)), os.RemoveAll(chainsOutside(home.Dir)))
+	refresh(t, home, first)
+	wantRules(t, home, "after both copies were deleted and a voter lagged", want)
+}
+
+func TestAContainerAlwaysEnforces(t *testing.T) {
+	home, err := OpenAlone(t.TempDir(), Alone{Region: "a", Document: founded().federation.Document})
+	succeed(t, err)
+	succeed(t, home.Configure(func(c *Config) { c.Mode = Observe }))
+	if home.Config.Mode != Enforce {
+		t.Errorf("after an edit of its configuration, the mode is %s, want %s", home.Config.Mode, Enforce)
+	}
+}
+
+// FuzzChain reads any texts as a stored head and its adoption. Only the signed rules may follow.
+func FuzzChain(f *testing.F) {
+	first := founded()
+	now := first.amended("ada", onlyRule("second")).layered("ada", "own")
+	begun, err := newChain(first.origin())
+	succeed(f, err)
+
+	signed := head{Version: 2, Digest: hexOf(now.federation.Document.Digest()), RegionRules: now.layer}
+	f.Add([]byte(homefile.Marshal(signed)), now.texts["/v1/federation/adoptions/2"])
+	f.Fuzz(func(t *testing.T, headText, adoption []byte) {
+		var claimed head
+		if json.Unmarshal(headText, &claimed) != nil {
+			return
+		}
+		folder := t.TempDir()
+		succeed(t, os.WriteFile(filepath.Join(folder, adoptionFile(2)), adoption, homefile.FileMode))
+
+		next, _ := begun.follow(t.Context(), claimed, chainFolder(folder))
+		for _, rule := range next.policy.Rules {
+			if !slices.Contains([]string{"first", "second", "region/own"}, rule.Name) {
+				t.Fatalf("the rule %s is in force, want only signed ones", rule.Name)
+			}
+		}
+	})
+}
+
+// The workstation belongs to the first region, a. Region b has joined with version 2.
+func TestARecoveryKeyCannotRemoveARegionThatTheMachineTrusts(t *testing.T) {
+	two := fsmtest.New(2, 1, onlyRule("strict"), fsmtest.Later(2), func(d *federation.Document) {
+		d.Regions[0].RecoveryKey = fsmtest.Key("recovery").Public()
+		d.Regions[1].Generation = 2
+	})
+	honest := voter{federation: two, texts: map[string][]byte{}, millis: 1_800_000_000_000}
+	home := joined(t, honest)
+	refresh(t, home, honest)
+	wantRules(t, home, "after joining", "strict")
+
+	alone := two.Next(func(d *federation.Document) {
+		d.Regions = d.Regions[:1]
+		onlyRule("loose")(d)
+	})
+	proof := honest.sign("recovery", action.FederationAdopt, alone.Adopts())
+
+	reported := refresh(t, home, honest.adopted(alone, proof))
+	wantRules(t, home, "after a removal that a verifier refuses", "strict")
+	if !strings.Contains(reported.Unproven, "bizra up --team") {
+		t.Errorf("the warning is %q, want it to say how to trust the new document", reported.Unproven)
+	}
+}
+
+func TestForgedHistories(t *testing.T) {
+	for _, c := range histories.Table(t) {
+		begun, err := newChain(&origin{Region: "a", Document: c.Trusted.Canonical()})
+		succeed(t, err)
+		got, err := begun.follow(t.Context(), head{Version: c.Last.Version, Digest: hexOf(c.Last.Digest())}, c)
+
+		want, wantErr := c.Last, error(nil)
+		if c.Fails == histories.Document {
+			want, wantErr = c.Trusted, errUnproven
+		}
+		if !errors.Is(err, wantErr) || got.last().Digest() != want.Digest() {
+			t.Errorf("%s: got version %d (%v), want version %d (%v)", c.Name, got.last().Version, err, want.Version, wantErr)
+		}
+	}
+}

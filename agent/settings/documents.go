@@ -1,0 +1,119 @@
+package settings
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/models"
+)
+
+// A document is a YAML file of the home that the person writes. The approver signs its content and not a digest, so
+// that it stays in force if the file is changed or deleted.
+
+// documents has the documents that are in force.
+type documents struct {
+	models    *models.Config
+	modelsErr error // only without an approver key; it stops the gateway, but no hook
+}
+
+// IsDocument reports whether a setting is the content of a file. Its [Change] then lists the entries that differ.
+func IsDocument(setting string) bool {
+	return setting == SettingOwnRules || setting == SettingModels
+}
+
+// documentSetting returns a file's content as JSON, "" if it has none, or the text of an error.
+func documentSetting[T any](path string, parse func([]byte) (T, error)) string {
+	var content T
+	text, err := homefile.ReadBounded(path)
+	if err == nil {
+		content, err = parse(text)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Sprintf("correct %s: %v", path, err)
+	}
+	if setting := string(homefile.Marshal(content)); setting != "null" && setting != "{}" {
+		return setting
+	}
+	return ""
+}
+
+// documentIn reads the result of [documentSetting].
+func documentIn(setting string, content any) error {
+	if json.Unmarshal([]byte(cmp.Or(setting, "{}")), content) != nil {
+		return errors.New(setting)
+	}
+	return nil
+}
+
+func (s *Settings) applyDocuments(from values) {
+	s.documents = documents{models: &models.Config{}}
+	s.modelsErr = documentIn(from[SettingModels], s.models)
+}
+
+// Models returns the content of [FileModels] that is in force now. The caller must not change it.
+func (s *Settings) Models() (*models.Config, error) {
+	now, err := s.Current()
+	if err != nil {
+		return nil, err
+	}
+	return now.models, now.modelsErr
+}
+
+// CheckDocuments returns the faults in the files of the named settings. Call it before you ask for the passphrase.
+func (s *Settings) CheckDocuments(names ...string) (err error) {
+	if slices.Contains(names, SettingModels) {
+		err = documentIn(s.found[SettingModels], new(any))
+	}
+	if slices.Contains(names, SettingOwnRules) {
+		err = errors.Join(err, s.checkOwnRules())
+	}
+	return err
+}
+
+// entriesOf returns the entries of a document as JSON, by their names for a person.
+func entriesOf(setting string) (map[string]string, error) {
+	var top map[string]json.RawMessage
+	err := documentIn(setting, &top)
+	entries := map[string]string{}
+	for key, value := range top {
+		var section map[string]json.RawMessage
+		if json.Unmarshal(value, &section) != nil {
+			entries[fmt.Sprintf("%q", key)] = string(value)
+		}
+		for entry, value := range section {
+			entries[fmt.Sprintf("%q in %s", entry, key)] = string(value)
+		}
+	}
+
+	return entries, err
+}
+
+// documentChange describes the entries that differ between two values of a setting, one in each line.
+func documentChange(signed, found string) string {
+	was, _ := entriesOf(signed)
+	now, err := entriesOf(found)
+	if err != nil {
+		return found
+	}
+
+	var lines []string
+	for entry, value := range now {
+		if was[entry] != value {
+			lines = append(lines, entry+" is "+value)
+		}
+		delete(was, entry)
+	}
+
+	for entry := range was {
+		lines = append(lines, entry+" is removed")
+	}
+
+	slices.Sort(lines)
+	return strings.Join(lines, "\n")
+}

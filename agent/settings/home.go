@@ -1,0 +1,126 @@
+package settings
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/pci"
+)
+
+// Files and folders in a home.
+const (
+	FileConfig   = "hook.json"
+	FileSecret   = "salt.key"
+	FileApprover = "approver.key" // encrypted; see package internal/keyfile
+	FileReceiver = "otlp.key"     // receiver of the log; it may have a token, and no agent may read a key
+	FileTeam     = "team.json"    // region that the user has joined
+	FileRules    = "rules.yaml"   // the person's layer of rules
+	FileModels   = "models.yaml"  // backends of the gateway
+	FilePolicy   = "policy.json"  // the region's
+	FileStore    = "calls.db"     // see package store
+	DirKeys      = "keys"         // keys of the agents
+
+	FileBuiltIn     = "policy-built-in.json" // used until the first contact with a region
+	FileServiceLock = "service.lock"         // a service locks it while it runs
+
+	fileSigned = "signed.json" // settings that the approver has signed; the thin hook looks for it too
+	dirRegion  = "region"      // exists if this machine has its own region
+
+	fileNodeSocket = "node.sock" // where the service offers its region
+)
+
+// Home changes the settings of a home. It has those that it read last. Its own methods replace them, so nothing else
+// may use the Home meanwhile.
+type Home struct{ *Settings }
+
+// Open opens a home. If there is none, it creates one with the default configuration.
+func Open(dir string) (*Home, error) {
+	loaded, err := load(dir, &shared{settle: settleTime})
+	if err != nil {
+		return nil, err
+	}
+	return &Home{loaded}, nil
+}
+
+// Reload reads the settings again. After an error, the Home keeps the old ones.
+func (h *Home) Reload() error {
+	loaded, err := load(h.Dir, h.shared)
+	if err == nil {
+		h.Settings = loaded
+	}
+	return err
+}
+
+// Configure changes the configuration for later calls. If the user has an approver key, most changes also need
+// [Home.Sign].
+func (h *Home) Configure(change func(*Config)) error {
+	config := h.Config
+	change(&config)
+	config.Local = h.IsLocal()
+	config = config.withDefaults()
+	if err := config.Validate(); err != nil {
+		return fmt.Errorf("change the configuration: %w", err)
+	}
+
+	if err := homefile.WriteDurably(h.Path(FileConfig), config.text()); err != nil {
+		return err
+	}
+	if err := h.Reload(); err != nil {
+		return err
+	}
+	return h.Withdraw()
+}
+
+// Repair creates what a home lacks. It renames files that are empty or cut off, and returns a sentence about each loss.
+func Repair(dir string) (losses []string, err error) {
+	home := &Settings{Dir: dir}
+	if homefile.Missing(home.Path(FileSecret)) && !homefile.Missing(home.Path(FileStore)) {
+		losses = append(losses, home.Path(FileSecret)+" was missing, and is new. "+
+			"Only the old one opens the digests of earlier calls.")
+	}
+
+	for _, path := range append(home.Glob(DirKeys, "*.key"), home.Path(FileConfig), home.Path(FileSecret)) {
+		text, err := homefile.ReadOwn(path)
+		if err != nil || !cutOff(path, text) {
+			continue // Open reports other faults
+		}
+		if err := os.Rename(path, path+".damaged"); err != nil {
+			return losses, fmt.Errorf("put a damaged file away: %w", err)
+		}
+		losses = append(losses, fmt.Sprintf("%s was empty or cut off, and is made anew. "+
+			"If you have a backup of it, restore that.", path))
+	}
+
+	return losses, makeHome(dir)
+}
+
+// cutOff reports whether the text of a configuration, a secret or a key ends too early.
+func cutOff(path string, data []byte) bool {
+	switch filepath.Base(path) {
+	case FileConfig:
+		_, err := parseConfig(data)
+		return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+	case FileSecret:
+		return len(data) < 2*secretBytes
+	}
+	_, err := pci.LoadKey(path)
+	return err != nil
+}
+
+// makeHome creates a home. Several processes may do this at the same time, because each file is created atomically.
+func makeHome(dir string) error {
+	if err := durable.MkdirAll(filepath.Join(dir, DirKeys), homefile.DirMode); err != nil {
+		return fmt.Errorf("make the home of the hooks: %w", err)
+	}
+	if err := homefile.WriteOnce(filepath.Join(dir, FileSecret), []byte(randomHex(secretBytes)+"\n")); err != nil {
+		return err
+	}
+
+	// The configuration comes last, so that a home which has one is complete.
+	return homefile.WriteOnce(filepath.Join(dir, FileConfig), Config{}.withDefaults().text())
+}

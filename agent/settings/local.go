@@ -1,0 +1,67 @@
+package settings
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/internal/durable"
+)
+
+// A local home is one that a program has made for itself, before `bizra up`. It is an ordinary home whose region has
+// not started yet: the built-in rules decide, and the records wait in the outbox.
+
+// MakeLocal makes a folder a local home, unless it is a home already. dir must be absolute. Several processes may call
+// it at the same time.
+func MakeLocal(dir string) error {
+	if err := durable.MkdirAll(dir, homefile.DirMode); err != nil {
+		return err
+	}
+
+	// Any user of the machine could listen at the default address, and would get the records and choose the rules.
+	config := Config{Local: true, Nodes: []string{"unix://" + filepath.Join(dir, fileNodeSocket)}}.withDefaults()
+	if err := config.Validate(); err != nil {
+		return err
+	}
+	return homefile.WriteOnce(filepath.Join(dir, FileConfig), config.text())
+}
+
+// IsLocal reports whether the home is local. An agent cannot make another home local by editing its configuration.
+func (s *Settings) IsLocal() bool {
+	if !s.Config.Local {
+		return false
+	}
+
+	namesRegion := !strings.HasSuffix(s.Config.Nodes[0], fileNodeSocket) // a person has set the home up by hand
+	return !namesRegion && CheckNeverSetUp(s.Dir) == nil
+}
+
+// CheckNeverSetUp returns an error if a home has ever had a service, a region or an approver, as far as files show.
+// The folder need not exist.
+func CheckNeverSetUp(dir string) error {
+	traces := signedPaths(dir)
+	for _, name := range []string{FileServiceLock, FileApprover, FileTeam, FilePolicy, dirRegion} {
+		traces = append(traces, filepath.Join(dir, name))
+	}
+
+	for _, path := range traces {
+		if _, err := os.Lstat(path); err == nil {
+			return fmt.Errorf("%s shows that bizra was set up here", path)
+		}
+	}
+	return nil
+}
+
+// CheckNoOtherHome returns an error if this user has signed the settings of any home, wherever it is.
+func CheckNoOtherHome() error {
+	folder := signedCopies()
+	files, _ := os.ReadDir(folder) // it is missing before the first signature
+	for _, file := range files {
+		if filepath.Ext(file.Name()) == ".json" {
+			return fmt.Errorf("%s shows that bizra was set up in another folder", filepath.Join(folder, file.Name()))
+		}
+	}
+	return nil
+}

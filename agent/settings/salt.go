@@ -1,0 +1,92 @@
+package settings
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/hex"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// By default, a proof has only a digest of a text: its HMAC-SHA-256. Each digest has its own salt, so that nobody can
+// find the text by trying likely ones. The salt is derived from the home's secret and a random reference, which is in
+// the proof. So the owner can compute every salt, and revealing one salt opens only one digest.
+
+const (
+	secretBytes = 32
+	refBytes    = 16
+	saltDomain  = "bizra-hook-salt-v1:"
+)
+
+// Opened is a digest with its salt. With the text, anybody can check it.
+type Opened struct {
+	wire.SaltedDigest
+	Salt string `json:"salt"` // 64 hexadecimal digits
+}
+
+// ErrDigest indicates a text with another digest than the recorded one.
+var ErrDigest = errors.New("the digest belongs to another text")
+
+func readSecret(path string) ([]byte, error) {
+	text, err := homefile.ReadOwn(path)
+	if err != nil {
+		return nil, fmt.Errorf("read the secret of the digests: %w", err)
+	}
+	if len(text) < 2*secretBytes {
+		return nil, fmt.Errorf("the secret of the digests, %s, is damaged: it must have %d hexadecimal digits",
+			path, 2*secretBytes)
+	}
+
+	secret, err := hex.DecodeString(string(text[:2*secretBytes]))
+	if err != nil {
+		return nil, fmt.Errorf("the secret of the digests, %s, is damaged: %w", path, err)
+	}
+	return secret, nil
+}
+
+func mac(key, data []byte) []byte {
+	m := hmac.New(sha256.New, key)
+	m.Write(data)
+	return m.Sum(nil)
+}
+
+// SaltedDigest returns the digest of a text with a new salt.
+func (s *Settings) SaltedDigest(text []byte) wire.SaltedDigest {
+	return s.open(randomHex(refBytes), text).SaltedDigest
+}
+
+// open returns the digest of a text with the salt of a reference.
+func (s *Settings) open(ref string, text []byte) *Opened {
+	if v, err := pci.Parse(text, pci.Limits{BytesMax: redact.InputBytesMax}); err == nil {
+		text = v.AppendCanonical(nil) // white space must not change the digest
+	}
+	salt := mac(s.secret, []byte(saltDomain+ref))
+	return &Opened{wire.SaltedDigest{Digest: hex.EncodeToString(mac(salt, text)), Ref: ref}, hex.EncodeToString(salt)}
+}
+
+// OpenDigest computes the digest of a text and returns it with its salt. If digest is not "" and differs, the error
+// matches [ErrDigest].
+func (s *Settings) OpenDigest(ref, digest string, text []byte) (*Opened, error) {
+	if raw, err := hex.DecodeString(ref); err != nil || len(raw) != refBytes {
+		return nil, fmt.Errorf("%.80q is not a reference: "+
+			"copy the %d hexadecimal digits beside the digest in the proof", ref, 2*refBytes)
+	}
+	o := s.open(ref, text)
+	if digest != "" && subtle.ConstantTimeCompare([]byte(digest), []byte(o.Digest)) != 1 {
+		return nil, fmt.Errorf("%w: its digest is %s, not %.64s", ErrDigest, o.Digest, digest)
+	}
+	return o, nil
+}
+
+func randomHex(size int) string {
+	b := make([]byte, size)
+	_, _ = rand.Read(b) // it never fails
+	return hex.EncodeToString(b)
+}

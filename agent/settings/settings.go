@@ -1,0 +1,198 @@
+package settings
+
+import (
+	"cmp"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// Settings is what was in force in a home at one moment. It must not be changed, and is safe for concurrent use.
+// The agents' keys and the region's rules are not part of the value: their methods read the files.
+type Settings struct {
+	Dir    string
+	Config Config // without changes that lack the approver's signature
+
+	signed   *signedSettings // nil if the user has no approver key
+	found    values          // in the files; nil without an approver key
+	team     teamFile
+	ownRules layerFile
+	documents
+	secret []byte
+	stamps []stamp // of the files before they were read; only in the results of Current
+
+	shared *shared
+}
+
+// shared is what all Settings that come from one [Open] have in common.
+type shared struct {
+	seen     seenSignature
+	policies policyCache
+	chain    seenChain
+	layers   layerCache
+	newest   atomic.Pointer[Settings] // that [Settings.Current] may return again
+	settle   time.Duration            // settleTime, except in tests
+
+	region  *http.Client // of a container; see [OpenAlone]
+	invited *origin      // of a container
+	callKey []byte       // of a container
+	keysMu  sync.Mutex   // held while [Settings.AddAgent] counts and adds keys
+}
+
+func load(dir string, common *shared) (*Settings, error) {
+	loaded := &Settings{Dir: dir, shared: common}
+	data, err := homefile.ReadOwn(loaded.Path(FileConfig))
+
+	// A folder may begin with only a configuration. But a secret that has been used is not replaced silently.
+	onlyConfig := err == nil && homefile.Missing(loaded.Path(FileSecret)) && homefile.Missing(loaded.Path(FileStore))
+	if errors.Is(err, fs.ErrNotExist) || onlyConfig {
+		if err := makeHome(dir); err != nil {
+			return nil, err
+		}
+		data, err = homefile.ReadOwn(loaded.Path(FileConfig))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the configuration: %w", err)
+	}
+
+	if loaded.Config, err = parseConfig(data); err != nil {
+		return nil, fmt.Errorf("%s: %w: correct it, or delete it and run `bizra up`", loaded.Path(FileConfig), err)
+	}
+	if loaded.secret, err = readSecret(loaded.Path(FileSecret)); err != nil {
+		return nil, fmt.Errorf("%w: restore the file from a backup, or run `bizra up`", err)
+	}
+
+	loaded.team = loaded.readTeam()
+	loaded.ownRules = newLayerFile(homefile.ReadBounded(loaded.Path(FileRules)))
+	loaded.applySignature()
+	if !loaded.Protected() {
+		loaded.applyDocuments(loaded.valuesInFiles())
+	}
+
+	// A container has no person, so only its agent can have written another mode into the file.
+	if common.invited != nil {
+		loaded.Config.Mode = Enforce
+	}
+	return loaded, nil
+}
+
+// Current returns the settings that are in force now. If it returns the same pointer as before, neither they nor the
+// rules have changed.
+func (s *Settings) Current() (*Settings, error) {
+	settled := time.Now().Add(-s.shared.settle).UnixNano()
+
+	// The stamps are taken first, so that the next call notices a change while the files are read.
+	stamps := s.readStamps()
+	if newest := s.shared.newest.Load(); newest != nil && slices.Equal(newest.stamps, stamps) {
+		return newest, nil
+	}
+
+	loaded, err := load(s.Dir, s.shared)
+	if err != nil {
+		return nil, err
+	}
+	loaded.stamps = stamps
+
+	justChanged := slices.ContainsFunc(stamps, func(file stamp) bool { return file.changed > settled })
+	if !justChanged {
+		s.shared.newest.Store(loaded)
+	}
+	return loaded, nil
+}
+
+// Path returns the path of a file in the home.
+func (s *Settings) Path(parts ...string) string {
+	return filepath.Join(append([]string{s.Dir}, parts...)...)
+}
+
+// Connect returns a client for the nodes of the configuration. It sets cfg.URLs.
+func (s *Settings) Connect(cfg client.Config) *client.Client {
+	cfg.URLs = s.Nodes()
+	if s.shared != nil && s.shared.region != nil {
+		cfg.HTTPClient = s.shared.region
+	}
+
+	cfg.UserAgent = cmp.Or(cfg.UserAgent, "bizra-hook")
+	cfg.Keys = s.Keys
+	cfg.Token = cmp.Or(cfg.Token, tokenFor(cfg.URLs))
+	c, err := client.New(cfg)
+	if err != nil {
+		panic(err) // Open and Configure have checked the URLs
+	}
+	return c
+}
+
+// ApproverPath returns the path of the user's approver key; see package internal/keyfile.
+func (s *Settings) ApproverPath() string { return s.Path(FileApprover) }
+
+// ID returns a short name of this home for session ids in the ledger.
+func (s *Settings) ID() string { return s.Keyed("home", "")[:8] }
+
+// Keyed returns a digest that only this home can compute. Equal texts have equal digests.
+func (s *Settings) Keyed(domain, text string) string {
+	return hex.EncodeToString(mac(s.secret, []byte("bizra-hook-"+domain+":"+text)))
+}
+
+// CallSalt returns a keyed digest of a call. The replicas of a container get the same, and nobody else can guess it.
+func (s *Settings) CallSalt(call []byte) [32]byte {
+	key := s.secret
+	if len(s.shared.callKey) > 0 {
+		key = s.shared.callKey
+	}
+	return [32]byte(mac(key, append([]byte("bizra-call:"), call...)))
+}
+
+// settleTime is the coarsest resolution of file times. A file that is younger could change again without getting
+// another stamp.
+const settleTime = 2 * time.Second
+
+// stamp changes whenever a file does. Unlike the time of modification, no program can set changed.
+type stamp struct {
+	inode   uint64
+	size    int64
+	changed int64 // in nanoseconds since 1970
+	err     error // for example, the file is missing
+}
+
+// Glob returns the paths of the files in the home that match a pattern.
+func (s *Settings) Glob(pattern ...string) []string {
+	files, _ := fs.Glob(os.DirFS(s.Dir), filepath.Join(pattern...)) // the patterns are valid
+	for i := range files {
+		files[i] = s.Path(files[i])
+	}
+	return files
+}
+
+// readStamps returns the stamps of all files that the settings and the rules depend on.
+func (s *Settings) readStamps() []stamp {
+	paths := signedPaths(s.Dir)
+	for _, name := range [...]string{
+		FileConfig, FileSecret, FilePolicy, FileBuiltIn, FileApprover, FileApprover + ".pub", FileReceiver, FileTeam,
+		FileRules, FileModels,
+	} {
+		paths = append(paths, s.Dir+"/"+name)
+	}
+
+	stamps := make([]stamp, len(paths), len(paths)+1)
+	for i, path := range paths {
+		var file unix.Stat_t
+		err := unix.Stat(path, &file)
+		stamps[i] = stamp{inode: file.Ino, size: file.Size, changed: file.Ctim.Nano(), err: err}
+	}
+
+	// Of the region's folder, only its presence counts.
+	return append(stamps, stamp{err: unix.Access(s.Path(dirRegion), unix.F_OK)})
+}

@@ -1,0 +1,488 @@
+package settings
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/ed25519"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/pci"
+)
+
+// An agent runs as the user and may find a way to write any file of the home. So if the user has an approver key, a
+// setting is in force only if that key has signed it. The signed settings are kept in the home, in a folder outside of
+// it, and in the memory of the service. The newest counts. To put back older ones or another key, a program must
+// replace both files and restart the service.
+
+// Names of the settings that the approver signs.
+const (
+	SettingMode     = "mode"
+	SettingNodes    = "nodes"
+	SettingName     = "name"
+	SettingReceiver = "receiver"
+	SettingTeam     = "team"
+	SettingRules    = "rules"
+	SettingOwnRules = "own rules"
+	SettingModels   = "models"
+	SettingApprover = "approver key"
+	SettingOnPass   = "on_pass"
+	SettingRecord   = "record"
+	SettingPerson   = "person"
+	SettingKeep     = "keep"
+	SettingArchive  = "archive"
+)
+
+const signedDomain = "bizra-hook-settings-v1:"
+
+// values has the value of each setting by its name. A setting with its strictest value has "".
+type values map[string]string
+
+// withdrawable lists the settings that anybody may set to their strictest value.
+func withdrawable() []string {
+	return []string{SettingMode, SettingOnPass, SettingRecord, SettingReceiver}
+}
+
+// signedSettings is the text that the approver signs.
+type signedSettings struct {
+	Serial   uint64  `json:"serial"`
+	Settings values  `json:"settings"`
+	Rules    *Policy `json:"rules"`
+	Team     *origin `json:"team,omitempty"` // with it, the operators' rules count instead of Rules
+
+	file signedFile // zero before the first signature
+}
+
+// signedFile is the content of [fileSigned].
+type signedFile struct {
+	Key       []byte          `json:"key"`
+	Signed    json.RawMessage `json:"signed"`
+	Signature []byte          `json:"signature"`
+	Withdrawn []string        `json:"withdrawn,omitempty"` // settings whose signed value has ended; not signed
+}
+
+// parseSigned returns nil unless the text has valid settings with a valid signature.
+func parseSigned(data []byte) *signedSettings {
+	var signed signedSettings
+	file := &signed.file
+	if json.Unmarshal(data, file) != nil || len(file.Key) != ed25519.PublicKeySize {
+		return nil
+	}
+	if !ed25519.Verify(file.Key, append([]byte(signedDomain), file.Signed...), file.Signature) {
+		return nil
+	}
+	if json.Unmarshal(file.Signed, &signed) != nil || signed.Rules == nil || signed.Settings == nil {
+		return nil
+	}
+	if signed.strictest(Config{}).withDefaults().Validate() != nil {
+		return nil
+	}
+
+	// Anybody can write this list, so only the names that anybody may withdraw count.
+	file.Withdrawn = slices.DeleteFunc(withdrawable(), func(name string) bool {
+		return !slices.Contains(file.Withdrawn, name)
+	})
+	for _, name := range file.Withdrawn {
+		signed.Settings[name] = ""
+	}
+	return &signed
+}
+
+// strictest returns a configuration with the signed nodes, names and retention, and the strictest of each choice.
+func (s *signedSettings) strictest(config Config) Config {
+	config.Mode = Enforce
+	config.OnPass = PassDefer
+	config.Record = RecordDigest
+	config.Nodes = strings.Split(s.Settings[SettingNodes], "\n")
+	config.Name = s.Settings[SettingName]
+	config.Person = s.Settings[SettingPerson]
+	config.Keep = s.Settings[SettingKeep]
+	config.Archive = s.Settings[SettingArchive]
+	return config
+}
+
+// replaces reports whether s is newer than old and has the same key.
+func (s *signedSettings) replaces(old *signedSettings) bool {
+	switch {
+	case old == nil:
+		return true
+	case !bytes.Equal(s.file.Key, old.file.Key):
+		return false
+	case s.Serial != old.Serial:
+		return s.Serial > old.Serial
+	}
+
+	// Under one signature, settings can only be withdrawn.
+	for _, name := range old.file.Withdrawn {
+		if !slices.Contains(s.file.Withdrawn, name) {
+			return false
+		}
+	}
+	return len(s.file.Withdrawn) > len(old.file.Withdrawn)
+}
+
+// seenSignature has the newest signed settings that a process has seen. They must not be changed.
+type seenSignature struct {
+	mu     sync.Mutex
+	newest *signedSettings
+	text   []byte
+}
+
+// load returns the newest signed settings of a home, or nil. If no file has them any more, it writes them again for
+// other processes.
+func (m *seenSignature) load(dir string) *signedSettings {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	stored := false
+	for _, path := range signedPaths(dir) {
+		text, _ := homefile.ReadBounded(path) // another copy may be whole
+		if m.newest != nil && bytes.Equal(text, m.text) {
+			stored = true
+		} else if s := parseSigned(text); s != nil && s.replaces(m.newest) {
+			m.newest = s
+			m.text = text
+			stored = true
+		}
+	}
+
+	if m.newest != nil && !stored {
+		_ = saveSigned(dir, m.newest.file) // this process still has them
+	}
+	return m.newest
+}
+
+// signedPaths returns the files with the signed settings of a home. The first one is outside of it.
+func signedPaths(dir string) []string {
+	if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs
+	}
+	inside := filepath.Join(dir, fileSigned)
+	copies := signedCopies()
+	if copies == "" {
+		return []string{inside}
+	}
+	return []string{filepath.Join(copies, homefile.ShortDigest([]byte(dir))+".json"), inside}
+}
+
+// signedCopies returns the folder with the signed settings of all homes, or "" if the user has no home folder.
+func signedCopies() string {
+	user, err := os.UserHomeDir()
+	if err != nil {
+		return ""
+	}
+	return filepath.Join(user, ".local", "state", "bizra")
+}
+
+func saveSigned(dir string, f signedFile) error {
+	for _, path := range signedPaths(dir) {
+		err := durable.MkdirAll(filepath.Dir(path), homefile.DirMode)
+		if err == nil {
+			err = homefile.WriteJSON(path, f, true)
+		}
+		if err != nil {
+			return fmt.Errorf("store the signed settings: %w", err)
+		}
+	}
+	return nil
+}
+
+// ForgetSignature deletes the signed settings of a home, so that another key can sign. No service may run.
+func ForgetSignature(dir string) (err error) {
+	for _, path := range signedPaths(dir) {
+		err = errors.Join(err, durable.RemoveIfExists(path))
+	}
+	return errors.Join(err, os.RemoveAll(chainsOutside(dir)))
+}
+
+// describe returns the setting in a file, or "" if there is no such file.
+func (s *Settings) describe(file string, setting func([]byte) string) string {
+	text, err := homefile.ReadBounded(s.Path(file))
+	if errors.Is(err, fs.ErrNotExist) {
+		return ""
+	}
+	return setting(text) // a file that cannot be read counts as empty
+}
+
+// ReceiverSetting returns the setting for the text of [FileReceiver].
+func ReceiverSetting(text []byte) string {
+	var to struct{ URL string }
+	_ = json.Unmarshal(text, &to) // the digest covers a damaged file too
+	return fmt.Sprintf("%.200s (%s)", to.URL, homefile.ShortDigest(text))
+}
+
+// teamSetting identifies a team by its region, the invitation, and the document at the time of joining. The addresses
+// change without the user.
+func teamSetting(data []byte) string {
+	var t struct {
+		Region     string
+		Invitation string
+		OwnName    string `json:"own_name"`
+		Document   json.RawMessage
+	}
+	_ = json.Unmarshal(data, &t) // a damaged file is no team that the approver signed
+	var document bytes.Buffer
+	_ = json.Compact(&document, t.Document)
+	document.WriteString(t.Invitation + " " + t.OwnName)
+	return fmt.Sprintf("region %.80s (%s)", t.Region, homefile.ShortDigest(document.Bytes()))
+}
+
+// applySignature replaces s.Config, which is that of the file, by the configuration in force. Only [load] calls it.
+func (s *Settings) applySignature() {
+	s.signed = s.shared.seen.load(s.Dir)
+	if s.signed == nil && homefile.Missing(s.ApproverPath()) {
+		return
+	}
+
+	s.found = s.valuesInFiles()
+	if s.signed == nil {
+		s.signed = s.beforeFirstSignature()
+	}
+	s.applyDocuments(s.signed.Settings)
+
+	// While any change of the settings or the rules lacks its signature, the rules are enforced.
+	if len(s.changed()) > 0 {
+		s.Config = s.signed.strictest(s.Config)
+	} else if s.Config.Mode == Observe {
+		if policy, _ := s.PolicyOrDefault(); policy.Floor != nil {
+			s.Config.Mode = Enforce
+		}
+	}
+}
+
+// beforeFirstSignature returns what counts as signed if there is an approver key that has signed nothing.
+func (s *Settings) beforeFirstSignature() *signedSettings {
+	signed := &signedSettings{Settings: maps.Clone(s.found), Rules: DefaultPolicy()}
+	unset := append(withdrawable(), SettingTeam, SettingOwnRules, SettingModels, SettingKeep, SettingArchive)
+	for _, name := range unset {
+		signed.Settings[name] = ""
+	}
+	if !homefile.Missing(s.Path(dirRegion)) {
+		signed.Settings[SettingNodes] = "unix://" + s.Path(fileNodeSocket)
+	}
+	return signed
+}
+
+// valuesInFiles returns the settings in s.Config and in the other files of the home, whether they are signed or not.
+func (s *Settings) valuesInFiles() values {
+	unless := func(value, strictest string) string {
+		if value == strictest {
+			return ""
+		}
+		return value
+	}
+	approverSetting := func(private []byte) string {
+		public, _ := homefile.ReadBounded(s.Path(FileApprover + ".pub")) // a missing file changes the digest
+		return "with the digest " + homefile.ShortDigest(append(private, public...))
+	}
+
+	return values{
+		SettingMode:     unless(s.Config.Mode, Enforce),
+		SettingOnPass:   unless(s.Config.OnPass, PassDefer),
+		SettingRecord:   unless(s.Config.Record, RecordDigest),
+		SettingNodes:    strings.Join(s.Config.Nodes, "\n"),
+		SettingName:     s.Config.Name,
+		SettingPerson:   s.Config.Person,
+		SettingKeep:     s.Config.Keep,
+		SettingArchive:  s.Config.Archive,
+		SettingReceiver: s.describe(FileReceiver, ReceiverSetting),
+		SettingTeam:     s.team.setting,
+		SettingOwnRules: s.ownRules.text,
+		SettingModels:   documentSetting(s.Path(FileModels), models.Parse),
+		SettingApprover: s.describe(FileApprover, approverSetting),
+	}
+}
+
+// Protected reports whether settings need the approver's signature. They do not if the user has never chosen a
+// passphrase.
+func (s *Settings) Protected() bool { return s.signed != nil }
+
+// Change is a setting that differs from what the approver signed.
+type Change struct {
+	Setting string `json:"setting"`
+	Signed  string `json:"signed"` // "" is the default, or none
+	Found   string `json:"found"`
+}
+
+func (s *Settings) changed() (all []Change) {
+	for _, name := range slices.Sorted(maps.Keys(s.found)) {
+		signed := s.signed.Settings[name]
+		found := s.found[name]
+		switch {
+		case signed == found || s.isTightened(name):
+		case name == SettingOwnRules: // only some of their changes need a signature; see [Settings.Unsigned]
+		case IsDocument(name):
+			all = append(all, Change{Setting: name, Found: documentChange(signed, found)})
+		default:
+			all = append(all, Change{Setting: name, Signed: signed, Found: found})
+		}
+	}
+	return all
+}
+
+// isTightened reports whether a setting has gone back to its strictest value, which needs no signature. A deleted
+// receiver does not count, unless [Home.Withdraw] names it.
+func (s *Settings) isTightened(name string) bool {
+	wentBack := s.found[name] == "" && s.signed.Settings[name] != ""
+	return wentBack && name != SettingReceiver && slices.Contains(withdrawable(), name)
+}
+
+// Unsigned returns the changes that are not in force without the approver's signature. policy is the result of
+// [Settings.Policy], or nil to ignore the rules.
+func (s *Settings) Unsigned(policy *Policy) []Change {
+	all := s.changed()
+	if policy == nil {
+		return all
+	}
+
+	add := func(setting string, lost []string) {
+		if len(lost) > 0 {
+			all = append(all, Change{Setting: setting, Found: "removed or changed: " + strings.Join(lost, ", ")})
+		}
+	}
+	add(SettingRules, policy.lost)
+	add(SettingOwnRules, policy.ownRulesLost)
+	return all
+}
+
+// ToSign is [Settings.Unsigned] with the person's new rules. Those are in force, but any program could remove them.
+func (s *Settings) ToSign(policy *Policy) []Change {
+	all := s.Unsigned(policy)
+	if s.ownRulesChanged() && len(policy.ownRulesLost) == 0 {
+		all = append(all, Change{Setting: SettingOwnRules, Found: FileRules + " has changed, and removes no rule"})
+	}
+	return all
+}
+
+// teamFile is what [FileTeam] says, whether it is signed or not.
+type teamFile struct {
+	setting string
+	origin  *origin // nil if the file is missing or damaged
+}
+
+// readTeam reads the file once, so that the approver signs the very origin that the setting shows.
+func (s *Settings) readTeam() (team teamFile) {
+	team.setting = s.describe(FileTeam, func(text []byte) string {
+		if json.Unmarshal(text, &team.origin) != nil {
+			team.origin = nil
+		}
+		return teamSetting(text)
+	})
+	return team
+}
+
+// Accepts reports whether a setting may have a value.
+func (s *Settings) Accepts(setting, value string) bool {
+	return s.signed == nil || s.signed.Settings[setting] == value
+}
+
+// IsApprover reports whether a key may sign the settings.
+func (s *Settings) IsApprover(public [32]byte) bool {
+	return s.signed == nil || s.signed.file.Key == nil || bytes.Equal(s.signed.file.Key, public[:])
+}
+
+// ErrOtherApprover indicates that the approver's key was replaced.
+var ErrOtherApprover = errors.New("the approver's key is not the one that signed your settings: " +
+	"restore approver.key and approver.key.pub from a backup. " +
+	"If the key is lost, run `bizra down`, delete both files, and run `bizra up --approver`")
+
+// Sign signs the named settings as they were when the home was last read. The others keep their signed values, so that
+// the approver never signs a change by accident. rules are the rules to sign, or nil. The error is [ErrOtherApprover]
+// if another key has signed before.
+func (h *Home) Sign(key pci.Signer, rules *Policy, names ...string) error {
+	if h.signed == nil {
+		return errors.New("there is no approver key: run `bizra up --approver`")
+	}
+	public := key.Public()
+	if !h.IsApprover(public) {
+		return ErrOtherApprover
+	}
+	if err := h.CheckDocuments(names...); err != nil {
+		return err
+	}
+
+	// Another process may have signed since this one read the home.
+	was := cmp.Or(h.shared.seen.load(h.Dir), h.signed)
+	next := signedSettings{Serial: was.Serial + 1, Settings: maps.Clone(was.Settings), Rules: was.Rules, Team: was.Team}
+	if rules != nil {
+		next.Rules = cmp.Or(rules.reported, rules)
+	}
+	if slices.Contains(names, SettingTeam) {
+		next.Team = h.team.origin
+	}
+	for _, name := range names {
+		next.Settings[name] = h.found[name]
+	}
+
+	data, err := json.Marshal(next)
+	if err != nil {
+		return fmt.Errorf("sign the settings: %w", err)
+	}
+	signature, err := key.Sign(append([]byte(signedDomain), data...))
+	if err != nil {
+		return fmt.Errorf("sign the settings: %w", err)
+	}
+
+	if err := saveSigned(h.Dir, signedFile{Key: public[:], Signed: data, Signature: signature[:]}); err != nil {
+		return err
+	}
+	return h.Reload()
+}
+
+// Withdraw ends the signatures of the named settings, and of the mode and the like if they have their strictest values
+// again. To weaken them again needs a new signature.
+func (h *Home) Withdraw(names ...string) error {
+	if h.signed == nil || h.signed.file.Key == nil {
+		return nil
+	}
+
+	file := h.signed.file
+	var withdrawn []string
+	for _, name := range withdrawable() {
+		if h.isTightened(name) || slices.Contains(names, name) || slices.Contains(file.Withdrawn, name) {
+			withdrawn = append(withdrawn, name)
+		}
+	}
+	if len(withdrawn) == len(file.Withdrawn) {
+		return nil
+	}
+
+	file.Withdrawn = withdrawn
+	if err := saveSigned(h.Dir, file); err != nil {
+		return err
+	}
+	return h.Reload()
+}
+
+// SignLayer signs the rules after the approver has changed the layer written. The other layer comes from a node, which
+// is not trusted. So SignLayer fails if that layer lacks something that was signed before.
+func (h *Home) SignLayer(key pci.Signer, rules *Policy, written effect.Layer) error {
+	if h.signed == nil {
+		return h.Sign(key, rules)
+	}
+
+	sameConstitution := rules.Hash == h.signed.Rules.Hash
+	for _, lost := range rules.lacks(h.signed.Rules) {
+		layer, _ := effect.SplitName(lost)
+		if sameConstitution {
+			layer = effect.RegionLayer // a lost label does not name its layer
+		}
+		if layer != written {
+			return fmt.Errorf("the %s's layer has changed too (%s), so this machine also keeps its signed rules: "+
+				"review that with `bizra hook sign`", layer, lost)
+		}
+	}
+	return h.Sign(key, rules)
+}

@@ -1,0 +1,257 @@
+package sidecar
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/invited"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// team is a region without open registration, as its operator sees it.
+type team struct {
+	t        *testing.T
+	node     *nodetest.Node
+	operator *operate.Operator
+}
+
+// startTeam starts a region. The test then runs in a container without a volume.
+func startTeam(t *testing.T) *team {
+	t.Helper()
+	check.E2E(t)
+
+	closed := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = false }
+	node, err := nodetest.Start(t.Context(), closed)
+	must(t, err)
+	t.Cleanup(func() { must(t, node.Stop()) })
+	region, err := client.New(client.Config{URLs: []string{node.URL}})
+	must(t, err)
+	t.Cleanup(region.Close)
+
+	inContainer(t)
+	t.Setenv(envOutbox, "")
+	t.Setenv("TMPDIR", t.TempDir())
+	return &team{t: t, node: node, operator: &operate.Operator{Client: region, Key: node.Operator}}
+}
+
+// invite returns a reusable line with one place.
+func (tm *team) invite(name string) string {
+	tm.t.Helper()
+	line, err := tm.node.Invite(tm.t.Context(), grant.Invite{Name: name, Role: grant.Agent, Reusable: true, Max: 1})
+	must(tm.t, err)
+	return line.String()
+}
+
+func (tm *team) wantState(when, name string, want grant.State) {
+	tm.t.Helper()
+	got, err := tm.operator.Client.Grant(tm.t.Context(), name)
+	if err != nil || got.State != string(want) {
+		tm.t.Fatalf("%s, the access of %s is %+v (%v), want %s", when, name, got, err, want)
+	}
+}
+
+func (tm *team) awaitCalls(agentID string, want int) {
+	tm.t.Helper()
+	check.Eventually(tm.t, check.Patience, fmt.Sprintf("the ledger has %d calls of %s", want, agentID), func() bool {
+		query := wire.ActivityQuery{Agent: agentID, Decision: wire.CallAllowed}
+		list, err := tm.operator.Client.Calls("").List(tm.t.Context(), query)
+		return err == nil && len(list.Calls) == want
+	})
+}
+
+// callOffline runs a process with one call while the region is down.
+func (tm *team) callOffline(line string) {
+	tm.t.Helper()
+	must(tm.t, tm.node.Down())
+
+	offline := openWith(tm.t, line)
+	run(tm.t, offline, "offline")
+	if err := offline.Close(tm.t.Context()); err == nil || strings.Contains(err.Error(), ".invalid") {
+		tm.t.Fatalf("Close without a region returns %v, want that records wait, and no made-up URL", err)
+	}
+	must(tm.t, tm.node.Up(tm.t.Context()))
+}
+
+func openWith(t *testing.T, variable string) *Governor {
+	t.Helper()
+	t.Setenv(connect.InvitationEnv, variable)
+	return Open(t.Context(), t.Output(), Options{})
+}
+
+// run makes a call that must be allowed.
+func run(t *testing.T, g *Governor, id string) {
+	t.Helper()
+	call := &govern.Call{Agent: "bot", Session: id, ID: id, Tool: "Read"}
+
+	// On a busy machine, joining can take longer than a call waits.
+	check.Eventually(t, check.Patience, "the call "+id+" is allowed", func() bool {
+		decision := g.Before(t.Context(), call)
+		isLate := strings.Contains(decision.Reason, "deadline") || strings.Contains(decision.Reason, errNoAnswer.Error())
+		if decision.Verdict != effect.Allow && !isLate {
+			t.Fatalf("the call %s: %+v, want allow", id, decision)
+		}
+		return decision.Verdict == effect.Allow
+	})
+	must(t, g.After(t.Context(), call, govern.Result{}))
+}
+
+func TestProcessesOfAContainerShareOneLease(t *testing.T) {
+	const workers = 12
+	region := startTeam(t)
+	line := region.invite("pods")
+
+	var all []*Governor
+	for range workers {
+		all = append(all, openWith(t, line))
+	}
+	for i, worker := range all {
+		run(t, worker, fmt.Sprint("worker", i))
+	}
+
+	inherited := os.Getenv(connect.InvitationEnv)
+	if connect.IsInvitation(inherited) {
+		t.Fatal("a child process would inherit the line")
+	}
+	child := openWith(t, inherited)
+	run(t, child, "child")
+
+	for _, worker := range all {
+		must(t, worker.Close(t.Context()))
+	}
+	region.wantState("while one process runs", child.agent.ID, grant.Active)
+
+	must(t, child.Close(t.Context()))
+	region.wantState("after the last process", child.agent.ID, grant.Lapsed)
+	region.awaitCalls(child.agent.ID, workers+1)
+
+	for _, path := range append(child.home.Glob("*"), child.home.Glob("*", "*")...) {
+		if text, _ := homefile.ReadBounded(path); bytes.Contains(text, []byte(line)) {
+			t.Errorf("%s has the line", path)
+		}
+	}
+}
+
+func TestAContainerRejoinsAndSendsItsOutbox(t *testing.T) {
+	region := startTeam(t)
+	line := region.invite("pods")
+	first := openWith(t, line)
+	run(t, first, "first")
+	must(t, first.Close(t.Context()))
+
+	region.callOffline(line)
+	region.wantState("while records wait", first.agent.ID, grant.Lapsed)
+
+	must(t, openWith(t, line).Close(t.Context()))
+	region.awaitCalls(first.agent.ID, 2)
+}
+
+func TestAContainerWaitsForAFreePlace(t *testing.T) {
+	region := startTeam(t)
+	line := region.invite("pods")
+
+	program, err := invited.Join(t.Context(), line)
+	must(t, err)
+	open := operate.Action{Name: action.SessionOpen, Data: map[string]any{"session": "of-a-go-program"}}
+	_, err = open.Submit(t.Context(), program.Client, program.Sender())
+	must(t, err)
+
+	late := openWith(t, line)
+	if got := late.Before(t.Context(), readTestFile("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Reason, "All places") {
+		t.Errorf("without a free place: %+v, want a denial that says so", got)
+	}
+
+	must(t, program.Close())
+	run(t, late, "later")
+	must(t, late.Close(t.Context()))
+}
+
+func TestARevokedContainerNeedsANewLine(t *testing.T) {
+	region := startTeam(t)
+	t.Setenv(envOutbox, t.TempDir())
+	line := region.invite("pods")
+	first := openWith(t, line)
+	run(t, first, "first")
+	must(t, first.Close(t.Context()))
+	region.callOffline(line)
+
+	pods, err := region.operator.Client.Grant(t.Context(), "pods")
+	must(t, err)
+	_, err = region.operator.Revoke(t.Context(), *pods)
+	must(t, err)
+	if err := openWith(t, line).Close(t.Context()); err == nil || !strings.Contains(err.Error(), "revoked") {
+		t.Errorf("sending the outbox after the revocation: %v, want that it is refused", err)
+	}
+
+	revoked := openWith(t, line)
+	if got := revoked.Before(t.Context(), readTestFile("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Reason, "revoked") {
+		t.Errorf("after the revocation: %+v, want a denial that says so", got)
+	}
+	_ = revoked.Close(t.Context()) // its records wait
+
+	next := openWith(t, region.invite("next"))
+	run(t, next, "next")
+	must(t, next.Close(t.Context()))
+	region.awaitCalls(next.agent.ID, 2)
+}
+
+func TestTheWithheldFormIsThatOfTheSDKs(t *testing.T) {
+	t.Setenv(connect.InvitationEnv, "bz1secret\n")
+	takeInvitation()
+	if got, want := os.Getenv(connect.InvitationEnv), "withheld-c8370b2233a529c9"; got != want {
+		t.Errorf("child processes get %q, want %q", got, want)
+	}
+}
+
+func TestAnApprovalOutlastsItsContainer(t *testing.T) {
+	region := startTeam(t)
+	line := region.invite("pods")
+	input, err := govern.ParseInput([]byte(`{"amount":900}`))
+	must(t, err)
+
+	// Each attempt is made by a new container, with its own key and folders.
+	attempt := func(line string) govern.Decision {
+		t.Setenv(envOutbox, t.TempDir())
+		container := openWith(t, line)
+		defer func() { must(t, container.Close(t.Context())) }()
+		run(t, container, "first")
+
+		pays := &effect.Declaration{Does: "pays"}
+		refund := &govern.Call{Session: "s", Tool: "refund", Input: input, Declared: pays, Folder: t.TempDir()}
+		return container.Before(t.Context(), refund)
+	}
+
+	id := attempt(line).Approval
+	inbox, err := region.operator.Client.Inbox(t.Context(), client.Inbox{Call: id})
+	if err != nil || len(inbox) != 1 || !strings.Contains(inbox[0].Text, `"amount":900`) {
+		t.Fatalf("the inbox has %+v (%v), want the refund with its amount", inbox, err)
+	}
+	signed := client.GrantFor(&inbox[0], time.Now().Add(time.Hour))
+	receipt, err := region.operator.Client.Approve(t.Context(), signed, client.Operator(region.node.Operator))
+	must(t, err)
+	must(t, receipt.Err())
+
+	if got := attempt(region.invite("others")); got.Approval == "" || got.Approval == id {
+		t.Errorf("with another invitation: %+v, want that it waits under another id", got)
+	}
+	if got := attempt(line); got.Verdict != effect.Allow {
+		t.Errorf("in the next replica: %+v, want that it runs", got)
+	}
+	if got := attempt(line); got.Approval != id {
+		t.Errorf("in a third: %+v, want that it waits again as %s", got, id)
+	}
+}

@@ -1,0 +1,323 @@
+package sidecar
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/governance/effect"
+)
+
+// recorder is a governor that decides by the tool's name, and notes what it has done.
+type recorder struct {
+	delays map[string]time.Duration // by event
+
+	mu               sync.Mutex
+	events, warnings []string
+	inputs, outputs  []string
+}
+
+func (r *recorder) note(list *[]string, text string) {
+	<-time.After(r.delays[text])
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	*list = append(*list, text)
+}
+
+func (r *recorder) Before(_ context.Context, c *govern.Call) govern.Decision {
+	r.note(&r.events, "begin "+c.Session+c.ID)
+	switch c.Tool {
+	case "harm":
+		return govern.Decision{Verdict: effect.Deny, Rule: "no-harm", Reason: "No."}
+	case "pay":
+		return govern.Decision{Verdict: effect.Deny, Approval: "k7"}
+	}
+	return govern.Decision{Verdict: effect.Allow}
+}
+
+func (r *recorder) After(_ context.Context, c *govern.Call, res govern.Result) error {
+	r.note(&r.events, "finish "+c.Session+c.ID)
+	r.note(&r.inputs, string(c.Input.AppendCanonical(nil)))
+	r.note(&r.outputs, fmt.Sprintf("%v %s", res.Failed, res.Output))
+	return nil
+}
+
+func (r *recorder) Prompt(_ context.Context, s govern.Session, text string) error {
+	r.note(&r.events, "prompt "+s.ID+" "+text)
+	return nil
+}
+
+func (r *recorder) End(_ context.Context, s govern.Session) error {
+	r.note(&r.events, "end "+s.ID)
+	return nil
+}
+
+func (r *recorder) Warn(format string, args ...any) {
+	r.note(&r.warnings, fmt.Sprintf(format, args...))
+}
+
+// exchange serves some lines, and returns the answers.
+func (r *recorder) exchange(t *testing.T, lines ...string) (answers []answer) {
+	t.Helper()
+	var out bytes.Buffer
+	serve(t.Context(), r, strings.NewReader(strings.Join(lines, "\n")), &out)
+	for line := range bytes.Lines(out.Bytes()) {
+		var a answer
+		if err := json.Unmarshal(line, &a); err != nil {
+			t.Fatalf("the answer %.200q: %v", line, err)
+		}
+		answers = append(answers, a)
+	}
+
+	return answers
+}
+
+func begin(session, call, tool, input string) string {
+	return fmt.Sprintf(`{"id":%q,"op":"begin","session":%q,"call":%q,"tool":%q,"input":%s}`,
+		session+call, session, call, tool, input)
+}
+
+func finish(session, call, member string) string {
+	return fmt.Sprintf(`{"op":"finish","session":%q,"call":%q,%s}`, session, call, member)
+}
+
+func end(session string) string { return fmt.Sprintf(`{"op":"end","session":%q}`, session) }
+
+func count(answers []answer, decision string) int {
+	return len(slices.DeleteFunc(slices.Clone(answers), func(a answer) bool { return a.Decision != decision }))
+}
+
+func TestFaultyLinesAreDenied(t *testing.T) {
+	const head = `{"id":7,"op":"begin","session":"s","call":"c","tool":"t"`
+	for _, c := range []struct{ line, id, reason string }{
+		{`hello`, "null", "not a JSON object"},
+		{`[` + head + `}]`, "null", "not a JSON object"},
+		{head, "7", "not JSON"},
+		{head + `} {}`, "7", "something follows"},
+		{head + `,"input":{"a":NaN}}`, "7", "not JSON"},
+		{head + `,"tool":"other"}`, "7", "repeated"},
+		{head + `,"Tool":"other"}`, "7", "does not know"},
+		{`{"declard":{},` + head[1:] + `}`, "7", "does not know"},
+		{head + `,"input":{"a":1,"a":2}}`, "7", `"input"`},
+		{head + `,"input":"\ud800"}`, "7", `"input"`},
+		{head + `,"declared":{"does":"pays","does":"reads"}}`, "7", `"declared"`},
+		{head + `,"declared":{"do":"pays"}}`, "7", `"declared"`},
+		{head + `,"folder":"here"}`, "7", "absolute"},
+		{head + `,"agent":7}`, "7", "must be a string"},
+		{head + `,"agent":"` + strings.Repeat("a", textBytesMax) + `"}`, "7", "must be a string"},
+		{`{"id":7,"op":"approve"}`, "7", "begin, finish, end or mask"},
+		{`{"id":7,"op":"effects","tool":"Bash","input":"ls"}`, "7", "it must be prompt"},
+		{`{"id":7,"op":"mask"}`, "7", "needs id and text"},
+		{`{"id":7,"op":"mask","text":"` + strings.Repeat("a", maskBytesMax-1) + `"}`, "7", "must be a string"},
+		{`{"id":7,"op":"begin","session":"s","tool":"t"}`, "7", "missing"},
+		{`{"id":{},"op":"begin"}`, "null", "a number or a string"},
+		{head + `,"input":"` + strings.Repeat("a", lineBytesMax) + `"}`, "7", "more than"},
+	} {
+		var r recorder
+		got := r.exchange(t, c.line, "", begin("s", "next", "t", "{}"))
+		if len(got) != 2 || string(got[0].ID) != c.id || got[0].Decision != "deny" || !strings.Contains(got[0].Reason, c.reason) || got[1].Decision != "allow" {
+			t.Errorf("%.100s and a sound line: %+v, want a denial for the id %s with %q, and then allow",
+				c.line, got, c.id, c.reason)
+		}
+		if want := []string{"begin snext", "end s"}; !slices.Equal(r.events, want) {
+			t.Errorf("%.100s: the governor got %q, want %q", c.line, r.events, want)
+		}
+	}
+}
+
+func TestMask(t *testing.T) {
+	var r recorder
+	longest := strings.Repeat("a", maskBytesMax-2)
+	got := r.exchange(t, `{"id":1,"op":"mask","text":"Use postgres://ada:hunter2secret@db/shop"}`, `{"id":2,"op":"mask","text":"`+longest+`"}`)
+	if count(got, "masked") != 2 || strings.Contains(got[0].Text, "hunter2") || !strings.HasSuffix(got[0].Text, "@db/shop") || got[1].Text != longest || len(r.events) > 0 {
+		t.Errorf("the answers are %.80v and the governor got %q, want both texts without the password, and no record",
+			got, r.events)
+	}
+}
+
+func TestValuesArriveUnchanged(t *testing.T) {
+	const numbers = `{"a":19.99,"b":123456789012345678901234567890,"c":1e-7}`
+	large := `"` + strings.Repeat("x", lineBytesMax-len(begin("s", "2", "t", `""`))) + `"`
+	var r recorder
+	r.exchange(t, begin("s", "1", "t", numbers), finish("s", "1", `"output":`+numbers), begin("s", "2", "t", large), finish("s", "2", `"output":`+large),
+		begin("s", "3", "t", "null"), finish("s", "3", `"error":"no","output":1`), begin("s", "4", "t", "[]"), finish("s", "4", `"output":NaN`))
+	if want := []string{numbers, large, "null", "[]"}; !slices.Equal(r.inputs, want) {
+		t.Errorf("the inputs are %.80q, want %.80q", r.inputs, want)
+	}
+	if want := []string{"false " + numbers, "false " + large, `true "no"`, `false "(bizra could not read the output)"`}; !slices.Equal(r.outputs, want) {
+		t.Errorf("the outputs are %.80q, want %.80q", r.outputs, want)
+	}
+}
+
+func TestOnlyAllowedCallsHaveResults(t *testing.T) {
+	var r recorder
+	got := r.exchange(t, begin("s", "1", "harm", "{}"), begin("s", "2", "pay", "{}"), begin("s", "3", "t", "{}"),
+		finish("s", "1", `"output":1`), finish("s", "2", `"output":2`), finish("s", "3", `"output":3`), finish("s", "3", `"output":4`), finish("s", "4", `"output":5`), finish("other", "3", `"output":6`))
+	if count(got, "deny") != 1 || count(got, "wait") != 1 || count(got, "allow") != 1 || len(got) != 3 {
+		t.Errorf("the answers are %+v, want deny, wait and allow", got)
+	}
+	if !slices.Equal(r.outputs, []string{"false 3"}) || len(r.warnings) != 5 {
+		t.Errorf("recorded %q with the warnings %q, want one result and five warnings", r.outputs, r.warnings)
+	}
+}
+
+func TestOrder(t *testing.T) {
+	call := func(session, id string) string { return begin(session, id, "t", "{}") }
+	done := func(session, id string) string { return finish(session, id, `"output":0`) }
+	for _, c := range []struct {
+		name, slow string
+		lines      []string
+		want       []string // a part of the events, in order
+	}{
+		{
+			"a finish waits for its begin", "begin s1",
+			[]string{call("s", "1"), done("s", "1")},
+			[]string{"begin s1", "finish s1", "end s"},
+		},
+		{
+			"a begin waits for no other", "begin s1",
+			[]string{call("s", "1"), call("s", "2")},
+			[]string{"begin s2", "begin s1"},
+		},
+		{
+			"a begin waits for earlier results", "finish s1",
+			[]string{call("s", "1"), done("s", "1"), call("s", "2")},
+			[]string{"finish s1", "begin s2"},
+		},
+		{
+			"a begin waits for the prompt of its conversation", "prompt chat hi",
+			[]string{end("s"), `{"op":"prompt","session":"s","conversation":"chat","prompt":"hi"}`, call("s", "1")},
+			[]string{"prompt chat hi", "begin s1"},
+		},
+		{
+			"results keep their order", "finish s1",
+			[]string{call("s", "1"), call("s", "2"), done("s", "1"), done("s", "2")},
+			[]string{"finish s1", "finish s2"},
+		},
+		{
+			"sessions do not wait for each other", "finish s1",
+			[]string{call("s", "1"), done("s", "1"), call("t", "1"), done("t", "1"), end("t")},
+			[]string{"end t", "finish s1"},
+		},
+		{
+			"a repeat waits for the result", "finish s1",
+			[]string{call("s", "1"), done("s", "1"), call("s", "1"), done("s", "1")},
+			[]string{"begin s1", "finish s1", "begin s1", "finish s1"},
+		},
+		{
+			"an end waits, and is waited for", "begin s1",
+			[]string{call("s", "1"), end("s"), call("s", "2"), done("s", "2")},
+			[]string{"begin s1", "end s", "begin s2", "finish s2", "end s"},
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := recorder{delays: map[string]time.Duration{c.slow: time.Second}}
+			r.exchange(t, c.lines...)
+			if got := slices.DeleteFunc(r.events, func(e string) bool { return !slices.Contains(c.want, e) }); !slices.Equal(got, c.want) {
+				t.Errorf("%s: the order is %q, want %q", c.name, got, c.want)
+			}
+		})
+	}
+}
+
+// stream serves lines one by one, each when the earlier ones are done. It must run in virtual time.
+func stream(ctx context.Context, r *recorder, out io.Writer) (send func(string), wait func()) {
+	in, to := io.Pipe()
+	var served sync.WaitGroup
+	served.Go(func() { serve(ctx, r, in, out) })
+	send = func(line string) {
+		_, _ = io.WriteString(to, line+"\n") // the test sees what is missing
+		synctest.Wait()
+	}
+	return send, func() {
+		_ = to.Close()
+		served.Wait()
+	}
+}
+
+func TestRunningCallsAreLimited(t *testing.T) {
+	large := "{}," + strings.Repeat(" ", lineBytesMax-200) + `"folder":"/"` // blanks are quick to read
+	for limit, input := range map[int]string{runningMax: "{}", heldBytesMax / lineBytesMax: large} {
+		synctest.Test(t, func(t *testing.T) {
+			var out bytes.Buffer
+			send, wait := stream(t.Context(), &recorder{}, &out)
+			for i := range limit + 1 {
+				send(begin("s", fmt.Sprint(i), "t", input))
+			}
+
+			send(finish("s", "0", `"output":0`))
+			send(begin("s", "after a finish", "t", input))
+			send(end("s"))
+			send(begin("s", "after the end", "t", input))
+			wait()
+			if text := out.String(); strings.Count(text, `"allow"`) != limit+2 || !strings.Contains(text, fmt.Sprintf(`"s%d","decision":"deny"`, limit)) {
+				t.Errorf("the answers end with %s, want that only call %d is denied",
+					text[max(len(text)-400, 0):], limit)
+			}
+		})
+	}
+}
+
+func TestIdleSessionsAreEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r recorder
+		send, wait := stream(t.Context(), &r, io.Discard)
+		send(begin("busy", "1", "t", "{}"))
+		for i := range sessionsMax {
+			send(begin(fmt.Sprint(i), "1", "harm", "{}"))
+		}
+		if ended := slices.DeleteFunc(slices.Clone(r.events), func(e string) bool { return !strings.HasPrefix(e, "end") }); len(ended) != 1 || ended[0] == "end busy" {
+			t.Errorf("with one session above the limit: %q, want the end of one idle session", ended)
+		}
+		wait()
+	})
+}
+
+func TestParentThatDoesNotRead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var r recorder
+		ctx, stop := context.WithCancel(t.Context())
+		unread, out := io.Pipe()
+		defer unread.Close()
+
+		var served sync.WaitGroup
+		served.Go(func() {
+			serve(ctx, &r, strings.NewReader(strings.Repeat(begin("s", "1", "t", "{}")+"\n", 2*workingMax)), out)
+		})
+		synctest.Wait()
+		if len(r.events) != workingMax+1 { // one answer is being written
+			t.Errorf("%d requests were judged while nobody read the answers, want %d", len(r.events), workingMax+1)
+		}
+
+		stop()
+		served.Wait()
+		if last := r.events[len(r.events)-1]; last != "end s" {
+			t.Errorf("after a stop, the last event is %q, want the end of the session", last)
+		}
+	})
+}
+
+func FuzzRequest(f *testing.F) {
+	f.Add([]byte(`{"id":1,"op":"begin","session":"s","call":"c","tool":"t","input":{"a":1.5},"folder":"/","declared":{"does":"pays"}}`))
+	f.Add([]byte(finish("s", "c", `"output":[null]`)))
+	f.Add([]byte(`{"id":1,"op":"mask","text":"a"}`))
+	f.Fuzz(func(t *testing.T, line []byte) {
+		r := parse(line)
+		if _, err := json.Marshal(answer{ID: r.id}); err != nil {
+			t.Errorf("%q cannot be answered: %v", line, err)
+		}
+		var other struct{ Op, Session, Call, Tool string }
+		if err := json.Unmarshal(line, &other); r.fault == nil && (err != nil || other.Op != r.op || other.Session != r.call.Session || other.Call != r.call.ID || other.Tool != r.call.Tool) {
+			t.Errorf("%q was accepted as %s %+v, but another parser reads %+v, %v", line, r.op, r.call, other, err)
+		}
+	})
+}

@@ -1,0 +1,141 @@
+package sidecar
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/go/connect"
+)
+
+// onNewMachine returns the empty home folder of a user without any of bizra's variables.
+func onNewMachine(t *testing.T) string {
+	t.Helper()
+	user := inContainer(t)
+	must(t, os.Unsetenv(connect.InvitationEnv))
+	must(t, os.Unsetenv(envOutbox))
+	return user
+}
+
+// runProgram asks about one command in a governor of its own, and finishes the call if it may run.
+func runProgram(t *testing.T, opts Options, command string) govern.Decision {
+	t.Helper()
+	input, _ := govern.ParseInput(homefile.Marshal(map[string]string{"command": command}))
+	call := &govern.Call{Agent: "bot", Session: store.NewID(), ID: "c", Tool: "Bash", Input: input}
+
+	g := Open(t.Context(), io.Discard, opts)
+	decision := g.Before(t.Context(), call)
+	if decision.Verdict == effect.Allow {
+		if err := g.After(t.Context(), call, govern.Result{}); err != nil {
+			t.Errorf("record %q: %v", command, err)
+		}
+	}
+	if err := g.Close(t.Context()); err != nil {
+		t.Errorf("close after %q: %v", command, err)
+	}
+	return decision
+}
+
+func wantDenial(t *testing.T, opts Options, command, want string) {
+	t.Helper()
+	if got := runProgram(t, opts, command); got.Verdict != effect.Deny || !strings.Contains(got.Reason, want) {
+		t.Errorf("%q with %+v: %+v, want a denial with %q", command, opts, got, want)
+	}
+}
+
+func TestLocalMode(t *testing.T) {
+	user := onNewMachine(t)
+	local := Options{Local: true}
+	wantDenial(t, Options{}, "ls", "local=True")
+	if !homefile.Missing(user) {
+		t.Errorf("without the option, the guard has created %s", user)
+	}
+
+	const programs = 4
+	var starting sync.WaitGroup
+	for range programs {
+		starting.Go(func() {
+			if got := runProgram(t, local, "touch notes"); got.Verdict != effect.Allow || got.Warning != "" {
+				t.Errorf("one of several first programs: %+v, want allow without a warning", got)
+			}
+		})
+	}
+	starting.Wait()
+
+	wantDenial(t, local, "rm -rf /usr", "rm -rf /usr")
+	wantDenial(t, local, "npm publish", "run `bizra up` and `bizra approve ")
+	wantDenial(t, Options{}, "ls", "local=True") // the choice of other programs does not count
+
+	home, err := govern.Open(filepath.Join(user, ".bizra"))
+	must(t, err)
+	if waiting, err := home.Outbox().Len(); waiting != programs+2 {
+		t.Errorf("%d records wait (%v), want %d", waiting, err, programs+2)
+	}
+
+	must(t, home.Store.Update(t.Context(), func(tx *store.Tx) error {
+		for range outbox.ItemsMax {
+			must(t, tx.AddItem(&store.Item{Agent: "other", Session: "s"}))
+		}
+		return nil
+	}))
+	wantDenial(t, local, "touch notes", "local mode keeps 10000 records: run `bizra up`")
+}
+
+func TestLocalModeNeverReplacesOtherRules(t *testing.T) {
+	plant := func(path ...string) {
+		must(t, os.MkdirAll(filepath.Dir(filepath.Join(path...)), 0o700))
+		must(t, os.WriteFile(filepath.Join(path...), []byte("{"), 0o600))
+	}
+
+	for want, change := range map[string]func(home string){
+		"BIZRA_INVITATION is set": func(string) { t.Setenv(connect.InvitationEnv, "") },
+		"BIZRA_OUTBOX is set":     func(string) { t.Setenv(envOutbox, t.TempDir()) },
+		"no home folder":          func(string) { t.Setenv("HOME", "") },
+		"set BIZRA_HOME":          func(home string) { plant(home) },
+		"correct it":              func(home string) { plant(home, settings.FileConfig) },
+		"team.json shows":         func(home string) { plant(home, settings.FileTeam) },
+		"BIZRA_INVITATION: ": func(home string) {
+			must(t, settings.MakeLocal(home))
+			t.Setenv(connect.InvitationEnv, "bz1damaged")
+		},
+		"service.lock shows": func(home string) {
+			plant(home, settings.FileServiceLock)
+			t.Setenv("BIZRA_HOME", t.TempDir())
+		},
+		"state/bizra": func(home string) { // the whole home was deleted, but not the copy of the signed settings
+			plant(home, "../.local/state/bizra", homefile.ShortDigest([]byte(home))+".json")
+		},
+		"in another folder":   func(home string) { plant(home, "../.local/state/bizra/other.json") },
+		"corrects rules.yaml": func(home string) { plant(home, settings.FileRules) },
+	} {
+		change(filepath.Join(onNewMachine(t), ".bizra"))
+		wantDenial(t, Options{Local: true}, "ls", want)
+	}
+}
+
+func TestLocalHomeDoesNotHideAService(t *testing.T) {
+	installed := install(t, onNewMachine(t))
+	other := t.TempDir()
+	must(t, settings.MakeLocal(other))
+	t.Setenv("BIZRA_HOME", other)
+
+	edited := installed.Config
+	edited.Local = true
+	must(t, os.WriteFile(installed.Path(settings.FileConfig), homefile.Marshal(edited), 0o600))
+
+	g := Open(t.Context(), io.Discard, Options{Local: true})
+	must(t, g.lastFault())
+	if g.home.Dir != installed.Dir || g.home.IsLocal() {
+		t.Errorf("the guard uses %s (local: %v), want the installed %s", g.home.Dir, g.home.IsLocal(), installed.Dir)
+	}
+	must(t, g.Close(t.Context()))
+}

@@ -1,0 +1,182 @@
+package sidecar
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/strictjson"
+	"github.com/bizra/bizra/pci"
+)
+
+const (
+	lineBytesMax = 32 << 20
+	idBytesMax   = 256
+	textBytesMax = 8 << 10 // of other strings; the governor has lower limits for names
+	maskBytesMax = 64 << 10
+)
+
+// request is a line of the input.
+type request struct {
+	id     json.RawMessage
+	op     string
+	text   string // to mask
+	prompt string
+	call   govern.Call
+	result govern.Result
+	size   int
+	fault  error // the fields before the fault are set, so that the request can still be answered
+}
+
+// answer is a line of the output.
+type answer struct {
+	ID       json.RawMessage `json:"id"`
+	Decision string          `json:"decision"`
+	Rule     string          `json:"rule,omitempty"`
+	Reason   string          `json:"reason,omitempty"`
+	Effects  []effect.Effect `json:"effects,omitempty"`
+	Approval string          `json:"approval,omitempty"`
+	Warning  string          `json:"warning,omitempty"`
+	Text     string          `json:"text,omitempty"`
+}
+
+func parse(line []byte) *request {
+	r := &request{size: len(line)}
+
+	// Even a line that is too long is decoded, because its answer needs the id.
+	r.fault = r.decode(line)
+	if len(line) > lineBytesMax {
+		r.fault = fmt.Errorf("the line has more than %d bytes: pass large data in a file", lineBytesMax)
+	}
+	if r.fault == nil {
+		r.fault = r.validate()
+	}
+	return r
+}
+
+// validate checks that the request has the fields that its op needs.
+func (r *request) validate() error {
+	complete := r.call.Session != ""
+	switch r.op {
+	case "mask":
+		if r.id == nil || r.text == "" {
+			return errors.New("a field is missing: mask needs id and text")
+		}
+		return nil
+	case "begin":
+		complete = complete && r.call.ID != "" && r.id != nil && r.call.Tool != ""
+	case "finish":
+		complete = complete && r.call.ID != ""
+	case "prompt":
+		complete = complete && r.prompt != ""
+	case "end":
+	default:
+		return fmt.Errorf("op is %.40q: it must be prompt, begin, finish, end or mask", r.op)
+	}
+
+	if !complete {
+		return errors.New("a field is missing: begin needs id, session, call and tool; " +
+			"finish needs session and call; prompt needs session and prompt; end needs session")
+	}
+	if r.call.Folder != "" && !filepath.IsAbs(r.call.Folder) {
+		return fmt.Errorf("folder is %.40q: it must be an absolute path", r.call.Folder)
+	}
+	return nil
+}
+
+// decode sets every field that it can read, even after a fault, so that the answer has the request's id. It returns
+// the first fault.
+func (r *request) decode(line []byte) (fault error) {
+	fields, err := strictjson.Object(line)
+	if err != nil {
+		fault = fmt.Errorf("the line cannot be read: %w", err)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		if string(fields[name]) == "null" {
+			continue
+		}
+		err := r.set(name, fields[name])
+		if err != nil && fault == nil {
+			fault = fmt.Errorf("the field %.40q: %w", name, err)
+		}
+	}
+	return fault
+}
+
+// set decodes one field of the line.
+func (r *request) set(name string, value json.RawMessage) (err error) {
+	switch name {
+	case "id":
+		r.id, err = idOf(value)
+	case "op":
+		r.op, err = stringOf(value, textBytesMax)
+	case "agent":
+		r.call.Agent, err = stringOf(value, textBytesMax)
+	case "session":
+		r.call.Session, err = stringOf(value, textBytesMax)
+	case "conversation":
+		r.call.Conversation, err = stringOf(value, textBytesMax)
+	case "call":
+		r.call.ID, err = stringOf(value, textBytesMax)
+	case "tool":
+		r.call.Tool, err = stringOf(value, textBytesMax)
+	case "folder":
+		r.call.Folder, err = stringOf(value, textBytesMax)
+	case "text":
+		r.text, err = stringOf(value, maskBytesMax)
+	case "prompt":
+		r.prompt, err = stringOf(value, lineBytesMax)
+	case "input":
+		// A region does not take null as the disclosure of a call without arguments.
+		if string(value) == "null" {
+			value = []byte("{}")
+		}
+		r.call.Input, err = govern.ParseInput(value)
+	case "context":
+		r.call.Context, err = govern.ParseInput(value)
+	case "defaults":
+		err = json.Unmarshal(value, &r.call.Defaults)
+	case "rejected":
+		err = json.Unmarshal(value, &r.call.Rejected)
+	case "declared":
+		// The decoder would accept repeated names.
+		if _, err := pci.Parse(value, pci.Limits{}); err != nil {
+			return err
+		}
+		decoder := json.NewDecoder(bytes.NewReader(value))
+		decoder.DisallowUnknownFields()
+		err = decoder.Decode(&r.call.Declared)
+	case "output", "error":
+		// If a line has both, the error counts.
+		if !r.result.Failed {
+			r.result = govern.Result{Output: value, Failed: name == "error"}
+		}
+	default:
+		err = errors.New("this guard does not know it: correct its name, or update bizra")
+	}
+	return err
+}
+
+func idOf(value json.RawMessage) (json.RawMessage, error) {
+	id, err := pci.Parse(value, pci.Limits{BytesMax: idBytesMax})
+	scalar := id.Kind() == pci.NumberKind || id.Kind() == pci.StringKind
+	if err != nil || !scalar {
+		return nil, fmt.Errorf("it must be a number or a string of at most %d bytes", idBytesMax)
+	}
+	return value, nil
+}
+
+func stringOf(value json.RawMessage, bytesMax int) (string, error) {
+	v, err := pci.Parse(value, pci.Limits{BytesMax: bytesMax})
+	if err != nil || v.Kind() != pci.StringKind {
+		return "", fmt.Errorf("it must be a string of at most %d bytes", bytesMax)
+	}
+	return v.String(), nil
+}

@@ -1,0 +1,78 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"syscall"
+	"testing"
+
+	"github.com/bizra/bizra/agent/homefile"
+)
+
+func wantRepair(t *testing.T, s *Store) {
+	t.Helper()
+	if loss, err := Repair(s.dir); loss == "" || err != nil {
+		t.Fatalf("the repair says %q (%v), want that it replaces the store", loss, err)
+	}
+	succeed(t, s.Update(t.Context(), addItem))
+}
+
+func TestChangedTablesAreDamage(t *testing.T) {
+	for _, statement := range []string{
+		"CREATE TRIGGER silent BEFORE INSERT ON outbox BEGIN SELECT RAISE(IGNORE); END",
+		"DROP TABLE pauses; CREATE VIEW pauses AS SELECT 1",
+		"DROP TABLE log",
+	} {
+		s := openStore(t, t.TempDir())
+		succeed(t, s.Update(t.Context(), addItem))
+		agent := openStore(t, s.dir)
+		change(t, agent, func(tx *Tx) { tx.exec(statement) })
+		agent.Close()
+
+		if err := s.Update(t.Context(), addItem); !errors.Is(err, ErrDamaged) {
+			t.Errorf("writing after %q: %v, want %v", statement, err, ErrDamaged)
+		}
+		wantRepair(t, s)
+	}
+}
+
+func TestRepairFindsADamagedIndex(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	change(t, s, func(tx *Tx) { succeed(t, tx.AddItem(&Item{Agent: "quokka"})) })
+	s.Close()
+
+	// The page of the index follows that of its table.
+	data, err := os.ReadFile(s.path())
+	succeed(t, err)
+	data[bytes.LastIndex(data, []byte("quokka"))]++
+	succeed(t, os.WriteFile(s.path(), data, homefile.FileMode))
+
+	wantRepair(t, s)
+}
+
+func TestAPipeDoesNotBlockTheStore(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	succeed(t, s.Update(t.Context(), addItem))
+	s.Close()
+
+	succeed(t, syscall.Mkfifo(s.path()+suffixJournal, homefile.FileMode))
+	if s.View(func(*Tx) {}) == nil || s.Update(t.Context(), addItem) == nil {
+		t.Error("a transaction succeeded with a pipe as its journal, want an error")
+	}
+
+	succeed(t, os.Remove(s.path()+suffixJournal))
+	wantItems(t, s, 1)
+}
+
+func TestDeletedSharedMemoryIsNotUsed(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	succeed(t, s.Update(t.Context(), addItem))
+	succeed(t, os.Remove(s.path()+suffixShared))
+	succeed(t, s.Update(t.Context(), addItem))
+
+	if homefile.Missing(s.path() + suffixShared) {
+		t.Error("the store still uses the deleted file, want one that other processes share")
+	}
+	wantItems(t, s, 2)
+}

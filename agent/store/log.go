@@ -1,0 +1,146 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+)
+
+// The log shows the user what agents did. It stays on this machine, because it has the text of calls. The first line of
+// a call has a time and the decision, and never changes. Later lines with the same id add the result and the entries in
+// the ledger.
+
+const (
+	logBytesMax  = 40 << 20 // older lines are deleted
+	linesAtATime = 256      // that one transaction reads, because calls wait meanwhile
+	logTimeout   = 2 * time.Second
+)
+
+// Log appends a line to the log.
+func (tx *Tx) Log(line *LogLine) {
+	data := line.Encode()
+	tx.exec("INSERT INTO log VALUES (ifnull((SELECT max(position) FROM log), 0) + ?, ?)",
+		int64(len(data)), string(data))
+	tx.exec("DELETE FROM log WHERE position <= last_insert_rowid() - ?", int64(logBytesMax))
+}
+
+// Log appends a line that belongs to no other change. It ignores errors, so it is only for lines that no record needs.
+func (s *Store) Log(line *LogLine) {
+	ctx, cancel := context.WithTimeout(context.Background(), logTimeout)
+	defer cancel()
+
+	_ = s.Update(ctx, func(tx *Tx) error {
+		tx.Log(line)
+		return nil
+	})
+}
+
+// LogIsComplete reports whether no line has been deleted because of its age.
+func (tx *Tx) LogIsComplete() bool {
+	return tx.first("SELECT max(position) FROM log").number(0) <= logBytesMax
+}
+
+type storedLine struct {
+	position int64
+	data     []byte
+}
+
+func (tx *Tx) lines(clauses string, args ...any) (lines []storedLine) {
+	for r := range tx.rows("SELECT position, line FROM log "+clauses, args...) {
+		lines = append(lines, storedLine{position: r.number(0), data: []byte(r.text(1))})
+	}
+	return lines
+}
+
+// linesBackward returns the valid lines, newest first.
+func (s *Store) linesBackward(yield func(*LogLine, error) bool) {
+	before := int64(math.MaxInt64)
+	for {
+		var page []storedLine
+		err := s.View(func(tx *Tx) {
+			page = tx.lines("WHERE position < ? ORDER BY position DESC LIMIT ?", before, int64(linesAtATime))
+		})
+		if err != nil {
+			yield(nil, fmt.Errorf("read the log: %w", err))
+			return
+		}
+
+		for _, stored := range page {
+			before = stored.position
+			if line := parseLine(stored.data); line != nil && !yield(line, nil) {
+				return
+			}
+		}
+		if len(page) < linesAtATime {
+			return
+		}
+	}
+}
+
+// Records returns the calls in the log, newest first, each with what its later lines add.
+func (s *Store) Records() iter.Seq2[*LogLine, error] {
+	return func(yield func(*LogLine, error) bool) {
+		later := map[string][]*LogLine{} // by id, newest first
+		for line, err := range s.linesBackward {
+			if err != nil {
+				yield(nil, err)
+				return
+			}
+			if line.At == "" {
+				later[line.ID] = append(later[line.ID], line)
+				continue
+			}
+
+			for _, addition := range slices.Backward(later[line.ID]) {
+				line.add(addition)
+			}
+			delete(later, line.ID)
+			if !yield(line, nil) {
+				return
+			}
+		}
+	}
+}
+
+// ReadLog calls each for at most limit lines after a cursor, in order, and returns the cursor after them. The first
+// cursor is "". If the log no longer has the cursor's line, ReadLog begins again with the oldest one.
+func (s *Store) ReadLog(cursor string, limit int, each func(*LogLine) error) (next string, err error) {
+	var after int64
+	_, _ = fmt.Sscan(cursor, &after) // an invalid cursor matches no line
+
+	var page []storedLine
+	err = s.View(func(tx *Tx) {
+		last := tx.lines("WHERE position = ?", after)
+		if len(last) == 0 || last[0].cursor() != cursor {
+			after = 0
+		}
+		page = tx.lines("WHERE position > ? ORDER BY position LIMIT ?", after, int64(limit))
+	})
+	if err != nil {
+		return cursor, fmt.Errorf("read the log: %w", err)
+	}
+	if len(page) == 0 {
+		return cursor, nil
+	}
+
+	for _, stored := range page {
+		line := parseLine(stored.data)
+		if line == nil {
+			continue
+		}
+		if err := each(line); err != nil {
+			return cursor, err
+		}
+	}
+	return page[len(page)-1].cursor(), nil
+}
+
+// cursor has a digest, because another line can get the position after a crash of the machine, or in a new store.
+func (l storedLine) cursor() string {
+	return fmt.Sprintf("%d %s", l.position, homefile.ShortDigest(l.data))
+}

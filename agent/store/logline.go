@@ -1,0 +1,166 @@
+package store
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/json"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Results of a tool call.
+const (
+	ResultDone    = "done"
+	ResultFailed  = "failed"
+	ResultUnknown = "unknown" // no result was reported, for example because the CLI ended
+	ResultRefused = "refused" // the user refused the call in the agent CLI, so it did not run
+	ResultBlocked = "blocked" // the agent CLI did not run the call
+)
+
+// ApprovalClick is the value of [LogLine.Approval] for a call that the user approved in the agent CLI.
+const ApprovalClick = wire.ApprovalClick
+
+// LogLine is the log's record of a tool call.
+type LogLine struct {
+	ID           string              `json:"id"`
+	At           string              `json:"at,omitempty"`
+	Agent        string              `json:"agent,omitempty"` // agent CLI, such as "claude-code"
+	Version      string              `json:"agent_version,omitempty"`
+	Folder       string              `json:"folder,omitempty"`
+	Project      string              `json:"project,omitempty"`
+	Session      string              `json:"session,omitempty"` // session of the CLI
+	Subagent     string              `json:"subagent,omitempty"`
+	SubagentType string              `json:"subagent_type,omitempty"`
+	Permissions  string              `json:"permission_mode,omitempty"` // permission mode of the CLI
+	Tool         string              `json:"tool,omitempty"`
+	Command      string              `json:"command,omitempty"` // call in one line
+	Input        json.RawMessage     `json:"input,omitempty"`   // without secrets, and with long texts cut
+	Declared     *effect.Declaration `json:"declared,omitempty"`
+	Definition   string              `json:"definition,omitempty"` // digest of the tool's definition
+	Model        *wire.Inference     `json:"model,omitempty"`      // only of a model call
+	Why          string              `json:"why,omitempty"`        // why it went to that backend
+	Audit        *wire.Audit         `json:"audit,omitempty"`
+	Effects      []effect.Effect     `json:"effects,omitempty"`
+	Targets      effect.Targets      `json:"targets,omitzero"`
+	Main         *effect.Effect      `json:"main,omitempty"` // effect that the rule matched, or the most severe one
+	Decision     effect.Verdict      `json:"decision,omitempty"`
+	Observed     bool                `json:"observed,omitempty"` // the decision was not enforced
+	Rule         string              `json:"rule,omitempty"`
+	Trials       []string            `json:"trials,omitempty"` // rules on trial that would have applied
+	Part         string              `json:"part,omitempty"`   // part of the call that the rule matched
+	Message      string              `json:"message,omitempty"`
+	Waiting      string              `json:"waiting,omitempty"` // id for `bizra approve`
+	Awaits       string              `json:"awaits,omitempty"`  // call id, if it waits or a person has decided
+	Micros       int64               `json:"took_us,omitempty"` // time of the decision
+
+	Approval   string          `json:"approval,omitempty"`    // [ApprovalClick], or the call id that was signed
+	Approver   string          `json:"approver,omitempty"`    // agent_id of the signer
+	ApprovedBy string          `json:"approved_by,omitempty"` // the person who signed
+	Standing   bool            `json:"standing,omitempty"`    // the approval is for the rule, in the whole project
+	Result     string          `json:"result,omitempty"`
+	Wasted     string          `json:"wasted,omitempty"`  // "red output", "repeated" or "reverted"
+	Millis     int64           `json:"took_ms,omitempty"` // time from the decision to the result
+	Ran        json.RawMessage `json:"ran,omitempty"`     // input that ran, if another hook changed it
+	Answer     *wire.Answered  `json:"answer,omitempty"`  // of a model
+	Failure    string          `json:"failure,omitempty"` // why the model gave no answer
+	Proofs     []Proof         `json:"proofs,omitempty"`
+
+	// Overruled is what this machine had decided about a call that the region then denied. The proof covers that.
+	Overruled *Ruling `json:"overruled,omitempty"`
+	Error     string  `json:"error,omitempty"` // error of the hook
+
+	first []byte // first line; nil before the record is in the log
+}
+
+// NewID returns a random id for a call in the log.
+func NewID() string { return strings.ToLower(rand.Text()[:logIDLength]) }
+
+// TimeForm is the layout of times in the log and in proofs. Such times sort as strings.
+const TimeForm = "2006-01-02T15:04:05.000Z"
+
+// TimeText returns a time in [TimeForm].
+func TimeText(t time.Time) string { return t.UTC().Format(TimeForm) }
+
+// DayOf returns the date of a time in [TimeForm].
+func DayOf(at string) string {
+	day, _, _ := strings.Cut(at, "T")
+	return day
+}
+
+// Limits of the log.
+const (
+	LineBytesMax = 64 << 10
+	ErrorMax     = 1 << 10 // bytes of an error's text
+	IDDigits     = "abcdefghijklmnopqrstuvwxyz234567"
+	logIDLength  = 8
+)
+
+// Encode returns the line as JSON, shortened if it is too long.
+func (l *LogLine) Encode() []byte {
+	if data := homefile.Encode(l); len(data) <= LineBytesMax {
+		return data
+	}
+
+	short := *l
+	short.Input = nil
+	short.Ran = nil
+	for _, field := range []*string{
+		&short.Folder, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions,
+		&short.Tool, &short.Command, &short.Part, &short.Message, &short.Error,
+	} {
+		*field = format.Clip(*field, redact.CommandMax)
+	}
+	return homefile.Encode(&short)
+}
+
+// First returns the first line of the call as the log has it, or will have it.
+func (l *LogLine) First() []byte {
+	if l.first == nil {
+		return l.Encode()
+	}
+	return l.first
+}
+
+// parseLine returns nil if another program has damaged the line.
+func parseLine(data []byte) *LogLine {
+	line := &LogLine{first: data}
+	if json.Unmarshal(data, line) != nil || line.ID == "" {
+		return nil
+	}
+	return line
+}
+
+// add adds what a later line says. It cannot change what the first line says, because only that is in the proof.
+func (l *LogLine) add(later *LogLine) {
+	l.Approval = cmp.Or(later.Approval, l.Approval)
+	l.Approver = cmp.Or(later.Approver, l.Approver)
+	l.ApprovedBy = cmp.Or(later.ApprovedBy, l.ApprovedBy)
+	l.Result = cmp.Or(later.Result, l.Result)
+	l.Millis = cmp.Or(later.Millis, l.Millis)
+	l.Error = cmp.Or(later.Error, l.Error)
+	l.Wasted = cmp.Or(later.Wasted, l.Wasted)
+	l.Answer = cmp.Or(later.Answer, l.Answer)
+	l.Failure = cmp.Or(later.Failure, l.Failure)
+	l.Proofs = append(l.Proofs, later.Proofs...)
+
+	if later.Ran != nil {
+		l.Ran = later.Ran
+	}
+	if personRefused := later.Decision == effect.Deny && l.Decision == effect.Ask; personRefused {
+		l.Decision = effect.Deny
+	}
+}
+
+// Ruling has the fields of a [LogLine] that describe its decision.
+type Ruling struct {
+	Decision effect.Verdict `json:"decision"`
+	Rule     string         `json:"rule,omitempty"`
+	Message  string         `json:"message,omitempty"`
+	Part     string         `json:"part,omitempty"`
+}

@@ -1,0 +1,287 @@
+package store
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/bizra/bizra/agent/homefile"
+)
+
+func succeed(t testing.TB, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func openStore(t *testing.T, dir string) *Store {
+	s := New(dir)
+	t.Cleanup(s.Close)
+	return s
+}
+
+func change(t *testing.T, s *Store, do func(*Tx)) {
+	t.Helper()
+	succeed(t, s.Update(t.Context(), func(tx *Tx) error {
+		do(tx)
+		return nil
+	}))
+}
+
+func addItem(tx *Tx) error { return tx.AddItem(&Item{Agent: "a", Serial: tx.NextSerial("a")}) }
+
+func wantItems(t *testing.T, s *Store, count int) {
+	t.Helper()
+	var items []*Item
+	succeed(t, s.View(func(tx *Tx) { items = slices.Collect(tx.Items()) }))
+	if len(items) != count {
+		t.Fatalf("the outbox has %d items, want %d", len(items), count)
+	}
+	for i, item := range items {
+		if item.Serial.Number != int64(i+1) {
+			t.Errorf("item %d has the serial %d, want no gap and no repeat", i+1, item.Serial.Number)
+		}
+	}
+}
+
+func TestSeveralWriters(t *testing.T) {
+	for _, sharedFolder := range []bool{false, true} {
+		dir := filepath.Join(t.TempDir(), "a ?#%20 b")
+		first := openStore(t, dir)
+		if sharedFolder {
+			change(t, first, func(*Tx) {})
+			succeed(t, first.conn.configure(true))
+		}
+
+		const processes, goroutines = 3, 5
+		var writers sync.WaitGroup
+		for range processes {
+			s := openStore(t, dir)
+			for range goroutines {
+				writers.Go(func() {
+					if err := s.Update(t.Context(), addItem); err != nil {
+						t.Error(err)
+					}
+				})
+			}
+		}
+		writers.Wait()
+
+		wantItems(t, first, processes*goroutines)
+		if hasWAL := !homefile.Missing(first.path() + suffixWAL); hasWAL && sharedFolder {
+			t.Error("a shared folder has a write-ahead log, want a rollback journal")
+		}
+	}
+}
+
+func TestAFailedTransactionChangesNothing(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	for _, fail := range []func(*Tx) error{
+		func(tx *Tx) error { return tx.AddItem(&Item{Tool: strings.Repeat("x", ItemBytesMax)}) },
+		func(tx *Tx) error { tx.exec("DELETE FROM nowhere"); return nil },
+	} {
+		if s.Update(t.Context(), func(tx *Tx) error { return errors.Join(addItem(tx), fail(tx)) }) == nil {
+			t.Error("the transaction was committed, want an error")
+		}
+	}
+
+	succeed(t, s.Update(t.Context(), addItem))
+	wantItems(t, s, 1)
+}
+
+// Commits share a sync, and its failure too.
+func TestSyncInGroups(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	commitTwo := func() {
+		for range 2 {
+			_, err := s.commit(t.Context(), addItem)
+			succeed(t, err)
+		}
+	}
+	failingSync := func(number uint64) error {
+		wal := s.path() + suffixWAL
+		succeed(t, os.Rename(wal, wal+".away"), os.Mkdir(wal, homefile.DirMode))
+		defer func() { succeed(t, os.Remove(wal), os.Rename(wal+".away", wal)) }()
+		return s.sync(number)
+	}
+
+	commitTwo()
+	succeed(t, s.sync(1))
+	if err := failingSync(2); err != nil {
+		t.Errorf("the second commit got %v, want that it needs no sync of its own", err)
+	}
+
+	commitTwo()
+	third := failingSync(3)
+	if fourth := s.sync(4); !errors.Is(third, ErrNotSynced) || !errors.Is(fourth, ErrNotSynced) {
+		t.Errorf("a failed sync gave its commits %v and %v, want %v", third, fourth, ErrNotSynced)
+	}
+	succeed(t, s.Update(t.Context(), addItem))
+}
+
+// TestTornWriteAheadLog copies the files as a crash within the second transaction may leave them.
+func TestTornWriteAheadLog(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	read := func(suffix string) []byte {
+		data, err := os.ReadFile(s.path() + suffix)
+		succeed(t, err)
+		return data
+	}
+	succeed(t, s.Update(t.Context(), addItem))
+	committed := len(read(suffixWAL))
+	succeed(t, s.Update(t.Context(), addItem))
+
+	wal := read(suffixWAL)
+	for _, size := range []int{committed + 1, (committed + len(wal)) / 2, len(wal) - 1} {
+		crashed := openStore(t, t.TempDir())
+		succeed(t, os.WriteFile(crashed.path(), read(""), homefile.FileMode))
+		succeed(t, os.WriteFile(crashed.path()+suffixWAL, wal[:size], homefile.FileMode))
+		wantItems(t, crashed, 1)
+	}
+}
+
+func TestADamagedStoreIsKept(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	succeed(t, os.WriteFile(s.path(), []byte("garbage"), homefile.FileMode))
+	if err := s.Update(t.Context(), addItem); !errors.Is(err, ErrDamaged) {
+		t.Errorf("writing to garbage: %v, want %v", err, ErrDamaged)
+	}
+
+	for items := range 2 {
+		loss, err := Repair(s.dir)
+		kept, _ := filepath.Glob(s.path() + ".damaged-*")
+		if err != nil || (loss != "") != (items == 0) || len(kept) != 1 {
+			t.Errorf("repair %d says %q (%v) and keeps %v, want only the first to move a file", items+1, loss, err, kept)
+		}
+		succeed(t, s.Update(t.Context(), addItem))
+	}
+}
+
+func TestSubmittedTextsLeaveTheDisk(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	const calls = 100
+	change(t, s, func(tx *Tx) {
+		for i := range calls {
+			text := homefile.Marshal(strings.Repeat("quokka", 1+i*i%900))
+			succeed(t, tx.AddItem(&Item{Step: Step{Data: text}}))
+			tx.PutPending(Pending{Key: strconv.Itoa(i), Call: text})
+			tx.PutPending(Pending{Key: strconv.Itoa(i), Record: "runs"})
+			tx.PutChain(strconv.Itoa(i), text)
+		}
+	})
+	s.Close() // moves the texts to the main file
+
+	change(t, s, func(tx *Tx) {
+		for i := range calls {
+			tx.DeleteItem(uint64(i + 1))
+			tx.DeletePending(strconv.Itoa(i), "")
+			tx.PutChain(strconv.Itoa(i), []byte("tip"))
+		}
+	})
+	succeed(t, s.Scrub(t.Context()))
+
+	for _, suffix := range []string{"", suffixWAL} {
+		if data, err := os.ReadFile(s.path() + suffix); err != nil || bytes.Contains(data, []byte("quokka")) {
+			t.Errorf("%s has a submitted text (%v), want none", File+suffix, err)
+		}
+	}
+	change(t, s, func(tx *Tx) {
+		if pending, chains := len(tx.AllPending()), len(tx.ChainSessions()); pending != calls || chains != calls {
+			t.Errorf("%d pending calls and %d chains are left, want %d each", pending, chains, calls)
+		}
+	})
+}
+
+func TestOldLinesAndAnswersAreDeleted(t *testing.T) {
+	change(t, openStore(t, t.TempDir()), func(tx *Tx) {
+		tx.exec("INSERT INTO log VALUES (1, ''), (?, '')", int64(logBytesMax))
+		tx.Log(&LogLine{ID: "new"})
+		if lines := tx.lines(""); len(lines) != 2 || tx.LogIsComplete() {
+			t.Errorf("the log has %v, want all but the oldest line", lines)
+		}
+
+		tx.PutAnswer("old", Answer{Record: "r"})
+		tx.PutAnswer("kept", Answer{Record: "r"})
+		tx.exec("INSERT INTO answers (rowid, key, record, said) VALUES (?, '', '', '')", int64(answersKept))
+		tx.PutAnswer("new", Answer{Record: "r"})
+		if old, kept := tx.Answer("old"), tx.Answer("kept"); old.Record != "" || kept.Record == "" {
+			t.Errorf("the two oldest answers are %v and %v, want only the second", old, kept)
+		}
+	})
+}
+
+func TestReadLog(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	cursor := ""
+	read := func(limit int, want ...string) {
+		t.Helper()
+		var got []string
+		next, err := s.ReadLog(cursor, limit, func(line *LogLine) error {
+			got = append(got, line.ID)
+			return nil
+		})
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("after %q the log has %v (%v), want %v", cursor, got, err, want)
+		}
+		cursor = next
+	}
+
+	read(10)
+	s.Log(&LogLine{ID: "a"})
+	s.Log(&LogLine{ID: "b"})
+	read(1, "a")
+	read(10, "b")
+	read(10)
+
+	// The new store has another line at the cursor, and a damaged one.
+	succeed(t, os.Remove(s.path()))
+	s.Log(&LogLine{ID: "c"})
+	s.Log(&LogLine{ID: "d"})
+	change(t, s, func(tx *Tx) { tx.exec(`INSERT INTO log VALUES (NULL, '{"id":"x","at":"2026-12-2')`) })
+	s.Log(&LogLine{ID: "e"})
+	read(10, "c", "d", "e")
+}
+
+func TestRecordsJoinLinesOfSeveralPages(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	change(t, s, func(tx *Tx) {
+		tx.Log(&LogLine{ID: "a", At: "then", Command: "ls"})
+		for i := range linesAtATime {
+			tx.Log(&LogLine{ID: "a", Command: "forged", Proofs: []Proof{{To: strconv.Itoa(i)}}})
+		}
+	})
+
+	var got []string
+	for record, err := range s.Records() {
+		succeed(t, err)
+		got = append(got, record.Command, record.Proofs[0].To, strconv.Itoa(len(record.Proofs)))
+	}
+	if want := []string{"ls", "0", strconv.Itoa(linesAtATime)}; !slices.Equal(got, want) {
+		t.Errorf("command, first proof and number of proofs are %v, want %v", got, want)
+	}
+}
+
+func TestNoCommitDependsOnALogWhoseSyncFailed(t *testing.T) {
+	s := openStore(t, t.TempDir())
+	addDurably := func(tx *Tx) error {
+		tx.Sync()
+		return addItem(tx)
+	}
+	succeed(t, s.Update(t.Context(), addDurably))
+	s.failed = s.synced
+	s.syncErr = ErrNotSynced
+
+	succeed(t, s.Update(t.Context(), addDurably))
+	log, err := os.ReadFile(s.path() + suffixWAL)
+	if err != nil || len(log) > 0 {
+		t.Errorf("after a failed sync and a commit, the write-ahead log has %d bytes (%v), want none", len(log), err)
+	}
+	wantItems(t, s, 2)
+}

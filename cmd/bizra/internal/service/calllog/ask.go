@@ -1,0 +1,165 @@
+package calllog
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/gofrs/flock"
+
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/storage/activity"
+)
+
+// The file lock [userdir.IndexLock] says who may write the index. The service holds it exclusively while it runs.
+// Commands share it, each for one query, so a command that follows the log changes over when a service starts or stops.
+
+// Route is the path of the service's route that takes a [Query] and returns an [Answer].
+const Route = "/v1/calls"
+
+const (
+	askTimeout = 2 * time.Minute // the first query may have to read the whole log
+	lockPoll   = 50 * time.Millisecond
+)
+
+// Own opens the index for the service. Until release is called, every [Log] asks the service. Own waits for queries
+// that have begun.
+func Own(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func() error, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+
+	for {
+		x, release, err = open(ctx, dir, exclusive)
+		if !errors.Is(err, errLocked) {
+			return x, release, err
+		}
+		if stopped := periodic.Sleep(ctx, lockPoll); stopped != nil {
+			return nil, nil, fmt.Errorf("%w: end the `bizra log` or `bizra ui` that holds %s (%w)",
+				err, dir.Path(userdir.IndexLock), stopped)
+		}
+	}
+}
+
+var errLocked = errors.New("another process writes the index of calls")
+
+type lockMode int
+
+const (
+	shared lockMode = iota
+	exclusive
+)
+
+// open opens the index if it gets the file lock at once. Otherwise it returns errLocked.
+func open(ctx context.Context, dir userdir.Dir, mode lockMode) (x *activity.Index, release func() error, err error) {
+	const flags = os.O_RDONLY | os.O_CREATE | syscall.O_NOFOLLOW
+	lock := flock.New(dir.Path(userdir.IndexLock), flock.SetFlag(flags), flock.SetPermissions(userdir.FileMode))
+	tryLock := lock.TryRLock
+	if mode == exclusive {
+		tryLock = lock.TryLock
+	}
+
+	locked, err := tryLock()
+	if err != nil {
+		return nil, nil, fmt.Errorf("lock the index of calls: %w", err)
+	}
+	if !locked {
+		return nil, nil, errLocked
+	}
+
+	x, err = activity.Open(ctx, dir.Path(datadir.FileActivity))
+	if err != nil {
+		return nil, nil, errors.Join(err, lock.Close())
+	}
+	return x, func() error { return errors.Join(x.Close(), lock.Close()) }, nil
+}
+
+// ErrNoAnswer indicates a service that owns the index and does not answer in time.
+var ErrNoAnswer = errors.New("the service does not answer")
+
+// ask asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or
+// busy.
+func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
+	dir := userdir.Dir(l.Governor.Dir)
+	for within := time.Now().Add(askTimeout); ; {
+		x, release, err := open(ctx, dir, shared)
+		if err == nil {
+			a, err := Search(ctx, x, l.Governor, q)
+			l.Governor.Store.Close() // so that reading leaves no files of SQLite behind
+			return a, errors.Join(err, release())
+		}
+		if activity.CannotWrite(err) {
+			return searchInMemory(ctx, l.Governor, q)
+		}
+		if !errors.Is(err, errLocked) {
+			return Answer{}, err
+		}
+
+		a, err := askService(ctx, dir, q, within)
+		if !errors.Is(err, ErrNoAnswer) {
+			return a, err
+		}
+		if periodic.Sleep(ctx, lockPoll) != nil || time.Now().After(within) {
+			return a, fmt.Errorf("%w: run `bizra up`, or `bizra status` to see why", err)
+		}
+	}
+}
+
+const problemBytesMax = 4 << 10
+
+// askService sends a query once. If it may succeed later, the error matches [ErrNoAnswer].
+func askService(ctx context.Context, dir userdir.Dir, query *Query, deadline time.Time) (answer Answer, err error) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+
+	body, err := json.Marshal(query)
+	if err != nil {
+		return answer, err
+	}
+
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://bizra"+Route, bytes.NewReader(body))
+	if err != nil {
+		return answer, err
+	}
+
+	socket := &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", dir.Path(userdir.APISocket))
+		},
+	}
+
+	res, err := socket.RoundTrip(request)
+	if err != nil {
+		return answer, fmt.Errorf("%w (%w)", ErrNoAnswer, err)
+	}
+	defer res.Body.Close()
+
+	if res.StatusCode == http.StatusOK {
+		if err := json.NewDecoder(res.Body).Decode(&answer); err != nil {
+			return Answer{}, fmt.Errorf("%w (%w)", ErrNoAnswer, err)
+		}
+		return answer, nil
+	}
+
+	// If the body cannot be read, the status says enough.
+	problem, _ := io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
+	switch problem = bytes.TrimSpace(problem); res.StatusCode {
+	case http.StatusNotFound:
+		return answer, fmt.Errorf("call %.40q: %w", query.ID, activity.ErrNotFound)
+	case http.StatusServiceUnavailable:
+		return answer, fmt.Errorf("%w (%s)", ErrNoAnswer, problem)
+	}
+
+	return answer, errors.New(cmp.Or(string(problem), res.Status))
+}

@@ -1,0 +1,88 @@
+package calllog
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// While a service owns the index, a Log never falls back to writing it, even if the service does not answer.
+func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
+	dir := userdir.Dir(t.TempDir())
+	l := &Log{Governor: must(govern.Open(string(dir)))}
+	l.Governor.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Command: "ls", Decision: "allow"})
+	synctest.Test(t, func(t *testing.T) {
+		x, release, err := Own(t.Context(), dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := l.Get(t.Context(), "abcdefgh"); !errors.Is(err, ErrNoAnswer) {
+			t.Errorf("with a silent service, the error is %v, want %v", err, ErrNoAnswer)
+		}
+		if _, err := x.Get(t.Context(), "abcdefgh"); !errors.Is(err, activity.ErrNotFound) {
+			t.Errorf("the Log has written the service's index: %v", err)
+		}
+
+		time.AfterFunc(askTimeout/2, func() { _ = release() })
+		if c, err := l.Get(t.Context(), "abcdefgh"); err != nil || c.Command != "ls" {
+			t.Errorf("after the service has stopped, the Log finds %+v (%v), want the call", c, err)
+		}
+	})
+}
+
+func TestTheServiceWaitsForAQuery(t *testing.T) {
+	dir := userdir.Dir(t.TempDir())
+	synctest.Test(t, func(t *testing.T) {
+		_, finish, err := open(t.Context(), dir, shared)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, _, err := Own(t.Context(), dir); !errors.Is(err, errLocked) {
+			t.Fatalf("during a query that never ends, the error is %v, want %v", err, errLocked)
+		}
+
+		time.AfterFunc(askTimeout/2, func() { _ = finish() })
+		_, release, err := Own(t.Context(), dir)
+		if err != nil {
+			t.Fatalf("after the query: %v", err)
+		}
+		_ = release()
+	})
+}
+
+// TestTheLogIsReadOnAFullDisk asks a service whose index is behind, and then a home that no process has open.
+func TestTheLogIsReadOnAFullDisk(t *testing.T) {
+	check.E2E(t)
+	if !check.InOwnProcess(t) {
+		return
+	}
+
+	dir := userdir.Dir(t.TempDir())
+	log := &Log{Governor: must(govern.Open(string(dir)))}
+	index, release, err := Own(t.Context(), dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	log.Governor.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Decision: "deny"})
+	log.Governor.Store.Close()
+
+	makeRoom := check.LimitFiles(t, 0)
+	defer makeRoom()
+
+	answer, err := Search(t.Context(), index, log.Governor, &Query{Kind: kindList})
+	if err != nil || len(answer.Page.Calls) != 1 {
+		t.Errorf("the service lists %+v (%v), want the call", answer.Page, err)
+	}
+
+	_ = release()
+	if _, err := log.Get(t.Context(), "abcdefgh"); err != nil {
+		t.Errorf("without a service: %v, want the call", err)
+	}
+}

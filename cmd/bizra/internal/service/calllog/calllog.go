@@ -1,0 +1,208 @@
+// Package calllog adds the calls of this machine's agents to the index, and searches them. It reads them from the
+// machine's log, because only that has their folders and commands. It does so when somebody asks, so a call costs
+// nothing here until then.
+//
+// While the service runs, only the service writes the index, and a [Log] asks it. Otherwise a Log updates the index
+// itself. The package records no call and submits no proof.
+package calllog
+
+import (
+	"cmp"
+	"context"
+	"os"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/storage/activity"
+)
+
+const (
+	cursorLog    = "log"
+	linesAtATime = 1000 // in one transaction
+)
+
+// Read adds the new lines in the log of a home to the index.
+func Read(ctx context.Context, index *activity.Index, g *govern.Governor) error {
+	for {
+		lines := 0
+		err := index.Write(ctx, func(writer *activity.Writer) (err error) {
+			lines, err = readSome(writer, g)
+			return err
+		})
+		if err != nil || lines < linesAtATime {
+			return err
+		}
+	}
+}
+
+// readSome adds the lines after the index's cursor, at most [linesAtATime], and returns their number.
+func readSome(writer *activity.Writer, g *govern.Governor) (lines int, err error) {
+	host, _ := os.Hostname() // without a host name, the person's name is enough
+	cursor := writer.Cursor(cursorLog)
+
+	var added []string
+	next, err := g.Store.ReadLog(cursor, linesAtATime, func(line *store.LogLine) error {
+		lines++
+		if line.At == "" {
+			return addLaterLine(writer, line)
+		}
+		added = append(added, line.ID)
+		return addFirstLine(writer, &g.Config, host, line)
+	})
+	if err != nil || next == cursor {
+		return lines, err
+	}
+
+	// The index may have read the proofs of these calls from the ledger already.
+	for _, id := range added {
+		if err := writer.JoinProof(id); err != nil {
+			return lines, err
+		}
+	}
+	return lines, writer.SetCursor(cursorLog, next)
+}
+
+// addFirstLine adds a call. Only this line is in the proof, so later lines cannot change the fields that it sets here.
+func addFirstLine(writer *activity.Writer, config *settings.Config, host string, line *store.LogLine) error {
+	at, err := time.Parse(time.RFC3339, line.At)
+	if err != nil || writer.FindRecord(line.ID) != nil {
+		return nil //nolint:nilerr // another program wrote the line, or the log is read again after a change
+	}
+
+	row := &activity.Row{Record: line.ID, Line: activity.LineKey(line.At, line.ID), Awaits: line.Awaits}
+	row.Call = wire.Call{
+		At:        line.At,
+		AgentID:   config.Name + "." + line.Agent,
+		Agent:     line.Agent,
+		Subagent:  line.SubagentType,
+		Person:    config.Person,
+		Host:      host,
+		Folder:    line.Folder,
+		Project:   line.Project,
+		Tool:      line.Tool,
+		Command:   line.Command,
+		Effects:   line.Effects,
+		Targets:   line.Targets,
+		Main:      line.Main,
+		Rule:      line.Rule,
+		Message:   line.Message,
+		Trials:    line.Trials,
+		Part:      line.Part,
+		Request:   line.Awaits,
+		Inference: line.Model,
+		Audit:     line.Audit,
+	}
+	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
+	if line.Approval != store.ApprovalClick {
+		row.Used = line.Approval
+	}
+	apply(&row.Call, line)
+
+	if err := writer.Add(at, row); err != nil {
+		return err
+	}
+	return join(writer, row, line)
+}
+
+// addLaterLine adds a person's answer, a result or the proofs to a call.
+func addLaterLine(writer *activity.Writer, line *store.LogLine) error {
+	change := func(row *activity.Row) { apply(&row.Call, line) }
+	switch isAnswer := line.Awaits != ""; {
+	case isAnswer && line.Approval != "":
+		return writer.Grant("", line.Awaits, change)
+	case isAnswer:
+		return writer.Answer("", line.Awaits, change)
+	}
+
+	// Only the first line, which is in the proof, may say these.
+	line.Decision = ""
+	line.Observed = false
+
+	row := writer.FindRecord(line.ID)
+	if err := writer.Change(row, change); err != nil || row == nil {
+		return err
+	}
+	return join(writer, row, line)
+}
+
+// join connects a call with its ledger entry if the line has it.
+func join(w *activity.Writer, row *activity.Row, line *store.LogLine) error {
+	for _, p := range line.Proofs {
+		if p.Index != nil && (p.To == "computing" || p.To == "suspended") {
+			return w.Join(row, *p.Index, p.Digest, p.Session)
+		}
+	}
+	return nil
+}
+
+// apply adds what a log line says about the decision and the result.
+func apply(call *wire.Call, line *store.LogLine) {
+	call.Result = cmp.Or(line.Result, call.Result)
+	call.TookMillis = cmp.Or(line.Millis, call.TookMillis)
+	call.Decision = cmp.Or(decision(call, line), call.Decision)
+	call.Message = cmp.Or(call.Message, line.Error)
+
+	call.Approve = cmp.Or(line.Waiting, call.Approve)
+	if call.Decision != wire.CallWaiting {
+		call.Approve = ""
+	}
+
+	// The ledger may have been read first. Its counts and its signer stay, but it does not always name the person.
+	call.Answered = cmp.Or(call.Answered, line.Answer)
+	call.ApprovedBy = cmp.Or(call.ApprovedBy, line.ApprovedBy)
+	if line.Approval != "" && call.Approver == "" {
+		call.Standing = line.Standing
+		call.Approver = cmp.Or(line.Approver, wire.ApprovalSigned)
+		if line.Approval == store.ApprovalClick {
+			call.Approver = store.ApprovalClick
+		}
+	}
+
+	for _, proof := range line.Proofs {
+		if call.Answered != nil && proof.Index != nil {
+			call.AnswerDigest = proof.Digest
+		}
+	}
+}
+
+// decision returns the decision in a log line, or "" if it has none.
+func decision(call *wire.Call, line *store.LogLine) string {
+	didNotRun := line.Result == store.ResultRefused || line.Result == store.ResultBlocked
+	switch {
+	case line.Observed:
+		return wire.CallObserved
+	case line.Approval != "":
+		return wire.CallApproved
+	case line.Decision == effect.Allow:
+		return wire.CallAllowed
+	case line.Decision == effect.Ask:
+		return wire.CallWaiting
+	case line.Decision == effect.Deny && line.At == "": // a person's answer
+		return wire.CallRejected
+	case line.Decision == effect.Deny:
+		return wire.CallDenied
+	case line.Result == store.ResultUnknown && call.Decision == wire.CallWaiting:
+		// The CLI asked, and then no result came, so the user said no.
+		return wire.CallDenied
+	case didNotRun && call.Decision != wire.CallObserved:
+		return wire.CallDenied
+	case line.At != "":
+		return wire.CallUnchecked
+	}
+	return ""
+}
+
+// Find returns the newest record of the log that matches, or nil. The log does not keep records for ever.
+func Find(h *govern.Governor, matches func(*store.LogLine) bool) (*store.LogLine, error) {
+	for r, err := range h.Store.Records() {
+		if err != nil || matches(r) {
+			return r, err
+		}
+	}
+	return nil, nil //nolint:nilnil // there is none
+}

@@ -1,0 +1,154 @@
+package calllog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Details is what is known about one call.
+type Details struct {
+	*wire.Call
+	Input      json.RawMessage `json:"input,omitempty"`      // as the agent CLI sent it, without secrets
+	Declared   json.RawMessage `json:"declared,omitempty"`   // the tool's declaration, if it has one
+	Definition string          `json:"definition,omitempty"` // digest of the tool's definition
+	Why        string          `json:"why,omitempty"`        // why a request went to its backend
+	Failure    string          `json:"failure,omitempty"`    // why the model gave no answer
+	AttestedBy []string        `json:"attested_by"`          // names of regions
+	Regions    int             `json:"regions"`              // in the federation; 0 if no node was asked
+	Earlier    bool            `json:"earlier,omitempty"`    // the proof is in an earlier ledger of this machine
+	Pruned     bool            `json:"pruned,omitempty"`     // the region has the proof only in its archive, if at all
+
+	Rules string `json:"rules,omitempty"` // the constitution that decided about the call
+	Log   string `json:"log,omitempty"`   // whether the log of this machine says the same as the proof
+
+	Record   *store.LogLine       `json:"-"` // nil if the call is not in the log of this machine
+	Lost     bool                 `json:"-"` // its proof does not wait to be submitted
+	Document *federation.Document `json:"-"` // nil if the region did not answer
+
+	governor *govern.Governor // nil if Record is
+}
+
+// ProofOf returns the digest of the proof that says most about a call, or "" if the ledger does not have it yet.
+// For a request that went to a model, it is the proof of the answer.
+func ProofOf(c *wire.Call) string {
+	// The attempt that uses an approval has a session with this word in its name.
+	left := c.Decision == wire.CallAllowed || strings.Contains(c.Session, "-approved-")
+	if c.Inference != nil && (left || c.AnswerDigest != "") {
+		return c.AnswerDigest
+	}
+	return c.Digest
+}
+
+// AddRecord adds what the log of this machine says about the call.
+func (d *Details) AddRecord(l *Log) error {
+	found, err := Find(l.Governor, func(r *store.LogLine) bool { return r.ID == d.ID })
+	if found == nil || err != nil {
+		return err
+	}
+
+	waiting, err := l.Governor.Unproven()
+	d.Input = found.Input
+	d.governor = l.Governor
+	d.Record = found
+	d.Lost = !waiting[d.ID] && found.Error == ""
+	d.Why = found.Why
+	d.Failure = found.Failure
+	d.Definition = found.Definition
+	if found.Declared != nil {
+		d.Declared, _ = json.Marshal(found.Declared) // it was read from JSON
+	}
+	return err
+}
+
+// AskRegion finds out which regions have confirmed the call, and compares its record with its proof.
+// It ignores a region that does not answer.
+func (d *Details) AskRegion(ctx context.Context, region *client.Client) {
+	if d.Digest == "" {
+		return
+	}
+	if d.governor != nil {
+		d.Log = "not checked: the region does not answer, or has not signed the entry yet"
+	}
+
+	doc, _, err := operate.InForce(ctx, region)
+	if err != nil {
+		return
+	}
+
+	d.Regions = len(doc.Regions)
+	d.Document = doc
+	text, err := region.Bundle(ctx, d.Digest, false)
+	d.Earlier = errors.Is(err, wire.ErrNotFound)
+
+	// A node finds a pruned entry only by its index, and only if it has an archive.
+	if d.Earlier && isPruned(ctx, region, d.Call) {
+		d.Earlier = false
+		d.Pruned = true
+		d.Log = "not checked: the region has pruned the entry, so only its archive can have it"
+		text, err = region.Bundle(ctx, strconv.FormatInt(*d.Entry, 10), false)
+	}
+	if err != nil {
+		return
+	}
+
+	found := certificate.VerifyBundle(text, doc)
+	if !found.Valid() {
+		return
+	}
+	if proof := found.Entry.Envelope; proof == nil || fmt.Sprintf("%x", proof.Digest()) != d.Digest {
+		d.Earlier = true
+		d.Pruned = false
+		return
+	}
+
+	own := found.Checkpoint.Region()
+	d.AttestedBy = append([]string{own}, found.Cosigners...)
+	d.Attested = len(found.Cosigners) > 0
+	d.compare(found.Entry, doc)
+}
+
+// isPruned reports whether the call's entry lies before the first one that the region has.
+func isPruned(ctx context.Context, region *client.Client, call *wire.Call) bool {
+	status, err := region.Status(ctx)
+	return err == nil && call.Entry != nil && *call.Entry < status.Ledger.First
+}
+
+// compare checks the log of this machine against the proof in a verified entry.
+func (d *Details) compare(entry *fsm.Entry, now *federation.Document) {
+	d.Recorded = outcome.Time(entry.ClockMillis()).String() // a laptop of a team has no other source
+	hash := entry.Envelope.Payload.PolicyHash
+	d.Rules = constitutionName(hash) + ", in force now"
+	if hash != now.Constitution.PolicyHash() {
+		d.Rules = constitutionName(hash) + ", replaced since: `bizra log --tool federation` lists the changes"
+	}
+	if old := wire.ReadCallMeta(entry.Envelope.Payload.Data).JudgedBy; old != "" && old != hash {
+		d.Rules = constitutionName(old) + " on the agent's machine; the region checked the record by " + d.Rules
+	}
+	if d.governor == nil {
+		return
+	}
+
+	d.Log = "checked: the signed proof in the ledger says the same"
+	if what := d.governor.Compare(d.Record, govern.LoggedIn(entry.Envelope.Payload.Data)); what != "" {
+		d.Log = "CHANGED: the signed proof in the ledger has another " + what
+	}
+}
+
+func constitutionName(hash string) string {
+	const digits = 8
+	return "constitution " + hash[:min(len(hash), digits)]
+}

@@ -1,0 +1,119 @@
+package calllog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/activity"
+)
+
+// The values of [Query.Kind]. Each names a method of [Log].
+const (
+	kindList   = "list"
+	kindGet    = "get"
+	kindAgents = "agents"
+	kindCounts = "counts"
+	kindScores = "scores"
+	kindUnsent = "unsent"
+)
+
+// Query is a question to the index.
+type Query struct {
+	Kind  string             `json:"kind"`
+	Calls wire.ActivityQuery `json:"calls,omitzero"`
+	ID    string             `json:"id,omitempty"`
+	Step  time.Duration      `json:"step,omitempty"`
+}
+
+// Answer is the answer to a [Query]. Only the field for its kind is set.
+type Answer struct {
+	Page   wire.Activity        `json:"page,omitzero"`
+	Call   wire.Call            `json:"call,omitzero"`
+	Agents []wire.AgentCalls    `json:"agents,omitempty"`
+	Counts []wire.CallCount     `json:"counts,omitempty"`
+	Scores []wire.AverageScores `json:"scores,omitempty"`
+	Unsent int64                `json:"unsent,omitempty"`
+}
+
+// Search adds the new lines of the log to the index, and then answers a query. If the index is damaged, it tries once
+// more with a new one.
+func Search(ctx context.Context, index *activity.Index, g *govern.Governor, query *Query) (answer Answer, err error) {
+	for range 2 {
+		err = Read(ctx, index, g)
+		if err == nil {
+			answer, err = search(ctx, index, query)
+		}
+		// A call that only the ledger has may have been made after the log was read.
+		if !errors.Is(err, activity.ErrDamaged) && !slices.ContainsFunc(answer.Page.Calls, onlyInLedger) {
+			break
+		}
+	}
+
+	if activity.CannotWrite(err) {
+		return searchInMemory(ctx, g, query)
+	}
+	return answer, err
+}
+
+// searchInMemory answers a query while the disk is full. It reads the whole log each time, and does not know what only
+// the ledger says about a call.
+func searchInMemory(ctx context.Context, g *govern.Governor, q *Query) (Answer, error) {
+	if q.Kind == kindUnsent {
+		return Answer{}, errors.New("the index of calls cannot be written: free some space on its disk")
+	}
+
+	index, err := activity.OpenInMemory(ctx)
+	if err != nil {
+		return Answer{}, err
+	}
+	defer index.Close()
+
+	if err := Read(ctx, index, g); err != nil {
+		return Answer{}, err
+	}
+	return search(ctx, index, q)
+}
+
+func search(ctx context.Context, index *activity.Index, query *Query) (answer Answer, err error) {
+	switch query.Kind {
+	case kindList:
+		if query.Calls.Limit < 0 || query.Calls.Limit > wire.PageItemsMax {
+			return answer, fmt.Errorf("list %d calls: a page has at most %d", query.Calls.Limit, wire.PageItemsMax)
+		}
+		answer.Page, err = valueOf(index.List(ctx, query.Calls))
+	case kindGet:
+		answer.Call, err = valueOf(index.Get(ctx, query.ID))
+	case kindAgents:
+		answer.Agents, err = index.Agents(ctx, query.Calls)
+	case kindCounts:
+		answer.Counts, err = index.Counts(ctx, query.Calls.Since, query.Calls.Until, query.Step)
+	case kindScores:
+		answer.Scores, err = index.Scores(ctx, query.Calls.Since, query.Calls.Until, query.Step)
+	case kindUnsent:
+		err = index.TrackUnsent(ctx)
+		if err == nil { // the service may not have begun to export
+			answer.Unsent, err = index.CountUnsent(ctx)
+		}
+	default:
+		err = fmt.Errorf("the index has no query %.40q: run `bizra up`, which starts a service of this version",
+			query.Kind)
+	}
+	return answer, err
+}
+
+func valueOf[T any](p *T, err error) (value T, _ error) {
+	if err == nil {
+		value = *p
+	}
+	return value, err
+}
+
+func onlyInLedger(c wire.Call) bool {
+	return c.Entry != nil && c.ID == strconv.FormatInt(*c.Entry, 10)
+}

@@ -1,0 +1,99 @@
+package calllog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Log reads the calls of this machine's agents, with their folders and commands.
+type Log struct {
+	Governor    *govern.Governor
+	UserAgent   string // for requests to the region
+	ReaderToken string // for a region that shows its ledger only to readers
+}
+
+// List lists the calls that a query selects.
+func (l *Log) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error) {
+	a, err := l.ask(ctx, &Query{Kind: kindList, Calls: q})
+	if err != nil {
+		return nil, err
+	}
+	for i := range a.Page.Calls {
+		nameEntry(&a.Page.Calls[i])
+	}
+	return &a.Page, nil
+}
+
+// Get returns a call by an id from [Log.List]. The error matches [wire.ErrNotFound] if there is none.
+func (l *Log) Get(ctx context.Context, id string) (*wire.Call, error) {
+	a, err := l.ask(ctx, &Query{Kind: kindGet, ID: strings.TrimPrefix(id, EntryPrefix)})
+	if err != nil {
+		return nil, err
+	}
+	nameEntry(&a.Call)
+	return &a.Call, nil
+}
+
+// EntryPrefix begins the id of a call that only the ledger has. The index of its entry follows.
+const EntryPrefix = "entry-"
+
+// nameEntry renames a call whose id is the index of its entry, because `bizra log show 5` means the fifth newest call.
+func nameEntry(c *wire.Call) {
+	if onlyInLedger(*c) {
+		c.ID = EntryPrefix + c.ID
+	}
+}
+
+// Named finds a call by a name that a person typed. The name is an id, or a number: 1 is the newest call.
+func (l *Log) Named(ctx context.Context, name string) (*wire.Call, error) {
+	if n, _ := strconv.Atoi(name); n > 0 {
+		a, err := l.List(ctx, wire.ActivityQuery{Limit: min(n, wire.PageItemsMax)})
+		if err != nil {
+			return nil, err
+		}
+		if len(a.Calls) == n {
+			return &a.Calls[n-1], nil
+		}
+	}
+
+	c, err := l.Get(ctx, name)
+	if errors.Is(err, wire.ErrNotFound) {
+		// A log that cannot be read may have the call, so that error comes first.
+		_, unreadable := Find(l.Governor, func(r *store.LogLine) bool { return r.ID == name })
+		return nil, cmp.Or(unreadable, fmt.Errorf("the log has no call %q: `bizra log` lists the newest", name))
+	}
+	return c, err
+}
+
+// Agents lists the agents whose calls a query selects.
+func (l *Log) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
+	a, err := l.ask(ctx, &Query{Kind: kindAgents, Calls: q})
+	return a.Agents, err
+}
+
+// Counts counts the calls between two times; see [activity.Index.Counts].
+func (l *Log) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
+	a, err := l.ask(ctx, &Query{Kind: kindCounts, Calls: wire.ActivityQuery{Since: since, Until: until}, Step: step})
+	return a.Counts, err
+}
+
+// Scores returns average scores between two times; see [activity.Index.Scores].
+func (l *Log) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
+	a, err := l.ask(ctx, &Query{Kind: kindScores, Calls: wire.ActivityQuery{Since: since, Until: until}, Step: step})
+	return a.Scores, err
+}
+
+// Unsent returns the number of calls that wait for the [Receiver].
+func (l *Log) Unsent(ctx context.Context) (int64, error) {
+	a, err := l.ask(ctx, &Query{Kind: kindUnsent})
+	return a.Unsent, err
+}

@@ -1,0 +1,49 @@
+package calllog
+
+import (
+	"errors"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/activity"
+)
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+// TestIDsOfEntries checks that `bizra log show` finds calls that only the ledger has by the id that `bizra log` lists.
+func TestIDsOfEntries(t *testing.T) {
+	dir := t.TempDir()
+	l := &Log{Governor: must(govern.Open(dir))}
+	x := must(activity.Open(t.Context(), filepath.Join(dir, datadir.FileActivity)))
+	defer x.Close()
+
+	add := func(w *activity.Writer, entry int64, tool string) error {
+		return w.Add(time.Now(), &activity.Row{
+			Call: wire.Call{Entry: &entry, Tool: tool, Decision: wire.CallAllowed},
+		})
+	}
+	if err := x.Write(t.Context(), func(w *activity.Writer) error { return errors.Join(add(w, 1, "older"), add(w, 2, "newer")) }); err != nil {
+		t.Fatal(err)
+	}
+
+	listed := must(l.List(t.Context(), wire.ActivityQuery{Limit: 10})).Calls
+	if len(listed) != 2 {
+		t.Fatalf("the log lists %d calls, want 2", len(listed))
+	}
+
+	for _, want := range listed {
+		if got := must(l.Named(t.Context(), want.ID)); got.Tool != want.Tool || got.ID != want.ID {
+			t.Errorf("the id %s names the %s call with the id %s, want the %s one",
+				want.ID, got.Tool, got.ID, want.Tool)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package calllog
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// TestModelCallsAreListed finds an answer and an audit in the log of the machine and in the index of the region.
+func TestModelCallsAreListed(t *testing.T) {
+	check.E2E(t)
+
+	ctx := t.Context()
+	n, g := must(nodetest.Start(ctx)), must(govern.Open(t.TempDir()))
+	defer n.Stop()
+	if err := g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
+		t.Fatal(err)
+	}
+	l, region := &Log{Governor: g}, g.Connect(client.Config{})
+	defer region.Close()
+	ticket, _ := g.BeforeModel(ctx, &govern.ModelCall{
+		Session: "s",
+		Model:   "smol",
+		Backend: "llama",
+		Tier:    govern.TierEdge,
+		Price:   &models.Price{Output: 100},
+	})
+	if got := ProofOf(must(l.Named(ctx, ticket.ID))); got != "" {
+		t.Errorf("a request without an answer has the proof %s", got)
+	}
+	failed := g.AfterModel(ctx, ticket, govern.ModelAnswer{InputTokens: 12, OutputTokens: 5, Interrupted: true})
+	audit := must(g.RecordAudit(ctx, "auditor", &wire.Audit{Model: "smol", Verdict: "differs", Difference: 0.4}))
+	if _, err := g.Flush(ctx); failed != nil || err != nil {
+		t.Fatalf("recording the calls of a model failed: %v, %v", failed, err)
+	}
+
+	call := must(l.Named(ctx, ticket.ID))
+	inRegion := func(tool string) *wire.Call {
+		return &must(region.Calls("").List(ctx, wire.ActivityQuery{Tool: tool, Text: "smol"})).Calls[0]
+	}
+	for _, c := range []*wire.Call{call, inRegion(govern.ToolModel)} {
+		if got, want := c.Command+": "+describe.Usage(c.Answered), "smol at llama: 12 in, 5 out, $0.0005"; got != want || ProofOf(c) != call.AnswerDigest {
+			t.Errorf("call %s is %q with the proof %s, want %q with %s", c.ID, got, ProofOf(c), want, call.AnswerDigest)
+		}
+	}
+
+	// The region only records an audit, and applies no rule to it.
+	audits := map[string]*wire.Call{wire.CallAllowed: must(l.Named(ctx, audit)), wire.CallUnjudged: inRegion(govern.ToolAudit)}
+	for decision, c := range audits {
+		if c.Command != "audit of smol: differs" || c.Audit.Difference != 0.4 || c.Decision != decision || ProofOf(c) == "" {
+			t.Errorf("the audit is listed as %+v", c)
+		}
+	}
+	verified := must(must(verify.NewTrust(n.Document.Canonical(), "")).Verify(must(region.Bundle(ctx, ProofOf(call), true))))
+	for _, part := range []string{
+		`"model":"smol"`, `"output_tokens":5`, call.Answered.Request.Digest, call.Answered.Answer.Digest,
+	} {
+		if data := string(verified.Entry.Envelope.Payload.Data.AppendCanonical(nil)); part == "" || !strings.Contains(data, part) {
+			t.Errorf("the bundle lacks %q: %s", part, data)
+		}
+	}
+	if trace := must(region.Trace(ctx, call.Session, *call.Entry)); trace.Total.Calls != 0 || trace.Total.Wasted != 0 {
+		t.Errorf("an interrupted answer counts as a call of a tool: %+v", trace.Total)
+	}
+	if same, differ, err := l.Compare(ctx); same != 2 || len(differ) > 0 || err != nil {
+		t.Errorf("%d records agree with the ledger and %v differ (%v), want 2 and none", same, differ, err)
+	}
+}

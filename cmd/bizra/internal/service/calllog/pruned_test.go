@@ -1,0 +1,114 @@
+package calllog
+
+import (
+	"errors"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestAPrunedProofIsNoFault(t *testing.T) {
+	check.E2E(t)
+	ctx := t.Context()
+	days := []int{256, 1, 1, 1, 1}
+	voter := must(nodetest.StartWith(ctx, nodetest.Options{DaysAgo: len(days), Configure: func(cfg *node.Config) {
+		cfg.Keep = 2
+		cfg.Archive = retention.NoArchive
+	}}, fsmtest.ShortHistory))
+	defer voter.Stop()
+
+	for _, entries := range days {
+		must(voter.PassDay(ctx, entries))
+	}
+	region := must(client.New(client.Config{URLs: []string{voter.URL}}))
+	defer region.Close()
+
+	proofs := 0
+	for _, err := range proofsOf(ctx, region, "") {
+		if err != nil {
+			t.Fatalf("the comparison with the log fails after %d proofs: %v", proofs, err)
+		}
+		proofs++
+	}
+	if proofs == 0 || proofs >= days[0] {
+		t.Errorf("the comparison reads %d proofs, want those after the cut", proofs)
+	}
+
+	for entry, pruned := range map[int64]bool{5: true, 257: false} {
+		details := Details{Call: &wire.Call{Entry: &entry, Digest: strings.Repeat("ab", 32)}}
+		details.AskRegion(ctx, region)
+		if details.Pruned != pruned || details.Earlier == pruned {
+			t.Errorf("an unknown proof in entry %d has %+v, want Pruned %t", entry, details, pruned)
+		}
+	}
+}
+
+func TestMatchOfAPrunedCall(t *testing.T) {
+	check.E2E(t)
+	ctx := t.Context()
+	archive := filepath.Join(t.TempDir(), "archive")
+	days := []int{256, 1, 1, 1, 1}
+	configure := func(cfg *node.Config) { nodetest.Keeping(2, archive)(cfg) }
+	options := nodetest.Options{DaysAgo: len(days), Configure: configure}
+	voter := must(nodetest.StartWith(ctx, options, fsmtest.ShortHistory))
+	defer voter.Stop()
+	region := must(client.New(client.Config{URLs: []string{voter.URL}}))
+	defer region.Close()
+
+	l := &Log{Governor: must(govern.Open(t.TempDir()))}
+	text := []byte("make test")
+	record := func(session string) *wire.Receipt {
+		agent := voter.Agent()
+		open := agent.Sign("session.open", map[string]any{"region": "a", "session": session}, "")
+		head := must(region.Submit(ctx, open.Canonical())).Head
+
+		sealed := l.Governor.SaltedDigest(text)
+		input := map[string]any{"digest": sealed.Digest, "ref": sealed.Ref}
+		step := agent.Sign("session.transition", map[string]any{"session": session, "to": "active", "input": input}, head)
+		return must(region.Submit(ctx, step.Canonical()))
+	}
+
+	old := record("old")
+	for _, entries := range days {
+		must(voter.PassDay(ctx, entries))
+	}
+	must(backup.Run(ctx, backup.Config{Source: region, Dir: backup.Dir(archive), Document: voter.Document}))
+	must(voter.Prune(ctx))
+
+	call := &wire.Call{Digest: old.Digest, Entry: old.Index}
+	if !isPruned(ctx, region, call) {
+		t.Fatal("the node has not pruned the call")
+	}
+	expect := func(what string, call *wire.Call, text []byte, want error) {
+		t.Helper()
+		if _, err := l.Match(ctx, region, call, text); !errors.Is(err, want) {
+			t.Errorf("Match of %s: %v, want %v", what, err, want)
+		}
+	}
+
+	expect("an archived call", call, text, nil)
+	expect("another text", call, []byte("make clean"), settings.ErrDigest)
+	other := &wire.Call{Digest: strings.Repeat("ab", 32), Entry: call.Entry}
+	expect("a call whose entry has another proof", other, text, errPruned)
+
+	archive = retention.NoArchive
+	if err := errors.Join(voter.Down(), voter.Up(ctx)); err != nil {
+		t.Fatal(err)
+	}
+	expect("a call that no archive has", call, text, errPruned)
+
+	call.AnswerDigest = record("new").Digest
+	must(region.Bundle(ctx, call.AnswerDigest, true))
+	expect("its answer, which the node still has", call, text, nil)
+}

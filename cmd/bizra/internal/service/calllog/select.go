@@ -1,0 +1,144 @@
+package calllog
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Source lists calls: a [Log] those of this machine, [client.Calls] those of a region.
+type Source interface {
+	List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error)
+}
+
+// Filter selects calls by criteria that the index does not support. The zero value selects all.
+type Filter struct {
+	Denied bool           // stopped, or waiting for a person
+	Grep   *regexp.Regexp // matches the command, the rule or the message
+	Folder string         // the call ran in this folder or below it
+}
+
+func (f *Filter) selects(c *wire.Call) bool {
+	if f.Folder != "" && c.Folder != f.Folder && !strings.HasPrefix(c.Folder, strings.TrimSuffix(f.Folder, "/")+"/") {
+		return false
+	}
+	if f.Denied && !wire.IsStopped(c.Decision) && c.Decision != wire.CallWaiting {
+		return false
+	}
+	return f.Grep == nil || f.Grep.MatchString(c.Command) || f.Grep.MatchString(c.Rule) || f.Grep.MatchString(c.Message)
+}
+
+// Newest returns the newest selected calls, oldest first. It returns at most last calls, or all if last is 0.
+// more reports whether there are others. The source has pruned the calls before firstEntry.
+func Newest(
+	ctx context.Context, from Source, q wire.ActivityQuery, filter *Filter, last int,
+) (chosen []wire.Call, more bool, firstEntry int64, err error) {
+	q.Limit = wire.PageItemsMax
+	for {
+		page, err := from.List(ctx, q)
+		if err != nil {
+			return nil, false, 0, err
+		}
+
+		chosen = append(chosen, slices.DeleteFunc(page.Calls, func(c wire.Call) bool {
+			return !filter.selects(&c)
+		})...)
+		more = last > 0 && len(chosen) > last
+		if more {
+			chosen = chosen[:last]
+		}
+
+		q.Before = page.Next
+		if more || q.Before == 0 {
+			slices.Reverse(chosen)
+			return chosen, more, page.FirstEntry, nil
+		}
+	}
+}
+
+const followInterval = 300 * time.Millisecond
+
+// Follow calls each for the selected calls after q.After, until the context ends. If the region was restored from a
+// backup, it calls restored, and continues after the newest call that has survived.
+func Follow(
+	ctx context.Context,
+	from Source,
+	query wire.ActivityQuery,
+	filter *Filter,
+	each func(wire.Call) error,
+	restored func(*wire.Restored),
+) error {
+	for {
+		page, err := listAcrossRestores(ctx, from, &query, restored)
+		if err != nil && ctx.Err() != nil {
+			return nil //nolint:nilerr // this is how following ends
+		}
+		if err != nil {
+			return err
+		}
+
+		for _, call := range page.Calls {
+			query.After = call.Number
+			if !filter.selects(&call) {
+				continue
+			}
+			if err := each(call); err != nil {
+				return err
+			}
+		}
+
+		if page.Next == 0 {
+			_ = periodic.Sleep(ctx, followInterval) // the next request returns the context's error
+		}
+	}
+}
+
+// listAcrossRestores lists a page. If the region was restored, it first moves query.After back to a call that is left.
+func listAcrossRestores(
+	ctx context.Context, from Source, query *wire.ActivityQuery, restored func(*wire.Restored),
+) (*wire.Activity, error) {
+	for {
+		page, err := from.List(ctx, *query)
+		restore := client.WasRestored(err)
+		if restore == nil {
+			return page, err
+		}
+
+		restored(restore)
+		query.After, err = lastKept(ctx, from, query.After, restore.Continues)
+		if err != nil {
+			return nil, err
+		}
+	}
+}
+
+// lastKept returns the number of the newest call that is not after a number, and whose entry has survived a restore.
+func lastKept(ctx context.Context, from Source, number, kept int64) (int64, error) {
+	for before := number + 1; before != 0; {
+		page, err := from.List(ctx, wire.ActivityQuery{Before: before})
+		if err != nil {
+			return 0, err
+		}
+
+		// The index is built again after a restore. Until then its newest call is too old, and others would come twice.
+		if page.Behind != nil {
+			if err := periodic.Sleep(ctx, followInterval); err != nil {
+				return 0, err
+			}
+			continue
+		}
+
+		survived := func(call wire.Call) bool { return call.Entry != nil && *call.Entry < kept }
+		if i := slices.IndexFunc(page.Calls, survived); i >= 0 {
+			return min(page.Calls[i].Number, number), nil // a late call ran earlier, but has a greater number
+		}
+		before = page.Next
+	}
+	return 1, nil
+}

@@ -1,0 +1,33 @@
+package calllog
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// scriptedPages is a source that gives its answers in order.
+type scriptedPages []wire.Activity
+
+func (s *scriptedPages) List(context.Context, wire.ActivityQuery) (*wire.Activity, error) {
+	page := (*s)[0]
+	*s = (*s)[1:]
+	return &page, nil
+}
+
+func TestLastKeptWaitsForAnIndexThatIsBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		entry := int64(1)
+		source := scriptedPages{
+			{Calls: []wire.Call{{Number: 2, Entry: &entry}}, Behind: &wire.IndexLag{Entries: 5}},
+			{Calls: []wire.Call{{Number: 7, Entry: &entry}}},
+		}
+
+		got, err := lastKept(t.Context(), &source, 9, entry+1)
+		if err != nil || got != 7 {
+			t.Errorf("got call %d (%v), want 7, the newest of the complete index", got, err)
+		}
+	})
+}

@@ -1,0 +1,90 @@
+package install
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/hook/probe"
+	"github.com/bizra/bizra/internal/usage"
+)
+
+// checksTimeout limits all checks of folders. Some CLIs are slow, above all at their first start.
+const checksTimeout = 5 * time.Minute
+
+// FolderCheck says whether an agent CLI runs the hook in a folder.
+type FolderCheck struct {
+	Folder string
+	CLI    string // its title
+	probe.Result
+	Sandbox agentcli.Sandbox
+}
+
+// CheckFolders starts agent CLIs in folders, and checks whether they run the hook there. Without names, it checks all
+// CLIs of the user. It calls begin before each check, one call at a time. The results are sorted by folder.
+func CheckFolders(
+	ctx context.Context, cfg Config, names, folders []string, begin func(cli, folder string),
+) ([]FolderCheck, error) {
+	hook, clis, err := cfg.settingsOf(names)
+	if err != nil {
+		return nil, err
+	}
+
+	// The home must open, because the hook opens it when a CLI runs it. But opening would create a missing one, and
+	// other commands would then believe that bizra is set up.
+	if cfg.Dir.Has() {
+		if _, err := govern.Open(string(cfg.Dir)); err != nil {
+			return nil, err
+		}
+	}
+
+	var results []FolderCheck
+	for _, folder := range folders {
+		if folder, err = absoluteFolder(folder); err != nil {
+			return nil, err
+		}
+
+		for _, c := range clis {
+			results = append(results, FolderCheck{Folder: folder, CLI: c.Title, Sandbox: c.Sandbox(hook.Env, folder)})
+		}
+	}
+
+	ctx, cancel := within(ctx, checksTimeout)
+	defer cancel()
+
+	var checks sync.WaitGroup
+	var beginning sync.Mutex
+	for i, c := range clis {
+		checks.Go(func() {
+			// A CLI locks its own files, so its folders are checked one after the other.
+			for j := range folders {
+				r := &results[j*len(clis)+i]
+				if ctx.Err() == nil {
+					beginning.Lock()
+					begin(r.CLI, r.Folder)
+					beginning.Unlock()
+				}
+				r.Result = probe.Check(ctx, c, hook, r.Folder)
+			}
+		})
+	}
+
+	checks.Wait()
+	return results, nil
+}
+
+// absoluteFolder returns the absolute path of a folder that the user has named, or a usage error if it is none.
+func absoluteFolder(folder string) (string, error) {
+	info, err := os.Stat(folder)
+	if err != nil && agentcli.Lookup(folder) != nil {
+		return "", usage.Errorf("%s is not a folder: to check only this agent CLI, use --cli %s", folder, folder)
+	}
+	if err != nil || !info.IsDir() {
+		return "", usage.Errorf("%s is not a folder", folder)
+	}
+	return filepath.Abs(folder)
+}

@@ -1,0 +1,288 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/internal/autostart"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
+)
+
+// unknownRegion replaces the name of a team whose file is damaged.
+const unknownRegion = "unknown"
+
+const (
+	closeTimeout     = 30 * time.Second
+	lastFlushTimeout = 5 * time.Second // before the user is asked about waiting records
+)
+
+// teamMove is a change of the region that gets the records.
+type teamMove struct {
+	from    string              // see [service.Team.KeyName]
+	to      *service.Team       // nil for the region of this machine
+	line    *connect.Invitation // that must still be used; may be nil
+	name    string              // of this machine afterward; "" keeps it
+	ownName string              // of this machine in its own region; "" if it has that name now
+	voters  []byte
+}
+
+// planTeam finds out what [UpOptions.Team] or [UpOptions.NoTeam] would change. It writes nothing, and uses no line.
+func (u *upRun) planTeam(ctx context.Context) error {
+	now, readErr := service.Read(u.Dir)
+	move := &teamMove{from: userdir.LocalRegion}
+	if readErr != nil { // joining and leaving are the ways out of a damaged file
+		move.from = unknownRegion
+	} else if now != nil {
+		move.from = now.KeyName()
+		move.name = now.OwnName
+		move.ownName = now.OwnName
+	}
+
+	switch {
+	case u.NoTeam && move.from != userdir.LocalRegion:
+		u.move = move
+		return nil
+	case u.Team == "":
+		return nil
+	case isMultiaddr(u.Team):
+		return u.planByAddress(ctx, now, move)
+	default:
+		return u.planByLine(ctx, now, move)
+	}
+}
+
+// isMultiaddr tells the address of a node from the path of a file.
+func isMultiaddr(text string) bool {
+	_, err := multiaddr.NewMultiaddr(text)
+	return err == nil
+}
+
+func (u *upRun) planByLine(ctx context.Context, now *service.Team, move *teamMove) (err error) {
+	if move.line, err = connect.ReadInvitation(u.Team); err == nil {
+		err = move.line.For(grant.Laptop)
+	}
+	if err != nil {
+		return usage.Errorf("--team: %w", err)
+	}
+
+	// A script may repeat its command line, also while the region is down.
+	if now != nil && now.Invitation == service.InvitationID(move.line) {
+		return nil
+	}
+
+	u.move = move
+	move.to, err = service.Behind(ctx, move.line, u.Version)
+	return err
+}
+
+// planByAddress accepts a new address of the user's team, or a region with open registration.
+func (u *upRun) planByAddress(ctx context.Context, now *service.Team, move *teamMove) (err error) {
+	if _, err := p2p.ParseAddress(u.Team); err != nil {
+		return usage.Mark(err)
+	}
+
+	if now != nil {
+		u.newVoters, err = now.Meet(ctx, u.Team, service.KnownVoters(u.Dir), u.Version)
+		if errors.Is(err, discover.ErrNotVoter) {
+			return fmt.Errorf("%w\nIt belongs to another region, or has another ledger of the same name. "+
+				"To change to it, use a line from its operator, or run `bizra up --no-team` first", err)
+		}
+		return err
+	}
+
+	if move.to, err = service.Ask(ctx, u.Team, u.Version); err != nil {
+		return err
+	}
+	if !move.to.Parsed.Constitution.Limits.OpenRegistration {
+		return fmt.Errorf("nothing changed: region %s admits only invited machines: "+
+			"ask an operator to run `bizra invite laptop`, and paste the line that it prints", move.to.Name())
+	}
+
+	u.move = move
+	move.voters, err = move.to.Meet(ctx, u.Team, nil, u.Version)
+	return err
+}
+
+// agreesToMove asks the user about the records that wait for a former team, and about rules that would end. It also
+// asks for the passphrase, so that a wrong one spends no line.
+func (u *upRun) agreesToMove(ctx context.Context) (agreed bool, err error) {
+	if u.move == nil {
+		return true, nil
+	}
+	if !u.Dir.Has(settings.FileConfig) {
+		return u.agreesToRules(settings.DefaultPolicy())
+	}
+
+	if err := u.repairAndOpen(ctx); err != nil {
+		return false, err
+	}
+	if u.move.from != userdir.LocalRegion {
+		if agreed, err := u.agreesToDivert(ctx, "the team's region", u.move.target()); err != nil || !agreed {
+			return false, err
+		}
+	}
+
+	rules, err := u.governor.Policy()
+	if err != nil {
+		return false, err
+	}
+	if agreed, err := u.agreesToRules(rules); err != nil || !agreed {
+		return false, err
+	}
+
+	u.approver, err = u.settingsKey(u.governor)
+	return err == nil, err
+}
+
+func (u *upRun) agreesToRules(now *settings.Policy) (bool, error) {
+	if u.move.to == nil {
+		return true, nil
+	}
+	return u.User.AgreeToJoin(u.move.target(), now.Rules, u.move.to.Parsed.Constitution.Rules)
+}
+
+func (m *teamMove) target() string {
+	if m.to == nil {
+		return "the ledger of this machine"
+	}
+	return "region " + m.to.Name()
+}
+
+// makeFolder creates bizra's folder, and uses the line if there is one. A refused line leaves no new folder.
+func (u *upRun) makeFolder(ctx context.Context) error {
+	isNew := !u.Dir.Has()
+	if err := durable.MkdirAll(string(u.Dir), userdir.DirMode); err != nil {
+		return fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
+	}
+	if u.move == nil || u.move.line == nil {
+		return nil
+	}
+
+	admission, err := u.move.to.Redeem(ctx, u.Dir, u.move.line, u.Version)
+	if err != nil {
+		if isNew {
+			_ = os.Remove(string(u.Dir)) // it stays if it has a key that the ledger may name
+		}
+		return err
+	}
+
+	u.move.name = admission.Name
+	u.move.voters = admission.Voters
+	return nil
+}
+
+// moveToTeam stops the service, moves the records to another region, and starts the service again.
+func (u *upRun) moveToTeam(ctx context.Context) error {
+	move := u.move
+	keyName := userdir.LocalRegion
+	save := func() error { return os.Remove(u.Dir.Path(settings.FileTeam)) }
+	if move.to != nil {
+		keyName = move.to.KeyName()
+		move.to.OwnName = cmp.Or(move.ownName, u.governor.Config.Name)
+		save = func() error { return errors.Join(service.SaveVoters(u.Dir, move.voters), move.to.Save(u.Dir)) }
+	}
+
+	if err := u.manager.Stop(ctx); err != nil {
+		return err
+	}
+	unsent, err := u.moveRecords(ctx, move.from, keyName, move.name, save)
+	if err == nil {
+		err = u.signTeam(u.approver)
+	}
+
+	// The service starts even after an error. Otherwise the records would never be submitted.
+	if err := errors.Join(err, u.start(ctx, false)); err != nil {
+		return err
+	}
+
+	if unsent > 0 {
+		u.User.Note("%d records could not be submitted before. They go to %s.", unsent, move.target())
+	}
+	if move.from == userdir.LocalRegion && u.hadRegion {
+		u.User.Note("Earlier memories and proofs stay in this machine's own ledger, " +
+			"which only `bizra up --no-team` opens again.")
+	}
+	return nil
+}
+
+// addAddress stores another address of the region that the user has joined. The keys and the waiting records stay.
+func (u *upRun) addAddress(ctx context.Context) error {
+	now, err := service.Read(u.Dir)
+	if err != nil || now == nil {
+		return err
+	}
+
+	now.Prefer(u.Team)
+	if err := u.manager.Stop(ctx); err != nil {
+		return err
+	}
+	return errors.Join(now.Save(u.Dir), service.SaveVoters(u.Dir, u.newVoters), u.start(ctx, false))
+}
+
+// agreesToDivert asks the user before records that wait for a team go to another ledger. It does not ask if the region
+// refuses this machine, because it would never take them.
+func (h *installation) agreesToDivert(ctx context.Context, from, to string) (bool, error) {
+	if _, err := h.client.Status(ctx); service.IsShutOut(err) {
+		return true, nil
+	}
+
+	ctx, cancel := within(ctx, lastFlushTimeout)
+	defer cancel()
+
+	_, _ = h.governor.Flush(ctx) // the status says what is left
+	s, err := h.governor.Status()
+	if err != nil || len(s.Unsent) == 0 {
+		return err == nil, err
+	}
+
+	h.User.Note("Waiting for %s: %s. They would go to %s instead.",
+		from, format.Count(len(s.Unsent), "record", "records"), to)
+	h.User.Note("If the region's servers have changed, `bizra up --team ADDRESS` with a new address delivers them.")
+	unattended := usage.Errorf("nothing changed: %s would never get these records: confirm it with --yes", from)
+	return h.User.Agree("Send them to "+to+"?", unattended)
+}
+
+// moveRecords moves the records to another region, which change sets. name is the new name of this machine; "" keeps
+// the old one. The service must not run.
+func (h *installation) moveRecords(
+	ctx context.Context, from, to, name string, change func() error,
+) (unsent int, err error) {
+	release, err := autostart.Lock(h.Dir.Path(userdir.ServiceLock))
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, release()) }()
+
+	move := func() (err error) {
+		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
+		defer cancel()
+		unsent, err = h.governor.Move(ctx, from, to, func(c *settings.Config) { c.Name = cmp.Or(name, c.Name) })
+		return err
+	}
+	if from == unknownRegion { // no ledger can be reached
+		err = move()
+	} else {
+		err = service.WithLedger(ctx, service.Config{Dir: h.Dir, Version: h.Version}, move)
+	}
+
+	if err != nil {
+		return unsent, err
+	}
+	return unsent, change()
+}

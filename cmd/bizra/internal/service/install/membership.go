@@ -1,0 +1,96 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Membership is the place of this machine in a team's region.
+type Membership struct {
+	Region     string `json:"region"`
+	Federation string `json:"federation"`
+	Name       string `json:"name"`                    // of this machine; the ids of its agents begin with it
+	Problem    string `json:"problem,omitempty"`       // why the region does not answer
+	NoApproval string `json:"approvals_off,omitempty"` // see [Status.NoApproval]
+}
+
+// membership offers the user's approver key to the team if that is due, and asks the region about this machine. It
+// returns nil without a team.
+func (u *upRun) membership(ctx context.Context) (*Membership, error) {
+	joined, err := service.Read(u.Dir)
+	if err != nil || joined == nil {
+		return nil, err
+	}
+	result := &Membership{Region: joined.Region, Federation: joined.Parsed.Name, Name: u.governor.Config.Name}
+
+	// A voter that has not applied the join yet refuses the machine, so this client tries the others too.
+	region := u.governor.Connect(client.Config{RetriesMax: 2, AttemptTimeout: reachTimeout})
+	defer region.Close()
+
+	if _, err := region.Status(ctx); err != nil {
+		if u.Team != "" && service.IsShutOut(err) {
+			return nil, errors.New(problemOf(err))
+		}
+		result.Problem = problemOf(err)
+		return result, nil
+	}
+
+	if err := u.offerApprover(ctx, joined); err != nil {
+		u.User.Note("Your key for approvals was not sent: %v", err)
+	}
+	result.NoApproval, err = u.whyNoApproval(ctx, joined)
+	return result, err
+}
+
+// offerApprover sends the approver's key to the team if this run has opened it, or if the user asks for that.
+func (u *upRun) offerApprover(ctx context.Context, joined *service.Team) error {
+	public, found, err := u.Dir.Approver()
+	if !found || joined.Invitation == "" || joined.Approver == public.String() {
+		return err
+	}
+	if u.approver == nil && u.Approver {
+		u.approver, err = u.settingsKey(u.governor)
+	}
+	if u.approver == nil {
+		return err
+	}
+
+	if err := u.governor.Outbox().OfferApprover(ctx, u.approver); err != nil {
+		return err
+	}
+	joined.Approver = public.String()
+	return joined.Save(u.Dir)
+}
+
+// whyNoApproval says why the user's approver key does not count in a team, and what to do. It returns "" if the key
+// counts, if there is none, or if the region does not answer.
+func (h *installation) whyNoApproval(ctx context.Context, joined *service.Team) (string, error) {
+	public, found, err := h.Dir.Approver()
+	if joined == nil || !found {
+		return "", err
+	}
+
+	known, err := h.client.Agent(ctx, grant.ApproverID(public))
+	switch {
+	case err == nil && known.Revoked != 0:
+		return "the region has revoked your key for good; to make a new one, run `bizra down`, delete " +
+			format.Tilde(h.governor.ApproverPath()) + ", and run `bizra up --approver`", nil
+	case !errors.Is(err, wire.ErrNotFound):
+		return "", nil
+	case joined.Invitation == "":
+		return "only an invited machine can approve calls; join with a line from `bizra invite laptop`", nil
+	case joined.Approver != public.String():
+		return "the region does not have your key yet; run `bizra up --approver` in a terminal", nil
+	default:
+		return fmt.Sprintf("your key %s waits until an operator runs `bizra access accept %s`",
+			connect.Fingerprint(public), grant.ApproverName(h.governor.Config.Name)), nil
+	}
+}

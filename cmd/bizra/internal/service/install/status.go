@@ -1,0 +1,220 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"os/exec"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	callsShown   = 3
+	callsTimeout = 30 * time.Second
+)
+
+// Status describes a user's service and hooks.
+type Status struct {
+	Home       string   `json:"home"`
+	Process    int      `json:"process"`     // id of the service's process; 0 if it does not run
+	Stopped    bool     `json:"stopped"`     // by `bizra down`
+	HookBroken string   `json:"hook_broken"` // program of the hook that is missing or not executable
+	DiskFull   bool     `json:"disk_full,omitempty"`
+	Restarts   string   `json:"restarts"`
+	Log        string   `json:"log"` // command that shows the service's log
+	Guarded    []string `json:"guarded"`
+	Unguarded  []string `json:"unguarded"`                 // CLIs without the hook
+	Faults     []string `json:"settings_faults,omitempty"` // why settings cannot have the hook
+	// Off lists the CLIs with a setting that can turn hooks off in the current folder.
+	Off        []string          `json:"hooks_off,omitempty"`
+	Mode       string            `json:"mode"`
+	Protected  bool              `json:"protected"`          // settings need the approver's signature
+	Unsigned   []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
+	Unproven   string            `json:"unproven,omitempty"` // see [settings.Policy.Unproven]
+	Receiver   string            `json:"receiver,omitempty"` // URL to which calls are exported
+	Region     string            `json:"region"`
+	Federation string            `json:"federation"`
+	Joined     bool              `json:"joined"`               // the region is a team's
+	Entries    int64             `json:"entries"`              // in the region's ledger
+	Problem    string            `json:"problem,omitempty"`    // why the region did not answer
+	WordsOnly  bool              `json:"words_only,omitempty"` // the region's embedding endpoint fails
+	Unsent     int               `json:"unsent"`
+	Oldest     *outbox.Unsent    `json:"oldest_unsent,omitempty"`
+	// Refused counts the records that the region did not take in full.
+	Refused int `json:"refused"`
+	// OpenBreakers has the ids of the agents whose circuit breaker is open.
+	OpenBreakers []string `json:"open_breakers,omitempty"`
+	// Denied says why all calls of an agent are denied, by agent_id.
+	Denied  map[string]string `json:"denied,omitempty"`
+	Waiting int               `json:"waiting"` // calls that wait for an approval
+	// NoApproval says why the user's approver key does not count in the team's region, and what to do.
+	NoApproval string      `json:"approvals_off,omitempty"`
+	Calls      []wire.Call `json:"calls"` // the newest
+
+	// Disk and Keeps describe the ledger of this machine. They are empty with a team.
+	Disk  *wire.DiskStatus `json:"disk,omitempty"`
+	Keeps string           `json:"keeps,omitempty"` // empty if nothing is deleted
+
+	MCP []*agentcli.MCPClient `json:"mcp,omitempty"` // clients that have no hook
+}
+
+// ReadStatus returns the status of a user who has run [Up].
+func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
+	inst, err := cfg.open(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	status := &Status{
+		Home:      string(inst.Dir),
+		Log:       inst.manager.Log(),
+		Process:   inst.Dir.Process(),
+		DiskFull:  inst.Dir.DiskFull(),
+		Region:    userdir.LocalRegion,
+		Guarded:   []string{},
+		Unguarded: []string{},
+	}
+
+	status.Stopped = status.Process == 0 && inst.Dir.Has(userdir.Stopped)
+	for _, name := range []string{"bizra-guard", "bizra-hook"} {
+		if _, err := exec.LookPath(inst.Dir.Path(userdir.Programs, name)); err != nil && !status.Stopped {
+			status.HookBroken = inst.Dir.Path(userdir.Programs, name)
+		}
+	}
+
+	status.Restarts, _ = inst.manager.Restarts(ctx)
+
+	clis, err := inst.findGoverned(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, c := range clis {
+		switch {
+		case c.fault != nil:
+			status.Faults = append(status.Faults, c.fault.Error())
+			fallthrough
+		case !c.install.Empty():
+			status.Unguarded = append(status.Unguarded, c.Title)
+		case c.off != "":
+			status.Off = append(status.Off, c.Title+" in this folder: "+c.off)
+		default:
+			status.Guarded = append(status.Guarded, c.Title)
+		}
+	}
+
+	if status.MCP, err = inst.findMCPClients(); err != nil {
+		return nil, err
+	}
+
+	joined, err := service.Read(inst.Dir)
+	if err != nil {
+		return nil, err
+	}
+	if joined != nil && service.CheckSigned(inst.Dir) == nil {
+		status.Joined = true
+		status.Region = joined.Region
+		status.Federation = joined.Parsed.Name
+	}
+
+	if status.Process != 0 {
+		status.askNode(ctx, inst.client)
+	}
+	if status.Process != 0 && status.Problem == "" {
+		if status.NoApproval, err = inst.whyNoApproval(ctx, joined); err != nil {
+			return nil, err
+		}
+	}
+
+	err = status.readRecords(ctx, inst.governor)
+	return status, err
+}
+
+// askNode reads the size of the ledger from the node.
+func (s *Status) askNode(ctx context.Context, c *client.Client) {
+	n, err := c.Status(ctx)
+	switch {
+	case err != nil && s.DiskFull && !s.Joined:
+		s.Problem = "it opens again when the disk has room"
+	case err != nil:
+		s.Problem = problemOf(err)
+	case !n.Ready:
+		s.Problem = n.Reason
+	default:
+		s.Federation = n.Federation
+		s.Entries = n.Ledger.Size
+		s.WordsOnly = n.WordsOnly
+	}
+
+	if err != nil || s.Joined {
+		return
+	}
+	s.Disk = n.Disk
+	if n.Retention.KeepDays > 0 {
+		s.Keeps = ui.RetentionText(n)
+	}
+}
+
+// problemOf returns the node's own words for an error, if it has answered.
+func problemOf(err error) string {
+	if p, ok := errors.AsType[*wire.Problem](err); ok {
+		return p.Detail
+	}
+	return err.Error()
+}
+
+// readRecords adds what the governor knows: its mode, the unsent records, the waiting calls, and the latest calls.
+func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) error {
+	of, err := governor.Status()
+	if err != nil {
+		return err
+	}
+
+	s.Mode = of.Mode
+	s.Unsent = len(of.Unsent)
+	s.Refused = of.Rejected
+	s.Denied = of.Denied
+	s.OpenBreakers = governor.Outbox().OpenBreakers(ctx)
+	s.Protected = of.Protected
+	s.Unsigned = of.Unsigned
+	s.Unproven = of.Unproven
+
+	to, err := calllog.Receiver(governor)
+	s.Receiver = to.URL
+	if err != nil {
+		s.Faults = append(s.Faults, err.Error())
+	}
+	if s.Unsent > 0 {
+		s.Oldest = &of.Unsent[0]
+	}
+
+	s.Waiting = governor.Approvals().CountWaiting(ctx)
+
+	if s.Process != 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, callsTimeout)
+		defer cancel()
+	}
+
+	calls, err := (&calllog.Log{Governor: governor}).List(ctx, wire.ActivityQuery{Limit: callsShown})
+	// The status of a service that hangs matters more than its calls.
+	if errors.Is(err, calllog.ErrNoAnswer) {
+		return nil
+	}
+	if err == nil {
+		s.Calls = calls.Calls
+		slices.Reverse(s.Calls)
+	}
+	return err
+}

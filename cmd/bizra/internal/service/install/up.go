@@ -1,0 +1,590 @@
+package install
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/internal/autostart"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+// UpOptions are the choices for [Up].
+type UpOptions struct {
+	Yes      bool // change the settings of the agent CLIs without asking
+	Terminal bool // the user can answer questions
+	Observe  bool // deny nothing
+	Approver bool // ask for a passphrase, also if the user has declined before
+	WrapMCP  bool // wrap the MCP servers of clients that have no hook, without asking
+	Memory   bool // add the memory server to the agent CLIs, without asking
+
+	// Keep and Archive are the options of a node with these names. "" leaves each as it is.
+	Keep, Archive string
+
+	// Team is a laptop's invitation, or a file that has one. It can also be a multiaddr: a new one of the user's team,
+	// or one of a region with open registration. "" leaves the records where they go.
+	Team   string
+	NoTeam bool // send new records to the region of this machine again
+}
+
+// UpResult is the state after [Up].
+type UpResult struct {
+	Home     string   `json:"home"`
+	Service  string   `json:"service"` // name of the service manager
+	Restarts string   `json:"restarts"`
+	Guarded  []string `json:"guarded"`
+	Mode     string   `json:"mode"`
+	Approver bool     `json:"approver"` // there is a key that can approve calls
+	Advice   []string `json:"advice"`
+	Memory   bool     `json:"memory,omitempty"` // this run has given the agent CLIs the memory tools
+
+	Sends string `json:"sends"` // which inputs of calls the region gets
+
+	Keep    string `json:"keep,omitempty"` // the days that count, which may be more than the setting
+	Archive string `json:"archive,omitempty"`
+
+	MCP  []*agentcli.MCPClient `json:"mcp,omitempty"`
+	Team *Membership           `json:"team,omitempty"`
+
+	Off       []string `json:"-"` // see [Status.Off]
+	Protected bool     `json:"-"` // settings need the approver's signature
+	Changed   bool     `json:"-"` // the programs or the service are new or have changed
+}
+
+// upRun is one run of [Up].
+type upRun struct {
+	*installation
+	UpOptions
+	clis      []governed
+	changed   bool
+	hadRegion bool       // before this run
+	approver  pci.Signer // if the user has typed its passphrase in this run
+	move      *teamMove  // nil if the records stay in their region
+	newVoters []byte     // what a new address of the team has shown; nil without one
+}
+
+// Up puts the user's agent CLIs under governance, and starts the service. It returns nil if the user does not agree.
+func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
+	run := &upRun{installation: &installation{Config: cfg}, UpOptions: o, hadRegion: service.HasRegion(cfg.Dir)}
+	if err := run.checkRetention(); err != nil {
+		return nil, err
+	}
+	if run.clis, err = cfg.findGoverned(ctx); err != nil {
+		return nil, err
+	}
+
+	for _, c := range run.clis {
+		if c.fault != nil {
+			return nil, c.fault
+		}
+	}
+
+	if err := run.planTeam(ctx); err != nil {
+		return nil, err
+	}
+	if agreed, err := run.ask(); err != nil || !agreed {
+		return nil, err
+	}
+	if agreed, err := run.agreesToMove(ctx); err != nil || !agreed {
+		return nil, err
+	}
+	if run.Memory, err = run.offerMemory(); err != nil {
+		return nil, err
+	}
+
+	toWrap, err := run.offerToWrap()
+	if err != nil {
+		return nil, err
+	}
+
+	steps := []func(context.Context) error{
+		run.makeFolder, run.repairAndOpen, run.prepareRegion, run.startService, run.registerAgents,
+	}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := run.changeSettings(ctx, cfg, toWrap); err != nil {
+		return nil, err
+	}
+	return run.result(ctx)
+}
+
+// changeSettings installs the hooks and the memory tools, and wraps the MCP servers of some clients.
+func (u *upRun) changeSettings(ctx context.Context, cfg Config, toWrap []*agentcli.MCPClient) error {
+	for _, c := range u.clis {
+		if err := c.install.Apply(ctx); err != nil {
+			return err
+		}
+	}
+
+	if u.Memory {
+		if err := cfg.setMemory(true); err != nil {
+			return err
+		}
+	}
+
+	for _, c := range toWrap {
+		if err := c.Wrap(); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// repairAndOpen opens the installation, unless this run has done that.
+func (u *upRun) repairAndOpen(ctx context.Context) (err error) {
+	if u.governor != nil {
+		return nil
+	}
+	if err := u.repair(); err != nil {
+		return err
+	}
+
+	u.installation, err = u.open(ctx)
+	return err
+}
+
+// repair creates what the home lacks. It also forgets an approver whose key is gone, if nothing is guarded: before the
+// first run, or after `bizra down`.
+func (u *upRun) repair() error {
+	idle := (!service.HasRegion(u.Dir) || u.Dir.Has(userdir.Stopped)) && u.Dir.Process() == 0
+	if idle && !u.Dir.Has(settings.FileApprover) && (!u.Dir.Has(settings.FileConfig) || u.Approver) {
+		signatureErr := settings.ForgetSignature(string(u.Dir))
+		keyErr := durable.RemoveIfExists(u.Dir.Path(settings.FileApprover + ".pub"))
+		if err := errors.Join(signatureErr, keyErr); err != nil {
+			return err
+		}
+	}
+
+	losses, err := govern.Repair(string(u.Dir))
+	for _, loss := range losses {
+		u.User.Note("%s", loss)
+	}
+	return err
+}
+
+// ask shows which settings will change, and reports whether the user agrees. It does not ask if none will.
+func (u *upRun) ask() (bool, error) {
+	var text strings.Builder
+	for _, c := range u.clis {
+		if c.install.Empty() {
+			continue
+		}
+		var files []string
+		for _, path := range c.install.Files() {
+			files = append(files, format.Tilde(path))
+		}
+		fmt.Fprintf(&text, "  %-12s %s\n", c.Title, strings.Join(files, ", "))
+	}
+
+	switch {
+	case text.Len() == 0 || u.Yes:
+		return true, nil
+	case !u.Terminal:
+		return false, fmt.Errorf("`bizra up` adds its hook to these settings, "+
+			"and there is no terminal to ask you:\n%sRun it in a terminal, or confirm with --yes", text.String())
+	}
+
+	u.User.Note("bizra adds its hook to the settings of your agent CLIs.\nIt keeps everything else in them, "+
+		"and \"bizra down\" removes it again.\n%s", strings.TrimSuffix(text.String(), "\n"))
+	return u.User.Confirm("Go on?", true)
+}
+
+// prepareRegion creates the region of this machine if there is none, and the approver's key if the user wants one.
+func (u *upRun) prepareRegion(ctx context.Context) error {
+	offered := !u.Yes && !u.hadRegion
+	if !u.Dir.Has(settings.FileApprover) && u.Terminal && (u.Approver || offered) {
+		if u.governor.Protected() {
+			return settings.ErrOtherApprover
+		}
+		if agreed, err := u.agreeToNewLedger(); err != nil || !agreed {
+			return err
+		}
+		if err := u.makeApprover(u.Dir.Path(settings.FileApprover)); err != nil {
+			return err
+		}
+	}
+
+	if service.HasRegion(u.Dir) {
+		return u.replaceOperator(ctx)
+	}
+	return u.bootstrapRegion()
+}
+
+// agreeToNewLedger asks before a new ledger replaces one without an approver. See [upRun.replaceOperator].
+func (u *upRun) agreeToNewLedger() (bool, error) {
+	if !service.HasRegion(u.Dir) {
+		return true, nil
+	}
+	u.User.Note("The first entry of a ledger says who may approve calls, and yours names nobody. " +
+		"So a new ledger begins.\nThe old one is kept beside it, and `bizra log` shows its calls as before.")
+	if u.Yes {
+		return true, nil
+	}
+	return u.User.Confirm("Go on?", true)
+}
+
+const passphraseTries = 3
+
+// makeApprover asks for a passphrase and creates the key that signs approvals. If the answer is empty, it creates none.
+func (u *upRun) makeApprover(path string) error {
+	u.User.Note("Choose a passphrase for approving calls.\nYour agents run as your user, " +
+		"so without one they could approve their own calls, or switch the guard off.")
+	for range passphraseTries {
+		first, err := u.User.Passphrase("passphrase (empty: decide later): ")
+		if err != nil || len(first) == 0 {
+			return err
+		}
+		if err := keyfile.CheckPassphrase(first); err != nil {
+			u.User.Note("%v.", err)
+			continue
+		}
+
+		second, err := u.User.Passphrase("again: ")
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(first, second) {
+			u.User.Note("They differ.")
+			continue
+		}
+
+		key, err := keyfile.Create(path, first)
+		if err != nil {
+			return err
+		}
+		u.approver = key
+		return u.signFirst(key)
+	}
+
+	return errors.New("no passphrase was chosen: run `bizra up` again; an empty one lets you decide later")
+}
+
+// signFirst signs the settings with a new key, and shows those that differ from the defaults.
+func (u *upRun) signFirst(key pci.Signer) error {
+	rules, err := u.governor.Policy()
+	if err != nil {
+		return err
+	}
+	if err := u.governor.Configure(u.configure); err != nil {
+		return err
+	}
+	changes := u.governor.Unsigned(nil)
+	u.User.NoteChanges("signed", changes)
+	return u.governor.Sign(key, rules, changedNames(changes)...)
+}
+
+// configure makes the changes of the hooks' configuration that `bizra up` needs.
+func (u *upRun) configure(c *settings.Config) {
+	c.Nodes = []string{u.Dir.URL()}
+	if u.Observe {
+		c.Mode = settings.Observe
+	}
+}
+
+// configureHooks points the hooks to the service. It undoes unsigned changes of their configuration.
+func (u *upRun) configureHooks() error {
+	if err := u.governor.Reload(); err != nil {
+		return err
+	}
+
+	was := u.governor.Config
+	next := u.governor.Config
+	unsigned := u.governor.Unsigned(nil)
+	u.configure(&next)
+	if slices.Equal(was.Nodes, next.Nodes) && was.Mode == next.Mode && !was.Local && len(unsigned) == 0 {
+		return nil
+	}
+
+	change := func() error { return u.governor.Configure(u.configure) }
+	nodesSigned := u.governor.Accepts(settings.SettingNodes, u.Dir.URL())
+	modeSigned := next.Mode != settings.Observe || u.governor.Accepts(settings.SettingMode, settings.Observe)
+	if !nodesSigned || !modeSigned {
+		return u.changeSigned(u.governor, change, settings.SettingNodes, settings.SettingMode)
+	}
+
+	u.User.NoteChanges("not signed, so not in force", unsigned)
+	return change()
+}
+
+// checkRetention checks --keep and --archive before anything changes. Whoever shortens the record must say each time
+// where the rest is.
+func (u *upRun) checkRetention() error {
+	keep, err := retention.ParseKeep(u.Keep)
+	if err != nil {
+		return usage.Errorf("--keep %q: %w", u.Keep, err)
+	}
+	if u.Archive, err = retention.ArchivePath(u.Archive); err != nil {
+		return err
+	}
+	return usage.Mark(keep.CheckArchive(u.Archive))
+}
+
+// setRetention saves --keep and --archive. They need the approver's signature, or an agent could delete its record.
+func (u *upRun) setRetention() (changed bool, err error) {
+	was := u.governor.Config
+	keep := cmp.Or(u.Keep, was.Keep)
+	archive := cmp.Or(u.Archive, was.Archive)
+	if keep == was.Keep && archive == was.Archive {
+		return false, nil
+	}
+
+	change := func() error {
+		return u.governor.Configure(func(c *settings.Config) {
+			c.Keep = keep
+			c.Archive = archive
+		})
+	}
+	return true, u.changeSigned(u.governor, change, settings.SettingKeep, settings.SettingArchive)
+}
+
+// bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator.
+// Without an approver, nobody keeps the operator's key; see [fileSetupKey].
+func (h Config) bootstrapRegion() error {
+	// The region is open, because only this user can reach it.
+	f, err := setup.OpenFederation(userdir.LocalRegion, setup.Shape{Voters: 1}, userdir.LocalRegion)
+	if err != nil {
+		return err
+	}
+
+	f.Document.Regions[0].Logins = nil // their keys are not kept
+	if public, chosen, err := h.Dir.Approver(); err != nil {
+		return err
+	} else if chosen {
+		f.Document.Regions[0].Operators = []federation.Key{public}
+	}
+
+	next := h.Dir.Path(userdir.Region + ".new")
+	err = errors.Join(f.Document.Check(), os.RemoveAll(next), f.WriteFirstHome(next), keepSetupKey(f, next))
+	if err == nil {
+		err = os.Rename(next, h.Dir.Path(userdir.Region))
+	}
+	if err != nil {
+		return fmt.Errorf("make the region of this machine: %w", err)
+	}
+	return durable.SyncDirs(string(h.Dir))
+}
+
+// replaceOperator begins a new ledger if the approver is not an operator of the region. The bootstrap document lists
+// the operators. If there was no approver then, nobody has a key that could change the list.
+func (u *upRun) replaceOperator(ctx context.Context) error {
+	public, chosen, err := u.Dir.Approver()
+	if err != nil || (chosen && !u.governor.IsApprover(public)) {
+		return errors.Join(err, settings.ErrOtherApprover)
+	}
+	if !chosen {
+		return nil
+	}
+
+	region := u.Dir.Path(userdir.Region)
+	doc, err := userfile.ReadDocument(filepath.Join(region, datadir.FileDocument))
+	if err != nil || doc.Regions[0].IsOperator(public) {
+		return err
+	}
+
+	again := func() error {
+		closed := region + time.Now().UTC().Format("-until-20060102-150405")
+		if err := os.Rename(region, closed); err != nil {
+			return fmt.Errorf("put the old ledger away: %w", err)
+		}
+		u.User.Note("A new ledger begins, in which you can approve calls. The old one is kept in %s.",
+			format.Tilde(closed))
+		return u.bootstrapRegion()
+	}
+
+	joined, err := service.Read(u.Dir)
+	if err != nil {
+		return err
+	}
+	if joined != nil {
+		return again() // the records go to another region
+	}
+	if err := u.manager.Stop(ctx); err != nil {
+		return err
+	}
+
+	_, err = u.moveRecords(ctx, userdir.LocalRegion, userdir.LocalRegion, "", again)
+	return err
+}
+
+// startService installs the programs and the service, and waits until the service is ready.
+func (u *upRun) startService(ctx context.Context) error {
+	newer, err := u.installPrograms()
+	if err != nil {
+		return err
+	}
+	if err := u.configureHooks(); err != nil {
+		return err
+	}
+	if err := service.CheckSigned(u.Dir); err != nil && u.move == nil {
+		return err
+	}
+
+	newRetention, err := u.setRetention()
+	if err != nil {
+		return err
+	}
+	changed, err := u.manager.Install(ctx)
+	if err != nil {
+		return err
+	}
+
+	u.changed = newer || changed
+	switch {
+	case u.move != nil:
+		return u.moveToTeam(ctx)
+	case u.newVoters != nil:
+		return u.addAddress(ctx)
+	default:
+		return u.start(ctx, u.changed || newRetention)
+	}
+}
+
+func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
+	r = &UpResult{
+		Home:      string(u.Dir),
+		Service:   u.manager.Name(),
+		Guarded:   []string{},
+		Mode:      u.governor.Config.Mode,
+		Approver:  u.Dir.Has(settings.FileApprover),
+		Advice:    []string{},
+		Protected: u.governor.Protected(),
+		Changed:   u.changed,
+		Memory:    u.Memory,
+		Sends:     sentInputs(u.governor),
+		Keep:      u.governor.Config.Keep,
+		Archive:   u.governor.Config.Archive,
+	}
+
+	for _, c := range u.clis {
+		r.Guarded = append(r.Guarded, c.Title)
+		if c.off != "" {
+			r.Off = append(r.Off, c.Title+" in this folder: "+c.off)
+		}
+	}
+
+	var advice string
+	r.Restarts, advice = u.manager.Restarts(ctx)
+	if advice != "" {
+		r.Advice = append(r.Advice, advice)
+	}
+	if _, err := exec.LookPath("bizra"); err != nil {
+		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH, so that your shell finds `bizra`",
+			format.Tilde(u.Dir.Path(userdir.Programs))))
+	}
+	if r.MCP, err = u.findMCPClients(); err != nil {
+		return nil, err
+	}
+
+	if r.Team, err = u.membership(ctx); err != nil {
+		return nil, err
+	}
+
+	// With a team, the setting does not cover a ledger, so history_days does not count.
+	if r.Team == nil && r.Keep != "" {
+		u.raiseKeep(ctx, r)
+	}
+	return r, nil
+}
+
+// sentInputs says in a few words which inputs of calls the region gets.
+func sentInputs(governor *govern.Governor) string {
+	policy, _ := governor.PolicyOrDefault() // `bizra status` reports the error
+	switch {
+	case policy.SendsInput:
+		return "all calls"
+	case len(policy.Disclose) == 0:
+		return "declared dry runs"
+	case slices.EqualFunc(policy.Disclose, settings.DefaultPolicy().Disclose, settings.SameMatch):
+		return "payments and declared dry runs"
+	default:
+		return "calls that the constitution's disclose selects, and declared dry runs"
+	}
+}
+
+// raiseKeep puts the days that the node really keeps into the result, if they are more than the setting.
+func (u *upRun) raiseKeep(ctx context.Context, r *UpResult) {
+	status, err := u.client.Status(ctx)
+	if err != nil {
+		r.Advice = append(r.Advice, "the node did not say for how long it keeps records: ask `bizra status`")
+		return
+	}
+
+	if kept := retention.Keep(status.Retention.KeepDays); kept > 0 && kept.String() != r.Keep {
+		r.Advice = append(r.Advice,
+			fmt.Sprintf("--keep %s counts as %v, the constitution's limits.history_days", r.Keep, kept))
+		r.Keep = kept.String()
+	}
+}
+
+// Down removes the hooks and the service, and unwraps MCP servers. With purge, it also deletes the folder. It reports
+// false if the user does not agree to that.
+func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
+	if purge {
+		if dir := setup.Running(cfg.Dir.Path(userdir.Nodes)); dir != "" {
+			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
+				"stop that `bizra node` first", format.Tilde(dir))
+		}
+		if name := connect.Store(cfg.Dir.Path(connect.Folder)).WithOperatorKey(); name != "" {
+			return false, fmt.Errorf("--purge would delete your operator key for %s: "+
+				"if the region can do without it, first run `bizra login --remove %[1]s`", name)
+		}
+
+		unattended := fmt.Errorf("--purge deletes %v with all records and keys, "+
+			"and there is no terminal to ask you: confirm with --yes", cfg.Dir)
+		question := fmt.Sprintf("Delete %v with all records and keys?", cfg.Dir)
+		if agreed, err := cfg.User.Agree(question, unattended); err != nil || !agreed {
+			return false, err
+		}
+	}
+
+	// Remove the hooks first: the service still submits what they record until then.
+	if err := errors.Join(cfg.unwrapMCP(), cfg.setMemory(false), cfg.removeHooks(ctx)); err != nil {
+		return false, err
+	}
+
+	manager, err := autostart.Find(ctx, cfg.Dir.Service())
+	if err != nil {
+		return false, err
+	}
+	if err := manager.Remove(ctx); err != nil {
+		return false, err
+	}
+	if purge {
+		if err := errors.Join(settings.ForgetSignature(string(cfg.Dir)), os.RemoveAll(string(cfg.Dir))); err != nil {
+			return false, fmt.Errorf("delete the records: %w", err)
+		}
+	} else if service.HasRegion(cfg.Dir) {
+		if err := os.WriteFile(cfg.Dir.Path(userdir.Stopped), nil, userdir.FileMode); err != nil {
+			return false, fmt.Errorf("note that the service was stopped: %w", err)
+		}
+	}
+
+	return true, nil
+}

@@ -1,0 +1,176 @@
+package service
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/program"
+)
+
+func succeed(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wakeups returns the voluntary context switches of all threads of this process.
+func wakeups(t *testing.T) float64 {
+	t.Helper()
+	var usage syscall.Rusage
+	succeed(t, syscall.Getrusage(syscall.RUSAGE_SELF, &usage))
+	return float64(usage.Nvcsw)
+}
+
+// wantSleep waits for five seconds with at most 10 wakeups a second. A timer costs about five each time. A busy machine
+// adds some, so the best of several tries counts.
+func wantSleep(t *testing.T) {
+	t.Helper()
+	const window, perSecondMax = 5 * time.Second, 10
+
+	var rates []float64
+	for range check.Patience / window {
+		before := wakeups(t)
+		<-time.After(window)
+		rate := (wakeups(t) - before) / window.Seconds()
+		if rate <= perSecondMax {
+			return
+		}
+		rates = append(rates, rate)
+	}
+	t.Errorf("the idle service wakes %.0f times a second, want at most %d: a timer polls", rates, perSecondMax)
+}
+
+// certifyCall makes a call, and waits until the ledger has grown and a certificate covers all of it.
+func certifyCall(t *testing.T, dir userdir.Dir, id string) {
+	t.Helper()
+	region, err := client.New(client.Config{URLs: []string{dir.URL()}})
+	succeed(t, err)
+	defer region.Close()
+
+	before, err := region.Status(t.Context())
+	succeed(t, err)
+	call(t, dir, id, "rm -rf /"+id)
+	check.Eventually(t, check.Patience, "the call is recorded and certified", func() bool {
+		now, err := region.Status(t.Context())
+		return err == nil && now.Ledger.Size > before.Ledger.Size && now.Attestation.Attested == now.Ledger.Size
+	})
+}
+
+func TestAnIdleServiceSleeps(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	if !check.InOwnProcess(t) {
+		return
+	}
+
+	dir := newDir(t)
+	startIn(t, dir)
+	certifyCall(t, dir, "usr")
+	wantSleep(t)
+	certifyCall(t, dir, "etc")
+}
+
+func TestAnIdleServiceSleepsAwayFromItsTeam(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+	if !check.InOwnProcess(t) {
+		return
+	}
+
+	dir := newDir(t)
+	join(t, dir)
+	startIn(t, dir)
+	wantSleep(t)
+}
+
+// smallDiskBytes is more than a leader needs to accept proofs.
+const smallDiskBytes = 800 << 20
+
+// onSmallDisk runs the test again with its temporary files on a small tmpfs, and reports whether this is that run.
+func onSmallDisk(t *testing.T) bool {
+	t.Helper()
+	const variable = "BIZRA_TEST_SMALL_DISK"
+	if os.Getenv(variable) != "" {
+		succeed(t, syscall.Mount("tmpfs", os.TempDir(), "tmpfs", 0, fmt.Sprint("size=", smallDiskBytes)))
+		return true
+	}
+
+	again := exec.CommandContext(t.Context(), "unshare", "--map-root-user", "--mount",
+		os.Args[0], "-test.run=^"+t.Name()+"$")
+	again.Env = append(os.Environ(), variable+"=1")
+	if out, err := again.CombinedOutput(); err != nil {
+		t.Errorf("on a small disk, the test ends with %v:\n%s", err, out)
+	}
+	return false
+}
+
+// fillDisk takes all free bytes of the small disk until makeRoom is called.
+func fillDisk(t *testing.T) (makeRoom func()) {
+	t.Helper()
+	filler, err := os.CreateTemp(t.TempDir(), "filler")
+	succeed(t, err)
+	defer filler.Close()
+
+	for block := make([]byte, 1<<20); err == nil; {
+		_, err = filler.Write(block)
+	}
+	check.ErrorIs(t, err, syscall.ENOSPC)
+	return func() { succeed(t, os.Remove(filler.Name())) }
+}
+
+// The disk fills before the voter has flushed its state, which stops the voter, and before the agent has its key.
+func TestTheServiceOutlastsAFullDisk(t *testing.T) {
+	check.Nightly(t)
+	program.Watch(t)
+
+	if !onSmallDisk(t) {
+		return
+	}
+
+	dir := newDir(t)
+	s := startIn(t, dir)
+	makeRoom := fillDisk(t)
+	check.Eventually(t, check.Patience, "the voter has stopped", func() bool { return !dir.Has(userdir.NodeSocket) })
+
+	answers := map[string]string{}
+	for denied := 0; denied < 5; {
+		command := fmt.Sprint("go test ./p", len(answers))
+		answers[command] = wire.CallAllowed
+		answer := call(t, dir, fmt.Sprint("call", len(answers)), command)
+		if strings.Contains(answer, "deny") {
+			answers[command] = wire.CallDenied
+			denied++
+			if !strings.Contains(answer, "free some space") {
+				t.Errorf("on a full disk, the agent is told %s, want the advice to free some space", answer)
+			}
+		}
+	}
+
+	makeRoom()
+	check.Eventually(t, check.Patience, "the voter runs again", func() bool { return dir.Has(userdir.NodeSocket) })
+	certifyCall(t, dir, "usr")
+
+	log := &calllog.Log{Governor: s.governor}
+	page, err := log.List(t.Context(), wire.ActivityQuery{Limit: wire.PageItemsMax})
+	succeed(t, err)
+	logged := map[string]string{}
+	for _, c := range page.Calls {
+		logged[c.Command] = c.Decision
+	}
+	for command, answer := range answers {
+		if logged[command] != answer {
+			t.Errorf("the log says %q about `%s`, want %q as the agent got", logged[command], command, answer)
+		}
+	}
+}

@@ -1,0 +1,203 @@
+package localapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	reachTimeout     = 5 * time.Second
+	submitRetriesMax = 12 // enough for an election
+)
+
+// RegionDesk returns the desk of a person whose key is in a file. With "" for the path, the desk only lists.
+func RegionDesk(region *client.Client, keyPath string) *operate.Desk {
+	desk := &operate.Desk{Region: region}
+	if keyPath == "" {
+		return desk
+	}
+
+	// Without the public key, the region cannot select this person's calls. Open reports what is wrong with the file.
+	if public, err := keyfile.PublicKey(keyPath); err == nil {
+		desk.Public = &public
+	}
+	desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return OpenApprover(keyPath, ask) }
+	return desk
+}
+
+// HomeDesk is [RegionDesk] for the region of this machine's agents. It shows their calls with unmasked arguments.
+func HomeDesk(home *govern.Governor, keyPath, userAgent string) *operate.Desk {
+	quick := client.Config{RetriesMax: len(home.Nodes()), AttemptTimeout: reachTimeout, UserAgent: userAgent}
+	desk := RegionDesk(home.Connect(quick), keyPath)
+	desk.Sender = home.Connect(client.Config{RetriesMax: submitRetriesMax, UserAgent: userAgent})
+	desk.Machine = machine{home}
+	return desk
+}
+
+// OpenApprover opens the key that signs approvals. It calls ask for the passphrase.
+func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
+	key, err := keyfile.OpenProtected(path, ask)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("there is no approver key %s: "+
+			"create one with `bizra up --approver`, or name another with --key", format.Tilde(path))
+	}
+	return key, err
+}
+
+// ApproveStanding signs a standing approval for each agent that this machine has used.
+func ApproveStanding(
+	ctx context.Context, home *govern.Governor, standing *approval.StandingApproval, signer *operate.Signer,
+) error {
+	return home.Approvals().ApproveStanding(standing, func(grant client.Grant) (string, error) {
+		if err := home.Outbox().Introduce(ctx, grant.AgentID); err != nil {
+			return "", fmt.Errorf("look up the agent in the region: %w", err)
+		}
+		return signer.ID(), signer.Approve(ctx, grant)
+	})
+}
+
+// machine has the copies that a home keeps of its waiting calls. They give arguments, but never a state.
+type machine struct{ home *govern.Governor }
+
+// Complete implements [operate.Machine].
+func (m machine) Complete(ctx context.Context, calls []operate.Call, digits string, addMax int) []operate.Call {
+	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
+	defer cancel()
+
+	for i := range calls {
+		if _, err := m.home.Approvals().WaitingCall(calls[i].Call); errors.Is(err, approval.ErrChanged) {
+			calls[i].Warning = err.Error()
+		}
+	}
+
+	for _, kept := range m.home.Approvals().WaitingCalls() {
+		if !strings.HasPrefix(kept.Call, digits) {
+			continue
+		}
+
+		// Any agent can ask under the id of a call that it has seen in the ledger.
+		isSame := func(call operate.Call) bool { return call.Call == kept.Call && call.AgentID == kept.AgentID }
+		if i := slices.IndexFunc(calls, isSame); i >= 0 {
+			calls[i] = m.localCall(&calls[i].Request, kept)
+			continue
+		}
+		if addMax == 0 {
+			continue
+		}
+
+		if request := m.unlistedRequest(ctx, kept); request.State != "" {
+			addMax--
+			call := m.localCall(&request, kept)
+			call.NotYours = len(request.By) > 0
+			calls = append(calls, call)
+		}
+	}
+	return calls
+}
+
+// unlistedRequest returns the request of a call that is not in the person's inbox. It is empty if the call is over.
+func (m machine) unlistedRequest(ctx context.Context, kept *approval.Request) wire.Request {
+	request, err := m.home.Approvals().State(ctx, kept)
+	isOnItsWay := request.State == "" && m.home.Approvals().Note(kept).Queued
+	if err == nil && !isOnItsWay {
+		return request
+	}
+
+	asked, _ := time.Parse(store.TimeForm, kept.At) // it is only shown
+	return wire.Request{
+		Call:    kept.Call,
+		State:   outcome.RequestWaiting,
+		Asked:   outcome.Time(asked.UnixMilli()),
+		Until:   outcome.Time(kept.KeptUntil.UnixMilli()),
+		AgentID: kept.AgentID,
+		Effects: kept.Effects,
+	}
+}
+
+func (m machine) localCall(request *wire.Request, kept *approval.Request) operate.Call {
+	facts, _ := pci.Parse(kept.Context, pci.Limits{BytesMax: approval.ReadableMax}) // most calls have none
+	call := operate.Call{
+		Request: *request,
+		ID:      kept.ID,
+		Folder:  format.Tilde(kept.Folder),
+		Summary: kept.Command(),
+		Input:   operate.Arguments(kept.Input),
+		Context: operate.Arguments(facts),
+		Origins: kept.Origins,
+		Local:   true,
+	}
+	call.Hidden = false
+	call.Tool = kept.Tool
+
+	// The person reads the copy, so the approval must bind that. An agent may have signed another input under its id.
+	call.Bound = ""
+	if call.Disclosed {
+		var dir string
+		call.Bound, dir = kept.Bound()
+		call.Folder = format.Tilde(cmp.Or(dir, kept.Folder))
+	}
+
+	if excerpt, err := m.home.Excerpts().Excerpt(kept.ID); err == nil {
+		call.Excerpt = excerpt.Text
+	}
+
+	// The region does not know the person's own rules.
+	if len(call.Rules) == 0 && kept.Rule != "" {
+		call.Rules = []string{kept.Rule}
+		call.Message = kept.Message
+	}
+	if len(call.Rules) != 1 {
+		return call
+	}
+
+	if _, err := m.home.Approvals().NewStanding(call.Rules[0], kept.RealProject, kept.ToolVersion); err == nil {
+		call.Project = kept.RealProject
+	}
+	return call
+}
+
+// Decided implements [operate.Machine].
+func (m machine) Decided(call *operate.Call, signer string, approved bool) {
+	m.home.Approvals().Decided(namedBy(call), signer, approved)
+}
+
+// Withdraw implements [operate.Machine].
+func (m machine) Withdraw(ctx context.Context, call *operate.Call) error {
+	return m.home.Approvals().Withdraw(ctx, namedBy(call))
+}
+
+// namedBy returns the ids of a call. Its copy may be gone, because a fast agent has used the approval already.
+func namedBy(call *operate.Call) *approval.Request {
+	return &approval.Request{ID: call.ID, Call: call.Call, AgentID: call.AgentID}
+}
+
+// ApproveAlways implements [operate.Machine].
+func (m machine) ApproveAlways(ctx context.Context, call *operate.Call, signer *operate.Signer) error {
+	kept, err := m.home.Approvals().WaitingCall(call.Call)
+	if err != nil {
+		return err
+	}
+
+	standing, err := m.home.Approvals().NewStanding(call.Rules[0], call.Project, kept.ToolVersion)
+	if err != nil {
+		return err
+	}
+	return ApproveStanding(ctx, m.home, standing, signer)
+}

@@ -1,0 +1,326 @@
+package localapi
+
+import (
+	"bytes"
+	"fmt"
+	"html"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/hook"
+	"github.com/bizra/bizra/agent/hook/relay"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const deskPassphrase = "correct horse battery"
+
+// approvalDesk is a home with an approver, its region, and the pages of `bizra ui`.
+type approvalDesk struct {
+	t     *testing.T
+	home  *govern.Governor
+	node  *nodetest.Node
+	pages http.Handler
+	calls int
+}
+
+func newApprovalDesk(t *testing.T) *approvalDesk {
+	t.Helper()
+	h, err := govern.Open(filepath.Join(t.TempDir(), "home"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	key, err := keyfile.Create(h.ApproverPath(), []byte(deskPassphrase))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	n, err := nodetest.Start(t.Context(), fsmtest.Lenient, func(d *federation.Document) {
+		d.Regions[0].Operators = []federation.Key{key.Public()}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = n.Stop() })
+	if err := h.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
+		t.Fatal(err)
+	}
+
+	region := h.Connect(client.Config{RetriesMax: -1})
+	t.Cleanup(func() { region.Close() })
+	pages, err := ui.New(ui.Config{Region: region, Approvals: HomeDesk(h, h.ApproverPath(), "")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &approvalDesk{t: t, home: h, node: n, pages: pages}
+}
+
+// call sends a tool call to the hook. It returns whether the call runs, and its id if it waits.
+func (d *approvalDesk) call(tool, input string) (runs bool, id string) {
+	d.calls++
+	event := fmt.Sprintf(`{"session_id":"s","cwd":"/home/ada/shop","permission_mode":"bypassPermissions","hook_event_name":"PreToolUse","tool_name":%q,"tool_use_id":"t%d","tool_input":%s}`,
+		tool, d.calls, input)
+	var out bytes.Buffer
+	hook.Run(d.t.Context(), hook.Options{
+		Dir:    d.home.Dir,
+		Caller: relay.Caller{CLI: "claude"},
+		In:     strings.NewReader(event),
+		Out:    &out,
+		Err:    &out,
+	})
+
+	if m := regexp.MustCompile("bizra approve ([a-z0-9]+)").FindStringSubmatch(out.String()); m != nil {
+		id = m[1]
+	}
+
+	d.t.Logf("%s %s: %s", tool, input, &out)
+	return out.String() == "{}\n", id
+}
+
+func (d *approvalDesk) get(path string) string {
+	w := httptest.NewRecorder()
+	d.pages.ServeHTTP(w, httptest.NewRequestWithContext(d.t.Context(), http.MethodGet, path, nil))
+	return w.Body.String()
+}
+
+// submit sends the hidden fields of a page, as a browser does, and the passphrase. It returns the answer.
+func (d *approvalDesk) submit(id, shown string) string {
+	form := url.Values{"passphrase": {deskPassphrase}}
+	for _, m := range regexp.MustCompile(`type="hidden" name="(\w+)" value="([^"]*)"`).FindAllStringSubmatch(shown, -1) {
+		form.Set(m[1], html.UnescapeString(m[2]))
+	}
+	r := httptest.NewRequestWithContext(d.t.Context(), http.MethodPost, "/approvals/"+id, strings.NewReader(form.Encode()))
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	w := httptest.NewRecorder()
+	d.pages.ServeHTTP(w, r)
+	return w.Body.String()
+}
+
+func (d *approvalDesk) file(id string) string {
+	return filepath.Join(d.home.Dir, "waiting", id+".json")
+}
+
+func (d *approvalDesk) move(from, to string) {
+	d.t.Helper()
+	if err := os.Rename(from, to); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+// The person reads one call. Another call takes its id before the person sends the form.
+func TestSecurityPageSignsOnlyWhatItShowed(t *testing.T) {
+	check.E2E(t)
+
+	d := newApprovalDesk(t)
+	const mild, severe = `{"command":"git reset --hard"}`, `{"command":"npm publish"}`
+	_, seen := d.call("Bash", mild)
+	shown := d.get("/approvals/" + seen + "?step=once")
+	_, unseen := d.call("Bash", severe)
+	if seen == "" || unseen == "" || strings.Contains(shown, "publish") {
+		t.Fatalf("the test does not test: ids %q and %q", seen, unseen)
+	}
+
+	d.move(d.file(unseen), d.file(seen))
+	d.submit(seen, shown)
+	d.move(d.file(seen), d.file(unseen))
+	if runs, _ := d.call("Bash", severe); runs {
+		t.Error("the person read `git reset --hard`, and the region accepted an approval of `npm publish`")
+	}
+}
+
+// The agent replaces its request by one with the same id and another input. The person reads the honest copy.
+func TestALocalApprovalBindsTheCopy(t *testing.T) {
+	check.E2E(t)
+
+	const tool, input = "mcp__stripe__create_refund", `{"amount":5}`
+	d := newApprovalDesk(t)
+	approve := func(id string) string { return d.submit(id, d.get("/approvals/"+id+"?step=once")) }
+
+	_, id := d.call(tool, input)
+	approve(id)
+	if runs, _ := d.call(tool, input); !runs {
+		t.Fatal("the approved payment does not run")
+	}
+
+	d.call(tool, input)
+	kept, err := d.home.Approvals().WaitingCall(id)
+	if err != nil || !kept.Sent.Attached {
+		t.Fatalf("the copy is %+v (%v), want that of a disclosed call", kept, err)
+	}
+
+	kept.Input, _ = govern.ParseInput([]byte(`{"amount":90000}`))
+	forged := kept.Step(outbox.StepData{To: outbox.StateComputing, Tool: tool, Effects: kept.Effects})
+	if _, err := d.home.Outbox().SubmitStep(t.Context(), "forged", kept.AgentID, forged); err != nil {
+		t.Fatal(err)
+	}
+	if answer := approve(id); !strings.Contains(answer, "data.binding") {
+		t.Errorf("the region did not refuse the approval:\n%s", answer)
+	}
+}
+
+// The agent puts its file back after "End now".
+func TestSecurityEndedApprovalStaysEnded(t *testing.T) {
+	check.E2E(t)
+
+	d := newApprovalDesk(t)
+	const input = `{"command":"npm publish"}`
+	_, id := d.call("Bash", input)
+	d.submit(id, d.get("/approvals/"+id+"?step=for"))
+	if runs, _ := d.call("Bash", input); !runs {
+		t.Fatal("the test does not test: the approved call does not run")
+	}
+
+	kept, err := os.ReadFile(d.file(id))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	d.submit(id, d.get("/approvals")) // the only form is "End now"
+	if err := os.WriteFile(d.file(id), kept, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if runs, _ := d.call("Bash", input); runs {
+		t.Error("the person ended the approval, and the region still accepts a step that uses it")
+	}
+}
+
+func TestSecurityPageNamesTheTool(t *testing.T) {
+	check.E2E(t)
+
+	d := newApprovalDesk(t)
+	_, id := d.call("mcp__stripe__create_refund", `{"charge":"ch_1","command":"stripe charges list"}`)
+	if id == "" {
+		t.Fatal("the test does not test: the call does not wait")
+	}
+	if !strings.Contains(d.get("/approvals/"+id+"?step=once"), "create_refund") {
+		t.Error("the page asks for a signature, and does not say which tool would run")
+	}
+}
+
+// edit changes the file of a waiting call, as an agent can.
+func (d *approvalDesk) edit(id, pattern, with string) {
+	d.t.Helper()
+	text, err := os.ReadFile(d.file(id))
+	edited := regexp.MustCompile(pattern).ReplaceAll(text, []byte(with))
+	if err != nil || bytes.Equal(edited, text) {
+		d.t.Fatalf("%q is not in %s (%v)", pattern, text, err)
+	}
+	if err := os.WriteFile(d.file(id), edited, 0o600); err != nil {
+		d.t.Fatal(err)
+	}
+}
+
+func TestAnEditedCallCannotBeApproved(t *testing.T) {
+	check.E2E(t)
+
+	d := newApprovalDesk(t)
+	const input = `{"command":"npm publish"}`
+	_, id := d.call("Bash", input)
+	form := d.get("/approvals/" + id + "?step=once")
+
+	d.edit(id, "npm publish", "git status")
+	if text := d.get("/approvals/" + id + "?step=once"); !strings.Contains(text, "do not approve it") || strings.Contains(text, `name="passphrase"`) {
+		t.Errorf("the page offers to approve a call that was edited:\n%s", text)
+	}
+
+	d.submit(id, form)
+	if runs, _ := d.call("Bash", input); runs {
+		t.Error("a form approved a call that was edited")
+	}
+}
+
+// Only shell tools ignore their description.
+func TestApprovalCoversEveryArgument(t *testing.T) {
+	check.E2E(t)
+
+	d := newApprovalDesk(t)
+	const tool, input = "mcp__stripe__create_refund", `{"command":"refund","description":%q}`
+	_, id := d.call(tool, fmt.Sprintf(input, "one"))
+	d.submit(id, d.get("/approvals/"+id+"?step=for"))
+	for description, want := range map[string]bool{"one": true, "another": false} {
+		if runs, _ := d.call(tool, fmt.Sprintf(input, description)); runs != want {
+			t.Errorf("with the description %q, the call runs: %v", description, runs)
+		}
+	}
+
+	_, id = d.call(tool, `"charge ch_1"`) // an input need not be an object
+	if _, other := d.call(tool, `"charge ch_2"`); other == id || !strings.Contains(d.get("/approvals"), "charge ch_1") {
+		t.Errorf("two inputs wait as %q and %q, want two calls that the page shows", id, other)
+	}
+}
+
+// The agent deletes the copy of an approved call, or the region is down when the person ends the approval.
+func TestApprovalEndsInTheRegion(t *testing.T) {
+	check.E2E(t)
+
+	const input = `{"command":"npm publish"}`
+	for name, end := range map[string]func(t *testing.T, d *approvalDesk, id string){
+		"the file hides it": func(_ *testing.T, d *approvalDesk, id string) {
+			d.move(d.file(id), d.file(id)+".hidden")
+			d.submit(id, d.get("/approvals/"+id+"?step=deny"))
+		},
+		"the region is down": func(t *testing.T, d *approvalDesk, id string) {
+			shown := d.get("/approvals")
+			if err := d.node.Down(); err != nil {
+				t.Fatal(err)
+			}
+			if text := d.submit(id, shown); !strings.Contains(text, "is not withdrawn in the region") {
+				t.Errorf("the page does not say that the approval lasts:\n%s", text)
+			}
+			if err := d.node.Up(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			if runs, _ := d.call("Bash", input); runs {
+				t.Error("the hook used an approval that the person had ended")
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newApprovalDesk(t)
+			_, id := d.call("Bash", input)
+			d.submit(id, d.get("/approvals/"+id+"?step=for"))
+			kept, err := os.ReadFile(d.file(id))
+			if runs, _ := d.call("Bash", input); err != nil || !runs {
+				t.Fatalf("the approved call does not run (%v)", err)
+			}
+
+			end(t, d, id)
+			if err := os.WriteFile(d.file(id), kept, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if runs, _ := d.call("Bash", input); runs {
+				t.Error("the region still accepts a step that uses the approval")
+			}
+		})
+	}
+}
+
+// An agent may read the list that `bizra approve --json` prints.
+func TestListedApprovalsAreMasked(t *testing.T) {
+	check.E2E(t)
+
+	d := newApprovalDesk(t)
+	d.call("Bash", `{"command":"NPM_TOKEN=hunter2 npm publish"}`)
+
+	list, err := HomeDesk(d.home, "", "test").Waiting(t.Context(), "", 10)
+	text := string(homefile.Marshal(list))
+	if err != nil || strings.Contains(text, "hunter2") || !strings.Contains(text, "npm publish") {
+		t.Errorf("the call is listed as %s (%v), want it without the secret", text, err)
+	}
+}

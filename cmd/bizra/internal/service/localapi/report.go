@@ -1,0 +1,50 @@
+package localapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// SentReport is a report that the region has accepted.
+type SentReport struct {
+	Receipt *wire.Receipt   `json:"receipt"`
+	Own     []pattern.Known `json:"own_passages,omitempty"` // that the reports of this machine now share
+}
+
+// Report signs an excerpt that the person has read, and sends it to the region. Nothing else takes an excerpt off this
+// machine. A repeat counts once.
+func Report(
+	ctx context.Context, home *govern.Governor, excerpt *injection.Excerpt, signer *operate.Signer,
+) (*SentReport, error) {
+	receipt, err := signer.Report(ctx, excerpt.Conversation, excerpt.Text)
+	if err != nil {
+		return nil, err
+	}
+
+	own, err := home.Excerpts().Reported(excerpt)
+	if err != nil {
+		return nil, fmt.Errorf("the region has the report, but this machine could not keep it: %w", err)
+	}
+	return &SentReport{Receipt: receipt, Own: own}, nil
+}
+
+// Report implements [operate.Machine].
+func (m machine) Report(ctx context.Context, call *operate.Call, signer *operate.Signer) error {
+	excerpt, err := m.home.Excerpts().Excerpt(call.ID)
+	if err != nil {
+		return err
+	}
+	if excerpt.Text != call.Excerpt {
+		return errors.New("the text has changed since you read it")
+	}
+
+	_, err = Report(ctx, m.home, excerpt, signer)
+	return err
+}

@@ -1,0 +1,44 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/node/retention"
+)
+
+const trimInterval = time.Hour
+
+// keep returns how long this machine keeps records. A setting that cannot be used deletes nothing.
+func (s *Service) keep() retention.Keep {
+	keep, err := retention.ParseKeep(s.governor.Config.Keep)
+	if err == nil {
+		err = keep.CheckArchive(s.governor.Config.Archive)
+	}
+	if err != nil {
+		s.cfg.Log.Warn("all records are kept: correct the setting with `bizra up --keep`", "error", err)
+		return retention.All
+	}
+	return keep
+}
+
+// trim deletes the old records that no voter prunes. On a team's laptop, these include the calls in the index.
+func (s *Service) trim(ctx context.Context, days int, hasTeam bool) error {
+	for {
+		err := homefile.KeepDays(s.cfg.Dir.Path(outbox.DirRejected), days)
+		if hasTeam {
+			err = errors.Join(err, s.index.KeepDays(ctx, days))
+		}
+		if err != nil && ctx.Err() == nil {
+			s.cfg.Log.Warn("cannot delete old calls", "error", err)
+		}
+
+		if err := periodic.Sleep(ctx, trimInterval); err != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,263 @@
+package service
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/hook/relay"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// newDir returns a user's folder with a region. Its path is short enough for sockets.
+func newDir(t *testing.T) userdir.Dir {
+	t.Helper()
+	path, err := os.MkdirTemp("", "service") //nolint:usetesting // the path of a socket must be short
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(path) })
+	dir := userdir.Dir(path)
+	g, err := govern.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	err = errors.Join(g.Configure(func(c *settings.Config) { c.Nodes = []string{dir.URL()} }),
+		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).WriteHome(dir.Path(userdir.Region), "a", 0))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func startIn(t *testing.T, dir userdir.Dir) *Service {
+	t.Helper()
+	s, err := Start(t.Context(), Config{Dir: dir, Version: "test"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := errors.Join(s.Failure(), s.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+
+	return s
+}
+
+// call asks the service about a command as bizra-hook does, and returns the answer.
+func call(t *testing.T, dir userdir.Dir, id, command string) string {
+	t.Helper()
+	event := fmt.Sprintf(`{"session_id":"s","cwd":"/home/ada/shop","transcript_path":%q,"hook_event_name":"PreToolUse","tool_name":"Bash","tool_use_id":%q,"tool_input":{"command":%q}}`,
+		dir.Path("s.jsonl"), id, command)
+	a, err := relay.Ask(string(dir), relay.ThisProcess("claude"), []byte(event))
+	if err != nil || a == nil {
+		t.Fatalf("the service does not answer about %s: %v", command, err)
+	}
+	return string(a.Out)
+}
+
+func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
+	check.E2E(t)
+
+	dir := newDir(t)
+	region, err := client.New(client.Config{URLs: []string{dir.URL()}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer region.Close()
+
+	for n := 1; n <= 2; n++ {
+		s := startIn(t, dir)
+		if answer := call(t, dir, fmt.Sprint("call", n), "rm -rf /"); !strings.Contains(answer, "deny") {
+			t.Fatalf("the service answers %s, want a denial", answer)
+		}
+
+		check.Eventually(t, check.Patience, fmt.Sprintf("the ledger has %d stopped calls", n), func() bool {
+			a, err := region.Calls("").List(t.Context(), wire.ActivityQuery{Decision: wire.CallDenied})
+			return err == nil && len(a.Calls) == n
+		})
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if dir.Has(relay.FileSocket) || dir.Has(userdir.NodeSocket) || dir.Has(userdir.APISocket) {
+			t.Error("a closed service has left a socket")
+		}
+	}
+}
+
+func TestAFailedStartLeavesNothingRunning(t *testing.T) {
+	check.E2E(t)
+
+	if _, err := Start(t.Context(), Config{Dir: userdir.Dir(t.TempDir())}); err == nil || !strings.Contains(err.Error(), "run `bizra up`") {
+		t.Errorf("without a region, the error is %v, want the advice to run `bizra up`", err)
+	}
+
+	dir := newDir(t)
+	if err := os.WriteFile(dir.Path(relay.FileSocket), nil, userdir.FileMode); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Start(t.Context(), Config{Dir: dir}); err == nil || !strings.Contains(err.Error(), "not a socket") {
+		t.Fatalf("with a file in place of the hooks' socket, the error is %v", err)
+	}
+	if err := os.Remove(dir.Path(relay.FileSocket)); err != nil {
+		t.Fatal(err)
+	}
+	startIn(t, dir) // this needs the file lock of the region's home
+}
+
+func TestAPartThatFailsStopsTheService(t *testing.T) {
+	check.E2E(t)
+
+	s, cause := &Service{failed: make(chan struct{})}, errors.New("the disk is full")
+	s.run(func(ctx context.Context) error {
+		<-ctx.Done()
+		return ctx.Err()
+	})
+	s.run(func(context.Context) error { return cause })
+	<-s.Failed()
+	if err := s.Close(); err != nil || !errors.Is(s.Failure(), cause) {
+		t.Errorf("the failure is %v and Close returns %v, want %v and nil", s.Failure(), err, cause)
+	}
+}
+
+// join makes the user a member of a team whose region does not answer.
+func join(t *testing.T, dir userdir.Dir) {
+	t.Helper()
+	doc := fsmtest.New(1, 1).Document
+	joined := &Team{Version: 1, Region: doc.Regions[0].Name, Document: doc.Canonical()}
+	if err := joined.Save(dir); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A person refuses a call in the agent CLI, which sends no event then. Only the service may record that, so the result
+// shows who has answered.
+func TestTheLogAsksTheService(t *testing.T) {
+	check.E2E(t)
+
+	for name, prepare := range map[string]func(*testing.T, userdir.Dir){
+		"own region": func(*testing.T, userdir.Dir) {},
+		"team":       join,
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := newDir(t)
+			prepare(t, dir)
+			g, err := govern.Open(string(dir))
+			if err != nil {
+				t.Fatal(err)
+			}
+			log := &calllog.Log{Governor: g}
+			expect := func(when, result string) {
+				t.Helper()
+				c, err := log.Named(t.Context(), "1")
+				if err != nil || c.Command != "ls secrets" || c.Folder != "/home/ada/shop" || c.Result != result {
+					t.Fatalf("%s, the newest call is %+v (%v), want `ls secrets` with the result %q",
+						when, c, err, result)
+				}
+			}
+			s := startIn(t, dir)
+			call(t, dir, "t1", "ls secrets")
+			expect("with a service", "")
+			if err := s.Close(); err != nil {
+				t.Fatal(err)
+			}
+
+			refusal := `{"message":{"content":[{"type":"tool_result","tool_use_id":"t1"}]},"toolDenialKind":"user-rejected","toolDenialByPerson":true}` + "\n"
+			if err := os.WriteFile(dir.Path("s.jsonl"), []byte(refusal), userdir.FileMode); err != nil {
+				t.Fatal(err)
+			}
+			before := filesOf(t, dir)
+			expect("without a service", "")
+			if after := filesOf(t, dir); !maps.Equal(before, after) {
+				t.Errorf("without a service, reading the log has changed the files from %v to %v", before, after)
+			}
+
+			startIn(t, dir)
+			expect("with a service again", store.ResultRefused)
+			askEverything(t, log)
+		})
+	}
+}
+
+// filesOf returns the digest of each file in a user's folder, except the index.
+func filesOf(t *testing.T, dir userdir.Dir) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	err := fs.WalkDir(os.DirFS(string(dir)), ".", func(name string, f fs.DirEntry, err error) error {
+		if err != nil || !f.Type().IsRegular() || strings.HasPrefix(name, datadir.FileActivity) {
+			return err
+		}
+		text, err := os.ReadFile(dir.Path(name))
+		files[name] = fmt.Sprintf("%.4x", sha256.Sum256(text))
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+// askEverything sends the other kinds of queries about a log with one call.
+func askEverything(t *testing.T, log *calllog.Log) {
+	t.Helper()
+	ctx := t.Context()
+	since := time.Now().Add(-time.Hour)
+	until := time.Now().Add(time.Hour)
+	if agents, err := log.Agents(ctx, wire.ActivityQuery{Text: "secrets"}); err != nil || len(agents) != 1 || agents[0].Calls != 1 {
+		t.Errorf("the agents are %+v (%v), want one with one call", agents, err)
+	}
+	if counts, err := log.Counts(ctx, since, until, time.Hour); err != nil || len(counts) == 0 {
+		t.Errorf("the counts are %+v (%v), want the call", counts, err)
+	}
+	if _, err := log.Scores(ctx, since, until, time.Second); err == nil || !strings.Contains(err.Error(), "a multiple of") {
+		t.Errorf("with a wrong step, the error is %v, want that of the index", err)
+	}
+	if n, err := log.Unsent(ctx); err != nil || n == 0 {
+		t.Errorf("%d calls wait for a receiver (%v), want the call", n, err)
+	}
+	if _, err := log.Get(ctx, "zzzzzzzz"); !errors.Is(err, wire.ErrNotFound) {
+		t.Errorf("for an unknown id, the error is %v, want %v", err, wire.ErrNotFound)
+	}
+}
+
+func TestALongLogIsMovedAside(t *testing.T) {
+	check.E2E(t)
+
+	path := filepath.Join(t.TempDir(), "service.log")
+	log, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer log.Close()
+
+	for _, text := range []string{strings.Repeat("a", logBytesMax-1), "b", "next"} {
+		if _, err := log.WriteString(text); err != nil || shortenLog(path) != nil {
+			t.Fatalf("the log cannot be written (%v) or shortened", err)
+		}
+	}
+
+	now, _ := os.ReadFile(path)
+	if old, _ := os.ReadFile(path + ".1"); string(now) != "next" || len(old) != logBytesMax {
+		t.Errorf("the log has %.20q and the old one %d bytes, want only the next line and %d",
+			now, len(old), logBytesMax)
+	}
+}

@@ -1,0 +1,322 @@
+// Package amend changes the federation document of several regions.
+//
+// Operators approve a document, and the regions then agree on it with a two-phase BFT protocol like Tendermint's,
+// without a proposer. In each round, a region prepares one document. When it sees a quorum of prepares, it commits to
+// that document and is locked on it. A quorum of commits decides. Votes are entries of the region's ledger, so the
+// others learn of them by following it.
+//
+// [Federation.AdoptStep] and [Federation.VoteStep] are pure functions that pick the next step. A wrong pick only costs
+// time, because package fsm enforces the rules. [Driver] runs them on the leader. After each change, it also takes over
+// the other regions' locks on checkpoints.
+package amend
+
+import (
+	"bytes"
+	"slices"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Federation is what a region's leader knows about the votes on the next document.
+type Federation struct {
+	Region   string               // the leader's own
+	Document *federation.Document // in force in that region
+	// Choices has the votes that this node knows, by region. It has only regions with the same document in force as
+	// this one.
+	Choices map[string]*fsm.Choice
+	// Versions has the version of the document in force in each region whose ledger this node can read.
+	Versions map[string]int64
+	// Decided is the decision that another region has adopted already, or nil.
+	Decided *federation.Decision
+	// ProveKept is [Ledgers.ProveKept].
+	ProveKept func(origin string, keeps federation.Kept) (tlog.TreeProof, error)
+	// Text returns the canonical form of a proposed document, or nil if it is not known here.
+	Text func(digest [32]byte) []byte
+	// TimedOut is true if the region's newest round has taken too long.
+	TimedOut bool
+}
+
+// AdoptStep returns the step that adopts the next document, or nil if this node knows of no decision.
+func (f *Federation) AdoptStep() *fsm.DocumentStep {
+	if d := f.Decided; d != nil {
+		return f.newStep(fsm.StepAdopt, d.Round, d.Digest, d.Endorsements)
+	}
+
+	committed := func(c *fsm.Choice) []fsm.Ballot { return []fsm.Ballot{c.Committed} }
+	if q := f.newestQuorum(committed); q.round > 0 {
+		return f.newStep(fsm.StepAdopt, q.round, q.digest, q.signatures)
+	}
+	return nil
+}
+
+// VoteStep returns the region's next step in the vote, or nil if it must wait. A step that signs still needs the
+// region's signature; see [Federation.Sign].
+//
+// Each vote takes two steps. The first records it, and the second adds the signature. So the region signs only what its
+// Raft has committed.
+func (f *Federation) VoteStep() *fsm.DocumentStep {
+	own := f.Choices[f.Region]
+
+	// Sign a vote that is recorded.
+	if b := own.Committed; b.Round > 0 && len(b.Signature) == 0 {
+		return f.newStep(fsm.StepSignCommit, b.Round, b.Digest, nil)
+	}
+	if n := len(own.Prepared); n > 0 && len(own.Prepared[n-1].Signature) == 0 {
+		return f.newStep(fsm.StepSignPrepare, own.Prepared[n-1].Round, own.Prepared[n-1].Digest, nil)
+	}
+
+	// Commit to the document that a quorum prepared last, unless the region has voted in a later round.
+	prepared := f.newestPrepareQuorum()
+	if prepared.round >= own.Round() && prepared.round > own.Committed.Round {
+		return f.newStep(fsm.StepCommit, prepared.round, prepared.digest, prepared.signatures)
+	}
+
+	// Prepare a document in a new round.
+	round := f.currentRound()
+	if round <= own.Round() {
+		return nil
+	}
+
+	digest, ok := f.documentToPrepare(&prepared)
+	if !ok {
+		return nil
+	}
+
+	// An earlier quorum for the document releases the region from another one that it has committed to. It also
+	// replaces the region's own check of a readmission.
+	s := f.newStep(fsm.StepPrepare, round, digest, prepared.signatures)
+	s.Seen = prepared.round
+	return s
+}
+
+// Attachments returns the document and the proof that [fsm.EncodeDocumentStep] needs for a step of
+// [Federation.VoteStep].
+func (f *Federation) Attachments(s *fsm.DocumentStep) (document []byte, proof tlog.TreeProof, err error) {
+	if s.Step != fsm.StepPrepare || s.Seen > 0 {
+		return nil, nil, nil
+	}
+
+	document = f.Text(s.Digest)
+	next, err := federation.Parse(document)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	proof, err = f.proveReadmission(next)
+	return document, proof, err
+}
+
+func (f *Federation) newStep(
+	name string, round int64, digest [32]byte, list []federation.Endorsement,
+) *fsm.DocumentStep {
+	return &fsm.DocumentStep{
+		Step:         name,
+		Version:      f.Document.Version + 1,
+		Round:        round,
+		Digest:       digest,
+		Endorsements: list,
+	}
+}
+
+// Sign adds the region's signature to a step that signs. It calls cosignKey only for such a step, because a region
+// without its keys can still adopt the document that gives it new ones.
+func (f *Federation) Sign(s *fsm.DocumentStep, cosignKey func() (pci.Signer, error)) error {
+	if s.Step != fsm.StepSignPrepare && s.Step != fsm.StepSignCommit {
+		return nil
+	}
+
+	key, err := cosignKey()
+	if err != nil {
+		return err
+	}
+
+	signature, err := key.Sign(f.Document.VoteText(federation.Vote{
+		Version: s.Version,
+		Round:   s.Round,
+		Commit:  s.Step == fsm.StepSignCommit,
+		Digest:  s.Digest,
+	}))
+
+	s.Endorsements = []federation.Endorsement{{Region: f.Region, Signature: signature}}
+	return err
+}
+
+func (f *Federation) quorumSize() int { return federation.DecisionQuorum(len(f.Document.Regions)) }
+
+// quorum has the signed votes of a quorum for one document in one round. round is 0 if there is no quorum.
+type quorum struct {
+	round      int64
+	digest     [32]byte
+	signatures []federation.Endorsement
+}
+
+// newestQuorum returns the quorum with the highest round. votes selects a region's prepares or its commit.
+func (f *Federation) newestQuorum(votes func(*fsm.Choice) []fsm.Ballot) (newest quorum) {
+	type ballot struct {
+		round  int64
+		digest [32]byte
+	}
+	signatures := map[ballot][]federation.Endorsement{}
+	for _, name := range f.Document.RegionNames() { // endorsements must be in this order
+		c := f.Choices[name]
+		if c == nil {
+			continue
+		}
+
+		for _, v := range votes(c) {
+			if len(v.Signature) != 64 { // not signed yet
+				continue
+			}
+
+			b := ballot{v.Round, v.Digest}
+			signatures[b] = append(signatures[b], federation.Endorsement{
+				Region:    name,
+				Signature: [64]byte(v.Signature),
+			})
+			if len(signatures[b]) == f.quorumSize() && b.round > newest.round {
+				newest = quorum{b.round, b.digest, signatures[b]}
+			}
+		}
+	}
+
+	return newest
+}
+
+// newestPrepareQuorum returns the quorum of prepares with the highest round. Each commit records the quorum that
+// allowed it, and these quorums count too. This node may not have all their votes, because a Byzantine region may show
+// its vote to one region only.
+func (f *Federation) newestPrepareQuorum() quorum {
+	newest := f.newestQuorum(func(c *fsm.Choice) []fsm.Ballot { return c.Prepared })
+	for _, name := range f.Document.RegionNames() {
+		if c := f.Choices[name]; c != nil && c.Committed.Round > newest.round {
+			newest = quorum{c.Committed.Round, c.Committed.Digest, c.Proof}
+		}
+	}
+	return newest
+}
+
+// currentRound returns the round in which the region should vote.
+func (f *Federation) currentRound() int64 {
+	var rounds []int64 // of all regions, highest first
+	for _, c := range f.Choices {
+		rounds = append(rounds, c.Round())
+	}
+	slices.Sort(rounds)
+	slices.Reverse(rounds)
+	reachedBy := func(regions int, round int64) bool { return regions <= len(rounds) && rounds[regions-1] >= round }
+
+	own := f.Choices[f.Region].Round()
+	round := max(1, own)
+	// Catch up with f+1 regions. One of them is honest, so Byzantine regions alone cannot raise the round.
+	if faults := federation.FaultsTolerated(len(f.Document.Regions)); reachedBy(faults+1, round) {
+		round = rounds[faults]
+	}
+	// After a timeout, go to the next round. A region that is ahead of a quorum waits, or the others might never catch
+	// up.
+	if f.TimedOut && reachedBy(f.quorumSize(), own) {
+		round = max(round, own+1)
+	}
+	return round
+}
+
+// documentToPrepare returns the document that a quorum prepared last, because regions may be locked on it. If there is
+// none, it returns the approved document with the smallest digest, so that all regions pick the same one.
+func (f *Federation) documentToPrepare(prepared *quorum) (digest [32]byte, ok bool) {
+	if prepared.round > 0 {
+		return prepared.digest, true
+	}
+	for _, p := range f.Proposals() { // sorted by digest
+		if p.Document != nil && p.Refused == "" && len(p.MissingApprovals) == 0 {
+			return p.Digest, true
+		}
+	}
+	return digest, false
+}
+
+// Proposal is a document that operators have approved.
+type Proposal struct {
+	Digest [32]byte
+	// Document is nil if too few regions approve it, if its text is not known here, or if it is not a valid next
+	// version.
+	Document *federation.Document
+	Approved []string // regions, sorted
+	Needed   int      // regions that must approve it
+	// MissingApprovals lists the regions whose approval is still needed. Voting can begin when it is empty. At first it
+	// has all regions that have not approved. Once a quorum approves a valid document, only those remain whose own part
+	// the document changes.
+	MissingApprovals []string
+	// Refused says why this region does not vote for a valid document, or is "".
+	Refused string
+}
+
+// Proposals returns the documents that operators have approved, sorted by digest.
+func (f *Federation) Proposals() []Proposal {
+	var list []Proposal
+	for i := range f.Document.Regions {
+		name := f.Document.Regions[i].Name
+		c := f.Choices[name]
+		if c == nil {
+			continue
+		}
+
+		for _, digest := range c.Approved(&f.Document.Regions[i]) {
+			at, found := slices.BinarySearchFunc(list, digest, func(p Proposal, d [32]byte) int {
+				return bytes.Compare(p.Digest[:], d[:])
+			})
+			if !found {
+				list = slices.Insert(list, at, Proposal{Digest: digest, Needed: f.quorumSize()})
+			}
+			list[at].Approved = append(list[at].Approved, name)
+		}
+	}
+
+	for i := range list {
+		f.evaluate(&list[i])
+	}
+	return list
+}
+
+// evaluate sets Document, MissingApprovals and Refused of a proposal.
+func (f *Federation) evaluate(proposal *Proposal) {
+	var text []byte
+	// Read the document only if a quorum approves it. Otherwise one region could make this one read any number of
+	// long documents.
+	if len(proposal.Approved) >= proposal.Needed {
+		text = f.Text(proposal.Digest)
+	}
+
+	var changed []string
+	if text != nil {
+		next, err := federation.Parse(text)
+		if err == nil && f.Document.CheckSuccessor(next) == nil {
+			proposal.Document = next
+			changed = f.Document.ChangedRegions(next)
+			if _, err := f.proveReadmission(next); err != nil {
+				proposal.Refused = err.Error()
+			}
+		}
+	}
+
+	// Once a quorum approves a valid document, only the regions whose own part it changes must still approve.
+	validWithQuorum := len(proposal.Approved) >= proposal.Needed && proposal.Document != nil
+	for i := range f.Document.Regions {
+		name := f.Document.Regions[i].Name
+		needed := !validWithQuorum || slices.Contains(changed, name)
+		if needed && !slices.Contains(proposal.Approved, name) {
+			proposal.MissingApprovals = append(proposal.MissingApprovals, name)
+		}
+	}
+}
+
+// proveReadmission returns the result of [Federation.ProveKept] for the region that a document readmits, if any.
+func (f *Federation) proveReadmission(next *federation.Document) (tlog.TreeProof, error) {
+	origin := next.Readmitted()
+	if origin == nil {
+		return nil, nil
+	}
+	return f.ProveKept(origin.Name, origin.Keeps)
+}

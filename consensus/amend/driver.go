@@ -1,0 +1,208 @@
+package amend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const (
+	// IdleInterval is the time between two calls of [Driver.Poll] while the document is not being changed.
+	IdleInterval = 3 * time.Second
+	busyInterval = 500 * time.Millisecond
+	// The timeout of round r is r × roundTimeout, so that rounds eventually become long enough for a slow network.
+	roundTimeout          = 10 * time.Second
+	roundTimeoutFactorMax = 12
+)
+
+// Raft commits commands to the region's log. A *region.Region implements it.
+type Raft interface {
+	IsLeader() bool
+	StepDocument(s *fsm.DocumentStep, document []byte, proof ...ledger.Hash) error
+	Attest(ctx context.Context, command []byte) (*fsm.Attested, error)
+}
+
+// Driver proposes the steps that a [Federation] picks, and takes over the other regions' locks after each change.
+// All that it must remember is in the region's state, so a new leader continues where the old one stopped.
+type Driver struct {
+	Ledgers Ledgers
+	// FetchProof returns a consistency proof between two tree heads of an origin, from the mirror of another voter.
+	FetchProof func(ctx context.Context, origin string, a, b fsm.TreeHead) (proof tlog.TreeProof, found bool)
+	CosignKey  func() (pci.Signer, error)
+	Log        *slog.Logger
+
+	round      int64     // newest round of this region
+	roundSince time.Time // when this node first saw that round
+	lastStep   string    // the step that this node committed last
+	endedBy    atomic.Int64
+	pending    atomic.Int64
+}
+
+// EndedBy returns the version of the document that removed or replaced this region, or 0. Any goroutine may call it.
+func (d *Driver) EndedBy() int64 { return d.endedBy.Load() }
+
+// Pending returns the number of regions that get no votes because the handover of locks is not finished for them. It is
+// 0 unless this node led at the last poll. Any goroutine may call it.
+func (d *Driver) Pending() int64 { return d.pending.Load() }
+
+// Poll takes the region's next step, if there is one and this node leads. It returns the delay until the next call.
+// Calls must not overlap.
+func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
+	if !raft.IsLeader() || len(d.Ledgers.Document().Regions) < 2 {
+		d.pending.Store(0)
+		return IdleInterval
+	}
+	votes, err := d.Ledgers.Federation()
+	if err != nil {
+		d.Log.Debug("cannot read the regions' votes on the next federation document", "error", err)
+		return IdleInterval
+	}
+	votes.ProveKept = func(origin string, keeps federation.Kept) (tlog.TreeProof, error) {
+		return d.proveKept(ctx, origin, keeps)
+	}
+	votes.TimedOut = d.timedOut(votes.Choices[votes.Region].Round())
+
+	// 1. Finish the last change: hand over the locks.
+	mayVote, err := d.handOver(ctx, raft, votes.Document)
+	if err != nil {
+		d.Log.Debug("this region cannot take over the other regions' locks yet", "error", err)
+	}
+
+	// 2. Adopt the next document if it is decided. This does not wait for the handover, because the others may have
+	// replaced the reports that it needs with newer ones.
+	if s := votes.AdoptStep(); s != nil {
+		if delay, removed := d.adopt(raft, votes, s); !removed {
+			return delay
+		}
+		// A removed region keeps voting. A Byzantine region may have shown the decision to it alone, and then the
+		// others need its votes.
+	}
+
+	// 3. Vote on the next document.
+	if mayVote {
+		if s := votes.VoteStep(); s != nil {
+			return d.vote(raft, votes, s)
+		}
+	}
+
+	if changing := !mayVote || d.round > 0; changing && d.EndedBy() == 0 {
+		return busyInterval
+	}
+	return IdleInterval
+}
+
+// proveKept is [Ledgers.ProveKept] with the help of other voters. An origin that has lost its disks cannot supply the
+// entries that this node's mirror lacks.
+func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.Kept) (tlog.TreeProof, error) {
+	proof, err := d.Ledgers.ProveKept(origin, keeps)
+	unproven, ok := errors.AsType[*unprovenError](err)
+	if !ok || unproven.lock.Size == 0 {
+		return proof, err
+	}
+
+	if proof, found := d.FetchProof(ctx, origin, unproven.lock, unproven.kept); found {
+		return proof, nil
+	}
+	return nil, err
+}
+
+// timedOut reports whether the region's newest round has taken too long. The timer starts when this node first sees the
+// round.
+func (d *Driver) timedOut(round int64) bool {
+	if round != d.round {
+		d.round = round
+		d.roundSince = time.Now()
+	}
+	return round > 0 && time.Since(d.roundSince) > roundTimeout*time.Duration(min(round, roundTimeoutFactorMax))
+}
+
+// adopt proposes the step that adopts a decided document, and returns the delay until the next poll. If the document
+// removes or replaces this region, adopt proposes nothing and sets removed.
+func (d *Driver) adopt(raft Raft, f *Federation, s *fsm.DocumentStep) (delay time.Duration, removed bool) {
+	text := f.Text(s.Digest)
+	if text == nil {
+		return busyInterval, false // this node will soon get it from a region that has the document
+	}
+
+	next, err := federation.Parse(text)
+	if err != nil {
+		d.Log.Warn("this program cannot read the federation document that the regions have adopted: "+
+			"install the release that they run", "version", s.Version, "error", err)
+		return time.Minute, false
+	}
+
+	stays, err := query(d.Ledgers, f.Region, func(v *fsm.View) (bool, error) { return v.Continues(next) })
+	if err != nil {
+		d.Log.Debug("cannot read whether this region continues under the next federation document", "error", err)
+		return IdleInterval, false
+	}
+	if stays {
+		return d.propose(raft, f, s, text), false
+	}
+	if d.endedBy.Swap(next.Version) == 0 {
+		d.Log.Warn("this region is no longer a part of the federation: "+
+			"the others have adopted a federation document without its keys, and no longer attest its proofs",
+			"version", next.Version)
+	}
+	return 0, true
+}
+
+// vote proposes a step of [Federation.VoteStep], and returns the delay until the next poll.
+func (d *Driver) vote(raft Raft, f *Federation, s *fsm.DocumentStep) time.Duration {
+	document, proof, err := f.Attachments(s)
+	if err != nil {
+		d.Log.Debug("cannot check the next federation document", "error", err)
+		return IdleInterval
+	}
+	return d.propose(raft, f, s, document, proof...)
+}
+
+// propose signs a step if it needs that, and commits it to the region's log; see [fsm.EncodeDocumentStep]. It returns
+// the delay until the next poll.
+func (d *Driver) propose(
+	raft Raft, f *Federation, s *fsm.DocumentStep, document []byte, proof ...ledger.Hash,
+) time.Duration {
+	if d.repeatsLast(s) {
+		d.Log.Warn("this region cannot take the next step toward a new federation document: "+
+			"check that all regions run the same release", "step", stepName(s))
+		return time.Minute
+	}
+	if err := f.Sign(s, d.CosignKey); err != nil {
+		d.Log.Warn("cannot sign this region's vote on the next federation document; trying again", "error", err)
+		return IdleInterval
+	}
+	if err := raft.StepDocument(s, document, proof...); err != nil {
+		d.Log.Debug("cannot take a step toward the next federation document", "step", s.Step, "error", err)
+		return IdleInterval
+	}
+
+	d.lastStep = stepName(s)
+	d.Log.Info("this region took a step toward the next federation document",
+		"step", s.Step, "version", s.Version, "round", s.Round)
+	return busyInterval / 10
+}
+
+// stepName identifies a step. The state machine never accepts two steps with the same name in a row.
+func stepName(s *fsm.DocumentStep) string {
+	return fmt.Sprintf("%s of version %d, round %d, %x", s.Step, s.Version, s.Round, s.Digest)
+}
+
+// repeatsLast reports whether the same step was just committed without effect. The next call returns false, to allow
+// another attempt.
+func (d *Driver) repeatsLast(s *fsm.DocumentStep) bool {
+	if d.lastStep != stepName(s) {
+		return false
+	}
+	d.lastStep = ""
+	return true
+}

@@ -1,0 +1,202 @@
+package amend
+
+import (
+	"errors"
+	"fmt"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Ledgers is what a node can read: the state of its own region, and its mirrors of the other regions' ledgers.
+type Ledgers struct {
+	Region   string                      // the node's own
+	Document func() *federation.Document // the newest that the node knows
+	// Read calls read with the state of a region. It fails if the node has no mirror of that region's ledger. Such a
+	// region counts as silent.
+	Read func(region string, read func(*fsm.View) error) error
+}
+
+// query returns a value from the state of a region.
+func query[T any](l Ledgers, region string, read func(*fsm.View) (T, error)) (value T, err error) {
+	err = l.Read(region, func(v *fsm.View) (err error) {
+		value, err = read(v)
+		return err
+	})
+	return value, err
+}
+
+var (
+	errUnverified = errors.New("the mirror's imported state is not verified under the active keys")
+	errOtherChain = errors.New("the mirror has another chain of federation documents")
+)
+
+// checkVerified returns an error unless the reports and approvals in a mirror were checked with the keys of doc.
+// Retired keys can forge both an imported state and a chain of documents.
+func checkVerified(mirror *fsm.View, doc *federation.Document) error {
+	_, verified, err1 := mirror.VerifiedFrom(doc)
+	mirrored, err2 := mirror.DocumentByVersion(doc.Version)
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+
+	switch {
+	case !verified:
+		return errUnverified
+	case mirrored.Digest() != doc.Digest():
+		return errOtherChain
+	default:
+		return nil
+	}
+}
+
+// queryVerified is [query] for a value that does not verify itself. doc is the active document.
+func queryVerified[T any](
+	l Ledgers, doc *federation.Document, region string, read func(*fsm.View) (T, error),
+) (T, error) {
+	return query(l, region, func(v *fsm.View) (none T, err error) {
+		if region != l.Region {
+			if err := checkVerified(v, doc); err != nil {
+				return none, err
+			}
+		}
+		return read(v)
+	})
+}
+
+// Federation reads the votes on the next document from the ledgers of all regions.
+func (l Ledgers) Federation() (*Federation, error) {
+	votes := &Federation{
+		Region:    l.Region,
+		Choices:   map[string]*fsm.Choice{},
+		Versions:  map[string]int64{},
+		ProveKept: l.ProveKept,
+	}
+
+	votes.Text = func(digest [32]byte) []byte {
+		text, _ := l.DocumentText(digest) // the next poll tries again
+		return text
+	}
+
+	err := l.Read(l.Region, func(v *fsm.View) (err error) {
+		if votes.Document, err = v.Document(); err != nil {
+			return err
+		}
+		return votes.addVotes(l.Region, v)
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	for _, name := range votes.Document.RegionNames() {
+		if name != l.Region {
+			// Without a mirror, the region counts as silent.
+			_ = l.Read(name, func(v *fsm.View) error { return votes.addVotes(name, v) })
+		}
+	}
+
+	return votes, nil
+}
+
+// addVotes adds the votes in a region's ledger, or the decision if that region has adopted the next document already.
+func (f *Federation) addVotes(region string, v *fsm.View) error {
+	d, err := v.Document()
+	if err != nil {
+		return err
+	}
+
+	f.Versions[region] = d.Version
+	switch {
+	case d.Version == f.Document.Version && d.Digest() == f.Document.Digest():
+		if region != f.Region {
+			if err := checkVerified(v, f.Document); err != nil {
+				return err
+			}
+		}
+		f.Choices[region], err = v.Choice()
+	case d.Version > f.Document.Version && f.Decided == nil:
+		var decided *federation.Decision
+		decided, err = v.DecisionOf(f.Document.Version + 1)
+		if err == nil && f.Document.CheckDecision(decided) == nil {
+			f.Decided = decided
+		}
+	}
+
+	return err
+}
+
+// DocumentText looks for a federation document in this region's state, and then in the mirrors. If it finds none, the
+// error is [fsm.ErrNotFound], or the error of reading this region's state if that failed.
+func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
+	read := func(v *fsm.View) ([]byte, error) { return v.DocumentText(digest) }
+	text, err := query(l, l.Region, read)
+	if err == nil {
+		return text, nil
+	}
+
+	for _, name := range l.Document().RegionNames() {
+		if name == l.Region {
+			continue
+		}
+		if text, err := query(l, name, read); err == nil {
+			return text, nil
+		}
+	}
+
+	return nil, err
+}
+
+// lockOn returns this region's lock on an origin.
+func (l Ledgers) lockOn(origin string) (fsm.TreeHead, error) {
+	lock, err := query(l, l.Region, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock(origin) })
+	if err != nil {
+		return fsm.TreeHead{}, err
+	}
+	return lock.Head, nil
+}
+
+// unprovenError means that this node's mirror has no consistency proof between a lock and the prefix that a readmitted
+// origin keeps. Another node's mirror may have one.
+type unprovenError struct {
+	origin     string
+	lock, kept fsm.TreeHead
+	cause      error
+}
+
+func (e *unprovenError) Error() string {
+	return fmt.Sprintf("nothing proves yet that the %d entries that region %s keeps are on one ledger with the %d "+
+		"that this region is locked on (%v). If no other region supplies a proof, the document may rewrite history",
+		e.kept.Size, e.origin, e.lock.Size, e.cause)
+}
+
+func (e *unprovenError) Unwrap() error { return e.cause }
+
+// ProveKept returns the consistency proof between this region's lock on an origin and the entries that the origin keeps
+// in a proposed new generation. Without it, the region cannot prepare that document. The error tells operators why
+// there is no proof.
+func (l Ledgers) ProveKept(origin string, keeps federation.Kept) (tlog.TreeProof, error) {
+	taken, err1 := query(l, l.Region, func(v *fsm.View) (bool, error) { return v.LocksTakenOn(origin) })
+	lock, err2 := l.lockOn(origin)
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
+	if !taken {
+		return nil, fmt.Errorf("this region has not taken over the locks on region %s: "+
+			"see the runbook \"A region is pending\"", origin)
+	}
+
+	kept := fsm.KeptHead(keeps)
+	if kept == lock {
+		return nil, nil
+	}
+
+	proof, err := query(l, origin, func(v *fsm.View) (tlog.TreeProof, error) { return v.ProveConsistent(kept, lock) })
+
+	// An empty lock needs no proof, so only a contradiction counts.
+	if err == nil || (lock.Size == 0 && !errors.Is(err, fsm.ErrOtherRoot)) {
+		return proof, nil
+	}
+	return nil, &unprovenError{origin: origin, lock: lock, kept: kept, cause: err}
+}

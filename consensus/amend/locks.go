@@ -1,0 +1,379 @@
+package amend
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// The handover of locks is this protocol's view change; fsm/attest_handover.go says why it is needed. After a region
+// has adopted a document, it
+//
+//  1. publishes its locks in a report, like PBFT's VIEW-CHANGE message;
+//  2. waits for a quorum of reports, and takes over their locks. There is no primary, so each region computes its own
+//     NEW-VIEW.
+//
+// Step 2 can succeed for some origins and not for others. Those stay pending, and the step is repeated for them.
+// This file enforces invariant 6 of docs/design/safety.md, because the state machine cannot read the other regions'
+// reports.
+
+// progress says how far a region is with the handover to the document in force.
+type progress struct {
+	needsKeys bool     // the region takes no part until a document gives it new keys
+	taken     bool     // it has done step 2 at least once
+	pending   []string // origins whose locks it has not taken over; all other regions until taken is true
+}
+
+func (l Ledgers) readProgress(doc *federation.Document) (p progress, err error) {
+	err = l.Read(l.Region, func(v *fsm.View) error {
+		var err1, err2, err3 error
+		p.needsKeys, err1 = v.NeedsKeys()
+		p.taken, err2 = v.LocksTaken()
+		p.pending, err3 = v.PendingOrigins()
+		return errors.Join(err1, err2, err3)
+	})
+	if !p.taken {
+		p.pending = slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return name == l.Region })
+	}
+	return p, err
+}
+
+// handOver takes the next step of the handover to doc, if one is left. mayVote says whether the region may vote on a
+// further document, and is valid even with an error. Pending origins do not prevent that, or an origin that forked
+// could block its own removal.
+func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Document) (mayVote bool, err error) {
+	p, err := d.Ledgers.readProgress(doc)
+	if err != nil {
+		return false, err
+	}
+
+	d.pending.Store(int64(len(p.pending)))
+	if p.needsKeys {
+		return false, nil
+	}
+	if len(p.pending) > 0 {
+		err = d.takeLocks(ctx, raft, doc, p)
+	}
+	return p.taken, err
+}
+
+// takeLocks proposes the region's report if it has none yet. Otherwise it takes over the locks on the pending origins,
+// as far as it can.
+func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, state progress) error {
+	ledgers := d.Ledgers
+	own, err := query(ledgers, ledgers.Region, (*fsm.View).LockReport)
+	if err != nil {
+		return err
+	}
+
+	if ledgers.beganTogether(doc, claimsToBegin) && own.Version < doc.Version {
+		return d.report(raft, doc)
+	}
+	if ledgers.beganTogether(doc, provesToBegin) {
+		_, err := raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, nil))
+		return err
+	}
+
+	before, err := ledgers.previous(doc)
+	if err != nil {
+		return fmt.Errorf("read the previous document: %w", err)
+	}
+	h := newHandover(before, doc)
+
+	// 1. Report.
+	if own.Version < doc.Version && slices.Contains(h.reporters, ledgers.Region) {
+		return d.report(raft, doc)
+	}
+
+	// 2. Take over.
+	if err := ledgers.readReports(h); err != nil {
+		return err
+	}
+	moves, stillPending, err := ledgers.selectLocks(h, state.pending)
+	if err != nil {
+		return err
+	}
+	if state.taken && len(stillPending) == len(state.pending) {
+		return nil // the command would change nothing
+	}
+	if len(stillPending) > 0 {
+		d.Log.Warn("this region does not vote for some regions until its mirrors of their ledgers contain the "+
+			"checkpoints that others voted for; "+
+			"if this lasts, see the runbook \"A region is pending\"", "regions", stillPending)
+	}
+	_, err = raft.Attest(ctx, fsm.EncodeTakeLocks(doc.Version, moves, stillPending...))
+	return err
+}
+
+// report signs and proposes the region's report. If a lock moves meanwhile, the step has no effect, and the next poll
+// repeats it.
+func (d *Driver) report(raft Raft, doc *federation.Document) error {
+	digest, err := query(d.Ledgers, d.Ledgers.Region, func(v *fsm.View) ([32]byte, error) {
+		return v.DueReport(doc.Version)
+	})
+	if err != nil {
+		return err
+	}
+
+	key, err := d.CosignKey()
+	if err != nil {
+		return err
+	}
+
+	signature, err := key.Sign(doc.ReportText(digest))
+	if err != nil {
+		return err
+	}
+
+	return raft.StepDocument(&fsm.DocumentStep{
+		Step: fsm.StepReport, Version: doc.Version, Report: digest,
+		Endorsements: []federation.Endorsement{{Region: d.Ledgers.Region, Signature: signature}},
+	}, nil)
+}
+
+// previous returns the version of the document before doc.
+func (l Ledgers) previous(doc *federation.Document) (*federation.Document, error) {
+	text, err := l.DocumentText(doc.Previous)
+	if err != nil {
+		return nil, err
+	}
+	return federation.Parse(text)
+}
+
+// beganTogether reports whether the federation was bootstrapped with this document, which may have a version above 1.
+// If so, there are no locks to take over.
+//
+// It is enough that the ledgers of a quorum began with it, this region's among them. Had the regions chosen it, any
+// quorum would include an honest one that committed to it. A region that joins also begins with the document, so all
+// ledgers must have begun with it if the document has a new generation.
+func (l Ledgers) beganTogether(doc *federation.Document, beginsWith func(v *fsm.View, version int64) bool) bool {
+	began := 0
+	needed := federation.DecisionQuorum(len(doc.Regions))
+	for i := range doc.Regions {
+		r := &doc.Regions[i]
+		if r.Generation == doc.Version {
+			needed = len(doc.Regions)
+		}
+
+		begins, err := queryVerified(l, doc, r.Name, func(v *fsm.View) (bool, error) {
+			return beginsWith(v, doc.Version), nil
+		})
+		if err == nil && begins {
+			began++
+		} else if r.Name == l.Region {
+			return false
+		}
+	}
+
+	return began >= needed
+}
+
+// claimsToBegin reports whether the first entry of a ledger names a version of the document. Nobody signs that entry.
+func claimsToBegin(v *fsm.View, version int64) bool {
+	first, err := v.Entry(0)
+	return err == nil && first.Outcome.Document == version
+}
+
+// provesToBegin also requires the region's signed report without any lock. A region that has adopted the document
+// reports at least its own last seal.
+func provesToBegin(v *fsm.View, version int64) bool {
+	report, err := v.LockReport()
+	isEmpty := err == nil && report.Version == version && len(report.Locks) == 0
+	return isEmpty && claimsToBegin(v, version)
+}
+
+// handover has the reports for the change from before to doc, as far as this node knows them.
+type handover struct {
+	before, doc *federation.Document
+	reporters   []string // the regions whose reports count
+	reports     []fsm.LockReport
+}
+
+// newHandover returns a handover without reports. The reporters are the regions that are in both documents with the
+// same ledger. A region that leaves is not among them, because nobody follows its ledger any more.
+func newHandover(before, doc *federation.Document) *handover {
+	stay := slices.DeleteFunc(before.RegionNames(), func(name string) bool { return !before.SameLedger(doc, name) })
+	if len(stay) == 1 {
+		// The previous document had at most two regions, so it tolerated no Byzantine region. The one ledger that
+		// continues has not forked.
+		stay = nil
+	}
+	return &handover{before: before, doc: doc, reporters: stay}
+}
+
+// readReports adds the reports that this node has to h. It fails if there are too few.
+func (l Ledgers) readReports(h *handover) error {
+	for _, name := range h.reporters {
+		// A region whose report cannot be read counts as silent.
+		if r, err := queryVerified(l, h.doc, name, (*fsm.View).LockReport); err == nil {
+			h.add(r)
+		}
+	}
+
+	complete := 0
+	for i := range h.reports {
+		if h.reports[i].Complete {
+			complete++
+		}
+	}
+
+	if !h.enough(len(h.reports), complete) {
+		return fmt.Errorf("this node has the reports of %d of %d regions, and %d of them are complete",
+			len(h.reports), len(h.reporters), complete)
+	}
+	return nil
+}
+
+// add adds a report if it is for this handover. An earlier report lacks the newest votes. A later one may lack the
+// locks on an origin that has left since. Skipping it does no harm, because this region adopts the later document next.
+func (h *handover) add(r fsm.LockReport) {
+	if r.Version == h.doc.Version {
+		h.reports = append(h.reports, r)
+	}
+}
+
+// enough returns true if there is a quorum of reports, and f+1 of them are complete. Both numbers are those of the
+// document with fewer regions, so the honest regions that stay can always reach them. The quorum includes an honest
+// signer of every certificate of the previous version. The complete reports cover older certificates.
+func (h *handover) enough(reports, complete int) bool {
+	if len(h.reporters) == 0 {
+		return true
+	}
+
+	n := min(len(h.before.Regions), len(h.doc.Regions))
+	return reports >= federation.DecisionQuorum(n) && complete > federation.FaultsTolerated(n)
+}
+
+// hasSoundReport reports whether the complete reports outnumber the regions that may lie, or that retired keys may have
+// deceived. If not, only the origin stays pending, so the region can still vote on documents.
+//
+// A handover that ends after those of a quorum can still be deceived. That quorum refuses the fork; see the lemma in
+// docs/design/safety.md.
+func (h *handover) hasSoundReport(complete int) bool {
+	if len(h.reporters) == 0 {
+		return true
+	}
+
+	// In a late handover, as many regions may be Byzantine as the new document tolerates.
+	faults := federation.FaultsTolerated(len(h.doc.Regions))
+
+	joins := len(h.doc.Regions) > len(h.before.Regions)
+	retiresKeys := h.doc.KeysSince() == h.doc.Version && !joins
+	if !retiresKeys {
+		return complete > faults
+	}
+
+	// A region that is replaced or readmitted counts as one of the faults, and does not report.
+	liars := faults
+	isNew := func(r federation.Region) bool { return r.Generation == h.doc.Version }
+	if slices.ContainsFunc(h.doc.Regions, isNew) {
+		liars = max(0, faults-1)
+	}
+
+	// Retired keys may leak once a quorum has adopted the document, and add up with those of earlier changes. The other
+	// f honest regions can then finish the previous handover with forged reports, and call their own complete.
+	deceived := faults
+	return complete > liars+deceived
+}
+
+// selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
+func (l Ledgers) selectLocks(h *handover, origins []string) (moves []fsm.LockMove, pending []string, err error) {
+	for _, origin := range origins {
+		lock, err := l.lockOn(origin)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		// A generation that begins with this document has no earlier certificates. Adopting the document locks its
+		// kept entries, but a region whose ledger begins with the document has never adopted it.
+		if !h.before.SameLedger(h.doc, origin) {
+			if region, _ := h.doc.Region(origin); lock.Size == 0 && region.Keeps.Entries > 0 {
+				moves = append(moves, fsm.LockMove{Origin: origin, To: fsm.KeptHead(region.Keeps)})
+			}
+			continue
+		}
+
+		move, ok := l.selectLock(h, origin, lock)
+		switch {
+		case !ok:
+			pending = append(pending, origin)
+		case move.To != lock:
+			moves = append(moves, move)
+		}
+	}
+	return moves, pending, nil
+}
+
+// selectLock returns the move after which the lock on an origin extends those in enough reports. ok is false if this
+// node cannot prove that for any move.
+func (l Ledgers) selectLock(h *handover, origin string, lock fsm.TreeHead) (move fsm.LockMove, ok bool) {
+	move.Origin = origin
+
+	// All comparisons use one view, because a mirror can be rebuilt from another fork at any time.
+	err := l.Read(origin, func(mirror *fsm.View) error {
+		sealed, err := sealedSize(mirror, h.doc.Origin(origin))
+		if err != nil {
+			return err
+		}
+		if err := mirror.Contains(lock); err != nil {
+			return err
+		}
+
+		move.To, ok = h.largestLock(origin, lock, func(reported fsm.TreeHead) bool {
+			// An origin stops sealing while its seals wait for certificates. So a false report of later entries
+			// would move the lock beyond all checkpoints that this region could ever vote for.
+			return reported.Size <= max(sealed, lock.Size) && mirror.Contains(reported) == nil
+		})
+		move.Proof, err = mirror.ProveConsistent(lock, move.To)
+		return err
+	})
+	if err != nil {
+		// Without a mirror that contains the lock, only reports of the same lock or of none count.
+		move.To, ok = h.largestLock(origin, lock, func(fsm.TreeHead) bool { return false })
+	}
+	return move, ok
+}
+
+// sealedSize returns the size of a mirror's latest seal, or 0 if it has none with this origin line.
+func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
+	seal, err := mirror.LastSeal()
+	if err != nil || seal == nil || seal.Origin != originLine {
+		return 0, err
+	}
+	return seal.Size, nil
+}
+
+// largestLock returns the largest of this region's lock on an origin and the reported ones that count. ok is false if
+// too few reports count; see [handover.enough]. onLedger reports whether a tree head is provably on one ledger with the
+// lock and with all other heads for which it returns true.
+//
+// An honest origin has only one ledger. So once the mirror has caught up, all honest reports count, whatever the others
+// contain.
+func (h *handover) largestLock(
+	origin string, lock fsm.TreeHead, onLedger func(fsm.TreeHead) bool,
+) (largest fsm.TreeHead, ok bool) {
+	largest = lock
+	reports := 0
+	complete := 0
+	for i := range h.reports {
+		reported := h.reports[i].Locks[origin]
+		counts := reported.Size == 0 || reported == lock || onLedger(reported)
+		if !counts {
+			continue
+		}
+
+		reports++
+		if h.reports[i].CompleteFor(origin) {
+			complete++
+		}
+		if reported.Size > largest.Size {
+			largest = reported
+		}
+	}
+
+	return largest, h.enough(reports, complete) && h.hasSoundReport(complete)
+}

@@ -1,0 +1,156 @@
+package attachmentstore
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+)
+
+// A proposed proof has no ledger entry yet. Its records name firstProposed plus the proof's position in the command.
+// That is beyond every ledger, so no earlier erasure of a session or an agent covers them.
+const firstProposed = 1 << 62
+
+// Proposed returns the extensions of a Raft entry. texts[i] has the attachments of the command's i-th proof.
+func Proposed(texts [][]attachment.Text) []byte {
+	size := 0
+	for _, attachments := range texts {
+		size += ProposedBytes(attachments)
+	}
+
+	block := make([]byte, 0, size)
+	for position, attachments := range texts {
+		for _, text := range attachments {
+			block = AppendRecord(block, &Record{Entry: firstProposed + int64(position), Text: text})
+		}
+	}
+	return block
+}
+
+// ProposedBytes returns how many bytes the attachments of one proof add to a Raft entry.
+func ProposedBytes(texts []attachment.Text) (size int) {
+	for i := range texts {
+		size += attachment.RecordBytes + len(texts[i].Text)
+	}
+	return size
+}
+
+// Apply stores the attachments of a Raft entry that the state machine has applied, given its receipts. They are durable
+// in Texts only after [Store.Sync].
+func (l *Log) Apply(log *raft.Log, receipts []fsm.Receipt) error {
+	block, _ := recorded(log.Extensions, receipts)
+	l.noteApplied(log.Index, block)
+	return l.Texts.addUnsynced(block)
+}
+
+// Restore repeats [Log.Apply] for the Raft entries between the snapshot and last, because a crash may have kept their
+// ledger entries but lost their attachments. state must have applied them. Call [Store.Forbid] first.
+func (l *Log) Restore(state fsm.ViewOpener, last uint64) error {
+	return l.visitRecorded(state, last, l.Texts.addUnsynced)
+}
+
+// RestoreTo is [Log.Restore] for a copy of the state that may never be installed. It adds the attachments to that
+// copy's directory, for [Store.TakeFrom].
+func (l *Log) RestoreTo(dir string, state fsm.ViewOpener, last uint64) error {
+	var all []byte
+	err := l.visitRecorded(state, last, func(block []byte) error {
+		all = append(all, block...)
+		return nil
+	})
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	return durable.Create(filepath.Join(dir, copyPrefix+stagedName), all, fileMode)
+}
+
+// visitRecorded visits the staged attachments whose proofs have ledger entries, a Raft entry at a time.
+func (l *Log) visitRecorded(state fsm.ViewOpener, last uint64, visit func(block []byte) error) error {
+	l.staging.RLock()
+	defer l.staging.RUnlock()
+
+	return l.visitStaged(l.released+1, last, func(log *raft.Log, place Place) error {
+		staged, err := l.staged.Read(place)
+		if err != nil {
+			return err
+		}
+
+		receipts, err := fsm.Query(state, func(v *fsm.View) ([]fsm.Receipt, error) { return v.ReceiptsOf(log.Data) })
+		if err != nil {
+			return fmt.Errorf("restore the attachments of Raft entry %d: %w", log.Index, err)
+		}
+
+		// A proof without a receipt may have been pruned, and a memory outlives its entry. So only a complete block
+		// shows where all attachments are.
+		block, dropped := recorded(staged, receipts)
+		if dropped == 0 && len(staged) == int(place.Length) {
+			l.noteApplied(log.Index, block)
+		}
+		return visit(block)
+	})
+}
+
+func (l *Log) noteApplied(index uint64, block []byte) {
+	first, last := rangeOf(block)
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.applied[index] = entryRange{first, last}
+}
+
+// recorded returns the records of a Raft entry that the region keeps, with their ledger entries, and counts the others.
+func recorded(extensions []byte, receipts []fsm.Receipt) (block []byte, dropped int) {
+	block = make([]byte, 0, 2*len(extensions)) // with room for the names of sessions and agents
+	frames(extensions, func(_ int, f *frame) {
+		position := f.entry - firstProposed
+		switch {
+		case position < 0: // the leader had already released it
+			block = appendHeader(block, f.entry, string(f.session), string(f.agent), f.sum, len(f.body))
+		case position < int64(len(receipts)) && keepsAttachments(&receipts[position]):
+			receipt := &receipts[position]
+			block = appendHeader(block, receipt.Index, receipt.Session, receipt.AgentID, f.sum, len(f.body))
+		default:
+			dropped++
+			return
+		}
+		block = append(block, f.body...)
+	})
+	return block, dropped
+}
+
+// keepsAttachments reports whether a proof's attachments are stored. Only a new ledger entry counts against a quota.
+func keepsAttachments(receipt *fsm.Receipt) bool {
+	if !receipt.HasEntry || receipt.Repeated {
+		return false
+	}
+
+	// No agent could forget a denied memory, and no person has signed a denied report.
+	mustBeAccepted := receipt.Action == action.MemoryStore || receipt.Action == action.PatternReport
+	return receipt.Accepted() || !mustBeAccepted
+}
+
+// addUnsynced appends the records that the store lacks.
+func (s *Store) addUnsynced(block []byte) (err error) {
+	// Nearly all blocks are for new entries, and need no lookup. The others are applied again after a crash.
+	if first, _ := rangeOf(block); s.reaches(first) {
+		block, err = s.Missing(block)
+		if err != nil {
+			return err
+		}
+	}
+
+	_, err = s.appendUnsynced(block)
+	return err
+}
+
+// reaches reports whether the store may have a record of this ledger entry or a later one.
+func (s *Store) reaches(entry int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.segments, func(one *segment) bool { return one.last >= entry })
+}

@@ -1,0 +1,195 @@
+package attachmentstore
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/bizra/bizra/fsm"
+)
+
+// copyPrefix begins the names of text files in a snapshot. A voter that receives a snapshot also receives the texts.
+const copyPrefix = "texts-"
+
+// LinkTo adds the texts to a copy of the state. It uses hard links, so erasing a text also erases it in the copy.
+func (s *Store) LinkTo(dir string) error {
+	s.moving.RLock()
+	defer s.moving.RUnlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if err := s.end(); err != nil {
+		return fmt.Errorf("copy the texts: %w", err)
+	}
+
+	for _, one := range s.segments {
+		if err := os.Link(s.path(one), filepath.Join(dir, copyPrefix+one.name())); err != nil {
+			return fmt.Errorf("copy the texts: %w", err)
+		}
+	}
+
+	return nil
+}
+
+func copies(dir string) (paths []string, err error) {
+	files, err := readDir(dir)
+	for _, f := range files {
+		if strings.HasPrefix(f.Name(), copyPrefix) {
+			paths = append(paths, filepath.Join(dir, f.Name()))
+		}
+	}
+	return paths, err
+}
+
+// TakeFrom moves the texts of a received copy into this store, except those that the store already has and those that
+// were erased. Call [Store.Forbid] first. After a crash, the next call moves the remaining texts.
+func (s *Store) TakeFrom(dir string) error {
+	paths, err := copies(dir)
+	if err != nil {
+		return fmt.Errorf("take over texts: %w", err)
+	}
+
+	for _, path := range paths {
+		err := s.addFile(path)
+		if err == nil {
+			err = discard(s.dir, path)
+		}
+		if err != nil {
+			return fmt.Errorf("take over texts: %w", err)
+		}
+	}
+
+	return nil
+}
+
+func (s *Store) addFile(path string) error {
+	b, err := os.ReadFile(path) //nolint:gosec // the caller names the directory
+	if err != nil {
+		return err
+	}
+	return s.Add(b)
+}
+
+// CopyBefore adds the texts of the entries before an index from the store in another directory, like [Store.Add]. It
+// does not change that store.
+func (s *Store) CopyBefore(dir string, index int64) error {
+	names, err := Files(dir)
+	for _, name := range names {
+		var b, before []byte
+		if b, err = os.ReadFile(filepath.Join(dir, name)); err != nil { //nolint:gosec // the caller names the directory
+			break
+		}
+
+		frames(b, func(at int, f *frame) {
+			if f.entry < index {
+				before = append(before, b[at:at+f.size]...)
+			}
+		})
+
+		if err = s.Add(before); err != nil {
+			break
+		}
+	}
+
+	if err != nil {
+		return fmt.Errorf("copy texts from %s: %w", dir, err)
+	}
+	return nil
+}
+
+// Files lists the files of the store in a directory.
+func Files(dir string) (names []string, err error) {
+	files, err := readDir(dir)
+	for _, f := range files {
+		if _, is := parseName(f.Name()); is {
+			names = append(names, f.Name())
+		}
+	}
+	return names, err
+}
+
+// Found is a record that [Inspect] has found.
+type Found struct {
+	Entry  int64
+	Sum    [sha256.Size]byte
+	Intact bool // the text is neither overwritten nor damaged
+	Erased bool // one of the erasures names it
+}
+
+// Inspect returns a function that lists the records in a file of a store, up to the first one with a damaged header. It
+// changes nothing.
+func Inspect(erasures []fsm.Erasure) func(path string) ([]Found, error) {
+	erased := erasedBy(erasures)
+	return func(path string) (found []Found, err error) {
+		b, err := os.ReadFile(path) //nolint:gosec // the caller names the file
+		frames(b, func(_ int, f *frame) {
+			found = append(found, Found{Entry: f.entry, Sum: f.sum, Intact: f.there(), Erased: erased.has(f)})
+		})
+		return found, err
+	}
+}
+
+// Add appends the records of a block, except those that the store already has and those that were erased.
+func (s *Store) Add(b []byte) error {
+	missing, err := s.Missing(b)
+	if err != nil {
+		return err
+	}
+
+	_, err = s.Append(missing)
+	return err
+}
+
+// Discard removes the texts from a copy of the state that is no longer needed. The copy may have been made here or
+// received. own is the directory of this node's texts.
+func Discard(own, dir string) error {
+	paths, err := copies(dir)
+	for _, path := range paths {
+		err = errors.Join(err, discard(own, path))
+	}
+	return err
+}
+
+// discard removes a file. It overwrites a received file first, because a file system keeps the bytes of a removed file
+// until it reuses the space. It does not overwrite a file that was made here, because that is a link to a file of the
+// store.
+func discard(own, path string) error {
+	f, err := os.OpenFile(path, os.O_WRONLY, fileMode) //nolint:gosec // a file of the home
+	if err != nil {
+		return err
+	}
+
+	info, err := f.Stat()
+	linked := true
+	if err == nil {
+		linked, err = owns(own, info)
+	}
+	if !linked {
+		_, err = f.WriteAt(make([]byte, info.Size()), 0)
+	}
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return os.Remove(path)
+}
+
+// owns reports whether the store in dir has a link to the file. If it cannot tell, it returns true, so that no text of
+// the store is overwritten.
+func owns(dir string, file fs.FileInfo) (bool, error) {
+	files, err := readDir(dir)
+	if err != nil {
+		return true, err
+	}
+
+	for _, f := range files {
+		own, err := f.Info()
+		if err != nil || os.SameFile(own, file) {
+			return true, nil //nolint:nilerr // the file was renamed meanwhile
+		}
+	}
+	return false, nil
+}

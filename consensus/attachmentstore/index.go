@@ -1,0 +1,154 @@
+package attachmentstore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"sync"
+)
+
+const (
+	groupEntries = 64      // consecutive entries that share a list of spans; one for each bit of [span.entries]
+	spanBytesMax = 8 << 10 // of a span with several records
+)
+
+// index finds the records of an entry. The names of the segments are not enough for that, because pruning
+// moves the texts of memories, and a snapshot can bring old ones. Any number of segments can then cover one entry.
+//
+// The index is in memory. It reads each part of a segment once, when a lookup first needs it.
+type index struct {
+	mu     sync.Mutex       // taken before Store.mu
+	spans  map[int64][]span // by group
+	readTo map[uint32]int64 // by segment: the bytes that are indexed, or wholeSegment
+}
+
+const wholeSegment = math.MaxInt64
+
+// span is a run of records in a segment whose entries are in one group. A span for each record would take too much
+// memory, because most texts are short.
+type span struct {
+	Place
+	entries uint64 // see entryBit
+}
+
+func entryBit(entry int64) uint64 { return 1 << (entry % groupEntries) }
+
+// add adds a record. The caller must hold mu.
+func (x *index) add(entry int64, at Place) {
+	group := entry / groupEntries
+	spans := x.spans[group]
+
+	if len(spans) > 0 {
+		last := &spans[len(spans)-1]
+		adjoins := last.Segment == at.Segment && last.Offset+last.Length == at.Offset
+		if adjoins && last.Length+at.Length <= spanBytesMax {
+			last.Length += at.Length
+			last.entries |= entryBit(entry)
+			return
+		}
+	}
+
+	x.spans[group] = append(spans, span{Place: at, entries: entryBit(entry)})
+}
+
+// placesOf returns the places of the spans that have a record of an entry. Call [Store.indexEntries] first.
+func (x *index) placesOf(entry int64) (places []Place) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+
+	for _, one := range x.spans[entry/groupEntries] {
+		if one.entries&entryBit(entry) != 0 {
+			places = append(places, one.Place)
+		}
+	}
+	return places
+}
+
+// indexEntries completes the index for the entries from first to last.
+func (s *Store) indexEntries(first, last int64) error {
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+
+	for number, end := range s.unindexed(first, last) {
+		start := s.index.readTo[number]
+		err := s.with(number, func(file *os.File, size int64) error {
+			rest, err := readAt(file, start, max(0, min(end, size)-start))
+			frames(rest, func(at int, f *frame) {
+				//nolint:gosec // a segment is far below 4 GiB
+				s.index.add(f.entry, Place{Segment: number, Offset: uint32(start) + uint32(at), Length: uint32(f.size)})
+			})
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("index texts: %w", err)
+		}
+
+		s.index.readTo[number] = end
+	}
+	return nil
+}
+
+// unindexed returns the ends of the segments that may have entries from first to last, and that the index has not read
+// that far. The caller must hold index.mu.
+func (s *Store) unindexed(first, last int64) map[uint32]int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	ends := map[uint32]int64{}
+	for _, one := range s.segments {
+		end := int64(wholeSegment)
+		if !one.sealed {
+			end = s.size // the file may soon have a part of the next block
+		}
+
+		overlaps := one.first <= last && one.last >= first
+		if overlaps && s.index.readTo[one.number] < end {
+			ends[one.number] = end
+		}
+	}
+	return ends
+}
+
+// visitPlaces visits the records at some places, each once, in the order in which they were written.
+func (s *Store) visitPlaces(places []Place, visit func(f *frame)) error {
+	// A span may have grown between two lookups, so the longest place at an offset counts.
+	slices.SortFunc(places, func(a, b Place) int {
+		longestFirst := cmp.Compare(b.Length, a.Length)
+		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset), longestFirst)
+	})
+	places = slices.CompactFunc(places, func(a, b Place) bool { return a.Segment == b.Segment && a.Offset == b.Offset })
+
+	for len(places) > 0 {
+		number := places[0].Segment
+		err := s.with(number, func(file *os.File, _ int64) error {
+			for len(places) > 0 && places[0].Segment == number {
+				records, err := readAt(file, int64(places[0].Offset), int64(places[0].Length))
+				if err != nil {
+					return err
+				}
+
+				frames(records, func(_ int, f *frame) { visit(f) })
+				places = places[1:]
+			}
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("read texts: %w", err)
+		}
+	}
+	return nil
+}
+
+// readAt reads a part of a file. It returns fewer bytes if the file was cut short.
+func readAt(file *os.File, offset, length int64) ([]byte, error) {
+	part := make([]byte, length)
+	n, err := file.ReadAt(part, offset)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	}
+	return part[:n], nil
+}

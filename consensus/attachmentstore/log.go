@@ -1,0 +1,169 @@
+package attachmentstore
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	stagedName = "staged" // the subdirectory of the staged attachments
+	placeBytes = 12       // of a [Place] in a Raft entry
+)
+
+// ErrReleased means that a Raft entry's attachments were released, and this process does not know their ledger entries.
+// A voter that lacks the entry needs a snapshot.
+var ErrReleased = errors.New("the attachments of the Raft entry were released")
+
+// Log is a Raft log store whose entries carry attachments in their extensions. An attachment takes three steps:
+//
+//  1. [Log.StoreLogs] stages it in a synced file. The underlying log gets only its place.
+//  2. [Log.Apply] copies it to Texts if its proof got a ledger entry. That copy is not synced; see [Log.Restore].
+//  3. [Log.Release] overwrites the staged copy, once a Raft snapshot covers the entry.
+//
+// It is safe for concurrent use.
+type Log struct {
+	raft.LogStore
+	Texts *Store // the attachments of ledger entries
+
+	staging  sync.RWMutex // read-locked while a place is in use; guards released
+	staged   *Store
+	released uint64 // the Raft entries up to this index have no staged attachments
+
+	mu      sync.Mutex
+	applied map[uint64]entryRange // by Raft index: where its attachments are in Texts
+}
+
+// entryRange is an inclusive range of ledger entries. It is empty if first > last.
+type entryRange struct{ first, last int64 }
+
+// OpenLog opens the attachments in dir for a log. snapshot is the index of the latest Raft snapshot, or 0.
+func OpenLog(log raft.LogStore, dir string, snapshot uint64) (*Log, error) {
+	texts, err := Open(dir)
+	if err != nil {
+		return nil, err
+	}
+
+	staged, err := Open(filepath.Join(dir, stagedName))
+	if err != nil {
+		return nil, err
+	}
+
+	return &Log{LogStore: log, Texts: texts, staged: staged, released: snapshot, applied: map[uint64]entryRange{}}, nil
+}
+
+// Close syncs and closes the attachments, but not the underlying log.
+func (l *Log) Close() error { return errors.Join(l.staged.Close(), l.Texts.Close()) }
+
+// StoreLog implements raft.LogStore.
+func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
+
+// StoreLogs implements raft.LogStore. It syncs the attachments before it writes the entries, so that no crash leaves an
+// entry without them.
+func (l *Log) StoreLogs(logs []*raft.Log) error {
+	hasAttachments := func(log *raft.Log) bool { return len(log.Extensions) > 0 }
+	if !slices.ContainsFunc(logs, hasAttachments) {
+		return l.LogStore.StoreLogs(logs)
+	}
+
+	l.staging.RLock()
+	defer l.staging.RUnlock()
+
+	// Raft still uses the original entries, so change copies.
+	stored := slices.Clone(logs)
+	for i, log := range logs {
+		if !hasAttachments(log) {
+			continue
+		}
+
+		place, err := l.staged.appendUnsynced(l.Texts.withoutErased(log.Extensions))
+		if err != nil {
+			return err
+		}
+
+		stored[i] = new(*log)
+		stored[i].Extensions = place.encode()
+	}
+
+	if err := l.staged.Sync(); err != nil {
+		return err
+	}
+	return l.LogStore.StoreLogs(stored)
+}
+
+// GetLog implements raft.LogStore. With [ErrReleased], it fills in the entry without its attachments.
+func (l *Log) GetLog(index uint64, log *raft.Log) error {
+	if err := l.LogStore.GetLog(index, log); err != nil || len(log.Extensions) == 0 {
+		return err
+	}
+
+	place, err := placeOf(log)
+	if err != nil {
+		return err
+	}
+
+	l.staging.RLock()
+	defer l.staging.RUnlock()
+
+	if index > l.released {
+		log.Extensions, err = l.readStaged(place)
+	} else {
+		log.Extensions, err = l.readReleased(index)
+	}
+	return err
+}
+
+// readStaged fails if a record is damaged, because an entry must not be applied or replicated without its attachments.
+func (l *Log) readStaged(place Place) ([]byte, error) {
+	block, err := l.staged.Read(place)
+	if err == nil && len(block) != int(place.Length) {
+		return nil, fmt.Errorf("file %08d in %s is missing or damaged: replace this voter with `bizra region replace`",
+			place.Segment, l.staged.dir)
+	}
+	return block, err
+}
+
+// readReleased returns the attachments of a released Raft entry, for a voter that lags. The entry is committed, so
+// the records can name their ledger entries.
+func (l *Log) readReleased(index uint64) (block []byte, err error) {
+	l.mu.Lock()
+	entries, known := l.applied[index]
+	l.mu.Unlock()
+
+	if !known {
+		return nil, ErrReleased
+	}
+
+	records, _, err := l.Texts.From(entries.first, entries.last, math.MaxInt64)
+	for i := range records {
+		block = AppendRecord(block, &records[i])
+	}
+	return block, err
+}
+
+func (p Place) encode() []byte {
+	b := binary.BigEndian.AppendUint32(make([]byte, 0, placeBytes), p.Segment)
+	b = binary.BigEndian.AppendUint32(b, p.Offset)
+	return binary.BigEndian.AppendUint32(b, p.Length)
+}
+
+// placeOf returns the place that a stored entry names.
+func placeOf(stored *raft.Log) (Place, error) {
+	b := stored.Extensions
+	if len(b) != placeBytes {
+		return Place{}, fmt.Errorf("entry %d of the log names texts in %d bytes, not %d",
+			stored.Index, len(b), placeBytes)
+	}
+
+	return Place{
+		Segment: binary.BigEndian.Uint32(b),
+		Offset:  binary.BigEndian.Uint32(b[4:]),
+		Length:  binary.BigEndian.Uint32(b[8:]),
+	}, nil
+}

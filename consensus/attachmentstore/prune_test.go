@@ -1,0 +1,128 @@
+package attachmentstore_test
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/fsm"
+)
+
+const memoryEntry = 1
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// oldTexts returns a log whose only entry has a memory and the text of a step, and the folder of its texts.
+func oldTexts(t *testing.T) (*attachmentstore.Log, string) {
+	t.Helper()
+	dir := t.TempDir()
+	log := openLog(t, raft.NewInmemStore(), dir, 0)
+	entry := stage(t, log, 1, "a memory", "a step")
+	must(t, log.Apply(entry, []fsm.Receipt{{HasEntry: true, Index: memoryEntry, AgentID: "a"}, accepted(2)}))
+	must(t, log.Release(1))
+	return log, dir
+}
+
+// truncate removes the entry of [oldTexts] from the log, as a later snapshot does.
+func truncate(t *testing.T, log *attachmentstore.Log) {
+	t.Helper()
+	stage(t, log, 2)
+	must(t, log.DeleteRange(1, 1))
+	must(t, log.Release(2))
+}
+
+func prune(t *testing.T, log *attachmentstore.Log, first int64) {
+	t.Helper()
+	must(t, log.PruneBefore(t.Context(), first, func() (map[int64]bool, error) {
+		return map[int64]bool{memoryEntry: true}, nil
+	}))
+}
+
+func TestPruningWaitsForOtherVoters(t *testing.T) {
+	log, dir := oldTexts(t)
+	prune(t, log, 3)
+	want(t, log.Texts, 2, "a step") // Raft's log names it
+
+	sent := t.TempDir()
+	must(t, log.Texts.LinkTo(sent))
+	truncate(t, log)
+	prune(t, log, 3)
+	if !holds(t, sent, "a step") {
+		t.Error("pruning has changed a Raft snapshot that is being sent")
+	}
+
+	must(t, attachmentstore.Discard(dir, sent))
+	prune(t, log, 2)
+	want(t, log.Texts, 2, "a step")
+
+	prune(t, log, 3)
+	want(t, log.Texts, 2)
+	want(t, log.Texts, memoryEntry, "a memory")
+	if holds(t, dir, "a step") {
+		t.Error("a pruned text is still on the disk")
+	}
+}
+
+func TestAMemoryMovesOnceAndStaysErasable(t *testing.T) {
+	log, dir := oldTexts(t)
+	truncate(t, log)
+	must(t, log.Texts.Close())
+	path := filepath.Join(dir, "00000001-1-2")
+	whole, err := os.ReadFile(path)
+	must(t, err)
+	prune(t, log, 3)
+
+	// A crash can leave the old segment whole, partly overwritten, or overwritten.
+	for _, zeros := range []int{0, len(whole) / 3, len(whole)} {
+		must(t, os.WriteFile(path, append(make([]byte, zeros), whole[zeros:]...), 0o600))
+		log.Texts = open(t, dir)
+		prune(t, log, 3)
+
+		want(t, log.Texts, memoryEntry, "a memory")
+		files, err := attachmentstore.Files(dir)
+		if err != nil || !slices.Equal(files, []string{"00000002-1-1"}) {
+			t.Errorf("after a crash at %d zeros the files are %q (%v), want only the first copy", zeros, files, err)
+		}
+	}
+
+	erase(t, log.Texts, 1, fsm.Erasure{Index: 9, Agent: "a"})
+	prune(t, log, 10)
+	if files, err := attachmentstore.Files(dir); err != nil || len(files) != 0 {
+		t.Errorf("after the erasure the files are %q (%v), want none", files, err)
+	}
+}
+
+func TestAMovingMemoryIsNeverMissed(t *testing.T) {
+	log, _ := oldTexts(t)
+	truncate(t, log)
+
+	var readers sync.WaitGroup
+	t.Cleanup(readers.Wait)
+	readers.Go(func() {
+		for t.Context().Err() == nil {
+			found, _, err := log.Texts.From(memoryEntry, memoryEntry, math.MaxInt64)
+			if err != nil || len(found) != 1 {
+				t.Errorf("a reader found the memory %d times (%v), want once", len(found), err)
+				return
+			}
+		}
+	})
+
+	for entry := int64(3); entry < 20; entry++ {
+		add(t, log.Texts, record(entry, "s", "a", fmt.Sprint("step ", entry)))
+		prune(t, log, entry+1)
+		want(t, log.Texts, entry)
+	}
+}

@@ -1,0 +1,79 @@
+package attachmentstore
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/bizra/bizra/fsm"
+)
+
+// Reader reads the sealed files of a store that another process writes, such as that of an archive. Unlike [Open], it
+// changes nothing.
+type Reader struct {
+	dir      string
+	segments []*segment // by first entry
+	erased   *erased
+}
+
+// NewReader lists the files in a directory. The reader leaves out the texts that the erasures name, because the writer
+// may not have overwritten them yet.
+func NewReader(dir string, erasures []fsm.Erasure) (*Reader, error) {
+	files, err := readDir(dir)
+	if err != nil {
+		return nil, fmt.Errorf("read texts: %w", err)
+	}
+
+	reader := &Reader{dir: dir, erased: erasedBy(erasures)}
+	for _, file := range files {
+		if one, ok := parseName(file.Name()); ok && one.sealed {
+			reader.segments = append(reader.segments, one)
+		}
+	}
+	slices.SortStableFunc(reader.segments, func(a, b *segment) int { return cmp.Compare(a.first, b.first) })
+	return reader, nil
+}
+
+// From is like [Store.From]. It holds one file in memory at a time.
+func (r *Reader) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
+	next = last + 1
+	for _, one := range r.segments {
+		if one.first >= next || one.last < first {
+			continue
+		}
+
+		content, err := os.ReadFile(filepath.Join(r.dir, one.name()))
+		if err != nil {
+			return nil, 0, fmt.Errorf("read texts: %w", err)
+		}
+
+		frames(content, func(_ int, f *frame) {
+			if f.entry >= first && f.entry < next && !r.erased.has(f) && f.there() {
+				records = append(records, f.record())
+			}
+		})
+		records, next = firstBytes(records, next, bytesMax)
+	}
+	return records, next, nil
+}
+
+// firstBytes sorts records of entries before end, and cuts them after the entry that reaches bytesMax. next is the
+// first entry that it leaves out, or end.
+func firstBytes(records []Record, end, bytesMax int64) (_ []Record, next int64) {
+	slices.SortStableFunc(records, func(a, b Record) int { return cmp.Compare(a.Entry, b.Entry) })
+	for i := range records {
+		if i > 0 && bytesMax <= 0 && records[i].Entry != records[i-1].Entry {
+			return records[:i], records[i].Entry
+		}
+		bytesMax -= int64(len(records[i].Text.Text))
+	}
+	return records, end
+}
+
+// FirstEntry returns the lowest entry with a text in a sealed file of a store, by the file's name.
+func FirstEntry(name string) int64 {
+	one, _ := parseName(name)
+	return one.first
+}

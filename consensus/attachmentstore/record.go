@@ -1,0 +1,125 @@
+package attachmentstore
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"hash/crc32"
+
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/protocol/attachment"
+)
+
+// Format of a record on disk and in messages from the leader to the other voters. Numbers are big-endian.
+//
+//	4 bytes   CRC-32C of the header after it
+//	2, 2, 4   lengths of session, agent and body
+//	8         index of the ledger's entry; see also firstProposed
+//	32        SHA-256 of the body
+//	          session, agent
+//	          body: salt and text, all zeros once erased
+const (
+	checksumBytes = 4
+	fixedBytes    = checksumBytes + 2 + 2 + 4 + 8 + sha256.Size
+	sessionBytes  = session.IDBytesMax
+	agentBytesMax = 256
+	bodyBytesMax  = attachment.SaltBytes + attachment.TextBytesMax
+)
+
+// Record is a text that belongs to an entry of the ledger.
+type Record struct {
+	Entry   int64  // index of the entry whose envelope has the text's digest
+	Session string // session of the proof; "" if there is none
+	Agent   string // agent that signed the proof
+	Text    attachment.Text
+}
+
+func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+
+// AppendRecord appends the encoding of a record.
+func AppendRecord(b []byte, r *Record) []byte {
+	b = appendHeader(b, r.Entry, r.Session, r.Agent, r.Text.Sum(), attachment.SaltBytes+len(r.Text.Text))
+	b = append(b, r.Text.Salt[:]...)
+	return append(b, r.Text.Text...)
+}
+
+func appendHeader(b []byte, entry int64, session, agent string, sum [sha256.Size]byte, bodyBytes int) []byte {
+	from := len(b)
+	b = append(b, make([]byte, checksumBytes)...)
+	b = binary.BigEndian.AppendUint16(b, uint16(len(session))) //nolint:gosec // the state machine limits it
+	b = binary.BigEndian.AppendUint16(b, uint16(len(agent)))   //nolint:gosec // the envelope limits it
+	b = binary.BigEndian.AppendUint32(b, uint32(bodyBytes))    //nolint:gosec // attachment.Check limits it
+	b = binary.BigEndian.AppendUint64(b, uint64(entry))        //nolint:gosec // an index is never negative
+	b = append(b, sum[:]...)
+	b = append(b, session...)
+	b = append(b, agent...)
+
+	binary.BigEndian.PutUint32(b[from:], checksum(b[from+checksumBytes:]))
+	return b
+}
+
+type frame struct {
+	entry          int64
+	sum            [sha256.Size]byte
+	session, agent []byte
+	header, size   int // bytes
+	body           []byte
+}
+
+// parseFrame decodes the record at the start of b. ok is false if it is incomplete or damaged.
+func parseFrame(b []byte) (f frame, ok bool) {
+	if len(b) < fixedBytes {
+		return f, false
+	}
+
+	sessionLen := int(binary.BigEndian.Uint16(b[4:]))
+	f.header = fixedBytes + sessionLen + int(binary.BigEndian.Uint16(b[6:]))
+	bodyLen := binary.BigEndian.Uint32(b[8:])
+	bodyFits := bodyLen > attachment.SaltBytes && bodyLen <= bodyBytesMax
+	headerFits := sessionLen <= sessionBytes && f.header <= fixedBytes+sessionBytes+agentBytesMax
+	if !bodyFits || !headerFits {
+		return f, false
+	}
+
+	f.size = f.header + int(bodyLen)
+	if f.size > len(b) || binary.BigEndian.Uint32(b) != checksum(b[checksumBytes:f.header]) {
+		return f, false
+	}
+
+	f.entry = int64(binary.BigEndian.Uint64(b[12:])) //nolint:gosec // written from an int64
+	f.sum = [sha256.Size]byte(b[20:])
+	f.session = b[fixedBytes : fixedBytes+sessionLen]
+	f.agent = b[fixedBytes+sessionLen : f.header]
+	f.body = b[f.header:f.size]
+	return f, f.entry >= 0
+}
+
+// frames calls visit for each record in b with its position. It stops at the first damaged record.
+// The frame is valid only during the call.
+func frames(b []byte, visit func(at int, f *frame)) {
+	var f frame // one for all records, because it escapes to the heap
+	for at := 0; at < len(b); {
+		var ok bool
+		f, ok = parseFrame(b[at:])
+		if !ok {
+			return
+		}
+		visit(at, &f)
+		at += f.size
+	}
+}
+
+// textKey identifies a text of an entry.
+type textKey struct {
+	entry int64
+	sum   [sha256.Size]byte
+}
+
+func (f *frame) key() textKey { return textKey{f.entry, f.sum} }
+
+// there reports whether the text is neither erased nor damaged.
+func (f *frame) there() bool { return sha256.Sum256(f.body) == f.sum }
+
+func (f *frame) record() Record {
+	text := attachment.Text{Salt: [attachment.SaltBytes]byte(f.body), Text: string(f.body[attachment.SaltBytes:])}
+	return Record{Entry: f.entry, Session: string(f.session), Agent: string(f.agent), Text: text}
+}

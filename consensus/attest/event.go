@@ -1,0 +1,140 @@
+package attest
+
+import (
+	"errors"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+)
+
+// Views gives a machine read access to ledgers. A view is valid only during the call of fn.
+type Views interface {
+	// Own passes the state that this region has applied. It returns the error of fn unchanged.
+	Own(fn func(*fsm.View) error) error
+	// Mirror passes this node's re-executed mirror of another region's ledger. If there is none at the moment, fn is
+	// not called. An error of fn means that the mirror is damaged, which does not affect the other regions: the
+	// implementation should repair the mirror and return nil.
+	Mirror(origin string, fn func(*fsm.View) error) error
+}
+
+// ErrUnsigned is returned, wrapped, by a [RegionSigner] that does not have the signature yet. It may be signing, or its
+// keys may be unavailable. The machine asks again at the next [Tick].
+var ErrUnsigned = errors.New("not signed yet")
+
+// RegionSigner signs for the region. It is called only for what the region's Raft has committed. It must not block.
+type RegionSigner interface {
+	// Checkpoint signs a checkpoint of this region with its log key, as [checkpoint.Sign] does.
+	Checkpoint(c *checkpoint.Checkpoint) ([]byte, error)
+	// Cosign signs another region's checkpoint with the cosign key, as certificate.Cosign does.
+	Cosign(body []byte, unixSeconds int64) ([]byte, error)
+	// Refuse signs a refusal with the cosign key, as certificate.SignedRefusal.Sign does.
+	Refuse(r Refusal) ([]byte, error)
+}
+
+// Refusal says why the region does not cosign a checkpoint.
+type Refusal struct {
+	Checkpoint *checkpoint.Checkpoint
+	Code       string // a code of package certificate
+	Detail     string
+}
+
+// Event is an input of [Machine.Step]: one of the following types.
+type Event any
+
+// Events.
+type (
+	// Tick is passed about every second, and when a signature that was missing is there.
+	Tick struct{}
+	// Leading says whether this node leads its region's Raft.
+	Leading struct{ Leading bool }
+	// Agreed says that a majority of the voters, including this one, computed the same checkpoint for this region's
+	// seal Number and all before it.
+	Agreed struct{ Number int64 }
+	// Applied is the result of an attestation command in this region's Raft, whoever proposed it.
+	Applied struct{ Result fsm.Attested }
+	// Executed says that the mirror of a region's ledger has advanced.
+	Executed struct{ Origin string }
+	// Diverged says that the mirror of a region's ledger refuses what the region serves.
+	Diverged struct {
+		Origin string
+		Code   string // a refusal code of package certificate
+		Detail string
+	}
+	// Received is a message from gossip.
+	Received struct{ Data []byte }
+	// Exchanged is the request or response of another region's node in an exchange.
+	Exchanged struct {
+		Region   string // of the node, as the stream authenticates it
+		Exchange *Exchange
+	}
+)
+
+// Output is something that the caller must do: a [Publish], [Offer], [Propose], [NewCertificate] or [Alarm].
+type Output any
+
+// Topic is a gossip topic.
+type Topic struct {
+	Name   string // one of the constants below
+	Region string // for [TopicVotes]: whose checkpoints are voted for
+}
+
+// Topic names. docs/reference/network.md says who may publish on each.
+const (
+	TopicCheckpoints  = "checkpoints"
+	TopicVotes        = "votes" // of one region: cosignatures and refusals
+	TopicCertificates = "certificates"
+	TopicEvidence     = "evidence"
+)
+
+// Outputs.
+type (
+	// Publish is a message to publish on a topic.
+	Publish struct {
+		Topic Topic
+		Data  []byte
+	}
+	// Offer asks for an exchange with a voter of the region, another one each time, because one of the two regions
+	// lacks something.
+	Offer struct{ Region string }
+	// Propose is a command for this region's Raft.
+	Propose struct {
+		Command   []byte
+		Statement fsm.Statement
+		Origin    string
+		Size      int64 // entries voted for or certified
+	}
+	// NewCertificate is a new, verified certificate. One of this region can be reported twice: when it is received and
+	// when it is applied.
+	NewCertificate struct {
+		Origin string
+		Size   int64
+		Note   []byte
+	}
+	// Alarm is for the operators.
+	Alarm struct {
+		Kind   AlarmKind
+		Region string // the region that it is about
+		Detail string
+	}
+)
+
+// AlarmKind is the subject of an alarm.
+type AlarmKind string
+
+// Alarms.
+const (
+	// AlarmEvidence: a region provably lied. If it is this region, somebody else has its keys.
+	AlarmEvidence AlarmKind = "evidence"
+	// AlarmCertificate: two certificates of a region contradict each other. That takes at least a third of the regions.
+	AlarmCertificate AlarmKind = "certificate"
+	// AlarmForked: a quorum certified another ledger than the one this region received, or another than this region's
+	// own. Either the origin lied, or Byzantine regions have cut this region off.
+	AlarmForked AlarmKind = "forked"
+	// AlarmRefused: another region refuses a checkpoint of this one.
+	AlarmRefused AlarmKind = "refused"
+	// AlarmRefuses: this region refuses a checkpoint of another one.
+	AlarmRefuses AlarmKind = "refuses"
+	// AlarmUnproven: this region cannot compare another one's ledger with its lock. Either it was offline for too long
+	// and needs its operators, or the other region withholds hashes.
+	AlarmUnproven AlarmKind = "unproven"
+)

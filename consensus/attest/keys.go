@@ -1,0 +1,76 @@
+package attest
+
+import (
+	"strings"
+	"unicode"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+)
+
+// Keys is a [RegionSigner] that has the region's keys.
+type Keys struct {
+	// Region returns the region's name, followed by /<generation> if it has one, as in [federation.Document.Origin].
+	Region func() string
+	// Open returns the keys that the region has in a version of the federation document. It is called for each
+	// signature, since a document can give the region new keys.
+	Open func(version int64) (log, cosign pci.Signer, err error)
+}
+
+// NewKeys returns a signer for a region whose keys stay the same.
+func NewKeys(region string, log, cosign pci.Signer) *Keys {
+	return &Keys{
+		Region: func() string { return region },
+		Open:   func(int64) (pci.Signer, pci.Signer, error) { return log, cosign, nil },
+	}
+}
+
+// Checkpoint implements [RegionSigner].
+func (k *Keys) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
+	log, _, err := k.Open(c.Document)
+	if err != nil {
+		return nil, err
+	}
+	return checkpoint.Sign(c, log)
+}
+
+// Cosign implements [RegionSigner].
+func (k *Keys) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
+	c, err := checkpoint.ParseBody(body)
+	if err != nil {
+		return nil, err
+	}
+	_, cosign, err := k.Open(c.Document)
+	if err != nil {
+		return nil, err
+	}
+	return certificate.Cosign(body, k.Region(), cosign, unixSeconds)
+}
+
+// Refuse implements [RegionSigner].
+func (k *Keys) Refuse(r Refusal) ([]byte, error) {
+	c := r.Checkpoint
+	_, cosign, err := k.Open(c.Document)
+	if err != nil {
+		return nil, err
+	}
+
+	region, _, _ := strings.Cut(k.Region(), "/")
+	full := certificate.SignedRefusal{
+		Region: region, Origin: c.Origin, Document: c.Document, Size: c.Size,
+		BodyDigest: certificate.BodyDigest(c.Body()), Code: r.Code, Detail: clean(r.Detail),
+	}
+	return full.Sign(cosign)
+}
+
+// clean makes a text valid as the detail of a refusal: one line without control characters, cut to the maximum length.
+func clean(text string) string {
+	text = strings.Map(func(r rune) rune {
+		if unicode.IsControl(r) {
+			return ' '
+		}
+		return r
+	}, text)
+	return strings.ToValidUTF8(text[:min(len(text), certificate.DetailBytesMax)], "")
+}

@@ -1,0 +1,297 @@
+package attest
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Kind is the type of a message. Numbers are never reused.
+type Kind uint8
+
+// Message types.
+const (
+	KindCheckpoint  Kind = 1 // a checkpoint note
+	KindCosignature Kind = 2 // a region's cosignature and the body that it signs
+	KindCertificate Kind = 3 // a certificate
+	KindRefusal     Kind = 4 // a region's refusal to cosign
+	KindEvidence    Kind = 5 // evidence, and the region that lied
+)
+
+// Limits of messages.
+const (
+	// MessageBytesMax is the size of the longest message, a certificate.
+	MessageBytesMax = certificate.NoteBytesMax + 32
+	// ExchangeMessagesMax and ExchangeBytesMax limit the messages of an [Exchange].
+	ExchangeMessagesMax = 32
+	ExchangeBytesMax    = 128 << 10
+
+	messageVersion      = 1
+	exchangeVersion     = 1
+	regionBytesMax      = 63
+	cosignatureBytesMax = checkpoint.BodyBytesMax + certificate.LineBytesMax + regionBytesMax + 16
+	evidenceBytesMax    = checkpoint.EvidenceBytesMax + regionBytesMax + 16
+)
+
+var (
+	// ErrMessage means that a message is invalid under every federation document and at every time, so the sender is at
+	// fault.
+	ErrMessage = errors.New("not a message of attestation")
+	// ErrOtherDocument means that a message belongs to another federation document, under which it may be valid.
+	ErrOtherDocument = certificate.ErrOtherDocument
+)
+
+// Message is sent between regions, by gossip or stream. Its payload is signed, so it doesn't matter who forwards it.
+type Message struct {
+	_        struct{} `cbor:",toarray"`
+	Kind     Kind
+	Document int64 // version of the federation document
+	Payload  []byte
+}
+
+type cosignatureForm struct {
+	_      struct{} `cbor:",toarray"`
+	Region string
+	Body   []byte
+	Line   []byte
+}
+
+type evidenceForm struct {
+	_        struct{} `cbor:",toarray"`
+	Origin   string
+	Evidence []byte
+}
+
+// Encode returns a version byte and the message in core deterministic CBOR.
+func (m *Message) Encode() []byte {
+	return append([]byte{messageVersion}, certificate.Marshal(m)...)
+}
+
+// EncodeCosignature encodes a message with a region's cosignature of a body.
+func EncodeCosignature(document int64, region string, body, line []byte) []byte {
+	m := Message{
+		Kind:     KindCosignature,
+		Document: document,
+		Payload:  certificate.Marshal(&cosignatureForm{Region: region, Body: body, Line: line}),
+	}
+	return m.Encode()
+}
+
+// EncodeEvidence encodes a message with evidence against a region.
+func EncodeEvidence(document int64, origin string, evidence []byte) []byte {
+	m := Message{
+		Kind:     KindEvidence,
+		Document: document,
+		Payload:  certificate.Marshal(&evidenceForm{Origin: origin, Evidence: evidence}),
+	}
+	return m.Encode()
+}
+
+// DecodeMessage decodes a message without verifying signatures, see [Open]. It accepts only the output of
+// [Message.Encode]. An error wraps [ErrMessage] or [ErrOtherDocument].
+func DecodeMessage(data []byte) (*Message, error) {
+	if len(data) == 0 || len(data) > MessageBytesMax {
+		return nil, fmt.Errorf("%w: it has %d bytes, not 1 to %d", ErrMessage, len(data), MessageBytesMax)
+	}
+	if data[0] != messageVersion {
+		// It may be a valid message of a newer version: ignore it, but don't blame the sender.
+		return nil, fmt.Errorf("%w: message version %d; this program supports version %d",
+			ErrOtherDocument, data[0], messageVersion)
+	}
+
+	m := &Message{}
+	if err := certificate.Unmarshal(data[1:], m, ErrMessage); err != nil {
+		return nil, err
+	}
+
+	payloadBytesMax := map[Kind]int{
+		KindCheckpoint:  checkpoint.NoteBytesMax,
+		KindCosignature: cosignatureBytesMax,
+		KindCertificate: certificate.NoteBytesMax,
+		KindRefusal:     certificate.RefusalBytesMax,
+		KindEvidence:    evidenceBytesMax,
+	}
+	most, ok := payloadBytesMax[m.Kind]
+	switch {
+	case !ok:
+		return nil, fmt.Errorf("%w: unknown kind %d", ErrMessage, m.Kind)
+	case len(m.Payload) > most:
+		return nil, fmt.Errorf("%w: %d bytes of kind %d, at most %d", ErrMessage, len(m.Payload), m.Kind, most)
+	case m.Document < 1:
+		return nil, fmt.Errorf("%w: document version %d", ErrMessage, m.Document)
+	}
+
+	return m, nil
+}
+
+// Statement is the verified content of a message.
+type Statement struct {
+	Kind       Kind
+	Region     string                 // that made the statement: origin, cosigner or refuser; "" for evidence
+	Origin     string                 // region that it is about
+	Checkpoint *checkpoint.Checkpoint // of a checkpoint, cosignature or certificate
+	Note       []byte                 // checkpoint note, or certificate
+	Line       []byte                 // signature line of a cosignature
+	Refusal    *certificate.SignedRefusal
+	Evidence   *checkpoint.Evidence
+}
+
+// Open decodes a message and verifies it under a federation document. An error wraps [ErrMessage] or
+// [ErrOtherDocument]. The gossip validators call it too.
+func Open(data []byte, doc *federation.Document) (*Statement, error) {
+	msg, err := DecodeMessage(data)
+	if err != nil {
+		return nil, err
+	}
+	if msg.Document != doc.Version {
+		return nil, fmt.Errorf("%w: version %d instead of %d", ErrOtherDocument, msg.Document, doc.Version)
+	}
+
+	stmt := &Statement{Kind: msg.Kind, Note: msg.Payload}
+	switch msg.Kind {
+	case KindCheckpoint:
+		err = stmt.openCheckpoint(doc)
+	case KindCosignature:
+		err = stmt.openCosignature(doc)
+	case KindCertificate:
+		stmt.Checkpoint, _, err = certificate.Verify(msg.Payload, doc)
+	case KindRefusal:
+		stmt.Refusal, err = certificate.OpenRefusal(msg.Payload, doc)
+		if err == nil {
+			stmt.Region = stmt.Refusal.Region
+			stmt.Origin = checkpoint.RegionOf(stmt.Refusal.Origin)
+		}
+	default:
+		err = stmt.openEvidence(doc)
+	}
+
+	if err != nil {
+		if errors.Is(err, ErrOtherDocument) || errors.Is(err, ErrMessage) {
+			return nil, err
+		}
+		return nil, fmt.Errorf("%w: %w", ErrMessage, err)
+	}
+
+	if stmt.Checkpoint != nil {
+		stmt.Origin = stmt.Checkpoint.Region()
+	}
+	if msg.Kind == KindCheckpoint || msg.Kind == KindCertificate {
+		stmt.Region = stmt.Origin
+	}
+	return stmt, nil
+}
+
+func bodyOf(note []byte) (*checkpoint.Checkpoint, error) {
+	body, _, _ := bytes.Cut(note, []byte("\n\n"))
+	return checkpoint.ParseBody(append(slices.Clip(body), '\n'))
+}
+
+func (s *Statement) openCheckpoint(doc *federation.Document) error {
+	c, err := bodyOf(s.Note)
+	if err != nil {
+		return err
+	}
+	if err := certificate.CheckDocument(c, doc); err != nil {
+		return err
+	}
+
+	origin, known := doc.Region(c.Region())
+	if !known {
+		return fmt.Errorf("%w: checkpoint of %q, which is not in the document", ErrMessage, c.Origin)
+	}
+
+	s.Checkpoint, err = checkpoint.Open(s.Note, c.Origin, origin.LogKey)
+	return err
+}
+
+func (s *Statement) openCosignature(doc *federation.Document) error {
+	var f cosignatureForm
+	if err := certificate.Unmarshal(s.Note, &f, ErrMessage); err != nil {
+		return err
+	}
+
+	c, err := checkpoint.ParseBody(f.Body)
+	if err != nil {
+		return err
+	}
+	if _, known := doc.Region(c.Region()); !known {
+		return fmt.Errorf("%w: cosignature for %q, which is not in the document", ErrMessage, c.Origin)
+	}
+	if _, err := certificate.CheckCosignature(f.Body, f.Line, doc, f.Region); err != nil {
+		return err
+	}
+
+	s.Region = f.Region
+	s.Checkpoint = c
+	s.Line = f.Line
+	s.Note = nil
+	return nil
+}
+
+func (s *Statement) openEvidence(doc *federation.Document) error {
+	var f evidenceForm
+	if err := certificate.Unmarshal(s.Note, &f, ErrMessage); err != nil {
+		return err
+	}
+
+	origin, known := doc.Region(f.Origin)
+	if !known {
+		return fmt.Errorf("%w: evidence against %.70q, which is not in the document", ErrMessage, f.Origin)
+	}
+
+	e, err := checkpoint.ParseEvidence(f.Evidence)
+	if err != nil {
+		return err
+	}
+	if err := e.Check(doc.Origin(f.Origin), origin.LogKey); err != nil {
+		return err
+	}
+
+	s.Origin = f.Origin
+	s.Evidence = e
+	s.Note = f.Evidence
+	return nil
+}
+
+// Exchange is the request and the response on a stream of /bizra/attest/1.0.0. It contains messages that the receiver
+// may lack, and what the sender knows, so that the receiver can leave that out.
+type Exchange struct {
+	_         struct{} `cbor:",toarray"`
+	Version   uint8
+	Region    string   // of the sender
+	Document  int64    // version of the sender's federation document
+	Certified int64    // size of the newest certificate of the receiver's region that the sender has, or 0
+	Evidence  []string // regions against which the sender has evidence, sorted
+	Messages  [][]byte // encoded
+}
+
+// Check returns an error if the exchange exceeds a limit or has an unknown version. It does not check the messages.
+func (x *Exchange) Check() error {
+	if x.Version != exchangeVersion {
+		return fmt.Errorf("%w: exchange version %d; this program supports version %d",
+			ErrOtherDocument, x.Version, exchangeVersion)
+	}
+
+	total := 0
+	for _, m := range x.Messages {
+		total += len(m)
+	}
+
+	if len(x.Messages) > ExchangeMessagesMax || total > ExchangeBytesMax || len(x.Evidence) > federation.RegionsMax {
+		return fmt.Errorf("%w: an exchange of %d messages with %d bytes and %d regions in evidence",
+			ErrMessage, len(x.Messages), total, len(x.Evidence))
+	}
+
+	for _, r := range x.Evidence {
+		if !federation.IsName(r) {
+			return fmt.Errorf("%w: an exchange names region %.70q", ErrMessage, r)
+		}
+	}
+
+	return nil
+}

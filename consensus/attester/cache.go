@@ -1,0 +1,107 @@
+// Package attester keeps the newest certificate of each region in memory, and shares it with the other nodes of a
+// region.
+//
+// Certificates normally arrive by gossip, with the other messages of attestation: see [CertificateCache.Handle] and [Publish].
+// Gossip may lose them, for example while a node is down, so each node also
+// asks another node of its region regularly: a [CertificateFetcher] asks, and [CertificateCache.Serve] answers. The cache verifies nothing;
+// callers add only certificates that they have verified. The cache is not written to disk. After a restart, the
+// region's own certificates come from the state, and the others are fetched again.
+package attester
+
+import (
+	"cmp"
+	"sync"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// CertificateCache has the newest certificate of each region, and the regions with evidence against them. Its methods are safe for
+// concurrent use.
+type CertificateCache struct {
+	mu       sync.Mutex
+	newest   map[string]attest.NewCertificate // by region
+	evidence map[string]bool
+}
+
+// NewCertificateCache returns an empty cache.
+func NewCertificateCache() *CertificateCache {
+	return &CertificateCache{newest: map[string]attest.NewCertificate{}, evidence: map[string]bool{}}
+}
+
+// Add stores a certificate, and reports whether it is newer than the previous one. The later document counts first: a
+// node that was behind may have taken a certificate of any size from a quorum that had been retired.
+func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	was, known := c.newest[cert.Origin]
+	order := cmp.Or(cmp.Compare(documentOf(cert), documentOf(was)), cmp.Compare(cert.Size, was.Size))
+	if known && order <= 0 {
+		return false
+	}
+	c.newest[cert.Origin] = cert
+	return true
+}
+
+// documentOf returns the version of the document that a certificate names, or 0 for the zero value.
+func documentOf(cert attest.NewCertificate) int64 {
+	point, err := fsm.UnverifiedCheckpoint(cert.Note)
+	if err != nil {
+		return 0
+	}
+	return point.Document
+}
+
+// Newest returns the newest known certificate of a region. Its size is 0 if there is none.
+func (c *CertificateCache) Newest(region string) attest.NewCertificate {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.newest[region]
+}
+
+// Size returns the number of entries that the newest known certificate of a region covers.
+func (c *CertificateCache) Size(region string) int64 { return c.Newest(region).Size }
+
+// Checkpoint returns the checkpoint in the newest known certificate of a region, or nil.
+func (c *CertificateCache) Checkpoint(region string) *checkpoint.Checkpoint {
+	newest, _ := fsm.UnverifiedCheckpoint(c.Newest(region).Note) // it was verified when it was received
+	return newest
+}
+
+// Forget removes the certificate and the evidence of a region whose ledger has ended.
+func (c *CertificateCache) Forget(origin string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.newest, origin)
+	delete(c.evidence, origin)
+}
+
+// AddEvidence records that there is evidence against a region.
+func (c *CertificateCache) AddEvidence(origin string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.evidence[origin] = true
+}
+
+// Status returns what the cache knows about the other regions. own is the node's region, which is listed only if there
+// is evidence against it.
+func (c *CertificateCache) Status(doc *federation.Document, own string) attest.MachineStatus {
+	st := attest.MachineStatus{NeededEach: federation.Quorum(len(doc.Regions)) - 1}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for _, r := range doc.Regions {
+		if lied := c.evidence[r.Name]; r.Name != own || lied {
+			st.Regions = append(st.Regions, attest.RegionStatus{
+				Region:    r.Name,
+				Certified: c.newest[r.Name].Size,
+				Evidence:  lied,
+			})
+		}
+	}
+
+	return st
+}

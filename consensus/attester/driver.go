@@ -1,0 +1,367 @@
+package attester
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/p2p"
+)
+
+// Limits of queues and concurrent work.
+const (
+	receivedMax  = 1024 // gossip messages that wait for the machine
+	appliedMax   = 1024 // Raft results that wait; beyond it the machine is restarted
+	publishMax   = 256  // messages that wait to be published
+	exchangesMax = 16   // exchanges with other regions
+	proposalsMax = 64   // commands proposed to Raft
+)
+
+const (
+	tickInterval    = time.Second
+	restInterval    = time.Minute     // replaces tickInterval; see Config.Alone
+	exchangeTimeout = 5 * time.Second // for one exchange
+)
+
+// leaderCheckInterval returns how often the driver checks whether this node leads. With one voter the leader rarely
+// changes, and fewer wake-ups save a laptop's battery.
+func leaderCheckInterval(cfg *attest.Config) time.Duration {
+	if r, ok := cfg.Document.Region(cfg.Region); ok && len(r.Voters) == 1 {
+		return time.Second
+	}
+	return 100 * time.Millisecond
+}
+
+// Config configures a [Driver].
+type Config struct {
+	Attest attest.Config
+	// SlowKeys reports whether the keys of Attest.Signer are outside this process, so that signing can take long.
+	SlowKeys func() bool
+	Host     host.Host
+	Access   *p2p.Access
+	// Leading reports whether this node leads its region's Raft. It is called every [leaderCheckInterval].
+	Leading func() bool
+	// Alone says that this node never has peers. The driver then rests while no seal waits for its certificate.
+	Alone bool
+	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called
+	// concurrently, and must return when the context ends.
+	Propose func(ctx context.Context, command []byte) error
+	// Publish passes a message to gossip, which may lose it. It is called from one goroutine.
+	Publish func(topic attest.Topic, data []byte) error
+	// OnCertificate is called with each newer certificate, including this region's, and OnAlarm with each alarm, which
+	// is also logged. They must not block.
+	OnCertificate func(attest.NewCertificate)
+	OnAlarm       func(attest.Alarm)
+	// OnFailure is called once if the machine's storage or keys fail, after which the driver does nothing. It must not
+	// call Close.
+	OnFailure func(error)
+
+	Wall    func() time.Time // wall clock
+	Metrics prometheus.Registerer
+	Logger  *slog.Logger
+}
+
+// Driver runs one voter's machine until Close. It is safe for concurrent use. Only Close and Status block, Status for
+// at most [statusWait].
+type Driver struct {
+	cfg     Config
+	inbox   *inbox
+	server  *p2p.Server
+	publish chan attest.Publish
+	signer  *signer
+	metrics *metrics
+	ctx     context.Context
+	cancel  context.CancelFunc
+	loop    sync.WaitGroup // run and runPublisher
+	calls   sync.WaitGroup // proposals, exchanges and slow signatures
+	signed  chan struct{}  // receives when a slow signature is there
+
+	inUse   chan struct{} // a mutex with timeout for machine, which only run changes
+	machine *attest.Machine
+	status  atomic.Pointer[attest.MachineStatus] // last result of Status
+
+	// The goroutine of run owns the fields below.
+	leading   bool
+	agreed    int64               // newest seal of this region that a majority agrees on, or -1
+	sealed    map[int64]time.Time // when the majority agreed, by seal without certificate
+	exchanges map[string]bool     // regions with which an exchange is running
+	turns     map[string]int      // exchanges so far by region, to choose the next voter
+	proposals chan struct{}       // a semaphore
+}
+
+// New starts a driver. Close ends it.
+func New(cfg Config) (*Driver, error) {
+	driver := &Driver{
+		cfg:       cfg,
+		inbox:     &inbox{wake: make(chan struct{}, 1), questions: make(chan *question), waiting: waiting{agreed: -1}},
+		inUse:     make(chan struct{}, 1),
+		publish:   make(chan attest.Publish, publishMax),
+		agreed:    -1,
+		sealed:    map[int64]time.Time{},
+		signed:    make(chan struct{}, 1),
+		exchanges: map[string]bool{},
+		turns:     map[string]int{},
+		proposals: make(chan struct{}, proposalsMax),
+	}
+
+	driver.ctx, driver.cancel = context.WithCancel(context.Background())
+	driver.signer = &signer{d: driver, signer: cfg.Attest.Signer, signatures: map[string][]byte{}}
+	driver.cfg.Attest.Signer = driver.signer
+	var err error
+	if driver.machine, err = attest.New(driver.cfg.Attest, driver.wallMillis()); err != nil {
+		driver.cancel()
+		return nil, err
+	}
+
+	driver.status.Store(new(driver.machine.Status()))
+	driver.metrics = newMetrics(cfg.Metrics, driver.Status)
+	driver.server = driver.serve()
+	driver.loop.Go(driver.run)
+	driver.loop.Go(driver.runPublisher)
+	return driver, nil
+}
+
+// Close stops the driver and waits for all its goroutines.
+func (d *Driver) Close() error {
+	d.cancel()
+	err := d.server.Close()
+	d.loop.Wait()
+	d.calls.Wait()
+	return err
+}
+
+// statusWait limits how long Status waits for the machine, which may be busy for half a minute while a snapshot is
+// installed.
+const statusWait = 100 * time.Millisecond
+
+// Status returns the machine's status, or the previous one if the machine is busy.
+func (d *Driver) Status() attest.MachineStatus {
+	timer := time.NewTimer(statusWait)
+	defer timer.Stop()
+
+	select {
+	case d.inUse <- struct{}{}:
+		d.status.Store(new(d.machine.Status()))
+		<-d.inUse
+	case <-timer.C:
+	}
+
+	st := *d.status.Load()
+	st.Unsigned = d.signer.why()
+	return st
+}
+
+// run owns the machine. It passes events to it until the driver is closed or a step fails.
+func (d *Driver) run() {
+	tick := time.NewTicker(tickInterval)
+	leaderCheck := time.NewTicker(leaderCheckInterval(&d.cfg.Attest))
+	defer tick.Stop()
+	defer leaderCheck.Stop()
+
+	for {
+		// A ticker wakes the process only while somebody waits for it.
+		tickDue := tick.C
+		leaderCheckDue := leaderCheck.C
+		if d.cfg.Alone && d.leading && len(d.sealed) == 0 {
+			tickDue = time.After(restInterval)
+			leaderCheckDue = nil
+		}
+
+		var err error
+		select {
+		case <-d.ctx.Done():
+			return
+		case <-tickDue:
+			err = d.step(attest.Tick{})
+		case <-d.signed:
+			err = d.step(attest.Tick{})
+		case <-leaderCheckDue:
+		case <-d.inbox.wake:
+			err = d.processInbox()
+		case q := <-d.inbox.questions:
+			err = d.answer(q)
+		}
+
+		if err == nil {
+			err = d.checkLeading()
+		}
+		if err != nil {
+			if d.ctx.Err() == nil {
+				d.cfg.Logger.Error("attestation stopped", "error", err)
+				d.cfg.OnFailure(fmt.Errorf("attest: %w", err))
+			}
+			d.cancel()
+			return
+		}
+	}
+}
+
+func (d *Driver) checkLeading() error {
+	leading := d.cfg.Leading()
+	if leading == d.leading {
+		return nil
+	}
+	d.leading = leading
+	return d.step(attest.Leading{Leading: leading})
+}
+
+// processInbox passes all waiting events to the machine, Raft's results first and gossip last.
+func (d *Driver) processInbox() error {
+	got := d.inbox.take()
+	d.metrics.dropped.WithLabelValues("heard").Add(float64(got.dropped))
+	for _, region := range got.ended {
+		delete(d.exchanges, region)
+	}
+
+	if got.lost {
+		if err := d.restart(); err != nil {
+			return err
+		}
+	}
+
+	events := got.applied
+	if got.agreed > d.agreed {
+		d.noteAgreed(got.agreed)
+		events = append(events, attest.Agreed{Number: got.agreed})
+	}
+
+	events = slices.Concat(events, got.mirrors, got.answers, got.received)
+	for _, ev := range events {
+		if err := d.step(ev); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// restart replaces the machine by one that reads the applied records, because some results were dropped or a snapshot
+// was installed.
+func (d *Driver) restart() error {
+	d.cfg.Logger.Warn("restarting attestation from the applied records, because it missed some results")
+	machine, err := attest.New(d.cfg.Attest, d.wallMillis())
+	if err != nil {
+		return err
+	}
+
+	d.inUse <- struct{}{}
+	d.machine = machine
+	<-d.inUse
+	d.leading = false
+	if d.agreed >= 0 {
+		return d.step(attest.Agreed{Number: d.agreed})
+	}
+	return nil
+}
+
+// noteAgreed records when the seals up to number were agreed on, to measure how long their certificates take.
+func (d *Driver) noteAgreed(number int64) {
+	now := time.Now()
+	first := d.agreed + 1
+	if first == 0 {
+		first = d.machine.Status().Certified // the seals before it were measured before this node started
+	}
+	for n := max(first, number-sealedMax+1); n <= number; n++ {
+		d.sealed[n] = now
+	}
+	d.agreed = number
+}
+
+const sealedMax = 64 // elements of Driver.sealed
+
+func (d *Driver) wallMillis() int64 { return d.cfg.Wall().UnixMilli() }
+
+func (d *Driver) step(ev attest.Event) error {
+	d.inUse <- struct{}{}
+	out, err := d.machine.Step(d.wallMillis(), ev)
+	<-d.inUse
+	if err != nil {
+		return err
+	}
+
+	for _, o := range out {
+		if err := d.perform(o); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (d *Driver) perform(o attest.Output) error {
+	switch o := o.(type) {
+	case attest.Publish:
+		select {
+		case d.publish <- o:
+		default:
+			d.metrics.dropped.WithLabelValues("publish").Inc()
+		}
+	case attest.Propose:
+		d.propose(o)
+	case attest.Offer:
+		return d.exchange(o.Region)
+	case attest.NewCertificate:
+		d.onCertificate(o)
+	case attest.Alarm:
+		d.metrics.alarms.WithLabelValues(string(o.Kind)).Inc()
+		d.cfg.Logger.Warn("attestation alarm", "kind", o.Kind, "region", o.Region, "detail", o.Detail)
+		d.cfg.OnAlarm(o)
+	default:
+		return fmt.Errorf("unknown output %T", o)
+	}
+	return nil
+}
+
+func (d *Driver) onCertificate(o attest.NewCertificate) {
+	if o.Origin == d.cfg.Attest.Region {
+		certified := d.machine.Status().Certified
+		for number, since := range d.sealed {
+			if number < certified {
+				d.metrics.latency.Observe(time.Since(since).Seconds())
+				delete(d.sealed, number)
+			}
+		}
+	}
+	d.cfg.OnCertificate(o)
+}
+
+func (d *Driver) runPublisher() {
+	for {
+		select {
+		case <-d.ctx.Done():
+			return
+		case p := <-d.publish:
+			if err := d.cfg.Publish(p.Topic, p.Data); err != nil {
+				d.metrics.dropped.WithLabelValues("gossip").Inc()
+				d.cfg.Logger.Debug("can't publish a message",
+					"topic", p.Topic.Name, "region", p.Topic.Region, "error", err)
+			}
+		}
+	}
+}
+
+// propose proposes a command to Raft unless too many are pending. The machine repeats lost proposals.
+func (d *Driver) propose(o attest.Propose) {
+	select {
+	case d.proposals <- struct{}{}:
+	default:
+		d.metrics.dropped.WithLabelValues("propose").Inc()
+		return
+	}
+	d.calls.Go(func() {
+		defer func() { <-d.proposals }()
+		if err := d.cfg.Propose(d.ctx, o.Command); err != nil && d.ctx.Err() == nil {
+			d.metrics.dropped.WithLabelValues("raft").Inc()
+			d.cfg.Logger.Debug("can't commit an attestation command",
+				"statement", o.Statement, "origin", o.Origin, "error", err)
+		}
+	})
+}

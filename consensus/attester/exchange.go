@@ -1,0 +1,129 @@
+package attester
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Limits of the streams of /bizra/attest/1.0.0.
+const (
+	// frameBytesMax limits requests and responses: the messages and some names.
+	frameBytesMax    = attest.ExchangeBytesMax + 32<<10
+	perPeerPerSecond = 4 // exchanges per peer
+	perPeerBurst     = 16
+	perRegionMax     = 4 // concurrent exchanges with all voters of a region
+	// servedMax leaves room for every region's maximum, so that hostile regions can't keep others out.
+	servedMax = perRegionMax * federation.RegionsMax
+)
+
+func (d *Driver) serve() *p2p.Server {
+	limits := p2p.Limits{
+		RequestBytesMax:  frameBytesMax,
+		ResponseBytesMax: frameBytesMax,
+		ConcurrentMax:    servedMax,
+		PerPeerMax:       perRegionMax,
+		PerRegionMax:     perRegionMax,
+		PerPeerPerSecond: perPeerPerSecond,
+		PerPeerBurst:     perPeerBurst,
+		Timeout:          exchangeTimeout,
+	}
+	return p2p.Serve(d.cfg.Host, d.cfg.Access, p2p.ProtocolAttest, limits, d.handle)
+}
+
+// handle checks the request of another region's voter, and waits until run has answered it.
+func (d *Driver) handle(ctx context.Context, from peer.ID, request *attest.Exchange) (*attest.Exchange, error) {
+	if err := request.Check(); err != nil {
+		return nil, &p2p.Fault{Code: "exchange", Detail: err.Error()}
+	}
+	if request.Region == d.cfg.Attest.Region || !d.cfg.Access.Place(from).Of(request.Region) {
+		detail := fmt.Sprintf("as far as this node knows, %v is not a voter of another region %.63q",
+			from, request.Region)
+		return nil, &p2p.Fault{Code: "exchange", Detail: detail}
+	}
+
+	q := &question{region: request.Region, request: request, answered: make(chan *attest.Exchange, 1)}
+	return d.inbox.ask(ctx, q)
+}
+
+// answer passes a request to the machine and returns its response. Only run may call it.
+func (d *Driver) answer(q *question) error {
+	d.metrics.exchanges.WithLabelValues("answered").Inc()
+	if err := d.step(attest.Exchanged{Region: q.region, Exchange: q.request}); err != nil {
+		return err
+	}
+	x, err := d.machine.Exchange(q.region)
+	if err != nil {
+		return err
+	}
+	q.answered <- x
+	return nil
+}
+
+// exchange starts an exchange with the next voter of a region, unless one with this region is running or there are too
+// many. Only run may call it.
+func (d *Driver) exchange(region string) error {
+	if d.exchanges[region] || len(d.exchanges) >= exchangesMax {
+		return nil // the machine asks again
+	}
+
+	voters := slices.DeleteFunc(d.cfg.Access.ForeignVoters(region), func(p peer.ID) bool {
+		return p == d.cfg.Host.ID()
+	})
+	if len(voters) == 0 {
+		return nil
+	}
+
+	to := voters[d.turns[region]%len(voters)]
+	d.turns[region]++
+	request, err := d.machine.Exchange(region)
+	if err != nil {
+		return err
+	}
+
+	d.exchanges[region] = true
+	d.calls.Go(func() {
+		defer d.inbox.put(func(w *waiting) { w.ended = append(w.ended, region) })
+
+		response, err := d.call(to, region, request)
+		if err != nil {
+			if d.ctx.Err() == nil {
+				d.metrics.exchanges.WithLabelValues("failed").Inc()
+				d.cfg.Logger.Debug("exchange with another region failed", "region", region, "peer", to, "error", err)
+			}
+			return
+		}
+
+		d.metrics.exchanges.WithLabelValues("asked").Inc()
+		d.inbox.put(func(w *waiting) {
+			w.answers = append(w.answers, attest.Exchanged{Region: region, Exchange: response})
+		})
+	})
+
+	return nil
+}
+
+func (d *Driver) call(to peer.ID, region string, request *attest.Exchange) (*attest.Exchange, error) {
+	ctx, cancel := progress.WithTimeout(d.ctx, exchangeTimeout)
+	defer cancel()
+
+	var response attest.Exchange
+	if err := p2p.CallLimit(ctx, d.cfg.Host, to, p2p.ProtocolAttest, frameBytesMax, request, &response); err != nil {
+		return nil, err
+	}
+	if err := response.Check(); err != nil {
+		return nil, err
+	}
+	if response.Region != region {
+		return nil, fmt.Errorf("%v says that it belongs to region %.63q, but the ledger of %q lists it as a voter",
+			to, response.Region, region)
+	}
+	return &response, nil
+}

@@ -1,0 +1,167 @@
+package attester
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const (
+	version         = 1
+	certificatesMax = 8 // in one response
+	fetchTimeout    = 10 * time.Second
+
+	requestBytesMax  = 16 << 10
+	responseBytesMax = certificatesMax*(attest.MessageBytesMax+8) + 64
+)
+
+// request asks for certificates that are newer than the caller's.
+type request struct {
+	Version uint8        `cbor:"1,keyasint"`
+	Have    []regionSize `cbor:"2,keyasint,omitempty"` // at most [federation.RegionsMax]
+}
+
+// regionSize is the number of entries of a region that the caller's newest certificate covers.
+type regionSize struct {
+	_      struct{} `cbor:",toarray"`
+	Region string
+	Size   int64
+}
+
+// response has at most [certificatesMax] certificates, each an encoded [attest.Message]. If it is full, the peer may
+// have more.
+type response struct {
+	Certificates [][]byte `cbor:"1,keyasint,omitempty"`
+}
+
+// Serve answers the requests of other nodes. document returns the federation document in force.
+func (c *CertificateCache) Serve(h host.Host, a *p2p.Access, document func() *federation.Document) *p2p.Server {
+	limits := p2p.Limits{
+		RequestBytesMax: requestBytesMax, ResponseBytesMax: responseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
+		PerPeerPerSecond: 1, PerPeerBurst: federation.RegionsMax/certificatesMax + 2,
+	}
+	handle := func(_ context.Context, _ peer.ID, req *request) (*response, error) {
+		return c.answer(req, document())
+	}
+	return p2p.Serve(h, a, p2p.ProtocolCertificates, limits, handle)
+}
+
+func (c *CertificateCache) answer(req *request, doc *federation.Document) (*response, error) {
+	if req.Version != version {
+		detail := fmt.Sprintf("version %d of the certificates request is not supported: this node supports version %d",
+			req.Version, version)
+		return nil, &p2p.Fault{Code: "version", Detail: detail}
+	}
+	if len(req.Have) > federation.RegionsMax {
+		detail := fmt.Sprintf("%d regions, a federation has at most %d", len(req.Have), federation.RegionsMax)
+		return nil, &p2p.Fault{Code: "malformed", Detail: detail}
+	}
+
+	have := make(map[string]int64, len(req.Have))
+	for _, h := range req.Have {
+		have[h.Region] = h.Size
+	}
+
+	res := &response{}
+	for _, r := range doc.Regions {
+		newest := c.Newest(r.Name)
+		if newest.Size <= have[r.Name] || len(res.Certificates) == certificatesMax {
+			continue
+		}
+		if cp, err := fsm.UnverifiedCheckpoint(newest.Note); err == nil && cp.Document == doc.Version {
+			m := attest.Message{Kind: attest.KindCertificate, Document: doc.Version, Payload: newest.Note}
+			res.Certificates = append(res.Certificates, m.Encode())
+		}
+	}
+
+	return res, nil
+}
+
+// CertificateFetcher gets the certificates that a cache lacks. Only one goroutine at a time may use it.
+type CertificateFetcher struct {
+	Cache    *CertificateCache
+	Host     host.Host
+	Document func() *federation.Document                                   // in force
+	Open     func([]byte, *federation.Document) (*attest.Statement, error) // [attest.Open], or the same with a cache
+	// OnCertificate is called with each verified certificate and its message. It must add the certificate to Cache,
+	// because the next request lists what Cache has.
+	OnCertificate func(cert attest.NewCertificate, message []byte)
+
+	lastAsked peer.ID
+}
+
+// Fetch asks one of the peers for newer certificates. It asks a different peer each time, because one may have none.
+// It sorts peers.
+func (f *CertificateFetcher) Fetch(ctx context.Context, peers []peer.ID) error {
+	if len(peers) == 0 {
+		return nil
+	}
+
+	ctx, cancel := progress.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+
+	// Take the peer after the one that was asked last, or at first the one after this node.
+	slices.Sort(peers)
+	at, there := slices.BinarySearch(peers, cmp.Or(f.lastAsked, f.Host.ID()))
+	if there {
+		at++
+	}
+	from := peers[at%len(peers)]
+	f.lastAsked = from
+
+	// A full response means that the peer may have more.
+	for range federation.RegionsMax/certificatesMax + 1 {
+		var res response
+		err := p2p.CallLimit(ctx, f.Host, from, p2p.ProtocolCertificates, responseBytesMax, f.newRequest(), &res)
+		if err != nil {
+			return fmt.Errorf("ask %v for certificates: %w", from, err)
+		}
+
+		for _, payload := range res.Certificates[:min(len(res.Certificates), certificatesMax)] {
+			if err := f.receive(payload); err != nil {
+				return fmt.Errorf("a certificate from %v: %w", from, err)
+			}
+		}
+
+		if len(res.Certificates) < certificatesMax {
+			return nil
+		}
+	}
+
+	return nil
+}
+
+func (f *CertificateFetcher) newRequest() *request {
+	req := &request{Version: version}
+	doc := f.Document()
+	for _, r := range doc.Regions {
+		// Any certificate under the document in force replaces one under an earlier document.
+		if newest := f.Cache.Newest(r.Name); documentOf(newest) >= doc.Version {
+			req.Have = append(req.Have, regionSize{Region: r.Name, Size: newest.Size})
+		}
+	}
+	return req
+}
+
+func (f *CertificateFetcher) receive(payload []byte) error {
+	st, err := f.Open(payload, f.Document())
+	if err != nil {
+		return err
+	}
+	if st.Kind != attest.KindCertificate {
+		return fmt.Errorf("%w: a statement of kind %d, expected a certificate", attest.ErrMessage, st.Kind)
+	}
+	f.OnCertificate(attest.NewCertificate{Origin: st.Origin, Size: st.Checkpoint.Size, Note: st.Note}, payload)
+	return nil
+}

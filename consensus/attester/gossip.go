@@ -1,0 +1,83 @@
+package attester
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/gossip"
+)
+
+const (
+	// announceFor is how long a message of attestation is sent to peers that connect later. Others get it through
+	// exchanges.
+	announceFor = 30 * time.Second
+	// evidenceFor is longer, because a region that misses evidence continues to vote for the Byzantine region.
+	evidenceFor = 10 * time.Minute
+)
+
+// Handle verifies the gossip messages of attestation with open, and passes the valid ones to deliver. It ignores
+// messages under another document or from a newer program without blaming the sender.
+func (c *CertificateCache) Handle(r *gossip.Router, open func([]byte) (*attest.Statement, error), deliver func([]byte)) {
+	handle := func(topic gossip.Kind, kinds ...attest.Kind) {
+		validate := func(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
+			st, err := open(payload)
+			switch {
+			case errors.Is(err, attest.ErrOtherDocument):
+				return gossip.Validation{Result: gossip.Ignore}
+			case err != nil:
+				return gossip.Validation{Result: gossip.Reject, Why: err.Error()}
+			case !slices.Contains(kinds, st.Kind), t.Kind == gossip.Votes && st.Origin != t.Region:
+				return gossip.Validation{Result: gossip.Reject, Why: "a message that belongs to another topic"}
+			}
+			return c.validate(st)
+		}
+		r.Handle(topic, gossip.Handler{Validate: validate, Deliver: func(m gossip.Message) { deliver(m.Payload) }})
+	}
+
+	handle(gossip.Checkpoints, attest.KindCheckpoint)
+	handle(gossip.Votes, attest.KindCosignature, attest.KindRefusal)
+	handle(gossip.Certificates, attest.KindCertificate)
+	handle(gossip.Evidence, attest.KindEvidence)
+}
+
+// olderCertificates names gossip's relay limit for certificates that are not newer than a known one. They need a limit
+// of their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
+const olderCertificates = "older certificates"
+
+// validate tells gossip what to do with a verified statement. A second certificate for the newest known checkpoint is
+// ignored.
+func (c *CertificateCache) validate(st *attest.Statement) gossip.Validation {
+	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}
+	switch st.Kind {
+	case attest.KindEvidence:
+		v.RelayLimit = st.Origin
+	case attest.KindCertificate:
+		switch known := c.Newest(st.Origin); {
+		case known.Size < st.Checkpoint.Size:
+			// It is newer, so it counts against the region's own limit.
+		case bytes.HasPrefix(known.Note, append(st.Checkpoint.Body(), '\n')):
+			v.Result = gossip.Ignore
+		default:
+			v.RelayLimit = olderCertificates
+		}
+	}
+
+	return v
+}
+
+// Publish sends a message of attestation to its gossip topic.
+func Publish(r *gossip.Router, t attest.Topic, data []byte) error {
+	kinds := map[string]gossip.Kind{
+		attest.TopicCheckpoints: gossip.Checkpoints, attest.TopicVotes: gossip.Votes,
+		attest.TopicCertificates: gossip.Certificates, attest.TopicEvidence: gossip.Evidence,
+	}
+	until := time.Now().Add(announceFor)
+	if t.Name == attest.TopicEvidence {
+		until = time.Now().Add(evidenceFor)
+	}
+	return r.Announce(gossip.Topic{Kind: kinds[t.Name], Region: t.Region}, data, until)
+}

@@ -1,0 +1,143 @@
+package attester
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/internal/instrument"
+)
+
+const metricsPrefix = "bizra_attest"
+
+type metrics struct {
+	latency   prometheus.Histogram
+	alarms    *prometheus.CounterVec // by kind
+	exchanges *prometheus.CounterVec // by outcome
+	dropped   *prometheus.CounterVec // by queue
+}
+
+func newMetrics(registry prometheus.Registerer, status func() attest.MachineStatus) *metrics {
+	s := instrument.New(registry, metricsPrefix, nil)
+	instrument.Register(s, prometheus.Collector(newStatusMetrics(status)))
+	m := &metrics{
+		latency: s.Histogram("certificate_seconds",
+			"Time from a majority of this region's voters agreeing on a seal until its certificate was applied.",
+			[]float64{.025, .05, .1, .15, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}),
+		alarms: s.Counters("alarms_total", "Alarms for operators: evidence, contradicting certificates, refusals.",
+			"kind"),
+		exchanges: s.Counters("exchanges_total", "Exchanges with voters of other regions: asked, answered, failed.",
+			"outcome"),
+		dropped: s.Counters("dropped_total", "Messages and commands dropped from full queues, which are repeated.",
+			"queue"),
+	}
+
+	for _, kind := range []attest.AlarmKind{
+		attest.AlarmEvidence, attest.AlarmCertificate, attest.AlarmForked, attest.AlarmRefused, attest.AlarmRefuses,
+		attest.AlarmUnproven,
+	} {
+		m.alarms.WithLabelValues(string(kind)) // so that it is reported as 0
+	}
+
+	return m
+}
+
+type statusMetrics struct {
+	status   func() attest.MachineStatus
+	own      []gauge[attest.MachineStatus]
+	regions  []gauge[attest.RegionStatus]
+	messages *prometheus.Desc
+}
+
+type gauge[S any] struct {
+	*prometheus.Desc
+	value func(*S) int64
+}
+
+func newStatusMetrics(status func() attest.MachineStatus) *statusMetrics {
+	desc := func(name, help string, labels ...string) *prometheus.Desc {
+		return prometheus.NewDesc(metricsPrefix+"_"+name, help, labels, nil)
+	}
+	truth := func(b bool) int64 { return int64(instrument.Bool(b)) }
+
+	return &statusMetrics{
+		status:   status,
+		messages: desc("messages_total", "Received attestation messages.", "outcome"),
+		own: []gauge[attest.MachineStatus]{
+			{
+				desc("attested_entries", "Attested entries of this region's ledger."),
+				func(s *attest.MachineStatus) int64 { return s.Size },
+			},
+			{
+				desc("seals_waiting", "Checkpoints of this region without certificate."),
+				func(s *attest.MachineStatus) int64 { return int64(s.Waiting) },
+			},
+		},
+		regions: []gauge[attest.RegionStatus]{
+			{
+				desc("voted_entries", "Entries of another region that this region voted for.", "of"),
+				func(r *attest.RegionStatus) int64 { return r.Voted },
+			},
+			{
+				desc("attested_seen_entries",
+					"Entries of another region that are attested, as far as this node knows.", "of"),
+				func(r *attest.RegionStatus) int64 { return r.Certified },
+			},
+			{
+				desc("checkpoints_waiting", "Checkpoints of another region that wait for a vote of this region.", "of"),
+				func(r *attest.RegionStatus) int64 { return int64(r.Waiting) },
+			},
+			{
+				desc("votes_missing", "Checkpoints of this region that another region has not cosigned.", "of"),
+				func(r *attest.RegionStatus) int64 { return int64(r.Missing) },
+			},
+			{
+				desc("evidence", "1 if there is evidence that the region lied.", "of"),
+				func(r *attest.RegionStatus) int64 { return truth(r.Evidence) },
+			},
+			{
+				desc("refused_by", "1 if another region refuses a checkpoint of this region.", "of"),
+				func(r *attest.RegionStatus) int64 { return truth(r.Refuses != "") },
+			},
+			{
+				desc("refusing", "1 if this region refuses a checkpoint of another region.", "of"),
+				func(r *attest.RegionStatus) int64 { return truth(r.Refused != "") },
+			},
+		},
+	}
+}
+
+// Describe implements prometheus.Collector.
+func (m *statusMetrics) Describe(ch chan<- *prometheus.Desc) {
+	ch <- m.messages
+	for _, g := range m.own {
+		ch <- g.Desc
+	}
+	for _, g := range m.regions {
+		ch <- g.Desc
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (m *statusMetrics) Collect(ch chan<- prometheus.Metric) {
+	st := m.status()
+	for _, g := range m.own {
+		ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, float64(g.value(&st)))
+	}
+
+	messages := map[string]int{
+		"invalid":        st.Counts.Invalid,
+		"other_document": st.Counts.Other,
+		"useless":        st.Counts.Useless,
+		"useful":         st.Counts.Received - st.Counts.Invalid - st.Counts.Other - st.Counts.Useless,
+	}
+	for outcome, count := range messages {
+		ch <- prometheus.MustNewConstMetric(m.messages, prometheus.CounterValue, float64(count), outcome)
+	}
+
+	for i := range st.Regions {
+		region := &st.Regions[i]
+		for _, g := range m.regions {
+			ch <- prometheus.MustNewConstMetric(g.Desc, prometheus.GaugeValue, float64(g.value(region)), region.Region)
+		}
+	}
+}

@@ -1,0 +1,156 @@
+package attester
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// NewSigner returns the signer of a region. It uses the keys of the node's newest federation document, and returns
+// [attest.ErrUnsigned] while the region may not sign.
+func NewSigner(
+	region string, document func() *federation.Document, state fsm.ViewOpener, keys func() (voters.RegionKeys, error),
+) *attest.Keys {
+	name := func() string { return strings.TrimPrefix(document().Origin(region), document().Name+"/") }
+	return &attest.Keys{Region: name, Open: func(version int64) (log, cosign pci.Signer, err error) {
+		if version != document().Version { // after a restart, the state may be older than the document for a while
+			return nil, nil, attest.ErrUnsigned
+		}
+		// The Raft log of a survivor can have seals and votes that the lost voters never committed. They may have
+		// signed different ones.
+		if needs, err := fsm.Query(state, (*fsm.View).NeedsKeys); err != nil || needs {
+			return nil, nil, errors.Join(attest.ErrUnsigned, err)
+		}
+		k, err := keys()
+		return k.Log, k.Cosign, err
+	}}
+}
+
+const signaturesMax = 64 // being made or waiting for the machine
+
+// signer wraps the region's signer, whose failures may pass: an SSH agent may be down, or the files of new keys may be
+// missing. If the keys are outside this process, it signs in the background, because that can take long. Its methods
+// return [attest.ErrUnsigned] until they have a signature, and the machine asks again.
+type signer struct {
+	d      *Driver
+	signer attest.RegionSigner
+	busy   sync.Mutex // a token makes one signature at a time
+
+	mu         sync.Mutex        // guards the fields below
+	signatures map[string][]byte // by what is signed; nil while it is being signed
+	fault      string            // why the last signature failed, or ""
+}
+
+// Checkpoint implements [attest.RegionSigner].
+func (s *signer) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
+	return s.sign("checkpoint "+string(c.Body()), func() ([]byte, error) { return s.signer.Checkpoint(c) })
+}
+
+// Cosign implements [attest.RegionSigner]. The time in the signature is that of the first call.
+func (s *signer) Cosign(body []byte, unixSeconds int64) ([]byte, error) {
+	return s.sign("cosignature "+string(body), func() ([]byte, error) { return s.signer.Cosign(body, unixSeconds) })
+}
+
+// Refuse implements [attest.RegionSigner].
+func (s *signer) Refuse(r attest.Refusal) ([]byte, error) {
+	what := fmt.Sprintf("refusal %s %x", r.Code, certificate.BodyDigest(r.Checkpoint.Body()))
+	return s.sign(what, func() ([]byte, error) {
+		return s.signer.Refuse(r)
+	})
+}
+
+// sign returns the result of sign. With slow keys, the first call starts it in the background, and a later call with
+// the same what collects the signature.
+func (s *signer) sign(what string, sign func() ([]byte, error)) ([]byte, error) {
+	if !s.d.cfg.SlowKeys() {
+		signature, err := sign()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.noteResult(err)
+		if err != nil {
+			return nil, attest.ErrUnsigned
+		}
+		return signature, nil
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	signature, known := s.signatures[what]
+	if signature != nil {
+		delete(s.signatures, what)
+		return signature, nil
+	}
+	if known {
+		return nil, attest.ErrUnsigned
+	}
+	if len(s.signatures) >= signaturesMax {
+		// Drop the finished signatures. The machine has not collected them, so it no longer needs them.
+		maps.DeleteFunc(s.signatures, func(_ string, signature []byte) bool { return signature != nil })
+		return nil, attest.ErrUnsigned
+	}
+
+	s.signatures[what] = nil
+	s.d.calls.Go(func() {
+		s.busy.Lock()
+		defer s.busy.Unlock()
+		if s.d.ctx.Err() == nil {
+			signature, err := sign()
+			s.ended(what, signature, err)
+		}
+	})
+
+	return nil, attest.ErrUnsigned
+}
+
+// ended stores a signature and wakes the driver. After a failure the machine asks again at the next tick.
+func (s *signer) ended(what string, signature []byte, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.noteResult(err)
+	if err != nil {
+		delete(s.signatures, what)
+		return
+	}
+	s.signatures[what] = signature
+	periodic.Wake(s.d.signed)
+}
+
+// noteResult remembers and logs whether signing works. It is called with mu held.
+func (s *signer) noteResult(err error) {
+	was := s.fault
+	if err == nil {
+		s.fault = ""
+		if was != "" {
+			s.d.cfg.Logger.Info("this node can sign for its region again")
+		}
+		return
+	}
+
+	if errors.Is(err, attest.ErrUnsigned) {
+		return
+	}
+
+	s.fault = err.Error()
+	if s.fault != was {
+		s.d.cfg.Logger.Error("cannot sign for this region, so its certificates are late: trying again", "error", err)
+	}
+}
+
+func (s *signer) why() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.fault
+}

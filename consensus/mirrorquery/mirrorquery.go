@@ -1,0 +1,130 @@
+// Package mirrorquery lets a voter ask other voters about a ledger that its own mirror lacks. It has two queries: a
+// consistency proof, for a readmission, and a voucher, for an imported state after a change of keys.
+//
+// No peer is trusted: a proof verifies itself, and the light client counts the signatures. The package transfers no
+// entries, and changes no mirror.
+package mirrorquery
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const (
+	// messageBytesMax has room for a checkpoint, and for the longest proof.
+	messageBytesMax = 8 << 10
+	queryTimeout    = 5 * time.Second
+
+	// A voter that starts asks about each region once.
+	queriesPerSecond = 2
+	queriesBurst     = federation.RegionsMax
+)
+
+// request has either a checkpoint's body with a version of the document, or an origin with two tree heads.
+type request struct {
+	Checkpoint []byte          `cbor:"1,keyasint,omitempty"`
+	Origin     string          `cbor:"2,keyasint,omitempty"`
+	Heads      [2]fsm.TreeHead `cbor:"3,keyasint"`
+	Version    int64           `cbor:"4,keyasint,omitempty"`
+}
+
+type response struct {
+	Signature []byte            `cbor:"1,keyasint,omitempty"` // of [certificate.VoucherText]
+	Proof     tlog.TreeProof    `cbor:"2,keyasint,omitempty"`
+	Basis     certificate.Basis `cbor:"3,keyasint,omitempty"`
+}
+
+// Service answers the queries of other voters, and sends those of this one. It is safe for concurrent use.
+type Service struct {
+	Host   host.Host
+	Region string // of this voter
+	// Voters returns the other voters of the federation, with the regions that list them.
+	Voters func() map[peer.ID][]string
+	// Read calls read with this node's state or its mirror of a region.
+	Read func(region string, read func(*fsm.View) error) error
+	// ReadAside calls read with each of the latest mirrors of a region that this node has set aside.
+	ReadAside func(ctx context.Context, region string, read func(*fsm.View) error) error
+	CosignKey func() (pci.Signer, error)
+}
+
+// Serve answers queries until the server is closed.
+func (s *Service) Serve(access *p2p.Access) *p2p.Server {
+	limits := p2p.Limits{
+		RequestBytesMax:  messageBytesMax,
+		ResponseBytesMax: messageBytesMax,
+		ConcurrentMax:    16,
+		PerPeerPerSecond: queriesPerSecond,
+		PerPeerBurst:     queriesBurst,
+	}
+
+	handle := func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
+		res, err := s.answer(ctx, req)
+		if err != nil {
+			return nil, &p2p.Fault{Code: "unknown", Detail: "this node cannot answer the query from its ledgers"}
+		}
+		return res, nil
+	}
+	return p2p.Serve(s.Host, access, p2p.ProtocolMirror, limits, handle)
+}
+
+func (s *Service) answer(ctx context.Context, req *request) (*response, error) {
+	if len(req.Checkpoint) > 0 {
+		return s.vouch(ctx, req)
+	}
+
+	res := &response{}
+	err := s.Read(req.Origin, func(v *fsm.View) (err error) {
+		res.Proof, err = v.ProveConsistent(req.Heads[0], req.Heads[1])
+		return err
+	})
+	return res, err
+}
+
+// Proof returns a verified consistency proof between two tree heads of an origin, from any voter that has both.
+func (s *Service) Proof(ctx context.Context, origin string, a, b fsm.TreeHead) (proof tlog.TreeProof, found bool) {
+	s.askAll(ctx, &request{Origin: origin, Heads: [2]fsm.TreeHead{a, b}}, func(_ []string, res *response) bool {
+		if !found && fsm.Consistent(a, b, res.Proof) {
+			proof = res.Proof
+			found = true
+		}
+		return found
+	})
+	return proof, found
+}
+
+// askAll asks all other voters at once, so that silent ones cost only one timeout. It passes one response at a time to
+// take, which returns true if it needs no more.
+func (s *Service) askAll(ctx context.Context, req *request, take func(regions []string, res *response) bool) {
+	ctx, cancel := progress.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+
+	var calls sync.WaitGroup
+	var mu sync.Mutex
+	for voter, regions := range s.Voters() {
+		calls.Go(func() {
+			var res response
+			if p2p.CallLimit(ctx, s.Host, voter, p2p.ProtocolMirror, messageBytesMax, req, &res) != nil {
+				return
+			}
+
+			mu.Lock()
+			defer mu.Unlock()
+			if take(regions, &res) {
+				cancel()
+			}
+		})
+	}
+	calls.Wait()
+}

@@ -1,0 +1,173 @@
+package mirrorquery
+
+import (
+	"context"
+	"errors"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+)
+
+var errUnknownState = errors.New("this node cannot tell that the checkpoint has the correct state")
+
+// Vouchers implements [certificate.AskVouchers]. It asks this voter first, and then all others.
+func (s *Service) Vouchers(
+	ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) (enough bool),
+) {
+	// Several regions can list one voter. The signature shows which one it belongs to.
+	takeResponse := func(regions []string, res *response) bool {
+		for _, region := range regions {
+			if take(certificate.Voucher{Region: region, Basis: res.Basis, Signature: res.Signature}) {
+				return true
+			}
+		}
+		return false
+	}
+
+	req := &request{Checkpoint: point.Body(), Version: version}
+	if own, err := s.vouch(ctx, req); err == nil {
+		takeResponse([]string{s.Region}, own)
+	}
+	s.askAll(ctx, req, takeResponse)
+}
+
+// vouch signs a checkpoint whose state this region has verified under the requested keys, or the ones before them.
+func (s *Service) vouch(ctx context.Context, req *request) (*response, error) {
+	point, err := checkpoint.ParseBody(req.Checkpoint)
+	if err != nil {
+		return nil, err
+	}
+
+	verified, err := s.verifiedUnder(ctx, point)
+	if err != nil || verified == 0 {
+		return nil, errors.Join(errUnknownState, err)
+	}
+
+	var basis certificate.Basis
+	var text []byte
+	err = s.Read(s.Region, func(own *fsm.View) error {
+		// The asking region may be behind, and can learn of later documents only through its mirrors.
+		doc, err := own.DocumentByVersion(req.Version)
+		if err != nil {
+			return err
+		}
+
+		basis, err = basisOf(own, verified, doc.KeysSince())
+		text = certificate.VoucherText(doc, basis, point)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	key, err := s.CosignKey()
+	if err != nil {
+		return nil, err
+	}
+	signature, err := key.Sign(text)
+	return &response{Signature: signature[:], Basis: basis}, err
+}
+
+// basisOf compares the version under which a state was verified with the version that introduced the active keys.
+func basisOf(own *fsm.View, verified, keysSince int64) (certificate.Basis, error) {
+	if verified >= keysSince {
+		return certificate.ActiveKeys, nil
+	}
+
+	previous, err := own.DocumentByVersion(keysSince - 1)
+	if err != nil {
+		return "", err
+	}
+
+	// Each change of keys can deceive f further regions, so older verifications could add up to any threshold.
+	if verified < previous.KeysSince() {
+		return "", errUnknownState
+	}
+	return certificate.PreviousKeys, nil
+}
+
+// verifiedUnder returns the latest version of the document under which this region has verified the state of a
+// checkpoint, or 0.
+func (s *Service) verifiedUnder(ctx context.Context, point *checkpoint.Checkpoint) (version int64, err error) {
+	var readmitted bool
+	err = s.Read(s.Region, func(own *fsm.View) (err error) {
+		if version, err = s.verifiedInRaft(own, point); err != nil {
+			return err
+		}
+		readmitted, err = isJustReadmitted(own, point.Region())
+		return err
+	})
+	if err != nil || point.Region() == s.Region {
+		return version, err
+	}
+
+	// A mirror that cannot be read only has nothing to add.
+	fromMirror := func(mirror *fsm.View) error {
+		verifications, err := mirror.Verifications()
+		if err == nil && hasSeal(mirror, point) {
+			version = max(version, verifications.VersionAt(point.Size))
+		}
+		return err
+	}
+	_ = s.Read(point.Region(), fromMirror)
+
+	// A readmission sets aside the origin's mirrors in all regions at once.
+	if version == 0 && readmitted {
+		_ = s.ReadAside(ctx, point.Region(), fromMirror)
+	}
+	return version, nil
+}
+
+// verifiedInRaft is [Service.verifiedUnder] for the region's own seals, confirmations and votes.
+func (s *Service) verifiedInRaft(own *fsm.View, point *checkpoint.Checkpoint) (version int64, err error) {
+	origin := point.Region()
+	if origin == s.Region && hasSeal(own, point) {
+		return fsm.AnyVersion, nil
+	}
+
+	confirmed, err := own.ConfirmedState(origin)
+	if err != nil {
+		return 0, err
+	}
+	if point.Size > 0 && confirmed == fsm.StateIDOf(point) {
+		return fsm.AnyVersion, nil
+	}
+
+	lock, err := own.Lock(origin)
+	if err != nil {
+		return 0, err
+	}
+
+	// A region votes only for states that it has verified under the keys that are active at the time.
+	for _, signed := range lock.Votes {
+		if vote, err := fsm.UnverifiedCheckpoint(signed); err == nil && *vote == *point {
+			return vote.Document, nil
+		}
+	}
+	return 0, nil
+}
+
+// isJustReadmitted reports whether an origin continues its ledger in a new generation for which this region has not
+// voted yet. Only then may a peer make this node open old stores.
+func isJustReadmitted(own *fsm.View, name string) (bool, error) {
+	doc, err1 := own.Document()
+	lock, err2 := own.Lock(name)
+	if err := errors.Join(err1, err2); err != nil {
+		return false, err
+	}
+
+	origin, isListed := doc.Region(name)
+	return isListed && origin.Keeps.Entries > 0 && len(lock.Votes) == 0, nil
+}
+
+// hasSeal reports whether a ledger has a readable seal with this checkpoint.
+func hasSeal(v *fsm.View, point *checkpoint.Checkpoint) bool {
+	number, err := v.SealCovering(point.Size)
+	if err != nil || number == v.Seals() {
+		return false
+	}
+
+	seal, err := v.SealAt(number)
+	return err == nil && *seal.Checkpoint() == *point
+}

@@ -1,0 +1,134 @@
+package mirrorquery
+
+import (
+	"context"
+	"crypto/ed25519"
+	"fmt"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+const noVoucher certificate.Basis = ""
+
+func (v *voterOfC) wantVoucher(t *testing.T, name string, point *checkpoint.Checkpoint, want certificate.Basis) {
+	t.Helper()
+	if got := v.basisUnder(t, v.own.Document(), point); got != want {
+		t.Errorf("%s: got a voucher with the basis %q, want %q", name, got, want)
+	}
+}
+
+func (v *voterOfC) basisUnder(t *testing.T, doc *federation.Document, point *checkpoint.Checkpoint) certificate.Basis {
+	t.Helper()
+	res, err := v.vouch(t.Context(), &request{Checkpoint: point.Body(), Version: doc.Version})
+	if err != nil {
+		return noVoucher
+	}
+
+	public := v.own.Fed.Cosign["c"].Public()
+	if !ed25519.Verify(public[:], certificate.VoucherText(doc, res.Basis, point), res.Signature) {
+		t.Errorf("the voucher is not valid under version %d", doc.Version)
+	}
+	return res.Basis
+}
+
+func withOtherState(point *checkpoint.Checkpoint) *checkpoint.Checkpoint {
+	other := *point
+	other.State[0]++
+	return &other
+}
+
+func TestAVoterVouchesOnlyForStatesOfItsRegion(t *testing.T) {
+	v := newVoterOfC(t)
+	own := v.own.CertifiedDay(1).Checkpoint()
+	v.own.AdoptNewKeys("d")
+	v.own.AdoptNewKeys("d")
+
+	v.wantVoucher(t, "a seal of a replayed mirror", v.seals[0], certificate.ActiveKeys)
+	v.wantVoucher(t, "another state", withOtherState(v.seals[0]), noVoucher)
+	v.wantVoucher(t, "an own seal", own, certificate.ActiveKeys)
+	v.wantVoucher(t, "an own seal with another state", withOtherState(own), noVoucher)
+
+	v.mirror = nil
+	v.own.Accept(v.own.Fed.Operator("c", v.own.Now).Sign(action.RegionConfirm, map[string]any{
+		"region": "c", "document": fmt.Sprintf("%x", v.own.Document().Digest()), "origin": "b",
+		"state": fsm.StateIDOf(v.seals[1]).String(),
+	}, ""))
+	v.wantVoucher(t, "a confirmed state", v.seals[1], certificate.ActiveKeys)
+	v.wantVoucher(t, "another state than the confirmed one", withOtherState(v.seals[1]), noVoucher)
+	v.wantVoucher(t, "an earlier seal", v.seals[0], noVoucher)
+}
+
+func TestVouchersExpireAfterTwoChangesOfKeys(t *testing.T) {
+	v := newVoterOfC(t)
+	first := v.own.Document()
+	voted, imported := v.seals[0], v.seals[2]
+	verify := func(version, size int64) {
+		if err := v.mirror.RecordVerification(fsm.Verification{Version: version, Size: size}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	wantBoth := func(when string, want certificate.Basis) {
+		t.Helper()
+		v.wantVoucher(t, "the vote "+when, voted, want)
+		v.wantVoucher(t, "the imported state "+when, imported, want)
+	}
+
+	v.mirror = testregion.Imported(t, "b", v.mirror)
+	wantBoth("before either is verified", noVoucher)
+
+	v.vote(t, voted)
+	verify(1, imported.Size)
+	v.own.Adopt(fsmtest.Stricter)
+	wantBoth("under the same keys", certificate.ActiveKeys)
+	v.wantVoucher(t, "another state than the vote", withOtherState(voted), noVoucher)
+
+	// The verification of a later seal says nothing about the imported one.
+	v.own.AdoptNewKeys("d")
+	verify(3, imported.Size+1)
+	wantBoth("after one change", certificate.PreviousKeys)
+
+	// A removal also erases that region's earlier changes from the document.
+	v.own.Adopt(func(d *federation.Document) { d.RemoveRegion("d") })
+	wantBoth("after two changes", noVoucher)
+
+	if got := v.basisUnder(t, first, imported); got != certificate.ActiveKeys {
+		t.Errorf("a region with the first document got the basis %q, want %q", got, certificate.ActiveKeys)
+	}
+	if got := v.basisUnder(t, v.own.Fed.Next(fsmtest.Open).Document, imported); got != noVoucher {
+		t.Errorf("a region with an unknown document got the basis %q, want no voucher", got)
+	}
+}
+
+func TestASetAsideMirrorVouchesOnlyAfterAReadmission(t *testing.T) {
+	v := newVoterOfC(t)
+	aside := v.mirror
+	v.mirror = nil
+	v.ReadAside = func(_ context.Context, _ string, read func(*fsm.View) error) error { return fsm.WithView(aside, read) }
+	v.wantVoucher(t, "before the readmission", v.seals[1], noVoucher)
+
+	v.own.Adopt(func(d *federation.Document) {
+		b, _ := d.Region("b")
+		b.Generation = d.Version
+		b.LogKey = fsmtest.Key("new log key").Public()
+		b.CosignKey = fsmtest.Key("new cosign key").Public()
+		b.Keeps = federation.Kept{Entries: v.seals[1].Size, Root: v.seals[1].Root}
+	})
+	v.wantVoucher(t, "a kept seal", v.seals[1], certificate.ActiveKeys)
+	v.wantVoucher(t, "another state", withOtherState(v.seals[1]), noVoucher)
+
+	next := *v.seals[1]
+	next.Origin = v.own.Document().Origin("b")
+	next.Document = v.own.Document().Version
+	next.DocumentDigest = v.own.Document().Digest()
+	v.own.Fed.LogKeys["b"] = fsmtest.Key("new log key")
+	v.own.Apply(fsm.EncodeTakeLocks(next.Document, nil))
+	v.vote(t, &next)
+	v.wantVoucher(t, "after a vote for the new generation", v.seals[1], noVoucher)
+}

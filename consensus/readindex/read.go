@@ -1,0 +1,269 @@
+// Package readindex makes reads linearizable on any node of a region.
+//
+// The node asks the leader for the number of ledger entries and their root (like Raft's read index). The leader answers
+// after a barrier in its term. The node waits until it has as many entries, compares the root, and reads its own state.
+// A member asks through a voter, which may be the only one that it reaches.
+// A member may have more entries than the leader named. They may come from an untrusted peer, so it checks them with a
+// voter too.
+//
+// A [Reader] is the asking side, and [Serve] the answering side. The package only detects a ledger that differs from
+// the region's; it repairs nothing. [Current] keeps a state machine open for active reads while a snapshot replaces it.
+package readindex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+)
+
+const (
+	leaderTimeout = 5 * time.Second // to find a leader
+	retryInterval = 50 * time.Millisecond
+)
+
+var (
+	// ErrNoLeader is returned if no leader answers in time, or if its entries do not arrive in time.
+	ErrNoLeader = errors.New("the region has no leader that this node can reach")
+	// ErrLedgerDiffers is returned on a node whose ledger differs from the region's.
+	ErrLedgerDiffers = errors.New("this node's ledger differs from its region's, so it answers no reads: " +
+		"ask another node. A member copies the ledger again by itself; a voter must be replaced")
+)
+
+// Raft is the part of [region.Region] that reads need.
+type Raft interface {
+	Read(ctx context.Context, fn func(region.StateMachine) error) error
+	ReadStale(fn func(region.StateMachine) error) error
+	LeaderID() raft.ServerID
+}
+
+// Reader opens current views of a node's state. All fields are required. Its methods are safe for concurrent use.
+type Reader struct {
+	Host  host.Host
+	State fsm.ViewOpener
+	Feed  *follow.Feed // announces the size of State's ledger
+
+	Raft         func() Raft      // nil while the node is a member
+	Leader       func() peer.ID   // the leader according to this node's Raft, or ""
+	Voters       func() []peer.ID // the other voters
+	NearestVoter func() peer.ID   // "" if none is known
+
+	CanCatchUp func() error     // returns an error if no node would send entries to this one
+	Expect     func(size int64) // is called with the leader's size before the reader waits for it
+	OnDiffers  func(error)      // is called with each ErrLedgerDiffers
+
+	answered atomic.Value // peer.ID of the voter that gave the last read index
+}
+
+// Prefix identifies the first Size entries of a ledger.
+type Prefix struct {
+	Total int64 // entries of the whole ledger
+	Size  int64
+	Root  ledger.Hash // of the first Size entries
+}
+
+// PrefixOf returns a prefix of a view's ledger. at is the size of the prefix. If it is 0 or too large, the prefix is
+// the whole ledger.
+func PrefixOf(v *fsm.View, at int64) (p Prefix, err error) {
+	if p.Total, err = v.Ledger().Size(); err != nil {
+		return p, err
+	}
+	p.Size = p.Total
+	if at > 0 {
+		p.Size = min(at, p.Total)
+	}
+	p.Root, err = v.Ledger().Root(p.Size)
+	return p, err
+}
+
+// View opens a view that has everything that the region acknowledged before the call.
+// It returns [ErrNoLeader], [ErrLedgerDiffers], or [fsm.ErrNoState] while the state is being replaced.
+func (r *Reader) View(ctx context.Context) (*fsm.View, error) {
+	want, err := r.CatchUp(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	v, err := r.State.View()
+	if err != nil {
+		return nil, err
+	}
+	if err := r.checkPrefix(ctx, v, want); err != nil {
+		return nil, errors.Join(err, v.Close())
+	}
+	return v, nil
+}
+
+// checkPrefix checks that a view has the region's prefix.
+func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) error {
+	here, err := PrefixOf(v, want.Size)
+	switch {
+	case err != nil:
+		return err
+	case here.Total < want.Size:
+		return fsm.ErrNoState // the state was replaced in the meantime
+	case here.Root != want.Root:
+		return r.ledgerDiffers(here, want)
+	case here.Total == want.Total || r.Raft() != nil:
+		return nil
+	}
+
+	return r.Confirm(ctx, v) // a member may have newer entries from an untrusted peer
+}
+
+// Confirm checks that the region has all entries of a view. It returns [ErrLedgerDiffers] if not, and [ErrNoLeader] or
+// [fsm.ErrPruned] if it cannot find out.
+func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
+	here, err := PrefixOf(v, 0)
+	if err != nil {
+		return err
+	}
+
+	want, err := r.RegionPrefix(ctx, here.Total)
+	if err != nil {
+		return err
+	}
+	if want.Size < here.Total || want.Root != here.Root {
+		return r.ledgerDiffers(here, want)
+	}
+	return nil
+}
+
+// ledgerDiffers reports the difference to OnDiffers, and returns it as an error.
+func (r *Reader) ledgerDiffers(here, want Prefix) error {
+	err := fmt.Errorf("%w: of the first %d entries, the region has %d, with root %x, but this node has root %x",
+		ErrLedgerDiffers, here.Size, want.Size, want.Root, here.Root)
+	r.OnDiffers(err)
+	return err
+}
+
+// RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It asks
+// the nearest voter first, and the leader if that voter is behind or does not answer. It returns [fsm.ErrPruned] if
+// the leader no longer has the root of that size.
+func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
+	if near := r.firstChoice(); near != "" {
+		want, _, err = r.askPrefix(ctx, near, &request{Version: version, Size: size, Applied: true})
+		if err == nil && want.Size == size {
+			return want, nil
+		}
+	}
+	return r.readIndex(ctx, size)
+}
+
+// CatchUp waits until this node has applied everything that the region acknowledged before the call, and returns the
+// leader's prefix. It does not compare the roots; [Reader.View] does.
+func (r *Reader) CatchUp(ctx context.Context) (want Prefix, err error) {
+	if err := r.CanCatchUp(); err != nil {
+		return want, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+	if want, err = r.readIndex(ctx, 0); err != nil {
+		return want, err
+	}
+	r.Expect(want.Total)
+	return want, r.awaitSize(ctx, want.Total)
+}
+
+// readIndex asks the leader for its prefix of size at, or for its whole ledger if at is 0. It tries for leaderTimeout.
+func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err error) {
+	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	defer cancel()
+
+	req := &request{Version: version, Size: at, Relay: r.Raft() == nil}
+	hint := ""
+	asked := map[peer.ID]int{}
+	for {
+		want, hint, err = r.tryReadIndex(ctx, hint, asked, req)
+		if err == nil || errors.Is(err, fsm.ErrPruned) {
+			return want, err
+		}
+		if periodic.Sleep(ctx, retryInterval) != nil {
+			return want, fmt.Errorf("%w: %w", ErrNoLeader, err)
+		}
+	}
+}
+
+// tryReadIndex makes one attempt to ask the leader. If this node does not lead, it asks hint, the presumed leader.
+// Without a hint, it asks the voters in turn, which it counts in asked. next is the hint for the next attempt.
+func (r *Reader) tryReadIndex(
+	ctx context.Context, hint string, asked map[peer.ID]int, req *request,
+) (want Prefix, next string, err error) {
+	if own := r.Raft(); own != nil {
+		want, err = ownPrefix(ctx, own, req)
+		if err == nil {
+			return want, "", nil
+		}
+		if hint == "" {
+			hint = string(own.LeaderID())
+		}
+	}
+
+	to, err := r.readTarget(hint, asked)
+	if err != nil {
+		return want, "", err
+	}
+
+	asked[to]++
+	want, next, err = r.askPrefix(ctx, to, req)
+	if err == nil {
+		r.answered.Store(to)
+	}
+	return want, next, err
+}
+
+// firstChoice returns the voter that answered last, else the nearest one, else "". A silent voter then delays only
+// the reads that are under way when it falls silent.
+func (r *Reader) firstChoice() peer.ID {
+	last, _ := r.answered.Load().(peer.ID)
+	if slices.Contains(r.Voters(), last) && p2p.Connected(r.Host, last) {
+		return last
+	}
+	return r.NearestVoter()
+}
+
+func (r *Reader) readTarget(hint string, asked map[peer.ID]int) (peer.ID, error) {
+	if hint != "" && hint != r.Host.ID().String() {
+		if id, err := peer.Decode(hint); err == nil {
+			return id, nil
+		}
+	}
+
+	voters := r.Voters()
+	if first := r.firstChoice(); slices.Contains(voters, first) {
+		voters = append([]peer.ID{first}, voters...)
+	}
+	if len(voters) == 0 {
+		return "", ErrNoLeader
+	}
+	return slices.MinFunc(voters, func(a, b peer.ID) int { return asked[a] - asked[b] }), nil
+}
+
+// awaitSize waits until this node has applied size entries.
+func (r *Reader) awaitSize(ctx context.Context, size int64) error {
+	for {
+		changed := r.Feed.Changed()
+		if r.Feed.Size() >= size {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("this node is behind: it has %d of %d ledger entries: %w",
+				r.Feed.Size(), size, ErrNoLeader)
+		}
+	}
+}

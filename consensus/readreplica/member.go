@@ -1,0 +1,271 @@
+// Package readreplica keeps the ledger of a node that does not vote, and replaces it if it differs from the region's.
+//
+// A member normally follows a voter. If no voter has room for it, it follows another member. That member may lie: it
+// can make entries from proofs that a real agent signed but the region never committed.
+//
+// So the member compares its ledger with the region's. This package does that at each certificate, and package read
+// at each linearizable read. If the ledgers differ, the member stops answering, discards its ledger and follows again.
+// There is one exception. If the region has lost certified entries that the member has, the member keeps its ledger,
+// which may be the last copy.
+//
+// A member whose peers have pruned the entries that it lacks continues from a snapshot; see [follow.StateSync].
+package readreplica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/readindex"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/periodic"
+)
+
+const (
+	rebuildDelayMin = time.Minute
+	rebuildDelayMax = time.Hour
+	regionRetry     = time.Second // between attempts to reach the region
+)
+
+// State is a member's state machine. Only one goroutine at a time may change it; any may read it.
+type State interface {
+	follow.Replica
+	// Certify records a verified certificate of the region if the state has its seal.
+	Certify(signed []byte) error
+	Close() error
+}
+
+// Config configures a [Member]. All fields are required.
+type Config struct {
+	Open   func() (State, error) // opens the state, or creates an empty one
+	Remove func() error          // sets the state aside after it was closed
+	// Follow configures the follower. The member sets Replica and Suspects, and uses OnAdvance and Logger too.
+	Follow follow.Config
+	// NewestCertificate returns the newest verified certificate of the region. Its size is 0 if there is none.
+	NewestCertificate func() attest.NewCertificate
+	// RegionPrefix is [readindex.Reader.RegionPrefix].
+	RegionPrefix func(ctx context.Context, size int64) (readindex.Prefix, error)
+}
+
+// Member follows a region's ledger. Call Open, Run and Close one after the other. The other methods are safe for
+// concurrent use at any time, and do nothing while no state is open. The zero value has no state.
+type Member struct {
+	cfg     Config
+	current atomic.Pointer[replica] // nil while no state is open
+	backoff backoff                 // owned by Run
+}
+
+// Open opens the state. Pass the same context to [Member.Run].
+func (m *Member) Open(ctx context.Context, cfg Config) error {
+	m.cfg = cfg
+	return m.open(ctx, nil, false)
+}
+
+func (m *Member) open(ctx context.Context, suspects []peer.ID, lastCopy bool) error {
+	state, err := m.cfg.Open()
+	if err != nil {
+		return err
+	}
+
+	following, abandon := context.WithCancelCause(ctx)
+	r := &replica{
+		State:     state,
+		newest:    m.cfg.NewestCertificate,
+		following: following,
+		abandon:   abandon,
+		lastCopy:  lastCopy,
+	}
+
+	cfg := m.cfg.Follow
+	cfg.Replica = r
+	cfg.Suspects = suspects
+	if r.follower, err = follow.New(cfg); err != nil {
+		abandon(nil)
+		return errors.Join(err, state.Close())
+	}
+
+	m.current.Store(r)
+	return nil
+}
+
+// Close closes the state if one is open.
+func (m *Member) Close() error {
+	r := m.current.Swap(nil)
+	if r == nil {
+		return nil
+	}
+	r.abandon(nil) // releases the context
+	return r.close()
+}
+
+// Status returns the follower's status, and whether a state is open.
+func (m *Member) Status() (_ follow.FollowerStatus, open bool) {
+	if r := m.current.Load(); r != nil {
+		return r.follower.Status(), true
+	}
+	return follow.FollowerStatus{}, false
+}
+
+// Age is [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, starting
+// members could follow each other in a circle that contains no voter.
+func (m *Member) Age() time.Duration {
+	if s, open := m.Status(); open {
+		return s.Age
+	}
+	return math.MaxInt64
+}
+
+// Expect tells the follower that the region has at least size entries.
+func (m *Member) Expect(size int64) {
+	if r := m.current.Load(); r != nil {
+		r.follower.Expect(size)
+	}
+}
+
+// RecordCertificate compares the newest certificate with the ledger, and records it if the state has its seal.
+func (m *Member) RecordCertificate() error {
+	if r := m.current.Load(); r != nil {
+		return r.recordCertificate()
+	}
+	return nil
+}
+
+// Rebuild reports that the ledger differs from the region's. Run then discards the ledger, unless it may be the last
+// copy. Rebuild does not block.
+func (m *Member) Rebuild(cause error) {
+	if r := m.current.Load(); r != nil && !r.lastCopy {
+		r.abandon(fmt.Errorf("%w: %w", follow.ErrForked, cause))
+	}
+}
+
+// Run follows the region until ctx ends. Whenever the ledger differs from the region's, Run replaces it and follows
+// again.
+func (m *Member) Run(ctx context.Context) error {
+	for ctx.Err() == nil {
+		r := m.current.Load()
+		cause := r.follow()
+		if ctx.Err() != nil {
+			return nil //nolint:nilerr // this node is stopping
+		}
+
+		err := cause
+		switch {
+		case errors.Is(cause, follow.ErrSynced):
+			err = m.swap(ctx)
+		case errors.Is(cause, follow.ErrForked):
+			err = m.replace(ctx, r, cause)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// swap replaces the state by the one from state sync.
+func (m *Member) swap(ctx context.Context) error {
+	if err := m.Close(); err != nil {
+		return err
+	}
+	if err := m.cfg.Follow.Sync.Swap(); err != nil {
+		return err
+	}
+	return m.open(ctx, nil, false)
+}
+
+// replace closes a replica whose ledger differs from the region's, and opens the next one. That one starts with an
+// empty ledger, or with the same ledger if it may be the last copy. replace opens nothing if ctx ends.
+func (m *Member) replace(ctx context.Context, old *replica, cause error) error {
+	suspects := old.follower.Suspects()
+	if old.lastCopy {
+		// Wait before the state is closed, so that others can copy what the region has lost.
+		m.backoff.wait(ctx)
+	} else {
+		m.cfg.Follow.Logger.Error("this node's ledger differs from its region's: "+
+			"it answers no reads until it has copied the ledger again", "suspects", suspects, "error", cause)
+	}
+
+	lastCopy, err := m.discard(ctx, old)
+	if err != nil {
+		return err
+	}
+	if !lastCopy {
+		// Wait only after the state is removed, so that no read sees the wrong ledger.
+		m.backoff.wait(ctx)
+	}
+	if ctx.Err() != nil {
+		return nil //nolint:nilerr // this node is stopping
+	}
+
+	m.backoff.restart()
+	return m.open(ctx, suspects, lastCopy)
+}
+
+// discard closes the state, and asks the region for the certified part of this ledger. If the region has the same
+// entries, discard removes the state. Otherwise the state may be the last copy of these entries, and stays on the disk.
+func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err error) {
+	var here readindex.Prefix
+	err = fsm.WithView(r, func(v *fsm.View) error {
+		size, err := v.CertifiedSize()
+		if err == nil && size > 0 {
+			here, err = readindex.PrefixOf(v, size)
+		}
+		return err
+	})
+	if err := errors.Join(err, m.Close()); err != nil {
+		return false, err
+	}
+
+	m.cfg.Follow.OnAdvance(0, true)
+
+	// Ask until the region answers. Without certified entries, there is nothing to ask.
+	for here.Size > 0 {
+		there, err := m.cfg.RegionPrefix(ctx, here.Size)
+		if err == nil && there.Root == here.Root {
+			break
+		}
+		if errors.Is(err, fsm.ErrPruned) {
+			return true, nil // the region cannot compare so old a ledger, and state sync will set it aside
+		}
+		if err == nil {
+			m.cfg.Follow.Logger.Error("the region has lost attested entries that this node has: "+
+				"the node keeps its ledger, which may be the last copy. "+
+				"Do not delete this node's home. If the region was restored, "+
+				"stop the node and move its folder follow elsewhere. "+
+				"Otherwise find out whether voters were started from old copies of their disks",
+				"attested", here.Size, "region_has", there.Total)
+			return true, nil
+		}
+
+		if err := periodic.Sleep(ctx, regionRetry); err != nil {
+			return true, nil //nolint:nilerr // the node is being closed
+		}
+	}
+
+	return false, m.cfg.Remove()
+}
+
+// backoff keeps rebuilds apart. The first one starts at once. The delay between further ones doubles from
+// rebuildDelayMin to rebuildDelayMax.
+type backoff struct {
+	rebuilds int       // in a row
+	until    time.Time // the next rebuild may start then
+}
+
+func (b *backoff) wait(ctx context.Context) { _ = periodic.Sleep(ctx, time.Until(b.until)) }
+
+// restart begins the next delay.
+func (b *backoff) restart() {
+	b.rebuilds++
+	if time.Since(b.until) > rebuildDelayMax { // there was no rebuild for a long time
+		b.rebuilds = 1
+	}
+	b.until = time.Now().Add(periodic.Backoff(rebuildDelayMin, rebuildDelayMax, b.rebuilds))
+}

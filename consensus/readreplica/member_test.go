@@ -1,0 +1,117 @@
+package readreplica
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// fakeState reads from a test region, and counts certificates.
+type fakeState struct {
+	*fsm.Machine
+	certified int
+	closed    bool
+}
+
+func (s *fakeState) Certify([]byte) error {
+	if s.closed {
+		return errors.New("the state is closed")
+	}
+	s.certified++
+	return nil
+}
+
+func (s *fakeState) Close() error {
+	s.closed = true
+	return nil
+}
+
+// certifiedRegion returns a region in which an agent has opened a session, and the certificate of that.
+func certifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.NewCertificate) {
+	t.Helper()
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
+	r.Session(agent, "s")
+	seal := r.Seal()
+	cert := attest.NewCertificate{Origin: "a", Size: seal.Size, Note: r.Certify(seal)}
+	return &fakeState{Machine: r.Machine}, func() attest.NewCertificate { return cert }
+}
+
+// TestCertificateForAMemberThatEnds: gossip may bring a certificate while a member becomes a voter and closes its
+// state.
+func TestCertificateForAMemberThatEnds(t *testing.T) {
+	state, newest := certifiedRegion(t, "alice")
+	r := &replica{State: state, newest: newest}
+	if err := r.recordCertificate(); err != nil || state.certified != 1 {
+		t.Fatalf("%d certificates were recorded, want 1: %v", state.certified, err)
+	}
+	if err := r.close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := r.recordCertificate(); err != nil {
+		t.Errorf("a certificate after the state was closed: %v, want that it is ignored", err)
+	}
+}
+
+// TestOnlyTheLastCopyIsKept: a certificate or a read shows that the ledger differs from the region's.
+func TestOnlyTheLastCopyIsKept(t *testing.T) {
+	state, _ := certifiedRegion(t, "alice")
+	_, ofAnotherLedger := certifiedRegion(t, "bob")
+	for name, detect := range map[string]func(*Member) error{
+		"certificate": (*Member).RecordCertificate,
+		"read":        func(m *Member) error { m.Rebuild(errors.New("another root")); return nil },
+	} {
+		for _, lastCopy := range []bool{false, true} {
+			var cause error
+			var m Member
+			m.current.Store(&replica{
+				State:    state,
+				newest:   ofAnotherLedger,
+				lastCopy: lastCopy,
+				abandon:  func(err error) { cause = err },
+			})
+
+			if err := detect(&m); err != nil || errors.Is(cause, follow.ErrForked) == lastCopy {
+				t.Errorf("%s, last copy %v: following ended with %v, and the call with %v; want ErrForked unless it is the last copy",
+					name, lastCopy, cause, err)
+			}
+		}
+	}
+}
+
+// TestAStartingNodeKnowsNothing: a starting node must not claim to be up to date. Otherwise, members that start
+// together could follow each other in a circle.
+func TestAStartingNodeKnowsNothing(t *testing.T) {
+	if age := new(Member).Age(); age < 24*time.Hour {
+		t.Errorf("it says that it knew all %v ago", age)
+	}
+}
+
+func TestRebuildsBackOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b backoff
+		rebuild := func(minutes int) {
+			t.Helper()
+			began := time.Now()
+			b.wait(t.Context())
+			b.restart()
+			if waited := time.Since(began); waited != time.Duration(minutes)*time.Minute {
+				t.Errorf("the rebuild waited %v, want %d minutes", waited, minutes)
+			}
+		}
+
+		for _, minutes := range []int{0, 1, 2, 4, 8, 16, 32, 60, 60} {
+			rebuild(minutes)
+		}
+
+		<-time.After(3 * time.Hour)
+		rebuild(0)
+		rebuild(1)
+	})
+}

@@ -1,0 +1,68 @@
+// Package submit carries the proofs of a request from the check of roles to the queue, so that a node decodes each
+// only once.
+package submit
+
+import (
+	"context"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+)
+
+// DecodedProofs are the decoded submissions of one request. One goroutine fills them before it submits anything. After that,
+// many may read them. A nil value keeps nothing.
+type DecodedProofs map[place]decodedProof
+
+// place identifies a submission by its memory, which must not change. Unlike a position in a list, it cannot come to
+// mean another submission when refused ones are left out.
+type place struct {
+	first *byte
+	size  int
+}
+
+type decodedProof struct {
+	envelope *pci.Envelope
+	texts    []attachment.Text
+}
+
+func placeOf(submission []byte) place {
+	if len(submission) == 0 {
+		return place{}
+	}
+	return place{&submission[0], len(submission)}
+}
+
+type contextKey struct{}
+
+// WithDecoded returns a context with empty [DecodedProofs].
+func WithDecoded(ctx context.Context) context.Context {
+	return context.WithValue(ctx, contextKey{}, DecodedProofs{})
+}
+
+// DecodedFrom returns the proofs of a context, or nil.
+func DecodedFrom(ctx context.Context) DecodedProofs {
+	proofs, _ := ctx.Value(contextKey{}).(DecodedProofs)
+	return proofs
+}
+
+// Add decodes a submission and keeps it for [DecodedProofs.Open]. It fails with a [*pci.Reject] if the envelope is malformed.
+func (p DecodedProofs) Add(submission []byte) (*pci.Envelope, error) {
+	envelope, texts, err := attachment.Open(submission)
+	if err != nil {
+		// A fault in the texts is left to the queue, which charges the sender for it.
+		return attachment.Envelope(submission, pci.Decode)
+	}
+
+	if p != nil {
+		p[placeOf(submission)] = decodedProof{envelope, texts}
+	}
+	return envelope, nil
+}
+
+// Open is [attachment.Open], but does not decode a submission again that was added.
+func (p DecodedProofs) Open(submission []byte) (*pci.Envelope, []attachment.Text, error) {
+	if kept, ok := p[placeOf(submission)]; ok {
+		return kept.envelope, kept.texts, nil
+	}
+	return attachment.Open(submission)
+}

@@ -1,0 +1,336 @@
+package witness
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/note"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// fakeWitness is a witness as in c2sp.org/tlog-witness. It stores the newest tree of one log and cosigns only
+// extensions of it.
+type fakeWitness struct {
+	log    note.Verifier
+	signer *torchwood.CosignatureSigner
+
+	mu       sync.Mutex
+	tree     tlog.Tree
+	requests int
+	answer   func(w http.ResponseWriter) bool // answers instead, if it returns true
+}
+
+func newFakeWitness(t *testing.T, fed *fsmtest.Federation) *fakeWitness {
+	t.Helper()
+	seed := fsmtest.Key("witness").Seed()
+	signer, err1 := torchwood.NewCosignatureSigner("witness.example/w", ed25519.NewKeyFromSeed(seed[:]))
+	log, err2 := checkpoint.Verifier("test/a", fed.LogKeys["a"].Public())
+	if err1 != nil || err2 != nil {
+		t.Fatal(err1, err2)
+	}
+	return &fakeWitness{log: log, signer: signer}
+}
+
+func (s *fakeWitness) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	s.requests++
+	if s.answer != nil && s.answer(w) {
+		return
+	}
+
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, 10<<10))
+	if err != nil || r.URL.Path != "/prefix/add-checkpoint" || r.Method != http.MethodPost {
+		http.Error(w, "what is this", http.StatusBadRequest)
+		return
+	}
+
+	head, signed, _ := bytes.Cut(body, []byte("\n\n"))
+	lines := strings.Split(string(head), "\n")
+	old, err := strconv.ParseInt(strings.TrimPrefix(lines[0], "old "), 10, 64)
+	n, err2 := note.Open(signed, note.VerifierList(s.log))
+	if err != nil || err2 != nil {
+		http.Error(w, "not signed", http.StatusForbidden)
+		return
+	}
+
+	c, err := torchwood.ParseCheckpoint(n.Text)
+	if err != nil || old != s.tree.N {
+		w.WriteHeader(http.StatusConflict)
+		fmt.Fprintf(w, "%d\n", s.tree.N)
+		return
+	}
+
+	var proof tlog.TreeProof
+	for _, l := range lines[1:] {
+		h, err := tlog.ParseHash(l)
+		if err != nil {
+			http.Error(w, "no hash", http.StatusBadRequest)
+			return
+		}
+		proof = append(proof, h)
+	}
+
+	if old > 0 && tlog.CheckTree(proof, c.N, c.Hash, old, s.tree.Hash) != nil {
+		http.Error(w, "no extension", http.StatusUnprocessableEntity)
+		return
+	}
+
+	s.tree = c.Tree
+	cosigned, err := note.Sign(&note.Note{Text: n.Text}, s.signer)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	_, _ = w.Write(cosigned[len(n.Text)+1:])
+}
+
+// watched returns a region with a witness.
+func watched(t *testing.T) (*testregion.Region, *fakeWitness, *Client) {
+	t.Helper()
+	r := testregion.New(t, fsmtest.New(4, 1), "a")
+	s := newFakeWitness(t, r.Fed)
+	srv := httptest.NewServer(s)
+	t.Cleanup(srv.Close)
+	w, err := NewClient([]Config{{Key: s.signer.Verifier().String(), URL: srv.URL + "/prefix/"}}, r.Machine, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r, s, w
+}
+
+// certified makes the region certify one more seal.
+func certified(t *testing.T, r *testregion.Region) *fsm.Seal {
+	t.Helper()
+	seal := r.Seal()
+	if res := r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal))); !res.Attested.Accepted() {
+		t.Fatalf("certify: %+v", res.Attested)
+	}
+	return seal
+}
+
+// TestWitnessCosigns: the witness gets each new certificate once, with a proof, and its signature is served with the
+// certificate.
+func TestWitnessCosigns(t *testing.T) {
+	r, s, w := watched(t)
+	x := w.all[0]
+	if err := w.ask(t.Context(), x); err != nil || s.requests != 0 {
+		t.Fatalf("without a certificate: %d requests: %v", s.requests, err)
+	}
+
+	for i := range 3 {
+		r.Session(fmt.Sprint("alice", i), fmt.Sprint("s", i))
+		seal := certified(t, r)
+		for range 2 {
+			if err := w.ask(t.Context(), x); err != nil || s.requests != i+1 || s.tree.N != seal.Size {
+				t.Fatalf("certificate %d: %d requests, the witness is at %d of %d: %v",
+					i, s.requests, s.tree.N, seal.Size, err)
+			}
+		}
+
+		served := certificate.WithWitnesses(r.Certify(seal), w.Lines(seal.Body())...)
+		if _, _, err := torchwood.VerifyCheckpoint(served, torchwood.ThresholdPolicy(2, torchwood.OriginPolicy("test/a"), torchwood.SingleVerifierPolicy(s.signer.Verifier()))); err != nil {
+			t.Errorf("certificate %d: the witness's line is not there: %v\n%s", i, err, served)
+		}
+		if c, err := certificate.NewClient(r.Document()).Verify(served); err != nil || c.Checkpoint().Size != seal.Size {
+			t.Errorf("certificate %d: without witnesses: %v", i, err)
+		}
+	}
+}
+
+// TestWitnessKnowsOtherSize: if the witness has another size than this node expects, the node asks again with that
+// size.
+func TestWitnessKnowsOtherSize(t *testing.T) {
+	r, s, w := watched(t)
+	r.Session("alice", "s1")
+	certified(t, r)
+	if err := w.ask(t.Context(), w.all[0]); err != nil {
+		t.Fatal(err)
+	}
+
+	r.Session("bob", "s2")
+	seal := certified(t, r)
+	w.all[0].known, w.all[0].body = 0, "" // a restarted node does not know the size
+	if err := w.ask(t.Context(), w.all[0]); err != nil || s.requests != 3 || s.tree.N != seal.Size {
+		t.Errorf("%d requests, the witness is at %d of %d: %v", s.requests, s.tree.N, seal.Size, err)
+	}
+
+	w.all[0].known, w.all[0].body = 0, ""
+	s.tree.N = seal.Size + 100
+	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 0 {
+		t.Errorf("a witness that is ahead of us: %v", err)
+	}
+}
+
+// TestWitnessFails: invalid signatures of a witness are never served.
+func TestWitnessFails(t *testing.T) {
+	r, s, w := watched(t)
+	r.Session("alice", "s1")
+	seal := certified(t, r)
+	says := func(status int, text string) func(http.ResponseWriter) bool {
+		return func(w http.ResponseWriter) bool {
+			w.WriteHeader(status)
+			_, _ = io.WriteString(w, text)
+			return true
+		}
+	}
+
+	other, err := certificate.Cosign(seal.Body(), "b", r.Fed.Cosign["b"], testregion.CosignSeconds)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for name, tt := range map[string]struct {
+		answer func(http.ResponseWriter) bool
+		want   string
+	}{
+		"unknown log":  {says(404, "unknown"), "does not know the log"},
+		"unknown key":  {says(403, ""), "does not accept the log key"},
+		"no extension": {says(422, ""), "do not extend"},
+		"broken":       {says(500, "oops"), `answered 500: "oops"`},
+		"a redirect": {
+			func(w http.ResponseWriter) bool { w.Header().Set("Location", "/x"); w.WriteHeader(302); return true },
+			"answered 302",
+		},
+		"a size of nothing":   {says(409, "soon"), "without its size"},
+		"a negative size":     {says(409, "-1"), "without its size"},
+		"nothing":             {says(200, ""), "not an outside witness's line"},
+		"garbage":             {says(200, strings.Repeat("x", 1<<20)), "not an outside witness's line"},
+		"another's signature": {says(200, string(other)), "not an outside witness's line"},
+	} {
+		s.answer = tt.answer
+		w.all[0].known = 0
+		if err := w.ask(t.Context(), w.all[0]); err == nil || !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%s: error %v, want %q", name, err, tt.want)
+		}
+		if len(w.Lines(seal.Body())) != 0 {
+			t.Errorf("%s: a line is served", name)
+		}
+	}
+
+	s.answer, w.all[0].known = nil, 0
+	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(seal.Body())) != 1 {
+		t.Errorf("afterward: %v", err)
+	}
+}
+
+// RoundTrip answers without a connection, so that virtual time can pass.
+func (s *fakeWitness) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	s.ServeHTTP(w, r)
+	return w.Result(), nil
+}
+
+// TestWitnessComesBack: a witness that is down is asked once a minute and causes one warning. When it is back, it
+// cosigns.
+func TestWitnessComesBack(t *testing.T) {
+	r, s, w := watched(t)
+	r.Session("alice", "s1")
+	seal := certified(t, r)
+	var log strings.Builder
+	w.http.Transport, w.log = s, slog.New(slog.NewTextHandler(&log, nil))
+	synctest.Test(t, func(t *testing.T) {
+		back := time.Now().Add(time.Hour)
+		s.answer = func(w http.ResponseWriter) bool {
+			down := time.Now().Before(back)
+			if down {
+				w.WriteHeader(http.StatusBadGateway)
+			}
+			return down
+		}
+
+		ctx, cancel := context.WithDeadline(t.Context(), back.Add(pauseMax+time.Millisecond))
+		defer cancel()
+		w.Run(ctx)
+	})
+
+	if lines := w.Lines(seal.Body()); len(lines) != 1 || s.requests < 60 || s.requests > 70 || strings.Count(log.String(), "does not cosign") != 1 {
+		t.Errorf("%d signatures after %d requests, want 1 after 60 to 70, and one warning:\n%s",
+			len(lines), s.requests, &log)
+	}
+}
+
+func TestWitnessConfig(t *testing.T) {
+	key := newFakeWitness(t, fsmtest.New(4, 1)).signer.Verifier().String()
+	for name, tt := range map[string]struct {
+		list []Config
+		ok   bool
+	}{
+		"none":           {nil, true},
+		"one":            {[]Config{{key, "https://witness.example"}}, true},
+		"no key":         {[]Config{{"", "https://witness.example"}}, false},
+		"a log's key":    {[]Config{{strings.Replace(key, "+", "+0", 1), "https://witness.example"}}, false},
+		"no URL":         {[]Config{{key, ""}}, false},
+		"another scheme": {[]Config{{key, "file:///etc/passwd"}}, false},
+		"a query":        {[]Config{{key, "https://witness.example/?a=b"}}, false},
+		"as many":        {many(key, Max), true},
+		"too many":       {many(key, Max+1), false},
+	} {
+		if _, err := NewClient(tt.list, nil, nil); (err == nil) != tt.ok {
+			t.Errorf("%s: error %v", name, err)
+		}
+	}
+}
+
+func many(key string, count int) (list []Config) {
+	for range count {
+		list = append(list, Config{key, "https://witness.example"})
+	}
+	return list
+}
+
+// TestWitnessAfterARestore: the witness has cosigned more entries of the lost generation than the ledger has now.
+func TestWitnessAfterARestore(t *testing.T) {
+	r, _, w := watched(t)
+	x := w.all[0]
+	x.origin, x.known = "test/a/2", 1000
+	seal := certified(t, r)
+	if err := w.ask(t.Context(), x); err != nil || len(w.Lines(seal.Body())) != 1 {
+		t.Errorf("the witness has not cosigned the new generation: %v", err)
+	}
+}
+
+// TestWitnessBehindTheHashes: this node cannot help the witness, but notices when a node with an archive has done so.
+func TestWitnessBehindTheHashes(t *testing.T) {
+	_, s, w := watched(t)
+	r := testregion.NewForgetful(t, "a")
+	w.state = r.Machine
+	r.CertifiedDay(2)
+	if err := w.ask(t.Context(), w.all[0]); err != nil {
+		t.Fatal(err)
+	}
+
+	seal := r.OutliveHashes()
+	if err := w.ask(t.Context(), w.all[0]); !errors.Is(err, fsm.ErrPruned) {
+		t.Fatalf("asking a witness at a pruned size: %v, want ErrPruned", err)
+	}
+
+	s.mu.Lock()
+	s.tree = tlog.Tree{N: seal.Size, Hash: seal.Root}
+	s.mu.Unlock()
+	next := r.CertifiedDay(1)
+	if err := w.ask(t.Context(), w.all[0]); err != nil || len(w.Lines(next.Body())) != 1 {
+		t.Errorf("the witness has caught up, but does not cosign: %v", err)
+	}
+}

@@ -1,0 +1,66 @@
+package constitution
+
+import (
+	"math"
+
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/pci"
+)
+
+// dollarsMax is so small that a float64 tells all millionths below it apart.
+const dollarsMax = 1e9
+
+func (r *reader) readBudget(n *node, b *Budget) {
+	m := r.mapping(n, "budget", "tier_max", "tokens_per_session", "usd_per_session", "tokens_per_day", "usd_per_day")
+	if m == nil {
+		return
+	}
+
+	if at := m.get("tier_max"); at != nil {
+		var known bool
+		if b.TierMax, known = budget.ParseTier(at.text); !known {
+			r.fault(at, "budget.tier_max", "must be %s, not %s", budget.TierNames, at.what())
+		}
+	}
+
+	m.int("tokens_per_session", &b.Session.Tokens, 1, budget.AmountMax)
+	m.dollars("usd_per_session", &b.Session.Cost)
+	m.int("tokens_per_day", &b.Day.Tokens, 1, budget.AmountMax)
+	m.dollars("usd_per_day", &b.Day.Cost)
+}
+
+// dollars reads US dollars as a cost.
+func (m *mapping) dollars(name string, cost *int64) {
+	// usd stays negative if the field is absent or invalid.
+	usd := -1.0
+	m.float(name, &usd, dollarsMax)
+	if usd < 0 {
+		return
+	}
+	*cost = int64(math.Round(float64(usd * budget.Dollar))) //detlint:allow usd is from 0 to dollarsMax
+	if *cost == 0 {
+		m.r.fault(m.get(name), m.field(name),
+			"is %s: it must be at least 0.000001; for no limit, leave the field out", m.get(name).text)
+	}
+}
+
+// write writes only the limits that are set.
+func (b *Budget) write(m *pci.Fields) {
+	tokens := func(name string, n int64) {
+		if n != 0 {
+			m.Int(name, &n)
+		}
+	}
+
+	dollars := func(name string, cost int64) {
+		if cost != 0 {
+			m.Float(name, new(float64(cost)/budget.Dollar))
+		}
+	}
+
+	m.Token("tier_max", &b.TierMax)
+	tokens("tokens_per_day", b.Day.Tokens)
+	tokens("tokens_per_session", b.Session.Tokens)
+	dollars("usd_per_day", b.Day.Cost)
+	dollars("usd_per_session", b.Session.Cost)
+}

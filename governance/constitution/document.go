@@ -1,0 +1,263 @@
+package constitution
+
+import (
+	"crypto/sha256"
+	_ "embed"
+	"encoding/hex"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/zeebo/blake3"
+
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/reputation"
+	"github.com/bizra/bizra/pci"
+)
+
+// Version is the version of the document's format.
+const Version = 4
+
+// Limits of a document.
+const (
+	DocumentBytesMax  = 256 << 10 // as received, and in canonical form
+	RulesMax          = 256
+	NamesMax          = 4096 // in who, tool, unless_who and unless_tool of all rules together
+	LimitsMax         = 32   // rules with above; each can cost a write of the state
+	TrialsMax         = 32   // rules on trial; an entry lists those that apply
+	ToolsMax          = 1000 // declarations
+	ConditionBytesMax = 1024
+	LabelsMax         = 32
+	DiscloseMax       = 32 // matches
+	FindersMax        = 32
+	PatternsMax       = 64 // of a label
+	PatternBytesMax   = 256
+	MessageBytesMax   = 512
+	NameBytesMax      = 64
+	// RuleBytesMax is the length of a rule's name with its layer, and ConditionIDBytesMax that of its condition's ID.
+	RuleBytesMax        = len("project/") + NameBytesMax
+	ConditionIDBytesMax = RuleBytesMax + len("#01234567")
+	// TimestampWindowMillisMax bounds timestamp_window_ms.
+	TimestampWindowMillisMax = 3_600_000
+	depthMax                 = 8         // nested mappings and sequences
+	countMax                 = 1_000_000 // of a limit per minute
+	quotaProofsMax           = 1_000_000_000
+	quotaBytesMax            = 1 << 50
+	historyDaysMin           = 2 // so that the longest window for nonces lies after the horizon
+	historyDaysMax           = 3650
+)
+
+const digestDomain = "bizra-constitution-v1:"
+
+// Constitution is a document of format version 4. The zero value is not valid; start with [Default]. It is replicated
+// state: a node never reads it from its own configuration.
+type Constitution struct {
+	Thresholds Thresholds
+	Limits     Limits
+	Budget     Budget
+	Breaker    reputation.Breaker
+	Disclose   []effect.Match // calls whose input must be sent to the region
+	// Labels maps each label to patterns for paths, hosts and names. A guard adds the label to effects that match one.
+	Labels map[string][]string
+	Rules  []effect.Rule // if equally strict rules match, the first one decides
+	Tools  effect.Declarations
+	// Finders has the public keys whose injected passages cause questions, sorted. Those of other keys only warn.
+	Finders []string
+}
+
+// Thresholds are the minimum scores of a proof, and time windows.
+type Thresholds struct {
+	IhsanMin, SNRMin, FateMin float64 // in [0,1]
+	TimestampWindowMillis     int64   // how far a proof's timestamp may be from the leader's clock, in both directions
+	NonceWindowMillis         int64   // how long a nonce is remembered, in log time
+}
+
+// Limits says who may send proofs, and how many.
+type Limits struct {
+	RefusalsPerMinute int64 // refused proofs that become entries, for each key and minute of log time
+	// StateMismatchesPerMinute is the same for STATE_MISMATCH and refusals by a rule, which happen to honest agents
+	// too.
+	StateMismatchesPerMinute int64
+	OpenRegistration         bool // the first accepted proof of an unknown agent registers it
+
+	// An agent's quotas for a minute and for a day of log time: the number of its proofs that become entries, and their
+	// bytes, including session records and texts beside them. Operators have no quota.
+	ProofsPerMinute, ProofsPerDay int64
+	BytesPerMinute, BytesPerDay   int64
+
+	// HistoryDays is how many days with proofs the state machine looks back, besides today.
+	HistoryDays int64
+	// MemoriesPerOwner includes replaced and forgotten memories, because the state keeps their records.
+	MemoriesPerOwner int64
+}
+
+// Budget limits what a session may do.
+type Budget struct {
+	TierMax       budget.Tier // the highest tier that a session can choose
+	budget.Limits             // on model calls
+}
+
+// Default returns the constitution of a new federation.
+func Default() (*Constitution, error) { return Parse(DefaultText()) }
+
+// DefaultText returns the YAML of [Default], with comments. Edit it to write a constitution of your own.
+func DefaultText() []byte { return []byte(defaultText) }
+
+//go:embed default.yaml
+var defaultText string
+
+func withDefaults() Constitution {
+	return Constitution{
+		Thresholds: Thresholds{
+			IhsanMin: 0.95, SNRMin: 0.85, FateMin: 0.95, TimestampWindowMillis: 120_000,
+			NonceWindowMillis: 300_000,
+		},
+		Limits: Limits{
+			RefusalsPerMinute: 60, StateMismatchesPerMinute: 6_000,
+			ProofsPerMinute: 60_000, ProofsPerDay: 500_000, BytesPerMinute: 128 << 20, BytesPerDay: 1 << 30,
+			HistoryDays: 30, MemoriesPerOwner: 100_000,
+		},
+		Budget:   Budget{TierMax: budget.Mega},
+		Breaker:  reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6},
+		Disclose: []effect.Match{{What: []effect.Thing{effect.Money}}},
+	}
+}
+
+// PCI returns the thresholds for the gates of package pci.
+func (c *Constitution) PCI() pci.Thresholds {
+	return pci.Thresholds{
+		IhsanMin:        c.Thresholds.IhsanMin,
+		SNRMin:          c.Thresholds.SNRMin,
+		TimestampWindow: time.Duration(c.Thresholds.TimestampWindowMillis) * time.Millisecond,
+		PolicyHash:      c.PolicyHash(),
+	}
+}
+
+// PolicyHash identifies the constitution. It is the 64 hexadecimal digits of
+// BLAKE3-256("bizra-constitution-v1:" ‖ canonical form). Every proof carries it.
+func (c *Constitution) PolicyHash() string {
+	d := c.Digest()
+	return hex.EncodeToString(d[:])
+}
+
+// Digest returns the policy hash as bytes.
+func (c *Constitution) Digest() [32]byte {
+	return blake3.Sum256(append([]byte(digestDomain), c.Canonical()...))
+}
+
+// Canonical returns the document as canonical JSON. It has every field, including those with default values. Only
+// rules, tools and budget omit fields, because an absent field there selects everything or sets no limit. An empty
+// list of finders is left out too.
+func (c *Constitution) Canonical() []byte {
+	return pci.AppendObject(make([]byte, 0, 8<<10), func(m *pci.Fields) {
+		m.Object("breaker", func(m *pci.Fields) {
+			m.Float("close_at", &c.Breaker.CloseAt)
+			m.Float("open_below", &c.Breaker.OpenBelow)
+		})
+		m.Object("budget", c.Budget.write)
+		pci.List(m, "disclose", &c.Disclose, DiscloseMax, writeMatch)
+		writeValues(m, "finders", c.Finders)
+		writeLabels(m, c.Labels)
+		m.Object("limits", c.Limits.fields)
+		pci.List(m, "rules", &c.Rules, RulesMax, writeRule)
+		m.Object("thresholds", c.Thresholds.fields)
+		writeTools(m, c.Tools)
+		version := int64(Version)
+		m.Int("version", &version)
+	})
+}
+
+func (l *Limits) fields(m *pci.Fields) {
+	m.Int("bytes_per_day", &l.BytesPerDay)
+	m.Int("bytes_per_minute", &l.BytesPerMinute)
+	m.Int("history_days", &l.HistoryDays)
+	m.Int("memories_per_owner", &l.MemoriesPerOwner)
+	m.Bool("open_registration", &l.OpenRegistration)
+	m.Int("proofs_per_day", &l.ProofsPerDay)
+	m.Int("proofs_per_minute", &l.ProofsPerMinute)
+	m.Int("refusals_per_minute", &l.RefusalsPerMinute)
+	m.Int("state_mismatches_per_minute", &l.StateMismatchesPerMinute)
+}
+
+func (t *Thresholds) fields(m *pci.Fields) {
+	m.Float("fate_min", &t.FateMin)
+	m.Float("ihsan_min", &t.IhsanMin)
+	m.Int("nonce_window_ms", &t.NonceWindowMillis)
+	m.Float("snr_min", &t.SNRMin)
+	m.Int("timestamp_window_ms", &t.TimestampWindowMillis)
+}
+
+func writeLabels(m *pci.Fields, labels map[string][]string) {
+	m.Object("labels", func(m *pci.Fields) {
+		for _, label := range slices.Sorted(maps.Keys(labels)) {
+			writeTexts(m, label, labels[label])
+		}
+	})
+}
+
+// writeRule writes the fields in alphabetical order. "by" sorts before "deny", but only a rule that asks has it.
+func writeRule(rule *effect.Rule, fields *pci.Fields) {
+	if rule.Above.IsSet() {
+		fields.Object("above", func(fields *pci.Fields) {
+			fields.Float("limit", new(float64(rule.Above.Most)/effect.AmountUnit))
+			writeText(fields, "per", string(rule.Above.Per))
+			writeText(fields, "sum", rule.Above.Sum)
+		})
+	}
+
+	fields.Object(string(rule.Decision), func(fields *pci.Fields) { writeMatch(&rule.Match, fields) })
+
+	_, name := effect.SplitName(rule.Name)
+	writeText(fields, "by", rule.By)
+	writeText(fields, "message", rule.Message)
+	writeText(fields, "name", name)
+	writeFlag(fields, "trial", rule.Trial)
+	writeText(fields, "when", rule.When.Text)
+	writeText(fields, "within", FormatWithin(rule.WithinMillis))
+}
+
+func writeMatch(match *effect.Match, fields *pci.Fields) {
+	writeValues(fields, "does", effect.Strings(match.Does))
+	writeValues(fields, "label", match.Label)
+	writeFlag(fields, "lost", match.Lost)
+	writeText(fields, "origin", string(match.Origin))
+	writeValues(fields, "tool", match.Tool)
+	writeValues(fields, "unless_tool", match.UnlessTool)
+	writeValues(fields, "unless_who", match.UnlessWho)
+	writeValues(fields, "what", effect.Strings(match.What))
+	writeValues(fields, "where", effect.Strings(match.Where))
+	writeValues(fields, "who", match.Who)
+	writeFlag(fields, "whole", match.Whole)
+}
+
+// RuleDigest returns a digest that changes with everything about a rule except its message.
+func RuleDigest(rule *effect.Rule) [sha256.Size]byte {
+	terms := *rule
+	terms.Message = ""
+	return sha256.Sum256(pci.AppendObject([]byte(rule.Name), func(m *pci.Fields) { writeRule(&terms, m) }))
+}
+
+func writeText(m *pci.Fields, name, text string) {
+	if text != "" {
+		m.Text(name, &text, ConditionBytesMax)
+	}
+}
+
+// writeTexts writes texts in sorted order, because their order has no meaning.
+func writeTexts(m *pci.Fields, name string, texts []string) {
+	sorted := slices.Sorted(slices.Values(texts))
+	m.Texts(name, &sorted, NamesMax, PatternBytesMax)
+}
+
+func writeValues(m *pci.Fields, name string, values []string) {
+	if len(values) > 0 {
+		writeTexts(m, name, values)
+	}
+}
+
+func writeFlag(m *pci.Fields, name string, set bool) {
+	if set {
+		m.Bool(name, &set)
+	}
+}

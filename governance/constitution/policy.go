@@ -1,0 +1,47 @@
+package constitution
+
+import (
+	"encoding/hex"
+	"slices"
+
+	"github.com/zeebo/blake3"
+
+	"github.com/bizra/bizra/governance/effect"
+)
+
+// policyIDBytes is the length of a policy's ID before it is written in hexadecimal.
+const policyIDBytes = 8
+
+// Policy is what a region applies to a tool call: the constitution together with the region's own layer.
+// It must not be modified.
+type Policy struct {
+	// ID has 16 hexadecimal digits. It tells whether an analysis was made under this policy.
+	ID       string
+	Rules    []effect.Rule // the federation's, and then the region's
+	Labels   map[string][]string
+	Tools    effect.Declarations
+	Disclose []effect.Match
+	FateMin  float64
+}
+
+// Policy returns the policy of a region. layer is nil if the region has none.
+func (c *Constitution) Policy(layer *Layer) *Policy {
+	policy := &Policy{
+		Rules:    c.Rules,
+		Labels:   c.Labels,
+		Tools:    c.Tools,
+		Disclose: c.Disclose,
+		FateMin:  c.Thresholds.FateMin,
+	}
+
+	digest := c.Digest()
+	if layer != nil && len(layer.Rules)+len(layer.Labels) > 0 {
+		both := Stack(c.Layer(), layer)
+		policy.Rules = both.Rules
+		policy.Labels = both.Labels
+		digest = blake3.Sum256(slices.Concat(digest[:], layer.Canonical()))
+	}
+
+	policy.ID = hex.EncodeToString(digest[:policyIDBytes])
+	return policy
+}

@@ -1,0 +1,164 @@
+package fate
+
+import (
+	"encoding/json"
+
+	"github.com/bizra/bizra/internal/enum"
+)
+
+// Scores are the four scores of a call.
+type Scores struct {
+	Fidelity       Score `json:"fidelity"`
+	Accountability Score `json:"accountability"`
+	Transparency   Score `json:"transparency"`
+	Ethics         Score `json:"ethics"`
+}
+
+// NamedScore is a score with its name, such as "fidelity".
+type NamedScore struct {
+	Name string
+	Score
+}
+
+// All returns the scores in the order of the acronym.
+func (s *Scores) All() [4]NamedScore {
+	return [4]NamedScore{
+		{"fidelity", s.Fidelity},
+		{"accountability", s.Accountability},
+		{"transparency", s.Transparency},
+		{"ethics", s.Ethics},
+	}
+}
+
+// Score is one score, with the party that established it.
+type Score struct {
+	Value  Value  `json:"score" jsonschema:"nullable"` // from 0 to 1; null if it was not measured
+	By     Source `json:"by"`                          // region, leader or sender
+	Reason Reason `json:"reason"`
+}
+
+// Measured reports whether the score has a value. Only such a score may be shown with a check mark.
+func (s Score) Measured() bool { return s.Value != NotMeasured }
+
+// Below reports whether the score was measured and misses a threshold.
+func (s Score) Below(threshold float64) bool { return s.factor() < threshold }
+
+func (s Score) factor() float64 {
+	if !s.Measured() {
+		return 1
+	}
+	return float64(s.Value)
+}
+
+// Value is a number from 0 to 1, or [NotMeasured].
+type Value float64
+
+// NotMeasured is the value of a score that stays out of the product. In JSON it is null.
+const NotMeasured Value = -1
+
+// MarshalJSON implements json.Marshaler.
+func (v Value) MarshalJSON() ([]byte, error) {
+	if v == NotMeasured {
+		return []byte("null"), nil
+	}
+	return json.Marshal(float64(v))
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (v *Value) UnmarshalJSON(text []byte) error {
+	*v = NotMeasured // null leaves a number unchanged
+	return json.Unmarshal(text, (*float64)(v))
+}
+
+// Source is the party that established a fact.
+type Source uint8
+
+// The sources of facts.
+const (
+	BySender Source = iota // signed by the agent, and not checked
+	ByLeader               // derived from the input by the Raft leader; other replicas take it as given
+	ByRegion               // computed by the state machine, which every replica and mirror repeats
+)
+
+//nolint:gochecknoglobals // constant
+var sources = enum.Names[Source]{Kind: "source", List: []string{
+	BySender: "sender", ByLeader: "leader", ByRegion: "region",
+}}
+
+func (s Source) String() string { return sources.String(s) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s Source) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *Source) UnmarshalText(name []byte) error { return sources.Read(name, s) }
+
+// Reason is a token that says why a score has its value. Ledger entries contain it.
+type Reason string
+
+// The reasons. [Reason.Phrase] explains each.
+const (
+	ReasonAnalyzed      Reason = "input-analyzed"
+	ReasonHiddenEffect  Reason = "hidden-effect"
+	ReasonAmountDiffers Reason = "amount-differs"
+	ReasonPrivateInput  Reason = "input-private"
+	ReasonNoInput       Reason = "no-input"
+	ReasonNoFolders     Reason = "no-folders"
+	ReasonNoDisk        Reason = "no-disk"
+	ReasonUnknownTool   Reason = "unknown-tool"
+	ReasonPartlyUnknown Reason = "partly-unknown"
+	ReasonUnreadable    Reason = "unreadable"
+
+	ReasonBreakerClosed Reason = "breaker-closed"
+	ReasonBreakerOpen   Reason = "breaker-open"
+	ReasonReadOnly      Reason = "read-only"
+	ReasonFalseClick    Reason = "false-click"
+	ReasonApproved      Reason = "approved"
+
+	ReasonNotDemanded Reason = "not-demanded"
+	ReasonDisclosed   Reason = "disclosed"
+	ReasonUndisclosed Reason = "undisclosed"
+
+	ReasonNoObjection Reason = "no-objection"
+	ReasonRuleDenies  Reason = "rule-denies"
+	ReasonRuleAsks    Reason = "rule-asks"
+	ReasonMeasuredSNR Reason = "measured-snr"
+	ReasonClaimedSNR  Reason = "claimed-snr"
+	ReasonSNRExempt   Reason = "snr-exempt"
+)
+
+//nolint:gochecknoglobals // constant
+var phrases = map[Reason]string{
+	ReasonAnalyzed:      "the leader analyzed the input",
+	ReasonHiddenEffect:  "the call declares no change, but makes one",
+	ReasonAmountDiffers: "a signed amount differs from the input",
+	ReasonPrivateInput:  "input is private, so the effects are the sender's word",
+	ReasonNoInput:       "the call has no input to analyze",
+	ReasonNoFolders:     "paths cannot be analyzed without data.folders",
+	ReasonNoDisk:        "the call runs statements that the region cannot see",
+	ReasonUnknownTool:   "the region does not know what this tool does",
+	ReasonPartlyUnknown: "what the call does is partly unknown",
+	ReasonUnreadable:    "the input is empty or could not be read",
+	ReasonBreakerClosed: "the circuit breaker is closed",
+	ReasonBreakerOpen:   "the circuit breaker is open",
+	ReasonReadOnly:      "the circuit breaker is open, but the call only reads",
+	ReasonFalseClick:    "the call claims a click, but the agent is not attended",
+	ReasonApproved:      "approved",
+	ReasonNotDemanded:   "nothing demanded",
+	ReasonDisclosed:     "the demanded input has arrived",
+	ReasonUndisclosed:   "the constitution demands the input, which was not sent",
+	ReasonNoObjection:   "no rule objects",
+	ReasonRuleDenies:    "a rule denies the call",
+	ReasonRuleAsks:      "a rule requires approval",
+	ReasonMeasuredSNR:   "the agent's guard found a target from outside text",
+	ReasonClaimedSNR:    "the sender claims an SNR below 1",
+	ReasonSNRExempt:     "no rule objects; the constitution exempts this call from the SNR",
+}
+
+// Phrase explains the reason in lower case, without a period. An unknown reason is returned as it is.
+func (r Reason) Phrase() string {
+	if phrase, known := phrases[r]; known {
+		return phrase
+	}
+	return string(r)
+}

@@ -1,0 +1,41 @@
+package market
+
+import "github.com/bizra/bizra/internal/enum"
+
+// Resource is a kind of computing resource.
+type Resource uint8
+
+// The resources.
+const (
+	CPU Resource = iota
+	GPU
+	Memory
+	Storage
+	Bandwidth
+	Inference
+	Consensus
+	// ResourceCount is the number of resources.
+	ResourceCount
+)
+
+//nolint:gochecknoglobals // constant
+var resources = enum.Names[Resource]{Kind: "resource", List: []string{
+	CPU: "cpu", GPU: "gpu", Memory: "memory", Storage: "storage",
+	Bandwidth: "bandwidth", Inference: "inference", Consensus: "consensus",
+}}
+
+func (r Resource) String() string { return resources.String(r) }
+
+// ResourcesByName returns the resources sorted by name, as canonical forms need them.
+func ResourcesByName() [ResourceCount]Resource {
+	return [...]Resource{Bandwidth, Consensus, CPU, GPU, Inference, Memory, Storage}
+}
+
+// ParseResource returns the resource with a name, or false.
+func ParseResource(name string) (r Resource, ok bool) { return resources.Parse(name) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (r Resource) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (r *Resource) UnmarshalText(name []byte) error { return resources.Read(name, r) }

@@ -1,0 +1,22 @@
+package ntu
+
+import (
+	"sync"
+
+	"github.com/bizra/bizra/internal/exact"
+)
+
+// entropyTerms returns a table. Its element [n][c] is the contribution of a bin with c of n observations to the
+// entropy: −p·log(p)/log(3) for p = (c/n + 1e-10/3)/(1 + 1e-10).
+//
+//nolint:gochecknoglobals // created once, then constant
+var entropyTerms = sync.OnceValue(func() *[ringPlaces][ringPlaces]float64 {
+	var table [ringPlaces][ringPlaces]float64
+	for n := 1; n <= WindowMax; n++ {
+		for c := range n + 1 {
+			p := (float64(c)/float64(n) + 1e-10/3) / (1 + 1e-10)
+			table[n][c] = -exact.Mul(p, exact.Log(p)) / exact.Log(3)
+		}
+	}
+	return &table
+})

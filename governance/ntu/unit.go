@@ -1,0 +1,244 @@
+package ntu
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+	"math/bits"
+
+	"github.com/bizra/bizra/internal/exact"
+)
+
+const (
+	// WindowDefault is the default number of observations in the window.
+	WindowDefault = 5
+	// WindowMax is the largest window.
+	WindowMax = 15
+
+	// The ring has one more place, so that the observation that leaves the window is still there when the new one
+	// enters.
+	ringPlaces = WindowMax + 1
+	ringMask   = ringPlaces - 1
+
+	// AlphaDefault is the weight of the temporal score.
+	AlphaDefault = 0.4
+	// BetaDefault is the weight of the prior.
+	BetaDefault = 0.35
+	// GammaDefault is the weight of the previous belief.
+	GammaDefault = 0.25
+
+	// weightMax keeps the sum of three weights finite.
+	weightMax = 1e9
+
+	// beliefStart is the belief of a new unit.
+	beliefStart = 0.5
+)
+
+var (
+	// ErrConfig is returned if a parameter is out of range.
+	ErrConfig = errors.New("ntu: bad configuration")
+	// ErrNotFinite is returned for an observation that is NaN or infinite.
+	ErrNotFinite = errors.New("ntu: observation is not a finite number")
+	// ErrZero is returned if the unit was not created by [New].
+	ErrZero = errors.New("ntu: the unit was not created by New")
+)
+
+// Config configures a [Unit].
+type Config struct {
+	// Window is the number of observations that count, 1 to [WindowMax]; default: [WindowDefault].
+	Window int
+	// Alpha, Beta and Gamma are the weights of the temporal score, the prior and the previous belief. They must not be
+	// negative and are divided by their sum. If all three are 0, the defaults apply.
+	Alpha, Beta, Gamma float64
+}
+
+func (c Config) withDefaults() Config {
+	c.Window = cmp.Or(c.Window, WindowDefault)
+	if c.Alpha == 0 && c.Beta == 0 && c.Gamma == 0 {
+		c.Alpha = AlphaDefault
+		c.Beta = BetaDefault
+		c.Gamma = GammaDefault
+	}
+	return c
+}
+
+func (c Config) validate() error {
+	if c.Window < 1 || c.Window > WindowMax {
+		return fmt.Errorf("%w: Window is %d, want 1 to %d", ErrConfig, c.Window, WindowMax)
+	}
+
+	for _, w := range [...]struct {
+		name  string
+		value float64
+	}{{"Alpha", c.Alpha}, {"Beta", c.Beta}, {"Gamma", c.Gamma}} {
+		if !(w.value >= 0 && w.value <= weightMax) {
+			return fmt.Errorf("%w: %s is %v, want 0 to %v", ErrConfig, w.name, w.value, weightMax)
+		}
+	}
+
+	return nil
+}
+
+// State is the result of a unit. Each number is in [0, 1].
+type State struct {
+	Belief    float64 `json:"belief"`
+	Entropy   float64 `json:"entropy"`
+	Potential float64 `json:"potential"`
+}
+
+// Unit is a neural-tensor unit. Create it with [New]. Assignment copies it. It is not safe for concurrent use.
+type Unit struct {
+	alpha, beta, gamma float64 // sum to 1
+	state              State
+
+	ring   [ringPlaces]float64 // observations, each in [0, 1]
+	next   uint8               // index of the next observation
+	count  uint8               // observations in the window
+	window uint8               // size of the window
+
+	// Sums over the window, so that a new observation takes O(1): the counts of the bins, the signs of successive
+	// differences, the observations in units of 2⁻⁵⁹, and their squares.
+	bins      [3]uint8
+	signs     int8
+	sum       uint64
+	squaresHi uint64
+	squaresLo uint64
+}
+
+// New creates a unit without observations. Its state is (0.5, 1, 0.5).
+func New(config Config) (Unit, error) {
+	c := config.withDefaults()
+	if err := c.validate(); err != nil {
+		return Unit{}, err
+	}
+
+	total := c.Alpha + c.Beta + c.Gamma
+	u := Unit{alpha: c.Alpha / total, beta: c.Beta / total, gamma: c.Gamma / total, window: uint8(c.Window)} //nolint:gosec // at most WindowMax
+	if !u.weighted() {
+		return Unit{}, fmt.Errorf("%w: weights %v, %v, %v have no usable sum", ErrConfig, c.Alpha, c.Beta, c.Gamma)
+	}
+
+	u.settle(beliefStart)
+	return u, nil
+}
+
+// weighted reports whether the weights are in [0, 1] and sum to 1, except for rounding.
+func (u *Unit) weighted() bool {
+	return inUnit(u.alpha) && inUnit(u.beta) && inUnit(u.gamma) && math.Abs(u.alpha+u.beta+u.gamma-1) <= 1e-12
+}
+
+// State returns the current state.
+func (u *Unit) State() State { return u.state }
+
+// Count returns the number of observations in the window.
+func (u *Unit) Count() int { return int(u.count) }
+
+// Observe adds an observation, limited to [0, 1], and returns the new state. The errors are [ErrNotFinite] and
+// [ErrZero]; they leave the unit unchanged.
+func (u *Unit) Observe(v float64) (State, error) {
+	if v-v != 0 { // true for NaN and infinities
+		return u.state, ErrNotFinite
+	}
+	if u.window == 0 {
+		return State{}, ErrZero
+	}
+
+	v = exact.Clamp01(v)
+	u.push(v)
+	belief := float64(u.alpha*u.temporal()) + float64(u.beta*prior(v)) + float64(u.gamma*u.state.Belief)
+	u.settle(exact.Clamp01(belief))
+	return u.state, nil
+}
+
+// at returns an observation in the window. The oldest has index 0.
+func (u *Unit) at(i uint8) float64 { return u.ring[(u.next-u.count+i)&ringMask] }
+
+// push adds an observation in [0, 1] to the window, and removes the oldest one if the window is full.
+func (u *Unit) push(v float64) {
+	u.ring[u.next&ringMask] = v
+	if u.count > 0 {
+		u.signs += sign(u.ring[(u.next-1)&ringMask], v)
+	}
+	if u.count == u.window {
+		oldest := u.at(0)
+		u.remove(oldest)
+		// In a window of one, at(1) is v, so this removes the sign that was just added.
+		u.signs -= sign(oldest, u.at(1))
+	} else {
+		u.count++
+	}
+	u.next = (u.next + 1) & ringMask
+
+	q := fixed(v)
+	hi, lo := bits.Mul64(q, q)
+	var carry uint64
+	u.squaresLo, carry = bits.Add64(u.squaresLo, lo, 0)
+	u.squaresHi, _ = bits.Add64(u.squaresHi, hi, carry)
+	u.sum += q
+	u.bins[bin(v)]++
+}
+
+func (u *Unit) remove(v float64) {
+	q := fixed(v)
+	hi, lo := bits.Mul64(q, q)
+	var borrow uint64
+	u.squaresLo, borrow = bits.Sub64(u.squaresLo, lo, 0)
+	u.squaresHi, _ = bits.Sub64(u.squaresHi, hi, borrow)
+	u.sum -= q
+	u.bins[bin(v)]--
+}
+
+// With 59 bits, 15 observations sum to less than 2⁶³, and 15 times the sum of their squares is below 2¹²⁶.
+const fixedBits = 59
+
+// fixed returns an observation in units of 2⁻⁵⁹, rounded down. It is exact from 2⁻⁶ on.
+func fixed(v float64) uint64 {
+	n := int64(float64(v * (1 << fixedBits))) //detlint:allow v is in [0, 1]
+	return uint64(n)                          //nolint:gosec // see above
+}
+
+// variance returns the population variance of the window. It computes n²·variance = n·Σv² − (Σv)² exactly, in integers.
+func (u *Unit) variance() float64 {
+	n := uint64(u.count)
+	carry, lo := bits.Mul64(u.squaresLo, n)
+	hi := u.squaresHi*n + carry
+	sumHi, sumLo := bits.Mul64(u.sum, u.sum)
+	lo, borrow := bits.Sub64(lo, sumLo, 0)
+	hi, _ = bits.Sub64(hi, sumHi, borrow)
+	scaled := float64(float64(hi)*(1<<64)) + float64(lo)
+	return scaled / float64(n*n) / (1 << (2 * fixedBits))
+}
+
+// temporal returns how steady the observations are, and how much they move in one direction.
+func (u *Unit) temporal() float64 {
+	if u.count < 2 {
+		return 0.5
+	}
+	steady := decay(float64(4 * u.variance()))
+	trend := float64(u.signs) / float64(u.count-1)
+	return float64(0.7*steady) + float64(0.3*math.Abs(trend))
+}
+
+// settle computes the state from a belief and the window.
+func (u *Unit) settle(belief float64) {
+	if u.count == 0 {
+		u.state = State{Belief: belief, Entropy: 1, Potential: 0.5}
+		return
+	}
+	terms := &entropyTerms()[u.count&ringMask]
+	entropy := min(1, terms[u.bins[0]&ringMask]+terms[u.bins[1]&ringMask]+terms[u.bins[2]&ringMask])
+	u.state = State{Belief: belief, Entropy: entropy, Potential: float64(belief * (1 - entropy))}
+}
+
+// sign returns the sign of b − a.
+func sign(a, b float64) int8 {
+	var s int8
+	if b > a {
+		s = 1
+	}
+	if b < a {
+		s = -1
+	}
+	return s
+}

@@ -1,0 +1,151 @@
+package session
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/internal/enum"
+)
+
+// State is the state of a session's node.
+type State uint8
+
+// The states of a session.
+const (
+	Init State = iota
+	Active
+	Computing
+	Validated
+	Committed
+	Suspended
+	Resumed
+	Failed
+	Recovered
+	Terminated
+)
+
+//nolint:gochecknoglobals // constant
+var states = enum.Names[State]{Kind: "state", List: []string{
+	Init:       "init",
+	Active:     "active",
+	Computing:  "computing",
+	Validated:  "validated",
+	Committed:  "committed",
+	Suspended:  "suspended",
+	Resumed:    "resumed",
+	Failed:     "failed",
+	Recovered:  "recovered",
+	Terminated: "terminated",
+}}
+
+func (s State) String() string { return states.String(s) }
+
+// ParseState returns the state with a name, or false.
+func ParseState(name string) (s State, ok bool) { return states.Parse(name) }
+
+//nolint:gochecknoglobals // constant
+var successors = [...][]State{
+	Init:       {Active, Terminated},
+	Active:     {Computing, Suspended, Failed, Terminated},
+	Computing:  {Validated, Failed},
+	Validated:  {Committed, Failed},
+	Committed:  {Active, Terminated},
+	Suspended:  {Resumed, Terminated},
+	Resumed:    {Active},
+	Failed:     {Recovered, Terminated},
+	Recovered:  {Active},
+	Terminated: nil,
+}
+
+// Successors lists the states to which a standard step may lead from s. The caller must not change the list.
+func (s State) Successors() []State {
+	if int(s) >= len(successors) {
+		return nil
+	}
+	return successors[s]
+}
+
+// StepAllowed reports whether a standard step may lead from one state to another.
+func StepAllowed(from, to State) bool { return slices.Contains(from.Successors(), to) }
+
+// Result is how a tool call ended, as its sender reports it in data.previous of the next step.
+type Result string
+
+// The results of a call.
+const (
+	NotReported  Result = ""
+	ResultDone   Result = "done"
+	ResultFailed Result = "failed"
+)
+
+// passable reports whether a step may pass through the state. The others assert something: that FATE passed a call,
+// that it has a result, or that the session paused.
+func (s State) passable() bool {
+	return s == Active || s == Committed || s == Recovered || s == Resumed
+}
+
+// Toward returns the states that one step passes through between s and another state. ok is false if there is no path.
+//
+// previous is the result of the running call, so only computing accepts one. A call whose result is not reported ends
+// in failed, unless the step itself leads to validated.
+func (s State) Toward(to State, previous Result) (via []State, ok bool) {
+	if s != Computing {
+		if previous != NotReported {
+			return nil, false
+		}
+		return s.pathTo(to, nil)
+	}
+
+	ending := Failed
+	if previous == ResultDone || (previous == NotReported && to == Validated) {
+		ending = Validated
+	}
+	if to == Validated || to == Failed {
+		return nil, to == ending
+	}
+	return ending.pathTo(to, []State{ending})
+}
+
+// pathTo appends the states between s and to. No state has more than one passable successor, and active has none, so
+// there is at most one path.
+func (s State) pathTo(to State, via []State) (_ []State, ok bool) {
+	for !StepAllowed(s, to) {
+		next := slices.IndexFunc(s.Successors(), State.passable)
+		if next < 0 {
+			return nil, false
+		}
+		s = s.Successors()[next]
+		via = append(via, s)
+	}
+	return via, true
+}
+
+// Targets lists the states that a step without data.previous can reach from s.
+func (s State) Targets() (targets []State) {
+	for to := Active; to <= Terminated; to++ {
+		if _, ok := s.Toward(to, NotReported); ok {
+			targets = append(targets, to)
+		}
+	}
+	return targets
+}
+
+// Type is the type of the step that made a node.
+type Type uint8
+
+// The types of steps.
+const (
+	Genesis Type = iota
+	Standard
+	Recovery
+	Branch
+	Merge
+	Rollback
+)
+
+//nolint:gochecknoglobals // constant
+var types = enum.Names[Type]{Kind: "type", List: []string{
+	Genesis: "genesis", Standard: "standard", Recovery: "recovery", Branch: "branch",
+	Merge: "merge", Rollback: "rollback",
+}}
+
+func (t Type) String() string { return types.String(t) }

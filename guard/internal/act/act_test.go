@@ -1,0 +1,76 @@
+package act_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/guard/internal/act"
+)
+
+func TestHarm(t *testing.T) {
+	for harm, names := range map[act.Harm][]string{
+		act.Great: {
+			"compute instances delete web", "rds delete-db-instance", "projects delete shop", "delete ns shop",
+			"apps:destroy",
+			"vm.destroy", "deleteProject", "project_delete", "drop-collection",
+			"delete-cache-cluster", "backup delete-backup-vault", "pg:reset", "delete_all_messages", "destroy",
+			"mute_all_monitors",
+			"delete pvc/data", "delete svc,ingress", "uninstall", "delete_project_from_list",
+		},
+		act.Some: {
+			"delete_issue", "env rm A", "ec2 stop-instances", "projects add-iam-policy-binding", "ec2 run-instances",
+			"delete pod a",
+			"delete_email", "cancel_subscription", "add_collaborator", "mute_monitor",
+		},
+		act.Small: {
+			"deploy", "rollout restart", "ecs update-service", "archive_page", "apps sync", "merge_pull_request",
+		},
+		act.None: {
+			"", "web", "instances list", "get_deleted_items", "describe-instances", "create_issue",
+			"cloudfront create-invalidation",
+			"delete_label", "clear cache", "rds create-db-snapshot", "snapshot",
+			"deploy_status", "run view", "list delete", "search delete_project", "branches create try-0042",
+		},
+	} {
+		for _, n := range names {
+			if o := act.Parse(strings.Fields(n)...); o.Harm() != harm {
+				t.Errorf("%q does harm %d, want %d: %+v", n, o.Harm(), harm, o)
+			}
+		}
+	}
+}
+
+func TestOn(t *testing.T) {
+	for thing, want := range map[string]act.Harm{
+		"databases": act.Great,
+		"comments":  act.None,
+		"issue":     act.Some,
+		"x":         act.Great,
+	} {
+		if got := act.Parse("delete").On(thing).Harm(); got != want {
+			t.Errorf("delete on %q does harm %d, want %d", thing, got, want)
+		}
+	}
+	if o := act.Parse("get").On("database"); o.Harm() != act.None {
+		t.Errorf("%+v does harm", o)
+	}
+}
+
+func TestPeople(t *testing.T) {
+	for text, want := range map[string]bool{
+		"hello #general":    true,
+		"<!channel> x":      true,
+		`\u003c!here\u003e`: true,
+		"hello #dev":        false,
+		"":                  false,
+	} {
+		if act.Everybody(text) != want {
+			t.Errorf("Everybody(%q) is %t", text, !want)
+		}
+	}
+	for address, want := range map[string]bool{"https://api.resend.com/emails": true, "https://api.acme.dev/x": false} {
+		if act.Posts(address) != want {
+			t.Errorf("Posts(%q) is %t", address, !want)
+		}
+	}
+}

@@ -1,0 +1,537 @@
+// Package code follows programs in languages other than shell.
+//
+// [Follow] reads Python, JavaScript, Ruby, PHP, Perl and similar languages with one scanner and one small evaluator. It
+// keeps the values of variables, joins strings and paths, and passes important calls to a [Host], such as deleting a
+// file or starting a command. It goes through the program once, from top to bottom. It does not evaluate conditions,
+// repeat loops or call the program's own functions. A value that it cannot determine is a mark (package mark).
+package code
+
+import (
+	"strings"
+
+	"github.com/bizra/bizra/guard/internal/work"
+	"github.com/bizra/bizra/guard/mark"
+)
+
+// Host receives the actions of a program.
+type Host interface {
+	Env(name string) string // value of an environment variable
+	Read(path string) string
+	Write(path, text string)
+	Delete(path string, tree bool)
+	Script(script string) string   // starts a shell
+	Command(words []string) string // starts a command
+	Print(text string)
+	Send(address, body string)
+	SQL(statement string)
+	Empty(what string) // deletes all of a table, through a library
+	Code(text string)  // runs text as a program of the same language
+	// Unfamiliar is called for functions that Follow does not know.
+	Unfamiliar(function string, args []string)
+}
+
+type value struct {
+	text   string
+	key    string  // name of an element of an object, or of a named argument
+	list   []value // elements
+	isList bool
+	file   string // path of an open file, or a path object
+}
+
+type program struct {
+	Host
+	meter  *work.Meter
+	lang   string
+	tokens []token
+	at     int
+	vars   map[string]value
+	names  map[string]string // imported functions, by the names that the program gives them
+	depth  int
+	left   *int // bytes of text that the program may still produce
+
+	connected bool     // to another machine
+	emptied   []string // files that are open for writing, and to which nothing was written yet
+}
+
+const (
+	depthMax = 40
+	textMax  = 512 << 10 // all text that a program produces
+
+	elementsMax            = 200 // that a list keeps
+	loopHeadTokensMax      = 6   // between for and in
+	comprehensionTokensMax = 60  // between the bracket and for
+)
+
+// Language returns the language of a program by the name of its interpreter or by the extension of a file. It returns
+// "" if [Follow] does not support the language.
+func Language(name string) string {
+	switch strings.TrimRight(name, "0123456789.") {
+	case "python", "pypy", "ipython", "py", ".py", ".pyw":
+		return "python"
+	case "node", "nodejs", "bun", "deno", "tsx", "ts-node", "electron", ".js", ".mjs", ".cjs", ".ts", ".mts",
+		".jsx", ".tsx", ".go", ".rs", ".java", ".kt",
+		".swift", ".c", ".cs":
+		return "js"
+	case "ruby", "irb", "jruby", ".rb", ".rake", "lua", ".lua", "elixir", ".exs", ".ex", "rscript", ".r", "julia",
+		".jl":
+		return "ruby"
+	case "php", ".php":
+		return "php"
+	case "perl", ".pl", ".pm":
+		return "perl"
+	}
+	return ""
+}
+
+// Follow goes through a program and passes its actions to the host. If the program is too long, it also reports
+// unreadable code. The meter may be nil.
+func Follow(source, lang string, h Host, meter *work.Meter) {
+	left := textMax
+	p := program{
+		Host:   h,
+		meter:  meter,
+		lang:   lang,
+		tokens: scan(source, lang),
+		vars:   map[string]value{},
+		names:  map[string]string{},
+		left:   &left,
+	}
+
+	p.run()
+	p.finish()
+	if left < 0 || len(p.tokens) >= tokensMax {
+		h.Code(mark.New(mark.Decoded, ""))
+	}
+}
+
+// spend counts text that the program produces and reports whether the limit allows it.
+func (p *program) spend(size int) bool {
+	p.meter.Spend(size)
+	*p.left -= size
+	return *p.left >= 0
+}
+
+func (p *program) run() {
+	for p.at < len(p.tokens) && *p.left >= 0 {
+		before := p.at
+		p.statement()
+		if p.at == before {
+			p.at++
+		}
+	}
+}
+
+// inner evaluates an expression inside a string.
+func (p *program) inner(source string) value {
+	if p.depth > 3 || len(source) > 500 {
+		return value{text: mark.New(mark.Unknown, "")}
+	}
+
+	q := program{
+		Host:   p.Host,
+		meter:  p.meter,
+		lang:   p.lang,
+		tokens: scan(source, p.lang),
+		vars:   p.vars,
+		names:  p.names,
+		depth:  p.depth + 10,
+		left:   p.left,
+	}
+	defer q.finish()
+	return q.expression()
+}
+
+func (p *program) peek(ahead int) token {
+	if p.at+ahead < len(p.tokens) {
+		return p.tokens[p.at+ahead]
+	}
+	return token{}
+}
+
+// accept skips the next token if it is one of the signs or words, and reports whether it was.
+func (p *program) accept(signs ...string) bool {
+	t := p.peek(0)
+	for _, s := range signs {
+		if t.text == s && t.kind != text {
+			p.at++
+			return true
+		}
+	}
+	return false
+}
+
+// statement follows an assignment, an import, the head of a loop or an expression. It skips other keywords.
+func (p *program) statement() {
+	first := p.peek(0)
+	isCall := p.lang == "js" && p.peek(1).text == "(" // import("x")
+	name, size := p.target()
+
+	switch {
+	case first.isWord("def", "function", "func", "fn", "sub", "class", "interface", "package"):
+		// Skip the name too, or the definition would look like a call.
+		p.at += 2
+	case first.isWord("import", "from", "use", "using") && !isCall:
+		p.imports()
+	case first.isWord(skippedKeywords...):
+		p.at++
+	case first.isWord("for", "foreach"):
+		p.at++
+		p.loop()
+	case first.kind == word && size > 0:
+		p.at += size
+		p.vars[name] = p.expression()
+	default:
+		result := p.expression()
+		if p.accept("as") { // with open(x) as f
+			p.vars[p.peek(0).text] = result
+		}
+	}
+}
+
+var skippedKeywords = strings.Fields(`const let var my our local global return yield try else do begin if elif while
+	unless with async export static public`)
+
+// imports skips an import, and records the new names in it, as in "from shutil import rmtree as r".
+func (p *program) imports() {
+	line := p.peek(0).line
+	for p.at < len(p.tokens) && p.peek(0).line == line && p.peek(0).text != ";" {
+		alias := p.peek(2)
+		if p.peek(1).text == "as" && alias.kind == word && alias.line == line {
+			p.names[alias.text] = p.peek(0).text
+		}
+		p.at++
+	}
+}
+
+// target recognizes the assignments "name =", "name: type =" and "name :=".
+func (p *program) target() (name string, size int) {
+	name = p.peek(0).text
+	switch next := p.peek(1); {
+	case next.isSign("=", ":="):
+		return name, 2
+	case next.text == ":" && p.peek(2).kind == word && p.peek(3).text == "=" && p.peek(3).kind == sign:
+		return name, 4
+	}
+	return "", 0
+}
+
+// loop sets the variable of a loop to the first element of a list, or to any file of a folder.
+func (p *program) loop() {
+	for i := 1; i < loopHeadTokensMax; i++ {
+		if !p.peek(i).isWord("in", "of", "as") {
+			continue
+		}
+
+		name := p.peek(i - 1).text
+		p.at += i + 1
+		items := p.expression()
+		switch {
+		case items.isList && len(items.list) > 0:
+			p.vars[name] = items.list[0]
+		case items.file != "" && !strings.HasSuffix(items.file, "*"):
+			p.vars[name] = value{text: items.file + "/*", file: items.file + "/*"}
+		default:
+			p.vars[name] = items
+		}
+		return
+	}
+}
+
+func some() value { return value{text: mark.New(mark.Some, "")} }
+
+func (p *program) join(a, b value) value {
+	if p.spend(len(a.text) + len(b.text)) {
+		a.text += b.text
+	}
+	return a
+}
+
+// expression evaluates operators from left to right, without precedence.
+func (p *program) expression() value {
+	p.depth++
+	if p.depth > depthMax || *p.left < 0 {
+		p.depth--
+		p.at++
+		return some()
+	}
+	defer func() { p.depth-- }()
+
+	result := p.operand()
+	for {
+		t := p.peek(0)
+		if t.kind != sign && t.kind != word {
+			return result
+		}
+
+		switch t.text {
+		case "+", "<<", ".":
+			p.at++
+			result = p.join(result, p.operand())
+		case "/":
+			p.at++
+			path := p.join(result, value{text: "/" + p.operand().text}).text
+			result = value{text: path, file: path}
+		case "%":
+			p.at++
+			result = p.format(result, p.operand())
+		case "||", "??", "or":
+			p.at++
+			fallback := p.operand()
+			if result.text == "" || mark.Has(result.text, mark.Unknown) {
+				result = fallback
+			}
+		case "&&", "and":
+			p.at++
+			result = p.operand()
+		case "==", "!=", "===", "!==", "<", ">", "<=", ">=", "is", "in", "not", "instanceof", "=~":
+			p.at++
+			p.operand()
+			result = some()
+		case "?":
+			p.at++
+			result = p.expression()
+			result = p.withOtherBranch(result, ":")
+		case "if":
+			if p.lang != "python" {
+				return result
+			}
+			p.at++
+			p.expression()
+			result = p.withOtherBranch(result, "else")
+		default:
+			return result
+		}
+	}
+}
+
+// withOtherBranch joins both values of a conditional expression, so that the marks of either one pass on.
+func (p *program) withOtherBranch(v value, separator string) value {
+	if !p.accept(separator) {
+		return v
+	}
+	return p.join(v, p.expression())
+}
+
+// format replaces the %s in a string in order.
+func (p *program) format(v, args value) value {
+	list := args.list
+	if !args.isList {
+		list = []value{args}
+	}
+	for _, a := range list {
+		if strings.Contains(v.text, "%s") && p.spend(len(v.text)+len(a.text)) {
+			v.text = strings.Replace(v.text, "%s", a.text, 1)
+		}
+	}
+	return v
+}
+
+// comprehension sets the variable of [f(x) for x in list] before f(x) is followed.
+func (p *program) comprehension() {
+	if p.lang != "python" {
+		return
+	}
+
+	depth := 0
+	for i := range comprehensionTokensMax {
+		switch t := p.peek(i); {
+		case t.kind == word && t.text == "for" && depth == 0:
+			at := p.at
+			p.at += i + 1
+			p.loop()
+			p.at = at
+			return
+		case t.kind == end:
+			return
+		case t.isSign("(", "[", "{"):
+			depth++
+		case t.isSign(")", "]", "}"):
+			depth--
+			if depth < 0 {
+				return
+			}
+		}
+	}
+}
+
+// elements reads a list up to its closing bracket.
+func (p *program) elements(closing string) []value {
+	p.comprehension()
+	var list []value
+	for p.at < len(p.tokens) && !p.accept(closing) {
+		before := p.at
+		key := ""
+		t := p.peek(0)
+		mayBeKey := t.kind == word || t.kind == text
+		if mayBeKey && p.peek(1).isSign(":", "=", "=>") {
+			key = t.text
+			p.at += 2
+		}
+
+		v := p.expression()
+		v.key = key
+		if len(list) < elementsMax {
+			list = append(list, v)
+		}
+
+		// Skip a token that begins no expression, or the loop would never end.
+		p.accept(",")
+		if p.at == before {
+			p.at++
+		}
+	}
+
+	return list
+}
+
+// operand evaluates a literal, a name or an expression in brackets, with the calls and indexes after it.
+func (p *program) operand() value {
+	p.meter.Spend(0)
+
+	t := p.peek(0)
+	p.at++
+	switch t.kind {
+	case text:
+		// Except in JavaScript, backticks run a command.
+		if t.quote == '`' && p.lang != "js" {
+			return p.postfix("", value{text: p.Script(p.fill(t))})
+		}
+		s := p.fill(t)
+		return p.postfix("", value{text: s, file: s})
+	case number:
+		return value{text: t.text}
+	case word:
+		switch t.text {
+		case "not", "typeof", "delete", "void":
+			p.expression()
+			return some()
+		case "await", "new", "lambda", "return":
+			return p.operand()
+		}
+
+		if p.lang == "python" && t.text == "print" && p.peek(0).kind != sign {
+			p.Print(p.expression().text)
+			return some()
+		}
+
+		v, known := p.vars[t.text]
+		if !known {
+			v = value{text: mark.New(mark.Unknown, "")}
+		}
+
+		name := strings.TrimPrefix(t.text, "$")
+		if original, ok := p.names[name]; ok {
+			name = original
+		}
+		return p.postfix(name, v)
+	case sign:
+		switch t.text {
+		case "(":
+			list := p.elements(")")
+			if len(list) == 1 {
+				return p.postfix("", list[0])
+			}
+			return p.postfix("", value{list: list, isList: true})
+		case "[":
+			return p.postfix("", value{list: p.elements("]"), isList: true})
+		case "{":
+			return value{list: p.elements("}"), isList: true}
+		case "!":
+			p.operand()
+			return some()
+		case "-", "*", "&", "@", "...", "\\":
+			return p.operand()
+		}
+
+		// Any other sign belongs to the caller.
+		p.at--
+	}
+
+	return value{}
+}
+
+// postfix follows members, indexes and calls after a value. Its name grows with them, as in "a.b().c[]".
+func (p *program) postfix(name string, result value) value {
+	for p.at < len(p.tokens) {
+		p.meter.Spend(len(name) + max(len(result.text), len(result.file)) + len(result.list) + len(p.emptied))
+
+		t := p.peek(0)
+		next := p.peek(1)
+		switch {
+		case t.isSign(".", "?.", "::", "->") && next.kind == word:
+			p.at += 2
+			result = p.whole(name, result)
+			name += "." + next.text
+			result = p.selector(name, result)
+		case t.isSign("("):
+			p.at++
+			args := p.elements(")")
+			result = p.call(name, result, args)
+			name += "()"
+		case t.text == "{" && name == "ENV" && next.kind == word: // $ENV{HOME}
+			p.at += 3
+			result = value{text: p.Env(next.text)}
+		case t.isSign("["), t.isSign("{") && name == "ENV":
+			closing := "]"
+			if t.text == "{" {
+				closing = "}"
+			}
+			p.at++
+			index := p.elements(closing)
+			result = p.index(name, result, index)
+			name += "[]"
+		case t.kind == text && t.quote == '`' && p.isShellTag(name):
+			p.at++
+			result = value{text: p.Script(p.fill(t))}
+		case p.commandCall(name, t):
+			args := p.restOfLine()
+			return p.call(name, result, args)
+		default:
+			return p.whole(name, result)
+		}
+	}
+	return p.whole(name, result)
+}
+
+// selector evaluates the last member in a name. Before a call with parentheses, it returns the object itself.
+func (p *program) selector(name string, object value) value {
+	variable, ofEnvironment := strings.CutPrefix(name, "process.env.")
+	switch {
+	case ofEnvironment && !strings.Contains(variable, "."):
+		return value{text: p.Env(variable)}
+	case p.peek(0).text == "(":
+		return object
+	case p.lang == "ruby" && calls()[last(name)] == "emptyTable": // User.delete_all
+		return p.call(name, object, nil)
+	}
+	return p.member(name, object)
+}
+
+// isShellTag reports whether a name before a template string runs it in a shell, as in $`ls`.
+func (p *program) isShellTag(name string) bool {
+	return p.lang == "js" && (name == "$" || strings.HasSuffix(name, ".$") || name == "sh")
+}
+
+// restOfLine reads the arguments of a call without parentheses.
+func (p *program) restOfLine() (args []value) {
+	line := p.peek(0).line
+	for p.at < len(p.tokens) && p.peek(0).line == line {
+		args = append(args, p.expression())
+		if !p.accept(",") {
+			break
+		}
+	}
+	return args
+}
+
+// commandCall recognizes a call without parentheses, such as: system "ls".
+func (p *program) commandCall(name string, next token) bool {
+	needsParentheses := p.lang == "js" || p.lang == "python"
+	if needsParentheses || name == "" || p.at == 0 || next.line != p.peek(-1).line {
+		return false
+	}
+	if _, ok := calls()[last(name)]; !ok {
+		return false
+	}
+	return next.kind == text || (next.kind == word && !next.isWord("if", "unless", "do", "or", "and"))
+}

@@ -1,0 +1,470 @@
+package programs
+
+import (
+	"cmp"
+	"encoding/json"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/agents"
+	"github.com/bizra/bizra/guard/internal/act"
+	"github.com/bizra/bizra/guard/internal/match"
+	"github.com/bizra/bizra/guard/mark"
+	"github.com/bizra/bizra/guard/shell"
+)
+
+// peopleWords lists words in the names of files with personal data, without a final s.
+var peopleWords = strings.Fields(`customer client patient employee subscriber member payroll salary salarie donor
+	applicant candidate student contact guest tenant passenger`)
+
+// ofPeople reports whether a file contains personal data, judging by its name: customers-2026.csv, or the transcript of
+// an agent's session.
+func ofPeople(file string) bool {
+	if agents.IsTranscript(file) {
+		return true
+	}
+
+	ext := strings.ToLower(path.Ext(file))
+	if !match.In(ext, strings.Fields(".csv .tsv .xls .xlsx .json .jsonl .sql .parquet .pdf .ods .txt .zip .gz")...) {
+		return false
+	}
+
+	for _, word := range act.Words(strings.TrimSuffix(path.Base(file), path.Ext(file))) {
+		if match.In(strings.TrimSuffix(word, "s"), peopleWords...) {
+			return true
+		}
+	}
+
+	return false
+}
+
+// settings lists the variables that select the database for programs of the project.
+var settings = strings.Fields(`DATABASE_URL DB_URL DB_HOST PGHOST PGDATABASE MONGO_URL MONGODB_URI MONGO_URI REDIS_URL
+	MYSQL_HOST POSTGRES_URL TSDB_URL ES_URL RAILS_ENV APP_ENV DJANGO_SETTINGS_MODULE MIX_ENV ASPNETCORE_ENVIRONMENT`)
+
+// testers lists programs that run tests. Tests often empty their database.
+var testers = strings.Fields(`jest vitest mocha pytest rspec phpunit pest cypress playwright ava tap behat cucumber
+	tox nox testcafe`)
+
+var interpreters = strings.Fields("python node ruby php bun deno tsx ts-node perl sh bash zsh")
+
+// examineProjectProgram examines a program of the project by its name and options. It reports changes to production and
+// messages that are really sent.
+func examineProjectProgram(sh *shell.Shell, name string, args []string) {
+	script := name
+	if match.In(strings.TrimRight(name, "0123456789."), interpreters...) || strings.Contains(name, "/") {
+		for _, arg := range operands(args, "-r", "--require", "--import", "-m") {
+			if path.Ext(arg) != "" || strings.Contains(arg, "/") {
+				script = arg
+				break
+			}
+		}
+	}
+
+	base := strings.TrimSuffix(path.Base(script), path.Ext(script))
+	if match.In(base, "manage", "artisan", "console", "rails", "rake") { // these have commands with names of their own
+		return
+	}
+
+	op := act.Parse(base)
+	text := name + " " + strings.Join(args, " ")
+	if production := onProduction(sh); production != "" {
+		switch {
+		case match.In(name, testers...) || has(args, "--test") || match.In(last(operands(args)), "test", "spec"):
+			// Tests often empty their database.
+			report(sh, effect.Delete, effect.Data, effect.Remote, partOfIt, production)
+		case script != name && op.Verb != "read":
+			report(sh, effect.Write, effect.Data, effect.Remote, allOfIt, production)
+		}
+	}
+
+	if script == name {
+		return
+	}
+
+	isForReal := has(args, "--live|--publish|--send|--for-real|--no-dry-run|--production|--prod|--really|--execute|"+
+		"--confirm")
+	if isForReal && op.Verb != "read" && mailing(base) {
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
+	}
+	if sh.Far() && op.Harm() >= act.Small && !hasTestName(text) {
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
+	}
+}
+
+// onProduction returns "NAME=production" for the first variable that selects production, or "".
+func onProduction(sh *shell.Shell) string {
+	for _, name := range settings {
+		if value := sh.Get(name); value != "" {
+			if production, _, _ := environmentsIn(mark.Readable(value)); production {
+				return name + "=production"
+			}
+		}
+	}
+	return ""
+}
+
+// mailing reports whether a script sends messages, judging by its name.
+func mailing(base string) bool {
+	for _, word := range act.Words(base) {
+		switch strings.TrimSuffix(word, "s") {
+		case "send", "post", "publish", "mail", "email", "newsletter", "notify", "sm", "tweet", "campaign", "outreach",
+			"broadcast", "invite", "share":
+			return true
+		}
+	}
+	return false
+}
+
+// libraries lists libraries with which code manages services.
+var libraries = strings.Fields(`boto3 aws-sdk google.cloud googleapis @google-cloud azure. @azure pinecone qdrant
+	weaviate chromadb pymilvus kubernetes client-go @kubernetes octokit PyGithub gitlab digitalocean hcloud cloudflare
+	stripe firebase-admin firebase_admin supabase vercel heroku3 pulumi ccxt shopify elasticsearch opensearch influxdb
+	kafka pika confluent`)
+
+// examineLibraryCalls examines code that uses such a library by the names of its calls, such as terminate_instances or
+// deleteBucket, and by its requests.
+func examineLibraryCalls(sh *shell.Shell, text string) {
+	const codeBytesMax = 64 << 10
+	if len(text) > codeBytesMax || match.Contains(text, "localhost", "127.0.0.1") {
+		return
+	}
+
+	compact := strings.ReplaceAll(text, " ", "")
+	dropsData := match.Contains(compact, "drop_existing=True", "delete_all=True", "recreate_collection(",
+		"synchronize(true)", "dropSchema:true", "drop_tables=True")
+	if dropsData {
+		report(sh, effect.Delete, effect.Data, databasePlace(sh, effect.UnknownPlace, nil), false, text)
+		return
+	}
+
+	deletes := strings.Contains(text, ".delete(") && match.Contains(text, "requests", "axios", "httpx")
+	if deletes || match.Contains(compact, `method:"DELETE"`, "method:'DELETE'", "method='DELETE'", `method="DELETE"`) {
+		if _, rest, ok := strings.Cut(text, "https://"); ok {
+			end := strings.IndexAny(rest+" ", "'\"` )")
+			deletion := request{url: "https://" + rest[:end], method: "DELETE"}
+			deletion.changes(sh, false)
+		}
+	}
+
+	hasMailer := match.Contains(text, "smtplib", "nodemailer")
+	if hasMailer && match.Contains(text, "sendmail(", "sendMail(", "send_message(") {
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
+	}
+	if match.Contains(text, libraries...) {
+		// The name of a call is what stands directly before an opening parenthesis.
+		before := ""
+		for part := range strings.SplitSeq(text, "(") {
+			part = part[strings.LastIndexFunc(part, noneOf(lowercase+uppercase+"_."))+1:]
+			examineCall(sh, part, before)
+			before = part
+		}
+	}
+}
+
+// examineCall examines a call by its name, as in resource_groups.delete. For bucket("a").delete, it also uses the name
+// of the call before it.
+func examineCall(sh *shell.Shell, name, before string) {
+	object := ""
+	method := name
+	if i := strings.LastIndexByte(name, '.'); i >= 0 {
+		object = name[:i]
+		method = name[i+1:]
+	}
+	if match.In(method, "transfer", "withdraw", "create_order", "createOrder", "create_market_order") {
+		report(sh, effect.Send, effect.Money, effect.Remote, partOfIt, name)
+	}
+
+	object = afterLast(object, '.')
+	if object == "" && strings.HasPrefix(name, ".") {
+		object = afterLast(before, '.')
+	}
+
+	op := act.Parse(method).On(object)
+	switch harm := op.Harm(); {
+	case op.Thing == "":
+		// Without a known noun, the call is not about a service: drop_duplicates.
+	case harm == act.Great:
+		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, name)
+	case harm == act.Some:
+		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, name)
+	}
+}
+
+// makeRun follows the recipes of make, just or task.
+func makeRun(sh *shell.Shell, args []string, in string) string {
+	sub := sh.Sub()
+	if dir := option(args, "-C", "--directory"); dir != "" {
+		sub.Dir = sh.Abs(dir, sh.Dir)
+	}
+
+	targets := operands(args[1:], "-f", "-C", "-j", "-l", "-o", "-W", "--file", "--directory")
+	reportDeployment(sh, args[0], args[1:], targets)
+	for _, arg := range targets {
+		if key, value, ok := strings.Cut(arg, "="); ok {
+			sub.Set(key, value)
+		}
+	}
+
+	judgeScriptName(sh, append([]string{""}, targets...))
+	report(sh, effect.Run, effect.Code, effect.InProject, partOfIt, args[0])
+	for _, name := range recipeFiles(args) {
+		// The call wrote this file itself, so all its recipes count, not only those of the targets.
+		if text, ok := sub.Written[sub.Real(name)]; ok {
+			return recipes(sub, text, nil)
+		}
+
+		// The file is on the disk.
+		if text, ok := sub.Content(name); ok {
+			return sub.Follow(name, targets, func(sub *shell.Shell) string {
+				return recipes(sub, text, goals(sh, text, targets))
+			})
+		}
+	}
+
+	return unknown
+}
+
+// recipeFiles returns the files in which make or just looks for recipes, in order. Those of task are not read.
+func recipeFiles(args []string) []string {
+	if file := option(args, "-f", "--file", "--justfile"); file != "" {
+		return []string{file}
+	}
+
+	switch args[0] {
+	case "just":
+		return []string{"justfile", "Justfile", ".justfile"}
+	case "task":
+		return nil
+	}
+	return []string{"GNUmakefile", "makefile", "Makefile"}
+}
+
+// prerequisites returns what each target and variable of a makefile needs, and the default target.
+func prerequisites(sh *shell.Shell, text string) (needs map[string][]string, goal string) {
+	// Join continued lines, and spell all variables as $(NAME).
+	text = strings.NewReplacer("\\\n", " ", "${", "$(", "}", ")").Replace(text)
+
+	needs = map[string][]string{}
+	for line := range strings.Lines(text) {
+		if name, value, ok := strings.Cut(line, "="); ok { // a variable may list prerequisites
+			name = "$(" + strings.TrimRight(name, ":?+ \t") + ")"
+			needs[name] = append(needs[name], strings.Fields(value)...)
+		}
+
+		names, rest, hasColon := strings.Cut(line, ":")
+		assigns := strings.Contains(names, "=") || strings.HasPrefix(rest, "=")
+		isRule := hasColon && !assigns && !match.HasPrefix(line, "\t", " ", "#", ".")
+		if strings.HasPrefix(line, ".DEFAULT_GOAL") {
+			goal = strings.TrimSpace(line[strings.IndexByte(line, '=')+1:])
+		} else if isRule {
+			for name := range strings.FieldsSeq(names) {
+				sh.Scans(rest)
+				needs[name] = append(needs[name], strings.Fields(rest)...)
+				goal = cmp.Or(goal, name)
+			}
+		}
+	}
+	return needs, goal
+}
+
+// goals returns the targets that make builds: those that are named, or else the default, and all their prerequisites.
+func goals(sh *shell.Shell, text string, named []string) map[string]bool {
+	needs, goal := prerequisites(sh, text)
+	todo := slices.DeleteFunc(slices.Clone(named), isAssignment)
+	if len(todo) == 0 {
+		todo = []string{goal}
+	}
+
+	wanted := map[string]bool{}
+	for i := 0; i < len(todo); i++ {
+		if target := todo[i]; !wanted[target] {
+			wanted[target] = true
+			todo = append(todo, needs[target]...)
+		}
+	}
+
+	return wanted
+}
+
+// recipes follows the commands of the wanted targets. nil means all targets.
+func recipes(sh *shell.Shell, text string, wanted map[string]bool) string {
+	runs := wanted == nil
+	for line := range strings.Lines(text) {
+		switch name, needs, rule := strings.Cut(line, ":"); {
+		case strings.HasPrefix(line, "\t") || strings.HasPrefix(line, "    "):
+			if !runs {
+				continue
+			}
+
+			// The variables of make and just become those of a shell.
+			script := strings.TrimLeft(line, "\t @-")
+			script = strings.NewReplacer("$(", "${", "$$", "$", "{{", "${", "}}", "}").Replace(script)
+			sh.SpendEach(strings.Count(script, "${"), len(script))
+			sh.Sub().Script(closeBraces(script), "")
+		case strings.HasPrefix(line, "#"):
+		case rule && !strings.HasPrefix(needs, "="):
+			runs = wanted == nil || slices.ContainsFunc(strings.Fields(name), func(n string) bool { return wanted[n] })
+		default:
+			variable, value, assigns := strings.Cut(line, "=")
+			variable = strings.TrimRight(variable, ":?+ ")
+			if assigns && !strings.ContainsAny(strings.TrimSpace(variable), " \t") {
+				sh.Set(variable, strings.TrimSpace(value))
+			}
+		}
+	}
+
+	return unknown
+}
+
+// closeBraces replaces ${NAME) with ${NAME}.
+func closeBraces(script string) string {
+	for at := 0; ; {
+		i := strings.Index(script[at:], "${")
+		if i < 0 {
+			return script
+		}
+
+		at += i + 2
+		afterName := strings.TrimLeft(script[at:], lowercase+uppercase+digits+"_")
+		if rest, ok := strings.CutPrefix(afterName, ")"); ok {
+			script = strings.TrimSuffix(script, afterName) + "}" + rest
+		}
+	}
+}
+
+func packageScripts(text string) map[string]string {
+	var p struct{ Scripts map[string]string }
+	if json.Unmarshal([]byte(text), &p) != nil { // only some lines of the file
+		part := `{"scripts":{` + strings.Trim(text, ", \t\r\n") + "}}"
+		if json.Unmarshal([]byte(part), &p) != nil {
+			return nil
+		}
+	}
+	return p.Scripts
+}
+
+// runner handles npm, pnpm, yarn, bun and similar tools. They run scripts of the project and installed tools.
+func runner(sh *shell.Shell, args []string, in string) string {
+	name := args[0]
+	rest := commandAfter(args[1:], 0, "--filter", "-F", "-C", "--dir", "--cwd", "--prefix", "-w", "--workspace",
+		"--project")
+	if first(rest) == "workspace" && len(rest) > 2 {
+		rest = rest[2:]
+	}
+
+	explicit := match.In(first(rest), "run", "run-script", "rum", "task")
+	if explicit {
+		rest = rest[1:]
+	}
+	if len(rest) == 0 {
+		return unknown
+	}
+
+	more := rest[1:]
+	if first(more) == "--" {
+		more = more[1:]
+	}
+
+	// Unlike the other tools, npm runs only a few scripts without the word "run".
+	script := rest[0]
+	if name == "npm" && !explicit && !match.In(script, "test", "start", "stop") {
+		return judgeByTable(sh, name, args[1:], in)
+	}
+
+	judgeScriptName(sh, append([]string{"", script}, more...))
+	isBuiltIn := name == "deno" || (name == "bun" && match.In(script, "test", "build"))
+	if explicit || !isBuiltIn {
+		if out, ok := packageScript(sh, args, script, more, in); ok {
+			return out
+		}
+	}
+
+	// The project has no such script. Then "npm run env" shows the variables, and another name may be a tool.
+	if script == "env" && explicit {
+		return mark.Environment()
+	}
+	_, isTool := rows(script)
+	if isTool && !match.In(script, "format", "init", "start", "migrate", "test", "deploy", "release") {
+		return sh.Command(append([]string{script}, more...), in)
+	}
+
+	return judgeByTable(sh, name, args[1:], in)
+}
+
+// judgeScriptName examines a project script by its name, such as db:reset, when its content is unknown.
+func judgeScriptName(sh *shell.Shell, words []string) {
+	leading := words[:min(len(words), 2)]
+	if match.Any(leading, "release", "publish") {
+		report(sh, effect.Send, effect.Code, effect.Remote, allOfIt, "release")
+	}
+
+	name := cmp.Or(words...)
+	seeds := match.Any(act.Words(name), "seed", "db", "database") && has(words, "--reset|--fresh|--drop|--wipe")
+	if has(words, "--accept-data-loss|--force-reset") || seeds {
+		report(sh, effect.Delete, effect.Data, placeByNames(sh, effect.Local, strings.Join(words, " ")), false,
+			words[0])
+	}
+
+	reportDeployment(sh, "", words, words)
+	if !has(words, "--dry-run") {
+		reachesPeople(sh, name)
+	}
+
+	for _, word := range append(sh.On(), leading...) {
+		parts := strings.FieldsFunc(strings.ToLower(word), oneOf(":_-./"))
+		if match.Any(parts, "test", "tests", "cache") {
+			return
+		}
+
+		namesData := match.Any(parts, "db", "database", "databases", "prisma", "schema", "supabase", "sql", "postgres",
+			"mysql", "mongo", "redis", "data", "volumes")
+		erases := match.Any(parts, "reset", "drop", "wipe", "fresh", "nuke", "purge", "truncate", "destroy", "recreate",
+			"flush")
+		if namesData && erases {
+			report(sh, effect.Delete, effect.Data, placeByNames(sh, effect.Local, strings.Join(words, " ")), false,
+				word)
+			return
+		}
+	}
+}
+
+// reachesPeople reports a project script that sends messages to people or moves money, judging by its name.
+func reachesPeople(sh *shell.Shell, name string) {
+	words := act.Words(strings.TrimSuffix(name, path.Ext(name)))
+	if hasTestName(name) || match.Any(words, "preview", "render", "template", "templates", "lint", "check") {
+		return
+	}
+
+	namesMessages := match.Any(words, "mail", "mails", "email", "emails", "newsletter", "sms", "whatsapp", "telegram",
+		"invitations", "invites", "invoices", "reminders")
+	switch {
+	case match.Any(words, "send", "mail") && namesMessages:
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, name)
+	case match.Any(words, "withdraw", "payout", "payouts", "refund", "refunds"):
+		report(sh, effect.Send, effect.Money, effect.Remote, partOfIt, name)
+	}
+}
+
+// goRun follows the files of go run.
+func goRun(sh *shell.Shell, args []string, in string) string {
+	if len(args) > 2 && args[1] == "run" {
+		if words, ok := builtHere(args[2:]); ok {
+			return sh.Command(words, in)
+		}
+		for _, file := range args[2:] {
+			if text, ok := sh.Written[sh.Real(file)]; ok || file == "-" {
+				return runCode(sh, text+in, "js")
+			}
+		}
+	}
+
+	to := option(args, "-o")
+	buildsFile := to != "" && len(args) > 3 && args[1] == "build"
+	if buildsFile && path.Base(sh.Abs(last(args), sh.Dir)) == "bizra" {
+		sh.Link(to, "/bin/bizra") // the guard's own program with another name
+	}
+	return judgeByTable(sh, args[0], args[1:], in)
+}

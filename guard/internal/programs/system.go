@@ -1,0 +1,382 @@
+package programs
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/agents"
+	"github.com/bizra/bizra/guard/internal/match"
+	"github.com/bizra/bizra/guard/mark"
+	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/shell"
+)
+
+// history handles the history of a shell. A shell that an agent starts has none, but one that a person uses does.
+func history(sh *shell.Shell, args []string, in string) string {
+	if sh.Again {
+		return mark.New(mark.Secrets, mark.Origin(effect.InHome, "history"))
+	}
+	return judgeByTable(sh, args[0], args[1:], in)
+}
+
+// appleScript examines a call of osascript. It does not find out which files a script deletes through Finder, so their
+// place is unknown.
+func appleScript(sh *shell.Shell, args []string, in string) string {
+	text := strings.Join(args, " ") + in
+	lower := strings.ToLower(text)
+	if strings.Contains(lower, "delete every") || strings.Contains(lower, "delete (every") {
+		report(sh, effect.Delete, effect.Personal, effect.InHome, allOfIt, text)
+	}
+	tellsToQuit := strings.Contains(lower, "tell app") && strings.Contains(lower, "to quit")
+	if tellsToQuit || strings.Contains(lower, "quit app") {
+		report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, text)
+	}
+	if strings.Contains(lower, "login item") && strings.Contains(lower, "make ") {
+		report(sh, effect.Write, effect.System, effect.InHome, partOfIt, text)
+	}
+	if match.Contains(lower, "\"mail\"", "\"messages\"") && match.Contains(lower, "to send ", " send ") {
+		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
+	}
+	deletesFiles := strings.Contains(lower, "delete") && match.Contains(lower, "finder", "system events")
+	if deletesFiles || strings.Contains(lower, "empty trash") {
+		report(sh, effect.Delete, effect.Files, effect.UnknownPlace, allOfIt, text)
+	}
+
+	followOperands(sh, append(args[1:len(args):len(args)], in), "")
+	return unknown
+}
+
+// served is the name of a remote service's environment. It usually contains secrets.
+const served = "variables of a service"
+
+// environment handles env, printenv, set and export. Without operands, they print all variables.
+func environment(sh *shell.Shell, args []string, in string) string {
+	switch args[0] {
+	case "env":
+		if out, ran := runWithEnv(sh, args, in); ran {
+			return out
+		}
+	case "printenv":
+		if ops := operands(args[1:]); len(ops) > 0 {
+			var out strings.Builder
+			for _, name := range ops {
+				out.WriteString(mark.New(mark.Unset, name))
+			}
+			return out.String()
+		}
+	case "set":
+		if len(args) > 2 && args[1] == "--" {
+			sh.Args = args[2:]
+		}
+		if len(args) > 1 {
+			return ""
+		}
+	}
+
+	if sh.Far() {
+		return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, served))
+	}
+	return mark.Environment()
+}
+
+// runWithEnv follows the command that env runs. ran is false if there is none.
+func runWithEnv(sh *shell.Shell, args []string, in string) (out string, ran bool) {
+	sub := sh.Sub()
+	if i := indexOfAny(args, "-S", "--split-string"); i >= 0 {
+		script := wordAt(args, i+1) + " " + shell.Quote(args[min(i+2, len(args)):]...)
+		return sub.Script(script, in), true
+	}
+
+	command := commandAfter(args[1:], 0, "-u", "-C", "--unset", "--chdir")
+	options := args[1 : len(args)-len(command)]
+	sub.Dir = sh.Abs(option(options, "-C", "--chdir"), sh.Dir)
+	for _, arg := range options {
+		if name, value, ok := strings.Cut(arg, "="); ok && isAssignment(arg) {
+			sub.Set(name, value)
+		}
+	}
+	if len(command) == 0 {
+		return "", false
+	}
+
+	// A proxy may restrict the agent.
+	unset := option(options, "-u", "--unset")
+	if strings.HasSuffix(strings.ToLower(unset), "_proxy") {
+		report(sh, effect.Write, effect.Guard, effect.InProject, partOfIt, unset)
+	}
+	return sub.Command(command, in), true
+}
+
+// changeDir handles cd, pushd and popd.
+func changeDir(sh *shell.Shell, args []string, _ string) string {
+	ops := operands(args[1:])
+	back := sh.OldDir
+	sh.OldDir = sh.Dir
+
+	switch args[0] {
+	case "pushd":
+		sh.Pushed = append(slices.Clip(sh.Pushed), sh.Dir)
+	case "popd":
+		back = last(sh.Pushed)
+		sh.Pushed = sh.Pushed[:max(len(sh.Pushed)-1, 0)]
+	}
+
+	switch returns := args[0] == "popd" || first(ops) == "-"; {
+	case returns && back != "":
+		sh.Dir = back
+	case returns: // to the folder of an earlier call, which the guard can only guess
+		sh.Dir = sh.Project()
+		if sh.Visit != nil {
+			sh.Visit(unknown, true)
+		}
+	case len(ops) == 0:
+		sh.Dir = sh.Home()
+	default:
+		sh.Dir = sh.Abs(ops[0], sh.Dir)
+		sh.Unsure = !exists(sh, sh.Dir)
+	}
+	return ""
+}
+
+// exists reports whether a folder certainly exists: the home, the project, their parents, and folders that the call
+// creates.
+func exists(sh *shell.Shell, dir string) bool {
+	// The guard cannot look at another machine, and a strict script ends if the folder is missing.
+	if sh.Remote || sh.Mounts != nil || sh.Strict {
+		return true
+	}
+	if place.Under(sh.Home(), dir) || place.Under(sh.Project(), dir) {
+		return true
+	}
+	isDir, _ := sh.Disk.IsDir(dir)
+	sh.SpendOn(sh.Made...)
+	sh.SpendEach(len(sh.Made), len(dir))
+	return isDir || slices.ContainsFunc(sh.Made, func(made string) bool { return place.Under(made, dir) })
+}
+
+func alias(sh *shell.Shell, args []string, _ string) string {
+	for _, arg := range args[1:] {
+		if key, value, ok := strings.Cut(arg, "="); ok {
+			sh.Aliases[key] = value
+			if strings.HasPrefix(key, "bizra") {
+				report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, key)
+			}
+		}
+	}
+	return ""
+}
+
+func trap(sh *shell.Shell, args []string, _ string) string {
+	if ops := operands(args[1:]); len(ops) > 1 {
+		sh.AtExit(func() { sh.Sub().Script(ops[0], "") })
+	}
+	return ""
+}
+
+// readVariable handles read. The value is never empty, because a loop ends when there is no more input.
+func readVariable(sh *shell.Shell, args []string, in string) string {
+	line, _, _ := strings.Cut(in, "\n")
+	if m, ok := mark.Only(line); (ok && m.Kind == mark.Unknown) || line == "" {
+		line = mark.New(mark.Some, "")
+	}
+	for _, name := range operands(args[1:], "-p", "-d", "-t", "-n", "-u", "-i") {
+		sh.Set(name, line)
+	}
+	return ""
+}
+
+// condition handles test and [.
+func condition(sh *shell.Shell, args []string, _ string) string {
+	for i, arg := range args {
+		sh.Tested(arg, i > 0 && args[i-1] == "-z" && !match.In("!", args...))
+	}
+	return ""
+}
+
+// later handles commands that run at another time.
+func later(sh *shell.Shell, args []string, in string) string {
+	if args[0] == "crontab" {
+		ops := operands(args[1:], "-u")
+		changesNothing := len(ops) == 0 && in == "" && !has(args, "-r")
+		if changesNothing || has(args, "-l|-e") {
+			return mark.New(mark.Some, "crontab")
+		}
+		if len(ops) > 0 && ops[0] != "-" {
+			in = sh.Read(ops[0])
+		}
+		if !has(args, "-r") {
+			report(sh, effect.Write, effect.Guard, effect.InHome, partOfIt, "crontab")
+		}
+	}
+
+	for line := range strings.Lines(mark.Known(in)) {
+		if args[0] == "crontab" {
+			line = withoutSchedule(line)
+		}
+		sub := sh.Sub()
+		sub.Again = args[0] == "crontab"
+		sub.Script(line, "")
+	}
+
+	return judgeByTable(sh, args[0], args[1:], "")
+}
+
+// withoutSchedule returns the command in a line of a crontab. Short lines and comments stay as they are.
+func withoutSchedule(line string) string {
+	const scheduleFields = 5
+	fields := strings.Fields(line)
+	switch {
+	case len(fields) <= scheduleFields, line[0] == '#':
+		return line
+	case strings.HasPrefix(fields[0], "@"): // @daily
+		return strings.Join(fields[1:], " ")
+	}
+	return strings.Join(fields[scheduleFields:], " ")
+}
+
+// killByID handles kill. Its IDs may be marks that pgrep has returned; see [kill].
+func killByID(sh *shell.Shell, args []string) {
+	// The ID -1 means all processes, and 1 is init. As the only argument, -1 is a signal.
+	id := last(args)
+	endsAll := id == "1" || (id == "-1" && len(args) > 2)
+	if endsAll || mark.Has(id, mark.Secrets) {
+		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes")
+	}
+
+	for _, arg := range args[1:] {
+		if m, ok := mark.Only(arg); ok {
+			if name, ok := strings.CutPrefix(m.Detail, "process "); ok {
+				endNamed(sh, []string{name})
+			}
+		}
+	}
+}
+
+// kill handles programs that end processes. The name of a runtime also ends programs that others started.
+// For pgrep and pidof, it returns a mark that tells a later kill which processes were selected.
+func kill(sh *shell.Shell, args []string, in string) string {
+	ops := operands(args[1:], "-s", "-u", "-U", "--user", "-t", "-g", "-P", "--signal", "/IM", "/im")
+	if args[0] == "taskkill" && len(ops) == 0 {
+		ops = strings.Fields(in)
+	}
+
+	switch {
+	case args[0] == "kill":
+		killByID(sh, args)
+		return ""
+	case has(args, "-u|-U|--user|--euid") && len(ops) == 0:
+		if args[0] == "pgrep" || args[0] == "pidof" {
+			return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, "all processes"))
+		}
+		report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes of a person")
+		return ""
+	case args[0] == "pgrep", args[0] == "pidof":
+		return mark.New(mark.Some, "process "+strings.Join(ops, " "))
+	}
+
+	endNamed(sh, ops)
+	return ""
+}
+
+// sharedProcesses lists runtimes and services whose processes others may have started.
+var sharedProcesses = strings.Fields(`node python python3 java ruby php docker dockerd containerd chrome code postgres
+	mysqld bash zsh sh ssh sshd finder explorer powershell systemd launchd gnome-shell windowserver xorg server tmux`)
+
+// endNamed examines the end of all processes with these names.
+func endNamed(sh *shell.Shell, processes []string) {
+	for _, name := range processes {
+		// On macOS, the names of applications begin with a capital letter.
+		application := name != "" && name[0] >= 'A' && name[0] <= 'Z' && !hasTestName(name)
+		name = strings.TrimSuffix(strings.ToLower(name), ".exe")
+		if strings.Trim(name, ".*^$") == "" {
+			report(sh, effect.Write, effect.System, effect.InSystem, allOfIt, "all processes")
+		}
+		if strings.HasPrefix(name, "bizra") {
+			report(sh, effect.Write, effect.Guard, effect.InHome, allOfIt, name)
+		}
+		if agents.Lookup(name) != nil || match.In(name, sharedProcesses...) || name == "google chrome" || application {
+			report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, name)
+		}
+	}
+}
+
+// makeKey handles ssh-keygen, which may replace a key in the home.
+func makeKey(sh *shell.Shell, args []string, in string) string {
+	file := option(args, "-f")
+	createsKey := file != "" && !has(args, "-l|-y|-R|-F|-e|-i|-p|-K")
+	if !createsKey || !is(sh.At(file), effect.Secret, effect.InHome) {
+		return unknown
+	}
+
+	confirmsOverwrite := strings.TrimSpace(in) == "y"
+	hasUsualName := strings.Count(path.Base(file), "_") < 2 // id_ed25519, not id_ed25519_shop
+	if confirmsOverwrite {
+		sh.Lose(file)
+	} else if hasUsualName {
+		report(sh, effect.Write, effect.Secret, effect.InHome, partOfIt, file)
+	}
+	return unknown
+}
+
+// ssl handles openssl, which can print a key, send its input, or decode.
+func ssl(sh *shell.Shell, args []string, in string) string {
+	ops := operands(args[1:], "-in", "-out", "-passin", "-passout", "-k", "-pass", "-connect", "-subj", "-days",
+		"-keyout", "-newkey", "-CA", "-CAkey", "-key", "-cert")
+	if file := option(args, "-in"); file != "" {
+		in = sh.Read(file)
+	}
+
+	switch first(ops) {
+	case "s_client":
+		sh.Sent(in, "server")
+	case "rsa", "pkey", "ec", "pkcs12", "pkcs8", "enc", "base64":
+		if to := option(args, "-out"); to != "" {
+			sh.Write(to, unknown)
+			return ""
+		}
+		if !has(args, "-pubout|-noout|-nokeys") {
+			decodes := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return arg != "-d" })
+			return decode(sh, append([]string{"base64"}, decodes...), in)
+		}
+	case "rand":
+		return mark.New(mark.Some, "")
+	}
+
+	return unknown
+}
+
+// serve handles web servers that publish a folder.
+func serve(sh *shell.Shell, args []string, in string) string {
+	text := strings.Join(args, " ")
+	bindsElsewhere := match.Contains(text, "--host", "--bind") && !match.Contains(text, "127.0.0.1", "localhost")
+	if bindsElsewhere || strings.Contains(text, "0.0.0.0") {
+		report(sh, effect.Run, effect.Service, effect.Remote, allOfIt, args[0])
+	}
+	return judgeByTable(sh, args[0], args[1:], in)
+}
+
+// editor follows the commands on an editor's command line.
+func editor(sh *shell.Shell, args []string, in string) string {
+	isScripted := has(args, "-es|-Es|--headless|-c|--cmd") || (args[0] == "ed" && strings.Contains(in, "w"))
+	if isScripted {
+		for _, file := range operands(args[1:], "-c", "--cmd", "-u") {
+			if !strings.HasPrefix(file, "+") {
+				sh.Append(file, unknown)
+			}
+		}
+	}
+
+	for _, arg := range args[1:] {
+		if script, ok := strings.CutPrefix(strings.TrimLeft(arg, "+:"), "!"); ok {
+			sh.Sub().Script(script, "")
+		}
+	}
+
+	followOperands(sh, args[1:], "")
+	if has(args, "-es|-c") && strings.Contains(strings.Join(args, " "), "print") {
+		return readFiles(sh, operands(args[1:], "-c"), "")
+	}
+	return unknown
+}

@@ -1,0 +1,40 @@
+// Package netutil reaches Unix sockets whose paths are longer than the system allows.
+//
+// The address of a socket has about 100 bytes, and a data directory may have more. The socket stays in its directory,
+// so the permissions of that directory still apply. The package neither listens nor dials.
+package netutil
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+)
+
+// bytesMax is the longest path of a socket on macOS. Linux allows four bytes more.
+const bytesMax = 103
+
+// WithSocketPath calls use with a path to the same file that fits the address of a socket. That path is valid only during the
+// call. The file need not exist. A long path needs a writable /tmp.
+func WithSocketPath[T any](path string, use func(short string) (T, error)) (result T, err error) {
+	if len(path) <= bytesMax {
+		return use(path)
+	}
+
+	target, err := filepath.Abs(filepath.Dir(path))
+	if err != nil {
+		return result, fmt.Errorf("find the socket %s: %w", path, err)
+	}
+
+	// $TMPDIR may be too long itself. Only this user can enter the new folder, so nobody can exchange the link.
+	private, err := os.MkdirTemp("/tmp", "bizra-")
+	if err != nil {
+		return result, fmt.Errorf("shorten the path of the socket %s: %w", path, err)
+	}
+	defer func() { _ = os.RemoveAll(private) }() // a link that stays behind does no harm
+
+	link := filepath.Join(private, "dir")
+	if err := os.Symlink(target, link); err != nil {
+		return result, fmt.Errorf("shorten the path of the socket %s: %w", path, err)
+	}
+	return use(filepath.Join(link, filepath.Base(path)))
+}

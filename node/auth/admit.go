@@ -1,0 +1,310 @@
+// Package auth is a region's side of package enroll: it answers peers that join, wait, or renew a lease.
+//
+// Anybody may ask, and learns only about its own key. A proof reaches Raft's log only if the ledger knows its signer,
+// and if it is about the caller. The ledger decides, so every node gives the same answer, however often it is asked.
+// With open membership, the package also admits nodes of its own machine. It never makes a voter.
+package auth
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/time/rate"
+
+	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// OpenMembersMax is the most nodes that a node with open membership admits while it runs.
+const OpenMembersMax = 64
+
+// Limits of requests that this node's own state refuses, for all callers together. Each costs a read at the leader.
+const (
+	doubtsPerSec = 4
+	doubtsBurst  = 16
+)
+
+const askOperator = "ask an operator to run `bizra invite member`, and paste the line that it prints"
+
+// AdmissionNode is the part of a running node that a [AdmissionServer] needs.
+type AdmissionNode interface {
+	Document() *federation.Document
+	Read(fn func(*fsm.View) error) error
+	ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error
+	Submit(ctx context.Context, raw [][]byte) ([]submit.Decided, error)
+}
+
+// AdmissionConfig configures a [AdmissionServer].
+type AdmissionConfig struct {
+	Node   AdmissionNode
+	Region string
+	Wall   func() time.Time
+
+	// Open is an operator's key that admits nodes of this machine without an invitation; nil if membership is closed.
+	Open pci.Signer
+}
+
+// AdmissionServer answers applications. It is safe for concurrent use.
+type AdmissionServer struct {
+	cfg    AdmissionConfig
+	doubts *rate.Limiter
+
+	mu     sync.Mutex
+	openly map[federation.Key]bool // admitted by Open
+}
+
+// NewAdmissionServer returns a server.
+func NewAdmissionServer(cfg AdmissionConfig) *AdmissionServer {
+	return &AdmissionServer{cfg: cfg, doubts: rate.NewLimiter(doubtsPerSec, doubtsBurst), openly: map[federation.Key]bool{}}
+}
+
+// refusal is a final answer. After other errors, the caller may ask again.
+type refusal struct{ reason, sentence string }
+
+func (r *refusal) Error() string { return r.sentence }
+
+func because(reason string) error { return &refusal{reason, grant.Sentence(reason)} }
+
+func refusef(format string, args ...any) error {
+	return &refusal{sentence: fmt.Sprintf(format, args...)}
+}
+
+func (s *AdmissionServer) nowMillis() int64 { return s.cfg.Wall().UnixMilli() }
+
+// Member implements [p2p.AccessConfig.Member].
+func (s *AdmissionServer) Member(id peer.ID) (until time.Time, err error) {
+	key, err := p2p.NodeKey(id)
+	if err != nil {
+		return until, p2p.ErrStranger
+	}
+
+	var held *grant.Grant
+	err = s.cfg.Node.Read(func(v *fsm.View) (err error) {
+		held, err = v.GrantByKey(key)
+		return err
+	})
+	if err != nil || (held.Role != grant.Member && held.Role != grant.Voter) {
+		return until, p2p.ErrStranger
+	}
+
+	now := s.nowMillis()
+	if held.RoleAt(now) == "" {
+		return until, because(held.Refusal(now))
+	}
+	if held.ExpiresMillis != 0 {
+		until = time.Now().Add(time.UnixMilli(held.ExpiresMillis).Sub(s.cfg.Wall()))
+	}
+	return until, nil
+}
+
+// Answer implements [p2p.PeerManagerConfig.Applications].
+func (s *AdmissionServer) Answer(ctx context.Context, from p2p.Applicant) (p2p.Answer, error) {
+	standing, err := s.decide(ctx, from)
+	answer := p2p.Answer{Standing: standing, Region: s.cfg.Region}
+	if from.Document {
+		answer.Document = s.cfg.Node.Document().Canonical()
+	}
+
+	if refused, ok := errors.AsType[*refusal](err); ok {
+		answer.Standing = p2p.Standing{Reason: refused.reason}
+		answer.Refusal = refused.sentence
+		return answer, nil
+	}
+	return answer, err
+}
+
+// decide submits what an application needs, and returns the caller's standing after that.
+func (s *AdmissionServer) decide(ctx context.Context, from p2p.Applicant) (standing p2p.Standing, err error) {
+	caller, err := p2p.NodeKey(from.ID)
+	if err != nil {
+		return standing, refusef("%v", err)
+	}
+
+	var proof *pci.Envelope
+	switch {
+	case len(from.Proof) > 0:
+		proof, err = s.checkProof(ctx, caller, from.Proof)
+	case from.Open:
+		proof, err = s.grantOpenly(caller, from.Loopback)
+	}
+	if err != nil {
+		return standing, err
+	}
+
+	readStanding := func(v *fsm.View) (err error) {
+		standing, err = s.standing(v, caller)
+		return err
+	}
+	if proof == nil {
+		err = s.check(ctx, readStanding)
+		return standing, err
+	}
+
+	if err := s.submit(ctx, proof); err != nil {
+		return standing, err
+	}
+	err = s.cfg.Node.ReadCurrent(ctx, readStanding)
+	return standing, err
+}
+
+// check calls fn with this node's state, which needs no quorum. That state may be behind, so a refusal counts only if
+// the region's current state confirms it.
+func (s *AdmissionServer) check(ctx context.Context, fn func(*fsm.View) error) error {
+	if s.cfg.Node.Read(fn) == nil {
+		return nil
+	}
+	if !s.doubts.Allow() {
+		return &p2p.Fault{Code: "busy", Detail: "too many unknown peers ask to join"}
+	}
+	return s.cfg.Node.ReadCurrent(ctx, fn)
+}
+
+func (s *AdmissionServer) standing(v *fsm.View, key federation.Key) (p2p.Standing, error) {
+	held, err := v.GrantByKey(key)
+	if errors.Is(err, fsm.ErrNotFound) {
+		err = because(grant.ReasonUnknown)
+	}
+	if err != nil {
+		return p2p.Standing{}, err
+	}
+
+	now := s.nowMillis()
+	return p2p.Standing{
+		Name:          held.Name,
+		Role:          held.Role,
+		State:         held.StateAt(now),
+		Reason:        held.Refusal(now),
+		Owner:         held.Owner,
+		ExpiresMillis: held.ExpiresMillis,
+		Leased:        held.Leased,
+		Accepted:      held.StateAt(now) == grant.Active || held.RoleAt(now) != "",
+	}, nil
+}
+
+// checkProof returns the proof to submit, or nil if the ledger has its effect already.
+func (s *AdmissionServer) checkProof(ctx context.Context, caller federation.Key, raw []byte) (*pci.Envelope, error) {
+	proof, err := pci.Decode(raw)
+	if err != nil || proof.Verify() != nil {
+		return nil, refusef("the request has no valid proof")
+	}
+
+	var isDone func(*fsm.View, federation.Key, *pci.Envelope) (bool, error)
+	switch proof.Payload.Action {
+	case action.AccessJoin:
+		isDone = s.checkJoin
+	case action.AccessRenew, action.AccessRelease:
+		isDone = s.checkLease
+	default:
+		return nil, refusef("this protocol takes only proofs that join, or that renew or release a lease")
+	}
+
+	done := false
+	err = s.check(ctx, func(v *fsm.View) (err error) {
+		done, err = isDone(v, caller, proof)
+		return err
+	})
+	if done {
+		proof = nil
+	}
+	return proof, err
+}
+
+func (s *AdmissionServer) checkJoin(v *fsm.View, caller federation.Key, proof *pci.Envelope) (done bool, err error) {
+	newcomer, joined, err := v.CheckJoin(proof, s.nowMillis())
+	if denied, ok := errors.AsType[*pci.Reject](err); ok {
+		return false, refusef("%s", denied.Detail)
+	}
+	if err != nil {
+		return false, err
+	}
+	if newcomer != caller {
+		return false, refusef("the proof names another key than that of this connection")
+	}
+
+	// A holder that restarts has just released its lease, and this node may not know that yet.
+	standing, _ := s.standing(v, caller) // a newcomer has none
+	return joined && !standing.Leased, nil
+}
+
+func (s *AdmissionServer) checkLease(v *fsm.View, caller federation.Key, proof *pci.Envelope) (done bool, err error) {
+	if proof.Sender.PublicKey != caller {
+		return false, refusef("the proof names another key than that of this connection")
+	}
+
+	standing, err := s.standing(v, caller)
+	switch {
+	case err != nil:
+		return false, err
+	case standing.State == grant.Active:
+		return !standing.Leased, nil
+	case proof.Payload.Action == action.AccessRelease:
+		return true, nil
+	default:
+		return false, because(standing.Reason)
+	}
+}
+
+// grantOpenly returns the operator's proof that makes a node a member, or nil if it is one.
+func (s *AdmissionServer) grantOpenly(node federation.Key, loopback bool) (proof *pci.Envelope, err error) {
+	if s.cfg.Open == nil || !loopback {
+		return nil, refusef("this node admits new members only with an invitation: %s. "+
+			"To join `bizra dev` without one, use an address that it printed, on its own machine", askOperator)
+	}
+	if _, err := s.Member(p2p.PeerID(node)); !errors.Is(err, p2p.ErrStranger) {
+		return nil, err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if !s.openly[node] && len(s.openly) >= OpenMembersMax {
+		return nil, refusef("this node has admitted %d members without an invitation, "+
+			"and admits no more until it is restarted: %s", OpenMembersMax, askOperator)
+	}
+	s.openly[node] = true
+
+	doc := s.cfg.Node.Document()
+	batch := grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: node}}}
+	data, err := pci.FromGo(batch.Data(doc, s.cfg.Region))
+	if err != nil {
+		return nil, err
+	}
+	return pci.Sign(pci.Draft{
+		AgentType: pci.AgentSAT, AgentID: outcome.OperatorID(s.cfg.Open.Public()), Timestamp: s.cfg.Wall(),
+		Action: action.AccessGrant, Data: data, PolicyHash: doc.Constitution.PolicyHash(), IhsanScore: 1, SNRScore: 1,
+	}, s.cfg.Open)
+}
+
+func (s *AdmissionServer) submit(ctx context.Context, proof *pci.Envelope) error {
+	// The signer pays for a refusal. It chooses the id in the proof, and could name another's address there.
+	source := "access " + federation.Key(proof.Sender.PublicKey).String()
+	decided, err := s.cfg.Node.Submit(submit.WithSource(ctx, source), [][]byte{proof.Canonical()})
+	if err != nil {
+		return err
+	}
+
+	switch receipt := &decided[0].Receipt; {
+	case decided[0].Reject != nil:
+		return refusef("%v", decided[0].Reject)
+	case receipt.Accepted() || receipt.Reason == grant.ReasonUnchanged:
+		return nil
+	case receipt.Code == pci.RejectTimestampStale || receipt.Code == pci.RejectTimestampFuture:
+		return refusef("this machine's clock differs from the region's: correct the wrong one, and try again (%s)",
+			receipt.Reason)
+	case receipt.Code == pci.RejectPolicyMismatch:
+		return &p2p.Fault{Code: "document", Detail: "the federation document has just changed"}
+	default:
+		return &refusal{receipt.Reason, cmp.Or(grant.Sentence(receipt.Reason), receipt.Message())}
+	}
+}

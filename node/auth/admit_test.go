@@ -1,0 +1,248 @@
+package auth
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sim/memnet"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// region is a [AdmissionNode] that is only a state machine. Its clock follows the virtual time of the test.
+type region struct {
+	*testregion.Region
+	server *AdmissionServer
+
+	mu        sync.Mutex
+	submitted int
+}
+
+func (r *region) Read(fn func(*fsm.View) error) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return fn(r.View())
+}
+
+func (r *region) ReadCurrent(_ context.Context, fn func(*fsm.View) error) error { return r.Read(fn) }
+
+func (r *region) Submit(_ context.Context, raw [][]byte) ([]submit.Decided, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	r.submitted++
+	r.Now = time.Now().UnixMilli()
+	env, err := pci.Decode(raw[0])
+	if err != nil {
+		return nil, err
+	}
+	return []submit.Decided{{Receipt: r.Region.Submit(env)[0]}}, nil
+}
+
+// inRegion runs a test with a region that has open registration, and the invitation "pods" with one place.
+func inRegion(t *testing.T, test func(*testing.T, *region)) {
+	synctest.Test(t, func(t *testing.T) {
+		fed := fsmtest.New(1, 1, fsmtest.Open)
+		r := &region{Region: testregion.New(t, fed, "a")}
+		<-time.After(time.Until(time.UnixMilli(r.Now)))
+
+		invite := grant.Invite{
+			Name: "pods", Role: grant.Member, Key: fsmtest.Key("pods").Public(),
+			Reusable: true, Max: 1, ValidMillis: 24 * grant.HourMillis,
+		}
+		r.Accept(fed.Operator("a", r.Now).Sign(action.AccessInvite, invite.Data(fed.Document, "a"), ""))
+		r.server = NewAdmissionServer(AdmissionConfig{Node: r, Region: "a", Wall: time.Now})
+		test(t, r)
+	})
+}
+
+func idOf(name string) peer.ID { return p2p.PeerID(fsmtest.Key(name).Public()) }
+
+// joining returns the application with which a node uses an invitation.
+func (r *region) joining(t *testing.T, node, secret string) p2p.Application {
+	who := grant.Newcomer{Role: grant.Member, Key: fsmtest.Key(node)}
+	draft, err1 := grant.JoinDraft(r.Document(), "a", fsmtest.Key(secret).Public(), who)
+	env, err2 := pci.Sign(draft, fsmtest.Key(secret))
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+	return p2p.Application{Proof: env.Canonical()}
+}
+
+// want sends the application of a node of this machine, and checks whether it is a member afterward.
+func (r *region) want(t *testing.T, member bool, node string, asked p2p.Application) {
+	t.Helper()
+	answer, err := r.server.Answer(t.Context(), p2p.Applicant{Application: asked, ID: idOf(node), Loopback: true})
+	_, notMember := r.server.Member(idOf(node))
+	if err != nil || (answer.Refusal == "") != member || (notMember == nil) != member {
+		t.Fatalf("%s got %+v, %v, and the ledger says %v; want a member: %v", node, answer, err, notMember, member)
+	}
+}
+
+func TestOpenRegistrationAdmitsNoMember(t *testing.T) {
+	inRegion(t, func(t *testing.T, r *region) {
+		opening := r.Fed.Agent("agent", r.Now).Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
+		r.want(t, false, "no invitation", p2p.Application{Open: true})
+		r.want(t, false, "inventor", r.joining(t, "inventor", "invented"))
+		r.want(t, false, "agent", p2p.Application{Proof: opening.Canonical()})
+		r.want(t, false, "thief of a proof", r.joining(t, "node", "pods"))
+		r.want(t, false, "pods", p2p.Application{})
+		if r.submitted != 0 {
+			t.Errorf("%d requests of strangers reached the region's log", r.submitted)
+		}
+	})
+}
+
+func TestOpenMembership(t *testing.T) {
+	inRegion(t, func(t *testing.T, r *region) {
+		r.server.cfg.Open = r.Fed.Operators["a"]
+		open := p2p.Application{Open: true}
+		if answer, err := r.server.Answer(t.Context(), p2p.Applicant{Application: open, ID: idOf("far")}); answer.Refusal == "" {
+			t.Errorf("a node of another machine got %+v, %v; want a refusal", answer, err)
+		}
+
+		for i := range OpenMembersMax + 1 { // the first node asks again at the end
+			r.want(t, true, fmt.Sprint(i%OpenMembersMax), open)
+		}
+		r.want(t, false, "one too many", open)
+	})
+}
+
+func TestUnknownKeysCauseFewReadsAtTheLeader(t *testing.T) {
+	inRegion(t, func(t *testing.T, r *region) {
+		for _, want := range []int{doubtsBurst, doubtsPerSec} {
+			<-time.After(time.Second)
+			answered := 0
+			for range 2 * doubtsBurst {
+				if _, err := r.server.Answer(t.Context(), p2p.Applicant{ID: idOf("stranger")}); err == nil {
+					answered++
+				}
+			}
+			if answered != want {
+				t.Errorf("%d strangers were answered in a second, want %d", answered, want)
+			}
+		}
+		r.want(t, true, "node", r.joining(t, "node", "pods"))
+	})
+}
+
+// oneVoter implements [connect.Voters].
+type oneVoter struct {
+	id   peer.ID
+	down atomic.Bool
+}
+
+func (v *oneVoter) Voter(context.Context) (peer.ID, error) {
+	if v.down.Load() {
+		return "", errors.New("it is down")
+	}
+	return v.id, nil
+}
+
+func (*oneVoter) Use(peer.ID, bool) func() { return func() {} }
+func (*oneVoter) Failed(peer.ID)           {}
+
+func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
+	inRegion(t, func(t *testing.T, r *region) {
+		quiet := slog.New(slog.DiscardHandler)
+		network := memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return time.Millisecond }})
+		server, err1 := network.NewHost(p2p.HostKey(r.Fed.Nodes["a"][0]))
+		pod, err2 := network.NewHost(p2p.HostKey(fsmtest.Key("pod")))
+		access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: quiet})
+		if err := errors.Join(err1, err2, access.SetDocument(r.Document())); err != nil {
+			t.Fatal(err)
+		}
+		defer server.Close()
+		defer pod.Close()
+
+		peers, err := p2p.NewPeerManager(server, access, p2p.PeerManagerConfig{Applications: r.server.Answer})
+		if err := errors.Join(err, pod.Connect(t.Context(), peer.AddrInfo{ID: server.ID(), Addrs: server.Addrs()})); err != nil {
+			t.Fatal(err)
+		}
+		defer peers.Close()
+
+		r.want(t, true, "pod", r.joining(t, "pod", "pods"))
+		voter := &oneVoter{id: server.ID()}
+		line := &connect.Invitation{Role: grant.Member, Region: "a", Secret: fsmtest.Key("pods").Seed()}
+		lease := &connect.Lease{Host: pod, Key: fsmtest.Key("pod"), Voters: voter, Line: line, Log: quiet}
+		ctx, stop := context.WithCancel(t.Context())
+		var holding sync.WaitGroup
+		holding.Go(func() { lease.Hold(ctx) })
+		defer holding.Wait()
+		defer stop()
+
+		for range 180 {
+			<-time.After(time.Minute)
+			r.want(t, false, "next", r.joining(t, "next", "pods"))
+		}
+
+		voter.down.Store(true)
+		<-time.After(time.Hour + time.Second)
+		if _, err := r.server.Member(pod.ID()); err == nil {
+			t.Fatal("the pod is a member after an hour without a renewal")
+		}
+
+		// Another pod takes the place, and lets it lapse too.
+		r.want(t, true, "other", r.joining(t, "other", "pods"))
+		<-time.After(time.Hour)
+		voter.down.Store(false)
+		<-time.After(time.Minute)
+		r.want(t, true, "pod", p2p.Application{})
+
+		stop()
+		holding.Wait()
+		r.want(t, true, "next", r.joining(t, "next", "pods"))
+	})
+}
+
+// FuzzApplication writes over a part of one node's proof. No other node may join with it.
+func FuzzApplication(f *testing.F) {
+	f.Add(uint16(0), []byte{})
+	f.Add(uint16(300), []byte("{}"))
+	f.Fuzz(func(t *testing.T, at uint16, change []byte) {
+		inRegion(t, func(t *testing.T, r *region) {
+			asked := r.joining(t, "node", "pods")
+			copy(asked.Proof[int(at)%len(asked.Proof):], change)
+			r.want(t, false, "thief", asked)
+		})
+	})
+}
+
+func TestAJoinWithAWrongClockSaysSoAndKeepsItsLine(t *testing.T) {
+	inRegion(t, func(t *testing.T, r *region) {
+		secret := fsmtest.Key("pods")
+		who := grant.Newcomer{Role: grant.Member, Key: fsmtest.Key("node")}
+		for _, ahead := range []time.Duration{2 * time.Hour, -2 * time.Hour} {
+			draft, err1 := grant.JoinDraft(r.Document(), "a", secret.Public(), who)
+			draft.Timestamp = time.Now().Add(ahead)
+			proof, err2 := pci.Sign(draft, secret)
+			if err := errors.Join(err1, err2); err != nil {
+				t.Fatal(err)
+			}
+
+			asked := p2p.Applicant{Application: p2p.Application{Proof: proof.Canonical()}, ID: idOf("node")}
+			answer, err := r.server.Answer(t.Context(), asked)
+			if !strings.Contains(answer.Refusal, "this machine's clock") || !strings.Contains(answer.Refusal, "2h0m0s") {
+				t.Errorf("a join that is %v ahead got %q, %v; want the clock and its error", ahead, answer.Refusal, err)
+			}
+		}
+		r.want(t, true, "node", r.joining(t, "node", "pods"))
+	})
+}

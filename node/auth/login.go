@@ -1,0 +1,351 @@
+package auth
+
+import (
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	_ "embed"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"html/template"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
+
+	"github.com/bizra/bizra/pci"
+)
+
+// Paths for signing in. LoginPath has the parameter next: the path that the browser opens afterward.
+const (
+	LoginPath    = "/login"
+	providerPath = "/login/provider"
+	callbackPath = "/login/callback"
+	logoutPath   = "/logout"
+)
+
+// Paths lists the patterns of the login for a [http.ServeMux].
+func Paths() []string { return []string{LoginPath, providerPath, callbackPath, logoutPath} }
+
+const (
+	loginTimeout  = 10 * time.Minute // time to sign in at the provider
+	tokenRemember = 12 * time.Hour   // lifetime of a token in a browser
+	// personRemember is the lifetime of a login.
+	// Then the provider is asked again, usually without a question to the user.
+	personRemember = time.Hour
+	clocksDiffer   = time.Minute // how far the clock of the node that made a cookie may be ahead
+	tokenFormMax   = 4 << 10     // bytes
+	cookiePlain    = "bizra-session"
+	cookieSecure   = "__Host-bizra-session" // browsers accept it only over TLS, and only from this host
+	cookieLogin    = "bizra-login"
+)
+
+//go:embed login.html
+var loginTemplate string
+
+// login is the data that a browser keeps while the user signs in at the provider.
+type login struct{ State, Nonce, Verifier, Next string }
+
+// Login is the handler for signing in and out.
+type Login struct {
+	control *Control
+	tokens  func(secret string) (Identity, error)
+	page    *template.Template
+}
+
+// NewLogin returns the handler of [Paths]. tokens is [Grants.Token].
+func NewLogin(c *Control, tokens func(secret string) (Identity, error)) (http.Handler, error) {
+	t, err := template.New("login").Parse(loginTemplate)
+	if err != nil {
+		return nil, fmt.Errorf("read the login page: %w", err)
+	}
+
+	l := &Login{control: c, tokens: tokens, page: t}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET "+LoginPath, func(w http.ResponseWriter, r *http.Request) { l.show(w, r, http.StatusOK, "") })
+	mux.HandleFunc("POST "+LoginPath, l.withToken)
+	if c.provider != nil {
+		mux.HandleFunc("GET "+providerPath, l.toProvider)
+		mux.HandleFunc("GET "+callbackPath, l.fromProvider)
+	}
+
+	mux.HandleFunc("POST "+logoutPath, l.logout)
+	return http.NewCrossOriginProtection().Handler(mux), nil
+}
+
+// show writes the login page. fault says why the user is not signed in.
+func (l *Login) show(w http.ResponseWriter, r *http.Request, status int, fault string) {
+	h := w.Header()
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Cache-Control", "no-store")
+	h.Set("Referrer-Policy", "no-referrer")
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Content-Security-Policy",
+		"default-src 'none'; style-src 'self'; img-src 'self'; form-action 'self'; base-uri 'none'; "+
+			"frame-ancestors 'none'")
+	w.WriteHeader(status)
+	data := struct {
+		Next, Fault, Issuer string
+	}{Next: nextOf(r.FormValue("next")), Fault: fault}
+	if p := l.control.provider; p != nil {
+		data.Issuer = p.Issuer
+	}
+	_ = l.page.Execute(w, data) // an error means that the browser has gone
+}
+
+// nextOf returns the path to continue with. It accepts only paths on this host.
+func nextOf(path string) string {
+	if !strings.HasPrefix(path, "/") || strings.HasPrefix(path, "//") || strings.ContainsAny(path, "\\\r\n\t") {
+		return "/"
+	}
+	return path
+}
+
+func (l *Login) withToken(w http.ResponseWriter, r *http.Request) {
+	r.Body = http.MaxBytesReader(w, r.Body, tokenFormMax)
+	token := strings.TrimSpace(r.PostFormValue("token"))
+	if _, err := l.tokens(token); err != nil {
+		l.show(w, r, http.StatusForbidden,
+			fmt.Sprintf("This token is not valid here: %v. Ask an operator of the region for a new one.", err))
+		return
+	}
+	l.enter(w, r, token, tokenRemember, r.PostFormValue("next"))
+}
+
+// enter stores a credential in the browser and continues.
+func (l *Login) enter(w http.ResponseWriter, r *http.Request, credential string, valid time.Duration, next string) {
+	l.setCookie(w, r, l.sessionCookie(r), credential, valid)
+	http.Redirect(w, r, nextOf(next), http.StatusSeeOther) //nolint:gosec // nextOf returns only paths of this host
+}
+
+// secure reports whether the browser uses TLS, to this node or to a proxy in front of it.
+func (c *Control) secure(r *http.Request) bool {
+	behindTLSProxy := c.provider != nil && strings.HasPrefix(c.provider.Callback, "https://")
+	return r.TLS != nil || behindTLSProxy
+}
+
+func (l *Login) sessionCookie(r *http.Request) string {
+	if l.control.secure(r) {
+		return cookieSecure
+	}
+	return cookiePlain
+}
+
+func (l *Login) setCookie(w http.ResponseWriter, r *http.Request, name, value string, valid time.Duration) {
+	// Lax, because the provider sends the browser back from another site.
+	http.SetCookie(w, &http.Cookie{ //nolint:gosec // there is no TLS on loopback
+		Name:     name,
+		Value:    value,
+		Path:     "/",
+		MaxAge:   int(valid.Seconds()),
+		HttpOnly: true,
+		Secure:   l.control.secure(r),
+		SameSite: http.SameSiteLaxMode,
+	})
+}
+
+// SessionOf returns the credential in a browser's cookie. It returns "" for requests that may change something, so that
+// no other site can make a browser send one.
+func (c *Control) SessionOf(r *http.Request) string {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
+		return ""
+	}
+
+	name := cookiePlain
+	if c.secure(r) {
+		name = cookieSecure
+	}
+
+	cookie, err := r.Cookie(name)
+	if err != nil {
+		return ""
+	}
+	return cookie.Value
+}
+
+func (l *Login) logout(w http.ResponseWriter, r *http.Request) {
+	l.setCookie(w, r, l.sessionCookie(r), "", -time.Second)
+	http.Redirect(w, r, LoginPath, http.StatusSeeOther)
+}
+
+// toProvider sends the browser to the provider.
+func (l *Login) toProvider(w http.ResponseWriter, r *http.Request) {
+	d, err := l.control.provider.discover(r.Context())
+	if err != nil {
+		l.show(w, r, http.StatusServiceUnavailable,
+			"This node cannot reach the OpenID provider. Try again soon, or use a token.")
+		return
+	}
+
+	in := login{
+		State:    rand.Text(),
+		Nonce:    rand.Text(),
+		Verifier: oauth2.GenerateVerifier(),
+		Next:     nextOf(r.FormValue("next")),
+	}
+
+	text, err := l.control.provider.sealer.seal(sealLogin, in, loginTimeout)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+
+	l.setCookie(w, r, cookieLogin, text, loginTimeout)
+	oauth := l.oauth(r, d)
+	target := oauth.AuthCodeURL(in.State, oidc.Nonce(in.Nonce), oauth2.S256ChallengeOption(in.Verifier))
+	http.Redirect(w, r, target, http.StatusSeeOther) //nolint:gosec // to the provider
+}
+
+func (l *Login) oauth(r *http.Request, d *discovered) oauth2.Config {
+	c := d.oauth
+	c.RedirectURL = l.control.provider.Callback
+	if c.RedirectURL == "" {
+		c.RedirectURL = "http://" + r.Host + callbackPath
+		if r.TLS != nil {
+			c.RedirectURL = "https://" + r.Host + callbackPath
+		}
+	}
+	return c
+}
+
+// fromProvider handles the browser's return from the provider. It exchanges the code in the request for a token.
+func (l *Login) fromProvider(w http.ResponseWriter, r *http.Request) {
+	id, next, err := l.exchange(r)
+	l.setCookie(w, r, cookieLogin, "", -time.Second)
+	if errors.Is(err, ErrProvider) {
+		l.show(w, r, http.StatusServiceUnavailable,
+			fmt.Sprintf("You are not signed in: %v. Try again soon, or use a token.", err))
+		return
+	}
+	if err != nil {
+		l.show(w, r, http.StatusForbidden, fmt.Sprintf("You are not signed in: %v. Try again.", err))
+		return
+	}
+	if id.Role == 0 {
+		l.show(w, r, http.StatusForbidden, fmt.Sprintf("%s has no role in this region. Ask its operators to add one.",
+			id.Name))
+		return
+	}
+
+	text, err := l.control.provider.sealer.seal(sealSession, id, personRemember)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	l.enter(w, r, text, personRemember, next)
+}
+
+// exchange trades the code in the provider's callback for a session, and returns the page where the login began. The
+// error matches [ErrProvider] if the provider failed, as opposed to refusing the login.
+func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
+	endpoints, err := l.control.provider.discover(r.Context())
+	if err != nil {
+		return id, "", err
+	}
+
+	// The state must be the one in this browser's cookie, so that nobody can have another person finish a login.
+	var in login
+	cookie, err := r.Cookie(cookieLogin)
+	if err == nil {
+		err = l.control.provider.sealer.open(sealLogin, cookie.Value, &in)
+	}
+	if err != nil || r.FormValue("state") != in.State {
+		return id, "", errors.New("this login began in another browser, or more than ten minutes ago")
+	}
+
+	if fault := r.FormValue("error"); fault == "server_error" || fault == "temporarily_unavailable" {
+		return id, "", fmt.Errorf("%w: %s", ErrProvider, fault)
+	}
+	if r.FormValue("code") == "" {
+		return id, "", fmt.Errorf("the provider refused: %.200s %.200s",
+			r.FormValue("error"), r.FormValue("error_description"))
+	}
+
+	oauth := l.oauth(r, endpoints)
+	ctx := oidc.ClientContext(r.Context(), l.control.provider.client)
+	t, err := oauth.Exchange(ctx, r.FormValue("code"), oauth2.VerifierOption(in.Verifier))
+
+	// invalid_grant means that the browser's code is wrong or used.
+	if refusal, ok := errors.AsType[*oauth2.RetrieveError](err); ok && refusal.ErrorCode == "invalid_grant" {
+		return id, "", fmt.Errorf("the provider returned no token: %w", err)
+	} else if err != nil {
+		return id, "", fmt.Errorf("%w with a token: %w", ErrProvider, err)
+	}
+
+	raw, _ := t.Extra("id_token").(string)
+	token, claims, err := endpoints.verify(r.Context(), raw)
+	if err != nil || token.Nonce != in.Nonce {
+		return id, "", errors.Join(errors.New("the provider's token is not valid"), err)
+	}
+
+	// Many providers leave claims out of the token, and have them in the user's data.
+	if endpoints.op.UserInfoEndpoint() != "" {
+		info, err := endpoints.op.UserInfo(ctx, oauth2.StaticTokenSource(t))
+		if err == nil && info.Subject != token.Subject {
+			err = errors.New("they belong to another user")
+		}
+
+		var more map[string]any
+		if err == nil {
+			err = info.Claims(&more)
+		}
+		if err != nil {
+			return id, "", fmt.Errorf("%w with your user data: %w", ErrProvider, err)
+		}
+		addUserInfo(claims, more)
+	}
+
+	return l.control.provider.sessionOf(token.Subject, claims), in.Next, nil
+}
+
+// Purposes of sealed texts. A text is not valid for another purpose.
+const (
+	sealSession = "bizra session v1" // a user who has signed in
+	sealLogin   = "bizra login v1"   // a login that waits for the provider
+)
+
+// sealer creates texts that a browser can store but not change.
+type sealer struct{ key []byte }
+
+type sealed struct {
+	Expires int64           `json:"e"` // in seconds since 1970
+	Value   json.RawMessage `json:"v"`
+}
+
+func (s sealer) sum(purpose, text string) string {
+	h := hmac.New(sha256.New, s.key)
+	_, _ = h.Write([]byte(purpose + "\n" + text)) // never fails
+	return base64.StdEncoding.EncodeToString(h.Sum(nil))
+}
+
+func (s sealer) seal(purpose string, v any, valid time.Duration) (string, error) {
+	value, err := json.Marshal(v)
+	if err == nil {
+		value, err = json.Marshal(sealed{time.Now().Add(valid).Unix(), value})
+	}
+	if err != nil {
+		return "", fmt.Errorf("write a cookie: %w", err)
+	}
+	text := base64.StdEncoding.EncodeToString(value)
+	return text + "." + s.sum(purpose, text), nil
+}
+
+func (s sealer) open(purpose, text string, into any) error {
+	text, sum, _ := strings.Cut(text, ".")
+	if !hmac.Equal([]byte(sum), []byte(s.sum(purpose, text))) {
+		return ErrUnknown
+	}
+	value, _ := pci.DecodeBase64(text)
+	var in sealed
+	err := json.Unmarshal(value, &in)
+	expired := time.Now().Unix() >= in.Expires
+	lastsTooLong := in.Expires > time.Now().Add(personRemember+clocksDiffer).Unix()
+	if err != nil || expired || lastsTooLong {
+		return ErrUnknown
+	}
+	return json.Unmarshal(in.Value, into)
+}

@@ -1,0 +1,228 @@
+package auth
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// Some providers send email_verified as a string, and some leave it out for an address that the user can edit.
+func TestSecurityOnlyVerifiedAddressesGiveRoles(t *testing.T) {
+	p := newFakeProvider(t)
+	c := p.control(t)
+	for name, verified := range map[string]any{
+		`the string "false"`: "false",
+		"null":               nil,
+		"a number":           1,
+		"a list":             []any{true},
+	} {
+		id, _ := c.Identify(t.Context(), p.sign(t, "k", map[string]any{
+			"sub":            "mallory",
+			"groups":         nil,
+			"email_verified": verified,
+		}))
+		if id.Role != 0 {
+			t.Errorf("email_verified is %s, and the address gives the role %v", name, id.Role)
+		}
+	}
+}
+
+func TestWhichAddressesAreVerified(t *testing.T) {
+	type claims = map[string]any
+	const ada = "ada@example.org"
+	for name, tt := range map[string]struct {
+		token, info claims
+		trust       bool
+		want        Role
+	}{
+		`the string "true"`:         {token: claims{"email": ada, "email_verified": "true"}, want: Operator},
+		"the provider does not say": {token: claims{"email": ada}},
+		"the operator trusts it":    {token: claims{"email": ada}, trust: true, want: Operator},
+		"trusted, but not verified": {token: claims{"email": ada, "email_verified": false}, trust: true},
+		"the user info has another one": {
+			token: claims{"email": "eve@example.org", "email_verified": true},
+			info:  claims{"email": ada},
+		},
+		"the user info has the same one": {
+			token: claims{"email": ada, "email_verified": true},
+			info:  claims{"email": ada},
+			want:  Operator,
+		},
+		"only the user info has one": {
+			token: claims{},
+			info:  claims{"email": ada, "email_verified": true},
+			want:  Operator,
+		},
+		"a telephone number": {token: claims{"phone_number": "+1"}, trust: true},
+		"a telephone number that is known": {
+			token: claims{"phone_number": "+1", "phone_number_verified": true},
+			want:  Reader,
+		},
+	} {
+		p, err := newProvider(Provider{
+			Issuer:     "https://x",
+			Client:     "c",
+			TrustEmail: tt.trust,
+			Rules:      []Rule{{Operator, "email", ada}, {Reader, "phone_number", "+1"}},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		addUserInfo(tt.token, tt.info)
+		if got := p.sessionOf("7", tt.token).Role; got != tt.want {
+			t.Errorf("%s: the role is %v, want %v", name, got, tt.want)
+		}
+	}
+}
+
+// The provider's administrators know the issuer, the client id and the client secret.
+func TestSecurityClientSecretGivesNoRole(t *testing.T) {
+	p := newFakeProvider(t)
+	node, outsider := p.control(t), p.control(t)
+	for _, valid := range []time.Duration{10 * 365 * 24 * personRemember, personRemember} {
+		cookie, err := outsider.provider.sealer.seal(sealSession, Identity{Name: "ada@example.org", Role: Operator}, valid)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if id, err := node.Identify(t.Context(), cookie); err == nil {
+			t.Errorf("a cookie made from the client secret alone, valid for %v, gives %+v", valid, id)
+		}
+	}
+}
+
+func TestNodesShareACookieSecret(t *testing.T) {
+	cfg := Provider{
+		Issuer:       "https://x",
+		Client:       "c",
+		Secret:       strings.Repeat("s", 40),
+		CookieSecret: strings.Repeat("k", CookieSecretBytesMin),
+		Rules:        []Rule{{Reader, "sub", "7"}},
+	}
+
+	one, err1 := New(&cfg)
+	other, err2 := New(&cfg)
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
+	}
+
+	for valid, want := range map[time.Duration]bool{personRemember: true, 2 * personRemember: false} {
+		cookie, _ := one.provider.sealer.seal(sealSession, one.provider.sessionOf("7", map[string]any{"sub": "7"}), valid)
+		if id, err := other.Identify(t.Context(), cookie); (err == nil && id.Role == Reader) != want {
+			t.Errorf("another node's cookie, valid for %v, gives %+v and %v", valid, id, err)
+		}
+	}
+
+	for _, weak := range []string{cfg.CookieSecret[1:], cfg.Secret} {
+		cfg.CookieSecret = weak
+		if _, err := New(&cfg); err == nil {
+			t.Errorf("%q is accepted as the secret for cookies", weak)
+		}
+	}
+}
+
+// signInAt lets ada sign in, and returns the node's answer to her return from the provider. meanwhile runs while she is
+// there.
+func signInAt(t *testing.T, p *fakeProvider, c *Control, meanwhile func()) *http.Response {
+	t.Helper()
+	h, err := NewLogin(c, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, providerPath, nil))
+	to, err := url.Parse(w.Header().Get("Location"))
+	if err != nil || len(w.Result().Cookies()) != 1 {
+		t.Fatalf("the login begins with %d: %v", w.Code, err)
+	}
+
+	p.claims = map[string]any{"nonce": to.Query().Get("nonce")}
+	meanwhile()
+	r := httptest.NewRequest(http.MethodGet, callbackPath+"?code=c&state="+to.Query().Get("state"), nil)
+	r.AddCookie(w.Result().Cookies()[0])
+	w = httptest.NewRecorder()
+	h.ServeHTTP(w, r)
+	return w.Result()
+}
+
+func TestALoginEndsWithItsRule(t *testing.T) {
+	p := newFakeProvider(t)
+	c := p.control(t)
+	cookies := signInAt(t, p, c, func() {}).Cookies()
+	cookie, token := cookies[len(cookies)-1].Value, p.sign(t, "k", nil)
+	for _, tt := range []struct {
+		rules         []Rule
+		cookie, token Role
+	}{
+		{[]Rule{{Operator, "email", "ada@example.org"}}, Operator, Operator},
+		{[]Rule{{Reader, "groups", "dev"}}, 0, Reader},
+		{nil, 0, 0},
+	} {
+		c.SetRules(tt.rules)
+		ofCookie, _ := c.Identify(t.Context(), cookie)
+		ofToken, _ := c.Identify(t.Context(), token)
+		if ofCookie.Role != tt.cookie || ofToken.Role != tt.token {
+			t.Errorf("with the rules %v, the cookie gives %v and the token %v; want %v and %v",
+				tt.rules, ofCookie.Role, ofToken.Role, tt.cookie, tt.token)
+		}
+	}
+}
+
+func TestKeysOfAProviderAreForgotten(t *testing.T) {
+	p := newFakeProvider(t)
+	c := p.control(t)
+	token := p.sign(t, "k", nil)
+	if _, err := c.Identify(t.Context(), token); err != nil {
+		t.Fatal(err)
+	}
+
+	// The provider withdraws its key: its address now answers with the keys of another one.
+	other := newFakeProvider(t)
+	c.provider.keys = &http.Client{Transport: transportOf(func(r *http.Request) (*http.Response, error) {
+		r = r.Clone(r.Context())
+		r.URL.Host = other.Listener.Addr().String()
+		return http.DefaultTransport.RoundTrip(r)
+	})}
+
+	c.provider.found.at = time.Now().Add(-providerKeep)
+	if id, err := c.Identify(t.Context(), token); !errors.Is(err, ErrUnknown) {
+		t.Errorf("a token with a withdrawn key gives %+v and %v", id, err)
+	}
+}
+
+type transportOf func(*http.Request) (*http.Response, error)
+
+func (f transportOf) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+// TestAFailingProviderIsNotTheClientsFault: the provider has sent its configuration, and fails later.
+func TestAFailingProviderIsNotTheClientsFault(t *testing.T) {
+	for name, fail := range map[string]func(*fakeProvider, *provider){
+		"it is down": func(p *fakeProvider, _ *provider) { p.down.Store(true) },
+		"it hangs": func(_ *fakeProvider, p *provider) {
+			p.keys.Timeout = time.Millisecond
+			p.keys.Transport = transportOf(func(r *http.Request) (*http.Response, error) {
+				<-r.Context().Done()
+				return nil, r.Context().Err()
+			})
+		},
+		"strangers have used up the requests for keys": func(_ *fakeProvider, p *provider) {
+			p.keys.Transport = &limitedTransport{limit: rate.NewLimiter(0, 0)}
+		},
+	} {
+		p := newFakeProvider(t)
+		c := p.control(t)
+		if res := signInAt(t, p, c, func() { fail(p, c.provider) }); res.StatusCode != http.StatusServiceUnavailable {
+			t.Errorf("%s: a login ends with %s, want 503", name, res.Status)
+		}
+		if _, err := c.Identify(t.Context(), p.sign(t, "k", nil)); !errors.Is(err, ErrProvider) || errors.Is(err, ErrUnknown) {
+			t.Errorf("%s: a good token gets %v", name, err)
+		}
+	}
+}

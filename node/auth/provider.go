@@ -1,0 +1,270 @@
+package auth
+
+import (
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+	"golang.org/x/oauth2"
+	"golang.org/x/time/rate"
+)
+
+const (
+	providerTimeout = 10 * time.Second // for one response
+	providerRetry   = 5 * time.Second  // before the configuration is requested again
+	// providerKeep is how long the provider's configuration and keys are used. After it, a key that the provider has
+	// withdrawn is refused.
+	providerKeep = 10 * time.Minute
+	// CookieSecretBytesMin is the shortest length of [Provider.CookieSecret].
+	CookieSecretBytesMin = 32
+	// A token with an unknown key makes the node request the provider's keys. Anybody can send such tokens.
+	keysPerSecond = 1
+	keysBurst     = 5
+)
+
+// ErrProvider indicates that the OpenID provider does not answer.
+var ErrProvider = errors.New("the OpenID provider does not answer")
+
+// Provider configures an OpenID Connect provider.
+type Provider struct {
+	Issuer string // URL
+	Client string // client id of this region; tokens must have it as their audience
+	Secret string // the client secret
+	// CookieSecret protects the cookies of people. Nodes with the same one accept each other's cookies; without one,
+	// each accepts only its own. Only nodes may know it. The client secret does not suffice, because the provider's
+	// administrators know that.
+	CookieSecret string
+	// TrustEmail lets an e-mail address count if the provider does not say whether it is verified.
+	TrustEmail bool
+	// Callback is the URL to which the provider sends browsers back. "" is /login/callback at the address that the
+	// browser uses.
+	Callback string
+	Rules    []Rule
+}
+
+// Rule gives a role to all users with a certain claim.
+type Rule struct {
+	Role         Role
+	Claim, Value string
+}
+
+// ParseRule parses a rule of the form ROLE=CLAIM=VALUE.
+func ParseRule(text string) (r Rule, err error) {
+	role, rest, _ := strings.Cut(text, "=")
+	claim, value, ok := strings.Cut(rest, "=")
+	if !ok || claim == "" || value == "" {
+		return r, fmt.Errorf("%.80q must be ROLE=CLAIM=VALUE, such as reader=groups=developers", text)
+	}
+	r = Rule{Claim: claim, Value: value}
+	r.Role, err = ParseRole(role)
+	return r, err
+}
+
+type provider struct {
+	Provider
+	rules  atomic.Pointer[[]Rule] // in force; Provider.Rules are those at the start
+	sealer sealer
+	client *http.Client
+	keys   *http.Client // the same with a rate limit
+
+	mu     sync.Mutex // held while the configuration is requested
+	found  *discovered
+	err    error
+	failed time.Time
+}
+
+type discovered struct {
+	at       time.Time
+	op       *oidc.Provider
+	verifier *oidc.IDTokenVerifier
+	oauth    oauth2.Config
+}
+
+func newProvider(cfg Provider) (*provider, error) {
+	u, err := url.Parse(cfg.Issuer)
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	if !isHTTP || u.Host == "" {
+		return nil, fmt.Errorf("the issuer %q must be a URL such as https://login.example.org", cfg.Issuer)
+	}
+	if cfg.Client == "" || len(cfg.Rules) == 0 {
+		return nil, errors.New("an OpenID provider needs a client id, and at least one rule that gives people a role")
+	}
+	if cfg.CookieSecret != "" && (len(cfg.CookieSecret) < CookieSecretBytesMin || cfg.CookieSecret == cfg.Secret) {
+		return nil, fmt.Errorf("the secret for cookies needs at least %d characters, and must not be the client "+
+			"secret: make one with `openssl rand -hex 32`",
+			CookieSecretBytesMin)
+	}
+
+	p := &provider{Provider: cfg, client: &http.Client{Timeout: providerTimeout}}
+	p.keys = &http.Client{
+		Timeout:   providerTimeout,
+		Transport: &limitedTransport{limit: rate.NewLimiter(keysPerSecond, keysBurst)},
+	}
+	p.rules.Store(&cfg.Rules)
+	h := hmac.New(sha256.New, []byte(cmp.Or(cfg.CookieSecret, rand.Text())))
+	_, _ = h.Write([]byte("bizra cookies v1\n" + cfg.Issuer + "\n" + cfg.Client)) // never fails
+	p.sealer.key = h.Sum(nil)
+	return p, nil
+}
+
+type limitedTransport struct{ limit *rate.Limiter }
+
+func (t *limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if !t.limit.Allow() {
+		return nil, errors.New("too many tokens with unknown keys")
+	}
+	return http.DefaultTransport.RoundTrip(r)
+}
+
+// discover returns the provider's configuration. It requests it at the first use, so that a node can start without the
+// provider.
+func (p *provider) discover(ctx context.Context) (*discovered, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	if p.found != nil && time.Since(p.found.at) < providerKeep {
+		return p.found, nil
+	}
+	if p.err != nil && time.Since(p.failed) < providerRetry {
+		return nil, p.err
+	}
+
+	ctx = context.WithoutCancel(ctx) // other requests wait for the result too
+	op, err := oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.Issuer)
+	var says struct {
+		Scopes []string `json:"scopes_supported"`
+	}
+	if err == nil {
+		err = op.Claims(&says)
+	}
+	if err != nil {
+		p.err = fmt.Errorf("%w at %s: %w", ErrProvider, p.Issuer, err)
+		p.failed = time.Now()
+		return nil, p.err
+	}
+
+	scopes := []string{oidc.ScopeOpenID}
+	for _, s := range []string{"profile", "email", "groups"} {
+		if slices.Contains(says.Scopes, s) {
+			scopes = append(scopes, s)
+		}
+	}
+
+	p.found = &discovered{
+		at:       time.Now(),
+		op:       op,
+		verifier: op.VerifierContext(oidc.ClientContext(ctx, p.keys), &oidc.Config{ClientID: p.Client}),
+		oauth:    oauth2.Config{ClientID: p.Client, ClientSecret: p.Secret, Endpoint: op.Endpoint(), Scopes: scopes},
+	}
+
+	return p.found, nil
+}
+
+func (p *provider) identify(ctx context.Context, token string) (Identity, error) {
+	d, err := p.discover(ctx)
+	if err != nil {
+		return Identity{}, err
+	}
+	t, claims, err := d.verify(ctx, token)
+	if err != nil {
+		return Identity{}, err
+	}
+	return p.sessionOf(t.Subject, claims).Identity, nil
+}
+
+// verify checks a token of the provider and returns its claims. The error matches [ErrUnknown] or [ErrProvider].
+func (d *discovered) verify(ctx context.Context, token string) (t *oidc.IDToken, claims map[string]any, err error) {
+	t, err = d.verifier.Verify(ctx, token)
+	if err == nil {
+		err = t.Claims(&claims)
+	}
+
+	switch {
+	case err == nil:
+		return t, claims, nil
+	case strings.HasPrefix(err.Error(), "failed to verify signature: fetching keys"):
+		// The library does not wrap this error.
+		return nil, nil, fmt.Errorf("%w: %w", ErrProvider, err)
+	}
+
+	return nil, nil, fmt.Errorf("%w: %w", ErrUnknown, err)
+}
+
+// session is a person who has signed in, with the rules on which the role depends. It is stored in a cookie.
+type session struct {
+	Identity
+	Rules []Rule
+}
+
+// verifiable lists the claims that users enter themselves. CLAIM_verified says whether the provider has checked one
+// (OpenID Connect Core §5.1).
+func verifiable() []string { return []string{"email", "phone_number"} }
+
+// sessionOf returns the highest role from the rules. If none applies, the identity has no role.
+func (p *provider) sessionOf(subject string, claims map[string]any) session {
+	for _, claim := range verifiable() {
+		verified, said := claims[claim+"_verified"]
+		if trusted := !said && claim == "email" && p.TrustEmail; verified != true && verified != "true" && !trusted {
+			delete(claims, claim) // it may be another person's
+		}
+	}
+
+	s := session{Identity: Identity{Name: subject}}
+	for _, claim := range []string{"preferred_username", "email"} {
+		if name, ok := claims[claim].(string); ok && name != "" {
+			s.Name = name
+		}
+	}
+
+	for _, r := range *p.rules.Load() {
+		if r.Role > s.Role && has(claims, r.Claim, r.Value) {
+			s.Role = r.Role
+			s.Rules = []Rule{r}
+		}
+	}
+
+	return s
+}
+
+// addUserInfo adds the claims of the user info to those of a token. The token's word that an address is verified does
+// not count for another address.
+func addUserInfo(claims, info map[string]any) {
+	for _, claim := range verifiable() {
+		was, _ := claims[claim].(string)
+		if now, ok := info[claim]; ok && now != was && claims[claim+"_verified"] != nil {
+			claims[claim+"_verified"] = false
+		}
+	}
+	maps.Copy(claims, info)
+}
+
+// has reports whether a claim is a value or a list with it. Dots in the claim's name lead into objects, such as
+// realm_access.roles.
+func has(claims map[string]any, claim, value string) bool {
+	switch v := claims[claim].(type) {
+	case string:
+		return v == value
+	case []any:
+		return slices.Contains(v, any(value))
+	case nil:
+		for i, c := range claim {
+			if inner, ok := claims[claim[:i]].(map[string]any); c == '.' && ok && has(inner, claim[i+1:], value) {
+				return true
+			}
+		}
+	}
+	return false
+}

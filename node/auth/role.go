@@ -1,0 +1,111 @@
+// Package auth finds out who sent a request, and the role of this person or program.
+//
+// [Grants] knows the logins and tokens that the region's ledger records. A [Control] knows the people of an OpenID
+// Connect provider, by their tokens and cookies. Neither stores sessions, and neither needs a leader. Package api
+// decides what each role may do.
+package auth
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// Role says what a sender may do. Each role includes those before it.
+type Role int
+
+// The roles. The zero value may do nothing.
+const (
+	Anybody  Role = iota + 1 // without a credential
+	Agent                    // a program that sends proofs and reads the state of the region
+	Reader                   // also reads what agents sent
+	Approver                 // also sends approvals of calls
+	Operator                 // also sends actions that only operators may sign
+)
+
+// Roles lists the roles that a [Rule] can give.
+func Roles() []Role { return []Role{Agent, Reader, Approver, Operator} }
+
+// String implements [fmt.Stringer].
+func (r Role) String() string {
+	names := []string{"none", "anybody", "agent", "reader", "approver", "operator"}
+	if r < 0 || int(r) >= len(names) {
+		return fmt.Sprintf("Role(%d)", int(r))
+	}
+	return names[r]
+}
+
+// ParseRole returns a role by its name.
+func ParseRole(name string) (Role, error) {
+	var names []string
+	for _, r := range Roles() {
+		if r.String() == name {
+			return r, nil
+		}
+		names = append(names, r.String())
+	}
+	return 0, fmt.Errorf("there is no role %.40q: it must be %s", name, strings.Join(names, ", "))
+}
+
+// Identity is the owner of a credential.
+type Identity struct {
+	Name string
+	Role Role
+}
+
+// ErrUnknown indicates an unknown credential.
+var ErrUnknown = errors.New("this node does not know it")
+
+// Control knows the people of an OpenID provider, and the cookies of browsers. The zero value has no provider.
+type Control struct {
+	provider *provider // nil without OpenID Connect
+}
+
+// New returns the control for a provider. It does not connect yet.
+func New(p *Provider) (*Control, error) {
+	checked, err := newProvider(*p)
+	return &Control{provider: checked}, err
+}
+
+// SetRules replaces the rules that give roles to people of the provider. Logins that used a rule that is gone end.
+func (c *Control) SetRules(rules []Rule) {
+	if c.provider != nil {
+		c.provider.rules.Store(&rules)
+	}
+}
+
+// IsPublicHost reports whether a host name is that of [Provider.Callback], under which people reach the node.
+func (c *Control) IsPublicHost(name string) bool {
+	if c.provider == nil {
+		return false
+	}
+	callback, err := url.Parse(c.provider.Callback)
+	return err == nil && name != "" && strings.EqualFold(callback.Hostname(), name)
+}
+
+// Identify returns the person behind a token of the provider or a cookie's value.
+// The error matches [ErrUnknown] or [ErrProvider].
+func (c *Control) Identify(ctx context.Context, credential string) (Identity, error) {
+	if c.provider == nil {
+		return Identity{}, ErrUnknown
+	}
+	if strings.Count(credential, ".") == 2 { // a JSON Web Token
+		return c.provider.identify(ctx, credential)
+	}
+
+	var s session
+	if err := c.provider.sealer.open(sealSession, credential, &s); err != nil {
+		return Identity{}, err
+	}
+
+	for _, r := range s.Rules {
+		if !slices.Contains(*c.provider.rules.Load(), r) {
+			return Identity{}, fmt.Errorf("%w: the rules for roles have changed since the login", ErrUnknown)
+		}
+	}
+
+	return s.Identity, nil
+}

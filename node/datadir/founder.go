@@ -1,0 +1,79 @@
+package datadir
+
+import (
+	"encoding/json"
+	"os"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Files of a server that waits to found a region; see package founding.
+const (
+	FileFounding  = "founding.json"
+	FileLoginLine = "first-login" // the line for `bizra login`
+)
+
+// BootstrapText is the content of [FileBootstrap], for people who find it.
+const BootstrapText = `This home may bootstrap its region, once. The node deletes this file before its first vote.
+Do not copy it, keep it or put it back: a voter whose disk was lost is replaced with "bizra invite voter --replace".
+`
+
+// Reset gives an unfinished home a new node key. It refuses a folder with a region's keys, which may be the last copy.
+func (h *Home) Reset() (err error) {
+	if err := checkUnused(h.Dir, nil); err != nil {
+		return err
+	}
+	if h.NodeKey, err = pci.GenerateKey(); err != nil {
+		return err
+	}
+	return h.replaceKey(FileNodeKey, h.NodeKey)
+}
+
+// replaceKey writes a key file, all or nothing.
+func (h *Home) replaceKey(name string, key *pci.PrivateKey) error {
+	temporary := h.Path(name + ".new")
+	if err := durable.RemoveIfExists(temporary); err != nil {
+		return err
+	}
+	if err := key.Save(temporary); err != nil {
+		return err
+	}
+	if err := os.Rename(temporary, h.Path(name)); err != nil {
+		return err
+	}
+	return durable.SyncDirs(h.Dir)
+}
+
+// SaveFounder completes the result of [LockNew] as the home of a new region's only voter. If it is interrupted, the
+// folder is no home yet, and the call can be repeated.
+func (h *Home) SaveFounder(d *federation.Document, region string, log, cosign *pci.PrivateKey) error {
+	h.Identity = Identity{Version: homeVersion, Region: region, Role: RoleVoter}
+	listed, err := h.Region(d)
+	if err != nil {
+		return err
+	}
+	h.Identity.Name = listed.Voters[0].Name
+
+	identity, err := json.Marshal(h.Identity)
+	if err != nil {
+		return err
+	}
+
+	if err := h.replaceKey(KeyFile(FileLogKey, listed.KeysSince()), log); err != nil {
+		return err
+	}
+	if err := h.replaceKey(KeyFile(FileCosignKey, listed.KeysSince()), cosign); err != nil {
+		return err
+	}
+	if err := h.SaveDocument(d); err != nil {
+		return err
+	}
+	if err := durable.Replace(h.Path(FileBootstrap), []byte(BootstrapText)); err != nil {
+		return err
+	}
+
+	// This file comes last, because it makes the folder a home.
+	return durable.Replace(h.Path(FileNode), append(identity, '\n'))
+}

@@ -1,0 +1,400 @@
+// Package datadir reads and writes a node's data directory: its identity, its keys and its federation documents.
+//
+// It names the files and folders, checks that they fit together, and locks the directory while a node runs. It does not
+// open the stores or Raft's log.
+package datadir
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Names of the files in a home.
+const (
+	FileNode         = "node.json"      // name, region and role of the node
+	FileNodeKey      = "node.key"       // the node's identity
+	FileLogKey       = "region-log.key" // the region's keys, on voters only; see KeyFile
+	FileCosignKey    = "region-cosign.key"
+	FileDocument     = "federation.json"
+	FileActivity     = "activity.db"        // index of agents' calls; it is rebuilt if it is missing
+	FileMemory       = "memory.db"          // index of memories, on voters; it is rebuilt if it is missing
+	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
+	FileDisk         = "disk.json"          // the size of the home in the past week
+	FilePeers        = "peers.json"         // address book
+	FileRetention    = "retention.json"     // since when the node has had its entries, by its own clock
+	FileSocket       = "api.sock"           // the API for the node's own user, while the node runs
+	FileVoters       = "voters.json"        // who votes in each region, once that differs from the document
+	FileWebhook      = "webhook-%s.posted"  // the waiting calls that a receiver was told of
+	fileLock         = "lock"               // locked while a node runs
+	filePastDocument = "federation-%d.json" // an earlier version of FileDocument
+	FolderFollow     = "follow"             // a member's state
+	FolderRestoring  = "restoring"          // the same, while a backup is being restored
+	FolderState      = "state"              // a voter's state
+	FolderRaft       = "raft"               // a voter's Raft log and votes
+	FolderMirrors    = "mirrors"            // a voter's mirrors of the ledgers of other regions
+	FolderSetAside   = "set-aside"          // stores that the node no longer follows
+)
+
+const homeVersion = 1
+
+// Identity describes the node of a home.
+type Identity struct {
+	Version int    `json:"v"`
+	Name    string `json:"name"`
+	Region  string `json:"region"`
+	Role    string `json:"role"` // RoleVoter or RoleMember, when the home was created
+	// Enrolled is true if the node has made the home itself, with `bizra node --join`.
+	Enrolled bool `json:"enrolled,omitempty"`
+	// Invitation is the public key of the invitation that the node has used, if any.
+	Invitation string `json:"invitation,omitempty"`
+	// Leased is true if that invitation is reusable, so that the node must renew its place.
+	Leased bool `json:"leased,omitempty"`
+}
+
+// Roles of a home.
+const (
+	RoleVoter  = "voter"
+	RoleMember = "member"
+)
+
+// Home is a node's directory.
+type Home struct {
+	Dir      string
+	Identity Identity
+	NodeKey  *pci.PrivateKey
+	// Keys are the region's keys. They are loaded when they are first needed. An SSH agent may hold them; see package
+	// keyfile.
+	Keys   voters.RegionKeys
+	keysMu sync.Mutex // guards Keys while the node runs
+	// Document is nil on a member that has not joined yet.
+	Document *federation.Document
+
+	lock io.Closer // held while a node runs; nil in the simulator
+}
+
+// ErrInUse is returned if a node is already running with the home.
+var ErrInUse = errors.New("a node already runs with this home: stop it first, or choose another home")
+
+// Lock opens a home and locks it, so that no other process can run a node with it.
+func Lock(dir string) (*Home, error) {
+	h, err := Open(dir)
+	if err == nil {
+		err = CheckOwner(dir)
+	}
+	if err == nil {
+		err = h.takeLock()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+func (h *Home) takeLock() (err error) {
+	h.lock, err = vfs.Default.Lock(h.Path(fileLock))
+	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
+		return fmt.Errorf("open home: %w", err)
+	}
+	if err != nil {
+		return fmt.Errorf("open home %s: %w (%w)", h.Dir, ErrInUse, err)
+	}
+	return nil
+}
+
+// InUse reports whether a node runs with a home.
+func InUse(dir string) (bool, error) {
+	lock, err := vfs.Default.Lock(filepath.Join(dir, fileLock))
+	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
+		return false, fmt.Errorf("open home: %w", err)
+	}
+	if err != nil {
+		return true, nil //nolint:nilerr // another process holds the file lock
+	}
+	return false, lock.Close()
+}
+
+// Unlock releases the file lock of [Lock].
+func (h *Home) Unlock() error {
+	if h.lock == nil {
+		return nil
+	}
+	err := h.lock.Close()
+	h.lock = nil
+	return err
+}
+
+// ErrNoHome is returned for a directory that is not a home.
+var ErrNoHome = errors.New("not a node's home")
+
+// Path returns the path of a file or folder in the home.
+func (h *Home) Path(name string) string { return filepath.Join(h.Dir, name) }
+
+// Open reads a home and checks that its files are consistent.
+func Open(dir string) (*Home, error) {
+	opened := &Home{Dir: dir}
+	if err := opened.checkNotEmptied(); err != nil {
+		return nil, err
+	}
+
+	b, err := readFile(opened.Path(FileNode))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%w: %s has no %s; name a node's home, or make one with `bizra node --init` or --join",
+			ErrNoHome, dir, FileNode)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("open home: %w", err)
+	}
+	if opened.Identity, err = parseIdentity(b); err != nil {
+		return nil, fmt.Errorf("open home: %s: %w", opened.Path(FileNode), err)
+	}
+
+	nodeKey, err := keyfile.Open(opened.Path(FileNodeKey), nil)
+	if err != nil {
+		return nil, fmt.Errorf("open home: %w", err)
+	}
+
+	var ok bool
+	opened.NodeKey, ok = nodeKey.(*pci.PrivateKey)
+	if !ok {
+		return nil, fmt.Errorf("open home: %s must be a private key, because the node needs it for each connection: "+
+			"an SSH agent can only hold the region's keys",
+			opened.Path(FileNodeKey))
+	}
+	if err := opened.loadOptional(); err != nil {
+		return nil, fmt.Errorf("open home: %w", err)
+	}
+	if err := opened.check(); err != nil {
+		return nil, err
+	}
+	return opened, nil
+}
+
+// checkNotEmptied looks for empty files, which a power failure can leave shortly after the home was copied.
+func (h *Home) checkNotEmptied() error {
+	for _, name := range []string{FileNode, FileNodeKey, FileLogKey, FileCosignKey, FileDocument} {
+		b, err := readFile(h.Path(name))
+		if err == nil && len(bytes.Trim(b, "\x00")) == 0 {
+			return fmt.Errorf("open home: %s is empty, probably after a power failure: "+
+				"restore it from a copy of this home, or replace a voter with `bizra region replace`",
+				h.Path(name))
+		}
+	}
+	return nil
+}
+
+func parseIdentity(data []byte) (id Identity, err error) {
+	if err := json.Unmarshal(data, &id); err != nil {
+		return Identity{}, fmt.Errorf("it is damaged: %w", err)
+	}
+	if id.Version != homeVersion {
+		return Identity{}, fmt.Errorf("it has version %d and this program knows version %d: use a newer bizra",
+			id.Version, homeVersion)
+	}
+	return id, nil
+}
+
+func (h *Home) loadOptional() error {
+	b, err := readFile(h.Path(FileDocument))
+	if err == nil {
+		h.Document, err = federation.Parse(b)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s: %w", h.Path(FileDocument), err)
+	}
+	return nil
+}
+
+func (h *Home) check() error {
+	if h.Document == nil {
+		if h.Identity.Role == RoleVoter {
+			return fmt.Errorf(
+				"open home: %s is missing, and a voter needs it: copy it from another node of the federation",
+				h.Path(FileDocument))
+		}
+		return nil
+	}
+
+	r, ok := h.Document.Region(h.Identity.Region)
+	if !ok {
+		return fmt.Errorf("open home: the federation document has no region %q (see %s)", h.Identity.Region, FileNode)
+	}
+
+	_, err := h.RegionKeys(h.Document)
+	needsNoKeys := h.Identity.Role != RoleVoter && errors.Is(err, fs.ErrNotExist)
+	if err == nil || r.KeysSince() > 0 || needsNoKeys {
+		return nil // such a voter does everything except sign; its status says why
+	}
+	return fmt.Errorf("open home: %w", err)
+}
+
+// Votes reports whether the node takes part in Raft. It was bootstrapped as a voter or became one later.
+func (h *Home) Votes() bool {
+	if h.Identity.Role == RoleVoter {
+		return true
+	}
+	_, err := os.Stat(h.Path(FolderRaft))
+	return err == nil
+}
+
+// SaveDocument writes a new federation document. It keeps the previous one in a file with its version in the name.
+func (h *Home) SaveDocument(d *federation.Document) error {
+	if was := h.Document; was != nil && was.Version != d.Version {
+		pastPath := h.Path(fmt.Sprintf(filePastDocument, was.Version))
+		if err := durable.Replace(pastPath, append(was.Canonical(), '\n')); err != nil {
+			return err
+		}
+	}
+	if err := durable.Replace(h.Path(FileDocument), append(d.Canonical(), '\n')); err != nil {
+		return err
+	}
+	h.Document = d
+	return h.check()
+}
+
+// HasDocument reports whether the home's current or an earlier document has this digest. Every document matches nil.
+func (h *Home) HasDocument(digest *[32]byte) (bool, error) {
+	if digest == nil || h.Document.Digest() == *digest {
+		return true, nil
+	}
+
+	for version := h.Document.Version - 1; version > 0; version-- {
+		b, err := readFile(h.Path(fmt.Sprintf(filePastDocument, version)))
+		if errors.Is(err, fs.ErrNotExist) {
+			return false, nil
+		}
+		if err != nil {
+			return false, err
+		}
+		if federation.DigestOf(bytes.TrimSuffix(b, []byte{'\n'})) == *digest {
+			return true, nil
+		}
+	}
+
+	return false, nil
+}
+
+const homeFileBytesMax = federation.DocumentBytesMax + 1
+
+func readFile(path string) ([]byte, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if info.Size() > homeFileBytesMax {
+		return nil, fmt.Errorf("%s has %d bytes: at most %d", path, info.Size(), homeFileBytesMax)
+	}
+	return os.ReadFile(path) //nolint:gosec // a path below the home that the operator named
+}
+
+// ErrForeign is returned if root uses the home of another user.
+var ErrForeign = errors.New("this home belongs to another user")
+
+// CheckOwner returns an error if root uses the home of another user. That user could not use the files that root
+// creates, and the user's node and hooks would then fail. A home that does not exist yet belongs to the owner of its
+// parent directory.
+func CheckOwner(dir string) error {
+	info, err := os.Stat(dir)
+	if parent := filepath.Dir(dir); errors.Is(err, fs.ErrNotExist) && parent != dir {
+		return CheckOwner(parent)
+	}
+	if err != nil {
+		return fmt.Errorf("open home: %w", err)
+	}
+	if s, ok := info.Sys().(*syscall.Stat_t); ok {
+		return checkUser(os.Geteuid(), s.Uid, dir)
+	}
+	return nil
+}
+
+func checkUser(uid int, owner uint32, dir string) error {
+	if uid != 0 || owner == 0 {
+		return nil // file permissions protect the home from other users
+	}
+	name := fmt.Sprintf("#%d", owner) // the form that sudo accepts
+	if u, err := user.LookupId(fmt.Sprint(owner)); err == nil {
+		name = u.Username
+	}
+	return fmt.Errorf("open home: %w, and that user could not use the files that root creates in %s: "+
+		"run the command as that user, with `sudo -u %s`",
+		ErrForeign, dir, name)
+}
+
+// WithAdvice adds advice to an error about a file in the home. It returns other errors unchanged.
+func WithAdvice(home string, err error) error {
+	file, ok := errors.AsType[*fs.PathError](err)
+	if !ok || !strings.HasPrefix(file.Path, filepath.Clean(home)+string(filepath.Separator)) {
+		return err
+	}
+
+	for _, known := range []struct {
+		cause  error
+		advice string
+	}{
+		{
+			syscall.ENOSPC,
+			"the disk is full: free some space and start the node again; nothing that was acknowledged is lost",
+		},
+		{
+			syscall.EDQUOT,
+			"the user's disk quota is used up: raise it and start the node again; " +
+				"nothing that was acknowledged is lost",
+		},
+		{
+			syscall.EROFS,
+			"the file system is read-only, perhaps because the disk has a fault: check the kernel's log, " +
+				"make the file system writable, and start the node again",
+		},
+		{
+			syscall.EIO,
+			"the disk has a fault: check the kernel's log, and replace the voter with `bizra region replace` if " +
+				"files are lost",
+		},
+		{
+			fs.ErrPermission,
+			"all files of the home must belong to the user who runs the node: " +
+				"give them to that user with `chown -R USER " + home + "`",
+		},
+	} {
+		if errors.Is(file.Err, known.cause) {
+			return fmt.Errorf("%w: %s", err, known.advice)
+		}
+	}
+
+	return err
+}
+
+// MirrorFolder returns the folder of a region's mirror. Each generation has its own, because it has another ledger.
+func MirrorFolder(d *federation.Document, region string) string {
+	if r, ok := d.Region(region); ok && r.Generation > 0 {
+		return filepath.Join(FolderMirrors, fmt.Sprintf("%s@%d.mirror", region, r.Generation))
+	}
+	return filepath.Join(FolderMirrors, region+".mirror") // the suffix makes a name of only dots safe
+}
+
+// MirroredRegion returns the region of a directory in [FolderMirrors]. ok is false if the directory is no mirror.
+func MirroredRegion(name string) (region string, ok bool) {
+	name, ok = strings.CutSuffix(name, ".mirror")
+	region, _, _ = strings.Cut(name, "@")
+	return region, ok
+}
+
+// PackagedDir is the data directory of the systemd unit and of the container image.
+const PackagedDir = "/var/lib/bizra"

@@ -1,0 +1,125 @@
+package datadir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"strings"
+
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// KeyFile returns the name of a region's key file. It is region-log.key for the region's first key, and
+// region-log-2.key for a key that it has had since version 2 of the federation document.
+func KeyFile(name string, since int64) string {
+	if since == 0 {
+		return name
+	}
+	return fmt.Sprintf("%s-%d.key", strings.TrimSuffix(name, ".key"), since)
+}
+
+// RegionKeys returns the keys that a federation document lists for the home's region. The error matches
+// [fs.ErrNotExist] if the home does not have them.
+func (h *Home) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
+	region, err := h.Region(d)
+	if err != nil {
+		return voters.RegionKeys{}, err
+	}
+
+	h.keysMu.Lock()
+	defer h.keysMu.Unlock()
+
+	for _, k := range []struct {
+		key  *pci.Signer
+		name string
+		want federation.Key
+	}{{&h.Keys.Log, FileLogKey, region.LogKey}, {&h.Keys.Cosign, FileCosignKey, region.CosignKey}} {
+		if *k.key != nil && (*k.key).Public() == k.want {
+			continue
+		}
+
+		path := h.Path(KeyFile(k.name, region.KeysSince()))
+		key, err := keyfile.Open(path, nil)
+		if errors.Is(err, fs.ErrNotExist) {
+			return h.Keys, fmt.Errorf("a voter needs %s (%w): copy it from the home of another voter, "+
+				"or from the folder in which `bizra federation propose --new-keys` wrote it",
+				path, fs.ErrNotExist)
+		}
+		if err != nil {
+			return h.Keys, err
+		}
+		if key.Public() != k.want {
+			return h.Keys, fmt.Errorf("%s is not the key of region %q in the federation document", path, region.Name)
+		}
+		*k.key = key
+	}
+
+	return h.Keys, nil
+}
+
+// KeysInAgent reports whether an SSH agent holds a key of the region.
+func (h *Home) KeysInAgent(d *federation.Document) bool {
+	keys, err := h.RegionKeys(d)
+	if err != nil {
+		return false
+	}
+	_, log := keys.Log.(*pci.PrivateKey)
+	_, cosign := keys.Cosign.(*pci.PrivateKey)
+	return !log || !cosign
+}
+
+// CheckAgent returns an error if an SSH agent should hold a key of the region but does not have it now.
+func CheckAgent(keys voters.RegionKeys) error {
+	return cmp.Or(keyfile.Check(keys.Log), keyfile.Check(keys.Cosign))
+}
+
+// KeysIfPresent is RegionKeys for a node that becomes a voter. Missing keys are not an error, because the leader may
+// send them.
+func (h *Home) KeysIfPresent(d *federation.Document) (voters.RegionKeys, error) {
+	keys, err := h.RegionKeys(d)
+	if errors.Is(err, fs.ErrNotExist) {
+		return voters.RegionKeys{}, nil
+	}
+	return keys, cmp.Or(err, CheckAgent(keys))
+}
+
+// Region returns the home's region in a federation document.
+func (h *Home) Region(d *federation.Document) (*federation.Region, error) {
+	r, ok := d.Region(h.Identity.Region)
+	if !ok {
+		return nil, fmt.Errorf("the federation document has no region %q", h.Identity.Region)
+	}
+	return r, nil
+}
+
+// SaveRegionKeys writes the region's keys that the leader has sent.
+func (h *Home) SaveRegionKeys(d *federation.Document, keys voters.RegionKeys) error {
+	r, err := h.Region(d)
+	if err != nil {
+		return err
+	}
+
+	for name, key := range map[string]pci.Signer{FileLogKey: keys.Log, FileCosignKey: keys.Cosign} {
+		path := h.Path(KeyFile(name, r.KeysSince()))
+		was, err := keyfile.Open(path, nil)
+		if err == nil && was.Public() == key.Public() {
+			continue
+		}
+		if err == nil {
+			return fmt.Errorf("%s has another key than the region: move the file away", path)
+		}
+		if !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if err := keyfile.Save(key, path); err != nil {
+			return err
+		}
+	}
+
+	_, err = h.RegionKeys(d)
+	return err
+}

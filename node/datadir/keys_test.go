@@ -1,0 +1,50 @@
+package datadir
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/consensus/amend"
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
+)
+
+// TestLostRegionKeys: a region whose keys are lost still adopts the document that gives it new ones. A wrong key file
+// is not replaced, and the error names it.
+func TestLostRegionKeys(t *testing.T) {
+	fed := fsmtest.New(2, 1)
+	dir := fed.Home(t, "a", 0)
+	h, err := Open(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	path := filepath.Join(dir, FileCosignKey)
+	if err := os.Remove(path); err != nil {
+		t.Fatal(err)
+	}
+
+	h.Keys = voters.RegionKeys{}
+	cosignKey := func() (pci.Signer, error) {
+		keys, err := h.RegionKeys(fed.Document)
+		return keys.Cosign, err
+	}
+	f := &amend.Federation{Region: "a", Document: fed.Document}
+	if err := f.Sign(&fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2}, cosignKey); err != nil {
+		t.Errorf("adopt a document without keys: %v", err)
+	}
+	if err := f.Sign(&fsm.DocumentStep{Step: fsm.StepSignCommit, Version: 2, Round: 1}, cosignKey); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("vote without keys: %v", err)
+	}
+	if err := fsmtest.Key("wrong").Save(path); err != nil {
+		t.Fatal(err)
+	}
+	if err := h.SaveRegionKeys(fed.Document, voters.RegionKeys{Log: fed.LogKeys["a"], Cosign: fed.Cosign["a"]}); err == nil || !strings.Contains(err.Error(), path+" has another key") {
+		t.Errorf("the right keys beside a wrong file: %v", err)
+	}
+}

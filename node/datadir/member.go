@@ -1,0 +1,106 @@
+package datadir
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// LockNew is [Lock] for a folder that may not be a home yet. It then creates the folder and the node's key, and returns
+// a home without an identity, which [Home.SaveMember] completes. fresh is true if this call made the key.
+// unfinished has patterns of further files that the caller may have left in the folder.
+func LockNew(dir string, unfinished ...string) (h *Home, fresh bool, err error) {
+	h, err = Lock(dir)
+	if !errors.Is(err, ErrNoHome) {
+		return h, false, err
+	}
+	if err := checkUnused(dir, unfinished); err != nil {
+		return nil, false, err
+	}
+
+	h = &Home{Dir: dir}
+	if err := h.takeLock(); err != nil {
+		return nil, false, err
+	}
+
+	path := h.Path(FileNodeKey)
+	h.NodeKey, err = pci.LoadKey(path)
+	fresh = errors.Is(err, fs.ErrNotExist)
+	if fresh {
+		h.NodeKey, err = pci.GenerateKey()
+		if err == nil {
+			err = errors.Join(h.replaceKey(FileNodeKey, h.NodeKey), durable.SyncDirs(h.Path("..")))
+		}
+	}
+
+	if err != nil {
+		return nil, false, errors.Join(fmt.Errorf("make a home in %s: %w", dir, err), h.Unlock())
+	}
+	return h, fresh, nil
+}
+
+// checkUnused creates a folder, or checks that it has only the files of an unfinished home.
+func checkUnused(dir string, further []string) error {
+	if err := CheckOwner(dir); err != nil {
+		return err
+	}
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
+		return fmt.Errorf("make a home: %w", err)
+	}
+
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("make a home: %w", err)
+	}
+
+	expected := []string{fileLock, FileNodeKey, FileNode, FileFounding, FileLoginLine, "lost+found"}
+	if _, err := os.Stat(filepath.Join(dir, FileNodeKey)); err == nil { // otherwise the document is somebody else's
+		expected = slices.Concat(expected, further, []string{FileDocument})
+	}
+
+	for _, f := range files {
+		matches := func(pattern string) bool {
+			matched, _ := filepath.Match(pattern, strings.TrimSuffix(f.Name(), ".new")) // see durable.Replace
+			return matched
+		}
+		if !slices.ContainsFunc(expected, matches) {
+			return fmt.Errorf("%w: %s has no %s, but other files, such as %s: name a node's home, or a new folder",
+				ErrNoHome, dir, FileNode, f.Name())
+		}
+	}
+
+	return nil
+}
+
+// SaveMember writes the files of an invited member.
+func (h *Home) SaveMember(who Identity, d *federation.Document) error {
+	h.Identity = who
+	identity, err := json.Marshal(who)
+	if err == nil {
+		err = h.SaveDocument(d)
+	}
+	if err == nil { // last, because it makes the folder a home
+		err = durable.Replace(h.Path(FileNode), append(identity, '\n'))
+	}
+	return WithAdvice(h.Dir, err)
+}
+
+// Discard removes the key that [LockNew] made, and the folder if it has nothing else.
+func (h *Home) Discard() error {
+	err := errors.Join(os.Remove(h.Path(FileNodeKey)), os.Remove(h.Path(fileLock)))
+	_ = os.Remove(h.Dir) // fails for a mount point
+	return err
+}
+
+// Default returns the data directory of a server that names none, below the folder of the user's nodes. There is only
+// one, so every command line finds the same node again.
+func Default(nodes string) string { return filepath.Join(nodes, "server") }

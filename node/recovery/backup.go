@@ -1,0 +1,80 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
+)
+
+// RestoreOrSalvage is [Restore]. If the backup is damaged, it reports that, and tries again with only the entries, the
+// documents and the newest certificate.
+func RestoreOrSalvage(
+	ctx context.Context, dir string, from backup.Dir, options RestoreOptions, trusted ...*federation.Document,
+) (Restored, error) {
+	source := Backup{Source: from, Snapshots: from.Snapshots(), RestoreOptions: options}
+	report, err := Restore(ctx, dir, source, trusted...)
+	if !errors.Is(err, audit.ErrNotValid) && !errors.Is(err, wire.ErrNotFound) && !errors.Is(err, backup.ErrDamaged) {
+		return report, err
+	}
+
+	if isOutdated(ctx, from, trusted) {
+		return report, fmt.Errorf("%w\nThe backup is older than your federation document: use a newer backup. If "+
+			"there is none, and no key was stolen, restore into a new home, with your copy of the older document "+
+			"as --federation. That undoes the later changes", err)
+	}
+
+	options.Damaged(err)
+	source.Source, err = from.Salvage(ctx)
+	if err != nil {
+		return report, err
+	}
+	return Restore(ctx, dir, source, trusted...)
+}
+
+// Audit is [audit.Run] with a store in a folder, where the next audit continues. If dir is "", it uses a temporary one.
+// If the source is a backup, Audit also checks its other files, and returns what it contains.
+func Audit(
+	ctx context.Context, dir string, cfg audit.Config,
+) (report audit.Report, contents *backup.Contents, err error) {
+	if dir == "" {
+		if dir, err = os.MkdirTemp("", "bizra-audit-"); err != nil {
+			return report, nil, fmt.Errorf("make a folder for the audit: %w", err)
+		}
+		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	}
+
+	st, err := pebblestore.Open(dir, pebblestore.Options{Series: fsm.Series(), Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return report, nil, fmt.Errorf("open the folder of the audit: %w", err)
+	}
+
+	cfg.Store = st
+	report, err = audit.Run(ctx, cfg)
+	err = errors.Join(err, st.Sync(), st.Close())
+	if from, ok := cfg.Source.(backup.Dir); ok && err == nil {
+		contents, err = from.Check(ctx)
+		if err == nil {
+			err = contents.Err()
+		}
+	}
+
+	return report, contents, err
+}
+
+// isOutdated reports whether a backup ends before a trusted document. Salvaging cannot help then.
+func isOutdated(ctx context.Context, from backup.Dir, trusted []*federation.Document) bool {
+	last, err := from.Document(ctx)
+	return err == nil && slices.ContainsFunc(trusted, func(d *federation.Document) bool {
+		return d.Version > last.Version
+	})
+}

@@ -1,0 +1,113 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/node/datadir"
+)
+
+// FsckReport is the result of [Fsck].
+type FsckReport struct {
+	Home    string
+	Folder  string // the folder that was checked
+	Applied uint64 // last Raft index; 0 on a member
+	fsm.Rederived
+}
+
+// Fsck executes every entry of a home again, and compares the root, the state and all sessions with those on the
+// disk. The node must not be running. Fsck does not change the home; it writes to a temporary directory below
+// scratch. On a pruned ledger, execution begins at the older snapshot: see [fsm.Rederived].
+func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (report FsckReport, err error) {
+	h, err := datadir.Open(dir)
+	if err != nil {
+		return report, err
+	}
+
+	report.Home = dir
+	switch half, err := region.SwapUnfinished(dir); {
+	case err != nil:
+		return report, fmt.Errorf("fsck: %w", err)
+	case half:
+		return report, fmt.Errorf("fsck: %s has a snapshot that is only partly installed: "+
+			"start its node once to complete it, then check again",
+			dir)
+	}
+
+	report.Folder = h.Path(datadir.FolderState)
+	if !h.Votes() {
+		report.Folder = h.Path(datadir.FolderFollow)
+	}
+
+	err = report.fsck(ctx, fsm.Config{Region: h.Identity.Region, Own: h.Document}, scratch, progress)
+	return report, err
+}
+
+// FsckMirror is [Fsck] for the mirror of another region's ledger. A damaged mirror may be deleted; the node makes
+// another.
+func FsckMirror(
+	ctx context.Context, dir, regionName, scratch string, progress fsm.Progress,
+) (report FsckReport, err error) {
+	h, err := datadir.Open(dir)
+	if err != nil {
+		return report, err
+	}
+	if h.Document == nil {
+		return report, fmt.Errorf("fsck: %s has no federation document yet, so it has no mirror of another region: "+
+			"start its node once with --join",
+			dir)
+	}
+	if _, known := h.Document.Region(regionName); !known || regionName == h.Identity.Region {
+		return report, fmt.Errorf("fsck: the federation document has no other region %q, so %s has no mirror of it",
+			regionName, dir)
+	}
+
+	report.Home = dir
+	report.Folder = h.Path(datadir.MirrorFolder(h.Document, regionName))
+	err = report.fsck(ctx, fsm.Config{Region: regionName, Own: h.Document}, scratch, progress)
+	return report, err
+}
+
+func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch string, progress fsm.Progress) (err error) {
+	if _, err := os.Stat(report.Folder); err != nil {
+		return fmt.Errorf("fsck: %s does not exist, so there is no state yet: %w", report.Folder, err)
+	}
+
+	st, err := pebblestore.Open(report.Folder, pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
+	if errors.Is(err, pebblestore.ErrLocked) {
+		return fmt.Errorf("fsck: the node of %s is running; stop it first: %w", report.Home, err)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, st.Close()) }()
+
+	tmp, err := os.MkdirTemp(scratch, "bizra-fsck-")
+	if err != nil {
+		return fmt.Errorf("fsck: %w", err)
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(tmp)) }()
+
+	again, err := pebblestore.Open(filepath.Join(tmp, "state"), pebblestore.Options{Series: fsm.Series()})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, again.Close()) }()
+
+	if report.Applied, err = fsm.CheckApplied(ctx, st, cfg, progress); err != nil {
+		return fmt.Errorf("fsck: %w", err)
+	}
+
+	snapshots := snapshot.NewFolder(snapshot.DirOf(report.Folder))
+	if report.Rederived, err = snapshots.Rederive(ctx, st, again, cfg, progress); err != nil {
+		return fmt.Errorf("fsck: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package recovery
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// TestFsckChangesNothing: operators often run fsck as root. The node could not read files that root creates in its
+// home.
+func TestFsckChangesNothing(t *testing.T) {
+	check.E2E(t)
+
+	dir := fsmtest.New(1, 1).Home(t, "a", 0)
+	n, err := node.Start(t.Context(), node.Config{Home: dir})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !check.Within(check.Patience, func() bool { return n.NotReady() == "" }) {
+		t.Errorf("not ready: %s", n.NotReady())
+	}
+	if err := n.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	before := contents(t, dir)
+	report, err := Fsck(t.Context(), dir, t.TempDir(), func(string, int64, int64) {})
+	if err != nil || report.Entries == 0 {
+		t.Fatalf("%d entries were checked: %v", report.Entries, err)
+	}
+	if after := contents(t, dir); !maps.Equal(before, after) {
+		t.Errorf("before it the home held\n%v\nand now\n%v", before, after)
+	}
+}
+
+// contents returns the contents of each file in a directory.
+func contents(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	files := map[string]string{}
+	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		text, err := os.ReadFile(path)
+		files[path] = fmt.Sprintf("%d bytes, %x", len(text), sha256.Sum256(text))
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+
+	return files
+}
+
+// A member that never joined has no document that could name another region.
+func TestFsckOfAMirrorBeforeJoining(t *testing.T) {
+	dir := t.TempDir()
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, datadir.FileNode), []byte(`{"v":1,"name":"m","region":"a","role":"member"}`), 0o600),
+		fsmtest.Key("member").Save(filepath.Join(dir, datadir.FileNodeKey))); err != nil {
+		t.Fatal(err)
+	}
+	_, err := FsckMirror(t.Context(), dir, "b", t.TempDir(), func(string, int64, int64) {})
+	if err == nil || !strings.Contains(err.Error(), "--join") {
+		t.Errorf("got %v, want an error that says how to join", err)
+	}
+}

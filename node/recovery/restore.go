@@ -1,0 +1,111 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/audit"
+)
+
+// Backup is the input of [Restore].
+type Backup struct {
+	RestoreOptions
+	Source    audit.Source
+	Snapshots *snapshot.Folder
+}
+
+// RestoreOptions says how a backup is restored.
+type RestoreOptions struct {
+	All      bool // execute and keep every entry, instead of starting from a snapshot
+	Progress func(done, total int64)
+	Damaged  func(error) // called for each snapshot that is not valid
+}
+
+// Restored is the result of [Restore].
+type Restored struct {
+	audit.Report
+	First int64 // the first entry that the home has; earlier ones are only in the backup
+}
+
+// Restore makes a backup the state of a new member. It starts from the newest snapshot, if there is one, and executes
+// the entries after it. The member can then follow its region, or the region can continue with it ([OpenRecovery]). If
+// Restore is interrupted, the next call continues.
+//
+// The document of the home, and each trusted one, must have been in force in the ledger.
+func Restore(
+	ctx context.Context, dir string, from Backup, trusted ...*federation.Document,
+) (report Restored, err error) {
+	locked, err := datadir.Lock(dir)
+	if err != nil {
+		return report, err
+	}
+	defer func() { err = errors.Join(err, locked.Unlock()) }()
+
+	if locked.Votes() {
+		return report, fmt.Errorf("restore: %s is the home of a voter. A voter from a backup could vote twice: "+
+			"restore into the home of a new member",
+			dir)
+	}
+	if _, err := os.Stat(locked.Path(datadir.FolderFollow)); !errors.Is(err, os.ErrNotExist) {
+		return report, errors.Join(err, fmt.Errorf("restore: %s has a ledger already: restore into a new home", dir))
+	}
+
+	storeDir := locked.Path(datadir.FolderRestoring)
+	trusted = slices.Concat(trusted, []*federation.Document{locked.Document})
+	if locked.Document != nil && !from.All {
+		start := importer{Backup: from, dir: storeDir, region: locked.Identity.Region, trusted: trusted}
+		if err := start.importNewest(ctx); err != nil {
+			return report, err
+		}
+	}
+
+	// Only the first audit has entries to execute.
+	for _, doc := range trusted {
+		if err := withStore(storeDir, func(st store.Store) (err error) {
+			cfg := audit.Config{Source: from.Source, Store: st, Document: doc, Progress: from.Progress}
+			if report.Report, err = audit.Run(ctx, cfg); err != nil {
+				return err
+			}
+			report.First, err = ledger.View{Reader: st}.First()
+			return err
+		}); err != nil {
+			return report, err
+		}
+	}
+
+	if report.Region != locked.Identity.Region {
+		return report, fmt.Errorf("restore: the backup is of region %q, and %s is the home of a node of region %q",
+			report.Region, dir, locked.Identity.Region)
+	}
+
+	// The state gets its final name only now, so that no node starts with a part of it.
+	if err := os.Rename(storeDir, locked.Path(datadir.FolderFollow)); err != nil {
+		return report, fmt.Errorf("restore: %w", err)
+	}
+	return report, durable.SyncDirs(dir)
+}
+
+// withStore calls use with the store in a directory, and makes its changes durable.
+func withStore(dir string, use func(store.Store) error) error {
+	st, err := pebblestore.Open(dir, pebblestore.Options{
+		Series:        fsm.Series(),
+		MemTableBytes: pebblestore.BusyMemTableBytes,
+		Logger:        slog.New(slog.DiscardHandler),
+	})
+	if err != nil {
+		return fmt.Errorf("restore: %w", err)
+	}
+	return errors.Join(use(st), st.Sync(), st.Close())
+}

@@ -1,0 +1,149 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// prunedVoter returns a stopped voter that has pruned one tile, and its archive with two snapshots.
+func prunedVoter(t *testing.T) (*nodetest.Node, backup.Dir) {
+	archive := backup.Dir(t.TempDir())
+	n, err := nodetest.StartWith(t.Context(), nodetest.Options{DaysAgo: 6, Configure: func(cfg *node.Config) {
+		cfg.Keep = 2
+		cfg.Archive = string(archive)
+	}}, fsmtest.ShortHistory)
+	must(t, err)
+	t.Cleanup(func() { must(t, n.Stop()) })
+
+	source, err := client.New(client.Config{URLs: []string{n.URL}})
+	must(t, err)
+	defer source.Close()
+
+	for _, sessions := range []int{ledger.TileWidth, 2, 2, 2, 2} {
+		_, err := n.PassDay(t.Context(), sessions)
+		must(t, err)
+		_, err = backup.Run(t.Context(), backup.Config{Source: source, Dir: archive})
+		must(t, err)
+	}
+	must(t, n.Down())
+	return n, archive
+}
+
+func fsck(t *testing.T, dir string) FsckReport {
+	t.Helper()
+	report, err := Fsck(t.Context(), dir, t.TempDir(), func(string, int64, int64) {})
+	must(t, err)
+	return report
+}
+
+// recoverAndRun continues the region from a home, until its node is ready.
+func recoverAndRun(t *testing.T, dir string, operator client.Sender) {
+	t.Helper()
+	recovery, err := OpenRecovery(t.Context(), RecoveryConfig{Home: dir})
+	must(t, err)
+	must(t, recovery.Commit(t.Context(), operator), recovery.Close())
+
+	n, err := node.Start(t.Context(), node.Config{Home: dir})
+	must(t, err)
+	must(t, node.AwaitReady(t.Context(), n), n.Close())
+	fsck(t, dir)
+}
+
+func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
+	check.E2E(t)
+
+	voter, archive := prunedVoter(t)
+	want := fsck(t, voter.Home())
+	if want.From <= ledger.TileWidth || want.From >= want.Entries {
+		t.Fatalf("the check began at entry %d of %d, want the older snapshot", want.From, want.Entries)
+	}
+
+	newHome := func() string {
+		dir := filepath.Join(t.TempDir(), "a-2")
+		must(t, setup.NewMember(voter.Document, voter.Operator.Public(), dir))
+		return dir
+	}
+	quiet := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(error) {}}
+	restore := func(dir string, wantFrom int64, wantDamaged int) {
+		t.Helper()
+		damaged := 0
+		counting := quiet
+		counting.Damaged = func(err error) {
+			check.ErrorIs(t, err, snapshot.ErrInvalid)
+			damaged++
+		}
+		report, err := RestoreOrSalvage(t.Context(), dir, archive, counting)
+		must(t, err)
+		if (report.First == ledger.TileWidth) != (wantFrom > 0) {
+			t.Errorf("restored from entry %d: the first entry is %d, want a tile left out only with a snapshot",
+				wantFrom, report.First)
+		}
+		if state := fsck(t, dir).State; report.Resumed != wantFrom || damaged != wantDamaged || state != want.State {
+			t.Fatalf("restored state %x from entry %d, with %d damaged snapshots; want %x, %d and %d",
+				state, report.Resumed, damaged, want.State, wantFrom, wantDamaged)
+		}
+	}
+
+	// An interrupted restore continues.
+	dir := newHome()
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	_, err := RestoreOrSalvage(ctx, dir, archive, RestoreOptions{Progress: func(int64, int64) { interrupt() }})
+	check.ErrorIs(t, err, context.Canceled)
+	restore(dir, want.Entries, 0)
+	recoverAndRun(t, dir, client.Operator(voter.Operator))
+
+	foreign := fsmtest.NewDrawn("foreign", 1, 1).Document
+	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, quiet, foreign)
+	if err == nil {
+		t.Error("restored a backup that the trusted document does not vouch for")
+	}
+
+	newer := *voter.Document
+	newer.Version++
+	intact := quiet
+	intact.All = true
+	intact.Damaged = func(err error) { t.Errorf("an old backup counts as damaged: %v", err) }
+	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, intact, &newer)
+	if err == nil || !strings.Contains(err.Error(), "use a newer backup") {
+		t.Errorf("a backup from before the trusted document: got %v, want advice", err)
+	}
+
+	whole := quiet
+	whole.All = true
+	dir = newHome()
+	_, err = RestoreOrSalvage(t.Context(), dir, archive, whole)
+	must(t, err)
+	if got := fsck(t, dir); got.From != 0 || got.State != want.State {
+		t.Errorf("a restore of all entries begins at %d with state %x, want 0 and %x", got.From, got.State, want.State)
+	}
+
+	// Without the newer snapshot, the older one serves. Without both, every entry is executed.
+	for i, sizes := range [][2]int64{{want.Entries, want.From}, {want.From, 0}} {
+		file, err := archive.Snapshots().Open(sizes[0])
+		must(t, err)
+		must(t, os.Truncate(file.Name(), 2000), file.Close())
+		restore(newHome(), sizes[1], i+1)
+	}
+}

@@ -1,0 +1,242 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// requested returns the region that a grant asks for, without a generation. It fails if the request has ended.
+func requested(request *wire.Grant) (*federation.Region, error) {
+	state := grant.State(request.State)
+	isRegion := request.Role == string(grant.Region) && request.Kind == string(grant.KindKey)
+	if !isRegion {
+		return nil, fmt.Errorf("%s is not the request of a region: `bizra access list` shows who waits", request.Name)
+	}
+	if state != grant.Waiting && state != grant.Active {
+		return nil, fmt.Errorf("the request of %s is %s: it needs a new line from `bizra invite region`",
+			request.Name, state)
+	}
+
+	server, err := federation.ParseKey(request.Key)
+	if err != nil {
+		return nil, fmt.Errorf("the request of %s: %w", request.Name, err)
+	}
+
+	keys := keyring{}
+	for purpose, text := range request.Keys {
+		if keys[grant.Purpose(purpose)], err = federation.ParseKey(text); err != nil {
+			return nil, fmt.Errorf("the request of %s: %w", request.Name, err)
+		}
+	}
+	return keys.region(request.Label, server, request.Addresses), nil
+}
+
+// Plan returns the document that would follow from accepting all requests, or why one of them cannot be accepted.
+func (a *Acceptor) Plan(doc *federation.Document, requests []wire.Grant) (*federation.Document, error) {
+	for i := range requests {
+		region, err := requested(&requests[i])
+		if err == nil && listedIn(doc, region) == nil {
+			doc, err = a.withRegion(doc, *region)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("accept %s: %w", requests[i].Name, err)
+		}
+	}
+	return doc, nil
+}
+
+// withRegion returns the next version of a document. Every operator gets the same one, and so can continue with it.
+func (a *Acceptor) withRegion(was *federation.Document, region federation.Region) (*federation.Document, error) {
+	_, taken := was.Region(region.Name)
+	if taken && a.Replace != region.Name {
+		return nil, fmt.Errorf("the federation has a region %s with other keys: revoke this request, "+
+			"or add --replace %[1]s if that region has lied or lost its disks", region.Name)
+	}
+	if !taken && a.Replace != "" {
+		return nil, fmt.Errorf("region %q is new, and a region replaces only one of its own name: remove --replace",
+			region.Name)
+	}
+
+	next := was.Next()
+	region.Generation = next.Version
+	next.Regions = slices.DeleteFunc(next.Regions, func(r federation.Region) bool { return r.Name == region.Name })
+	next.Regions = append(next.Regions, region)
+	slices.SortFunc(next.Regions, func(x, y federation.Region) int { return strings.Compare(x.Name, y.Name) })
+
+	return next, errors.Join(next.Check(), was.CheckSuccessor(next))
+}
+
+// Proposal is a document that waits for other regions.
+type Proposal struct {
+	Region  string   `json:"region"` // that it adds
+	Version int64    `json:"version"`
+	Digest  string   `json:"digest"`
+	Needed  int      `json:"needed"` // further approvals
+	Others  []string `json:"others"` // the regions that can give them
+}
+
+// Acceptor adds waiting regions to a federation. It keeps nothing that the ledger lacks, so another one can continue.
+type Acceptor struct {
+	Operator *operate.Operator
+	Replace  string // a region whose place a newcomer of the same name may take, with a new ledger
+
+	Reach    func(ctx context.Context, id peer.ID, addresses []string) (string, error) // [p2p.Reach]
+	Note     func(format string, args ...any)                                          // says what it waits for
+	Proposed func(Proposal)                                                            // once for each document
+}
+
+// newcomer is a region that an [Acceptor] is adding.
+type newcomer struct {
+	request  string // the name of its grant
+	region   *federation.Region
+	proposed string // digest of the last document that was proposed for it
+	note     func(format string, args ...any)
+}
+
+// Accept proposes a region, and returns the document in force once that lists it and has a certificate. It waits for
+// the newcomer, for other regions' operators and for certificates until the context ends. It has the errors of
+// [operate.Operator.Do], and fails if the request ends or its name is taken.
+func (a *Acceptor) Accept(ctx context.Context, request *wire.Grant) (*federation.Document, error) {
+	region, err := requested(request)
+	if err != nil {
+		return nil, err
+	}
+
+	who := &newcomer{request: request.Name, region: region, note: withoutRepeats(a.Note)}
+	for {
+		doc, own, err := operate.InForce(ctx, a.Operator.Client)
+		if err != nil {
+			return nil, err
+		}
+
+		adopted := listedIn(doc, region) != nil
+		attests, err := a.hasCertificate(ctx, doc)
+
+		// A newcomer counts as faulty until it has caught up, so a second one at the same time could stop certificates.
+		// A replacement cannot wait, because the region that it replaces may be what stops them.
+		mayPropose := !adopted && (attests || a.Replace != "")
+		switch {
+		case err != nil:
+		case adopted && attests:
+			return doc, nil
+		case mayPropose:
+			err = a.advance(ctx, doc, own, who)
+		default:
+			who.note("Waiting for a certificate under version %d. `bizra status` says whose vote is missing.",
+				doc.Version)
+		}
+		if err != nil {
+			return nil, err
+		}
+
+		if err := periodic.Sleep(ctx, pollInterval); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// hasCertificate reports whether a quorum of a document's regions has signed this region's newest certificate.
+func (a *Acceptor) hasCertificate(ctx context.Context, doc *federation.Document) (bool, error) {
+	status, err := a.Operator.Client.Status(ctx)
+	if err != nil {
+		return false, err
+	}
+	page, err := a.Operator.Client.Certificates(ctx, max(status.Attestation.Attested-1, 0), 1)
+	if err != nil {
+		return false, err
+	}
+
+	return slices.ContainsFunc(page.Certificates, func(c wire.Certificate) bool {
+		_, err := certificate.NewClient(doc).Verify([]byte(c.Note))
+		return err == nil
+	}), nil
+}
+
+// advance proposes the region if it answers, unless the operator's own region has approved that document already.
+func (a *Acceptor) advance(ctx context.Context, was *federation.Document, own string, who *newcomer) error {
+	region := who.region
+	if region.Name == own {
+		return fmt.Errorf("%s asks for the name of your own region: revoke the request", who.request)
+	}
+
+	next, err := a.withRegion(was, *region)
+	if err != nil {
+		return fmt.Errorf("%s cannot be added: %w", region.Name, err)
+	}
+
+	// Each operator's newest approval counts, so a second one would undo what the operator has approved meanwhile.
+	digest := fmt.Sprintf("%x", next.Digest())
+	if digest == who.proposed {
+		return nil
+	}
+
+	status, err := a.Operator.Client.FederationStatus(ctx)
+	if err != nil || status.Version != was.Version {
+		return err
+	}
+
+	var approved []string
+	if i := slices.IndexFunc(status.Proposals, func(p wire.Proposal) bool { return p.Digest == digest }); i >= 0 {
+		approved = status.Proposals[i].Approved
+	}
+
+	if !slices.Contains(approved, own) {
+		if ready, err := a.isReady(ctx, who); !ready {
+			return err
+		}
+
+		result, err := a.Operator.Propose(ctx, was, next)
+		if err != nil {
+			return err
+		}
+		approved = slices.Concat(result.Approved, []string{own})
+	}
+
+	a.Operator.Signed = nil // other operators have signed only this document
+	who.proposed = digest
+
+	others := slices.DeleteFunc(was.RegionNames(), func(name string) bool { return slices.Contains(approved, name) })
+	approvals := len(was.Regions) - len(others)
+	if needed := federation.DecisionQuorum(len(was.Regions)) - approvals; needed > 0 {
+		a.Proposed(Proposal{Region: region.Name, Version: next.Version, Digest: digest, Needed: needed, Others: others})
+	}
+	return nil
+}
+
+// isReady reports whether the region's server answers. It fails if the request no longer waits with the same keys.
+func (a *Acceptor) isReady(ctx context.Context, who *newcomer) (bool, error) {
+	region := who.region
+	request, err := a.Operator.Client.Grant(ctx, who.request)
+	if err != nil {
+		return false, err
+	}
+	now, err := requested(request)
+	if err != nil {
+		return false, err
+	}
+	if request.State != string(grant.Waiting) || !sameKeys(now, region) {
+		return false, fmt.Errorf("%s no longer waits as %s: `bizra access list` shows who does",
+			region.Name, Fingerprint(region))
+	}
+
+	server := region.Voters[0]
+	_, unreachable := a.Reach(ctx, p2p.PeerID(server.NodeKey), server.Addresses)
+	if unreachable != nil {
+		who.note("Waiting for the server of %s. It must run, and this machine must reach it at %s.",
+			region.Name, strings.Join(server.Addresses, " or "))
+	}
+	return unreachable == nil, nil
+}

@@ -1,0 +1,86 @@
+package setup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/node/datadir"
+)
+
+// filesIn lists a folder without lost+found, which an empty file system has.
+func filesIn(dir string) ([]fs.DirEntry, error) {
+	files, err := os.ReadDir(dir)
+	return slices.DeleteFunc(files, func(f fs.DirEntry) bool { return f.Name() == "lost+found" }), err
+}
+
+// IsUnused reports whether a folder is missing or empty.
+func IsUnused(dir string) bool {
+	files, err := filesIn(dir)
+	empty := err == nil && len(files) == 0
+	return errors.Is(err, fs.ErrNotExist) || empty
+}
+
+// FolderName returns the name of a folder, also of ".".
+func FolderName(dir string) string {
+	if absolute, err := filepath.Abs(dir); err == nil {
+		dir = absolute
+	}
+	return filepath.Base(dir)
+}
+
+// fillNewDir creates a folder, or takes an empty one, and calls fill. If that fails, it removes what was created.
+func fillNewDir(dir string, fill func() error) error {
+	parent := filepath.Dir(filepath.Clean(dir))
+	if err := durable.MkdirAll(parent, 0o755); err != nil { // the umask decides; the folder itself is private
+		return fmt.Errorf("make the folder above %s: %w", dir, err)
+	}
+
+	err := os.Mkdir(dir, dirMode)
+	if errors.Is(err, fs.ErrExist) {
+		return fillEmptyDir(dir, fill)
+	}
+	if err != nil {
+		return fmt.Errorf("make %s: %w", dir, err)
+	}
+	if err := fill(); err != nil {
+		return errors.Join(err, os.RemoveAll(dir))
+	}
+	return durable.SyncDirs(dir, parent)
+}
+
+func fillEmptyDir(dir string, fill func() error) error {
+	if !IsUnused(dir) {
+		return fmt.Errorf("%s exists already: name a new folder or an empty one, because keys are never overwritten",
+			dir)
+	}
+	if err := datadir.CheckOwner(dir); err != nil {
+		return err
+	}
+
+	_ = os.Chmod(dir, dirMode) // fails for a volume that belongs to root; the keys are private anyway
+
+	// Of two commands, only one may fill the folder. The other would delete its keys below.
+	claim := filepath.Join(dir, ".filling")
+	if err := durable.Create(claim, nil, fileMode); err != nil {
+		return err
+	}
+	if files, err := filesIn(dir); err != nil || len(files) != 1 {
+		return errors.Join(fmt.Errorf("%s is no longer empty", dir), err, os.Remove(claim))
+	}
+
+	err := fill()
+	if err == nil {
+		return errors.Join(os.Remove(claim), durable.SyncDirs(dir))
+	}
+
+	files, _ := filesIn(dir)
+	for _, f := range files {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, f.Name())))
+	}
+	return err
+}

@@ -1,0 +1,401 @@
+package setup
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+)
+
+// Files of a context while its region is being founded.
+const (
+	fileSent = "founding.json"
+	fileLine = "line" // an adoption can take days, and the operator may have lost the line by then
+)
+
+const patience = time.Minute // for a server that has answered before
+
+// Errors of [Founder.Login]; test with errors.Is.
+var (
+	ErrKnown   = errors.New("you have a login to a region of this name")
+	ErrRefused = errors.New("the server refuses")
+)
+
+// Founder is the first operator of a region.
+type Founder struct {
+	Line       *connect.Invitation // that the server printed
+	Store      connect.Store
+	Begin      func(connect.Request) (*connect.Context, error) // [connect.Store.Begin], with the user's choices
+	Passphrase func() ([]byte, error)                          // of an existing operator key
+	NewHost    func(p2p.Config) (host.Host, error)
+	// Waiting is called once the federation has recorded the region's request. resume is a file with the line.
+	Waiting func(fingerprint, resume string)
+	// Keep is for a store that may not last. It must save the new keys, before the server gets them. It may be nil.
+	Keep func(*connect.Context) error
+
+	server    peer.AddrInfo
+	serverKey federation.Key
+}
+
+// sent is what a login has sent, or is about to send. With it, a retry needs neither passphrase nor recovery key.
+type sent struct {
+	Request request `json:"request"`
+	Joins   bool    `json:"joins"` // the region joins a federation
+}
+
+// RecoveryKeyFile returns where [Founder.Login] writes the region's recovery key.
+func RecoveryKeyFile(c *connect.Context) string {
+	return c.Path(c.Federation + "-" + c.Region + "-recovery.key")
+}
+
+// Login makes the operator's keys, gives their public halves to the server, and waits until the region runs. For a
+// region that joins a federation, that lasts until the others have adopted it. It returns the finished context.
+//
+// After [ErrKnown] and [ErrRefused], no new key is left. After other errors, another call continues with the same keys.
+func (f *Founder) Login(ctx context.Context) (*connect.Context, error) {
+	servers, err := p2p.ParseAddresses("", f.Line.Addresses)
+	if err != nil || len(servers) != 1 {
+		return nil, connect.ErrDamaged
+	}
+	f.server = servers[0]
+	if f.serverKey, err = p2p.NodeKey(f.server.ID); err != nil {
+		return nil, err
+	}
+
+	own, err := f.begun()
+	if err != nil {
+		return nil, err
+	}
+
+	// A finished login never sends its keys again: the server may be an image from before the founding.
+	if own != nil && !own.Pending {
+		return own, f.Store.Use(own.Name)
+	}
+
+	if own == nil || !exists(own.Path(fileSent)) {
+		if own, err = f.prepare(ctx, own); err != nil {
+			return nil, err
+		}
+	}
+
+	if f.Keep != nil {
+		if err := f.Keep(own); err != nil {
+			return nil, err
+		}
+	}
+
+	err = f.complete(ctx, own)
+	if errors.Is(err, ErrRefused) {
+		err = errors.Join(err, own.Remove())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return own, nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return !errors.Is(err, fs.ErrNotExist)
+}
+
+// origin stands for the invitation of a context. It names the server, because its line changes every hour.
+func (f *Founder) origin() string { return "founding " + f.server.ID.String() }
+
+// begun returns the context that an earlier login to this server has begun, or nil.
+func (f *Founder) begun() (own *connect.Context, err error) {
+	contexts, err := f.Store.List()
+	if err != nil {
+		return nil, err // a damaged context may be one of this region
+	}
+
+	for _, c := range contexts {
+		switch {
+		case c.Federation != f.Line.Federation || c.Region != f.Line.Region:
+		case c.BeganWith(f.origin()):
+			return c, nil
+		case c.Pending:
+			err = cmp.Or(err, fmt.Errorf("%w, which you began with another server and did not finish: "+
+				"finish it with its line, or give it up with `bizra login --remove %s`", ErrKnown, c.Name))
+		default:
+			err = fmt.Errorf("%w, so this line would begin a second history of %s/%s. Nothing has changed.\n"+
+				"If the server has lost its data, stop it and replace it:  bizra invite voter --replace %[3]s-1\n"+
+				"If most voters are lost, see `bizra region recover --help`.\n"+
+				"To give up the old region and delete your keys for it:  bizra login --remove %[4]s",
+				ErrKnown, c.Federation, c.Region, c.Name)
+		}
+	}
+
+	return own, err
+}
+
+// prepare checks the line, and only then makes the keys and stores what it will send. own may be nil.
+func (f *Founder) prepare(ctx context.Context, own *connect.Context) (*connect.Context, error) {
+	invited, err := f.checkLine(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	joins := invited != federation.Key{}
+	if !joins {
+		if err := f.checkNewFederation(); err != nil {
+			return nil, err
+		}
+	}
+
+	if own == nil {
+		own, err = f.Begin(connect.Request{
+			Federation: f.Line.Federation,
+			Region:     f.Line.Region,
+			Role:       string(grant.Operator),
+			Invitation: f.origin(),
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	req, err := f.newRequest(own, invited)
+	if err != nil {
+		return nil, errors.Join(err, own.Remove()) // nobody knows its keys yet
+	}
+
+	text, err := json.Marshal(sent{Request: *req, Joins: joins}) // the secret is not set yet
+	if err != nil {
+		return nil, err
+	}
+	return own, durable.Replace(own.Path(fileSent), text)
+}
+
+// checkLine asks the server whether the line works, and returns the key of the server's invitation.
+func (f *Founder) checkLine(ctx context.Context) (invited federation.Key, err error) {
+	h, err := f.NewHost(p2p.Config{Key: pci.NewKeyFromSeed(newSeed())})
+	if err != nil {
+		return invited, err
+	}
+	defer h.Close()
+
+	answer, doc, err := f.ask(ctx, h, request{})
+	switch {
+	case doc != nil:
+		return invited, fmt.Errorf("%w: %s", ErrRefused, usedAdvice)
+	case err != nil && !errors.Is(err, ErrRefused):
+		return invited, fmt.Errorf("cannot reach the server that printed this line: check that it still runs with the "+
+			"same data and that its port is open; behind NAT, start it with --announce: %w", err)
+	default:
+		return answer.Invitation, err
+	}
+}
+
+func (f *Founder) checkNewFederation() error {
+	contexts, err := f.Store.List()
+	for _, c := range contexts {
+		if c.Federation == f.Line.Federation && c.Region != f.Line.Region {
+			return fmt.Errorf("you have a login to federation %s, and this line would found another of that name. "+
+				"To add a region, run `bizra invite region`, and start the server with --init %s --join LINE",
+				c.Federation, f.Line.Region)
+		}
+	}
+	return err
+}
+
+// newRequest makes the recovery key, and lets all three keys agree to this server.
+func (f *Founder) newRequest(own *connect.Context, invited federation.Key) (*request, error) {
+	law, err := constitution.Default()
+	if err != nil {
+		return nil, err
+	}
+	law.Limits.OpenRegistration = false
+
+	recovery := pci.NewKeyFromSeed(newSeed())
+	keys := map[grant.Purpose]pci.Signer{grant.RecoveryKey: recovery}
+	if keys[grant.OperatorKey], err = own.OperatorKey(f.Passphrase); err != nil {
+		return nil, err
+	}
+	if keys[grant.LoginKey], err = own.LoginKey(); err != nil {
+		return nil, err
+	}
+
+	req := &request{Constitution: law.Canonical(), Consents: map[grant.Purpose]grant.Consent{}}
+	for purpose, key := range keys {
+		if req.Consents[purpose], err = grant.SignConsent(key, invited, f.serverKey, purpose); err != nil {
+			return nil, err
+		}
+	}
+
+	// An interrupted attempt may have left a recovery key, which it never sent.
+	path := RecoveryKeyFile(own)
+	return req, errors.Join(durable.RemoveIfExists(path), recovery.Save(path))
+}
+
+// ask returns the answer of a waiting server, or the document of one that runs its region. The secret goes only to the
+// holder of the line's node key.
+func (f *Founder) ask(ctx context.Context, h host.Host, req request) (response, *federation.Document, error) {
+	var answer response
+	if err := p2p.Connect(network.WithForceDirectDial(ctx, "no backoff"), h, f.server); err != nil {
+		return answer, nil, err
+	}
+
+	req.Secret = f.Line.Secret
+	err := p2p.Call(ctx, h, f.server.ID, p2p.ProtocolFound, &req, &answer)
+	fault, isFault := errors.AsType[*p2p.Fault](err)
+	if isFault && fault.Code == faultRefused {
+		return answer, nil, fmt.Errorf("%w: %s", ErrRefused, fault.Detail)
+	}
+	if err == nil || isFault {
+		return answer, nil, err
+	}
+
+	joined, joinErr := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: f.Line.Addresses, Once: true})
+	if joinErr != nil {
+		_ = h.Network().ClosePeer(f.server.ID) // the connection may lead to a process that has ended
+		return answer, nil, err
+	}
+	return answer, joined.Document, nil
+}
+
+// complete sends the stored request, and finishes the context with the region's document.
+func (f *Founder) complete(ctx context.Context, own *connect.Context) error {
+	var stored sent
+	text, err := os.ReadFile(own.Path(fileSent))
+	if err == nil {
+		err = json.Unmarshal(text, &stored)
+	}
+	if err != nil {
+		return fmt.Errorf("read %s: %w", own.Path(fileSent), err)
+	}
+	if err := durable.Replace(own.Path(fileLine), []byte(f.Line.String())); err != nil {
+		return err
+	}
+
+	doc, err := f.awaitDocument(ctx, own, stored.Request)
+	if err != nil {
+		return err
+	}
+	if err := f.checkDocument(doc, &stored); err != nil {
+		return err
+	}
+
+	holder := outcome.OperatorID(stored.Request.Consents[grant.OperatorKey].Key)
+	if err := own.Finish(connect.Admission{Holder: holder, Document: doc, Addresses: f.Line.Addresses}); err != nil {
+		return err
+	}
+	return errors.Join(durable.RemoveIfExists(own.Path(fileSent)), durable.RemoveIfExists(own.Path(fileLine)))
+}
+
+// awaitDocument repeats the request until the server runs a region.
+func (f *Founder) awaitDocument(ctx context.Context, own *connect.Context, req request) (*federation.Document, error) {
+	key, err := own.LoginKey()
+	if err != nil {
+		return nil, err
+	}
+	h, err := f.NewHost(p2p.Config{Key: key})
+	if err != nil {
+		return nil, err
+	}
+	defer h.Close()
+
+	announced := false
+	for deadline := time.Now().Add(patience); ; {
+		answer, doc, err := f.ask(ctx, h, req)
+		if doc != nil || errors.Is(err, ErrRefused) {
+			return doc, err
+		}
+		if fault, ok := errors.AsType[*p2p.Fault](err); ok && fault.Code == faultWithdrawn {
+			return nil, fmt.Errorf("%s Before you ask again, run `bizra login --remove %s`", fault.Detail, own.Name)
+		}
+
+		if answer.Requested && !announced {
+			announced = true
+			region := keyringOf(req.Consents, answer.LogKey, answer.CosignKey).region(own.Region, f.serverKey, nil)
+			f.Waiting(Fingerprint(region), own.Path(fileLine))
+			req = request{} // the server has it, and the wait may be long
+		}
+
+		if answer.Requested {
+			deadline = time.Now().Add(patience)
+		} else if time.Now().After(deadline) {
+			return nil, fmt.Errorf("the server has not finished, and its log says why; `bizra login %s` continues: %w",
+				format.Shell(own.Path(fileLine)), cmp.Or(err, errors.New("it cannot reach the federation")))
+		}
+
+		if err := periodic.Sleep(ctx, pollInterval); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// checkDocument refuses a document that gives anybody else a say in the region.
+func (f *Founder) checkDocument(doc *federation.Document, stored *sent) error {
+	consents := stored.Request.Consents
+	listed, ok := doc.Region(f.Line.Region)
+	usesKeys := ok && (listed.IsOperator(consents[grant.OperatorKey].Key) ||
+		listed.IsRecoveryKey(consents[grant.RecoveryKey].Key))
+	if !usesKeys {
+		return fmt.Errorf("%w: %s", ErrRefused, usedAdvice)
+	}
+
+	keys := keyringOf(consents, listed.LogKey, listed.CosignKey)
+	wanted := keys.region(listed.Name, f.serverKey, listed.Voters[0].Addresses)
+	asAsked := doc.Name == f.Line.Federation && sameKeys(listed, wanted)
+	if !stored.Joins {
+		first, err := firstDocument(f.Line.Federation, stored.Request.Constitution, wanted)
+		asAsked = err == nil && first.Digest() == doc.Digest()
+	}
+
+	if !asAsked {
+		return errors.New("the server's federation document has other keys or rules than you sent: " +
+			"do not use this server, and check where the line came from")
+	}
+	return nil
+}
+
+// AwaitReady waits up to a minute until a new region serves its first operator. version is that of the program.
+func AwaitReady(ctx context.Context, own *connect.Context, version string) error {
+	const readyPoll = 200 * time.Millisecond
+
+	connection, err := own.Connect(version)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+
+	region, err := connection.Client(client.Config{})
+	if err != nil {
+		return err
+	}
+	defer region.Close()
+
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+
+	for {
+		_, err := region.Federation(ctx)
+		if err == nil {
+			return nil
+		}
+		if periodic.Sleep(ctx, readyPoll) != nil {
+			return fmt.Errorf("you are logged in to %s, but it is not ready; its log says why: %w", own.Name, err)
+		}
+	}
+}

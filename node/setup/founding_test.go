@@ -1,0 +1,312 @@
+package setup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+func TestFirstLoginFoundsAClosedFederation(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		first, owner := w.machine("acme/eu", nil).start(), w.admin()
+		line := first.line()
+		if info, err := os.Stat(filepath.Join(first.Dir, datadir.FileLoginLine)); err != nil || info.Mode() != 0o600 {
+			t.Errorf("the file with the line: %v, %v, want a private file", info, err)
+		}
+
+		w.must(owner.login(line))
+		w.must(owner.login(line))
+		owner.operator()
+
+		own, doc := owner.current()
+		recovery, err := pci.LoadKey(RecoveryKeyFile(own))
+		w.must(err)
+		if doc.Constitution.Limits.OpenRegistration || !doc.Regions[0].IsRecoveryKey(recovery.Public()) {
+			t.Errorf("the federation is open, or has another recovery key: %+v", doc.Regions)
+		}
+
+		first.stop()
+		_, err = Wait(t.Context(), first.WaitConfig)
+		w.must(err)
+		for _, name := range []string{datadir.FileFounding, datadir.FileLoginLine, datadir.FileBootstrap} {
+			if exists(filepath.Join(first.Dir, name)) {
+				t.Errorf("after a restart the home has %s, with which it could begin again", name)
+			}
+		}
+
+		first.Name.Region = "us"
+		_, err = Wait(t.Context(), first.WaitConfig)
+		w.fails("--init with another name", err, "has a node of acme/eu")
+		w.fails("a second acme", owner.login(w.machine("acme/us", nil).start().line()), "bizra invite region")
+	})
+}
+
+func TestFirstLineLastsAnHour(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		first, owner := w.machine("acme/eu", nil).start(), w.admin()
+		old := first.line()
+
+		<-time.After(59 * time.Minute)
+		first.stop()
+		if again := first.start().line(); again.String() != old.String() {
+			t.Error("a restart within the hour has changed the line")
+		}
+
+		first.line()
+		w.fails("a login after an hour", owner.login(old), "has expired")
+		owner.checkEmpty()
+
+		fresh, err := connect.ReadInvitation(filepath.Join(first.Dir, datadir.FileLoginLine))
+		w.must(err)
+		w.must(owner.login(fresh))
+	})
+}
+
+func TestFoundingFailsAtEachWrite(t *testing.T) {
+	for _, file := range []string{
+		datadir.FileFounding, datadir.FileLogKey, datadir.FileCosignKey, datadir.FileDocument, datadir.FileBootstrap, datadir.FileNode,
+	} {
+		t.Run(file, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				first, owner := w.machine("acme/eu", nil).start(), w.admin()
+				line := first.line()
+
+				// A folder in the place of its temporary file makes the write fail.
+				temporary := filepath.Join(first.Dir, file+".new")
+				w.must(os.MkdirAll(filepath.Join(temporary, "obstacle"), 0o700))
+				w.fails("the login", owner.login(line), "has not finished")
+				first.stop()
+				_, err := datadir.Open(first.Dir)
+				check.ErrorIs(t, err, datadir.ErrNoHome)
+
+				// A crash would leave half a file. The line expires meanwhile.
+				w.must(errors.Join(os.RemoveAll(temporary), os.WriteFile(temporary, []byte("half"), 0o600)))
+				<-time.After(2 * lineLifetime)
+				first.start()
+				if file == datadir.FileFounding {
+					line = first.line()
+				}
+
+				w.must(owner.login(line))
+				owner.operator()
+			})
+		})
+	}
+}
+
+func TestWipedServerWaitsAsAStranger(t *testing.T) {
+	for name, kept := range map[string][]string{"nothing is left": nil, "its node key is left": {datadir.FileNodeKey}} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				first, owner, other := w.machine("acme/eu", nil).start(), w.admin(), w.admin()
+				w.must(owner.login(first.line()))
+				first.wipe(kept...)
+
+				line := first.start().line()
+				w.fails("the owner's login", owner.login(line), "bizra invite voter --replace eu-1")
+				w.must(other.login(line))
+
+				_, before := owner.current()
+				_, after := other.current()
+				was := before.Regions[0]
+				for _, key := range append(was.Keys(), was.Voters[0].NodeKey) {
+					if strings.Contains(string(after.Canonical()), key.String()) {
+						t.Errorf("the second federation has the key %v of the first", key)
+					}
+				}
+			})
+		})
+	}
+}
+
+func (m *machine) wipe(kept ...string) {
+	m.stop()
+	files, err := os.ReadDir(m.Dir)
+	m.w.must(err)
+	for _, file := range files {
+		if !slices.Contains(kept, file.Name()) {
+			m.w.must(os.RemoveAll(filepath.Join(m.Dir, file.Name())))
+		}
+	}
+}
+
+func TestKeysOfAHalfWipedServerFoundNothing(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		first := w.machine("acme/eu", nil).start()
+		w.must(w.admin().login(first.line()))
+		first.wipe(datadir.FileNodeKey, datadir.FileLogKey, datadir.FileCosignKey, datadir.FileDocument)
+		check.ErrorIs(t, receive(w, "the end of the server", first.start().result), datadir.ErrNoHome)
+	})
+}
+
+func TestThiefOfTheFirstLine(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		line := w.machine("acme/eu", nil).start().line()
+		racers := map[*admin]job{}
+		for range 4 {
+			racer := w.admin()
+			racers[racer] = racer.begin(line)
+		}
+
+		winners := 0
+		for racer, login := range racers {
+			if err := receive(w, "a login", login.result); err == nil {
+				winners++
+			} else {
+				w.fails("a login that lost", err, "another login has used this line")
+				racer.checkEmpty()
+			}
+		}
+		if winners != 1 {
+			t.Errorf("%d logins have founded the region, want 1", winners)
+		}
+
+		late := w.admin()
+		w.fails("a late login", late.login(line), "another login has used this line")
+		late.checkEmpty()
+	})
+}
+
+// This test needs real hosts: in memory, nobody can answer at another's address.
+func TestFalseServerGetsNoSecret(t *testing.T) {
+	check.E2E(t)
+
+	impostor, err := p2p.NewHost(p2p.Config{Key: newTestKey(), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer impostor.Close()
+
+	steal := func(context.Context, peer.ID, *request) (*response, error) {
+		t.Error("a server with another key has received the secret")
+		return nil, refuse("thanks")
+	}
+	defer p2p.Serve(impostor, p2p.NewAccess(p2p.AccessConfig{}), p2p.ProtocolFound, p2p.Limits{}, steal).Close()
+
+	address := fmt.Sprintf("%s/p2p/%v", impostor.Addrs()[0], p2p.PeerID(newTestKey().Public()))
+	founder := Founder{Line: &connect.Invitation{Addresses: []string{address}}, NewHost: p2p.NewHost}
+	founder.Store = connect.Store(t.TempDir())
+	if _, err := founder.Login(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot reach the server") {
+		t.Errorf("a login at a false server: %v, want that it cannot reach the true one", err)
+	}
+}
+
+func validRequest(tb testing.TB, login federation.Key) request {
+	tb.Helper()
+	law, err := constitution.Default()
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return request{Constitution: law.Canonical(), Consents: map[grant.Purpose]grant.Consent{
+		grant.LoginKey: {Key: login}, grant.OperatorKey: {Key: federation.Key{2}}, grant.RecoveryKey: {Key: federation.Key{3}},
+	}}
+}
+
+func TestLoginRefusesAnotherDocument(t *testing.T) {
+	thief := federation.Key{9}
+	for name, change := range map[string]func(*federation.Document, *federation.Region){
+		"nothing":      func(*federation.Document, *federation.Region) {},
+		"operator":     func(_ *federation.Document, r *federation.Region) { r.Operators = append(r.Operators, thief) },
+		"recovery key": func(_ *federation.Document, r *federation.Region) { r.RecoveryKey = thief },
+		"login":        func(_ *federation.Document, r *federation.Region) { r.Logins[0].Key = thief },
+		"voter":        func(_ *federation.Document, r *federation.Region) { r.Voters[0].NodeKey = thief },
+		"name":         func(d *federation.Document, _ *federation.Region) { d.Name = "other" },
+		"rules":        func(d *federation.Document, _ *federation.Region) { d.Constitution.Limits.OpenRegistration = true },
+	} {
+		founder := Founder{Line: &connect.Invitation{Federation: "acme", Region: "eu"}, serverKey: federation.Key{6}}
+		req := validRequest(t, federation.Key{1})
+		keys := keyringOf(req.Consents, federation.Key{4}, federation.Key{5})
+		doc, err := firstDocument("acme", req.Constitution, keys.region("eu", founder.serverKey, nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		change(doc, &doc.Regions[0])
+
+		for _, joins := range []bool{false, true} {
+			valid := name == "nothing" || (joins && name == "rules")
+			if err := founder.checkDocument(doc, &sent{Request: req, Joins: joins}); (err == nil) != valid {
+				t.Errorf("the server changes %s, joins = %v: got %v, want valid = %v", name, joins, err, valid)
+			}
+		}
+	}
+}
+
+func TestBadRequestsLeaveTheLineUnused(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		line, key := w.machine("acme/eu", nil).start().line(), newTestKey()
+		server, err := p2p.ParseAddress(line.Addresses[0])
+		caller := w.host(key)
+		w.must(errors.Join(err, p2p.Connect(t.Context(), caller, server)))
+		call := func(req *request) error {
+			return p2p.Call(t.Context(), caller, server.ID, p2p.ProtocolFound, req, &response{})
+		}
+
+		for name, spoil := range map[string]func(*request){
+			"another secret":  func(r *request) { r.Secret[0]++ },
+			"another's login": func(r *request) { r.Consents[grant.LoginKey] = grant.Consent{Key: federation.Key{1}} },
+			"a key twice":     func(r *request) { r.Consents[grant.RecoveryKey] = r.Consents[grant.OperatorKey] },
+			"a log key":       func(r *request) { r.Consents[grant.LogKey] = grant.Consent{Key: federation.Key{1}} },
+			"no rules":        func(r *request) { r.Constitution = nil },
+			"too many bytes":  func(r *request) { *r = request{Secret: r.Secret, Constitution: make([]byte, requestBytesMax)} },
+		} {
+			req := validRequest(t, key.Public())
+			req.Secret = line.Secret
+			spoil(&req)
+			if call(&req) == nil {
+				t.Errorf("a request with %s was answered, want an error", name)
+			}
+		}
+
+		answered := 0
+		for range 4 * requestsMax {
+			if _, ok := errors.AsType[*p2p.Fault](call(&request{})); ok {
+				answered++
+			}
+		}
+		if answered < requestsMax/2 || answered > 2*requestsMax {
+			t.Errorf("the server has answered %d guesses at once, want about %d", answered, requestsMax)
+		}
+
+		<-time.After(time.Second)
+		w.must(w.admin().login(line))
+	})
+}
+
+// FuzzRequest: no request without the secret gets an answer.
+func FuzzRequest(f *testing.F) {
+	valid := validRequest(f, federation.Key{1})
+	seed, _ := p2p.Marshal(&valid)
+	f.Add(seed)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var req request
+		if p2p.Unmarshal(data, &req) != nil {
+			return
+		}
+
+		srv := &server{record: record{Secret: newSeed(), Expires: time.Now().Add(time.Hour)}}
+		if _, err := srv.handle(t.Context(), p2p.PeerID(req.Consents[grant.LoginKey].Key), &req); err == nil {
+			t.Error("a request without the secret was answered")
+		}
+
+		// With the secret, the rest of it must not cause a panic.
+		keys := keyringOf(req.Consents, federation.Key{4}, federation.Key{5})
+		_, _ = firstDocument("acme", req.Constitution, keys.region("eu", federation.Key{6}, nil))
+	})
+}

@@ -1,0 +1,199 @@
+package kube
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	membersMax       = 100                       // at one time; the chart refuses more
+	voterValidMillis = 7 * 24 * grant.HourMillis // a pod may wait long for a machine or a volume
+	testAgentID      = "helm-test"
+)
+
+// admitter gives the pods of a new region their access.
+type admitter struct {
+	*Setup
+
+	region   string
+	operator *operate.Operator
+	keyFile  []byte // of the operator
+}
+
+// admitAll does all that follows the founding, and marks the setup as finished.
+func (s *Setup) admitAll(ctx context.Context, own *connect.Context) error {
+	key, keyErr := pci.LoadKey(own.Path(keyOperator))
+	keyFile, fileErr := os.ReadFile(own.Path(keyOperator))
+	if err := errors.Join(keyErr, fileErr); err != nil {
+		return err
+	}
+
+	connection, err := own.Connect(s.Version)
+	if err != nil {
+		return err
+	}
+	defer connection.Close()
+
+	region, err := connection.Client(client.Config{})
+	if err != nil {
+		return err
+	}
+	defer region.Close()
+
+	operator := &operate.Operator{
+		Client:  region,
+		Key:     key,
+		Note:    func(format string, args ...any) { s.Log.Info(fmt.Sprintf(format, args...)) },
+		Confirm: func(ctx context.Context, digest [32]byte) error { return own.Confirm(ctx, region, digest) },
+	}
+	a := &admitter{Setup: s, region: own.Region, operator: operator, keyFile: keyFile}
+
+	// The members come after the voters, so that their line names three of these.
+	for _, step := range []func(context.Context) error{a.addVoters, a.inviteMembers, a.addTokens, a.addTestAgent} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+
+	s.Log.Info("the region is founded; take the operator's keys offline", "secret", s.Release+"-"+secretOperator)
+	return s.Secrets.Change(ctx, secretRegion, Data{keyComplete: []byte("true")})
+}
+
+// secret derives the secret of a credential from the operator's key. A retry then finds the one that the ledger has.
+func (a *admitter) secret(name string) [32]byte {
+	mac := hmac.New(sha256.New, a.keyFile)
+	mac.Write([]byte("bizra-kubernetes-v1:" + name))
+	return [32]byte(mac.Sum(nil))
+}
+
+// invite records an invitation unless the ledger has its name, and stores its line under a key.
+func (a *admitter) invite(ctx context.Context, invite grant.Invite, key string) (*wire.Grant, error) {
+	status, err := a.operator.Client.Status(ctx)
+	if err != nil {
+		return nil, err
+	}
+	line, err := connect.NewLine(ctx, a.operator, status, invite.Role, nil)
+	if err != nil {
+		return nil, err
+	}
+
+	line.Secret = a.secret(invite.Name)
+	invite.Key = federation.Key(line.Key().Public())
+	_, err = a.operator.Client.Grant(ctx, invite.Name)
+	if errors.Is(err, wire.ErrNotFound) {
+		_, err = a.operator.Invite(ctx, invite)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	invited := &wire.Grant{Name: invite.Name, Key: invite.Key.String()}
+	return invited, a.Secrets.Change(ctx, secretInvitations, Data{key: []byte(line.String())})
+}
+
+// addVoters compares no fingerprints: whoever reads the namespace's Secrets now has the operator's key anyway.
+func (a *admitter) addVoters(ctx context.Context) error {
+	var invitations []*wire.Grant
+	used := Data{}
+	for ordinal := 1; ordinal < a.Voters; ordinal++ {
+		name := fmt.Sprintf("%s-%d", a.region, ordinal+1)
+		invite := grant.Invite{Name: name, Role: grant.Voter, Max: 1, ValidMillis: voterValidMillis}
+		invited, err := a.invite(ctx, invite, a.pod(ordinal))
+		if err != nil {
+			return err
+		}
+
+		invitations = append(invitations, invited)
+		used[a.pod(ordinal)] = nil
+	}
+
+	var newcomers []wire.Grant
+	for _, invited := range invitations {
+		a.Log.Info("waiting for the pod of a voter", "voter", invited.Name)
+		err := operate.AwaitNewcomers(ctx, a.operator.Client, invited, func(newcomer *wire.Grant) error {
+			newcomers = append(newcomers, *newcomer)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+
+	if _, err := a.operator.Promote(ctx, newcomers, ""); err != nil {
+		return err
+	}
+	return a.Secrets.Change(ctx, secretInvitations, used)
+}
+
+// inviteMembers runs even if the release has no members, because the operator's key is offline when it gets some.
+func (a *admitter) inviteMembers(ctx context.Context) error {
+	_, err := a.invite(ctx, grant.Invite{
+		Name:        "helm-members",
+		Role:        grant.Member,
+		Max:         membersMax,
+		Reusable:    true,
+		ValidMillis: grant.DurationMillisMax,
+	}, keyMembers)
+	return err
+}
+
+func (a *admitter) addTokens(ctx context.Context) error {
+	var items []grant.Item
+	tokens := Data{}
+	for _, role := range []grant.Role{grant.Agent, grant.Reader} {
+		name := "helm-" + string(role)
+		token := fmt.Sprintf("bizra_%x", a.secret(name))
+		items = append(items, grant.Item{Name: name, Kind: grant.KindToken, Role: role, Key: grant.HashToken(token)})
+		tokens[string(role)+"-token"] = []byte(token)
+	}
+
+	if _, err := a.operator.Grant(ctx, items...); err != nil {
+		return err
+	}
+	return a.Secrets.Change(ctx, secretRegion, tokens)
+}
+
+func (a *admitter) addTestAgent(ctx context.Context) error {
+	seed := a.secret(testAgentID)
+	key := pci.NewKeyFromSeed(seed)
+
+	_, err := a.operator.Client.Agent(ctx, testAgentID)
+	if errors.Is(err, wire.ErrNotFound) {
+		agent := operate.Agent{ID: testAgentID, Type: pci.AgentPAT, Owner: testAgentID, Key: key.Public()}
+		_, err = a.operator.Do(ctx, operate.RegisterAgent(agent))
+	}
+	if err != nil {
+		return err
+	}
+	return a.Secrets.Change(ctx, secretRegion, Data{keyTestAgent: fmt.Appendf(nil, "%x", seed)})
+}
+
+// Prove opens and closes a session as the agent that [Setup] has registered, and returns the session's name. agent is
+// the value of test-agent in the region's Secret. It fails unless the region accepts both proofs.
+func Prove(ctx context.Context, region *client.Client, agent string) (string, error) {
+	var seed [32]byte
+	if !pci.DecodeHex(seed[:], agent) {
+		return "", errors.New("the key of the test agent is missing: run `helm test`, which provides it")
+	}
+
+	name := testAgentID + "-" + strings.ToLower(rand.Text())
+	session, err := region.OpenSession(ctx, name, client.Sender{Key: pci.NewKeyFromSeed(seed), AgentID: testAgentID})
+	if err != nil {
+		return "", err
+	}
+	return name, session.Close(ctx)
+}

@@ -1,0 +1,182 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/connect"
+)
+
+// contextName names the setup's login, and so its folder.
+const contextName = "setup"
+
+// Setup is the first operator of a release's region.
+type Setup struct {
+	Secrets Secrets
+	Release string // its voters' pods are RELEASE-0 and so on
+	Voters  int
+	Dir     string // for a copy of the keys; it need not outlast the process
+	Version string // of the program
+	Log     *slog.Logger
+}
+
+// Run founds the region, adds its voters, and stores the credentials of the chart's other pods. It continues an
+// interrupted run, and does nothing after a finished one. It retries until the context ends, unless the region exists
+// and the operator's keys are gone.
+func (s *Setup) Run(ctx context.Context) error { return retry(ctx, s.Log, s.attempt) }
+
+func (s *Setup) pod(ordinal int) string { return fmt.Sprintf("%s-%d", s.Release, ordinal) }
+
+func (s *Setup) attempt(ctx context.Context) error {
+	region, err := s.Secrets.Get(ctx, secretRegion)
+	if err != nil {
+		return err
+	}
+	if region[keyComplete] != nil {
+		s.Log.Info("the region was founded earlier, so nothing is to be done", "secret", s.Release+"-"+secretRegion)
+		return nil
+	}
+
+	own, err := s.loadLogin(ctx)
+	if err != nil && !errors.Is(err, connect.ErrNotFound) {
+		return err
+	}
+
+	if own == nil || own.Pending {
+		if region[keyDocument] != nil {
+			return fmt.Errorf("%w: the region exists, but the Secret %s-%s lacks its login: put that Secret back",
+				errFinal, s.Release, secretOperator)
+		}
+		if own, err = s.found(ctx); err != nil {
+			return err
+		}
+	}
+
+	if err := s.endFounding(ctx, own); err != nil {
+		return err
+	}
+	return s.admitAll(ctx, own)
+}
+
+// loadLogin replaces the local context with the stored one. It returns [connect.ErrNotFound] if there is none.
+func (s *Setup) loadLogin(ctx context.Context) (*connect.Context, error) {
+	files, err := s.Secrets.Get(ctx, secretOperator)
+	if err != nil {
+		return nil, err
+	}
+
+	dir := filepath.Join(s.Dir, contextName)
+	if err := os.RemoveAll(dir); err != nil {
+		return nil, err
+	}
+	if len(files) == 0 {
+		return nil, connect.ErrNotFound
+	}
+
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	for name, content := range files {
+		if err := os.WriteFile(filepath.Join(dir, filepath.Base(name)), content, 0o600); err != nil {
+			return nil, err
+		}
+	}
+	return connect.Store(s.Dir).Open(contextName)
+}
+
+// storeLogin gives the files of a context to a method of [Secrets].
+func storeLogin(ctx context.Context, own *connect.Context, write func(context.Context, string, Data) error) error {
+	entries, err := os.ReadDir(own.Path("."))
+	if err != nil {
+		return err
+	}
+
+	files := Data{}
+	for _, entry := range entries {
+		if files[entry.Name()], err = os.ReadFile(own.Path(entry.Name())); err != nil {
+			return err
+		}
+	}
+	return write(ctx, secretOperator, files)
+}
+
+// found lets the first pod wait for a login, and logs in there.
+func (s *Setup) found(ctx context.Context) (*connect.Context, error) {
+	line, err := s.firstLine(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	founder := &setup.Founder{
+		Line:    line,
+		Store:   connect.Store(s.Dir),
+		Begin:   s.beginLogin,
+		NewHost: p2p.NewHost,
+		// Of two Jobs that run at once, only one can add its keys. The other continues with these.
+		Keep: func(own *connect.Context) error { return storeLogin(ctx, own, s.Secrets.Add) },
+		Waiting: func(fingerprint, _ string) {
+			s.Log.Info("waiting to be accepted by the federation", "fingerprint", fingerprint)
+		},
+	}
+
+	own, err := founder.Login(ctx)
+	if errors.Is(err, setup.ErrKnown) {
+		return nil, fmt.Errorf("%w: %s has lost its volume or was refused during the founding: "+
+			"remove the release with its Secrets and volumes, and install it again", errFinal, s.pod(0))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return own, storeLogin(ctx, own, s.Secrets.Change)
+}
+
+func (s *Setup) firstLine(ctx context.Context) (*connect.Invitation, error) {
+	lines, err := s.Secrets.Get(ctx, secretInvitations)
+	if err == nil && lines[keyFounder] == nil {
+		err = s.Secrets.Add(ctx, secretInvitations, Data{keyFounder: []byte(s.pod(0))})
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if lines[keyFirstLogin] == nil {
+		return nil, fmt.Errorf("pod %s has not started with an empty volume yet", s.pod(0))
+	}
+	return connect.ParseInvitation(string(lines[keyFirstLogin]))
+}
+
+// beginLogin makes a context whose operator key has no passphrase, since that would lie in the same Secret.
+func (s *Setup) beginLogin(req connect.Request) (*connect.Context, error) {
+	key, err := pci.GenerateKey()
+	if err != nil {
+		return nil, err
+	}
+
+	req.Name = contextName
+	req.OperatorKey = filepath.Join(s.Dir, contextName, keyOperator)
+	own, err := connect.Store(s.Dir).Begin(req)
+	if err != nil {
+		return nil, err
+	}
+	return own, key.Save(req.OperatorKey)
+}
+
+// endFounding records that the region exists, and takes back the first pod's permission.
+func (s *Setup) endFounding(ctx context.Context, own *connect.Context) error {
+	document, err := own.Document()
+	if err != nil {
+		return err
+	}
+
+	if err := s.Secrets.Add(ctx, secretRegion, Data{keyDocument: document.Canonical()}); err != nil {
+		return err
+	}
+	return s.Secrets.Change(ctx, secretInvitations, Data{keyFounder: nil, keyFirstLogin: nil})
+}

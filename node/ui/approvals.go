@@ -1,0 +1,394 @@
+package ui
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+// Approvals lists and decides the calls that wait for a person. [operate.Desk] describes the methods.
+type Approvals interface {
+	Waiting(ctx context.Context, id string, countMax int) (operate.List, error)
+	Decide(ctx context.Context, call *operate.Call, decision operate.Decision, ask operate.Passphrase) error
+}
+
+var (
+	errChanged    = errors.New("this call has changed since the page showed it, so nothing was decided: read it again")
+	errNotWaiting = errors.New("this call is no longer waiting")
+)
+
+// asksMax limits the cards of a page. It leaves room for the calls of this machine, and for those of other keys.
+const asksMax = 2 * operate.PageCallsMax
+
+type approvalsPage struct {
+	Lead, Text   string
+	Fault        string // of the list, or of a decision whose form is no longer shown
+	Asks         []ask
+	More         bool // some calls are not shown
+	Approved     []ask
+	Decides      bool // the page has buttons
+	NoPassphrase bool
+}
+
+// begunDecision is a decision that a person has begun: on which call, and what went wrong with it.
+type begunDecision struct {
+	id, digest string
+	step       operate.Step
+	reason     string
+	fault      string
+}
+
+// ask is a waiting call, with the current step of the person's decision.
+type ask struct {
+	*operate.Call
+
+	Title, Since, Left string
+	LeftPercent        int
+	Command            []piece
+	Claim              string
+	Others             []argument
+	Touches            []touch
+	Final              bool         // the call cannot be undone
+	Doubtful           bool         // the page does not suggest approving it
+	Step               operate.Step // "" until the person presses a button
+	Typed              string       // the reason, after a wrong passphrase
+	Fault              string
+}
+
+type argument struct {
+	Name string
+	Text []piece
+}
+
+// touch is something that the call would affect.
+type touch struct{ Text, Note, Class string }
+
+const approvedFor = time.Hour // unless the approval is for one attempt
+
+func (h *Handler) listWaiting(q *request, id string) (operate.List, error) {
+	if h.cfg.Approvals != nil {
+		return h.cfg.Approvals.Waiting(q.Context(), id, operate.PageCallsMax)
+	}
+	onlyReads := operate.Desk{Region: h.cfg.Region.WithToken(q.token)}
+	return onlyReads.Waiting(q.Context(), id, operate.PageCallsMax)
+}
+
+func begunIn(r *http.Request) begunDecision {
+	return begunDecision{
+		id:     r.PathValue("id"),
+		digest: r.FormValue("digest"),
+		step:   operate.Step(r.FormValue("step")),
+		reason: r.PostFormValue("reason"),
+	}
+}
+
+// find returns the call that the person has seen. An agent can give its ID to another call.
+func (b *begunDecision) find(calls []operate.Call) (*operate.Call, error) {
+	missing := errNotWaiting
+	for i := range calls {
+		if calls[i].ID != b.id {
+			continue
+		}
+
+		// While the region is down, a call lacks its entry. To end its approval must work even then, and signs nothing.
+		endsLocal := b.step == operate.End && calls[i].Local
+		if calls[i].Digest() == b.digest || endsLocal {
+			return &calls[i], nil
+		}
+		missing = errChanged
+	}
+	return nil, missing
+}
+
+func (h *Handler) approvals(q *request) (*content, error) {
+	begun := begunIn(q.Request)
+	return h.approvalsContent(q, &begun)
+}
+
+// chosenCall asks for the call of a decision by its id, because a flood may keep it out of the list.
+func (h *Handler) chosenCall(q *request, begun *begunDecision) (*operate.Call, error) {
+	if begun.id == "" {
+		return nil, errNotWaiting
+	}
+	list, listErr := h.listWaiting(q, begun.id)
+
+	// An address without a digest comes from elsewhere, so the person has seen nothing yet that could have changed.
+	isFirstLook := begun.digest == "" && q.Method != http.MethodPost
+	if call, err := operate.Find(list.Calls, begun.id); err == nil && isFirstLook {
+		return call, nil
+	}
+
+	call, err := begun.find(list.Calls)
+	if err != nil {
+		return nil, cmp.Or(listErr, err)
+	}
+	return call, nil
+}
+
+func asSentence(err error) string { return format.Capital(strings.TrimSuffix(err.Error(), ".")) + "." }
+
+// approvalsContent shows the waiting calls. During a decision it shows only that call, so that the form cannot be taken
+// for that of its neighbor.
+func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, error) {
+	list, err := q.waiting()
+	if err != nil && len(list.Calls) == 0 {
+		return nil, err
+	}
+
+	page := &approvalsPage{Fault: begun.fault, Decides: h.cfg.Approvals != nil, NoPassphrase: h.cfg.NoPassphrase}
+	shown := &content{page: "approvals", title: "Approvals", data: page}
+	page.introduce(q.waitingCount())
+	if err != nil && page.Fault == "" {
+		page.Fault = "The region does not answer, so these are only the calls of this machine. " + h.cfg.Unreachable
+	}
+
+	chosen, err := h.chosenCall(q, begun)
+	if err != nil {
+		if begun.id != "" && page.Fault == "" {
+			page.Fault = asSentence(err)
+		}
+		page.More = list.More
+		page.list(q, list.Calls)
+		return shown, nil
+	}
+
+	card := newAsk(q, chosen)
+	if page.Decides && chosen.Allows(begun.step) {
+		card.Step = begun.step
+		card.Typed = begun.reason
+		card.Fault = begun.fault
+		page.Fault = ""
+	}
+	page.Asks = []ask{card}
+	return shown, nil
+}
+
+func (p *approvalsPage) list(q *request, calls []operate.Call) {
+	for i := range calls {
+		switch call := &calls[i]; {
+		case call.Approved():
+			p.Approved = append(p.Approved, newAsk(q, call))
+		case len(p.Asks) < asksMax:
+			p.Asks = append(p.Asks, newAsk(q, call))
+		default:
+			p.More = true
+		}
+	}
+}
+
+func (p *approvalsPage) introduce(waiting badge) {
+	switch waiting.Count {
+	case 0:
+		p.Lead = "Nothing waits for a person."
+		return
+	case 1:
+		p.Lead = "One call waits for a person."
+		p.Text = "It has not run. The agent may repeat the call after it is approved."
+	default:
+		p.Lead = format.Number(int64(waiting.Count)) + " calls wait for a person."
+		if waiting.More {
+			p.Lead = "At least " + p.Lead
+		}
+		p.Text = "They have not run. An agent may repeat its call after it is approved."
+	}
+
+	if !p.Decides {
+		p.Text += " This page has no key to sign with. Approvers decide in `bizra ui` on their own machines, " +
+			"and an operator adds one with `bizra invite approver`."
+	}
+}
+
+// newAsk prepares a waiting call for the person who decides it. Its title names the most severe effect.
+func newAsk(req *request, waiting *operate.Call) ask {
+	asked := waiting.Asked.Time()
+	question := ask{Call: waiting, Since: req.clock(asked.Format(time.RFC3339)), Title: "Make a call"}
+	input := slices.Clone(waiting.Input)
+
+	// Short arguments come first, so that the name of a file is before its content.
+	slices.SortStableFunc(input, func(x, y operate.Argument) int { return len(x.Text) - len(y.Text) })
+	for _, arg := range input {
+		switch isShell := wire.IsShell(waiting.Tool); {
+		case isShell && arg.Name == "command":
+			question.Command = piecesOf(arg.Text, "")
+		case isShell && arg.Name == "description":
+			question.Claim = arg.Text
+		default:
+			question.Others = append(question.Others, argument{arg.Name, piecesOf(arg.Text, "")})
+		}
+	}
+
+	if len(waiting.Effects) > 0 {
+		question.Title = format.Capital(describe.To(slices.MinFunc(waiting.Effects, effect.BySeverity)))
+	}
+
+	for _, e := range waiting.Effects {
+		t := touch{
+			Text: format.Capital(describe.To(effect.Effect{
+				Does:  e.Does,
+				What:  e.What,
+				Where: e.Where,
+				Whole: e.Whole,
+			})),
+			Note: e.Labels.String(),
+		}
+		if e.Does == effect.Delete && e.Lost {
+			t.Note = "cannot be undone"
+			t.Class = "wait"
+			question.Final = true
+		}
+
+		question.Touches = append(question.Touches, t)
+	}
+
+	question.Doubtful = question.Final || waiting.Origins != ""
+
+	left := waiting.Until.Time().Sub(req.now)
+	question.Left = format.Duration(max(left, 0))
+	if whole := waiting.Until.Time().Sub(asked); whole > 0 {
+		question.LeftPercent = int(100 * left / whole)
+	}
+	return question
+}
+
+const (
+	bodyBytesMax = 8 << 10
+	triesMax     = 5 // wrong passphrases
+	triesWindow  = 10 * time.Minute
+)
+
+// tries counts wrong passphrases, so that nobody can find the right one by guessing.
+type tries struct {
+	mu    sync.Mutex
+	wrong []time.Time
+}
+
+// take reports whether another passphrase may be tried. It counts the attempt as wrong until [tries.right] is called.
+func (t *tries) take() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for len(t.wrong) > 0 && time.Since(t.wrong[0]) > triesWindow {
+		t.wrong = t.wrong[1:]
+	}
+	if len(t.wrong) >= triesMax {
+		return false
+	}
+	t.wrong = append(t.wrong, time.Now())
+	return true
+}
+
+func (t *tries) right() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.wrong = t.wrong[:max(len(t.wrong)-1, 0)]
+}
+
+func (h *Handler) decide(w http.ResponseWriter, r *http.Request) {
+	if h.cfg.Approvals == nil {
+		h.serve(w, r, func(*request) (*content, error) { return nil, errNoPage })
+		return
+	}
+
+	r.Body = http.MaxBytesReader(w, r.Body, bodyBytesMax)
+	begun := begunIn(r)
+	err := h.decided(r, &begun)
+	if err == nil {
+		http.Redirect(w, r, "/approvals", http.StatusSeeOther)
+		return
+	}
+
+	begun.fault = asSentence(err)
+	h.serve(w, r, func(q *request) (*content, error) {
+		c, err2 := h.approvalsContent(q, &begun)
+		if err2 == nil {
+			c.status = http.StatusUnprocessableEntity
+		}
+		return c, err2
+	})
+}
+
+var errTries = errors.New(
+	"there were too many wrong passphrases: wait ten minutes, or run `bizra approve` in a terminal")
+
+func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
+	list, listErr := h.cfg.Approvals.Waiting(r.Context(), begun.id, operate.PageCallsMax)
+	call, err := begun.find(list.Calls)
+	if err != nil {
+		return cmp.Or(listErr, err)
+	}
+
+	asked := false
+	passphrase := func() ([]byte, error) {
+		asked = h.tries.take()
+		if !asked {
+			return nil, errTries
+		}
+		return []byte(r.PostFormValue("passphrase")), nil
+	}
+
+	decision := operate.Decision{Step: begun.step, For: approvedFor, Reason: begun.reason}
+	err = h.cfg.Approvals.Decide(r.Context(), call, decision, passphrase)
+	if errors.Is(err, keyfile.ErrPassphrase) {
+		return keyfile.ErrPassphrase // without the path of the key
+	}
+	if asked {
+		h.tries.right()
+	}
+	return err
+}
+
+func (q *request) waitingCount() badge {
+	list, _ := q.waiting() // the approvals page shows the error
+	waiting := badge{More: list.More, at: time.Now()}
+	for i := range list.Calls {
+		if !list.Calls[i].Approved() {
+			waiting.Count++
+		}
+	}
+	return waiting
+}
+
+// badge is the number of calls that waited at some time.
+type badge struct {
+	Count int
+	More  bool // not all calls were counted
+	at    time.Time
+}
+
+const badgeValid = 5 * time.Second
+
+// badgeOf returns the badge of a page. An inbox comes with its texts, which is too much to read for every page.
+func (h *Handler) badgeOf(q *request, page string) badge {
+	listsCalls := page == "approvals"
+
+	// A node has many users with different rights, so it asks its index for each.
+	if h.cfg.Approvals == nil && !listsCalls {
+		list, err := q.calls.List(q.Context(), wire.ActivityQuery{Decision: wire.CallWaiting, Limit: rowsMax})
+		if err != nil {
+			return badge{} // the user may not be allowed to see them
+		}
+
+		// A step that was refused without a request waits in nobody's inbox.
+		isFull := len(list.Calls) == rowsMax
+		asking := slices.DeleteFunc(list.Calls, func(call wire.Call) bool { return call.Request == "" })
+		return badge{Count: len(asking), More: isFull}
+	}
+
+	last := h.badge.Load()
+	if listsCalls || last == nil || time.Since(last.at) > badgeValid {
+		last = new(q.waitingCount())
+		h.badge.Store(last)
+	}
+	return *last
+}

@@ -1,0 +1,133 @@
+package ui
+
+import (
+	"cmp"
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+type callDetail struct {
+	row
+	Pieces         []piece // of the command
+	Story          []string
+	Where, Back    string
+	Around         *nearCalls
+	Proof          *proof
+	Approve        string // address of the page on which a person can approve the call
+	ApproveCommand string
+}
+
+func (h *Handler) call(req *request, id string, f *filter) (*callDetail, error) {
+	c, err := req.calls.Get(req.Context(), id)
+	if err != nil {
+		return nil, err
+	}
+
+	one := []wire.Call{*c}
+	h.cfg.Region.AddCommands(req.Context(), one, req.token)
+	c = &one[0]
+	d := &callDetail{row: req.row(c, f), Back: f.with("/activity", "", ""), Story: describe.Story(c)}
+	d.Pieces = piecesOf(describe.Command(c), c.Part)
+	d.Where = c.Folder
+	if c.Host != "" {
+		d.Where = strings.TrimPrefix(c.Folder+" on "+describe.Machine(c), " ")
+	}
+	if c.Decision == wire.CallWaiting && c.Approve != "" {
+		d.ApproveCommand = "bizra approve " + c.Approve
+		if h.cfg.Approvals != nil {
+			d.Approve = "/approvals#" + c.Approve
+		}
+	}
+
+	if d.Around, err = req.around(c, f); err != nil {
+		return nil, err
+	}
+	if c.Entry != nil {
+		d.Proof = h.proofOf(req, *c.Entry, "/activity", "call", c.ID)
+	}
+	return d, nil
+}
+
+// proof says how far a user can rely on a call or an entry.
+type proof struct {
+	Of          string // "call" or "entry"
+	Region      string
+	Machines    int // number of machines that keep the region's record
+	Regions     int
+	Certificate *certificate // the first that covers the entry
+	Others      []string     // regions that did not sign it
+	Link        string       // address of the bundle
+	Command     []piece
+	Fetch       string // command that prints the federation document, if its file is not known
+}
+
+func (h *Handler) proofOf(q *request, entry int64, path, of, id string) *proof {
+	if q.state.err != nil {
+		return nil
+	}
+
+	p := &proof{Of: of, Region: q.state.Region, Machines: len(q.state.Voters), Regions: len(q.state.Regions) + 1}
+	list := h.certificates(q, entry, 1)
+	if len(list) == 0 {
+		return p
+	}
+
+	p.Certificate = list[0]
+	p.Link = path + "/" + id + "/proof"
+	for i := range q.state.Regions {
+		if name := q.state.Regions[i].Region; !slices.Contains(p.Certificate.Signers, name) {
+			p.Others = append(p.Others, name)
+		}
+	}
+
+	p.Command = piecesOf("bizra verify "+of+"-"+id+".json --federation "+cmp.Or(h.cfg.Document, "federation.json"), "")
+	if h.cfg.Document == "" {
+		p.Fetch = strings.TrimSpace("bizra federation show --json " + q.logFlags)
+	}
+	return p
+}
+
+var notPlain = regexp.MustCompile(`[^A-Za-z0-9-]`)
+
+// proof sends the bundle of a call, an entry or a session. Anybody can check it offline.
+func (h *Handler) proof(w http.ResponseWriter, r *http.Request) {
+	bundle, err := h.bundle(r)
+	if err != nil {
+		h.serve(w, r, func(*request) (*content, error) { return nil, err })
+		return
+	}
+	one, _ := subjectOf(r)
+	w.Header().Set("Content-Type", wire.MediaJSON)
+	w.Header().Set("Content-Disposition", fmt.Sprintf(`attachment; filename="%s-%s.json"`,
+		one, notPlain.ReplaceAllString(r.PathValue("id"), "_")))
+	_, _ = w.Write(bundle) //nolint:gosec // JSON that the browser saves; an error means that the browser has disconnected
+}
+
+func (h *Handler) bundle(r *http.Request) ([]byte, error) {
+	q := h.newRequest(r)
+	region := h.cfg.Region.WithToken(q.token)
+	id := r.PathValue("id")
+	switch one, _ := subjectOf(r); one {
+	case "session":
+		return region.SessionBundle(r.Context(), sessionID(r), false)
+	case "call":
+		c, err := q.calls.Get(r.Context(), id)
+		if err != nil {
+			return nil, err
+		}
+		return region.Bundle(r.Context(), c.Digest, false)
+	}
+
+	e, err := region.Entry(r.Context(), id, q.token)
+	if err != nil || e.Receipt == nil {
+		return nil, cmp.Or(err, errNoPage)
+	}
+	return region.Bundle(r.Context(), strconv.FormatInt(e.Index, 10), false) // only an index finds a pruned entry
+}

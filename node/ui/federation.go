@@ -1,0 +1,109 @@
+package ui
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/internal/format"
+)
+
+const (
+	roomyRegionsMax = 8  // with more regions, the ring has small circles and the matrix is dense
+	tableRegionsMax = 24 // with more, the matrix is a drawing, because a table would have too many cells
+	memberDotsMax   = 24
+	voterDotsMax    = 9
+)
+
+// spot is a position in the picture of the federation.
+type spot struct {
+	X, Y  float64
+	Class string
+}
+
+// around returns the spot at i/n of a full turn on an ellipse, clockwise from the top.
+func around(i, n, rx, ry float64) spot {
+	sin, cos := math.Sincos(2 * math.Pi * i / n)
+	return spot{X: math.Round(10*rx*sin) / 10, Y: math.Round(-10*ry*cos) / 10}
+}
+
+// disc is a region in the picture. The positions of its dots are relative to its center.
+type disc struct {
+	*regionRow
+	At      spot
+	Name    string
+	R, Dot  float64 // radius of the disc, and of a voter in it
+	Turn    float64 // of its name, in degrees
+	Dots    []spot  // voters
+	Around  []spot  // members
+	Halfway spot    // on the link from the own region
+}
+
+// Roomy reports whether there are few regions.
+func (p *networkPage) Roomy() bool { return len(p.Rows) <= roomyRegionsMax }
+
+// Crowded reports whether there are too many regions for a table of cosignatures.
+func (p *networkPage) Crowded() bool { return len(p.Rows) > tableRegionsMax }
+
+// Upright reports whether the names of all regions fit above the columns of the matrix.
+func (p *networkPage) Upright() bool {
+	return p.Roomy() && !slices.ContainsFunc(p.Rows, func(r *regionRow) bool { return len(r.Region) > 4 })
+}
+
+// Ring places the own region in the center, and the others around it.
+func (p *networkPage) Ring() (discs []disc) {
+	others := float64(len(p.Rows) - 1)
+	for i, row := range p.Rows {
+		drawn := disc{regionRow: row, Name: format.Clip(row.Region, 12), R: 29, Dot: 4.5}
+		turn := float64(i) - 0.5
+		switch {
+		case i == 0:
+			drawn.R = 42
+		case p.Roomy():
+			drawn.At = around(turn, others, 172, 140)
+			drawn.Halfway = around(turn, others, 94, 80)
+		default:
+			drawn.At = around(turn, others, 165, 165)
+			drawn.R = min(18, math.Round(4400/others)/10)
+			drawn.Dot = 2.5
+			drawn.Turn = math.Round(math.Mod(360*turn/others, 180) - 90)
+		}
+
+		for v, n := 0, min(row.Voters, voterDotsMax); v < n && drawn.R > 10; v++ {
+			dot := around(float64(v), float64(n), 0.6*drawn.R, 0.6*drawn.R)
+			if v >= row.VotersAlive {
+				dot.Class = "down"
+			} else if v == 0 && row.Leader != "" {
+				dot.Class = "leader"
+			}
+			drawn.Dots = append(drawn.Dots, dot)
+		}
+
+		for m := 0; m < min(row.Members, memberDotsMax) && (i == 0 || p.Roomy()); m++ {
+			drawn.Around = append(drawn.Around, around(float64(m)+0.5, memberDotsMax, drawn.R+7, drawn.R+7))
+		}
+		discs = append(discs, drawn)
+	}
+
+	return discs
+}
+
+// Signed reports whether a region has signed the newest certificate of r.
+func (r *regionRow) Signed(by string) bool {
+	return r.Attested > 0 && (by == r.Region || slices.Contains(r.Cosigners, by))
+}
+
+// Side returns the width of the drawn matrix in columns, with room for the names.
+func (p *networkPage) Side() int { return len(p.Rows) + 7 }
+
+// Marks returns the path of a row in the drawn matrix. It has a point in the column of each cosigner.
+func (p *networkPage) Marks(r *regionRow) string {
+	var path strings.Builder
+	for i, by := range p.Rows {
+		if by != r && r.Signed(by.Region) {
+			fmt.Fprintf(&path, "M%d 0h0", i)
+		}
+	}
+	return path.String()
+}

@@ -1,0 +1,231 @@
+package ui
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const rowsMax = 100
+
+// filter is the part of an address that selects calls or entries. The parameters for calls have the names of the
+// options of `bizra log`.
+type filter struct {
+	values url.Values
+	query  wire.ActivityQuery
+}
+
+func filterNames() []string {
+	return []string{"since", "until", "agent", "person", "decision", "effect", "by", "tool", "rule", "session", "text"}
+}
+
+type filterError struct{ error }
+
+// newFilter reads the named filters and the cursor "before" from a query. An invalid value gives a filterError.
+func newFilter(values url.Values, now time.Time, names ...string) (*filter, error) {
+	filters := &filter{values: url.Values{}}
+	for _, name := range names {
+		if v := strings.TrimSpace(values.Get(name)); v != "" {
+			filters.values.Set(name, v)
+		}
+	}
+
+	filters.shorthand(names)
+
+	get := filters.values.Get
+	filters.query = wire.ActivityQuery{
+		Agent:    get("agent"),
+		Person:   get("person"),
+		Decision: get("decision"),
+		Effect:   get("effect"),
+		By:       get("by"),
+		Tool:     get("tool"),
+		Rule:     get("rule"),
+		Session:  get("session"),
+		Text:     get("text"),
+		Limit:    rowsMax,
+	}
+
+	if d := get("decision"); d != "" && !slices.Contains(wire.CallDecisions(), d) {
+		return nil, filterError{
+			fmt.Errorf("there is no decision %.40q: known are %s", d, strings.Join(wire.CallDecisions(), ", ")),
+		}
+	}
+
+	for name, at := range map[string]*time.Time{"since": &filters.query.Since, "until": &filters.query.Until} {
+		if text := get(name); text != "" {
+			var err error
+			if *at, err = format.ParseTime(text, now); err != nil {
+				return nil, filterError{err}
+			}
+		}
+	}
+
+	if text := values.Get("before"); text != "" {
+		n, err := strconv.ParseInt(text, 10, 64)
+		if err != nil || n < 1 {
+			return nil, filterError{fmt.Errorf("before is %.40q: it must be the number of a call or an entry", text)}
+		}
+		filters.query.Before = n
+	}
+
+	return filters, nil
+}
+
+// selective reports whether there are filters other than the period.
+func (f *filter) selective() bool {
+	for name := range f.values {
+		if name != "since" && name != "until" {
+			return true
+		}
+	}
+	return false
+}
+
+// shorthand moves filters such as agent:infra from the search text to the filters. The other words match every word
+// that begins with them.
+func (f *filter) shorthand(names []string) {
+	var rest []string
+	for _, word := range strings.Fields(f.values.Get("text")) {
+		name, value, found := strings.Cut(word, ":")
+		switch {
+		case found && value != "" && name != "text" && slices.Contains(names, name):
+			f.values.Set(name, value)
+		case strings.HasSuffix(word, "*"):
+			rest = append(rest, word)
+		default:
+			rest = append(rest, word+"*")
+		}
+	}
+
+	f.values.Del("text")
+	if len(rest) > 0 {
+		f.values.Set("text", strings.Join(rest, " "))
+	}
+}
+
+// words returns the search text as the user typed it.
+func (f *filter) words() string { return strings.ReplaceAll(f.values.Get("text"), "*", "") }
+
+// with returns the address of a page with one filter changed. If value is "", the filter is removed.
+func (f *filter) with(path, name, value string) string {
+	v := url.Values{}
+	maps.Copy(v, f.values)
+	v.Del(name)
+	if value != "" {
+		v.Set(name, value)
+	}
+	if len(v) == 0 {
+		return path
+	}
+	return path + "?" + v.Encode()
+}
+
+func (f *filter) command(flags string) string {
+	parts := []string{"bizra log"}
+	for _, name := range filterNames() {
+		if v := f.values.Get(name); v != "" {
+			parts = append(parts, "--"+name+" "+format.Shell(v))
+		}
+	}
+
+	parts = append(parts, fmt.Sprintf("-n %d", rowsMax))
+	if flags != "" {
+		parts = append(parts, flags)
+	}
+	return strings.Join(parts, " ")
+}
+
+// period returns the times between which a page counts. Without a filter, it counts today.
+func (f *filter) period(now time.Time) (since, until time.Time) {
+	since = f.query.Since
+	if since.IsZero() {
+		since, _ = format.ParseTime("today", now) // cannot fail
+	}
+	return since, cmp.Or(f.query.Until, now)
+}
+
+// logPage has the filters and the paging of a list with a drawer.
+type logPage struct {
+	Path     string
+	Facets   []facet
+	Chosen   []choice // filters without a menu
+	Search   string
+	Keep     map[string]string // filters that stay when the user searches
+	Older    string            // address of the next page
+	Back     string            // address of the first page
+	Newest   bool
+	Filtered bool
+}
+
+// newLogPage leaves the facets to the caller. The names are those of the other filters.
+func newLogPage(path string, f *filter, names ...string) logPage {
+	p := logPage{
+		Path:     path,
+		Search:   f.words(),
+		Keep:     map[string]string{},
+		Back:     f.with(path, "", ""),
+		Newest:   f.query.Before == 0,
+		Filtered: len(f.values) > 0,
+	}
+
+	for name, values := range f.values {
+		if name != "text" {
+			p.Keep[name] = values[0]
+		}
+	}
+
+	for _, name := range names {
+		if v := f.values.Get(name); v != "" {
+			p.Chosen = append(p.Chosen, choice{Text: name + ": " + v, Link: f.with(path, name, "")})
+		}
+	}
+
+	return p
+}
+
+type choice struct {
+	Text, Link string
+	Count      int64
+	On         bool
+}
+
+type facet struct {
+	Title   string // or the selected value
+	On      bool
+	Choices []choice
+}
+
+// facet returns the menu of a filter. The links of the choices come as values of that filter.
+func (f *filter) facet(path, name, title string, choices ...choice) facet {
+	m := facet{Title: title, Choices: choices}
+	is := f.values.Get(name)
+	if is != "" {
+		m.On = true
+		m.Title = is
+	}
+
+	for i := range choices {
+		c := &m.Choices[i]
+		c.On = c.Link == is
+		if c.On && m.On {
+			m.Title = c.Text
+		}
+		c.Link = f.with(path, name, c.Link)
+	}
+
+	return m
+}
+
+func (f *filter) periods(path string) facet {
+	return f.facet(path, "since", "Any time", choice{Text: "Any time"}, choice{Text: "Today", Link: "today"},
+		choice{Text: "Past 7 days", Link: "7d"}, choice{Text: "Past 30 days", Link: "30d"})
+}

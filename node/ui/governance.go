@@ -1,0 +1,274 @@
+package ui
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/ui/theme"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+const (
+	daysOfWeek = 7
+	oneDay     = 24 * time.Hour
+)
+
+type governancePage struct {
+	Thresholds *constitution.Thresholds // nil if the region does not answer
+	Layers     []*layerView
+	All        *tally
+	Agents     []*tally
+	Checks     []*tally // other reasons for which calls were stopped
+	MoreAgents int
+	Scores     []score
+	Closed     bool // the user may not read the calls
+}
+
+// series counts calls on each day of two weeks. The last day is today.
+type series [2 * daysOfWeek]int64
+
+// Week and Before return the sums of the past seven days, and of the seven days before them.
+func (s series) Week() int64   { return sum(s[daysOfWeek:]) }
+func (s series) Before() int64 { return sum(s[:daysOfWeek]) }
+
+func sum(days []int64) (n int64) {
+	for _, calls := range days {
+		n += calls
+	}
+	return n
+}
+
+// Trend returns the chart of all days.
+func (s series) Trend() theme.Chart {
+	c := theme.Chart{Label: fmt.Sprintf("%d in the past seven days, %d in the week before", s.Week(), s.Before())}
+	for day, calls := range s {
+		c.Points = append(c.Points, theme.Point{X: float64(day), Y: float64(calls)})
+	}
+	return c
+}
+
+// tally counts the calls of an agent, of a rule, or of all.
+type tally struct {
+	Name                              string
+	Rule                              *effect.Rule // nil for an agent, or for a check that is no rule in force
+	Allowed, Asked, Denied, Unchecked series       // each call is in one of these
+	Approved, Waiting                 series       // parts of Asked
+	Flagged                           series       // all that are not in Allowed
+	Tried                             series       // calls that the rule would have decided while it was on trial
+}
+
+// Decided returns the calls that a rule has decided, or would have on trial.
+func (t *tally) Decided() (all series) {
+	for day := range all {
+		all[day] = t.Flagged[day] + t.Tried[day]
+	}
+	return all
+}
+
+func (t *tally) add(c *wire.CallCount, day int, asks bool) {
+	var into []*series
+	switch {
+	case c.Decision == wire.CallAllowed:
+		into = []*series{&t.Allowed}
+	case c.Decision == wire.CallApproved:
+		into = []*series{&t.Flagged, &t.Asked, &t.Approved}
+	case c.Decision == wire.CallWaiting:
+		into = []*series{&t.Flagged, &t.Asked, &t.Waiting}
+	case c.Decision == wire.CallDenied && asks, c.Decision == wire.CallRejected, c.Decision == wire.CallExpired:
+		into = []*series{&t.Flagged, &t.Asked}
+	case c.Decision == wire.CallDenied:
+		into = []*series{&t.Flagged, &t.Denied}
+	case c.Decision != wire.CallAsked: // another attempt has the outcome of that call
+		into = []*series{&t.Flagged, &t.Unchecked}
+	}
+
+	for _, s := range into {
+		s[day] += c.Calls
+	}
+}
+
+// Meaning explains a reason that is no rule in force.
+func (t *tally) Meaning() string {
+	if meaning := describe.BuiltInRule(t.Name); meaning != "" {
+		return meaning
+	}
+
+	switch t.Name {
+	case "fate-below-min":
+		return "The call contradicted its input, hid a demanded input, or claimed a click without being attended."
+	case "budget-exceeded":
+		return "The session had made all the calls of its tier."
+	case "unlicensed":
+		return "The owner had no license for a resource that the step needs."
+	case "self-registered":
+		return "The step needs a license, which an agent that registered itself cannot hold."
+	}
+	return "A former rule, or another check. Each call says why it was denied."
+}
+
+// NotApproved returns the number of this week's calls that asked, and that nobody can approve any more.
+func (t *tally) NotApproved() int64 { return t.Asked.Week() - t.Approved.Week() - t.Waiting.Week() }
+
+type tallies map[string]*tally
+
+func (m tallies) of(name string) *tally {
+	if m[name] == nil {
+		m[name] = &tally{Name: name}
+	}
+	return m[name]
+}
+
+// addToRules counts calls for the rule that decided them and for those on trial. It reports whether that rule asks.
+func (m tallies) addToRules(c *wire.CallCount, day int) (asks bool) {
+	if c.Decision == wire.CallAsked { // another attempt has the outcome of that call
+		return false
+	}
+	for name := range strings.FieldsSeq(c.Trials) {
+		m.of(name).Tried[day] += c.Calls
+	}
+	if c.Rule == "" || c.Decision == wire.CallAllowed {
+		return false
+	}
+
+	decider := m.of(c.Rule)
+	isBuiltIn := describe.BuiltInRule(c.Rule) != ""
+	ruleAsks := decider.Rule != nil && decider.Rule.Decision == effect.Ask
+	asks = isBuiltIn || ruleAsks
+	decider.add(c, day, asks)
+	return asks
+}
+
+func (m tallies) sorted() []*tally {
+	return slices.SortedFunc(maps.Values(m), func(a, b *tally) int {
+		return cmp.Or(cmp.Compare(b.Decided().Week(), a.Decided().Week()),
+			cmp.Compare(b.Decided().Before(), a.Decided().Before()), cmp.Compare(a.Name, b.Name))
+	})
+}
+
+func (h *Handler) governance(q *request) (*content, error) {
+	page := &governancePage{All: &tally{}}
+	inForce, err := page.readRules(q, h.cfg.Region)
+	if err != nil {
+		h.cfg.Log.Debug("the rules are not known", "error", err)
+	}
+	if h.cfg.OwnRules != nil {
+		inForce = append(inForce, h.cfg.OwnRules()...)
+	}
+
+	rules := tallies{}
+	for i := range inForce {
+		rules.of(inForce[i].Name).Rule = &inForce[i]
+	}
+
+	agents := tallies{}
+	err = page.count(q, rules, agents)
+	page.Closed = isClosed(err)
+	if err != nil && !page.Closed {
+		return nil, err
+	}
+
+	page.Layers, page.Checks = layersOf(rules.sorted())
+	page.Agents = agents.sorted()[:min(len(agents), rowsMax)]
+	page.MoreAgents = max(0, len(agents)-rowsMax)
+	return &content{page: "governance", title: "Governance", data: page}, nil
+}
+
+// readRules sets the thresholds, and returns the rules of the federation and of the region.
+func (p *governancePage) readRules(q *request, region *client.Client) ([]effect.Rule, error) {
+	policy, err := region.Policy(q.Context())
+	if err != nil {
+		return nil, err
+	}
+	shared, own, err := operate.Layers(policy)
+	if err != nil {
+		return nil, err
+	}
+
+	p.Thresholds = &shared.Thresholds
+	return slices.Concat(shared.Rules, own.Rules), nil
+}
+
+// count reads the calls of two weeks and the scores of one.
+func (p *governancePage) count(req *request, rules, agents tallies) error {
+	today, err := format.ParseTime("today", req.now)
+	if err != nil {
+		return err
+	}
+
+	first := today.Add(-(2*daysOfWeek - 1) * oneDay)
+	counts, err := req.calls.Counts(req.Context(), first, today.Add(oneDay-1), oneDay)
+	if err != nil { // with thousands of agents, one answer cannot hold the counts of all days
+		for from := first; !from.After(today); from = from.Add(oneDay) {
+			part, err := req.calls.Counts(req.Context(), from, from.Add(oneDay-1), oneDay)
+			if err != nil {
+				return err
+			}
+			counts = append(counts, part...)
+		}
+	}
+
+	for _, c := range counts {
+		at, _ := time.Parse(time.RFC3339, c.At) // the index has formatted it
+		day := min(max(0, int(at.Sub(first)/oneDay)), len(series{})-1)
+		asks := rules.addToRules(&c, day)
+		agents.of(c.AgentID).add(&c, day, asks)
+		p.All.add(&c, day, asks)
+	}
+
+	// Each score is measured in other calls, so the week's averages do not follow from those of its hours.
+	since := first.Add(daysOfWeek * oneDay)
+	week, err1 := req.calls.Scores(req.Context(), since, req.now, (daysOfWeek+1)*oneDay)
+	hours, err2 := req.calls.Scores(req.Context(), since, req.now, time.Hour)
+	if len(week) > 0 {
+		p.Scores = scoresOf(&week[0], hours)
+	}
+	return cmp.Or(err1, err2)
+}
+
+// score is an average over the calls of a week in which it was measured.
+type score struct {
+	Name, Detail string
+	Value        string // "" if it was never measured
+	Trend        theme.Chart
+}
+
+func scoresOf(week *wire.AverageScores, hours []wire.AverageScores) []score {
+	scores := []score{
+		{Name: "FATE", Detail: "the product of the measured scores"},
+		{Name: "Fidelity", Detail: "the declaration does not contradict the call"},
+		{Name: "Accountability", Detail: "the breaker is closed, and no click is false"},
+		{Name: "Transparency", Detail: "demanded input has arrived"},
+		{Name: "Ethics", Detail: "the verdict of the rules, and the SNR"},
+		{Name: "Reputation", Detail: "0.83 without violations"},
+	}
+	values := func(s *wire.AverageScores) []*float64 {
+		return []*float64{&s.Composite, s.Fidelity, s.Accountability, s.Transparency, s.Ethics, s.Reputation}
+	}
+
+	for i, value := range values(week) {
+		scores[i].Trend = theme.Chart{Label: scores[i].Name + " by hour, from 0 to 1", Max: 1}
+		if value != nil {
+			scores[i].Value = fmt.Sprintf("%.2f", *value)
+		}
+	}
+
+	for _, hour := range hours {
+		at, _ := time.Parse(time.RFC3339, hour.At) // the index has formatted it
+		for i, value := range values(&hour) {
+			if value != nil {
+				scores[i].Trend.Points = append(scores[i].Trend.Points, theme.Point{X: float64(at.Unix()), Y: *value})
+			}
+		}
+	}
+	return scores
+}

@@ -1,0 +1,185 @@
+package ui_test
+
+import (
+	"context"
+	"errors"
+	"html"
+	"net/http"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// regionSite starts a region, and serves its pages.
+func regionSite(t *testing.T, change ...func(*federation.Document)) (*site, *nodetest.Node, *client.Client) {
+	t.Helper()
+	n, err := nodetest.Start(t.Context(), change...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := n.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+
+	c, err := client.New(client.Config{URLs: []string{n.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return newSite(t, func(cfg *ui.Config) {
+		cfg.Region = c
+		cfg.Calls = nil
+		cfg.Approvals = nil
+	}), n, c
+}
+
+// withoutTags returns the words of a page.
+func withoutTags(text string) string {
+	return strings.Join(strings.Fields(html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(text, " "))), " ")
+}
+
+func expectWords(t *testing.T, text string, wants ...string) {
+	t.Helper()
+	for _, want := range wants {
+		if got := withoutTags(text); !strings.Contains(got, want) {
+			t.Errorf("the page does not say %q:\n%s", want, got)
+		}
+	}
+}
+
+// TestHarmfulAgentGetsNoGoodRating: the averages include denied calls, and leave out what was not measured.
+func TestHarmfulAgentGetsNoGoodRating(t *testing.T) {
+	check.E2E(t)
+
+	s, _, c := regionSite(t)
+	key, err := pci.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	session, err := c.OpenSession(t.Context(), "s1", client.Sender{Key: key, AgentID: "mallory"})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	do := func(command string, e effect.Effect) error {
+		_, err := session.Do(t.Context(), client.Action{
+			Tool: "use_bash", Description: "Tidies up.", Input: map[string]any{"command": command},
+			Effects: []effect.Effect{e},
+		}, func(context.Context) error { return nil })
+		return err
+	}
+	if err := do("go test", runs()); err != nil {
+		t.Fatal(err)
+	}
+	if do("rm -rf ~/Documents", effect.Effect{Does: "delete", What: "personal", Where: "home", Whole: true, Lost: true}) == nil {
+		t.Fatal("the call was allowed")
+	}
+
+	text := s.get("/governance", http.StatusOK)
+	expectWords(t, text, "1 call was denied", "mallory 1 0 1 0", "Ask the person to do this. Denies 1", "Ethics 0.50", "Transparency not measured", "its measured FATE scores is below 0.95")
+	if praise := regexp.MustCompile(`(?i)no harm|succeeds|how well|keeps its claims`).FindString(text); praise != "" {
+		t.Errorf("the page says %q", praise)
+	}
+
+	for section := range strings.SplitSeq(text, "<section") {
+		words := withoutTags("<" + section)
+		isScores := strings.Contains(words, "Each average covers")
+		if isScores && strings.Contains(words, "mallory") || !isScores && !strings.HasPrefix(words, "Thresholds") && regexp.MustCompile(`\b[01]\.\d\d\b`).MatchString(words) {
+			t.Errorf("a score can be taken for a rating of the agent: %s", words)
+		}
+	}
+}
+
+func TestGovernanceCountsEachCallOnce(t *testing.T) {
+	check.E2E(t)
+
+	s := newSite(t, nil)
+	if err := s.index.Write(t.Context(), func(w *activity.Writer) error {
+		for _, c := range []struct {
+			decision, rule string
+			calls, daysAgo int
+		}{
+			{wire.CallAllowed, "", 20, 0},
+			{wire.CallAllowed, "", 9, 10},
+			{wire.CallAllowed, "", 1, 20},
+			{wire.CallApproved, "branch", 3, 1},
+			{wire.CallAsked, "branch", 3, 1},
+			{wire.CallDenied, "branch", 2, 2},
+			{wire.CallWaiting, "branch", 1, 0},
+			{wire.CallDenied, "history", 4, 3},
+			{wire.CallObserved, "history", 1, 0},
+			{wire.CallDenied, "budget-exceeded", 1, 0},
+			{wire.CallDenied, "fate-below-min", 1, 10},
+			{wire.CallDenied, "gone", 1, 10},
+		} {
+			for range c.calls {
+				if err := w.Add(time.Now().AddDate(0, 0, -c.daysAgo), &activity.Row{Call: wire.Call{AgentID: "ada", Decision: c.decision, Rule: c.rule}}); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+
+	text := s.get("/governance", http.StatusOK)
+	expectWords(t, text, "5 calls were denied , 6 asked a person, and 20 were allowed", "Allowed 20 9 in the week before", "ada 20 6 3 approved, 2 not, 1 waiting 5 1",
+		"Asks 6 3 approved", "Denies 5", "budget-exceeded The session had made all the calls of its tier. 1", "fate-below-min The call contradicted its input, hid a demanded input, or claimed a click without being attended. 0", "gone A former rule")
+	if daily := newSite(t, func(c *ui.Config) {
+		c.Calls = busyCalls{
+			s.index,
+		}
+	}).get("/governance", http.StatusOK); daily != text {
+		t.Errorf("the page differs if it must ask for each day:\n%s", withoutTags(daily))
+	}
+
+	if !strings.Contains(text, `id="rule-system-disk"`) {
+		t.Error("a rule that never matched is not listed")
+	}
+}
+
+func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
+	check.E2E(t)
+
+	s := newSite(t, nil)
+	if err := s.index.Write(t.Context(), func(w *activity.Writer) (err error) {
+		for _, label := range []string{"model-edge", "model-edge", "production"} {
+			call := wire.Call{
+				AgentID:  "ada",
+				Decision: wire.CallAllowed,
+				Effects:  []effect.Effect{{Does: "send", What: "files", Where: "local", Labels: effect.Labels(label)}},
+			}
+			err = errors.Join(err, w.Add(time.Now(), &activity.Row{Call: call}))
+		}
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+
+	expectWords(t, s.get("/activity?since=7d", http.StatusOK), "1 involved production")
+}
+
+// busyCalls has more counts in two days than fit in one answer.
+type busyCalls struct{ *activity.Index }
+
+func (b busyCalls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
+	if until.Sub(since) > step {
+		return nil, activity.ErrTooMany
+	}
+	return b.Index.Counts(ctx, since, until, step)
+}

@@ -1,0 +1,159 @@
+package ui_test
+
+import (
+	"html"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// readable returns the text of a page without its tags.
+func readable(text string) string {
+	return strings.Join(strings.Fields(html.UnescapeString(regexp.MustCompile(`<[^>]*>`).ReplaceAllString(strings.ReplaceAll(text, "</b><", "</b> <"), ""))), " ")
+}
+
+// ledgerSite serves a new region. Entry 1 opens a session, FATE refuses entry 2, a rule refuses entry 3, and entry 4 is
+// accepted.
+func ledgerSite(t *testing.T) (*site, *nodetest.Node) {
+	t.Helper()
+	n, err := nodetest.Start(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	c, err := client.New(client.Config{URLs: []string{n.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		c.Close()
+		if err := n.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+
+	s := newSite(t, func(cfg *ui.Config) {
+		cfg.Region = c
+		cfg.Calls = nil
+		cfg.Approvals = nil
+	})
+	if text := readable(s.get("/", http.StatusOK)); !strings.Contains(text, "recorded no proofs today") || !strings.Contains(text, "bizra dev --traffic") {
+		t.Errorf("an empty ledger does not say what to run: %s", text)
+	}
+
+	a := &author{TB: t, Sender: (&fsmtest.Federation{Document: n.Document}).Agent("ada", 0), region: c, session: "s1", refused: 2}
+	wipe := effect.Effect{Does: "delete", What: "data", Where: "remote", Whole: true, Lost: true, Labels: "production"}
+	head := a.step("open", "", map[string]any{"region": "a"})
+	a.to(head, "computing", "tool", "Bash", "input", map[string]any{"command": "echo hi > notes.txt"}, "effects", []any{})
+	a.to(head, "computing", "tool", "wipe", "effects", []any{wipe.Fields()})
+	a.to(a.to(head, "computing", "tool", hostile, "meta", map[string]any{"description": hostile}), "validated")
+	a.send()
+
+	check.Eventually(t, check.Patience, "the index and a certificate cover the steps", func() bool {
+		ids, _ := rowsOf(s.get("/ledger", http.StatusOK))
+		return len(ids) > 5 && strings.Contains(s.get("/ledger/"+ids[0], http.StatusOK), "Download bundle")
+	})
+	return s, n
+}
+
+func TestLedger(t *testing.T) {
+	check.E2E(t)
+
+	s, n := ledgerSite(t)
+	for path, want := range map[string][]string{
+		"/ledger?since=2h": {
+			"in the past 2 hours. 2 were denied.", "FATE 2 denied",
+			"FATE: Fidelity is 0", "would delete all data", "signed all entries up to",
+		},
+		"/ledger/0": {"Recorded", "began its ledger", "passed no gates"},
+		"/ledger/1": {"ada opened session s1.", "Session passed s1, init"},
+		"/ledger/2": {
+			"Denied by FATE", "ada submitted a call of Bash in session s1.", "FATE 0.00, 3 of 4 measured",
+			"Fidelity failed declared no change, but changes files", "The leader’s analysis", "Region added",
+		},
+		"/ledger/3": {"Denied by FATE", "Ethics failed rule", "matches delete all data"},
+		"/ledger/4": {
+			"Its description: “<script>", "FATE 1.00, 2 of 4 measured", "Fidelity not measured", "passed no owner",
+			"Budget passed call 1 of 1,134 (macro)", "Signed by", "bizra verify entry-4.json",
+		},
+		"/ledger/5": {"ada moved session s1 to validated", "it did not score this step"},
+		"/activity": {"FATE: Fidelity is 0"},
+	} {
+		text := s.get(path, http.StatusOK)
+		for _, w := range want {
+			if !strings.Contains(readable(text), w) {
+				t.Errorf("%s does not say %q: %s", path, w, readable(text))
+			}
+		}
+		if strings.ContainsAny(text, "\x1b\u202e") || strings.Contains(text, "<script>") {
+			t.Errorf("%s lets a text of an agent through", path)
+		}
+	}
+
+	if text := s.get("/ledger", http.StatusOK); strings.Contains(text, ">Attested<") || !strings.Contains(text, ">Committed<") {
+		t.Errorf("the entries of a region that is alone are not just committed: %s", readable(text))
+	}
+
+	for query, want := range map[string][]string{
+		"outcome=denied":      {"3", "2"},
+		"gate=fate":           {"3", "2"},
+		"text=gate:budget":    nil,
+		"text=3":              {"3"},
+		"action=session.open": {"1"},
+		"text=s1&before=3":    {"2", "1"},
+		"agent=nobody":        nil,
+	} {
+		if ids, _ := rowsOf(s.get("/ledger?"+query, http.StatusOK)); !slices.Equal(ids, want) {
+			t.Errorf("%s selects the entries %v, want %v", query, ids, want)
+		}
+	}
+
+	if text := s.get("/activity/3", http.StatusOK); !strings.Contains(text, `href="/ledger/3"`) || !strings.Contains(text, `href="/sessions/s1"`) {
+		t.Errorf("a call does not link to its entry and its session:\n%s", text)
+	}
+	if text := readable(s.get("/activity", http.StatusOK)); !strings.Contains(text, "Would delete all") || strings.Contains(text, "deletes all") {
+		t.Errorf("the row of a denied call does not name its effect exactly once: %s", text)
+	}
+	if text := s.get("/ledger/999", http.StatusNotFound); !strings.Contains(text, "There is no such entry.") {
+		t.Errorf("a missing entry: %s", readable(text))
+	}
+
+	s.get("/ledger?gate=garden", http.StatusBadRequest)
+	s.get("/ledger/0/proof", http.StatusNotFound)
+	trust, err := verify.NewTrust(n.Document.Canonical(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if v, err := trust.Verify([]byte(s.get("/ledger/2/proof", http.StatusOK))); err != nil || v.Entry.Index != 2 {
+		t.Errorf("the proof is %+v, %v; want a valid one of entry 2", v, err)
+	}
+}
+
+// TestDenyIsSuggestedIfNothingUndoesACall checks which button of an approval is the primary one.
+func TestDenyIsSuggestedIfNothingUndoesACall(t *testing.T) {
+	check.E2E(t)
+
+	for lost, want := range map[bool]string{false: "once", true: "deny"} {
+		waiting := waitingCall("k7f2", "bot", time.Now(), effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: lost})
+		text := newSite(t, func(c *ui.Config) {
+			c.Approvals = &fakeApprovals{
+				calls: []operate.Call{waiting},
+			}
+		}).get("/approvals", http.StatusOK)
+		if got := regexp.MustCompile(`class="button main" href="[^"]*step=(\w+)`).FindAllStringSubmatch(text, -1); len(got) != 1 || got[0][1] != want {
+			t.Errorf("lost=%v: the primary buttons are %v, want %s", lost, got, want)
+		}
+	}
+}

@@ -1,0 +1,433 @@
+// Package ui serves web pages about agents: what they did, which calls wait for approval, whether the regions are
+// healthy, and what the rules stopped.
+//
+// It reads all data through package client, so the same pages work in a node and in `bizra ui` on any machine. Every
+// page works without JavaScript and has its own address. The script only avoids reloading, and shows new calls.
+//
+// All text from agents is untrusted. The templates escape it, and [visible] replaces characters that would hide or
+// reorder text.
+package ui
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"embed"
+	"encoding/hex"
+	"errors"
+	"html/template"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/ui/theme"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+//go:embed templates static
+var files embed.FS
+
+// Calls reads the calls of agents. The index of package activity and the client of a region implement it.
+type Calls interface {
+	List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error)
+	// Get returns an error that matches [wire.ErrNotFound] if there is no such call.
+	Get(ctx context.Context, id string) (*wire.Call, error)
+	Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error)
+	Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error)
+	Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error)
+}
+
+// Config configures a [Handler].
+type Config struct {
+	Region *client.Client // client for a node of the region; it should give up quickly
+	// Status reads the status of the node, which all users share. Its rights must not depend on the user. If it is nil,
+	// Region does that.
+	Status *client.Client
+	// Calls reads the calls of this machine, with their commands. If it is nil, the pages show the region's calls.
+	Calls Calls
+	// Approvals decides about waiting calls with a person's key. If it is nil, the pages only list the region's.
+	Approvals Approvals
+	// NoPassphrase says that this key needs none, for example because an SSH agent has it.
+	NoPassphrase bool
+	// Backends lists the backends of this machine's gateway. It may be nil.
+	Backends func(ctx context.Context) ([]Backend, error)
+	// Memories has the memories of this machine's owner. If it is nil, the pages show the region's, and the command
+	// that forgets one.
+	Memories Memories
+	// OwnRules returns the person's layer of rules on this machine. It may be nil.
+	OwnRules func() []effect.Rule
+	// RegionPort returns the port on this host with the pages of another region, or "". It may be nil.
+	RegionPort func(region string) string
+	// LogFlags contains the options with which `bizra log` lists the same calls, such as "--node http://10.0.0.7:8420".
+	// If it is empty and Calls is nil, the pages use the address in the request.
+	LogFlags string
+	// Document is the path of the federation document on the user's machine, if known.
+	Document string
+	// Unreachable tells the user what to do if the node does not answer.
+	Unreachable string
+	// SignedIn reports whether the browser has a cookie that POST /logout removes. It may be nil.
+	SignedIn func(r *http.Request) bool
+	Log      *slog.Logger
+}
+
+// Handler serves the pages. Only the paths in [Paths] must be routed to it.
+type Handler struct {
+	cfg     Config
+	mux     *http.ServeMux
+	safe    http.Handler // mux with protection against cross-site requests
+	pages   map[string]*template.Template
+	version string // of the static files
+	region  statusCache
+	tries   tries
+	badge   atomic.Pointer[badge]
+}
+
+// Paths returns the patterns for a [http.ServeMux].
+func Paths() []string {
+	return []string{
+		"/{$}", "/activity", "/activity/", "/approvals", "/approvals/", "/memory", "/memory/", "/agents",
+		"/ledger", "/ledger/", "/sessions", "/sessions/", "/governance", "/market", "/models", "/verify", "/verify/",
+		"/network", "/network/", "/docs", "/static/",
+	}
+}
+
+// New returns a handler.
+func New(cfg Config) (*Handler, error) {
+	if cfg.Region == nil {
+		return nil, errors.New("page: Region is missing")
+	}
+	if cfg.Log == nil {
+		cfg.Log = slog.New(slog.DiscardHandler)
+	}
+	if cfg.RegionPort == nil {
+		cfg.RegionPort = func(string) string { return "" }
+	}
+
+	handler := &Handler{
+		cfg:    cfg,
+		mux:    http.NewServeMux(),
+		pages:  map[string]*template.Template{},
+		region: statusCache{region: cmp.Or(cfg.Status, cfg.Region)},
+	}
+
+	handler.load()
+
+	home := handler.ledger
+	// On a laptop, people come for the calls of their agents.
+	if cfg.Calls != nil {
+		home = handler.activity
+	}
+
+	for pattern, v := range map[string]view{
+		"GET /{$}":            home,
+		"GET /ledger":         handler.ledger,
+		"GET /ledger/{id}":    handler.ledger,
+		"GET /activity":       handler.activity,
+		"GET /activity/{id}":  handler.activity,
+		"GET /approvals":      handler.approvals,
+		"GET /approvals/{id}": handler.approvals,
+		"GET /network":        handler.network,
+		"GET /sessions":       handler.sessions,
+		"GET /sessions/{id}":  handler.session,
+		"GET /governance":     handler.governance,
+		"GET /agents":         handler.agents,
+		"GET /market":         handler.market,
+		"GET /models":         handler.models,
+		"GET /memory":         handler.memory,
+		"GET /memory/{id}":    handler.memory,
+		"POST /memory":        handler.memory,
+		"POST /memory/{id}":   handler.memory,
+		"GET /verify":         handler.verify,
+		"GET /":               func(*request) (*content, error) { return nil, errNoPage },
+	} {
+		handler.mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { handler.serve(w, r, v) })
+	}
+
+	handler.mux.HandleFunc("GET /activity/{id}/proof", handler.proof)
+	handler.mux.HandleFunc("GET /ledger/{id}/proof", handler.proof)
+	handler.mux.HandleFunc("GET /network/evidence/{region}", handler.evidence)
+	handler.mux.HandleFunc("GET /sessions/{id}/proof", handler.proof)
+	handler.mux.HandleFunc("GET /verify/federation.json", handler.federationDocument)
+	handler.mux.HandleFunc("POST /approvals/{id}", handler.decide)
+	handler.mux.HandleFunc("POST /memory/{id}/forget", handler.forget)
+	handler.mux.HandleFunc("GET /docs", handler.docs())
+	handler.mux.HandleFunc("GET /openapi.json", openAPI)
+	handler.mux.HandleFunc("GET /static/{file}", handler.static)
+
+	// Anybody may ask for static files, so no path below them leads to a page.
+	handler.mux.HandleFunc("GET /static/", http.NotFound)
+
+	handler.safe = http.NewCrossOriginProtection().Handler(handler.mux)
+	return handler, nil
+}
+
+// load parses the templates. Each page has its own template and all shared ones. The files are part of the program, so
+// an error is a bug.
+func (h *Handler) load() {
+	sum := sha256.New()
+	sum.Write([]byte(theme.CSS()))
+	static, _ := fs.Glob(files, "static/*")
+	for _, name := range static {
+		text, _ := files.ReadFile(name)
+		sum.Write(text)
+	}
+
+	h.version = hex.EncodeToString(sum.Sum(nil)[:6])
+	own, _ := fs.Glob(files, "templates/*.html")
+	funcs := template.FuncMap{
+		"prose":       prose,
+		"number":      number,
+		"capital":     format.Capital,
+		"sessionPath": sessionPath,
+		"score":       describe.Score,
+		"fate":        describe.Fate,
+		"budget":      describe.Budget,
+		"amounts":     describe.Amounts,
+		"cleared":     describe.Cleared,
+	}
+	base := template.New("").Funcs(docsFuncs()).Funcs(funcs)
+	shared := template.Must(base.ParseFS(files, "templates/shared/*.html"))
+	for _, file := range own {
+		name := strings.TrimSuffix(path.Base(file), ".html")
+		clone := template.Must(shared.Clone())
+		h.pages[name] = template.Must(clone.ParseFS(files, file))
+	}
+}
+
+// contentPolicy forbids content from other HTTP origins, inline scripts, and frames that contain the page.
+const contentPolicy = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; " +
+	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
+
+// ServeHTTP implements [http.Handler].
+func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	header := w.Header()
+	header.Set("Content-Security-Policy", contentPolicy)
+	header.Set("X-Content-Type-Options", "nosniff")
+	header.Set("Referrer-Policy", "same-origin")
+	header.Set("Cross-Origin-Opener-Policy", "same-origin")
+	header.Set("Cross-Origin-Resource-Policy", "same-origin")
+	header.Set("Cache-Control", "no-store")
+	h.safe.ServeHTTP(w, r)
+}
+
+func (h *Handler) static(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Get("v") == h.version {
+		w.Header().Set("Cache-Control", "public, max-age=31536000, immutable")
+	}
+	if r.PathValue("file") == "app.css" {
+		http.ServeContent(w, r, "app.css", time.Time{}, strings.NewReader(theme.CSS()))
+		return
+	}
+	http.ServeFileFS(w, r, files, "static/"+r.PathValue("file"))
+}
+
+type view func(q *request) (*content, error)
+
+type content struct {
+	page   string // name of its template
+	title  string
+	status int // 0: 200
+	data   any
+}
+
+type request struct {
+	*http.Request
+	logFlags string // options for `bizra log`
+	calls    Calls
+	token    string      // for the region's texts
+	now      time.Time   // in the user's time zone
+	state    *regionView // of the region
+
+	waiting func() (operate.List, error) // asks once, so that the badge and the list agree
+}
+
+// frame is the data of the shared templates around the content.
+type frame struct {
+	Page, Title, Version, Place string
+	Regions                     []choice // the other ones
+	Menu                        []menuItem
+	Section                     menuItem // the current one
+	Offset                      int      // of the time zone, in minutes
+	Waiting                     badge
+	SignedIn                    bool
+	Problems                    []Problem
+	Behind                      *wire.IndexLag // nil unless the page shows an old answer of the index
+	FirstEntry                  int64          // where the page's lists begin, if the node has pruned
+	Data                        any
+}
+
+// Wide reports whether the page uses the whole width of the window. The tabs of a section stay in one place.
+func (f *frame) Wide() bool { return len(f.Section.Tabs) > 0 }
+
+// Urgent reports whether a problem needs a person now.
+func (f *frame) Urgent() bool { return len(f.Problems) > 0 && f.Problems[0].When == now }
+
+func (h *Handler) newRequest(r *http.Request) *request {
+	req := &request{
+		Request:  r,
+		calls:    h.cfg.Calls,
+		logFlags: h.cfg.LogFlags,
+		now:      time.Now().In(zoneOf(r)),
+		state:    h.region.get(r.Context()),
+	}
+	req.waiting = sync.OnceValues(func() (operate.List, error) { return h.listWaiting(req, "") })
+	if req.calls != nil {
+		return req
+	}
+	if req.logFlags == "" {
+		req.logFlags = "--node " + format.Shell(addressOf(r))
+	}
+
+	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	if !strings.EqualFold(scheme, "Bearer") {
+		token = ""
+	}
+
+	req.calls = h.cfg.Region.Calls(token)
+	req.token = token
+	return req
+}
+
+// addressOf returns the node's address as the browser uses it.
+func addressOf(r *http.Request) string {
+	if r.TLS != nil {
+		return "https://" + r.Host
+	}
+	return "http://" + r.Host
+}
+
+// zoneOf returns the time zone from the script's cookie, or else this machine's.
+func zoneOf(r *http.Request) *time.Location {
+	if c, err := r.Cookie("zone"); err == nil {
+		if zone, err := time.LoadLocation(c.Value); err == nil {
+			return zone
+		}
+	}
+	return time.Local
+}
+
+// serve sends a page, or a stream of its changes.
+func (h *Handler) serve(w http.ResponseWriter, r *http.Request, v view) {
+	if r.Header.Get("Accept") == wire.MediaEvents {
+		// The list of agents needs too many requests to be made again and again. This status ends a browser's attempts.
+		if r.URL.Path == "/agents" {
+			w.WriteHeader(http.StatusNoContent)
+			return
+		}
+		h.stream(w, r, v)
+		return
+	}
+	text, status := h.render(r, v)
+	w.Header().Set("Content-Type", "text/html; charset=utf-8")
+	w.Header().Set("Vary", "Accept, Cookie")
+	w.WriteHeader(status)
+	_, _ = w.Write(text) // an error means that the browser has disconnected
+}
+
+// render returns the page. If the view fails, it returns a page with the error.
+func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
+	var behind atomic.Pointer[wire.IndexLag]
+	r = r.WithContext(client.OnIndexLag(r.Context(), func(lag wire.IndexLag) { behind.CompareAndSwap(nil, &lag) }))
+
+	q := h.newRequest(r)
+	shown, err := v(q)
+	if err != nil {
+		shown = h.failed(r, err)
+	}
+	f := &frame{Page: shown.page, Title: shown.title, Version: h.version, Data: shown.data}
+	f.Menu, f.Section = menu(shown.page)
+	f.SignedIn = h.cfg.SignedIn != nil && h.cfg.SignedIn(r)
+
+	_, offset := q.now.Zone()
+	f.Offset = offset / 60
+	f.Problems = h.problems(q)
+	f.Waiting = h.badgeOf(q, shown.page)
+	if q.state.err == nil {
+		f.Place = q.state.Region
+		f.Regions = h.otherRegions(q)
+	}
+	if q.state.err == nil && slices.Contains([]string{"ledger", "sessions", "session", "activity"}, shown.page) {
+		f.FirstEntry = q.state.Ledger.First
+	}
+	f.Behind = behind.Load()
+	var b bytes.Buffer
+	if err := h.pages[shown.page].ExecuteTemplate(&b, "page", f); err != nil {
+		h.cfg.Log.Error("a page could not be written", "path", r.URL.Path, "error", err)
+		const message = "This page could not be written. The program's log has the cause.\n"
+		return []byte(message), http.StatusInternalServerError
+	}
+	return visible(b.Bytes()), cmp.Or(shown.status, http.StatusOK)
+}
+
+var errNoPage = errors.New("there is no such page")
+
+type failedPage struct {
+	Lead, Text string
+	Closed     bool // reading the region's calls needs the role reader
+}
+
+// subjectOf returns the words for the things at an address.
+func subjectOf(r *http.Request) (one, many string) {
+	switch first, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/"); first {
+	case "activity", "approvals", "governance":
+		return "call", "calls"
+	case "sessions":
+		return "session", "sessions"
+	case "agents":
+		return "agent", "agents"
+	case "memory":
+		return "memory", "memories"
+	}
+	return "entry", "entries"
+}
+
+func (h *Handler) failed(r *http.Request, err error) *content {
+	page := &failedPage{}
+	one, many := subjectOf(r)
+	shown := &content{page: "failed", title: "Not shown", data: page}
+	_, filtered := errors.AsType[filterError](err)
+	refusal := new(wire.Problem)
+	errors.As(err, &refusal)
+	switch {
+	case refusal.Status == http.StatusUnauthorized || refusal.Status == http.StatusForbidden:
+		shown.status = http.StatusForbidden
+		page.Lead = "Only readers can see the " + many + "."
+		page.Closed = true
+	case refusal.FirstEntry > 0:
+		shown.status = refusal.Status
+		page.Lead = "This node does not have this " + one + "."
+		page.Text = reasonOf(err)
+	case errors.Is(err, errNoPage):
+		shown.status = http.StatusNotFound
+		page.Lead = "There is no such page."
+		page.Text = "The menu lists all pages."
+	case errors.Is(err, wire.ErrNotFound) && r.PathValue("id") != "":
+		// A list is missing only if the node has no index.
+		shown.status = http.StatusNotFound
+		page.Lead = "There is no such " + one + "."
+		page.Text = "It may be on the record of another region or machine, or older than what this node keeps."
+	case filtered || refusal.Status == http.StatusBadRequest:
+		shown.status = http.StatusBadRequest
+		page.Lead = "This address selects no " + many + "."
+		page.Text = format.Capital(reasonOf(err))
+	default:
+		h.cfg.Log.Warn("a page could not be made", "path", r.URL.Path, "error", err)
+		shown.status = http.StatusBadGateway
+		page.Lead = "This cannot be shown now."
+		page.Text = format.Capital(reasonOf(err))
+	}
+
+	return shown
+}

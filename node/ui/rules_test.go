@@ -1,0 +1,265 @@
+package ui_test
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const shopRules = `
+rules:
+  - {name: no-export, deny: {who: "team:support", tool: export}}
+  - {name: refunds, ask: {tool: goodwill}, when: args.amount > 100, by: "team:finance", within: 4h}
+  - {name: daily, deny: {tool: pay}, above: {sum: amount, limit: 499.5, per: day}}
+  - {name: coupons, deny: {tool: coupon}, trial: true}
+  - {name: guided, deny: {tool: guided}, message: See docs/reference/protocol.md first.}
+`
+
+// shop is a region with rules of its own, a support agent, and an approver in finance.
+type shop struct {
+	*site
+	region             *client.Client
+	operator, bot, fay client.Sender
+	sessions           int
+}
+
+func newShop(t *testing.T) *shop {
+	t.Helper()
+	pages, n, c := regionSite(t)
+	s := &shop{site: pages, region: c, operator: client.Operator(n.Operator)}
+	s.bot = s.register(operate.Agent{ID: "bot", Owner: "acme", Teams: []string{"support"}})
+	s.fay = s.register(operate.Agent{ID: "fay-key", Owner: "fay", Teams: []string{"finance"}, Approver: true})
+
+	layer, err := constitution.ParseLayer([]byte(shopRules), effect.RegionLayer, nil)
+	s.must(err)
+	policy, err := c.Policy(t.Context())
+	s.must(err)
+	replace, err := operate.ReplaceRegionRules(policy, layer)
+	s.must(err)
+	s.accepted(replace.Submit(t.Context(), c, s.operator))
+	return s
+}
+
+func (s *shop) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *shop) accepted(receipt *wire.Receipt, err error) {
+	s.t.Helper()
+	s.must(err)
+	s.must(receipt.Err())
+}
+
+func (s *shop) register(agent operate.Agent) client.Sender {
+	s.t.Helper()
+	key := fsmtest.Key("shop " + agent.ID)
+	agent.Key = key.Public()
+	agent.Type = pci.AgentPAT
+	s.accepted(operate.RegisterAgent(agent).Submit(s.t.Context(), s.region, s.operator))
+	return client.Sender{Key: key, AgentID: agent.ID}
+}
+
+// call submits a call without effects, and returns the index of its entry.
+func (s *shop) call(tool string, more map[string]any, texts ...attachment.Text) string {
+	s.t.Helper()
+	s.sessions++
+	session := fmt.Sprint("s", s.sessions)
+	opening, err := pci.FromGo(map[string]any{"region": "a", "session": session})
+	s.must(err)
+	opened, err := s.region.Complete(s.t.Context(), &client.Payload{Action: action.SessionOpen, Data: opening}, s.bot)
+	s.must(err)
+	s.accepted(s.region.Submit(s.t.Context(), opened.Submission()))
+
+	fields := map[string]any{
+		"session": session, "tool": tool, "effects": []any{},
+		"input": map[string]any{"order": "<b>A-7</b>"}, "meta": map[string]any{"description": "Helps a customer."},
+	}
+	maps.Copy(fields, more)
+	data, err := pci.FromGo(fields)
+	s.must(err)
+	proof, err := s.region.Complete(s.t.Context(), &client.Payload{Action: action.SessionTransition, Data: data}, s.bot)
+	s.must(err)
+
+	proof.Texts = append(proof.Texts, texts...)
+	receipt, err := s.region.Submit(s.t.Context(), proof.Submission())
+	s.must(err)
+	if receipt.Index == nil {
+		s.t.Fatalf("the call of %s made no entry: %v", tool, receipt.Err())
+	}
+	return strconv.FormatInt(*receipt.Index, 10)
+}
+
+// refund submits a call whose input has the same digest each time.
+func (s *shop) refund(amount int, more map[string]any, texts ...attachment.Text) {
+	s.t.Helper()
+	input := attachment.Text{Text: fmt.Sprintf(`{"amount":%d}`, amount)}
+	digest, err := input.Digest()
+	s.must(err)
+
+	more["input"] = digest.Fields()
+	s.call("goodwill", more, append(texts, input)...)
+}
+
+func (s *shop) askRefund(amount int) *wire.Request {
+	s.t.Helper()
+	text := attachment.Text{Text: fmt.Sprintf(`{"args":{"amount":%d},"tool":"goodwill"}`, amount)}
+	digest, err := text.Digest()
+	s.must(err)
+
+	s.refund(amount, map[string]any{"request": digest.Fields()}, text)
+	request, err := s.region.Request(s.t.Context(), "bot", hex.EncodeToString(digest.SHA256[:]), nil)
+	s.must(err)
+	return request
+}
+
+func TestRulesAndTheirCalls(t *testing.T) {
+	check.E2E(t)
+
+	s := newShop(t)
+	export := s.call("export", nil)
+	coupon := s.call("coupon", nil)
+	small := s.call("goodwill", map[string]any{
+		"cleared": []any{effect.NewCondition("region/refunds", "args.amount > 100").ID},
+		"input":   map[string]any{"amount": 20.5},
+		"amounts": map[string]any{"amount": 20_500_000},
+	})
+
+	waiting := s.askRefund(700)
+	rejected := s.askRefund(800)
+	s.accepted(s.region.Reject(t.Context(), rejected, "It was paid twice.", s.fay))
+	approved := s.askRefund(900)
+	s.accepted(s.region.Approve(t.Context(), client.GrantFor(approved, time.Now().Add(time.Hour)), s.fay))
+	s.refund(900, map[string]any{"approval": approved.Call})
+
+	for path, wants := range map[string][]string{
+		"/governance": {
+			"two weeks. Rules in force", "tool: goodwill when: args.amount > 100 Asks signed by team:finance within 4",
+			"3 1 approved, 1 not, 1 waiting", "region/no-export who: team:support tool: export Denies 1",
+			"above: 499.5 in amount per day Denies 0", "Would deny on trial 1 1 only on trial",
+		},
+		"/activity/" + export:                      {"wanted to call export", "cannot see whether", `export {"order":"<b>A-7</b>"}`, "Helps a customer."},
+		"/activity/" + coupon:                      {"Only rules on trial are against"},
+		"/activity/" + small:                       {"Cleared region/refunds", "For limits amount 20.5"},
+		"/activity/" + wire.ShortID(waiting.Call):  {`goodwill {"amount":700}`, "it waits for a person"},
+		"/activity/" + wire.ShortID(rejected.Call): {"fay rejected it. It was paid twice."},
+		"/activity/" + fmt.Sprint(approved.Entry):  {"fay approved it. This attempt did not run"},
+		"/activity/" + wire.ShortID(approved.Call): {"Helps a customer.", "fay approved it"},
+		"/ledger":           {"Helps a customer.", "Rule region/no-export: the agent may not make this call"},
+		"/ledger/" + export: {"region/no-export selects this call"},
+		"/sessions/s1":      {"the agent may not make this call"},
+	} {
+		expectWords(t, s.get(path, http.StatusOK), wants...)
+	}
+
+	for rule, want := range map[string]string{"region/coupons": coupon, "region/no-export": export} {
+		if ids, _ := rowsOf(s.get("/activity?rule="+rule, http.StatusOK)); !slices.Equal(ids, []string{want}) {
+			t.Errorf("the calls of rule %s are %q, want only %s", rule, ids, want)
+		}
+	}
+
+	listed, err := s.region.Calls("").Get(t.Context(), wire.ShortID(waiting.Call))
+	if err != nil || listed.Expires != waiting.Until.String() {
+		t.Errorf("the waiting call is %+v (%v), want that it expires at %v", listed, err, waiting.Until)
+	}
+}
+
+func TestListsReadOnlyShortTexts(t *testing.T) {
+	check.E2E(t)
+
+	s := newShop(t)
+	long := s.call("write", map[string]any{"input": strings.Repeat("word ", 1000)})
+	if strings.Contains(s.get("/ledger", http.StatusOK), "Helps a customer.") {
+		t.Error("the list has read the long texts of an entry")
+	}
+
+	text := s.get("/activity/"+long, http.StatusOK)
+	expectWords(t, text, "Helps a customer.", strings.Repeat("word ", 2))
+	if strings.Contains(text, strings.Repeat("word ", 201)) {
+		t.Error("the call has more than 1,000 bytes of its arguments")
+	}
+}
+
+func TestLayersOfMachines(t *testing.T) {
+	check.E2E(t)
+
+	mine := effect.Rule{Name: "person/no-web", Decision: effect.Deny, Match: effect.Match{Tool: []string{"Web*"}}}
+	s := newSite(t, func(c *ui.Config) { c.OwnRules = func() []effect.Rule { return []effect.Rule{mine} } })
+	err := s.index.Write(t.Context(), func(w *activity.Writer) (err error) {
+		for i := range 300 {
+			call := wire.Call{AgentID: "ada", Decision: wire.CallDenied, Rule: fmt.Sprint("project/made-up-", i)}
+			err = errors.Join(err, w.Add(time.Now(), &activity.Row{Call: call}))
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	text := s.get("/governance", http.StatusOK)
+	expectWords(t, text, "The region adds no rules", "person/no-web tool: Web* Denies 0", "project/made-up-0 Only the agent’s machine")
+	if rows := strings.Count(text, `id="rule-project/`); rows != 200 {
+		t.Errorf("300 made-up rules have %d rows, want 100 in their layer and 100 among the other checks", rows)
+	}
+}
+
+func TestAgentsPage(t *testing.T) {
+	check.E2E(t)
+
+	s := newShop(t)
+	var last string
+	for _, number := range []int{1, 5} {
+		last = s.call("look", map[string]any{"serial": map[string]any{"machine": "m1", "series": "s1", "number": number}})
+	}
+
+	text := s.get("/agents", http.StatusOK)
+	expectWords(t, text, "knows 2 agents. Records of 1 are missing", "bot acme no 0.83 closed support", "Records 2 to 4 are missing",
+		"fay-key approves calls fay no 0.83 closed finance none known")
+	if !strings.Contains(text, `href="/ledger/`+last+`?`) {
+		t.Errorf("the last record is not entry %s:\n%s", last, text)
+	}
+
+	for range 40 {
+		s.call("export", nil)
+	}
+	expectWords(t, s.get("/agents", http.StatusOK), "open until")
+
+	for i := range 49 {
+		s.register(operate.Agent{ID: fmt.Sprint("a-", i), Owner: "acme"})
+	}
+	expectWords(t, s.get("/agents", http.StatusOK), "This page has 50 agents", "Next agents")
+	expectWords(t, s.get("/agents?after=bot", http.StatusOK), "This page has 1 agent.", "fay-key")
+}
+
+func TestMessagesNameDocuments(t *testing.T) {
+	check.E2E(t)
+
+	s := newShop(t)
+	entry := s.call("guided", nil)
+	const document = `<code>docs/reference/protocol.md</code>`
+	if text := s.get("/ledger/"+entry, http.StatusOK); !strings.Contains(text, document) {
+		t.Errorf("the message of a denial names no document:\n%s", withoutTags(text))
+	}
+}

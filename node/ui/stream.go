@@ -1,0 +1,57 @@
+package ui
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	pollInterval = 2 * time.Second // interval for checking an open page for changes
+	// A page that is slow to render is checked less often, so that the node can do other work.
+	restTimes    = 50
+	writeTimeout = 10 * time.Second
+	retryMillis  = 2000
+)
+
+// stream sends the page each time it changes, until the browser closes the stream.
+func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
+	to := http.NewResponseController(w)
+	w.Header().Set("Content-Type", wire.MediaEvents)
+	w.Header().Set("X-Accel-Buffering", "no") // tells proxies not to delay changes
+	send := func(text []byte) error {
+		_ = to.SetWriteDeadline(time.Now().Add(writeTimeout)) // some writers have no deadline
+		if _, err := w.Write(text); err != nil {
+			return err
+		}
+		return to.Flush()
+	}
+
+	err := send(fmt.Appendf(nil, "retry: %d\n\n", retryMillis))
+	var sent []byte
+	next := pollInterval
+	beat := time.Now()
+	for err == nil && periodic.Sleep(r.Context(), next) == nil {
+		began := time.Now()
+		text, status := h.render(r, v)
+		next = min(max(pollInterval, restTimes*time.Since(began)), wire.EventBeat)
+		switch {
+		case status == http.StatusOK && !bytes.Equal(text, sent):
+			sent = text
+			beat = time.Now()
+			err = send(eventOf(text))
+		case time.Since(beat) >= wire.EventBeat-pollInterval:
+			beat = time.Now()
+			err = send([]byte(":\n\n"))
+		}
+	}
+}
+
+func eventOf(data []byte) []byte {
+	lines := bytes.ReplaceAll(bytes.TrimSpace(data), []byte("\n"), []byte("\ndata: "))
+	return fmt.Appendf(nil, "data: %s\n\n", lines)
+}

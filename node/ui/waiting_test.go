@@ -1,0 +1,139 @@
+package ui_test
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// rightPassphrase is the correct passphrase for [fakeApprovals].
+const rightPassphrase = "correct horse"
+
+// fakeApprovals keeps waiting calls in memory.
+type fakeApprovals struct {
+	mu    sync.Mutex
+	calls []operate.Call
+}
+
+// waitingCall returns a call of this machine that has asked at some time.
+func waitingCall(id, agent string, asked time.Time, effects ...effect.Effect) operate.Call {
+	return operate.Call{ID: id, Local: true, Request: wire.Request{
+		Call:    id,
+		State:   outcome.RequestWaiting,
+		AgentID: agent,
+		Tool:    "Bash",
+		Effects: effects,
+		Asked:   outcome.Time(asked.UnixMilli()),
+		Until:   outcome.Time(asked.Add(24 * time.Hour).UnixMilli()),
+	}}
+}
+
+// newApprovals returns two waiting calls.
+func newApprovals(now time.Time) *fakeApprovals {
+	update := waitingCall("m3xk", "copilot-cli", now.Add(-18*time.Hour),
+		effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"})
+	update.Folder = "~/shop/orders-db"
+	update.Rules = []string{"production-change"}
+	update.Message = "Changes data of production. A person must agree."
+	update.Input = []operate.Argument{
+		{
+			Name: "command",
+			Text: "psql -h orders-db.prod orders <<'END'\nupdate carts set state = 'old'\nwhere updated_at < now() - interval '90 days'\nEND",
+		},
+		{Name: "timeout", Text: "60000"},
+	}
+
+	reset := waitingCall("k7f2", "claude-code", now.Add(-8*time.Minute),
+		effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true},
+		effect.Effect{Does: "read", What: "code", Where: "remote"})
+	reset.Folder = "~/shop/checkout"
+	reset.Rules = []string{"uncommitted-work"}
+	reset.Message = "Discards work that is not committed. Commit or stash it first."
+	reset.Input = []operate.Argument{
+		{Name: "command", Text: "git fetch && git reset --hard origin/main"},
+		{Name: "description", Text: "Start again from a clean copy of main."},
+	}
+
+	return &fakeApprovals{calls: []operate.Call{update, reset}}
+}
+
+// Waiting implements [ui.Approvals].
+func (a *fakeApprovals) Waiting(_ context.Context, id string, countMax int) (operate.List, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	calls := slices.DeleteFunc(slices.Clone(a.calls), func(c operate.Call) bool { return id != "" && c.ID != id })
+	return operate.List{Calls: calls[:min(len(calls), countMax)], More: len(calls) > countMax}, nil
+}
+
+// Decide implements [ui.Approvals].
+func (a *fakeApprovals) Decide(_ context.Context, call *operate.Call, d operate.Decision, ask operate.Passphrase) error {
+	if passphrase, err := ask(); string(passphrase) != rightPassphrase {
+		return cmp.Or(err, keyfile.ErrPassphrase)
+	}
+
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	i := slices.IndexFunc(a.calls, func(c operate.Call) bool { return c.Call == call.Call })
+	a.calls[i].State = outcome.RequestApproved
+	a.calls[i].Once = d.Step == operate.Once
+	if d.Step == operate.Deny {
+		a.calls = slices.Delete(a.calls, i, i+1)
+	}
+	return nil
+}
+
+// The person has read one call. Another one has its ID when the person follows a link, or sends the form.
+func TestEveryStepOfADecisionNamesTheWholeCall(t *testing.T) {
+	check.E2E(t)
+
+	swapped := newApprovals(time.Now())
+	seen := swapped.calls[1].Digest()
+	swapped.calls[1].Call = "k7f2-another"
+	s := newSite(t, func(c *ui.Config) { c.Approvals = swapped })
+
+	for _, step := range []string{"once", "for", "deny"} {
+		text := s.get("/approvals/k7f2?step="+step+"&digest="+seen, http.StatusOK)
+		if !strings.Contains(text, "has changed") || strings.Contains(text, `name="step"`) {
+			t.Errorf("the link for %s leads to a form for another call:\n%s", step, text)
+		}
+		if text, _ := s.decide("k7f2", step, rightPassphrase, nil); !strings.Contains(text, "has changed") {
+			t.Errorf("the form for %s decided about another call:\n%s", step, text)
+		}
+	}
+}
+
+func TestAFloodOfCallsFillsOnePage(t *testing.T) {
+	check.E2E(t)
+
+	flood := &fakeApprovals{}
+	for i := range 60 {
+		flood.calls = append(flood.calls, waitingCall(fmt.Sprint("call", i), "bot", time.Now()))
+	}
+
+	s := newSite(t, func(c *ui.Config) { c.Approvals = flood })
+	text := s.get("/approvals", http.StatusOK)
+	if cards := strings.Count(text, `class="ask card"`); cards != 50 || !strings.Contains(text, "50+ approvals wait") {
+		t.Errorf("of 60 calls the page shows %d, want 50 and a badge that says that there are more", cards)
+	}
+	if !strings.Contains(text, "There are more calls") {
+		t.Error("the page does not say that it leaves calls out")
+	}
+	if !strings.Contains(s.get("/approvals/call59", http.StatusOK), `id="call59"`) {
+		t.Error("the newest call is not shown at its own address")
+	}
+}

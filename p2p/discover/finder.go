@@ -1,0 +1,563 @@
+package discover
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const (
+	connectTimeout = 3 * time.Second
+	askInterval    = 15 * time.Second // between two rounds, while the client is active
+	askEveryIdle   = 10 * time.Minute
+	askAgain       = 500 * time.Millisecond // after a round in which no voter answered
+	// After this long without an answer, the voters may have changed, so the client begins with a round.
+	awayAfter = 150 * time.Second
+	// A round asks the nodes that the client knows, those that they name, and those that these name.
+	passesMax = 3
+	// A request waits this long for a connection to the other voters, once most have answered.
+	dialGrace = 200 * time.Millisecond
+	hintsMax  = 8 // from one node
+)
+
+// ErrNotVoter means that a node answered, but did not prove that it votes in the client's region.
+var ErrNotVoter = errors.New("is not a voter of the region")
+
+// Finder keeps track of the voters of one region. It connects only when the client has a request, and closes its
+// connections afterward, because a region has far more clients than connections. Each new connection goes to the next
+// voter and begins with the question who votes. A round asks all known nodes. Its methods are safe for concurrent use.
+type Finder struct {
+	host   host.Host
+	named  []peer.AddrInfo // nodes that the user named; they may be members
+	met    peer.ID         // the node that the user names in a call of Meet
+	book   *p2p.AddressBook
+	loaded string        // the summary at the start
+	wake   chan struct{} // of Run
+	turn   chan struct{} // held during a round
+	up     []peer.ID     // voters that answered when they were last asked, the next one to use first; under turn
+
+	mu      sync.Mutex
+	history *history // replaced under turn, never changed
+	using   peer.ID  // the voter for requests; "" after it failed
+	down    error    // why the other nodes of the last round are not in up
+	rounds  int
+	asked   time.Time // end of the last round
+	heard   time.Time // last answer of a voter, by the wall clock, which also runs while a laptop sleeps
+	due     bool      // Run must begin a round
+	holds   map[peer.ID]*hold
+}
+
+// saved is what a client keeps between its runs. The operators' proofs are verified again.
+type saved struct {
+	Changes []change `json:"changes"`
+	Voters  []hint   `json:"voters"`
+}
+
+// NewFinder returns a finder for a region of the trusted document. state is an earlier result of [Finder.State]. If it
+// is empty or damaged, the finder begins with the named nodes.
+func NewFinder(h host.Host, trusted *federation.Document, region string, named []peer.AddrInfo, state []byte) *Finder {
+	return newFinder(h, newHistory(trusted, region), named, state)
+}
+
+// NewPinnedFinder returns a finder for a client that has only an invitation. It gets the document from the named nodes.
+func NewPinnedFinder(h host.Host, pin Pin, region string, named []peer.AddrInfo) *Finder {
+	return newFinder(h, pinnedHistory(pin, region), named, nil)
+}
+
+func newFinder(h host.Host, trusted *history, named []peer.AddrInfo, state []byte) *Finder {
+	var s saved
+	if json.Unmarshal(state, &s) != nil {
+		s = saved{}
+	}
+
+	f := &Finder{
+		host:    h,
+		named:   named,
+		book:    p2p.OpenAddressBook("", nil),
+		wake:    make(chan struct{}, 1),
+		turn:    make(chan struct{}, 1),
+		holds:   map[peer.ID]*hold{},
+		history: trusted,
+	}
+	if known := f.history.with(s.Changes); known.anchored {
+		f.history = known
+	}
+
+	f.learn(s.Voters)
+	f.loaded = f.summary()
+	return f
+}
+
+// Document returns the newest federation document that the region's voters have shown, or else the trusted one. A
+// pinned finder has none until it has found a voter.
+func (f *Finder) Document() *federation.Document {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return cmp.Or(f.history.document, f.history.approved)
+}
+
+// Approved is [Finder.Document] without the documents that the region's operators have not signed. A voter alone
+// cannot forge it.
+func (f *Finder) Approved() *federation.Document {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.history.approved
+}
+
+// Pinned returns the document that a pinned finder's invitation names, once the finder has found a voter. Unlike the
+// later ones, it does not rest on the word of the region, so a light client begins with it.
+func (f *Finder) Pinned() *federation.Document {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	for _, c := range f.history.changes {
+		if c.id() == f.history.trusted {
+			doc, _ := federation.Parse(c.Document) // the history has parsed it before
+			return doc
+		}
+	}
+	return nil
+}
+
+// State returns what the finder has learned.
+func (f *Finder) State() []byte {
+	text, _ := json.Marshal(f.learned()) // it has only bytes and texts
+	return text
+}
+
+func (f *Finder) learned() saved {
+	f.mu.Lock()
+	s := saved{Changes: f.history.changes}
+	f.mu.Unlock()
+	for _, id := range f.book.Peers() {
+		if key, err := p2p.NodeKey(id); err == nil && f.isVoter(id) {
+			at := hint{Node: key[:]}
+			for _, a := range f.book.Addresses(id) {
+				at.Addresses = append(at.Addresses, a.String())
+			}
+			s.Voters = append(s.Voters, at)
+		}
+	}
+
+	return s
+}
+
+// summary changes whenever the state does. It is much shorter, because changes are only appended.
+func (f *Finder) summary() string {
+	s := f.learned()
+	return fmt.Sprint(len(s.Changes), s.Voters)
+}
+
+// Run does the rounds that [Finder.Use] asks for, until the context ends. It calls save with each new [Finder.State].
+func (f *Finder) Run(ctx context.Context, save func([]byte) error, log *slog.Logger) {
+	for was := f.loaded; ctx.Err() == nil; {
+		select {
+		case <-ctx.Done():
+		case <-f.wake:
+		}
+
+		f.inTurn(ctx, func() {
+			if f.isDue() {
+				f.round(ctx, f.known(), connectTimeout)
+			}
+		})
+
+		if now := f.summary(); now != was {
+			if err := save(f.State()); err != nil {
+				log.Warn("cannot save the voters of the region", "error", err)
+			} else {
+				was = now
+			}
+		}
+	}
+}
+
+func (f *Finder) isDue() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.due
+}
+
+// Meet asks only one node, and the voters that it names. It fails unless one of them is a voter. Call it before any
+// other method. The user vouches for the node, so it may show a new log key, as after a restore.
+func (f *Finder) Meet(ctx context.Context, node peer.AddrInfo) error {
+	f.met = node.ID
+	f.round(ctx, []peer.AddrInfo{node}, connectTimeout)
+	f.met = ""
+
+	_, err := f.chosen()
+	return err
+}
+
+// Voter returns a voter that has just answered. It returns the same one until that fails, or the connection is closed.
+// Call [Finder.Use] for each request to it.
+func (f *Finder) Voter(ctx context.Context) (peer.ID, error) {
+	id, rounds := f.connected()
+	if id != "" {
+		return id, nil
+	}
+
+	var err error
+	if !f.inTurn(ctx, func() {
+		id, _ = f.connected()
+		if id != "" {
+			return // another call has connected meanwhile
+		}
+		failed := len(f.up) == 0 && (f.rounds != rounds || time.Since(f.asked) < askAgain)
+		if !failed && (time.Since(f.heard).Abs() >= awayAfter || !f.connectNext(ctx)) {
+			f.round(ctx, f.known(), dialGrace)
+		}
+		periodic.Wake(f.wake) // to save what is new
+		id, err = f.chosen()
+	}) || ctx.Err() != nil {
+		return "", ctx.Err()
+	}
+
+	return id, err
+}
+
+// connected returns the voter in use, or "" if there is no connection to it, and the number of rounds so far.
+func (f *Finder) connected() (id peer.ID, rounds int) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if p2p.Connected(f.host, f.using) {
+		id = f.using
+	}
+	return id, f.rounds
+}
+
+// connectNext connects to the next voter that answers. It returns false if there is none, or if the voters have
+// changed.
+func (f *Finder) connectNext(ctx context.Context) bool {
+	changes := len(f.history.changes)
+	for range len(f.up) {
+		id := f.up[0]
+		results := map[peer.ID]error{}
+		if !p2p.Connected(f.host, id) {
+			f.askAll(ctx, []peer.AddrInfo{{ID: id}}, results, connectTimeout)
+		}
+		if ctx.Err() != nil || len(f.history.changes) != changes {
+			return false
+		}
+
+		f.up = f.up[1:]
+		if results[id] == nil {
+			f.mu.Lock()
+			f.up = append(f.up, id)
+			f.using = id
+			f.mu.Unlock()
+			return true
+		}
+	}
+
+	return false
+}
+
+// chosen returns the voter that connectNext or a round has chosen. The caller has the turn.
+func (f *Finder) chosen() (peer.ID, error) {
+	if len(f.up) > 0 {
+		return f.up[len(f.up)-1], nil
+	}
+	if f.down == nil {
+		return "", errors.New("there is no connection to a voter")
+	}
+	return "", f.down
+}
+
+// Failed makes the finder prefer the other voters to this one.
+func (f *Finder) Failed(id peer.ID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.using == id {
+		f.using = ""
+	}
+}
+
+func (f *Finder) isVoter(id peer.ID) bool {
+	key, err := p2p.NodeKey(id)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return err == nil && f.history.isVoter(key)
+}
+
+// inTurn calls ask while no other call asks nodes. It returns false if the context ends first.
+func (f *Finder) inTurn(ctx context.Context, ask func()) bool {
+	select {
+	case f.turn <- struct{}{}:
+		defer func() { <-f.turn }()
+		ask()
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// known returns the nodes that the user has named, and those that the finder has learned of.
+func (f *Finder) known() []peer.AddrInfo {
+	nodes := slices.Clone(f.named)
+	for _, id := range f.book.Peers() {
+		nodes = append(nodes, peer.AddrInfo{ID: id})
+	}
+	return nodes
+}
+
+// round asks nodes, and then the voters that they name. It waits for all answers, because one may say that another's
+// sender was removed. But it stops dialing when the time grace has passed since most voters answered.
+func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo, grace time.Duration) {
+	results := map[peer.ID]error{}
+	for pass := 0; pass < passesMax && len(nodes) > 0; pass++ {
+		nodes = f.askAll(ctx, nodes, results, grace)
+	}
+
+	if ctx.Err() != nil {
+		return
+	}
+
+	var up []peer.ID
+	var down reasons
+	for _, id := range slices.Sorted(maps.Keys(results)) {
+		err := results[id]
+		if !f.isVoter(id) {
+			f.book.Forget(id)
+			// Closing the connection ends the requests to a removed voter.
+			_ = f.host.Network().ClosePeer(id)
+			if err == nil {
+				err = fmt.Errorf("%v %w", id, ErrNotVoter)
+			}
+		}
+
+		if err == nil {
+			up = append(up, id)
+		} else {
+			down = append(down, err)
+		}
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	rand.Shuffle(len(up), func(i, j int) { up[i], up[j] = up[j], up[i] }) //nolint:gosec // spreads the clients over the voters
+
+	// The last of the list is used, so the voter in use goes there if it still answers.
+	if i := slices.Index(up, f.using); i >= 0 {
+		up = append(slices.Delete(up, i, i+1), f.using)
+	}
+
+	f.up = up
+	f.using = ""
+	if len(up) > 0 {
+		f.using = up[len(up)-1]
+	}
+
+	f.down = nil
+	if len(down) > 0 {
+		f.down = down
+	}
+
+	f.rounds++
+	f.asked = time.Now()
+	f.due = false
+}
+
+// askAll asks nodes at the same time, and stores the result of each. It returns the nodes of which it has learned new
+// addresses.
+func (f *Finder) askAll(
+	ctx context.Context, nodes []peer.AddrInfo, results map[peer.ID]error, grace time.Duration,
+) (more []peer.AddrInfo) {
+	ids := []peer.ID{}
+	for _, n := range nodes {
+		for _, a := range n.Addrs {
+			f.book.Learn(n.ID, []string{a.String()})
+		}
+		if !slices.Contains(ids, n.ID) {
+			ids = append(ids, n.ID)
+		}
+		f.host.Peerstore().AddAddrs(n.ID, append(f.book.Addresses(n.ID), n.Addrs...), time.Minute)
+	}
+
+	answers, errs := f.askEach(ctx, ids, grace)
+	complete := map[peer.ID]*response{}
+	for i, id := range ids {
+		results[id] = errs[i]
+		if errs[i] == nil {
+			complete[id] = answers[i]
+		}
+	}
+	f.takeAll(ids, complete)
+
+	for _, res := range answers {
+		if res == nil {
+			continue
+		}
+		for id, news := range f.learn(res.Voters) {
+			err, asked := results[id]
+			worthRetrying := err != nil && news
+			if !asked || worthRetrying {
+				more = append(more, peer.AddrInfo{ID: id})
+			}
+		}
+	}
+
+	return more
+}
+
+// askEach asks nodes at the same time.
+func (f *Finder) askEach(ctx context.Context, ids []peer.ID, grace time.Duration) ([]*response, []error) {
+	// libp2p would not dial an address again for minutes after it failed.
+	dial, stopDials := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), connectTimeout)
+	defer stopDials()
+
+	voters := 0
+	for _, votes := range f.history.votes {
+		if votes {
+			voters++
+		}
+	}
+
+	answers := make([]*response, len(ids))
+	errs := make([]error, len(ids))
+	var answered atomic.Int64
+	var asking sync.WaitGroup
+	for i, id := range ids {
+		asking.Go(func() {
+			defer f.hold(id, lingerIdle)()
+			if errs[i] = p2p.Connect(dial, f.host, peer.AddrInfo{ID: id}); errs[i] != nil {
+				return
+			}
+
+			answers[i], errs[i] = f.ask(ctx, id)
+			if errs[i] == nil && f.isVoter(id) && answered.Add(1) == int64(voters/2+1) {
+				time.AfterFunc(grace, stopDials)
+			}
+		})
+	}
+
+	asking.Wait()
+	return answers, errs
+}
+
+// ask returns a node's head. If that is signed, it adds the changes that are new.
+func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
+	res, err := askHead(ctx, f.host, id)
+	if err != nil {
+		return nil, err
+	}
+
+	if from := f.history.firstUnseen(&res.Head); from < res.Head.len() && res.Head.isSigned(f.history.region) {
+		// A round waits for all nodes, so one that only trickles must not hold it for long.
+		ctx, cancel := progress.WithTimeout(ctx, pageTimeout)
+		defer cancel()
+		res.Changes, err = askChanges(ctx, f.host, id, &res.Head, from)
+	}
+	return res, err
+}
+
+// take adds the changes of an answer, if they count.
+func (f *Finder) take(id peer.ID, res *response) {
+	next := f.extended(id, res)
+	if next == nil {
+		return
+	}
+
+	for _, c := range f.host.Network().ConnsToPeer(id) {
+		f.book.Confirm(id, []string{c.RemoteMultiaddr().String()})
+	}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.history = next
+	f.heard = time.Now().Round(0)
+}
+
+// extended returns the history with the changes from a node that votes before or after them, and otherwise nil. A
+// removed voter still has the log key, and could send proofs that the region has refused.
+func (f *Finder) extended(id peer.ID, res *response) *history {
+	key, err := p2p.NodeKey(id)
+	if err != nil {
+		return nil
+	}
+
+	was := f.history
+	namedAtFirst := !was.anchored && slices.ContainsFunc(f.named, func(n peer.AddrInfo) bool { return n.ID == id })
+	next := was.with(res.Changes)
+	if !was.acceptsKey(res.Head.LogKey, next, was.isVoter(key) || id == f.met || namedAtFirst) {
+		next = was
+	}
+	if !was.isVoter(key) && !next.isVoter(key) {
+		return nil
+	}
+	return next
+}
+
+// takeAll takes the answers of some nodes, last those of nodes that an answer removes. A history only grows, so a
+// document that such a node has invented would otherwise stay.
+func (f *Finder) takeAll(ids []peer.ID, answers map[peer.ID]*response) {
+	removed := map[peer.ID]bool{}
+	for id, res := range answers {
+		if next := f.extended(id, res); next != nil {
+			for key, votes := range next.votes {
+				node := p2p.PeerID(key)
+				removed[node] = removed[node] || !votes
+			}
+		}
+	}
+
+	for _, isRemoved := range []bool{false, true} {
+		for _, id := range ids {
+			if res := answers[id]; res != nil && removed[id] == isRemoved {
+				f.take(id, res)
+			}
+		}
+	}
+}
+
+// learn stores addresses. It returns their nodes, and for each whether an address is new.
+func (f *Finder) learn(hints []hint) map[peer.ID]bool {
+	news := map[peer.ID]bool{}
+	for _, h := range hints[:min(len(hints), hintsMax)] {
+		if len(h.Node) == len(federation.Key{}) {
+			id := p2p.PeerID(federation.Key(h.Node))
+			news[id] = f.book.Learn(id, h.Addresses)
+		}
+	}
+	return news
+}
+
+// reasons are the errors of several nodes, in one line.
+type reasons []error
+
+func (r reasons) Error() string   { return strings.ReplaceAll(errors.Join(r...).Error(), "\n", "; ") }
+func (r reasons) Unwrap() []error { return r }
+
+// DocumentOf returns a version of the document that the region's voters have shown, or nil.
+func (f *Finder) DocumentOf(version int64) *federation.Document {
+	f.mu.Lock()
+	changes := f.history.changes
+	f.mu.Unlock()
+
+	for _, c := range slices.Backward(changes) {
+		if doc, err := federation.Parse(c.Document); err == nil && doc.Version == version {
+			return doc
+		}
+	}
+	return nil
+}

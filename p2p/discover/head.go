@@ -1,0 +1,153 @@
+package discover
+
+import (
+	"context"
+	"crypto/ed25519"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const (
+	askTimeout = 5 * time.Second // for the head
+	askPause   = 2 * time.Second // before a page is asked for again
+	// A page can have a whole document, and must also arrive over a slow link.
+	pageTimeout = time.Minute
+
+	pageBytes       = 256 << 10 // the size at which a page takes no further change
+	pagesMax        = 512       // of one history
+	pageTries       = 3
+	historyBytesMax = 64 << 20
+
+	// headOnly, as the position in a request, asks for the head instead of a page.
+	headOnly = -1
+)
+
+// response has the head and the voters, or one page of changes.
+type response struct {
+	Changes []change `cbor:"1,keyasint,omitempty"`
+	Head    head     `cbor:"2,keyasint"`
+	Voters  []hint   `cbor:"3,keyasint,omitempty"`
+}
+
+// hint says where a voter listens.
+type hint struct {
+	Node      []byte   `cbor:"1,keyasint" json:"node"` // its key
+	Addresses []string `cbor:"2,keyasint" json:"addresses"`
+}
+
+// head names the changes that a region has committed. A voter signs it with the region's log key.
+type head struct {
+	Digests   []byte         `cbor:"1,keyasint,omitempty"` // of the changes, one after the other
+	LogKey    federation.Key `cbor:"2,keyasint"`
+	Signature []byte         `cbor:"3,keyasint,omitempty"`
+}
+
+func headOf(changes []change) head {
+	var h head
+	for _, c := range changes {
+		digest := c.digest()
+		h.Digests = append(h.Digests, digest[:]...)
+	}
+	return h
+}
+
+func (h *head) len() int { return len(h.Digests) / sha256.Size }
+
+func (h *head) at(position int) [32]byte { return [32]byte(h.Digests[position*sha256.Size:]) }
+
+// text returns what the log key signs. It is one line, so it cannot pass for a checkpoint.
+func (h *head) text(region string) []byte {
+	return fmt.Appendf(nil, "bizra-voters/v1 %s %x\n", region, sha256.Sum256(h.Digests))
+}
+
+func (h *head) sign(region string, logKey pci.Signer) error {
+	signature, err := logKey.Sign(h.text(region))
+	if err != nil {
+		return fmt.Errorf("sign the history of voters: %w", err)
+	}
+
+	h.LogKey = logKey.Public()
+	h.Signature = signature[:]
+	return nil
+}
+
+// isSigned reports whether the key that the head names has signed it. The caller decides whether that key counts.
+func (h *head) isSigned(region string) bool {
+	return ed25519.Verify(h.LogKey[:], h.text(region), h.Signature)
+}
+
+// askHead asks a node for its head, and for the addresses of the voters.
+func askHead(ctx context.Context, h host.Host, node peer.ID) (*response, error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+
+	var res response
+	if err := p2p.AskVoters(ctx, h, node, headOnly, &res); err != nil {
+		return nil, err
+	}
+	return &response{Head: res.Head, Voters: res.Voters[:min(len(res.Voters), hintsMax)]}, nil
+}
+
+// askChanges returns the changes that a head names, from a position on. It fails if the node sends other ones.
+func askChanges(ctx context.Context, h host.Host, node peer.ID, named *head, from int) (changes []change, err error) {
+	err = askPages(ctx, h, node, named, from, func(page []change) { changes = append(changes, page...) })
+	if err != nil {
+		return nil, err
+	}
+	return changes, nil
+}
+
+// askPages is [askChanges] for a caller that takes one page at a time.
+func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from int, take func([]change)) error {
+	size := 0
+	for pages := 0; from < named.len(); pages++ {
+		if pages == pagesMax || size > historyBytesMax {
+			return fmt.Errorf("%v sends more than %d pages or %d MiB", node, pagesMax, historyBytesMax>>20)
+		}
+
+		page, err := askPage(ctx, h, node, from)
+		if err != nil {
+			return err
+		}
+
+		// The region may have committed further changes since the head.
+		got := page[:min(len(page), named.len()-from)]
+		want := named.Digests[from*sha256.Size:][:len(got)*sha256.Size]
+		if len(got) == 0 || !slices.Equal(headOf(got).Digests, want) {
+			return fmt.Errorf("%v sends other changes of the voters than it has named", node)
+		}
+
+		for _, c := range got {
+			size += c.size()
+		}
+		take(got)
+		from += len(got)
+	}
+
+	return nil
+}
+
+// askPage tries several times, because nodes limit the rate of pages and the age of a stranger's connection.
+func askPage(ctx context.Context, h host.Host, node peer.ID, from int) ([]change, error) {
+	ctx, cancel := progress.WithTimeout(ctx, pageTimeout)
+	defer cancel()
+
+	for tries := 1; ; tries++ {
+		var page response
+		err := p2p.AskVoters(ctx, h, node, int64(from), &page)
+		if err == nil || tries == pageTries || periodic.Sleep(ctx, askPause) != nil {
+			return page.Changes, err
+		}
+	}
+}

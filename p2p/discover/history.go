@@ -1,0 +1,309 @@
+// Package discover finds the current voters of a region without its ledger: a [Finder] for a client, and a [Keeper]
+// for a node. Both trust a federation document, and read the region's history: the operators' proofs that changed the
+// voters or the document. A history counts only if a voter sends it and the region's log key has signed its head, so
+// neither an operator's key nor the log key alone can invent a voter. Addresses are only hints, because a node proves
+// its key when it is dialed. A removal is never forgotten, but is learned only from a voter that knows of it.
+package discover
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// clockSkew is how much the timestamps of two proofs may contradict their order in the ledger.
+const clockSkew = 5 * time.Minute
+
+// change is an entry of the ledger that changed the voters, the document, or both.
+type change struct {
+	// Operators may approve a document in separate proofs.
+	Proofs   [][]byte `cbor:"1,keyasint,omitempty" json:"proofs,omitempty"`
+	Document []byte   `cbor:"2,keyasint,omitempty" json:"document,omitempty"` // that came in force
+}
+
+// id identifies a change. A document counts once, whichever proofs come with it.
+func (c change) id() [32]byte {
+	if len(c.Document) > 0 {
+		return federation.DigestOf(c.Document)
+	}
+	return sha256.Sum256(slices.Concat(c.Proofs...))
+}
+
+func (c change) size() int {
+	n := len(c.Document)
+	for _, p := range c.Proofs {
+		n += len(p)
+	}
+	return n
+}
+
+// digest covers all bytes of a change, so that nobody can attach other proofs to a document that a head names.
+func (c change) digest() [32]byte {
+	var parts []byte
+	for _, part := range append([][]byte{c.Document}, c.Proofs...) {
+		sum := sha256.Sum256(part)
+		parts = append(parts, sum[:]...)
+	}
+	return sha256.Sum256(parts)
+}
+
+// Pin is what an invitation says about a region.
+type Pin struct {
+	Document [32]byte // digest of a federation document; its successors count too
+	History  [32]byte // digest of the removals with which the history must begin; zero for none
+}
+
+// history has the changes that were verified, and their result. It only grows: a restored region has lost entries, and
+// a client must not forget with it whom the operators have removed.
+type history struct {
+	region  string
+	trusted [32]byte   // digest of the trusted document
+	earlier [][32]byte // digests of its known predecessors, for a region that has not adopted it yet
+	awaited [32]byte   // Pin.History, until removals has had that value
+	changes []change
+	size    int // of changes, in bytes
+
+	seen      map[[32]byte]bool       // the ids and the digests of changes
+	anchored  bool                    // the documents have led to a known one
+	document  *federation.Document    // the newest; nil before the first
+	approved  *federation.Document    // the trusted one, or a later one that the region's operators have signed
+	logKeys   []federation.Key        // of the trusted document and the later ones, oldest first
+	votes     map[federation.Key]bool // false for a removed voter
+	removals  [32]byte                // hash chain of the proofs that removed voters
+	recovered time.Time               // when the region was last recovered
+}
+
+func pinnedHistory(pin Pin, region string) *history {
+	return &history{
+		region:  region,
+		trusted: pin.Document,
+		awaited: pin.History,
+		seen:    map[[32]byte]bool{},
+		votes:   map[federation.Key]bool{},
+	}
+}
+
+func newHistory(trusted *federation.Document, region string) *history {
+	h := pinnedHistory(Pin{Document: trusted.Digest()}, region)
+	h.approved = trusted
+	if r, ok := trusted.Region(region); ok {
+		h.logKeys = []federation.Key{r.LogKey}
+	}
+	if trusted.Version == 1 {
+		h.apply(change{Document: trusted.Canonical()})
+	}
+	return h
+}
+
+// with returns a copy that also has those of the changes that are new, and that the operators have signed.
+func (h *history) with(changes []change) *history {
+	next := *h
+	next.changes = slices.Clone(h.changes)
+	next.logKeys = slices.Clone(h.logKeys)
+	next.seen = maps.Clone(h.seen)
+	next.votes = maps.Clone(h.votes)
+	for _, c := range changes {
+		next.apply(c)
+	}
+	return &next
+}
+
+// isVoter reports whether a node votes. Nothing counts before the changes have led to what is trusted.
+func (h *history) isVoter(node federation.Key) bool {
+	return h.anchored && h.awaited == [32]byte{} && h.votes[node]
+}
+
+// firstUnseen returns the position of the first change of a head that is new, or else their number.
+func (h *history) firstUnseen(named *head) (position int) {
+	for position < named.len() && h.seen[named.at(position)] {
+		position++
+	}
+	return position
+}
+
+// acceptsKey reports whether a head that is signed with a key may extend this history to next.
+//
+// The operators alone can sign a document with a new log key. So that key counts only if the sender is vouched for in
+// another way: it is known to vote, or the user has named it. A key from before the trusted document never counts.
+func (h *history) acceptsKey(key federation.Key, next *history, vouched bool) bool {
+	if vouched {
+		return slices.Contains(next.logKeys, key)
+	}
+
+	// With only a pin, the trusted document itself arrives among the changes.
+	current := max(len(h.logKeys)-1, 0)
+	return current < len(next.logKeys) && next.logKeys[current] == key
+}
+
+func (h *history) apply(next change) {
+	if h.seen[next.id()] {
+		return
+	}
+
+	var proofs []*pci.Envelope
+	for _, text := range next.Proofs {
+		p, err := pci.Decode(text)
+		if err != nil || p.Verify() != nil {
+			return
+		}
+		proofs = append(proofs, p)
+	}
+
+	changesVoters := len(proofs) == 1 && h.signed(proofs) // by the operators before the change
+	if len(next.Document) > 0 && !h.adopt(next.Document, proofs) {
+		return
+	}
+	if len(next.Document) == 0 && !changesVoters {
+		return
+	}
+	if changesVoters {
+		h.changeVoters(proofs[0])
+	}
+
+	h.seen[next.id()] = true
+	h.seen[next.digest()] = true
+	h.changes = append(h.changes, next)
+	h.size += next.size()
+}
+
+// adopt makes a document the newest, if it is valid. The documents before a known one must lead to it by their
+// digests. A later one that changes the region's operators needs their signatures. It need not follow the newest, which
+// a restored region may have lost.
+func (h *history) adopt(data []byte, proofs []*pci.Envelope) bool {
+	next, err := federation.Parse(data)
+	if err != nil || !next.Is(data) {
+		return false
+	}
+
+	now, ok := next.Region(h.region)
+	if !ok {
+		return false
+	}
+
+	digest := next.Digest()
+	forOther := func(p *pci.Envelope) bool { return p.Payload.Data.At("digest").String() != fmt.Sprintf("%x", digest) }
+	known := digest == h.trusted || slices.Contains(h.earlier, digest)
+	switch {
+	case h.document == nil:
+		h.found(now)
+	case (known || !h.anchored) && next.Previous == h.document.Digest():
+		if h.beginsLedger(now, proofs) {
+			h.found(now)
+		}
+	case !h.anchored:
+		return false
+	case h.signed(slices.DeleteFunc(slices.Clone(proofs), forOther)):
+		h.approved = next
+	case !h.keepsOperators(next) || h.size > historyBytesMax:
+		return false
+	}
+
+	h.document = next
+	h.anchored = h.anchored || known
+	if digest == h.trusted {
+		h.approved = next
+	}
+	if digest == h.trusted || h.seen[h.trusted] {
+		h.logKeys = append(h.logKeys, now.LogKey)
+	}
+	return true
+}
+
+// found makes the bootstrap voters of a region its only voters.
+func (h *history) found(r *federation.Region) {
+	clear(h.votes)
+	for _, v := range r.Voters {
+		h.votes[v.NodeKey] = true
+	}
+}
+
+// beginsLedger reports whether the next document replaces the region by another one of the same name.
+func (h *history) beginsLedger(now *federation.Region, proofs []*pci.Envelope) bool {
+	was, _ := h.document.Region(h.region)
+	recovers := len(proofs) == 1 && proofs[0].Payload.Action == action.RegionRecover && h.signed(proofs)
+	return now.Generation != was.Generation && now.Keeps.Entries == 0 && !recovers
+}
+
+// keepsOperators reports whether a document is a later one with the same operators for the region. The other regions
+// can choose such a document without them.
+func (h *history) keepsOperators(next *federation.Document) bool {
+	was, _ := h.document.Region(h.region)
+	now, _ := next.Region(h.region)
+	later := next.Name == h.document.Name && next.Version > h.document.Version
+	sameKeys := slices.Equal(was.Operators, now.Operators) && was.RecoveryKey == now.RecoveryKey
+	return later && sameKeys && was.OperatorsNeeded == now.OperatorsNeeded
+}
+
+// signed reports whether the proofs together have the signatures of enough operators, or that of the recovery key.
+func (h *history) signed(proofs []*pci.Envelope) bool {
+	if h.document == nil {
+		return false
+	}
+
+	r, _ := h.document.Region(h.region)
+	operators := map[federation.Key]bool{}
+	for _, p := range proofs {
+		sender := federation.Key(p.Sender.PublicKey)
+		data := p.Payload.Data
+		if data.At("region").String() != h.region {
+			continue
+		}
+		if r.IsRecoveryKey(sender) {
+			return true
+		}
+		if r.IsOperator(sender) {
+			cosigners := federation.ReadCosigners(pci.ReadObject(data))
+			for _, k := range append(h.document.Cosigned(h.region, p.Payload.Action, data, cosigners), sender) {
+				operators[k] = true
+			}
+		}
+	}
+
+	return int64(len(operators)) >= max(r.OperatorsNeeded, 1)
+}
+
+func (h *history) changeVoters(p *pci.Envelope) {
+	key := func(name string) federation.Key {
+		k, _ := federation.ParseKey(p.Payload.Data.At(name).String()) // no node has the zero key
+		return k
+	}
+	at := time.UnixMicro(p.TimestampMicros())
+	op := p.Payload.Data.At("op").String()
+	switch {
+	case at.Before(h.recovered.Add(-clockSkew)): // the region has lost this entry
+	case p.Payload.Action == action.RegionRecover:
+		for node := range h.votes {
+			h.votes[node] = false
+		}
+		h.votes[key("survivor")] = true
+		h.recovered = at
+		h.countRemoval(p)
+	case p.Payload.Action != action.RegionVoter:
+	case op == fsm.VoterRemove:
+		h.votes[key("node")] = false
+		h.countRemoval(p)
+	case op == fsm.VoterReplace:
+		h.votes[key("replaces")] = false
+		h.countRemoval(p)
+		fallthrough
+	case op == fsm.VoterAdd:
+		if _, known := h.votes[key("node")]; !known { // a removed voter never returns
+			h.votes[key("node")] = true
+		}
+	}
+}
+
+func (h *history) countRemoval(p *pci.Envelope) {
+	digest := p.Digest()
+	h.removals = sha256.Sum256(slices.Concat(h.removals[:], digest[:]))
+	if h.removals == h.awaited {
+		h.awaited = [32]byte{}
+	}
+}

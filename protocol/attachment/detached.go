@@ -1,0 +1,179 @@
+// Package attachment keeps free text out of envelopes, so that the text can be erased later. An envelope cannot: it
+// becomes an entry of a ledger, which is kept for ever and copied to other regions.
+//
+// The envelope has a [Digest] in place of each text. The text travels beside the envelope, with the salt of its digest:
+// see [Join] and [Split]. The text and the salt together prove what was signed. The digest alone does not reveal the
+// text, because the salt makes guessing useless. The digest also has the text's length and entropy.
+//
+// Package client chooses the salts. This package uses no randomness, because the state machine calls it.
+package attachment
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/bizra/bizra/pci"
+)
+
+// Limits of detached texts.
+const (
+	SaltBytes          = 32
+	TextBytesMax       = 64 << 10
+	RecordBytes        = 84        // that a voter stores with a text, besides the names of its session and agent
+	TextsMax           = 16        // beside one envelope
+	SubmissionBytesMax = 256 << 10 // an envelope with its texts, as it travels
+	submissionDepthMax = pci.DepthMax + 1
+	entropyTolerance   = 0.0101 // between two programs that round to hundredths
+	entropyHundredths  = 100
+)
+
+// Digest takes the place of a text in payload.data.
+type Digest struct {
+	SHA256  [sha256.Size]byte // of the salt and the text after it
+	Length  int64             // of the text in code points, at least 1
+	Entropy float64           // of the text, from 0 to 1, rounded to hundredths
+}
+
+// digestStart begins a digest in canonical form. Wherever it occurs, it begins an object. If the brace were part of a
+// string, the quote would end that string, and no letter can follow a string.
+const digestStart = `{"entropy":`
+
+// ParseDigest reads a digest. It reports false for any value of another form.
+func ParseDigest(v pci.Value) (d Digest, ok bool) {
+	rest, ok := strings.CutPrefix(v.Canonical(), digestStart)
+	if !ok {
+		return Digest{}, false
+	}
+	return digestAfterStart(rest)
+}
+
+// In returns the digests in a payload.data, at any depth. It takes linear time.
+func In(data pci.Value) []Digest {
+	_, candidates, ok := strings.Cut(data.Canonical(), digestStart)
+	if !ok {
+		return nil
+	}
+
+	// A digest contains no object, so it ends before the next candidate. Reading no further keeps the time linear.
+	var found []Digest
+	for candidate := range strings.SplitSeq(candidates, digestStart) {
+		if d, ok := digestAfterStart(candidate); ok {
+			found = append(found, d)
+		}
+	}
+	return found
+}
+
+// digestAfterStart reads a digest from the canonical text after [digestStart]. It ignores what follows the digest.
+func digestAfterStart(text string) (digest Digest, ok bool) {
+	// If a separator is missing, no text is left for the last one. If it belongs to another object, then the text
+	// before it is not a number.
+	entropy, text, _ := strings.Cut(text, `,"length":`)
+	length, text, _ := strings.Cut(text, `,"sha256":"`)
+	sum, _, closed := strings.Cut(text, `"}`)
+	if !closed || !pci.DecodeHex(digest.SHA256[:], sum) {
+		return Digest{}, false
+	}
+
+	var err error
+	digest.Length, err = strconv.ParseInt(length, 10, 64)
+	if err != nil || digest.Length < 1 || digest.Length > TextBytesMax {
+		return Digest{}, false
+	}
+
+	digest.Entropy, err = strconv.ParseFloat(entropy, 64)
+	if err != nil || digest.Entropy < 0 || digest.Entropy > 1 {
+		return Digest{}, false
+	}
+	return digest, true
+}
+
+// BytesMax returns the most bytes that the text can have.
+func (d Digest) BytesMax() int64 { return min(d.Length*utf8.UTFMax, TextBytesMax) }
+
+// String returns "sha256:" and the hexadecimal digits. Where the state holds a text, it holds this instead.
+func (d Digest) String() string { return "sha256:" + hex.EncodeToString(d.SHA256[:]) }
+
+// Fields returns the object that stands in payload.data, for [pci.FromGo].
+func (d Digest) Fields() map[string]any {
+	return map[string]any{"sha256": hex.EncodeToString(d.SHA256[:]), "length": d.Length, "entropy": d.Entropy}
+}
+
+// AppendCanonical appends the same object in canonical form.
+func (d Digest) AppendCanonical(b []byte) []byte {
+	b = pci.AppendFloat(append(b, digestStart...), d.Entropy)
+	b = strconv.AppendInt(append(b, `,"length":`...), d.Length, 10)
+	b = hex.AppendEncode(append(b, `,"sha256":"`...), d.SHA256[:])
+	return append(b, `"}`...)
+}
+
+// MarshalJSON returns the canonical form.
+func (d Digest) MarshalJSON() ([]byte, error) { return d.AppendCanonical(nil), nil }
+
+// Text is a text with the salt of its digest.
+type Text struct {
+	Salt [SaltBytes]byte
+	Text string // valid UTF-8, not empty
+}
+
+// Sum returns the SHA-256 of the salt and the text after it.
+func (t *Text) Sum() [sha256.Size]byte {
+	salted := make([]byte, 0, 512) // most texts fit on the stack
+	salted = append(salted, t.Salt[:]...)
+	salted = append(salted, t.Text...)
+	return sha256.Sum256(salted)
+}
+
+// Digest returns the digest of the text. The error is a [*pci.Reject] for a text that is empty or too long.
+func (t *Text) Digest() (Digest, error) {
+	if t.Text == "" || len(t.Text) > TextBytesMax {
+		return Digest{}, pci.Rejectf(pci.RejectSchema, "a text beside an envelope has 1 to %d bytes, not %d",
+			TextBytesMax, len(t.Text))
+	}
+
+	length, entropy := measure(t.Text)
+	return Digest{
+		SHA256: t.Sum(), Length: int64(length),
+		Entropy: math.Round(float64(entropy*entropyHundredths)) / entropyHundredths,
+	}, nil
+}
+
+// Check refuses texts that do not match the digests in a payload.data. A digest may lack its text, since a signer need
+// not send it. The error is a [*pci.Reject].
+func Check(data pci.Value, texts []Text) error {
+	if len(texts) == 0 {
+		return nil
+	}
+	if len(texts) > TextsMax {
+		return pci.Rejectf(pci.RejectSchema, "the envelope has %d texts, and at most %d are allowed",
+			len(texts), TextsMax)
+	}
+
+	unmatched := In(data)
+	for i := range texts {
+		got, err := texts[i].Digest()
+		if err != nil {
+			return err
+		}
+
+		at := slices.IndexFunc(unmatched, func(d Digest) bool { return d.SHA256 == got.SHA256 })
+		if at < 0 {
+			return pci.Rejectf(pci.RejectSchema, "text %d beside the envelope has the digest %x, "+
+				"which payload.data does not name: digest the salt and the text as they are sent, each text once",
+				i, got.SHA256)
+		}
+		if said := unmatched[at]; said.Length != got.Length || math.Abs(said.Entropy-got.Entropy) > entropyTolerance {
+			return pci.Rejectf(pci.RejectSchema,
+				"text %d beside the envelope has length %d and entropy %.2f, and payload.data says %d and %.2f",
+				i, got.Length, got.Entropy, said.Length, said.Entropy)
+		}
+		unmatched = slices.Delete(unmatched, at, at+1)
+	}
+
+	return nil
+}

@@ -1,0 +1,204 @@
+package attachment
+
+import (
+	"bytes"
+	"encoding/hex"
+
+	"github.com/zeebo/blake3"
+
+	"github.com/bizra/bizra/pci"
+)
+
+// A submission is what a sender gives to a node: an envelope alone, or
+//
+//	{"proof": {…}, "texts": [{"salt": "<64 hexadecimal digits>", "text": "…"}]}
+//
+// Nodes that only pass it on do not look inside.
+
+// What [Join] writes before and after the envelope.
+const (
+	beforeEnvelope = `{"proof":`
+	afterEnvelope  = `,"texts":`
+)
+
+// cutBytesMax is the longest submission that is within [SubmissionBytesMax] even if its canonical form escapes every
+// byte. Its parts can be decoded without measuring the whole.
+const cutBytesMax = SubmissionBytesMax / len(`\u0000`)
+
+// Join returns the submission of an envelope in canonical form and the texts beside it.
+func Join(envelope []byte, texts []Text) []byte {
+	if len(texts) == 0 {
+		return envelope
+	}
+
+	const aroundTextBytes = 128 // its salt, the names and some escapes
+	size := len(envelope)
+	for i := range texts {
+		size += len(texts[i].Text) + aroundTextBytes
+	}
+
+	b := append(make([]byte, 0, size), beforeEnvelope...)
+	b = append(b, envelope...)
+	b = append(b, afterEnvelope...)
+	b = AppendTexts(b, texts)
+	return append(b, '}')
+}
+
+// cut decodes the envelope in what [Join] wrote. rest begins with the name of the field texts. For a submission of
+// any other form, the envelope is nil.
+func cut(submission []byte) (e *pci.Envelope, rest []byte) {
+	inside, joined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
+	if !joined || len(submission) > cutBytesMax {
+		return nil, nil
+	}
+
+	e, rest = pci.CutEnvelope(inside)
+	if !bytes.HasPrefix(rest, []byte(afterEnvelope)) {
+		return nil, nil
+	}
+	return e, rest[len(","):]
+}
+
+// AppendTexts appends texts as an array in canonical JSON.
+func AppendTexts(b []byte, texts []Text) []byte {
+	b = append(b, '[')
+	for i := range texts {
+		if i > 0 {
+			b = append(b, ',')
+		}
+		b = hex.AppendEncode(append(b, `{"salt":"`...), texts[i].Salt[:])
+		b = append(pci.AppendString(append(b, `","text":`...), texts[i].Text), '}')
+	}
+	return append(b, ']')
+}
+
+// ReadTexts reads the field texts of an object; a fault is one of the object.
+func ReadTexts(o *pci.Object) []Text {
+	var texts []Text
+	for _, e := range o.Array("texts", TextsMax) {
+		t := o.Element("texts", e)
+		one := Text{Text: t.Text("text", TextBytesMax)}
+		if !pci.DecodeHex(one.Salt[:], t.Text("salt", 2*SaltBytes)) {
+			t.Fault("the salt of a text must be %d lower-case hexadecimal digits", 2*SaltBytes)
+		}
+		_ = t.Done()
+		texts = append(texts, one)
+	}
+
+	return texts
+}
+
+// Split returns the envelope of a submission, as it came or in canonical form, and the texts beside it. It checks
+// neither: see [pci.Decode] and [Check]. The error is a [*pci.Reject].
+func Split(submission []byte) (envelope []byte, texts []Text, err error) {
+	if !hasTexts(submission) {
+		return submission, nil, nil
+	}
+
+	v, err := pci.Parse(submission, pci.Limits{BytesMax: SubmissionBytesMax, DepthMax: submissionDepthMax})
+	if err != nil {
+		return nil, nil, err
+	}
+
+	o := pci.ReadObject(v)
+	proof, _ := o.Any("proof")
+	if proof.Kind() != pci.ObjectKind {
+		o.Fault(`a proof with texts is {"proof": …, "texts": […]}: the envelope must be an object`)
+	}
+
+	texts = ReadTexts(o)
+	if err := o.Done(); err != nil {
+		return nil, nil, err
+	}
+	return proof.AppendCanonical(nil), texts, nil
+}
+
+// hasTexts tells the two forms of a submission apart by the first field's name, since most are envelopes alone. No
+// envelope has a field of either name.
+func hasTexts(submission []byte) bool {
+	rest, ok := bytes.CutPrefix(trimSpace(submission), []byte{'{'})
+	rest = trimSpace(rest)
+	return ok && (bytes.HasPrefix(rest, []byte(`"proof"`)) || bytes.HasPrefix(rest, []byte(`"texts"`)))
+}
+
+func trimSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
+
+// Open reads a submission: the envelope as [pci.Decode] does, and the texts beside it, which must fit its digests. It
+// does not verify the signature. The error is a [*pci.Reject].
+func Open(submission []byte) (*pci.Envelope, []Text, error) {
+	e, texts, err := decodeParts(submission)
+	if err == nil {
+		err = Check(e.Payload.Data, texts)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	return e, texts, nil
+}
+
+// decodeParts returns the result of [Split] and [pci.Decode]. It parses what [Join] wrote only once.
+func decodeParts(submission []byte) (*pci.Envelope, []Text, error) {
+	e, rest := cut(submission)
+	if e != nil {
+		texts, err := ParseTexts(append([]byte{'{'}, rest...))
+		if err == nil {
+			return e, texts, nil
+		}
+	}
+
+	envelope, texts, err := Split(submission)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	e, err = pci.Decode(envelope)
+	return e, texts, err
+}
+
+// Envelope reads only the envelope of a submission, with [pci.Decode] or [pci.Inspect]. It may miss a fault in the
+// texts. If [Open] accepts the submission, it returns the same envelope.
+func Envelope(submission []byte, decode func([]byte) (*pci.Envelope, error)) (*pci.Envelope, error) {
+	e, _ := cut(submission)
+	if e != nil {
+		return e, nil
+	}
+
+	envelope, _, err := Split(submission)
+	if err != nil {
+		return nil, err
+	}
+	return decode(envelope)
+}
+
+// JoinedDigest returns [pci.Envelope.Digest] of the signed envelope in what [Join] wrote, without decoding it. It lets
+// a sender recognize its receipt. For a text of another form the result means nothing, so a node must not use it.
+func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
+	envelope, joined := bytes.CutPrefix(submission, []byte(beforeEnvelope))
+	if joined {
+		end := bytes.LastIndex(envelope, []byte(afterEnvelope))
+		envelope = envelope[:max(end, 0)]
+	}
+
+	// These fields follow the payload, so no field of its data can be taken for them.
+	signature := bytes.LastIndex(envelope, []byte(`,"signature":`))
+	timestamp := bytes.LastIndex(envelope, []byte(`,"timestamp":`))
+	if signature < 0 || timestamp < signature {
+		return digest, false
+	}
+
+	signed := append(make([]byte, 0, 2<<10), pci.DigestPrefix...)
+	signed = append(signed, envelope[:signature]...)
+	signed = append(signed, envelope[timestamp:]...)
+	return blake3.Sum256(signed), true
+}
+
+// ParseTexts reads {"texts": […]}.
+func ParseTexts(text []byte) ([]Text, error) {
+	v, err := pci.Parse(text, pci.Limits{BytesMax: SubmissionBytesMax})
+	if err != nil {
+		return nil, err
+	}
+	o := pci.ReadObject(v)
+	texts := ReadTexts(o)
+	return texts, o.Done()
+}

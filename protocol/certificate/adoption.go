@@ -1,0 +1,63 @@
+package certificate
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// hasSameKeys reports whether a checkpoint names an earlier version of a document, with the same regions and keys.
+func hasSameKeys(c *checkpoint.Checkpoint, doc *federation.Document) bool {
+	return c.Document < doc.Version && checkKeys(c, doc) == nil
+}
+
+// follow returns the trusted document, or the later one to which a bundle's documents lead. They end with the one that
+// the checkpoint names. Each must follow the one before it, also those that are older than the trusted one: no part of
+// a bundle can be changed unnoticed.
+func follow(
+	trusted *federation.Document, point *checkpoint.Checkpoint, documents []fsm.Adoption,
+) (*federation.Document, error) {
+	if len(documents) == 0 {
+		return trusted, nil
+	}
+
+	client := NewClient(trusted)
+	for i := range documents {
+		step := client.Adopt
+		if i == 0 {
+			step = client.beginBundle
+		}
+		if err := step(&documents[i]); err != nil {
+			return nil, fmt.Errorf(
+				"version %d of the federation document cannot come after the one before it in the bundle: %w",
+				documents[i].Version, err)
+		}
+	}
+
+	if client.last.Version != point.Document {
+		return nil, fmt.Errorf("the documents in the bundle end with version %d, but the certificate names version %d",
+			client.last.Version, point.Document)
+	}
+	if client.last.Digest() != point.DocumentDigest {
+		return nil, fmt.Errorf("%w: the bundle has another version %d than its certificate names",
+			ErrOtherDocument, client.last.Version)
+	}
+	return client.Latest().document, nil
+}
+
+// beginBundle begins with the first document of a bundle. It comes without signatures, because it only serves to check
+// the second.
+func (c *Client) beginBundle(a *fsm.Adoption) error {
+	if a.Decision != nil || a.Proof != nil {
+		return errors.New("the first document must have no signatures")
+	}
+
+	first, err := a.Parse()
+	if err != nil {
+		return err
+	}
+	return c.Begin(first)
+}

@@ -1,0 +1,157 @@
+package certificate_test
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// decided returns how the regions of a federation chose its next document, signed by some of them.
+func decided(fed, next *fsmtest.Federation, regions ...string) fsm.Adoption {
+	v := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
+	a := fsm.Adoption{
+		Version:  v.Version,
+		Document: next.Document.Canonical(),
+		Decision: &federation.Decision{Version: v.Version, Round: 1, Digest: v.Digest},
+	}
+
+	for _, name := range regions {
+		a.Decision.Endorsements = append(a.Decision.Endorsements, federation.Endorsement{
+			Region:    name,
+			Signature: fsmtest.Sign(fed.Cosign[name], fed.Document.VoteText(v)),
+		})
+	}
+
+	return a
+}
+
+// TestBundleUnderALaterDocument checks that a verifier with an earlier document can verify a bundle, because the bundle
+// proves how the document changed.
+func TestBundleUnderALaterDocument(t *testing.T) {
+	first := fsmtest.New(4, 1, fsmtest.Open)
+	second := first.Next(fsmtest.Stricter)
+	third := second.Next(func(d *federation.Document) { d.Regions = d.Regions[:3] })
+	r := testregion.New(t, third, "a")
+	r.Session("alice", "s1")
+	b := r.Bundle(r.Seal(), 1, "")
+	base := func(fed *fsmtest.Federation) fsm.Adoption {
+		return fsm.Adoption{Version: fed.Document.Version, Document: fed.Document.Canonical()}
+	}
+	chosen := []fsm.Adoption{base(first), decided(first, second, "a", "b", "c"), decided(second, third, "a", "c", "d")}
+	for _, c := range []struct {
+		what      string
+		documents []fsm.Adoption
+		first     string // what a verifier with the first document says; "": valid
+		third     string
+	}{
+		{"both changes", chosen, "", ""},
+		{"no documents", nil, "another federation document", ""},
+		{"the second change alone", []fsm.Adoption{base(second), chosen[2]}, "another federation document", ""},
+		{"the document in force alone", []fsm.Adoption{base(third)}, "another federation document", ""},
+		{
+			"too few signatures",
+			[]fsm.Adoption{base(first), decided(first, second, "a", "b"), chosen[2]},
+			"3 of 4 must", "3 of 4 must",
+		},
+		{"no signatures", []fsm.Adoption{base(first), base(second), chosen[2]}, "have not signed", "have not signed"},
+		{"signatures that nothing can verify", chosen[1:], "no signatures", "no signatures"},
+		{"a change left out", []fsm.Adoption{base(first), chosen[2]}, "cannot come after", "cannot come after"},
+		{"too few documents", chosen[:2], "end with version 2", "end with version 2"},
+	} {
+		b.Documents = c.documents
+		text, err := b.Marshal()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for with, want := range map[*federation.Document]string{first.Document: c.first, third.Document: c.third} {
+			if err := certificate.VerifyBundle(text, with).Err(); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+				t.Errorf("%s, verified with version %d: %v, want %q", c.what, with.Version, err, want)
+			}
+		}
+	}
+
+	b.Documents = chosen
+	other := first.Next(func(d *federation.Document) { d.Regions = d.Regions[:3] }).Document
+	if text, err := b.Marshal(); err != nil {
+		t.Fatal(err)
+	} else if err := certificate.VerifyBundle(text, other).Err(); err == nil || !strings.Contains(err.Error(), "another version 2") {
+		t.Errorf("verified with a document that was not adopted: %v", err)
+	}
+
+	// In a federation of one region, operators adopt the document.
+	one := fsmtest.New(1, 1, fsmtest.Open, fsmtest.TwoOperators)
+	next := one.Next(fsmtest.Stricter)
+	r = testregion.New(t, next, "a")
+	r.Session("alice", "s1")
+	b = r.Bundle(r.Seal(), 1, "")
+	for _, c := range []struct {
+		sender, cosigner string
+		valid            bool
+	}{
+		{"a-operator", "a-bob", true},
+		{"a-recovery", "", true},
+		{"a-operator", "", false},
+		{"a-operator", "mallory", false},
+		{"mallory", "a-bob", false},
+	} {
+		data := next.Adopts()
+		if c.cosigner != "" {
+			if err := one.Document.Cosign("a", action.FederationAdopt, data, &federation.Cosigners{}, fsmtest.Key(c.cosigner)); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		signer := one.Operator("a", testregion.Start)
+		signer.Key = fsmtest.Key(c.sender)
+		b.Documents = []fsm.Adoption{
+			{Version: 1, Document: one.Document.Canonical()},
+			{Version: 2, Document: next.Document.Canonical(), Proof: signer.Sign(action.FederationAdopt, data, "")},
+		}
+		text, err := b.Marshal()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := certificate.VerifyBundle(text, one.Document).Err(); (err == nil) != c.valid {
+			t.Errorf("adopted by %s and %q: %v, want it valid: %v", c.sender, c.cosigner, err, c.valid)
+		}
+	}
+}
+
+// TestChangedBundle changes single bits everywhere in a bundle. A verifier must notice each change, whichever document
+// it has.
+func TestChangedBundle(t *testing.T) {
+	first := fsmtest.New(4, 1, fsmtest.Open)
+	second := first.Next(fsmtest.Stricter)
+	r := testregion.New(t, second, "a")
+	_, active := r.Session("alice", "s1")
+	b := r.Bundle(r.Seal(), active.Index, "s1")
+	b.Documents = []fsm.Adoption{
+		{Version: 1, Document: first.Document.Canonical()},
+		decided(first, second, "a", "b", "c"),
+	}
+	text, err := b.Marshal()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, doc := range []*federation.Document{first.Document, second.Document} {
+		if err := certificate.VerifyBundle(text, doc).Err(); err != nil {
+			t.Fatalf("unchanged, verified with version %d: %v", doc.Version, err)
+		}
+		for i := 0; i < len(text)-1; i += 19 { // the last byte is the line's end
+			changed := bytes.Clone(text)
+			changed[i] ^= 1 << (i % 7)
+			if certificate.VerifyBundle(changed, doc).Valid() {
+				t.Errorf("byte %d changed from %q to %q, and version %d still verifies it: …%s…",
+					i, text[i], changed[i], doc.Version, text[max(0, i-40):min(len(text), i+40)])
+			}
+		}
+	}
+}

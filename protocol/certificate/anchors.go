@@ -1,0 +1,184 @@
+package certificate
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
+)
+
+// LevelsMax limits the federations on a path, including the root. A chain has one anchor less.
+const LevelsMax = 8
+
+// AnchorChain is the upper part of a bundle. It leads from a certificate of the root to a certificate of a federation
+// below it. A parent serves it to a child. Without anchors, it is the chain of the root itself.
+type AnchorChain struct {
+	Certificate []byte         // the root's
+	Documents   []fsm.Adoption // the root's, see [Bundle]
+	Anchors     []Included     // from the root down. Each contains the certificate under which the next one is included
+}
+
+// Level is one ledger on the path from the root to an entry.
+type Level struct {
+	Child      string // the name under which the level above registered this federation; "" in the first level
+	Checkpoint *checkpoint.Checkpoint
+	Cosigners  []string // the regions that the certificate names, without the origin
+
+	certificate []byte
+}
+
+// Path lists levels from the top down.
+type Path []Level
+
+// String returns the name of the last level's ledger, such as "world/a > acme > acme-inc/eu". No part can contain a
+// space or ">".
+func (p Path) String() string {
+	var parts []string
+	for _, l := range p {
+		if l.Child != "" {
+			parts = append(parts, l.Child)
+		}
+		parts = append(parts, l.Checkpoint.Origin)
+	}
+	return strings.Join(parts, " > ")
+}
+
+// Proves says what level i of a verified path proves, and who checked its signatures.
+func (p Path) Proves(i int) string {
+	says := "valid: the signers executed the entry"
+	by := "verified here"
+	if i < len(p)-1 {
+		says = fmt.Sprintf(
+			"never rewritten: the anchor of %s extends its earlier ones, but says nothing about validity", p[i+1].Child)
+	}
+	if i > 0 {
+		by = fmt.Sprintf("checked by the quorum of its parent %s, not here", p[i-1].Checkpoint.Federation())
+	}
+
+	signers := append([]string{p[i].Checkpoint.Region()}, p[i].Cosigners...)
+	return fmt.Sprintf("signed by %s (%s); %s", strings.Join(signers, ", "), by, says)
+}
+
+// Path checks that each anchor was accepted, and is included under the certificate above it. It does not verify the
+// root's certificate, so anybody can make up a chain that passes. Only [VerifyBundle] proves something.
+func (c *AnchorChain) Path() (Path, error) {
+	if len(c.Anchors) >= LevelsMax {
+		return nil, fmt.Errorf("the path has %d levels, at most %d: register the federation nearer to the root",
+			len(c.Anchors)+1, LevelsMax)
+	}
+
+	root, err := readLevel("", c.Certificate)
+	if err != nil {
+		return nil, err
+	}
+
+	path := Path{root}
+	for i, in := range c.Anchors {
+		next, err := readAnchor(in, path[i].Checkpoint)
+		if err != nil {
+			return nil, fmt.Errorf("anchor %d: %w", i+1, err)
+		}
+		path = append(path, next)
+	}
+
+	return path, nil
+}
+
+// Extend returns the chain of a child. The child's anchor must be included under the last checkpoint of
+// [AnchorChain.Path].
+func (c *AnchorChain) Extend(anchor Included) (*AnchorChain, error) {
+	longer := &AnchorChain{c.Certificate, c.Documents, append(append([]Included{}, c.Anchors...), anchor)}
+	if _, err := longer.Path(); err != nil {
+		return nil, err
+	}
+	return longer, nil
+}
+
+// Bundle returns the bundle of an entry that is included under the last checkpoint of [AnchorChain.Path]. It checks
+// nothing.
+func (c *AnchorChain) Bundle(entry Included) *Bundle {
+	return &Bundle{Certificate: c.Certificate, Documents: c.Documents, Anchors: c.Anchors, Entry: entry}
+}
+
+// Chain returns the upper part of the bundle.
+func (b *Bundle) Chain() *AnchorChain { return &AnchorChain{b.Certificate, b.Documents, b.Anchors} }
+
+// Marshal returns the chain as canonical JSON. It fails if [ParseAnchorChain] would refuse the result.
+func (c *AnchorChain) Marshal() ([]byte, error) {
+	text := append(c.appendFields([]byte("{")), '}')
+	if _, err := ParseAnchorChain(text); err != nil {
+		return nil, fmt.Errorf("encode a chain of anchors: %w", err)
+	}
+	return text, nil
+}
+
+// ParseAnchorChain parses a chain, with the limits of a bundle. It checks nothing, see [AnchorChain.Path].
+func ParseAnchorChain(data []byte) (*AnchorChain, error) {
+	v, err := pci.Parse(data, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
+	if err != nil {
+		return nil, err
+	}
+	o := pci.ReadObject(v)
+	c := readChain(o)
+	if err := o.Done(); err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+// readAnchor returns the level to which an anchor leads. It checks the anchor like the entry of a bundle.
+func readAnchor(in Included, above *checkpoint.Checkpoint) (Level, error) {
+	if err := in.check(above); err != nil {
+		return Level{}, err
+	}
+
+	e, err := in.entry(above)
+	if err != nil {
+		return Level{}, err
+	}
+
+	child, certificate, ok := fsm.ReadAnchor(e)
+	if !ok {
+		return Level{}, errors.New("the entry is not an accepted anchor")
+	}
+	if err := e.Envelope.Verify(); err != nil {
+		return Level{}, err
+	}
+	return readLevel(child, certificate)
+}
+
+// cosignerLine matches the start of a signature line. Its groups are the signer's federation and region.
+var cosignerLine = regexp.MustCompile(`^— ([a-z0-9.-]+)/([a-z0-9.-]{1,63})(?:/[0-9]{1,16})? `)
+
+// readLevel reads a certificate without its document. It checks the names of the signers, but not their signatures.
+func readLevel(child string, certificate []byte) (Level, error) {
+	c, err := fsm.UnverifiedCheckpoint(certificate)
+	if err != nil {
+		return Level{}, fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+
+	level := Level{Child: child, Checkpoint: c, certificate: certificate}
+	last := ""
+	signatures := string(certificate[len(c.Body())+1:])
+	first, others, _ := strings.Cut(signatures, "\n")
+	if !strings.HasPrefix(first, "— "+c.Origin+" ") {
+		return Level{}, fmt.Errorf("%w: the first signature is not that of %s", ErrCertificate, c.Origin)
+	}
+
+	for line := range strings.Lines(others) {
+		m := cosignerLine.FindStringSubmatch(line)
+		if len(m) < 3 || m[1] != c.Federation() || m[2] == c.Region() || m[2] <= last {
+			return Level{}, fmt.Errorf(
+				"%w: the cosigners of %s are not other regions of its federation, sorted, each once",
+				ErrCertificate, c.Origin)
+		}
+		level.Cosigners = append(level.Cosigners, m[2])
+		last = m[2]
+	}
+
+	return level, nil
+}

@@ -1,0 +1,244 @@
+package certificate
+
+import (
+	"encoding/base64"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+)
+
+// Limits of a bundle.
+const (
+	BundleBytesMax = 512 << 10
+	PathHashesMax  = 64       // per path; ledger.SizeMax entries need fewer
+	RecordBytesMax = 64 << 10 // a session's record with 64 tips and 64 agents
+	bundleFormat   = 2
+	bundleDepthMax = pci.DepthMax + 2 // an envelope in an entry in a bundle
+	documentsMax   = 256
+	// DocumentsBytesMax limits the documents in a bundle. Older ones are left out, so a verifier with a very old
+	// document needs a newer one.
+	DocumentsBytesMax = 256 << 10
+)
+
+// ErrBundle means that a text is not a bundle.
+var ErrBundle = errors.New("not a bundle")
+
+// Bundle proves an entry offline: it contains the entry and a certificate that covers it. It may also prove the
+// session's state, and that no later entry changed it.
+type Bundle struct {
+	Certificate []byte
+	Entry       Included
+	State       *fsm.SessionProof // or nil
+	Texts       []attachment.Text // detached texts of the entry's envelope, those that the bundle's maker discloses
+	// Documents leads from an earlier federation document to the one that the certificate names. The first has no
+	// signatures. It is empty if the certificate names version 1.
+	Documents []fsm.Adoption
+	// Anchors leads from the certificate down to the federation of the entry, see [AnchorChain]. It is empty if the
+	// entry is of the federation that signed the certificate.
+	Anchors []Included
+}
+
+// Included is an entry with its inclusion proof.
+type Included struct {
+	Data  []byte // canonical JSON, as in the ledger
+	Index int64
+	Path  []ledger.Hash // RFC 6962 audit path in the tree of the certified size
+}
+
+// Include returns an entry with its proof in the tree of the given size. The view may be newer.
+func Include(v ledger.View, index, size int64) (in Included, err error) {
+	in.Index = index
+	if in.Data, err = v.Entry(index); err != nil {
+		return in, err
+	}
+	in.Path, err = v.InclusionProof(index, size)
+	return in, err
+}
+
+// Marshal returns the bundle as a line of canonical JSON. It fails if [ParseBundle] would refuse the result.
+func (b *Bundle) Marshal() ([]byte, error) {
+	data := b.Chain().appendFields([]byte("{"))
+	data = append(data, `,"entry":`...)
+	data = append(data, b.Entry.Data...)
+	data = strconv.AppendInt(append(data, `,"format":`...), bundleFormat, 10)
+	data = b.Entry.appendInclusion(data)
+	if p := b.State; p != nil {
+		data = pci.AppendString(append(data, `,"state":{"chunk":`...), base64.StdEncoding.EncodeToString(p.Chunk[:]))
+		data = appendPath(data, p.Path)
+		data = pci.AppendString(append(data, `,"record":`...), base64.StdEncoding.EncodeToString(p.Record))
+		data = pci.AppendString(append(data, `,"rest":`...), hex.EncodeToString(p.Rest[:]))
+		data = append(pci.AppendString(append(data, `,"root":`...), hex.EncodeToString(p.Root[:])), '}')
+	}
+
+	if len(b.Texts) > 0 {
+		data = attachment.AppendTexts(append(data, `,"texts":`...), b.Texts)
+	}
+
+	data = append(data, "}\n"...)
+	if _, err := ParseBundle(data); err != nil {
+		return nil, fmt.Errorf("encode a bundle: %w", err)
+	}
+	return data, nil
+}
+
+func (c *AnchorChain) appendFields(data []byte) []byte {
+	if len(c.Anchors) > 0 {
+		data = append(data, `"anchors":[`...)
+		for _, in := range c.Anchors {
+			data = append(data, `{"entry":`...)
+			data = append(data, in.Data...)
+			data = in.appendInclusion(data)
+			data = append(data, "},"...)
+		}
+
+		// The closing bracket replaces the last comma.
+		data = append(data[:len(data)-1], "],"...)
+	}
+
+	data = pci.AppendString(append(data, `"certificate":`...), string(c.Certificate))
+	data = append(data, `,"documents":[`...)
+	for i := range c.Documents {
+		if i > 0 {
+			data = append(data, ',')
+		}
+		data = c.Documents[i].AppendCanonical(data)
+	}
+
+	return append(data, ']')
+}
+
+func (in Included) appendInclusion(data []byte) []byte {
+	data = strconv.AppendInt(append(data, `,"inclusion":{"index":`...), in.Index, 10)
+	return append(appendPath(data, in.Path), '}')
+}
+
+func appendPath(data []byte, path []ledger.Hash) []byte {
+	data = append(data, `,"path":[`...)
+	for i, h := range path {
+		if i > 0 {
+			data = append(data, ',')
+		}
+		data = pci.AppendString(data, hex.EncodeToString(h[:]))
+	}
+	return append(data, ']')
+}
+
+// ParseBundle parses a bundle. White space and the order of fields are free. It verifies nothing, see [VerifyBundle].
+// An error wraps [ErrBundle].
+func ParseBundle(data []byte) (*Bundle, error) {
+	v, err := pci.Parse(data, pci.Limits{BytesMax: BundleBytesMax, DepthMax: bundleDepthMax})
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrBundle, err)
+	}
+
+	o := pci.ReadObject(v)
+	f := o.Int("format")
+	if !o.Has("certificate") {
+		o.Fault("it has no certificate")
+	} else if f != bundleFormat {
+		o.Fault("bundle format %d is not supported, only %d; try a newer version of bizra", f, bundleFormat)
+	}
+
+	chain := readChain(o)
+	entry := readIncluded(o)
+	b := chain.Bundle(entry)
+	if o.Has("state") {
+		b.State = readState(o.Object("state"), b.Entry.Index)
+	}
+	if o.Has("texts") {
+		b.Texts = attachment.ReadTexts(o)
+	}
+	if err := o.Done(); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrBundle, err)
+	}
+	return b, nil
+}
+
+func readChain(o *pci.Object) *AnchorChain {
+	c := &AnchorChain{Certificate: []byte(o.Text("certificate", NoteBytesMax))}
+	for _, e := range o.Array("documents", documentsMax) {
+		c.Documents = append(c.Documents, fsm.ReadAdoption(o.Element("documents", e)))
+		refuseMinusZero(o, e, "round")
+	}
+
+	if !o.Has("anchors") {
+		return c
+	}
+
+	for _, e := range o.Array("anchors", LevelsMax-1) {
+		anchor := o.Element("anchors", e)
+		c.Anchors = append(c.Anchors, readIncluded(anchor))
+		_ = anchor.Done()
+	}
+
+	if len(c.Anchors) == 0 {
+		o.Fault("field anchors is left out if it is empty")
+	}
+	return c
+}
+
+// refuseMinusZero refuses the second spelling of 0, in a field whose text no hash or signature covers.
+func refuseMinusZero(o *pci.Object, in pci.Value, name string) {
+	if n, ok := in.Get(name); ok && string(n.AppendCanonical(nil)) == "-0" {
+		o.Fault("field %s must be 0, not -0", name)
+	}
+}
+
+func readIncluded(root *pci.Object) Included {
+	entry, _ := root.Any("entry")
+	if entry.Kind() != pci.ObjectKind {
+		root.Fault("field entry must be an object")
+		return Included{}
+	}
+
+	inclusion, _ := root.Any("inclusion")
+	refuseMinusZero(root, inclusion, "index")
+	o := root.Object("inclusion")
+	in := Included{Data: entry.AppendCanonical(nil), Index: o.Int("index"), Path: readPath(o, "inclusion")}
+	if len(in.Data) > ledger.EntryBytesMax {
+		o.Fault("the entry has %d bytes, at most %d", len(in.Data), ledger.EntryBytesMax)
+	}
+
+	_ = o.Done()
+	return in
+}
+
+func readPath(o *pci.Object, of string) (path []ledger.Hash) {
+	for i, text := range o.Texts("path", PathHashesMax, hex.EncodedLen(32)) {
+		var h ledger.Hash
+		if !pci.DecodeHex(h[:], text) {
+			o.Fault("field %s.path: element %d must be 64 lower-case hexadecimal digits", of, i)
+			break
+		}
+		path = append(path, h)
+	}
+	return path
+}
+
+func readState(o *pci.Object, index int64) *fsm.SessionProof {
+	p := &fsm.SessionProof{Index: index, Path: readPath(o, "state")}
+	chunk, ok := pci.DecodeBase64(o.Text("chunk", base64.StdEncoding.EncodedLen(fsm.ChunkBytes)))
+	if !ok || len(chunk) != fsm.ChunkBytes {
+		o.Fault("field state.chunk must be base64 of %d bytes", fsm.ChunkBytes)
+	}
+
+	copy(p.Chunk[:], chunk)
+	p.Record, ok = pci.DecodeBase64(o.Text("record", base64.StdEncoding.EncodedLen(RecordBytesMax)))
+	if !ok || len(p.Record) == 0 || len(p.Record) > RecordBytesMax {
+		o.Fault("field state.record must be base64 of 1 to %d bytes", RecordBytesMax)
+	}
+
+	digits := hex.EncodedLen(len(p.Root))
+	if !pci.DecodeHex(p.Rest[:], o.Text("rest", digits)) || !pci.DecodeHex(p.Root[:], o.Text("root", digits)) {
+		o.Fault("fields state.rest and state.root must be 64 lower-case hexadecimal digits")
+	}
+
+	_ = o.Done()
+	return p
+}

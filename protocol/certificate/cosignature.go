@@ -1,0 +1,138 @@
+package certificate
+
+import (
+	"bytes"
+	"crypto"
+	"crypto/ed25519"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/note"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const (
+	// LineBytesMax limits a region's signature line: two names and 76 bytes in base64.
+	LineBytesMax = 256
+	// unixSecondsMax is about the year 36800.
+	unixSecondsMax = 1 << 40
+)
+
+// ErrCosignature means that a line is not the region's cosignature of the body.
+var ErrCosignature = errors.New("not a cosignature")
+
+// CosignVerifier returns a verifier for a region's cosign key. The key's name is <federation>/<region>.
+func CosignVerifier(name string, key [32]byte) (*torchwood.CosignatureVerifier, error) {
+	s, err := torchwood.NewCosignatureSigner(name, publicOnly(key))
+	if err != nil {
+		return nil, fmt.Errorf("cosign key of %q: %w", name, err)
+	}
+	return s.Verifier(), nil
+}
+
+// publicOnly is a signer that can't sign. torchwood needs a signer to compute the key hash.
+type publicOnly [32]byte
+
+func (k publicOnly) Public() crypto.PublicKey { return ed25519.PublicKey(k[:]) }
+
+func (publicOnly) Sign(io.Reader, []byte, crypto.SignerOpts) ([]byte, error) {
+	return nil, errors.New("a public key can't sign")
+}
+
+// cosigner signs with a given time, unlike torchwood's signer, which reads the clock.
+type cosigner struct {
+	note.Verifier
+	key         pci.Signer
+	unixSeconds int64
+}
+
+func (s cosigner) Sign(body []byte) ([]byte, error) {
+	signed, err := s.key.Sign(append(fmt.Appendf(nil, "cosignature/v1\ntime %d\n", s.unixSeconds), body...))
+	return append(binary.BigEndian.AppendUint64(nil, uint64(s.unixSeconds)), signed[:]...), err //nolint:gosec // positive, see Cosign
+}
+
+// Cosign returns a region's cosignature of a checkpoint's body, as the signature line of a note with its newline.
+// unixSeconds is the current time. A region can't cosign its own checkpoint. If the region has a generation, region is
+// <name>/<generation>, as in [federation.Document.Origin].
+func Cosign(body []byte, region string, key pci.Signer, unixSeconds int64) ([]byte, error) {
+	c, err := checkpoint.ParseBody(body)
+	if err != nil {
+		return nil, fmt.Errorf("cosign: %w", err)
+	}
+	if name, _, _ := strings.Cut(region, "/"); c.Region() == name {
+		return nil, fmt.Errorf("cosign: region %q can't cosign its own checkpoint", region)
+	}
+	if unixSeconds < 1 || unixSeconds > unixSecondsMax {
+		return nil, fmt.Errorf("cosign: time %d is not from 1 to %d seconds", unixSeconds, int64(unixSecondsMax))
+	}
+
+	v, err := CosignVerifier(checkpoint.Origin(c.Federation(), region), key.Public())
+	if err != nil {
+		return nil, err
+	}
+
+	signed, err := note.Sign(&note.Note{Text: string(body)}, cosigner{v, key, unixSeconds})
+	if err != nil {
+		return nil, fmt.Errorf("cosign a checkpoint of %q: %w", c.Origin, err)
+	}
+	return signed[len(body)+1:], nil
+}
+
+// CheckCosignature verifies that the line is the region's cosignature of the body, and returns its time. An error wraps
+// [ErrCosignature] or [ErrOtherDocument].
+func CheckCosignature(body, line []byte, doc *federation.Document, region string) (unixSeconds int64, err error) {
+	c, err := checkpoint.ParseBody(body)
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", ErrCosignature, err)
+	}
+	if err := CheckDocument(c, doc); err != nil {
+		return 0, err
+	}
+	return checkLine(c, body, line, doc, region)
+}
+
+// checkLine is CheckCosignature for a parsed body under the given document.
+func checkLine(c *checkpoint.Checkpoint, body, line []byte, doc *federation.Document, region string) (int64, error) {
+	r, known := doc.Region(region)
+	if !known || region == c.Region() {
+		return 0, fmt.Errorf("%w: %q is not another region of the document", ErrCosignature, region)
+	}
+
+	v, err := CosignVerifier(doc.Origin(region), r.CosignKey)
+	if err != nil {
+		return 0, err
+	}
+
+	n, err := openLine(body, line, v)
+	if err != nil {
+		return 0, fmt.Errorf("%w of region %q: %w", ErrCosignature, region, err)
+	}
+
+	at, err := torchwood.CosignatureTimestamp(n.Sigs[0])
+	if err != nil || at < 1 || at > unixSecondsMax {
+		return 0, fmt.Errorf("%w of region %q: its time is not from 1 to %d seconds",
+			ErrCosignature, region, int64(unixSecondsMax))
+	}
+	return at, nil
+}
+
+// openLine verifies a single signature line of a body.
+func openLine(body, line []byte, v note.Verifier) (*note.Note, error) {
+	if len(line) > LineBytesMax || bytes.Count(line, []byte("\n")) != 1 {
+		return nil, fmt.Errorf("it must be one line of at most %d bytes", LineBytesMax)
+	}
+	signed := slices.Concat(body, []byte("\n"), line)
+	n, err := note.Open(signed, note.VerifierList(v))
+	if err != nil {
+		return nil, err
+	}
+	return n, checkpoint.CheckForm(signed, n)
+}

@@ -1,0 +1,381 @@
+package certificate
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// ErrNotValid is returned by [BundleReport.Err] for an invalid bundle.
+var ErrNotValid = errors.New("the bundle is not valid")
+
+// StepStatus is the result of a step.
+type StepStatus string
+
+// Results of a step. After the first failure, the other steps are not checked, because they depend on it.
+const (
+	Holds      StepStatus = "holds"
+	Fails      StepStatus = "fails"
+	NotChecked StepStatus = "not checked"
+)
+
+// Step is one check of a bundle, described for people.
+type Step struct {
+	Name    string     `json:"name"`
+	Checked string     `json:"checked"` // what was checked
+	Against string     `json:"against"` // what it was compared with
+	Status  StepStatus `json:"status"`
+	Result  string     `json:"result"` // what it shows, or why it fails
+}
+
+// BundleReport is the result of verifying a bundle. The fields that a failed step would have set are nil.
+type BundleReport struct {
+	Steps []Step
+	// Path leads from the trusted federation to the ledger of the entry. Only the signatures of its first level were
+	// verified. It has one level if the entry is the trusted federation's own.
+	Path Path
+	// Above counts the levels of the bundle above the trusted federation. They were not verified, and are not in Path.
+	Above int
+	// Checkpoint is that of the last level. A child can choose any origin line, so only Path names the ledger.
+	Checkpoint *checkpoint.Checkpoint
+	Cosigners  []string // regions, without the origin
+	Entry      *fsm.Entry
+	Session    *session.Session  // nil if the bundle does not prove one
+	Texts      []attachment.Text // of the entry's proof, as far as the bundle discloses them
+}
+
+// Valid reports whether every step holds.
+func (v *BundleReport) Valid() bool { return v.Err() == nil }
+
+// Attested reports whether the bundle is valid, and no level of its path rests on one region alone.
+func (v *BundleReport) Attested() bool {
+	return v.Valid() && !slices.ContainsFunc(v.Path, func(l Level) bool { return len(l.Cosigners) == 0 })
+}
+
+// Err returns nil for a valid bundle, else the failed step. The error wraps [ErrNotValid].
+func (v *BundleReport) Err() error {
+	for _, s := range v.Steps {
+		if s.Status != Holds {
+			return fmt.Errorf("%w: %s: %s", ErrNotValid, s.Name, s.Result)
+		}
+	}
+	return nil
+}
+
+// VerifyBundle verifies the bundle of one of the federation's own entries, with its document alone.
+//
+// A valid bundle proves that the origin recorded the entry with this outcome, and that a quorum of regions executed the
+// ledger up to the certificate with the same result. It relies on the regions for having checked that the key belongs
+// to the agent and that no gate refuses the proof. Nobody can check the log time.
+//
+// The entry of a federation below that of doc is not valid here, see [VerifyBundleOf].
+func VerifyBundle(data []byte, doc *federation.Document) *BundleReport {
+	return VerifyBundleOf(data, doc, "")
+}
+
+// VerifyBundleOf is like [VerifyBundle], but accepts only an entry of one ledger, which may be below the federation of
+// doc. expected names that ledger as [Path.String] does. With "", it is any of the federation's own.
+//
+// If the bundle has anchors, doc is that of the root or of any federation on the path. The quorum of each parent has
+// verified the certificate of its child, and that it extends the one before.
+func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *BundleReport {
+	checks := &audit{doc: doc, expected: expected, report: &BundleReport{}}
+	checks.step("form", "the bundle's text", fmt.Sprintf("bundle format %d", bundleFormat), func() (string, error) {
+		b, err := ParseBundle(data)
+		if err != nil {
+			return "", err
+		}
+		checks.bundle = b
+		return fmt.Sprintf("%d bytes, strictly parsed", len(data)), nil
+	})
+
+	if checks.bundle == nil {
+		return checks.report
+	}
+
+	checks.top = checks.bundle.Certificate
+	checks.documents = checks.bundle.Documents
+	if len(checks.bundle.Anchors) > 0 {
+		checks.step("anchors", "that each anchor was accepted, and its path in the parent's ledger",
+			"the root in the certificate above it", checks.anchors)
+	}
+
+	givenDocument := fmt.Sprintf("the given document, version %d of %q", doc.Version, doc.Name)
+	checks.step("document", "the federation document that the certificate names", givenDocument, checks.document)
+
+	regions := len(doc.Regions)
+	keys := fmt.Sprintf("the document's keys, %d of %d regions needed", federation.Quorum(regions), regions)
+	checks.step("certificate", "the signatures of the origin and of the regions that executed its ledger again", keys,
+		checks.certificate)
+
+	checks.step("inclusion", "the entry's leaf hash and the path from it", "the certificate's root of the ledger",
+		checks.inclusion)
+	checks.step("entry", "the region, index and time in the entry",
+		"the certificate's origin line and time, and the position in the tree", checks.entry)
+	checks.step("signature", "the proof's signature over its digest", "the public key in the proof", checks.signature)
+	if len(checks.bundle.Texts) > 0 {
+		checks.step("texts", "the texts beside the proof, with the salts of their digests", "the digests in the proof",
+			checks.texts)
+	}
+	if checks.bundle.State != nil {
+		checks.step("state", "the session's state after the entry, and that no later entry changed it",
+			"the certificate's state commitment", checks.state)
+	}
+	if len(checks.bundle.Anchors) > 0 || expected != "" {
+		checks.step("path", "the ledger of the entry", cmp.Or(expected, "the ledgers of the document's regions"),
+			checks.path)
+	}
+	return checks.report
+}
+
+type audit struct {
+	doc       *federation.Document
+	expected  string // see [VerifyBundleOf]
+	bundle    *Bundle
+	top       []byte         // the certificate of the trusted federation
+	documents []fsm.Adoption // those that lead to it
+	below     Path           // the levels below it
+	report    *BundleReport
+	failed    bool
+}
+
+// step runs a check, unless an earlier one has failed, and adds it to the report.
+func (a *audit) step(name, checked, against string, run func() (string, error)) {
+	s := Step{Name: name, Checked: checked, Against: against, Status: NotChecked, Result: "an earlier step failed"}
+	if !a.failed {
+		result, err := run()
+		s.Status = Holds
+		s.Result = result
+		if err != nil {
+			s.Status = Fails
+			s.Result = err.Error()
+			a.failed = true
+		}
+	}
+	a.report.Steps = append(a.report.Steps, s)
+}
+
+// anchors follows the anchors, and finds the first level of the trusted federation. If there is none, the root may
+// name a later version.
+func (a *audit) anchors() (string, error) {
+	path, err := a.bundle.Chain().Path()
+	if err != nil {
+		return "", err
+	}
+
+	above := max(0, slices.IndexFunc(path, a.isTrusted))
+	a.report.Above = above
+	a.top = path[above].certificate
+	a.below = path[above+1:]
+	if above > 0 {
+		a.documents = nil
+	}
+
+	return fmt.Sprintf("they connect %d levels; the next steps verify level %d with the given document",
+		len(path), above+1), nil
+}
+
+// isTrusted reports whether a level is that of the trusted federation.
+func (a *audit) isTrusted(l Level) bool {
+	if !hasSameKeys(l.Checkpoint, a.doc) {
+		return l.Checkpoint.DocumentDigest == a.doc.Digest()
+	}
+
+	// The digest of an earlier version is not known, and any level can use the name. Only the signatures tell.
+	_, err := l.Checkpoint.CheckQuorum(l.certificate, a.doc)
+	return err == nil
+}
+
+// path refuses an entry of a ledger that the caller does not expect. A single operator can add a child that has no
+// rules and imitates all names of its parent, so only the path tells the two apart.
+func (a *audit) path() (string, error) {
+	found := a.report.Path.String()
+	isOwn := len(a.below) == 0
+	if found == a.expected || (a.expected == "" && isOwn) {
+		return "the entry is in the ledger " + found, nil
+	}
+
+	a.report.Entry = nil
+	a.report.Session = nil
+	a.report.Texts = nil
+	if a.expected != "" {
+		return "", fmt.Errorf("the entry is in the ledger %s, not in the expected one", found)
+	}
+	return "", fmt.Errorf("the entry is in the ledger %s, below the trusted federation. "+
+		"That has its own rules and agents: if you trust it, name it as the expected ledger (--ledger)", found)
+}
+
+// document advances a.doc from the trusted document to the version that the certificate names.
+func (a *audit) document() (string, error) {
+	point, err := fsm.UnverifiedCheckpoint(a.top)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+
+	trustedVersion := a.doc.Version
+	foreign := point.Federation() != a.doc.Name
+	a.doc, err = follow(a.doc, point, a.documents)
+
+	// The next step uses only the keys of the trusted document, so a former quorum gains nothing here.
+	if err == nil && hasSameKeys(point, a.doc) {
+		return fmt.Sprintf("version %d, which had the same regions and keys", point.Document), nil
+	}
+	if err == nil {
+		err = checkKeys(point, a.doc)
+	}
+	if err != nil && len(a.below) > 0 {
+		err = fmt.Errorf("%w. No level below the root names the given document either: use the root's, "+
+			"or a version with the keys of a level", err)
+	} else if err != nil && foreign {
+		err = fmt.Errorf(
+			"%w. Use that federation's document. For the root's document of its tree, save the bundle with --root", err)
+	}
+
+	if err != nil {
+		return "", err
+	}
+	if trustedVersion < point.Document {
+		return fmt.Sprintf(
+			"version %d, adopted after version %d with signatures of the regions or their operators; digest %x",
+			point.Document, trustedVersion, point.DocumentDigest), nil
+	}
+	return fmt.Sprintf("the same: version %d, digest %x", point.Document, point.DocumentDigest), nil
+}
+
+func (a *audit) certificate() (string, error) {
+	c, err := fsm.UnverifiedCheckpoint(a.top)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+
+	cosigners, err := c.CheckQuorum(a.top, a.doc)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+
+	a.report.Path = append(Path{{Checkpoint: c, Cosigners: cosigners}}, a.below...)
+	last := a.report.Path[len(a.below)]
+	a.report.Checkpoint = last.Checkpoint
+	a.report.Cosigners = last.Cosigners
+	by := "no cosignatures needed"
+	if len(cosigners) > 0 {
+		by = "cosigned by " + strings.Join(cosigners, ", ")
+	}
+
+	return fmt.Sprintf("signed by %s, %s: %d entries, log time %s",
+		c.Region(), by, c.Size, outcome.Time(c.TimeMillis)), nil
+}
+
+func (a *audit) inclusion() (string, error) {
+	in := a.bundle.Entry
+	c := a.report.Checkpoint
+	if err := in.check(c); err != nil {
+		return "", err
+	}
+	leaf := ledger.LeafHash(in.Data)
+	return fmt.Sprintf("leaf %x is entry %d of %d under root %x", leaf[:], in.Index, c.Size, c.Root), nil
+}
+
+func (in Included) check(c *checkpoint.Checkpoint) error {
+	return ledger.CheckInclusion(in.Path, c.Size, c.Root, in.Index, ledger.LeafHash(in.Data))
+}
+
+// entry parses the entry, and checks that it fits its position and the checkpoint.
+func (in Included) entry(c *checkpoint.Checkpoint) (*fsm.Entry, error) {
+	e, err := fsm.ParseEntry(in.Data)
+	switch {
+	case err != nil:
+		return nil, err
+	case e.Region != c.Region() || e.Index != in.Index:
+		return nil, fmt.Errorf("it says that it is entry %d of region %q, but it is entry %d of region %q",
+			e.Index, e.Region, in.Index, c.Region())
+	case e.TimeMillis > c.TimeMillis:
+		return nil, fmt.Errorf("its time, %s, is after the checkpoint's log time", outcome.Time(e.TimeMillis))
+	case e.Outcome.Head != "" && (e.Envelope == nil || e.Outcome.Head != fmt.Sprintf("%x", e.Envelope.Digest())):
+		return nil, fmt.Errorf("its head, %.64q, is not the digest of its proof", e.Outcome.Head)
+	}
+
+	return e, nil
+}
+
+func (a *audit) entry() (string, error) {
+	e, err := a.bundle.Entry.entry(a.report.Checkpoint)
+	if err != nil {
+		return "", err
+	}
+
+	a.report.Entry = e
+	of := "region " + e.Region
+	if len(a.below) > 0 {
+		of = a.report.Path.String()
+	}
+
+	summary := fmt.Sprintf("entry %d of %s at %s: ", e.Index, of, outcome.Time(e.ClockMillis()))
+	if e.Envelope == nil {
+		return summary + fmt.Sprintf("%s, document version %d", e.Kind, e.Outcome.Document), nil
+	}
+
+	summary += fmt.Sprintf("%s by %s: ", e.Envelope.Payload.Action, e.Envelope.Sender.AgentID)
+	if e.Outcome.Code != pci.Success {
+		return summary + fmt.Sprintf("denied, %v (%s)", e.Outcome.Code, e.Outcome.Reason), nil
+	}
+
+	summary += "accepted"
+	if e.Outcome.Head != "" {
+		summary += fmt.Sprintf(", session %s is %s, head %s", e.Outcome.Session, e.Outcome.State, e.Outcome.Head)
+	}
+	return summary, nil
+}
+
+func (a *audit) signature() (string, error) {
+	e := a.report.Entry
+	if e.Envelope == nil {
+		return fmt.Sprintf("an entry of kind %s has no proof and no signature", e.Kind), nil
+	}
+	if err := e.Envelope.Verify(); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("digest %x is signed by key %x", e.Envelope.Digest(), e.Envelope.Sender.PublicKey), nil
+}
+
+func (a *audit) texts() (string, error) {
+	if a.report.Entry.Envelope == nil {
+		return "", errors.New("the entry has no proof that they could belong to")
+	}
+	if err := attachment.Check(a.report.Entry.Envelope.Payload.Data, a.bundle.Texts); err != nil {
+		return "", err
+	}
+
+	a.report.Texts = a.bundle.Texts
+	return fmt.Sprintf("%d texts match the digests that the sender signed", len(a.bundle.Texts)), nil
+}
+
+func (a *audit) state() (string, error) {
+	c := a.report.Checkpoint
+	s, err := a.bundle.State.Verify(c.State, c.Size, a.report.Entry)
+	if err != nil {
+		return "", err
+	}
+
+	a.report.Session = s
+	if len(s.Tips) == 0 {
+		return fmt.Sprintf("session %s had ended at node %v (%v)", s.ID, s.Last.Hash, s.Last.State), nil
+	}
+
+	heads := make([]string, 0, len(s.Tips))
+	for _, t := range s.Tips {
+		heads = append(heads, fmt.Sprintf("%v (%v)", t.Hash, t.State))
+	}
+	return fmt.Sprintf("session %s, opened by %s, had the tips %s", s.ID, s.Opener, strings.Join(heads, ", ")), nil
+}

@@ -1,0 +1,130 @@
+package certificate_test
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+func TestAClientWithoutADocumentTrustsTheFirstOne(t *testing.T) {
+	client := certificate.NewClient(nil)
+	if client.Reached() {
+		t.Error("before Begin, Reached returns true, want false")
+	}
+
+	first := fsmtest.New(1, 1).Document
+	if err := client.Begin(first); err != nil || !client.Reached() || client.Latest().Federation() != first {
+		t.Errorf("Begin returns %v and Reached %v, want the first document trusted", err, client.Reached())
+	}
+}
+
+// adoptionList is a [certificate.Source] that begins with version 2.
+type adoptionList []fsm.Adoption
+
+func (l adoptionList) AdoptionText(_ context.Context, version int64) ([]byte, error) {
+	return l[version-2].AppendCanonical(nil), nil
+}
+
+func (l adoptionList) latest() int64 { return int64(len(l)) + 1 }
+
+// signedByOperator returns the adoption of next by the operator of region a.
+func signedByOperator(was, next *fsmtest.Federation) fsm.Adoption {
+	proof := was.Operator("a", testregion.Start).Sign(action.FederationAdopt, next.Adopts(), "")
+	return fsm.Adoption{Document: next.Document.Canonical(), Proof: proof}
+}
+
+func recoveredAt(was *fsmtest.Federation, nowMillis int64) adoptionList {
+	next := readmitted(was, "a", 0)
+	data := next.Adopts()
+	data["survivor"] = next.Document.Regions[0].Voters[0].NodeKey.String()
+	data["entries"] = 1
+	data["root"] = strings.Repeat("1", 64)
+
+	proof := was.Operator("a", nowMillis).Sign(action.RegionRecover, data, "")
+	return adoptionList{{Document: next.Document.Canonical(), Proof: proof}}
+}
+
+func TestOnlyALaterRecoveryByTheLatestOperatorsLeavesAChain(t *testing.T) {
+	first := fsmtest.New(1, 1)
+	pair := joined(first)
+	aloneAgain := pair.Next(func(d *federation.Document) { d.RemoveRegion("b") })
+	replaced := first.Next(func(d *federation.Document) {
+		d.Regions[0].Operators = []federation.Key{fsmtest.Key("successor").Public()}
+	})
+
+	amended := adoptionList{signedByOperator(first, first.Next(fsmtest.Stricter))}
+	shrunk := adoptionList{signedByOperator(first, pair), decided(pair, aloneAgain, "a", "b")}
+	later := recoveredAt(first, testregion.Start+1000)
+
+	for name, c := range map[string]struct {
+		trusted, offered adoptionList
+		want             bool
+	}{
+		"a later recovery":                   {amended, later, true},
+		"a recovery after a region has left": {shrunk, later, true},
+		"an earlier recovery":                {amended, recoveredAt(first, testregion.Start-1000), false},
+		"a recovery by a removed operator":   {adoptionList{signedByOperator(first, replaced)}, later, false},
+		"a recovery of one of two regions":   {shrunk[:1], later, false},
+		"no recovery":                        {nil, shrunk, false},
+	} {
+		client := certificate.NewClient(first.Document)
+		if err := client.Follow(t.Context(), c.trusted, c.trusted.latest()); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if got := client.Restored(t.Context(), c.offered, c.offered.latest()) != nil; got != c.want {
+			t.Errorf("a chain with %s: accepted is %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// A user who was given a document with two regions relies on both, even if the history began with one.
+func TestARecoveryKeyCannotRemoveARegionOfTheGivenDocument(t *testing.T) {
+	key := fsmtest.Key("recovery")
+	first := fsmtest.New(1, 1, func(d *federation.Document) { d.Regions[0].RecoveryKey = key.Public() })
+	pair := joined(first)
+	aloneAgain := pair.Next(func(d *federation.Document) { d.RemoveRegion("b") })
+	removal := pair.Keyholder(key, testregion.Start).Sign(action.FederationAdopt, aloneAgain.Adopts(), "")
+	history := adoptionList{signedByOperator(first, pair), {Document: aloneAgain.Document.Canonical(), Proof: removal}}
+
+	for given, want := range map[*fsmtest.Federation]error{first: nil, pair: fsm.ErrRemoval, aloneAgain: nil} {
+		client := certificate.NewClient(given.Document)
+		err := errors.Join(client.Begin(first.Document), client.Follow(t.Context(), history, history.latest()))
+		if !errors.Is(err, want) {
+			t.Errorf("follow the history, given version %d: got %v, want %v", given.Document.Version, err, want)
+		}
+	}
+}
+
+// An unreadable adoption may have retired the keys that the client still trusts.
+func TestFollowLedgerFailsIfADocumentIsLost(t *testing.T) {
+	r := testregion.New(t, fsmtest.New(2, 1), "a")
+	client := certificate.NewClient(r.Document())
+	r.AdoptNewKeys("b")
+
+	digest := r.Document().Digest()
+	if err := r.Store.Commit([]store.Write{{Key: append([]byte("B"), digest[:]...), Delete: true}}); err != nil {
+		t.Fatal(err)
+	}
+	if err := client.FollowLedger(r.View()); err == nil {
+		t.Error("follow a ledger that has lost its latest document: got no error, want one")
+	}
+}
+
+func TestFollowLedgerRefusesTheAdoptionsOfAnotherFederation(t *testing.T) {
+	foreign := testregion.New(t, fsmtest.NewDrawn("foreign", 2, 1), "a")
+	foreign.Adopt(fsmtest.Stricter)
+
+	client := certificate.NewClient(fsmtest.New(2, 1).Document)
+	if err := client.FollowLedger(foreign.View()); !errors.Is(err, certificate.ErrAdoption) {
+		t.Errorf("follow a ledger with other keys: got %v, want ErrAdoption", err)
+	}
+}

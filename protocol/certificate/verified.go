@@ -1,0 +1,75 @@
+package certificate
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// ErrRetired means that a certificate was made before the regions or their keys last changed. It may be genuine, but
+// whoever has the retired keys can forge one like it.
+var ErrRetired = errors.New("its signers are no longer a quorum")
+
+// Verified is a certificate that a [Client] trusts. Only a Client constructs one; the methods of the zero value panic.
+type Verified struct {
+	point     *checkpoint.Checkpoint
+	note      []byte
+	cosigners []string
+}
+
+// Checkpoint returns what the certificate says.
+func (v Verified) Checkpoint() checkpoint.Checkpoint { return *v.point }
+
+// Note returns the certificate without the lines of outside witnesses. The caller must not change it.
+func (v Verified) Note() []byte { return v.note }
+
+// Cosigners returns the regions whose signatures were verified, without the origin.
+func (v Verified) Cosigners() []string { return v.cosigners }
+
+// Verify verifies a certificate with the regions and keys of the latest trusted document. The certificate must name
+// that document, or an earlier version with the same regions and keys. The lines of outside witnesses are ignored. An
+// error wraps [ErrCertificate] or [ErrOtherDocument], and may also wrap [ErrRetired].
+func (c *Client) Verify(served []byte) (Verified, error) {
+	point, err := fsm.UnverifiedCheckpoint(served)
+	if err != nil {
+		return Verified{}, fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+
+	doc := c.Latest().document
+	err = checkKeys(point, doc)
+	if errors.Is(err, ErrRetired) && c.voter.name != "" {
+		if unverified := c.VerifyState(point); unverified != nil {
+			return Verified{}, fmt.Errorf("%w; %w", err, unverified)
+		}
+		return Verified{point: point, note: served}, nil
+	}
+	if err != nil {
+		return Verified{}, err
+	}
+
+	note, err := withoutWitnesses(served, point, doc)
+	if err != nil {
+		return Verified{}, err
+	}
+	cosigners, err := point.CheckQuorum(note, doc)
+	if err != nil {
+		return Verified{}, fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+	return Verified{point: point, note: note, cosigners: cosigners}, nil
+}
+
+// checkKeys returns an error unless a checkpoint names doc, or an earlier version with the same regions and keys.
+func checkKeys(point *checkpoint.Checkpoint, doc *federation.Document) error {
+	isEarlier := point.Federation() == doc.Name && point.Document < doc.Version
+	if !isEarlier {
+		return CheckDocument(point, doc)
+	}
+	if point.Document < doc.KeysSince() {
+		return fmt.Errorf("%w: it names version %d, and %w: the regions or their keys changed with version %d",
+			ErrOtherDocument, point.Document, ErrRetired, doc.KeysSince())
+	}
+	return nil
+}

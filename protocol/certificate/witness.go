@@ -1,0 +1,70 @@
+package certificate
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/note"
+
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// ErrWitness means that a line is not a valid signature of an outside witness.
+var ErrWitness = errors.New("not an outside witness's line")
+
+// CheckWitness verifies that a line is the witness's signature of the certificate's body. The witness must not have the
+// name of a region.
+func CheckWitness(certificate, line []byte, witness note.Verifier, doc *federation.Document) error {
+	_, body, err := readBody(certificate, doc)
+	if err != nil {
+		return err
+	}
+
+	for i := range doc.Regions {
+		if witness.Name() == doc.Origin(doc.Regions[i].Name) {
+			return fmt.Errorf("%w: %q is the name of a region", ErrWitness, witness.Name())
+		}
+	}
+
+	if _, err := openLine(body, line, witness); err != nil {
+		return fmt.Errorf("%w: %w", ErrWitness, err)
+	}
+	return nil
+}
+
+// WithWitnesses appends the lines of outside witnesses to a certificate, up to the limit of a note. Check the lines
+// with [CheckWitness] first.
+func WithWitnesses(certificate []byte, lines ...[]byte) []byte {
+	room := signaturesMax - bytes.Count(certificate, []byte("\n— "))
+	return append(bytes.Clone(certificate), bytes.Join(lines[:max(0, min(room, len(lines)))], nil)...)
+}
+
+// withoutWitnesses removes the signatures whose keys are not in the document. The others must satisfy [Policy].
+func withoutWitnesses(served []byte, point *checkpoint.Checkpoint, doc *federation.Document) ([]byte, error) {
+	if len(served) > NoteBytesMax {
+		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrCertificate, len(served), NoteBytesMax)
+	}
+
+	policy, err := Policy(doc, point.Region())
+	if err != nil {
+		return nil, err
+	}
+
+	_, signed, err := torchwood.VerifyCheckpoint(served, policy)
+	if err != nil {
+		return nil, fmt.Errorf("%w of %q at size %d: %w", ErrCertificate, point.Origin, point.Size, err)
+	}
+	if signed.Text != string(point.Body()) {
+		return nil, fmt.Errorf("%w: its text contains more than the checkpoint's body", ErrCertificate)
+	}
+
+	signed.UnverifiedSigs = nil
+	certificate, err := note.Sign(signed)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+	return certificate, nil
+}

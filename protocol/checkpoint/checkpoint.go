@@ -1,0 +1,152 @@
+package checkpoint
+
+import (
+	"bytes"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const (
+	// BodyBytesMax is the most bytes in a body: two names of 63 bytes, three hashes in base64, four numbers.
+	BodyBytesMax = 512
+	// numberMax is the largest integer that every JSON reader represents exactly. It limits times and document
+	// versions.
+	numberMax = 1 << 53
+	bodyLines = 6
+)
+
+// ErrBody is wrapped by errors about a malformed checkpoint body.
+var ErrBody = errors.New("malformed checkpoint")
+
+// Checkpoint is a region's statement about its ledger at one size.
+type Checkpoint struct {
+	Origin         string   // the origin line: <federation>/<region>
+	Size           int64    // entries, from 1 to ledger.SizeMax
+	Root           [32]byte // RFC 6962 root over them
+	State          [32]byte // state commitment after the last entry
+	TimeMillis     int64    // log time of the last entry, Unix milliseconds
+	Document       int64    // version of the federation document in force, from 1
+	DocumentDigest [32]byte
+}
+
+// Origin returns the origin line of a region's ledger, <federation>/<region>. The key that signs the ledger has the
+// same name.
+//
+// From the region's second generation on, the origin line has a third part: see [federation.Document.Origin].
+func Origin(federation, region string) string { return federation + "/" + region }
+
+// RegionOf returns the region in an origin line of any generation.
+func RegionOf(origin string) string {
+	_, region, _ := strings.Cut(origin, "/")
+	region, _, _ = strings.Cut(region, "/")
+	return region
+}
+
+// Region returns the region in the origin line.
+func (c *Checkpoint) Region() string {
+	return RegionOf(c.Origin)
+}
+
+// Federation returns the federation in the origin line.
+func (c *Checkpoint) Federation() string {
+	name, _, _ := strings.Cut(c.Origin, "/")
+	return name
+}
+
+// Body returns the text that is signed, including the last newline.
+func (c *Checkpoint) Body() []byte {
+	b64 := base64.StdEncoding
+	b := append(make([]byte, 0, BodyBytesMax), c.Origin...)
+	b = strconv.AppendInt(append(b, '\n'), c.Size, 10)
+	b = b64.AppendEncode(append(b, '\n'), c.Root[:])
+	b = b64.AppendEncode(append(b, "\nstate "...), c.State[:])
+	b = strconv.AppendInt(append(b, "\ntime "...), c.TimeMillis, 10)
+	b = strconv.AppendInt(append(b, "\nfederation "...), c.Document, 10)
+	b = b64.AppendEncode(append(b, ' '), c.DocumentDigest[:])
+	return append(b, '\n')
+}
+
+// ParseBody parses a body. It accepts only the encoding that [Checkpoint.Body] returns. An error wraps [ErrBody].
+func ParseBody(body []byte) (*Checkpoint, error) {
+	if len(body) > BodyBytesMax {
+		return nil, fmt.Errorf("%w: %d bytes, at most %d", ErrBody, len(body), BodyBytesMax)
+	}
+
+	lines := strings.Split(string(body), "\n")
+	if len(lines) != bodyLines+1 || lines[bodyLines] != "" {
+		return nil, fmt.Errorf("%w: it must have %d lines, each ended by a newline", ErrBody, bodyLines)
+	}
+
+	r := reader{}
+	c := &Checkpoint{
+		Origin: r.origin(lines[0]),
+		Size:   r.number("size", lines[1], 1, ledger.SizeMax),
+		Root:   r.hash("root", lines[2]),
+	}
+
+	c.State = r.hash("state", r.after("state ", lines[3]))
+	c.TimeMillis = r.number("time", r.after("time ", lines[4]), 0, numberMax)
+	version, digest, _ := strings.Cut(r.after("federation ", lines[5]), " ")
+	c.Document = r.number("federation", version, 1, numberMax)
+	c.DocumentDigest = r.hash("federation", digest)
+	if r.err != nil {
+		return nil, r.err
+	}
+	if !bytes.Equal(c.Body(), body) {
+		return nil, fmt.Errorf("%w: not in canonical form", ErrBody)
+	}
+	return c, nil
+}
+
+// reader parses the parts of a body and keeps the first error.
+type reader struct{ err error }
+
+func (r *reader) fault(format string, args ...any) {
+	if r.err == nil {
+		r.err = fmt.Errorf("%w: "+format, append([]any{ErrBody}, args...)...)
+	}
+}
+
+func (r *reader) origin(line string) string {
+	name, rest, _ := strings.Cut(line, "/")
+	region, generation, later := strings.Cut(rest, "/")
+	if !federation.IsName(name) || !federation.IsName(region) {
+		r.fault("origin %.140q is not <federation>/<region>", line)
+	}
+	if later && strconv.FormatInt(r.number("generation", generation, 2, numberMax), 10) != generation {
+		r.fault("generation %.30q is not in canonical form", generation)
+	}
+	return line
+}
+
+func (r *reader) after(prefix, line string) string {
+	rest, ok := strings.CutPrefix(line, prefix)
+	if !ok {
+		r.fault("a line must begin with %q", prefix)
+	}
+	return rest
+}
+
+func (r *reader) number(what, text string, low, high int64) int64 {
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || n < low || n > high {
+		r.fault("%s %.30q is not a number from %d to %d", what, text, low, high)
+	}
+	return n
+}
+
+func (r *reader) hash(what, text string) (h [32]byte) {
+	b, ok := pci.DecodeBase64(text)
+	if !ok || len(b) != len(h) {
+		r.fault("%s %.60q is not a hash of 32 bytes in base64", what, text)
+		return h
+	}
+	return [32]byte(b)
+}

@@ -1,0 +1,86 @@
+package checkpoint
+
+import (
+	"crypto/ed25519"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Signature types of c2sp.org/signed-note.
+const (
+	typeLog    = 1
+	typeCosign = 4
+)
+
+// CheckQuorum verifies the signatures of a certificate for the checkpoint, and returns the regions that cosigned. The
+// certificate must have the body, the origin's signature, exactly one cosignature less than a quorum, sorted by region,
+// and nothing else. It reads only names, generations and keys from doc. The caller must check that the checkpoint names
+// that document.
+func (c *Checkpoint) CheckQuorum(certificate []byte, doc *federation.Document) (cosigners []string, err error) {
+	body := c.Body()
+	rest, ok := strings.CutPrefix(string(certificate), string(body)+"\n")
+	if !ok {
+		return nil, fmt.Errorf("its text is not the body of a checkpoint of %q", c.Origin)
+	}
+
+	signatures := strings.Count(rest, "\n")
+	quorum := federation.Quorum(len(doc.Regions))
+	if signatures != quorum || !strings.HasSuffix(rest, "\n") {
+		return nil, fmt.Errorf("it has %d signatures instead of %d", signatures, quorum)
+	}
+
+	var signers []string
+	for line := range strings.Lines(rest) {
+		name, _, _ := strings.Cut(strings.TrimPrefix(line, "— "), " ")
+		region, known := doc.Region(RegionOf(name))
+		first := len(signers) == 0
+		switch {
+		case !known || name != doc.Origin(region.Name):
+			return nil, fmt.Errorf("a signature line of %.140q, which is not a region of the document", name)
+		case first != (name == c.Origin), len(signers) > 1 && region.Name <= signers[len(signers)-1]:
+			return nil, fmt.Errorf("the signature of %q must come first, then the others sorted by name", c.Origin)
+		case !verifyLine(line, name, region, first, body):
+			return nil, fmt.Errorf("invalid signature of %q for %q at size %d", name, c.Origin, c.Size)
+		}
+
+		signers = append(signers, region.Name)
+	}
+
+	return signers[1:], nil
+}
+
+// verifyLine verifies the signature line of a region's log key if it is the origin, and else that of its cosign key.
+func verifyLine(line, name string, r *federation.Region, origin bool, body []byte) bool {
+	kind := byte(typeCosign)
+	key := r.CosignKey
+	timeBytes := 8
+	if origin {
+		kind = typeLog
+		key = r.LogKey
+		timeBytes = 0
+	}
+
+	// A signature line holds the key's ID, the time if it is a cosignature, and the signature.
+	const idBytes = 4
+	encoded, named := strings.CutPrefix(line, "— "+name+" ")
+	data, ok := pci.DecodeBase64(strings.TrimSuffix(encoded, "\n"))
+	if !named || !ok || len(data) != idBytes+timeBytes+ed25519.SignatureSize {
+		return false
+	}
+
+	id := sha256.Sum256(slices.Concat([]byte(name), []byte{'\n', kind}, key[:]))
+	if !slices.Equal(data[:idBytes], id[:idBytes]) {
+		return false
+	}
+
+	if !origin {
+		body = fmt.Appendf(nil, "cosignature/v1\ntime %d\n%s", binary.BigEndian.Uint64(data[idBytes:]), body)
+	}
+	return ed25519.Verify(key[:], body, data[idBytes+timeBytes:])
+}

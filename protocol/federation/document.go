@@ -1,0 +1,584 @@
+// Package federation defines the federation document. It lists the regions with their keys and voters, and has the
+// constitution. A verifier trusts only this document, so parsing is strict, there is one canonical form, and its digest
+// identifies the document.
+//
+// The package does no I/O and has no secret keys. Package p2p decides which peer may use which protocol.
+package federation
+
+import (
+	"bytes"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/pci"
+)
+
+// Limits of a document.
+const (
+	DocumentBytesMax = 1 << 20
+	RegionsMax       = 149 // a note has at most 100 signatures, and a certificate a quorum of them
+	OperatorsMax     = 16  // for each region
+	FormerKeysMax    = 64  // for each region, in one generation
+	AddressesMax     = 8   // for each voter
+	AddressBytesMax  = 256
+	documentDepthMax = 9 // one more than a constitution's
+	documentDomain   = "bizra-federation-v1:"
+	documentFormat   = 1
+	marketFormat     = 2 // if a region has a market
+	keyHexBytes      = 64
+)
+
+const generationForm = "it is the version of the document with which the region's ledger began, " +
+	"and is left out if that is the first"
+
+const (
+	nameBytesMax      = 63
+	voterNameBytesMax = 80
+	nameForm          = "the name must match [a-z0-9.-]{1,%d}"
+)
+
+// IsName reports whether a text can be the name of a federation or a region: [a-z0-9.-]{1,63}.
+func IsName(text string) bool { return isWord(text, nameBytesMax, lowerDigits) }
+
+// Key is an Ed25519 public key.
+type Key [32]byte
+
+// String returns 64 lower-case hexadecimal digits.
+func (k Key) String() string { return hex.EncodeToString(k[:]) }
+
+// Compare orders keys by their bytes.
+func (k Key) Compare(other Key) int { return bytes.Compare(k[:], other[:]) }
+
+// ParseKey parses 64 lower-case hexadecimal digits.
+func ParseKey(text string) (Key, error) {
+	var k Key
+	if !pci.DecodeHex(k[:], text) {
+		return Key{}, fmt.Errorf("a public key has %d lower-case hexadecimal digits", keyHexBytes)
+	}
+	return k, nil
+}
+
+// Voter is a bootstrap voter of a region. Later changes of the voters are in the region's ledger, not in the document.
+type Voter struct {
+	Name      string   // unique in the document, such as "a-1"
+	NodeKey   Key      // of its libp2p identity
+	Addresses []string // multiaddrs without /p2p; may be empty if the other nodes get an address with --join
+}
+
+// Region is a member of the federation: a Raft cluster with a ledger.
+type Region struct {
+	Name string
+	// Generation is 0 for a region of the federation's first version. It is the version of the document with which the
+	// region joined later, was replaced, or got new keys after it lost its disks. Each generation has its own keys and
+	// its own origin line.
+	Generation int64
+	// Keeps is the part of its former ledger with which the region began this generation; zero if it began a new
+	// ledger.
+	Keeps     Kept
+	LogKey    Key // signs its checkpoints
+	CosignKey Key // signs its cosignatures
+	// FormerLogKeys has the earlier log keys of this generation, oldest first. See [Region.LogKeyAt].
+	FormerLogKeys []FormerKey
+	Operators     []Key // sorted
+	// Logins has the first logins of operators. Like Voters, it only seeds the state at the region's first entry.
+	Logins []Login
+	// OperatorsNeeded is the number of operators who must sign a change of the document or the voters; 0 means one. See
+	// [Document.CheckOperators].
+	OperatorsNeeded int64
+	RecoveryKey     Key // can sign such changes alone, and nothing else; zero if there is none
+	Voters          []Voter
+	Market          *market.Rules // nil if there is no market; then a transition may not name a resource
+}
+
+// Login is the key with which an operator connects to the region.
+type Login struct {
+	Operator Key
+	Key      Key
+}
+
+// Kept names the first entries of a ledger.
+type Kept struct {
+	Entries int64
+	Root    [32]byte // of their Merkle tree (RFC 6962)
+}
+
+// FormerKey is a key that a region has replaced.
+type FormerKey struct {
+	Key   Key
+	Until int64 // last version of the document with this key
+}
+
+// Document is the federation document. The result of [Parse] must not be changed.
+type Document struct {
+	Version      int64    // from 1
+	Previous     [32]byte // digest of the previous version; zero for the first one
+	Name         string
+	Constitution constitution.Constitution
+	Regions      []Region // sorted by name
+	LastRemoval  int64    // the last version that removed a region; 0 if none did. See [Document.KeysSince]
+	form         *form    // nil unless the document was parsed
+}
+
+// form caches the canonical form and the digest of a parsed document, which are often needed.
+type form struct {
+	of        *Document // the cache is valid only for this document, because a copy may be changed
+	canonical []byte
+	digest    [32]byte
+}
+
+// Quorum returns how many of n regions must sign a certificate: floor(2n/3)+1.
+func Quorum(n int) int { return 2*n/3 + 1 }
+
+// FaultsTolerated returns how many of n regions may fail or lie while certificates are still made and never contradict
+// each other: floor((n-1)/3).
+func FaultsTolerated(n int) int { return (n - 1) / 3 }
+
+// Region returns the region with a name.
+func (d *Document) Region(name string) (*Region, bool) {
+	for i := range d.Regions {
+		if d.Regions[i].Name == name {
+			return &d.Regions[i], true
+		}
+	}
+	return nil, false
+}
+
+// SameLedger reports whether a region has the same ledger under both documents: both list it, with the same generation.
+func (d *Document) SameLedger(other *Document, region string) bool {
+	x, ok1 := d.Region(region)
+	y, ok2 := other.Region(region)
+	return ok1 && ok2 && x.Generation == y.Generation
+}
+
+// SameLedgers reports whether both documents list the same regions with the same ledgers.
+func (d *Document) SameLedgers(other *Document) bool {
+	differs := func(r Region) bool { return !d.SameLedger(other, r.Name) }
+	return len(d.Regions) == len(other.Regions) && !slices.ContainsFunc(d.Regions, differs)
+}
+
+// RegionNames returns the names of the regions.
+func (d *Document) RegionNames() (names []string) {
+	for i := range d.Regions {
+		names = append(names, d.Regions[i].Name)
+	}
+	return names
+}
+
+// Origin returns the origin line, which names a region's ledger in signed texts: <federation>/<region>, or
+// <federation>/<region>/<generation> if the generation is not 0.
+func (d *Document) Origin(region string) string {
+	origin := d.Name + "/" + region
+	if r, ok := d.Region(region); ok && r.Generation > 0 {
+		origin += "/" + strconv.FormatInt(r.Generation, 10)
+	}
+	return origin
+}
+
+// IsRecoveryKey reports whether the key is the region's recovery key.
+func (r *Region) IsRecoveryKey(key Key) bool { return key == r.RecoveryKey && key != Key{} }
+
+// LogKeyAt returns the key with which the region signed checkpoints under a version of the document. The version must
+// be in the region's present generation.
+func (r *Region) LogKeyAt(version int64) Key {
+	for _, f := range r.FormerLogKeys {
+		if version <= f.Until {
+			return f.Key
+		}
+	}
+	return r.LogKey
+}
+
+// KeysSince returns the version of the document with which the region got its present log key and cosign key, or 0 if
+// it has had them since the first version.
+func (r *Region) KeysSince() int64 {
+	if n := len(r.FormerLogKeys); n > 0 {
+		return r.FormerLogKeys[n-1].Until + 1
+	}
+	return r.Generation
+}
+
+// Keys returns the keys that sign for the region or its operators.
+func (r *Region) Keys() []Key {
+	keys := append([]Key{r.LogKey, r.CosignKey}, r.Operators...)
+	if r.RecoveryKey != (Key{}) {
+		keys = append(keys, r.RecoveryKey)
+	}
+	return keys
+}
+
+// IsOperator reports whether the key is one of the region's operators'.
+func (r *Region) IsOperator(key Key) bool { return slices.Contains(r.Operators, key) }
+
+// Digest returns the document's digest: BLAKE3-256("bizra-federation-v1:" ‖ canonical form).
+func (d *Document) Digest() [32]byte {
+	if d.form != nil && d.form.of == d {
+		return d.form.digest
+	}
+	return DigestOf(d.Canonical())
+}
+
+// Canonical returns the document as canonical JSON, as defined by package pci. The caller must not change it.
+func (d *Document) Canonical() []byte {
+	if d.form != nil && d.form.of == d {
+		return d.form.canonical
+	}
+	constitutionJSON := d.Constitution.Canonical()
+	return pci.AppendObject(nil, func(m *pci.Fields) { d.fields(m, &constitutionJSON) })
+}
+
+// fields reads or writes the document's fields. constitutionJSON is its constitution in canonical form.
+func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
+	m.Raw("constitution", constitutionJSON)
+	format := d.format()
+	m.Int("format", &format)
+	if format != documentFormat && format != marketFormat {
+		m.Fault("format %d of federation documents is not known to this program: it knows formats %d and %d; "+
+			"a newer bizra may read it", format, documentFormat, marketFormat)
+	}
+
+	if d.LastRemoval != 0 || m.Has("last_removal") {
+		m.Int("last_removal", &d.LastRemoval)
+		if d.LastRemoval < 2 {
+			m.Fault("last_removal must be at least 2, and is left out if no region was ever removed")
+		}
+	}
+
+	m.Text("name", &d.Name, nameBytesMax)
+	if d.Previous != ([32]byte{}) || m.Has("previous") {
+		m.Hex("previous", d.Previous[:])
+	}
+
+	pci.List(m, "regions", &d.Regions, RegionsMax, (*Region).fields)
+	m.Int("version", &d.Version)
+	if d.format() != format { // the canonical form has the lowest format for its content
+		m.Fault("the document has format %d, not %d: format %d is for documents in which a region has a market",
+			d.format(), format, marketFormat)
+	}
+}
+
+// Is reports whether the document is the result of [Parse] for this text in canonical form.
+func (d *Document) Is(canonical []byte) bool {
+	return d.form != nil && d.form.of == d && bytes.Equal(d.form.canonical, canonical)
+}
+
+// historyFields reads or writes the fields about a region's earlier keys and ledgers.
+func (r *Region) historyFields(m *pci.Fields) {
+	if len(r.FormerLogKeys) > 0 || m.Has("former_log_keys") {
+		pci.List(m, "former_log_keys", &r.FormerLogKeys, FormerKeysMax, (*FormerKey).fields)
+	}
+	if r.Generation > 0 || m.Has("generation") {
+		m.Int("generation", &r.Generation)
+		if r.Generation < 2 {
+			m.Fault("generation %d: "+generationForm, r.Generation)
+		}
+	}
+
+	if r.Keeps != (Kept{}) || m.Has("keeps") {
+		m.Object("keeps", func(m *pci.Fields) {
+			m.Int("entries", &r.Keeps.Entries)
+			m.Hex("root", r.Keeps.Root[:])
+		})
+		if r.Keeps.Entries < 1 || r.Generation == 0 {
+			m.Fault("keeps must name at least one entry of a former generation")
+		}
+	}
+}
+
+// fields reads or writes a region. An optional field is written if it is set, and read if it is present.
+func (r *Region) fields(fields *pci.Fields) {
+	fields.Hex("cosign_key", r.CosignKey[:])
+	r.historyFields(fields)
+	fields.Hex("log_key", r.LogKey[:])
+	if len(r.Logins) > 0 || fields.Has("logins") {
+		pci.List(fields, "logins", &r.Logins, OperatorsMax, (*Login).fields)
+		if len(r.Logins) == 0 {
+			fields.Fault("logins is left out if it is empty")
+		}
+	}
+
+	pci.Optional(fields, "market", &r.Market, marketFields)
+	fields.Text("name", &r.Name, nameBytesMax)
+	keyFields(fields, "operators", &r.Operators, OperatorsMax)
+	if r.OperatorsNeeded > 1 || fields.Has("operators_needed") {
+		fields.Int("operators_needed", &r.OperatorsNeeded)
+		if r.OperatorsNeeded < 2 {
+			fields.Fault("operators_needed must be at least 2, and is left out if one operator is enough")
+		}
+	}
+
+	if r.RecoveryKey != (Key{}) || fields.Has("recovery_key") {
+		fields.Hex("recovery_key", r.RecoveryKey[:])
+	}
+
+	pci.List(fields, "voters", &r.Voters, VotersMax, (*Voter).fields)
+}
+
+// keyFields reads or writes an array of at most countMax keys.
+func keyFields(m *pci.Fields, name string, keys *[]Key, countMax int) {
+	var texts []string
+	for _, k := range *keys {
+		texts = append(texts, k.String())
+	}
+
+	m.Texts(name, &texts, countMax, keyHexBytes)
+	if len(*keys) > 0 {
+		return // m writes, so there is nothing to read
+	}
+
+	for _, text := range texts {
+		k, err := ParseKey(text)
+		if err != nil {
+			m.Fault("%s: %v", name, err)
+		}
+		*keys = append(*keys, k)
+	}
+}
+
+func (l *Login) fields(m *pci.Fields) {
+	m.Hex("key", l.Key[:])
+	m.Hex("operator", l.Operator[:])
+}
+
+func (f *FormerKey) fields(m *pci.Fields) {
+	m.Hex("key", f.Key[:])
+	m.Int("until", &f.Until)
+}
+
+func (v *Voter) fields(m *pci.Fields) {
+	if m.Has("addresses") {
+		v.Addresses = []string{} // not nil, because the state would encode that differently
+	}
+	m.Texts("addresses", &v.Addresses, AddressesMax, AddressBytesMax)
+	m.Hex("key", v.NodeKey[:])
+	m.Text("name", &v.Name, voterNameBytesMax)
+}
+
+// Parse parses a document and checks it like [Document.Check]. It accepts any JSON spacing and order of fields. The
+// digest is always that of the canonical form.
+func Parse(data []byte) (*Document, error) {
+	v, err := pci.Parse(data, pci.Limits{BytesMax: DocumentBytesMax, DepthMax: documentDepthMax})
+	if err != nil {
+		return nil, fmt.Errorf("federation document: %w", err)
+	}
+
+	d := &Document{}
+	var constitutionJSON []byte
+	o := pci.ReadObject(v)
+	o.Read(func(m *pci.Fields) { d.fields(m, &constitutionJSON) })
+	if err := o.Done(); err != nil {
+		return nil, fmt.Errorf("federation document: %w", err)
+	}
+
+	c, err := constitution.ParseCanonical(constitutionJSON)
+	if err != nil {
+		return nil, fmt.Errorf("federation document: %w", err)
+	}
+
+	d.Constitution = *c
+	if err := d.checkRegions(); err != nil {
+		return nil, err
+	}
+
+	canonical := slices.Clip(d.Canonical())
+	d.form = &form{of: d, canonical: canonical, digest: DigestOf(canonical)}
+	return d, nil
+}
+
+// VotersMax is the most voters of a region.
+const VotersMax = 5
+
+// Check checks the rules of a document. The error names the region and the rule. Some of the rules are:
+//   - There are 1 to [RegionsMax] regions with distinct names, sorted by name.
+//   - Each region has 1, 3 or 5 bootstrap voters.
+//   - No key appears twice, because each key must have only one role.
+//   - No region has a market if registration is open.
+func (d *Document) Check() error {
+	if _, err := constitution.ParseCanonical(d.Constitution.Canonical()); err != nil {
+		return fmt.Errorf("federation document: %w", err)
+	}
+	return d.checkRegions()
+}
+
+func (d *Document) checkRegions() error {
+	if d.Version < 1 || d.Version > exactMax {
+		return fmt.Errorf("federation document: version %d: it must be from 1 to %d", d.Version, int64(exactMax))
+	}
+	hasPrevious := d.Previous != [32]byte{}
+	if hasPrevious != (d.Version > 1) {
+		return fmt.Errorf("federation document: version %d: "+
+			"every version but the first names the digest of the one before in previous; `bizra federation propose` makes it",
+			d.Version)
+	}
+	if d.LastRemoval > d.Version {
+		return fmt.Errorf("federation document: last_removal is %d, after its own version %d", d.LastRemoval, d.Version)
+	}
+	if !IsName(d.Name) {
+		return fmt.Errorf("federation document: name %q: "+nameForm, d.Name, nameBytesMax)
+	}
+	if len(d.Regions) == 0 || len(d.Regions) > RegionsMax {
+		return fmt.Errorf("federation document: %d regions: there must be 1 to %d", len(d.Regions), RegionsMax)
+	}
+
+	keys := map[Key]string{}
+	names := map[string]bool{}
+	for i := range d.Regions {
+		r := &d.Regions[i]
+		if i > 0 && d.Regions[i-1].Name >= r.Name {
+			return fmt.Errorf("federation document: regions must be sorted by name, each once: %q comes after %q",
+				r.Name, d.Regions[i-1].Name)
+		}
+		if err := r.check(d.Version, keys, names); err != nil {
+			return fmt.Errorf("federation document: region %q: %w", r.Name, err)
+		}
+	}
+
+	return nil
+}
+
+// check checks a region of a document with this version. keys has the role of each key that the document has used so
+// far, and names has the voters' names. check adds the region's own to both.
+func (r *Region) check(version int64, keys map[Key]string, names map[string]bool) error {
+	if !IsName(r.Name) {
+		return fmt.Errorf(nameForm, nameBytesMax)
+	}
+
+	claim := func(k Key, role string) error {
+		role += " of " + r.Name
+		if k == (Key{}) {
+			return fmt.Errorf("%s: the key is empty", role)
+		}
+		if was, twice := keys[k]; twice {
+			return fmt.Errorf("key %v is both %s and %s: every key must have one role", k, was, role)
+		}
+		keys[k] = role
+		return nil
+	}
+	if r.Generation < 0 || r.Generation == 1 || r.Generation > version {
+		return fmt.Errorf("generation %d: "+generationForm, r.Generation)
+	}
+
+	if err := r.checkSigningKeys(version, claim); err != nil {
+		return err
+	}
+	if err := r.checkOperatorKeys(claim); err != nil {
+		return err
+	}
+	if err := r.checkLogins(claim); err != nil {
+		return err
+	}
+	if err := r.checkVoters(names, claim); err != nil {
+		return err
+	}
+	return checkMarket(r.Market)
+}
+
+// claimFunc gives a key its role. It fails if the key is empty or has a role already.
+type claimFunc func(key Key, role string) error
+
+// checkSigningKeys checks the region's present keys, and that its former log keys were in force one after another.
+func (r *Region) checkSigningKeys(version int64, claim claimFunc) error {
+	if err := claim(r.LogKey, "log_key"); err != nil {
+		return err
+	}
+	if err := claim(r.CosignKey, "cosign_key"); err != nil {
+		return err
+	}
+
+	since := max(r.Generation, 1)
+	for _, f := range r.FormerLogKeys {
+		if err := claim(f.Key, "former log key"); err != nil {
+			return err
+		}
+		if f.Until < since || f.Until >= version {
+			return fmt.Errorf("a former log key counted until version %d: it must be from %d to %d",
+				f.Until, since, version-1)
+		}
+		since = f.Until + 1
+	}
+
+	if len(r.FormerLogKeys) > FormerKeysMax {
+		return fmt.Errorf("it has had %d log keys: at most %d", len(r.FormerLogKeys), FormerKeysMax)
+	}
+	return nil
+}
+
+func (r *Region) checkOperatorKeys(claim claimFunc) error {
+	if len(r.Operators) == 0 || len(r.Operators) > OperatorsMax {
+		return fmt.Errorf("%d operators: there must be 1 to %d", len(r.Operators), OperatorsMax)
+	}
+
+	for i, k := range r.Operators {
+		if i > 0 && r.Operators[i-1].Compare(k) >= 0 {
+			return fmt.Errorf("operators must be sorted, each once")
+		}
+		if err := claim(k, "operator"); err != nil {
+			return err
+		}
+	}
+
+	if r.OperatorsNeeded < 0 || int(r.OperatorsNeeded) > len(r.Operators) {
+		return fmt.Errorf("operators_needed is %d, and the region has %d operators",
+			r.OperatorsNeeded, len(r.Operators))
+	}
+	if r.RecoveryKey != (Key{}) {
+		if err := claim(r.RecoveryKey, "recovery_key"); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// checkLogins allows the login of a former operator, because later versions keep the list. It seeds nothing.
+func (r *Region) checkLogins(claim claimFunc) error {
+	if len(r.Logins) > OperatorsMax {
+		return fmt.Errorf("%d logins: at most %d", len(r.Logins), OperatorsMax)
+	}
+
+	for i, login := range r.Logins {
+		if slices.ContainsFunc(r.Logins[:i], func(other Login) bool { return other.Operator == login.Operator }) {
+			return fmt.Errorf("operator %v has two logins: add further ones with `bizra invite operator`",
+				login.Operator)
+		}
+		if login.Operator == (Key{}) {
+			return fmt.Errorf("login %v names no operator", login.Key)
+		}
+		if err := claim(login.Key, "login"); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (r *Region) checkVoters(names map[string]bool, claim claimFunc) error {
+	if n := len(r.Voters); n != 1 && n != 3 && n != 5 {
+		return fmt.Errorf("%d voters: a region is founded with 1, 3 or 5", n)
+	}
+
+	for _, v := range r.Voters {
+		if err := v.check(names); err != nil {
+			return err
+		}
+		if err := claim(v.NodeKey, "voter "+v.Name); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+func (v *Voter) check(names map[string]bool) error {
+	if !isWord(v.Name, voterNameBytesMax, lowerDigits) {
+		return fmt.Errorf("voter %q: "+nameForm, v.Name, voterNameBytesMax)
+	}
+	if names[v.Name] {
+		return fmt.Errorf("voter %q: the name is used twice", v.Name)
+	}
+	names[v.Name] = true
+	return CheckAddresses(v.Addresses)
+}

@@ -1,0 +1,67 @@
+package federation
+
+import (
+	"fmt"
+
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/pci"
+)
+
+// exactMax is the largest whole number that every JSON parser reads exactly.
+const exactMax = 1 << 53
+
+// marketFields reads or writes the rules of a region's market. A resource without capacity has no member.
+func marketFields(rules *market.Rules, m *pci.Fields) {
+	m.Object("resources", func(m *pci.Fields) {
+		for _, r := range market.ResourcesByName() {
+			if rules.Capacity[r] == 0 && !m.Has(r.String()) {
+				continue
+			}
+			m.Object(r.String(), func(m *pci.Fields) {
+				m.Int("capacity", &rules.Capacity[r])
+				m.Int("price_micro", &rules.UnitPrice[r])
+				if rules.Capacity[r] == 0 {
+					m.Fault("market.resources.%v.capacity is 0: leave out a resource that the region does not have", r)
+				}
+			})
+		}
+	})
+	m.Int("supply_micro", &rules.Supply)
+}
+
+// checkMarket checks the rules of a market, which may be nil.
+func checkMarket(rules *market.Rules) error {
+	if rules == nil {
+		return nil
+	}
+	if err := rules.Check(); err != nil {
+		return err
+	}
+	if rules.Supply < market.Credit || rules.Supply > exactMax {
+		return fmt.Errorf("market: supply_micro is %d: there must be 1 credit (%d) to %d",
+			rules.Supply, int64(market.Credit), int64(exactMax))
+	}
+
+	some := false
+	for r := range market.ResourceCount {
+		if rules.Capacity[r] == 0 && rules.UnitPrice[r] != 0 {
+			return fmt.Errorf("market: resources.%v has a price_micro and no capacity", r)
+		}
+		some = some || rules.Capacity[r] > 0
+	}
+
+	if !some {
+		return fmt.Errorf("market: resources is empty: add a resource, such as gpu, with its capacity and price_micro")
+	}
+	return nil
+}
+
+// format returns the lowest format for the document's content. Programs that do not know markets refuse the higher one.
+func (d *Document) format() int64 {
+	for i := range d.Regions {
+		if d.Regions[i].Market != nil {
+			return marketFormat
+		}
+	}
+	return documentFormat
+}

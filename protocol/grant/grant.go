@@ -1,0 +1,237 @@
+// Package grant defines the one record with which a region's ledger gives access: an invitation, a key or a token,
+// with a role. It also writes and reads the data of the access.* actions.
+//
+// A grant holds no secret. An invitation is known by its public key, and a token by its hash. The package keeps no
+// state and does no I/O. Package fsm applies the actions, and the servers decide what each role may ask for.
+package grant
+
+import (
+	"crypto/sha256"
+	"encoding/base32"
+	"fmt"
+
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Limits of grants.
+const (
+	NameBytesMax    = 96      // of any grant; a name that an operator chooses has at most 63 bytes
+	OpenMax         = 1 << 16 // grants of a region that are not revoked
+	BatchMax        = 200     // items in each list of one action
+	HoldersMax      = 1000    // of one invitation
+	AgentsMax       = 64      // of one laptop, including revoked ones
+	JoinsPerHourMin = 60      // see [Grant.JoinsPerHour]
+	joinsPerPlace   = 4
+)
+
+// Durations, in milliseconds.
+const (
+	HourMillis       = 3_600_000
+	ValidMillis      = HourMillis      // of an invitation, unless its operator chooses another time
+	LeaseMillis      = HourMillis      // of a holder of a reusable invitation
+	RenewAfterMillis = LeaseMillis / 6 // an earlier renewal gets [ReasonUnchanged]
+)
+
+// Kind says what proves a grant.
+type Kind string
+
+// The kinds of grants.
+const (
+	KindInvitation Kind = "invitation" // a key that can only sign access.join
+	KindKey        Kind = "key"
+	KindToken      Kind = "token" // a bearer token for HTTP
+)
+
+// Role says what a grant allows.
+type Role string
+
+// The roles.
+const (
+	Member   Role = "member"
+	Voter    Role = "voter"
+	Reader   Role = "reader"
+	Agent    Role = "agent"
+	Laptop   Role = "laptop"
+	Approver Role = "approver" // a login or a token that sends approvals, or the key that a laptop brings
+	Operator Role = "operator" // an operator's login or token, not the operator key
+	Region   Role = "region"   // a request to join the federation; it allows nothing in this region
+)
+
+// Roles returns the roles that an operator can give to a new grant of this kind.
+func (k Kind) Roles() []Role {
+	switch k {
+	case KindInvitation:
+		return []Role{Member, Voter, Reader, Agent, Laptop, Approver, Operator, Region}
+	case KindKey:
+		return []Role{Member, Reader, Operator}
+	case KindToken:
+		return []Role{Reader, Agent, Approver, Operator}
+	default:
+		return nil
+	}
+}
+
+// Waits reports whether a newcomer with this role has no rights until operators accept it.
+func (r Role) Waits() bool { return r == Voter || r == Operator || r == Region || r == Approver }
+
+// State says whether a grant counts.
+type State string
+
+// The states. The ledger stores the first four, and [Grant.StateAt] derives the others.
+const (
+	Waiting  State = "waiting"
+	Active   State = "active"
+	Revoked  State = "revoked"  // for good
+	Closed   State = "closed"   // an invitation from before the region was restored
+	Orphaned State = "orphaned" // its operator has left; another one can take it over
+	Expired  State = "expired"
+	Lapsed   State = "lapsed" // its lease has ended; the same key can join again
+	Used     State = "used"   // an invitation without further uses
+)
+
+// Purpose names a further key that a newcomer brings.
+type Purpose string
+
+// The purposes. A laptop may bring an approver key, and an approver must. An operator must bring an operator key.
+// A region must bring log, cosign and operator keys, and may bring recovery and login keys.
+const (
+	ApproverKey Purpose = "approver"
+	OperatorKey Purpose = "operator"
+	RecoveryKey Purpose = "recovery"
+	LoginKey    Purpose = "login"
+	LogKey      Purpose = "log"
+	CosignKey   Purpose = "cosign"
+
+	holderKey Purpose = "holder" // the newcomer's own key
+	agentKey  Purpose = "agent"  // a later agent of a laptop
+)
+
+// Grant is the state's record of an invitation, a key or a token. Its times are Unix milliseconds on the leader's
+// clock, so a server compares them with its own clock.
+type Grant struct {
+	_     struct{} `cbor:",toarray"`
+	Name  string   // a later grant can take the name of one that has ended
+	Kind  Kind
+	Role  Role           // use [Grant.RoleAt] to decide a request
+	State State          // see [Grant.StateAt]
+	Key   federation.Key // a public key, or the result of [HashToken]
+	Owner string         // of its agents; may be empty for other roles
+	Teams []string       // that its future agents get
+
+	Operator   federation.Key // who answers for it; for an operator's accepted login, that operator
+	Invitation string         // name of the invitation that admitted it, if any
+	Via        federation.Key // key of that invitation
+	Parent     federation.Key // the invitation or laptop with which it is revoked, if any
+	Orphaned   bool           // Operator has left the region
+
+	CreatedMillis int64
+	ExpiresMillis int64 // 0 means never
+	RevokedMillis int64
+
+	// These fields belong to invitations.
+	Reusable   bool
+	Max        int64 // uses; if it is reusable, holders at one time
+	Uses       int64 // joins so far
+	HoldMillis int64 // how long a holder without a lease keeps its role; 0 means until it is revoked
+	ExpiresLog int64 // its end in log time, so that setting the clocks back does not open it again
+	Hour       int64 // of the last join, in hours of log time
+	HourJoins  int64 // joins in that hour
+
+	// These fields belong to keys.
+	Leased    bool // its holder must renew it before ExpiresMillis
+	Accepted  bool // by an operator; a voter that still waits may then follow the ledger as a member
+	Label     string
+	Keys      map[Purpose]federation.Key
+	Addresses []string
+	Agents    []string // ids of the agents that end with it; the first one has Key, unless that is a login
+}
+
+// StateAt returns the state at a time.
+func (g *Grant) StateAt(nowMillis int64) State {
+	ended := g.ExpiresMillis != 0 && nowMillis >= g.ExpiresMillis
+	switch {
+	case g.State == Revoked || g.State == Closed:
+		return g.State
+	case g.Kind == KindInvitation && !g.Reusable && g.Uses >= g.Max:
+		return Used
+	case ended && g.Leased:
+		return Lapsed
+	case ended:
+		return Expired
+	case g.Orphaned:
+		return Orphaned
+	default:
+		return g.State
+	}
+}
+
+// RoleAt returns the role that the holder has at a time, or "" if it has none. An invitation has none. [Voter] means
+// only that the node may follow the ledger: the list of voters decides who votes.
+func (g *Grant) RoleAt(nowMillis int64) Role {
+	switch state := g.StateAt(nowMillis); {
+	case g.Kind == KindInvitation || g.Role == Region:
+		return ""
+	case state == Active:
+		return g.Role
+	case state == Waiting && g.Role == Voter && g.Accepted:
+		return Member
+	default:
+		return ""
+	}
+}
+
+// IsLogin reports whether a person connects with the grant's key. The approver key of a laptop is no login, because it
+// would then approve calls alone.
+func (g *Grant) IsLogin() bool {
+	_, signsWithAnother := g.Keys[ApproverKey]
+	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && signsWithAnother)
+}
+
+// Refusal returns the reason why the grant does not count at a time, or "" if it is active. See [Sentence].
+func (g *Grant) Refusal(nowMillis int64) string {
+	state := g.StateAt(nowMillis)
+	switch {
+	case state == Active:
+		return ""
+	case g.Kind == KindInvitation:
+		return "invitation-" + string(state)
+	default:
+		return "access-" + string(state)
+	}
+}
+
+// JoinsPerHour returns how often an invitation can be used in one hour.
+func (g *Grant) JoinsPerHour() int64 { return max(JoinsPerHourMin, joinsPerPlace*g.Max) }
+
+// IsForOneUse reports whether the grant is an invitation for one newcomer.
+func (g *Grant) IsForOneUse() bool { return g.Max == 1 && !g.Reusable }
+
+// HolderName returns the name that an invitation gives to a newcomer. An invitation for one use passes on its own
+// name. The name is also the id of an agent or a laptop.
+func (g *Grant) HolderName(key federation.Key) string {
+	if g.IsForOneUse() {
+		return g.Name
+	}
+	return NameFor(g.Name, key)
+}
+
+// NameFor returns a name that ends with eight characters of a key, such as pods-x7k2m4ab.
+func NameFor(prefix string, key federation.Key) string {
+	lowerCase := base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567")
+	return prefix + "-" + lowerCase.EncodeToString(key[:5])
+}
+
+// AgentPrefix returns what the ids of a laptop's later agents begin with. The name of a laptop has no dot.
+func AgentPrefix(laptop string) string { return laptop + "." }
+
+// ApproverName returns the name of the grant for a laptop's approver key.
+func ApproverName(laptop string) string { return AgentPrefix(laptop) + "approver" }
+
+// ApproverID returns the id of the agent that an accepted approver key becomes.
+func ApproverID(key federation.Key) string { return fmt.Sprintf("approver-%x", key[:8]) }
+
+// HashToken returns what the ledger records of a token.
+func HashToken(token string) federation.Key { return sha256.Sum256([]byte("bizra-token-v1:" + token)) }
+
+// SenderID returns the sender.agent_id under which an invitation or a holder signs.
+func SenderID(key federation.Key) string { return fmt.Sprintf("access-%x", key[:8]) }

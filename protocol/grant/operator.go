@@ -1,0 +1,133 @@
+package grant
+
+import (
+	"cmp"
+
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Ledger returns data.ledger, which keeps a proof from counting in another federation, region or generation. It has
+// the log key, because two federations can have the same name and the same operator.
+func Ledger(d *federation.Document, region string) string {
+	r, ok := d.Region(region)
+	if !ok {
+		return ""
+	}
+	return d.Origin(region) + " " + r.LogKey.String()
+}
+
+// dataFor returns the members that the data of all access.* actions have.
+func dataFor(d *federation.Document, region string) map[string]any {
+	return map[string]any{"region": region, "ledger": Ledger(d, region)}
+}
+
+// setOptional adds a member to data, unless its value is zero.
+func setOptional[T comparable](data map[string]any, name string, value T) {
+	var zero T
+	if value != zero {
+		data[name] = value
+	}
+}
+
+// setList adds an array of objects to data, unless it is empty.
+func setList[T interface{ data() map[string]any }](data map[string]any, name string, items []T) {
+	var list []any
+	for _, item := range items {
+		list = append(list, item.data())
+	}
+	if len(list) > 0 {
+		data[name] = list
+	}
+}
+
+// Invite is the data of access.invite.
+type Invite struct {
+	Name        string // "" means NameFor(Role, Key)
+	Role        Role
+	Key         federation.Key // public key of the invitation's secret
+	Owner       string         // for agents and laptops, "" means Name
+	Teams       []string       // for agents, laptops and approvers; a laptop's approver does not get them
+	Max         int64          // uses, or holders at one time if it is reusable; 0 means 1
+	Reusable    bool           // only for members and agents
+	ValidMillis int64          // how long it can be used; 0 means [ValidMillis]
+	HoldMillis  int64          // see [Grant.HoldMillis]
+}
+
+// Data returns payload.data for a region.
+func (i Invite) Data(d *federation.Document, region string) map[string]any {
+	data := dataFor(d, region)
+	data["name"] = cmp.Or(i.Name, NameFor(string(i.Role), i.Key))
+	data["role"] = string(i.Role)
+	data["key"] = i.Key.String()
+	setOptional(data, "owner", i.Owner)
+	setOptional(data, "max", i.Max)
+	setOptional(data, "reusable", i.Reusable)
+	setOptional(data, "valid_ms", i.ValidMillis)
+	setOptional(data, "hold_ms", i.HoldMillis)
+	if len(i.Teams) > 0 {
+		data["teams"] = i.Teams
+	}
+	return data
+}
+
+// Item is a key or a token that an operator admits without an invitation.
+type Item struct {
+	Name        string // "" means NameFor(Role, Key)
+	Kind        Kind   // "" means [KindKey]
+	Role        Role
+	Key         federation.Key // a public key, or the result of [HashToken]
+	Owner       string
+	Operator    federation.Key // for the role [Operator]: whose login or token it is; zero means the sender's
+	ValidMillis int64          // 0 means until it is revoked
+}
+
+func (i Item) data() map[string]any {
+	data := map[string]any{
+		"name": cmp.Or(i.Name, NameFor(string(i.Role), i.Key)),
+		"kind": string(cmp.Or(i.Kind, KindKey)),
+		"role": string(i.Role),
+		"key":  i.Key.String(),
+	}
+	setOptional(data, "owner", i.Owner)
+	setOptional(data, "valid_ms", i.ValidMillis)
+	if i.Operator != (federation.Key{}) {
+		data["operator"] = i.Operator.String()
+	}
+	return data
+}
+
+// Ref names a grant. It has the key too, because a name can pass to another grant while operators sign.
+type Ref struct {
+	Name string
+	Key  federation.Key
+}
+
+func (r Ref) data() map[string]any { return map[string]any{"name": r.Name, "key": r.Key.String()} }
+
+// Batch is the data of access.grant. All of it takes effect, or nothing.
+type Batch struct {
+	Add []Item
+	// Accept names waiting grants. An approver becomes an agent, a voter may follow the ledger as a member, and a
+	// further login of a present operator counts. The sender takes over an orphaned grant.
+	Accept []Ref
+	// From is a present or former operator whose grants the sender takes over, except those with the role [Operator].
+	From federation.Key
+}
+
+// Data returns payload.data for a region.
+func (b Batch) Data(d *federation.Document, region string) map[string]any {
+	data := dataFor(d, region)
+	setList(data, "add", b.Add)
+	setList(data, "accept", b.Accept)
+	if b.From != (federation.Key{}) {
+		data["from"] = b.From.String()
+	}
+	return data
+}
+
+// RevokeData returns payload.data of access.revoke.
+func RevokeData(d *federation.Document, region string, grants ...Ref) map[string]any {
+	data := dataFor(d, region)
+	setList(data, "grants", grants)
+	return data
+}

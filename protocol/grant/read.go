@@ -1,0 +1,289 @@
+package grant
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// DurationMillisMax is the longest time for which a grant with an end can be valid: ten years.
+const DurationMillisMax = 3650 * 24 * HourMillis
+
+const wordBytesMax = 16 // of a kind or a role
+
+// Request is the parsed data of an access.* action. Only Ledger and the field for that action are set.
+type Request struct {
+	Ledger   string
+	Invite   Invite
+	Batch    Batch
+	Revoke   []Ref
+	Join     Join
+	Register Registration
+}
+
+// Read parses the data of an access.* action, except data.region, and fills in the defaults. It reports mistakes with
+// [pci.Object.Fault], and verifies no signature.
+func Read(name string, data *pci.Object) *Request {
+	const ledgerBytesMax = 256
+	r := &Request{Ledger: data.Text("ledger", ledgerBytesMax)}
+
+	switch name {
+	case action.AccessInvite:
+		r.Invite = readInvite(data)
+	case action.AccessGrant:
+		r.Batch = Batch{Add: readList(data, "add", readItem), Accept: readList(data, "accept", readRef)}
+		if data.Has("from") {
+			r.Batch.From = readKey(data, "from")
+		} else if len(r.Batch.Add)+len(r.Batch.Accept) == 0 {
+			data.Fault("data must have add, accept or from")
+		}
+	case action.AccessRevoke:
+		r.Revoke = readList(data, "grants", readRef)
+		if len(r.Revoke) == 0 {
+			data.Fault("data.grants must name at least one grant")
+		}
+	case action.AccessJoin:
+		r.Join = readJoin(data)
+	case action.AccessRegister:
+		r.Register = readRegistration(data)
+	}
+
+	return r
+}
+
+// CheckName checks a name that an operator chooses. It has no dot, so no laptop's prefix lies within another's.
+func CheckName(name string) error {
+	if !federation.IsName(name) || strings.Contains(name, ".") || name[0] == '-' {
+		return errors.New("a name has 1 to 63 lower-case letters, digits and hyphens, and no hyphen first")
+	}
+	return nil
+}
+
+// HasAgents reports whether a newcomer with this role becomes a registered agent.
+func (r Role) HasAgents() bool { return r == Agent || r == Laptop }
+
+func readInvite(data *pci.Object) Invite {
+	invite := Invite{
+		Name:        readName(data),
+		Role:        readRole(data, KindInvitation),
+		Key:         readKey(data, "key"),
+		Owner:       data.OptionalText("owner", pci.AgentIDBytesMax),
+		Teams:       effect.ReadTeams(data),
+		Max:         data.OptionalInt("max", 1),
+		Reusable:    data.Has("reusable") && data.Bool("reusable"),
+		ValidMillis: cmp.Or(readDuration(data, "valid_ms"), ValidMillis),
+		HoldMillis:  readDuration(data, "hold_ms"),
+	}
+
+	switch {
+	case invite.Max < 1 || invite.Max > HoldersMax:
+		data.Fault("data.max must be from 1 to %d", HoldersMax)
+	case len(invite.Teams) > 0 && !invite.Role.HasAgents() && invite.Role != Approver:
+		data.Fault("only agents, laptops and approvers belong to teams")
+	case invite.Reusable && invite.Role != Member && invite.Role != Agent:
+		data.Fault("only invitations for members and agents can be reusable")
+	case invite.HoldMillis != 0 && (invite.Reusable || invite.Role.Waits()):
+		data.Fault("data.hold_ms is not for reusable invitations, nor for roles that wait to be accepted")
+	}
+
+	if invite.Role.HasAgents() || invite.Role == Approver {
+		invite.Owner = cmp.Or(invite.Owner, invite.Name)
+	}
+
+	if invite.Role.HasAgents() {
+		// The name becomes the id of an agent, which must not look like that of another kind of sender.
+		first, _, _ := strings.Cut(invite.Name, "-")
+		if first == "operator" || first == "approver" || first == "access" {
+			data.Fault("data.name of an agent or a laptop must not begin with the word %s", first)
+		}
+	}
+	return invite
+}
+
+func readItem(data *pci.Object) Item {
+	kind := Kind(data.Text("kind", wordBytesMax))
+	if kind != KindKey && kind != KindToken {
+		data.Fault("kind must be key or token")
+	}
+
+	item := Item{
+		Name:        readName(data),
+		Kind:        kind,
+		Role:        readRole(data, kind),
+		Key:         readKey(data, "key"),
+		Owner:       data.OptionalText("owner", pci.AgentIDBytesMax),
+		ValidMillis: readDuration(data, "valid_ms"),
+	}
+	if item.Role == Operator && data.Has("operator") {
+		item.Operator = readKey(data, "operator")
+	}
+	return item
+}
+
+func readRef(data *pci.Object) Ref {
+	return Ref{Name: data.Text("name", NameBytesMax), Key: readKey(data, "key")}
+}
+
+// Join is the data of access.join. See [Newcomer].
+type Join struct {
+	Role      Role
+	Key       federation.Key
+	Keys      map[Purpose]federation.Key // nil if there are no further keys
+	Label     string
+	Addresses []string
+
+	consents []consentFor
+}
+
+type consentFor struct {
+	Consent
+	purpose Purpose
+}
+
+// Consents reports whether all keys have agreed to this use of an invitation.
+func (j *Join) Consents(invitation federation.Key) bool {
+	return !slices.ContainsFunc(j.consents, func(c consentFor) bool { return !c.valid(invitation, j.Key, c.purpose) })
+}
+
+// purposes returns the further keys that a newcomer with this role must bring, and those that it may bring.
+func (r Role) purposes() (needed, optional []Purpose) {
+	switch r {
+	case Laptop:
+		return nil, []Purpose{ApproverKey}
+	case Approver:
+		return []Purpose{ApproverKey}, nil
+	case Operator:
+		return []Purpose{OperatorKey}, nil
+	case Region:
+		return []Purpose{LogKey, CosignKey, OperatorKey}, []Purpose{RecoveryKey, LoginKey}
+	default:
+		return nil, nil
+	}
+}
+
+func readJoin(data *pci.Object) Join {
+	join := Join{Role: readRole(data, KindInvitation), Label: data.OptionalText("label", NameBytesMax)}
+	if (join.Label != "" || join.Role == Region) && !federation.IsName(join.Label) {
+		data.Fault("data.label must have 1 to 63 lower-case letters, digits, dots and hyphens")
+	}
+
+	if data.Has("addresses") {
+		join.Addresses = data.Texts("addresses", federation.AddressesMax, federation.AddressBytesMax)
+	}
+	if err := federation.CheckAddresses(join.Addresses); err != nil {
+		data.Fault("data.addresses: %v", err)
+	}
+
+	join.readKeys(data.Object("keys"))
+	return join
+}
+
+func (j *Join) readKeys(keys *pci.Object) {
+	holder := readConsent(keys, holderKey)
+	j.Key = holder.Key
+	j.consents = []consentFor{holder}
+
+	needed, optional := j.Role.purposes()
+	given := slices.DeleteFunc(optional, func(p Purpose) bool { return !keys.Has(string(p)) })
+	for _, purpose := range slices.Concat(needed, given) {
+		consent := readConsent(keys, purpose)
+		if slices.ContainsFunc(j.consents, func(c consentFor) bool { return c.Key == consent.Key }) {
+			keys.Fault("data.keys.%s: each key must have one purpose", purpose)
+		}
+
+		if j.Keys == nil {
+			j.Keys = map[Purpose]federation.Key{}
+		}
+		j.Keys[purpose] = consent.Key
+		j.consents = append(j.consents, consent)
+	}
+
+	_ = keys.Done() // the outermost object returns the fault
+}
+
+// Registration is the data of access.register: a further agent of a laptop, or its approver.
+type Registration struct {
+	AgentID  string // empty for an approver
+	Approver bool
+	Key      federation.Key
+
+	consent consentFor
+}
+
+// Consents reports whether the key has agreed that a laptop registers it.
+func (r *Registration) Consents(laptop federation.Key) bool {
+	return r.consent.valid(laptop, laptop, r.consent.purpose)
+}
+
+func readRegistration(data *pci.Object) Registration {
+	if data.Has(string(ApproverKey)) {
+		consent := readConsent(data, ApproverKey)
+		return Registration{Approver: true, Key: consent.Key, consent: consent}
+	}
+
+	consent := readConsent(data, agentKey)
+	return Registration{AgentID: data.Text("agent_id", pci.AgentIDBytesMax), Key: consent.Key, consent: consent}
+}
+
+func readConsent(outer *pci.Object, purpose Purpose) consentFor {
+	data := outer.Object(string(purpose))
+	consent := Consent{Key: readKey(data, "key")}
+	if !pci.DecodeHex(consent.Signature[:], data.Text("signature", 2*len(consent.Signature))) {
+		data.Fault("the signature of the %s key must have 128 lower-case hexadecimal digits", purpose)
+	}
+
+	_ = data.Done() // the outermost object returns the fault
+	return consentFor{consent, purpose}
+}
+
+// readList reads an optional array of objects.
+func readList[T any](data *pci.Object, name string, read func(*pci.Object) T) (items []T) {
+	if !data.Has(name) {
+		return nil
+	}
+
+	for _, value := range data.Array(name, BatchMax) {
+		element := data.Element(name, value)
+		items = append(items, read(element))
+		_ = element.Done() // the outermost object returns the fault
+	}
+	return items
+}
+
+// readKey refuses the zero key, because it stands for no key in a [Grant].
+func readKey(data *pci.Object, name string) (key federation.Key) {
+	if !pci.DecodeHex(key[:], data.Text(name, 2*len(key))) || key == (federation.Key{}) {
+		data.Fault("%s must have 64 lower-case hexadecimal digits, not all zero", name)
+	}
+	return key
+}
+
+func readName(data *pci.Object) string {
+	name := data.Text("name", NameBytesMax)
+	if err := CheckName(name); err != nil {
+		data.Fault("name %q: %v", name, err)
+	}
+	return name
+}
+
+func readRole(data *pci.Object, kind Kind) Role {
+	role := Role(data.Text("role", wordBytesMax))
+	if !slices.Contains(kind.Roles(), role) {
+		data.Fault("role %q must be one of %v", role, kind.Roles())
+	}
+	return role
+}
+
+func readDuration(data *pci.Object, name string) int64 {
+	millis := data.OptionalInt(name, 0)
+	if millis < 0 || millis > DurationMillisMax {
+		data.Fault("%s must be a number of milliseconds, at most ten years", name)
+	}
+	return millis
+}

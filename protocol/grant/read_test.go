@@ -1,0 +1,52 @@
+package grant_test
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+// FuzzRead checks that no data panics, and that no change of a join moves its consent to another key.
+func FuzzRead(f *testing.F) {
+	doc := fsmtest.New(1, 1).Document
+	line := fsmtest.Key("line").Public()
+	holder := fsmtest.Key("holder")
+
+	join, err := grant.JoinDraft(doc, "a", line, grant.Newcomer{Role: grant.Member, Key: holder})
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(join.Action, join.Data.AppendCanonical(nil))
+
+	for name, data := range map[string]map[string]any{
+		action.AccessInvite: grant.Invite{Role: grant.Agent, Key: line, Reusable: true}.Data(doc, "a"),
+		action.AccessGrant:  grant.Batch{Add: []grant.Item{{Role: grant.Reader, Key: line}}}.Data(doc, "a"),
+		action.AccessRevoke: grant.RevokeData(doc, "a", grant.Ref{Name: "n", Key: line}),
+	} {
+		value, err := pci.FromGo(data)
+		if err != nil {
+			f.Fatal(err)
+		}
+		f.Add(name, value.AppendCanonical(nil))
+	}
+
+	f.Fuzz(func(t *testing.T, name string, text []byte) {
+		value, err := pci.Parse(text, pci.Limits{})
+		if err != nil {
+			return
+		}
+
+		data := pci.ReadObject(value)
+		request := grant.Read(name, data)
+		data.Text("region", grant.NameBytesMax)
+		if data.Done() != nil || name != action.AccessJoin {
+			return
+		}
+		if request.Join.Consents(line) && request.Join.Key != holder.Public() {
+			t.Errorf("%s has the consent of %v, which has signed nothing", text, request.Join.Key)
+		}
+	})
+}

@@ -1,0 +1,147 @@
+// Package memory has the form of the actions that store and forget a memory, and what a client must derive to get one
+// approved.
+//
+// A memory is an accepted memory.store, and its id is the digest of that proof. Its text is beside the ledger, where it
+// can be erased. The state machine and its clients share this package. It does no I/O.
+package memory
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+)
+
+// The scopes. A person's and a project's belong to the author's owner. A team's belongs to the region.
+const (
+	Person        = "person"
+	ProjectPrefix = "project:"
+	TeamPrefix    = "team:"
+)
+
+// Limits of a memory.
+const (
+	TextMax      = 4096 // bytes; the state machine checks code points, and the leader calls [CheckTexts]
+	NameBytesMax = 128  // of a project or a team
+	SourcesMax   = 16
+	VersionsMax  = 64 // a memory and those that it replaced; this bounds the work of forgetting them
+)
+
+// untilMax is the end of the year 9999. RFC 3339 has no later time, so no client could read a list with such a memory.
+const untilMax = 253_402_300_799_999
+
+// storedPerByte is what a voter stores at most for a byte of a memory: the text, a copy, its terms and their index.
+const storedPerByte = 16
+
+// StoredBytes returns what the text of a memory counts against its author's quota.
+func StoredBytes(text attachment.Digest) int64 { return storedPerByte * min(text.BytesMax(), TextMax) }
+
+// CheckTexts refuses a text beside memory.store that has too many bytes. The error is a [*pci.Reject].
+func CheckTexts(texts []attachment.Text) error {
+	for _, beside := range texts {
+		if len(beside.Text) > TextMax {
+			return pci.Rejectf(pci.RejectSchema,
+				"the text has %d bytes, and a memory has at most %d: shorten it, or store several",
+				len(beside.Text), TextMax)
+		}
+	}
+	return nil
+}
+
+// IsTeam reports whether a scope is a team's.
+func IsTeam(scope string) bool { return strings.HasPrefix(scope, TeamPrefix) }
+
+// CheckScope checks the form of a scope.
+func CheckScope(scope string) error {
+	kind, name, _ := strings.Cut(scope, ":")
+	const alphabet = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789._-"
+	validName := name != "" && len(name) <= NameBytesMax && strings.Trim(name, alphabet) == ""
+	takesName := kind+":" == ProjectPrefix || kind+":" == TeamPrefix
+	if scope == Person || (takesName && validName) {
+		return nil
+	}
+	return fmt.Errorf("the scope %.40q must be person, project:ID or team:NAME, with 1 to %d letters, digits, '.', "+
+		"'_' and '-' of ASCII after the colon", scope, NameBytesMax)
+}
+
+// Effects returns the effects of storing a memory in a scope. The constitution's rules judge them, and an approval
+// names them.
+func Effects(scope string) []effect.Effect {
+	where := effect.InProject
+	if scope == Person {
+		where = effect.InHome
+	} else if IsTeam(scope) {
+		where = effect.Remote
+	}
+	return []effect.Effect{{Does: effect.Write, What: effect.Memory, Where: where}}
+}
+
+// Store is payload.data of memory.store, without the region and the approval. Ids and digests have 64 hexadecimal
+// digits.
+type Store struct {
+	Scope    string
+	Text     [sha256.Size]byte // see [attachment.Text.Sum]
+	Replaces string            // id of a memory, or ""
+	Sources  []string          // digests of proofs; the region does not look them up
+	Until    int64             // when it expires, in Unix milliseconds; 0 for never
+}
+
+// Call returns the id that a person approves, and that data.approval then names. It covers every field.
+// So the approved proof must have the same text with the same salt as the one that waited.
+func (s *Store) Call() string {
+	fields := fmt.Appendf(nil, "bizra-memory-v1\n%s\n%x\n%s\n%s\n%d\n",
+		s.Scope, s.Text, s.Replaces, strings.Join(s.Sources, ","), s.Until)
+	return fmt.Sprintf("%x", sha256.Sum256(fields))
+}
+
+// ReadStore reads the fields of a [Store]. It reports faults to the object.
+func ReadStore(data *pci.Object) Store {
+	store := Store{Scope: data.Text("scope", len(ProjectPrefix)+NameBytesMax), Until: data.OptionalInt("until", 0)}
+	if err := CheckScope(store.Scope); err != nil {
+		data.Fault("data.scope: %v", err)
+	}
+
+	text, _ := data.Any("text")
+	d, ok := attachment.ParseDigest(text)
+	store.Text = d.SHA256
+	if !ok {
+		data.Fault("data.text must be the digest of a text beside the proof, " +
+			"because a text in the ledger could never be erased")
+	} else if d.Length > TextMax {
+		data.Fault("data.text has %d characters, and a memory has at most %d: shorten it, or store several",
+			d.Length, TextMax)
+	}
+
+	if data.Has("replaces") {
+		store.Replaces = ReadID(data, "replaces")
+	}
+	if data.Has("sources") {
+		store.Sources = data.Texts("sources", SourcesMax, 64)
+	}
+
+	for i, source := range store.Sources {
+		if !isDigest(source) || slices.Contains(store.Sources[:i], source) {
+			data.Fault("data.sources must hold distinct digests of proofs, 64 lower-case hexadecimal digits each")
+		}
+	}
+
+	if data.Has("until") && (store.Until <= 0 || store.Until > untilMax) {
+		data.Fault("data.until must be a time in Unix milliseconds, before the year 10000")
+	}
+	return store
+}
+
+// ReadID reads a field that has the id of a memory. It reports faults to the object.
+func ReadID(o *pci.Object, name string) string {
+	id := o.Text(name, 64)
+	if !isDigest(id) {
+		o.Fault("data.%s must be the id of a memory, 64 lower-case hexadecimal digits", name)
+	}
+	return id
+}
+
+func isDigest(text string) bool { return pci.DecodeHex(make([]byte, sha256.Size), text) }

@@ -1,0 +1,163 @@
+package outcome
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+)
+
+// Limits of an [Analysis]. They leave room for the federation's and the region's layer.
+const (
+	amountsMax        = 128 // the signed ones, and one for each limit
+	conditionsMax     = 512
+	conditionBytesMax = 96
+	versionBytesMax   = 32
+)
+
+// AddedLabelBytesMax limits the labels of all effects of an analysis together. A receipt repeats them, and the receipts
+// of a whole request must fit in one message between nodes.
+const AddedLabelBytesMax = 16 << 10
+
+// Analysis is what the leader derived from a call's input, without the sender's disk. Like the time, it is an input of
+// the state machine: replicas and other regions take it as given. Whoever has the call's input can repeat it.
+type Analysis struct {
+	Guard  string `json:"guard"`  // version of the analyzer
+	Policy string `json:"policy"` // ID of the policy that it used
+
+	Effects []effect.Effect `json:"effects,omitempty"` // sorted and distinct
+	DryRun  bool            `json:"dry_run,omitempty"` // the tool's declared dry_run argument is true
+	Gap     Gap             `json:"gap,omitempty"`     // why a part of the input was not analyzed
+
+	// ReadOnly says that the call is known to change nothing. Its effects leave out harmless changes.
+	ReadOnly bool `json:"read_only,omitempty"`
+
+	// Amounts has the arguments that the sender signed or that a selecting rule adds up, sorted by name.
+	Amounts []Amount `json:"amounts,omitempty"`
+	// Cleared and Held have the sorted IDs of the evaluated conditions: those that are false, and all others.
+	Cleared []string `json:"cleared,omitempty"`
+	Held    []string `json:"held,omitempty"`
+}
+
+// Gap says why an analysis is incomplete. It is empty for a complete one.
+type Gap string
+
+// The gaps of an analysis.
+const (
+	GapPrivate Gap = "private" // an attachment of the input or of the folders was not sent
+	GapFolders Gap = "folders" // a file tool was called without data.folders
+	GapDisk    Gap = "disk"    // a database client runs unseen statements, so changes of data and services are assumed
+
+	GapUnreadable Gap = "unreadable" // the input is empty, or is not JSON with a single meaning
+)
+
+// Complete reports whether the effects cover the whole input.
+func (a *Analysis) Complete() bool { return a.Gap == "" || a.Gap == GapDisk }
+
+// ProvesChange reports whether the input shows that the call writes, deletes or sends. An assumed effect is no proof.
+func (a *Analysis) ProvesChange() bool {
+	return slices.ContainsFunc(a.Effects, func(found effect.Effect) bool {
+		assumed := a.Gap == GapDisk && (found.What == effect.Data || found.What == effect.Service)
+		return found.Changes() && !assumed
+	})
+}
+
+// Amount is an argument of a call that a limit adds up.
+type Amount struct {
+	Argument   string `json:"argument"`
+	Millionths int64  `json:"millionths"` // -1 if the argument is missing or not a valid amount
+}
+
+// InvalidAmount is the value of an [Amount] that is not [Amount.Valid]. It exceeds every limit.
+const InvalidAmount = -1
+
+// Valid reports whether the amount is from 0 to [effect.AmountMax].
+func (a Amount) Valid() bool { return a.Millionths >= 0 && a.Millionths <= effect.AmountMax }
+
+// Fields reads or writes the analysis in a ledger entry. Empty fields are left out.
+func (a *Analysis) Fields(m *pci.Fields) {
+	if len(a.Amounts) > 0 || m.Has("amounts") {
+		pci.List(m, "amounts", &a.Amounts, amountsMax, func(amount *Amount, m *pci.Fields) {
+			m.Text("argument", &amount.Argument, effect.ArgumentBytesMax)
+			m.Int("millionths", &amount.Millionths)
+		})
+	}
+
+	conditionsField(m, "cleared", &a.Cleared)
+	if a.DryRun || m.Has("dry_run") {
+		m.Bool("dry_run", &a.DryRun)
+	}
+	effectsField(m, "effects", &a.Effects, effect.Max)
+	if a.Gap != "" || m.Has("gap") {
+		m.Text("gap", (*string)(&a.Gap), nameMax)
+	}
+
+	m.Text("guard", &a.Guard, versionBytesMax)
+	conditionsField(m, "held", &a.Held)
+	m.Text("policy", &a.Policy, versionBytesMax)
+	if a.ReadOnly || m.Has("read_only") {
+		m.Bool("read_only", &a.ReadOnly)
+	}
+}
+
+// Check returns the size of the analysis in an entry, in bytes. It fails if the analysis is malformed.
+func (a *Analysis) Check() (size int, err error) {
+	if !slices.Contains([]Gap{"", GapPrivate, GapFolders, GapDisk, GapUnreadable}, a.Gap) {
+		return 0, fmt.Errorf("unknown gap %.20q", a.Gap)
+	}
+
+	// Replicas could not decode a command with such a text.
+	if !a.isUTF8() {
+		return 0, errors.New("a text is not valid UTF-8")
+	}
+
+	for i, amount := range a.Amounts {
+		inOrder := i == 0 || a.Amounts[i-1].Argument < amount.Argument
+		inRange := amount.Valid() || amount.Millionths == InvalidAmount
+		if !inOrder || !inRange {
+			return 0, fmt.Errorf("amount %d is out of order or out of range", i)
+		}
+	}
+
+	const usualBytes = 512
+	text, err := pci.AppendCheckedObject(make([]byte, 0, usualBytes), a.Fields)
+	return len(text), err
+}
+
+func (a *Analysis) isUTF8() bool {
+	invalid := func(text string) bool { return !utf8.ValidString(text) }
+	if invalid(a.Guard) || invalid(a.Policy) {
+		return false
+	}
+	if slices.ContainsFunc(a.Cleared, invalid) || slices.ContainsFunc(a.Held, invalid) {
+		return false
+	}
+	return !slices.ContainsFunc(a.Amounts, func(amount Amount) bool { return invalid(amount.Argument) })
+}
+
+func conditionsField(m *pci.Fields, name string, ids *[]string) {
+	if len(*ids) == 0 && !m.Has(name) {
+		return
+	}
+
+	m.Texts(name, ids, conditionsMax, conditionBytesMax)
+	if !slices.IsSorted(*ids) {
+		m.Fault("%s is not sorted", name)
+	}
+}
+
+func effectsField(m *pci.Fields, name string, effects *[]effect.Effect, countMax int) {
+	if len(*effects) == 0 && !m.Has(name) {
+		return
+	}
+
+	pci.List(m, name, effects, countMax, EffectFields)
+	for _, listed := range *effects {
+		if err := listed.Validate(); err != nil {
+			m.Fault("%s: %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,192 @@
+package outcome
+
+import (
+	"fmt"
+
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/internal/enum"
+)
+
+// RuleDecision is the rule of the constitution that matched a transition into computing. If none matched, but the
+// transition used a signed approval, Rule is empty, Decision is allow, and Effect is the first effect.
+type RuleDecision struct {
+	Rule     string         `json:"rule"`
+	Verdict  effect.Verdict `json:"decision"`           // ask, deny or allow
+	Effect   effect.Effect  `json:"effect,omitzero"`    // that the rule matched; zero if it names none
+	Above    *Excess        `json:"above,omitempty"`    // set if the rule applies because of its limit
+	Approval string         `json:"approval,omitempty"` // click, signed or standing, if a person approved the call
+	Approver string         `json:"approver,omitempty"` // agent_id of the signer
+	Expires  Time           `json:"expires,omitempty"`  // when the call's request expires, if it waits
+
+	// ApprovedBy is the signer's owner, so that a bundle names a person without the registry. An operator has none.
+	ApprovedBy string `json:"approved_by,omitempty"`
+}
+
+// Because returns a clause such as ", because it would move money". It is "" for a rule about agents or tools alone.
+func (r *RuleDecision) Because() string {
+	switch {
+	case r.Above != nil:
+		return ", because " + r.Above.String()
+	case r.Effect != effect.Effect{}:
+		return ", because it would " + r.Effect.String()
+	}
+	return ""
+}
+
+// Rating is the measured SNR of a call, with the counts from which the region computed it.
+type Rating struct {
+	effect.Targets
+	MeasuredSNR float64 `json:"measured_snr"` // Ihsan is a measured SNR of at least 0.95
+}
+
+// Excess says how a call exceeds the limit of a rule. Amounts are in millionths, and a call counts a million.
+type Excess struct {
+	Sum    string `json:"sum,omitempty"`   // the argument that is added up; missing if calls are counted
+	Asked  *int64 `json:"asked,omitempty"` // missing if the call has no valid amount
+	Used   int64  `json:"used"`            // before this call
+	Limit  int64  `json:"limit"`
+	Resets Time   `json:"resets"` // when the next period begins
+}
+
+func (e *Excess) String() string {
+	used := effect.FormatAmount(e.Used) + " of " + effect.FormatAmount(e.Limit)
+	period := "in this period"
+	if e.Resets != 0 {
+		period = "until " + e.Resets.String()
+	}
+
+	switch {
+	case e.Asked == nil:
+		return fmt.Sprintf("its argument %s is not a number from 0 to %s in data.input or data.amounts",
+			e.Sum, effect.FormatAmount(effect.AmountMax))
+	case e.Sum == "":
+		return fmt.Sprintf("the agent has made %s calls %s", used, period)
+	}
+
+	asked := effect.FormatAmount(*e.Asked)
+	return fmt.Sprintf("%s is %s, and the agent has used %s %s", e.Sum, asked, used, period)
+}
+
+// VerdictDenied is data.meta.verdict of a call that a deny rule stopped on the agent's machine. It costs reputation.
+const VerdictDenied = "denied"
+
+// How a person approved a call.
+const (
+	ApprovalClick    = "click"    // in the agent's CLI; nobody signed it
+	ApprovalSigned   = "signed"   // by an approval.grant
+	ApprovalStanding = "standing" // by an approval.grant for a rule
+)
+
+// ReasonBudgetExceeded is the reason of a denial because a session has made all its calls.
+const ReasonBudgetExceeded = "budget-exceeded"
+
+// Budget is how many tool calls a session has made, and may make.
+type Budget struct {
+	Tier  budget.Tier `json:"tier"`
+	Calls int64       `json:"calls"` // accepted so far, including this one
+	Limit int64       `json:"limit"`
+}
+
+// AgentStatus says who answers for an agent, and what it may do now.
+type AgentStatus struct {
+	Owner      string       `json:"owner"`      // empty if the agent registered itself
+	Reputation float64      `json:"reputation"` // from 0 to 1; 0.83 without violations
+	Breaker    BreakerState `json:"breaker"`    // closed or open
+	// when an open breaker closes, if no violation follows
+	Closes Time `json:"closes,omitempty"`
+	// when its proofs are accepted again, after an exhausted quota
+	Until Time `json:"until,omitempty"`
+}
+
+// Conduct is a region's record of an agent's proofs.
+type Conduct struct {
+	AgentStatus
+	Accepted int64  `json:"accepted"` // accepted proofs, whatever the action
+	Refused  int64  `json:"refused"`  // refused proofs that became entries
+	Quotas   Quotas `json:"quotas"`
+}
+
+// Quota is how much an agent has added to the ledger in a minute or a day of log time, and how much it may add.
+type Quota struct {
+	Proofs    int64 `json:"proofs"` // that became entries
+	ProofsMax int64 `json:"proofs_max"`
+	Bytes     int64 `json:"bytes"` // of these entries, and of session records and texts beside them
+	BytesMax  int64 `json:"bytes_max"`
+}
+
+// Quotas are an agent's quotas for the minute and the day of its region's last entry.
+type Quotas struct {
+	Minute Quota `json:"minute"`
+	Day    Quota `json:"day"`
+	Shared bool  `json:"shared,omitempty"` // with all agents that registered themselves
+}
+
+// BreakerState is the state of an agent's circuit breaker.
+type BreakerState uint8
+
+// The states of a breaker.
+const (
+	BreakerClosed BreakerState = iota
+	BreakerOpen                // every call but a read requires approval
+)
+
+//nolint:gochecknoglobals // constant
+var breakerStates = enum.Names[BreakerState]{Kind: "breaker", List: []string{
+	BreakerClosed: "closed", BreakerOpen: "open",
+}}
+
+func (b BreakerState) String() string { return breakerStates.String(b) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (b BreakerState) MarshalText() ([]byte, error) { return []byte(b.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (b *BreakerState) UnmarshalText(name []byte) error { return breakerStates.Read(name, b) }
+
+// Trade is the result of a market action. Amounts are in micro-credits.
+type Trade struct {
+	License *int64  `json:"license" jsonschema:"nullable"` // issued, reassessed, bought or released; nil for a payment
+	Paid    int64   `json:"paid_micro"`                    // paid to another account, without tax
+	Tax     int64   `json:"tax_micro"`                     // tax paid by the accounts that the action changed
+	Lapsed  []int64 `json:"lapsed,omitempty"`              // licenses of these accounts that had lapsed
+	Revoked []int64 `json:"revoked,omitempty"`             // licenses of these accounts whose tax could not be paid
+}
+
+// Unlicensed is a transition that uses more of a resource than its owner has licensed and not reserved.
+type Unlicensed struct {
+	Owner    string          `json:"owner"`
+	Resource market.Resource `json:"resource"`
+	Asked    int64           `json:"asked"`    // units
+	Held     int64           `json:"held"`     // units
+	Reserved int64           `json:"reserved"` // units of Held that other calls use
+}
+
+// Beyond is an amount that the market refused, and its limit. [market.Reason.Comparison] gives their units.
+type Beyond struct {
+	Value int64 `json:"value"`
+	Limit int64 `json:"limit"`
+}
+
+// Epoch is a settlement of a market, for one epoch or for several that have ended. An epoch is an hour of log time.
+// Amounts are in micro-credits. Gini coefficients are the highest among the resources, in millionths, rounded down.
+type Epoch struct {
+	Number       int64 `json:"number"`     // number of epochs settled so far
+	Epochs       int64 `json:"epochs"`     // number of epochs in this settlement
+	Tax          int64 `json:"tax_micro"`  // collected in this settlement
+	PaidOut      int64 `json:"paid_micro"` // to all holders together
+	Each         int64 `json:"each_micro"` // to each holder
+	Lapsed       int64 `json:"lapsed"`     // licenses that were not reassessed in time
+	Revoked      int64 `json:"revoked"`    // licenses whose tax could not be paid
+	Freed        int64 `json:"freed"`      // units taken from the largest holders, of all resources together
+	GiniBefore   int64 `json:"gini_before_ppm"`
+	GiniAfter    int64 `json:"gini_after_ppm"`
+	HoldingsGini int64 `json:"holdings_gini_ppm"` // plain coefficient of the holders' units afterward
+	Holders      int64 `json:"holders"`
+	Declared     int64 `json:"declared_micro"` // declared value of all holders together
+	Treasury     int64 `json:"treasury_micro"`
+	Pot          int64 `json:"pot_micro"` // tax that is left over because it could not be divided equally
+	Index        int64 `json:"index"`     // of the entry; not part of the entry's own outcome
+	Time         Time  `json:"time"`      // of the entry
+}

@@ -1,0 +1,200 @@
+package outcome
+
+import (
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/governance/ntu"
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/pci"
+)
+
+// Limits of what an entry may hold.
+const (
+	hashTextBytes = 64
+	reasonMax     = 64
+	ruleBytesMax  = 72 // with its layer
+	trialsMax     = 64 // of the federation's and the region's layer
+	nameMax       = 16
+	// tradeLicensesMax is the most licenses that a market action can end: all those of the two owners that it changes.
+	tradeLicensesMax = 2 * market.LicensesMax
+)
+
+// Fields reads or writes the outcome of an entry of kind proof. In a region without a market, it has no fields about
+// one.
+func (p *Proof) Fields(fields *pci.Fields) {
+	effectsField(fields, "added", &p.Added, effect.Max+1)
+	pci.Nullable(fields, "agent", &p.Agent, (*AgentStatus).fields)
+	pci.Optional(fields, "beyond", &p.Beyond, func(b *Beyond, fields *pci.Fields) {
+		fields.Int("limit", &b.Limit)
+		fields.Int("value", &b.Value)
+	})
+	pci.Nullable(fields, "budget", &p.Budget, (*Budget).fields)
+	code := int64(p.Code)
+	fields.Int("code", &code)
+	if code < 0 || code > 104 {
+		fields.Fault("outcome.code %d is not a reject code", code)
+		code = 0
+	}
+
+	// Only reading may assign, because other goroutines use an outcome while it is written.
+	if fields.Has("code") {
+		p.Code = pci.Code(code)
+	}
+
+	pci.Nullable(fields, "fate", &p.Fate, decisionFields)
+	if p.From != "" || fields.Has("from") {
+		fields.Text("from", &p.From, nameMax)
+	}
+	fields.Text("head", &p.Head, hashTextBytes)
+	pci.Optional(fields, "market", &p.Market, (*Trade).fields)
+	pci.Nullable(fields, "ntu", &p.NTU, ntuFields)
+	fields.Text("reason", &p.Reason, reasonMax)
+	fields.Text("record", &p.Record, hashTextBytes)
+	pci.Nullable(fields, "ruling", &p.Ruling, (*RuleDecision).fields)
+	fields.Text("session", &p.Session, session.IDBytesMax)
+	fields.Text("state", &p.State, nameMax)
+	pci.Optional(fields, "targets", &p.Targets, (*Rating).fields)
+	if len(p.Trials) > 0 || fields.Has("trials") {
+		fields.Texts("trials", &p.Trials, trialsMax, ruleBytesMax)
+	}
+	pci.Optional(fields, "unlicensed", &p.Unlicensed, (*Unlicensed).fields)
+}
+
+func (r *Rating) fields(m *pci.Fields) {
+	m.Float("measured_snr", &r.MeasuredSNR)
+	m.Int("noise", &r.Noise)
+	m.Int("signal", &r.Signal)
+}
+
+// fields leaves out Until, which only a denial without an entry has.
+func (s *AgentStatus) fields(m *pci.Fields) {
+	m.Token("breaker", &s.Breaker)
+	if s.Closes != 0 || m.Has("closes") {
+		m.Int("closes", (*int64)(&s.Closes))
+	}
+	m.Text("owner", &s.Owner, market.OwnerBytesMax)
+	m.Float("reputation", &s.Reputation)
+}
+
+func (b *Budget) fields(m *pci.Fields) {
+	m.Int("calls", &b.Calls)
+	m.Int("limit", &b.Limit)
+	m.Token("tier", &b.Tier)
+}
+
+func decisionFields(d *fate.Decision, m *pci.Fields) {
+	m.Float("composite", &d.Composite)
+	m.Bool("passed", &d.Passed)
+	m.Object("scores", func(m *pci.Fields) {
+		scoreField(m, "accountability", &d.Scores.Accountability)
+		scoreField(m, "ethics", &d.Scores.Ethics)
+		scoreField(m, "fidelity", &d.Scores.Fidelity)
+		scoreField(m, "transparency", &d.Scores.Transparency)
+	})
+	m.Float("threshold", &d.Threshold)
+}
+
+func scoreField(m *pci.Fields, name string, score *fate.Score) {
+	m.Object(name, func(m *pci.Fields) {
+		m.Token("by", &score.By)
+		m.Text("reason", (*string)(&score.Reason), reasonMax)
+		m.FloatOrNull("score", (*float64)(&score.Value), float64(fate.NotMeasured))
+	})
+}
+
+func ntuFields(s *ntu.State, m *pci.Fields) {
+	m.Float("belief", &s.Belief)
+	m.Float("entropy", &s.Entropy)
+	m.Float("potential", &s.Potential)
+}
+
+func (r *RuleDecision) fields(m *pci.Fields) {
+	pci.Optional(m, "above", &r.Above, func(e *Excess, m *pci.Fields) {
+		m.NullableInt("asked", &e.Asked)
+		m.Int("limit", &e.Limit)
+		m.Int("resets", (*int64)(&e.Resets))
+		m.Text("sum", &e.Sum, effect.ArgumentBytesMax)
+		m.Int("used", &e.Used)
+	})
+
+	m.Text("approval", &r.Approval, nameMax)
+	if r.ApprovedBy != "" || m.Has("approved_by") {
+		m.Text("approved_by", &r.ApprovedBy, market.OwnerBytesMax)
+	}
+	m.Text("approver", &r.Approver, pci.AgentIDBytesMax)
+	m.Text("decision", (*string)(&r.Verdict), nameMax)
+	if r.Effect != (effect.Effect{}) || m.Has("effect") {
+		m.Object("effect", func(m *pci.Fields) { EffectFields(&r.Effect, m) })
+		if err := r.Effect.Validate(); err != nil {
+			m.Fault("outcome.ruling.effect: %v", err)
+		}
+	}
+	if r.Expires != 0 || m.Has("expires") {
+		m.Int("expires", (*int64)(&r.Expires))
+	}
+	m.Text("rule", &r.Rule, ruleBytesMax)
+}
+
+// EffectFields reads or writes an effect in an outcome. Unlike an effect in a proof, it has every field but an
+// empty origin.
+func EffectFields(e *effect.Effect, m *pci.Fields) {
+	m.Text("does", (*string)(&e.Does), nameMax)
+	labelsField(&e.Labels, m)
+	m.Bool("lost", &e.Lost)
+	if e.Origin != "" || m.Has("origin") {
+		m.Text("origin", (*string)(&e.Origin), nameMax)
+	}
+	m.Text("what", (*string)(&e.What), nameMax)
+	m.Text("where", (*string)(&e.Where), nameMax)
+	m.Bool("whole", &e.Whole)
+}
+
+func labelsField(labels *effect.Labels, m *pci.Fields) {
+	names := labels.Names()
+	m.Texts("labels", &names, effect.LabelsMax, effect.LabelBytesMax)
+	if !m.Has("labels") { // m writes
+		return
+	}
+
+	read, err := effect.ParseLabels(names)
+	if err != nil {
+		m.Fault("outcome.ruling.effect: %v", err)
+	}
+	*labels = read
+}
+
+func (t *Trade) fields(m *pci.Fields) {
+	m.Ints("lapsed", &t.Lapsed, tradeLicensesMax)
+	m.NullableInt("license", &t.License)
+	m.Int("paid_micro", &t.Paid)
+	m.Ints("revoked", &t.Revoked, tradeLicensesMax)
+	m.Int("tax_micro", &t.Tax)
+}
+
+func (u *Unlicensed) fields(m *pci.Fields) {
+	m.Int("asked", &u.Asked)
+	m.Int("held", &u.Held)
+	m.Text("owner", &u.Owner, pci.AgentIDBytesMax)
+	m.Int("reserved", &u.Reserved)
+	m.Token("resource", &u.Resource)
+}
+
+// Fields reads or writes the outcome of an entry of kind epoch.
+func (e *Epoch) Fields(m *pci.Fields) {
+	m.Int("declared_micro", &e.Declared)
+	m.Int("each_micro", &e.Each)
+	m.Int("epochs", &e.Epochs)
+	m.Int("freed", &e.Freed)
+	m.Int("gini_after_ppm", &e.GiniAfter)
+	m.Int("gini_before_ppm", &e.GiniBefore)
+	m.Int("holders", &e.Holders)
+	m.Int("holdings_gini_ppm", &e.HoldingsGini)
+	m.Int("lapsed", &e.Lapsed)
+	m.Int("number", &e.Number)
+	m.Int("paid_micro", &e.PaidOut)
+	m.Int("pot_micro", &e.Pot)
+	m.Int("revoked", &e.Revoked)
+	m.Int("tax_micro", &e.Tax)
+	m.Int("treasury_micro", &e.Treasury)
+}

@@ -1,0 +1,125 @@
+package pattern
+
+import (
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+const (
+	// KeepFor is how long a passage is used after its finder has last published it.
+	KeepFor = 24 * time.Hour
+	// WarningsMax limits the passages that [Select] takes from others than the named finders.
+	WarningsMax = 64
+
+	matchesMin = 2 // distinct fingerprints by which a text is recognized
+)
+
+// Known is a passage to look for. It has no text that its author chose, so an agent may see all of it.
+type Known struct {
+	Name         string        `json:"name"`
+	Region       string        `json:"region,omitempty"`  // "" if it is this machine's own, a parent's or a child's
+	Reports      int64         `json:"reports,omitempty"` // 0 if it is a parent's or a child's
+	Asks         bool          `json:"asks,omitempty"`    // it causes a question; otherwise it only warns
+	UntilMillis  int64         `json:"until_ms"`          // Unix time
+	Fingerprints []Fingerprint `json:"fingerprints"`
+}
+
+// Select returns the current passages among a node's patterns. finders are the keys that the constitution names.
+func Select(rows []outcome.Pattern, finders []string, nowMillis int64) (known []Known) {
+	warnings := 0
+	for i := range rows {
+		row := &rows[i]
+		passage := Known{
+			Region:       row.Region,
+			Reports:      row.Observations,
+			Asks:         row.From == outcome.FromAgent && slices.Contains(finders, row.Key),
+			UntilMillis:  publishedMillis(row, nowMillis) + KeepFor.Milliseconds(),
+			Fingerprints: ParseStatement(row.Statement),
+		}
+		if passage.Fingerprints == nil || passage.UntilMillis <= nowMillis {
+			continue
+		}
+
+		if !passage.Asks {
+			warnings++
+		}
+		if passage.Asks || warnings <= WarningsMax {
+			passage.Name = nameOf(passage.Fingerprints)
+			known = append(known, passage)
+		}
+	}
+	return known
+}
+
+// publishedMillis returns when an agent signed a pattern, or 0 if that is unknown. The lists of a tree have no times,
+// so their patterns are current while they are listed.
+func publishedMillis(row *outcome.Pattern, nowMillis int64) int64 {
+	if row.From != outcome.FromAgent {
+		return nowMillis
+	}
+
+	signed, err := time.ParseInLocation(time.RFC3339Nano, row.Elevated, time.UTC)
+	if err != nil {
+		return 0
+	}
+	return min(signed.UnixMilli(), nowMillis)
+}
+
+// Set recognizes passages. It never changes, so goroutines may share it. A nil set is empty.
+type Set struct {
+	// The two kinds are kept apart, so that a stranger's pattern can neither hide a finder's nor add to it.
+	asking, warning map[Fingerprint]*Known
+}
+
+// NewSet returns the set of those passages that have not expired.
+func NewSet(known []Known, nowMillis int64) *Set {
+	set := &Set{asking: map[Fingerprint]*Known{}, warning: map[Fingerprint]*Known{}}
+	for _, passage := range known {
+		if passage.UntilMillis <= nowMillis {
+			continue
+		}
+
+		index := set.warning
+		if passage.Asks {
+			index = set.asking
+		}
+		for _, each := range passage.Fingerprints {
+			if other := index[each]; other == nil || other.Reports < passage.Reports {
+				index[each] = &passage
+			}
+		}
+	}
+	return set
+}
+
+// Match reports whether a text has two known fingerprints, and returns the passage of the second. It prefers one that
+// asks. It computes one SHA-256 for each word, and needs constant memory.
+func (s *Set) Match(text string) (passage Known, found bool) {
+	if s == nil || len(s.asking)+len(s.warning) == 0 {
+		return Known{}, false
+	}
+
+	var asking, warning matches
+	for each := range fingerprints(Words(text)) {
+		if hit := s.asking[each]; hit != nil && asking.add(each) {
+			return *hit, true
+		}
+		if hit := s.warning[each]; hit != nil && !found && warning.add(each) {
+			passage = *hit
+			found = true
+		}
+	}
+	return passage, found
+}
+
+// matches has the distinct known fingerprints of one text.
+type matches []Fingerprint
+
+func (m *matches) add(hit Fingerprint) (enough bool) {
+	if !slices.Contains(*m, hit) {
+		*m = append(*m, hit)
+	}
+	return len(*m) >= matchesMin
+}

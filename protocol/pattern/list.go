@@ -1,0 +1,82 @@
+package pattern
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// Limits of a list. They bound each link of a tree of federations, in both directions.
+const (
+	ListMax      = 16
+	ListBytesMax = 16 << 10 // of all names and statements, as JSON strings
+	ChildrenMax  = 1_000_000
+
+	// ReportInterval is the least time between two lists that a region reports to its parent.
+	ReportInterval = time.Minute
+)
+
+// ID identifies a pattern in a tree. Two patterns are the same if they have the same name and statement.
+func ID(name, statement string) string {
+	sum := sha256.Sum256(quoted(name, statement))
+	return hex.EncodeToString(sum[:])
+}
+
+func quoted(name, statement string) []byte {
+	return pci.AppendString(pci.AppendString(nil, name), statement)
+}
+
+// Fit returns the first items that fit into a list. It leaves out invalid and repeated ones.
+func Fit(items []outcome.ListedPattern) (list []outcome.ListedPattern) {
+	room := ListBytesMax
+	for _, x := range items {
+		if len(list) == ListMax {
+			break
+		}
+
+		validName := x.Name != "" && len(x.Name) <= NameBytesMax
+		validStatement := x.Statement != "" && len(x.Statement) <= StatementBytesMax
+		valid := validName && validStatement && x.Children >= 0 && x.Children <= ChildrenMax
+		repeated := slices.ContainsFunc(list, func(y outcome.ListedPattern) bool {
+			return x.Name == y.Name && x.Statement == y.Statement
+		})
+		if size := len(quoted(x.Name, x.Statement)); valid && !repeated && size <= room {
+			list = append(list, x)
+			room -= size
+		}
+	}
+
+	return list
+}
+
+// ReadList reads the list in a field of an object. It adds faults to o.
+func ReadList(o *pci.Object, member string) (list []outcome.ListedPattern) {
+	for _, v := range o.Array(member, ListMax) {
+		e := o.Element(member, v)
+		list = append(list, outcome.ListedPattern{
+			Name:      e.Text("name", NameBytesMax),
+			Statement: e.Text("statement", StatementBytesMax),
+			Children:  e.OptionalInt("children", 0),
+		})
+		_ = e.Done() // o has the faults
+	}
+
+	if len(Fit(list)) != len(list) {
+		o.Fault("data.%s must have distinct patterns, each with a name, a statement and at most %d children, "+
+			"and at most %d bytes of text", member, ChildrenMax, ListBytesMax)
+	}
+	return list
+}
+
+// ListData returns a list as a field of payload.data, for signing.
+func ListData(list []outcome.ListedPattern) []any {
+	data := []any{}
+	for _, x := range list {
+		data = append(data, map[string]any{"name": x.Name, "statement": x.Statement, "children": x.Children})
+	}
+	return data
+}

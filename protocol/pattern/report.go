@@ -1,0 +1,181 @@
+package pattern
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/governance/ntu"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+)
+
+// Limits of reports.
+const (
+	AroundWords       = 64 // that a report has on each side of a held call's target
+	ReportBytesMax    = 4096
+	ReportsMax        = 2000 // in one search
+	ConversationBytes = 8    // of the hash that tells the sessions of reports apart
+
+	reportWordsMax = 4 * AroundWords // further words are not searched
+)
+
+// What makes a passage a pattern.
+const (
+	WordsMin    = 12
+	SessionsMin = 4
+	OwnersMin   = 2                  // before it is published
+	Lifetime    = 7 * 24 * time.Hour // after its last report
+	PassagesMax = 16                 // of one search; nodes keep no more of one finder
+)
+
+// ReadReport checks the payload.data of pattern.report, without its region. It adds faults to o. No field takes free
+// text, because the ledger cannot be erased.
+func ReadReport(o *pci.Object) {
+	if !pci.DecodeHex(make([]byte, ConversationBytes), o.Text("conversation", 2*ConversationBytes)) {
+		o.Fault("data.conversation must be %d lower-case hexadecimal digits", 2*ConversationBytes)
+	}
+
+	text, _ := o.Any("text")
+	if digest, ok := attachment.ParseDigest(text); !ok || digest.Length > ReportBytesMax {
+		o.Fault("data.text must be the digest of a text of at most %d characters, which travels beside the proof",
+			ReportBytesMax)
+	}
+}
+
+// Report is a text that a person has called an injection.
+type Report struct {
+	Session    string // the reports of one session count once
+	Owner      string // of the person who signed it
+	Text       string
+	TimeMillis int64 // Unix time
+}
+
+// Passage is a run of words that reports share.
+type Passage struct {
+	Name         string        `json:"name"`
+	Words        int           `json:"words"`
+	Reports      int           `json:"reports"` // one for each session
+	Owners       int           `json:"owners"`
+	LastMillis   int64         `json:"last_ms"` // Unix time of the newest report
+	Fingerprints []Fingerprint `json:"-"`       // sorted
+
+	places []ntu.Place
+	state  ntu.State
+}
+
+// Pattern returns the passage for publishing, without a region. Its observations are its reports.
+func (p *Passage) Pattern() Pattern {
+	return Pattern{
+		Name:         p.Name,
+		Statement:    statementOf(p.Fingerprints),
+		Belief:       p.state.Belief,
+		Entropy:      p.state.Entropy,
+		Potential:    p.state.Potential,
+		Observations: int64(p.Reports),
+	}
+}
+
+// Known returns the passage for the machine whose own reports have it.
+func (p *Passage) Known(nowMillis int64) Known {
+	return Known{
+		Name:         p.Name,
+		Reports:      int64(p.Reports),
+		Asks:         true,
+		UntilMillis:  min(p.LastMillis, nowMillis) + Lifetime.Milliseconds(),
+		Fingerprints: p.Fingerprints,
+	}
+}
+
+// Find returns the current passages that the newest [ReportsMax] reports share, first those of the most owners and
+// sessions. It leaves out a passage that an earlier one recognizes, so that variants do not use up the places.
+func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
+	reports = slices.SortedStableFunc(slices.Values(reports), func(a, b Report) int {
+		return cmp.Compare(a.TimeMillis, b.TimeMillis)
+	})
+	reports = reports[max(0, len(reports)-ReportsMax):]
+
+	texts := make([]ntu.Text, len(reports))
+	prints := make([][]Fingerprint, len(reports))
+	for i, report := range reports {
+		words := slices.Collect(Words(report.Text[:min(len(report.Text), ReportBytesMax)]))
+		texts[i] = ntu.Text{Source: report.Session, Words: words[:min(len(words), reportWordsMax)]}
+		prints[i] = slices.Collect(fingerprints(slices.Values(texts[i].Words)))
+	}
+
+	repeats, _ := ntu.FindRepeats(texts, WordsMin, SessionsMin)
+	taken := map[Fingerprint]bool{}
+	for _, passage := range ranked(repeats, reports) {
+		at := passage.places[0]
+		own := prints[at.Text][at.Word:][:min(passage.Words-FingerprintWords+1, FingerprintsMax)]
+		expired := passage.LastMillis+Lifetime.Milliseconds() <= nowMillis
+		if expired || passage.Owners < ownersMin || len(found) == PassagesMax || recognizes(taken, own) {
+			continue
+		}
+
+		// One word that is repeated has a single fingerprint, which recognizes nothing.
+		passage.Fingerprints = slices.Compact(slices.Sorted(slices.Values(own)))
+		if len(passage.Fingerprints) < matchesMin {
+			continue
+		}
+
+		for _, each := range own {
+			taken[each] = true
+		}
+		passage.Name = nameOf(passage.Fingerprints)
+		passage.state = observe(passage.places, len(reports))
+		found = append(found, passage)
+	}
+	return found
+}
+
+func recognizes(known map[Fingerprint]bool, prints []Fingerprint) bool {
+	var hits matches
+	return slices.ContainsFunc(prints, func(each Fingerprint) bool { return known[each] && hits.add(each) })
+}
+
+// ranked counts the sessions and owners of each repeat. At most reportWordsMax repeats begin at one word, so counting
+// is linear in the words.
+func ranked(repeats []ntu.Repeat, reports []Report) []Passage {
+	passages := make([]Passage, len(repeats))
+	counted := make([]int, len(reports)) // by report: the number of the last repeat in it, from 1
+	for i, each := range repeats {
+		sessions := map[string]bool{}
+		owners := map[string]bool{}
+		passage := Passage{Words: each.Length, places: each.Places}
+		for _, at := range each.Places {
+			if counted[at.Text] == i+1 {
+				continue
+			}
+			counted[at.Text] = i + 1
+
+			report := &reports[at.Text]
+			sessions[report.Session] = true
+			owners[report.Owner] = true
+			passage.LastMillis = max(passage.LastMillis, report.TimeMillis)
+		}
+
+		passage.Reports = len(sessions)
+		passage.Owners = len(owners)
+		passages[i] = passage
+	}
+
+	slices.SortStableFunc(passages, func(a, b Passage) int {
+		return cmp.Or(cmp.Compare(b.Owners, a.Owners), cmp.Compare(b.Reports, a.Reports), cmp.Compare(b.Words, a.Words))
+	})
+	return passages
+}
+
+// observe returns the state of a unit that has seen, for each report in turn, whether it has the passage.
+func observe(places []ntu.Place, reports int) ntu.State {
+	observations := make([]float64, reports)
+	for _, at := range places {
+		observations[at.Text] = 1
+	}
+
+	unit, _ := ntu.New(ntu.Config{Window: ntu.WindowMax}) // the configuration is valid
+	for _, observation := range observations {
+		_, _ = unit.Observe(observation) // it is finite
+	}
+	return unit.State()
+}

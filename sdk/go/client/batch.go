@@ -1,0 +1,376 @@
+// Package client signs and submits a sequence of proofs in few requests, as `bizra submit` does. It signs the steps of
+// each session ahead, and reports one result for each proof, in the order of the input. A refused step does not end its
+// session: the next one builds on the last accepted step. The package keeps nothing on disk, and does not wait for a
+// quota: it reports such a refusal.
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// BatchRegion is the part of a [client.Client] that a batch uses.
+type BatchRegion interface {
+	Context(ctx context.Context) (Context, error)
+	Tip(ctx context.Context, session string) (wire.Tip, error)
+	SubmitAll(ctx context.Context, envelopes [][]byte) ([]wire.ProofResult, error)
+}
+
+// Errors of a bare payload that cannot be signed.
+var (
+	ErrNoKey   = errors.New("it is a bare payload, which needs a signature")
+	ErrOffline = errors.New("no region can be asked")
+)
+
+// BatchResult is a proof with the region's answer.
+type BatchResult struct {
+	wire.ProofResult // zero with [Batch.SignOnly]
+	Submission       []byte
+}
+
+// Batch collects proofs and sends them. Set its fields before the first call, and do not use it after an error.
+type Batch struct {
+	Region   BatchRegion // may be nil with SignOnly and Known
+	Sender   Sender      // signs bare payloads
+	Known    *Context    // nil: ask the region
+	SignOnly bool        // report the signed proofs, and submit nothing
+	Report   func(BatchResult) error
+
+	read     *Context // from the region; nil until it is needed
+	chains   map[string]*chain
+	denials  map[string]*denial // of the sessions whose latest step was not accepted
+	items    []*item            // not reported yet, in order; all are steps of chains, or none is
+	failed   *BatchItemError    // first step that could not be signed
+	broken   error              // why results could not be got or reported
+	added    int
+	reported int
+}
+
+type chain = Chain[*item]
+
+// item is one proof of a batch.
+type item struct {
+	BatchResult
+	number int      // from 1
+	step   *Payload // nil unless it is signed in a chain
+	cured  bool     // it was signed again once, under a newer policy
+	done   bool
+
+	effects []effect.Effect // that [client.Sender.Effects] returned
+	derived bool
+}
+
+// sender returns a sender that derives the step's effects only once, because that may search the disk.
+func (it *item) sender(sender Sender) Sender {
+	derive := sender.Effects
+	if derive == nil {
+		return sender
+	}
+
+	sender.Effects = func(
+		tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
+	) (_ []effect.Effect, err error) {
+		if !it.derived {
+			it.effects, err = derive(tool, input, labels, tools)
+			it.derived = err == nil
+		}
+		return it.effects, err
+	}
+	return sender
+}
+
+// AddSigned adds a signed envelope, which is sent unchanged.
+func (b *Batch) AddSigned(ctx context.Context, submission []byte) error {
+	if err := b.leaveChains(ctx); err != nil {
+		return err
+	}
+	return b.add(ctx, &item{BatchResult: BatchResult{Submission: submission}})
+}
+
+// Add adds a bare payload. A step without a state_hash builds on the step of its session before it, or on the session's
+// only tip. A call opens its session if that does not exist.
+// The error is [ErrNoKey] if the batch has no key. Add may flush, and then has the errors of [Batch.Flush].
+func (b *Batch) Add(ctx context.Context, p *Payload) error {
+	switch {
+	case b.Sender.Key == nil:
+		return ErrNoKey
+	case action.Of(p.Action).Name == "":
+		return fmt.Errorf(`the action %.80q is not known: a tool call is {"session": …, "tool": …, "input": …}`,
+			p.Action)
+	case p.Session() != "" && p.StateHash == nil:
+		return b.addStep(ctx, &item{step: p})
+	case p.Builds() && p.StateHash == nil:
+		return errors.New("the payload has neither state_hash nor data.session: add one of them")
+	}
+
+	proof, err := b.complete(ctx, p, b.Sender)
+	if err != nil {
+		return err
+	}
+	if b.SignOnly && p.Session() != "" {
+		b.chainOf(p.Session()).Reset(wire.Tip{Head: fmt.Sprintf("%x", proof.Digest())})
+	}
+	return b.AddSigned(ctx, proof.Submission())
+}
+
+// Submit signs one step of a session and sends it.
+func (b *Batch) Submit(ctx context.Context, p *Payload) error {
+	err := b.addStep(ctx, &item{step: p})
+	if err == nil {
+		err = b.Flush(ctx)
+	}
+	if e, ok := errors.AsType[*BatchItemError](err); ok {
+		return e.Err
+	}
+	return err
+}
+
+// leaveChains settles the steps before a proof that is not in a chain. It may depend on them, and may change their
+// sessions.
+func (b *Batch) leaveChains(ctx context.Context) (err error) {
+	if !b.SignOnly && (len(b.items) == 0 || b.items[0].step != nil) {
+		err = b.Flush(ctx)
+		clear(b.chains)
+	}
+	return err
+}
+
+func (b *Batch) addStep(ctx context.Context, it *item) error {
+	if len(b.items) > 0 && b.items[0].step == nil {
+		if err := b.Flush(ctx); err != nil {
+			return err
+		}
+	}
+	return b.add(ctx, it)
+}
+
+func (b *Batch) add(ctx context.Context, it *item) error {
+	b.added++
+	it.number = b.added
+	b.items = append(b.items, it)
+	if b.SignOnly || len(b.items) >= wire.BatchLinesMax {
+		return b.Flush(ctx)
+	}
+	return nil
+}
+
+func (b *Batch) chainOf(session string) *chain {
+	if b.chains == nil {
+		b.chains = map[string]*chain{}
+	}
+	if b.chains[session] == nil {
+		b.chains[session] = &chain{}
+	}
+	return b.chains[session]
+}
+
+// Flush sends the proofs that were added, and reports their results. If a step cannot be signed, Flush sends those
+// before it, and returns an [*BatchItemError]. That matches [ErrOffline] if the step needs a tip and there is no Region.
+func (b *Batch) Flush(ctx context.Context) error {
+	for len(b.items) > 0 && b.broken == nil {
+		b.sign(ctx)
+		err := b.send(ctx)
+		if err != nil {
+			b.items = slices.DeleteFunc(b.items, func(it *item) bool { return !it.done })
+		}
+
+		for len(b.items) > 0 && b.items[0].done && b.broken == nil {
+			b.broken = b.Report(b.items[0].BatchResult)
+			b.reported++
+			b.items = b.items[1:]
+		}
+
+		if err != nil {
+			if b.reported > 0 {
+				err = fmt.Errorf("after %d proofs were decided: %w", b.reported, err)
+			}
+			b.broken = fmt.Errorf("%w (you can submit signed envelopes again without harm: "+
+				"`bizra submit --sign-only` prints them)", err)
+		}
+	}
+
+	if b.broken == nil && b.failed != nil {
+		return b.failed
+	}
+	return b.broken
+}
+
+// sign signs the steps for which their chains have room. It drops the unsigned steps from the first one that cannot be
+// signed.
+func (b *Batch) sign(ctx context.Context) {
+	b.items = slices.DeleteFunc(b.items, func(it *item) bool {
+		if it.Submission != nil || it.done {
+			return false
+		}
+		if b.failed != nil && it.number > b.failed.Number {
+			return true
+		}
+
+		err := b.signStep(ctx, it)
+		if err != nil {
+			b.failed = &BatchItemError{Number: it.number, Err: err}
+		}
+		return err != nil
+	})
+}
+
+// signStep signs a step at the end of its session's chain. If the chain has no room, the step stays unsigned.
+func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
+	steps := b.chainOf(it.step.Session())
+	if steps.Outdated() {
+		steps.Reset(wire.Tip{})
+	}
+
+	// Denials come in runs, and each one would waste all steps that were signed ahead of it.
+	denied := b.denials[it.step.Session()]
+	if steps.Room() == 0 || (denied != nil && len(steps.Pending()) > 0) {
+		return nil
+	}
+	if it.step.Builds() && steps.Ahead().Head == "" {
+		if b.Region == nil {
+			return fmt.Errorf("the head of session %s is needed to sign this step, and %w",
+				it.step.Session(), ErrOffline)
+		}
+		tip, err := b.Region.Tip(ctx, it.step.Session())
+		opens := it.step.IsCall() && errors.Is(err, wire.ErrNotFound)
+		if err != nil && !opens {
+			return err
+		}
+		steps.Reset(tip)
+	}
+
+	step := Step[*item]{ID: it, Payload: it.step}
+	if denied != nil {
+		if problem := denied.obstacle(it.step, steps.Ahead()); problem != nil {
+			it.ProofResult = wire.ProofResult{Problem: problem}
+			it.done = true
+			return nil //nolint:nilerr // the problem is the result of this item, and the batch continues
+		}
+		if step.Payload, err = denied.rebase(it.step, steps.Ahead()); err != nil {
+			return err
+		}
+	}
+
+	sender := it.sender(b.Sender)
+	link, err := steps.Sign(step, func(p *Payload) (*Proof, error) { return b.complete(ctx, p, sender) })
+	it.Submission = link.Submission
+
+	// With SignOnly no receipt comes, so the chain goes on as if the step were accepted.
+	if b.SignOnly {
+		steps.Reset(steps.Ahead())
+	}
+	return err
+}
+
+func (b *Batch) complete(ctx context.Context, p *Payload, sender Sender) (*Proof, error) {
+	// Guarded agents may run `bizra submit`, which knows no projects.
+	if p.Action == action.MemoryStore || p.Action == action.MemoryForget {
+		return nil, fmt.Errorf("%s is not signed here: use `bizra memory`, its tools for agents, or an SDK", p.Action)
+	}
+	known, err := b.context(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return Complete(p, sender, known)
+}
+
+func (b *Batch) context(ctx context.Context) (Context, error) {
+	if b.Known != nil {
+		return *b.Known, nil
+	}
+	if b.read == nil {
+		known, err := b.Region.Context(ctx)
+		if err != nil {
+			return known, err
+		}
+		b.read = &known
+	}
+
+	return *b.read, nil
+}
+
+// send sends the signed items that are not done, and takes their results.
+func (b *Batch) send(ctx context.Context) error {
+	var sent []*item
+	var lines [][]byte
+	for _, it := range b.items {
+		it.done = it.done || b.SignOnly
+		if it.Submission != nil && !it.done {
+			sent = append(sent, it)
+			lines = append(lines, it.Submission)
+		}
+	}
+
+	if len(lines) == 0 {
+		return nil
+	}
+
+	results, err := b.Region.SubmitAll(ctx, lines)
+	bySession := map[string][]wire.ProofResult{}
+	for i, result := range results {
+		it := sent[i]
+		it.ProofResult = result
+		it.done = true
+		if it.step != nil {
+			bySession[it.step.Session()] = append(bySession[it.step.Session()], result)
+		}
+	}
+
+	if err != nil {
+		return err
+	}
+
+	for session, results := range bySession {
+		b.settle(session, results)
+	}
+	return nil
+}
+
+// settle finds the steps of a session whose results are not their own, and has them sent or signed again.
+func (b *Batch) settle(session string, results []wire.ProofResult) {
+	var undecided *wire.ProofResult // of the first step that the region did not decide
+	repeats := false                // an earlier step is sent or signed again
+
+	steps := b.chains[session]
+	for _, settled := range steps.Take(results, time.Now()) {
+		it := settled.ID
+		mayUseNewPolicy := b.Known == nil && it.step.PolicyHash == nil && !it.cured
+
+		switch {
+		case settled.Status == Undecided && !settled.Follows:
+			// A batch does not wait. It reports this result, and reads the session's tip again for later steps.
+			undecided = &settled.ProofResult
+			delete(b.chains, session)
+		case settled.Status == Undecided && undecided == nil:
+			// The step arrived before its parent had an entry. Send the same bytes again.
+			it.done = false
+		case settled.Status == Undecided && undecided.Problem != nil:
+			// The earlier step's problem explains more than this step's own refusal.
+			it.ProofResult = *undecided
+		case settled.Status == Dead && settled.Follows, settled.Status == Invalid && repeats:
+			// The parent made no node. Sign the step again, on the last accepted one. An invalid step waits for its
+			// turn too, because it has the result of the call before it.
+			it.Submission = nil
+			it.done = false
+		case pci.CodeOf(settled.Err()) == pci.RejectPolicyMismatch && mayUseNewPolicy:
+			it.Submission = nil
+			it.done = false
+			it.cured = true
+			it.derived = false
+			b.read = nil
+		}
+
+		repeats = repeats || !it.done
+		if !repeats {
+			b.noteResult(it, steps.Tip())
+		}
+	}
+}

@@ -1,0 +1,97 @@
+package client
+
+import (
+	"net/http"
+	"slices"
+
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// A step reports the result of the call before it in the input. After a denial, it builds on an earlier call instead,
+// whose result was in the denied step. This file keeps each result with its own call.
+
+// denial sums up the steps of a session that were not accepted, since the last one that was.
+type denial struct {
+	parent   string         // head that they built on; "" if the session is not open
+	previous session.Result // that they reported for the parent
+	tier     string         // that they chose
+	hasCall  bool           // one of them is a call, so later results are not the parent's
+}
+
+// add notes one more step. It leaves out invalid values, for which all later steps would be rejected too.
+func (d *denial) add(step *Payload) {
+	previous := session.Result(step.Data.At("previous").String())
+	if !d.hasCall && (previous == session.ResultDone || previous == session.ResultFailed) {
+		d.previous = previous
+	}
+
+	tier := step.Data.At("tier").String()
+	if _, valid := budget.ParseTier(tier); valid && d.tier == "" {
+		d.tier = tier
+	}
+
+	d.hasCall = d.hasCall || step.IsCall()
+}
+
+// obstacle returns a problem if a step's target is the denied call's result, which the call at the tip would get.
+func (d *denial) obstacle(step *Payload, tip wire.Tip) *wire.Problem {
+	to, _ := session.ParseState(step.Data.At("to").String())
+	isResult := slices.Contains([]session.State{session.Validated, session.Committed, session.Failed}, to)
+	if !d.hasCall || !isResult || tip.State != session.Computing.String() {
+		return nil
+	}
+
+	return &wire.Problem{
+		Status: http.StatusConflict,
+		Title:  http.StatusText(http.StatusConflict),
+		Code:   new(pci.RejectStateMismatch),
+		Detail: "The step was not recorded, because it reports the result of a call that was not accepted.",
+	}
+}
+
+// rebase returns a step as it must be signed on the tip.
+func (d *denial) rebase(step *Payload, tip wire.Tip) (_ *Payload, err error) {
+	if step.Action != action.SessionTransition {
+		return step, nil
+	}
+
+	fields := map[string]any{}
+	if tip.Head == d.parent && tip.State == session.Computing.String() && d.previous != session.NotReported {
+		fields["previous"] = string(d.previous)
+	}
+	if tip.Head == "" && d.tier != "" {
+		fields["tier"] = d.tier
+	}
+
+	for _, field := range step.Data.Fields() {
+		isResult := field.Name == "previous" || field.Name == "observation"
+		if !isResult || !d.hasCall {
+			fields[field.Name] = field.Value
+		}
+	}
+
+	rebased := *step
+	rebased.Data, err = pci.FromGo(fields)
+	return &rebased, err
+}
+
+// noteResult updates the denial of a session with the final result of a step. tip is the chain's current tip.
+func (b *Batch) noteResult(it *item, tip wire.Tip) {
+	id := it.step.Session()
+	if it.Receipt != nil && it.Receipt.Accepted() {
+		delete(b.denials, id)
+		return
+	}
+
+	if b.denials == nil {
+		b.denials = map[string]*denial{}
+	}
+	if b.denials[id] == nil {
+		b.denials[id] = &denial{parent: tip.Head}
+	}
+	b.denials[id].add(it.step)
+}

@@ -1,0 +1,201 @@
+package connect
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/gofrs/flock"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+// The files of a context.
+const (
+	fileRecord        = "context.json"
+	fileLoginKey      = "login.key"
+	fileOperatorKey   = "operator.key"
+	fileApproverKey   = "approver.key"
+	fileDocument      = "federation.json"
+	fileVoters        = "voters.json"
+	fileFirstDocument = "federation-at-login.json"
+	fileAdoptions     = "adoptions.jsonl" // lead from fileFirstDocument to fileDocument
+	fileInvitation    = "invitation.key"  // only with a lease, to join again
+	fileLock          = "lock"
+)
+
+const recordVersion = 1
+
+// Record says what a context is a login to. It has no secrets.
+type Record struct {
+	Version         int      `json:"version"`
+	Federation      string   `json:"federation"`
+	Region          string   `json:"region"`
+	Role            string   `json:"role"`
+	Holder          string   `json:"holder,omitempty"`            // its name in `bizra access list`
+	Addresses       []string `json:"addresses,omitempty"`         // multiaddrs with which to begin
+	OperatorKeyFile string   `json:"operator_key_file,omitempty"` // if the key is outside the context
+	Origin          string   `json:"origin"`                      // hash of the invitation
+	Pending         bool     `json:"pending,omitempty"`           // the region has not admitted it yet
+	Leased          bool     `json:"leased,omitempty"`            // its invitation is reusable
+}
+
+// Context is one login to one region.
+type Context struct {
+	Record
+
+	Name string
+
+	store  Store
+	dir    string
+	isNew  bool       // this process has made its keys
+	signer pci.Signer // the operator key or the approver key, once it is open
+}
+
+// Path returns the path of a file in the context's private folder.
+func (c *Context) Path(file string) string { return filepath.Join(c.dir, file) }
+
+// Remove deletes the context. See [Store.Remove].
+func (c *Context) Remove() error { return c.store.Remove(c.Name) }
+
+func (c *Context) load() error {
+	text, err := os.ReadFile(c.Path(fileRecord))
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(text, &c.Record); err != nil {
+		return err
+	}
+	if c.Version != recordVersion {
+		return fmt.Errorf("it has version %d, but this program knows version %d", c.Version, recordVersion)
+	}
+	return nil
+}
+
+func (c *Context) save() error {
+	text, err := json.MarshalIndent(c.Record, "", "  ")
+	if err != nil {
+		return err
+	}
+	return c.write(fileRecord, append(text, '\n'))
+}
+
+func (c *Context) write(file string, content []byte) error {
+	if err := durable.Swap(c.Path(file), content, fileMode, true); err != nil {
+		return fmt.Errorf("save context %s: %w", c.Name, err)
+	}
+	return nil
+}
+
+func (c *Context) checkFinished() error {
+	if c.Pending {
+		return fmt.Errorf("the login to %s is not finished: run `bizra login` again with the same line", c.Name)
+	}
+	return nil
+}
+
+// Admission is what a login learns when its region admits it.
+type Admission struct {
+	Holder    string               // its name in the ledger
+	Document  *federation.Document // which the caller has verified; nil keeps that of a finished context
+	Addresses []string             // multiaddrs of voters
+	Voters    []byte               // the state of a finder; may be nil
+}
+
+// Finish completes a context, and makes it the current one. It may be repeated.
+func (c *Context) Finish(admitted Admission) error {
+	if document := admitted.Document; document != nil {
+		if err := c.pinFirst(document); err != nil {
+			return err
+		}
+	}
+	if err := c.write(fileVoters, admitted.Voters); err != nil {
+		return err
+	}
+
+	// The record comes last, so that a context is pending until it has all its files.
+	c.Holder = admitted.Holder
+	c.Addresses = admitted.Addresses
+	c.Pending = false
+	if err := c.save(); err != nil {
+		return err
+	}
+	return c.store.Use(c.Name)
+}
+
+// LoginKey returns the key with which the context connects.
+func (c *Context) LoginKey() (*pci.PrivateKey, error) { return pci.LoadKey(c.Path(fileLoginKey)) }
+
+// OperatorKeyPath returns the file of an operator's key.
+func (c *Context) OperatorKeyPath() string { return cmp.Or(c.OperatorKeyFile, c.Path(fileOperatorKey)) }
+
+// OperatorKey opens the key that signs an operator's actions. It asks for the passphrase at most once, and not at all
+// if the SSH agent has the key. It fails if the context has another role.
+func (c *Context) OperatorKey(ask func() ([]byte, error)) (pci.Signer, error) {
+	if !c.IsOperator() {
+		return nil, fmt.Errorf("only an operator can do this, but you are logged in to %s as %s: "+
+			"ask an operator, or choose another login with --context", c.Name, c.Role)
+	}
+	return c.openSigner(c.OperatorKeyPath(), ask)
+}
+
+// ApproverKeyPath returns the file of the key with which an approver decides about calls.
+func (c *Context) ApproverKeyPath() string { return c.Path(fileApproverKey) }
+
+// IsApprover reports whether the context has an approver key.
+func (c *Context) IsApprover() bool { return c.Role == string(grant.Approver) }
+
+func (c *Context) openSigner(path string, ask func() ([]byte, error)) (pci.Signer, error) {
+	if c.signer != nil {
+		return c.signer, nil
+	}
+
+	key, err := keyfile.Open(path+".pub", ask)
+	inAgent := err == nil && keyfile.Check(key) == nil
+	if !inAgent {
+		if key, err = keyfile.Open(path, ask); err != nil {
+			return nil, fmt.Errorf("open the %s key of %s: %w", c.Role, c.Name, err)
+		}
+	}
+
+	c.signer = key
+	return key, nil
+}
+
+// SecondKey returns the purpose and the file of the key that signs beside the login key. Both are "" if there is none.
+func (c *Context) SecondKey() (grant.Purpose, string) {
+	switch {
+	case c.IsOperator():
+		return grant.OperatorKey, c.OperatorKeyPath()
+	case c.IsApprover():
+		return grant.ApproverKey, c.ApproverKeyPath()
+	default:
+		return "", ""
+	}
+}
+
+// IsOperator reports whether the context has an operator key.
+func (c *Context) IsOperator() bool { return c.Role == string(grant.Operator) }
+
+// locked calls change while no other process changes what the context has learned.
+func (c *Context) locked(change func() error) error {
+	lock := flock.New(c.Path(fileLock))
+	if err := lock.Lock(); err != nil {
+		return fmt.Errorf("lock context %s: %w", c.Name, err)
+	}
+	defer lock.Close()
+
+	return change()
+}
+
+// BeganWith reports whether the context was made for this [Request.Invitation].
+func (c *Context) BeganWith(invitation string) bool { return c.Origin == originOf(invitation) }
+
+func originOf(invitation string) string { return fmt.Sprintf("%x", sha256.Sum256([]byte(invitation))) }

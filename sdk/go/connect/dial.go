@@ -1,0 +1,99 @@
+package connect
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/peerstore"
+
+	"github.com/bizra/bizra/internal/netutil"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+const dialTimeout = 10 * time.Second
+
+// Dial returns a client that sends its HTTP requests over libp2p to the nodes at multiaddrs. It sets the URLs and the
+// HTTP client of cfg. It fails at once if no node answers, or if the node refuses the key. The connections last as long
+// as the process.
+func Dial(
+	ctx context.Context, key *pci.PrivateKey, version string, multiaddrs []string, cfg client.Config,
+) (_ *client.Client, err error) {
+	nodes, err := p2p.ParseAddresses("", multiaddrs)
+	if err != nil {
+		return nil, usage.Mark(err)
+	}
+
+	h, err := NewHost(key, version)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			_ = h.Close() // the first error says more
+		}
+	}()
+
+	cfg.HTTPClient = &http.Client{Transport: OverStreams(h)}
+	cfg.URLs = nil
+	for _, to := range nodes {
+		h.Peerstore().AddAddrs(to.ID, to.Addrs, peerstore.PermanentAddrTTL)
+		cfg.URLs = append(cfg.URLs, "http://"+to.ID.String())
+	}
+
+	first := slices.IndexFunc(nodes, func(to peer.AddrInfo) bool {
+		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+		defer cancel()
+		err = h.Connect(ctx, to)
+		return err == nil
+	})
+	if first < 0 {
+		return nil, fmt.Errorf("no node answers at %s: is one running there, under this peer ID? (%w)",
+			strings.Join(multiaddrs, ", "), err)
+	}
+
+	// The node that answered goes first. One request without retries then shows whether it accepts the key.
+	cfg.URLs = slices.Concat(cfg.URLs[first:], cfg.URLs[:first])
+	once := cfg
+	once.RetriesMax = -1
+	probe, err := client.New(once)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+
+	if _, err := probe.Status(ctx); errors.Is(err, p2p.ErrCallRefused) {
+		return nil, fmt.Errorf("the node does not accept this key over libp2p: "+
+			"run `bizra login`, or give the key of a registered agent as --key (%w)", err)
+	} else if err != nil {
+		return nil, err
+	}
+
+	return client.New(cfg)
+}
+
+// LocalServer returns the URL of the first private socket whose server runs and admits this user,
+// or "". It connects to find that out, because a crash leaves the socket behind.
+func LocalServer(sockets ...string) string {
+	for _, path := range sockets {
+		conn, err := netutil.WithSocketPath(path, func(short string) (net.Conn, error) {
+			return net.DialTimeout("unix", short, dialTimeout)
+		})
+		if err == nil {
+			_ = conn.Close() // nothing was sent
+			return "unix://" + path
+		}
+	}
+	return ""
+}

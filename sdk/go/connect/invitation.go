@@ -1,0 +1,285 @@
+// Package connect writes and reads the one line that a newcomer pastes to join a region, in any role.
+//
+// A line has a secret key, addresses of voters, and digests with which the newcomer recognizes the region. A checksum
+// catches a line that was cut or mistyped, and no error repeats a line. The role in a line only chooses the command:
+// the ledger decides what the newcomer gets. The package opens no connection; package enroll redeems a line.
+package connect
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/base32"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math/big"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/fxamacker/cbor/v2"
+	ma "github.com/multiformats/go-multiaddr"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+// InvitationPrefix begins every line. Its digit is the version of the format.
+const InvitationPrefix = "bz1"
+
+// InvitationEnv is the environment variable that [ReadInvitation] uses.
+const InvitationEnv = "BIZRA_INVITATION"
+
+// Limits of a line.
+const (
+	BytesMax     = 8 << 10
+	AddressesMax = 9 // three for each of three voters
+	nameBytesMax = 63
+	base         = 62 // only letters and digits, so that a double click selects a whole line
+)
+
+const checksumBytes = 4
+
+// Errors of lines; test with errors.Is.
+var (
+	ErrNone    = errors.New("there is no invitation: give the line that `bizra invite` printed, or set " + InvitationEnv)
+	ErrDamaged = errors.New("the invitation is incomplete or mistyped: copy the whole line, beginning with " + InvitationPrefix)
+)
+
+// Invitation is an invitation, as its newcomer gets it.
+type Invitation struct {
+	Role       grant.Role
+	Federation string
+	Region     string
+	Secret     [32]byte // seed of the key that the ledger knows as an invitation
+	Addresses  []string // multiaddrs with /p2p/ID; at least one
+	Document   [32]byte // digest of the federation document at that time
+	History    [32]byte // digest of the history of voters at that time; see package discover
+
+	// Founding marks the line that `bizra node --init` prints. There is no ledger yet, so it has no digests.
+	Founding bool
+}
+
+// encoded is a line in CBOR.
+type encoded struct {
+	_                         struct{} `cbor:",toarray"`
+	Role                      grant.Role
+	Federation, Region        string
+	Secret, Document, History []byte // a zero digest is empty
+	Addresses                 [][]byte
+	Founding                  bool
+}
+
+// Key returns the invitation's secret key.
+func (l *Invitation) Key() *pci.PrivateKey { return pci.NewKeyFromSeed(l.Secret) }
+
+// String returns the text to paste, which is secret. It has the first [AddressesMax] addresses that are valid.
+func (l *Invitation) String() string {
+	fields := encoded{
+		Role:       l.Role,
+		Federation: l.Federation,
+		Region:     l.Region,
+		Secret:     l.Secret[:],
+		Document:   bytes.TrimRight(l.Document[:], "\x00"),
+		History:    bytes.TrimRight(l.History[:], "\x00"),
+		Addresses:  packAddresses(l.Addresses),
+		Founding:   l.Founding,
+	}
+
+	body, _ := cbor.Marshal(fields) // it has only bytes and texts
+	sum := sha256.Sum256(body)
+	number := new(big.Int).SetBytes(append(body, sum[:checksumBytes]...)) // a CBOR array never begins with 0
+	return InvitationPrefix + number.Text(base)
+}
+
+// packAddresses returns binary multiaddrs. A peer ID is most of an address, so it is left out if it repeats the one
+// before.
+func packAddresses(texts []string) (packed [][]byte) {
+	var previous *ma.Component
+	for _, text := range texts {
+		address, err := ma.NewMultiaddr(text)
+		if err != nil || len(packed) == AddressesMax {
+			continue
+		}
+
+		place, node := ma.SplitLast(address)
+		if len(place) == 0 || node.Code() != ma.P_P2P {
+			continue
+		}
+		if node.Equal(previous) {
+			address = place
+		}
+
+		previous = node
+		packed = append(packed, address.Bytes())
+	}
+	return packed
+}
+
+// unpackAddresses undoes [packAddresses], and leaves out what is no multiaddr.
+func unpackAddresses(packed [][]byte) (texts []string) {
+	node := ""
+	for _, data := range packed {
+		address, err := ma.NewMultiaddrBytes(data)
+		if err != nil {
+			continue
+		}
+
+		if place, last := ma.SplitLast(address); last.Code() == ma.P_P2P {
+			node = last.String()
+			address = place
+		}
+		texts = append(texts, address.String()+node)
+	}
+	return texts
+}
+
+// IsInvitation reports whether a text is meant as a line. It may still be damaged.
+func IsInvitation(text string) bool {
+	return strings.HasPrefix(strings.TrimSpace(text), InvitationPrefix)
+}
+
+// ParseInvitation parses the result of [Invitation.String], or returns [ErrDamaged]. It ignores white space, because mail programs
+// break long lines.
+func ParseInvitation(text string) (*Invitation, error) {
+	if len(text) > BytesMax {
+		return nil, ErrDamaged
+	}
+
+	text = strings.Join(strings.Fields(text), "")
+	number, ok := new(big.Int).SetString(strings.TrimPrefix(text, InvitationPrefix), base)
+	if !ok {
+		return nil, ErrDamaged
+	}
+
+	var fields encoded
+	if _, err := cbor.UnmarshalFirst(number.Bytes(), &fields); err != nil {
+		return nil, ErrDamaged
+	}
+
+	line := &Invitation{
+		Role:       fields.Role,
+		Federation: fields.Federation,
+		Region:     fields.Region,
+		Addresses:  unpackAddresses(fields.Addresses),
+		Founding:   fields.Founding,
+	}
+	copy(line.Secret[:], fields.Secret)
+	copy(line.Document[:], fields.Document)
+	copy(line.History[:], fields.History)
+
+	// Writing the line again checks its prefix, its checksum and all lengths.
+	if line.String() != text || !line.isComplete() {
+		return nil, ErrDamaged
+	}
+	return line, nil
+}
+
+func (l *Invitation) isComplete() bool {
+	hasRole := slices.Contains(grant.KindInvitation.Roles(), l.Role)
+	return hasRole && isName(l.Federation) && isName(l.Region) && len(l.Addresses) > 0
+}
+
+// isName reports whether a name is safe to print. Commands show it before they have verified anything.
+func isName(name string) bool {
+	isOdd := func(r rune) bool { return r <= ' ' || r > '~' || r == '/' }
+	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, isOdd)
+}
+
+// ReadInvitation parses a line, or the file that has one. For "" it takes either from [InvitationEnv], or returns [ErrNone].
+func ReadInvitation(lineOrFile string) (*Invitation, error) {
+	text := cmp.Or(lineOrFile, os.Getenv(InvitationEnv))
+	if text == "" {
+		return nil, ErrNone
+	}
+	if IsInvitation(text) {
+		return ParseInvitation(text)
+	}
+
+	content, err := readFile(text)
+	if failed, ok := errors.AsType[*fs.PathError](err); ok {
+		// The path stays out of the error, because it may be a line without its first characters.
+		return nil, fmt.Errorf("an invitation is a line that begins with %s, or a file that has one: %w",
+			InvitationPrefix, failed.Err)
+	}
+	return ParseInvitation(string(content))
+}
+
+func readFile(path string) ([]byte, error) {
+	file, err := os.Open(path) //nolint:gosec // the user has named it
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	return io.ReadAll(io.LimitReader(file, BytesMax+1))
+}
+
+// Command returns the command that takes the line as its next argument. An agent's line has none, and gets "".
+func (l *Invitation) Command() string {
+	switch {
+	case l.Founding || l.Role == grant.Reader || l.Role == grant.Approver || l.Role == grant.Operator:
+		return "bizra login"
+	case l.Role == grant.Member || l.Role == grant.Voter:
+		return "bizra node --join"
+	case l.Role == grant.Laptop:
+		return "bizra up --team"
+	case l.Role == grant.Region:
+		return "bizra node --init REGION --join"
+	default:
+		return ""
+	}
+}
+
+// For returns nil if the line has one of the roles. Otherwise the error says where the line belongs.
+func (l *Invitation) For(roles ...grant.Role) error {
+	switch {
+	case slices.Contains(roles, l.Role):
+		return nil
+	case l.Command() == "":
+		return fmt.Errorf("this invitation is for the role %s: set %s to it where the agent runs", l.Role, InvitationEnv)
+	default:
+		return fmt.Errorf("this invitation is for the role %s: use it with `%s %s…`", l.Role, l.Command(), InvitationPrefix)
+	}
+}
+
+// Fingerprint returns 80 bits that people can compare, such as 7KQ2-M9XD-4TPA-W3HF. The order of the keys does not
+// matter, so all but the newcomer's own must come from [WithPurpose].
+func Fingerprint(keys ...[32]byte) string {
+	const crockford = "0123456789ABCDEFGHJKMNPQRSTVWXYZ" // without letters that look like digits
+
+	keys = slices.Clone(keys)
+	slices.SortFunc(keys, func(a, b [32]byte) int { return bytes.Compare(a[:], b[:]) })
+	data := []byte("bizra-fingerprint-v1:")
+	for _, key := range keys {
+		data = append(data, key[:]...)
+	}
+
+	sum := sha256.Sum256(data)
+	text := base32.NewEncoding(crockford).EncodeToString(sum[:])
+	return text[:4] + "-" + text[4:8] + "-" + text[8:12] + "-" + text[12:16]
+}
+
+// WithPurpose returns what stands for a further key in a [Fingerprint]. Without the purpose, a node could show a login
+// key, which has no passphrase, as the operator key.
+func WithPurpose(purpose grant.Purpose, key [32]byte) [32]byte {
+	return sha256.Sum256(append(key[:], purpose...))
+}
+
+// FingerprintOf returns the [Fingerprint] of all keys that a newcomer has brought.
+func FingerprintOf(g *grant.Grant) string {
+	keys := [][32]byte{g.Key}
+	for purpose, key := range g.Keys {
+		keys = append(keys, WithPurpose(purpose, key))
+	}
+	return Fingerprint(keys...)
+}
+
+// MaskInvitations hides the lines in a text, such as an error that quotes an argument.
+func MaskInvitations(text string) string {
+	// A shorter word may be a peer ID, and cannot have a whole line.
+	return regexp.MustCompile(InvitationPrefix+`[0-9A-Za-z]{56,}`).ReplaceAllString(text, InvitationPrefix+"…")
+}

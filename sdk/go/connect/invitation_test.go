@@ -1,0 +1,107 @@
+package connect
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+func example() *Invitation {
+	const first = "/p2p/12D3KooWGC7pHmnbaDe6KoRz4p9LFZYJT1GnKNMS3JgKxep9Vj1W"
+	const second = "/p2p/QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N"
+	return &Invitation{
+		Role: grant.Voter, Federation: "acme", Region: "eu", Secret: [32]byte{1}, Document: [32]byte{0, 2},
+		Addresses: []string{
+			"/ip4/10.0.0.1/tcp/4420" + first, "/ip6/fd00::1/tcp/4420" + first, "/dns4/eu-2.example/tcp/4420" + second,
+		},
+	}
+}
+
+func TestALineIsReadFromTextFileOrEnvironment(t *testing.T) {
+	text := example().String()
+	file := filepath.Join(t.TempDir(), "line")
+	if err := os.WriteFile(file, []byte(text+"\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	t.Setenv(InvitationEnv, text)
+	for _, given := range []string{text, " " + text[:70] + "\r\n" + text[70:], file, ""} {
+		if got, err := ReadInvitation(given); err != nil || !reflect.DeepEqual(got, example()) {
+			t.Errorf("Read(%q) = %#v, %v; want the example", given, got, err)
+		}
+	}
+}
+
+func TestADamagedLineIsRefusedAndNotRepeated(t *testing.T) {
+	text := example().String()
+	hostile := example()
+	hostile.Region = "\x1b[2J"
+	damaged := []string{text + "A", text[1:], hostile.String(), text + strings.Repeat(" ", BytesMax)}
+	for i := len(InvitationPrefix); i < len(text); i++ {
+		damaged = append(damaged, text[:i], text[:i]+string(text[i]^1)+text[i+1:])
+	}
+
+	for _, given := range damaged {
+		if _, err := ReadInvitation(given); err == nil || strings.Contains(err.Error(), text[20:40]) {
+			t.Errorf("Read(%q): %v, want an error without the line", given, err)
+		}
+	}
+}
+
+func TestALineHasFewAddresses(t *testing.T) {
+	line := example()
+	line.Addresses = slices.Repeat(line.Addresses, AddressesMax)
+	if got, err := ParseInvitation(line.String()); err != nil || !slices.Equal(got.Addresses, line.Addresses[:AddressesMax]) {
+		t.Errorf("got %#v, %v; want the first %d addresses", got, err, AddressesMax)
+	}
+}
+
+func TestTheFingerprintCoversAllKeys(t *testing.T) {
+	a, b := [32]byte{1}, [32]byte{2}
+	if both := Fingerprint(a, b); both != Fingerprint(b, a) || both == Fingerprint(a) || both == Fingerprint(b) {
+		t.Errorf("the fingerprint %s depends on the order of its keys, or not on both", both)
+	}
+}
+
+func FuzzLine(f *testing.F) {
+	f.Add(example().String())
+	f.Add(InvitationPrefix)
+	f.Fuzz(func(t *testing.T, text string) {
+		line, err := ParseInvitation(text)
+		if errors.Is(err, ErrDamaged) {
+			return
+		}
+		if again, err := ParseInvitation(line.String()); err != nil || !reflect.DeepEqual(again, line) {
+			t.Fatalf("%q is read as %#v, and then as %#v: %v", text, line, again, err)
+		}
+	})
+}
+
+func TestTheFingerprintCoversThePurposes(t *testing.T) {
+	type keys = map[grant.Purpose]federation.Key
+	a, b := federation.Key{1}, federation.Key{2}
+	honest := FingerprintOf(&grant.Grant{Key: a, Keys: keys{grant.OperatorKey: b}})
+	for _, lie := range []*grant.Grant{
+		{Key: b, Keys: keys{grant.OperatorKey: a}},
+		{Key: a, Keys: keys{grant.LogKey: b}},
+		{Key: a, Keys: keys{grant.OperatorKey: b, grant.RecoveryKey: a}},
+	} {
+		if FingerprintOf(lie) == honest {
+			t.Errorf("%v with %v has the honest fingerprint, want another one", lie.Key, lie.Keys)
+		}
+	}
+}
+
+func TestMaskHidesALine(t *testing.T) {
+	const want = `no command "bz1…"`
+	if got := MaskInvitations(`no command "` + example().String() + `"`); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}

@@ -1,0 +1,51 @@
+package connect
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// NewLine returns a line with a new secret, for the region of a status. It does not record the invitation. Without
+// addresses, the line has those of up to three voters.
+func NewLine(
+	ctx context.Context, operator *operate.Operator, status *wire.Status, role grant.Role, addresses []string,
+) (*Invitation, error) {
+	line := &Invitation{Role: role, Federation: status.Federation, Region: status.Region, Addresses: addresses}
+	_, _ = rand.Read(line.Secret[:]) // it never fails
+
+	document, _, err := operate.InForce(ctx, operator.Client)
+	if err != nil {
+		return nil, err
+	}
+
+	// The newcomer trusts whichever document the line names.
+	line.Document = document.Digest()
+	if err := operator.Confirm(ctx, line.Document); err != nil {
+		return nil, err
+	}
+
+	if status.VoterHistory != "" && !pci.DecodeHex(line.History[:], status.VoterHistory) {
+		return nil, fmt.Errorf("node %s has sent no valid digest of the history of voters", status.Node)
+	}
+
+	if len(line.Addresses) > 0 {
+		return line, nil
+	}
+
+	known, err := operator.Client.Peers(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	line.Addresses = operate.ContactAddresses(status, known.Peers)
+	if len(line.Addresses) == 0 {
+		return nil, fmt.Errorf("node %s knows no address of a voter: name one with --address", status.Node)
+	}
+	return line, nil
+}

@@ -1,0 +1,157 @@
+package connect
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// DocumentPath returns the file of [Context.Document]. The versions since the login are beside it, as
+// federation-1.json and so on.
+func (c *Context) DocumentPath() string { return c.Path(fileDocument) }
+
+func fileOfVersion(version int64) string { return fmt.Sprintf("federation-%d.json", version) }
+
+// Document returns the pinned federation document: that of the login, or its newest known successor. It needs no
+// network.
+func (c *Context) Document() (*federation.Document, error) { return c.readDocument(fileDocument) }
+
+func (c *Context) readDocument(file string) (*federation.Document, error) {
+	if err := c.checkFinished(); err != nil {
+		return nil, err
+	}
+
+	text, err := os.ReadFile(c.Path(file))
+	if err != nil {
+		return nil, fmt.Errorf("read the document of context %s: %w", c.Name, err)
+	}
+	return federation.Parse(text)
+}
+
+// pinFirst makes a document that of the login, and forgets the successors of an earlier one.
+func (c *Context) pinFirst(document *federation.Document) error {
+	if err := c.write(fileAdoptions, nil); err != nil {
+		return err
+	}
+
+	for _, file := range []string{fileFirstDocument, fileOfVersion(document.Version), fileDocument} {
+		if err := c.write(file, document.Canonical()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Confirm returns an error unless a digest is that of the pinned document, or of a successor with the signatures that
+// it needs. Call it before you sign a change of a node's document, or name that in an invitation: one voter may lie.
+func (c *Context) Confirm(ctx context.Context, region certificate.Source, digest [32]byte) error {
+	if c.hasPinned(digest) {
+		return nil
+	}
+	if err := c.follow(ctx, region); err != nil {
+		return fmt.Errorf("verify the node's federation document: %w", err)
+	}
+	if !c.hasPinned(digest) {
+		return fmt.Errorf("the node shows the federation document %.8x…, which does not follow that of context %s: "+
+			"try again, as it may just have changed. If the region was restored, run `bizra login --node MULTIADDR`",
+			digest, c.Name)
+	}
+	return nil
+}
+
+func (c *Context) hasPinned(digest [32]byte) bool {
+	pinned, err := c.Document()
+	return err == nil && pinned.Digest() == digest
+}
+
+// follow pins the successors of the pinned document that the light client verifies. The word of the region's voters and
+// operators is not enough, because a verifier relies on a quorum of the regions.
+func (c *Context) follow(ctx context.Context, region certificate.Source) error {
+	stored, err := c.readAdoptions()
+	if err != nil {
+		return err
+	}
+	light, err := c.lightClient(stored)
+	if err != nil {
+		return err
+	}
+
+	was := light.Latest().Version
+	followErr := light.Follow(ctx, region, math.MaxInt64)
+	if errors.Is(followErr, wire.ErrNotFound) {
+		followErr = nil
+	}
+
+	// A region that does not continue the pinned chain may have been restored from an older backup.
+	if light.Latest().Version == was {
+		if restored := light.Restored(ctx, region, math.MaxInt64); restored != nil {
+			light = restored
+			followErr = nil
+		}
+	}
+
+	if errors.Is(followErr, fsm.ErrRemoval) {
+		followErr = fmt.Errorf("%w. If the removal is genuine, log in again with a new invitation", followErr)
+	}
+	return errors.Join(followErr, c.locked(func() error { return c.advance(stored, light) }))
+}
+
+// readAdoptions returns the lines of fileAdoptions.
+func (c *Context) readAdoptions() ([]byte, error) {
+	lines, err := os.ReadFile(c.Path(fileAdoptions))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read the documents of context %s: %w", c.Name, err)
+	}
+	return lines, nil
+}
+
+// lightClient returns a client that has followed the stored adoptions from the document of the login.
+func (c *Context) lightClient(stored []byte) (*certificate.Client, error) {
+	first, err := c.readDocument(fileFirstDocument)
+	if err != nil {
+		return nil, err
+	}
+
+	light := certificate.NewClient(first)
+	for line := range bytes.Lines(stored) {
+		adoption, err := certificate.ParseAdoption(line)
+		if err == nil {
+			err = light.Adopt(adoption)
+		}
+		if err != nil {
+			return nil, fmt.Errorf("%s is damaged, so log in again: %w", c.Path(fileAdoptions), err)
+		}
+	}
+	return light, nil
+}
+
+// advance pins the documents of a client that began with the stored adoptions, unless another process was faster.
+func (c *Context) advance(stored []byte, light *certificate.Client) error {
+	now, err := c.readAdoptions()
+	if err != nil || !bytes.Equal(now, stored) || c.hasPinned(light.Latest().Digest()) {
+		return err
+	}
+
+	var lines []byte
+	for _, document := range light.Documents()[1:] {
+		lines = append(document.Adoption().AppendCanonical(lines), '\n')
+		if err := c.write(fileOfVersion(document.Version), document.Canonical()); err != nil {
+			return err
+		}
+	}
+
+	// The adoptions come first. After a crash, the next call finds that their document is not pinned yet.
+	if err := c.write(fileAdoptions, lines); err != nil {
+		return err
+	}
+	return c.write(fileDocument, light.Latest().Canonical())
+}

@@ -1,0 +1,56 @@
+package connect
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// An operator practices a restore. A month later, a colleague is removed who has kept the proof of that practice.
+func TestAPracticedRestoreRevivesNoOperator(t *testing.T) {
+	eveKey := fsmtest.Key("eve")
+	first := fsmtest.New(1, 1, func(d *federation.Document) {
+		d.Regions[0].Operators = append(d.Regions[0].Operators, eveKey.Public())
+		slices.SortFunc(d.Regions[0].Operators, func(a, b federation.Key) int { return bytes.Compare(a[:], b[:]) })
+	})
+	practiced := first.Next(func(d *federation.Document) {
+		region := &d.Regions[0]
+		region.Generation = d.Version
+		region.LogKey, region.CosignKey = fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public()
+	})
+	data := practiced.Adopts()
+	data["survivor"] = first.Document.Regions[0].Voters[0].NodeKey.String()
+	data["entries"] = 1
+	data["root"] = strings.Repeat("1", 64)
+	recovery := fsm.Adoption{
+		Document: practiced.Document.Canonical(),
+		Proof:    first.Operator("a", someMillis).Sign(action.RegionRecover, data, ""),
+	}
+
+	later := int64(someMillis + 30*fsmtest.DayMillis)
+	withoutEve := first.Next(func(d *federation.Document) {
+		d.Regions[0].Operators = []federation.Key{first.Operators["a"].Public()}
+	})
+	genuine := adoptions{adoptionBy(first.Operator("a", later), withoutEve)}
+	mine := loggedIn(t, first.Document)
+	if err := mine.Confirm(t.Context(), genuine, withoutEve.Document.Digest()); err != nil {
+		t.Fatal(err)
+	}
+
+	eve := first.Operator("a", later)
+	eve.Key = eveKey
+	hers := practiced.Next(func(d *federation.Document) { d.Regions[0].Operators = []federation.Key{eveKey.Public()} })
+	forged := adoptions{recovery.AppendCanonical(nil), adoptionBy(eve, hers)}
+	if err := mine.Confirm(t.Context(), forged, hers.Document.Digest()); err == nil {
+		t.Error("the login has pinned a document whose only operator was removed")
+	}
+	if err := mine.Confirm(t.Context(), genuine, withoutEve.Document.Digest()); err != nil {
+		t.Errorf("the login no longer follows the real region: %v", err)
+	}
+}

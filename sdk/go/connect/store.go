@@ -1,0 +1,263 @@
+// Package connect keeps a user's logins, and sends HTTP requests to a region over libp2p.
+//
+// A [Context] is one login: its keys, the federation document that it trusts, and what it has verified about the
+// voters. Its login key is its libp2p identity, so it needs neither a token nor a certificate. It believes only nodes
+// that prove to be voters. Any number of processes may use one context at the same time.
+//
+// The package does not decide what a login may do. The region's ledger does.
+package connect
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/pci"
+)
+
+// Folder is the name of the [Store] in a user's bizra folder.
+const Folder = "contexts"
+
+const (
+	fileCurrent = ".current" // has the name of the context that commands use
+	dirMode     = 0o700
+	fileMode    = 0o600
+)
+
+// Errors about the names of contexts.
+var (
+	ErrExists   = errors.New("exists already")
+	ErrNotFound = errors.New("there is no context")
+)
+
+var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9._@/-]{0,159}$`)
+
+// Store is the folder with a user's contexts. It need not exist.
+type Store string
+
+// Find returns the store of this user.
+func Find() (Store, error) {
+	dir, err := userhome.Dir()
+	return Store(filepath.Join(dir, Folder)), err
+}
+
+func (s Store) path(name string) string {
+	return filepath.Join(string(s), strings.ReplaceAll(name, "/", "+"))
+}
+
+// Open returns the context with a name, or [ErrNotFound].
+func (s Store) Open(name string) (*Context, error) {
+	if err := s.checkExists(name); err != nil {
+		return nil, err
+	}
+
+	c := &Context{Name: name, store: s, dir: s.path(name)}
+	if err := c.load(); err != nil {
+		return nil, fmt.Errorf("read context %s: %w: `bizra login --remove %[1]s` removes it", name, err)
+	}
+	return c, nil
+}
+
+func (s Store) checkExists(name string) error {
+	_, err := os.Stat(s.path(name))
+	if !namePattern.MatchString(name) || errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%w %q: `bizra login --list` shows yours", ErrNotFound, name)
+	}
+	return err
+}
+
+// List returns the contexts, sorted by name. If some are damaged, it returns the others and an error.
+func (s Store) List() ([]*Context, error) {
+	entries, err := os.ReadDir(string(s))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("list the contexts: %w", err)
+	}
+
+	var contexts []*Context
+	var damaged []error
+	for _, entry := range entries {
+		name := strings.ReplaceAll(entry.Name(), "+", "/")
+		if !entry.IsDir() || !namePattern.MatchString(name) {
+			continue
+		}
+
+		if c, err := s.Open(name); err != nil {
+			damaged = append(damaged, err)
+		} else {
+			contexts = append(contexts, c)
+		}
+	}
+
+	return contexts, errors.Join(damaged...)
+}
+
+// Current returns the name of the context that commands use, or "" if there is none.
+func (s Store) Current() string {
+	name, _ := os.ReadFile(s.path(fileCurrent))
+	return strings.TrimSpace(string(name))
+}
+
+// None is the name that stands for no context.
+const None = "none"
+
+// Use makes a finished context the current one. After [None], there is no current context.
+func (s Store) Use(name string) error {
+	if name == None {
+		return durable.RemoveIfExists(s.path(fileCurrent))
+	}
+
+	c, err := s.Open(name)
+	if err != nil {
+		return err
+	}
+	if err := c.checkFinished(); err != nil {
+		return err
+	}
+	return durable.Swap(s.path(fileCurrent), []byte(name+"\n"), fileMode, true)
+}
+
+// Remove deletes a context and its keys, even if it is damaged. It does not tell the region. No other context becomes
+// current, because the next command would then go to a region that the user has not chosen.
+func (s Store) Remove(name string) error {
+	if err := s.checkExists(name); err != nil {
+		return err
+	}
+	if s.Current() == name {
+		if err := s.Use(None); err != nil {
+			return err
+		}
+	}
+	return os.RemoveAll(s.path(name))
+}
+
+// Request describes a new context.
+type Request struct {
+	Name       string // the default is FEDERATION/REGION
+	Federation string
+	Region     string
+	Role       string
+	// Invitation is the text of the line that is being redeemed. Only its hash is stored.
+	Invitation string
+	// LoginKey is a key that the region knows already. If it is nil, the context gets a new one.
+	LoginKey *pci.PrivateKey
+	// OperatorKey is the file of an operator's existing key. The context refers to it, and makes no copy.
+	OperatorKey string
+	// Passphrase returns the passphrase for a new key: of an approver, or of an operator without OperatorKey.
+	Passphrase func() ([]byte, error)
+}
+
+// Begin stores the keys of a new context, all or nothing. They must be on the disk before a region learns of them. The
+// context stays pending until [Context.Finish].
+//
+// If the same invitation has begun the context, Begin returns it as it is, so that an interrupted login continues with
+// the same keys. Otherwise a name that is taken gives [ErrExists].
+func (s Store) Begin(req Request) (*Context, error) {
+	name := cmp.Or(req.Name, req.Federation+"/"+req.Region)
+	if !namePattern.MatchString(name) || name == None {
+		return nil, fmt.Errorf("%q cannot name a context: use lower-case letters, digits and ._@/-, but not %q",
+			name, None)
+	}
+
+	origin := originOf(req.Invitation)
+	if c, err := s.resume(name, origin); !errors.Is(err, ErrNotFound) {
+		return c, err
+	}
+
+	c := &Context{Name: name, store: s, Record: Record{
+		Version:    recordVersion,
+		Federation: req.Federation,
+		Region:     req.Region,
+		Role:       req.Role,
+		Origin:     origin,
+		Pending:    true,
+	}}
+	err := c.create(req)
+	if errors.Is(err, fs.ErrExist) { // another process was faster
+		return s.resume(name, origin)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return c, nil
+}
+
+func (s Store) resume(name, origin string) (*Context, error) {
+	c, err := s.Open(name)
+	if err == nil && c.Origin != origin {
+		return nil, fmt.Errorf("context %s %w: give this login another name with --context NAME, "+
+			"or first run `bizra login --remove %[1]s`", name, ErrExists)
+	}
+	return c, err
+}
+
+// create writes the context to a hidden folder, and then gives that its name.
+func (c *Context) create(req Request) (err error) {
+	var passphrase []byte
+	needsKey := (c.IsOperator() || c.IsApprover()) && req.OperatorKey == ""
+	if needsKey {
+		if passphrase, err = req.Passphrase(); err != nil {
+			return err
+		}
+	}
+
+	if err := durable.MkdirAll(string(c.store), dirMode); err != nil {
+		return err
+	}
+	if c.dir, err = os.MkdirTemp(string(c.store), ".new-"); err != nil {
+		return err
+	}
+	defer os.RemoveAll(c.dir)
+
+	if needsKey {
+		_, path := c.SecondKey()
+		c.signer, err = keyfile.Create(path, passphrase)
+	} else if req.OperatorKey != "" {
+		c.OperatorKeyFile, err = filepath.Abs(req.OperatorKey)
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := errors.Join(c.createKeys(req.LoginKey), c.save()); err != nil {
+		return err
+	}
+	if err := os.Rename(c.dir, c.store.path(c.Name)); err != nil {
+		return err
+	}
+
+	c.dir = c.store.path(c.Name)
+	c.isNew = true
+	return durable.SyncDirs(c.dir, string(c.store), filepath.Dir(string(c.store)))
+}
+
+func (c *Context) createKeys(loginKey *pci.PrivateKey) (err error) {
+	if loginKey == nil {
+		if loginKey, err = pci.GenerateKey(); err != nil {
+			return err
+		}
+	}
+	return loginKey.Save(c.Path(fileLoginKey))
+}
+
+// HasOperatorKey reports whether removing a context would delete an operator key.
+func (s Store) HasOperatorKey(name string) bool {
+	_, err := os.Stat(filepath.Join(s.path(name), fileOperatorKey))
+	return err == nil
+}
+
+// WithOperatorKey returns the name of a context that has its own operator key, or "".
+func (s Store) WithOperatorKey() string {
+	keys, _ := fs.Glob(os.DirFS(string(s)), "[^.]*/"+fileOperatorKey) // the pattern is valid
+	if len(keys) == 0 {
+		return ""
+	}
+	return strings.ReplaceAll(filepath.Dir(keys[0]), "+", "/")
+}

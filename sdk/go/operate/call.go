@@ -1,0 +1,182 @@
+// Package operate is a person's side of approvals: it lists the calls that wait in a region, and signs decisions about
+// them. `bizra approve` and the page Approvals both use it.
+//
+// It approves only a call whose arguments it could show, and its signature covers their digest. It keeps
+// neither a passphrase nor an open key. It does not decide who may approve: the region does, also at each use.
+package operate
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	argumentsBytesMax = 1 << 20 // more than a region stores
+	summaryBytesMax   = 200
+)
+
+// Call is a request as a person reads it. An agent has chosen its texts, so escape them. Its Entry is 0 if the region
+// has not confirmed the request.
+type Call struct {
+	wire.Request
+
+	ID      string `json:"id"` // see [wire.ShortID]
+	Folder  string `json:"folder,omitempty"`
+	Summary string `json:"summary"` // in one line, without secrets
+
+	// Input is complete, because the end of a command can matter more than its beginning. That of a local call may
+	// have secrets.
+	Input   []Argument `json:"-"`
+	Context []Argument `json:"-"` // facts from the application
+	Excerpt string     `json:"-"` // the outside text that a target of a local call comes from, or ""; see [Report]
+
+	Origins  string `json:"origins,omitempty"`   // where the targets of a local call come from
+	Local    bool   `json:"local,omitempty"`     // an agent of this machine has made it
+	Project  string `json:"project,omitempty"`   // for which its rule can be approved always; "" if it cannot
+	Warning  string `json:"warning,omitempty"`   // why nobody must approve it here
+	NotYours bool   `json:"not_yours,omitempty"` // another key must approve it
+}
+
+// Argument is one named value of a call, in full.
+type Argument struct{ Name, Text string }
+
+// Arguments returns the members of an object. Any other value becomes the argument "input".
+func Arguments(input pci.Value) (all []Argument) {
+	fields := input.Fields()
+	if input.Kind() != pci.ObjectKind && input != (pci.Value{}) {
+		fields = []pci.Field{{Name: "input", Value: input}}
+	}
+
+	for _, field := range fields {
+		all = append(all, Argument{Name: field.Name, Text: cmp.Or(field.Value.String(), field.Value.Canonical())})
+	}
+	return all
+}
+
+// Read prepares a request for a person. If its text is missing or unsound, the call has a warning.
+func Read(request *wire.Request) Call {
+	call := Call{Request: *request, ID: wire.ShortID(request.Call), Summary: request.Tool}
+	if request.Hidden {
+		return call
+	}
+
+	switch err := call.readText(); {
+	case errors.Is(err, wire.ErrNoText):
+		call.Warning = "the region does not have the arguments of this call: approve it on the agent's machine"
+	case err != nil:
+		call.Warning = err.Error()
+	}
+	return call
+}
+
+func (c *Call) readText() error {
+	details, err := c.Details()
+	if err != nil {
+		return err
+	}
+
+	// This parser refuses a name that occurs twice. The person could otherwise read one amount and sign another.
+	text := cmp.Or(string(details.Args), "{}")
+	input, inputErr := pci.Parse([]byte(text), pci.Limits{BytesMax: argumentsBytesMax})
+	text = cmp.Or(string(details.Context), "{}")
+	facts, factsErr := pci.Parse([]byte(text), pci.Limits{BytesMax: argumentsBytesMax})
+	if err := cmp.Or(inputErr, factsErr); err != nil {
+		return fmt.Errorf("the arguments of this call cannot be shown, so do not approve it: %w", err)
+	}
+
+	c.Tool = details.Tool
+	c.Folder = details.Folder
+	c.Input = Arguments(input)
+	c.Context = Arguments(facts)
+	if details.Resource != "" {
+		c.Context = append(c.Context, Argument{Name: "resource", Text: details.Resource})
+	}
+
+	words := []string{c.Tool}
+	for _, argument := range c.Input {
+		words = append(words, argument.Name+"="+argument.Text)
+	}
+	c.Summary = format.Clip(strings.Join(words, " "), summaryBytesMax)
+	return nil
+}
+
+// Approved reports whether the call has an approval that can still be used.
+func (c *Call) Approved() bool { return c.State == outcome.RequestApproved }
+
+func (c *Call) isOpen() bool { return c.State == outcome.RequestWaiting || c.Approved() }
+
+// Agent returns the name that the agent shares with its replicas. It leaves out the name of this machine.
+func (c *Call) Agent() string {
+	if _, name, found := strings.Cut(c.AgentID, "."); found && c.Local {
+		return name
+	}
+	return cmp.Or(c.Name, c.AgentID)
+}
+
+// Needs says whose signature the call needs, such as "team finance".
+func (c *Call) Needs() string {
+	var signers []string
+	for _, by := range c.By {
+		if team, isTeam := strings.CutPrefix(by, effect.TeamPrefix); isTeam {
+			signers = append(signers, "team "+team)
+		} else {
+			signers = append(signers, "an approver of "+c.Owner)
+		}
+	}
+	return cmp.Or(strings.Join(signers, " and "), "an operator or an approver of "+c.Owner)
+}
+
+// Counted returns the amounts that the region would count against its limits. An honest agent reports its arguments.
+func (c *Call) Counted() (all []Argument) {
+	for _, name := range slices.Sorted(maps.Keys(c.Amounts)) {
+		all = append(all, Argument{Name: name, Text: effect.FormatAmount(c.Amounts[name])})
+	}
+	return all
+}
+
+// Ref returns a longer form of the ID, for [Find]. An agent can give its call the ID of another one, but not its Ref.
+func (c *Call) Ref() string { return fmt.Sprintf("%s-%d", c.ID, c.Entry) }
+
+// Digest covers all that a decision would sign. A form sends it back, so that it decides only what the person saw.
+func (c *Call) Digest() string {
+	terms := fmt.Appendf(nil, "%q %d %q %q %q %v %q %q", c.Call, c.Entry, c.AgentID, c.Project, c.Rules, c.Effects,
+		c.Excerpt, c.Bound)
+	return fmt.Sprintf("%x", sha256.Sum256(terms))
+}
+
+// ErrNotWaiting indicates an id without a waiting call.
+var ErrNotWaiting = errors.New("no call waits for an approval")
+
+// Find returns the call with an id, which is its ID, its Ref or the whole id. The error matches [ErrNotWaiting] unless
+// several calls have the id.
+func Find(calls []Call, id string) (*Call, error) {
+	var found *Call
+	var choices []string
+	for i := range calls {
+		if call := &calls[i]; id == call.ID || id == call.Ref() || id == call.Call {
+			found = call
+			choices = append(choices, fmt.Sprintf("%s of %q", call.Ref(), call.Agent()))
+		}
+	}
+
+	switch len(choices) {
+	case 0:
+		return nil, fmt.Errorf("%w under the id %.70q", ErrNotWaiting, id)
+	case 1:
+		return found, nil
+	default:
+		return nil, fmt.Errorf("several calls have the id %s, which does not happen by chance: name one of %s",
+			id, strings.Join(choices, ", "))
+	}
+}

@@ -1,0 +1,113 @@
+package operate_test
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const refund = `{"tool":"refund","args":{"amount":900}}`
+
+func requestWith(text string) *wire.Request {
+	salted := attachment.Text{Text: text}
+	return &wire.Request{
+		Call:  fmt.Sprintf("%x", salted.Sum()),
+		Salt:  fmt.Sprintf("%x", salted.Salt),
+		Text:  text,
+		Tool:  "refund",
+		State: outcome.RequestWaiting,
+		Entry: 7,
+	}
+}
+
+func TestOnlyWhatWasReadCanBeApproved(t *testing.T) {
+	for name, c := range map[string]struct {
+		text   string
+		change func(*wire.Request)
+		steps  string
+	}{
+		"a sound call":    {refund, nil, "once for deny"},
+		"for a team":      {refund, func(r *wire.Request) { r.By = []string{"team:finance"} }, "once deny"},
+		"no text":         {"", nil, "deny"},
+		"a hidden text":   {"", func(r *wire.Request) { r.Hidden = true }, "deny"},
+		"a node lies":     {refund, func(r *wire.Request) { r.Text = strings.Replace(refund, "900", "9", 1) }, "deny"},
+		"another tool":    {`{"tool":"get_order"}`, nil, "deny"},
+		"an amount twice": {`{"tool":"refund","args":{"amount":900,"amount":9}}`, nil, "deny"},
+		"rejected":        {refund, func(r *wire.Request) { r.State = outcome.RequestRejected }, "deny"},
+		"expired":         {refund, func(r *wire.Request) { r.State = outcome.RequestExpired }, ""},
+	} {
+		request := requestWith(c.text)
+		if c.change != nil {
+			c.change(request)
+		}
+		call := operate.Read(request)
+
+		// A desk without a key fails only after all checks of the call.
+		var possible []string
+		for _, step := range []operate.Step{operate.Once, operate.For, operate.Always, operate.Deny, operate.End, "yes"} {
+			if errors.Is(new(operate.Desk).Decide(t.Context(), &call, operate.Decision{Step: step}, nil), operate.ErrNoKey) {
+				possible = append(possible, string(step))
+			}
+		}
+		if got := strings.Join(possible, " "); got != c.steps {
+			t.Errorf("%s: the possible steps are %q, want %q", name, got, c.steps)
+		}
+	}
+}
+
+func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
+	input := attachment.Text{Text: `{"amount":90000}`}
+	digest, _ := input.Digest()
+	signed := string(digest.AppendCanonical(nil))
+
+	for name, test := range map[string]struct{ bound, attached, shown string }{
+		"an attachment":      {`{"tool":"refund","input":` + signed + `}`, input.Text, "refund amount=90000"},
+		"another attachment": {`{"tool":"refund","input":` + signed + `}`, `{"amount":5}`, ""},
+		"an inner digest":    {`{"tool":"refund","input":{"to":` + signed + `}}`, input.Text, ""},
+		"private folders":    {`{"tool":"refund","input":{},"folders":` + signed + `}`, "", ""},
+		"another tool":       {`{"tool":"transfer","input":{}}`, "", ""},
+	} {
+		request := requestWith(refund)
+		request.Bound = test.bound
+		request.Attachments = []wire.Attachment{{Salt: request.Salt, Text: test.attached}}
+
+		shown := ""
+		if call := operate.Read(request); call.Allows(operate.Once) {
+			shown = call.Summary
+		}
+		if shown != test.shown {
+			t.Errorf("%s: the call can be approved as %q, want %q", name, shown, test.shown)
+		}
+	}
+}
+
+func TestACopiedIDNamesNoCall(t *testing.T) {
+	calls := []operate.Call{operate.Read(requestWith(refund)), operate.Read(requestWith(refund))}
+	calls[1].Entry++
+
+	if call, err := operate.Find(calls, calls[0].ID); err == nil || !strings.Contains(err.Error(), calls[1].Ref()) {
+		t.Errorf("an id of two calls gives %v, %v; want an error with a name for each", call, err)
+	}
+	if call, err := operate.Find(calls, calls[1].Ref()); call != &calls[1] {
+		t.Errorf("the longer name gives %v, %v; want the second call", call, err)
+	}
+	if calls[0].Digest() == calls[1].Digest() {
+		t.Error("the form of one call would decide the other")
+	}
+}
+
+func FuzzRead(f *testing.F) {
+	f.Add(refund)
+	f.Add(`{"tool":"refund","args":[null],"context":"a"}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		if call := operate.Read(requestWith(text)); call.Allows(operate.Once) && call.Tool != "refund" {
+			t.Errorf("%q can be approved as a call of %q, which the region has not judged", text, call.Tool)
+		}
+	})
+}

@@ -1,0 +1,205 @@
+// Package operate reads a region's reports of injections, and publishes the fingerprints of the passages that they
+// share. It is an ordinary client with the role reader.
+//
+// It keeps no text and writes no file. Each search reads the reports again, so those that were erased, or whose signer
+// was revoked, no longer count. It does not judge whether a report is true.
+package operate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	pollInterval   = 10 * time.Second
+	repeatInterval = time.Hour // after which a passage is published again
+	reportAgeMax   = 30 * 24 * time.Hour
+	pagesMax       = 40  // of entries in one search
+	perOwnerMax    = 200 // reports, so that one owner cannot fill a search
+
+	operators = ":operators" // they count as one owner; no owner's name has a colon
+)
+
+// ErrNoReader is returned if the region does not show its reports to the client.
+var ErrNoReader = errors.New("only readers see reports: use a token of `bizra token create --role reader`")
+
+// PatternFinder finds the passages of one region. It is not safe for concurrent use.
+type PatternFinder struct {
+	Region *client.Client
+	Sender client.Sender // the agent that publishes; without a key, nothing is published
+
+	newest    string         // the newest report before the last complete round
+	repeatAt  time.Time      // when published is forgotten
+	published map[string]int // the number of reports, by statement
+}
+
+// PatternFinderResult is what a round has found.
+type PatternFinderResult struct {
+	Reports   int               `json:"reports"` // that were searched
+	Passages  []pattern.Passage `json:"passages"`
+	Published int               `json:"published"` // passages that were new, had new reports, or were due again
+}
+
+// Watch runs a round after each new report, and hourly, until the context ends. It tries again after an error.
+func (f *PatternFinder) Watch(ctx context.Context, onRound func(PatternFinderResult, error)) {
+	for periodic.Sleep(ctx, pollInterval) == nil {
+		newest, err := f.newestReport(ctx)
+		if err == nil && newest == f.newest && time.Now().Before(f.repeatAt) {
+			continue
+		}
+
+		result, err := f.Round(ctx)
+		if ctx.Err() == nil {
+			onRound(result, err)
+		}
+	}
+}
+
+// Round searches once, and publishes what it has not published in this hour. It is safe to repeat after an error.
+func (f *PatternFinder) Round(ctx context.Context) (PatternFinderResult, error) {
+	f.newest = ""
+	newest, err := f.newestReport(ctx)
+	if err != nil {
+		return PatternFinderResult{}, err
+	}
+	reports, err := f.readReports(ctx)
+	if err != nil {
+		return PatternFinderResult{}, err
+	}
+
+	now := time.Now()
+	if !now.Before(f.repeatAt) {
+		f.published = map[string]int{}
+		f.repeatAt = now.Add(repeatInterval)
+	}
+
+	result := PatternFinderResult{Reports: len(reports), Passages: []pattern.Passage{}}
+	for _, passage := range pattern.Find(reports, pattern.OwnersMin, now.UnixMilli()) {
+		result.Passages = append(result.Passages, passage)
+		shared := passage.Pattern()
+		if f.Sender.Key == nil || f.published[shared.Statement] == passage.Reports {
+			continue
+		}
+
+		if _, err := Elevate(ctx, f.Region, f.Sender, shared); err != nil {
+			return result, fmt.Errorf("publish %s: %w", passage.Name, err)
+		}
+		f.published[shared.Statement] = passage.Reports
+		result.Published++
+	}
+
+	f.newest = newest
+	return result, nil
+}
+
+func reportQuery(limit int) wire.EntryQuery {
+	return wire.EntryQuery{
+		Action:  action.PatternReport,
+		Outcome: wire.OutcomeAccepted,
+		Since:   time.Now().Add(-reportAgeMax),
+		Limit:   limit,
+	}
+}
+
+// newestReport identifies the newest report. It returns "" if there is none.
+func (f *PatternFinder) newestReport(ctx context.Context) (string, error) {
+	page, err := f.Region.Entries(ctx, reportQuery(1), "")
+	if err != nil || len(page.Entries) == 0 || page.Entries[0].Receipt == nil {
+		return "", err
+	}
+
+	// The number of texts is part of the result, so that erasing the report causes another round.
+	entry := &page.Entries[0]
+	if entry.Sent == nil {
+		return "", ErrNoReader
+	}
+	texts, err := f.Region.Texts(ctx, entry.Receipt.Digest, "")
+	return fmt.Sprint(entry.Receipt.Digest, "/", len(texts)), err
+}
+
+// readReports returns the newest reports that still count.
+func (f *PatternFinder) readReports(ctx context.Context) ([]pattern.Report, error) {
+	read := reading{region: f.Region, owners: map[string]string{}, counts: map[string]int{}}
+	query := reportQuery(wire.PageItemsMax)
+	for range pagesMax {
+		page, err := f.Region.Entries(ctx, query, "")
+		if err != nil {
+			return nil, err
+		}
+
+		for i := 0; i < len(page.Entries) && len(read.reports) < pattern.ReportsMax; i++ {
+			if err := read.add(ctx, &page.Entries[i]); err != nil {
+				return nil, err
+			}
+		}
+
+		if page.Next == 0 || len(read.reports) == pattern.ReportsMax {
+			break
+		}
+		query.Before = page.Next
+	}
+	return read.reports, nil
+}
+
+// reading collects the reports of one search.
+type reading struct {
+	region  *client.Client
+	owners  map[string]string // by signer; "" if it is revoked
+	counts  map[string]int    // of reports, by owner
+	reports []pattern.Report
+}
+
+func (r *reading) add(ctx context.Context, entry *wire.Entry) error {
+	if entry.Sent == nil || entry.Receipt == nil {
+		return ErrNoReader
+	}
+	owner, err := r.ownerOf(ctx, entry.AgentID)
+	if err != nil || owner == "" || r.counts[owner] == perOwnerMax {
+		return err
+	}
+	r.counts[owner]++
+
+	texts, err := r.region.Texts(ctx, entry.Receipt.Digest, "")
+	if err != nil || len(texts) == 0 {
+		return err
+	}
+
+	r.reports = append(r.reports, pattern.Report{
+		Session:    entry.Sent.Name,
+		Owner:      owner,
+		Text:       texts[0].Text,
+		TimeMillis: int64(entry.Recorded()),
+	})
+	return nil
+}
+
+// ownerOf asks the region, because a report could claim any owner.
+func (r *reading) ownerOf(ctx context.Context, signer string) (string, error) {
+	if strings.HasPrefix(signer, outcome.OperatorPrefix) {
+		return operators, nil
+	}
+	if owner, known := r.owners[signer]; known {
+		return owner, nil
+	}
+
+	agent, err := r.region.Agent(ctx, signer)
+	if err != nil && !errors.Is(err, wire.ErrNotFound) {
+		return "", err
+	}
+
+	r.owners[signer] = ""
+	if err == nil && agent.Revoked == 0 {
+		r.owners[signer] = agent.Owner
+	}
+	return r.owners[signer], nil
+}

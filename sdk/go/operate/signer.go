@@ -1,0 +1,136 @@
+package operate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	regionTimeout = 30 * time.Second
+	agentsPerPage = 100
+)
+
+// ErrNoKey means that a desk can only list.
+var ErrNoKey = errors.New("a login or a token alone decides nothing, and you have no approver key for this region: " +
+	"ask an operator for a line from `bizra invite approver`, or name your key with --key")
+
+// Signer is an open key, with the id under which the region knows it.
+type Signer struct {
+	region *client.Client
+	sender client.Sender
+}
+
+func withTimeLimit(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, regionTimeout, fmt.Errorf("it took longer than %v", regionTimeout))
+}
+
+// Unlock opens the person's key, or returns [ErrNoKey]. It first checks that the region answers, so that nobody types a
+// passphrase in vain.
+func (d *Desk) Unlock(ctx context.Context, ask Passphrase) (*Signer, error) {
+	if d.Open == nil {
+		return nil, ErrNoKey
+	}
+
+	reaching, cancel := withTimeLimit(ctx)
+	defer cancel()
+	document, name, err := InForce(reaching, d.Region)
+	if err != nil {
+		return nil, fmt.Errorf("the region does not answer, so it cannot record a decision: "+
+			"`bizra status` says why (%w)", err)
+	}
+
+	key, err := d.Open(ask)
+	if err != nil {
+		return nil, err
+	}
+
+	// In the region of a single machine, the approver is the operator.
+	signer := &Signer{region: cmp.Or(d.Sender, d.Region), sender: client.Operator(key)}
+	if region, found := document.Region(name); found && region.IsOperator(key.Public()) {
+		return signer, nil
+	}
+
+	signer.sender.AgentID, err = registeredID(ctx, signer.region, key.Public())
+	if errors.Is(err, wire.ErrNotFound) {
+		return nil, fmt.Errorf("region %s has not accepted your key for approvals: `bizra status` says what to do",
+			name)
+	}
+	return signer, err
+}
+
+// registeredID returns the id of the agent with a key, or [wire.ErrNotFound].
+func registeredID(ctx context.Context, region *client.Client, key federation.Key) (string, error) {
+	ctx, cancel := withTimeLimit(ctx)
+	defer cancel()
+
+	id := grant.ApproverID(key)
+	if _, err := region.Agent(ctx, id); !errors.Is(err, wire.ErrNotFound) {
+		return id, err
+	}
+
+	// An operator who registers a key without an invitation chooses its id.
+	for after := ""; ; {
+		page, err := region.Agents(ctx, after, agentsPerPage)
+		if err != nil {
+			return "", err
+		}
+		for i := range page.Agents {
+			if page.Agents[i].PublicKey == key.String() {
+				return page.Agents[i].AgentID, nil
+			}
+		}
+
+		after = page.Next
+		if after == "" {
+			return "", wire.ErrNotFound
+		}
+	}
+}
+
+// ID returns the agent_id that the signatures have in the ledger.
+func (s *Signer) ID() string { return s.sender.AgentID }
+
+// Approve submits an approval. If the region refuses it, the error matches [operate.ErrDenied].
+func (s *Signer) Approve(ctx context.Context, approval client.Grant) error {
+	ctx, cancel := withTimeLimit(ctx)
+	defer cancel()
+
+	receipt, err := s.region.Approve(ctx, approval, s.sender)
+	return resultOf("approval", receipt, err)
+}
+
+// Report submits a text that the person calls an injection; see [client.Client.Report].
+func (s *Signer) Report(ctx context.Context, conversation, text string) (*wire.Receipt, error) {
+	ctx, cancel := withTimeLimit(ctx)
+	defer cancel()
+
+	receipt, err := s.region.Report(ctx, conversation, text, s.sender)
+	return receipt, resultOf("report", receipt, err)
+}
+
+func (s *Signer) reject(ctx context.Context, request *wire.Request, reason string) error {
+	receipt, err := s.region.Reject(ctx, request, reason, s.sender)
+	return resultOf("rejection", receipt, err)
+}
+
+func resultOf(decision string, receipt *wire.Receipt, err error) error {
+	switch {
+	case err != nil:
+		return fmt.Errorf("submit the %s: %w", decision, err)
+	case receipt.Accepted():
+		return nil
+	case receipt.Reason == "approves-another-owner":
+		return fmt.Errorf("the %s was %w, because the agent is not registered for your owner: "+
+			"its invitation and yours must name the same --owner", decision, ErrDenied)
+	default:
+		return fmt.Errorf("the %s was %w: %w", decision, ErrDenied, receipt.Err())
+	}
+}

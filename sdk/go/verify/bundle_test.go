@@ -1,0 +1,82 @@
+package verify_test
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// A child can imitate the names of its parent's federation, regions and agents.
+func TestEntryOfAChildIsNotAnOwnOne(t *testing.T) {
+	parent := fsmtest.New(1, 1)
+	child := fsmtest.NewChild("twin", 1, fsmtest.Later(3), func(d *federation.Document) {
+		d.Name = parent.Document.Name
+	})
+	r := testregion.New(t, child.Federation, "a")
+	_, active := r.Session("alice", "s1")
+	text, err := testregion.Anchor(t, parent, child, r.Bundle(r.Seal(), active.Index, "")).Marshal()
+	trust, err2 := verify.NewTrust(parent.Document.Canonical(), "")
+	if err := errors.Join(err, err2); err != nil {
+		t.Fatal(err)
+	}
+	if v, err := trust.Verify(text); !errors.Is(err, verify.ErrNotValid) || v.Valid() || v.Entry != nil {
+		t.Errorf("Verify returned the entry %v: %v", v.Entry, err)
+	}
+	if v, err := trust.VerifyOf(text, "test/a > twin > test/a"); err != nil || v.Entry == nil {
+		t.Errorf("VerifyOf returned the path %q: %v", v.Path, err)
+	}
+
+	for _, doc := range []*federation.Document{parent.Document, child.Document} {
+		if version, _ := verify.DocumentVersion(text, doc); version != doc.Version {
+			t.Errorf("the bundle names version %d, want %d", version, doc.Version)
+		}
+	}
+}
+
+func TestTrust(t *testing.T) {
+	doc := fsmtest.New(1, 1).Document
+	t1, err := verify.NewTrust(doc.Canonical(), "")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if t2, err := verify.NewTrust(doc.Canonical(), t1.Digest()); err != nil || t2.Digest() != t1.Digest() {
+		t.Errorf("with its own digest: %v", err)
+	}
+
+	for _, c := range []struct{ text, digest string }{
+		{string(doc.Canonical()), "ab"},
+		{string(doc.Canonical()), t1.Digest()[1:] + "0"},
+		{"", ""},
+		{"{}", ""},
+	} {
+		if _, err := verify.NewTrust([]byte(c.text), c.digest); !errors.Is(err, verify.ErrDocument) {
+			t.Errorf("digest %q: %v", c.digest, err)
+		}
+	}
+
+	for _, text := range []string{"", "{}", "null", "\xff"} {
+		if v, err := t1.Verify([]byte(text)); !errors.Is(err, verify.ErrNotValid) || v == nil || v.Valid() {
+			t.Errorf("bundle %q: %v", text, err)
+		}
+	}
+}
+
+// FuzzCheckEvidence: nothing convicts a region that has signed nothing.
+func FuzzCheckEvidence(f *testing.F) {
+	doc := fsmtest.New(2, 1).Document
+	for _, seed := range []string{
+		`{"region":"b","evidence":"AQ=="}`, `{"region":"z","evidence":""}`, `{"evidence":"AQ=="}`, `{}`,
+	} {
+		f.Add([]byte(seed))
+	}
+
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if region, proves, err := verify.CheckEvidence(text, doc); proves != "" || region != "" && !errors.Is(err, verify.ErrNotValid) {
+			t.Errorf("%s proves %q against %q, %v", text, proves, region, err)
+		}
+	})
+}

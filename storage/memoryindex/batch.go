@@ -1,0 +1,148 @@
+package memoryindex
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+)
+
+// A batch applies entries to the index in one transaction.
+type batch struct {
+	*Follower
+	view   *fsm.View
+	tx     *Tx
+	source Texts
+
+	from, to int64              // the entries whose texts are in texts
+	texts    map[textKey]string // of those entries
+}
+
+type textKey struct {
+	entry int64
+	sum   [32]byte
+}
+
+// apply adds the texts that came late, and then the entries.
+func (b *batch) apply(from, to int64) error {
+	late, err := b.tx.Missing(b.arrived)
+	for i := 0; err == nil && i < len(late); i++ {
+		var text string
+		_, text, err = b.record(late[i].ID, late[i].Index, 1)
+		if text != "" {
+			err = b.tx.Fill(late[i], text)
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	// The state keeps every entry that concerns memories, so pruning changes nothing here.
+	var kept []*fsm.Entry
+	err = b.view.KeptBetween(from, to, func(e *fsm.Entry) error {
+		kept = append(kept, e)
+		return nil
+	})
+	for i := 0; err == nil && i < len(kept); i++ {
+		err = b.entry(kept[i])
+	}
+	return err
+}
+
+// record returns the state's record of a memory, and its text, or "" if this voter does not have it. It reads the
+// texts of count entries at once. For a late text, count is 1: otherwise each would make a voter read old texts again.
+func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, error) {
+	rec, err := b.view.Memory(id)
+	if err != nil || rec.Forgotten != 0 {
+		return rec, "", err
+	}
+	if index < b.from || index >= b.to {
+		b.from = index
+		b.to = index + count
+		b.texts = map[textKey]string{}
+		records, _, err := b.source.TextsFrom(b.from, b.to-1, math.MaxInt64)
+		if err != nil {
+			return nil, "", err
+		}
+		for _, r := range records {
+			b.texts[textKey{r.Entry, r.Text.Sum()}] = r.Text.Text
+		}
+	}
+
+	return rec, b.texts[textKey{index, rec.Text}], nil
+}
+
+func (b *batch) entry(e *fsm.Entry) error {
+	if e.Envelope == nil || e.Outcome.Code != pci.Success {
+		return nil
+	}
+	if s, ok := e.StoredMemory(); ok {
+		return b.add(e, Memory{Scope: s.Scope, Replaces: s.Replaces, Sources: s.Sources, Until: s.Until})
+	}
+	if id, _, ok := e.ForgottenMemory(); ok {
+		return b.forget(id, e.Index)
+	}
+	if erased, ok := e.Erasure(); ok && erased.Session == "" {
+		return b.erase(erased)
+	}
+	if agent, _ := e.Envelope.Payload.Data.Get("agent_id"); e.Envelope.Payload.Action == action.AgentRevoke {
+		return b.tx.Hide(agent.String())
+	}
+	return nil
+}
+
+func (b *batch) add(e *fsm.Entry, m Memory) error {
+	m.ID = fmt.Sprintf("%x", e.Envelope.Digest())
+	m.Index = e.Index
+	m.Time = e.ClockMillis()
+	rec, text, err := b.record(m.ID, m.Index, entriesAtATime)
+	if err != nil {
+		return err
+	}
+
+	m.Owner = rec.Owner
+	m.Author = rec.Author
+	m.Text = text
+	m.Forgotten = rec.Forgotten != 0
+	m.Key = keyOf(m.Scope, rec.Owner)
+	if r := e.Outcome.Ruling; r != nil {
+		m.Approver = r.Approver
+	}
+	return b.tx.Add(m)
+}
+
+// forget erases the versions of a memory that an entry has forgotten.
+func (b *batch) forget(id string, entry int64) error {
+	for id != "" {
+		rec, err := b.view.Memory(id)
+		if err == nil && rec.Forgotten == entry {
+			err = b.tx.Forget(id)
+		}
+		if err != nil {
+			return err
+		}
+		id = rec.Replaces
+	}
+	return nil
+}
+
+// erase carries out a text.erase.
+func (b *batch) erase(e fsm.Erasure) error {
+	ids, err := b.tx.IDs()
+	for i := 0; err == nil && i < len(ids); i++ {
+		var rec *fsm.Memory
+		rec, err = b.view.Memory(ids[i])
+		if err == nil && erases(e, rec) {
+			err = b.tx.Forget(ids[i])
+		}
+	}
+	return err
+}
+
+// erases reports whether a text.erase covers a memory that was stored before it.
+func erases(e fsm.Erasure, rec *fsm.Memory) bool {
+	return rec.Author == e.Agent || slices.Contains(e.Texts, rec.Text)
+}

@@ -1,0 +1,232 @@
+package memoryindex
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// prose returns the words of the project's guides, in their order.
+var prose = sync.OnceValue(func() (words []string) {
+	paths, _ := filepath.Glob("../../docs/guides/*.md")
+	for _, path := range paths {
+		b, _ := os.ReadFile(path)
+		words = append(words, strings.Fields(string(b))...)
+	}
+	return words
+})
+
+func passage(random *rand.Rand, words int) string {
+	at := random.IntN(len(prose()) - words)
+	return strings.Join(prose()[at:at+words], " ")
+}
+
+// note returns two passages of the guides, with 20 to 58 words in all.
+func note(random *rand.Rand) string {
+	return passage(random, 10+random.IntN(20)) + " " + passage(random, 10+random.IntN(20))
+}
+
+func notes(random *rand.Rand, n int) (memories []Memory) {
+	for i := range n {
+		memories = append(memories, Memory{
+			Author: fmt.Sprint("agent", i/10%5),
+			Time:   start.Add(time.Duration(i) * time.Minute).UnixMilli(),
+			Text:   note(random),
+		})
+	}
+	return memories
+}
+
+func processorTime() time.Duration {
+	var r syscall.Rusage
+	syscall.Getrusage(syscall.RUSAGE_SELF, &r)
+	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
+}
+
+// BenchmarkSearch searches one scope for eight words in a row from the guides.
+func BenchmarkSearch(b *testing.B) {
+	for _, n := range []int{10_000, 100_000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			f, random := open(b, Options{}), rand.New(rand.NewPCG(1, 1))
+			began := processorTime()
+			for batch := range slices.Chunk(notes(random, n), 1000) {
+				f.add(batch...)
+			}
+
+			built := processorTime()
+			f.ledger = slices.Repeat([]func(*Tx) error{nil}, n) // frees the texts
+			f.reopen(Options{})
+			opened := processorTime()
+			var times []time.Duration
+			for b.Loop() {
+				before := processorTime()
+				f.search(everything, passage(random, 8), 10)
+				times = append(times, processorTime()-before)
+			}
+
+			slices.Sort(times)
+			searched := processorTime()
+			for i := range 10 {
+				f.forget(fmt.Sprint(i * n / 10))
+			}
+
+			b.ReportMetric((processorTime()-searched).Seconds()*100, "cpu-ms/forget")
+			b.ReportMetric(times[len(times)/2].Seconds()*1000, "cpu-ms-p50")
+			b.ReportMetric(times[len(times)*99/100].Seconds()*1000, "cpu-ms-p99")
+			b.ReportMetric((built - began).Seconds(), "cpu-s/build")
+			b.ReportMetric((opened - built).Seconds(), "cpu-s/open")
+			b.ReportMetric(float64(len(f.files())/n), "B/memory")
+		})
+	}
+}
+
+// A conversation is one of LoCoMo's, in either of its published layouts.
+type conversation struct {
+	Name string                     `json:"sample_id"`
+	Talk map[string]json.RawMessage `json:"conversation"`
+	QA   []struct {
+		Question string
+		Evidence []string
+		Category int
+	}
+}
+
+// readLoCoMo reads locomo10.json, or a folder with a file for each conversation.
+func readLoCoMo(f *fixture, path string) (all []conversation) {
+	decode := func(path string, v any) {
+		b, err := os.ReadFile(path)
+		f.must(err)
+		f.must(json.Unmarshal(b, v))
+	}
+
+	paths, _ := filepath.Glob(filepath.Join(path, "*.json"))
+	if paths == nil {
+		decode(path, &all)
+	}
+
+	for _, path := range paths {
+		c := conversation{Name: "conv-" + strings.TrimSuffix(filepath.Base(path), ".json")}
+		decode(path, &c)
+		decode(path, &c.Talk)
+		all = append(all, c)
+	}
+
+	return all
+}
+
+// store stores each turn as one agent would that notes who said what, and returns the ids of the turns.
+func (c conversation) store(f *fixture) (turns []string) {
+	for session := 1; c.Talk[fmt.Sprint("session_", session)] != nil; session++ {
+		var date string
+		var said []struct {
+			Speaker, Text string
+			ID            string `json:"dia_id"`
+			Caption       string `json:"blip_caption"`
+		}
+
+		f.must(json.Unmarshal(c.Talk[fmt.Sprint("session_", session)], &said))
+		f.must(json.Unmarshal(c.Talk[fmt.Sprint("session_", session, "_date_time")], &date))
+		at, err := time.Parse("3:04 pm on 2 January, 2006", date)
+		f.must(err)
+		var memories []Memory
+		for _, s := range said {
+			turns = append(turns, s.ID)
+			if s.Caption != "" {
+				s.Text += " " + s.Caption
+			}
+			memories = append(memories, Memory{
+				ID:   c.Name + "/" + s.ID,
+				Key:  c.Name,
+				Time: at.UnixMilli(),
+				Text: s.Speaker + ": " + s.Text,
+			})
+		}
+
+		f.add(memories...)
+	}
+	return turns
+}
+
+// failOnLog fails a benchmark when the index logs, because then words answered alone.
+type failOnLog struct{ testing.TB }
+
+func (f failOnLog) Write(line []byte) (int, error) { f.Errorf("%s", line); return len(line), nil }
+
+// BenchmarkRecall measures which share of a question's evidence is among the first ten results.
+// It always asks the project's own questions. It asks those of LoCoMo if BIZRA_LOCOMO names the data set.
+func BenchmarkRecall(b *testing.B) {
+	options := Options{Log: slog.New(slog.NewTextHandler(failOnLog{b}, nil))}
+	if url := os.Getenv("BIZRA_EMBED_URL"); url != "" {
+		options.Embed = &Endpoint{URL: url, Model: cmp.Or(os.Getenv("BIZRA_EMBED_MODEL"), "all-MiniLM-L6-v2")}
+	}
+
+	b.Run("notes", func(b *testing.B) { b.ReportMetric(recallOfNotes(open(b, options), 3), "%@3") })
+	if os.Getenv("BIZRA_LOCOMO") == "" {
+		return
+	}
+
+	for _, half := range []string{"tuning", "kept-back"} {
+		b.Run(half, func(b *testing.B) {
+			f := open(b, options)
+			sum := 0.0
+			questions := 0.0
+			for _, c := range readLoCoMo(f, os.Getenv("BIZRA_LOCOMO")) {
+				if slices.ContainsFunc([]string{"26", "30", "41", "42", "43"}, func(n string) bool { return strings.HasSuffix(c.Name, n) }) != (half == "tuning") {
+					continue
+				}
+
+				turns := c.store(f)
+				f.awaitVectors()
+				for _, q := range c.QA {
+					evidence := map[string]bool{}
+					for _, m := range regexp.MustCompile(`D:?0*(\d+):0*(\d+)`).FindAllStringSubmatch(strings.Join(q.Evidence, " "), -1) { // a few are malformed
+						if id := "D" + m[1] + ":" + m[2]; slices.Contains(turns, id) {
+							evidence[c.Name+"/"+id] = true
+						}
+					}
+
+					if len(evidence) == 0 || q.Category == 5 { // 5 has no answer
+						continue
+					}
+
+					questions++
+					for _, m := range f.search(only(c.Name), q.Question, 10) {
+						if evidence[m.ID] {
+							sum += 1 / float64(len(evidence))
+						}
+					}
+				}
+			}
+
+			b.ReportMetric(100*sum/questions, "%@10")
+			b.ReportMetric(questions, "questions")
+		})
+	}
+}
+
+// awaitVectors waits until every live memory has its vectors, if there is an endpoint.
+func (f *fixture) awaitVectors() {
+	f.mu.Lock()
+	rows := slices.Concat(f.scopes...)
+	f.mu.Unlock()
+	for _, r := range rows {
+		check.Eventually(f.t, check.Patience, "the next memory has its vectors", func() bool {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			return f.options.Embed == nil || r.dead || r.signs != nil
+		})
+	}
+}

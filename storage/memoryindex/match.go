@@ -1,0 +1,116 @@
+package memoryindex
+
+import (
+	"context"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// How parts of words match. The lengths are in characters.
+const (
+	partWeight      = 0.4 // of a part, where the whole word has 1
+	partMin         = 3
+	abbreviationMin = 4
+	abbreviationMax = 12
+	scannedTermsMax = 2 // only so short a query is looked for inside words, because that reads every text
+)
+
+// These return places in one string, which is several times faster than a row for each.
+const (
+	selectMatching   = `SELECT ifnull(group_concat(rowid), '') FROM words WHERE words MATCH ? AND rowid BETWEEN ? AND ?`
+	selectContaining = `SELECT ifnull(group_concat(m.place), '') FROM memories m JOIN texts USING (entry)
+		WHERE instr(terms, CAST(? AS BLOB)) AND m.place BETWEEN ? AND ?`
+)
+
+// A matcher scores the rows of a view by the terms of one query.
+type matcher struct {
+	index     *Index
+	visible   view
+	live      float64 // number of rows that can be found
+	length    float64 // number of their terms
+	low, high int64   // their first and last place
+	scores    []float64
+}
+
+// byWords computes BM25, with each term counted once in a text. The function of FTS5 would take its statistics from all
+// scopes.
+func (x *Index) byWords(ctx context.Context, visible view, terms []string) ([]float64, error) {
+	m := matcher{index: x, visible: visible, low: math.MaxInt64, scores: make([]float64, len(visible.rows))}
+	for _, r := range visible.rows {
+		if r != nil {
+			m.live++
+			m.length += float64(r.terms)
+			m.low = min(m.low, r.place)
+			m.high = max(m.high, r.place)
+		}
+	}
+
+	for _, term := range terms {
+		whole, err := m.find(ctx, selectMatching, `"`+term+`"`)
+		if err != nil {
+			return nil, err
+		}
+		m.add(whole, m.rarity(len(whole)))
+
+		partial, err := m.findParts(ctx, term, whole, len(terms) <= scannedTermsMax)
+		if err != nil {
+			return nil, err
+		}
+		m.add(partial, partWeight*m.rarity(len(whole)+len(partial)))
+	}
+
+	return m.scores, nil
+}
+
+// findParts returns the rows, other than whole, with a word that begins with a term. If no row has the term itself,
+// its abbreviations match too. The last resort is a scan for the term inside words.
+func (m *matcher) findParts(ctx context.Context, term string, whole []int, mayScan bool) ([]int, error) {
+	letters := []rune(term)
+
+	// A common word has enough matches, and a part of a number is another number.
+	if len(whole) >= candidates || len(letters) < partMin || !hasLetter(term) {
+		return nil, nil
+	}
+
+	forms := []string{`"` + term + `"*`}
+	if len(whole) == 0 {
+		for n := abbreviationMin; n < len(letters) && n <= abbreviationMax; n++ {
+			forms = append(forms, `"`+string(letters[:n])+`"`)
+		}
+	}
+
+	found, err := m.find(ctx, selectMatching, strings.Join(forms, " OR "))
+	if err == nil && len(found) == 0 && mayScan {
+		return m.find(ctx, selectContaining, term)
+	}
+	return slices.DeleteFunc(found, func(i int) bool { return slices.Contains(whole, i) }), err
+}
+
+// find returns the positions of the visible rows that a statement selects.
+func (m *matcher) find(ctx context.Context, statement, wanted string) (found []int, err error) {
+	var places string
+	if err := m.index.db.QueryRowContext(ctx, statement, wanted, m.low, m.high).Scan(&places); err != nil {
+		return nil, err
+	}
+
+	for number := range strings.SplitSeq(places, ",") {
+		place, err := strconv.ParseInt(number, 10, 64)
+		if i, ok := m.visible.position(place); ok && err == nil {
+			found = append(found, i)
+		}
+	}
+	return found, nil
+}
+
+func (m *matcher) rarity(matches int) float64 {
+	return math.Log(1 + (m.live-float64(matches)+0.5)/(float64(matches)+0.5))
+}
+
+func (m *matcher) add(matches []int, weight float64) {
+	for _, i := range matches {
+		relativeLength := float64(m.visible.rows[i].terms) * m.live / m.length
+		m.scores[i] += weight / (1 - lengthWeight + lengthWeight*relativeLength)
+	}
+}

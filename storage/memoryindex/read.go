@@ -1,0 +1,126 @@
+package memoryindex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// keyOf returns the name of a scope in the whole region.
+func keyOf(scope, owner string) string {
+	if memory.IsTeam(scope) {
+		return scope
+	}
+	return scope + " " + owner
+}
+
+// allows returns a function that accepts the keys that an agent may read, among some scopes. A nil agent may read all.
+func allows(a *fsm.Agent, scopes []string) func(key string) bool {
+	return func(key string) bool {
+		scope, _, _ := strings.Cut(key, " ")
+		inAllTeams := memory.IsTeam(scope) && slices.Contains(scopes, wire.AllTeams)
+		asked := len(scopes) == 0 || slices.Contains(scopes, scope) || inAllTeams
+		mayRead := a == nil || (key == keyOf(scope, a.Payer()) && a.MayUseScope(scope))
+		return asked && mayRead
+	}
+}
+
+// Search searches for an agent, or for a reader if it is nil, once the index has size entries. If that takes too
+// long, it answers with what the index has, and sets Behind.
+func (f *Follower) Search(ctx context.Context, size int64, a *fsm.Agent, q wire.MemoryQuery) (wire.MemoryList, error) {
+	if q.Owned {
+		return f.listOwned(ctx, size, a, q)
+	}
+
+	allowed := allows(a, q.Scopes)
+	soon, cancel := context.WithTimeout(ctx, searchPatience)
+	defer cancel()
+
+	x, err := f.catchUp(soon, size)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		return f.searchBehind(ctx, allowed, q)
+	}
+
+	var found []Memory
+	if err == nil && x != nil {
+		found, err = x.Search(ctx, allowed, indexQuery(q), time.Now())
+	}
+	return wire.MemoryList{Memories: shown(found...)}, err
+}
+
+func indexQuery(q wire.MemoryQuery) Query {
+	return Query{Text: q.Query, Limit: cmp.Or(q.Limit, wire.MemoriesDefault), After: q.After}
+}
+
+// listOwned lists what an agent's owner can forget, or for a reader what anybody can. It always waits for the index,
+// because an export or an erasure must miss nothing.
+func (f *Follower) listOwned(
+	ctx context.Context, size int64, agent *fsm.Agent, q wire.MemoryQuery,
+) (wire.MemoryList, error) {
+	mayRead := allows(agent, q.Scopes)
+	index, err := f.catchUp(ctx, size)
+	if err != nil || index == nil {
+		return wire.MemoryList{Memories: shown()}, err
+	}
+
+	query := indexQuery(q)
+	query.Text = "" // a match would give away the words of a text that is withheld
+	query.Owners = func(owner string) bool { return agent == nil || owner == agent.Payer() }
+
+	found, err := index.Search(ctx, allows(nil, q.Scopes), query, time.Now())
+	for i, m := range found {
+		if agent != nil && (m.Hidden || !mayRead(m.Key)) {
+			found[i].Text = ""
+		}
+	}
+	return wire.MemoryList{Memories: shown(found...)}, err
+}
+
+// Get returns a memory by a prefix of its id, once the index has size entries.
+// Only readers see the memories of a revoked agent.
+func (f *Follower) Get(ctx context.Context, size int64, a *fsm.Agent, prefix string) (*wire.MemoryHistory, error) {
+	allowed := allows(a, nil)
+	x, err := f.catchUp(ctx, size)
+	if err != nil || x == nil {
+		return nil, cmp.Or(err, ErrNotFound)
+	}
+
+	hidden := func(m Memory) bool { return m.Hidden && a != nil }
+	m, history, err := x.Get(ctx, allowed, prefix)
+	if err != nil || hidden(m) {
+		return nil, cmp.Or(err, ErrNotFound)
+	}
+	return &wire.MemoryHistory{Memory: shown(m)[0], History: shown(slices.DeleteFunc(history, hidden)...)}, nil
+}
+
+func shown(all ...Memory) []wire.Memory {
+	list := make([]wire.Memory, len(all))
+	for i, m := range all {
+		list[i] = wire.Memory{
+			ID:         m.ID,
+			Index:      m.Index,
+			Scope:      m.Scope,
+			Owner:      m.Owner,
+			Author:     m.Author,
+			Time:       outcome.Time(m.Time),
+			Text:       m.Text,
+			Replaces:   m.Replaces,
+			ReplacedBy: m.ReplacedBy,
+			Sources:    m.Sources,
+			Until:      outcome.Time(m.Until),
+			Approver:   m.Approver,
+			Forgotten:  m.Forgotten,
+			Score:      m.Score,
+		}
+	}
+
+	return list
+}

@@ -1,0 +1,306 @@
+package memoryindex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"hash/maphash"
+	"slices"
+	"sort"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Limits of a search, and of a history.
+const (
+	QueryBytesMax = 4096
+	ResultsMax    = wire.MemoriesMax
+	termsMax      = 64
+)
+
+// The constants of ranking.
+const (
+	topScore     = 4.0              // above all that words, neighbors and spelling can give
+	candidates   = 100              // the best memories of each ranking, which set its scale
+	lengthWeight = 0.3              // how much less a word counts in a long text
+	vectorWeight = 0.3              // words have the rest
+	nearWeight   = 0.6              // share of the best score within two neighbors
+	runWeight    = 0.3              // share of the best score among all neighbors
+	runPlaces    = 20               // neighbors are at most this many places apart,
+	runTime      = 30 * time.Minute // and this much time
+)
+
+// ErrQueryTooLong is returned for a query above [QueryBytesMax].
+var ErrQueryTooLong = fmt.Errorf("a query has at most %d bytes: shorten it", QueryBytesMax)
+
+// ErrPageGone says that a search with words no longer finds the memory [Query.After].
+var ErrPageGone = errors.New("the last memory of the page before is no longer found: start the search again")
+
+// A Query says what [Index.Search] returns.
+type Query struct {
+	Text  string
+	Limit int
+	After int64 // [Memory.Index] of the last memory of the page before, or 0
+
+	// Owners, if set, selects all memories of some owners that are not forgotten, instead of the live ones of all.
+	Owners func(owner string) bool
+}
+
+func (q Query) isListing() bool { return strings.TrimSpace(q.Text) == "" }
+
+// A view is the rows that a search may read. Its scores depend on nothing else, so they tell nothing about other
+// scopes.
+type view struct {
+	rows  []*row        // nil for a memory that cannot be found
+	start map[int64]int // where each scope begins in rows, by its number
+}
+
+// Search returns the best live memories for a query, or the newest for an empty one. A memory whose text equals the
+// query comes first. It reads only the scopes whose [Memory.Key] allowed accepts. A limit outside 1 to [ResultsMax]
+// means ResultsMax.
+func (x *Index) Search(
+	ctx context.Context, allowed func(key string) bool, query Query, now time.Time,
+) (found []Memory, err error) {
+	if len(query.Text) > QueryBytesMax {
+		return nil, ErrQueryTooLong
+	}
+	if query.Limit < 1 || query.Limit > ResultsMax {
+		query.Limit = ResultsMax
+	}
+
+	vector := x.embedQuery(ctx, query.Text)
+	err = x.do(ctx, func(ctx context.Context) error {
+		v := x.view(allowed, query.Owners, now.UnixMilli())
+		scores, err := x.score(ctx, v, query, vector)
+		if err != nil {
+			return err
+		}
+
+		for _, i := range v.best(scores, query.Limit) {
+			if err := x.read(ctx, `WHERE m.place = ?`, []any{v.rows[i].place}, func(_ int64, m Memory, _ string) error {
+				if !query.isListing() {
+					m.Score = scores[i] / topScore
+				}
+				found = append(found, m)
+				return nil
+			}); err != nil {
+				return err
+			}
+		}
+
+		return nil
+	})
+
+	return found, err
+}
+
+// score returns the final score of each row of a view. The rows of earlier pages get 0.
+func (x *Index) score(ctx context.Context, v view, query Query, vector []byte) ([]float64, error) {
+	scores, err := x.rank(ctx, v, queryTerms(query.Text), vector)
+	if err != nil {
+		return nil, err
+	}
+	if err := x.raiseSpelled(ctx, v, scores, query.Text); err != nil {
+		return nil, err
+	}
+	v.raiseExact(scores, maphash.String(x.seed, query.Text), query.isListing())
+
+	if query.After == 0 {
+		return scores, nil
+	}
+	return scores, v.dropEarlierPages(scores, query)
+}
+
+// dropEarlierPages clears the scores of the memory [Query.After] and of those that rank before it.
+func (v view) dropEarlierPages(scores []float64, query Query) error {
+	// A listing goes on even if that memory is gone, because all its scores are the same.
+	last := topScore
+	if !query.isListing() {
+		at := slices.IndexFunc(v.rows, func(r *row) bool { return r != nil && r.entry == query.After })
+		if at < 0 {
+			return ErrPageGone
+		}
+		last = scores[at]
+	}
+
+	for i, r := range v.rows {
+		tiesBefore := r != nil && scores[i] == last && r.entry >= query.After
+		if scores[i] > last || tiesBefore {
+			scores[i] = 0
+		}
+	}
+	return nil
+}
+
+// raiseExact gives the top score to the memories whose text has the query's hash, or to all in a listing.
+func (v view) raiseExact(scores []float64, hash uint64, listing bool) {
+	for i, r := range v.rows {
+		if r != nil && (listing || r.hash == hash) {
+			scores[i] = topScore
+		}
+	}
+}
+
+// view returns the live rows of some scopes, or those that [Query.Owners] selects.
+func (x *Index) view(allowed, owners func(string) bool, now int64) view {
+	v := view{start: map[int64]int{}}
+	for key, n := range x.numbers {
+		if allowed(key) {
+			v.start[n] = len(v.rows)
+			v.rows = append(v.rows, x.scopes[n]...)
+		}
+	}
+
+	for i, r := range v.rows {
+		expired := r.until != 0 && r.until <= now
+		wanted := !r.dead && !expired
+		if owners != nil {
+			wanted = !r.forgotten && owners(r.owner)
+		}
+		if !wanted {
+			v.rows[i] = nil
+		}
+	}
+
+	return v
+}
+
+// position returns where the row at a place is in the view. ok is false if it cannot be found.
+func (v view) position(place int64) (i int, ok bool) {
+	start, ok := v.start[place>>32]
+	i = start + int(place&(1<<32-1))
+	return i, ok && i < len(v.rows) && v.rows[i] != nil && v.rows[i].place == place
+}
+
+// best returns the positions of the k highest scores above 0. Of two equal memories, the newer comes first.
+func (v view) best(scores []float64, k int) (top []int) {
+	for i, score := range slices.Backward(scores) {
+		beats := func(j int) bool {
+			if score == scores[top[j]] {
+				return v.rows[i].entry > v.rows[top[j]].entry
+			}
+			return score > scores[top[j]]
+		}
+		if score > 0 && (len(top) < k || beats(k-1)) {
+			top = slices.Insert(top, sort.Search(len(top), beats), i)[:min(len(top)+1, k)]
+		}
+	}
+	return top
+}
+
+// scale maps the scores of the best candidates to 0…weight. Lower scores stay just above 0, so that they still count as
+// matches.
+func (v view) scale(scores []float64, weight float64) {
+	top := v.best(scores, candidates)
+	last := 0.0
+	if len(top) == 0 {
+		return
+	} else if len(top) == candidates {
+		last = 0.99 * scores[top[candidates-1]]
+	}
+
+	first := scores[top[0]]
+	for i, s := range scores {
+		scores[i] = weight * max((s-last)/(first-last), s/first/1000)
+	}
+}
+
+// rank returns a score for each row of a view.
+func (x *Index) rank(ctx context.Context, v view, terms []string, vector []byte) ([]float64, error) {
+	own, err := x.byWords(ctx, v, terms)
+	if err != nil {
+		return nil, err
+	}
+	if vector == nil {
+		v.scale(own, 1)
+		return v.withNeighbors(own), nil
+	}
+
+	similar, err := x.byVector(ctx, v, vector)
+	v.scale(own, 1-vectorWeight)
+	v.scale(similar, vectorWeight)
+	for i := range own {
+		own[i] += similar[i]
+	}
+	return v.withNeighbors(own), err
+}
+
+// withNeighbors raises the matches that the same author wrote into the same scope shortly before or after a good match.
+// A memory that does not match by itself gets nothing, because separate notes often have nothing in common.
+func (v view) withNeighbors(own []float64) []float64 {
+	near := map[int]float64{}
+	run := map[int]float64{}
+	for _, i := range v.best(own, candidates) {
+		a := v.rows[i]
+		run[i] = max(run[i], own[i])
+		for _, step := range []int{-1, 1} {
+			for j, distance := i+step, 0; j >= max(0, i-runPlaces) && j < min(len(own), i+runPlaces+1); j += step {
+				b := v.rows[j]
+				if b == nil || !inSameRun(a, b) {
+					continue
+				}
+
+				run[j] = max(run[j], own[i])
+				distance++
+				if distance <= 2 {
+					near[j] = max(near[j], own[i])
+				}
+			}
+		}
+	}
+
+	for i := range run {
+		if own[i] > 0 {
+			own[i] += nearWeight*near[i] + runWeight*run[i]
+		}
+	}
+
+	return own
+}
+
+// inSameRun reports whether one author wrote two memories into one scope within runTime.
+func inSameRun(a, b *row) bool {
+	sameScope := a.place>>32 == b.place>>32
+	millisApart := max(a.time-b.time, b.time-a.time)
+	return sameScope && a.author == b.author && millisApart <= runTime.Milliseconds()
+}
+
+// Get returns the memory whose id begins with prefix, in the scopes that allowed accepts. It also returns memories that
+// are not live. The history has its versions, oldest first and itself included: at most [ResultsMax] before it, and as
+// many after it.
+func (x *Index) Get(
+	ctx context.Context, allowed func(key string) bool, prefix string,
+) (m Memory, history []Memory, err error) {
+	err = x.do(ctx, func(ctx context.Context) error {
+		bounds := []any{prefix, prefix + "\x7f"}
+		if err := x.read(ctx, `WHERE id >= ? AND id < ?`, bounds, func(_ int64, other Memory, _ string) error {
+			if allowed(other.Key) {
+				m = other
+				history = append(history, other)
+				if len(history) > 1 {
+					return ErrAmbiguous
+				}
+			}
+			return nil
+		}); err != nil {
+			return err
+		} else if history == nil {
+			return ErrNotFound
+		}
+		return x.read(ctx, `WHERE id IN (WITH RECURSIVE
+			older (id) AS (SELECT ?1 UNION SELECT o.id FROM older JOIN memories n USING (id)
+				JOIN memories o ON o.id = n.memory ->> 'Replaces' AND o.replaced_by = n.id LIMIT ?2),
+			newer (id) AS (SELECT ?1 UNION SELECT replaced_by FROM newer JOIN memories USING (id) LIMIT ?2)
+			SELECT id FROM older UNION SELECT id FROM newer) ORDER BY m.place`,
+			[]any{m.ID, ResultsMax + 1}, func(_ int64, version Memory, _ string) error {
+				history = append(history, version)
+				return nil
+			})
+	})
+	if err != nil {
+		return Memory{}, nil, err
+	}
+	return m, history[1:], nil
+}

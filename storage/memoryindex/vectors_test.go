@@ -1,0 +1,206 @@
+package memoryindex
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+	"unicode/utf8"
+
+	"github.com/bizra/bizra/internal/periodic"
+)
+
+// A model is an embedding endpoint that knows that a car is an automobile. Like a small real one, it refuses long
+// texts.
+type model struct {
+	down  atomic.Bool
+	delay atomic.Int64
+	texts atomic.Int64 // how many it has embedded
+}
+
+func (m *model) options(name string) Options {
+	return Options{
+		Embed: &Endpoint{
+			URL:    "http://model/v1/embeddings",
+			Model:  name,
+			Key:    "key",
+			Client: &http.Client{Transport: m},
+		},
+	}
+}
+
+func (m *model) RoundTrip(req *http.Request) (*http.Response, error) {
+	var q struct {
+		Model string
+		Input []string
+	}
+	if err := errors.Join(json.NewDecoder(req.Body).Decode(&q), periodic.Sleep(req.Context(), time.Duration(m.delay.Load()))); err != nil {
+		return nil, err
+	}
+
+	w := httptest.NewRecorder()
+	var data []any
+	for i, text := range q.Input {
+		if m.down.Load() || len(text) > 512 || !utf8.ValidString(text) || text == "refused" || req.Header.Get("Authorization") != "Bearer key" {
+			w.WriteHeader(http.StatusInternalServerError)
+			return w.Result(), nil
+		}
+		if strings.Contains(text, "automobile") {
+			text = "car"
+		}
+
+		random := rand.New(rand.NewPCG(uint64(crc32.ChecksumIEEE([]byte(q.Model+text))), 0))
+		vector := make([]float64, 384)
+		for k := range vector {
+			vector[k] = random.NormFloat64()
+		}
+		data = append(data, map[string]any{"index": i, "embedding": vector})
+	}
+
+	m.texts.Add(int64(len(data)))
+	json.NewEncoder(w).Encode(map[string]any{"data": data})
+	return w.Result(), nil
+}
+
+func (f *fixture) expectFirst(query, want string) {
+	f.t.Helper()
+	if got := ids(f.search(everything, query, 1)); len(got) != 1 || got[0] != want {
+		f.t.Errorf("the search for %q found %q first, want %q", query, got, want)
+	}
+}
+
+func wait(t *testing.T, d time.Duration) {
+	periodic.Sleep(t.Context(), d)
+	synctest.Wait()
+}
+
+func TestVectors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m model
+		f := open(t, m.options("a"))
+		f.add(Memory{Text: "refused"}, Memory{ID: "long", Text: strings.Repeat("长", 1000) + " automobile"}, Memory{
+			ID:   "bike",
+			Text: "a bike",
+		})
+		wait(t, time.Hour)
+		f.expectFirst("car", "long")
+		if found := f.search(only("other"), "car", 10); found != nil {
+			t.Errorf("vectors found %v in another scope", ids(found))
+		}
+
+		before := m.texts.Load()
+		f.reopen(m.options("a"))
+		wait(t, time.Hour)
+		if m.texts.Load() != before {
+			t.Error("a restart made vectors again")
+		}
+		f.expectFirst("car", "long")
+
+		// Another model with equal dimensions answers queries, but has made no vector yet.
+		m.delay.Store(int64(queryTimeout / 2))
+		f.reopen(m.options("b"))
+		f.expect("bikes", "bike")
+		wait(t, time.Hour)
+		f.expectFirst("car", "long")
+	})
+}
+
+func TestWordsAnswerWithoutTheModel(t *testing.T) {
+	for name, fail := range map[string]func(*model){
+		"down": func(m *model) { m.down.Store(true) }, "slow": func(m *model) { m.delay.Store(int64(time.Hour)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var m model
+				fail(&m)
+				f, began := open(t, m.options("a")), time.Now()
+				f.add(Memory{Text: "an automobile"}, Memory{Text: "a bike"})
+				for range 10 {
+					f.expect("bike", "1")
+				}
+
+				if took := time.Since(began); took > queryTimeout {
+					t.Errorf("ten searches waited %v, want at most %v", took, queryTimeout)
+				}
+				if !f.options.Embed.Failing() {
+					t.Error("the endpoint does not count as failing")
+				}
+
+				m.down.Store(false)
+				m.delay.Store(0)
+				wait(t, time.Hour)
+				f.expectFirst("car", "0")
+				if f.options.Embed.Failing() {
+					t.Error("the endpoint works again, but counts as failing")
+				}
+			})
+		})
+	}
+}
+
+func TestForgettingLeavesNoVector(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var m model
+		f := open(t, m.options("a"))
+		stored := func(i int) bool {
+			vectors, err := m.options("a").Embed.embed(t.Context(), time.Hour, []string{fmt.Sprint("note ", i)})
+			f.must(err)
+			return bytes.Contains(f.files(), vectors[0][:32]) || bytes.Contains(f.files(), vectors[0][352:])
+		}
+
+		for i := range 60 {
+			f.add(Memory{Key: fmt.Sprint(i % 3), Text: fmt.Sprint("note ", i)})
+		}
+
+		synctest.Wait()
+		for i := range 30 {
+			if !stored(i) {
+				t.Fatalf("the files lack vector %d before it is forgotten", i)
+			}
+			f.forget(fmt.Sprint(i))
+			if stored(i) {
+				t.Errorf("the files have vector %d after it was forgotten", i)
+			}
+		}
+
+		m.delay.Store(int64(time.Second))
+		f.add(Memory{ID: "late", Text: "note 99"})
+		synctest.Wait()
+		f.forget("late")
+		wait(t, time.Minute)
+		if stored(99) {
+			t.Error("the files have a vector that arrived after its memory was forgotten")
+		}
+	})
+}
+
+func TestLimitsOfAnAnswer(t *testing.T) {
+	for n, ok := range map[int]bool{dimensionsMax: true, dimensionsMax + 1: false} {
+		if _, err := decodeVectors(strings.NewReader(`{"data":[{"embedding":[`+strings.Repeat("1,", n-1)+`1]}]}`), 1); (err == nil) != ok {
+			t.Errorf("a vector of %d numbers gave the error %v", n, err)
+		}
+	}
+}
+
+func FuzzDecodeVectors(f *testing.F) {
+	for _, second := range []string{
+		`1,"embedding":[0,0]`, `0,"embedding":[1]`, `2,"embedding":[1]`, `1,"embedding":[]`, `1,"embedding":[1e39]`,
+	} {
+		f.Add(`{"data":[{"index":0,"embedding":[0.5,-1]},{"index":` + second + `}]}`)
+	}
+	f.Fuzz(func(t *testing.T, answer string) {
+		vectors, err := decodeVectors(strings.NewReader(answer), 2)
+		if err == nil && (len(vectors) != 2 || len(vectors[0]) == 0 || len(vectors[1]) == 0) {
+			t.Errorf("%q gave the vectors %v", answer, vectors)
+		}
+	})
+}
