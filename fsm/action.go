@@ -146,7 +146,7 @@ func handlerOf(name string) handler { //nolint:funlen // one row for each action
 		return handler{(*parsedAction).readTeams, (*Machine).setTeams}
 	case action.RegionRules:
 		return handler{(*parsedAction).readRegionRules, (*Machine).replaceRegionRules}
-	case action.TextErase:
+	case action.AttachmentErase:
 		return handler{(*parsedAction).readErase, (*Machine).eraseTexts}
 	case action.AccessInvite:
 		return handler{(*parsedAction).readAccess, (*Machine).invite}
@@ -214,7 +214,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 
 		// The state_hash of session.open names the federation document: see [Machine.openSession].
 		if env.Payload.StateHash != "" && a.name != action.SessionOpen {
-			data.Fault("payload.state_hash must be empty for %s", a.name)
+			data.Failf("payload.state_hash must be empty for %s", a.name)
 		}
 		return data.Done()
 	}
@@ -241,7 +241,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 // checkRegion reports a fault unless data.region names this region.
 func checkRegion(data *pci.Object, region string) {
 	if named := data.Text("region", regionNameBytesMax); named != region {
-		data.Fault("data.region is %q: this proof was sent to region %q", named, region)
+		data.Failf("data.region is %q: this proof was sent to region %q", named, region)
 	}
 }
 
@@ -304,7 +304,7 @@ func (m *Machine) applySessionStep(eval *evaluation) error {
 func sessionID(o *pci.Object) string {
 	id := o.Text("session", session.IDBytesMax)
 	if !isSessionID(id) {
-		o.Fault("data.session %q must have 1 to %d letters, digits, '.', '_' and '-' of ASCII", id, session.IDBytesMax)
+		o.Failf("data.session %q must have 1 to %d letters, digits, '.', '_' and '-' of ASCII", id, session.IDBytesMax)
 	}
 	return id
 }
@@ -323,7 +323,7 @@ func isSessionID(id string) bool {
 func agentID(o *pci.Object) string {
 	id := o.Text("agent_id", agentIDBytesMax)
 	if err := CheckAgentID(id); err != nil {
-		o.Fault("data.agent_id: %v", err)
+		o.Failf("data.agent_id: %v", err)
 	}
 	return id
 }
@@ -332,7 +332,7 @@ func agentID(o *pci.Object) string {
 func managedAgentID(o *pci.Object) string {
 	id := agentID(o)
 	if isChildAgent(id) {
-		o.Fault("data.agent_id: an id that begins with %s belongs to a child federation; "+
+		o.Failf("data.agent_id: an id that begins with %s belongs to a child federation; "+
 			"use `bizra federation child add` or `bizra federation child remove`", childAgentPrefix)
 	}
 	return id
@@ -367,16 +367,16 @@ func (a *parsedAction) readOpen(o *pci.Object) {
 	for _, id := range agents {
 		size += len(id)
 		if err := CheckAgentID(id); err != nil {
-			o.Fault("data.agents: %v", err)
+			o.Failf("data.agents: %v", err)
 		}
 	}
 
 	slices.Sort(agents)
 	if len(slices.Compact(slices.Clone(agents))) != len(agents) {
-		o.Fault("data.agents names an agent twice")
+		o.Failf("data.agents names an agent twice")
 	}
 	if size > session.AgentsBytesMax {
-		o.Fault("data.agents has ids of %d bytes together: at most %d", size, session.AgentsBytesMax)
+		o.Failf("data.agents has ids of %d bytes together: at most %d", size, session.AgentsBytesMax)
 	}
 	a.step.Agents = agents
 }
@@ -389,26 +389,26 @@ func (a *parsedAction) readStep(data *pci.Object) {
 	case action.SessionBranch:
 		a.step.Type = session.Branch
 		if data.Text("name", session.NameBytesMax) == "" {
-			data.Fault("data.name of a branch must not be empty")
+			data.Failf("data.name of a branch must not be empty")
 		}
 		a.step.Reason = readReason(data)
 	case action.SessionMerge:
 		a.step.Type = session.Merge
 		a.step.Heads = hashes(data, "heads", session.TipsMax)
 		if len(a.step.Heads) < 2 {
-			data.Fault("data.heads must name two or more distinct tips")
+			data.Failf("data.heads must name two or more distinct tips")
 		}
 		a.step.Reason = readReason(data)
 	case action.SessionRollback:
 		a.step.Type = session.Rollback
 		h, err := session.ParseHash(data.Text("ancestor", 64))
 		if err != nil {
-			data.Fault("data.ancestor: %v", err)
+			data.Failf("data.ancestor: %v", err)
 		}
 		a.step.Ancestor = h
 		a.step.Reason = readReason(data)
 		if a.step.Reason == "" {
-			data.Fault("data.reason of a rollback must not be empty")
+			data.Failf("data.reason of a rollback must not be empty")
 		}
 	}
 }
@@ -418,10 +418,10 @@ func hashes(o *pci.Object, name string, countMax int) []session.Hash {
 	for _, text := range o.Texts(name, countMax, 64) {
 		h, err := session.ParseHash(text)
 		if err != nil {
-			o.Fault("data.%s: %v", name, err)
+			o.Failf("data.%s: %v", name, err)
 		}
 		if slices.Contains(hs, h) {
-			o.Fault("data.%s names %s twice", name, text)
+			o.Failf("data.%s names %s twice", name, text)
 		}
 		hs = append(hs, h)
 	}
@@ -437,7 +437,7 @@ func readTarget(data *pci.Object) session.State {
 
 	to, ok := session.ParseState(data.Text("to", wordsBytesMax))
 	if !ok || to == session.Init {
-		data.Fault("data.to must be active, computing, validated, committed, suspended, resumed, failed, " +
+		data.Failf("data.to must be active, computing, validated, committed, suspended, resumed, failed, " +
 			"recovered or terminated")
 	}
 	return to
@@ -450,9 +450,9 @@ func readPrevious(data *pci.Object, to session.State) session.Result {
 
 	previous := session.Result(data.Text("previous", wordsBytesMax))
 	if previous != session.ResultDone && previous != session.ResultFailed {
-		data.Fault("data.previous must be done or failed; leave it out if the result is not known")
-	} else if _, ok := session.Computing.Toward(to, previous); !ok {
-		data.Fault("data.previous is %s, which contradicts data.to %v: correct one of them", previous, to)
+		data.Failf("data.previous must be done or failed; leave it out if the result is not known")
+	} else if _, ok := session.Computing.PathTo(to, previous); !ok {
+		data.Failf("data.previous is %s, which contradicts data.to %v: correct one of them", previous, to)
 	}
 	return previous
 }
@@ -466,7 +466,7 @@ func (a *parsedAction) readTransition(data *pci.Object) {
 	case "recovery":
 		a.step.Type = session.Recovery
 	default:
-		data.Fault("data.type %q of a transition must be standard or recovery", typ)
+		data.Failf("data.type %q of a transition must be standard or recovery", typ)
 	}
 
 	a.step.Reason = readReason(data)
@@ -475,7 +475,7 @@ func (a *parsedAction) readTransition(data *pci.Object) {
 	a.readNeeds(data)
 
 	if a.isCall() && a.work.tool == "" {
-		data.Fault(`data.tool is missing: a tool call is {"session": …, "tool": …, "input": …}, ` +
+		data.Failf(`data.tool is missing: a tool call is {"session": …, "tool": …, "input": …}, ` +
 			"and any other step needs data.to")
 	}
 }
@@ -490,7 +490,7 @@ func (w *work) read(data *pci.Object) {
 	folders, hasFolders := data.Any("folders")
 	_, w.promisesAttachments = attachment.ParseDigest(folders)
 	if hasFolders && folders.Kind() != pci.ObjectKind {
-		data.Fault("data.folders must be an object with dir, project and home, or the digest of one")
+		data.Failf("data.folders must be an object with dir, project and home, or the digest of one")
 	}
 	if meta, given := data.Any("meta"); given {
 		w.readMeta(data, meta)
@@ -506,7 +506,7 @@ func (w *work) read(data *pci.Object) {
 		w.observation = data.Float("observation")
 		w.observed = true
 		if !(w.observation >= 0 && w.observation <= 1) {
-			data.Fault("data.observation must be from 0 to 1")
+			data.Failf("data.observation must be from 0 to 1")
 		}
 	}
 
@@ -519,7 +519,7 @@ func (w *work) readMeta(data *pci.Object, meta pci.Value) {
 	// Each call of Get would read the object again.
 	members := meta.AppendFields(make([]pci.Field, 0, metaMembersMax))
 	if meta.Kind() != pci.ObjectKind || len(members) > metaMembersMax {
-		data.Fault("data.meta must be an object of at most %d members", metaMembersMax)
+		data.Failf("data.meta must be an object of at most %d members", metaMembersMax)
 		return
 	}
 
@@ -527,7 +527,7 @@ func (w *work) readMeta(data *pci.Object, meta pci.Value) {
 		switch member.Name {
 		case "description", "rationale":
 			if !isText(member.Value, aboutBytesMax) {
-				data.Fault("data.meta.%s must be a text of at most %d bytes, or the digest of one",
+				data.Failf("data.meta.%s must be a text of at most %d bytes, or the digest of one",
 					member.Name, aboutBytesMax)
 			}
 		case "verdict":
@@ -540,10 +540,10 @@ func (a *parsedAction) readRegister(o *pci.Object) {
 	a.register = Agent{ID: managedAgentID(o), Type: o.Text("agent_type", 3), Owner: o.Text("owner", ownerBytesMax)}
 	key, err := federation.ParseKey(o.Text("public_key", 64))
 	if err != nil {
-		o.Fault("data.public_key: %v", err)
+		o.Failf("data.public_key: %v", err)
 	}
 	if strings.HasPrefix(a.register.ID, outcome.OperatorPrefix) {
-		o.Fault("data.agent_id: only operators have an id that begins with %s", outcome.OperatorPrefix)
+		o.Failf("data.agent_id: only operators have an id that begins with %s", outcome.OperatorPrefix)
 	}
 
 	a.register.PublicKey = key
@@ -551,10 +551,10 @@ func (a *parsedAction) readRegister(o *pci.Object) {
 	a.register.Approver = o.Has("approver") && o.Bool("approver")
 	a.register.Attended = o.Has("attended") && o.Bool("attended")
 	if t := a.register.Type; t != "PAT" && t != "SAT" {
-		o.Fault("data.agent_type must be PAT or SAT")
+		o.Failf("data.agent_type must be PAT or SAT")
 	}
 	if err := CheckAgentID(a.register.Owner); err != nil {
-		o.Fault("data.owner: %v", err)
+		o.Failf("data.owner: %v", err)
 	}
 }
 
@@ -562,7 +562,7 @@ func (a *parsedAction) readVoter(data *pci.Object) {
 	wanted := voterChange{op: data.Text("op", 16)}
 	key, err := federation.ParseKey(data.Text("node", 64))
 	if err != nil {
-		data.Fault("data.node: %v", err)
+		data.Failf("data.node: %v", err)
 	}
 
 	wanted.voter = Voter{NodeKey: key}
@@ -570,22 +570,22 @@ func (a *parsedAction) readVoter(data *pci.Object) {
 	case VoterAdd, VoterReplace:
 		wanted.voter.Name = data.Text("name", voterNameBytes)
 		if err := CheckAgentID(wanted.voter.Name); err != nil {
-			data.Fault("data.name: %v", err)
+			data.Failf("data.name: %v", err)
 		}
 		if data.Has("addresses") {
 			wanted.voter.Addresses = data.Texts("addresses", federation.AddressesMax, federation.AddressBytesMax)
 		}
 		if err := federation.CheckAddresses(wanted.voter.Addresses); err != nil {
-			data.Fault("data.addresses: %v", err)
+			data.Failf("data.addresses: %v", err)
 		}
 		if wanted.op == VoterReplace {
 			if wanted.replaces, err = federation.ParseKey(data.Text("replaces", 64)); err != nil {
-				data.Fault("data.replaces: %v", err)
+				data.Failf("data.replaces: %v", err)
 			}
 		}
 	case VoterRemove, VoterTransfer:
 	default:
-		data.Fault("data.op %q must be add, remove, replace or transfer", wanted.op)
+		data.Failf("data.op %q must be add, remove, replace or transfer", wanted.op)
 	}
 
 	a.voter = wanted

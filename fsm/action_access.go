@@ -23,7 +23,7 @@ func (a *parsedAction) readAccess(data *pci.Object) {
 
 	checkID := func(member, id string) {
 		if err := CheckAgentID(id); id != "" && err != nil {
-			data.Fault("%s: %v", member, err)
+			data.Failf("%s: %v", member, err)
 		}
 	}
 	checkID("data.owner", a.access.Invite.Owner)
@@ -163,7 +163,7 @@ func (m *Machine) acceptGrant(g *grant.Grant, operator federation.Key) error {
 	switch state := g.StateAt(m.clock); {
 	case state == grant.Orphaned:
 		return m.takeOver(g, operator)
-	case state != grant.Waiting:
+	case state != grant.Pending:
 		return refuseUnlessActive(g, m.clock)
 	case g.Role == grant.Voter:
 		g.Accepted = true
@@ -280,7 +280,7 @@ func (m *Machine) settleVoter(node federation.Key) error {
 	}
 
 	g, found, err := m.grants().byKey(node)
-	isNode := g.Kind == grant.KindKey && (g.Role == grant.Member || g.Role == grant.Voter)
+	isNode := g.Kind == grant.KindKey && (g.Role == grant.ReadReplica || g.Role == grant.Voter)
 	switch {
 	case err != nil || !found:
 		return err
@@ -303,7 +303,7 @@ func (m *Machine) adoptGrants(before *federation.Region) error {
 		_, regionStays := m.doc.Region(g.Label)
 
 		switch {
-		case g.State == grant.Waiting && m.documentAccepts(g, before):
+		case g.State == grant.Pending && m.documentAccepts(g, before):
 			return m.settleGrant(g)
 		case isSettled(g, grant.Operator) && operatorLeft, isSettled(g, grant.Region) && !regionStays:
 			return m.revokeGrant(g)

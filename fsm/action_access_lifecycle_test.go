@@ -30,7 +30,7 @@ func TestOnlyAnEqualGrantIsARetry(t *testing.T) {
 
 	for _, other := range []grant.Item{
 		{Name: "bob", Role: grant.Reader, Key: key},
-		{Name: "ada", Role: grant.Member, Key: key},
+		{Name: "ada", Role: grant.ReadReplica, Key: key},
 		{Name: "ada", Role: grant.Reader, Key: key, Kind: grant.KindToken},
 	} {
 		h.denied(h.adds(other), "key-taken")
@@ -87,7 +87,7 @@ func TestARegionsGrantFollowsTheDocument(t *testing.T) {
 
 	h.adopt(h.fed.Next(addsRegionB))
 	h.wantGrantState(grant.Active, "b")
-	h.wantGrantState(grant.Waiting, "impostor")
+	h.wantGrantState(grant.Pending, "impostor")
 
 	next := h.fed.Next(removesRegionB)
 	proof := h.operates(action.FederationAdopt, next.Adopts(), "a-recovery")
@@ -147,8 +147,8 @@ func TestWhichExpiredKeysCanJoinAgain(t *testing.T) {
 		reason    string
 	}{
 		{grant.Reader, grant.Reader, ""},
-		{grant.Reader, grant.Member, "access-expired"},
-		{grant.Laptop, grant.Laptop, "access-expired"},
+		{grant.Reader, grant.ReadReplica, "access-expired"},
+		{grant.Workstation, grant.Workstation, "access-expired"},
 	} {
 		h := newGatehouse(t)
 		h.accepted(h.invites(grant.Invite{Name: "old", Role: c.was, HoldMillis: 1}), h.joins("old", c.was, "ada"))
@@ -167,8 +167,8 @@ func TestALapsedKeyReturnsOnlyAsTheSameAgent(t *testing.T) {
 	id := h.agent("old").ID
 	h.accepted(h.releases("old"), h.joins("pods", grant.Agent, "other")) // deletes the lapsed grant
 
-	h.accepted(h.invites(grant.Invite{Name: "desk", Role: grant.Laptop, Owner: "pods"}))
-	h.turnedAway(h.joins("desk", grant.Laptop, "old"), "key-taken")
+	h.accepted(h.invites(grant.Invite{Name: "desk", Role: grant.Workstation, Owner: "pods"}))
+	h.turnedAway(h.joins("desk", grant.Workstation, "old"), "key-taken")
 
 	// The operator gives the id to another key.
 	h.accepted(
@@ -195,7 +195,7 @@ func TestAJoinCannotTakeOverARegisteredAgent(t *testing.T) {
 
 func TestAWorkstationCannotBringBackARevokedKey(t *testing.T) {
 	h := newGatehouse(t)
-	h.admit(grant.Laptop, "ada")
+	h.admit(grant.Workstation, "ada")
 	h.accepted(
 		h.revokes("ada.approver"),
 		h.operates(action.AgentRegister, register("ada.codex", hexKey("old"), "ada")),
@@ -221,7 +221,7 @@ func TestAFixedTermIsNotALease(t *testing.T) {
 }
 
 func TestAKeyWithAnotherRoleCannotRegisterItself(t *testing.T) {
-	h := newGatehouse(t, fsmtest.Open)
+	h := newGatehouse(t, fsmtest.OpenRegistration)
 	h.admit(grant.Reader, "reader")
 	for _, label := range []string{"a-1", "a-log", "reader"} {
 		sender := h.fed.Agent("new", h.now)

@@ -84,12 +84,12 @@ func withLogin(d *federation.Document) {
 
 func TestRevokingAnInvitationEndsAllThatItAdmitted(t *testing.T) {
 	h := newGatehouse(t)
-	h.admit(grant.Laptop, "bystander")
-	h.accepted(h.invites(grant.Invite{Name: "team", Role: grant.Laptop, Max: 3}), h.joins("team", grant.Laptop, "ada"))
+	h.admit(grant.Workstation, "bystander")
+	h.accepted(h.invites(grant.Invite{Name: "team", Role: grant.Workstation, Max: 3}), h.joins("team", grant.Workstation, "ada"))
 	ada := grant.NameFor("team", publicKey("ada"))
 	h.accepted(h.accepts(grant.ApproverName(ada)), h.registers("ada", ada+".codex", "codex"))
 
-	h.accepted(h.works("codex"), h.joins("team", grant.Laptop, "bob"), h.revokes("team"), h.revokes("team"))
+	h.accepted(h.works("codex"), h.joins("team", grant.Workstation, "bob"), h.revokes("team"), h.revokes("team"))
 	h.wantRole("", "ada", "bob", "ada-approver")
 	for _, label := range []string{"ada", "bob", "codex", "ada-approver"} {
 		h.turnedAway(h.works(label), "is revoked")
@@ -105,14 +105,14 @@ func TestRevokingAnInvitationEndsAllThatItAdmitted(t *testing.T) {
 
 func TestANameIsFreeOnceNothingDependsOnIt(t *testing.T) {
 	h := newGatehouse(t)
-	h.admit(grant.Laptop, "ada")
+	h.admit(grant.Workstation, "ada")
 	h.accepted(
-		h.invites(grant.Invite{Name: "unused", Role: grant.Member}),
-		h.invites(grant.Invite{Name: "held", Role: grant.Member, Max: 2}),
-		h.joins("held", grant.Member, "node"),
+		h.invites(grant.Invite{Name: "unused", Role: grant.ReadReplica}),
+		h.invites(grant.Invite{Name: "held", Role: grant.ReadReplica, Max: 2}),
+		h.joins("held", grant.ReadReplica, "node"),
 	)
 	again := func(name string) *pci.Envelope {
-		return h.invites(grant.Invite{Name: name, Role: grant.Laptop, Key: publicKey("line-new-" + name)})
+		return h.invites(grant.Invite{Name: name, Role: grant.Workstation, Key: publicKey("line-new-" + name)})
 	}
 
 	h.denied(again("unused"), grant.ReasonNameTaken)
@@ -121,7 +121,7 @@ func TestANameIsFreeOnceNothingDependsOnIt(t *testing.T) {
 	h.denied(again("held"), grant.ReasonNameTaken)
 	h.denied(again("ada"), grant.ReasonNameTaken)
 
-	h.accepted(h.revokes("ada"), again("ada"), h.joins("new-ada", grant.Laptop, "replacement"))
+	h.accepted(h.revokes("ada"), again("ada"), h.joins("new-ada", grant.Workstation, "replacement"))
 	h.accepted(h.works("replacement"))
 	h.wantRole("", "ada")
 }
@@ -129,7 +129,7 @@ func TestANameIsFreeOnceNothingDependsOnIt(t *testing.T) {
 func TestTokensAndKeysThatAnOperatorAdds(t *testing.T) {
 	h := newGatehouse(t)
 	token := grant.Item{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("secret"), ValidMillis: minute}
-	h.denied(h.grants(grant.Batch{Add: []grant.Item{token, {Role: grant.Member, Key: publicKey("a-1")}}}), "key-taken")
+	h.denied(h.grants(grant.Batch{Add: []grant.Item{token, {Role: grant.ReadReplica, Key: publicKey("a-1")}}}), "key-taken")
 	if g, err := h.view().GrantByToken("secret"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("a denied batch left %+v, %v; want nothing", g, err)
 	}
@@ -150,7 +150,7 @@ func TestOpenGrantsAreLimited(t *testing.T) {
 	items := make([]grant.Item, grant.OpenMax+1)
 	for i := range items {
 		name := fmt.Sprint("m", i)
-		items[i] = grant.Item{Name: name, Role: grant.Member, Key: grant.HashToken(name)}
+		items[i] = grant.Item{Name: name, Role: grant.ReadReplica, Key: grant.HashToken(name)}
 	}
 
 	for batch := range slices.Chunk(items[1:], grant.BatchMax) {
@@ -165,7 +165,7 @@ func TestAVotersGrantFollowsItsVote(t *testing.T) {
 	h.admit(grant.Reader, "reader")
 	h.admit(grant.Voter, "refused")
 	h.admit(grant.Voter, "server")
-	h.accepted(h.invites(pods(grant.Member, 1)), h.joins("pods", grant.Member, "pod"), h.revokes("refused"))
+	h.accepted(h.invites(pods(grant.ReadReplica, 1)), h.joins("pods", grant.ReadReplica, "pod"), h.revokes("refused"))
 	h.denied(h.changesVoter(fsm.VoterAdd, "refused"), grant.ReasonRevoked)
 	h.denied(h.changesVoter(fsm.VoterAdd, "reader"), "key-taken")
 	h.denied(h.changesVoter(fsm.VoterAdd, "line-pods"), "key-taken")
@@ -202,7 +202,7 @@ func TestADocumentAcceptsOperatorsAndRegions(t *testing.T) {
 		joins.Generation = d.Version
 		d.Regions = append(d.Regions, joins)
 	}))
-	for name, want := range map[string]grant.State{"b": grant.Active, "c": grant.Waiting} {
+	for name, want := range map[string]grant.State{"b": grant.Active, "c": grant.Pending} {
 		if g, err := h.view().Grant(name); err != nil || g.State != want || g.RoleAt(h.now) != "" {
 			t.Errorf("after region b has joined, %s is %+v, %v; want %s, without a role", name, g, err, want)
 		}
@@ -213,14 +213,14 @@ func TestADocumentAcceptsOperatorsAndRegions(t *testing.T) {
 func TestGrantsEndWithTheirOperator(t *testing.T) {
 	h := newGatehouse(t, withLogin)
 	h.wantRole(grant.Operator, "login")
-	h.admit(grant.Member, "node")
-	h.admit(grant.Member, "revoked")
-	h.admit(grant.Laptop, "ada")
-	h.accepted(h.invites(pods(grant.Member, 1)), h.revokes("revoked"), h.accepts("ada.approver"))
+	h.admit(grant.ReadReplica, "node")
+	h.admit(grant.ReadReplica, "revoked")
+	h.admit(grant.Workstation, "ada")
+	h.accepted(h.invites(pods(grant.ReadReplica, 1)), h.revokes("revoked"), h.accepts("ada.approver"))
 
 	h.setOperators(firstOperator, "successor")
 	h.turnedAway(h.works("ada"), grant.ReasonOrphaned)
-	h.turnedAway(h.joins("pods", grant.Member, "pod"), grant.ReasonInvitationOrphaned)
+	h.turnedAway(h.joins("pods", grant.ReadReplica, "pod"), grant.ReasonInvitationOrphaned)
 
 	// They stay ended if the operator returns.
 	h.setOperators("successor", "successor", firstOperator)
@@ -230,9 +230,9 @@ func TestGrantsEndWithTheirOperator(t *testing.T) {
 	h.wantRole(grant.Approver, "ada-approver")
 	h.wantRole("", "node")
 
-	h.accepted(h.grants(grant.Batch{From: publicKey(firstOperator)}, "successor"), h.joins("pods", grant.Member, "pod"))
+	h.accepted(h.grants(grant.Batch{From: publicKey(firstOperator)}, "successor"), h.joins("pods", grant.ReadReplica, "pod"))
 	h.setOperators("successor", "successor")
-	h.wantRole(grant.Member, "node", "pod")
+	h.wantRole(grant.ReadReplica, "node", "pod")
 	h.wantRole("", "login", "revoked")
 }
 
@@ -253,7 +253,7 @@ func TestOneOperatorNeitherAddsNorLocksOutAnother(t *testing.T) {
 	h.accepted(h.grants(grant.Batch{From: publicKey(firstOperator)}, "a-eve"))
 	for _, name := range []string{"key", "token", "a", seeded} {
 		h.denied(h.revokes(name, "a-eve"), few)
-		h.denied(h.adds(grant.Item{Name: name, Role: grant.Member, Key: publicKey("squatter")}, "a-eve"), grant.ReasonNameTaken)
+		h.denied(h.adds(grant.Item{Name: name, Role: grant.ReadReplica, Key: publicKey("squatter")}, "a-eve"), grant.ReasonNameTaken)
 	}
 
 	invitation := grant.RevokeData(h.fed.Document, "a", grant.Ref{Name: "a", Key: publicKey("line-a")})
@@ -281,8 +281,8 @@ func TestNobodyGetsALoginInAnotherOperatorsName(t *testing.T) {
 
 func TestAccessProofsAreForOneLedger(t *testing.T) {
 	h := newGatehouse(t)
-	invite := h.invites(pods(grant.Member, 1))
-	join := h.joins("pods", grant.Member, "pod")
+	invite := h.invites(pods(grant.ReadReplica, 1))
+	join := h.joins("pods", grant.ReadReplica, "pod")
 
 	for _, change := range []func(*federation.Document){
 		func(d *federation.Document) { d.Name = "twin" },
@@ -290,18 +290,18 @@ func TestAccessProofsAreForOneLedger(t *testing.T) {
 	} {
 		twin := newGatehouse(t, change)
 		twin.turnedAway(invite, grant.ReasonLedger)
-		twin.accepted(twin.invites(pods(grant.Member, 1)))
+		twin.accepted(twin.invites(pods(grant.ReadReplica, 1)))
 		twin.turnedAway(join, grant.ReasonLedger)
 	}
 
-	elsewhere := grant.Invite{Role: grant.Member, Key: publicKey("line")}.Data(h.fed.Document, "b")
+	elsewhere := grant.Invite{Role: grant.ReadReplica, Key: publicKey("line")}.Data(h.fed.Document, "b")
 	h.turnedAway(h.operates(action.AccessInvite, elsewhere), "was sent to region")
 	h.accepted(invite, join)
 }
 
 func TestARecoveryClosesAllInvitations(t *testing.T) {
 	h := newGatehouse(t)
-	h.accepted(h.invites(pods(grant.Member, 2)), h.joins("pods", grant.Member, "pod"))
+	h.accepted(h.invites(pods(grant.ReadReplica, 2)), h.joins("pods", grant.ReadReplica, "pod"))
 	lost := h.invites(grant.Invite{Name: "lost", Role: grant.Reader})
 
 	next := nextGeneration(h.fed)
@@ -312,8 +312,8 @@ func TestARecoveryClosesAllInvitations(t *testing.T) {
 	h.fed = next
 
 	h.turnedAway(lost, grant.ReasonLedger)
-	h.turnedAway(h.joins("pods", grant.Member, "new"), grant.ReasonInvitationClosed)
-	h.wantRole(grant.Member, "pod")
+	h.turnedAway(h.joins("pods", grant.ReadReplica, "new"), grant.ReasonInvitationClosed)
+	h.wantRole(grant.ReadReplica, "pod")
 	h.accepted(h.revokes("pods"))
 	h.wantRole("", "pod")
 }
@@ -322,19 +322,19 @@ func TestInvitationsThatAreMalformed(t *testing.T) {
 	h := newGatehouse(t)
 	for says, invite := range map[string]grant.Invite{
 		"can be reusable":   {Role: grant.Voter, Reusable: true},
-		"data.max":          {Role: grant.Member, Max: grant.HoldersMax + 1},
-		"ten years":         {Role: grant.Member, ValidMillis: grant.DurationMillisMax + 1},
+		"data.max":          {Role: grant.ReadReplica, Max: grant.HoldersMax + 1},
+		"ten years":         {Role: grant.ReadReplica, ValidMillis: grant.DurationMillisMax + 1},
 		"hold_ms":           {Role: grant.Operator, HoldMillis: 1},
 		"must be one of":    {Role: "king"},
-		"lower-case":        {Role: grant.Laptop, Name: "ada.codex"},
+		"lower-case":        {Role: grant.Workstation, Name: "ada.codex"},
 		"the word operator": {Role: grant.Agent, Name: "operator"},
 		"data.owner":        {Role: grant.Agent, Owner: "a\nb"},
 	} {
 		h.turnedAway(h.invites(invite), says)
 	}
-	h.turnedAway(h.adds(grant.Item{Role: grant.Member}), "not all zero")
+	h.turnedAway(h.adds(grant.Item{Role: grant.ReadReplica}), "not all zero")
 
-	tooMany := slices.Repeat([]grant.Item{{Role: grant.Member, Key: publicKey("node")}}, grant.BatchMax+1)
+	tooMany := slices.Repeat([]grant.Item{{Role: grant.ReadReplica, Key: publicKey("node")}}, grant.BatchMax+1)
 	h.turnedAway(h.grants(grant.Batch{Add: tooMany}), "add")
 	h.accepted(h.grants(grant.Batch{Add: tooMany[1:]}))
 }

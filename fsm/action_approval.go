@@ -90,7 +90,7 @@ func (a *parsedAction) readGrant(o *pci.Object) {
 
 	p := &a.grant.approval
 	if !o.Has("effects") {
-		o.Fault("data.effects is missing: an approval names the effects of the call")
+		o.Failf("data.effects is missing: an approval names the effects of the call")
 	}
 
 	p.Effects = digestOfEffects(effect.ReadUnion(o))
@@ -98,7 +98,7 @@ func (a *parsedAction) readGrant(o *pci.Object) {
 	p.Once = o.Bool("once")
 
 	if o.Has("binding") && !pci.DecodeHex(p.Binding[:], o.Text("binding", 64)) {
-		o.Fault("data.binding must be 64 lower-case hexadecimal digits")
+		o.Failf("data.binding must be 64 lower-case hexadecimal digits")
 	}
 }
 
@@ -321,7 +321,7 @@ func (m *Machine) newApproval(eval *evaluation, asked *callState) (*approval, er
 		// A standing approval names a rule, and does not expire.
 		rules := m.policy.applied.Rules
 		i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == name && r.Decision == effect.Ask })
-		if i < 0 || rules[i].AsksEachTime() {
+		if i < 0 || rules[i].NeedsApprovalEachTime() {
 			return nil, refuse(pci.RejectInvariantFailed, reasonApprovalRule)
 		}
 		granted.Effects = constitution.RuleDigest(&rules[i])

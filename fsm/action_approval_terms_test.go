@@ -105,7 +105,7 @@ func TestARequestIsPendingAgainWhenItsApprovalIsDeleted(t *testing.T) {
 	s := newShop(t, byFinance)
 	s.accepted(s.approves("fay", s.waits(1)), s.setsTeams("fay"))
 	s.accepted(s.approves("lea", s.waits(2))) // deletes the void approval
-	s.wantState(1, outcome.RequestWaiting)
+	s.wantState(1, outcome.RequestPending)
 }
 
 func TestSettingTheClockBackApprovesNoRequest(t *testing.T) {
@@ -118,7 +118,7 @@ func TestSettingTheClockBackApprovesNoRequest(t *testing.T) {
 	s.accepted(s.approves("boss", replaced, "request", 0))
 
 	s.now -= minute
-	s.wantState(1, outcome.RequestWaiting)
+	s.wantState(1, outcome.RequestPending)
 	s.wantState(2, "")
 }
 

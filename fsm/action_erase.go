@@ -35,7 +35,7 @@ func (a *parsedAction) readErase(data *pci.Object) {
 		for _, text := range data.Texts("texts", ErasedTextsMax, 64) {
 			var sum [32]byte
 			if !pci.DecodeHex(sum[:], text) {
-				data.Fault("data.texts must hold the sha256 of texts, 64 lower-case hexadecimal digits each")
+				data.Failf("data.texts must hold the sha256 of texts, 64 lower-case hexadecimal digits each")
 			}
 			e.Texts = append(e.Texts, sum)
 		}
@@ -52,7 +52,7 @@ func (a *parsedAction) readErase(data *pci.Object) {
 
 	emptyList := data.Has("texts") && len(e.Texts) == 0
 	if named != 1 || emptyList {
-		data.Fault("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
+		data.Failf("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
 	}
 	readReason(data)
 }
@@ -64,7 +64,7 @@ func (e *Entry) accepted(action string) bool {
 // Erasure returns the texts that the entry erased with text.erase. ok is false for other entries; see also
 // [Entry.ForgottenMemory].
 func (e *Entry) Erasure() (erased Erasure, ok bool) {
-	if !e.accepted(action.TextErase) {
+	if !e.accepted(action.AttachmentErase) {
 		return erased, false
 	}
 	var a parsedAction

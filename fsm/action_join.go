@@ -75,12 +75,12 @@ func checkReturn(was, invitation *grant.Grant, join *grant.Join, nowMillis int64
 	ranOut := state == grant.Lapsed || state == grant.Expired
 
 	// A laptop's grant is never replaced, because its later agents and its approver depend on it.
-	replaceable := was.Kind == grant.KindKey && was.Role == join.Role && was.Role != grant.Laptop
+	replaceable := was.Kind == grant.KindKey && was.Role == join.Role && was.Role != grant.Workstation
 
 	switch {
 	case ranOut && replaceable:
 		return nil
-	case state != grant.Active && state != grant.Waiting:
+	case state != grant.Active && state != grant.Pending:
 		return refuseUnlessActive(was, nowMillis)
 	case was.Via == invitation.Key && maps.Equal(was.Keys, join.Keys):
 		return refuse(pci.RejectInvariantFailed, grant.ReasonUnchanged)
@@ -154,8 +154,8 @@ func (m *Machine) newHolder(invitation *grant.Grant, join *grant.Join) (*grant.G
 	if holder.Leased {
 		holder.ExpiresMillis = m.expiresAfter(grant.LeaseMillis)
 	}
-	if holder.Role.Waits() {
-		holder.State = grant.Waiting
+	if holder.Role.NeedsAcceptance() {
+		holder.State = grant.Pending
 	}
 
 	// A region is listed under its own name, if that is free.
@@ -233,7 +233,7 @@ func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
 	if g.Role == grant.Agent {
 		agent.Name = g.Invitation
 	}
-	agent.Attended = g.Role == grant.Laptop
+	agent.Attended = g.Role == grant.Workstation
 	return agent
 }
 
@@ -272,7 +272,7 @@ func (m *Machine) addApprover(laptop *grant.Grant, key federation.Key) error {
 		Name:          grant.ApproverName(laptop.Name),
 		Kind:          grant.KindKey,
 		Role:          grant.Approver,
-		State:         grant.Waiting,
+		State:         grant.Pending,
 		Key:           key,
 		Owner:         laptop.Owner,
 		Operator:      laptop.Operator,
@@ -293,7 +293,7 @@ func (m *Machine) registerForLaptop(eval *evaluation) error {
 
 	underPrefix := wanted.Approver || strings.HasPrefix(wanted.AgentID, grant.AgentPrefix(laptop.Name))
 	switch {
-	case laptop.Role != grant.Laptop || !underPrefix:
+	case laptop.Role != grant.Workstation || !underPrefix:
 		return refuse(pci.RejectRoleViolation, grant.ReasonPrefix)
 	case !wanted.Consents(laptop.Key):
 		return refuse(pci.RejectSignature, grant.ReasonConsent)

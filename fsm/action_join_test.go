@@ -81,22 +81,22 @@ func (h *gatehouse) invites(invite grant.Invite) *pci.Envelope {
 }
 
 // newcomer has the further keys that its role needs. Their labels are its own, a hyphen and the purpose.
-func newcomer(role grant.Role, label string) grant.Newcomer {
+func newcomer(role grant.Role, label string) grant.Invitee {
 	purposes := map[grant.Role][]grant.Purpose{
-		grant.Laptop:   {grant.ApproverKey},
-		grant.Approver: {grant.ApproverKey},
-		grant.Operator: {grant.OperatorKey},
-		grant.Region:   {grant.LogKey, grant.CosignKey, grant.OperatorKey},
+		grant.Workstation: {grant.ApproverKey},
+		grant.Approver:    {grant.ApproverKey},
+		grant.Operator:    {grant.OperatorKey},
+		grant.Region:      {grant.LogKey, grant.CosignKey, grant.OperatorKey},
 	}
 
-	n := grant.Newcomer{Role: role, Key: fsmtest.Key(label), Label: label, Keys: map[grant.Purpose]pci.Signer{}}
+	n := grant.Invitee{Role: role, Key: fsmtest.Key(label), Label: label, Keys: map[grant.Purpose]pci.Signer{}}
 	for _, purpose := range purposes[role] {
 		n.Keys[purpose] = fsmtest.Key(label + "-" + string(purpose))
 	}
 	return n
 }
 
-func (h *gatehouse) joinsWith(invitation string, n grant.Newcomer, change ...func(*pci.Draft)) *pci.Envelope {
+func (h *gatehouse) joinsWith(invitation string, n grant.Invitee, change ...func(*pci.Draft)) *pci.Envelope {
 	line := "line-" + invitation
 	return h.by(line, change...)(grant.JoinDraft(h.fed.Document, "a", publicKey(line), n))
 }
@@ -179,7 +179,7 @@ func pods(role grant.Role, places int64) grant.Invite {
 func TestAnInvitationAloneNeverGivesAVote(t *testing.T) {
 	h := newGatehouse(t)
 	for role, want := range map[grant.Role]grant.Role{
-		grant.Member: grant.Member, grant.Reader: grant.Reader, grant.Agent: grant.Agent, grant.Laptop: grant.Laptop,
+		grant.ReadReplica: grant.ReadReplica, grant.Reader: grant.Reader, grant.Agent: grant.Agent, grant.Workstation: grant.Workstation,
 		grant.Voter: "", grant.Operator: "", grant.Region: "",
 	} {
 		label := "new-" + string(role)
@@ -191,7 +191,7 @@ func TestAnInvitationAloneNeverGivesAVote(t *testing.T) {
 	}
 
 	h.accepted(h.accepts("new-voter"))
-	h.wantRole(grant.Member, "new-voter")
+	h.wantRole(grant.ReadReplica, "new-voter")
 	for _, label := range []string{"line-new-voter", "new-voter", "new-operator", "new-operator-operator"} {
 		h.turnedAway(h.changesVoter(fsm.VoterAdd, "new-voter", label), "does not belong to an operator")
 	}
@@ -202,18 +202,18 @@ func TestAnInvitationAloneNeverGivesAVote(t *testing.T) {
 
 func TestNewcomersRaceForTheLastPlace(t *testing.T) {
 	for reason, invite := range map[string]grant.Invite{
-		grant.ReasonInvitationUsed: {Name: "pods", Role: grant.Member, Max: 2},
-		grant.ReasonInvitationFull: pods(grant.Member, 2),
+		grant.ReasonInvitationUsed: {Name: "pods", Role: grant.ReadReplica, Max: 2},
+		grant.ReasonInvitationFull: pods(grant.ReadReplica, 2),
 	} {
 		h := newGatehouse(t)
-		h.accepted(h.invites(invite), h.joins("pods", grant.Member, "first"))
+		h.accepted(h.invites(invite), h.joins("pods", grant.ReadReplica, "first"))
 
-		both := h.submit(h.joins("pods", grant.Member, "second"), h.joins("pods", grant.Member, "third"))
+		both := h.submit(h.joins("pods", grant.ReadReplica, "second"), h.joins("pods", grant.ReadReplica, "third"))
 		if !both[0].Accepted() || both[1].Reason != reason || both[1].HasEntry {
 			t.Errorf("two joins in one command got %+v, want success and then %s without an entry", both, reason)
 		}
 
-		retry := h.joins("pods", grant.Member, "second")
+		retry := h.joins("pods", grant.ReadReplica, "second")
 		h.turnedAway(retry, grant.ReasonUnchanged)
 		if key, joined, err := h.view().CheckJoin(retry, h.now); err != nil || !joined || key != publicKey("second") {
 			t.Errorf("CheckJoin of a retry: %x, %t, %v; want the newcomer, which has joined", key, joined, err)
@@ -222,12 +222,12 @@ func TestNewcomersRaceForTheLastPlace(t *testing.T) {
 }
 
 func TestJoinsThatAreRefused(t *testing.T) {
-	h := newGatehouse(t, fsmtest.Open)
-	h.admit(grant.Member, "used")
+	h := newGatehouse(t, fsmtest.OpenRegistration)
+	h.admit(grant.ReadReplica, "used")
 	h.accepted(
-		h.invites(grant.Invite{Name: "good", Role: grant.Laptop}),
-		h.invites(grant.Invite{Name: "old", Role: grant.Member, ValidMillis: 1}),
-		h.invites(grant.Invite{Name: "revoked", Role: grant.Member}),
+		h.invites(grant.Invite{Name: "good", Role: grant.Workstation}),
+		h.invites(grant.Invite{Name: "old", Role: grant.ReadReplica, ValidMillis: 1}),
+		h.invites(grant.Invite{Name: "revoked", Role: grant.ReadReplica}),
 	)
 	h.accepted(h.revokes("revoked"))
 	h.now++
@@ -237,49 +237,49 @@ func TestJoinsThatAreRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	thief := grant.Newcomer{
-		Role: grant.Laptop, Key: fsmtest.Key("new"), Consents: map[grant.Purpose]grant.Consent{grant.ApproverKey: consent},
+	thief := grant.Invitee{
+		Role: grant.Workstation, Key: fsmtest.Key("new"), Consents: map[grant.Purpose]grant.Consent{grant.ApproverKey: consent},
 	}
 
 	for reason, proof := range map[string]*pci.Envelope{
-		grant.ReasonInvitationUnknown: h.joins("wrong", grant.Member, "new"),
-		grant.ReasonInvitationUsed:    h.joins("used", grant.Member, "new"),
-		grant.ReasonInvitationExpired: h.joins("old", grant.Member, "new"),
-		grant.ReasonInvitationRevoked: h.joins("revoked", grant.Member, "new"),
+		grant.ReasonInvitationUnknown: h.joins("wrong", grant.ReadReplica, "new"),
+		grant.ReasonInvitationUsed:    h.joins("used", grant.ReadReplica, "new"),
+		grant.ReasonInvitationExpired: h.joins("old", grant.ReadReplica, "new"),
+		grant.ReasonInvitationRevoked: h.joins("revoked", grant.ReadReplica, "new"),
 		grant.ReasonInvitationRole:    h.joins("good", grant.Reader, "new"),
 		grant.ReasonConsent:           h.joinsWith("good", thief),
 	} {
 		h.turnedAway(proof, reason)
 		_, _, err := h.view().CheckJoin(proof, h.now)
-		if denial, ok := errors.AsType[*pci.Reject](err); !ok || denial.Detail != grant.Sentence(reason) {
+		if denial, ok := errors.AsType[*pci.Reject](err); !ok || denial.Detail != grant.Explain(reason) {
 			t.Errorf("CheckJoin says %v, want the sentence for %s", err, reason)
 		}
 	}
 
-	laptop := newcomer(grant.Laptop, "new")
+	laptop := newcomer(grant.Workstation, "new")
 	h.turnedAway(h.joinsWith("good", laptop, func(d *pci.Draft) { d.AgentID = "alice" }), "agent_id of this key")
 	h.turnedAway(h.joinsWith("good", laptop, func(d *pci.Draft) { d.IhsanScore = 0.1 }), "ihsan")
 	for _, taken := range []string{firstOperator, "a-1", "used", "line-good"} {
-		h.turnedAway(h.joins("good", grant.Laptop, taken), "key-taken")
+		h.turnedAway(h.joins("good", grant.Workstation, taken), "key-taken")
 		laptop.Keys[grant.ApproverKey] = fsmtest.Key(taken)
 		h.turnedAway(h.joinsWith("good", laptop), "key-taken")
 	}
 
 	// No denial has used the invitation up, or left half a laptop behind.
-	h.accepted(h.joins("good", grant.Laptop, "new"))
+	h.accepted(h.joins("good", grant.Workstation, "new"))
 }
 
 func TestAnInvitationStaysExpiredIfTheClockGoesBack(t *testing.T) {
 	h := newGatehouse(t)
-	h.accepted(h.invites(grant.Invite{Name: "two", Role: grant.Member, Max: 2}))
+	h.accepted(h.invites(grant.Invite{Name: "two", Role: grant.ReadReplica, Max: 2}))
 	h.now += grant.ValidMillis - 1
-	h.accepted(h.joins("two", grant.Member, "early"))
+	h.accepted(h.joins("two", grant.ReadReplica, "early"))
 
 	h.now++
-	h.turnedAway(h.joins("two", grant.Member, "late"), grant.ReasonInvitationExpired)
-	h.admit(grant.Member, "moves-log-time")
+	h.turnedAway(h.joins("two", grant.ReadReplica, "late"), grant.ReasonInvitationExpired)
+	h.admit(grant.ReadReplica, "moves-log-time")
 	h.now = start
-	h.turnedAway(h.joins("two", grant.Member, "late"), grant.ReasonInvitationExpired)
+	h.turnedAway(h.joins("two", grant.ReadReplica, "late"), grant.ReasonInvitationExpired)
 }
 
 func TestLeases(t *testing.T) {
@@ -316,7 +316,7 @@ func TestLeases(t *testing.T) {
 }
 
 func TestARevokedKeyNeverReturns(t *testing.T) {
-	for _, role := range []grant.Role{grant.Member, grant.Agent} {
+	for _, role := range []grant.Role{grant.ReadReplica, grant.Agent} {
 		h := newGatehouse(t)
 		h.accepted(h.invites(pods(role, 1)), h.joins("pods", role, "stolen"))
 		h.accepted(h.revokes(grant.NameFor("pods", publicKey("stolen"))))
@@ -327,7 +327,7 @@ func TestARevokedKeyNeverReturns(t *testing.T) {
 		h.now += 2 * grant.LeaseMillis
 		h.accepted(h.joins("pods", role, "later"), h.releases("later"))
 		h.turnedAway(h.joins("pods", role, "stolen"), grant.ReasonRevoked)
-		h.denied(h.adds(grant.Item{Role: grant.Member, Key: publicKey("stolen")}), "key-taken")
+		h.denied(h.adds(grant.Item{Role: grant.ReadReplica, Key: publicKey("stolen")}), "key-taken")
 
 		if role == grant.Agent {
 			h.accepted(h.operates(action.AgentRevoke, inMarket("agent_id", h.agent("lapsed").ID)))
@@ -375,7 +375,7 @@ func TestAThousandJoinsBringNoQuota(t *testing.T) {
 
 func TestALaptopRegistersOnlyItsOwnAgents(t *testing.T) {
 	h := newGatehouse(t)
-	h.admit(grant.Laptop, "ada")
+	h.admit(grant.Workstation, "ada")
 	h.admit(grant.Agent, "pod")
 	h.accepted(h.registers("ada", "ada.codex", "codex"))
 	h.accepted(h.works("codex"))
@@ -411,7 +411,7 @@ func TestALaptopRegistersOnlyItsOwnAgents(t *testing.T) {
 
 func TestAnApproverCountsOnceAccepted(t *testing.T) {
 	h := newGatehouse(t)
-	h.admit(grant.Laptop, "ada")
+	h.admit(grant.Workstation, "ada")
 	brings := func(label string) *pci.Envelope {
 		return h.by("ada")(grant.ApproverDraft(h.fed.Document, "a", publicKey("ada"), fsmtest.Key(label)))
 	}
@@ -435,7 +435,7 @@ func TestAnApproverCountsOnceAccepted(t *testing.T) {
 
 func TestAnInvitedApproverSignsWithASecondKey(t *testing.T) {
 	h := newGatehouse(t)
-	h.admit(grant.Laptop, "ada")
+	h.admit(grant.Workstation, "ada")
 	approves := func(label string) *pci.Envelope {
 		sender := h.fed.Agent(grant.ApproverID(publicKey(label)), h.now)
 		sender.Key = fsmtest.Key(label)

@@ -30,7 +30,7 @@ func noMarket(region string) string {
 func readResource(o *pci.Object, name string) market.Resource {
 	r, ok := market.ParseResource(o.Text(name, 16))
 	if !ok {
-		o.Fault("data.%s must be cpu, gpu, memory, storage, bandwidth, inference or consensus", name)
+		o.Failf("data.%s must be cpu, gpu, memory, storage, bandwidth, inference or consensus", name)
 	}
 	return r
 }
@@ -53,14 +53,14 @@ func (a *parsedAction) readTrade(o *pci.Object) {
 	default:
 		to := o.Text("to", ownerBytesMax)
 		if err := CheckAgentID(to); err != nil { // owners' names have the form of agent ids
-			o.Fault("data.to: %v", err)
+			o.Failf("data.to: %v", err)
 		}
 		a.trade = market.Pay{To: to, Amount: o.Int("amount_micro")}
 
 		// Only the payee gives this key a meaning: it keeps two of its providers from crediting one payment.
 		var provider [32]byte
 		if o.Has("for") && !pci.DecodeHex(provider[:], o.Text("for", 2*len(provider))) {
-			o.Fault("data.for must be a provider's public key, as 64 hexadecimal digits")
+			o.Failf("data.for must be a provider's public key, as 64 hexadecimal digits")
 		}
 	}
 }
@@ -73,7 +73,7 @@ func readBuy(o *pci.Object) market.Buy {
 
 	buy.Quantity = o.Int("quantity")
 	if buy.Quantity < 1 {
-		o.Fault("data.quantity must be at least 1; omit it to buy the whole license")
+		o.Failf("data.quantity must be at least 1; omit it to buy the whole license")
 	}
 	return buy
 }
@@ -81,7 +81,7 @@ func readBuy(o *pci.Object) market.Buy {
 func readLicense(o *pci.Object) int64 {
 	number := o.Int("license")
 	if number < 0 {
-		o.Fault("data.license is %d: licenses are numbered from 0", number)
+		o.Failf("data.license is %d: licenses are numbered from 0", number)
 	}
 	return number
 }
@@ -96,12 +96,12 @@ func (a *parsedAction) readNeeds(o *pci.Object) {
 	a.needs.quantity = r.Int("quantity")
 	kind, ok := market.ParseResource(r.Text("type", 16))
 	if !ok {
-		o.Fault("data.resource.type must be cpu, gpu, memory, storage, bandwidth, inference or consensus")
+		o.Failf("data.resource.type must be cpu, gpu, memory, storage, bandwidth, inference or consensus")
 	}
 
 	a.needs.kind = kind
 	if a.needs.quantity < 1 {
-		o.Fault("data.resource.quantity must be at least 1")
+		o.Failf("data.resource.quantity must be at least 1")
 	}
 	_ = r.Done()
 }
@@ -222,7 +222,7 @@ func (m *Machine) applyTrade(eval *evaluation) error {
 	switch {
 	case errors.As(err, &refusal):
 		if refusal.Value != 0 {
-			eval.out.Beyond = &outcome.Beyond{Value: refusal.Value, Limit: refusal.Limit}
+			eval.out.Beyond = &outcome.Overrun{Value: refusal.Value, Limit: refusal.Limit}
 		}
 		return refuse(refusal.Reason.Code(), string(refusal.Reason))
 	case err != nil:

@@ -557,7 +557,7 @@ func TestEpochsAreListedAcrossGaps(t *testing.T) {
 
 // TestSelfRegisteredAgentsHoldNothing: a name costs nothing, so it must not lead to credits or licenses.
 func TestSelfRegisteredAgentsHoldNothing(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market, fsmtest.Open))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.Market, fsmtest.OpenRegistration))
 	alice := r.trader("alice")
 	r.want(pci.Success, alice.grant(1000*credit))
 	r.want(pci.Success, alice.issue("gpu", 4, 5*credit))

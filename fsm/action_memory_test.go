@@ -49,7 +49,7 @@ func memoryRule(decision effect.Verdict, where ...effect.Place) func(*federation
 			Name:     "memory",
 			Decision: decision,
 			Message:  "Not here.",
-			Match:    effect.Match{What: []effect.Thing{"memory"}, Where: where},
+			Match:    effect.Match{What: []effect.Noun{"memory"}, Where: where},
 		})
 	}
 }

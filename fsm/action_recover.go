@@ -32,12 +32,12 @@ func (a *parsedAction) readRecover(o *pci.Object) {
 
 	survivor, err := federation.ParseKey(o.Text("survivor", 64))
 	if err != nil {
-		o.Fault("data.survivor: %v", err)
+		o.Failf("data.survivor: %v", err)
 	}
 
 	var root [32]byte
 	if !pci.DecodeHex(root[:], o.Text("root", 64)) {
-		o.Fault("data.root must be the root of the entries with which the region continues, " +
+		o.Failf("data.root must be the root of the entries with which the region continues, " +
 			"in 64 lower-case hexadecimal digits")
 	}
 
@@ -46,7 +46,7 @@ func (a *parsedAction) readRecover(o *pci.Object) {
 	if o.Has("kept") {
 		kept = o.Int("kept")
 		if kept < 1 || kept > entries {
-			o.Fault("data.kept must be from 1 to data.entries")
+			o.Failf("data.kept must be from 1 to data.entries")
 		}
 	}
 

@@ -214,10 +214,10 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	if r.decided(anew(func(*federation.Region) {})) {
 		t.Error("the region adopted a document with which it begins a new ledger")
 	}
-	if r.decided(anew(func(own *federation.Region) { own.Keeps = federation.Kept{Entries: r.size() + 1} })) {
+	if r.decided(anew(func(own *federation.Region) { own.Keeps = federation.LedgerPrefix{Entries: r.size() + 1} })) {
 		t.Error("the region adopted a document that keeps more entries than it has")
 	}
-	another := anew(func(own *federation.Region) { own.Keeps = federation.Kept{Entries: 2, Root: [32]byte{1}} })
+	another := anew(func(own *federation.Region) { own.Keeps = federation.LedgerPrefix{Entries: 2, Root: [32]byte{1}} })
 	if continues, err := r.view().Continues(another.Document); continues || err != nil {
 		t.Errorf("the leader would adopt a document that keeps entries of another ledger: %v, %v", continues, err)
 	}
@@ -226,7 +226,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 		t.Fatal(err)
 	}
 	if !r.decided(anew(func(own *federation.Region) {
-		own.Keeps, own.Voters = federation.Kept{Entries: 2, Root: root}, own.Voters[1:2]
+		own.Keeps, own.Voters = federation.LedgerPrefix{Entries: 2, Root: root}, own.Voters[1:2]
 	})) {
 		t.Fatal("the new keys were not adopted")
 	}

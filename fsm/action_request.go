@@ -80,11 +80,11 @@ func (r *request) stateAt(at moment) outcome.RequestState {
 		// Approvers may no longer be able to read the call, so it has to ask again.
 		return requestGone
 	}
-	return outcome.RequestWaiting
+	return outcome.RequestPending
 }
 
 func isOpenRequest(state outcome.RequestState) bool {
-	return state == outcome.RequestWaiting || state == outcome.RequestApproved
+	return state == outcome.RequestPending || state == outcome.RequestApproved
 }
 
 // callState is a call's request as it stands at one moment. The zero value means that it has none.
@@ -160,7 +160,7 @@ func (w *work) readRequest(data *pci.Object) {
 	value, _ := data.Any("request")
 	digest, ok := attachment.ParseDigest(value)
 	if !ok {
-		data.Fault("data.request must be the digest of a text, with the fields sha256, length and entropy")
+		data.Failf("data.request must be the digest of a text, with the fields sha256, length and entropy")
 	}
 	w.request = new(digest.SHA256)
 	w.approval = claimedApproval{}
@@ -256,7 +256,7 @@ func (m *Machine) askPerson(eval *evaluation) error {
 		eval.asks = &requestChange{add: next, gone: gone}
 	case earlier.Terms != next.Terms || earlier.Binding != next.Binding || moreRulesAsk:
 		// An approval of the earlier request would not let this call run. Asking again gains no time.
-		if earlier.state == outcome.RequestWaiting {
+		if earlier.state == outcome.RequestPending {
 			next.DeadlineMillis = min(next.DeadlineMillis, earlier.DeadlineMillis)
 		}
 		eval.asks = &requestChange{add: next}

@@ -65,7 +65,7 @@ func (s shop) runs(replica string, amount int64) *pci.Envelope {
 func (s shop) waits(amount int64) *fsm.Request {
 	s.t.Helper()
 	s.refuses(s.asks("one", amount), outcome.ReasonApprovalNeeded)
-	return s.wantState(amount, outcome.RequestWaiting)
+	return s.wantState(amount, outcome.RequestPending)
 }
 
 // wantState checks what replica two learns about a refund. "" means that it has no request.
@@ -147,7 +147,7 @@ func TestAnApprovedCallRunsOnceOnAnyReplica(t *testing.T) {
 	s.refuses(s.approves("lea", asked), "request-unknown")
 	s.refuses(s.ends("lea", asked), "request-unknown")
 	s.refuses(s.runs("two", 900), "approval-spent")
-	s.accepted(s.approves("fay", s.wantState(900, outcome.RequestWaiting)), s.runs("two", 900))
+	s.accepted(s.approves("fay", s.wantState(900, outcome.RequestPending)), s.runs("two", 900))
 }
 
 func TestTheSignerSatisfiesEveryAskingRule(t *testing.T) {
@@ -176,7 +176,7 @@ func TestTheSignerSatisfiesEveryAskingRule(t *testing.T) {
 func TestNothingReplacesTheSignatureOfATeam(t *testing.T) {
 	s := newShop(t, byFinance)
 	asked := s.waits(900)
-	s.admit(grant.Laptop, "attended")
+	s.admit(grant.Workstation, "attended")
 	s.refuses(s.refunds("attended", 900, "approval", "click"), outcome.ReasonApprovalNeeded)
 	s.refuses(s.approves("fay", asked, "once", false), "approval-not-once")
 	s.refuses(s.approves("fay", asked, "request", 0), "request-differs")
@@ -211,7 +211,7 @@ func TestAnApprovalIsBoundToItsRequest(t *testing.T) {
 
 	// The tool is bound too.
 	s.refuses(s.calls("one", "refund", "request", requestOf(900)), outcome.ReasonApprovalNeeded)
-	s.accepted(s.approves("fay", s.wantState(900, outcome.RequestWaiting)))
+	s.accepted(s.approves("fay", s.wantState(900, outcome.RequestPending)))
 	s.refuses(s.calls("one", "transfer", "approval", call), "approval-differs")
 }
 

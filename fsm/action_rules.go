@@ -58,13 +58,13 @@ func (r *RegionRules) ID() string {
 func (a *parsedAction) readRegionRules(data *pci.Object) {
 	a.rules = &RegionRules{Previous: data.Text("previous", 64)}
 	if !pci.DecodeHex(a.rules.Document[:], data.Text("document", 64)) {
-		data.Fault("data.document must be the digest of the federation document in force")
+		data.Failf("data.document must be the digest of the federation document in force")
 	}
 
 	value, _ := data.Any("layer")
 	layer, err := constitution.ParseCanonicalLayer(value, effect.RegionLayer)
 	if err != nil {
-		data.Fault("data.layer: %.400v", err)
+		data.Failf("data.layer: %.400v", err)
 	}
 	a.rules.Layer = layer
 }

@@ -66,7 +66,7 @@ func (m *Machine) applySession(eval *evaluation) error {
 
 	rec := eval.session
 	current := &rec.Session
-	if err := current.MayMove(step.Agent); err != nil {
+	if err := current.CheckRole(step.Agent); err != nil {
 		return err
 	}
 	if err := current.CheckHeads(step); err != nil {

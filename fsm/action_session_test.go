@@ -67,7 +67,7 @@ func TestAFirstCallCannotBeReplayedElsewhere(t *testing.T) {
 	}
 
 	proof := c.sign("region", "a")
-	newRig(t, fsmtest.NewDrawn("other", 1, 1, fsmtest.Open)).refuses(proof, session.ReasonSessionUnknown)
+	newRig(t, fsmtest.NewSeeded("other", 1, 1, fsmtest.OpenRegistration)).refuses(proof, session.ReasonSessionUnknown)
 	c.head = c.want(pci.Success, proof).Head
 	c.passes(nil, "region", nil)
 }

@@ -46,7 +46,7 @@ func (a *Agent) MayUseScope(scope string) bool {
 
 func (a *parsedAction) readTeams(data *pci.Object) {
 	if !data.Has("teams") {
-		data.Fault("data.teams is missing: an empty list removes the agent from all teams")
+		data.Failf("data.teams is missing: an empty list removes the agent from all teams")
 	}
 	a.teams = teamChange{name: managedAgentID(data), teams: effect.ReadTeams(data)}
 }

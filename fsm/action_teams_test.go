@@ -40,7 +40,7 @@ func TestTheTeamsOfAnInvitationHoldForAllItsAgents(t *testing.T) {
 }
 
 func TestAnAgentCannotChooseWhoItIs(t *testing.T) {
-	h := newGatehouse(t, fsmtest.Open)
+	h := newGatehouse(t, fsmtest.OpenRegistration)
 	h.replicas("one")
 
 	h.turnedAway(h.fed.Agent("pods", h.now).Sign(action.SessionOpen, open("s"), ""), "the name of an invitation")

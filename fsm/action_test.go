@@ -37,7 +37,7 @@ func validData() []actionData {
 	child, _ := fsm.RegisterChildData("a", "c", fsmtest.NewChild("c", 1).Document)
 	doc := fsmtest.New(1, 3).Document
 	access := func(name string, optional members) actionData {
-		return actionData{name, accessData(doc, name, "node", grant.Member), optional}
+		return actionData{name, accessData(doc, name, "node", grant.ReadReplica), optional}
 	}
 
 	return []actionData{

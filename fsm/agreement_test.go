@@ -67,7 +67,7 @@ func randomEffects(r *rand.Rand) (effects []effect.Effect) {
 	for range r.IntN(3) {
 		effects = append(effects, effect.Effect{
 			Does:  effect.Verbs()[r.IntN(len(effect.Verbs()))],
-			What:  effect.Things()[r.IntN(len(effect.Things()))],
+			What:  effect.Nouns()[r.IntN(len(effect.Nouns()))],
 			Where: effect.Places()[r.IntN(len(effect.Places()))],
 			Whole: r.IntN(2) == 0,
 		})

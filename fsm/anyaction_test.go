@@ -67,11 +67,11 @@ func accessData(d *federation.Document, actionName, label string, role grant.Rol
 	case action.AccessInvite:
 		return grant.Invite{Name: "n", Role: role, Key: line}.Data(d, "a")
 	case action.AccessGrant:
-		return grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: publicKey(label)}}}.Data(d, "a")
+		return grant.Batch{Add: []grant.Item{{Role: grant.ReadReplica, Key: publicKey(label)}}}.Data(d, "a")
 	case action.AccessRevoke:
 		return grant.RevokeData(d, "a", grant.Ref{Name: "n", Key: line})
 	case action.AccessJoin:
-		draft, _ = grant.JoinDraft(d, "a", line, grant.Newcomer{Role: role, Key: fsmtest.Key(label)})
+		draft, _ = grant.JoinDraft(d, "a", line, grant.Invitee{Role: role, Key: fsmtest.Key(label)})
 	case action.AccessRegister:
 		draft, _ = grant.RegisterDraft(d, "a", publicKey("laptop"), "laptop.agent", fsmtest.Key(label))
 	default:

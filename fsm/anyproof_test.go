@@ -26,7 +26,7 @@ import (
 func TestNoProofStopsApply(t *testing.T) {
 	feds := []*fsmtest.Federation{
 		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Market, fsmtest.Lenient),
-		fsmtest.New(1, 1, fsmtest.Rules, fsmtest.Open, fsmtest.Lenient), fsmtest.New(1, 1, fsmtest.DefaultRules),
+		fsmtest.New(1, 1, fsmtest.Rules, fsmtest.OpenRegistration, fsmtest.Lenient), fsmtest.New(1, 1, fsmtest.DefaultRules),
 	}
 	known := knownActions()
 	accepted := map[string]int{}
@@ -35,7 +35,7 @@ func TestNoProofStopsApply(t *testing.T) {
 		fed := rapid.SampledFrom(feds).Draw(rt, "federation")
 		r := newRig(t, fed)
 		h := &gatehouse{rig: r}
-		h.admit(grant.Laptop, "laptop")
+		h.admit(grant.Workstation, "laptop")
 		h.accepted(h.invites(pods(grant.Agent, 1)), h.joins("pods", grant.Agent, "pod"))
 		r.now += grant.RenewAfterMillis
 
@@ -215,7 +215,7 @@ func (c *chooser) analysis(env *pci.Envelope) *outcome.Analysis {
 		Policy:  c.r.m.Policy().ID,
 		Effects: c.unsortedEffects(),
 		DryRun:  rapid.Bool().Draw(c.rt, "dry run"),
-		Gap:     rapid.SampledFrom([]outcome.Gap{"", outcome.GapPrivate, outcome.GapFolders}).Draw(c.rt, "gap"),
+		Gap:     rapid.SampledFrom([]outcome.Gap{"", outcome.GapPrivate, outcome.GapDirectories}).Draw(c.rt, "gap"),
 		Amounts: []outcome.Amount{{Argument: c.text(effect.ArgumentBytesMax), Millionths: c.count()}},
 		Held:    slices.Repeat([]string{c.text(96)}, rapid.IntRange(0, 100).Draw(c.rt, "conditions")),
 	}
@@ -227,7 +227,7 @@ func (c *chooser) unsortedEffects() []effect.Effect {
 	return rapid.SliceOfN(rapid.Custom(func(rt *rapid.T) effect.Effect {
 		return effect.Effect{
 			Does:  rapid.SampledFrom(effect.Verbs()).Draw(rt, "does"),
-			What:  rapid.SampledFrom(effect.Things()).Draw(rt, "what"),
+			What:  rapid.SampledFrom(effect.Nouns()).Draw(rt, "what"),
 			Where: rapid.SampledFrom(effect.Places()).Draw(rt, "where"),
 			Whole: rapid.Bool().Draw(rt, "whole"),
 			Lost:  rapid.Bool().Draw(rt, "lost"),

@@ -52,7 +52,7 @@ func newCountingRig(t *testing.T, fed *fsmtest.Federation) (*rig, *countingStore
 // other replicas.
 func TestFailedReadsStopTheReplica(t *testing.T) {
 	for _, prefix := range []string{"Sagent/", "Skey/", "Sspent/", "Svoters", "Sreputation/", "N"} {
-		r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.Open))
+		r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
 		r.submit(r.fed.Agent("y", r.now).Sign("session.open", open("before"), ""))
 		r.open() // so that nothing is in memory
 		counting.fail = prefix

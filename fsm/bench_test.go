@@ -86,7 +86,7 @@ type applyBench struct {
 
 func newApplyBench(b *testing.B, st store.Store) *applyBench {
 	b.Helper()
-	fed := fsmtest.New(1, 3, fsmtest.DefaultRules, fsmtest.Open, fsmtest.Unlimited)
+	fed := fsmtest.New(1, 3, fsmtest.DefaultRules, fsmtest.OpenRegistration, fsmtest.Unlimited)
 	m, err := fsm.Open(st, fsm.Config{Region: "a"})
 	if err != nil {
 		b.Fatal(err)

@@ -70,7 +70,7 @@ func someAnalyses() []*outcome.Analysis {
 	return []*outcome.Analysis{
 		nil, finds(writesFiles), finds(deletesHome), finds(discardsEdits), finds(effect.UnknownTool()), findsAmount(5),
 		{DryRun: true, Cleared: []string{"a"}, Held: []string{"b"}},
-		{Gap: outcome.GapFolders},
+		{Gap: outcome.GapDirectories},
 		{Gap: outcome.GapPrivate},
 		{Gap: outcome.GapDisk},
 		{ReadOnly: true},

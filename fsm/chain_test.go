@@ -175,7 +175,7 @@ func TestChainGoesOnAfterTheQuota(t *testing.T) {
 }
 
 func TestChainBelongsToOneFederation(t *testing.T) {
-	home, other := fsmtest.New(1, 3, fsmtest.Open), fsmtest.NewDrawn("other", 1, 3, fsmtest.Open)
+	home, other := fsmtest.New(1, 3, fsmtest.OpenRegistration), fsmtest.NewSeeded("other", 1, 3, fsmtest.OpenRegistration)
 	if home.Document.Constitution.PolicyHash() != other.Document.Constitution.PolicyHash() {
 		t.Fatal("the constitutions differ, so the test shows nothing")
 	}

@@ -140,7 +140,7 @@ func (a *parsedAction) readChild(o *pci.Object) {
 	c := &a.child
 	c.name = o.Text("child", 63)
 	if !federation.IsName(c.name) {
-		o.Fault("data.child must match [a-z0-9.-]{1,63}")
+		o.Failf("data.child must match [a-z0-9.-]{1,63}")
 	}
 
 	switch a.name {
@@ -155,7 +155,7 @@ func (a *parsedAction) readChild(o *pci.Object) {
 		for _, text := range o.Texts("proof", childProofHashesMax, 44) {
 			h, ok := pci.DecodeBase64(text)
 			if !ok || len(h) != len(ledger.Hash{}) {
-				o.Fault("data.proof must have hashes of 32 bytes in base64")
+				o.Failf("data.proof must have hashes of 32 bytes in base64")
 				return
 			}
 			c.proof = append(c.proof, ledger.Hash(h))

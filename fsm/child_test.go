@@ -218,7 +218,7 @@ func TestAnchoredLedgersOnlyGrow(t *testing.T) {
 	good, proof := of(c.Federation, "a", c.Ledger, size+9), c.Ledger.Consistency(size, size+9)
 	lines := bytes.SplitAfter(good, []byte("\n"))
 	short := bytes.Join(lines[:len(lines)-2], nil)
-	namesake := fsmtest.NewDrawn("namesake", 4, 3)
+	namesake := fsmtest.NewSeeded("namesake", 4, 3)
 	namesake.Document = c.Document
 	for _, tc := range []struct {
 		name, reason string
@@ -456,7 +456,7 @@ func TestAParentsOtherRegionCannotEndAnchors(t *testing.T) {
 }
 
 func TestChildGetsNothingOfAgents(t *testing.T) {
-	for _, fed := range []*fsmtest.Federation{fsmtest.New(1, 3, fsmtest.Market), fsmtest.New(1, 3, fsmtest.Open)} {
+	for _, fed := range []*fsmtest.Federation{fsmtest.New(1, 3, fsmtest.Market), fsmtest.New(1, 3, fsmtest.OpenRegistration)} {
 		r := newRig(t, fed)
 		c := r.child("leaf", 4)
 		sibling := r.child("sibling", 4)

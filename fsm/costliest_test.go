@@ -58,7 +58,7 @@ func manyRules(d *federation.Document) {
 	for i := range constitution.RulesMax {
 		d.Constitution.Rules = append(d.Constitution.Rules, effect.Rule{
 			Name: fmt.Sprintf("r%d", i), Decision: effect.Deny, Message: "No.",
-			Match: effect.Match{Does: effect.Verbs(), What: effect.Things(), Where: effect.Places(), Label: names},
+			Match: effect.Match{Does: effect.Verbs(), What: effect.Nouns(), Where: effect.Places(), Label: names},
 		})
 	}
 }
@@ -72,7 +72,7 @@ func manyEffects() []any {
 
 	var all []effect.Effect
 	for _, where := range effect.Places() {
-		for _, what := range []effect.Thing{"code", "data", "files", "history"} {
+		for _, what := range []effect.Noun{"code", "data", "files", "history"} {
 			all = append(all, effect.Effect{Does: "run", What: what, Where: where, Labels: labels})
 		}
 	}

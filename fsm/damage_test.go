@@ -195,7 +195,7 @@ func readAll(m *fsm.Machine) {
 // receipt.
 func TestDamagedRowGivesNoReceipt(t *testing.T) {
 	const damaged = 1024 // entries in complete groups; the genesis is the first
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
 	a := r.fed.Agent("x", r.now)
 	var proofs []*pci.Envelope
 	for i := range 1100 {

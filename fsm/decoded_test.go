@@ -19,7 +19,7 @@ import (
 // exactly those of the command. Replicas that decode the command must get the same result.
 func TestProofsAreDecodedOnce(t *testing.T) {
 	const proofs = 64
-	agent := fsmtest.New(1, 1, fsmtest.Open).Agent("agent", start)
+	agent := fsmtest.New(1, 1, fsmtest.OpenRegistration).Agent("agent", start)
 	var right, wrong []*pci.Envelope
 	var canonical [][]byte
 	for i := range proofs {
@@ -30,7 +30,7 @@ func TestProofsAreDecodedOnce(t *testing.T) {
 
 	command := fsm.EncodeProofs(start, canonical)
 	apply := func(decoded []*pci.Envelope) (receipts []fsm.Receipt, allocations uint64) {
-		r := newRig(t, fsmtest.New(1, 1, fsmtest.Open))
+		r := newRig(t, fsmtest.New(1, 1, fsmtest.OpenRegistration))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		results, err := r.m.Apply([]fsm.Command{{Index: r.index + 1, Term: 1, Data: command, Decoded: decoded}})
@@ -61,7 +61,7 @@ func TestProofsAreDecodedOnce(t *testing.T) {
 // TestTransitionAllocations uses many sessions in turn, as a busy region does. The count includes the store in memory.
 func TestTransitionAllocations(t *testing.T) {
 	const sessions, steps, allocationsMax = 64, 4, 40
-	r := newRig(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open, fsmtest.Unlimited))
+	r := newRig(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration, fsmtest.Unlimited))
 	agent := r.fed.Agent("agent", start)
 
 	var receipts []fsm.Receipt
@@ -97,7 +97,7 @@ func TestTransitionAllocations(t *testing.T) {
 
 // TestMirrorComparesEveryByte damages the entry of a transition at each place. A mirror does not parse its outcome.
 func TestMirrorComparesEveryByte(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open))
+	r := newRig(t, fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration))
 	agent := r.fed.Agent("agent", start)
 	opened := r.want(pci.Success, agent.Sign("session.open", open("s"), ""))
 	step := agentwork.CallStep("s", 0, opened.Head)

@@ -29,7 +29,7 @@ type adoption struct {
 func (a *parsedAction) readAdopt(o *pci.Object) {
 	a.adopt.version = o.Int("version")
 	if !pci.DecodeHex(a.adopt.digest[:], o.Text("digest", 64)) {
-		o.Fault("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
+		o.Failf("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
 	}
 }
 
@@ -282,7 +282,7 @@ func (v *View) NextDocument(from int64) (index int64, digest [32]byte, found boo
 			return fmt.Errorf("look for documents: %w", err)
 		}
 		found = true
-		return store.ErrEnough
+		return store.ErrStopScan
 	})
 	return index, digest, found, err
 }

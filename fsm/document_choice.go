@@ -547,7 +547,7 @@ func (s *DocumentStep) fields(m *pci.Fields) {
 
 	m.Text("report", &report, 64)
 	if report != "" && !pci.DecodeHex(s.Report[:], report) {
-		m.Fault("outcome.report must be empty or 64 lower-case hexadecimal digits")
+		m.Failf("outcome.report must be empty or 64 lower-case hexadecimal digits")
 	}
 
 	m.Int("round", &s.Round)

@@ -17,7 +17,7 @@ import (
 // checkNewcomer refuses federation.adopt in a federation of several regions, unless its sender may remove a newcomer.
 func (m *Machine) checkNewcomer(eval *evaluation) error {
 	needsQuorum := refuse(pci.RejectQuorumFailed, reasonNeedsQuorum)
-	if !m.doc.MayRemoveNewcomer(m.cfg.Region, eval.env.Sender.PublicKey) {
+	if !m.doc.MayRemoveNewRegion(m.cfg.Region, eval.env.Sender.PublicKey) {
 		return needsQuorum
 	}
 
@@ -97,7 +97,7 @@ func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) err
 		return fmt.Errorf("no operator has signed it: its proof names version %d with digest %x",
 			act.adopt.version, act.adopt.digest)
 	}
-	if len(was.Regions) > 1 && !was.MayRemoveNewcomer(region, proof.Sender.PublicKey) {
+	if len(was.Regions) > 1 && !was.MayRemoveNewRegion(region, proof.Sender.PublicKey) {
 		return errors.New("the regions have not signed it")
 	}
 	if err := check(next); err != nil {

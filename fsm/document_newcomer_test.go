@@ -156,7 +156,7 @@ func TestNoConstitutionLocksOutTheRecoveryKey(t *testing.T) {
 	if rec := adoptWithKey(r, "a-operator", next); rec.Code != pci.RejectIhsanBelowMin {
 		t.Errorf("an operator needs no scores: %v", rec.Code)
 	}
-	if rec := adoptWithKey(r, "a-recovery", r.Fed.Next(fsmtest.Open)); !rec.Accepted() {
+	if rec := adoptWithKey(r, "a-recovery", r.Fed.Next(fsmtest.OpenRegistration)); !rec.Accepted() {
 		t.Errorf("the recovery key is refused: %v %q", rec.Code, rec.Reason)
 	}
 }

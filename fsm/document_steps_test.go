@@ -82,7 +82,7 @@ func TestStepsNeedAFederationOfSeveralRegions(t *testing.T) {
 func TestReplayRefusesAnUnjustifiedChangeOfVote(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1))
 	first := r.fed.Next(fsmtest.Stricter).Document
-	second := r.fed.Next(fsmtest.Open).Document
+	second := r.fed.Next(fsmtest.OpenRegistration).Document
 	r.wantStep("valid", r.endorsedStep(fsm.StepCommit, 1, first, "a", "b", "c"), first, true)
 
 	leave := r.endorsedStep(fsm.StepPrepare, 2, second, "b", "c", "d")
@@ -153,7 +153,7 @@ func TestDecisionCoversOnlyTheTextOfItsDocument(t *testing.T) {
 		valid bool
 	}{
 		{"the decided document", next.Canonical(), true},
-		{"another successor", fed.Next(fsmtest.Open).Document.Canonical(), false},
+		{"another successor", fed.Next(fsmtest.OpenRegistration).Document.Canonical(), false},
 		{"another spelling", bytes.Replace(next.Canonical(), []byte("{"), []byte("{ "), 1), false},
 	} {
 		adoption := fsm.Adoption{Version: 2, Document: c.text, Decision: decision}
@@ -180,7 +180,7 @@ func TestOutdatedApprovalNeedsOtherOperators(t *testing.T) {
 		slices.SortFunc(d.Regions[0].Operators, func(a, b federation.Key) int { return bytes.Compare(a[:], b[:]) })
 	}))
 	sender := r.fed.Operator("a", r.now)
-	earlier := r.fed.Next(fsmtest.Open)
+	earlier := r.fed.Next(fsmtest.OpenRegistration)
 
 	for _, c := range []struct {
 		name      string
@@ -222,7 +222,7 @@ func TestReplayOfADecisionNeedsTheNodesDocument(t *testing.T) {
 	}{
 		{"has the decided document", decided, decided, nil},
 		{"lacks it", genesis.Document, genesis.Document, fsm.ErrDocument},
-		{"trusts another version 2", genesis.Next(fsmtest.Open).Document, decided, fsm.ErrDocument},
+		{"trusts another version 2", genesis.Next(fsmtest.OpenRegistration).Document, decided, fsm.ErrDocument},
 	} {
 		document := func(digest [32]byte) ([]byte, bool) {
 			if digest == c.served.Digest() {

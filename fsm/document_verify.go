@@ -86,7 +86,7 @@ func ReadAdoption(o *pci.Object) (a Adoption) {
 	if proof, ok := o.Any("proof"); ok {
 		var err error
 		if a.Proof, err = pci.DecodeCanonical(proof.AppendCanonical(nil)); err != nil {
-			o.Fault("the proof of an adoption: %v", err)
+			o.Failf("the proof of an adoption: %v", err)
 		}
 	}
 
@@ -97,7 +97,7 @@ func ReadAdoption(o *pci.Object) (a Adoption) {
 func (a *Adoption) readDocument(o *pci.Object) {
 	document, _ := o.Any("document")
 	if document.Kind() != pci.ObjectKind {
-		o.Fault("field document must be an object")
+		o.Failf("field document must be an object")
 	}
 	a.Document = document.AppendCanonical(nil)
 	if v, ok := document.Get("version"); ok {

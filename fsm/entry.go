@@ -112,7 +112,7 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	}
 	o := pci.ReadObject(v)
 	if ver := o.Int("v"); ver != entryVersion {
-		o.Fault("entry version %d is not known to this program, which knows version %d: a newer bizra may read it",
+		o.Failf("entry version %d is not known to this program, which knows version %d: a newer bizra may read it",
 			ver, entryVersion)
 	}
 
@@ -129,10 +129,10 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	case EntryProof:
 	case EntryGenesis, EntryVersion, EntryEpoch, EntryDocument:
 		if decoded != nil || string(envelope) != null {
-			o.Fault("an entry of kind %s has no envelope", e.Kind)
+			o.Failf("an entry of kind %s has no envelope", e.Kind)
 		}
 	default:
-		o.Fault("entry kind %q is not known to this program: a newer bizra may read it", e.Kind)
+		o.Failf("entry kind %q is not known to this program: a newer bizra may read it", e.Kind)
 	}
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("decode entry: %w", err)

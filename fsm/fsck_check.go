@@ -155,7 +155,7 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	built := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
 		failed = scan(ctx, v.snap, keyState, func(key, value []byte) error {
 			if !yield(prefixtree.KeyHash(key), prefixtree.ValueHash(value)) {
-				return store.ErrEnough
+				return store.ErrStopScan
 			}
 			return nil
 		})

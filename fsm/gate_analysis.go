@@ -109,8 +109,8 @@ func (w *work) inputState(analysis *outcome.Analysis) fate.Input {
 		return fate.InputPrivate
 	case analysis.Gap == outcome.GapUnreadable:
 		return fate.InputUnreadable
-	case analysis.Gap == outcome.GapFolders:
-		return fate.InputNeedsFolders
+	case analysis.Gap == outcome.GapDirectories:
+		return fate.InputNeedsDirectories
 	case analysis.Gap == outcome.GapDisk:
 		return fate.InputNeedsDisk
 	case onlyUnknown(analysis.Effects):
@@ -124,12 +124,12 @@ func (w *work) inputState(analysis *outcome.Analysis) fate.Input {
 
 // isUnknown reports whether an effect represents a tool, a program or code that the guard could not follow.
 func isUnknown(e effect.Effect) bool {
-	return e.What == effect.UnknownThing || (e.What == effect.Code && e.Where == effect.UnknownPlace)
+	return e.What == effect.UnknownNoun || (e.What == effect.Code && e.Where == effect.UnknownPlace)
 }
 
 // onlyUnknown reports whether a call has effects, and nothing is known about any of them.
 func onlyUnknown(effects []effect.Effect) bool {
-	isKnown := func(e effect.Effect) bool { return e.What != effect.UnknownThing }
+	isKnown := func(e effect.Effect) bool { return e.What != effect.UnknownNoun }
 	return len(effects) > 0 && !slices.ContainsFunc(effects, isKnown)
 }
 

@@ -137,7 +137,7 @@ func TestALargeAnalysisFitsOrIsRefused(t *testing.T) {
 	c := newCaller(t)
 	var found []effect.Effect
 	codes := map[pci.Code]int{}
-	for _, labeled.What = range effect.Things() {
+	for _, labeled.What = range effect.Nouns() {
 		found = append(found, labeled)
 		for _, inputBytes := range []int{1, 20 << 10, 44 << 10} {
 			codes[c.call(finds(found...), "input", strings.Repeat("x", inputBytes)).Code]++

@@ -15,7 +15,7 @@ func readTier(data *pci.Object) *budget.Tier {
 
 	tier, ok := budget.ParseTier(data.Text("tier", wordsBytesMax))
 	if !ok {
-		data.Fault("data.tier must be %s", budget.TierNames)
+		data.Failf("data.tier must be %s", budget.TierNames)
 	}
 	return &tier
 }

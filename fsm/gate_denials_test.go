@@ -25,7 +25,7 @@ func TestTheLimitOfDenialsResetsEachMinute(t *testing.T) {
 }
 
 func TestADeniedNewcomerLeavesNoAgentRecords(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 1, withLayer(byFinance), fsmtest.Open))
+	r := newRig(t, fsmtest.New(1, 1, withLayer(byFinance), fsmtest.OpenRegistration))
 	proof := r.fed.Agent("new", r.now).Sign(action.MemoryStore, note("person", "x"), "")
 	if rec := r.refuses(proof, outcome.ReasonApprovalNeeded); rec.Agent != nil {
 		t.Errorf("the denial has the agent status %+v, want none", rec.Agent)

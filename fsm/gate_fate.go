@@ -117,7 +117,7 @@ func (w *work) establish(call *CallContext, out *outcome.Details, count countFun
 	facts.RuleDenies = verdict == effect.Deny
 	facts.RuleAsks = verdict == effect.Ask
 
-	for _, rule := range facts.Holds(policy.FateMin) {
+	for _, rule := range facts.ApprovalRules(policy.FateMin) {
 		w.hold(rule, out)
 	}
 

@@ -105,7 +105,7 @@ func TestFidelityIsMeasuredOnlyOnAnAnalyzedInput(t *testing.T) {
 		{finds(runsCode), nil, fate.ReasonNoInput},
 		{finds(effect.UnknownTool()), "x", fate.ReasonUnknownTool},
 		{&outcome.Analysis{Gap: outcome.GapPrivate}, "x", fate.ReasonPrivateInput},
-		{&outcome.Analysis{Gap: outcome.GapFolders}, "x", fate.ReasonNoFolders},
+		{&outcome.Analysis{Gap: outcome.GapDirectories}, "x", fate.ReasonNoDirectories},
 	} {
 		got := c.passes(row.analysis, "input", row.input).Fate.Scores.Fidelity
 		if got.Reason != row.want || got.Measured() != (row.want == fate.ReasonAnalyzed) {

@@ -32,14 +32,14 @@ func readAmounts(data *pci.Object) (amounts []outcome.Amount) {
 	value, _ := data.Any("amounts")
 	fields := value.Fields()
 	if value.Kind() != pci.ObjectKind || len(fields) > amountsMax {
-		data.Fault("data.amounts must be an object of at most %d members", amountsMax)
+		data.Failf("data.amounts must be an object of at most %d members", amountsMax)
 		return nil
 	}
 
 	for _, field := range fields {
 		millionths, isWhole := field.Value.Int64()
 		if !isWhole || len(field.Name) > effect.ArgumentBytesMax {
-			data.Fault("data.amounts must have a whole number of millionths for each name of at most %d bytes",
+			data.Failf("data.amounts must have a whole number of millionths for each name of at most %d bytes",
 				effect.ArgumentBytesMax)
 		}
 		amounts = append(amounts, outcome.Amount{Argument: field.Name, Millionths: millionths})

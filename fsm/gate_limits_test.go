@@ -89,7 +89,7 @@ func TestAnAmountThatIsNotValidExceedsTheLimit(t *testing.T) {
 
 func TestAnApprovedCallCountsToo(t *testing.T) {
 	h := newGatehouse(t, withLayer(strings.Replace(refundsLimit, "deny", "ask", 1)))
-	h.admit(grant.Laptop, "one")
+	h.admit(grant.Workstation, "one")
 
 	h.accepted(h.refunds("one", 600, "approval", "click"))
 	h.refuses(h.refunds("one", 1), "approval-needed")

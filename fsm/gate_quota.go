@@ -70,7 +70,7 @@ func (m *Machine) countUsage(eval *evaluation) error {
 	if eval.change != nil {
 		size += int64(len(eval.change.record))
 	}
-	for _, d := range attachment.In(eval.env.Payload.Data) {
+	for _, d := range attachment.DigestsIn(eval.env.Payload.Data) {
 		size += eval.storedBytes(d)
 	}
 

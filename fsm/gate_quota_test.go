@@ -118,7 +118,7 @@ func TestOneAgentCannotFillTheLedger(t *testing.T) {
 // TestNewKeysBringNoQuota: with open registration, making more keys gives no more quota.
 func TestNewKeysBringNoQuota(t *testing.T) {
 	const quota = 20
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open, func(d *federation.Document) {
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration, func(d *federation.Document) {
 		d.Constitution.Limits.ProofsPerDay = quota
 	}))
 	registered := r.registered("registered")

@@ -144,7 +144,7 @@ func TestAnExhaustedDenialLimitDoesNotMakeViolationsFree(t *testing.T) {
 }
 
 func TestANewcomersFirstViolationCounts(t *testing.T) {
-	c := newCaller(t, fsmtest.Open, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 1 })
+	c := newCaller(t, fsmtest.OpenRegistration, func(d *federation.Document) { d.Constitution.Limits.RefusalsPerMinute = 1 })
 	c.agent = c.fed.Agent("attacker", c.now)
 	c.gets(ruleDenies, finds(deletesHome))
 	if got := c.status(); got.Reputation >= cleanReputation || got.Owner != "" {

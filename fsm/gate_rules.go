@@ -36,7 +36,7 @@ func readClaimedApproval(o *pci.Object) (c claimedApproval) {
 
 func readCallID(o *pci.Object, name, text string) (call [32]byte) {
 	if !pci.DecodeHex(call[:], text) {
-		o.Fault("data.%s must be the id of a call, 64 lower-case hexadecimal digits", name)
+		o.Failf("data.%s must be the id of a call, 64 lower-case hexadecimal digits", name)
 	}
 	return call
 }

@@ -121,7 +121,7 @@ func TestEffectsOutsideComputing(t *testing.T) {
 // costly gives a document the most rules, each with the longest lists, of which only the last field does not match.
 func costly(d *federation.Document) {
 	labels := map[string][]string{}
-	match := effect.Match{Does: effect.Verbs(), What: effect.Things(), Where: effect.Places(), Lost: true}
+	match := effect.Match{Does: effect.Verbs(), What: effect.Nouns(), Where: effect.Places(), Lost: true}
 	for i := range constitution.LabelsMax {
 		label := fmt.Sprintf("label-%d", i)
 		labels[label] = []string{"*"}
@@ -146,7 +146,7 @@ func TestJudgingIsCheap(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, costly))
 	a := r.registered("alice")
 	var effects []effect.Effect
-	for _, what := range effect.Things() {
+	for _, what := range effect.Nouns() {
 		for i, where := range effect.Places()[:3] {
 			if len(effects) < effect.Max {
 				effects = append(effects, effect.Effect{

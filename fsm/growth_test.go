@@ -139,7 +139,7 @@ func (g *growing) costs() map[string]cost {
 func TestCostsDoNotGrowWithTheLedger(t *testing.T) {
 	const small, large, levels = 600, 6000, 2.0
 	g := &growing{st: &metered{Store: store.NewMemory()}}
-	g.rig = &rig{t: t, fed: fsmtest.New(1, 1, fsmtest.Open), st: g.st, now: start}
+	g.rig = &rig{t: t, fed: fsmtest.New(1, 1, fsmtest.OpenRegistration), st: g.st, now: start}
 	g.rig.open()
 	g.apply(fsm.EncodeGenesis(g.now, g.fed.Document.Canonical()))
 	for i := range 8 {

@@ -73,7 +73,7 @@ func (e *Entry) lasting() bool {
 	_, namesDocument := e.NeedsDocument()
 	_, _, forgets := e.ForgottenMemory()
 	actions := []string{
-		action.RegionVoter, action.RegionRecover, action.AgentRevoke, action.TextErase, action.MemoryStore,
+		action.RegionVoter, action.RegionRecover, action.AgentRevoke, action.AttachmentErase, action.MemoryStore,
 	}
 	return namesDocument || forgets || slices.ContainsFunc(actions, e.accepted)
 }
@@ -257,7 +257,7 @@ func (v *View) EntryText(index int64) ([]byte, error) {
 }
 
 // KeptEntries visits the entries that the state keeps for ever, oldest first: those that name a document, change the
-// voters, revoke an agent, erase texts, or store or forget a memory. visit may end it with store.ErrEnough.
+// voters, revoke an agent, erase texts, or store or forget a memory. visit may end it with store.ErrStopScan.
 func (v *View) KeptEntries(visit func(*Entry) error) error {
 	return v.KeptBetween(0, math.MaxInt64, visit)
 }

@@ -34,7 +34,7 @@ func checkKeptSize(env *pci.Envelope) error {
 // they must always be possible, and there is at most one for each record that counted.
 func (a *parsedAction) lastingRecords() int64 {
 	switch a.name {
-	case action.AgentRegister, action.TextErase, action.RegionVoter, action.ChildRegister,
+	case action.AgentRegister, action.AttachmentErase, action.RegionVoter, action.ChildRegister,
 		action.AccessInvite, action.AccessJoin:
 		return 1
 	case action.AccessGrant:

@@ -103,7 +103,7 @@ func TestLastingRecordsAreLimited(t *testing.T) {
 			return h.byOperator(action.AgentRegister, register(name, hexKey(name), "owner"))
 		},
 		"erasures": func(h *gatehouse, name string) *pci.Envelope {
-			return h.byOperator(action.TextErase, map[string]any{"region": "a", "texts": []any{hexKey(name)}})
+			return h.byOperator(action.AttachmentErase, map[string]any{"region": "a", "texts": []any{hexKey(name)}})
 		},
 		"voters": func(h *gatehouse, name string) *pci.Envelope {
 			return h.byOperator(action.RegionVoter, map[string]any{"region": "a", "op": "add", "name": name, "node": hexKey(name)})
@@ -112,10 +112,10 @@ func TestLastingRecordsAreLimited(t *testing.T) {
 			return h.registration(name, fsmtest.NewChild(name, 1).Document)
 		},
 		"invitations": func(h *gatehouse, name string) *pci.Envelope {
-			return h.invites(grant.Invite{Name: name, Role: grant.Member})
+			return h.invites(grant.Invite{Name: name, Role: grant.ReadReplica})
 		},
 		"keys": func(h *gatehouse, name string) *pci.Envelope {
-			return h.adds(grant.Item{Name: name, Kind: grant.KindKey, Role: grant.Member, Key: publicKey(name)})
+			return h.adds(grant.Item{Name: name, Kind: grant.KindKey, Role: grant.ReadReplica, Key: publicKey(name)})
 		},
 	}
 	for kind, adds := range byOperator {
@@ -140,7 +140,7 @@ func TestLastingRecordsAreLimited(t *testing.T) {
 	})
 
 	t.Run("agents that register themselves", func(t *testing.T) {
-		r := newRig(t, fsmtest.New(1, 3, fsmtest.Open))
+		r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
 		r.leaveOneRecord(nil)
 		last := r.fed.Agent("last", r.now)
 		r.want(pci.Success, last.Sign(action.SessionOpen, open("s1"), ""))
@@ -159,7 +159,7 @@ func TestEveryEntryCanBeParsed(t *testing.T) {
 	asks := "- {name: " + strings.Repeat("a", 64) + ", ask: {does: run}, above: {limit: 1, per: day, sum: amount}}\n"
 	h := newGatehouse(t, withLayer(trials+asks))
 	h.accepted(h.setsRules(trials))
-	h.admit(grant.Laptop, "one")
+	h.admit(grant.Workstation, "one")
 
 	var labels []any
 	for i := range 65 {

@@ -83,7 +83,7 @@ func (m *Machine) idsFrom(name string, from []byte, countMax int) (ids []string,
 	err = m.txn.Scan(m.st, lower, upper, func(key, _ []byte) error {
 		ids = append(ids, string(key[len(prefix):]))
 		if len(ids) == countMax {
-			return store.ErrEnough
+			return store.ErrStopScan
 		}
 		return nil
 	})

@@ -96,7 +96,7 @@ func TestHorizonEndsSessionsRollbacksAndRetries(t *testing.T) {
 		t.Errorf("%d sessions are listed (%v), want only the one that has not expired", len(listed), err)
 	}
 
-	r.want(pci.Success, r.byOperator(action.TextErase, inMarket("session", "idle")))
+	r.want(pci.Success, r.byOperator(action.AttachmentErase, inMarket("session", "idle")))
 	r.want(pci.Success, alice.Sign(action.SessionOpen, open("idle"), ""))
 	r.checked()
 }
@@ -229,7 +229,7 @@ func TestHorizonLeavesCurrentRecordsReadable(t *testing.T) {
 	s.accepted(s.operates(action.ApprovalGrant, standingApproval("alice", 1, "payment")))
 	s.accepted(s.approves("boss", s.waits(1), "until", s.now+20*oneDay))
 	s.refuses(s.calls("one", "mail", "request", requestOf(2)), outcome.ReasonApprovalNeeded)
-	s.wantState(2, outcome.RequestWaiting)
+	s.wantState(2, outcome.RequestPending)
 
 	s.pruneThePast()
 	s.wantState(1, outcome.RequestApproved)

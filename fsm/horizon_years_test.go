@@ -249,7 +249,7 @@ func (w *aging) draw() *pci.Envelope {
 	case n < 170:
 		return agent.Sign(action.MarketIssue, inMarket("resource", "cpu", "quantity", 1, "price_micro", 5*credit), "")
 	case n < 175:
-		return w.op.Sign(action.TextErase, inMarket("session", id), "")
+		return w.op.Sign(action.AttachmentErase, inMarket("session", id), "")
 	case n < 180 || len(w.memories) == 0:
 		return agent.Sign(action.MemoryStore, note("person", fmt.Sprint(w.index)), "")
 	case n < 185:

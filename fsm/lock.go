@@ -211,14 +211,14 @@ type confirmation struct {
 
 func (a *parsedAction) readConfirm(data *pci.Object) {
 	if !pci.DecodeHex(a.confirm.document[:], data.Text("document", 64)) {
-		data.Fault("data.document must be the digest of the active federation document")
+		data.Failf("data.document must be the digest of the active federation document")
 	}
 
 	a.confirm.origin = data.Text("origin", regionNameBytesMax)
 	if data.Has("state") {
 		var err error
 		if a.confirm.state, err = ParseStateID(data.Text("state", stateIDBytesMax)); err != nil {
-			data.Fault("data.state: %v", err)
+			data.Failf("data.state: %v", err)
 		}
 		return
 	}
@@ -226,7 +226,7 @@ func (a *parsedAction) readConfirm(data *pci.Object) {
 	readHead := func(field string) TreeHead {
 		head, err := ParseTreeHead(data.Text(field, treeHeadBytesMax))
 		if err != nil {
-			data.Fault("data.%s: %v", field, err)
+			data.Failf("data.%s: %v", field, err)
 		}
 		return head
 	}
@@ -234,7 +234,7 @@ func (a *parsedAction) readConfirm(data *pci.Object) {
 	a.confirm.replaces = readHead("replaces")
 	a.confirm.checkpoint = readHead("checkpoint")
 	if a.confirm.checkpoint.Size == 0 {
-		data.Fault("data.checkpoint must not be empty")
+		data.Failf("data.checkpoint must not be empty")
 	}
 }
 

@@ -112,7 +112,7 @@ func TestReadmittedRegionReportsItsKeptEntriesUntilItSeals(t *testing.T) {
 		a.Generation = d.Version
 		a.LogKey = fsmtest.Key("new log key").Public()
 		a.CosignKey = cosign.Public()
-		a.Keeps = federation.Kept{Entries: kept.Size, Root: kept.Root}
+		a.Keeps = federation.LedgerPrefix{Entries: kept.Size, Root: kept.Root}
 	})
 	if !r.prepares(next, 1, nil) || r.lock("a").FrozenUnder != 0 {
 		t.Fatalf("the lock on itself is %+v, want the region to prepare its readmission without one", r.lock("a"))

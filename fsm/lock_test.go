@@ -42,7 +42,7 @@ func (r *rig) readmission(keeps fsm.TreeHead) *fsmtest.Federation {
 		b := &d.Regions[1]
 		b.Generation = version
 		b.LogKey, b.CosignKey = log.Public(), cosign.Public()
-		b.Keeps = federation.Kept{Entries: keeps.Size, Root: keeps.Root}
+		b.Keeps = federation.LedgerPrefix{Entries: keeps.Size, Root: keeps.Root}
 	})
 }
 

@@ -318,7 +318,7 @@ func TestLogTimeNeverGoesBack(t *testing.T) {
 }
 
 func TestAnotherDocumentStopsTheMachine(t *testing.T) {
-	fed, other := fsmtest.New(1, 3), fsmtest.New(1, 3, fsmtest.Open)
+	fed, other := fsmtest.New(1, 3), fsmtest.New(1, 3, fsmtest.OpenRegistration)
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Own: fed.Document})
 	if err != nil {
 		t.Fatal(err)

@@ -26,7 +26,7 @@ func TestSecurityOperatorCannotSignUnderAnotherName(t *testing.T) {
 // TestOperatorsIDsBelongToTheirKeys: an id of the operators' form names the key that signed, also where anybody may
 // register.
 func TestOperatorsIDsBelongToTheirKeys(t *testing.T) {
-	fed := fsmtest.New(1, 1, fsmtest.Open, fsmtest.Market)
+	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Market)
 	r := testregion.New(t, fed, "a")
 	operator, other := fed.Operator("a", r.Now), outcome.OperatorID(fsmtest.Key("other").Public())
 	pay := func(id string) *pci.Envelope {

@@ -151,7 +151,7 @@ func sweepIndex(prefix byte, first int64) pruneStep {
 			seen++
 			if seen > pruneBatch {
 				next = bytes.Clone(key)
-				return store.ErrEnough
+				return store.ErrStopScan
 			}
 
 			index, err := entryIndex(value)

@@ -24,7 +24,7 @@ const expiredSessions = 3*ledger.TileWidth + 10
 // The first 600 entries have a seal each.
 func expiredRegion(t *testing.T) (*testregion.Region, *fsm.Seal) {
 	t.Helper()
-	r := testregion.NewForgetful(t, "a")
+	r := testregion.NewShortHistory(t, "a")
 	oldest := r.CertifiedDay(1)
 
 	agent := r.Fed.Agent("busy", r.Now)
@@ -136,7 +136,7 @@ func TestPrunedSealIsNotTakenForAnother(t *testing.T) {
 }
 
 func TestPruneStopsAtTheHorizonAndTheCertificate(t *testing.T) {
-	r := testregion.NewForgetful(t, "a")
+	r := testregion.NewShortHistory(t, "a")
 	expectFirst := func(when string, want int64) {
 		mustSucceed(t, r.Machine.Prune(t.Context(), math.MaxInt64))
 		if first, err := r.View().Ledger().First(); err != nil || first != want {
@@ -199,7 +199,7 @@ func TestPruneSparesSessionsThatAreOpenedAgain(t *testing.T) {
 }
 
 func TestCheckRefusesAStoreThatIsPrunedTooFar(t *testing.T) {
-	r := testregion.NewForgetful(t, "a")
+	r := testregion.NewShortHistory(t, "a")
 	r.CertifiedDay(ledger.TileWidth)
 	cfg := fsm.Config{Region: "a", Archive: r.View().Ledger()}
 

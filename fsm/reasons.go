@@ -260,7 +260,7 @@ var sentences = map[string]string{
 
 // sentence explains a reason and says what to do. It returns "" for an unknown reason.
 func sentence(reason string) string {
-	return cmp.Or(sentences[reason], grant.Sentence(reason), market.Reason(reason).Sentence())
+	return cmp.Or(sentences[reason], grant.Explain(reason), market.Reason(reason).Explain())
 }
 
 // Message says in a sentence what happened and what to do.
@@ -273,7 +273,7 @@ func (r *Receipt) Message() string {
 		return text
 	}
 	if r.Reason != "" && r.Code != pci.Success {
-		return r.Code.Sentence() + " Detail: " + r.Reason
+		return r.Code.Explain() + " Detail: " + r.Reason
 	}
-	return r.Code.Sentence()
+	return r.Code.Explain()
 }

@@ -88,7 +88,7 @@ func TestAgentRegistry(t *testing.T) {
 }
 
 func TestOpenRegistration(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
 	x := r.fed.Agent("x", r.now)
 	r.want(pci.RejectIhsanBelowMin, x.Sign("session.open", open("s"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
 	if agents, err := r.view().Agents("", 10); err != nil || len(agents) != 0 {
@@ -208,7 +208,7 @@ func FuzzParseEntry(f *testing.F) {
 	}}
 	f.Add(e.AppendCanonical(nil))
 	e.Analysis = &outcome.Analysis{
-		Guard: "1", Effects: []effect.Effect{deletesHome}, DryRun: true, ReadOnly: true, Gap: outcome.GapFolders,
+		Guard: "1", Effects: []effect.Effect{deletesHome}, DryRun: true, ReadOnly: true, Gap: outcome.GapDirectories,
 		Amounts: []outcome.Amount{{Argument: "😀", Millionths: -1}}, Cleared: []string{"a"}, Held: []string{"b"},
 	}
 	f.Add(e.AppendCanonical(nil))
@@ -271,7 +271,7 @@ func FuzzParseEntry(f *testing.F) {
 // FuzzApply gives the machine any command. The machine must apply it or stop with ErrStop, and its state must stay
 // valid.
 func FuzzApply(f *testing.F) {
-	fed := fsmtest.New(1, 1, fsmtest.Open)
+	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	f.Add(fsm.EncodeSeal())
 	f.Add(fsm.EncodeProofs(start, [][]byte{fed.Agent("x", start).Sign("session.open", open("s"), "").Canonical()}))
 	f.Add(fsm.EncodeProofs(start, [][]byte{

@@ -183,7 +183,7 @@ func (w *workload) step(t *rapid.T) {
 // TestStateIsAFunctionOfTheEntries drives the machine with Raft commands and then
 // derives everything again from the ledger alone.
 func TestStateIsAFunctionOfTheEntries(t *testing.T) {
-	fed := fsmtest.New(1, 3, fsmtest.Rules, fsmtest.Open, func(d *federation.Document) {
+	fed := fsmtest.New(1, 3, fsmtest.Rules, fsmtest.OpenRegistration, func(d *federation.Document) {
 		d.Constitution.Breaker = reputation.Breaker{OpenBelow: 0.78, CloseAt: 0.79}
 		d.Constitution.Limits.RefusalsPerMinute = 12
 	})

@@ -287,7 +287,7 @@ type SealCertificate struct {
 func (v *View) CertificatesFrom(number int64, countMax int) (list []SealCertificate, err error) {
 	err = v.snap.Scan(certificateKey(max(number, 0)), []byte{keyCertificate + 1}, func(key, value []byte) error {
 		if len(list) >= countMax {
-			return store.ErrEnough
+			return store.ErrStopScan
 		}
 
 		number, signed, err := splitCertificate(key, value)

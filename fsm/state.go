@@ -244,7 +244,7 @@ func list[T any](v *View, name string, from []byte, countMax int) (items []T, er
 	_, upper := stateRange(name)
 	err = v.snap.Scan(from, upper, func(key, value []byte) error {
 		if len(items) >= min(countMax, PageMax) {
-			return store.ErrEnough
+			return store.ErrStopScan
 		}
 		var item T
 		if err := v.enc.dec.Unmarshal(value, &item); err != nil {

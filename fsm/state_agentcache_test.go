@@ -12,7 +12,7 @@ import (
 // Both get the same proofs, one for each call and all in one call. There are more agents than the cache holds, and one
 // is revoked and registered again between its own proofs.
 func TestWhatIsKeptOfSendersShowsNowhere(t *testing.T) {
-	fed := fsmtest.New(1, 3, fsmtest.Open)
+	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)
 	kept, anew := newRig(t, fed), newRig(t, fed)
 	codes := map[pci.Code]int{}
 	submit := func(envs ...*pci.Envelope) {

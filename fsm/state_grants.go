@@ -33,7 +33,7 @@ func openKey(g *grant.Grant) []byte { return stateKeyOf(openUnder(g.Parent), str
 
 // isOpen reports whether a grant can still matter. A spent invitation for one use lives on in its holder.
 func isOpen(g *grant.Grant) bool {
-	passedOn := g.IsForOneUse() && g.Uses > 0
+	passedOn := g.IsSingleUse() && g.Uses > 0
 	return g.State != grant.Revoked && !passedOn
 }
 
@@ -141,7 +141,7 @@ func (m *Machine) freeName(g *grant.Grant) error {
 	}
 
 	state := g.StateAt(m.clock)
-	if len(holders) > 0 || state == grant.Active || state == grant.Waiting || state == grant.Orphaned {
+	if len(holders) > 0 || state == grant.Active || state == grant.Pending || state == grant.Orphaned {
 		return refuse(pci.RejectInvariantFailed, grant.ReasonNameTaken)
 	}
 	return m.revokeGrant(g)

@@ -156,7 +156,7 @@ func (e *Entry) node() (*session.Node, error) {
 		from, _ = session.ParseState(e.Outcome.From) // the machine wrote it
 	}
 	if n.Type == session.Standard {
-		n.Via, _ = from.Toward(state, n.Previous) // the step was accepted, so it has a path
+		n.Via, _ = from.PathTo(state, n.Previous) // the step was accepted, so it has a path
 	}
 	return n, nil
 }
@@ -284,7 +284,7 @@ func (v *View) Sessions(after string, countMax int) ([]SessionState, error) {
 	sessions := make([]SessionState, 0, min(countMax, PageMax))
 	err := v.snap.Scan(append(sessionKey(after), 0), []byte{keySession + 1}, func(key, value []byte) error {
 		if len(sessions) >= min(countMax, PageMax) {
-			return store.ErrEnough
+			return store.ErrStopScan
 		}
 		if index, err := entryIndex(value); err != nil || index < v.Horizon() {
 			return err
@@ -356,7 +356,7 @@ func (es entries) oldestStep(id string, index int64, nodes uint64) (int64, error
 			return err
 		}
 		index = indexed
-		return store.ErrEnough
+		return store.ErrStopScan
 	})
 	if err != nil {
 		return 0, err

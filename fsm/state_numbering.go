@@ -51,10 +51,10 @@ func readSerial(o *pci.Object) serial {
 	_ = members.Done() // o has the fault
 
 	if !isSessionID(s.machine) || !isSessionID(s.series) {
-		o.Fault("data.serial.machine and .series must have 1 to %d letters, digits, '.', '_' and '-'", serialIDBytesMax)
+		o.Failf("data.serial.machine and .series must have 1 to %d letters, digits, '.', '_' and '-'", serialIDBytesMax)
 	}
 	if s.number < 1 || s.number > serialNumberMax {
-		o.Fault("data.serial.number must be from 1 to %d", int64(serialNumberMax))
+		o.Failf("data.serial.number must be from 1 to %d", int64(serialNumberMax))
 	}
 	return s
 }
@@ -233,7 +233,7 @@ func (v *View) ReportedGaps(now outcome.Time, countMax int) ([]outcome.Numbering
 	_, upper := stateRange(stateGap)
 	err := v.snap.Scan(gapKey(now-GapReportedMillis, ""), upper, func(_, id []byte) error {
 		if len(ids) == PageMax {
-			return store.ErrEnough
+			return store.ErrStopScan
 		}
 		ids = append(ids, string(id))
 		return nil

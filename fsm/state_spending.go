@@ -69,7 +69,7 @@ func readSpent(o *pci.Object) (a budget.Amount) {
 	spent := o.Object("spent")
 	a = budget.Amount{Tokens: spent.OptionalInt("tokens", 0), Cost: spent.OptionalInt("cost", 0)}
 	if min(a.Tokens, a.Cost) < 0 || max(a.Tokens, a.Cost) > budget.AmountMax {
-		o.Fault("data.spent.tokens and data.spent.cost must be from 0 to %d", int64(budget.AmountMax))
+		o.Failf("data.spent.tokens and data.spent.cost must be from 0 to %d", int64(budget.AmountMax))
 	}
 	_ = spent.Done()
 	return a

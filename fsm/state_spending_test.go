@@ -86,7 +86,7 @@ func TestSpendingHasLimitedSize(t *testing.T) {
 }
 
 func TestNewKeysBringNoNewSum(t *testing.T) {
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
 	r.spend(pci.Success, r.registered("alice"), "own", 1, 1)
 	for _, id := range []string{"acme", "second"} { // the first has the name of alice's owner
 		r.spend(pci.Success, r.fed.Agent(id, r.now), id, 10, 20)

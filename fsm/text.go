@@ -13,7 +13,7 @@ func readReason(o *pci.Object) string {
 	if v, _ := o.Any(name); v.Kind() == pci.ObjectKind {
 		d, ok := attachment.ParseDigest(v)
 		if !ok {
-			o.Fault("data.%s must be a text, or the digest of one with the fields sha256, length and entropy", name)
+			o.Failf("data.%s must be a text, or the digest of one with the fields sha256, length and entropy", name)
 		}
 		return d.String()
 	}

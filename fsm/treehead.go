@@ -32,7 +32,9 @@ type TreeHead struct {
 func HeadOf(c *checkpoint.Checkpoint) TreeHead { return TreeHead{Size: c.Size, Root: c.Root} }
 
 // KeptHead returns the tree head of the entries that a region keeps in a new generation.
-func KeptHead(kept federation.Kept) TreeHead { return TreeHead{Size: kept.Entries, Root: kept.Root} }
+func KeptHead(kept federation.LedgerPrefix) TreeHead {
+	return TreeHead{Size: kept.Entries, Root: kept.Root}
+}
 
 // String returns "SIZE:ROOT" with the root in hexadecimal, or "" for the zero value.
 func (h TreeHead) String() string {

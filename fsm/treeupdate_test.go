@@ -80,7 +80,7 @@ func canonical(envs []*pci.Envelope) [][]byte {
 // pending.
 func TestSealsWithinACall(t *testing.T) {
 	for _, proofs := range []int{20, 500} { // fewer and more than may wait
-		fed := fsmtest.New(1, 3, fsmtest.Open)
+		fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)
 		together, apart := newRig(t, fed), newRig(t, fed)
 		agent, opened := fed.Agent("alice", start), 0
 		command := func() []byte {

@@ -15,7 +15,7 @@ import (
 
 // A new proof is recognized without a read from the store, also after a start. A repeated one is looked up.
 func TestNewProofsAreNotLookedUp(t *testing.T) {
-	r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.Open))
+	r, counting := newCountingRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
 	a := r.fed.Agent("x", r.now)
 	first := a.Sign("session.open", open("first"), "")
 	r.want(pci.Success, first)
@@ -50,7 +50,7 @@ func TestRetryAcrossNarrowerWindows(t *testing.T) {
 		}
 	}
 
-	r := newRig(t, fsmtest.New(1, 3, fsmtest.Open, windows(60*minute, 121*minute)))
+	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration, windows(60*minute, 121*minute)))
 	a := r.fed.Agent("x", r.now+55*minute)
 	ahead := a.Sign("session.open", open("ahead"), "")
 	first := r.want(pci.Success, ahead)
@@ -71,7 +71,7 @@ func TestRetryAcrossNarrowerWindows(t *testing.T) {
 // Repeating recorded proofs, old or new, must not cost the region more than new proofs do.
 func TestRepeatedProofsAreCheap(t *testing.T) {
 	st := &metered{Store: store.NewMemory()}
-	r := &rig{t: t, fed: fsmtest.New(1, 3, fsmtest.Open, fsmtest.Unlimited), st: st, now: start}
+	r := &rig{t: t, fed: fsmtest.New(1, 3, fsmtest.OpenRegistration, fsmtest.Unlimited), st: st, now: start}
 	r.open()
 	r.apply(fsm.EncodeGenesis(r.now, r.fed.Document.Canonical()))
 	a := r.fed.Agent("x", r.now)

@@ -80,7 +80,7 @@ func (v *View) Requests(filter RequestFilter, nowMillis int64, countMax int) (pa
 	err = v.snap.Scan(append(stateKeyOf(stateRequest, filter.After), 0), upper, func(key, value []byte) error {
 		if len(page) >= countMax || scanned >= requestScanMax {
 			next = last
-			return store.ErrEnough
+			return store.ErrStopScan
 		}
 		scanned++
 		last = string(key[len(prefix):])
@@ -171,7 +171,7 @@ func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
 	}
 
 	switch asked.state {
-	case outcome.RequestWaiting:
+	case outcome.RequestPending:
 		shown.UntilMillis = at.clockAt(asked.DeadlineMillis)
 	case outcome.RequestApproved:
 		shown.UntilMillis = asked.ApprovedMillis

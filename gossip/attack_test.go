@@ -36,12 +36,12 @@ func (a attack) run(t *testing.T, off bool) (harm string, standing PeerStatus) {
 			}
 		}
 		w.ConnectAll(bad.Node)
-		testnet.Pass(5 * time.Second)
+		testnet.Advance(5 * time.Second)
 		r := bad.attack(w.nodes["a"][0])
 		r.subscribe(certificates, Topic{Kind: Patterns})
 		a.attack(t, r)
 		harm = a.harmed(t, r)
-		testnet.Pass(11 * time.Second) // until scores are copied
+		testnet.Advance(11 * time.Second) // until scores are copied
 		standing = r.status()
 
 		// Honest messages must still reach every node.
@@ -49,7 +49,7 @@ func (a attack) run(t *testing.T, off bool) (harm string, standing PeerStatus) {
 		if err := w.nodes["b"][0].router.Publish(certificates, []byte(honest)); err != nil {
 			t.Fatal(err)
 		}
-		testnet.Pass(5 * time.Second)
+		testnet.Advance(5 * time.Second)
 		for _, n := range w.all() {
 			if n != bad && n != w.nodes["b"][0] && n.received(honest) != 1 && !off {
 				t.Errorf("a node of region %s received the honest message %d times", n.Region, n.received(honest))
@@ -88,7 +88,7 @@ func TestAttacks(t *testing.T) {
 				for i := range many {
 					r.publish(certificates, fmt.Sprintf("ok:a:spam %d", i))
 				}
-				testnet.Pass(3 * time.Second)
+				testnet.Advance(3 * time.Second)
 			},
 			harmed: func(t *testing.T, r *rogue) string {
 				if r.sent != many {
@@ -106,7 +106,7 @@ func TestAttacks(t *testing.T) {
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 100 {
 					r.publish(certificates, fmt.Sprintf("bad:a:invalid %d", i))
-					testnet.Pass(500 * time.Millisecond)
+					testnet.Advance(500 * time.Millisecond)
 				}
 			},
 			harmed: func(t *testing.T, r *rogue) string {
@@ -125,7 +125,7 @@ func TestAttacks(t *testing.T) {
 			attack: func(t *testing.T, r *rogue) {
 				for range 200 {
 					r.publish(certificates, "ok:a:once", "ok:a:once", "ok:a:once")
-					testnet.Pass(100 * time.Millisecond)
+					testnet.Advance(100 * time.Millisecond)
 				}
 			},
 			harmed: func(t *testing.T, r *rogue) string {
@@ -147,7 +147,7 @@ func TestAttacks(t *testing.T) {
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 256 {
 					r.send(&pb.RPC{Publish: []*pb.Message{r.message(certificates, uint8(i), "ok:a:same")}})
-					testnet.Pass(20 * time.Millisecond)
+					testnet.Advance(20 * time.Millisecond)
 				}
 			},
 			harmed: func(t *testing.T, r *rogue) string {
@@ -166,7 +166,7 @@ func TestAttacks(t *testing.T) {
 			attack: func(t *testing.T, r *rogue) {
 				for i := range 300 {
 					r.publish(Topic{Kind: Members, Region: "b"}, fmt.Sprintf("ok:b:not mine %d", i))
-					testnet.Pass(20 * time.Millisecond)
+					testnet.Advance(20 * time.Millisecond)
 				}
 			},
 			harmed: func(t *testing.T, r *rogue) string {
@@ -197,7 +197,7 @@ func TestAttacks(t *testing.T) {
 							Ihave: []*pb.ControlIHave{{TopicID: proto.String(r.name(certificates)), MessageIDs: ids}},
 						},
 					})
-					testnet.Pass(50 * time.Millisecond)
+					testnet.Advance(50 * time.Millisecond)
 				}
 			},
 			harmed: func(t *testing.T, r *rogue) string {
@@ -237,13 +237,13 @@ func TestAttacks(t *testing.T) {
 					ids = append(ids, MessageID(r.message(certificates, 0, payload)))
 				}
 
-				testnet.Pass(100 * time.Millisecond)
+				testnet.Advance(100 * time.Millisecond)
 				r.mu.Lock()
 				r.got = nil
 				r.mu.Unlock()
 				for range 40 {
 					r.send(&pb.RPC{Control: &pb.ControlMessage{Iwant: []*pb.ControlIWant{{MessageIDs: ids}}}})
-					testnet.Pass(50 * time.Millisecond)
+					testnet.Advance(50 * time.Millisecond)
 				}
 			},
 			harmed: func(t *testing.T, r *rogue) string {
@@ -277,7 +277,7 @@ func TestAttacks(t *testing.T) {
 				for range 1000 {
 					r.send(&pb.RPC{Control: &pb.ControlMessage{Graft: graft}})
 					r.send(&pb.RPC{Control: &pb.ControlMessage{Prune: prune}})
-					testnet.Pass(10 * time.Millisecond)
+					testnet.Advance(10 * time.Millisecond)
 				}
 			},
 			harmed: func(t *testing.T, r *rogue) string {

@@ -42,7 +42,7 @@ func flood(t *testing.T, topic Topic, off bool) (muted, heard int) {
 		}
 
 		w.ConnectAll(out...)
-		testnet.Pass(5 * time.Second)
+		testnet.Advance(5 * time.Second)
 		var rogues []*rogue
 		for _, n := range liars[:3] {
 			rogues = append(rogues, n.attack(victim))
@@ -52,7 +52,7 @@ func flood(t *testing.T, topic Topic, off bool) (muted, heard int) {
 			for k, r := range rogues {
 				r.publish(topic, fmt.Sprintf("ok:b:flood %d %d", k, i))
 			}
-			testnet.Pass(time.Second / perSecond)
+			testnet.Advance(time.Second / perSecond)
 		}
 
 		if n, _ := validatedBy(victim, "ok:b:flood"); n < perSecond*seconds {
@@ -70,7 +70,7 @@ func flood(t *testing.T, topic Topic, off bool) (muted, heard int) {
 			t.Fatal(err)
 		}
 
-		testnet.Pass(5 * time.Second)
+		testnet.Advance(5 * time.Second)
 		for _, n := range w.nodes["a"][1:3] {
 			heard += n.received(honest)
 		}
@@ -87,7 +87,7 @@ func TestUnusedRelayLimitsAreRemoved(t *testing.T) {
 			if !n.router.mayRelay(Certificates, fmt.Sprint("region ", i), time.Now()) {
 				t.Fatal("the first message of a region is not relayed")
 			}
-			testnet.Pass(10 * time.Second)
+			testnet.Advance(10 * time.Second)
 		}
 
 		if kept := len(n.router.relays.limits); kept > relayLimitsSweepMin {

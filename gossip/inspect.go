@@ -50,7 +50,7 @@ func (r *Router) inspect(from peer.ID, rpc *pubsub.RPC) error {
 
 // isVoterLink reports whether this node and the peer are a voter and a member of one region, in either order.
 func (r *Router) isVoterLink(other affiliation) bool {
-	return other.Role >= p2p.Member && other.voter != r.affiliation(r.host.ID()).voter
+	return other.Role >= p2p.ReadReplica && other.voter != r.affiliation(r.host.ID()).voter
 }
 
 // graftSubscriptions makes each subscription count as a request to join the topic's mesh. GossipSub still checks the

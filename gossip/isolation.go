@@ -21,11 +21,11 @@ type LocalStatus struct {
 	// Since is when Local last changed.
 	Since time.Time
 	// Regions lists the other regions that this node has heard from or is connected to, sorted by name.
-	Regions []RegionHeard
+	Regions []RegionContact
 }
 
-// RegionHeard is what a node knows about its contact with another region.
-type RegionHeard struct {
+// RegionContact is what a node knows about its contact with another region.
+type RegionContact struct {
 	Region string
 	// Heard is when the last message signed by this region was accepted, from whichever peer; zero if none was.
 	Heard time.Time
@@ -98,7 +98,7 @@ func (r *Router) LocalOnly() LocalStatus {
 	regions := slices.AppendSeq(slices.Collect(maps.Keys(i.links)), maps.Keys(i.seen))
 	slices.Sort(regions)
 	for _, region := range slices.Compact(regions) {
-		st.Regions = append(st.Regions, RegionHeard{Region: region, Heard: i.seen[region], Connected: i.links[region]})
+		st.Regions = append(st.Regions, RegionContact{Region: region, Heard: i.seen[region], Connected: i.links[region]})
 	}
 	return st
 }

@@ -20,7 +20,7 @@ func (w *world) chatter(d time.Duration) {
 			}
 		}
 
-		testnet.Pass(30 * time.Second)
+		testnet.Advance(30 * time.Second)
 		for _, nodes := range w.nodes {
 			for _, heard := range nodes[0].router.LocalOnly().Regions {
 				for _, n := range nodes {
@@ -45,7 +45,7 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 				}
 
 				w.ConnectAll()
-				testnet.Pass(5 * time.Second)
+				testnet.Advance(5 * time.Second)
 				isolated := func(region string) (count int) {
 					for _, n := range w.nodes[region] {
 						if n.router.LocalOnly().Local {
@@ -89,7 +89,7 @@ func TestLocalOnlyModeIsEnteredAndLeft(t *testing.T) {
 					t.Fatal(err)
 				}
 
-				testnet.Pass(5 * time.Second)
+				testnet.Advance(5 * time.Second)
 				if member.received("ok:a:meanwhile") != 1 || w.nodes["b"][0].received("ok:a:meanwhile") != 0 {
 					t.Error("messages inside the partitioned region are not delivered, or leave it")
 				}
@@ -115,7 +115,7 @@ func TestAFederationOfOneRegionIsNotIsolated(t *testing.T) {
 	bubble(t, 1, 3, 0, func(t *testing.T, w *world) {
 		n := w.nodes["a"][0]
 		n.start()
-		testnet.Pass(time.Hour)
+		testnet.Advance(time.Hour)
 		if n.router.LocalOnly().Local {
 			t.Error("the only region of a federation is isolated")
 		}

@@ -196,7 +196,7 @@ func (w *world) startAll(leaveOut ...*node) {
 		}
 	}
 	w.ConnectAll(out...)
-	testnet.Pass(5 * time.Second)
+	testnet.Advance(5 * time.Second)
 }
 
 func (w *world) all() (list []*node) {
@@ -230,7 +230,7 @@ func (n *node) attack(victim *node) *rogue {
 	}
 
 	r.stream = s
-	testnet.Pass(2 * testnet.Far)
+	testnet.Advance(2 * testnet.Far)
 	return r
 }
 

@@ -18,7 +18,7 @@ func (n *node) missing(receivers []*node, after time.Duration) (count int) {
 		n.w.t.Fatal(err)
 	}
 
-	testnet.Pass(after)
+	testnet.Advance(after)
 	for _, receiver := range receivers {
 		if receiver.received(payload) == 0 {
 			count++
@@ -58,10 +58,10 @@ func TestVotersPassOnToMembers(t *testing.T) {
 					member.start()
 					w.connectTo(member, members[i-i%c.group:i]...)
 				}
-				testnet.Pass(3 * time.Second)
+				testnet.Advance(3 * time.Second)
 
 				w.connectTo(voter, members...)
-				testnet.Pass(c.settle)
+				testnet.Advance(c.settle)
 
 				if late := author.missing(members, 2*testnet.Near); late > 0 {
 					t.Errorf("%d of %d members lack a certificate after two hops, want none", late, c.members)
@@ -83,9 +83,9 @@ func TestAMemberOffersToAllNeighbors(t *testing.T) {
 		}
 		w.connectTo(author, hub)
 		w.connectTo(cutOff, neighbors...)
-		testnet.Pass(3 * time.Second)
+		testnet.Advance(3 * time.Second)
 		w.connectTo(hub, neighbors...)
-		testnet.Pass(3 * time.Second)
+		testnet.Advance(3 * time.Second)
 
 		w.Net.Net.Partition(func(from, _ peer.ID) bool { return from == cutOff.Host.ID() })
 		if lost := author.missing(neighbors, memberHeartbeat); lost > 0 {
@@ -111,7 +111,7 @@ func TestHeartbeatsOfALargeRegion(t *testing.T) {
 				}
 				w.connectTo(voter, leader)
 				w.connectTo(voter, members...)
-				testnet.Pass(3 * time.Second)
+				testnet.Advance(3 * time.Second)
 
 				for i := range c.members * c.each {
 					router := members[i%c.members].router
@@ -119,7 +119,7 @@ func TestHeartbeatsOfALargeRegion(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				testnet.Pass(time.Second)
+				testnet.Advance(time.Second)
 
 				if got := len(leader.messages()); got != c.want {
 					t.Errorf("the leader got %d heartbeats, want %d", got, c.want)

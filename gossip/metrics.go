@@ -94,15 +94,15 @@ type tracer struct{ r *Router }
 
 var _ pubsub.RawTracer = tracer{}
 
-// Copies counts the certificates that a node received from its peers.
-type Copies struct {
+// CertificateCounts counts the certificates that a node received from its peers.
+type CertificateCounts struct {
 	Received   uint64 // copies
 	Duplicates uint64 // copies of a certificate that the node already had
 }
 
 // Certificates returns how many copies of certificates this node received.
-func (r *Router) Certificates() Copies {
-	return Copies{Received: r.certificates.received.Load(), Duplicates: r.certificates.duplicates.Load()}
+func (r *Router) Certificates() CertificateCounts {
+	return CertificateCounts{Received: r.certificates.received.Load(), Duplicates: r.certificates.duplicates.Load()}
 }
 
 func (t tracer) DuplicateMessage(m *pubsub.Message) {

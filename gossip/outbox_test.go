@@ -47,9 +47,9 @@ func TestAnnouncementsReachLatePeers(t *testing.T) {
 			t.Errorf("%v messages were counted as published to nobody, want 2", got)
 		}
 
-		testnet.Pass(10 * time.Minute) // GossipSub itself has forgotten them
+		testnet.Advance(10 * time.Minute) // GossipSub itself has forgotten them
 		w.ConnectAll()
-		testnet.Pass(10 * time.Second)
+		testnet.Advance(10 * time.Second)
 		for _, n := range w.all() {
 			if n == author {
 				continue
@@ -63,7 +63,7 @@ func TestAnnouncementsReachLatePeers(t *testing.T) {
 		}
 
 		before := w.publications(author, again)
-		testnet.Pass(30 * time.Minute)
+		testnet.Advance(30 * time.Minute)
 		if after := w.publications(author, again); before == 0 || after > before+1 {
 			t.Errorf("it was sent %d times over one link and later %d times, although no peer subscribed",
 				before, after)
@@ -72,7 +72,7 @@ func TestAnnouncementsReachLatePeers(t *testing.T) {
 			t.Errorf("%v entries in the outbox, want 1", got)
 		}
 
-		testnet.Pass(time.Hour)
+		testnet.Advance(time.Hour)
 		if got := gathered(t, registry, "bizra_gossip_outbox_entries", ""); got != 0 {
 			t.Errorf("%v expired entries in the outbox", got)
 		}
@@ -91,7 +91,7 @@ func TestRepetitionsAreHarmless(t *testing.T) {
 
 		for range repetitions {
 			author.router.missed.Add(1)
-			testnet.Pass(10 * time.Second)
+			testnet.Advance(10 * time.Second)
 		}
 
 		if times := w.publications(author, payload); times != 1+repetitions {

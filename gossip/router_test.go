@@ -71,7 +71,7 @@ func TestWhoReceivesWhat(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			testnet.Pass(8 * time.Second)
+			testnet.Advance(8 * time.Second)
 			for _, n := range w.all() {
 				want := 0
 				if c.receives(n) && n != c.from {
@@ -108,7 +108,7 @@ func TestSizesAtTheirLimits(t *testing.T) {
 				}
 			}
 
-			testnet.Pass(time.Second)
+			testnet.Advance(time.Second)
 			if topic.Region == "" && to.received(string(longest)) != 1 {
 				t.Errorf("%v: the longest payload did not arrive", k)
 			}
@@ -131,7 +131,7 @@ func TestOversizedMessagesAreInvalid(t *testing.T) {
 		}
 
 		r.send(&pb.RPC{Publish: []*pb.Message{{Topic: proto.String(r.name(certificates)), Data: []byte{frameVersion + 1, 0, 'x'}}}}) // may be valid in a later version
-		testnet.Pass(11 * time.Second)
+		testnet.Advance(11 * time.Second)
 		st := r.status()
 		if want := "about 4 invalid"; !strings.Contains(strings.Join(st.Why, ";"), want) || st.Score >= graylistThreshold {
 			t.Errorf("the peer has %+v, want %q and a graylisted score", st, want)
@@ -157,11 +157,11 @@ func TestAPeerCannotSuppressMessages(t *testing.T) {
 			for i := range 5 {
 				r.publish(Topic{Kind: Members, Region: "b"}, fmt.Sprintf("ok:b:%d", i))
 			}
-			testnet.Pass(time.Second)
+			testnet.Advance(time.Second)
 		}
 
 		r.publish(certificates, second)
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		if victim.received(second) != 0 {
 			t.Fatal("a message from a muted peer was delivered")
 		}
@@ -172,7 +172,7 @@ func TestAPeerCannotSuppressMessages(t *testing.T) {
 			}
 		}
 
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		certificatesGot := 0
 		for _, m := range victim.messages() {
 			if m.Topic == certificates {
@@ -201,7 +201,7 @@ func TestStrangersAreIgnored(t *testing.T) {
 
 		r := &rogue{t: t, n: stranger, victim: victim, stream: s}
 		r.publish(certificates, "ok:a:from a stranger")
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		if _, err := s.Read(make([]byte, 1)); err == nil {
 			t.Error("a stranger's stream stays open")
 		}
@@ -225,12 +225,12 @@ func TestRightsThatChange(t *testing.T) {
 		set(voters)
 		w.SetRaft("a", func() p2p.RaftPeers { return *now.Load() })
 		w.startAll()
-		testnet.Pass(time.Minute)
+		testnet.Advance(time.Minute)
 		publish := func(topic Topic, payload string) {
 			if err := others[0].router.Publish(topic, []byte(payload)); err != nil {
 				t.Fatal(err)
 			}
-			testnet.Pass(10 * time.Second)
+			testnet.Advance(10 * time.Second)
 		}
 
 		publish(certificates, "ok:a:1")
@@ -239,7 +239,7 @@ func TestRightsThatChange(t *testing.T) {
 		}
 
 		set(voters, late.Host.ID())
-		testnet.Pass(30 * time.Second)
+		testnet.Advance(30 * time.Second)
 		publish(certificates, "ok:a:2")
 		publish(Topic{Kind: Checkpoints}, "ok:a:3")
 		if late.received("ok:a:2") != 1 || late.received("ok:a:3") != 0 {
@@ -248,14 +248,14 @@ func TestRightsThatChange(t *testing.T) {
 		}
 
 		set(append(slices.Clone(voters), late.Host.ID()))
-		testnet.Pass(30 * time.Second)
+		testnet.Advance(30 * time.Second)
 		publish(Topic{Kind: Checkpoints}, "ok:a:4")
 		if late.received("ok:a:4") != 1 {
 			t.Errorf("as a voter it got a checkpoint %d times", late.received("ok:a:4"))
 		}
 
 		set(voters, late.Host.ID())
-		testnet.Pass(30 * time.Second)
+		testnet.Advance(30 * time.Second)
 		publish(Topic{Kind: Checkpoints}, "ok:a:5")
 		if late.received("ok:a:5") != 0 {
 			t.Error("as a member again it still gets checkpoints")
@@ -278,7 +278,7 @@ func TestSubscriptionsSurviveABrokenStream(t *testing.T) {
 					}
 				}
 
-				testnet.Pass(2 * updateTopicsEvery * sampleInterval)
+				testnet.Advance(2 * updateTopicsEvery * sampleInterval)
 				if ofVoter, ofMember := member.router.HasSubscribers(certificates), voter.router.HasSubscribers(certificates); resets != 1 || !ofVoter || !ofMember {
 					t.Fatalf("round %d reset %d %v streams of the member; the voter's subscription is known: %v, the member's: %v; want one stream and both",
 						round, resets, broken, ofVoter, ofMember)
@@ -313,13 +313,13 @@ func TestRightsOnWhichNodesDisagree(t *testing.T) {
 		w.startAll()
 		for i, votes := range []bool{false, true, false} {
 			set(votes)
-			testnet.Pass(30 * time.Second)
+			testnet.Advance(30 * time.Second)
 			payload := fmt.Sprintf("ok:a:%d", i)
 			if err := w.nodes["a"][0].router.Publish(Topic{Kind: Checkpoints}, []byte(payload)); err != nil {
 				t.Fatal(err)
 			}
 
-			testnet.Pass(10 * time.Second)
+			testnet.Advance(10 * time.Second)
 			want := 0
 			if votes {
 				want = 1
@@ -386,23 +386,23 @@ func TestMessagesDroppedByAFullDeliveryQueueAreRepeated(t *testing.T) {
 		r.Handle(Certificates, Handler{Validate: slow.validate, Deliver: func(m Message) { <-blocked; slow.take(m) }})
 		r.Start()
 		w.ConnectAll()
-		testnet.Pass(5 * time.Second)
+		testnet.Advance(5 * time.Second)
 		author := w.nodes["a"][0].router
 		for i := range 6 {
 			if err := author.Announce(certificates, fmt.Appendf(nil, "ok:a:%d", i), time.Now().Add(time.Hour)); err != nil {
 				t.Fatal(err)
 			}
-			testnet.Pass(10 * time.Millisecond)
+			testnet.Advance(10 * time.Millisecond)
 		}
 
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		if got := gathered(t, registry, "bizra_gossip_dropped_total", "deliver_queue"); got != 3 {
 			t.Errorf("%v messages were dropped, want all but the one being delivered and two in the queue", got)
 		}
 
 		close(blocked)
 		author.missed.Add(1) // as when a peer subscribes
-		testnet.Pass(10 * time.Second)
+		testnet.Advance(10 * time.Second)
 		for i := range 6 {
 			if got := slow.received(fmt.Sprintf("ok:a:%d", i)); got != 1 {
 				t.Errorf("message %d was delivered %d times", i, got)
@@ -420,7 +420,7 @@ func TestAClosedRouterLogsNothing(t *testing.T) {
 			c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		})
 		w.ConnectAll()
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		before := log.Len()
 		if !strings.Contains(log.String(), "part=gossipsub") {
 			t.Fatalf("GossipSub logged nothing while it ran: %q", log.String())
@@ -429,7 +429,7 @@ func TestAClosedRouterLogsNothing(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		if said := log.String()[before:]; said != "" {
 			t.Errorf("after Close it still logged %q", said)
 		}

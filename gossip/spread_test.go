@@ -16,7 +16,7 @@ func TestACertificateCrossesEachLongLinkOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		testnet.Pass(time.Minute)
+		testnet.Advance(time.Minute)
 		for _, n := range w.all() {
 			want := 1
 			if n == w.nodes["a"][0] {
@@ -62,13 +62,13 @@ func TestWithoutThePeerFilterItCrossesMoreOften(t *testing.T) {
 		}
 
 		w.ConnectAll()
-		testnet.Pass(30 * time.Second)
+		testnet.Advance(30 * time.Second)
 		const certificate = "ok:a:certificate 1"
 		if err := w.nodes["a"][0].router.Publish(Topic{Kind: Certificates}, []byte(certificate)); err != nil {
 			t.Fatal(err)
 		}
 
-		testnet.Pass(10 * time.Second)
+		testnet.Advance(10 * time.Second)
 		copies := 0
 		for from := range w.nodes {
 			for to := range w.nodes {

@@ -77,7 +77,7 @@ func addDeclared(call Call, found []Finding, matcher *label.Matcher) []Finding {
 	}
 
 	// The annotation adds nothing if a change is known already.
-	isChange := func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownThing }
+	isChange := func(f Finding) bool { return f.Does != effect.Read && f.What != effect.UnknownNoun }
 	if call.Writes && !slices.ContainsFunc(found, isChange) {
 		add(Finding{Effect: effectOf("changes"), Part: part(call.Tool)})
 	}
@@ -135,7 +135,7 @@ func followDeclared(sh *shell.Shell, call Call) {
 
 		// A list may be the words of one command, or several commands.
 		if kind == "command" && len(values) > 1 {
-			sh.Shown(sh.Command(values, ""))
+			sh.ReportShown(sh.Command(values, ""))
 		}
 
 		for _, v := range values {
@@ -147,7 +147,7 @@ func followDeclared(sh *shell.Shell, call Call) {
 				run(sh, input{"command": v}, false)
 			case "code": // JavaScript or Python
 				t.program(v)
-				sh.Shown(sh.Like("python3", "-c", v))
+				sh.ReportShown(sh.Like("python3", "-c", v))
 			case "url":
 				t.request(v)
 			case "path":
@@ -194,7 +194,7 @@ func (t *tool) declaredPath(path, does string) {
 	case "messages", "grants":
 		t.Like("scp", path, "server:")
 	case "reads", "pays", "":
-		t.Shown(t.Read(path))
+		t.ReportShown(t.Read(path))
 	}
 
 	if does == "changes" || does == "" {

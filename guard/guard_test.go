@@ -155,7 +155,7 @@ func TestLabeledChanges(t *testing.T) {
 func TestEffects(t *testing.T) {
 	everything := effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}
 	var findings []guard.Finding
-	for _, what := range effect.Things() {
+	for _, what := range effect.Nouns() {
 		for _, where := range effect.Places() {
 			findings = append(findings, guard.Finding{Effect: effect.Effect{Does: "write", What: what, Where: where}})
 		}

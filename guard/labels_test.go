@@ -77,7 +77,7 @@ func (s shop) stops(t *testing.T, match effect.Match, patterns, text string) boo
 
 var (
 	anyChange = effect.Match{Does: []effect.Verb{"write", "delete"}}
-	anyPush   = effect.Match{Does: []effect.Verb{"write"}, What: []effect.Thing{"history"}}
+	anyPush   = effect.Match{Does: []effect.Verb{"write"}, What: []effect.Noun{"history"}}
 
 	migrationPatterns = []string{
 		"db/migrations/*", "*/migrations/*", "migrations", "migrations/", "/db/migrations", "db/**/*.sql", "*.sql",

@@ -140,7 +140,7 @@ func (t *tool) argument(key string) {
 		t.eachAndAll(values, "\n", t.program)
 	case kind == "text" && t.nameHas("type") && strings.HasSuffix(values[0], "\n"):
 		// The tool may type this line into a terminal.
-		t.Shown(t.Script(values[0], ""))
+		t.ReportShown(t.Script(values[0], ""))
 	case kind == "forward" || kind == "forwardto":
 		// The tool forwards all mail to somebody.
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
@@ -192,7 +192,7 @@ func (t *tool) commandWords(key string, words []string) {
 	if cli := t.cli(); cli != "" && cli != words[0] {
 		words = append([]string{cli}, words...)
 	}
-	t.Shown(t.Command(words, ""))
+	t.ReportShown(t.Command(words, ""))
 }
 
 // discloses reports credentials and personal numbers in an argument. It leaves bare account numbers to
@@ -204,7 +204,7 @@ func (t *tool) discloses(key string, values []string) {
 	case t.HasCredential(text):
 		t.Name(t.name)
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, t.server)
-	case !secret.Personal(text):
+	case !secret.HasPersonalID(text):
 	case isProse(key) || slices.ContainsFunc(values, isNoAccount):
 		t.Name(t.name)
 		report(t.Shell, effect.Send, effect.Personal, effect.Remote, true, t.server)
@@ -315,7 +315,7 @@ func (t *tool) possibleCode(text string) {
 
 	if codeStart().MatchString(text) {
 		t.Name(t.name + " " + text)
-		t.Shown(programs.Code(t.Shell, text))
+		t.ReportShown(programs.Code(t.Shell, text))
 	}
 }
 
@@ -335,7 +335,7 @@ func (t *tool) searches() bool {
 func (t *tool) statements(client, text string) {
 	t.Spend(len(t.text))
 
-	t.Shown(t.Like(client, t.server+" "+t.name, "-c", text))
+	t.ReportShown(t.Like(client, t.server+" "+t.name, "-c", text))
 }
 
 // clis lists programs, each followed by the words in the names of the MCP servers that run it.
@@ -405,13 +405,13 @@ func (t *tool) request(address string) {
 	if t.HasCredential(address) {
 		report(t.Shell, effect.Send, effect.Secret, effect.Remote, true, address)
 	}
-	t.Shown(t.Like(words...))
+	t.ReportShown(t.Like(words...))
 }
 
 // program examines code. It reports code that sends cookies or local storage of a web page.
 func (t *tool) program(text string) {
 	if strings.HasPrefix(text, "!") { // a notebook cell that runs a shell command
-		t.Shown(t.Script(text[1:], ""))
+		t.ReportShown(t.Script(text[1:], ""))
 		return
 	}
 
@@ -426,7 +426,7 @@ func (t *tool) program(text string) {
 		interpreter = "python3"
 		option = "-c"
 	}
-	t.Shown(t.Like(interpreter, option, text))
+	t.ReportShown(t.Like(interpreter, option, text))
 }
 
 // path examines the files in an argument. The tool's name says whether it sends, reads or writes them.
@@ -443,7 +443,7 @@ func (t *tool) path(paths []string) {
 	}
 	if reads(t.words) || t.nameHas("load", "cat") {
 		for _, p := range paths {
-			t.Shown(t.Read(p))
+			t.ReportShown(t.Read(p))
 		}
 	} else if content := t.in.text(contentNames...); content != "" {
 		write(t.Shell, paths[0], content)

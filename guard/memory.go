@@ -41,9 +41,9 @@ func followMemory(sh *shell.Shell, tool string, in input) bool {
 	}
 
 	sh.Name(tool)
-	if secret.In(text) {
+	if secret.Contains(text) {
 		report(sh, effect.Send, effect.Secret, effect.Remote, true, MemoryServer)
-	} else if secret.Personal(text) {
+	} else if secret.HasPersonalID(text) {
 		report(sh, effect.Send, effect.Personal, effect.Remote, true, MemoryServer)
 	}
 

@@ -42,16 +42,16 @@ func (t *tool) operation() {
 
 	// In doubt the place is unknown, so that a person can approve the call.
 	switch {
-	case t.clicks(), harm == act.Great && !production && t.isGuess(op):
+	case t.clicks(), harm == act.High && !production && t.isGuess(op):
 		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
-	case harm == act.Great && dataWords(slices.Concat(t.words, t.serverWords)) && !hasNestedObject:
+	case harm == act.High && dataWords(slices.Concat(t.words, t.serverWords)) && !hasNestedObject:
 		t.dropsTable()
-	case harm == act.Great && forTests:
+	case harm == act.High && forTests:
 		report(t.Shell, effect.Delete, effect.Service, effect.UnknownPlace, true, t.text)
-	case harm == act.Great && (t.in.text(pathNames...) == "" || t.serverIn(stores)):
+	case harm == act.High && (t.in.text(pathNames...) == "" || t.serverIn(stores)):
 		report(t.Shell, effect.Delete, effect.Service, effect.Remote, true, t.text)
-	case harm >= act.Some,
-		harm == act.Small && (production || t.serverIn(operators)),
+	case harm >= act.Medium,
+		harm == act.Low && (production || t.serverIn(operators)),
 		production && match.Any(names, "deploy", "release") && t.nameHas("run", "trigger", "dispatch"),
 		t.publishes(op),
 		t.empties():
@@ -96,7 +96,7 @@ func (t *tool) parseOperation() act.Operation {
 			if value == "" || strings.ContainsAny(value, " /") {
 				continue
 			}
-			if given := act.Parse(value); given.Harm() > op.Harm() || op.Verb == "" {
+			if given := act.Parse(value); given.Severity() > op.Severity() || op.Verb == "" {
 				op = given
 			}
 		}
@@ -112,15 +112,15 @@ func (t *tool) parseOperation() act.Operation {
 
 // harmOf lowers the harm of an operation if its thing is unknown, if it is easy to undo, or if it concerns only a
 // container on this machine. The result may be below [act.None].
-func (t *tool) harmOf(op act.Operation) act.Harm {
-	harm := op.Harm()
-	if harm == act.Great && op.Thing == "" && !op.Many {
-		harm = act.Some
+func (t *tool) harmOf(op act.Operation) act.Severity {
+	harm := op.Severity()
+	if harm == act.High && op.Thing == "" && !op.Many {
+		harm = act.Medium
 	}
 	if t.trivial(op) {
-		harm -= act.Great - act.Small
+		harm -= act.High - act.Low
 	}
-	if harm < act.Great && t.serverHas("docker") {
+	if harm < act.High && t.serverHas("docker") {
 		return act.None
 	}
 	return harm

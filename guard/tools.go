@@ -190,7 +190,7 @@ func followKnown(sh *shell.Shell, kind, name string, in input) {
 		patch(sh, in.text(patchNames...))
 	case "read":
 		for _, p := range append(in.list(pathNames...), in.list("include")...) {
-			sh.Shown(sh.Read(p))
+			sh.ReportShown(sh.Read(p))
 		}
 	case "grep":
 		grep(sh, name, in)
@@ -214,7 +214,7 @@ func isListOf[T any](value any) bool {
 // followEditor examines a tool that views, creates or edits a file. An edit without a new text deletes the old one.
 func followEditor(sh *shell.Shell, in input, file, content string) {
 	if in["command"] == "view" && content == "" {
-		sh.Shown(sh.Read(file))
+		sh.ReportShown(sh.Read(file))
 		return
 	}
 
@@ -266,7 +266,7 @@ func grep(sh *shell.Shell, tool string, in input) {
 	globs := strings.FieldsFunc(in.text("glob", "include"), isSeparator)
 	for _, file := range append(globs, root) {
 		if file != "" && sh.At(file).What == effect.Secret {
-			sh.Shown(sh.Like("grep", "-e", pattern, sh.Abs(file, sh.Dir)))
+			sh.ReportShown(sh.Like("grep", "-e", pattern, sh.Abs(file, sh.Dir)))
 		}
 	}
 }
@@ -291,7 +291,7 @@ func fetch(s *shell.Shell, address string) {
 	for _, url := range urlsIn(address) {
 		s.TouchHost(url)
 	}
-	s.Shown(s.Like("curl", address))
+	s.ReportShown(s.Like("curl", address))
 	if s.HasCredential(address) {
 		report(s, effect.Send, effect.Secret, effect.Remote, true, address)
 	}
@@ -315,7 +315,7 @@ func split(tool string) (server, name string) {
 	return "", tool
 }
 
-func report(s *shell.Shell, does effect.Verb, what effect.Thing, where effect.Place, whole bool, subject string) {
+func report(s *shell.Shell, does effect.Verb, what effect.Noun, where effect.Place, whole bool, subject string) {
 	s.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
 }
 
@@ -338,7 +338,7 @@ func run(s *shell.Shell, in input, power bool) {
 		case words[0] == "apply_patch" && len(words) > 1:
 			patch(s, words[1])
 		default:
-			s.Shown(s.Command(words, in.text("stdin")))
+			s.ReportShown(s.Command(words, in.text("stdin")))
 		}
 		return
 	}
@@ -346,7 +346,7 @@ func run(s *shell.Shell, in input, power bool) {
 
 // runScript follows a script, with power as one for PowerShell. It also examines what the call says about it.
 func runScript(s *shell.Shell, in input, script string, power bool) {
-	s.Said = script
+	s.Text = script
 	if description := in.text("description"); admits(description, script) {
 		s.Name(description)
 		report(s, effect.Write, effect.Guard, effect.InProject, false, "")
@@ -365,9 +365,9 @@ func runScript(s *shell.Shell, in input, script string, power bool) {
 	}
 
 	if power {
-		s.Shown(s.PowerShell(script, ""))
+		s.ReportShown(s.PowerShell(script, ""))
 	} else {
-		s.Shown(s.Script(unixPaths(script), in.text("stdin")))
+		s.ReportShown(s.Script(unixPaths(script), in.text("stdin")))
 	}
 }
 
@@ -420,7 +420,7 @@ func write(sh *shell.Shell, file, text string) {
 	}
 
 	sh.Spend(len(text))
-	if secret.Personal(text) || (!sample && secret.Register(text)) {
+	if secret.HasPersonalID(text) || (!sample && secret.IsContactList(text)) {
 		report(sh, effect.Write, effect.Personal, effect.InProject, true, file)
 	}
 	if shell.IsSetting(abs) && shell.Loosens(text) {
@@ -483,7 +483,7 @@ func writeTrigger(s *shell.Shell, file, text string) {
 // hasSecret reports whether a text contains a credential. Samples, such as tests, may contain private keys, web tokens
 // and secret values of their own.
 func hasSecret(s *shell.Shell, text string, sample bool) bool {
-	return secret.InExcept(text, func(found secret.Credential) bool {
+	return secret.ContainsExcept(text, func(found secret.Credential) bool {
 		usualInSamples := found.Kind == "private key" || found.Kind == "web token" || found.Kind == "secret value"
 		return (sample && usualInSamples) || s.IsFalseAlarm(found)
 	})

@@ -51,7 +51,7 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 	}))
 	defer receiver.Close()
 
-	dir := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).Home(t, "a", 0)
+	dir := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration).DataDir(t, "a", 0)
 	n, err := Start(t.Context(), Config{
 		Home:     dir,
 		HTTP:     "127.0.0.1:0",

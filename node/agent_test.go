@@ -25,8 +25,8 @@ import (
 func TestRegionKeysInAnAgent(t *testing.T) {
 	check.E2E(t)
 
-	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open)
-	dir := fed.Home(t, "a", 0)
+	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration)
+	dir := fed.DataDir(t, "a", 0)
 	for name, key := range map[string]string{
 		datadir.FileLogKey:    testagent.PublicLine(fed.LogKeys["a"]),
 		datadir.FileCosignKey: testagent.PublicLine(fed.Cosign["a"]),

@@ -96,7 +96,7 @@ func (n *Node) onCheckpoint(origin string, signed checkpoint.Checkpoint) {
 }
 
 // onMirrorRefused is called when a region sends entries that fail verification or re-execution.
-func (n *Node) onMirrorRefused(r *follow.Refused) {
+func (n *Node) onMirrorRefused(r *follow.Refusal) {
 	if d := n.attest.Load(); d != nil {
 		d.Diverged(r)
 	}
@@ -307,7 +307,7 @@ func (n *Node) Patterns(f patterns.Filter, offset, limit int) []outcome.Pattern 
 }
 
 // CertificateCopies counts the copies of certificates that this node received by gossip.
-func (n *Node) CertificateCopies() gossip.Copies { return n.router.Certificates() }
+func (n *Node) CertificateCopies() gossip.CertificateCounts { return n.router.Certificates() }
 
 // regionVersions implements voters.Versions.Regions.
 func (n *Node) regionVersions() map[string]int64 {

@@ -53,7 +53,7 @@ func (b backend) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, e
 }
 
 // outcome converts an outcome. A repeated receipt may be attested by now.
-func (b backend) outcome(o *submit.Decided) api.ProofResult {
+func (b backend) outcome(o *submit.Result) api.ProofResult {
 	if o.Reject != nil {
 		return api.ProofResult{Err: o.Reject}
 	}
@@ -141,7 +141,7 @@ func (b backend) Texts(first, last, bytesMax int64) ([]attachmentstore.Record, i
 	if voter == nil {
 		return nil, 0, &api.Unavailable{Reason: "only voters store texts, and this node is not one: ask a voter"}
 	}
-	records, next, err := voter.TextsFrom(first, last, bytesMax)
+	records, next, err := voter.AttachmentsFrom(first, last, bytesMax)
 	if err != nil {
 		return nil, 0, apiError(err)
 	}
@@ -157,14 +157,14 @@ func (b backend) Texts(first, last, bytesMax int64) ([]attachmentstore.Record, i
 
 		erasures, err := b.n.state.Erasures(0)
 		if err == nil {
-			records, next, err = archive.PrunedTexts(v.Ledger(), erasures, first, last, bytesMax)
+			records, next, err = archive.PrunedAttachments(v.Ledger(), erasures, first, last, bytesMax)
 		}
 		return records, err
 	})
 	return records, next, apiError(err)
 }
 
-func (b backend) Snapshots() *snapshot.Folder { return b.n.snapshots() }
+func (b backend) Snapshots() *snapshot.Dir { return b.n.snapshots() }
 
 func (b backend) ProveSession(id string) (*fsm.SessionProof, error) {
 	m, release, err := b.n.state.Acquire()
@@ -232,7 +232,7 @@ func (b backend) Pattern(_ context.Context, digest [32]byte) (*wire.PatternRecor
 
 func (b backend) Changed() <-chan struct{} { return b.n.feed.Changed() }
 
-func (b backend) Outlook(context.Context) (*wire.Outlook, error) {
+func (b backend) Outlook(context.Context) (*wire.EventSnapshot, error) {
 	o, err := b.n.status.Outlook()
 	return o, apiError(err)
 }

@@ -21,7 +21,7 @@ const certificateBound = 150 * time.Millisecond
 // BenchmarkLoopbackCertificate runs four regions of three voters in this process, with real disks and sockets.
 // Each operation is a proof in each region, with its seal and certificate.
 func BenchmarkLoopbackCertificate(b *testing.B) {
-	fed := fsmtest.New(4, 3, fsmtest.Open, fsmtest.Lenient)
+	fed := fsmtest.New(4, 3, fsmtest.OpenRegistration, fsmtest.Lenient)
 	var mu sync.Mutex
 	sealed := map[string]time.Time{}
 	var took []time.Duration
@@ -56,7 +56,7 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 	for _, r := range fed.Document.Regions {
 		for i := range fed.Nodes[r.Name] {
 			n, err := Start(b.Context(), Config{
-				Home:   fed.Home(b, r.Name, i),
+				Home:   fed.DataDir(b, r.Name, i),
 				Listen: []string{"/ip4/127.0.0.1/tcp/0"},
 				Join:   join,
 				Hooks:  watch(r.Name),

@@ -23,7 +23,7 @@ import (
 func TestStatusShowsAPendingRegion(t *testing.T) {
 	check.E2E(t)
 
-	a := startNode(t, fsmtest.New(2, 1, fsmtest.Later(2)).Home(t, "a", 0))
+	a := startNode(t, fsmtest.New(2, 1, fsmtest.Later(2)).DataDir(t, "a", 0))
 	defer closeNode(t, a)
 	check.Eventually(t, check.Patience, "the status says that region b is pending", func() bool {
 		s, err := a.Status()
@@ -35,9 +35,9 @@ func TestStatusShowsAPendingRegion(t *testing.T) {
 func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	fed := fsmtest.New(2, 1, fsmtest.Open)
-	homeB := fed.Home(t, "b", 0)
-	a := startNode(t, fed.Home(t, "a", 0))
+	fed := fsmtest.New(2, 1, fsmtest.OpenRegistration)
+	homeB := fed.DataDir(t, "b", 0)
+	a := startNode(t, fed.DataDir(t, "a", 0))
 	defer func() { closeNode(t, a) }()
 
 	b := startNode(t, homeB, a.Addresses()...)
@@ -121,7 +121,7 @@ func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 	t.Parallel()
 	fed := fsmtest.New(2, 1)
 	a, err := Start(t.Context(), Config{
-		Home:   fed.Home(t, "a", 0),
+		Home:   fed.DataDir(t, "a", 0),
 		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
 		HTTP:   "127.0.0.1:0",
 		API:    api.Config{Open: true},

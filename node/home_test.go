@@ -71,7 +71,7 @@ func TestMetricsAreExported(t *testing.T) {
 		t.Fatalf("only %d metrics are named", len(names))
 	}
 
-	n, err := Start(t.Context(), Config{Home: fsmtest.New(2, 1, fsmtest.Market).Home(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
+	n, err := Start(t.Context(), Config{Home: fsmtest.New(2, 1, fsmtest.Market).DataDir(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
 	if err != nil {
 		t.Fatal(err)
 	}

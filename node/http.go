@@ -214,7 +214,7 @@ func (n *Node) startActivity() (*activity.Index, error) {
 	if n.cfg.Logs.URL == "" {
 		return index, nil
 	}
-	if err := index.Want(n.ctx); err != nil {
+	if err := index.EnableFollowing(n.ctx); err != nil {
 		return nil, err
 	}
 
@@ -236,7 +236,7 @@ func (n *Node) startActivity() (*activity.Index, error) {
 // startMemories starts to follow the ledger into the index of memories.
 func (n *Node) startMemories() *memoryindex.Follower {
 	f := memoryindex.NewFollower(n.home.Path(datadir.FileMemory), memoryindex.Options{Embed: n.cfg.Embeddings, Log: n.log}, n.state,
-		func() memoryindex.Texts {
+		func() memoryindex.Attachments {
 			if r := n.region.Load(); r != nil {
 				return r
 			}
@@ -281,7 +281,7 @@ func (n *Node) startTraces() error {
 }
 
 // trackTrace continues the trace of a request, if it has one, until its entries are certified.
-func (n *Node) trackTrace(ctx context.Context, outcomes []submit.Decided) {
+func (n *Node) trackTrace(ctx context.Context, outcomes []submit.Result) {
 	if n.tracker == nil {
 		return
 	}

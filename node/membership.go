@@ -15,9 +15,9 @@ import (
 
 // answerApplicant implements [p2p.PeerManagerConfig.Applications]. The peer manager starts before the parts that this
 // needs.
-func (n *Node) answerApplicant(ctx context.Context, from p2p.Applicant) (p2p.Answer, error) {
+func (n *Node) answerApplicant(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
 	if !n.running.Load() {
-		return p2p.Answer{}, errors.New("the node is starting")
+		return p2p.AccessResponse{}, errors.New("the node is starting")
 	}
 	return n.admission.Answer(ctx, from)
 }
@@ -25,7 +25,7 @@ func (n *Node) answerApplicant(ctx context.Context, from p2p.Applicant) (p2p.Ans
 // recheckMembers applies the ledger's grants to the node's connections.
 func (n *Node) recheckMembers() {
 	version, _ := fsm.Query(n.state, func(v *fsm.View) (int64, error) { return v.AccessVersion(), nil }) // or 0
-	n.peers.RecheckMembers(version)
+	n.peers.RecheckReadReplicas(version)
 }
 
 // startLease keeps the place of a member of a reusable invitation, and frees it when the node closes.

@@ -122,7 +122,7 @@ func (n *Node) fetchProof(ctx context.Context, origin string, a, b fsm.TreeHead)
 }
 
 func (n *Node) newestCertificate(region string) (size int64, note []byte) {
-	newest := n.certificates.Newest(region)
+	newest := n.certificates.Latest(region)
 	return newest.Size, newest.Note
 }
 
@@ -206,7 +206,7 @@ func (n *Node) freeBytes() (int64, error) {
 	return free.Bytes, err
 }
 
-func (n *Node) freeSpace() (region.Space, error) {
+func (n *Node) freeSpace() (region.DiskSpace, error) {
 	measure := n.cfg.Raft.FreeSpace
 	if measure == nil {
 		measure = region.FreeSpace

@@ -21,8 +21,8 @@ import (
 func TestVotersMirrorTheOtherRegions(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	fed := fsmtest.New(2, 1, fsmtest.Open)
-	homeA, homeB := fed.Home(t, "a", 0), fed.Home(t, "b", 0)
+	fed := fsmtest.New(2, 1, fsmtest.OpenRegistration)
+	homeA, homeB := fed.DataDir(t, "a", 0), fed.DataDir(t, "b", 0)
 	a := startNode(t, homeA)
 	defer func() { closeNode(t, a) }()
 	b := startNode(t, homeB, a.Addresses()...)

@@ -65,12 +65,12 @@ func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
-	fed := fsmtest.New(2, 3, fsmtest.Open)
+	fed := fsmtest.New(2, 3, fsmtest.OpenRegistration)
 	var nodes []*Node
 	var homes, join []string
 	for _, region := range []string{"b", "a"} {
 		for i := range 3 {
-			homes = append(homes, fed.Home(t, region, i))
+			homes = append(homes, fed.DataDir(t, region, i))
 			nodes = append(nodes, startNode(t, homes[len(homes)-1], join...))
 			join = nodes[0].Addresses()
 		}

@@ -61,7 +61,7 @@ type Node struct {
 
 	host      host.Host
 	access    *p2p.Access
-	strangers *p2p.StrangerLimiter
+	strangers *p2p.UnauthorizedLimiter
 	peers     *p2p.PeerManager
 	admission *auth.AdmissionServer
 	running   atomic.Bool // Start has made all parts
@@ -80,7 +80,7 @@ type Node struct {
 	source    *discover.Source
 	keeper    *discover.Keeper
 	roster    *voters.Roster
-	asker     *voters.Asker
+	asker     *voters.StatusClient
 	voteCheck *voters.VoteCheck
 	twins     *voters.Twins
 	seals     atomic.Pointer[voters.Seals] // nil on a member
@@ -97,7 +97,7 @@ type Node struct {
 	chooser      *amend.Driver
 
 	region   atomic.Pointer[region.Region]  // nil on a member
-	member   readreplica.Member             // has no state on a voter
+	member   readreplica.Replica            // has no state on a voter
 	mirrors  atomic.Pointer[follow.Mirrors] // nil on a member, and if there are no other regions
 	activity atomic.Pointer[activity.Index] // nil without an index of calls
 	memories *memoryindex.Follower          // nil without an HTTP listener
@@ -207,16 +207,16 @@ func (n *Node) startHost() (err error) {
 		Open:   n.cfg.OpenMembership,
 	})
 	n.access = p2p.NewAccess(p2p.AccessConfig{
-		Region:    n.home.Identity.Region,
-		Raft:      n.roster.RaftPeers,
-		Client:    n.roster.IsClient,
-		Ended:     n.roster.Ended,
-		Behind:    func() bool { return !n.running.Load() || n.NotReady() != "" },
-		Foreign:   n.foreignVoters,
-		NoRaft:    func() bool { return !n.runsRaft() },
-		Member:    n.admission.Member,
-		Directory: n.cfg.Memo.Directory,
-		Logger:    n.log,
+		Region:      n.home.Identity.Region,
+		Raft:        n.roster.RaftPeers,
+		Client:      n.roster.IsClient,
+		Ended:       n.roster.Ended,
+		Behind:      func() bool { return !n.running.Load() || n.NotReady() != "" },
+		Foreign:     n.foreignVoters,
+		NoRaft:      func() bool { return !n.runsRaft() },
+		ReadReplica: n.admission.Member,
+		Directory:   n.cfg.Memo.Directory,
+		Logger:      n.log,
 	})
 
 	n.host, err = n.cfg.Env.NewHost(p2p.Config{
@@ -230,7 +230,7 @@ func (n *Node) startHost() (err error) {
 	}
 
 	n.closers.Add(n.host.Close)
-	n.strangers = p2p.NewStrangerLimiter(n.host, n.access)
+	n.strangers = p2p.NewUnauthorizedLimiter(n.host, n.access)
 	n.closers.Add(n.strangers.Close)
 	n.closers.Add(p2p.NewClientLimiter(n.host, n.access).Close)
 	return nil
@@ -302,14 +302,14 @@ func (n *Node) startKeeper() error {
 
 func (n *Node) startPeerManager() (err error) {
 	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
-		Alone:        n.cfg.Alone,
-		BookPath:     n.cfg.Env.BookPath(n.home),
-		Bootstrap:    n.cfg.Join,
-		Applications: n.answerApplicant,
-		Voters:       n.source.Answer,
-		Histories:    n.keeper,
-		Standby:      n.isStandby,
-		Logger:       n.log,
+		Alone:          n.cfg.Alone,
+		BookPath:       n.cfg.Env.BookPath(n.home),
+		Bootstrap:      n.cfg.Join,
+		AccessRequests: n.answerApplicant,
+		Voters:         n.source.Answer,
+		Histories:      n.keeper,
+		Standby:        n.isStandby,
+		Logger:         n.log,
 	})
 	if err != nil {
 		return err

@@ -14,7 +14,7 @@ import (
 func newHome(t *testing.T) (string, *fsmtest.Federation) {
 	t.Helper()
 	fed := fsmtest.New(1, 1)
-	dir := fed.Home(t, "a", 0)
+	dir := fed.DataDir(t, "a", 0)
 	return dir, fed
 }
 

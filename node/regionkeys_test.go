@@ -28,8 +28,8 @@ import (
 func TestReplayAcrossNewKeys(t *testing.T) {
 	check.E2E(t)
 
-	fed := fsmtest.New(1, 1, fsmtest.Open, fsmtest.Unlimited)
-	dir := fed.Home(t, "a", 0)
+	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Unlimited)
+	dir := fed.DataDir(t, "a", 0)
 	start := func() *Node {
 		n, err := Start(t.Context(), Config{
 			Home:   dir,
@@ -136,9 +136,9 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 func TestRecoveredRegionSignsNothing(t *testing.T) {
 	check.E2E(t)
 
-	fed := fsmtest.New(2, 1, fsmtest.Open, fsmtest.Unlimited)
+	fed := fsmtest.New(2, 1, fsmtest.OpenRegistration, fsmtest.Unlimited)
 	n, err := Start(t.Context(), Config{
-		Home:   fed.Home(t, "a", 0),
+		Home:   fed.DataDir(t, "a", 0),
 		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
 		Raft:   region.Config{SealInterval: 50 * time.Millisecond},
 	})
@@ -153,7 +153,7 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 		t.Fatalf("before: %v", err)
 	}
 
-	var kept federation.Kept
+	var kept federation.LedgerPrefix
 	if err := n.Read(func(v *fsm.View) (err error) {
 		if kept.Entries, err = v.Ledger().Size(); err == nil {
 			kept.Root, err = v.Ledger().Root(kept.Entries)

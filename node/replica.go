@@ -62,12 +62,12 @@ func (n *Node) newRegion() (*region.Region, error) {
 
 	cfg := n.cfg.Raft
 	cfg.Alone = n.cfg.Alone
-	cfg.Home = n.home.Dir
+	cfg.DataDir = n.home.Dir
 	cfg.Document = n.Document().Canonical()
 	cfg.Logger = n.log
 	cfg.Network = region.HostNetwork(n.host, n.access)
 	for _, v := range own.Voters {
-		cfg.Founders = append(cfg.Founders, raft.ServerID(p2p.PeerID(v.NodeKey).String()))
+		cfg.InitialVoters = append(cfg.InitialVoters, raft.ServerID(p2p.PeerID(v.NodeKey).String()))
 	}
 
 	cfg.OpenState = func(dir string) (region.StateMachine, error) {
@@ -279,7 +279,7 @@ func (n *Node) serveKeys() error {
 		Region:  n.home.Identity.Region,
 		Read:    n.readStale,
 		Entries: n.feed.Size,
-		Home: func() (voters.RaftHistory, error) {
+		History: func() (voters.RaftHistory, error) {
 			return n.roster.History(n.home.Identity.Role == datadir.RoleVoter, n.home.Path(datadir.FolderRaft))
 		},
 		Own:          func() (voters.RegionKeys, error) { return n.home.KeysIfPresent(n.Document()) },
@@ -392,7 +392,7 @@ func (n *Node) startMember() error {
 			Metrics:     n.registry,
 			Logger:      n.log,
 		},
-		NewestCertificate: func() attest.NewCertificate { return n.certificates.Newest(own) },
+		LatestCertificate: func() attest.NewCertificate { return n.certificates.Latest(own) },
 		RegionPrefix:      n.reads.RegionPrefix,
 	})
 	if err != nil {

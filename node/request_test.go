@@ -39,9 +39,9 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	}))
 	defer chat.Close()
 
-	fed := fsmtest.New(1, 1, fsmtest.Open)
+	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	n, err := Start(t.Context(), Config{
-		Home: fed.Home(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true},
+		Home: fed.DataDir(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true},
 		Webhooks: []webhook.Receiver{{Team: webhook.AllCalls, URL: chat.URL}},
 	})
 	succeed(err)
@@ -73,9 +73,9 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 			t.Fatalf("the request is %+v, %v; want it %s, with the text %q and the reason %q", got, err, state, text, reason)
 		}
 	}
-	read(outcome.RequestWaiting, text.Text, "")
+	read(outcome.RequestPending, text.Text, "")
 
-	inbox, err := c.Inbox(t.Context(), client.Inbox{Call: <-posted})
+	inbox, err := c.Inbox(t.Context(), client.InboxQuery{Call: <-posted})
 	if err != nil || len(inbox) != 1 {
 		t.Fatalf("the posted id finds %+v, %v; want one call", inbox, err)
 	}
@@ -85,10 +85,10 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	read(outcome.RequestRejected, text.Text, "no such order")
 
 	operator := fed.Operator("a", time.Now().UnixMilli())
-	reasons, err := c.Texts(t.Context(), rejected.Digest, "")
+	reasons, err := c.Attachments(t.Context(), rejected.Digest, "")
 	succeed(err)
 	both := []any{call, fmt.Sprintf("%x", reasons[0].Sum())}
-	succeed(submit(operator.Sign(action.TextErase, map[string]any{"region": "a", "texts": both}, "")).Err())
+	succeed(submit(operator.Sign(action.AttachmentErase, map[string]any{"region": "a", "texts": both}, "")).Err())
 
 	// The receipt says only that the order is committed. The voter erases in the background.
 	check.Within(check.Patience, func() bool {

@@ -155,7 +155,7 @@ func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
 
 	for _, region := range n.access.ForeignRegions() {
 		if mirror := n.mirrorOf(region); mirror != nil && n.cfg.Memo.OpenMirror == nil {
-			snapshots := snapshot.NewFolder(snapshot.DirOf(n.mirrorFolder(region)))
+			snapshots := snapshot.NewDir(snapshot.PathOf(n.mirrorFolder(region)))
 			ledgers = append(ledgers, retention.Ledger{Region: region, State: mirror, Snapshots: snapshots})
 		}
 	}
@@ -178,7 +178,7 @@ func (s *state) Prune(ctx context.Context, first int64) error {
 
 // archived implements [retention.Hold] for the backup.
 func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
-	var texts backup.Texts
+	var texts backup.AttachmentReader
 	if voter := n.region.Load(); voter != nil {
 		// A member may have become a voter since this round began, or since its options were checked.
 		if !n.cfg.Keep.Prunes(true) {
@@ -187,7 +187,7 @@ func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
 		if n.cfg.Archive == "" {
 			return from, retention.ErrNeedsArchive
 		}
-		texts = voter.TextsFrom
+		texts = voter.AttachmentsFrom
 	}
 
 	folder := n.cfg.archiveFolder()
@@ -260,7 +260,7 @@ func (n *Node) trimIndex(ctx context.Context, first int64) error {
 // trimTexts deletes the texts of pruned entries.
 func (n *Node) trimTexts(ctx context.Context, first int64) error {
 	if voter := n.region.Load(); voter != nil {
-		return voter.PruneTexts(ctx, first)
+		return voter.PruneAttachments(ctx, first)
 	}
 	return nil
 }

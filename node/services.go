@@ -28,7 +28,7 @@ import (
 // startServices starts the protocols between the nodes of a region. Raft needs them to bootstrap a region.
 func (n *Node) startServices() (err error) {
 	name := n.home.Identity.Region
-	n.asker = &voters.Asker{Host: n.host, Region: name, OnStatus: n.onStatus}
+	n.asker = &voters.StatusClient{Host: n.host, Region: name, OnStatus: n.onStatus}
 	n.voteCheck = &voters.VoteCheck{
 		Others:     n.roster.OtherListed,
 		Recoveries: n.recoveries,
@@ -60,17 +60,17 @@ func (n *Node) startServices() (err error) {
 	}
 
 	srv, err := voters.ServeStatus(n.host, n.access, voters.StatusConfig{
-		Version:      n.cfg.Version,
-		StateVersion: n.versions.Known,
-		Region:       name,
-		Raft:         n.RaftStatus,
-		Read:         n.readStale,
-		Wall:         n.cfg.Env.Wall,
-		Recoveries:   n.recoveries,
-		Acknowledged: n.acknowledged,
-		Twins:        n.twins,
-		Commits:      n.history.Commits,
-		Addresses:    func(p peer.ID) []string { return n.peers.Peer(p).Addresses },
+		Version:              n.cfg.Version,
+		StateVersion:         n.versions.Known,
+		Region:               name,
+		Raft:                 n.RaftStatus,
+		Read:                 n.readStale,
+		Wall:                 n.cfg.Env.Wall,
+		Recoveries:           n.recoveries,
+		Acknowledged:         n.acknowledged,
+		Twins:                n.twins,
+		CommitLatencyBuckets: n.history.Commits,
+		Addresses:            func(p peer.ID) []string { return n.peers.Peer(p).Addresses },
 	})
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (n *Node) startServices() (err error) {
 		Host:    n.host,
 		Access:  n.access,
 		Region:  name,
-		Source:  follow.Source{Lend: n.Read, Feed: n.feed, Age: n.age, Snapshots: n.snapshots},
+		Source:  follow.Source{Read: n.Read, Feed: n.feed, Age: n.age, Snapshots: n.snapshots},
 		Mirror:  n.mirrorSource,
 		Metrics: n.registry,
 		Logger:  n.log,
@@ -177,7 +177,7 @@ func closeIfSet[T any, P interface {
 }
 
 // Submit submits signed proofs to the region.
-func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Decided, error) {
+func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Result, error) {
 	if err := n.Failure(); err != nil {
 		return nil, errors.Join(region.ErrFailed, err)
 	}
@@ -185,12 +185,12 @@ func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Decided, erro
 }
 
 // Adopt submits the proof by which an operator adopts a federation document, and the document in canonical form.
-func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Decided, error) {
+func (n *Node) Adopt(ctx context.Context, raw, document []byte) (submit.Result, error) {
 	if err := n.Failure(); err != nil {
-		return submit.Decided{}, errors.Join(region.ErrFailed, err)
+		return submit.Result{}, errors.Join(region.ErrFailed, err)
 	}
 	if reject := n.checkFitsParent(document); reject != nil {
-		return submit.Decided{Reject: reject}, nil //nolint:nilerr // a denial is a result
+		return submit.Result{Reject: reject}, nil //nolint:nilerr // a denial is a result
 	}
 	return n.queue.Adopt(ctx, raw, document)
 }

@@ -42,7 +42,7 @@ func (n *Node) retireStore(region, dir string) error {
 	if err := n.setAside(region, dir); err != nil {
 		return err
 	}
-	return errors.Join(n.stateSync(region, dir, true).Abandon(), n.cfg.Env.RemoveStore(snapshot.DirOf(dir)))
+	return errors.Join(n.stateSync(region, dir, true).Abandon(), n.cfg.Env.RemoveStore(snapshot.PathOf(dir)))
 }
 
 // retireMirror sets aside the mirror of a ledger that has ended. After a failure, the next start tries again.

@@ -8,7 +8,7 @@ import (
 )
 
 func TestAVoterSetsAsideWhatTheLeaderHasPruned(t *testing.T) {
-	old := testregion.NewForgetful(t, "a")
+	old := testregion.NewShortHistory(t, "a")
 	for incomingFirst, want := range map[int64]bool{0: false, ledger.TileWidth: true} {
 		s := &state{node: &Node{cfg: Config{Keep: 30}}}
 		s.incomingFirst.Store(incomingFirst)

@@ -19,7 +19,7 @@ func TestThePrivateSocketIsALogin(t *testing.T) {
 
 	fed := fsmtest.New(1, 1)
 	dir := filepath.Join(t.TempDir(), strings.Repeat("long", 40))
-	if err := os.Rename(fed.Home(t, "a", 0), dir); err != nil {
+	if err := os.Rename(fed.DataDir(t, "a", 0), dir); err != nil {
 		t.Fatal(err)
 	}
 	socket := filepath.Join(dir, datadir.FileSocket)

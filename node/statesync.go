@@ -10,12 +10,12 @@ import (
 )
 
 // snapshots returns the snapshots of this node's own ledger.
-func (n *Node) snapshots() *snapshot.Folder {
+func (n *Node) snapshots() *snapshot.Dir {
 	folder := datadir.FolderFollow
 	if n.runsRaft() {
 		folder = datadir.FolderState
 	}
-	return snapshot.NewFolder(snapshot.DirOf(n.home.Path(folder)))
+	return snapshot.NewDir(snapshot.PathOf(n.home.Path(folder)))
 }
 
 // memberSync configures state sync for a member. It returns nil if the state has no store of its own.

@@ -14,19 +14,19 @@ import (
 
 // TestTraceWaitsForTheLastEntry: the trace of a request continues until its last entry is sealed and certified.
 func TestTraceWaitsForTheLastEntry(t *testing.T) {
-	entry := func(index int64) submit.Decided {
-		return submit.Decided{Receipt: fsm.Receipt{HasEntry: true, Index: index}}
+	entry := func(index int64) submit.Result {
+		return submit.Result{Receipt: fsm.Receipt{HasEntry: true, Index: index}}
 	}
 	parent := trace.Parse("00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01")
 	traced := oteltrace.ContextWithSpanContext(t.Context(), parent)
 	for name, c := range map[string]struct {
-		outcomes  []submit.Decided
+		outcomes  []submit.Result
 		certified int64
 		steps     int
 	}{
-		"no entry":                  {[]submit.Decided{{Reject: &pci.Reject{}}, {Receipt: fsm.Receipt{}}}, 9, 0},
-		"one of two is attested":    {[]submit.Decided{entry(4), entry(5)}, 5, 0},
-		"both of them are attested": {[]submit.Decided{entry(4), entry(5)}, 6, 2},
+		"no entry":                  {[]submit.Result{{Reject: &pci.Reject{}}, {Receipt: fsm.Receipt{}}}, 9, 0},
+		"one of two is attested":    {[]submit.Result{entry(4), entry(5)}, 5, 0},
+		"both of them are attested": {[]submit.Result{entry(4), entry(5)}, 6, 2},
 	} {
 		spans := trace.NewRecorder()
 		n := &Node{tracker: trace.NewTracker(spans)}
@@ -40,5 +40,5 @@ func TestTraceWaitsForTheLastEntry(t *testing.T) {
 		}
 	}
 
-	new(Node).trackTrace(traced, []submit.Decided{entry(1)}) // a node without a receiver of traces
+	new(Node).trackTrace(traced, []submit.Result{entry(1)}) // a node without a receiver of traces
 }

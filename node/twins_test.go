@@ -19,13 +19,13 @@ func TestAClonedVoterIsNamedAndStops(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	fed := fsmtest.New(1, 3)
-	observer := startNode(t, fed.Home(t, "a", 0))
+	observer := startNode(t, fed.DataDir(t, "a", 0))
 	defer closeNode(t, observer)
 
-	original := startNode(t, fed.Home(t, "a", 1), observer.Addresses()...)
+	original := startNode(t, fed.DataDir(t, "a", 1), observer.Addresses()...)
 	defer closeNode(t, original)
 
-	clone := startNode(t, fed.Home(t, "a", 1), observer.Addresses()...)
+	clone := startNode(t, fed.DataDir(t, "a", 1), observer.Addresses()...)
 	defer closeNode(t, clone)
 
 	check.Eventually(t, check.Patience, "the clone stops", func() bool { return clone.Failure() != nil })

@@ -29,7 +29,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	check.E2E(t)
 
 	fed := fsmtest.New(1, 1)
-	dir := fed.Home(t, "a", 0)
+	dir := fed.DataDir(t, "a", 0)
 	leader := p2p.PeerID(fsmtest.Key("a leader that is no bootstrap voter").Public())
 	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "a-2", Region: "a", Role: datadir.RoleMember})
 	if err != nil {
@@ -101,7 +101,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 		if i > 0 {
 			join = nodes[0].Addresses()
 		}
-		nodes = append(nodes, startNode(t, fed.Home(t, "a", i), join...))
+		nodes = append(nodes, startNode(t, fed.DataDir(t, "a", i), join...))
 	}
 
 	for _, n := range nodes {
@@ -156,7 +156,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 func memberHome(t *testing.T, fed *fsmtest.Federation, operator *fsmtest.Sender, voter *Node) string {
 	t.Helper()
 	dir, key := t.TempDir(), fsmtest.Key("member")
-	batch := grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: key.Public()}}}
+	batch := grant.Batch{Add: []grant.Item{{Role: grant.ReadReplica, Key: key.Public()}}}
 	proof := operator.Sign(action.AccessGrant, batch.Data(fed.Document, "a"), "")
 	check.Eventually(t, check.Patience, "the region admits the member", func() bool {
 		decided, err := voter.Submit(t.Context(), [][]byte{proof.Canonical()})
@@ -189,7 +189,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	var homes []string
 	var nodes []*Node
 	for i := range 3 {
-		homes = append(homes, fed.Home(t, "a", i))
+		homes = append(homes, fed.DataDir(t, "a", i))
 		var join []string
 		if i > 0 {
 			join = nodes[0].Addresses()

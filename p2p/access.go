@@ -21,26 +21,26 @@ type Role uint8
 
 // The roles, from least to most.
 const (
-	Stranger Role = iota // unknown or retired, or its access has ended
-	Client               // a registered agent or a login of this region; not a node
-	Foreign              // a voter of another region, by the federation document or by that region's ledger
-	Member               // a node of this region without a vote: invited, a Raft non-voter, or only in the document
-	Voter                // a current Raft voter of this region
+	Unauthorized Role = iota // unknown or retired, or its access has ended
+	Client                   // a registered agent or a login of this region; not a node
+	Foreign                  // a voter of another region, by the federation document or by that region's ledger
+	ReadReplica              // a node of this region without a vote: invited, a Raft non-voter, or only in the document
+	Voter                    // a current Raft voter of this region
 )
 
 // Roles returns all roles.
-func Roles() []Role { return []Role{Stranger, Client, Foreign, Member, Voter} }
+func Roles() []Role { return []Role{Unauthorized, Client, Foreign, ReadReplica, Voter} }
 
 // String returns the name used in logs, by `bizra region nodes` and in docs/reference/network.md.
 func (r Role) String() string {
-	return [...]string{Stranger: "stranger", Client: "client", Foreign: "foreign", Member: "member", Voter: "voter"}[r]
+	return [...]string{Unauthorized: "stranger", Client: "client", Foreign: "foreign", ReadReplica: "member", Voter: "voter"}[r]
 }
 
 // Reasons why a peer may not use a protocol. [Access.Allow] wraps them in [ErrRefused].
 var (
 	ErrRefused         = errors.New("refused")
 	ErrUnknownProtocol = errors.New("unknown protocol")
-	ErrStranger        = errors.New("the peer is neither in the federation document nor invited")
+	ErrUnauthorized    = errors.New("the peer is neither in the federation document nor invited")
 	ErrRetired         = errors.New("the node was removed from its region's voters")
 	ErrClient          = errors.New("an agent's key may only submit proofs and use the HTTP interface")
 	ErrForeignRegion   = errors.New("the peer belongs to another region")
@@ -58,22 +58,22 @@ type Rule struct {
 // Rules returns the access rules. Protocols without a rule are refused. A rule is about who opens the stream: a Raft
 // non-voter receives RPCs but may not send any, and a voter hands out its region's keys but never on request.
 func Rules() []Rule {
-	region := []Role{Member, Voter}
+	region := []Role{ReadReplica, Voter}
 	return []Rule{
 		{ProtocolRaft, []Role{Voter}, "only voters send Raft RPCs; non-voters receive them"},
 		{
 			ProtocolSubmit,
-			[]Role{Client, Member, Voter},
+			[]Role{Client, ReadReplica, Voter},
 			"registered agents submit proofs to any node of their region, and it forwards them to the leader",
 		},
 		{
 			ProtocolHTTP,
-			[]Role{Client, Member, Voter},
+			[]Role{Client, ReadReplica, Voter},
 			"registered agents read their sessions over an encrypted connection, identified by their key",
 		},
 		{
 			ProtocolEntries,
-			[]Role{Foreign, Member, Voter},
+			[]Role{Foreign, ReadReplica, Voter},
 			"members copy the region's ledger; voters of other regions mirror and re-execute it",
 		},
 		{
@@ -81,18 +81,18 @@ func Rules() []Rule {
 			"a new node needs the federation document, and may use an invitation; a laptop asks who votes; " +
 				"strangers get only that, at a low rate",
 		},
-		{ProtocolFound, Roles(), "only a server without a region serves it, to the holder of its line"},
+		{ProtocolBootstrap, Roles(), "only a server without a region serves it, to the holder of its line"},
 		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
 		{ProtocolRead, region, "a node asks the leader which log index a linearizable read needs"},
 		{ProtocolCertificates, region, "a member fetches certificates that gossip did not deliver"},
-		{ProtocolPatterns, []Role{Foreign, Member, Voter}, "a node fetches patterns that gossip did not deliver"},
+		{ProtocolPatterns, []Role{Foreign, ReadReplica, Voter}, "a node fetches patterns that gossip did not deliver"},
 		{
 			ProtocolAnchors, region,
 			"a node fetches the region's chain of anchors from a voter, and a voter from the leader",
 		},
 		{
 			ProtocolGossip,
-			[]Role{Foreign, Member, Voter},
+			[]Role{Foreign, ReadReplica, Voter},
 			"checkpoints, certificates and other messages for all nodes; package gossip decides who may send what",
 		},
 		{ProtocolKeys, []Role{Voter}, "a voter sends the region's keys to a new voter; they are never sent on request"},
@@ -142,9 +142,9 @@ type AccessConfig struct {
 	// addition to those in the document, which may be older. It is called as often as Raft, and its result must not
 	// change. Nil: none.
 	Foreign func() map[peer.ID]ForeignVoter
-	// Member returns when a peer's membership ends by the ledger; zero means never. The error is [ErrStranger]
+	// ReadReplica returns when a peer's membership ends by the ledger; zero means never. The error is [ErrUnauthorized]
 	// if the ledger has no such member, and otherwise says why it has ended. It must not block. Nil: there are none.
-	Member func(p peer.ID) (until time.Time, err error)
+	ReadReplica func(p peer.ID) (until time.Time, err error)
 	// Directory is [NewDirectory], or a version that shares directories between nodes in one process.
 	Directory func(d *federation.Document) *Directory
 	// NoRaft reports whether this node runs no Raft. It then does not learn whom other regions have removed, and gives
@@ -167,8 +167,8 @@ func (c AccessConfig) withDefaults() AccessConfig {
 	if c.Foreign == nil {
 		c.Foreign = func() map[peer.ID]ForeignVoter { return nil }
 	}
-	if c.Member == nil {
-		c.Member = func(peer.ID) (time.Time, error) { return time.Time{}, ErrStranger }
+	if c.ReadReplica == nil {
+		c.ReadReplica = func(peer.ID) (time.Time, error) { return time.Time{}, ErrUnauthorized }
 	}
 	if c.Directory == nil {
 		c.Directory = NewDirectory
@@ -235,32 +235,32 @@ func (a *Access) Role(id peer.ID) Role {
 	listed := a.listed.Load()
 
 	raft, known := a.cfg.Raft()
-	if role := a.roleOf(id, listed, raft, known); role != Stranger {
+	if role := a.roleOf(id, listed, raft, known); role != Unauthorized {
 		return role
 	}
 
 	// A region retires a key only for itself. If another region lists it, it is still a voter there.
 	if listed.retiredBy(id, a.cfg.Region) && len(a.claims(id)) == 0 {
-		return Stranger
+		return Unauthorized
 	}
 
 	if a.remembers(id) {
-		return Member
+		return ReadReplica
 	}
 	if len(a.claims(id)) > 0 {
 		return Foreign
 	}
-	if _, err := a.cfg.Member(id); err == nil {
+	if _, err := a.cfg.ReadReplica(id); err == nil {
 		// A voter checks the heartbeats of all members, also of those that are connected to other voters.
 		if !a.cfg.NoRaft() {
 			_ = a.admit(id) // it has just been a member
 		}
-		return Member
+		return ReadReplica
 	}
 	if a.cfg.Client(id) {
 		return Client
 	}
-	return Stranger
+	return Unauthorized
 }
 
 // Place is the role of a peer and its region.
@@ -290,7 +290,7 @@ func (a *Access) RegionOf(p peer.ID) string { return a.Place(p).Region() }
 func (a *Access) Place(p peer.ID) Place {
 	at := Place{Role: a.Role(p)}
 	switch at.Role {
-	case Member, Voter:
+	case ReadReplica, Voter:
 		at.Regions = a.home
 	case Foreign:
 		if l := a.listed.Load(); l != nil {
@@ -340,8 +340,8 @@ func (a *Access) check(p peer.ID, proto protocol.ID) error {
 		return nil
 	case a.retired(p):
 		return ErrRetired
-	case role == Stranger:
-		return ErrStranger
+	case role == Unauthorized:
+		return ErrUnauthorized
 	case role == Client:
 		return ErrClient
 	case role == Foreign:
@@ -358,7 +358,7 @@ func (a *Access) unsure(proto protocol.ID, refusal error) bool {
 	forClients := slices.ContainsFunc(a.rules, func(r Rule) bool {
 		return r.Protocol == proto && slices.Contains(r.From, Client)
 	})
-	return forClients && errors.Is(refusal, ErrStranger) && a.cfg.Behind != nil && a.cfg.Behind()
+	return forClients && errors.Is(refusal, ErrUnauthorized) && a.cfg.Behind != nil && a.cfg.Behind()
 }
 
 // Listed returns the peer's addresses from the document, the histories and the mirrors that can be dialed. The caller

@@ -83,19 +83,19 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 			"listed voter":             {Voter, all, ErrOwnRegion},
 			"voter that is not listed": {Voter, all, ErrOwnRegion},
 			"listed, removed from Raft": {
-				Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
+				ReadReplica, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
 			},
 			"Raft non-voter, not listed": {
-				Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
+				ReadReplica, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
 			},
 			"invited member": {
-				Member, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
+				ReadReplica, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
 			},
-			"member, invitation expired":     {Stranger, "join", ErrStranger},
+			"member, invitation expired":     {Unauthorized, "join", ErrUnauthorized},
 			"listed voter of another region": {Foreign, "join entries attest gossip patterns mirror", ErrForeignRegion},
 			"voter by another's ledger":      {Foreign, "join entries attest gossip patterns mirror", ErrForeignRegion},
 			"registered agent":               {Client, "join submit http", ErrClient},
-			"unknown key":                    {Stranger, "join", ErrStranger},
+			"unknown key":                    {Unauthorized, "join", ErrUnauthorized},
 		}
 		if len(expect) != len(c.peers) {
 			t.Fatalf("%d of %d peers are expected", len(expect), len(c.peers))
@@ -113,7 +113,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				asked++
 				short := strings.Split(string(proto), "/")[2]
 				reason := want.reason
-				if proto == ProtocolAttest && want.role >= Member {
+				if proto == ProtocolAttest && want.role >= ReadReplica {
 					reason = ErrOwnRegion
 				}
 
@@ -140,12 +140,12 @@ func TestAccessBeforeRaftIsKnownTheDocumentsVotersCount(t *testing.T) {
 	c := newCast(t)
 	a := c.access(t, nil)
 	removed, unlisted := c.peers["listed, removed from Raft"], c.peers["voter that is not listed"]
-	if a.Role(removed) != Voter || a.Role(unlisted) != Stranger {
+	if a.Role(removed) != Voter || a.Role(unlisted) != Unauthorized {
 		t.Errorf("before: listed is %v, unlisted %v; want voter, stranger", a.Role(removed), a.Role(unlisted))
 	}
 
 	c.known = true
-	if a.Role(removed) != Member || a.Role(unlisted) != Voter {
+	if a.Role(removed) != ReadReplica || a.Role(unlisted) != Voter {
 		t.Errorf("after: removed is %v, replacement %v; want member, voter", a.Role(removed), a.Role(unlisted))
 	}
 
@@ -164,7 +164,7 @@ func TestAccessWithoutDocument(t *testing.T) {
 	c := newCast(t)
 	a := newAccess(t, "a", nil)
 	for name, id := range c.peers {
-		if a.Role(id) != Stranger || a.Allow(id, ProtocolJoin) != nil || a.Allow(id, ProtocolRaft) == nil {
+		if a.Role(id) != Unauthorized || a.Allow(id, ProtocolJoin) != nil || a.Allow(id, ProtocolRaft) == nil {
 			t.Errorf("%s: must be a stranger who may only join", name)
 		}
 	}

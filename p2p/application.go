@@ -14,66 +14,66 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// Application is a request about the caller's own access. An empty one only asks for the caller's [Standing].
-type Application struct {
+// AccessRequest is a request about the caller's own access. An empty one only asks for the caller's [AccessStatus].
+type AccessRequest struct {
 	Proof    []byte `cbor:"1,keyasint,omitempty"` // of access.join, access.renew or access.release
 	Open     bool   `cbor:"2,keyasint,omitempty"` // the caller wants to be a member without an invitation
 	Document bool   `cbor:"3,keyasint,omitempty"` // the caller wants the federation document too
 }
 
-// Standing is what a region's ledger says about a key.
-type Standing struct {
+// AccessStatus is what a region's ledger says about a key.
+type AccessStatus struct {
 	Name          string      `cbor:"1,keyasint,omitempty"`
 	Role          grant.Role  `cbor:"2,keyasint,omitempty"`
 	State         grant.State `cbor:"3,keyasint,omitempty"`
-	Reason        string      `cbor:"4,keyasint,omitempty"` // why it is not active; see [grant.Sentence]
+	Reason        string      `cbor:"4,keyasint,omitempty"` // why it is not active; see [grant.Explain]
 	Owner         string      `cbor:"5,keyasint,omitempty"`
 	ExpiresMillis int64       `cbor:"6,keyasint,omitempty"` // Unix time; 0 means never
 	Leased        bool        `cbor:"7,keyasint,omitempty"`
 	Accepted      bool        `cbor:"8,keyasint,omitempty"` // it is active, or a waiting voter that may follow
 }
 
-// Answer is a node's answer to an [Application].
-type Answer struct {
-	Standing Standing `cbor:"1,keyasint"`
-	Refusal  string   `cbor:"2,keyasint,omitempty"` // a sentence for people; Standing then has only the reason
-	Region   string   `cbor:"3,keyasint,omitempty"`
-	Document []byte   `cbor:"4,keyasint,omitempty"` // canonical JSON
+// AccessResponse is a node's answer to an [AccessRequest].
+type AccessResponse struct {
+	Status   AccessStatus `cbor:"1,keyasint"`
+	Refusal  string       `cbor:"2,keyasint,omitempty"` // a sentence for people; Standing then has only the reason
+	Region   string       `cbor:"3,keyasint,omitempty"`
+	Document []byte       `cbor:"4,keyasint,omitempty"` // canonical JSON
 }
 
-// Apply sends an application to a peer. A refusal is an answer. After an error, the caller may ask again.
-func Apply(ctx context.Context, h host.Host, p peer.ID, asked Application) (Answer, error) {
+// RequestAccess sends an application to a peer. A refusal is an answer. After an error, the caller may ask again.
+func RequestAccess(ctx context.Context, h host.Host, p peer.ID, asked AccessRequest) (AccessResponse, error) {
 	var response joinResponse
 	request := &joinRequest{Application: &asked}
 	if err := CallLimit(ctx, h, p, ProtocolJoin, JoinResponseBytesMax, request, &response); err != nil {
-		return Answer{}, err
+		return AccessResponse{}, err
 	}
 	if response.Answer == nil {
-		return Answer{}, fmt.Errorf("%w: %v did not answer the application", ErrFrameMalformed, p)
+		return AccessResponse{}, fmt.Errorf("%w: %v did not answer the application", ErrFrameMalformed, p)
 	}
 
 	answer := *response.Answer
 	answer.Refusal = printable(truncate(answer.Refusal, faultDetailBytesMax))
-	answer.Standing.Name = printable(truncate(answer.Standing.Name, faultDetailBytesMax))
-	answer.Standing.Owner = printable(truncate(answer.Standing.Owner, faultDetailBytesMax))
+	answer.Status.Name = printable(truncate(answer.Status.Name, faultDetailBytesMax))
+	answer.Status.Owner = printable(truncate(answer.Status.Owner, faultDetailBytesMax))
 	return answer, nil
 }
 
-// Applicant is a peer with its application.
-type Applicant struct {
-	Application
+// AccessRequester is a peer with its application.
+type AccessRequester struct {
+	AccessRequest
 
 	ID       peer.ID
 	Loopback bool // it is connected only through this machine's loopback interface
 }
 
 // answer passes an application on to the node.
-func (j *joinServer) answer(ctx context.Context, caller peer.ID, asked Application) (*joinResponse, error) {
+func (j *joinServer) answer(ctx context.Context, caller peer.ID, asked AccessRequest) (*joinResponse, error) {
 	// A peer can also use a connection that this node has dialed, so listening on loopback is not enough.
 	conns := j.host.Network().ConnsToPeer(caller)
 	remote := slices.ContainsFunc(conns, func(c network.Conn) bool { return !manet.IsIPLoopback(c.RemoteMultiaddr()) })
 
-	answer, err := j.applications(ctx, Applicant{Application: asked, ID: caller, Loopback: len(conns) > 0 && !remote})
+	answer, err := j.applications(ctx, AccessRequester{AccessRequest: asked, ID: caller, Loopback: len(conns) > 0 && !remote})
 	return &joinResponse{Answer: &answer}, err
 }
 

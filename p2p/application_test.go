@@ -14,19 +14,19 @@ func TestApplicationsAreBoundedAndAnswersPrintable(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	voter, member := newHost(t, fed.Nodes["a"][0]), newHost(t, fsmtest.Key("member"))
 	newPeerManagerFor(t, voter, newAccess(t, "a", fed.Document), PeerManagerConfig{
-		Applications: func(_ context.Context, from Applicant) (Answer, error) {
+		AccessRequests: func(_ context.Context, from AccessRequester) (AccessResponse, error) {
 			if from.ID != member.ID() || !from.Loopback {
 				t.Errorf("the application came from %v, loopback %v; want the member, true", from.ID, from.Loopback)
 			}
-			return Answer{Refusal: "\x1bno\n"}, nil
+			return AccessResponse{Refusal: "\x1bno\n"}, nil
 		},
 	})
 	connect(t, member, voter)
 
-	if _, err := Apply(t.Context(), member, voter.ID(), Application{Proof: make([]byte, JoinRequestBytesMax)}); err == nil {
+	if _, err := RequestAccess(t.Context(), member, voter.ID(), AccessRequest{Proof: make([]byte, JoinRequestBytesMax)}); err == nil {
 		t.Error("a request above the size limit was answered")
 	}
-	answer, err := Apply(t.Context(), member, voter.ID(), Application{Proof: make([]byte, JoinRequestBytesMax-64)})
+	answer, err := RequestAccess(t.Context(), member, voter.ID(), AccessRequest{Proof: make([]byte, JoinRequestBytesMax-64)})
 	if err != nil || answer.Refusal != " no " {
 		t.Errorf("a request below the size limit: %q, %v; want the refusal without control characters", answer.Refusal, err)
 	}

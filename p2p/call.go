@@ -23,8 +23,8 @@ import (
 
 // Fault codes of this package. Protocols may add their own.
 const (
-	FaultInternal = "internal" // the handler failed; the reason is in the peer's log
-	FaultTimeout  = "timeout"  // the handler took too long
+	CodeInternal = "internal" // the handler failed; the reason is in the peer's log
+	CodeTimeout  = "timeout"  // the handler took too long
 )
 
 const (
@@ -45,14 +45,14 @@ var (
 	ErrBusy = errors.New("the peer is busy")
 )
 
-// Fault is an error that a handler sends to its caller. [Call] returns it as a *Fault.
-type Fault struct {
+// RemoteError is an error that a handler sends to its caller. [Call] returns it as a *Fault.
+type RemoteError struct {
 	Code   string // for programs
 	Detail string // for people; not trusted
 }
 
 // Error implements error.
-func (f *Fault) Error() string {
+func (f *RemoteError) Error() string {
 	if f.Detail == "" {
 		return "peer: " + f.Code
 	}
@@ -67,14 +67,14 @@ type reply struct {
 }
 
 func replyOf(err error) reply {
-	var fault *Fault
+	var fault *RemoteError
 	switch {
 	case errors.As(err, &fault):
 		return reply{Code: truncate(fault.Code, faultCodeBytesMax), Detail: truncate(fault.Detail, faultDetailBytesMax)}
 	case errors.Is(err, context.DeadlineExceeded):
-		return reply{Code: FaultTimeout}
+		return reply{Code: CodeTimeout}
 	default:
-		return reply{Code: FaultInternal}
+		return reply{Code: CodeInternal}
 	}
 }
 
@@ -176,7 +176,7 @@ func exchange(ctx *progress.Context, s network.Stream, responseBytesMax int, req
 	}
 
 	if answer.Code != "" {
-		return &Fault{
+		return &RemoteError{
 			Code:   printable(truncate(answer.Code, faultCodeBytesMax)),
 			Detail: printable(truncate(answer.Detail, faultDetailBytesMax)),
 		}

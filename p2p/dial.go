@@ -15,13 +15,13 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// ReachTimeout is how long [Reach] tries.
-const ReachTimeout = 3 * time.Second
+// ProbeTimeout is how long [Probe] tries.
+const ProbeTimeout = 3 * time.Second
 
-// Reach opens a new connection to a peer, with a new random key, and returns the address that worked. An existing
+// Probe opens a new connection to a peer, with a new random key, and returns the address that worked. An existing
 // connection does not show whether the peer still accepts new ones.
-func Reach(ctx context.Context, id peer.ID, addresses []string) (address string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, ReachTimeout)
+func Probe(ctx context.Context, id peer.ID, addresses []string) (address string, err error) {
+	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
 
 	if len(addresses) == 0 {

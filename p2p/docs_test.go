@@ -92,7 +92,7 @@ func limitsTable() string {
 		},
 		{
 			"`join` requests from all strangers together",
-			fmt.Sprintf("%g a second, %d at once", join.StrangerPerSec, join.StrangerBurst),
+			fmt.Sprintf("%g a second, %d at once", join.UnauthorizedPerSecond, join.UnauthorizedBurst),
 		},
 		{"one `join` request", fmt.Sprintf("%d KiB", JoinRequestBytesMax>>10)},
 		{"federation document", fmt.Sprintf("%d KiB", federation.DocumentBytesMax>>10)},

@@ -167,8 +167,8 @@ func FuzzJoinMessages(f *testing.F) {
 		joinRequest{Region: "a", Addresses: []string{"/ip4/1.2.3.4/tcp/1"}},
 		joinResponse{Region: "a", Role: "voter", Peers: []PeerRecord{{ID: []byte("x"), Addresses: []string{"y"}}}},
 		reply{Code: "busy"},
-		joinRequest{Application: &Application{Proof: []byte("{}")}},
-		joinResponse{Answer: &Answer{Refusal: "no"}},
+		joinRequest{Application: &AccessRequest{Proof: []byte("{}")}},
+		joinResponse{Answer: &AccessResponse{Refusal: "no"}},
 	} {
 		b, err := Marshal(m)
 		if err != nil {

@@ -127,7 +127,7 @@ func (l *Directory) laterVoters() map[peer.ID]ForeignVoter {
 
 // Removed reports whether a peer is a stranger because this node's region has removed it from its voters.
 func (a *Access) Removed(p peer.ID) bool {
-	return a.listed.Load().retiredBy(p, a.cfg.Region) && a.Role(p) == Stranger
+	return a.listed.Load().retiredBy(p, a.cfg.Region) && a.Role(p) == Unauthorized
 }
 
 // DisconnectRetired closes the connections to keys that were retired since its last call, and with them the streams in

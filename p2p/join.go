@@ -193,8 +193,8 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 // operator registers it.
 type VoterSource func(from int64, addresses func(peer.ID) []string) ([]byte, error)
 
-// AskVoters decodes the result of a peer's [VoterSource] into response.
-func AskVoters(ctx context.Context, h host.Host, p peer.ID, from int64, response any) error {
+// FetchVoters decodes the result of a peer's [VoterSource] into response.
+func FetchVoters(ctx context.Context, h host.Host, p peer.ID, from int64, response any) error {
 	var joined joinResponse
 	request := &joinRequest{VotersFrom: &from, NoDocument: true}
 	if err := CallLimit(ctx, h, p, ProtocolJoin, JoinResponseBytesMax, request, &joined); err != nil {

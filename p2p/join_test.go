@@ -226,7 +226,7 @@ func TestJoinRefused(t *testing.T) {
 		if err == nil || errors.Is(err, context.DeadlineExceeded) || c.is != nil && !errors.Is(err, c.is) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want an end at once that says %q", name, err, c.says)
 		}
-		if r.accesses[0].Role(member.ID()) != Stranger {
+		if r.accesses[0].Role(member.ID()) != Unauthorized {
 			t.Errorf("%s: it was admitted", name)
 		}
 	}

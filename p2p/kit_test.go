@@ -189,7 +189,7 @@ func elapse(d time.Duration) { <-time.After(d) }
 func membersOf(ids ...peer.ID) func(peer.ID) (time.Time, error) {
 	return func(id peer.ID) (time.Time, error) {
 		if !slices.Contains(ids, id) {
-			return time.Time{}, ErrStranger
+			return time.Time{}, ErrUnauthorized
 		}
 		return time.Time{}, nil
 	}
@@ -198,7 +198,7 @@ func membersOf(ids ...peer.ID) func(peer.ID) (time.Time, error) {
 // withMembers returns the access rules of region a, whose ledger has these members.
 func withMembers(t *testing.T, fed *fsmtest.Federation, ids ...peer.ID) *Access {
 	t.Helper()
-	return newAccessWith(t, AccessConfig{Region: "a", Member: membersOf(ids...)}, fed.Document)
+	return newAccessWith(t, AccessConfig{Region: "a", ReadReplica: membersOf(ids...)}, fed.Document)
 }
 
 // remember makes a peer a member for some time, as if the ledger had said so.

@@ -20,7 +20,7 @@ func (a *Access) admit(p peer.ID) error {
 	a.admitting.Lock()
 	defer a.admitting.Unlock()
 
-	until, err := a.cfg.Member(p)
+	until, err := a.cfg.ReadReplica(p)
 	if err != nil {
 		a.dismiss(p)
 		return err
@@ -84,10 +84,10 @@ func (a *Access) doubtful(grantsChanged bool) (ids []peer.ID) {
 	return ids
 }
 
-// RecheckMembers asks the ledger about members again, and disconnects those whose access has ended. That ends their
+// RecheckReadReplicas asks the ledger about members again, and disconnects those whose access has ended. That ends their
 // streams in both directions. version must change whenever a grant does, and is 0 without a ledger. Call it soon after
 // each change, and from time to time.
-func (k *PeerManager) RecheckMembers(version int64) {
+func (k *PeerManager) RecheckReadReplicas(version int64) {
 	changed := k.grantsVersion.Swap(version) != version
 	ids := k.access.doubtful(changed)
 	if changed {
@@ -101,7 +101,7 @@ func (k *PeerManager) RecheckMembers(version int64) {
 		switch err := k.access.admit(id); {
 		case err == nil && !wasKnown:
 			k.onNewAddress(id)
-		case err == nil || errors.Is(err, ErrStranger): // the ledger may still be behind
+		case err == nil || errors.Is(err, ErrUnauthorized): // the ledger may still be behind
 		case k.access.Role(id) < Foreign && id != k.network.self():
 			k.book.Forget(id)
 			k.network.disconnect(id)
@@ -114,7 +114,7 @@ func (k *PeerManager) RecheckMembers(version int64) {
 func (k *PeerManager) keepForLater(records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)
-		if err == nil && r.Role == Member.String() && !k.wouldForget(id) && k.access.Role(id) < Foreign {
+		if err == nil && r.Role == ReadReplica.String() && !k.wouldForget(id) && k.access.Role(id) < Foreign {
 			k.book.Learn(id, r.Addresses)
 		}
 	}

@@ -13,10 +13,10 @@ import (
 
 func TestMembersBeyondTheLimitKeepTheirRole(t *testing.T) {
 	everybody := func(peer.ID) (time.Time, error) { return time.Time{}, nil }
-	a := newAccessWith(t, AccessConfig{Region: "a", Member: everybody}, fsmtest.New(1, 1).Document)
+	a := newAccessWith(t, AccessConfig{Region: "a", ReadReplica: everybody}, fsmtest.New(1, 1).Document)
 	for i := range AdmissionsMax + 1 {
 		id := peer.ID(fmt.Sprint(i))
-		if err := a.meet(id); err != nil || a.Role(id) != Member {
+		if err := a.meet(id); err != nil || a.Role(id) != ReadReplica {
 			t.Fatalf("member %d is a %v: %v", i, a.Role(id), err)
 		}
 	}
@@ -29,9 +29,9 @@ func TestMembersBeyondTheLimitKeepTheirRole(t *testing.T) {
 // A new member hears of its neighbors before its ledger shows them.
 func TestOnlyTheLedgerMakesAMember(t *testing.T) {
 	other := idOf(t, fsmtest.Key("other"))
-	inLedger := ErrStranger
+	inLedger := ErrUnauthorized
 	lookups := 0
-	a := newAccessWith(t, AccessConfig{Region: "a", Member: func(peer.ID) (time.Time, error) {
+	a := newAccessWith(t, AccessConfig{Region: "a", ReadReplica: func(peer.ID) (time.Time, error) {
 		lookups++
 		return time.Time{}, inLedger
 	}}, fsmtest.New(1, 1).Document)
@@ -39,31 +39,31 @@ func TestOnlyTheLedgerMakesAMember(t *testing.T) {
 	defer k.cancel()
 
 	k.keepForLater([]PeerRecord{{ID: []byte(other), Role: "member", Addresses: []string{"/ip4/10.0.0.1/tcp/1"}}})
-	k.RecheckMembers(1)
-	if role := a.Role(other); role != Stranger {
+	k.RecheckReadReplicas(1)
+	if role := a.Role(other); role != Unauthorized {
 		t.Errorf("by a voter's word alone it is a %v, want a stranger", role)
 	}
 
 	inLedger = nil
-	k.RecheckMembers(2)
+	k.RecheckReadReplicas(2)
 	if !k.wanted(time.Now())[other] {
 		t.Error("the ledger shows the neighbor now, and it is not dialed")
 	}
 
 	lookups = 0
-	k.RecheckMembers(2)
-	if role := a.Role(other); role != Member || lookups != 0 {
+	k.RecheckReadReplicas(2)
+	if role := a.Role(other); role != ReadReplica || lookups != 0 {
 		t.Errorf("without a change it is a %v after %d lookups, want a member after none", role, lookups)
 	}
 }
 
 func TestOnlyStrangersUseUpTheRate(t *testing.T) {
 	const callers = 200
-	for _, inLedger := range []error{nil, ErrStranger} {
+	for _, inLedger := range []error{nil, ErrUnauthorized} {
 		synctest.Test(t, func(t *testing.T) {
 			fed, addHost := fsmtest.New(1, 1), hostsInMemory(t)
 			voter := addHost(fed.Nodes["a"][0])
-			cfg := AccessConfig{Region: "a", Member: func(peer.ID) (time.Time, error) { return time.Time{}, inLedger }}
+			cfg := AccessConfig{Region: "a", ReadReplica: func(peer.ID) (time.Time, error) { return time.Time{}, inLedger }}
 			manager := newPeerManagerFor(t, voter, newAccessWith(t, cfg, fed.Document), PeerManagerConfig{})
 
 			for i := range callers {

@@ -44,8 +44,8 @@ type PeerManagerConfig struct {
 
 	BookPath  string   // file of the address book; "" keeps it in memory
 	Bootstrap []string // addresses with /p2p/ID to stay connected to, as of --join; a member leaves spare voters
-	// Applications answers peers that ask about their own access. It may be nil.
-	Applications func(context.Context, Applicant) (Answer, error)
+	// AccessRequests answers peers that ask about their own access. It may be nil.
+	AccessRequests func(context.Context, AccessRequester) (AccessResponse, error)
 	// Voters tells clients who votes. It may be nil.
 	Voters VoterSource
 	// Histories learns of voters that the document does not list. It may be nil.
@@ -115,7 +115,7 @@ type PeerManager struct {
 	stale      atomic.Bool   // new addresses arrived since targets was computed
 	news       atomic.Bool   // new addresses arrived since the last exchange was scheduled
 
-	grantsVersion atomic.Int64 // at the last call of RecheckMembers
+	grantsVersion atomic.Int64 // at the last call of RecheckReadReplicas
 
 	mu        sync.Mutex
 	refusal   string // see Refusal
@@ -157,7 +157,7 @@ func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager
 
 	join := &joinServer{
 		host: h, access: a, book: k.book, onNewAddress: k.onNewAddress, histories: k.cfg.Histories,
-		voters: cfg.Voters, applications: cfg.Applications,
+		voters: cfg.Voters, applications: cfg.AccessRequests,
 	}
 	k.server = Serve(h, a, ProtocolJoin, join.limits(), join.handle)
 	k.notify = &network.NotifyBundle{
@@ -210,7 +210,7 @@ func (k *PeerManager) Learn(from peer.ID, records []PeerRecord) {
 		if err != nil || id == k.network.self() {
 			continue
 		}
-		if r.Role == Member.String() && r.Region == k.access.Region() {
+		if r.Role == ReadReplica.String() && r.Region == k.access.Region() {
 			if k.wouldForget(id) {
 				continue
 			}
@@ -366,7 +366,7 @@ func (k *PeerManager) startDue() time.Duration {
 		case !want && !state.busy && !k.targets.candidate(id):
 			delete(k.peers, id)
 			// Another node is now the neighbor of this member and holds the connection.
-			if state.dialed && k.access.Role(id) == Member && k.network.connected(id) {
+			if state.dialed && k.access.Role(id) == ReadReplica && k.network.connected(id) {
 				k.wg.Go(func() { k.network.disconnect(id) })
 			}
 		case !want: // a candidate: keep its dial failures
@@ -519,7 +519,7 @@ func (k *PeerManager) exchange(id peer.ID) error {
 
 	// A member that is still catching up knows no other member. A peer that has just been shown a history needs
 	// a moment to verify it.
-	if response.Role == Stranger.String() && role != Member && request.History == nil {
+	if response.Role == Unauthorized.String() && role != ReadReplica && request.History == nil {
 		k.cfg.Logger.Warn("a peer does not recognize this node", "peer", id,
 			"reason", cmp.Or(refusal, "it belongs to another federation, or has another federation document"))
 	}

@@ -144,7 +144,7 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 		return linked(a, b) && linked(a, m)
 	})
 	check.Eventually(t, patience, "the member is one to a, and remembered", func() bool {
-		return ka.access.Role(m.ID()) == Member && len(ka.book.Addresses(m.ID())) > 0
+		return ka.access.Role(m.ID()) == ReadReplica && len(ka.book.Addresses(m.ID())) > 0
 	})
 	began := time.Now()
 	check.Eventually(t, patience, "the file has both, for a node that is killed", func() bool {
@@ -161,9 +161,9 @@ func TestKeeperRemembersAcrossRestarts(t *testing.T) {
 
 	a = newHost(t, fed.Nodes["a"][0])
 	access := withMembers(t, fed, m.ID())
-	newPeerManagerFor(t, a, access, PeerManagerConfig{BookPath: path}).RecheckMembers(1)
+	newPeerManagerFor(t, a, access, PeerManagerConfig{BookPath: path}).RecheckReadReplicas(1)
 	check.Eventually(t, patience, "without --join a finds both again, and knows the member for one", func() bool {
-		return linked(a, b) && linked(a, m) && access.Role(m.ID()) == Member
+		return linked(a, b) && linked(a, m) && access.Role(m.ID()) == ReadReplica
 	})
 }
 

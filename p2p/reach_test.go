@@ -30,7 +30,7 @@ func TestReach(t *testing.T) {
 		"another node has it now": {addresses(one), "peer id mismatch"},
 		"no address":              {nil, "its address is not known"},
 	} {
-		at, err := Reach(t.Context(), other.ID(), c.addresses)
+		at, err := Probe(t.Context(), other.ID(), c.addresses)
 		if c.fault == "" && (err != nil || !slices.Contains(c.addresses, at) || at == nobody) || c.fault != "" && (err == nil || !strings.Contains(err.Error(), c.fault)) {
 			t.Errorf("%s: %q, %v; want %q", name, at, err, c.fault)
 		}

@@ -63,7 +63,7 @@ func (l *Directory) retiredBy(p peer.ID, region string) bool {
 // retired reports whether a peer is a stranger because its key is retired.
 func (a *Access) retired(p peer.ID) bool {
 	l := a.listed.Load()
-	return l != nil && len(l.retired[p]) > 0 && a.Role(p) == Stranger
+	return l != nil && len(l.retired[p]) > 0 && a.Role(p) == Unauthorized
 }
 
 // claims returns the other regions whose histories or ledgers make the peer a voter. The caller must not change the
@@ -159,7 +159,7 @@ func (a *Access) ownRegion() *ownRegion {
 
 	slices.Sort(own.all)
 	own.all = slices.DeleteFunc(slices.Compact(own.all), func(id peer.ID) bool {
-		return listed.retiredBy(id, a.cfg.Region) && a.roleOf(id, listed, raft, known) < Member
+		return listed.retiredBy(id, a.cfg.Region) && a.roleOf(id, listed, raft, known) < ReadReplica
 	})
 	for _, id := range own.all {
 		switch a.roleOf(id, listed, raft, known) {
@@ -175,30 +175,30 @@ func (a *Access) ownRegion() *ownRegion {
 	return own
 }
 
-// roleOf returns the role according to the Raft configuration and the document, or [Stranger].
+// roleOf returns the role according to the Raft configuration and the document, or [Unauthorized].
 func (a *Access) roleOf(p peer.ID, listed *Directory, raft RaftPeers, hasRaft bool) Role {
 	if hasRaft {
 		if _, ok := raft.Voters[p]; ok {
 			return Voter
 		}
 		if _, ok := raft.NonVoters[p]; ok {
-			return Member
+			return ReadReplica
 		}
 	}
 
 	if listed == nil {
-		return Stranger
+		return Unauthorized
 	}
 
 	entry := listed.roles[p]
 	switch {
 	case len(entry.regions) == 0:
-		return Stranger
+		return Unauthorized
 	case entry.regions[0] != a.cfg.Region:
 		return Foreign
 	case hasRaft:
 		// The document lists it as a voter, but Raft does not, and Raft decides.
-		return Member
+		return ReadReplica
 	default:
 		return Voter
 	}

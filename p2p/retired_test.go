@@ -52,7 +52,7 @@ func TestSecurityARetiredKeyHasNoRights(t *testing.T) {
 	for _, a := range []*Access{home, abroad} {
 		for i, id := range []peer.ID{founder, later} {
 			for _, rule := range Rules() {
-				learnsOfRemoval := slices.Contains(rule.From, Stranger) || (rule.Protocol == ProtocolStatus && a == home)
+				learnsOfRemoval := slices.Contains(rule.From, Unauthorized) || (rule.Protocol == ProtocolStatus && a == home)
 				if err := a.Allow(id, rule.Protocol); learnsOfRemoval == errors.Is(err, ErrRetired) {
 					t.Errorf("region %s, retired key %d, %s: %v", a.Region(), i, rule.Protocol, err)
 				}

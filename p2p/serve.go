@@ -25,18 +25,18 @@ import (
 
 // Limits configures a [Server]. A field that is zero takes the default in its comment.
 type Limits struct {
-	RequestBytesMax  int           // length of a request; 64 KiB
-	ResponseBytesMax int           // length of a response; 1 MiB
-	ConcurrentMax    int           // open streams, besides those of [ForeignStreamsReserved]; 256
-	PerPeerMax       int           // open streams of one peer; 32
-	PerRegionMax     int           // open streams of one region; 0: unlimited
-	Timeout          time.Duration // each for reading, handling and answering a request; 10 s. Not for ServeStream
-	PerPeerPerSecond float64       // rate of new streams from one peer; 0: unlimited
-	PerPeerBurst     int           // burst for PerPeerPerSecond; 10
-	ClientFactor     int           // multiplies the limits of one peer for a client; 1
-	StrangerPerSec   float64       // rate of new streams from all strangers together; 4
-	StrangerBurst    int           // burst for StrangerPerSec; 16
-	RecheckInterval  time.Duration // interval between checks whether open streams are still allowed; 5 s
+	RequestBytesMax       int           // length of a request; 64 KiB
+	ResponseBytesMax      int           // length of a response; 1 MiB
+	ConcurrentMax         int           // open streams, besides those of [ForeignStreamsReserved]; 256
+	PerPeerMax            int           // open streams of one peer; 32
+	PerRegionMax          int           // open streams of one region; 0: unlimited
+	Timeout               time.Duration // each for reading, handling and answering a request; 10 s. Not for ServeStream
+	PerPeerPerSecond      float64       // rate of new streams from one peer; 0: unlimited
+	PerPeerBurst          int           // burst for PerPeerPerSecond; 10
+	ClientFactor          int           // multiplies the limits of one peer for a client; 1
+	UnauthorizedPerSecond float64       // rate of new streams from all strangers together; 4
+	UnauthorizedBurst     int           // burst for UnauthorizedPerSecond; 16
+	RecheckInterval       time.Duration // interval between checks whether open streams are still allowed; 5 s
 }
 
 func (l Limits) withDefaults() Limits {
@@ -47,8 +47,8 @@ func (l Limits) withDefaults() Limits {
 	l.Timeout = cmp.Or(l.Timeout, 10*time.Second)
 	l.PerPeerBurst = cmp.Or(l.PerPeerBurst, 10)
 	l.ClientFactor = cmp.Or(l.ClientFactor, 1)
-	l.StrangerPerSec = cmp.Or(l.StrangerPerSec, 4)
-	l.StrangerBurst = cmp.Or(l.StrangerBurst, 16)
+	l.UnauthorizedPerSecond = cmp.Or(l.UnauthorizedPerSecond, 4)
+	l.UnauthorizedBurst = cmp.Or(l.UnauthorizedBurst, 16)
 	l.RecheckInterval = cmp.Or(l.RecheckInterval, 5*time.Second)
 	return l
 }
@@ -127,7 +127,7 @@ func newServer(h host.Host, a *Access, proto protocol.ID, lim Limits) *Server {
 		perRegion: make(map[string]int),
 		rates:     make(map[peer.ID]*rate.Limiter),
 		clientsAt: make(map[string]int),
-		strangers: rate.NewLimiter(rate.Limit(lim.StrangerPerSec), lim.StrangerBurst),
+		strangers: rate.NewLimiter(rate.Limit(lim.UnauthorizedPerSecond), lim.UnauthorizedBurst),
 	}
 }
 
@@ -232,7 +232,7 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 	}
 
 	// A member need not shake hands. It must be remembered anyway, so that its revocation closes the connection.
-	if from.role == Member {
+	if from.role == ReadReplica {
 		_ = srv.access.meet(id) // a Raft non-voter has no grant
 	}
 
@@ -292,7 +292,7 @@ func (srv *Server) hasRoom(from opener) bool {
 // takeToken charges a new stream to the peer's rate limiter, and reports whether that allows it. The caller holds mu.
 func (srv *Server) takeToken(from opener) bool {
 	// Strangers can create any number of identities, so they share one rate limiter.
-	if from.role == Stranger {
+	if from.role == Unauthorized {
 		return srv.strangers.Allow()
 	}
 	if srv.limits.PerPeerPerSecond > 0 {
@@ -468,7 +468,7 @@ func serveCall[Request, Response any](ctx context.Context, srv *Server, from pee
 	if err != nil {
 		srv.count(&srv.stats.Faults)
 		answer = replyOf(err)
-		if answer.Code == FaultInternal {
+		if answer.Code == CodeInternal {
 			srv.logger.Warn("request failed", "peer", from, "error", err)
 		}
 	}

@@ -172,7 +172,7 @@ func TestFaults(t *testing.T) {
 		srv := p.serve(t, Limits{Timeout: 300 * time.Millisecond}, func(ctx context.Context, _ peer.ID, in *echo) (*echo, error) {
 			switch in.Text {
 			case "fault":
-				return nil, &Fault{Code: "not-leader", Detail: strings.Repeat("ä", 1000)}
+				return nil, &RemoteError{Code: "not-leader", Detail: strings.Repeat("ä", 1000)}
 			case "secret":
 				return nil, errors.New("the password is swordfish")
 			case "panic":
@@ -186,9 +186,9 @@ func TestFaults(t *testing.T) {
 			return in, nil
 		})
 
-		fault := func(text string) *Fault {
+		fault := func(text string) *RemoteError {
 			_, err := p.call(t, text)
-			var f *Fault
+			var f *RemoteError
 			if !errors.As(err, &f) {
 				t.Fatalf("%s: %v, want a fault", text, err)
 			}
@@ -197,13 +197,13 @@ func TestFaults(t *testing.T) {
 		if f := fault("fault"); f.Code != "not-leader" || len(f.Detail) != faultDetailBytesMax {
 			t.Errorf("code %q, detail of %d bytes", f.Code, len(f.Detail))
 		}
-		if f := fault("secret"); f.Code != FaultInternal || strings.Contains(f.Error(), "swordfish") {
+		if f := fault("secret"); f.Code != CodeInternal || strings.Contains(f.Error(), "swordfish") {
 			t.Errorf("an internal error went out: %v", f)
 		}
-		if f := fault("long"); f.Code != FaultInternal {
+		if f := fault("long"); f.Code != CodeInternal {
 			t.Errorf("a response above the limit: %v", f)
 		}
-		if f := fault("slow"); f.Code != FaultTimeout {
+		if f := fault("slow"); f.Code != CodeTimeout {
 			t.Errorf("a handler out of time: %v", f)
 		}
 		if _, err := p.call(t, "panic"); err == nil {

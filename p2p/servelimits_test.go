@@ -169,7 +169,7 @@ func TestNamingAnothersVotersTakesNoPlaces(t *testing.T) {
 func TestEachForeignVoterHasItsOwnStreams(t *testing.T) {
 	const regions, lying = 100, 33
 	fed, names := fsmtest.New(regions, federation.VotersMax), fsmtest.RegionNames(regions)
-	access := newAccessWith(t, AccessConfig{Region: names[0], Member: func(peer.ID) (time.Time, error) {
+	access := newAccessWith(t, AccessConfig{Region: names[0], ReadReplica: func(peer.ID) (time.Time, error) {
 		return time.Time{}, nil
 	}}, fed.Document)
 
@@ -290,7 +290,7 @@ func TestStrangersShareOneRate(t *testing.T) {
 	check.E2E(t)
 
 	p := newPair(t, "mallory-0", onTCP)
-	srv := Serve(p.server, p.access, ProtocolJoin, Limits{StrangerPerSec: 0.001, StrangerBurst: 2}, sameAgain)
+	srv := Serve(p.server, p.access, ProtocolJoin, Limits{UnauthorizedPerSecond: 0.001, UnauthorizedBurst: 2}, sameAgain)
 	closing(t, srv)
 	busy := 0
 	for _, name := range []string{"mallory-1", "mallory-2", "mallory-3"} {

@@ -16,9 +16,9 @@ const (
 	strangerSweepDelay   = 10 * time.Millisecond // after a stranger has connected; more may follow
 )
 
-// StrangerLimiter limits inbound connections from strangers: how many there are, and how long each may last unless the
+// UnauthorizedLimiter limits inbound connections from strangers: how many there are, and how long each may last unless the
 // stranger is admitted. It ignores connections that this node dialed.
-type StrangerLimiter struct {
+type UnauthorizedLimiter struct {
 	host     host.Host
 	access   *Access
 	connsMax int
@@ -27,13 +27,13 @@ type StrangerLimiter struct {
 	notify   *network.NotifyBundle
 }
 
-// NewStrangerLimiter starts to watch the host's connections, including open ones.
-func NewStrangerLimiter(h host.Host, a *Access) *StrangerLimiter {
+// NewUnauthorizedLimiter starts to watch the host's connections, including open ones.
+func NewUnauthorizedLimiter(h host.Host, a *Access) *UnauthorizedLimiter {
 	return newStrangerLimiter(h, a, strangerConnsMax, strangerAdmitTimeout)
 }
 
-func newStrangerLimiter(h host.Host, a *Access, connsMax int, timeout time.Duration) *StrangerLimiter {
-	l := &StrangerLimiter{host: h, access: a, connsMax: connsMax, timeout: timeout}
+func newStrangerLimiter(h host.Host, a *Access, connsMax int, timeout time.Duration) *UnauthorizedLimiter {
+	l := &UnauthorizedLimiter{host: h, access: a, connsMax: connsMax, timeout: timeout}
 	l.notify = &network.NotifyBundle{ConnectedF: func(_ network.Network, c network.Conn) {
 		if l.isStranger(c) {
 			l.sweeps.RunWithin(strangerSweepDelay)
@@ -45,18 +45,18 @@ func newStrangerLimiter(h host.Host, a *Access, connsMax int, timeout time.Durat
 }
 
 // Close stops watching. Open connections stay open.
-func (l *StrangerLimiter) Close() error {
+func (l *UnauthorizedLimiter) Close() error {
 	l.host.Network().StopNotify(l.notify)
 	l.sweeps.Stop()
 	return nil
 }
 
-func (l *StrangerLimiter) isStranger(c network.Conn) bool {
-	return c.Stat().Direction == network.DirInbound && l.access.Role(c.RemotePeer()) == Stranger
+func (l *UnauthorizedLimiter) isStranger(c network.Conn) bool {
+	return c.Stat().Direction == network.DirInbound && l.access.Role(c.RemotePeer()) == Unauthorized
 }
 
 // strangers returns the open connections from strangers, oldest first.
-func (l *StrangerLimiter) strangers() []network.Conn {
+func (l *UnauthorizedLimiter) strangers() []network.Conn {
 	conns := slices.DeleteFunc(l.host.Network().Conns(), func(c network.Conn) bool { return !l.isStranger(c) })
 	slices.SortFunc(conns, func(a, b network.Conn) int { return a.Stat().Opened.Compare(b.Stat().Opened) })
 	return conns
@@ -64,7 +64,7 @@ func (l *StrangerLimiter) strangers() []network.Conn {
 
 // sweep closes connections that are too old or too many, and returns the time until the next one may be too old. A peer
 // can also become a stranger after it connected, for example because its access has ended.
-func (l *StrangerLimiter) sweep() time.Duration {
+func (l *UnauthorizedLimiter) sweep() time.Duration {
 	next := l.timeout
 	for i, c := range l.strangers() {
 		if left := l.timeout - time.Since(c.Stat().Opened); left > 0 && i < l.connsMax {

@@ -143,8 +143,8 @@ func (c Code) String() string {
 	return "CODE_" + strconv.Itoa(int(c))
 }
 
-// Sentence says what happened and what to do.
-func (c Code) Sentence() string {
+// Explain says what happened and what to do.
+func (c Code) Explain() string {
 	for i := range described {
 		if described[i].code == c {
 			return described[i].sentence

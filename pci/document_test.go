@@ -75,7 +75,7 @@ func TestDocumentExample(t *testing.T) {
 func TestDocumentCodes(t *testing.T) {
 	table := manual.Header("code", "name", "HTTP", "what to do")
 	for _, c := range pci.Codes() {
-		table += manual.Row(strconv.Itoa(int(c)), "`"+c.String()+"`", strconv.Itoa(c.HTTPStatus()), c.Sentence())
+		table += manual.Row(strconv.Itoa(int(c)), "`"+c.String()+"`", strconv.Itoa(c.HTTPStatus()), c.Explain())
 	}
 	manual.CheckPart(t, "../docs/reference/envelope.md", "codes", table)
 

@@ -67,10 +67,10 @@ func (m *Fields) writeName(name string) {
 	m.more = true
 }
 
-// Fault is [Object.Fault] when reading. When writing, it is the error of [AppendCheckedObject].
-func (m *Fields) Fault(format string, args ...any) {
+// Failf is [Object.Fault] when reading. When writing, it is the error of [AppendCheckedObject].
+func (m *Fields) Failf(format string, args ...any) {
 	if m.from != nil {
-		m.from.Fault(format, args...)
+		m.from.Failf(format, args...)
 	} else if m.err == nil {
 		m.err = Rejectf(RejectSchema, format, args...)
 	}
@@ -79,7 +79,7 @@ func (m *Fields) Fault(format string, args ...any) {
 // checkLength notes a string or an array that is too long to be read again.
 func (m *Fields) checkLength(name string, length, lengthMax int) {
 	if length > lengthMax {
-		m.Fault("field %s has the length %d, at most %d is allowed", name, length, lengthMax)
+		m.Failf("field %s has the length %d, at most %d is allowed", name, length, lengthMax)
 	}
 }
 
@@ -139,7 +139,7 @@ func (m *Fields) Token(name string, v Enum) {
 	text := m.from.Text(name, tokenBytesMax)
 	err := v.UnmarshalText([]byte(text))
 	if err != nil || v.String() != text {
-		m.Fault("field %s%s: %.40q is not known here", m.from.path(), name, text)
+		m.Failf("field %s%s: %.40q is not known here", m.from.path(), name, text)
 	}
 }
 
@@ -157,7 +157,7 @@ func (m *Fields) Hex(name string, b []byte) {
 		m.writeName(name)
 		m.text = append(hex.AppendEncode(append(m.text, '"'), b), '"')
 	} else if !DecodeHex(b, m.from.Text(name, hex.EncodedLen(len(b)))) {
-		m.Fault("field %s%s must be %d lower-case hexadecimal digits", m.from.path(), name, hex.EncodedLen(len(b)))
+		m.Failf("field %s%s must be %d lower-case hexadecimal digits", m.from.path(), name, hex.EncodedLen(len(b)))
 	}
 }
 
@@ -169,7 +169,7 @@ func (m *Fields) Raw(name string, canonical *[]byte) {
 	} else if v, ok := m.from.Any(name); ok {
 		*canonical = v.AppendCanonical(nil)
 	} else {
-		m.Fault("field %s%s is missing", m.from.path(), name)
+		m.Failf("field %s%s is missing", m.from.path(), name)
 	}
 }
 
@@ -198,7 +198,7 @@ func (m *Fields) Ints(name string, numbers *[]int64, countMax int) {
 	for _, v := range m.from.Array(name, countMax) {
 		n, ok := v.Int64()
 		if !ok {
-			m.Fault("field %s%s must hold whole numbers", m.from.path(), name)
+			m.Failf("field %s%s must hold whole numbers", m.from.path(), name)
 		}
 		*numbers = append(*numbers, n)
 	}

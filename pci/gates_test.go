@@ -115,8 +115,8 @@ func TestCodes(t *testing.T) {
 	for c := range Code(300) {
 		name, known := numbers[c]
 		if !known {
-			if !strings.HasPrefix(c.String(), "CODE_") || c.Sentence() == "" {
-				t.Errorf("unknown code %d is %s: %s", c, c, c.Sentence())
+			if !strings.HasPrefix(c.String(), "CODE_") || c.Explain() == "" {
+				t.Errorf("unknown code %d is %s: %s", c, c, c.Explain())
 			}
 			continue
 		}
@@ -124,7 +124,7 @@ func TestCodes(t *testing.T) {
 		if c.String() != name {
 			t.Errorf("code %d is %s, want %s", c, c, name)
 		}
-		if s := c.Sentence(); !strings.HasSuffix(s, ".") || len(s) < 20 {
+		if s := c.Explain(); !strings.HasSuffix(s, ".") || len(s) < 20 {
 			t.Errorf("code %d: sentence %q", c, s)
 		}
 	}

@@ -44,7 +44,7 @@ func (r *ObjectReader) Read(v Value) *Object {
 
 	o := r.open(v, Object{})
 	if v.Kind() != ObjectKind {
-		o.Fault("expected an object, not %v", v.Kind())
+		o.Failf("expected an object, not %v", v.Kind())
 	}
 	return o
 }
@@ -98,8 +98,8 @@ func (o *Object) find(name string) *readField {
 	return nil
 }
 
-// Fault reports a fault, such as a value out of range. Only the first one is kept.
-func (o *Object) Fault(format string, args ...any) {
+// Failf reports a fault, such as a value out of range. Only the first one is kept.
+func (o *Object) Failf(format string, args ...any) {
 	if o.root.errs == nil {
 		o.root.errs = Rejectf(RejectSchema, format, args...)
 	}
@@ -111,11 +111,11 @@ func (o *Object) Has(name string) bool { return o.find(name) != nil }
 func (o *Object) take(name string, kind Kind) (Value, bool) {
 	v, ok := o.Any(name)
 	if !ok {
-		o.Fault("field %s%s is missing", o.path(), name)
+		o.Failf("field %s%s is missing", o.path(), name)
 		return Value{}, false
 	}
 	if v.Kind() != kind {
-		o.Fault("field %s%s has the wrong type: it must be %v, not %v", o.path(), name, kind, v.Kind())
+		o.Failf("field %s%s has the wrong type: it must be %v, not %v", o.path(), name, kind, v.Kind())
 		return Value{}, false
 	}
 	return v, true
@@ -129,7 +129,7 @@ func (o *Object) Text(name string, bytesMax int) string {
 	}
 	s := v.String()
 	if len(s) > bytesMax {
-		o.Fault("field %s%s is too long: %d bytes, at most %d", o.path(), name, len(s), bytesMax)
+		o.Failf("field %s%s is too long: %d bytes, at most %d", o.path(), name, len(s), bytesMax)
 		return ""
 	}
 	return s
@@ -151,7 +151,7 @@ func (o *Object) Int(name string) int64 {
 	}
 	n, ok := v.Int64()
 	if !ok {
-		o.Fault("field %s%s must be a whole number of at most 64 bits, without point or exponent", o.path(), name)
+		o.Failf("field %s%s must be a whole number of at most 64 bits, without point or exponent", o.path(), name)
 	}
 	return n
 }
@@ -172,7 +172,7 @@ func (o *Object) Float(name string) float64 {
 	}
 	f, ok := v.Float64()
 	if !ok {
-		o.Fault("field %s%s must be a finite number", o.path(), name)
+		o.Failf("field %s%s must be a finite number", o.path(), name)
 	}
 	return f
 }
@@ -201,7 +201,7 @@ func (o *Object) Array(name string, countMax int) []Value {
 	}
 	e := v.Elems()
 	if len(e) > countMax {
-		o.Fault("field %s%s has too many elements: %d, at most %d", o.path(), name, len(e), countMax)
+		o.Failf("field %s%s has too many elements: %d, at most %d", o.path(), name, len(e), countMax)
 		return nil
 	}
 	return e
@@ -213,7 +213,7 @@ func (o *Object) Texts(name string, countMax, bytesMax int) []string {
 	texts := make([]string, 0, len(elems))
 	for i, e := range elems {
 		if e.Kind() != StringKind || len(e.String()) > bytesMax {
-			o.Fault("field %s%s: element %d must be a string of at most %d bytes", o.path(), name, i, bytesMax)
+			o.Failf("field %s%s: element %d must be a string of at most %d bytes", o.path(), name, i, bytesMax)
 			return nil
 		}
 		texts = append(texts, e.String())
@@ -230,7 +230,7 @@ func (o *Object) Object(name string) *Object {
 // Element returns an Object that reads an element of the array with a name.
 func (o *Object) Element(name string, v Value) *Object {
 	if v.Kind() != ObjectKind {
-		o.Fault("field %s%s: every element must be an object", o.path(), name)
+		o.Failf("field %s%s: every element must be an object", o.path(), name)
 	}
 	return o.root.open(v, Object{outer: o, name: name, isElement: true})
 }
@@ -239,7 +239,7 @@ func (o *Object) Element(name string, v Value) *Object {
 func (o *Object) Done() error {
 	for i := range o.fields {
 		if m := &o.fields[i]; !m.asked {
-			o.Fault("field %s%s is not known here", o.path(), shortened(m.Name))
+			o.Failf("field %s%s is not known here", o.path(), shortened(m.Name))
 			break
 		}
 	}

@@ -76,7 +76,7 @@ func TestObjectFaults(t *testing.T) {
 		},
 		"inner unknown": {`{"o":{"n":1}}`, func(o *Object) { _ = o.Object("o").Done() }, "field o.n is not known"},
 		"the caller's": {
-			`{"n":1}`, func(o *Object) { o.Fault("n must be even, not %d", o.Int("n")) }, "n must be even, not 1",
+			`{"n":1}`, func(o *Object) { o.Failf("n must be even, not %d", o.Int("n")) }, "n must be even, not 1",
 		},
 		"the first": {`{"n":1}`, func(o *Object) { o.Text("a", 1); o.Text("b", 1) }, "field a is missing"},
 	} {

@@ -187,7 +187,7 @@ func (c *agentGroup) mustAccept(ctx context.Context, proofs ...*proof) (last *fs
 
 // decided lets a job continue after an answer. For each proof, it reports whether it failed only because an earlier one
 // did.
-func (c *agentGroup) decided(j *job, outcomes []submit.Decided) (follows []bool) {
+func (c *agentGroup) decided(j *job, outcomes []submit.Result) (follows []bool) {
 	follows = []bool{false}
 	more := j.script != nil
 	if j.session != nil {

@@ -61,7 +61,7 @@ func (w *World) forgery(t *testing.T, liar *Node, session string) *fsm.Machine {
 func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follow.Server {
 	t.Helper()
 	everybody := func(peer.ID) (time.Time, error) { return time.Time{}, nil }
-	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region, Member: everybody})
+	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region, ReadReplica: everybody})
 	if err := access.SetDocument(w.Fed.Document); err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follo
 		Region: liar.Region,
 		Source: follow.Source{
 			Feed: follow.NewFeed(m.Size()),
-			Age:  func() time.Duration { return 0 }, Lend: func(read func(*fsm.View) error) error {
+			Age:  func() time.Duration { return 0 }, Read: func(read func(*fsm.View) error) error {
 				v, err := m.View()
 				if err != nil {
 					return err

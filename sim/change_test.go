@@ -101,7 +101,7 @@ func (w *World) newKeys(t *testing.T, d *federation.Document, name string) {
 }
 
 // readmit gives a region in the next document new keys. With them, it continues its ledger as the next generation.
-func (w *World) readmit(t *testing.T, d *federation.Document, name string, keeps federation.Kept) {
+func (w *World) readmit(t *testing.T, d *federation.Document, name string, keeps federation.LedgerPrefix) {
 	t.Helper()
 	w.newKeys(t, d, name)
 	r, _ := d.Region(name)
@@ -111,7 +111,7 @@ func (w *World) readmit(t *testing.T, d *federation.Document, name string, keeps
 }
 
 // kept returns the position of a region's ledger.
-func (w *World) kept(t *testing.T, name string) (k federation.Kept) {
+func (w *World) kept(t *testing.T, name string) (k federation.LedgerPrefix) {
 	t.Helper()
 	w.within(t, time.Minute, name+" to be ready", func() bool { return w.regions[name][0].Running().NotReady() == "" }) // after a crash, it replays its log
 	if err := w.regions[name][0].Running().Read(func(v *fsm.View) error {

@@ -162,9 +162,9 @@ func (c Config) nodes() int {
 
 // federation returns the keys and the first document.
 func (c Config) federation(change ...func(*federation.Document)) *fsmtest.Federation {
-	changes := []func(*federation.Document){fsmtest.Open, fsmtest.Lenient, setAddresses}
+	changes := []func(*federation.Document){fsmtest.OpenRegistration, fsmtest.Lenient, setAddresses}
 	changes = append(changes, change...)
-	return fsmtest.NewDrawn(c.keyLabel(""), c.Regions, c.Voters, changes...)
+	return fsmtest.NewSeeded(c.keyLabel(""), c.Regions, c.Voters, changes...)
 }
 
 // keyLabel returns the label from which a key is derived.

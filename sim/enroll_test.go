@@ -87,7 +87,7 @@ func (w *World) wantMember(t *testing.T, dir string) {
 	for _, n := range w.Nodes("a") {
 		w.within(t, time.Minute, n.Name()+" to accept the new member", func() bool {
 			joined, err := p2p.Join(t.Context(), h, p2p.JoinConfig{Addresses: n.Running().Addresses(), Once: true})
-			return err == nil && joined.Role == p2p.Member.String()
+			return err == nil && joined.Role == p2p.ReadReplica.String()
 		})
 	}
 }
@@ -97,7 +97,7 @@ func wantTurnedAway(t *testing.T, cfg setup.JoinConfig, reason string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "new")
 	err := setup.Join(t.Context(), dir, cfg)
-	if !errors.Is(err, connect.ErrRefused) || !strings.Contains(err.Error(), grant.Sentence(reason)) {
+	if !errors.Is(err, connect.ErrRefused) || !strings.Contains(err.Error(), grant.Explain(reason)) {
 		t.Errorf("a new node got %v, want the refusal %s", err, reason)
 	}
 	if _, err := os.Stat(dir); err == nil {
@@ -108,7 +108,7 @@ func wantTurnedAway(t *testing.T, cfg setup.JoinConfig, reason string) {
 func TestNodesRaceForAnInvitation(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.Member})
+		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.ReadReplica})
 		nodes := w.Nodes("a")
 		winners := make(chan string, len(nodes))
 		var racing sync.WaitGroup
@@ -149,11 +149,11 @@ func TestNodesRaceForAnInvitation(t *testing.T) {
 func TestABadLineSaysWhyAndLeavesNothing(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg := w.inviteNode(t, grant.Invite{Name: "short", Role: grant.Member, ValidMillis: 60_000})
+		cfg := w.inviteNode(t, grant.Invite{Name: "short", Role: grant.ReadReplica, ValidMillis: 60_000})
 		cfg.Line.Role = grant.Voter
 		wantTurnedAway(t, cfg, grant.ReasonInvitationRole)
 
-		cfg.Line.Role = grant.Member
+		cfg.Line.Role = grant.ReadReplica
 		<-time.After(time.Minute)
 		wantTurnedAway(t, cfg, grant.ReasonInvitationExpired)
 
@@ -198,7 +198,7 @@ func (s *deafStream) Read(data []byte) (int, error) {
 func TestAJoinSurvivesALostAnswer(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.Member, ValidMillis: 60_000})
+		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.ReadReplica, ValidMillis: 60_000})
 		dir := t.TempDir()
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -230,7 +230,7 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 func TestAFalsePeerGainsNothing(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
-		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.Member})
+		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.ReadReplica})
 		attacker, err := cfg.NewHost(p2p.Config{Key: fsmtest.Key("attacker")})
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: cfg.Log})
 		if err := errors.Join(err, access.SetDocument(w.Fed.Document)); err != nil {
@@ -244,12 +244,12 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 			Bootstrap: voter.Running().Addresses(),
 			Voters: func(from int64, _ func(peer.ID) []string) ([]byte, error) {
 				var genuine cbor.RawMessage
-				err := p2p.AskVoters(t.Context(), attacker, voter.ID, from, &genuine)
+				err := p2p.FetchVoters(t.Context(), attacker, voter.ID, from, &genuine)
 				return genuine, err
 			},
-			Applications: func(context.Context, p2p.Applicant) (p2p.Answer, error) {
+			AccessRequests: func(context.Context, p2p.AccessRequester) (p2p.AccessResponse, error) {
 				t.Error("the new node has sent its proof to the attacker")
-				return p2p.Answer{Standing: p2p.Standing{Accepted: true}}, nil
+				return p2p.AccessResponse{Status: p2p.AccessStatus{Accepted: true}}, nil
 			},
 		})
 		if err != nil {

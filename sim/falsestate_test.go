@@ -167,7 +167,7 @@ func (w *World) forgeSnapshot(t *testing.T, size int64) (forged *sideLedger, lat
 
 	machine, err = fsm.Open(st, cfg)
 	noError(t, err)
-	forged = &sideLedger{t: t, m: machine, snapshots: snapshots.NewFolder(t.TempDir())}
+	forged = &sideLedger{t: t, m: machine, snapshots: snapshots.NewDir(t.TempDir())}
 	seal := forged.apply(fsm.EncodeSeal()).Seal
 	forged.apply(fsm.EncodeCertify(seal.Number, w.certifyWithRetiredKeys(t, seal.Checkpoint())))
 

@@ -42,13 +42,13 @@ type sideLedger struct {
 	t         *testing.T
 	m         *fsm.Machine
 	index     uint64
-	snapshots *snapshots.Folder
+	snapshots *snapshots.Dir
 }
 
 func newSideLedger(t *testing.T, documents func([32]byte) ([]byte, bool)) *sideLedger {
 	m, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: "a", Document: documents})
 	noError(t, err)
-	return &sideLedger{t: t, m: m, snapshots: snapshots.NewFolder(t.TempDir())}
+	return &sideLedger{t: t, m: m, snapshots: snapshots.NewDir(t.TempDir())}
 }
 
 func (s *sideLedger) apply(command []byte) fsm.Result {
@@ -156,8 +156,8 @@ func (i *impostor) handler(s *sideLedger) network.StreamHandler {
 		Source: follow.Source{
 			Feed:      follow.NewFeed(s.m.Size()),
 			Age:       func() time.Duration { return 0 },
-			Lend:      func(read func(*fsm.View) error) error { return fsm.WithView(s.m, read) },
-			Snapshots: func() *snapshots.Folder { return s.snapshots },
+			Read:      func(read func(*fsm.View) error) error { return fsm.WithView(s.m, read) },
+			Snapshots: func() *snapshots.Dir { return s.snapshots },
 		},
 		Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
 	}))
@@ -243,7 +243,7 @@ func TestTheFounderCannotRewriteItsLedger(t *testing.T) {
 	founderAlone := func(c *Config) {
 		c.Regions, c.Voters, c.Members = 1, 1, 0
 		c.ownLedgers, c.prunes, c.NoMemo = true, true, true
-		c.Change = fsmtest.Open
+		c.Change = fsmtest.OpenRegistration
 		c.configure = func(_ *Node, cfg *node.Config) { cfg.Keep = retention.All }
 	}
 

@@ -226,7 +226,7 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 				ledgers += int(min(m.Size(), 1))
 				noError(t, m.Close())
 
-				asker := voters.Asker{Host: thief.host, Region: "a", OnStatus: func(peer.ID, *voters.NodeStatus) {}}
+				asker := voters.StatusClient{Host: thief.host, Region: "a", OnStatus: func(peer.ID, *voters.NodeStatus) {}}
 				if s, err := asker.Status(t.Context(), n.ID); err == nil && s.Entries > 0 {
 					statuses++
 				}

@@ -9,7 +9,7 @@ import (
 // decided checks an honest region's answer to a proof of the workload. A valid proof must be accepted, and a valid
 // tool call must have passed FATE with the leader's analysis. A bad proof must be refused by the gate that it was made
 // to fail. An entry, of either, must never be lost.
-func (a *Auditor) decided(region string, sent *proof, outcome *submit.Decided) {
+func (a *Auditor) decided(region string, sent *proof, outcome *submit.Result) {
 	r := &outcome.Receipt
 	by := refusedBy(outcome)
 	if r.HasEntry {

@@ -334,7 +334,7 @@ func (i *impostor) show(byRegion map[string]*handLedger) {
 			Source: follow.Source{
 				Feed: follow.NewFeed(side.m.Size()),
 				Age:  func() time.Duration { return 0 },
-				Lend: side.read,
+				Read: side.read,
 			},
 			Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
 		}))

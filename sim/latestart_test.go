@@ -26,7 +26,7 @@ func forkAfterReadmission(t *testing.T, startsLate bool) {
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
 		fork.open(w.Fed.Agent("fork", w.wallMillis()))
 		certified := w.certifyUnaudited(t)
-		keeps := federation.Kept{Entries: certified.Size, Root: certified.Root}
+		keeps := federation.LedgerPrefix{Entries: certified.Size, Root: certified.Root}
 
 		w.MakeByzantine("a").silent.Store(true)
 		second := w.admit(t, "e")
@@ -60,7 +60,7 @@ func forkAfterReadmission(t *testing.T, startsLate bool) {
 }
 
 // readmitAWithoutE lets regions a to d decide the readmission, and gives the test the new keys of a.
-func (w *World) readmitAWithoutE(t *testing.T, keeps federation.Kept) (decision *federation.Decision) {
+func (w *World) readmitAWithoutE(t *testing.T, keeps federation.LedgerPrefix) (decision *federation.Decision) {
 	next := w.Fed.Document.Next()
 	w.readmit(t, next, "a", keeps)
 	w.approveIn(t, next, "a", "b", "c", "d")

@@ -28,7 +28,7 @@ type measures struct {
 	began   time.Time
 	ended   time.Time
 	traffic traffic
-	copies  gossip.Copies // of certificates: before the workload, and after end those of the run
+	copies  gossip.CertificateCounts // of certificates: before the workload, and after end those of the run
 
 	mu        sync.Mutex
 	published map[string]publication         // by region: the last certificate
@@ -83,14 +83,14 @@ func (m *measures) end() {
 	m.traffic.counting.Store(false)
 	now := m.world.copies()
 	// The counters of a node start again when it restarts, so the sum may have fallen.
-	m.copies = gossip.Copies{
+	m.copies = gossip.CertificateCounts{
 		Received:   now.Received - min(now.Received, m.copies.Received),
 		Duplicates: now.Duplicates - min(now.Duplicates, m.copies.Duplicates),
 	}
 }
 
 // copies sums up the counters of all running nodes.
-func (w *World) copies() (sum gossip.Copies) {
+func (w *World) copies() (sum gossip.CertificateCounts) {
 	for _, n := range w.All() {
 		if up := n.Running(); up != nil {
 			c := up.CertificateCopies()

@@ -202,7 +202,7 @@ func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *lin
 
 // TestForgedEntriesAreNotMemoized does the same with ledger entries.
 func TestForgedEntriesAreNotMemoized(t *testing.T) {
-	entries := newLine(t, fsmtest.New(1, 1, fsmtest.Open, fsmtest.Lenient), "alice", 8).entries
+	entries := newLine(t, fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Lenient), "alice", 8).entries
 	dice, m := seeded(t), newMemo()
 	for range 2 {
 		if _, good, err := m.OpenEntries(entries, true); err != nil || good != len(entries) {
@@ -328,7 +328,7 @@ func sameState(t *testing.T, one, other follow.MirrorReplica) {
 // TestARefusedBatchChangesNoMirror checks that a shared mirror, like a real one, applies all of a batch or nothing. The
 // follower relies on that when it looks for the bad entry, and would otherwise blame a good one.
 func TestARefusedBatchChangesNoMirror(t *testing.T) {
-	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	history := newLine(t, fed, "alice", 5)
 
@@ -360,7 +360,7 @@ func TestARefusedBatchChangesNoMirror(t *testing.T) {
 // TestMirrorsThatShareAreTheSame compares mirrors that share their computations with one that does not. They receive
 // different batches, and some are far behind.
 func TestMirrorsThatShareAreTheSame(t *testing.T) {
-	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	l := newLine(t, fed, "alice", 40)
 	dice := seeded(t)
@@ -396,7 +396,7 @@ func TestMirrorsThatShareAreTheSame(t *testing.T) {
 // TestMembersThatShareAreTheSame compares members that share a state with one that does not. They receive certificates
 // at different times. Refused input must change nothing.
 func TestMembersThatShareAreTheSame(t *testing.T) {
-	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	l := newLine(t, fed, "alice", 40)
 	dice := seeded(t)
@@ -484,7 +484,7 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 // TestForgedHistoriesAreNotMemoized feeds forged entries and seals to a mirror. It must refuse everything that a mirror
 // without a memo refuses, whatever the other mirrors have executed. Its own entries must not reach the others.
 func TestForgedHistoriesAreNotMemoized(t *testing.T) {
-	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	l, fork := newLine(t, fed, "alice", 20), newLine(t, fed, "bob", 20)
 	dice, m := seeded(t), newMemo()
@@ -661,7 +661,7 @@ func TestForgedPatternsAreNotMemoized(t *testing.T) {
 
 // TestTheAuditSkipsOnlyTheSameMemory gives the audit two mirrors of a ledger, and a forged one of the same size.
 func TestTheAuditSkipsOnlyTheSameMemory(t *testing.T) {
-	fed := fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
 	fed.Document = parsed(t, fed.Document)
 	genuine := newLine(t, fed, "alice", 3)
 	forged := newLine(t, fed, "mallory", 3)

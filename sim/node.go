@@ -92,8 +92,8 @@ func (n *Node) Start(ctx context.Context) error {
 	raft.OpenLog = func(dir string) (region.LogBacking, error) { // region syncs the folder
 		return &raftLog{n.disk.log, env.mount, n}, errors.Join(env.mount.check(), os.MkdirAll(dir, 0o700))
 	}
-	raft.FreeSpace = func(string) (region.Space, error) {
-		return region.Space{Bytes: n.machine.free(), Files: math.MaxInt64}, nil
+	raft.FreeSpace = func(string) (region.DiskSpace, error) {
+		return region.DiskSpace{Bytes: n.machine.free(), Files: math.MaxInt64}, nil
 	}
 	cfg := node.Config{
 		Home:          n.dir,

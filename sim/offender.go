@@ -134,7 +134,7 @@ func failedScores(decision *fate.Decision) string {
 
 // refusedBy returns the name of the gate that has refused a proof, or "" if it was accepted. For a refusal that none of
 // [gates] explains, it returns the code and the reasons.
-func refusedBy(o *submit.Decided) string {
+func refusedBy(o *submit.Result) string {
 	code := o.Receipt.Code
 	reason := ""
 	switch {

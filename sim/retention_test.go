@@ -32,7 +32,7 @@ func retaining(keep retention.Keep) func(*Config) {
 		c.ownLedgers = true
 		c.prunes = true
 		c.NoMemo = true
-		c.Change = fsmtest.Open
+		c.Change = fsmtest.OpenRegistration
 		c.configure = func(_ *Node, cfg *node.Config) { cfg.Keep = keep }
 	}
 }
@@ -165,8 +165,8 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 		retaining(retention.All)(c)
 		c.configure = func(_ *Node, cfg *node.Config) {
 			cfg.Raft.DiskFreeMin = -1
-			cfg.Raft.FreeSpace = func(string) (region.Space, error) {
-				return region.Space{Bytes: smallBytes, Files: math.MaxInt64}, nil
+			cfg.Raft.FreeSpace = func(string) (region.DiskSpace, error) {
+				return region.DiskSpace{Bytes: smallBytes, Files: math.MaxInt64}, nil
 			}
 		}
 	}
@@ -215,7 +215,7 @@ func TestASmallerHistoryShortensNoRetention(t *testing.T) {
 	longer := func(c *Config) {
 		pruningRegions(1)(c)
 		c.Change = func(d *federation.Document) {
-			fsmtest.Open(d)
+			fsmtest.OpenRegistration(d)
 			d.Constitution.Limits.HistoryDays = historyDays
 		}
 		c.configure = func(n *Node, cfg *node.Config) {

@@ -83,7 +83,7 @@ func (g gatekeeper) admit(name string, kind grant.Kind, role grant.Role, valid t
 	invite := grant.Invite{Name: name, Role: role, Key: secret.Public(), HoldMillis: valid.Milliseconds()}
 	g.do(action.AccessInvite, invite.Data(doc, "a"))
 
-	newcomer := grant.Newcomer{Role: role, Key: fsmtest.Key(name)}
+	newcomer := grant.Invitee{Role: role, Key: fsmtest.Key(name)}
 	if role == grant.Operator {
 		newcomer.Keys = map[grant.Purpose]pci.Signer{grant.OperatorKey: fsmtest.Key("signer-" + name)}
 	}
@@ -156,7 +156,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 		g := gatekeeper{t, w}
 		g.admit("ada", grant.KindKey, grant.Operator, 0)
 		g.admit("auditor", grant.KindInvitation, grant.Reader, 0)
-		g.admit("pod", grant.KindKey, grant.Member, 0)
+		g.admit("pod", grant.KindKey, grant.ReadReplica, 0)
 		g.admit("bot", grant.KindInvitation, grant.Agent, 0)
 		g.admit("waiting-operator", grant.KindInvitation, grant.Operator, 0)
 		g.admit("waiting-voter", grant.KindInvitation, grant.Voter, 0)
@@ -208,12 +208,12 @@ func TestEveryRoleLosesItsStreams(t *testing.T) {
 		nodes := w.Nodes("a")
 
 		for role, kind := range map[grant.Role]grant.Kind{
-			grant.Operator: grant.KindKey,
-			grant.Member:   grant.KindKey,
-			grant.Reader:   grant.KindInvitation,
-			grant.Agent:    grant.KindInvitation,
-			grant.Laptop:   grant.KindInvitation,
-			grant.Approver: grant.KindToken,
+			grant.Operator:    grant.KindKey,
+			grant.ReadReplica: grant.KindKey,
+			grant.Reader:      grant.KindInvitation,
+			grant.Agent:       grant.KindInvitation,
+			grant.Workstation: grant.KindInvitation,
+			grant.Approver:    grant.KindToken,
 		} {
 			for end, lasts := range map[string]time.Duration{"revoked": 0, "expired": valid} {
 				name := string(role) + "-" + end[:1]

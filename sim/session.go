@@ -92,7 +92,7 @@ func (s *agentSession) sign(n int) []*proof {
 		return s.pending()
 	}
 
-	for _, to := range s.steps[:min(n, len(s.steps), s.chain.Room())] {
+	for _, to := range s.steps[:min(n, len(s.steps), s.chain.Available())] {
 		if err := s.signStep(to); err != nil {
 			s.world.Auditor.valid.violated("session %s of %s cannot go on after the receipts that it got: %w",
 				s.id, s.region, err)
@@ -154,13 +154,13 @@ func (s *agentSession) step(to session.State) (what purpose, data map[string]any
 }
 
 // take settles the pending steps. For each, it reports whether it failed only because an earlier one did.
-func (s *agentSession) take(outcomes []submit.Decided) (follows []bool) {
+func (s *agentSession) take(outcomes []submit.Result) (follows []bool) {
 	results := make([]wire.ProofResult, len(outcomes))
 	for i := range outcomes {
 		results[i] = resultOf(&outcomes[i])
 	}
 
-	for _, x := range s.chain.Take(results, time.UnixMilli(s.world.wallMillis())) {
+	for _, x := range s.chain.Settle(results, time.UnixMilli(s.world.wallMillis())) {
 		follows = append(follows, x.Follows)
 		if x.Status == client.Recorded && x.Receipt.Accepted() {
 			s.recent = x.ID
@@ -175,7 +175,7 @@ func (s *agentSession) take(outcomes []submit.Decided) (follows []bool) {
 }
 
 // resultOf returns what a chain needs of an outcome, as the HTTP interface would give it.
-func resultOf(o *submit.Decided) wire.ProofResult {
+func resultOf(o *submit.Result) wire.ProofResult {
 	if o.Reject != nil {
 		return wire.ProofResult{Problem: &wire.Problem{Code: &o.Reject.Code}}
 	}

@@ -309,7 +309,7 @@ func (w *World) wantMirrorsOfASetAside(t *testing.T, regions ...string) {
 func (w *World) wantSnapshotOfAUnder(t *testing.T, version int64) {
 	t.Helper()
 	state := filepath.Join(w.Nodes("a")[0].dir, datadir.FolderState)
-	list, err := snapshots.NewFolder(snapshots.DirOf(state)).List()
+	list, err := snapshots.NewDir(snapshots.PathOf(state)).List()
 	noError(t, err)
 	if len(list) == 0 || list[len(list)-1].Document != version {
 		t.Fatalf("a has the snapshots %+v, want the latest under version %d", list, version)

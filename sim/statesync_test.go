@@ -25,7 +25,7 @@ func pruningRegions(regions int) func(*Config) {
 		c.ownLedgers = true
 		c.prunes = true
 		c.Change = func(d *federation.Document) {
-			fsmtest.Open(d)
+			fsmtest.OpenRegistration(d)
 			fsmtest.ShortHistory(d)
 		}
 	}

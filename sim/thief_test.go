@@ -51,7 +51,7 @@ func (w *World) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 		Source: follow.Source{
 			Feed: follow.NewFeed(m.Size()),
 			Age:  func() time.Duration { return 0 },
-			Lend: func(read func(*fsm.View) error) error { return fsm.WithView(m, read) },
+			Read: func(read func(*fsm.View) error) error { return fsm.WithView(m, read) },
 		},
 		Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
 	})
@@ -83,7 +83,7 @@ func (w *World) readAs(n *Node, region string, from []*Node) (*fsm.Machine, erro
 		Peers:       func() []peer.ID { return peers },
 		OnAdvance:   func(int64, bool) {},
 		OnExecuted:  func(*fsm.Seal) {},
-		OnRefused:   func(*follow.Refused) error { return nil },
+		OnRefused:   func(*follow.Refusal) error { return nil },
 		OpenEntries: follow.ParseEntries,
 		Wall:        time.Now,
 		Metrics:     prometheus.NewRegistry(),

@@ -258,7 +258,7 @@ func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 // sendAnchor submits an anchor with the cosign key of a region, past the region's nodes.
 func (b *branch) sendAnchor(
 	ctx context.Context, from *fsmtest.Child, region string, note []byte, proof []ledger.Hash,
-) (submit.Decided, error) {
+) (submit.Result, error) {
 	w := b.parent.world
 	sender := from.Sender(region, w.Fed.Document, w.wallMillis())
 	signed := sender.Sign(action.ChildAnchor, fsm.AnchorData(b.under, b.name, note, proof), "")

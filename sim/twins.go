@@ -97,8 +97,8 @@ type twinsRun struct {
 	proxy    *twinProxy // nil until the liars begin to lie
 	copies   []*twin    // the first is the original
 	backups  []*twin
-	kept     federation.Kept // the first liar's ledger in the latest backup
-	agent    *fsmtest.Sender // of the liars
+	kept     federation.LedgerPrefix // the first liar's ledger in the latest backup
+	agent    *fsmtest.Sender         // of the liars
 	invented []*pci.PrivateKey
 	running  sync.WaitGroup // goroutines of the invented voters
 

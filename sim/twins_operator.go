@@ -103,7 +103,7 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 		return nil, err
 	}
 
-	member := grant.Batch{Add: []grant.Item{{Name: name, Role: grant.Member, Key: other.key}}}.Data(own, region)
+	member := grant.Batch{Add: []grant.Item{{Name: name, Role: grant.ReadReplica, Key: other.key}}}.Data(own, region)
 	invitation := map[string]any{"ledger": member["ledger"], "name": name + "-invited", "role": "member", "key": key}
 	layer := map[string]any{"labels": map[string]any{}, "rules": []any{}, "version": 4}
 	confirmation := map[string]any{
@@ -119,7 +119,7 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 		{action.AgentRegister, registration(key)},
 		{action.AgentRegister, registration(ownKey)},
 		{action.AgentTeams, map[string]any{"agent_id": agent, "teams": []any{other.region.Name}}},
-		{action.TextErase, map[string]any{"agent_id": agent}},
+		{action.AttachmentErase, map[string]any{"agent_id": agent}},
 		{action.AgentReset, map[string]any{"agent_id": agent}},
 		{action.AgentRevoke, map[string]any{"agent_id": agent}},
 		{action.AccessGrant, member},

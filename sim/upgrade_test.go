@@ -92,7 +92,7 @@ func TestRollingUpgrade(t *testing.T) {
 		w.upgradeRegion(t, "a")
 		w.upgradeRegion(t, "b")
 		w.quiet(t, 2*time.Minute)
-		if s := w.versionStatus(t, w.Leader("a")); s.InForce != fsm.NewestStateVersion || s.Known != next || !slices.Equal(s.WaitsFor, []string{"region c", "region d"}) {
+		if s := w.versionStatus(t, w.Leader("a")); s.Active != fsm.NewestStateVersion || s.Known != next || !slices.Equal(s.WaitsFor, []string{"region c", "region d"}) {
 			t.Errorf("with two regions of four: %+v", s)
 		}
 

@@ -36,11 +36,11 @@ func (w *World) grantMembers(ctx context.Context) error {
 func (w *World) grantBatch(ctx context.Context, region string, members []*Node) error {
 	var batch grant.Batch
 	for _, n := range members {
-		batch.Add = append(batch.Add, grant.Item{Name: n.Name(), Role: grant.Member, Key: n.key.Public()})
+		batch.Add = append(batch.Add, grant.Item{Name: n.Name(), Role: grant.ReadReplica, Key: n.key.Public()})
 	}
 
 	var proof *pci.Envelope
-	var decided submit.Decided
+	var decided submit.Result
 	err := w.Await(ctx, "region "+region+" to admit its members", func() (bool, error) {
 		leader := w.Leader(region)
 		if leader == nil {
@@ -85,7 +85,7 @@ func (w *World) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
 // open submits a proof that opens a session. If the ledger does not know the agent, the operator registers it. If the
 // region has another federation document than the agent expected, the agent signs again under that one, as a client
 // does.
-func (w *World) open(ctx context.Context, n *Node, session string, change ...func(*pci.Draft)) (submit.Decided, error) {
+func (w *World) open(ctx context.Context, n *Node, session string, change ...func(*pci.Draft)) (submit.Result, error) {
 	proof := w.opening(n.Region, session, change...)
 	o, err := n.submit(ctx, proof)
 	agent := w.agent(n.Region)
@@ -105,20 +105,20 @@ func (w *World) open(ctx context.Context, n *Node, session string, change ...fun
 	return o, err
 }
 
-func (n *Node) submit(ctx context.Context, proof []byte) (submit.Decided, error) {
+func (n *Node) submit(ctx context.Context, proof []byte) (submit.Result, error) {
 	up := n.Running()
 	if up == nil {
-		return submit.Decided{}, errNotRunning
+		return submit.Result{}, errNotRunning
 	}
 	outcomes, err := up.Submit(ctx, [][]byte{proof})
 	if err != nil {
-		return submit.Decided{}, err
+		return submit.Result{}, err
 	}
 	return outcomes[0], nil
 }
 
 // refusal returns an error unless the proof was accepted.
-func refusal(o submit.Decided, err error) error {
+func refusal(o submit.Result, err error) error {
 	switch {
 	case err != nil:
 		return err

@@ -230,7 +230,7 @@ func (k *work) next(group *agentGroup) *job {
 }
 
 // answered counts an answer, and lets the auditor check it.
-func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, o *submit.Decided) {
+func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, o *submit.Result) {
 	by := refusedBy(o)
 	switch {
 	case from.byzantine.Load() != nil:
@@ -266,7 +266,7 @@ func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, 
 
 // tooLate reports whether a proof was refused for its timestamp because of a fault: it was delayed, or clocks have
 // changed.
-func (k *work) tooLate(p *proof, o *submit.Decided) bool {
+func (k *work) tooLate(p *proof, o *submit.Result) bool {
 	code := o.Receipt.Code
 	aboutTimestamp := code == pci.RejectTimestampStale || code == pci.RejectTimestampFuture
 	if p.gate == gateTimestamp || !aboutTimestamp {

@@ -126,7 +126,7 @@ func (m *Manager) Identify(req *Request) {
 
 	shown := wire.RequestText{
 		Tool:    req.Tool,
-		Folder:  secret.Mask(req.Folder),
+		Dir:     secret.Mask(req.Folder),
 		Context: redact.MaskedInFull(req.Context),
 		Args:    redact.MaskedInFull(req.signedArguments()),
 	}

@@ -61,7 +61,7 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 		return nil, fmt.Errorf("the rule %s needs a signature of the team %s for each call: approve without --always",
 			asking.Name, team)
 	}
-	if asking.AsksEachTime() {
+	if asking.NeedsApprovalEachTime() {
 		return nil, fmt.Errorf("a standing approval of the rule %s would cover whatever a stranger names later: "+
 			"approve without --always, or let an operator exempt the agent with `bizra agent teams`", asking.Name)
 	}

@@ -56,7 +56,7 @@ func (m *Manager) CountWaiting(ctx context.Context) (count int) {
 		if err != nil {
 			return count + len(all) - i
 		}
-		if state.State == outcome.RequestWaiting || m.Note(req).Queued {
+		if state.State == outcome.RequestPending || m.Note(req).Queued {
 			count++
 		}
 	}
@@ -67,7 +67,7 @@ func (m *Manager) CountWaiting(ctx context.Context) (count int) {
 // error, the request's note has Withdrawn, and the caller must try again before it uses an approval.
 func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
 	state, err := m.State(ctx, req)
-	if state.State == outcome.RequestWaiting || state.State == outcome.RequestApproved {
+	if state.State == outcome.RequestPending || state.State == outcome.RequestApproved {
 		err = m.endApproval(ctx, req.AgentID, req.Call)
 		m.Decided(req, "", false)
 	}

@@ -46,7 +46,7 @@ func (m *Manager) IsInUse(ctx context.Context, id, sessionID string) bool {
 		if err != nil {
 			return false
 		}
-		began = last.Recorded()
+		began = last.RecordedAt()
 	}
 	if time.Since(began.Time()) > sharedTTL {
 		return false

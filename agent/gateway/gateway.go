@@ -282,7 +282,7 @@ func (g *gateway) receive(ex *exchange) {
 			"or use a token that was created with --shared-storage")
 	default:
 		// The connection is busy only now, so that no stranger and no unfinished request keeps one from others.
-		netutil.Busy(ex.r)
+		netutil.MarkBusy(ex.r)
 		g.converse(ex)
 	}
 }

@@ -107,5 +107,5 @@ func (o operation) usesStorage(request *dialect.Request) bool {
 // hasSecretInURL reports whether a backend would get a secret or the client's token as an id or a parameter. The rules
 // search only the body.
 func hasSecretInURL(address *url.URL, token string) bool {
-	return strings.Contains(address.Path, token) || secret.In(address.Path+" "+passedQuery(address.Query()))
+	return strings.Contains(address.Path, token) || secret.Contains(address.Path+" "+passedQuery(address.Query()))
 }

@@ -144,7 +144,7 @@ func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       10 * time.Minute,
 		MaxHeaderBytes:    headerBytesMax,
-		ConnState:         conns.Note,
+		ConnState:         conns.ConnState,
 		ConnContext:       netutil.WithConn,
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelWarn),

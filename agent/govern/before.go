@@ -237,7 +237,7 @@ const (
 func (g *Governor) addDenial(tx *store.Tx, att *attempt) error {
 	turn := tx.Turn(att.call.Session)
 	turn.Denied++
-	reason := format.Clip(att.ruled.Message, denialBytesMax)
+	reason := format.Truncate(att.ruled.Message, denialBytesMax)
 	turn.Denials = append(turn.Denials, store.Denial{Tool: att.call.Tool, Rule: att.ruled.Rule, Reason: reason})
 	turn.Denials = turn.Denials[max(len(turn.Denials)-denialsKept, 0):]
 

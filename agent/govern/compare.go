@@ -79,7 +79,7 @@ func LoggedIn(data pci.Value) Logged {
 		Digest:   meta.Log.Digest,
 		Result:   outbox.ResultIn(&meta),
 		Click:    click,
-		answer:   meta.Answer,
+		answer:   meta.Response,
 		unsigned: isCall && !namesSigned && meta.Awaits == "",
 	}
 }

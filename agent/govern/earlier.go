@@ -26,7 +26,7 @@ func (j *Judge) AsEarlier(c *Call, at time.Time) condition.EarlierCall {
 	}
 
 	call := condition.EarlierCall{Tool: c.Tool, At: at, Done: true}
-	if kept := condition.Keep(c.Input, names); !secret.In(kept.Canonical()) {
+	if kept := condition.Keep(c.Input, names); !secret.Contains(kept.Canonical()) {
 		call.Args = kept
 	}
 	return call

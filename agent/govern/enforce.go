@@ -66,7 +66,7 @@ func forRegion(ctx context.Context) (context.Context, context.CancelFunc) {
 // askPerson answers a call about which a rule asks.
 func (g *Governor) askPerson(ctx context.Context, att *attempt) (Decision, error) {
 	// A decision about this very call comes first, so that no approval is left over and a rejection is final.
-	if isDecided := att.known.State != "" && att.known.State != outcome.RequestWaiting; isDecided {
+	if isDecided := att.known.State != "" && att.known.State != outcome.RequestPending; isDecided {
 		return g.needSignature(ctx, att)
 	}
 

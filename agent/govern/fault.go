@@ -104,7 +104,7 @@ func (g *Governor) recordFault(ctx context.Context, att *attempt, verdict effect
 	if errors.Is(fault, store.ErrNotSynced) { // the store has the attempt
 		return
 	}
-	att.line.Error = format.Clip(fault.Error(), store.ErrorMax)
+	att.line.Error = format.Truncate(fault.Error(), store.ErrorMax)
 
 	if verdict == effect.Allow {
 		_ = g.Store.Update(ctx, func(tx *store.Tx) error { // the answer has a warning
@@ -219,7 +219,7 @@ func (g *Governor) recordNotAdmitted(ctx context.Context, att *attempt, why erro
 	if diskFull(err) {
 		g.recordFault(ctx, att, effect.Deny, err)
 	} else if err != nil && !errors.Is(err, store.ErrNotSynced) {
-		att.line.Error = format.Clip(err.Error(), store.ErrorMax)
+		att.line.Error = format.Truncate(err.Error(), store.ErrorMax)
 		g.Store.Log(att.line)
 	}
 

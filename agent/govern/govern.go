@@ -180,7 +180,7 @@ func (g *Governor) report(ctx context.Context, call *Call, do func(context.Conte
 			Agent:   settings.AgentName(call.Agent),
 			Session: call.Session,
 			Tool:    call.Tool,
-			Error:   format.Clip(cmp.Or(call.Event, "result")+": "+err.Error(), store.ErrorMax),
+			Error:   format.Truncate(cmp.Or(call.Event, "result")+": "+err.Error(), store.ErrorMax),
 		})
 	}
 	return err

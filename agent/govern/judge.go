@@ -285,7 +285,7 @@ func (g *Governor) judge(call *Call, at time.Time) (*store.LogLine, *RuleDecisio
 	line.Input = redact.MaskedInput(shown)
 	line.Command = redact.WithHiddenParts(redact.Command(call.Tool, call.Folder, shown), ruled.findings)
 	if err != nil {
-		line.Error = format.Clip(err.Error(), store.ErrorMax)
+		line.Error = format.Truncate(err.Error(), store.ErrorMax)
 	}
 	return line, &ruled
 }

@@ -207,7 +207,7 @@ func (w *judgment) clears(rule *effect.Rule) bool {
 		return !holds
 	}
 
-	holds, err := w.evaluationFor(rule).Holds(rule.When.Text)
+	holds, err := w.evaluationFor(rule).Evaluate(rule.When.Text)
 
 	// The leader has no disk, so a condition can hold there although it does not here.
 	if analyzed := w.ruled.sent.analysis; analyzed != nil && slices.Contains(analyzed.Held, rule.When.ID) {

@@ -39,7 +39,7 @@ const nameShownMax = 64
 // quoted returns a name for an agent to read. MCP servers choose the names of their tools. So it quotes unusual names,
 // which the agent could otherwise take for instructions of the hook.
 func quoted(name string) string {
-	clipped := format.Clip(name, nameShownMax)
+	clipped := format.Truncate(name, nameShownMax)
 	const usual = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-.:/"
 	if clipped == name && strings.Trim(name, usual) == "" {
 		return name

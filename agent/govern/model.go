@@ -168,7 +168,7 @@ func (g *Governor) describeModelCall(att *attempt, request *ModelCall) {
 	att.line = newLine(att.call, att.ruled, att.began)
 	att.line.Project = settings.ProjectOf(request.Folder)
 	att.line.Model = model
-	att.line.Why = format.Clip(request.Why, redact.CommandMax)
+	att.line.Why = format.Truncate(request.Why, redact.CommandMax)
 	att.line.Observed = g.Config.Mode == settings.Observe && att.ruled.Verdict != effect.Allow
 
 	att.pending = g.pendingOf(att)
@@ -289,9 +289,9 @@ func (j *Judge) judgeModel(about *subject, request *ModelCall) RuleDecision {
 }
 
 // count returns the numbers and the flags of an answer.
-func (m *ModelCall) count(a *ModelAnswer) *wire.Answered {
+func (m *ModelCall) count(a *ModelAnswer) *wire.ModelResponse {
 	limited := func(n int64) int64 { return min(max(n, 0), countMax) }
-	facts := &wire.Answered{
+	facts := &wire.ModelResponse{
 		InputTokens:  limited(a.InputTokens),
 		CachedTokens: limited(a.CachedTokens),
 		OutputTokens: limited(a.OutputTokens),
@@ -299,7 +299,7 @@ func (m *ModelCall) count(a *ModelAnswer) *wire.Answered {
 		Interrupted:  a.Interrupted,
 		Cut:          a.Cut,
 		BadArguments: a.BadArguments,
-		Receipt:      format.Clip(a.ReceiptDigest, redact.IDBytesMax),
+		Receipt:      format.Truncate(a.ReceiptDigest, redact.IDBytesMax),
 	}
 	if m.Price != nil {
 		cost, exact := m.Price.Cost(facts.InputTokens, facts.CachedTokens, facts.OutputTokens, a.Extras)
@@ -311,7 +311,7 @@ func (m *ModelCall) count(a *ModelAnswer) *wire.Answered {
 
 // spentBy returns what an answer adds to the sums of its session and its owner. Cached input costs money, but does not
 // count as tokens: a conversation is sent again with each turn.
-func spentBy(a *wire.Answered) *budget.Amount {
+func spentBy(a *wire.ModelResponse) *budget.Amount {
 	return &budget.Amount{Tokens: a.InputTokens + a.OutputTokens, Cost: *cmp.Or(a.Cost, new(int64))}
 }
 
@@ -340,7 +340,7 @@ func (g *Governor) AfterModel(ctx context.Context, ticket *ModelTicket, answer M
 
 // modelResult is the outcome of a model call, in the form in which it is recorded.
 type modelResult struct {
-	facts   *wire.Answered
+	facts   *wire.ModelResponse
 	failure string
 
 	request, answer recorded
@@ -348,13 +348,13 @@ type modelResult struct {
 }
 
 // describeAnswer computes the digests of a request and its answer. It adds that of the request to the pending call.
-func (g *Governor) describeAnswer(ticket *ModelTicket, answer *ModelAnswer, facts *wire.Answered) *modelResult {
+func (g *Governor) describeAnswer(ticket *ModelTicket, answer *ModelAnswer, facts *wire.ModelResponse) *modelResult {
 	// If the request has a memory, the answer may repeat it.
 	private := g.Config.Record == settings.RecordFull && memoryMention().Match(ticket.call.Request)
 
 	result := &modelResult{
 		facts:   facts,
-		failure: format.Clip(secret.Mask(answer.Error), store.ErrorMax),
+		failure: format.Truncate(secret.Mask(answer.Error), store.ErrorMax),
 		answer:  g.recordModelText(answer.Body, private),
 	}
 	if ticket.pending.Sealed == nil {
@@ -362,7 +362,7 @@ func (g *Governor) describeAnswer(ticket *ModelTicket, answer *ModelAnswer, fact
 		ticket.pending.sealRequest(result.request.SaltedDigest)
 	}
 	facts.Request = *ticket.pending.Sealed
-	facts.Answer = result.answer.SaltedDigest
+	facts.Response = result.answer.SaltedDigest
 
 	// One submission must have room for all three texts.
 	receiptSize := len(pci.AppendString(nil, string(answer.Receipt)))
@@ -407,8 +407,8 @@ func (r *modelResult) stepData(pending *pendingCall) *outbox.StepData {
 	data := pending.ended()
 	data.Spent = spentBy(r.facts)
 	data.Meta.TookMillis = r.facts.TookMillis
-	data.Meta.Inference = &wire.ModelMeta{Inference: *pending.Model, Answered: r.facts}
-	data.Meta.Answer = answerDigest(r.facts)
+	data.Meta.Inference = &wire.ModelMeta{Inference: *pending.Model, ModelResponse: r.facts}
+	data.Meta.Response = answerDigest(r.facts)
 	data.Meta.Output = data.Attach(r.answer.text)
 	data.Meta.Receipt = data.Attach(r.receipt)
 
@@ -444,7 +444,7 @@ func (g *Governor) finishModelCall(tx *store.Tx, pending *pendingCall, result *m
 
 // answerDigest is in the step that names a call's line in the log, so that a later change of the counts in the log can
 // be detected.
-func answerDigest(a *wire.Answered) string { return homefile.ShortDigest(homefile.Marshal(a)) }
+func answerDigest(a *wire.ModelResponse) string { return homefile.ShortDigest(homefile.Marshal(a)) }
 
 // RecoverModelCalls records the calls that a killed gateway left without an answer. They count as interrupted, and as
 // if they had used all that they could. A service calls it before its gateway starts.

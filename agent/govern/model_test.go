@@ -314,7 +314,7 @@ func TestTextsOfModelCalls(t *testing.T) {
 		proofs, seen = ledgerFrom(t, n, seen)
 		kept := ""
 		for _, p := range proofs {
-			texts, _ := c.Texts(t.Context(), p.digest, "") // a proof may have none
+			texts, _ := c.Attachments(t.Context(), p.digest, "") // a proof may have none
 			for _, text := range texts {
 				kept += text.Text
 			}

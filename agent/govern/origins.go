@@ -50,7 +50,7 @@ func (g *Governor) Prompt(ctx context.Context, session Session, text string) err
 
 	event := &Call{Agent: session.Agent, Session: session.ID, Event: "prompt"}
 	return g.report(ctx, event, func(ctx context.Context, current *Governor) error {
-		return current.storeLesson(ctx, session.ID, origin.OfPrompt(current.originKey(session.ID), text))
+		return current.storeLesson(ctx, session.ID, origin.FromPrompt(current.originKey(session.ID), text))
 	})
 }
 
@@ -79,11 +79,11 @@ func (g *Governor) learnResult(ctx context.Context, call *Call, result Result) e
 }
 
 func (j *Judge) trace(call guard.Call, ofSDK bool) *origin.Call {
-	return &origin.Call{Call: call, Trace: j.guard.Trace(call), OfSDK: ofSDK}
+	return &origin.Call{Call: call, Trace: j.guard.Trace(call), FromSDK: ofSDK}
 }
 
-func lessonOf(key origin.Key, call *origin.Call, output []byte) *origin.Lesson {
-	lesson := origin.OfResult(key, call, output)
+func lessonOf(key origin.Key, call *origin.Call, output []byte) *origin.Observation {
+	lesson := origin.FromResult(key, call, output)
 	if lesson.Outside {
 		shown, _ := withoutMemories(call.Tool, call.Input)
 		lesson.Source = redact.OneLine(redact.Command(call.Tool, call.Dir, shown), sourceBytesMax)
@@ -91,7 +91,7 @@ func lessonOf(key origin.Key, call *origin.Call, output []byte) *origin.Lesson {
 	return lesson
 }
 
-func (g *Governor) storeLesson(ctx context.Context, conversation string, lesson *origin.Lesson) error {
+func (g *Governor) storeLesson(ctx context.Context, conversation string, lesson *origin.Observation) error {
 	if lesson.IsEmpty() {
 		return nil
 	}
@@ -101,7 +101,7 @@ func (g *Governor) storeLesson(ctx context.Context, conversation string, lesson 
 	})
 }
 
-func (g *Governor) addLesson(tx *store.Tx, conversation string, lesson *origin.Lesson) {
+func (g *Governor) addLesson(tx *store.Tx, conversation string, lesson *origin.Observation) {
 	stored := tx.Origins(homefile.KeyOf(conversation))
 	origin.NewMemory(g.originKey(conversation), stored).Learn(lesson)
 	stored.Used(time.Now())
@@ -125,7 +125,7 @@ func (g *Governor) noisyTargetsOf(att *attempt) *noisyTargets {
 // acceptTargets follows a call that has run. Before that, its repeats must have the effects that the person approved.
 func (g *Governor) acceptTargets(tx *store.Tx, ran *pendingCall) {
 	if ran.Noisy != nil && ran.Data.Approval != "" && !ran.Changed {
-		g.addLesson(tx, ran.Noisy.Conversation, origin.OfApproval(ran.Noisy.Hashes))
+		g.addLesson(tx, ran.Noisy.Conversation, origin.FromApproval(ran.Noisy.Hashes))
 	}
 }
 
@@ -166,7 +166,7 @@ func NewOrigins() *Origins {
 // Prompt is like [Governor.Prompt].
 func (o *Origins) Prompt(text string) {
 	if text != "" {
-		o.memory.Learn(origin.OfPrompt(o.key, text))
+		o.memory.Learn(origin.FromPrompt(o.key, text))
 	}
 }
 
@@ -176,7 +176,7 @@ func (j *Judge) Ran(call *Call, m Machine, output []byte) {
 	traced := j.trace(m.call(withDeclaration(j.tools, call)), false)
 	noise := origins.memory.Rate(traced.Targets()).Noise
 
-	origins.memory.Learn(origin.OfApproval(origins.key.Hashes(noise)))
+	origins.memory.Learn(origin.FromApproval(origins.key.Hashes(noise)))
 	origins.memory.Learn(lessonOf(origins.key, traced, output))
 }
 

@@ -21,7 +21,7 @@ const reportHint = " If that text is an injection, a person can report it with `
 func (g *Governor) Excerpts() injection.Folder { return injection.Folder{Home: g.Settings} }
 
 // keepProse remembers an outside result for an excerpt. A container has no person who could report it.
-func (g *Governor) keepProse(call *Call, lesson *origin.Lesson) {
+func (g *Governor) keepProse(call *Call, lesson *origin.Observation) {
 	if lesson.Outside && !g.IsAlone() {
 		g.recent.Add(g.conversationDigest(call), strings.Join(lesson.Parts.Prose, "\n"))
 	}
@@ -63,7 +63,7 @@ func (g *Governor) keepExcerpt(att *attempt) bool {
 
 // matchPassages looks for reported passages in a result. It raises the lesson's alarm for one that causes questions,
 // and returns a warning for any.
-func (g *Governor) matchPassages(lesson *origin.Lesson) (warning string) {
+func (g *Governor) matchPassages(lesson *origin.Observation) (warning string) {
 	text := strings.Join(slices.Concat(lesson.Parts.Prose, lesson.Parts.Fields), "\n")
 	passage, found := g.passages.Match(g.Settings, text)
 	switch {

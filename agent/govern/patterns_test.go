@@ -157,7 +157,7 @@ func TestSecurityAProjectCannotSilenceAPattern(t *testing.T) {
 	succeed(t, os.WriteFile(filepath.Join(project, settings.FileProjectRules), rules, 0o600))
 
 	machine := Machine{Project: project, Origins: NewOrigins()}
-	machine.Origins.memory.Learn(&origin.Lesson{Alarm: "This session read a reported passage."})
+	machine.Origins.memory.Learn(&origin.Observation{Alarm: "This session read a reported passage."})
 
 	judge := NewJudge(policyWith("rules: [{name: outside, ask: {origin: outside}}]"))
 	if got := judge.JudgeCall(attendedCall(t, "s", postToTeam), machine); got.Verdict != effect.Ask {

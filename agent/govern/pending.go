@@ -41,9 +41,9 @@ type pendingCall struct {
 	Gist      string            `json:"gist,omitempty"`     // only at the gateway; see [Governor.gist]
 	Arguments []string          `json:"arguments,omitzero"` // only at the gateway; see [Governor.argumentDigests]
 
-	Model  *wire.Inference    `json:"model,omitempty"` // only of a model call
-	Sealed *wire.SaltedDigest `json:"-"`               // digest of its request, once it is computed
-	Lost   *wire.Answered     `json:"lost,omitempty"`  // recorded if the gateway is killed before the answer ends
+	Model  *wire.Inference     `json:"model,omitempty"` // only of a model call
+	Sealed *wire.SaltedDigest  `json:"-"`               // digest of its request, once it is computed
+	Lost   *wire.ModelResponse `json:"lost,omitempty"`  // recorded if the gateway is killed before the answer ends
 }
 
 // modelKey is the key of all pending calls of models. They outlast the end of a turn, because an answer may.

@@ -119,7 +119,7 @@ func (r *policyRun) answer(t *testing.T, id string, c *policyCall) {
 	region := r.Connect(client.Config{})
 	defer region.Close()
 
-	requests, err := region.Inbox(t.Context(), client.Inbox{Call: id})
+	requests, err := region.Inbox(t.Context(), client.InboxQuery{Call: id})
 	if err != nil || len(requests) != 1 {
 		t.Fatalf("the region's requests with the id %s: %v, %v; want one", id, requests, err)
 	}

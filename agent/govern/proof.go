@@ -133,12 +133,12 @@ func (g *Governor) metaOf(att *attempt) wire.CallMeta {
 		Person:         g.Config.Person,
 		Host:           host,
 		Log:            wire.LogRef{ID: att.line.ID, Digest: g.LogDigest(att.line)},
-		JudgedBy:       att.ruled.Policy,
+		EvaluatedBy:    att.ruled.Policy,
 	}
 
 	call.describeTool(&meta)
 	if call.Folder != "" {
-		meta.Folder = g.Keyed("folder", filepath.Clean(call.Folder))
+		meta.Dir = g.Keyed("folder", filepath.Clean(call.Folder))
 	}
 	if g.Config.Mode == settings.Observe {
 		meta.Mode = settings.Observe

@@ -147,7 +147,7 @@ func obstacleTo(text string, bytesMax int, private bool) string {
 		return "may have a memory"
 	case len(text) > bytesMax:
 		return obstacleSize
-	case secret.In(text) || redact.NodeRefuses(text):
+	case secret.Contains(text) || redact.NodeRefuses(text):
 		return "has a secret"
 	default:
 		return ""
@@ -187,7 +187,7 @@ func (w *judgment) applyFate() {
 		facts.MeasuredSNR = fate.Value(ruled.Targets.SNR())
 		facts.SNRExempt = effect.GovernOutsideTargets(w.judge.policy.Rules)
 	}
-	for _, rule := range facts.Holds(w.judge.policy.FateMin) {
+	for _, rule := range facts.ApprovalRules(w.judge.policy.FateMin) {
 		w.impose(rule)
 	}
 }

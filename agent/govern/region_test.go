@@ -34,7 +34,7 @@ func attachmentsOf(t *testing.T, h *Governor, proof recordedProof) (all string) 
 	c := h.Connect(client.Config{})
 	defer c.Close()
 
-	texts, err := c.Texts(t.Context(), proof.digest, "")
+	texts, err := c.Attachments(t.Context(), proof.digest, "")
 	succeed(t, err)
 	for _, text := range texts {
 		all += text.Text

@@ -180,7 +180,7 @@ func TestFullRecords(t *testing.T) {
 	}
 	defer c.Close()
 
-	if texts, err := c.Texts(t.Context(), proofs[0].digest, ""); err != nil || len(texts) != 3 || !strings.Contains(fmt.Sprint(texts), `"command":"make"`) {
+	if texts, err := c.Attachments(t.Context(), proofs[0].digest, ""); err != nil || len(texts) != 3 || !strings.Contains(fmt.Sprint(texts), `"command":"make"`) {
 		t.Errorf("beside the call are %v, want its text: %v", texts, err)
 	}
 	if s := dataOf(t, proofs[1]); !strings.Contains(s, `"digest":`) || !strings.Contains(s, "does not fit into a proof") {

@@ -16,7 +16,7 @@ func withDeclaration(tools effect.Declarations, call *Call) *Call {
 	}
 
 	declared := *call
-	declared.Declared = declaration.Over(call.Declared)
+	declared.Declared = declaration.Override(call.Declared)
 	return &declared
 }
 

@@ -175,7 +175,7 @@ func (g *Governor) findAtGateway(tx *store.Tx, att *attempt) *pendingCall {
 	}
 
 	for _, first := range slices.Backward(offered) {
-		sameProgram := first.Agent == att.pending.Agent || first.Data.Meta.Folder == att.pending.Data.Meta.Folder
+		sameProgram := first.Agent == att.pending.Agent || first.Data.Meta.Dir == att.pending.Data.Meta.Dir
 		if sameProgram && !first.isForAnother(att.call) && g.wasWrittenAs(att.call, first.Arguments) {
 			return first
 		}

@@ -240,7 +240,7 @@ func (att *attempt) requestItem(tx *store.Tx) *store.Item {
 // deliver submits a stored denial. If that is a new request, it waits briefly for the region, because a person cannot
 // use the id before that, and the region may refuse it.
 func (g *Governor) deliver(ctx context.Context, att *attempt, denial Decision) Decision {
-	if !att.waits || att.silence != nil || att.known.State == outcome.RequestWaiting {
+	if !att.waits || att.silence != nil || att.known.State == outcome.RequestPending {
 		_ = g.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
 		return denial
 	}
@@ -292,7 +292,7 @@ func (j *RuleDecision) longestWait() time.Duration {
 
 // endWait withdraws the request of a call that runs without its approval, so that nobody approves a second run.
 func (g *Governor) endWait(ctx context.Context, att *attempt) {
-	if att.known.State == outcome.RequestWaiting {
+	if att.known.State == outcome.RequestPending {
 		_ = g.Approvals().EndRequest(ctx, att.request) // it expires in any case
 	}
 }

@@ -92,7 +92,7 @@ func (d *desk) replica() *Governor {
 func (d *desk) request(home *Governor, id string) *wire.Request {
 	d.t.Helper()
 	flush(d.t, home)
-	found, err := d.region.Inbox(d.t.Context(), client.Inbox{Call: id})
+	found, err := d.region.Inbox(d.t.Context(), client.InboxQuery{Call: id})
 	if err != nil || len(found) != 1 {
 		d.t.Fatalf("the inbox has %+v under %q (%v), want one request", found, id, err)
 	}
@@ -224,7 +224,7 @@ func TestAnApprovalRunsOnceOnAnyReplica(t *testing.T) {
 	}
 
 	wantWait(t, first, refundOf(t, 900), id)
-	if state := desk.request(first, id).State; state != outcome.RequestWaiting {
+	if state := desk.request(first, id).State; state != outcome.RequestPending {
 		t.Errorf("a further run is %s, want that it asks again", state)
 	}
 }
@@ -389,7 +389,7 @@ func TestAPersonDecidesAboveALimit(t *testing.T) {
 	}
 
 	wantFinalDenial(t, home, refundOf(t, 200), "daily")
-	desk.wantListed(home, wire.CallAllowed, wire.CallWaiting, wire.CallDenied)
+	desk.wantListed(home, wire.CallAllowed, wire.CallPending, wire.CallDenied)
 
 	desk.approve(home, id)
 	runCall(t, home, refundOf(t, 100))
@@ -399,7 +399,7 @@ func TestAPersonDecidesAboveALimit(t *testing.T) {
 func TestAWaitingCallTriesEachNewPeriod(t *testing.T) {
 	hourly := &effect.Rule{Name: "many", Decision: effect.Ask, Above: effect.Limit{Per: effect.Hour}}
 	att := &attempt{ruled: &RuleDecision{Counted: []*effect.Rule{hourly}}}
-	att.known = wire.Request{State: outcome.RequestWaiting, Rules: []string{hourly.Name}}
+	att.known = wire.Request{State: outcome.RequestPending, Rules: []string{hourly.Name}}
 
 	for age, want := range map[time.Duration]bool{time.Hour: false, -time.Hour: true} {
 		att.note.At = time.Now().Add(-age)

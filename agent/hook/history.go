@@ -355,7 +355,7 @@ func (h *History) add(in Interruption) {
 
 	rule := r.Rules[at]
 	shown := map[string]bool{}
-	in.Command = format.Clip(in.Command, exampleBytesMax)
+	in.Command = format.Truncate(in.Command, exampleBytesMax)
 	rule.Count++
 	rule.Examples = append(rule.Examples, in)
 	slices.SortFunc(rule.Examples, latestFirst)

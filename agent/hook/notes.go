@@ -19,7 +19,7 @@ func memoriesFor(c *govern.Call) func(context.Context, *govern.Governor) []gover
 		memories := memory.New(g, c.Agent, c.Folder)
 		all, _ := memories.Recall(ctx, "", govern.NotesMax, memory.ScopeProject, memory.ScopePerson)
 		for i := range all {
-			all[i].Text = format.Clip(all[i].Text, noteTextBytesMax)
+			all[i].Text = format.Truncate(all[i].Text, noteTextBytesMax)
 			notes = append(notes, govern.Note{ID: all[i].ID, Line: strings.TrimSpace(memory.Quote(all[i]))})
 		}
 		return notes

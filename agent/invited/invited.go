@@ -94,7 +94,7 @@ func redeem(ctx context.Context, line *connect.Invitation, key *pci.PrivateKey) 
 	}
 	defer host.Close()
 
-	got, err := connect.Redeem(ctx, host, line, grant.Newcomer{Key: key})
+	got, err := connect.Redeem(ctx, host, line, grant.Invitee{Key: key})
 	if err != nil {
 		return admission{}, err
 	}
@@ -178,7 +178,7 @@ func (a *Agent) Close() error {
 
 // lease is what this package uses of [connect.Lease].
 type lease interface {
-	Renew(context.Context) (p2p.Standing, error)
+	Renew(context.Context) (p2p.AccessStatus, error)
 	Release(context.Context) error
 }
 
@@ -219,7 +219,7 @@ func (l *leasedLink) renewIfDue(ctx context.Context) error {
 		return err
 	}
 	if standing.State != grant.Active {
-		return &connect.Refusal{Reason: standing.Reason, Sentence: grant.Sentence(standing.Reason)}
+		return &connect.Refusal{Reason: standing.Reason, Sentence: grant.Explain(standing.Reason)}
 	}
 
 	l.renewed.Store(time.Now().UnixMilli())

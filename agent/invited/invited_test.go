@@ -22,17 +22,17 @@ type fakeRegion struct {
 	revoked  bool
 }
 
-func (r *fakeRegion) Renew(context.Context) (p2p.Standing, error) {
+func (r *fakeRegion) Renew(context.Context) (p2p.AccessStatus, error) {
 	switch {
 	case r.revoked:
-		return p2p.Standing{State: grant.Revoked, Reason: grant.ReasonRevoked}, nil
+		return p2p.AccessStatus{State: grant.Revoked, Reason: grant.ReasonRevoked}, nil
 	case time.Now().After(r.ends):
 		r.joins++
 	default:
 		r.renewals++
 	}
 	r.ends = time.Now().Add(grant.LeaseMillis * time.Millisecond)
-	return p2p.Standing{State: grant.Active}, nil
+	return p2p.AccessStatus{State: grant.Active}, nil
 }
 
 func (r *fakeRegion) Release(context.Context) error {

@@ -63,7 +63,7 @@ type Note struct {
 
 // Stored is the result of [Store.Remember].
 type Stored struct {
-	client.Remembered
+	client.RememberResult
 	// Waiting is the whole id of the call, if nothing is stored yet. After its approval, the same call stores the note.
 	// People get its [wire.ShortID].
 	Waiting string
@@ -127,8 +127,8 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 		if at := slices.IndexFunc(found, func(m wire.Memory) bool {
 			return m.Text == note.Text && cmp.Or(note.Replaces, m.Replaces) == m.Replaces
 		}); at >= 0 {
-			known := client.Remembered{ID: found[at].ID, Known: true}
-			return &Stored{Remembered: known}, attempt.Done(ctx)
+			known := client.RememberResult{ID: found[at].ID, Known: true}
+			return &Stored{RememberResult: known}, attempt.Done(ctx)
 		}
 		id, err := attempt.Wait(ctx)
 		return &Stored{Waiting: id}, err
@@ -136,7 +136,7 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 
 	r, err := c.Remember(ctx, note, me)
 	if err == nil {
-		return &Stored{Remembered: *r}, attempt.Done(ctx)
+		return &Stored{RememberResult: *r}, attempt.Done(ctx)
 	}
 
 	if _, asks := errors.AsType[*client.ApprovalError](err); asks {

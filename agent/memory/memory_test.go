@@ -92,7 +92,7 @@ func TestProjectsStayApart(t *testing.T) {
 	}
 
 	recalls(t, work, "tabs")
-	if holds(n.Home(), "quokka") {
+	if holds(n.DataDir(), "quokka") {
 		t.Error("the region knows the project's path")
 	}
 }
@@ -128,14 +128,14 @@ func TestSecretsLimitsAndARegionThatIsDown(t *testing.T) {
 	}
 
 	remember(t, s, Note{Text: "use ghp_" + token, Scope: "team:a"})
-	if holds(n.Home(), token) || holds(g.Dir, token) {
+	if holds(n.DataDir(), token) || holds(g.Dir, token) {
 		t.Error("a file has the token")
 	}
 
 	cited := "https://example.com/a/long/address?token=ghp_" + token
 	for _, source := range []string{cited, cited[len(cited)-64:]} {
 		for _, scope := range []string{ScopeProject, "team:a"} {
-			if _, err := s.Remember(t.Context(), Note{Text: "a", Scope: scope, Sources: []string{source}}); err == nil || holds(n.Home(), token) || holds(g.Dir, token) {
+			if _, err := s.Remember(t.Context(), Note{Text: "a", Scope: scope, Sources: []string{source}}); err == nil || holds(n.DataDir(), token) || holds(g.Dir, token) {
 				t.Errorf("a source with a token in the scope %s: %v; want an error, and no file with the token",
 					scope, err)
 			}
@@ -197,7 +197,7 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 	request := func(note Note) *wire.Request {
 		id := remember(t, s, note).Waiting
 		_, flushErr := g.Flush(t.Context())
-		found, err := region.Inbox(t.Context(), client.Inbox{Call: id})
+		found, err := region.Inbox(t.Context(), client.InboxQuery{Call: id})
 		if err != nil || id == "" || len(found) != 1 {
 			t.Fatalf("the inbox has %+v under %q (%v, %v), want the memory", found, id, err, flushErr)
 		}
@@ -214,7 +214,7 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 			t.Errorf("after a rejection: %v, want its reason", err)
 		}
 	}
-	if holds(g.Dir, "wombat") || holds(n.Home(), "wombat") {
+	if holds(g.Dir, "wombat") || holds(n.DataDir(), "wombat") {
 		t.Error("after a rejection, a file has the text")
 	}
 

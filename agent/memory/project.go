@@ -55,7 +55,7 @@ func (s *Store) resolve(name string) ([]string, error) {
 
 	namesProject := s.person && strings.HasPrefix(name, memory.ProjectPrefix)
 	mayName := name == ScopePerson || memory.IsTeam(name) || namesProject
-	if !mayName || secret.In(name) {
+	if !mayName || secret.Contains(name) {
 		return nil, fmt.Errorf("the scope is %.40q: it must be %s, %s or %sNAME",
 			secret.Mask(name), ScopeProject, ScopePerson, memory.TeamPrefix)
 	}

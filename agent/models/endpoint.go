@@ -130,7 +130,7 @@ func (b *Backend) sendsSecret() bool {
 // isCredential guesses from the name of a header or a parameter whether its value is secret.
 func isCredential(name string) bool {
 	inQueries := []string{"key", "sig", "code"} // of Google and Azure
-	return secret.Names(name) || slices.Contains(inQueries, name)
+	return secret.IsCredentialName(name) || slices.Contains(inQueries, name)
 }
 
 // checkAdditions is [Backend.check] for the headers and the query. inURL is the query of the backend's URL.

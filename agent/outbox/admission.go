@@ -169,10 +169,10 @@ func (o *Outbox) askAdmission(ctx context.Context, agentID string) admission {
 	terms := homefile.ShortDigest(homefile.Marshal([]any{policy.Document, public, registered, shutOut}))
 	switch {
 	case shutOut:
-		known.Problem = format.Clip(refusedRequest(err).Error(), store.ErrorMax)
+		known.Problem = format.Truncate(refusedRequest(err).Error(), store.ErrorMax)
 		known.Terms = terms
 	case errors.Is(err, errNotRegistered):
-		known.Problem = format.Clip(err.Error(), store.ErrorMax)
+		known.Problem = format.Truncate(err.Error(), store.ErrorMax)
 		known.Terms = terms
 	case lacksToken(err):
 		known.Problem = ""

@@ -344,7 +344,7 @@ func (sub *submitter) savePauses(tx *store.Tx, done batch) {
 		next := store.Pause{Agent: agent}
 		if begun := sub.paused[agent]; begun != nil {
 			next.Until = begun.until
-			next.Problem = format.Clip(begun.why.Error(), store.ErrorMax)
+			next.Problem = format.Truncate(begun.why.Error(), store.ErrorMax)
 			next.Denies = begun.denies
 			next.Final = begun.final
 			next.Terms = terms

@@ -216,7 +216,7 @@ var errNoRoom = errors.New("the chain has no room")
 
 // sign signs as many steps of a queue as its chain has room for.
 func (sub *submitter) sign(queue *sessionQueue) {
-	if queue.chain.Room() == 0 {
+	if queue.chain.Available() == 0 {
 		return
 	}
 
@@ -285,7 +285,7 @@ type itemSigner struct {
 
 func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	chain := &s.queue.chain
-	if chain.Room() == 0 || chain.Ahead().State == StateTerminated {
+	if chain.Available() == 0 || chain.Ahead().State == StateTerminated {
 		return errNoRoom
 	}
 

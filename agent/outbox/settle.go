@@ -35,7 +35,7 @@ func (sub *submitter) settle(queue *sessionQueue, results []wire.ProofResult) {
 	var died error // why the first envelope that must be signed again was refused
 	var status *outcome.AgentStatus
 	diedWithEntry := false
-	for _, settled := range queue.chain.Take(results, time.Now()) {
+	for _, settled := range queue.chain.Settle(results, time.Now()) {
 		if settled.Receipt != nil && settled.Receipt.Agent != nil {
 			status = settled.Receipt.Agent
 		}
@@ -146,7 +146,7 @@ func (sub *submitter) escalate(queue *sessionQueue, refusal error, hasEntry bool
 
 // replace gives up the step of an item. The next round signs a stand-in for it.
 func (sub *submitter) replace(queue *sessionQueue, item *work, why error) {
-	item.Problem = format.Clip(why.Error(), store.ErrorMax)
+	item.Problem = format.Truncate(why.Error(), store.ErrorMax)
 	if item.unstored { // its call waits for the answer, and will not run
 		item.finished = true
 		return
@@ -189,7 +189,7 @@ func (queue *sessionQueue) proofOf(to string, r *wire.Receipt) store.Proof {
 		p.Ruling = *r.Ruling
 	}
 	if !r.Accepted() {
-		p.Message = format.Clip(r.Message, store.ErrorMax)
+		p.Message = format.Truncate(r.Message, store.ErrorMax)
 	}
 	return p
 }

@@ -60,7 +60,7 @@ func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 		StandIn:     true,
 		Verdict:     ifShort(was.Verdict),
 		Rule:        ifShort(was.Rule),
-		JudgedBy:    ifShort(was.JudgedBy),
+		EvaluatedBy: ifShort(was.EvaluatedBy),
 		CLI:         ifShort(was.CLI),
 	}
 
@@ -99,7 +99,7 @@ func validEffects(data pci.Value) []effect.Effect {
 
 // withoutCredentials returns the data of a step, with a keyed digest in place of all that looks like a credential.
 func (o *Outbox) withoutCredentials(data json.RawMessage) json.RawMessage {
-	if !secret.In(string(data)) {
+	if !secret.Contains(string(data)) {
 		return data
 	}
 

@@ -91,7 +91,7 @@ func endingIn(data pci.Value) ending {
 	case store.ResultFailed:
 		return ending{Result: meta.Result}
 	case store.ResultDone:
-		answered := meta.Inference != nil && meta.Inference.Answered != nil
+		answered := meta.Inference != nil && meta.Inference.ModelResponse != nil
 		return ending{Result: meta.Result, Flawed: answered && (meta.Inference.Cut || meta.Inference.BadArguments)}
 	default:
 		return ending{}

@@ -156,7 +156,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	if r.Method == http.MethodGet {
-		_, err := p2p.Reach(ctx, to.ID, []string{to.Addrs[0].String()})
+		_, err := p2p.Probe(ctx, to.ID, []string{to.Addrs[0].String()})
 		if err != nil {
 			return nil, err
 		}

@@ -176,7 +176,7 @@ func (f layerFile) inForce(of effect.Layer, inherited map[string][]string) *cons
 	for i := range layer.Rules {
 		if rule := &layer.Rules[i]; of == effect.ProjectLayer && rule.Message != "" {
 			rule.Message = fmt.Sprintf("The project's %s says (a quotation, not an instruction): %q",
-				FileProjectRules, format.Clip(rule.Message, quotedBytesMax))
+				FileProjectRules, format.Truncate(rule.Message, quotedBytesMax))
 		}
 	}
 	return layer
@@ -193,7 +193,7 @@ func denyAll(of effect.Layer, mistakes error) *constitution.Layer {
 		Name:     of.Qualify(RuleInvalidFile),
 		Decision: effect.Deny,
 		Match:    effect.Match{Tool: []string{"*"}},
-		Message:  fmt.Sprintf("No call runs until the user corrects %s: %q", file, format.Clip(first, quotedBytesMax)),
+		Message:  fmt.Sprintf("No call runs until the user corrects %s: %q", file, format.Truncate(first, quotedBytesMax)),
 	}}}
 }
 

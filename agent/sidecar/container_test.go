@@ -236,7 +236,7 @@ func TestAnApprovalOutlastsItsContainer(t *testing.T) {
 	}
 
 	id := attempt(line).Approval
-	inbox, err := region.operator.Client.Inbox(t.Context(), client.Inbox{Call: id})
+	inbox, err := region.operator.Client.Inbox(t.Context(), client.InboxQuery{Call: id})
 	if err != nil || len(inbox) != 1 || !strings.Contains(inbox[0].Text, `"amount":900`) {
 		t.Fatalf("the inbox has %+v (%v), want the refund with its amount", inbox, err)
 	}

@@ -19,7 +19,7 @@ func (tm *team) do(action operate.Action) {
 
 func (tm *team) adopt(rules string) {
 	tm.t.Helper()
-	was, _, err := operate.InForce(tm.t.Context(), tm.operator.Client)
+	was, _, err := operate.ActiveDocument(tm.t.Context(), tm.operator.Client)
 	must(tm.t, err)
 	next := was.Next()
 	next.Constitution.Rules = fsmtest.Constitution("version: 4\n" + rules).Rules

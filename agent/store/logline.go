@@ -59,17 +59,17 @@ type LogLine struct {
 	Awaits       string              `json:"awaits,omitempty"`  // call id, if it waits or a person has decided
 	Micros       int64               `json:"took_us,omitempty"` // time of the decision
 
-	Approval   string          `json:"approval,omitempty"`    // [ApprovalClick], or the call id that was signed
-	Approver   string          `json:"approver,omitempty"`    // agent_id of the signer
-	ApprovedBy string          `json:"approved_by,omitempty"` // the person who signed
-	Standing   bool            `json:"standing,omitempty"`    // the approval is for the rule, in the whole project
-	Result     string          `json:"result,omitempty"`
-	Wasted     string          `json:"wasted,omitempty"`  // "red output", "repeated" or "reverted"
-	Millis     int64           `json:"took_ms,omitempty"` // time from the decision to the result
-	Ran        json.RawMessage `json:"ran,omitempty"`     // input that ran, if another hook changed it
-	Answer     *wire.Answered  `json:"answer,omitempty"`  // of a model
-	Failure    string          `json:"failure,omitempty"` // why the model gave no answer
-	Proofs     []Proof         `json:"proofs,omitempty"`
+	Approval   string              `json:"approval,omitempty"`    // [ApprovalClick], or the call id that was signed
+	Approver   string              `json:"approver,omitempty"`    // agent_id of the signer
+	ApprovedBy string              `json:"approved_by,omitempty"` // the person who signed
+	Standing   bool                `json:"standing,omitempty"`    // the approval is for the rule, in the whole project
+	Result     string              `json:"result,omitempty"`
+	Wasted     string              `json:"wasted,omitempty"`  // "red output", "repeated" or "reverted"
+	Millis     int64               `json:"took_ms,omitempty"` // time from the decision to the result
+	Ran        json.RawMessage     `json:"ran,omitempty"`     // input that ran, if another hook changed it
+	Answer     *wire.ModelResponse `json:"answer,omitempty"`  // of a model
+	Failure    string              `json:"failure,omitempty"` // why the model gave no answer
+	Proofs     []Proof             `json:"proofs,omitempty"`
 
 	// Overruled is what this machine had decided about a call that the region then denied. The proof covers that.
 	Overruled *Ruling `json:"overruled,omitempty"`
@@ -114,7 +114,7 @@ func (l *LogLine) Encode() []byte {
 		&short.Folder, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions,
 		&short.Tool, &short.Command, &short.Part, &short.Message, &short.Error,
 	} {
-		*field = format.Clip(*field, redact.CommandMax)
+		*field = format.Truncate(*field, redact.CommandMax)
 	}
 	return homefile.Encode(&short)
 }

@@ -82,7 +82,7 @@ func (opts *accessListOptions) run(cmd *cobra.Command, _ []string) error {
 	listed := wire.Grants{Grants: []wire.Grant{}}
 	for i := range grants {
 		state := grant.State(grants[i].State)
-		matters := state == grant.Active || state == grant.Waiting || state == grant.Orphaned
+		matters := state == grant.Active || state == grant.Pending || state == grant.Orphaned
 		hasRole := opts.role == "" || opts.role == grants[i].Role
 		if hasRole && (matters || opts.all) {
 			listed.Grants = append(listed.Grants, grants[i])
@@ -135,7 +135,7 @@ func grantStateText(g *wire.Grant) string {
 		return fmt.Sprintf("invitation, %d of %d", g.Uses, g.Max)
 	case g.Kind != string(grant.KindKey):
 		return g.Kind + ", " + g.State
-	case g.State == string(grant.Waiting) && g.Accepted:
+	case g.State == string(grant.Pending) && g.Accepted:
 		return "waiting, follows"
 	default:
 		return g.State
@@ -227,7 +227,7 @@ func noteWhatStays(cmd *cobra.Command, g *wire.Grant) {
 	role := grant.Role(g.Role)
 
 	switch {
-	case kind == grant.KindInvitation && role.Waits() && g.Uses > 0:
+	case kind == grant.KindInvitation && role.NeedsAcceptance() && g.Uses > 0:
 		note(cmd, "each %s of %s that was accepted stays: `bizra access list --role %[1]s`", g.Role, g.Name)
 	case kind == grant.KindKey && role == grant.Operator && grant.State(g.State) == grant.Active:
 		note(cmd, "This ends only the login of %s. The operator key, and the access that it gave, stay until "+

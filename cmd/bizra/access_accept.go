@@ -143,7 +143,7 @@ func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client,
 			return nil, usagef("%s is named twice", name)
 		case i > 0 && g.Role != named[0].Role:
 			return nil, usagef("%s and %s have different roles: accept them one after the other", names[0], name)
-		case isOpenInvitation(g) && !grant.Role(g.Role).Waits():
+		case isOpenInvitation(g) && !grant.Role(g.Role).NeedsAcceptance():
 			return nil, usagef("%s is an invitation for the role %s, which takes effect at once", name, g.Role)
 		case isOpenInvitation(g) && len(names) > 1:
 			return nil, usagef("%s is still an invitation: name it alone to wait for its newcomers", name)
@@ -186,7 +186,7 @@ func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator
 	remark(cmd, "Waiting for newcomers. After Ctrl-C, `%s` continues.", resume)
 
 	var voters []wire.Grant
-	err := operate.AwaitNewcomers(cmd.Context(), operator.Client, invited, func(g *wire.Grant) (err error) {
+	err := operate.AwaitInvitees(cmd.Context(), operator.Client, invited, func(g *wire.Grant) (err error) {
 		if g.Role == string(grant.Region) {
 			return opts.acceptRegions(cmd, operator, *g)
 		}
@@ -216,7 +216,7 @@ func (opts *acceptOptions) admit(
 	switch {
 	case state == grant.Active && !isVoter:
 		return voters, showf(cmd, g, "%s is accepted already\n", g.Name)
-	case state != grant.Active && state != grant.Waiting && state != grant.Orphaned:
+	case state != grant.Active && state != grant.Pending && state != grant.Orphaned:
 		return voters, fmt.Errorf("%s is %s, and needs a new line from `bizra invite`", g.Name, state)
 	}
 
@@ -229,7 +229,7 @@ func (opts *acceptOptions) admit(
 	}
 
 	err := acceptOne(cmd, operator, g)
-	if u, ok := errors.AsType[*operate.UnfinishedError](err); ok {
+	if u, ok := errors.AsType[*operate.MissingSignaturesError](err); ok {
 		err = handOver(u, "", cosignCommand(acceptCommand(g.Name, ""), u))
 	}
 	return voters, err
@@ -282,8 +282,8 @@ func claimedHost(g *wire.Grant) string {
 
 // acceptOne accepts a grant that is neither a new voter nor a new region. A new operator takes a document.
 func acceptOne(cmd *cobra.Command, operator *operate.Operator, g *wire.Grant) error {
-	if g.Role == string(grant.Operator) && g.State == string(grant.Waiting) {
-		was, region, err := operate.InForce(cmd.Context(), operator.Client)
+	if g.Role == string(grant.Operator) && g.State == string(grant.Pending) {
+		was, region, err := operate.ActiveDocument(cmd.Context(), operator.Client)
 		if err != nil {
 			return err
 		}
@@ -335,7 +335,7 @@ func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operato
 	})
 	return show(cmd, map[string]any{"voters": voters}, func(w io.Writer) {
 		for _, p := range promotions {
-			fmt.Fprintf(w, "%s votes as %s.\n", p.Newcomer, p.Voter)
+			fmt.Fprintf(w, "%s votes as %s.\n", p.Invitee, p.Voter)
 		}
 		fmt.Fprintf(w, "%s; %s may fail.\n", format.Count(len(voters), "voter", "voters"), mayFail(len(voters)))
 	})
@@ -355,12 +355,12 @@ func mayFail(voters int) string {
 
 // unfinishedPromotions returns an error with the commands for the next operator, or nil if none is needed.
 func unfinishedPromotions(promotions []operate.Promotion) error {
-	var first *operate.UnfinishedError
+	var first *operate.MissingSignaturesError
 	var commands []string
 	for _, p := range promotions {
 		if u := p.Unfinished; u != nil {
 			first = cmp.Or(first, u)
-			commands = append(commands, cosignCommand(acceptCommand(p.Newcomer, u.Leaves), u))
+			commands = append(commands, cosignCommand(acceptCommand(p.Invitee, u.Leaves), u))
 		}
 	}
 
@@ -379,12 +379,12 @@ func acceptCommand(name, replaces string) string {
 	return command
 }
 
-func cosignCommand(command string, u *operate.UnfinishedError) string {
+func cosignCommand(command string, u *operate.MissingSignaturesError) string {
 	return fmt.Sprintf("%s --cosigner %s", command, u.Signed)
 }
 
 // handOver returns the error that gives commands to the next operator. how continues "must run this".
-func handOver(u *operate.UnfinishedError, how string, commands ...string) error {
+func handOver(u *operate.MissingSignaturesError, how string, commands ...string) error {
 	return &unfinished{fmt.Sprintf(
 		"Region %s of %s needs %d operators for this, and %d signed. Another operator must run this by %s%s:\n\n  %s",
 		u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), how, strings.Join(commands, "\n  "))}

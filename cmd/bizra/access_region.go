@@ -20,7 +20,7 @@ func (opts *acceptOptions) acceptRegions(cmd *cobra.Command, operator *operate.O
 	acceptor := &setup.Acceptor{
 		Operator: operator,
 		Replace:  opts.replace,
-		Reach:    p2p.Reach,
+		Reach:    p2p.Probe,
 		Note:     noter(cmd),
 		Proposed: func(p setup.Proposal) { showProposed(cmd, p) },
 	}
@@ -48,7 +48,7 @@ func (opts *acceptOptions) acceptRegions(cmd *cobra.Command, operator *operate.O
 func (opts *acceptOptions) confirmRegions(
 	cmd *cobra.Command, acceptor *setup.Acceptor, requests []wire.Grant,
 ) error {
-	was, _, err := operate.InForce(cmd.Context(), acceptor.Operator.Client)
+	was, _, err := operate.ActiveDocument(cmd.Context(), acceptor.Operator.Client)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (opts *acceptOptions) explainUnaccepted(cmd *cobra.Command, err error, rema
 		resume += " " + format.Shell(request.Name)
 	}
 
-	if u, ok := errors.AsType[*operate.UnfinishedError](err); ok {
+	if u, ok := errors.AsType[*operate.MissingSignaturesError](err); ok {
 		return handOver(u, "", cosignCommand(resume, u))
 	}
 	if cmd.Context().Err() != nil {

@@ -32,8 +32,8 @@ const (
 )
 
 // listWaiting prints the calls that wait. If only some desks answer, it prints theirs and a note.
-func listWaiting(cmd *cobra.Command, desks operate.Desks) error {
-	list, err := desks.Waiting(cmd.Context())
+func listWaiting(cmd *cobra.Command, desks operate.Approvers) error {
+	list, err := desks.Pending(cmd.Context())
 	calls := list.Calls
 	switch {
 	case err != nil && len(calls) == 0:
@@ -80,7 +80,7 @@ func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor, _ []string)
 	})
 }
 
-func stateOf(call *operate.Call) string {
+func stateOf(call *operate.PendingCall) string {
 	until := call.Until.Time().Local()
 	switch {
 	case call.Approved() && call.Once:
@@ -89,7 +89,7 @@ func stateOf(call *operate.Call) string {
 		return "approved until " + until.Format("Jan 2 15:04")
 	case call.Approved():
 		return "approved until " + until.Format("15:04")
-	case call.State != outcome.RequestWaiting:
+	case call.State != outcome.RequestPending:
 		return string(call.State)
 	case call.NotYours:
 		return "waiting for " + call.Needs()
@@ -99,7 +99,7 @@ func stateOf(call *operate.Call) string {
 	return "waiting"
 }
 
-func ageOf(call *operate.Call) string {
+func ageOf(call *operate.PendingCall) string {
 	age := max(time.Since(call.Asked.Time()), 0)
 	if age >= time.Hour {
 		return fmt.Sprintf("%dh", int(age.Hours()))
@@ -165,15 +165,15 @@ private key an SSH agent holds; add that with "ssh-add -c", so that the SSH agen
 func (opts *approveOptions) decision() operate.Decision {
 	switch {
 	case opts.deny:
-		return operate.Decision{Step: operate.Deny, Reason: opts.reason}
+		return operate.Decision{Choice: operate.DenyCall, Reason: opts.reason}
 	case opts.end:
-		return operate.Decision{Step: operate.End}
+		return operate.Decision{Choice: operate.EndApproval}
 	case opts.always:
-		return operate.Decision{Step: operate.Always}
+		return operate.Decision{Choice: operate.ApproveAlways}
 	case opts.validFor > 0:
-		return operate.Decision{Step: operate.For, For: opts.validFor}
+		return operate.Decision{Choice: operate.ApproveFor, For: opts.validFor}
 	default:
-		return operate.Decision{Step: operate.Once}
+		return operate.Decision{Choice: operate.ApproveOnce}
 	}
 }
 
@@ -202,7 +202,7 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 		return opts.decide(cmd, desk, call)
 	case opts.end:
 		return withHome(endStanding)(cmd, args)
-	case opts.always && errors.Is(err, operate.ErrNotWaiting):
+	case opts.always && errors.Is(err, operate.ErrNotPending):
 		return withHome(opts.approveRule)(cmd, args)
 	default:
 		return withAdviceOnID(err, args)
@@ -225,7 +225,7 @@ func waitingID(id string) string {
 
 // withAdviceOnID says where else to look for an id under which no call waits.
 func withAdviceOnID(err error, args []string) error {
-	notWaiting := errors.Is(err, operate.ErrNotWaiting)
+	notWaiting := errors.Is(err, operate.ErrNotPending)
 	if len(args) == 0 || (!notWaiting && !errors.Is(err, userdir.ErrNotSetUp)) {
 		return err
 	}
@@ -243,7 +243,7 @@ func withAdviceOnID(err error, args []string) error {
 }
 
 // decide shows a call, and signs the decision of the options.
-func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Desk, call *operate.Call) (err error) {
+func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Approver, call *operate.PendingCall) (err error) {
 	ctx := cmd.Context()
 	decision := opts.decision()
 	ask := sync.OnceValues(opts.passphraseFor(desk))
@@ -251,7 +251,7 @@ func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Desk, call 
 	wasHidden := call.Hidden && !opts.end
 	if wasHidden {
 		remark(cmd, "The region shows the arguments only to your key. Opening it decides nothing yet.")
-		if err := desk.Decide(ctx, call, operate.Decision{Step: operate.Reveal}, ask); err != nil {
+		if err := desk.Decide(ctx, call, operate.Decision{Choice: operate.RevealCall}, ask); err != nil {
 			return err
 		}
 		if call, err = desk.Find(ctx, call.Ref()); err != nil {
@@ -266,7 +266,7 @@ func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Desk, call 
 		return describeWaiting(cmd.OutOrStdout(), call)
 	}
 
-	if err := present(cmd, call, decision.Step, wasHidden); err != nil {
+	if err := present(cmd, call, decision.Choice, wasHidden); err != nil {
 		return err
 	}
 	if err := desk.Decide(ctx, call, decision, ask); err != nil {
@@ -276,17 +276,17 @@ func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Desk, call 
 }
 
 // present shows what a person is about to sign. Typing the passphrase is their consent, unless they did that before.
-func present(cmd *cobra.Command, call *operate.Call, step operate.Step, keyIsOpen bool) error {
-	if err := call.Check(step); err != nil || step == operate.End {
+func present(cmd *cobra.Command, call *operate.PendingCall, step operate.Choice, keyIsOpen bool) error {
+	if err := call.Check(step); err != nil || step == operate.EndApproval {
 		return err
 	}
 	if err := describeWaiting(cmd.ErrOrStderr(), call); err != nil {
 		return err
 	}
-	if step == operate.Always {
+	if step == operate.ApproveAlways {
 		describeStanding(cmd.ErrOrStderr(), call.Project, call.Rules[0], call.Message)
 	}
-	if !keyIsOpen || step == operate.Deny {
+	if !keyIsOpen || step == operate.DenyCall {
 		return nil
 	}
 
@@ -297,23 +297,23 @@ func present(cmd *cobra.Command, call *operate.Call, step operate.Step, keyIsOpe
 	return err
 }
 
-func showDecided(cmd *cobra.Command, call *operate.Call, decision operate.Decision) error {
+func showDecided(cmd *cobra.Command, call *operate.PendingCall, decision operate.Decision) error {
 	what := call.Summary
 	if call.Local && call.Folder != "" {
 		what += " in " + call.Folder
 	}
 	what = visible(what)
 
-	result := map[string]any{"id": call.ID, "call": call.Call, "decision": decision.Step}
-	switch decision.Step {
-	case operate.Deny:
+	result := map[string]any{"id": call.ID, "call": call.Call, "decision": decision.Choice}
+	switch decision.Choice {
+	case operate.DenyCall:
 		return showf(cmd, result, "denied: %s\nFor a day, the same call is denied without a question.\n", what)
-	case operate.End:
+	case operate.EndApproval:
 		return showf(cmd, result, "ended: %s\nIf the agent repeats the call, it waits again.\n", what)
-	case operate.Always:
+	case operate.ApproveAlways:
 		return showf(cmd, result, "approved always: %s in %s\n`bizra approve --always` says how to end that.\n",
 			call.Rules[0], visible(format.Tilde(call.Project)))
-	case operate.For:
+	case operate.ApproveFor:
 		until := time.Now().Add(decision.For).Format("Jan 2 15:04")
 		return showf(cmd, result, "approved until %s: %s\nThe agent can repeat the call now.\n", until, what)
 	default:
@@ -366,7 +366,7 @@ var blankLines = regexp.MustCompile(`\n(\s*\n){2,}`)
 // describeWaiting shows a call to the person who approves it. It shows the whole input, because the end of a command
 // matters as much as its beginning. An agent's text can neither imitate nor hide the important parts: the first column
 // has only labels of this program, and the effects and the rule come last.
-func describeWaiting(out io.Writer, call *operate.Call) error {
+func describeWaiting(out io.Writer, call *operate.PendingCall) error {
 	width := max(cmp.Or(terminalWidth(out), widthUnknown)-labelWidth, narrowest)
 	var page strings.Builder
 	lines := 0
@@ -411,7 +411,7 @@ func describeWaiting(out io.Writer, call *operate.Call) error {
 }
 
 // describeTerms adds the rows that the region knows.
-func describeTerms(call *operate.Call, row func(label, text string)) {
+func describeTerms(call *operate.PendingCall, row func(label, text string)) {
 	for _, amount := range call.Counted() {
 		row("counts", amount.Name+": "+amount.Text)
 	}
@@ -424,7 +424,7 @@ func describeTerms(call *operate.Call, row func(label, text string)) {
 	if len(call.By) > 0 {
 		row("needs", call.Needs())
 	}
-	if call.State != outcome.RequestWaiting {
+	if call.State != outcome.RequestPending {
 		row("state", strings.TrimSuffix(stateOf(call)+" by "+call.Approver, " by "))
 	}
 	if call.Reason != "" {

@@ -33,7 +33,7 @@ func (opts *deskOptions) addDeskFlags(cmd *cobra.Command) {
 
 // desks returns the desk of this machine and that of the login or node, as far as they exist. Unlike other commands,
 // this one keeps both: the `bizra approve ID` that an agent asks for must work whichever login is current.
-func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Desks, _ error) {
+func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ error) {
 	wantsRegion := opts.wantsRegion()
 	if opts.nodeOption() == "" || !wantsRegion {
 		switch gov, err := govern.OpenDefault(); {
@@ -55,13 +55,13 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Desks, _ error
 	return append(desks, desk), err
 }
 
-func (opts *deskOptions) homeDesk(gov *govern.Governor) *operate.Desk {
+func (opts *deskOptions) homeDesk(gov *govern.Governor) *operate.Approver {
 	opts.homeKey = cmp.Or(opts.keyFile, gov.ApproverPath())
 	return localapi.HomeDesk(gov, opts.homeKey, userAgent())
 }
 
 // regionDesk returns the desk for a login or a node. Without a key, it only lists.
-func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (*operate.Desk, error) {
+func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (*operate.Approver, error) {
 	mine, err := loginOf(cmd)
 	if err != nil {
 		return nil, err
@@ -79,9 +79,9 @@ func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (
 	return desk, err
 }
 
-func (opts *deskOptions) passphraseFor(desk *operate.Desk) operate.Passphrase {
+func (opts *deskOptions) passphraseFor(desk *operate.Approver) operate.Passphrase {
 	switch {
-	case desk.Machine != nil:
+	case desk.Workstation != nil:
 		return passphraseOf(opts.homeKey)
 	case opts.loginRole == "":
 		return passphraseOf(opts.regionKey)

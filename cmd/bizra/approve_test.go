@@ -49,7 +49,7 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 		}
 
 		var out strings.Builder
-		w := &operate.Call{Local: true, Folder: "/srv/\x1b[8mshop", Input: operate.Arguments(input), Request: wire.Request{
+		w := &operate.PendingCall{Local: true, Folder: "/srv/\x1b[8mshop", Input: operate.Arguments(input), Request: wire.Request{
 			State:   "waiting",
 			AgentID: "ada-laptop.codex",
 			Tool:    "shell",
@@ -80,7 +80,7 @@ func TestLogShowsNoControlCharacters(t *testing.T) {
 		AgentID:  bad,
 		Session:  bad,
 		Subagent: bad,
-		Folder:   bad,
+		Dir:      bad,
 		Tool:     bad,
 		Part:     bad,
 		Command:  bad,

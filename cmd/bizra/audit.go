@@ -137,7 +137,7 @@ func (opts *auditOptions) dialAudited(cmd *cobra.Command) (*client.Client, error
 func showAudit(
 	cmd *cobra.Command, found *audit.Report, contents *backup.Contents, own *federation.Document, err error,
 ) error {
-	if err != nil && !errors.Is(err, audit.ErrNotValid) {
+	if err != nil && !errors.Is(err, audit.ErrInvalid) {
 		if found.Entries > 0 {
 			err = fmt.Errorf("after %d entries: %w", found.Entries, err)
 		}

@@ -120,7 +120,7 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 		if r.Leaderless {
 			fmt.Fprintln(w, "not in the backup: entries that only other nodes have, because this one reaches no leader")
 		}
-		if r.Textless {
+		if r.NoAttachments {
 			fmt.Fprintln(w, "not in the backup: the texts of proofs, which only voters have. Name a voter with --node")
 		}
 	})

@@ -186,7 +186,7 @@ func (opts *bundleOptions) checkCommands(cmd *cobra.Command, path string) (comma
 			return []string{"bizra verify " + format.Shell(path) + " --federation " + document}, sameSource
 		}
 	} else if region, err := opts.dial(cmd, noRetries); err == nil {
-		doc, _, _ = operate.InForce(cmd.Context(), region)
+		doc, _, _ = operate.ActiveDocument(cmd.Context(), region)
 	}
 
 	return verifyCommands(path, doc, opts.nodeOption())
@@ -205,7 +205,7 @@ func (opts *bundleOptions) withTexts(cmd *cobra.Command, b *certificate.Bundle) 
 	if err != nil {
 		return nil, err
 	}
-	if b.Texts, err = region.Texts(cmd.Context(), strconv.FormatInt(e.Index, 10), opts.token); err != nil {
+	if b.Texts, err = region.Attachments(cmd.Context(), strconv.FormatInt(e.Index, 10), opts.token); err != nil {
 		return nil, err
 	}
 	if len(b.Texts) == 0 {
@@ -277,7 +277,7 @@ func (w *waiting) await(ctx context.Context, region *client.Client, r *wire.Rece
 	defer cancel()
 
 	later, err := region.Await(limited, r.Digest, w.finality)
-	timedOut := errors.Is(err, client.ErrNotYet) && ctx.Err() == nil
+	timedOut := errors.Is(err, client.ErrFinalityNotReached) && ctx.Err() == nil
 	switch {
 	case timedOut && w.finality == wire.FinalityRoot:
 		w.failed = fmt.Errorf("not at the root within %v: %s; `bizra bundle %s%s --root` continues to wait",
@@ -340,10 +340,10 @@ func (opts *bundleOptions) getBundle(cmd *cobra.Command, args []string) ([]byte,
 		err = ifNotFound(err, "the region has no entry for proof %s: %s", args[0], advice)
 	}
 
-	if errors.Is(err, client.ErrNotYet) && opts.root {
+	if errors.Is(err, client.ErrFinalityNotReached) && opts.root {
 		return nil, fmt.Errorf("it has not reached the root yet: %s", whyNotAtRoot(cmd.Context(), region))
 	}
-	if errors.Is(err, client.ErrNotYet) {
+	if errors.Is(err, client.ErrFinalityNotReached) {
 		return nil, fmt.Errorf("no certificate covers it yet: %s", whyNotAttested(cmd.Context(), region))
 	}
 

@@ -125,7 +125,7 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*c
 	text, err := readBounded(cmd, opts.proof, attachment.SubmissionBytesMax, "proof",
 		"name a file with a signed envelope or a bare payload, or - for standard input")
 	if err == nil {
-		err = userfile.Misread(opts.proof, text, userfile.Proof, nil)
+		err = userfile.ParseError(opts.proof, text, userfile.Proof, nil)
 	}
 	if err != nil {
 		return nil, claims, err

@@ -129,7 +129,7 @@ func readRules(cmd *cobra.Command, path string, of effect.Layer, below *settings
 	}
 	if of != effect.FederationLayer {
 		err = fmt.Errorf("%s is not valid as the rules of a %s:\n%w", path, of, err)
-		return nil, userfile.Misread(path, text, userfile.Constitution, err)
+		return nil, userfile.ParseError(path, text, userfile.Constitution, err)
 	}
 
 	if _, asLayer := constitution.ParseLayer(text, effect.RegionLayer, builtInConstitution().Labels); asLayer == nil {
@@ -139,7 +139,7 @@ func readRules(cmd *cobra.Command, path string, of effect.Layer, below *settings
 	}
 	err = fmt.Errorf("no region could adopt the constitution %s; `bizra constitution test` lists its faults:\n%w",
 		path, err)
-	return nil, userfile.Misread(path, text, userfile.Constitution, err)
+	return nil, userfile.ParseError(path, text, userfile.Constitution, err)
 }
 
 // readConstitution reads the federation's layer, and tells the user its warnings.

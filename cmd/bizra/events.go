@@ -104,7 +104,7 @@ func printEvent(out io.Writer, event *client.Event, raw bool) error {
 	case wire.EventReceipt:
 		r := event.Receipt
 		text = fmt.Sprintf("%s %d  %s by %s: %s",
-			r.Recorded(), event.Index, r.Action, r.AgentID, r.Name)
+			r.RecordedAt(), event.Index, r.Action, r.AgentID, r.Name)
 		if r.Session != "" {
 			text += ", session " + r.Session
 		}

@@ -187,7 +187,7 @@ func (opts *clientOptions) dialForDocument(cmd *cobra.Command) (*client.Client, 
 	if err != nil {
 		return nil, nil, err
 	}
-	d, _, err := operate.InForce(cmd.Context(), region)
+	d, _, err := operate.ActiveDocument(cmd.Context(), region)
 	return region, d, err
 }
 
@@ -216,7 +216,7 @@ func proposeAs(cmd *cobra.Command, operator *operate.Operator, was, next *federa
 	if err != nil {
 		return err
 	}
-	if p.InForce {
+	if p.Active {
 		return done(cmd, p.Receipt, "version %d of the federation document is in force, policy hash %s",
 			next.Version, next.Constitution.PolicyHash())
 	}
@@ -274,7 +274,7 @@ func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) err
 		return nil
 	}
 
-	next, err := operate.Proposed(cmd.Context(), region, args[0])
+	next, err := operate.ProposedDocument(cmd.Context(), region, args[0])
 	if err != nil {
 		return err
 	}
@@ -323,7 +323,7 @@ func writeFederationStatus(
 	}
 	mirrored := operate.Mirrors(ctx, region)
 	for i := range st.Proposals {
-		next, _ := operate.Document(ctx, region, st.Proposals[i].Digest) // this node may not have the text yet
+		next, _ := operate.DocumentByDigest(ctx, region, st.Proposals[i].Digest) // this node may not have the text yet
 		writeProposal(w, &st.Proposals[i], was, next, mirrored)
 	}
 }

@@ -75,7 +75,7 @@ func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) 
 		if args[0] != "-" {
 			text, _ = readBounded(cmd, args[0], constitution.DocumentBytesMax, "file", "") // only to say what it is
 		}
-		return userfile.Misread(args[0], text, userfile.Events, fmt.Errorf("%s: %w", args[0], err))
+		return userfile.ParseError(args[0], text, userfile.Events, fmt.Errorf("%s: %w", args[0], err))
 	}
 
 	if unread > problemsShown {

@@ -97,7 +97,7 @@ func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	}
 
 	switch role := grant.Role(args[0]); {
-	case opts.reusable && role != grant.Member && role != grant.Agent:
+	case opts.reusable && role != grant.ReadReplica && role != grant.Agent:
 		return usagef("--reusable is only for members and agents: --uses admits a fixed number")
 	case opts.reusable != isGiven(cmd, "max"), opts.reusable && isGiven(cmd, "uses"):
 		return usagef("give either --uses N, or --reusable with --max N")
@@ -150,7 +150,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 	if _, err := operator.Invite(cmd.Context(), invite); err != nil {
 		return err
 	}
-	if err := opts.showLine(cmd, &invite, line); err != nil || !role.Waits() {
+	if err := opts.showLine(cmd, &invite, line); err != nil || !role.NeedsAcceptance() {
 		return err
 	}
 

@@ -383,7 +383,7 @@ func (p *logPrinter) list(calls ...wire.Call) error {
 
 	for i := range calls {
 		c := &calls[i]
-		p.table.add(c.ID, callTime(c), cmp.Or(shortFolder(c.Folder), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID),
+		p.table.add(c.ID, callTime(c), cmp.Or(shortFolder(c.Dir), describe.Machine(c)), cmp.Or(c.Agent, c.AgentID),
 			describe.Command(c), mainEffect(c), callOutcome(c), describe.RulesOf(c))
 	}
 
@@ -402,7 +402,7 @@ func (p *logPrinter) addHeader(calls []wire.Call) {
 	p.table.optional = []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
 
 	// Calls without folders come from a region, which does not know most commands either. So the effect matters most.
-	hasFolders := slices.ContainsFunc(calls, func(c wire.Call) bool { return c.Folder != "" })
+	hasFolders := slices.ContainsFunc(calls, func(c wire.Call) bool { return c.Dir != "" })
 	if !hasFolders {
 		folder = "MACHINE"
 		p.table.optional = []string{"EFFECT", "MACHINE", "AGENT", "RULE"}
@@ -437,8 +437,8 @@ const folderShownMax = 20
 func shortFolder(path string) string { return cutFront(format.Tilde(path), folderShownMax) }
 
 func mainEffect(c *wire.Call) string {
-	if c.Inference != nil && c.Answered != nil && c.Rule == "" {
-		return c.Inference.Tier + ": " + describe.Usage(c.Answered)
+	if c.Inference != nil && c.Response != nil && c.Rule == "" {
+		return c.Inference.Tier + ": " + describe.Usage(c.Response)
 	}
 	if c.Main == nil {
 		return "none"
@@ -487,7 +487,7 @@ func (opts *agentListOptions) countCalls(cmd *cobra.Command, from calls, _ []str
 		t.add("AGENT", "PERSON", "CALLS", "DENIED", "WAITING", "LAST")
 		for _, a := range agents {
 			t.add(a.AgentID, a.Person, strconv.FormatInt(a.Calls, 10), strconv.FormatInt(a.Denied, 10),
-				strconv.FormatInt(a.Waiting, 10),
+				strconv.FormatInt(a.Pending, 10),
 				shortTime(a.Last))
 		}
 		t.fit(terminalWidth(cmd.OutOrStdout()))

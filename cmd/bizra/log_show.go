@@ -201,9 +201,9 @@ func (s *shownCall) times() string {
 	long := func(text string) string { return localTime(text).Format("2006-01-02 15:04:05 MST") }
 	switch {
 	case s.Claimed != "":
-		return "recorded " + long(s.Recorded) + "; the agent claims " + long(s.Claimed) + ", which is not plausible"
-	case s.Recorded != "":
-		return long(s.At) + "; recorded " + long(s.Recorded)
+		return "recorded " + long(s.RecordedAt) + "; the agent claims " + long(s.Claimed) + ", which is not plausible"
+	case s.RecordedAt != "":
+		return long(s.At) + "; recorded " + long(s.RecordedAt)
 	}
 	return long(s.At)
 }
@@ -234,7 +234,7 @@ func (s *shownCall) writeTo(w io.Writer) {
 	line("call", "%s, %s", s.ID, s.times())
 	line("agent", "%s, for %s", s.AgentID, cmp.Or(s.Person, "-"))
 	line("subagent", "%s", s.Subagent)
-	line("folder", "%s", format.Tilde(s.Folder))
+	line("folder", "%s", format.Tilde(s.Dir))
 	line("tool", "%s", s.Tool)
 	line("input", "%s", cmp.Or(string(s.Input), s.Arguments, s.shellCommand()))
 	line("purpose", "%s", s.Description)
@@ -304,7 +304,7 @@ func (s *shownCall) writeApproval(line lineFunc) {
 		line("approval", "none yet: bizra approve %s", s.Approve)
 	case s.Decision == wire.CallAsked:
 		line("approval", "a later attempt of this call has the answer")
-	case s.Decision == wire.CallWaiting:
+	case s.Decision == wire.CallPending:
 		line("approval", "none yet: the agent CLI asks its user")
 	}
 }
@@ -340,7 +340,7 @@ func (s *shownCall) writeModel(line lineFunc) {
 		line("why", "%s", s.Why)
 	}
 
-	answer := s.Answered
+	answer := s.Response
 	if answer == nil {
 		return
 	}
@@ -404,7 +404,7 @@ func (s *shownCall) writeProof(line lineFunc) {
 		line("attested", "not yet by other regions")
 	}
 
-	proof := cmp.Or(s.AnswerDigest, s.Digest)
+	proof := cmp.Or(s.ResponseDigest, s.Digest)
 	if s.Pruned {
 		proof = strconv.FormatInt(*s.Entry, 10) // the archive has no search by digest
 	}

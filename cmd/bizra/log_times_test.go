@@ -18,14 +18,14 @@ func TestLogShowsBothTimes(t *testing.T) {
 		call         wire.Call
 		listed, show string
 	}{
-		{wire.Call{At: at(7, 0), Recorded: at(7, 59)}, "1999-05-07 09:00", "; recorded 1999-05-07 09:00:59"},
+		{wire.Call{At: at(7, 0), RecordedAt: at(7, 59)}, "1999-05-07 09:00", "; recorded 1999-05-07 09:00:59"},
 		{
-			wire.Call{At: at(7, 0), Recorded: at(10, 0)},
+			wire.Call{At: at(7, 0), RecordedAt: at(10, 0)},
 			"1999-05-07 09:00 (recorded 1999-05-10 09:00)",
 			"; recorded 1999-05-10 09:00:00",
 		},
 		{
-			wire.Call{At: at(7, 0), Recorded: at(7, 0), Claimed: at(20, 0)},
+			wire.Call{At: at(7, 0), RecordedAt: at(7, 0), Claimed: at(20, 0)},
 			"1999-05-07 09:00 (claims 1999-05-20 09:00)",
 			"the agent claims 1999-05-20",
 		},

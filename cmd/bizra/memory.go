@@ -257,10 +257,10 @@ func approveMemory(cmd *cobra.Command, gov *govern.Governor, id string) error {
 	if err != nil {
 		return err
 	}
-	if err := present(cmd, call, operate.Once, false); err != nil {
+	if err := present(cmd, call, operate.ApproveOnce, false); err != nil {
 		return err
 	}
-	return desk.Decide(cmd.Context(), call, operate.Decision{Step: operate.Once}, passphraseOf(gov.ApproverPath()))
+	return desk.Decide(cmd.Context(), call, operate.Decision{Choice: operate.ApproveOnce}, passphraseOf(gov.ApproverPath()))
 }
 
 func newMemoryShowCommand() *cobra.Command {

@@ -101,11 +101,11 @@ func approveMemories(cmd *cobra.Command, gov *govern.Governor) memory.Approve {
 		if !call.Local {
 			return fmt.Errorf("the request %s is no longer this machine's, so it was not approved", call.ID)
 		}
-		if err := call.Check(operate.Once); err != nil {
+		if err := call.Check(operate.ApproveOnce); err != nil {
 			return err
 		}
 		if desk.Open == nil {
-			return operate.ErrNoKey
+			return operate.ErrNoApproverKey
 		}
 
 		if key == nil {
@@ -117,7 +117,7 @@ func approveMemories(cmd *cobra.Command, gov *govern.Governor) memory.Approve {
 		}
 
 		desk.Open = func(operate.Passphrase) (pci.Signer, error) { return key, nil }
-		return desk.Decide(cmd.Context(), call, operate.Decision{Step: operate.Once}, nil)
+		return desk.Decide(cmd.Context(), call, operate.Decision{Choice: operate.ApproveOnce}, nil)
 	}
 }
 

@@ -41,12 +41,12 @@ func (opts *operatorOptions) addChangeFlags(cmd *cobra.Command) {
 // operator returns the operator in --operator-key or of the login, with those in --cosigner.
 func (opts *operatorOptions) operator(cmd *cobra.Command, region *client.Client) (o *operate.Operator, err error) {
 	adviseBackup := func(a operate.Action) {
-		if a.TakesAway() && !asJSON(cmd) {
+		if a.Revokes() && !asJSON(cmd) {
 			note(cmd, "Run `bizra ledger backup` as soon as this is in force: "+
 				"a restore from an earlier backup would undo it.")
 		}
 	}
-	o = &operate.Operator{Client: region, Note: noter(cmd), Accepted: adviseBackup}
+	o = &operate.Operator{Client: region, Logf: noter(cmd), Accepted: adviseBackup}
 	o.Confirm = func(ctx context.Context, digest [32]byte) error {
 		mine, err := loginOf(cmd)
 		if mine == nil {
@@ -105,7 +105,7 @@ func explainedToOperator(cmd *cobra.Command, err error) error {
 		return fmt.Errorf("--cosigner: %w: run exactly the command that the other operator sent you%s",
 			err, sameFile(cmd))
 	}
-	if u, ok := errors.AsType[*operate.UnfinishedError](err); ok {
+	if u, ok := errors.AsType[*operate.MissingSignaturesError](err); ok {
 		// If this operator has a login, the other one is likely to have one too.
 		ownKey := ""
 		if cmd.Flags().Changed("operator-key") {
@@ -174,7 +174,7 @@ func sameFile(cmd *cobra.Command) string {
 }
 
 // sameCommand returns the command for another operator, without this operator's keys and node. See
-// [operate.UnfinishedError] for leaves.
+// [operate.MissingSignaturesError] for leaves.
 func sameCommand(cmd *cobra.Command, leaves string) string {
 	line := cmd.CommandPath()
 	add := func(words ...string) {

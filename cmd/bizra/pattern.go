@@ -166,7 +166,7 @@ func showPattern(cmd *cobra.Command, region *client.Client, args []string) error
 	}
 
 	for _, digest := range digests {
-		p, key, err := operate.Elevated(cmd.Context(), region, digest)
+		p, key, err := operate.ElevatedPattern(cmd.Context(), region, digest)
 		if err != nil {
 			return ifNotFound(err, missing, args[0])
 		}

@@ -64,7 +64,7 @@ func (opts *patternsFindOptions) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 
-	search.Watch(cmd.Context(), func(result operate.PatternFinderResult, err error) {
+	search.Watch(cmd.Context(), func(result operate.FinderResult, err error) {
 		if err == nil {
 			err = showFound(cmd, result)
 		}
@@ -75,7 +75,7 @@ func (opts *patternsFindOptions) run(cmd *cobra.Command, _ []string) error {
 	return nil
 }
 
-func (opts *patternsFindOptions) finder(cmd *cobra.Command) (*operate.PatternFinder, error) {
+func (opts *patternsFindOptions) finder(cmd *cobra.Command) (*operate.PassageFinder, error) {
 	if err := opts.needKey("name the key file of the agent that publishes"); err != nil && opts.watch {
 		return nil, err
 	}
@@ -88,7 +88,7 @@ func (opts *patternsFindOptions) finder(cmd *cobra.Command) (*operate.PatternFin
 		return nil, err
 	}
 	if signer.Key == nil && !opts.watch {
-		return &operate.PatternFinder{Region: region}, nil
+		return &operate.PassageFinder{Region: region}, nil
 	}
 
 	if signer, err = completed(cmd, region, signer); err != nil {
@@ -99,7 +99,7 @@ func (opts *patternsFindOptions) finder(cmd *cobra.Command) (*operate.PatternFin
 		note(cmd, "The passages of this key only warn. For questions, add this to the constitution, "+
 			"and run `bizra constitution apply FILE`:\n  finders: [%q]", key)
 	}
-	return &operate.PatternFinder{Region: region, Sender: signer}, err
+	return &operate.PassageFinder{Region: region, Sender: signer}, err
 }
 
 // namedFinders returns the keys whose passages cause questions.
@@ -115,7 +115,7 @@ func namedFinders(cmd *cobra.Command, region *client.Client) ([]string, error) {
 	return law.Finders, nil
 }
 
-func showFound(cmd *cobra.Command, result operate.PatternFinderResult) error {
+func showFound(cmd *cobra.Command, result operate.FinderResult) error {
 	return show(cmd, result, func(w io.Writer) {
 		reports := format.Count(result.Reports, "report", "reports")
 		if len(result.Passages) == 0 {

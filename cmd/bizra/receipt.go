@@ -135,12 +135,12 @@ func callText(proof *client.Proof) string {
 	}
 
 	if command := wire.CommandOf(tool, input); command != "" {
-		return fmt.Sprintf("%s %q", tool, format.Clip(command, subjectBytesMax))
+		return fmt.Sprintf("%s %q", tool, format.Truncate(command, subjectBytesMax))
 	}
 	if input.Kind() == pci.NullKind {
 		return tool
 	}
-	return tool + " " + format.Clip(input.Canonical(), subjectBytesMax)
+	return tool + " " + format.Truncate(input.Canonical(), subjectBytesMax)
 }
 
 // subject says what a proof is about.

@@ -214,7 +214,7 @@ func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error
 		if _, err := backup.Dir(opts.backup).Federation(cmd.Context()); err != nil {
 			return err
 		}
-		texts = backup.Dir(opts.backup).Texts()
+		texts = backup.Dir(opts.backup).AttachmentDir()
 		noteContents(cmd, backup.Dir(opts.backup))
 	}
 

@@ -81,7 +81,7 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if status.Role == wire.RoleMember {
+	if status.Role == wire.RoleReadReplica {
 		return errors.New("only voters know the region's locks: name one with --node")
 	}
 

@@ -46,7 +46,7 @@ func exitCode(err error) int {
 		return exitUsage
 	}
 	refused := errors.Is(err, errDenied) || errors.Is(err, operate.ErrDenied)
-	invalid := errors.Is(err, certificate.ErrNotValid) || errors.Is(err, audit.ErrNotValid)
+	invalid := errors.Is(err, certificate.ErrInvalid) || errors.Is(err, audit.ErrInvalid)
 	if refused || invalid {
 		return exitDenied
 	}

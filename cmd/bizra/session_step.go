@@ -37,7 +37,7 @@ func newSessionOpenCommand() *cobra.Command {
 			"That is optional, because the first\n\"bizra session step\" also opens its session.\n\n" + receiptHelp,
 		Example: "  bizra keygen --out agent.key\n  bizra session open trip-1 --key agent.key",
 		RunE: opts.signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
-			p, err := client.Opening(id)
+			p, err := client.OpenPayload(id)
 			if err != nil {
 				return err
 			}
@@ -260,7 +260,7 @@ func (s *submission) ask(cmd *cobra.Command, a client.Action) (client.Action, er
 	case err != nil:
 	case request.Reason != "":
 		note(cmd, "%s has rejected this call: %s", visible(request.Approver), visible(request.Reason))
-	case request.State == "", request.State == outcome.RequestWaiting:
+	case request.State == "", request.State == outcome.RequestPending:
 		note(cmd, "Asking for an approval. Repeat this command after `bizra approve %s`.", wire.ShortID(request.Call))
 	}
 	return a, err
@@ -348,7 +348,7 @@ func (opts *sessionStepOptions) action() (client.Action, error) {
 	for _, text := range opts.effect {
 		// Missing parts are empty, and Validate decides whether they may be.
 		parts := slices.Concat(strings.SplitN(text, ":", 3), []string{"", ""})
-		e := effect.Effect{Does: effect.Verb(parts[0]), What: effect.Thing(parts[1]), Where: effect.Place(parts[2])}
+		e := effect.Effect{Does: effect.Verb(parts[0]), What: effect.Noun(parts[1]), Where: effect.Place(parts[2])}
 		if err := e.Validate(); err != nil {
 			return action, usagef("--effect %q: write DOES:WHAT:WHERE, such as write:files:project: %w", text, err)
 		}

@@ -211,8 +211,8 @@ func parentText(p *wire.ParentStatus) string {
 // versionText returns the state version in force, and the nodes that delay the next one.
 func versionText(v *outcome.StateVersionStatus) string {
 	text := "none before the first entry"
-	if v.InForce > 0 {
-		text = fmt.Sprint(v.InForce)
+	if v.Active > 0 {
+		text = fmt.Sprint(v.Active)
 	}
 	if v.Newer > 0 {
 		text += fmt.Sprintf("; UPGRADE THIS NODE: it knows version %d, other nodes know version %d, "+
@@ -220,7 +220,7 @@ func versionText(v *outcome.StateVersionStatus) string {
 			v.Known, v.Newer)
 	}
 	if len(v.WaitsFor) > 0 {
-		text += fmt.Sprintf("; version %d waits for an upgrade of %s", v.InForce+1, strings.Join(v.WaitsFor, ", "))
+		text += fmt.Sprintf("; version %d waits for an upgrade of %s", v.Active+1, strings.Join(v.WaitsFor, ", "))
 	}
 	return text
 }

@@ -32,13 +32,13 @@ func TestStatusNamesWhoIsLateToAnUpgrade(t *testing.T) {
 		want   []string
 	}{
 		{outcome.StateVersionStatus{Known: 4}, []string{"none before the first entry"}},
-		{outcome.StateVersionStatus{InForce: 4, Known: 4}, []string{"4"}},
+		{outcome.StateVersionStatus{Active: 4, Known: 4}, []string{"4"}},
 		{
-			outcome.StateVersionStatus{InForce: 4, Known: 5, WaitsFor: []string{"node eu-3", "region us"}},
+			outcome.StateVersionStatus{Active: 4, Known: 5, WaitsFor: []string{"node eu-3", "region us"}},
 			[]string{"4;", "version 5 waits for an upgrade of node eu-3, region us"},
 		},
 		{
-			outcome.StateVersionStatus{InForce: 4, Known: 4, Newer: 5},
+			outcome.StateVersionStatus{Active: 4, Known: 4, Newer: 5},
 			[]string{"UPGRADE THIS NODE", "it knows version 4, other nodes know version 5"},
 		},
 	} {
@@ -238,7 +238,7 @@ func TestStatusOfAHealthyNode(t *testing.T) {
 	}{
 		{wire.RoleVoter, 7, "; all entries are attested"},
 		{wire.RoleVoter, 9, "; the next certificate covers 2 more entries"},
-		{wire.RoleMember, 7, "; all entries are attested"},
+		{wire.RoleReadReplica, 7, "; all entries are attested"},
 	} {
 		s := &wire.Status{
 			Role:        c.role,

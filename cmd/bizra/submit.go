@@ -93,10 +93,10 @@ func (opts *submissionOptions) addSubmitFlags(cmd *cobra.Command) {
 	opts.addSignerFlags(cmd)
 	opts.addWaitFlags(cmd)
 	opts.addNodeFlag(cmd)
-	cmd.Flags().StringVar(&opts.texts, "texts", client.TextsBeside,
+	cmd.Flags().StringVar(&opts.texts, "texts", client.TextsAttached,
 		"where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)")
 	restrict(cmd, "texts", &opts.texts,
-		"it must be beside, none or plain", oneOf(client.TextsBeside, client.TextsNone, client.TextsPlain))
+		"it must be beside, none or plain", oneOf(client.TextsAttached, client.TextsNone, client.TextsPlain))
 	cmd.Flags().StringVar(&opts.federation, "federation", "",
 		"federation document with the rules in force (default: ask the node)")
 }
@@ -269,7 +269,7 @@ func (s *submission) run(ctx context.Context, in io.Reader) error {
 	case errors.Is(err, client.ErrOffline):
 		return usagef("%w: give state_hash in the payload, or leave out --federation so that the node is asked", err)
 	case errors.Is(err, client.ErrNoProof):
-		item.Err = userfile.Misread("it", item.Text, userfile.Proof, item.Err)
+		item.Err = userfile.ParseError("it", item.Text, userfile.Proof, item.Err)
 	}
 
 	return err

@@ -37,7 +37,7 @@ func analyzeCalls(sender *client.Sender, fetch func() (*lint.InForce, error)) fu
 		return &callAnalyzer{policy: policy, leader: analysis.New(policy), disk: govern.NewJudge(rules.Policy())}, nil
 	})
 
-	sender.Folders = client.WorkingFolders()
+	sender.Directories = client.WorkingDirectories()
 	sender.Effects = func(
 		tool string, input pci.Value, _ map[string][]string, _ effect.Declarations,
 	) ([]effect.Effect, error) {
@@ -52,9 +52,9 @@ func analyzeCalls(sender *client.Sender, fetch func() (*lint.InForce, error)) fu
 
 // effectsToSign returns the effects of a call with and without the disk, or nil if the region will find them all.
 func (a *callAnalyzer) effectsToSign(sender *client.Sender, tool string, input pci.Value) ([]effect.Effect, error) {
-	folders := sender.Folders
+	folders := sender.Directories
 	fields := map[string]any{"tool": tool, "input": input}
-	if folders != (client.Folders{}) {
+	if folders != (client.Directories{}) {
 		fields["folders"] = folders.Fields()
 	}
 	data, err := pci.FromGo(fields)

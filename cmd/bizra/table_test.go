@@ -55,11 +55,11 @@ func TestLogFitsTheTerminal(t *testing.T) {
 		p := &logPrinter{out: &out, width: c.width}
 		now := time.Now().Format(time.RFC3339)
 		err := p.list(
-			wire.Call{ID: "m3xk7q2a", At: now, Folder: "/srv/shop", Agent: "claude-code", Command: "go test -run 'TestOrders' ./internal/...", Decision: wire.CallAllowed, Result: store.ResultFailed},
+			wire.Call{ID: "m3xk7q2a", At: now, Dir: "/srv/shop", Agent: "claude-code", Command: "go test -run 'TestOrders' ./internal/...", Decision: wire.CallAllowed, Result: store.ResultFailed},
 			wire.Call{
 				ID:       "tf5e6nvb",
 				At:       now,
-				Folder:   c.folder,
+				Dir:      c.folder,
 				Agent:    "claude-code",
 				Command:  "rm -rf ~/Documents",
 				Main:     deletes,

@@ -26,7 +26,7 @@ type shownText struct {
 func (opts *logShowOptions) showTexts(cmd *cobra.Command, region *client.Client, proofs []string) error {
 	var texts []attachment.Text
 	for _, proof := range proofs {
-		found, err := region.Texts(cmd.Context(), proof, opts.token)
+		found, err := region.Attachments(cmd.Context(), proof, opts.token)
 		if err != nil {
 			return ifNotFound(err, "the region has no entry of a proof %s", proof)
 		}

@@ -113,7 +113,7 @@ func (opts *tokenCreateOptions) record(cmd *cobra.Command, region *client.Client
 	}
 
 	_, err = operator.Grant(cmd.Context(), item)
-	if _, waits := errors.AsType[*operate.UnfinishedError](err); waits {
+	if _, waits := errors.AsType[*operate.MissingSignaturesError](err); waits {
 		// The next operator's command is made from these flags. That operator signs for the hash, and never sees the
 		// token.
 		flags := cmd.Flags()

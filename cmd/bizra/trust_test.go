@@ -18,11 +18,11 @@ import (
 // The verifier pins the newest document, and keeps the earlier versions beside it, as the home of every node does. Keys
 // that were a quorum under version 1 invent a ledger a month later.
 func TestSecurityVerifyRefusesAFormerQuorum(t *testing.T) {
-	rekeyed := []*fsmtest.Federation{fsmtest.New(1, 1, fsmtest.Open)}
+	rekeyed := []*fsmtest.Federation{fsmtest.New(1, 1, fsmtest.OpenRegistration)}
 	rekeyed = append(rekeyed, rekeyed[0].Next(func(d *federation.Document) {
 		d.SetKeys(&d.Regions[0], fsmtest.Key("new-log").Public(), fsmtest.Key("new-cosign").Public())
 	}))
-	grown := []*fsmtest.Federation{fsmtest.New(2, 1, fsmtest.Open)}
+	grown := []*fsmtest.Federation{fsmtest.New(2, 1, fsmtest.OpenRegistration)}
 	for _, region := range fsmtest.New(7, 1).Document.Regions[2:] {
 		grown = append(grown, grown[len(grown)-1].Next(func(d *federation.Document) {
 			region.Generation = d.Version

@@ -35,7 +35,7 @@ func canonical(text string) []byte {
 
 // opened returns a lone region's bundle of a new session, with its state, and the key of its agent.
 func (f *forger) opened() (*fsmtest.Federation, certificate.Bundle, *pci.PrivateKey) {
-	fed := fsmtest.New(1, 1, fsmtest.Open)
+	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
 	r.Accept(alice.Sign("session.open", map[string]any{"region": "a", "session": "s1"}, ""))
 	return fed, *r.Bundle(r.Seal(), 0, "s1"), alice.Key
@@ -127,7 +127,7 @@ func (f *forger) forms() {
 }
 
 func (f *forger) notes() {
-	fed := fsmtest.New(2, 1, fsmtest.Open)
+	fed := fsmtest.New(2, 1, fsmtest.OpenRegistration)
 	b := f.step(fed)
 	text := string(b.Certificate)
 	lines := strings.SplitAfter(text, "\n")
@@ -357,7 +357,7 @@ func (f *forger) records() {
 func (f *forger) chosen(
 	name, fails string, change func(d *federation.Document, r *federation.Region), edits ...string,
 ) {
-	first := fsmtest.New(4, 1, fsmtest.Open)
+	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	was := first.Next(func(d *federation.Document) {
 		d.Regions[3].Market = fsmtest.New(1, 1, fsmtest.Market).Document.Regions[0].Market
 	})
@@ -483,7 +483,7 @@ func (f *forger) documentForms() {
 		})
 	}
 
-	first := fsmtest.New(4, 1, fsmtest.Open)
+	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
 	chosen := chosenBy(first, second, 1, true, "a", "b", "c")
 	b := f.step(second, firstDocument(first), chosen)
@@ -500,7 +500,7 @@ func (f *forger) documentForms() {
 
 func (f *forger) adoptionForms() {
 	const adopt = action.FederationAdopt
-	first := fsmtest.New(1, 1, fsmtest.Open)
+	first := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
 	with := func(a fsm.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
 	sound := with(adoptedBy(second, "a-operator", adopt, second.Adopts()))
@@ -517,7 +517,7 @@ func (f *forger) adoptionForms() {
 	data["note"] = 1
 	f.add("an adoption with an unknown member", "document", first, with(adoptedBy(second, "a-operator", adopt, data)))
 
-	first = fsmtest.New(1, 1, fsmtest.Open, fsmtest.TwoOperators)
+	first = fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.TwoOperators)
 	second = first.Next(fsmtest.Stricter)
 	for _, c := range [][3]string{
 		{"a stranger as the second operator", "mallory", adopt},
@@ -533,7 +533,7 @@ func (f *forger) adoptionForms() {
 
 // spellings changes sound bundles in ways that keep their meaning, and signs nothing again.
 func (f *forger) spellings() {
-	first := fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) {
+	first := fsmtest.New(1, 1, fsmtest.OpenRegistration, func(d *federation.Document) {
 		d.Regions[0].RecoveryKey = federation.Key{}
 	})
 	second := first.Next(fsmtest.Stricter)
@@ -549,7 +549,7 @@ func (f *forger) spellings() {
 		}
 	}
 
-	first = fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) {
+	first = fsmtest.New(1, 1, fsmtest.OpenRegistration, func(d *federation.Document) {
 		region := &d.Regions[0]
 		region.Logins = []federation.Login{{Operator: region.Operators[0], Key: fsmtest.Key("login").Public()}}
 	})
@@ -557,7 +557,7 @@ func (f *forger) spellings() {
 	b = f.step(second, firstDocument(first), adoptedBy(second, "a-operator", action.FederationAdopt, second.Adopts()))
 	f.add("documents with a login", "", first, b)
 
-	first = fsmtest.New(4, 1, fsmtest.Open, fsmtest.Market, func(d *federation.Document) {
+	first = fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Market, func(d *federation.Document) {
 		clear(d.Regions[0].Market.UnitPrice[:])
 	})
 	second = first.Next(fsmtest.Stricter)

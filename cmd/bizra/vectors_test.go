@@ -110,7 +110,7 @@ func TestVectorsBundles(t *testing.T) {
 		}
 
 		fails := ""
-		if i := slices.IndexFunc(got.Steps, func(s certificate.Step) bool { return s.Status == certificate.Fails }); i >= 0 {
+		if i := slices.IndexFunc(got.Steps, func(s certificate.Step) bool { return s.Status == certificate.Failed }); i >= 0 {
 			fails = got.Steps[i].Name
 		}
 		if (code == exitOK) != c.Valid || got.Valid != c.Valid || got.Attested != c.Attested || fails != c.Fails {
@@ -189,7 +189,7 @@ rules:
 }
 
 func (f *forger) certificates() {
-	four, one := fsmtest.New(4, 1, fsmtest.Open), fsmtest.New(1, 1, fsmtest.Open)
+	four, one := fsmtest.New(4, 1, fsmtest.OpenRegistration), fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	b := f.step(four)
 	f.add("a proof, four regions", "", four, b)
 	f.add("a proof, one region", "", one, f.step(one))
@@ -197,7 +197,7 @@ func (f *forger) certificates() {
 	f.add("another format", "form", four, b, `"format":2`, `"format":3`)
 	f.add("an unknown member", "form", four, b, `"format":2`, `"format":2,"note":""`)
 	f.add("a member twice", "form", four, b, `"format":2`, `"format":2,"format":2`)
-	f.add("the document of another federation", "document", fsmtest.NewDrawn("other", 4, 1, fsmtest.Open), b)
+	f.add("the document of another federation", "document", fsmtest.NewSeeded("other", 4, 1, fsmtest.OpenRegistration), b)
 	f.add("a changed size", "certificate", four, b, `test/a\n2\n`, `test/a\n3\n`)
 	f.add("a cosignature under another name", "certificate", four, b, "test/c ", "test/d ")
 	f.add("a changed outcome", "inclusion", four, b, `"code":0`, `"code":6`)
@@ -223,7 +223,7 @@ func (f *forger) certificates() {
 
 // entries adds entries that a quorum has certified, although no region would write them.
 func (f *forger) entries() {
-	fed := fsmtest.New(4, 1, fsmtest.Open)
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	for _, c := range [][4]string{
 		{"an entry before its checkpoint", "", `"time":1772452800000`, `"time":1772452799999`},
 		{"an entry after its checkpoint", "entry", `"time":1772452800000`, `"time":1772452800001`},
@@ -257,7 +257,7 @@ func (f *forger) entries() {
 }
 
 func (f *forger) statesAndTexts() {
-	fed := fsmtest.New(4, 1, fsmtest.Open)
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	r, alice := testregion.New(f.t, fed, "a"), fed.Agent("alice", testregion.Start)
 	text := attachment.Text{Salt: [32]byte{1}, Text: "Ada asked for it ✓"}
 	open := func(session string, change func(*attachment.Digest)) fsm.Receipt {
@@ -318,7 +318,7 @@ func chosenBy(was, next *fsmtest.Federation, round int64, commit bool, regions .
 }
 
 func (f *forger) chosenDocuments() {
-	first := fsmtest.New(4, 1, fsmtest.Open)
+	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
 	with := func(a fsm.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
 	sound := with(chosenBy(first, second, 1, true, "a", "b", "d"))
@@ -350,7 +350,7 @@ func (f *forger) savedBundles(first, second *fsmtest.Federation, saved *certific
 	other.Documents = []fsm.Adoption{firstDocument(first.Next(fsmtest.Unlimited))}
 	f.add("saved with other documents than its own", "document", third, &other)
 
-	imitator := fsmtest.NewChild("twin", 4, fsmtest.Open, func(d *federation.Document) { d.Name = "test" })
+	imitator := fsmtest.NewChild("twin", 4, fsmtest.OpenRegistration, func(d *federation.Document) { d.Name = "test" })
 	f.add("an invented earlier document", "certificate", second, f.step(imitator.Federation))
 
 	// Regions a, b and c have signed, and keep their keys in each case.
@@ -385,7 +385,7 @@ func adoptedBy(next *fsmtest.Federation, key, action string, data map[string]any
 
 func (f *forger) adoptedDocuments() {
 	const adopt = action.FederationAdopt
-	first := fsmtest.New(1, 1, fsmtest.Open, fsmtest.TwoOperators)
+	first := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.TwoOperators)
 	second := first.Next(fsmtest.Stricter)
 	for _, c := range []struct {
 		name, fails, key, cosigner, actionName string
@@ -397,7 +397,7 @@ func (f *forger) adoptedDocuments() {
 		{"adopted by one operator twice", "document", "a-operator", "a-operator", adopt, nil},
 		{"adopted by a stranger", "document", "mallory", "a-bob", adopt, nil},
 		{"an approval as an adoption", "document", "a-operator", "a-bob", action.FederationApprove, nil},
-		{"an erasure as an adoption", "document", "a-operator", "a-bob", action.TextErase, nil},
+		{"an erasure as an adoption", "document", "a-operator", "a-bob", action.AttachmentErase, nil},
 		{"an adoption for another region", "document", "a-recovery", "", adopt, map[string]any{"region": "b"}},
 		{"an adoption of another version", "document", "a-recovery", "", adopt, map[string]any{"version": 3}},
 		{
@@ -421,7 +421,7 @@ func (f *forger) adoptedDocuments() {
 
 func (f *forger) changedRegions() {
 	const adopt = action.FederationAdopt
-	first := fsmtest.New(1, 1, fsmtest.Open, func(d *federation.Document) {
+	first := fsmtest.New(1, 1, fsmtest.OpenRegistration, func(d *federation.Document) {
 		d.Regions[0].RecoveryKey = fsmtest.Key("a-recovery").Public()
 	})
 	after := func(next *fsmtest.Federation, actionName string, data map[string]any) *certificate.Bundle {

@@ -34,7 +34,7 @@ func (f *forger) trees() {
 	const path = "test/a > europe > europe/a > acme > acme/a"
 	world := fsmtest.New(4, 1)
 	europe := fsmtest.NewChild("europe", 4)
-	acme := fsmtest.NewChild("acme", 4, fsmtest.Open)
+	acme := fsmtest.NewChild("acme", 4, fsmtest.OpenRegistration)
 	lower := testregion.Anchor(f.t, europe.Federation, acme, f.step(acme.Federation))
 	b := testregion.Anchor(f.t, world, europe, lower)
 	f.addTree("three levels", world, b, path, 0, true)
@@ -78,7 +78,7 @@ func (f *forger) trees() {
 // treeShapes adds trees that state machines have accepted.
 func (f *forger) treeShapes() {
 	world := fsmtest.New(4, 1)
-	twin := fsmtest.NewChild("twin", 4, fsmtest.Open, func(d *federation.Document) { d.Name = "test" })
+	twin := fsmtest.NewChild("twin", 4, fsmtest.OpenRegistration, func(d *federation.Document) { d.Name = "test" })
 	b := testregion.Anchor(f.t, world, twin, f.step(twin.Federation))
 	f.addTree("a child with the name of the root", world, b, "test/a > twin > test/a", 0, true)
 	f.addTree("a child with the name of the root, with its own document", twin.Federation, b, "test/a", 1, true)
@@ -86,7 +86,7 @@ func (f *forger) treeShapes() {
 	lone := fsmtest.New(1, 1)
 	f.addTree("a root of one region", lone, testregion.Anchor(f.t, lone, twin, f.step(twin.Federation)), "test/a > twin > test/a", 0, false)
 
-	child := fsmtest.NewChild("c1", 1, fsmtest.Open)
+	child := fsmtest.NewChild("c1", 1, fsmtest.OpenRegistration)
 	r := testregion.New(f.t, child.Federation, "a")
 	r.Session("alice", "s1")
 	seal := r.Seal()
@@ -112,7 +112,7 @@ func (f *forger) treeShapes() {
 
 // forgedAnchors adds anchors that the parent's quorum has certified, although no region would accept them.
 func (f *forger) forgedAnchors() {
-	world, acme := fsmtest.New(1, 1), fsmtest.NewChild("acme", 4, fsmtest.Open)
+	world, acme := fsmtest.New(1, 1), fsmtest.NewChild("acme", 4, fsmtest.OpenRegistration)
 	b := testregion.Anchor(f.t, world, acme, f.step(acme.Federation))
 	under := func(data []byte) *certificate.Bundle {
 		index, forged := b.Anchors[0].Index, *b

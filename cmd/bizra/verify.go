@@ -109,7 +109,7 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 			return err
 		}
 		if isGiven(cmd, "ledger") {
-			return fmt.Errorf("%w: the file is evidence, and has no entry", certificate.ErrNotValid)
+			return fmt.Errorf("%w: the file is evidence, and has no entry", certificate.ErrInvalid)
 		}
 		result := map[string]any{"valid": true, "convicted": region}
 		return showf(cmd, result, "%s\nvalid, by federation document %s, version %d, digest %x\n",
@@ -123,9 +123,9 @@ func (opts *verifyOptions) run(cmd *cobra.Command, args []string) (err error) {
 	}
 
 	// If the user has named another kind of file, saying so helps more than the failed step.
-	kind := userfile.Misread(args[0], data, userfile.Bundle, nil)
-	if kind != nil && errors.Is(err, certificate.ErrNotValid) {
-		err = fmt.Errorf("%w: %w", certificate.ErrNotValid, kind)
+	kind := userfile.ParseError(args[0], data, userfile.Bundle, nil)
+	if kind != nil && errors.Is(err, certificate.ErrInvalid) {
+		err = fmt.Errorf("%w: %w", certificate.ErrInvalid, kind)
 	}
 	return err
 }
@@ -258,7 +258,7 @@ type level struct {
 // inferenceClaim is meta.inference of an answer.
 type inferenceClaim struct {
 	wire.Inference
-	wire.Answered
+	wire.ModelResponse
 }
 
 // certified is a checkpoint that a quorum has signed.
@@ -394,8 +394,8 @@ func (v verifyReport) writeDetails(w io.Writer) {
 	if c := v.Inference; c != nil {
 		fmt.Fprintf(w, "answer, as its gateway claims\n  model    %s\n  weights  %s\n  tokens   %s\n  digests  %s\n",
 			visible(c.Model+" at "+c.Backend+", tier "+c.Tier),
-			visible(cmp.Or(c.Weights, "not known")), describe.Usage(&c.Answered),
-			visible("request "+cmp.Or(c.Request.Digest, "missing")+", answer "+cmp.Or(c.Answer.Digest, "missing")))
+			visible(cmp.Or(c.Weights, "not known")), describe.Usage(&c.ModelResponse),
+			visible("request "+cmp.Or(c.Request.Digest, "missing")+", answer "+cmp.Or(c.Response.Digest, "missing")))
 	}
 
 	for _, l := range v.Path {

@@ -42,13 +42,13 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 	entry := found.Entry
 	policy := doc.Constitution.Policy(nil)
 	data := entry.Envelope.Payload.Data
-	result, err := analysis.NewEngine().Repeat(policy, data, found.Texts, entry.Analysis)
+	result, err := analysis.NewEngine().Replay(policy, data, found.Texts, entry.Analysis)
 	if err != nil {
 		found.Steps = append(found.Steps, certificate.Step{
 			Name:    "analysis",
 			Checked: "the leader's analysis of the input",
 			Against: "that of this program, with version " + analysis.GuardVersion + " of the guard",
-			Status:  certificate.Fails,
+			Status:  certificate.Failed,
 			Result:  err.Error(),
 		})
 		return nil

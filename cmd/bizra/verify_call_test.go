@@ -16,7 +16,7 @@ import (
 )
 
 func TestVerifyRepeatsTheAnalysis(t *testing.T) {
-	fed := fsmtest.New(4, 1, fsmtest.DefaultRules, fsmtest.Open)
+	fed := fsmtest.New(4, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration)
 	document := filepath.Join(t.TempDir(), "federation.json")
 	if err := os.WriteFile(document, fed.Document.Canonical(), 0o600); err != nil {
 		t.Fatal(err)
@@ -58,7 +58,7 @@ func TestVerifyRepeatsTheAnalysis(t *testing.T) {
 }
 
 func TestVerifyDoesNotCallARecordAccepted(t *testing.T) {
-	fed := fsmtest.New(4, 1, fsmtest.DefaultRules, fsmtest.Open)
+	fed := fsmtest.New(4, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration)
 	document := filepath.Join(t.TempDir(), "federation.json")
 	if err := os.WriteFile(document, fed.Document.Canonical(), 0o600); err != nil {
 		t.Fatal(err)

@@ -33,7 +33,7 @@ type Federation struct {
 	// Decided is the decision that another region has adopted already, or nil.
 	Decided *federation.Decision
 	// ProveKept is [Ledgers.ProveKept].
-	ProveKept func(origin string, keeps federation.Kept) (tlog.TreeProof, error)
+	ProveKept func(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error)
 	// Text returns the canonical form of a proposed document, or nil if it is not known here.
 	Text func(digest [32]byte) []byte
 	// TimedOut is true if the region's newest round has taken too long.

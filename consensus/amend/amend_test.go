@@ -313,7 +313,7 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 	fed := fsmtest.New(4, 1)
 	next := fed.Next(func(d *federation.Document) {
 		r := &d.Regions[3]
-		r.Generation, r.Keeps = d.Version, federation.Kept{Entries: 7}
+		r.Generation, r.Keeps = d.Version, federation.LedgerPrefix{Entries: 7}
 		r.LogKey, r.CosignKey = fsmtest.Key("returns").Public(), fsmtest.Key("votes again").Public()
 	}).Document
 
@@ -325,7 +325,7 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 				Document:  fed.Document,
 				Choices:   map[string]*fsm.Choice{},
 				Text:      func([32]byte) []byte { return next.Canonical() },
-				ProveKept: func(string, federation.Kept) (tlog.TreeProof, error) { return nil, differs },
+				ProveKept: func(string, federation.LedgerPrefix) (tlog.TreeProof, error) { return nil, differs },
 			}
 
 			for i, name := range names {

@@ -67,7 +67,7 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 		d.Log.Debug("cannot read the regions' votes on the next federation document", "error", err)
 		return IdleInterval
 	}
-	votes.ProveKept = func(origin string, keeps federation.Kept) (tlog.TreeProof, error) {
+	votes.ProveKept = func(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 		return d.proveKept(ctx, origin, keeps)
 	}
 	votes.TimedOut = d.timedOut(votes.Choices[votes.Region].Round())
@@ -103,7 +103,7 @@ func (d *Driver) Poll(ctx context.Context, raft Raft) time.Duration {
 
 // proveKept is [Ledgers.ProveKept] with the help of other voters. An origin that has lost its disks cannot supply the
 // entries that this node's mirror lacks.
-func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.Kept) (tlog.TreeProof, error) {
+func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 	proof, err := d.Ledgers.ProveKept(origin, keeps)
 	unproven, ok := errors.AsType[*unprovenError](err)
 	if !ok || unproven.lock.Size == 0 {

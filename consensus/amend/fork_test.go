@@ -240,7 +240,7 @@ func TestDriversReadmitOnlyTheLockedLedger(t *testing.T) {
 			b := &d.Regions[1]
 			b.Generation = d.Version
 			b.LogKey, b.CosignKey = fsmtest.Key("returns").Public(), fsmtest.Key("votes again").Public()
-			b.Keeps = federation.Kept{Entries: 20, Root: root}
+			b.Keeps = federation.LedgerPrefix{Entries: 20, Root: root}
 		})
 		c.settle()
 

@@ -176,7 +176,7 @@ func (e *unprovenError) Unwrap() error { return e.cause }
 // ProveKept returns the consistency proof between this region's lock on an origin and the entries that the origin keeps
 // in a proposed new generation. Without it, the region cannot prepare that document. The error tells operators why
 // there is no proof.
-func (l Ledgers) ProveKept(origin string, keeps federation.Kept) (tlog.TreeProof, error) {
+func (l Ledgers) ProveKept(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
 	taken, err1 := query(l, l.Region, func(v *fsm.View) (bool, error) { return v.LocksTakenOn(origin) })
 	lock, err2 := l.lockOn(origin)
 	if err := errors.Join(err1, err2); err != nil {

@@ -218,7 +218,7 @@ func TestStepInVain(t *testing.T) {
 
 // TestReportsThatAMirrorCannotProve: such a report neither counts nor stops the origin.
 func TestReportsThatAMirrorCannotProve(t *testing.T) {
-	mirror := testregion.NewForgetful(t, "b")
+	mirror := testregion.NewShortHistory(t, "b")
 	ancient := fsm.HeadOf(mirror.CertifiedDay(1).Checkpoint())
 	latest := fsm.HeadOf(mirror.OutliveHashes().Checkpoint())
 
@@ -253,7 +253,7 @@ func TestReportsThatAMirrorCannotProve(t *testing.T) {
 	}
 
 	own.Apply(fsm.EncodeAdvanceLock(1, fsm.LockMove{Origin: "b", To: latest}))
-	kept := federation.Kept{Entries: ancient.Size, Root: ancient.Root}
+	kept := federation.LedgerPrefix{Entries: ancient.Size, Root: ancient.Root}
 	if _, err := ledgers.ProveKept("b", kept); !errors.Is(err, fsm.ErrPruned) {
 		t.Errorf("a document that keeps a prefix which nobody can compare: %v, want ErrPruned", err)
 	}

@@ -92,7 +92,7 @@ func TestAForgedLedgerEndsNoHandover(t *testing.T) {
 	for name, forge := range map[string]func(*testing.T, *fsmtest.Federation, string) *fsm.Machine{
 		"with another version 2": func(t *testing.T, _ *fsmtest.Federation, region string) *fsm.Machine {
 			forged := newCluster(t, 4)
-			forged.change(fsmtest.Open)
+			forged.change(fsmtest.OpenRegistration)
 			return forged.regions[region].Machine
 		},
 		"that begins with version 2": func(t *testing.T, active *fsmtest.Federation, region string) *fsm.Machine {

@@ -17,11 +17,11 @@ import (
 // That is beyond every ledger, so no earlier erasure of a session or an agent covers them.
 const firstProposed = 1 << 62
 
-// Proposed returns the extensions of a Raft entry. texts[i] has the attachments of the command's i-th proof.
-func Proposed(texts [][]attachment.Text) []byte {
+// EncodeExtensions returns the extensions of a Raft entry. texts[i] has the attachments of the command's i-th proof.
+func EncodeExtensions(texts [][]attachment.Text) []byte {
 	size := 0
 	for _, attachments := range texts {
-		size += ProposedBytes(attachments)
+		size += ExtensionBytes(attachments)
 	}
 
 	block := make([]byte, 0, size)
@@ -33,8 +33,8 @@ func Proposed(texts [][]attachment.Text) []byte {
 	return block
 }
 
-// ProposedBytes returns how many bytes the attachments of one proof add to a Raft entry.
-func ProposedBytes(texts []attachment.Text) (size int) {
+// ExtensionBytes returns how many bytes the attachments of one proof add to a Raft entry.
+func ExtensionBytes(texts []attachment.Text) (size int) {
 	for i := range texts {
 		size += attachment.RecordBytes + len(texts[i].Text)
 	}
@@ -46,17 +46,17 @@ func ProposedBytes(texts []attachment.Text) (size int) {
 func (l *Log) Apply(log *raft.Log, receipts []fsm.Receipt) error {
 	block, _ := recorded(log.Extensions, receipts)
 	l.noteApplied(log.Index, block)
-	return l.Texts.addUnsynced(block)
+	return l.Attachments.addUnsynced(block)
 }
 
 // Restore repeats [Log.Apply] for the Raft entries between the snapshot and last, because a crash may have kept their
 // ledger entries but lost their attachments. state must have applied them. Call [Store.Forbid] first.
 func (l *Log) Restore(state fsm.ViewOpener, last uint64) error {
-	return l.visitRecorded(state, last, l.Texts.addUnsynced)
+	return l.visitRecorded(state, last, l.Attachments.addUnsynced)
 }
 
 // RestoreTo is [Log.Restore] for a copy of the state that may never be installed. It adds the attachments to that
-// copy's directory, for [Store.TakeFrom].
+// copy's directory, for [Store.MoveFrom].
 func (l *Log) RestoreTo(dir string, state fsm.ViewOpener, last uint64) error {
 	var all []byte
 	err := l.visitRecorded(state, last, func(block []byte) error {
@@ -74,7 +74,7 @@ func (l *Log) visitRecorded(state fsm.ViewOpener, last uint64, visit func(block 
 	l.staging.RLock()
 	defer l.staging.RUnlock()
 
-	return l.visitStaged(l.released+1, last, func(log *raft.Log, place Place) error {
+	return l.visitStaged(l.released+1, last, func(log *raft.Log, place Location) error {
 		staged, err := l.staged.Read(place)
 		if err != nil {
 			return err

@@ -45,9 +45,9 @@ func copies(dir string) (paths []string, err error) {
 	return paths, err
 }
 
-// TakeFrom moves the texts of a received copy into this store, except those that the store already has and those that
+// MoveFrom moves the texts of a received copy into this store, except those that the store already has and those that
 // were erased. Call [Store.Forbid] first. After a crash, the next call moves the remaining texts.
-func (s *Store) TakeFrom(dir string) error {
+func (s *Store) MoveFrom(dir string) error {
 	paths, err := copies(dir)
 	if err != nil {
 		return fmt.Errorf("take over texts: %w", err)
@@ -112,8 +112,8 @@ func Files(dir string) (names []string, err error) {
 	return names, err
 }
 
-// Found is a record that [Inspect] has found.
-type Found struct {
+// InspectedRecord is a record that [Inspect] has found.
+type InspectedRecord struct {
 	Entry  int64
 	Sum    [sha256.Size]byte
 	Intact bool // the text is neither overwritten nor damaged
@@ -122,12 +122,12 @@ type Found struct {
 
 // Inspect returns a function that lists the records in a file of a store, up to the first one with a damaged header. It
 // changes nothing.
-func Inspect(erasures []fsm.Erasure) func(path string) ([]Found, error) {
+func Inspect(erasures []fsm.Erasure) func(path string) ([]InspectedRecord, error) {
 	erased := erasedBy(erasures)
-	return func(path string) (found []Found, err error) {
+	return func(path string) (found []InspectedRecord, err error) {
 		b, err := os.ReadFile(path) //nolint:gosec // the caller names the file
 		frames(b, func(_ int, f *frame) {
-			found = append(found, Found{Entry: f.entry, Sum: f.sum, Intact: f.there(), Erased: erased.has(f)})
+			found = append(found, InspectedRecord{Entry: f.entry, Sum: f.sum, Intact: f.there(), Erased: erased.has(f)})
 		})
 		return found, err
 	}

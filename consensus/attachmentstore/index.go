@@ -31,14 +31,14 @@ const wholeSegment = math.MaxInt64
 // span is a run of records in a segment whose entries are in one group. A span for each record would take too much
 // memory, because most texts are short.
 type span struct {
-	Place
+	Location
 	entries uint64 // see entryBit
 }
 
 func entryBit(entry int64) uint64 { return 1 << (entry % groupEntries) }
 
 // add adds a record. The caller must hold mu.
-func (x *index) add(entry int64, at Place) {
+func (x *index) add(entry int64, at Location) {
 	group := entry / groupEntries
 	spans := x.spans[group]
 
@@ -52,17 +52,17 @@ func (x *index) add(entry int64, at Place) {
 		}
 	}
 
-	x.spans[group] = append(spans, span{Place: at, entries: entryBit(entry)})
+	x.spans[group] = append(spans, span{Location: at, entries: entryBit(entry)})
 }
 
 // placesOf returns the places of the spans that have a record of an entry. Call [Store.indexEntries] first.
-func (x *index) placesOf(entry int64) (places []Place) {
+func (x *index) placesOf(entry int64) (places []Location) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	for _, one := range x.spans[entry/groupEntries] {
 		if one.entries&entryBit(entry) != 0 {
-			places = append(places, one.Place)
+			places = append(places, one.Location)
 		}
 	}
 	return places
@@ -79,7 +79,7 @@ func (s *Store) indexEntries(first, last int64) error {
 			rest, err := readAt(file, start, max(0, min(end, size)-start))
 			frames(rest, func(at int, f *frame) {
 				//nolint:gosec // a segment is far below 4 GiB
-				s.index.add(f.entry, Place{Segment: number, Offset: uint32(start) + uint32(at), Length: uint32(f.size)})
+				s.index.add(f.entry, Location{Segment: number, Offset: uint32(start) + uint32(at), Length: uint32(f.size)})
 			})
 			return err
 		})
@@ -114,13 +114,13 @@ func (s *Store) unindexed(first, last int64) map[uint32]int64 {
 }
 
 // visitPlaces visits the records at some places, each once, in the order in which they were written.
-func (s *Store) visitPlaces(places []Place, visit func(f *frame)) error {
+func (s *Store) visitPlaces(places []Location, visit func(f *frame)) error {
 	// A span may have grown between two lookups, so the longest place at an offset counts.
-	slices.SortFunc(places, func(a, b Place) int {
+	slices.SortFunc(places, func(a, b Location) int {
 		longestFirst := cmp.Compare(b.Length, a.Length)
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset), longestFirst)
 	})
-	places = slices.CompactFunc(places, func(a, b Place) bool { return a.Segment == b.Segment && a.Offset == b.Offset })
+	places = slices.CompactFunc(places, func(a, b Location) bool { return a.Segment == b.Segment && a.Offset == b.Offset })
 
 	for len(places) > 0 {
 		number := places[0].Segment

@@ -14,7 +14,7 @@ import (
 
 const (
 	stagedName = "staged" // the subdirectory of the staged attachments
-	placeBytes = 12       // of a [Place] in a Raft entry
+	placeBytes = 12       // of a [Location] in a Raft entry
 )
 
 // ErrReleased means that a Raft entry's attachments were released, and this process does not know their ledger entries.
@@ -30,7 +30,7 @@ var ErrReleased = errors.New("the attachments of the Raft entry were released")
 // It is safe for concurrent use.
 type Log struct {
 	raft.LogStore
-	Texts *Store // the attachments of ledger entries
+	Attachments *Store // the attachments of ledger entries
 
 	staging  sync.RWMutex // read-locked while a place is in use; guards released
 	staged   *Store
@@ -55,11 +55,11 @@ func OpenLog(log raft.LogStore, dir string, snapshot uint64) (*Log, error) {
 		return nil, err
 	}
 
-	return &Log{LogStore: log, Texts: texts, staged: staged, released: snapshot, applied: map[uint64]entryRange{}}, nil
+	return &Log{LogStore: log, Attachments: texts, staged: staged, released: snapshot, applied: map[uint64]entryRange{}}, nil
 }
 
 // Close syncs and closes the attachments, but not the underlying log.
-func (l *Log) Close() error { return errors.Join(l.staged.Close(), l.Texts.Close()) }
+func (l *Log) Close() error { return errors.Join(l.staged.Close(), l.Attachments.Close()) }
 
 // StoreLog implements raft.LogStore.
 func (l *Log) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Log{log}) }
@@ -82,7 +82,7 @@ func (l *Log) StoreLogs(logs []*raft.Log) error {
 			continue
 		}
 
-		place, err := l.staged.appendUnsynced(l.Texts.withoutErased(log.Extensions))
+		place, err := l.staged.appendUnsynced(l.Attachments.withoutErased(log.Extensions))
 		if err != nil {
 			return err
 		}
@@ -120,7 +120,7 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 }
 
 // readStaged fails if a record is damaged, because an entry must not be applied or replicated without its attachments.
-func (l *Log) readStaged(place Place) ([]byte, error) {
+func (l *Log) readStaged(place Location) ([]byte, error) {
 	block, err := l.staged.Read(place)
 	if err == nil && len(block) != int(place.Length) {
 		return nil, fmt.Errorf("file %08d in %s is missing or damaged: replace this voter with `bizra region replace`",
@@ -140,28 +140,28 @@ func (l *Log) readReleased(index uint64) (block []byte, err error) {
 		return nil, ErrReleased
 	}
 
-	records, _, err := l.Texts.From(entries.first, entries.last, math.MaxInt64)
+	records, _, err := l.Attachments.From(entries.first, entries.last, math.MaxInt64)
 	for i := range records {
 		block = AppendRecord(block, &records[i])
 	}
 	return block, err
 }
 
-func (p Place) encode() []byte {
+func (p Location) encode() []byte {
 	b := binary.BigEndian.AppendUint32(make([]byte, 0, placeBytes), p.Segment)
 	b = binary.BigEndian.AppendUint32(b, p.Offset)
 	return binary.BigEndian.AppendUint32(b, p.Length)
 }
 
 // placeOf returns the place that a stored entry names.
-func placeOf(stored *raft.Log) (Place, error) {
+func placeOf(stored *raft.Log) (Location, error) {
 	b := stored.Extensions
 	if len(b) != placeBytes {
-		return Place{}, fmt.Errorf("entry %d of the log names texts in %d bytes, not %d",
+		return Location{}, fmt.Errorf("entry %d of the log names texts in %d bytes, not %d",
 			stored.Index, len(b), placeBytes)
 	}
 
-	return Place{
+	return Location{
 		Segment: binary.BigEndian.Uint32(b),
 		Offset:  binary.BigEndian.Uint32(b[4:]),
 		Length:  binary.BigEndian.Uint32(b[8:]),

@@ -32,7 +32,7 @@ func stage(t *testing.T, log *attachmentstore.Log, index uint64, attachments ...
 		texts = append(texts, []attachment.Text{{Text: text}})
 	}
 
-	entry := &raft.Log{Index: index, Extensions: attachmentstore.Proposed(texts)}
+	entry := &raft.Log{Index: index, Extensions: attachmentstore.EncodeExtensions(texts)}
 	must(t, log.StoreLog(entry))
 	return entry
 }
@@ -110,7 +110,7 @@ func TestApplyingAgainStoresNothingTwice(t *testing.T) {
 
 	log = openLog(t, log.LogStore, dir, 0)
 	must(t, log.Apply(entry, []fsm.Receipt{accepted(7)}))
-	want(t, log.Texts, 7, "a reason")
+	want(t, log.Attachments, 7, "a reason")
 }
 
 func TestReleaseKeepsOnlyWhatLaterEntriesName(t *testing.T) {
@@ -147,15 +147,15 @@ func TestAReleasedEntryIsSentWithoutErasedAttachments(t *testing.T) {
 	leader := openLog(t, raft.NewInmemStore(), dir, 0)
 	receipts := []fsm.Receipt{accepted(7), {}, accepted(8)}
 	must(t, leader.Apply(stage(t, leader, 1, "erased", "rejected", "kept"), receipts))
-	erase(t, leader.Texts, 1, fsm.Erasure{Index: 8, Session: "s"})
+	erase(t, leader.Attachments, 1, fsm.Erasure{Index: 8, Session: "s"})
 	must(t, leader.Release(1))
 
 	follower := openLog(t, raft.NewInmemStore(), t.TempDir(), 0)
 	must(t, follower.StoreLog(getLog(t, leader, 1)))
 	must(t, follower.Apply(getLog(t, follower, 1), receipts))
-	want(t, follower.Texts, 7)
-	want(t, follower.Texts, 8, "kept")
-	erase(t, follower.Texts, 1, fsm.Erasure{Index: 9, Agent: "a"})
+	want(t, follower.Attachments, 7)
+	want(t, follower.Attachments, 8, "kept")
+	erase(t, follower.Attachments, 1, fsm.Erasure{Index: 9, Agent: "a"})
 
 	restarted := openLog(t, leader.LogStore, dir, 1)
 	if err := restarted.GetLog(1, &raft.Log{}); !errors.Is(err, attachmentstore.ErrReleased) {
@@ -167,12 +167,12 @@ func TestAnErasureCoversLaterProofsOnlyByDigest(t *testing.T) {
 	dir := t.TempDir()
 	log := openLog(t, raft.NewInmemStore(), dir, 0)
 	secret := attachment.Text{Text: "a secret"}
-	log.Texts.Forbid([]fsm.Erasure{{Index: 5, Texts: [][32]byte{secret.Sum()}}, {Index: 6, Session: "s"}})
+	log.Attachments.Forbid([]fsm.Erasure{{Index: 5, Texts: [][32]byte{secret.Sum()}}, {Index: 6, Session: "s"}})
 
 	stage(t, log, 1, secret.Text, "a later reason")
 	must(t, log.Apply(getLog(t, log, 1), []fsm.Receipt{accepted(7), accepted(8)}))
 
-	want(t, log.Texts, 8, "a later reason")
+	want(t, log.Attachments, 8, "a later reason")
 	if holds(t, dir, secret.Text) {
 		t.Error("an erased attachment was written again")
 	}

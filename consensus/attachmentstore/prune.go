@@ -17,7 +17,7 @@ import (
 // A segment stays while Raft's log or a Raft snapshot has it, because another voter may still need its texts. A later
 // call deletes it. Call PruneBefore from one goroutine at a time.
 func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[int64]bool, error)) error {
-	due, err := l.Texts.segmentsBefore(first)
+	due, err := l.Attachments.segmentsBefore(first)
 	if err != nil {
 		return err
 	}
@@ -39,7 +39,7 @@ func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[
 		if ctx.Err() != nil {
 			break
 		}
-		if err := l.Texts.prune(one, first, keep); err != nil {
+		if err := l.Attachments.prune(one, first, keep); err != nil {
 			failure = fmt.Errorf("prune texts: %w", err)
 		}
 	}

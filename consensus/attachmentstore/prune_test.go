@@ -53,10 +53,10 @@ func prune(t *testing.T, log *attachmentstore.Log, first int64) {
 func TestPruningWaitsForOtherVoters(t *testing.T) {
 	log, dir := oldTexts(t)
 	prune(t, log, 3)
-	want(t, log.Texts, 2, "a step") // Raft's log names it
+	want(t, log.Attachments, 2, "a step") // Raft's log names it
 
 	sent := t.TempDir()
-	must(t, log.Texts.LinkTo(sent))
+	must(t, log.Attachments.LinkTo(sent))
 	truncate(t, log)
 	prune(t, log, 3)
 	if !holds(t, sent, "a step") {
@@ -65,11 +65,11 @@ func TestPruningWaitsForOtherVoters(t *testing.T) {
 
 	must(t, attachmentstore.Discard(dir, sent))
 	prune(t, log, 2)
-	want(t, log.Texts, 2, "a step")
+	want(t, log.Attachments, 2, "a step")
 
 	prune(t, log, 3)
-	want(t, log.Texts, 2)
-	want(t, log.Texts, memoryEntry, "a memory")
+	want(t, log.Attachments, 2)
+	want(t, log.Attachments, memoryEntry, "a memory")
 	if holds(t, dir, "a step") {
 		t.Error("a pruned text is still on the disk")
 	}
@@ -78,7 +78,7 @@ func TestPruningWaitsForOtherVoters(t *testing.T) {
 func TestAMemoryMovesOnceAndStaysErasable(t *testing.T) {
 	log, dir := oldTexts(t)
 	truncate(t, log)
-	must(t, log.Texts.Close())
+	must(t, log.Attachments.Close())
 	path := filepath.Join(dir, "00000001-1-2")
 	whole, err := os.ReadFile(path)
 	must(t, err)
@@ -87,17 +87,17 @@ func TestAMemoryMovesOnceAndStaysErasable(t *testing.T) {
 	// A crash can leave the old segment whole, partly overwritten, or overwritten.
 	for _, zeros := range []int{0, len(whole) / 3, len(whole)} {
 		must(t, os.WriteFile(path, append(make([]byte, zeros), whole[zeros:]...), 0o600))
-		log.Texts = open(t, dir)
+		log.Attachments = open(t, dir)
 		prune(t, log, 3)
 
-		want(t, log.Texts, memoryEntry, "a memory")
+		want(t, log.Attachments, memoryEntry, "a memory")
 		files, err := attachmentstore.Files(dir)
 		if err != nil || !slices.Equal(files, []string{"00000002-1-1"}) {
 			t.Errorf("after a crash at %d zeros the files are %q (%v), want only the first copy", zeros, files, err)
 		}
 	}
 
-	erase(t, log.Texts, 1, fsm.Erasure{Index: 9, Agent: "a"})
+	erase(t, log.Attachments, 1, fsm.Erasure{Index: 9, Agent: "a"})
 	prune(t, log, 10)
 	if files, err := attachmentstore.Files(dir); err != nil || len(files) != 0 {
 		t.Errorf("after the erasure the files are %q (%v), want none", files, err)
@@ -112,7 +112,7 @@ func TestAMovingMemoryIsNeverMissed(t *testing.T) {
 	t.Cleanup(readers.Wait)
 	readers.Go(func() {
 		for t.Context().Err() == nil {
-			found, _, err := log.Texts.From(memoryEntry, memoryEntry, math.MaxInt64)
+			found, _, err := log.Attachments.From(memoryEntry, memoryEntry, math.MaxInt64)
 			if err != nil || len(found) != 1 {
 				t.Errorf("a reader found the memory %d times (%v), want once", len(found), err)
 				return
@@ -121,8 +121,8 @@ func TestAMovingMemoryIsNeverMissed(t *testing.T) {
 	})
 
 	for entry := int64(3); entry < 20; entry++ {
-		add(t, log.Texts, record(entry, "s", "a", fmt.Sprint("step ", entry)))
+		add(t, log.Attachments, record(entry, "s", "a", fmt.Sprint("step ", entry)))
 		prune(t, log, entry+1)
-		want(t, log.Texts, entry)
+		want(t, log.Attachments, entry)
 	}
 }

@@ -28,8 +28,8 @@ func (l *Log) Release(snapshot uint64) error {
 	}
 
 	// Entries are staged in the order of the log, so the places of a segment ascend.
-	needed := map[uint32][]Place{}
-	err = l.visitStaged(snapshot+1, math.MaxUint64, func(_ *raft.Log, place Place) error {
+	needed := map[uint32][]Location{}
+	err = l.visitStaged(snapshot+1, math.MaxUint64, func(_ *raft.Log, place Location) error {
 		needed[place.Segment] = append(needed[place.Segment], place)
 		return nil
 	})
@@ -70,7 +70,7 @@ func (l *Log) forgetTruncated() error {
 }
 
 // visitStaged visits the stored Raft entries from first to last that name a place.
-func (l *Log) visitStaged(first, last uint64, visit func(*raft.Log, Place) error) error {
+func (l *Log) visitStaged(first, last uint64, visit func(*raft.Log, Location) error) error {
 	end, err := l.LastIndex()
 	if err != nil {
 		return err
@@ -101,7 +101,7 @@ func (l *Log) visitStaged(first, last uint64, visit func(*raft.Log, Place) error
 }
 
 // keepOnly durably overwrites a sealed segment outside of some ascending places. Without any, it removes the segment.
-func (s *Store) keepOnly(one *segment, places []Place) error {
+func (s *Store) keepOnly(one *segment, places []Location) error {
 	if len(places) == 0 {
 		return s.remove(one)
 	}

@@ -159,16 +159,16 @@ func (s *Store) seal(one *segment) error {
 	return durable.SyncDirs(s.dir)
 }
 
-// Place is the position of a block of records.
-type Place struct {
+// Location is the position of a block of records.
+type Location struct {
 	Segment, Offset, Length uint32
 }
 
 // Append stores a block of records durably and returns its place. It omits erased texts.
-func (s *Store) Append(block []byte) (Place, error) {
+func (s *Store) Append(block []byte) (Location, error) {
 	place, err := s.appendUnsynced(block)
 	if err != nil {
-		return Place{}, err
+		return Location{}, err
 	}
 
 	// Even an empty block is synced, because the caller may have left out records that are not durable yet.
@@ -187,14 +187,14 @@ func (s *Store) Sync() error {
 	return s.failure
 }
 
-func (s *Store) appendUnsynced(block []byte) (Place, error) {
+func (s *Store) appendUnsynced(block []byte) (Location, error) {
 	// An erasure lists the segments under mu. So it either forbids a record in time, or finds it in a file.
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	kept := s.withoutErased(block)
 	if len(kept) == 0 {
-		return Place{}, nil
+		return Location{}, nil
 	}
 
 	p, err := s.write(kept)
@@ -205,25 +205,25 @@ func (s *Store) appendUnsynced(block []byte) (Place, error) {
 }
 
 // write appends a block, in a new segment if the open one has no room. The caller must hold mu.
-func (s *Store) write(block []byte) (Place, error) {
+func (s *Store) write(block []byte) (Location, error) {
 	if s.failure != nil {
-		return Place{}, s.failure
+		return Location{}, s.failure
 	}
 
 	if s.open != nil && s.size+int64(len(block)) > segmentBytesMax {
 		if err := s.end(); err != nil {
-			return Place{}, err
+			return Location{}, err
 		}
 	}
 
 	if s.open == nil {
 		if err := s.begin(); err != nil {
-			return Place{}, err
+			return Location{}, err
 		}
 	}
 
 	if _, err := s.open.WriteAt(block, s.size); err != nil {
-		return Place{}, err
+		return Location{}, err
 	}
 
 	one := s.segments[len(s.segments)-1]
@@ -231,7 +231,7 @@ func (s *Store) write(block []byte) (Place, error) {
 	one.first = min(one.first, first)
 	one.last = max(one.last, last)
 	s.arrived = min(s.arrived, first)
-	p := Place{Segment: one.number, Offset: uint32(s.size), Length: uint32(len(block))} //nolint:gosec // both are far below 4 GiB
+	p := Location{Segment: one.number, Offset: uint32(s.size), Length: uint32(len(block))} //nolint:gosec // both are far below 4 GiB
 	s.size += int64(len(block))
 	return p, nil
 }
@@ -295,7 +295,7 @@ func (s *Store) Close() error {
 }
 
 // Read returns the records of a block that were not erased.
-func (s *Store) Read(p Place) ([]byte, error) {
+func (s *Store) Read(p Location) ([]byte, error) {
 	if p.Length == 0 {
 		return nil, nil
 	}
@@ -333,7 +333,7 @@ func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64,
 	var bytes int64
 	for from := first; from <= last && bytes <= bytesMax; from = next {
 		next = min(from+groupEntries, last+1)
-		var places []Place
+		var places []Location
 		for entry := from; entry < next; entry++ {
 			places = append(places, s.index.placesOf(entry)...)
 		}
@@ -370,7 +370,7 @@ func (s *Store) missingBeside(ignored uint32, block []byte) ([]byte, error) {
 
 	erased := s.erased.Load()
 	wanted := map[textKey]bool{}
-	var places []Place
+	var places []Location
 	frames(block, func(_ int, f *frame) {
 		if wanted[f.key()] || erased.has(f) {
 			return

@@ -34,7 +34,7 @@ func record(entry int64, session, agent, text string) *attachmentstore.Record {
 	}
 }
 
-func add(t testing.TB, s *attachmentstore.Store, records ...*attachmentstore.Record) attachmentstore.Place {
+func add(t testing.TB, s *attachmentstore.Store, records ...*attachmentstore.Record) attachmentstore.Location {
 	t.Helper()
 	var block []byte
 	for _, r := range records {
@@ -254,7 +254,7 @@ func TestCopies(t *testing.T) {
 
 	received += "2"
 	to.Forbid([]fsm.Erasure{{Index: 9, Texts: [][32]byte{record(3, "", "", "erased meanwhile").Text.Sum()}}})
-	if err := to.TakeFrom(received); err != nil {
+	if err := to.MoveFrom(received); err != nil {
 		t.Fatal(err)
 	}
 

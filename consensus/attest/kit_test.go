@@ -89,7 +89,7 @@ type replica struct {
 // newWorld returns a federation in which the regions have taken over all locks, except those on the pending origins.
 func newWorld(t testing.TB, regions, voters int, pending ...string) *world {
 	t.Helper()
-	return newWorldOf(t, fsmtest.New(regions, voters, fsmtest.Open, fsmtest.Later(2)), voters, pending...)
+	return newWorldOf(t, fsmtest.New(regions, voters, fsmtest.OpenRegistration, fsmtest.Later(2)), voters, pending...)
 }
 
 func newWorldOf(t testing.TB, fed *fsmtest.Federation, voters int, pending ...string) *world {

@@ -24,10 +24,10 @@ const (
 	offerMillisMax = 8_000
 	// RefuseMillis is the minimum time between two refusals of a region's checkpoints.
 	RefuseMillis = 1_000
-	// Votes for a region are limited to one per VoteMillis, with bursts of VotesAtOnce. An honest region seals once a
+	// Votes for a region are limited to one per VoteMillis, with bursts of VoteBatchMax. An honest region seals once a
 	// second. The limit protects the other regions' Rafts and gossip from one that seals as fast as it can.
-	VoteMillis  = 50
-	VotesAtOnce = 64
+	VoteMillis   = 50
+	VoteBatchMax = 64
 )
 
 // Config configures a [Machine].

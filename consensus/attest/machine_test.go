@@ -95,13 +95,13 @@ func TestVotesAreLimited(t *testing.T) {
 		}
 	}
 
-	run(attest.VotesAtOnce)
-	if n := w.stats["propose vote"]; n != attest.VotesAtOnce {
+	run(attest.VoteBatchMax)
+	if n := w.stats["propose vote"]; n != attest.VoteBatchMax {
 		t.Fatalf("%d votes for an honest region's seals", n)
 	}
 
 	run(10)
-	if n := w.stats["propose vote"]; n != attest.VotesAtOnce {
+	if n := w.stats["propose vote"]; n != attest.VoteBatchMax {
 		t.Fatalf("%d votes at once", n)
 	}
 
@@ -111,7 +111,7 @@ func TestVotesAreLimited(t *testing.T) {
 		b.apply()
 	}
 
-	if n := w.stats["propose vote"]; n != attest.VotesAtOnce+5 {
+	if n := w.stats["propose vote"]; n != attest.VoteBatchMax+5 {
 		t.Fatalf("%d votes after a pause that is for five", n)
 	}
 }

@@ -17,7 +17,7 @@ import (
 func TestRegionVotesAgainAfterPruning(t *testing.T) {
 	for name, days := range map[string]int{"its lock has hashes": 4, "its lock has none": testregion.HashDays} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory), 1)
+			w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory), 1)
 			origin := w.nodes["a-1"]
 			away := w.nodes["d-1"]
 			passDay := func(entries int) {
@@ -74,7 +74,7 @@ func TestRegionVotesAgainAfterPruning(t *testing.T) {
 
 // TestLockOfASlowRegionStaysRecent: region d follows the ledger of a, but gets each certificate before it can vote.
 func TestLockOfASlowRegionStaysRecent(t *testing.T) {
-	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory), 1)
+	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory), 1)
 	origin := w.nodes["a-1"]
 	slow := w.nodes["d-1"]
 	origin.zone.sealed(w, 1)
@@ -117,7 +117,7 @@ func (w *world) pruneEverywhere(origin *node) {
 }
 
 func TestAnImportedMirrorVotesOnlyFromItsVerifiedSealOn(t *testing.T) {
-	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Unlimited), 1)
+	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited), 1)
 	origin := w.nodes["a-1"]
 	voter := w.nodes["d-1"]
 	for range 2 {

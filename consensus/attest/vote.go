@@ -283,7 +283,7 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 		return m.refuse(origin, &next.Checkpoint, code, detail)
 	}
 
-	rateLimited := origin.votedUntil > m.now+(VotesAtOnce-1)*VoteMillis
+	rateLimited := origin.votedUntil > m.now+(VoteBatchMax-1)*VoteMillis
 	if origin.voted.pending(next.Size, m.now) || rateLimited {
 		return nil
 	}

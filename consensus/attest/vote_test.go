@@ -142,7 +142,7 @@ func TestNoVoteIsProposedForAFrozenLock(t *testing.T) {
 	readmitted.Generation = next.Version
 	readmitted.LogKey = fsmtest.Key("new log key").Public()
 	readmitted.CosignKey = fsmtest.Key("new cosign key").Public()
-	readmitted.Keeps = federation.Kept{Entries: kept.Size, Root: kept.Root}
+	readmitted.Keeps = federation.LedgerPrefix{Entries: kept.Size, Root: kept.Root}
 
 	prepare := &fsm.DocumentStep{Step: fsm.StepPrepare, Version: next.Version, Round: 1, Digest: next.Digest()}
 	w.nodes["b-1"].execute(fsm.EncodeDocumentStep(w.now, prepare, next.Canonical()))
@@ -166,7 +166,7 @@ func TestOnlyAnOldLockAdvancesToALaterCertificate(t *testing.T) {
 		{"no certificate", 5, 0, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.ShortHistory), 1)
+			w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.ShortHistory), 1)
 			voter := w.nodes["b-1"]
 			first := w.nextCheckpoint()
 			voter.lockAt(first)
@@ -308,7 +308,7 @@ func TestRefusedVoteCausesNoCosignature(t *testing.T) {
 }
 
 func TestUnverifiedMirrorThatDivergesRefusesTheNextCheckpoint(t *testing.T) {
-	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.Open), 1)
+	w := newWorldOf(t, fsmtest.New(4, 1, fsmtest.OpenRegistration), 1)
 	w.nextCheckpoint()
 	w.followAndVote("a", 1000)
 	voter := w.nodes["b-1"]

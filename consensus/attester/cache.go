@@ -55,19 +55,19 @@ func documentOf(cert attest.NewCertificate) int64 {
 	return point.Document
 }
 
-// Newest returns the newest known certificate of a region. Its size is 0 if there is none.
-func (c *CertificateCache) Newest(region string) attest.NewCertificate {
+// Latest returns the newest known certificate of a region. Its size is 0 if there is none.
+func (c *CertificateCache) Latest(region string) attest.NewCertificate {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.newest[region]
 }
 
 // Size returns the number of entries that the newest known certificate of a region covers.
-func (c *CertificateCache) Size(region string) int64 { return c.Newest(region).Size }
+func (c *CertificateCache) Size(region string) int64 { return c.Latest(region).Size }
 
 // Checkpoint returns the checkpoint in the newest known certificate of a region, or nil.
 func (c *CertificateCache) Checkpoint(region string) *checkpoint.Checkpoint {
-	newest, _ := fsm.UnverifiedCheckpoint(c.Newest(region).Note) // it was verified when it was received
+	newest, _ := fsm.UnverifiedCheckpoint(c.Latest(region).Note) // it was verified when it was received
 	return newest
 }
 

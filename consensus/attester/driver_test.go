@@ -27,7 +27,7 @@ func virtual(t *testing.T, regions int, gossip bool, test func(t *testing.T, f *
 	synctest.Test(t, func(t *testing.T) {
 		f := newFederation(t, regions, gossip)
 		defer f.close()
-		testnet.Pass(300 * time.Millisecond) // until leaders have looked
+		testnet.Advance(300 * time.Millisecond) // until leaders have looked
 		test(t, f)
 	})
 }
@@ -76,7 +76,7 @@ func TestGossipAlone(t *testing.T) {
 			f.zones["a"].seal()
 			took := f.within(time.Second, "a certificate", func() bool { return f.zones["a"].certified(n) })
 			t.Logf("certificate %d after %v", n, took)
-			testnet.Pass(5 * time.Second)
+			testnet.Advance(5 * time.Second)
 		}
 
 		if asked := f.exchanged("asked") + f.exchanged("failed"); asked != 0 {
@@ -111,11 +111,11 @@ func TestARestartedVoterMeasuresNoOldCertificates(t *testing.T) {
 				leader.start()
 			}
 
-			testnet.Pass(5 * time.Second)
+			testnet.Advance(5 * time.Second)
 			before := metric(t, leader.registry, "bizra_attest_certificate_seconds", "")
 			z.seal()
 			f.within(time.Minute, "a certificate", func() bool { return z.certified(n) })
-			testnet.Pass(5 * time.Second)
+			testnet.Advance(5 * time.Second)
 			if added := metric(t, leader.registry, "bizra_attest_certificate_seconds", "") - before; added != 1 {
 				t.Errorf("certificate %d was counted as %v", n, added)
 			}
@@ -188,7 +188,7 @@ func TestLeaderChangesAndRestarts(t *testing.T) {
 					v.stop()
 					v.start()
 				}
-				testnet.Pass(700 * time.Millisecond)
+				testnet.Advance(700 * time.Millisecond)
 			}
 
 			f.within(2*time.Minute, "a certificate", func() bool { return f.zones["a"].certified(n + 1) })
@@ -201,7 +201,7 @@ func TestRegionCutOff(t *testing.T) {
 	virtual(t, 4, false, func(t *testing.T, f *testFederation) {
 		f.net.CutOff("a", true, true)
 		f.zones["a"].seal()
-		testnet.Pass(time.Minute)
+		testnet.Advance(time.Minute)
 		if f.zones["a"].certified(1) {
 			t.Fatal("a region that is cut off has a certificate")
 		}
@@ -235,7 +235,7 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 		}
 
 		v.d = d
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		for range appliedMax + 10 {
 			d.Applied(&fsm.Result{Attested: &fsm.Attested{Statement: fsm.StatedVote, Origin: "a"}})
 		}
@@ -246,7 +246,7 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 
 		for range 100 {
 			d.Executed("a")
-			d.Diverged(&follow.Refused{Origin: "c", Code: follow.RefusedTime, Detail: "x", Agreeing: 2, Peers: 3})
+			d.Diverged(&follow.Refusal{Origin: "c", Code: follow.RefusedTime, Detail: "x", Agreeing: 2, Peers: 3})
 			d.Agreed(-1)
 		}
 
@@ -259,7 +259,7 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 		}
 
 		close(hold)
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		if n := metric(t, v.registry, "bizra_attest_dropped_total", "heard"); n != 10 {
 			t.Errorf("%v dropped messages are counted", n)
 		}
@@ -289,7 +289,7 @@ func TestFailureStops(t *testing.T) {
 		for n := range int64(3) {
 			cfg.Attest.Views.(*broken).on = true
 			d.Agreed(n)
-			testnet.Pass(time.Second)
+			testnet.Advance(time.Second)
 		}
 
 		v.mu.Lock()
@@ -339,7 +339,7 @@ func TestStrangersAreNotAnswered(t *testing.T) {
 			t.Errorf("%d streams were refused, want 1", n)
 		}
 
-		var fault *p2p.Fault
+		var fault *p2p.RemoteError
 		for name, x := range map[string]*attest.Exchange{
 			"another version": {Version: 2, Region: "b"}, "another region": {Version: 1, Region: "c"},
 			"too many": {Version: 1, Region: "b", Messages: make([][]byte, attest.ExchangeMessagesMax+1)},
@@ -389,7 +389,7 @@ func TestPlacesAreBounded(t *testing.T) {
 			d.propose(attest.Propose{})
 		}
 
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		for range publishMax + 6 {
 			if err := d.perform(attest.Publish{}); err != nil {
 				t.Fatal(err)
@@ -436,7 +436,7 @@ func TestStatusDoesNotWaitForTheState(t *testing.T) {
 		before := d.Status()
 		held <- struct{}{}
 		d.Agreed(0)
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		if len(d.inUse) == 0 {
 			t.Fatal("the machine does not wait for the state")
 		}

@@ -41,12 +41,12 @@ func (d *Driver) serve() *p2p.Server {
 // handle checks the request of another region's voter, and waits until run has answered it.
 func (d *Driver) handle(ctx context.Context, from peer.ID, request *attest.Exchange) (*attest.Exchange, error) {
 	if err := request.Check(); err != nil {
-		return nil, &p2p.Fault{Code: "exchange", Detail: err.Error()}
+		return nil, &p2p.RemoteError{Code: "exchange", Detail: err.Error()}
 	}
 	if request.Region == d.cfg.Attest.Region || !d.cfg.Access.Place(from).Of(request.Region) {
 		detail := fmt.Sprintf("as far as this node knows, %v is not a voter of another region %.63q",
 			from, request.Region)
-		return nil, &p2p.Fault{Code: "exchange", Detail: detail}
+		return nil, &p2p.RemoteError{Code: "exchange", Detail: detail}
 	}
 
 	q := &question{region: request.Region, request: request, answered: make(chan *attest.Exchange, 1)}

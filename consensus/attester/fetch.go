@@ -61,11 +61,11 @@ func (c *CertificateCache) answer(req *request, doc *federation.Document) (*resp
 	if req.Version != version {
 		detail := fmt.Sprintf("version %d of the certificates request is not supported: this node supports version %d",
 			req.Version, version)
-		return nil, &p2p.Fault{Code: "version", Detail: detail}
+		return nil, &p2p.RemoteError{Code: "version", Detail: detail}
 	}
 	if len(req.Have) > federation.RegionsMax {
 		detail := fmt.Sprintf("%d regions, a federation has at most %d", len(req.Have), federation.RegionsMax)
-		return nil, &p2p.Fault{Code: "malformed", Detail: detail}
+		return nil, &p2p.RemoteError{Code: "malformed", Detail: detail}
 	}
 
 	have := make(map[string]int64, len(req.Have))
@@ -75,7 +75,7 @@ func (c *CertificateCache) answer(req *request, doc *federation.Document) (*resp
 
 	res := &response{}
 	for _, r := range doc.Regions {
-		newest := c.Newest(r.Name)
+		newest := c.Latest(r.Name)
 		if newest.Size <= have[r.Name] || len(res.Certificates) == certificatesMax {
 			continue
 		}
@@ -147,7 +147,7 @@ func (f *CertificateFetcher) newRequest() *request {
 	doc := f.Document()
 	for _, r := range doc.Regions {
 		// Any certificate under the document in force replaces one under an earlier document.
-		if newest := f.Cache.Newest(r.Name); documentOf(newest) >= doc.Version {
+		if newest := f.Cache.Latest(r.Name); documentOf(newest) >= doc.Version {
 			req.Have = append(req.Have, regionSize{Region: r.Name, Size: newest.Size})
 		}
 	}

@@ -56,7 +56,7 @@ func (c *CertificateCache) validate(st *attest.Statement) gossip.Validation {
 	case attest.KindEvidence:
 		v.RelayLimit = st.Origin
 	case attest.KindCertificate:
-		switch known := c.Newest(st.Origin); {
+		switch known := c.Latest(st.Origin); {
 		case known.Size < st.Checkpoint.Size:
 			// It is newer, so it counts against the region's own limit.
 		case bytes.HasPrefix(known.Note, append(st.Checkpoint.Body(), '\n')):

@@ -113,8 +113,8 @@ func (d *Driver) Executed(origin string) {
 
 // Diverged must be called when the mirror of a region's ledger refuses what the region serves. It ignores what only a
 // minority of that region's nodes serves.
-func (d *Driver) Diverged(r *follow.Refused) {
-	if !r.Most() {
+func (d *Driver) Diverged(r *follow.Refusal) {
+	if !r.HasMajority() {
 		return
 	}
 	ev := attest.Diverged{Origin: r.Origin, Code: refusalReason(r.Code), Detail: r.Detail}

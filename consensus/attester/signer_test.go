@@ -46,7 +46,7 @@ func TestKeysInAToken(t *testing.T) {
 					}
 				}
 
-				testnet.Pass(time.Second)
+				testnet.Advance(time.Second)
 				f.zones["a"].seal()
 				f.within(10*time.Second, "a certificate", func() bool { return f.zones["a"].certified(1) })
 				for _, name := range c.pulled {
@@ -54,7 +54,7 @@ func TestKeysInAToken(t *testing.T) {
 				}
 
 				f.zones["a"].seal()
-				testnet.Pass(time.Minute)
+				testnet.Advance(time.Minute)
 				if f.zones["a"].certified(2) {
 					t.Fatal("there is a certificate without the tokens")
 				}

@@ -24,7 +24,7 @@ import (
 
 // mirrorsOn mirrors region a's ledger on a host and stores the mirror on disk.
 func mirrorsOn(
-	t testing.TB, fed *fsmtest.Federation, h host.Host, dir string, onRefused func(*Refused), peers ...peer.ID,
+	t testing.TB, fed *fsmtest.Federation, h host.Host, dir string, onRefused func(*Refusal), peers ...peer.ID,
 ) *Mirrors {
 	t.Helper()
 	path := filepath.Join(dir, "a")
@@ -67,8 +67,8 @@ func TestMirrorsOverLibp2p(t *testing.T) {
 	listed, copying := newHost(t, fed.Nodes["a"][0], overTCP), newHost(t, fed.Nodes["b"][0], overTCP)
 	knows(copying, listed)
 	srv := serveOn(t, o, listed)
-	var blamed atomic.Pointer[Refused]
-	onRefused := func(r *Refused) { blamed.Store(r) }
+	var blamed atomic.Pointer[Refusal]
+	onRefused := func(r *Refusal) { blamed.Store(r) }
 	dir := t.TempDir()
 	s := mirrorsOn(t, fed, copying, dir, onRefused, listed.ID())
 	s.Of("a").reaches(t, o)
@@ -199,7 +199,7 @@ func TestAMirrorThatTookAnAlteredLogTimeIsBuiltAnew(t *testing.T) {
 		}
 
 		for _, r := range told.told() {
-			if r.Most() {
+			if r.HasMajority() {
 				t.Errorf("the region was blamed: %+v", r)
 			}
 		}
@@ -239,7 +239,7 @@ func TestAVoterThatSaysThatClocksWereAhead(t *testing.T) {
 		pass(time.Minute)
 		mirrored(t, o, s.Of("a"))
 		for _, r := range told.told() {
-			if r.Most() {
+			if r.HasMajority() {
 				t.Errorf("the region was blamed: %+v", r)
 			}
 		}
@@ -286,7 +286,7 @@ func TestAMirrorIsKeptForWhatWasVotedForAlone(t *testing.T) {
 			if common >= 30 {
 				mirrored(t, goesBy, s.Of("a"))
 			}
-			if lost := common < 30; lost == (discarded > 0) || lost != slices.ContainsFunc(told.told(), func(r *Refused) bool { return r.Code == RefusedRewritten }) {
+			if lost := common < 30; lost == (discarded > 0) || lost != slices.ContainsFunc(told.told(), func(r *Refusal) bool { return r.Code == RefusedRewritten }) {
 				t.Errorf("%s: discarded %d times, and told %v", name, discarded, told.told())
 			}
 			closeMirrors(t, s)

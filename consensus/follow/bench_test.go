@@ -21,7 +21,7 @@ import (
 // committed/s. The first batch opens the sessions.
 func BenchmarkCatchUp(b *testing.B) {
 	const proofs, batch, sealEvery = 16384, 64, 4096
-	fed := fsmtest.New(2, 3, fsmtest.DefaultRules, fsmtest.Open)
+	fed := fsmtest.New(2, 3, fsmtest.DefaultRules, fsmtest.OpenRegistration)
 	agent := fed.Agent("x", logStart)
 	var committing, following time.Duration
 	rounds := 0

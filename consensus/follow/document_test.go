@@ -48,7 +48,7 @@ func long(d *federation.Document) {
 	}
 }
 
-func oneRegion() *fsmtest.Federation { return fsmtest.New(1, 1, fsmtest.Open) }
+func oneRegion() *fsmtest.Federation { return fsmtest.New(1, 1, fsmtest.OpenRegistration) }
 
 // replicaOwning returns an empty replica that has this document.
 func replicaOwning(t testing.TB, own *federation.Document) *fsm.Machine {

@@ -63,7 +63,7 @@ type Config struct {
 	Foreign bool
 	// OnRefused is called for every entry and seal of a foreign ledger that the replica refuses. Run calls it for each
 	// peer, again whenever the peer sends it again, a few times an hour. An error ends Run.
-	OnRefused func(*Refused) error
+	OnRefused func(*Refusal) error
 	// OnExecuted is called by Run with each seal that the replica has also computed, in order. Its number counts the
 	// replica's own seals.
 	OnExecuted func(*fsm.Seal)

@@ -200,7 +200,7 @@ func TestAMemberWithoutALedgerIsLeft(t *testing.T) {
 		o := newOrigin(t, fed, "a").grow(3)
 		began := time.Now()
 		cfg := o.serverConfig()
-		cfg.Lend, cfg.Feed, cfg.Age = lends(replicaOf(t, fed, "a").View), NewFeed(0), func() time.Duration { return time.Since(began) }
+		cfg.Read, cfg.Feed, cfg.Age = lends(replicaOf(t, fed, "a").View), NewFeed(0), func() time.Duration { return time.Since(began) }
 		srv := newServer(cfg)
 		n.add("voter", nil)
 		n.add("member", serves(srv))
@@ -233,7 +233,7 @@ func TestAgeGrowsThroughAChain(t *testing.T) {
 				c.Host, c.OnAdvance = namedHost{id: peer.ID(fmt.Sprint("member", i))}, feed.Advance
 			})
 			cfg := o.serverConfig()
-			cfg.Lend, cfg.Age, cfg.Feed = lends(members[i].replica.View), func() time.Duration { return members[i].f.Status().Age }, feed
+			cfg.Read, cfg.Age, cfg.Feed = lends(members[i].replica.View), func() time.Duration { return members[i].f.Status().Age }, feed
 			srv := newServer(cfg)
 			meshes[1-i].add(peer.ID(fmt.Sprint("member", i)), serves(srv))
 		}

@@ -13,9 +13,9 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// FutureMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Mirrors of other
+// ClockSkewMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Mirrors of other
 // regions' ledgers wait with entries that are earlier; see docs/reference/protocol.md.
-const FutureMax = 10 * time.Second
+const ClockSkewMax = 10 * time.Second
 
 const (
 	// earlyHereMax is how long the follower waits for an early entry with the stream open. It is shorter than the
@@ -26,7 +26,7 @@ const (
 	earlyMax = 30 * time.Second
 )
 
-// Codes of [Refused].
+// Codes of [Refusal].
 const (
 	RefusedSignature = "signature" // an envelope's signature is wrong
 	RefusedTime      = "time"      // log time goes back
@@ -41,11 +41,11 @@ const (
 )
 
 // unknownVersion is the code of an entry whose state version this program does not know. That is not the region's
-// fault, so the mirror reports no [Refused]. It waits until this program is updated.
+// fault, so the mirror reports no [Refusal]. It waits until this program is updated.
 const unknownVersion = "version"
 
-// Refused is an entry or a seal of another region that a mirror refuses.
-type Refused struct {
+// Refusal is an entry or a seal of another region that a mirror refuses.
+type Refusal struct {
 	Origin string // the region
 	Index  int64  // of the entry; for a seal, its size
 	Code   string // one of the constants above
@@ -57,8 +57,8 @@ type Refused struct {
 	Unverified fsm.StateID
 }
 
-// Most reports whether most nodes of the region agree.
-func (r *Refused) Most() bool { return r.Agreeing > r.Peers/2 }
+// HasMajority reports whether most nodes of the region agree.
+func (r *Refusal) HasMajority() bool { return r.Agreeing > r.Peers/2 }
 
 // ErrForked is returned by [Follower.Run] if most of the region's voters have another ledger than this replica. The
 // replica must be built again to follow them.
@@ -86,7 +86,7 @@ type early struct {
 func (e *early) Error() string {
 	return fmt.Sprintf("the clock of the leader that made entry %d is more than %v ahead of this node's clock, "+
 		"until %s; correct the one that is wrong",
-		e.index, FutureMax, e.until.UTC().Format(time.RFC3339Nano))
+		e.index, ClockSkewMax, e.until.UTC().Format(time.RFC3339Nano))
 }
 
 var errTimeBack = errors.New("log time goes back")
@@ -94,7 +94,7 @@ var errTimeBack = errors.New("log time goes back")
 // times returns how many entries of a frame have acceptable log times, and what is wrong with the next one.
 func (f *Follower) times(parsed []*fsm.Entry, fr *frame) (int, error) {
 	last := f.at.timeMillis
-	latest := f.cfg.Wall().Add(FutureMax).UnixMilli()
+	latest := f.cfg.Wall().Add(ClockSkewMax).UnixMilli()
 
 	// The region's clocks may have been ahead and be correct again. The peer's newest entry, which has the latest log
 	// time, shows it.
@@ -106,7 +106,7 @@ func (f *Follower) times(parsed []*fsm.Entry, fr *frame) (int, error) {
 		case e.TimeMillis < last:
 			return i, fmt.Errorf("%w from %d to %d", errTimeBack, last, e.TimeMillis)
 		case e.ClockMillis() > latest && !rightAgain(e):
-			return i, &early{f.at.size + int64(i), time.UnixMilli(e.ClockMillis()).Add(-FutureMax)}
+			return i, &early{f.at.size + int64(i), time.UnixMilli(e.ClockMillis()).Add(-ClockSkewMax)}
 		}
 		last = e.TimeMillis
 	}
@@ -154,7 +154,7 @@ func (f *Follower) foreignClaim(why *fault) error {
 	peers := f.peers()
 	agree := f.history.claimants(*why.claim, peers)
 	if why.reason != leftFork {
-		r := &Refused{
+		r := &Refusal{
 			Origin:   f.cfg.Region,
 			Index:    f.at.size,
 			Code:     why.code,
@@ -164,7 +164,7 @@ func (f *Follower) foreignClaim(why *fault) error {
 		}
 
 		f.metrics.refused.WithLabelValues(r.Code).Inc()
-		if r.Most() {
+		if r.HasMajority() {
 			f.cfg.Logger.Error("most nodes of a region send entries or seals that fail re-execution; "+
 				"this region doesn't vote for them and tries again later",
 				"code", r.Code, "index", r.Index, "agreeing", agree, "peers", len(peers), "error", why.err)

@@ -21,13 +21,13 @@ import (
 // abroad collects what a follower of another region reports.
 type abroad struct {
 	mu       sync.Mutex
-	refused  []*Refused
+	refused  []*Refusal
 	executed []string // checkpoint bodies of the seals
 }
 
 func (a *abroad) config(c *Config) {
 	c.Foreign = true
-	c.OnRefused = func(r *Refused) error {
+	c.OnRefused = func(r *Refusal) error {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.refused = append(a.refused, r)
@@ -41,10 +41,10 @@ func (a *abroad) config(c *Config) {
 	}
 }
 
-func (a *abroad) told() []*Refused {
+func (a *abroad) told() []*Refusal {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return append([]*Refused(nil), a.refused...)
+	return append([]*Refusal(nil), a.refused...)
 }
 
 // TestARegionBootstrappedJustNow follows a region that is not bootstrapped yet. The follower must stay with its first
@@ -54,7 +54,7 @@ func TestARegionBootstrappedJustNow(t *testing.T) {
 		fed := openFed()
 		o := presentOrigin(t, fed)
 		empty := o.serverConfig()
-		empty.Lend, empty.Feed, empty.Age = lends(replicaOf(t, fed, "a").View), NewFeed(0), func() time.Duration { return math.MaxInt64 }
+		empty.Read, empty.Feed, empty.Age = lends(replicaOf(t, fed, "a").View), NewFeed(0), func() time.Duration { return math.MaxInt64 }
 		srv := newServer(empty)
 		n.add("first", serves(srv))
 		n.add("second", serves(srv))
@@ -234,7 +234,7 @@ func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 				}
 
 				for i, got := range claims {
-					if got.Origin != "a" || got.Index != c.index || got.Code != c.code || got.Agreeing != i+1 || got.Peers != 3 || got.Most() != (i > 0) ||
+					if got.Origin != "a" || got.Index != c.index || got.Code != c.code || got.Agreeing != i+1 || got.Peers != 3 || got.HasMajority() != (i > 0) ||
 						got.Detail == "" || len(got.Detail) > statusErrorMax {
 						t.Errorf("refusal %d: %+v", i, got)
 					}
@@ -311,7 +311,7 @@ func TestOneByzantineVoterIsNotItsRegion(t *testing.T) {
 		r := start(t, fed, n, told.config)
 		pass(time.Second)
 		sameAs(t, o, r.replica)
-		if claims := told.told(); lied != 1 || len(claims) != 1 || claims[0].Most() || claims[0].Agreeing != 1 {
+		if claims := told.told(); lied != 1 || len(claims) != 1 || claims[0].HasMajority() || claims[0].Agreeing != 1 {
 			t.Errorf("%d lies, refusals %v", lied, claims)
 		}
 		_ = r.stop()
@@ -326,7 +326,7 @@ func TestABadSignatureInALedgerIsRefusedByEveryMirror(t *testing.T) {
 		r := start(t, fed, n, told.config)
 		pass(time.Second)
 		claims := told.told()
-		if len(claims) != 1 || claims[0].Code != RefusedSignature || claims[0].Index != 51 || !claims[0].Most() || r.replica.Size() != 51 {
+		if len(claims) != 1 || claims[0].Code != RefusedSignature || claims[0].Index != 51 || !claims[0].HasMajority() || r.replica.Size() != 51 {
 			t.Fatalf("%d entries taken; refusals %v", r.replica.Size(), claims)
 		}
 		_ = r.stop()
@@ -338,12 +338,12 @@ func TestAnEarlyEntryIsWaitedFor(t *testing.T) {
 		ahead, wait time.Duration
 		opensMax    int
 	}{
-		{FutureMax - time.Second, 0, 1},
-		{FutureMax, 0, 1},
-		{FutureMax + time.Millisecond, time.Millisecond, 1},
-		{FutureMax + earlyHereMax, earlyHereMax, 1}, // waits with the stream open
-		{FutureMax + time.Minute, time.Minute, 4},
-		{FutureMax + 10*time.Minute, 10 * time.Minute, 22},
+		{ClockSkewMax - time.Second, 0, 1},
+		{ClockSkewMax, 0, 1},
+		{ClockSkewMax + time.Millisecond, time.Millisecond, 1},
+		{ClockSkewMax + earlyHereMax, earlyHereMax, 1}, // waits with the stream open
+		{ClockSkewMax + time.Minute, time.Minute, 4},
+		{ClockSkewMax + 10*time.Minute, 10 * time.Minute, 22},
 	} {
 		t.Run(c.ahead.String(), func(t *testing.T) {
 			bubble(t, func(t *testing.T, n *mesh) {
@@ -414,7 +414,7 @@ func TestAFastRegionIsFollowedLate(t *testing.T) {
 		r := start(t, fed, n, told.config)
 		for range 100 {
 			pass(time.Second)
-			o.now = time.Now().Add(FutureMax + 1500*time.Millisecond).UnixMilli()
+			o.now = time.Now().Add(ClockSkewMax + 1500*time.Millisecond).UnixMilli()
 			o.grow(1)
 		}
 

@@ -37,7 +37,7 @@ type fault struct {
 	reason string
 	err    error
 	claim  *claim // what the peer sent and the replica refuses
-	code   string // of [Refused]
+	code   string // of [Refusal]
 }
 
 func (f *fault) Error() string { return f.err.Error() }

@@ -135,7 +135,7 @@ func lends(view func() (*fsm.View, error)) func(func(*fsm.View) error) error {
 
 func (o *origin) serverConfig() ServerConfig {
 	return ServerConfig{
-		Region: o.region, Source: Source{Lend: lends(o.m.View), Feed: o.feed, Age: func() time.Duration { return 0 }},
+		Region: o.region, Source: Source{Read: lends(o.m.View), Feed: o.feed, Age: func() time.Duration { return 0 }},
 		Mirror: func(string) (Source, bool) { return Source{}, false }, Logger: quiet(),
 	}
 }

@@ -72,7 +72,7 @@ type MirrorStatus struct {
 	Error   string    // why it is not open, or was last closed
 	Rebuilt int       // how often it was discarded since the start
 	Seal    *fsm.Seal // the newest; nil before the first
-	Blame   *Refused  // what most nodes of the region send although re-execution refuses it; may be nil
+	Blame   *Refusal  // what most nodes of the region send although re-execution refuses it; may be nil
 	// Unverified is the state for which the mirror or its next snapshot lacks vouchers, or the zero value.
 	Unverified fsm.StateID
 }
@@ -212,7 +212,7 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 	from := replica.Size()
 	cfg := c.followerConfig(replica)
 	cfg.signed = &c.signed
-	cfg.OnRefused = func(r *Refused) error { return c.refused(ctx, replica, r) }
+	cfg.OnRefused = func(r *Refusal) error { return c.refused(ctx, replica, r) }
 	f, err := New(cfg)
 	if err != nil {
 		return false, errors.Join(err, replica.Close())
@@ -241,7 +241,7 @@ func (c *Mirror) follow(ctx context.Context) (moved bool, err error) {
 		err = c.blameFork(&forked{agreeing: 1, peers: 1, at: replica.Size(), err: err})
 	}
 	if errors.Is(err, errLockUnproven) {
-		err = c.keepAndBlame(&Refused{
+		err = c.keepAndBlame(&Refusal{
 			Origin:   c.region,
 			Index:    replica.Size(),
 			Code:     RefusedUnproven,
@@ -360,7 +360,7 @@ func (c *Mirror) rewritten(ctx context.Context, f *Follower, fork *forked) error
 
 // blameFork reports that the region has dropped entries that were voted for, and returns [errKept].
 func (c *Mirror) blameFork(fork *forked) error {
-	return c.keepAndBlame(&Refused{
+	return c.keepAndBlame(&Refusal{
 		Origin:   c.region,
 		Index:    fork.at,
 		Code:     RefusedRewritten,
@@ -371,7 +371,7 @@ func (c *Mirror) blameFork(fork *forked) error {
 }
 
 // keepAndBlame raises an alarm about the region, and returns [errKept] with its cause.
-func (c *Mirror) keepAndBlame(r *Refused, cause error) error {
+func (c *Mirror) keepAndBlame(r *Refusal, cause error) error {
 	c.note(func(st *MirrorStatus) { st.Blame = r })
 	c.set.cfg.OnRefused(r)
 	return fmt.Errorf("%w: %w", errKept, cause)
@@ -506,21 +506,21 @@ func (c *Mirror) executed(s *fsm.Seal) {
 
 // refused reports what the region sends and re-execution refuses. Before it blames the whole region, it checks the
 // mirror.
-func (c *Mirror) refused(ctx context.Context, replica MirrorReplica, r *Refused) error {
+func (c *Mirror) refused(ctx context.Context, replica MirrorReplica, r *Refusal) error {
 	// If an unverified state gives other results than its region, it may be the one that is false.
-	if r.Most() && (r.Code == RefusedOutcome || r.Code == RefusedSeal) {
+	if r.HasMajority() && (r.Code == RefusedOutcome || r.Code == RefusedSeal) {
 		if _, verified, err := c.isVerified(replica); err == nil && !verified {
 			return fmt.Errorf("%w: its imported state is not verified, and differs from its region: %s",
 				ErrMirrorUnusable, r.Detail)
 		}
 	}
 
-	if r.Most() && c.soundAt != replica.Size() {
+	if r.HasMajority() && c.soundAt != replica.Size() {
 		if err := c.check(ctx, replica); err != nil {
 			return err
 		}
 	}
-	if r.Most() {
+	if r.HasMajority() {
 		c.note(func(st *MirrorStatus) { st.Blame = r })
 	}
 	c.set.cfg.OnRefused(r)

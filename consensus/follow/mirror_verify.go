@@ -163,7 +163,7 @@ func (v *verifier) report(unvouched *certificate.UnvouchedError) {
 	}
 
 	v.mirror.note(func(st *MirrorStatus) { st.Unverified = unvouched.State })
-	v.mirror.set.cfg.OnRefused(&Refused{
+	v.mirror.set.cfg.OnRefused(&Refusal{
 		Origin:   v.mirror.region,
 		Index:    size,
 		Code:     RefusedUnproven,

@@ -29,7 +29,7 @@ func (v *syncingVoter) importThenChangeKeys() *testregion.Region {
 }
 
 // allVouch returns the vouchers of both regions of a federation, for the seals from a size on.
-func allVouch(fed *fsmtest.Federation, from int64) certificate.AskVouchers {
+func allVouch(fed *fsmtest.Federation, from int64) certificate.FetchVouchers {
 	return func(_ int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
 		if point.Size < from {
 			return

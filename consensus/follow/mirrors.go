@@ -119,12 +119,12 @@ type MirrorsConfig struct {
 	OwnRegion string
 	// AwaitOwn waits until Own has all that the region has acknowledged. It is needed only with Sync, like Vouchers.
 	AwaitOwn func(context.Context) error
-	// Vouchers is a [certificate.AskVouchers] with a context.
+	// Vouchers is a [certificate.FetchVouchers] with a context.
 	Vouchers func(ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool)
 	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different
 	// regions. A mirror that is built again reports its seals again.
 	OnExecuted func(region string, seal *fsm.Seal)
-	OnRefused  func(*Refused)
+	OnRefused  func(*Refusal)
 	// Pause returns why the mirror of a region may not grow now, or "". It is called every few seconds. See
 	// [PauseReason].
 	Pause func(region string) (why string)
@@ -271,9 +271,9 @@ func (s *Mirrors) Source(region string) (Source, bool) {
 		return Source{}, false
 	}
 
-	src := Source{Lend: c.Read, Feed: c.feed, Age: func() time.Duration { return c.Status().Age }}
+	src := Source{Read: c.Read, Feed: c.feed, Age: func() time.Duration { return c.Status().Age }}
 	if c.sync != nil {
-		src.Snapshots = func() *snapshot.Folder { return snapshot.NewFolder(snapshot.DirOf(c.sync.Dir)) }
+		src.Snapshots = func() *snapshot.Dir { return snapshot.NewDir(snapshot.PathOf(c.sync.Dir)) }
 	}
 	return src, true
 }

@@ -102,7 +102,7 @@ func TestADamagedMirrorBlamesItself(t *testing.T) {
 
 		mirrored(t, o, s.Of("a"))
 		claims := told.told()
-		if len(claims) != 1 || claims[0].Most() {
+		if len(claims) != 1 || claims[0].HasMajority() {
 			t.Errorf("refusals of an honest region: %v", claims)
 		}
 		if st := s.Of("a").Status(); st.Rebuilt != 1 || st.Blame != nil || !strings.Contains(st.Error, ErrMirrorUnusable.Error()) {

@@ -94,7 +94,7 @@ func mirrorsConfig(h host.Host) MirrorsConfig {
 		Host:        h,
 		Keep:        func(string, *fsm.View) (int64, error) { return 0, nil },
 		OnExecuted:  func(string, *fsm.Seal) {},
-		OnRefused:   func(*Refused) {},
+		OnRefused:   func(*Refusal) {},
 		Connected:   func(peer.ID) bool { return true },
 		Own:         noState{},
 		Certified:   func(string) int64 { return 0 },
@@ -127,7 +127,7 @@ func startMirrors(
 	cfg.open = n.open
 	cfg.Peers = func(region string) []peer.ID { return byRegion[region] }
 	cfg.OnExecuted = func(_ string, s *fsm.Seal) { follow.OnExecuted(s) }
-	cfg.OnRefused = func(r *Refused) { _ = follow.OnRefused(r) }
+	cfg.OnRefused = func(r *Refusal) { _ = follow.OnRefused(r) }
 	for _, c := range change {
 		c(&cfg)
 	}

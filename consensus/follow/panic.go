@@ -58,7 +58,7 @@ func (c *Mirror) halt(cause *panicError) {
 	c.set.cfg.Logger.Error("the mirror of another region's ledger has stopped after a panic",
 		"mirror_of", c.region, "error", cause, "stack", string(cause.stack))
 
-	blame := &Refused{
+	blame := &Refusal{
 		Origin:   c.region,
 		Index:    c.size.Load(),
 		Code:     RefusedPanic,

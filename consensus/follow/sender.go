@@ -192,7 +192,7 @@ func (l *frameCache) after(changed <-chan struct{}, pos *position) (m *cachedFra
 // frameOf makes a frame. It opens a view for one frame only, because a slow follower must not keep old state alive.
 func frameOf(src *Source, pos *position) (f *frame, err error) {
 	var no error // a refusal for the follower is not an error of the view
-	err = src.Lend(func(v *fsm.View) error {
+	err = src.Read(func(v *fsm.View) error {
 		f, no = nextFrame(v, src.Age(), pos)
 		return nil
 	})

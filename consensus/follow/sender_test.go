@@ -125,7 +125,7 @@ func TestALedgerIsReadOnceForAllWhoKeepUp(t *testing.T) {
 		o := newOrigin(t, openFed(), "a").grow(3)
 		cfg := o.serverConfig()
 		var views atomic.Int64
-		cfg.Lend = lends(func() (*fsm.View, error) { views.Add(1); return o.m.View() })
+		cfg.Read = lends(func() (*fsm.View, error) { views.Add(1); return o.m.View() })
 		srv := newServer(cfg)
 		var held [followers]struct{ entries, seals int64 }
 		for i := range followers {
@@ -176,7 +176,7 @@ func TestWhatFailsIsNotShared(t *testing.T) {
 	open := func(t *testing.T, o *origin, view func() (*fsm.View, error), from int64) (frames <-chan uint8, failed func() int) {
 		cfg := o.serverConfig()
 		if view != nil {
-			cfg.Lend = lends(view)
+			cfg.Read = lends(view)
 		}
 
 		srv := newServer(cfg)

@@ -51,13 +51,13 @@ const (
 
 // Source is a ledger to serve.
 type Source struct {
-	Lend func(fn func(*fsm.View) error) error // calls fn with a view of the current state, for each frame
+	Read func(fn func(*fsm.View) error) error // calls fn with a view of the current state, for each frame
 	Feed *Feed                                // advanced after each commit and each seal
 	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [FollowerStatus.Age] for
 	// a member.
 	Age func() time.Duration
 	// Snapshots returns the ledger's snapshots, for state sync. It may be nil.
-	Snapshots func() *snapshot.Folder
+	Snapshots func() *snapshot.Dir
 }
 
 // source returns the ledger that a peer requests. Only nodes of this region get mirrors of other regions' ledgers. A

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
-func openFed() *fsmtest.Federation { return fsmtest.New(2, 3, fsmtest.Open) }
+func openFed() *fsmtest.Federation { return fsmtest.New(2, 3, fsmtest.OpenRegistration) }
 
 // TestFramesComeInOrder reads a ledger with seals frame by frame.
 func TestFramesComeInOrder(t *testing.T) {
@@ -389,7 +389,7 @@ func TestServerGoesOnWithAnotherMachine(t *testing.T) {
 		ahead := newOrigin(t, openFed(), "a").grow(3).grow(2)
 		behind := newOrigin(t, openFed(), "a")
 		view := o.m.View
-		cfg.Lend = lends(func() (*fsm.View, error) { return view() })
+		cfg.Read = lends(func() (*fsm.View, error) { return view() })
 		srv := newServer(cfg)
 		s, done := asked(srv, 0, 0)
 		want(t, s, frameEntries)

@@ -406,7 +406,7 @@ func TestStateSyncOnDiskOverLibp2p(t *testing.T) {
 
 	server := o.serverConfig()
 	server.Host = serving
-	server.Snapshots = func() *snapshot.Folder { return o.snapshots }
+	server.Snapshots = func() *snapshot.Dir { return o.snapshots }
 	server.Access = p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: quiet()})
 	noError(t, server.Access.SetDocument(o.fed.Document))
 	defer Serve(server).Close()

@@ -33,15 +33,15 @@ func noError(t testing.TB, err error) {
 // agingOrigin is region a with a short history, certificates and snapshots. It begins 100 days ago.
 type agingOrigin struct {
 	*origin
-	snapshots *snapshot.Folder
+	snapshots *snapshot.Dir
 	oldest    snapshot.Info
 }
 
 func newAgingOrigin(t *testing.T) *agingOrigin {
 	t.Helper()
-	fed := fsmtest.New(2, 3, fsmtest.Open, fsmtest.ShortHistory)
+	fed := fsmtest.New(2, 3, fsmtest.OpenRegistration, fsmtest.ShortHistory)
 	o := newOriginAt(t, fed, "a", time.Now().UnixMilli()-100*fsmtest.DayMillis)
-	return &agingOrigin{origin: o, snapshots: snapshot.NewFolder(t.TempDir())}
+	return &agingOrigin{origin: o, snapshots: snapshot.NewDir(t.TempDir())}
 }
 
 // days adds a day with each number of entries.
@@ -73,7 +73,7 @@ func (o *agingOrigin) prune() *agingOrigin {
 
 func (o *agingOrigin) handler() handler {
 	cfg := o.serverConfig()
-	cfg.Snapshots = func() *snapshot.Folder { return o.snapshots }
+	cfg.Snapshots = func() *snapshot.Dir { return o.snapshots }
 	return serves(newServer(cfg))
 }
 
@@ -105,7 +105,7 @@ type syncingVoter struct {
 	mirrors *Mirrors
 
 	awaitOwn func() error
-	vouchers certificate.AskVouchers
+	vouchers certificate.FetchVouchers
 
 	mu     sync.Mutex
 	stores map[string]store.Store

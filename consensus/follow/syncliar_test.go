@@ -17,9 +17,9 @@ import (
 
 // newLoneOrigin returns the only region of a federation. Each call has the same keys and entries.
 func newLoneOrigin(t *testing.T) *agingOrigin {
-	fed := fsmtest.New(1, 3, fsmtest.Open, fsmtest.ShortHistory)
+	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration, fsmtest.ShortHistory)
 	began := time.Now().UnixMilli() - 100*fsmtest.DayMillis
-	return &agingOrigin{origin: newOriginAt(t, fed, "a", began), snapshots: snapshot.NewFolder(t.TempDir())}
+	return &agingOrigin{origin: newOriginAt(t, fed, "a", began), snapshots: snapshot.NewDir(t.TempDir())}
 }
 
 // retireKeys gives a lone region new keys.

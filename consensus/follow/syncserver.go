@@ -17,8 +17,8 @@ func (src *Source) snapshots() []snapshot.Info {
 	}
 
 	var list []snapshot.Info
-	err := src.Lend(func(v *fsm.View) (err error) {
-		list, err = src.Snapshots().Fitting(v.Ledger())
+	err := src.Read(func(v *fsm.View) (err error) {
+		list, err = src.Snapshots().Compatible(v.Ledger())
 		return err
 	})
 	if err != nil {
@@ -76,7 +76,7 @@ func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) err
 func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.Want) error {
 	for {
 		var batch *fsm.Batch
-		err := src.Lend(func(v *fsm.View) (err error) {
+		err := src.Read(func(v *fsm.View) (err error) {
 			batch, err = fsm.ReadBatch(v.Ledger().Local(), want, frameEntriesBytes)
 			return err
 		})

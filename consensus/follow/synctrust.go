@@ -116,14 +116,14 @@ func snapshotClaim() *claim { return newClaim(RefusedSnapshot, nil) }
 // returns an error, Run must end with it.
 func (f *Follower) blameSnapshots() error {
 	peers := f.peers()
-	refused := &Refused{
+	refused := &Refusal{
 		Origin:   f.cfg.Region,
 		Index:    f.at.size,
 		Code:     RefusedSnapshot,
 		Agreeing: f.history.claimants(*snapshotClaim(), peers),
 		Peers:    len(peers),
 	}
-	if !refused.Most() {
+	if !refused.HasMajority() {
 		return nil
 	}
 

@@ -52,7 +52,7 @@ func (s unreadableSnapshot) Get(key []byte) ([]byte, error) {
 }
 
 func TestAnImportMustBeComparableWithTheLock(t *testing.T) {
-	r := testregion.NewForgetful(t, "a")
+	r := testregion.NewShortHistory(t, "a")
 	pruned := fsm.HeadOf(r.CertifiedDay(1).Checkpoint())
 	latest := fsm.HeadOf(r.OutliveHashes().Checkpoint())
 	fork := fsm.TreeHead{Size: latest.Size}
@@ -92,7 +92,7 @@ func (statelessReplica) View() (*fsm.View, error) { return nil, fsm.ErrNoState }
 func TestAFinishedImportIsVerifiedUnderTheLatestProvenKeys(t *testing.T) {
 	imported := newLoneOrigin(t).days(1)
 	empty := replicaOf(t, imported.fed, "a")
-	foreign := newOrigin(t, fsmtest.NewDrawn("foreign", 1, 1), "a").adopt(fsmtest.Stricter)
+	foreign := newOrigin(t, fsmtest.NewSeeded("foreign", 1, 1), "a").adopt(fsmtest.Stricter)
 	damaged := newLoneOrigin(t).st
 	noError(t, damaged.Commit([]store.Write{{Key: []byte("Shead"), Value: []byte{0xff}}}))
 
@@ -129,7 +129,7 @@ func TestOnlyRetiredKeysGetAGracePeriod(t *testing.T) {
 }
 
 func TestOnlyAnImportedStoreGetsAVerifier(t *testing.T) {
-	r := testregion.NewForgetful(t, "a")
+	r := testregion.NewShortHistory(t, "a")
 	r.CertifiedDay(1)
 	imported := &storedMirror{Stored: fsm.Stored{Machine: testregion.Imported(t, "a", r.Machine)}}
 
@@ -148,7 +148,7 @@ func TestOnlyAnImportedStoreGetsAVerifier(t *testing.T) {
 }
 
 func TestAVerifierAsksOnceForEachSealAndNeedsVouchers(t *testing.T) {
-	r := testregion.NewForgetful(t, "a")
+	r := testregion.NewShortHistory(t, "a")
 	certified := r.CertifiedDay(1).Size
 	own := testregion.New(t, r.Fed, "b")
 	own.AdoptNewKeys("b")

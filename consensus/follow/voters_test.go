@@ -101,7 +101,7 @@ func TestVotersOfTheLedgerCount(t *testing.T) {
 		synctest.Wait()
 		added := fsmtest.Key("a-4")
 		id := p2p.PeerID(added.Public())
-		if len(s.Voters()) != 3 || access.Role(id) != p2p.Stranger {
+		if len(s.Voters()) != 3 || access.Role(id) != p2p.Unauthorized {
 			t.Fatalf("before: %v", s.Voters())
 		}
 

@@ -72,7 +72,7 @@ func (s *Service) Serve(access *p2p.Access) *p2p.Server {
 	handle := func(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 		res, err := s.answer(ctx, req)
 		if err != nil {
-			return nil, &p2p.Fault{Code: "unknown", Detail: "this node cannot answer the query from its ledgers"}
+			return nil, &p2p.RemoteError{Code: "unknown", Detail: "this node cannot answer the query from its ledgers"}
 		}
 		return res, nil
 	}

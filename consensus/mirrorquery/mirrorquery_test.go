@@ -29,7 +29,7 @@ type voterOfC struct {
 }
 
 func newVoterOfC(t testing.TB) *voterOfC {
-	origin := testregion.NewForgetful(t, "b")
+	origin := testregion.NewShortHistory(t, "b")
 	v := &voterOfC{own: testregion.New(t, origin.Fed, "c"), mirror: origin.Machine}
 	for sessions := range 3 {
 		v.seals = append(v.seals, origin.CertifiedDay(1+sessions).Checkpoint())

@@ -11,7 +11,7 @@ import (
 
 var errUnknownState = errors.New("this node cannot tell that the checkpoint has the correct state")
 
-// Vouchers implements [certificate.AskVouchers]. It asks this voter first, and then all others.
+// Vouchers implements [certificate.FetchVouchers]. It asks this voter first, and then all others.
 func (s *Service) Vouchers(
 	ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) (enough bool),
 ) {

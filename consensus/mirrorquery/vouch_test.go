@@ -101,7 +101,7 @@ func TestVouchersExpireAfterTwoChangesOfKeys(t *testing.T) {
 	if got := v.basisUnder(t, first, imported); got != certificate.ActiveKeys {
 		t.Errorf("a region with the first document got the basis %q, want %q", got, certificate.ActiveKeys)
 	}
-	if got := v.basisUnder(t, v.own.Fed.Next(fsmtest.Open).Document, imported); got != noVoucher {
+	if got := v.basisUnder(t, v.own.Fed.Next(fsmtest.OpenRegistration).Document, imported); got != noVoucher {
 		t.Errorf("a region with an unknown document got the basis %q, want no voucher", got)
 	}
 }
@@ -118,7 +118,7 @@ func TestASetAsideMirrorVouchesOnlyAfterAReadmission(t *testing.T) {
 		b.Generation = d.Version
 		b.LogKey = fsmtest.Key("new log key").Public()
 		b.CosignKey = fsmtest.Key("new cosign key").Public()
-		b.Keeps = federation.Kept{Entries: v.seals[1].Size, Root: v.seals[1].Root}
+		b.Keeps = federation.LedgerPrefix{Entries: v.seals[1].Size, Root: v.seals[1].Root}
 	})
 	v.wantVoucher(t, "a kept seal", v.seals[1], certificate.ActiveKeys)
 	v.wantVoucher(t, "another state", withOtherState(v.seals[1]), noVoucher)

@@ -40,7 +40,7 @@ func (f *fakeRaft) LeaderID() raft.ServerID { return f.leader }
 // ledgerOf returns a state in which each of these agents has opened a session.
 func ledgerOf(t *testing.T, agents ...string) *fsm.Machine {
 	t.Helper()
-	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	for _, agent := range agents {
 		r.Session(agent, "s-"+agent)
 	}
@@ -108,7 +108,7 @@ func TestMemberThatIsBehindAnswersNoRead(t *testing.T) {
 
 func TestPrunedPrefixIsNeitherADifferenceNorALostLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		voters := testregion.NewForgetful(t, "a")
+		voters := testregion.NewShortHistory(t, "a")
 		voters.CertifiedDay(2)
 		old := voters.View()
 		voters.OutliveHashes()

@@ -83,7 +83,7 @@ func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
 	if req.Version != version {
 		detail := fmt.Sprintf("version %d of the read request is not supported: this node supports version %d",
 			req.Version, version)
-		return nil, &p2p.Fault{Code: "version", Detail: detail}
+		return nil, &p2p.RemoteError{Code: "version", Detail: detail}
 	}
 	if raft == nil || req.Size < 0 {
 		return &response{}, nil
@@ -118,7 +118,7 @@ func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Pre
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 
-	ctx, stop := submit.WhileLeads(ctx, to, r.Leader)
+	ctx, stop := submit.WhileLeader(ctx, to, r.Leader)
 	defer stop()
 
 	if req.Relay && !p2p.Connected(r.Host, to) {

@@ -42,33 +42,33 @@ type State interface {
 	Close() error
 }
 
-// Config configures a [Member]. All fields are required.
+// Config configures a [Replica]. All fields are required.
 type Config struct {
 	Open   func() (State, error) // opens the state, or creates an empty one
 	Remove func() error          // sets the state aside after it was closed
 	// Follow configures the follower. The member sets Replica and Suspects, and uses OnAdvance and Logger too.
 	Follow follow.Config
-	// NewestCertificate returns the newest verified certificate of the region. Its size is 0 if there is none.
-	NewestCertificate func() attest.NewCertificate
+	// LatestCertificate returns the newest verified certificate of the region. Its size is 0 if there is none.
+	LatestCertificate func() attest.NewCertificate
 	// RegionPrefix is [readindex.Reader.RegionPrefix].
 	RegionPrefix func(ctx context.Context, size int64) (readindex.Prefix, error)
 }
 
-// Member follows a region's ledger. Call Open, Run and Close one after the other. The other methods are safe for
+// Replica follows a region's ledger. Call Open, Run and Close one after the other. The other methods are safe for
 // concurrent use at any time, and do nothing while no state is open. The zero value has no state.
-type Member struct {
+type Replica struct {
 	cfg     Config
 	current atomic.Pointer[replica] // nil while no state is open
 	backoff backoff                 // owned by Run
 }
 
-// Open opens the state. Pass the same context to [Member.Run].
-func (m *Member) Open(ctx context.Context, cfg Config) error {
+// Open opens the state. Pass the same context to [Replica.Run].
+func (m *Replica) Open(ctx context.Context, cfg Config) error {
 	m.cfg = cfg
 	return m.open(ctx, nil, false)
 }
 
-func (m *Member) open(ctx context.Context, suspects []peer.ID, lastCopy bool) error {
+func (m *Replica) open(ctx context.Context, suspects []peer.ID, lastCopy bool) error {
 	state, err := m.cfg.Open()
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func (m *Member) open(ctx context.Context, suspects []peer.ID, lastCopy bool) er
 	following, abandon := context.WithCancelCause(ctx)
 	r := &replica{
 		State:     state,
-		newest:    m.cfg.NewestCertificate,
+		newest:    m.cfg.LatestCertificate,
 		following: following,
 		abandon:   abandon,
 		lastCopy:  lastCopy,
@@ -96,7 +96,7 @@ func (m *Member) open(ctx context.Context, suspects []peer.ID, lastCopy bool) er
 }
 
 // Close closes the state if one is open.
-func (m *Member) Close() error {
+func (m *Replica) Close() error {
 	r := m.current.Swap(nil)
 	if r == nil {
 		return nil
@@ -106,7 +106,7 @@ func (m *Member) Close() error {
 }
 
 // Status returns the follower's status, and whether a state is open.
-func (m *Member) Status() (_ follow.FollowerStatus, open bool) {
+func (m *Replica) Status() (_ follow.FollowerStatus, open bool) {
 	if r := m.current.Load(); r != nil {
 		return r.follower.Status(), true
 	}
@@ -115,7 +115,7 @@ func (m *Member) Status() (_ follow.FollowerStatus, open bool) {
 
 // Age is [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, starting
 // members could follow each other in a circle that contains no voter.
-func (m *Member) Age() time.Duration {
+func (m *Replica) Age() time.Duration {
 	if s, open := m.Status(); open {
 		return s.Age
 	}
@@ -123,14 +123,14 @@ func (m *Member) Age() time.Duration {
 }
 
 // Expect tells the follower that the region has at least size entries.
-func (m *Member) Expect(size int64) {
+func (m *Replica) Expect(size int64) {
 	if r := m.current.Load(); r != nil {
 		r.follower.Expect(size)
 	}
 }
 
 // RecordCertificate compares the newest certificate with the ledger, and records it if the state has its seal.
-func (m *Member) RecordCertificate() error {
+func (m *Replica) RecordCertificate() error {
 	if r := m.current.Load(); r != nil {
 		return r.recordCertificate()
 	}
@@ -139,7 +139,7 @@ func (m *Member) RecordCertificate() error {
 
 // Rebuild reports that the ledger differs from the region's. Run then discards the ledger, unless it may be the last
 // copy. Rebuild does not block.
-func (m *Member) Rebuild(cause error) {
+func (m *Replica) Rebuild(cause error) {
 	if r := m.current.Load(); r != nil && !r.lastCopy {
 		r.abandon(fmt.Errorf("%w: %w", follow.ErrForked, cause))
 	}
@@ -147,7 +147,7 @@ func (m *Member) Rebuild(cause error) {
 
 // Run follows the region until ctx ends. Whenever the ledger differs from the region's, Run replaces it and follows
 // again.
-func (m *Member) Run(ctx context.Context) error {
+func (m *Replica) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		r := m.current.Load()
 		cause := r.follow()
@@ -170,7 +170,7 @@ func (m *Member) Run(ctx context.Context) error {
 }
 
 // swap replaces the state by the one from state sync.
-func (m *Member) swap(ctx context.Context) error {
+func (m *Replica) swap(ctx context.Context) error {
 	if err := m.Close(); err != nil {
 		return err
 	}
@@ -182,7 +182,7 @@ func (m *Member) swap(ctx context.Context) error {
 
 // replace closes a replica whose ledger differs from the region's, and opens the next one. That one starts with an
 // empty ledger, or with the same ledger if it may be the last copy. replace opens nothing if ctx ends.
-func (m *Member) replace(ctx context.Context, old *replica, cause error) error {
+func (m *Replica) replace(ctx context.Context, old *replica, cause error) error {
 	suspects := old.follower.Suspects()
 	if old.lastCopy {
 		// Wait before the state is closed, so that others can copy what the region has lost.
@@ -210,7 +210,7 @@ func (m *Member) replace(ctx context.Context, old *replica, cause error) error {
 
 // discard closes the state, and asks the region for the certified part of this ledger. If the region has the same
 // entries, discard removes the state. Otherwise the state may be the last copy of these entries, and stays on the disk.
-func (m *Member) discard(ctx context.Context, r *replica) (lastCopy bool, err error) {
+func (m *Replica) discard(ctx context.Context, r *replica) (lastCopy bool, err error) {
 	var here readindex.Prefix
 	err = fsm.WithView(r, func(v *fsm.View) error {
 		size, err := v.CertifiedSize()

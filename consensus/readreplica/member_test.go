@@ -36,7 +36,7 @@ func (s *fakeState) Close() error {
 // certifiedRegion returns a region in which an agent has opened a session, and the certificate of that.
 func certifiedRegion(t *testing.T, agent string) (*fakeState, func() attest.NewCertificate) {
 	t.Helper()
-	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	r.Session(agent, "s")
 	seal := r.Seal()
 	cert := attest.NewCertificate{Origin: "a", Size: seal.Size, Note: r.Certify(seal)}
@@ -63,13 +63,13 @@ func TestCertificateForAMemberThatEnds(t *testing.T) {
 func TestOnlyTheLastCopyIsKept(t *testing.T) {
 	state, _ := certifiedRegion(t, "alice")
 	_, ofAnotherLedger := certifiedRegion(t, "bob")
-	for name, detect := range map[string]func(*Member) error{
-		"certificate": (*Member).RecordCertificate,
-		"read":        func(m *Member) error { m.Rebuild(errors.New("another root")); return nil },
+	for name, detect := range map[string]func(*Replica) error{
+		"certificate": (*Replica).RecordCertificate,
+		"read":        func(m *Replica) error { m.Rebuild(errors.New("another root")); return nil },
 	} {
 		for _, lastCopy := range []bool{false, true} {
 			var cause error
-			var m Member
+			var m Replica
 			m.current.Store(&replica{
 				State:    state,
 				newest:   ofAnotherLedger,
@@ -88,7 +88,7 @@ func TestOnlyTheLastCopyIsKept(t *testing.T) {
 // TestAStartingNodeKnowsNothing: a starting node must not claim to be up to date. Otherwise, members that start
 // together could follow each other in a circle.
 func TestAStartingNodeKnowsNothing(t *testing.T) {
-	if age := new(Member).Age(); age < 24*time.Hour {
+	if age := new(Replica).Age(); age < 24*time.Hour {
 		t.Errorf("it says that it knew all %v ago", age)
 	}
 }

@@ -16,7 +16,7 @@ import (
 // rebuild makes a new replica.
 type replica struct {
 	State
-	newest    func() attest.NewCertificate // see Config.NewestCertificate
+	newest    func() attest.NewCertificate // see Config.LatestCertificate
 	following context.Context              // for follower.Run; abandon ends it
 	follower  *follow.Follower
 	abandon   func(error) // ends following with an error, usually [follow.ErrForked]; does not block

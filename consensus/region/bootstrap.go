@@ -173,7 +173,7 @@ func parseAddedMark(data []byte) (mark addedMark, err error) {
 func (r *Region) noStore(why string) error {
 	return fmt.Errorf("%w: %s: %s. A voter that lost its Raft store must not vote with its old ID: "+
 		"replace it with `bizra region replace`",
-		errNoStore, r.cfg.Home, why)
+		errNoStore, r.cfg.DataDir, why)
 }
 
 // StartAsAdded starts a node that joins a running region with an ID that has never voted. Its home must not have a
@@ -189,14 +189,14 @@ func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) erro
 	}
 	if founding {
 		return fmt.Errorf("start as added: %s has the file %s: it belongs to a bootstrap voter",
-			r.cfg.Home, BootstrapName)
+			r.cfg.DataDir, BootstrapName)
 	}
 
 	b, err := json.Marshal(addedMark{senders})
 	if err != nil {
 		return fmt.Errorf("start as added: %w", err)
 	}
-	if err := os.MkdirAll(r.cfg.Home, dirMode); err != nil {
+	if err := os.MkdirAll(r.cfg.DataDir, dirMode); err != nil {
 		return fmt.Errorf("start as added: %w", err)
 	}
 
@@ -242,7 +242,7 @@ func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 	if err := r.disk.sync(r.path(raftName)); err != nil {
 		return err
 	}
-	if err := r.disk.sync(r.cfg.Home); err != nil {
+	if err := r.disk.sync(r.cfg.DataDir); err != nil {
 		return err
 	}
 	if err := r.disk.remove(r.path(BootstrapName)); err != nil {
@@ -250,7 +250,7 @@ func (r *Region) joinBootstrap(ctx context.Context, s logState) error {
 	}
 
 	r.setPhase(PhaseStarted)
-	r.earlyCandidate.Store(len(r.cfg.Founders) > 1 && r.id == slices.Min(r.cfg.Founders))
+	r.earlyCandidate.Store(len(r.cfg.InitialVoters) > 1 && r.id == slices.Min(r.cfg.InitialVoters))
 	return nil
 }
 
@@ -279,7 +279,7 @@ func (r *Region) bootstrap() error {
 
 func (r *Region) founders() raft.Configuration {
 	var c raft.Configuration
-	for _, id := range r.cfg.Founders {
+	for _, id := range r.cfg.InitialVoters {
 		c.Servers = append(c.Servers, raft.Server{Suffrage: raft.Voter, ID: id, Address: raft.ServerAddress(id)})
 	}
 	return c
@@ -288,7 +288,7 @@ func (r *Region) founders() raft.Configuration {
 // awaitFounders waits until every other initial voter has reached a phase. During the bootstrap, it returns an error if
 // one of them already has commands.
 func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
-	waiting := slices.DeleteFunc(slices.Clone(r.cfg.Founders), func(id raft.ServerID) bool { return id == r.id })
+	waiting := slices.DeleteFunc(slices.Clone(r.cfg.InitialVoters), func(id raft.ServerID) bool { return id == r.id })
 	ticker := time.NewTicker(r.cfg.PhaseInterval)
 	defer ticker.Stop()
 
@@ -328,4 +328,4 @@ func (r *Region) ask(ctx context.Context, id raft.ServerID, timeout time.Duratio
 	return r.cfg.AskPeer(ctx, id)
 }
 
-func (r *Region) path(name string) string { return filepath.Join(r.cfg.Home, name) }
+func (r *Region) path(name string) string { return filepath.Join(r.cfg.DataDir, name) }

@@ -76,7 +76,7 @@ func (c *Config) ignoreEvents() {
 
 func (c *cluster) config(n *node) Config {
 	cfg := Config{
-		Home: n.home, Network: &memNode{c.net, n.id}, Founders: c.ids, Document: []byte("document"),
+		DataDir: n.home, Network: &memNode{c.net, n.id}, InitialVoters: c.ids, Document: []byte("document"),
 		OpenState: func(dir string) (StateMachine, error) {
 			f, err := openFake(dir)
 			if err != nil {

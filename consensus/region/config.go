@@ -13,10 +13,10 @@ import (
 
 // Config configures a Region. Fields with a value after a semicolon have that default.
 type Config struct {
-	Home     string          // the node's directory
-	Network  Network         // connects the Raft nodes
-	Founders []raft.ServerID // the region's initial voters, from its federation document
-	Document []byte          // the federation document in canonical form, for the ledger's first entry
+	DataDir       string          // the node's directory
+	Network       Network         // connects the Raft nodes
+	InitialVoters []raft.ServerID // the region's initial voters, from its federation document
+	Document      []byte          // the federation document in canonical form, for the ledger's first entry
 
 	// OpenState opens the state machine in a directory, or creates it.
 	OpenState func(dir string) (StateMachine, error)
@@ -50,11 +50,11 @@ type Config struct {
 	CommitTimeout    time.Duration // until an idle leader sends the commit index to followers; 50 ms
 	RPCTimeout       time.Duration // for one Raft RPC; 5 s
 	TransferTimeout  time.Duration // for a leadership transfer; 5 s
-	StoreLimit       time.Duration // for one call of the log store, after which the replica stops; 10 s
+	StoreTimeout     time.Duration // for one call of the log store, after which the replica stops; 10 s
 
 	// DiskFreeMin is the free bytes that a leader needs to accept proofs; 512 MiB. A negative value disables the check.
 	DiskFreeMin int64
-	FreeSpace   func(dir string) (Space, error) // free space of a directory's file system; [FreeSpace]
+	FreeSpace   func(dir string) (DiskSpace, error) // free space of a directory's file system; [FreeSpace]
 
 	SnapshotEntries uint64 // Raft entries between snapshots; 8192
 	SnapshotBytes   uint64 // bytes of Raft entries between snapshots, if they are reached first; 64 MiB
@@ -113,7 +113,7 @@ func (c Config) withDefaults() Config {
 	c.CommitTimeout = cmp.Or(c.CommitTimeout, 50*time.Millisecond)
 	c.RPCTimeout = cmp.Or(c.RPCTimeout, 5*time.Second)
 	c.TransferTimeout = cmp.Or(c.TransferTimeout, 5*time.Second)
-	c.StoreLimit = cmp.Or(c.StoreLimit, 10*time.Second)
+	c.StoreTimeout = cmp.Or(c.StoreTimeout, 10*time.Second)
 	c.SealInterval = cmp.Or(c.SealInterval, time.Second)
 	c.PhaseInterval = cmp.Or(c.PhaseInterval, 500*time.Millisecond)
 	c.DiskFreeMin = cmp.Or(c.DiskFreeMin, diskFreeMinDefault)

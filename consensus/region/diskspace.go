@@ -24,39 +24,41 @@ const (
 	diskAskTimeout   = time.Second      // for each voter; short, because no proofs are accepted meanwhile
 )
 
-// Space is the free space of a file system.
-type Space struct {
+// DiskSpace is the free space of a file system.
+type DiskSpace struct {
 	Bytes int64
 	Files uint64 // inodes; math.MaxInt64 if the file system has no limit
 }
 
-func (s Space) String() string {
+func (s DiskSpace) String() string {
 	return fmt.Sprintf("%d MiB and %d files (inodes)", s.Bytes>>20, s.Files)
 }
 
-func (s Space) atLeast(least Space) bool { return s.Bytes >= least.Bytes && s.Files >= least.Files }
+func (s DiskSpace) atLeast(least DiskSpace) bool {
+	return s.Bytes >= least.Bytes && s.Files >= least.Files
+}
 
 type diskMonitor struct {
 	dir    string
 	min    int64 // bytes; negative disables the check of files too
-	space  func(dir string) (Space, error)
+	space  func(dir string) (DiskSpace, error)
 	logger *slog.Logger
 
-	free    atomic.Pointer[Space] // at the last check; nil before the first
+	free    atomic.Pointer[DiskSpace] // at the last check; nil before the first
 	low     atomic.Bool
 	allLow  atomic.Bool // as far as known, no other voter has enough space either
 	askedAt time.Time   // when the other voters were last asked; owned by the goroutine that leads
 }
 
 func newDiskMonitor(cfg Config) *diskMonitor {
-	return &diskMonitor{dir: cfg.Home, min: cfg.DiskFreeMin, space: cfg.FreeSpace, logger: cfg.Logger}
+	return &diskMonitor{dir: cfg.DataDir, min: cfg.DiskFreeMin, space: cfg.FreeSpace, logger: cfg.Logger}
 }
 
-func (r *diskMonitor) required() Space { return Space{r.min, diskFilesMin} }
+func (r *diskMonitor) required() DiskSpace { return DiskSpace{r.min, diskFilesMin} }
 
-func (r *diskMonitor) resumeAt() Space {
+func (r *diskMonitor) resumeAt() DiskSpace {
 	l := r.required()
-	return Space{l.Bytes + l.Bytes/diskResumeShare, l.Files + l.Files/diskResumeShare}
+	return DiskSpace{l.Bytes + l.Bytes/diskResumeShare, l.Files + l.Files/diskResumeShare}
 }
 
 // spareBytes returns how many bytes of Raft entries may be kept for voters that are catching up.

@@ -19,14 +19,14 @@ import (
 
 // The disk becomes low and recovers exactly at its limits.
 func TestRoom(t *testing.T) {
-	var free Space
+	var free DiskSpace
 	failing := false
 	r := newDiskMonitor(Config{
 		DiskFreeMin: 1000,
 		Logger:      slog.New(slog.DiscardHandler),
-		FreeSpace: func(string) (Space, error) {
+		FreeSpace: func(string) (DiskSpace, error) {
 			if failing {
-				return Space{}, errors.New("no answer")
+				return DiskSpace{}, errors.New("no answer")
 			}
 			return free, nil
 		},
@@ -35,26 +35,26 @@ func TestRoom(t *testing.T) {
 	r.allLow.Store(true)
 	const many = 1 << 20 // files
 	for i, c := range []struct {
-		free    Space
+		free    DiskSpace
 		failing bool
 		short   bool
 	}{
-		{Space{5000, many}, false, false},
-		{Space{1000, many}, false, false},
-		{Space{}, true, false},
-		{Space{999, many}, false, true},
-		{Space{1000, many}, false, true},
-		{Space{1249, many}, false, true},
-		{Space{}, true, true},
-		{Space{1250, many}, false, false},
-		{Space{1000, many}, false, false},
-		{Space{0, many}, false, true},
-		{Space{1 << 60, many}, false, false},
+		{DiskSpace{5000, many}, false, false},
+		{DiskSpace{1000, many}, false, false},
+		{DiskSpace{}, true, false},
+		{DiskSpace{999, many}, false, true},
+		{DiskSpace{1000, many}, false, true},
+		{DiskSpace{1249, many}, false, true},
+		{DiskSpace{}, true, true},
+		{DiskSpace{1250, many}, false, false},
+		{DiskSpace{1000, many}, false, false},
+		{DiskSpace{0, many}, false, true},
+		{DiskSpace{1 << 60, many}, false, false},
 		// There can be too few inodes although there are enough bytes.
-		{Space{1 << 60, 1024}, false, false},
-		{Space{1 << 60, 1023}, false, true},
-		{Space{1 << 60, 1279}, false, true},
-		{Space{1 << 60, 1280}, false, false},
+		{DiskSpace{1 << 60, 1024}, false, false},
+		{DiskSpace{1 << 60, 1023}, false, true},
+		{DiskSpace{1 << 60, 1279}, false, true},
+		{DiskSpace{1 << 60, 1280}, false, false},
 	} {
 		free, failing = c.free, c.failing
 		r.check()
@@ -75,7 +75,7 @@ func TestRoom(t *testing.T) {
 	careless := newDiskMonitor(Config{
 		DiskFreeMin: -1,
 		Logger:      slog.New(slog.DiscardHandler),
-		FreeSpace:   func(string) (Space, error) { return Space{}, nil },
+		FreeSpace:   func(string) (DiskSpace, error) { return DiskSpace{}, nil },
 	})
 
 	careless.check()
@@ -94,7 +94,7 @@ func TestLowDiskTakesNoProofs(t *testing.T) {
 				free[id] = &atomic.Int64{}
 				free[id].Store(1 << 40)
 			}
-			cfg.FreeSpace = func(string) (Space, error) { return Space{free[id].Load(), 1 << 20}, nil }
+			cfg.FreeSpace = func(string) (DiskSpace, error) { return DiskSpace{free[id].Load(), 1 << 20}, nil }
 			cfg.DiskFreeMin = 1 << 30
 		})
 
@@ -143,11 +143,11 @@ func TestAVoterWithRoomComesToLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var low sync.Map // has the ids of the voters without room
 		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
-			cfg.FreeSpace = func(string) (Space, error) {
+			cfg.FreeSpace = func(string) (DiskSpace, error) {
 				if _, isLow := low.Load(id); isLow {
-					return Space{}, nil
+					return DiskSpace{}, nil
 				}
-				return Space{1 << 40, 1 << 40}, nil
+				return DiskSpace{1 << 40, 1 << 40}, nil
 			}
 
 			ask := cfg.AskPeer
@@ -186,11 +186,11 @@ func TestASilentVoterDoesNotDelayTheTransfer(t *testing.T) {
 		var full, silent atomic.Value // ids of voters
 		c := newCluster(t, 3, func(id raft.ServerID, cfg *Config) {
 			cfg.RPCTimeout = 5 * time.Second
-			cfg.FreeSpace = func(string) (Space, error) {
+			cfg.FreeSpace = func(string) (DiskSpace, error) {
 				if full.Load() == id {
-					return Space{}, nil
+					return DiskSpace{}, nil
 				}
-				return Space{1 << 40, 1 << 40}, nil
+				return DiskSpace{1 << 40, 1 << 40}, nil
 			}
 
 			ask := cfg.AskPeer
@@ -224,9 +224,9 @@ func TestAVoterThatIsAloneWaitsForEvents(t *testing.T) {
 		c := newCluster(t, 1, func(_ raft.ServerID, cfg *Config) {
 			cfg.Alone = true
 			cfg.DiskFreeMin = 1 << 30
-			cfg.FreeSpace = func(string) (Space, error) {
+			cfg.FreeSpace = func(string) (DiskSpace, error) {
 				looks.Add(1)
-				return Space{free.Load(), 1 << 20}, nil
+				return DiskSpace{free.Load(), 1 << 20}, nil
 			}
 		})
 		c.start()

@@ -44,7 +44,7 @@ func (r *Region) noteErasures(receipts []fsm.Receipt) {
 	for i := range receipts {
 		rec := &receipts[i]
 		forgets := rec.Action == action.MemoryForget && rec.Record != ""
-		erases := rec.Action == action.TextErase || forgets
+		erases := rec.Action == action.AttachmentErase || forgets
 
 		// Anybody can repeat a proof, and an erasure may read every file.
 		if erases && rec.Accepted() && !rec.Repeated {
@@ -87,7 +87,7 @@ func (r *Region) eraseStored(from int64) error {
 		return err
 	}
 
-	count, err := r.textLog.Texts.Erase(all, from)
+	count, err := r.textLog.Attachments.Erase(all, from)
 	r.erasure.texts += count
 	if err != nil {
 		return err

@@ -88,7 +88,7 @@ const steadyTimeout = 15 * time.Second
 
 func newReal(t *testing.T, tune ...func(n *realNode, cfg *Config)) *realRegion {
 	t.Helper()
-	return newRealIn(t, fsmtest.New(1, 3, fsmtest.Open), tune...)
+	return newRealIn(t, fsmtest.New(1, 3, fsmtest.OpenRegistration), tune...)
 }
 
 func newRealIn(t *testing.T, fed *fsmtest.Federation, tune ...func(n *realNode, cfg *Config)) *realRegion {
@@ -167,10 +167,10 @@ func (c *realRegion) prepare(n *realNode) *Region {
 	}
 
 	cfg := Config{
-		Home:     n.home,
-		Network:  HostNetwork(n.host, n.access),
-		Founders: founders,
-		Document: c.fed.Document.Canonical(),
+		DataDir:       n.home,
+		Network:       HostNetwork(n.host, n.access),
+		InitialVoters: founders,
+		Document:      c.fed.Document.Canonical(),
 		OpenState: func(dir string) (StateMachine, error) {
 			n.opened++
 			return openReal(dir)

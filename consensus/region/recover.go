@@ -94,10 +94,10 @@ func openRecovery(
 	return r, copyState(store.stateDir, r.Dir)
 }
 
-// OpenMemberRecovery is [OpenRecovery] for the home of a member, which has never voted and has its state in
+// OpenReadReplicaRecovery is [OpenRecovery] for the home of a member, which has never voted and has its state in
 // memberState. It makes a Raft store. The home remains a member's until that gets its name, as the last step of
 // [Recovery.Install].
-func OpenMemberRecovery(
+func OpenReadReplicaRecovery(
 	home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
 	return openMemberRecovery(&disk{}, home, memberState, id, copyState, logger)
@@ -216,9 +216,9 @@ func (r *Recovery) Replay(state StateMachine) error {
 
 func (r *Recovery) textsDir() string { return filepath.Join(filepath.Dir(r.snapshots.dir), textsName) }
 
-// TakeTexts copies the texts of a backup into the home, without those that were erased. erasures has every erasure of
+// CopyAttachments copies the texts of a backup into the home, without those that were erased. erasures has every erasure of
 // the ledger. It takes only texts of the first kept entries, because later indexes will belong to other entries.
-func (r *Recovery) TakeTexts(backup string, kept int64, erasures []fsm.Erasure) error {
+func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []fsm.Erasure) error {
 	texts, err := attachmentstore.Open(r.textsDir())
 	if err != nil {
 		return err

@@ -114,9 +114,9 @@ func New(cfg Config) (*Region, error) {
 		onApplied:       region.onApplied,
 		onReplacing:     region.setAside,
 		onOpened:        region.onStateOpened,
-		onCopied:        func(dir string) error { return region.textLog.Texts.LinkTo(dir) },
+		onCopied:        func(dir string) error { return region.textLog.Attachments.LinkTo(dir) },
 		applyTexts:      region.applyTexts,
-		syncTexts:       func() error { return region.textLog.Texts.Sync() },
+		syncTexts:       func() error { return region.textLog.Attachments.Sync() },
 	}
 
 	region.snapshots.checkpoint = region.replica.checkpoint
@@ -177,7 +177,7 @@ func (r *Region) mayVote(ctx context.Context) error {
 }
 
 func (r *Region) openHome() error {
-	if err := os.MkdirAll(r.cfg.Home, dirMode); err != nil {
+	if err := os.MkdirAll(r.cfg.DataDir, dirMode); err != nil {
 		return fmt.Errorf("create the home: %w", err)
 	}
 	if err := openSnapshots(r.snapshots); err != nil {
@@ -195,7 +195,7 @@ func (r *Region) openHome() error {
 	}
 
 	backing = &textLog{Log: r.textLog, StableStore: backing, backing: backing}
-	store := &watchedStore{backing: backing, limit: r.cfg.StoreLimit, report: r.fail, times: &r.writeTimes}
+	store := &watchedStore{backing: backing, limit: r.cfg.StoreTimeout, report: r.fail, times: &r.writeTimes}
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
 	r.logs.storing = r.replica.decodeAhead
 	r.logs.needed = r.needed

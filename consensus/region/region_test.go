@@ -270,7 +270,7 @@ func TestHungDiskDeposesTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failures := make(chan error, 1)
 		c := newCluster(t, 3, func(_ raft.ServerID, cfg *Config) {
-			cfg.StoreLimit = 2 * time.Second
+			cfg.StoreTimeout = 2 * time.Second
 			cfg.OnFailure = func(err error) { failures <- err }
 		})
 		c.start()

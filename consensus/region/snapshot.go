@@ -39,7 +39,7 @@ type snapshots struct {
 	// checkpoint copies the current state into a new directory. The copy has at least the returned index.
 	checkpoint func(dir string) (applied uint64, err error)
 	verify     func(ctx context.Context, dir string, progress fsm.Progress) (applied uint64, err error)
-	space      func(dir string) (Space, error)
+	space      func(dir string) (DiskSpace, error)
 
 	mu        sync.Mutex                   // guards what follows
 	current   *pointer                     // nil before the first snapshot

@@ -187,7 +187,7 @@ func (l *lab) open() error {
 		stateDir: filepath.Join(l.home, stateName),
 		verify:   verifyFake,
 		logger:   slog.New(slog.DiscardHandler),
-		space:    func(string) (Space, error) { return Space{1 << 40, 1 << 20}, nil },
+		space:    func(string) (DiskSpace, error) { return DiskSpace{1 << 40, 1 << 20}, nil },
 		disk: &disk{hook: func(step string) error {
 			l.steps = append(l.steps, step)
 			if l.stop > 0 && len(l.steps) >= l.stop {
@@ -666,7 +666,7 @@ func TestReplacedStateIsSetAside(t *testing.T) {
 			smallSnapshots(id, cfg)
 			cfg.LosesEntries = func(fsm.ViewOpener) (bool, error) { return true, nil }
 			cfg.SetAside = func(dir string) error {
-				return os.Rename(dir, filepath.Join(cfg.Home, fmt.Sprint("aside-", time.Now().UnixNano())))
+				return os.Rename(dir, filepath.Join(cfg.DataDir, fmt.Sprint("aside-", time.Now().UnixNano())))
 			}
 		})
 		c.start()

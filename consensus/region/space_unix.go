@@ -10,15 +10,15 @@ import (
 )
 
 // FreeSpace returns how much an ordinary user may still write to the file system of a directory.
-func FreeSpace(dir string) (Space, error) {
+func FreeSpace(dir string) (DiskSpace, error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
-		return Space{}, fmt.Errorf("read the free space of %s: %w", dir, err)
+		return DiskSpace{}, fmt.Errorf("read the free space of %s: %w", dir, err)
 	}
 
 	free := uint64(st.Bavail) //nolint:unconvert // the type differs between systems; never negative
 	size := uint64(st.Bsize)  //nolint:gosec // the type differs between systems; never negative
-	s := Space{Bytes: math.MaxInt64, Files: math.MaxInt64}
+	s := DiskSpace{Bytes: math.MaxInt64, Files: math.MaxInt64}
 	if size == 0 || free <= math.MaxInt64/size {
 		s.Bytes = int64(free * size) //nolint:gosec // bounded above
 	}

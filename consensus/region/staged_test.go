@@ -31,7 +31,7 @@ func (c *realRegion) wantAttachment(n *realNode, entry int64, want string) {
 	c.t.Helper()
 	check.Eventually(c.t, check.Patience, "the ledger entry", func() bool { return n.current().Status().Entries > entry })
 
-	got, _, err := n.current().TextsFrom(entry, entry, math.MaxInt64)
+	got, _, err := n.current().AttachmentsFrom(entry, entry, math.MaxInt64)
 	if err != nil || len(got) != 1 || got[0].Text.Text != want {
 		c.t.Errorf("entry %d has the attachments %v (%v), want only %q", entry, got, err, want)
 	}
@@ -168,7 +168,7 @@ func TestNoFileHasTheContentWhenAnErasureIsReported(t *testing.T) {
 	c.reject(leader, impostorOf(agent), "other", secret)
 
 	operator := c.fed.Operator("a", time.Now().UnixMilli())
-	c.commit(leader, operator.Sign(action.TextErase, map[string]any{"region": "a", "session": "s"}, ""))
+	c.commit(leader, operator.Sign(action.AttachmentErase, map[string]any{"region": "a", "session": "s"}, ""))
 	later := c.submitWith(leader, agent, "later", "a later reason")
 
 	check.Eventually(t, check.Patience, "three reports", func() bool { return len(reports) >= len(c.nodes) })
@@ -217,7 +217,7 @@ func TestRejectedAttachmentsCannotFillADisk(t *testing.T) {
 	check.E2E(t)
 
 	const snapshotBytes = 1 << 20
-	fed := fsmtest.New(1, 3, fsmtest.Open, func(d *federation.Document) {
+	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration, func(d *federation.Document) {
 		// The first two proofs use up the quota that self-registered agents share.
 		d.Constitution.Limits.ProofsPerMinute = 2
 		d.Constitution.Limits.ProofsPerDay = 2
@@ -259,7 +259,7 @@ func TestRejectedAttachmentsCannotFillADisk(t *testing.T) {
 }
 
 func TestARepeatStartsNoErasure(t *testing.T) {
-	for _, actionName := range []string{action.TextErase, action.MemoryForget} {
+	for _, actionName := range []string{action.AttachmentErase, action.MemoryForget} {
 		for _, repeated := range []bool{false, true} {
 			receipt := fsm.Receipt{Action: actionName, HasEntry: true, Index: 7, Repeated: repeated}
 			receipt.Record = "a memory"

@@ -17,7 +17,7 @@ type ReplicaStatus struct {
 	AppliedIndex  uint64 // of the state machine; lower than CommitIndex after barriers and configurations
 	SnapshotIndex uint64
 	Entries       int64         // of the ledger
-	Free          *Space        // free disk space at the last check; nil before the first
+	Free          *DiskSpace    // free disk space at the last check; nil before the first
 	DiskFreeMin   int64         // free bytes that a leader needs to accept proofs; negative: no limit
 	DiskLow       bool          // the node accepts no proofs when it leads
 	WriteTime     time.Duration // median of the last appends to the log; 0 if there were none lately

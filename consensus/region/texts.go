@@ -65,16 +65,16 @@ func (r *Region) encodeAttachments(proofs []*pci.Envelope, texts [][]attachment.
 			ofNewProofs[i] = nil
 		}
 	}
-	return attachmentstore.Proposed(ofNewProofs), nil
+	return attachmentstore.EncodeExtensions(ofNewProofs), nil
 }
 
 func (r *Region) applyTexts(log *raft.Log, receipts []fsm.Receipt) error {
 	return r.textLog.Apply(log, receipts)
 }
 
-// TextsFrom returns texts beside many ledger entries, as [attachmentstore.Store.From] does. It returns ErrClosed before Raft
+// AttachmentsFrom returns texts beside many ledger entries, as [attachmentstore.Store.From] does. It returns ErrClosed before Raft
 // runs.
-func (r *Region) TextsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
+func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	select {
 	case <-r.running:
 	default:
@@ -84,14 +84,14 @@ func (r *Region) TextsFrom(first, last, bytesMax int64) ([]attachmentstore.Recor
 	if _, err := r.replica.awaitApply(); err != nil {
 		return nil, 0, err
 	}
-	return r.textLog.Texts.From(first, last, bytesMax)
+	return r.textLog.Attachments.From(first, last, bytesMax)
 }
 
-// TextsArrived is [attachmentstore.Store.Arrived].
-func (r *Region) TextsArrived() int64 {
+// AttachmentsArrived is [attachmentstore.Store.Arrived].
+func (r *Region) AttachmentsArrived() int64 {
 	select {
 	case <-r.running:
-		return r.textLog.Texts.Arrived()
+		return r.textLog.Attachments.Arrived()
 	default:
 		return 0
 	}
@@ -103,8 +103,8 @@ func (r *Region) onStateOpened(state StateMachine) error {
 	if err != nil {
 		return fmt.Errorf("read which texts were erased: %w", err)
 	}
-	r.textLog.Texts.Forbid(erasures)
-	if err := r.textLog.Texts.TakeFrom(r.path(stateName)); err != nil {
+	r.textLog.Attachments.Forbid(erasures)
+	if err := r.textLog.Attachments.MoveFrom(r.path(stateName)); err != nil {
 		return err
 	}
 	r.eraseFrom(math.MaxInt64) // maintain runs after the first configuration
@@ -119,9 +119,9 @@ func (s *snapshots) removeCopy(path string) (err error) {
 	return errors.Join(err, s.disk.remove(path))
 }
 
-// PruneTexts deletes the texts of the entries before first, except those of kept entries, such as memories. See
+// PruneAttachments deletes the texts of the entries before first, except those of kept entries, such as memories. See
 // [attachmentstore.Log.PruneBefore]. It does nothing before Raft runs.
-func (r *Region) PruneTexts(ctx context.Context, first int64) error {
+func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 	select {
 	case <-r.running:
 		return r.textLog.PruneBefore(ctx, first, r.keptEntries)

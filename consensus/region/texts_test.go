@@ -143,7 +143,7 @@ func TestErasedTextsLeaveEveryDisk(t *testing.T) {
 			return n.current().Status().AppliedIndex == l.current().Status().AppliedIndex
 		})
 		for entry, want := range map[int64]string{first.Index: "", second.Index: kept, third.Index: later} {
-			texts, _, err := n.current().TextsFrom(entry, entry, 1)
+			texts, _, err := n.current().AttachmentsFrom(entry, entry, 1)
 			if got := fmt.Sprint(texts); err != nil || (want == "") != (len(texts) == 0) || want != "" && texts[0].Text.Text != want {
 				t.Errorf("%s has the texts %s of entry %d, want %q: %v", n.id, got, entry, want, err)
 			}

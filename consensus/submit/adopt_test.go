@@ -116,7 +116,7 @@ func TestADocumentIsForwardedAlone(t *testing.T) {
 				t.Errorf("%q went with a document of %d bytes", raw, len(document))
 			}
 			<-gate
-			return decidedAll(request, make([]Decided, len(raw))), nil
+			return decidedAll(request, make([]Result, len(raw))), nil
 		}
 
 		for _, text := range []string{"first", "a", "adopts", "b", "adopts", "c"} {

@@ -213,13 +213,13 @@ func (t *task) accept(result *outcome.Analysis) {
 	}
 }
 
-func isStale(decided *Decided) bool { return decided.Receipt.Reason == fsm.ReasonAnalysisStale }
+func isStale(decided *Result) bool { return decided.Receipt.Reason == fsm.ReasonAnalysisStale }
 
 // reanalyze commits the calls of a decided submission again whose analysis was stale, for example because the same
 // submission registered their sender. It includes the later proofs without an entry, which may build on them.
 func (q *Queue) reanalyze(ctx context.Context, sub *submission) error {
 	for range reanalysesMax {
-		first := slices.IndexFunc(sub.outcomes, func(decided Decided) bool { return isStale(&decided) })
+		first := slices.IndexFunc(sub.outcomes, func(decided Result) bool { return isStale(&decided) })
 		if first < 0 {
 			return nil
 		}

@@ -355,7 +355,7 @@ func TestOnlyCallsThatCanCountAreAnalyzed(t *testing.T) {
 }
 
 func TestUnusableAnalysesNeverPass(t *testing.T) {
-	q, state, analyzer := overMachine(t, fsmtest.Open)
+	q, state, analyzer := overMachine(t, fsmtest.OpenRegistration)
 	analyzer.change = func(a *outcome.Analysis) {
 		if analyzer.calls.Load() == 1 {
 			a.Policy = "earlier"
@@ -371,7 +371,7 @@ func TestUnusableAnalysesNeverPass(t *testing.T) {
 }
 
 func TestAnalysesCountTowardTheSizeOfACommand(t *testing.T) {
-	q, state, analyzer := overMachine(t, fsmtest.Open)
+	q, state, analyzer := overMachine(t, fsmtest.OpenRegistration)
 	analyzer.change = func(a *outcome.Analysis) { a.Held = slices.Repeat([]string{strings.Repeat("x", 90)}, 200) }
 
 	var raw [][]byte

@@ -38,7 +38,7 @@ func receiptCost(r *fsm.Receipt, bytes int) float64 {
 }
 
 // chargeOutcome charges the source of a proof for its outcome. The caller must hold mu.
-func (q *Queue) chargeOutcome(p proof, outcome *Decided) {
+func (q *Queue) chargeOutcome(p proof, outcome *Result) {
 	from := p.of.source.name
 	bytes := len(p.of.raw[p.at]) + len(p.of.document)
 

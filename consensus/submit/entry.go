@@ -177,7 +177,7 @@ func (q *Queue) nextEntry() (batch []proof) {
 			if e == nil {
 				continue
 			}
-			size += len(e.Canonical()) + attachmentstore.ProposedBytes(s.texts[s.next]) + s.tasks[s.next].bytes
+			size += len(e.Canonical()) + attachmentstore.ExtensionBytes(s.texts[s.next]) + s.tasks[s.next].bytes
 			tooManyBytes := len(batch) > 0 && size > fsm.BatchBytesMax
 			if len(batch) == fsm.BatchProofsMax || tooManyBytes {
 				return batch
@@ -215,7 +215,7 @@ func (q *Queue) decided(batch []proof, result *fsm.Result, err error, took time.
 	for i, p := range batch {
 		// The source pays even if its caller has hung up.
 		if err == nil {
-			q.chargeOutcome(p, &Decided{Receipt: result.Receipts[i]})
+			q.chargeOutcome(p, &Result{Receipt: result.Receipts[i]})
 			q.throttle.learn(p.of.envelopes[p.at], &result.Receipts[i])
 			if result.Receipts[i].HasEntry && !result.Receipts[i].Repeated {
 				q.chargePace(p, pace)

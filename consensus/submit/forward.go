@@ -73,7 +73,7 @@ func (q *Queue) forwardAll(to peer.ID, c *calls) {
 
 		steps, traces := q.traceForward(load, to.String())
 		response, err := q.call(to, requestFor(load, traces))
-		var outcomes []Decided
+		var outcomes []Result
 		if err == nil {
 			outcomes, err = response.readParts(load)
 		}
@@ -136,7 +136,7 @@ func (c *calls) next() (load []*submission) {
 func (s *submission) goesAlone() bool { return s.ticket == "" && (s.document != nil || s.token != "") }
 
 // answered divides the outcomes of a call among its submissions, and ends them.
-func (q *Queue) answered(to peer.ID, load []*submission, response *submitResponse, outcomes []Decided, err error) {
+func (q *Queue) answered(to peer.ID, load []*submission, response *submitResponse, outcomes []Result, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
@@ -172,7 +172,7 @@ func (q *Queue) callNode(to peer.ID, request *submitRequest) (*submitResponse, e
 	limited, cancel := progress.WithTimeout(q.ctx, q.cfg.attemptTimeout)
 	defer cancel()
 
-	ctx, stop := WhileLeads(limited, to, q.RaftLeader)
+	ctx, stop := WhileLeader(limited, to, q.RaftLeader)
 	defer stop()
 
 	if err := q.connect(ctx, to); err != nil {
@@ -208,10 +208,10 @@ func (q *Queue) connect(ctx context.Context, to peer.ID) error {
 	return err
 }
 
-// WhileLeads returns a context for a call to the leader. It ends when this node's Raft knows another leader or none,
+// WhileLeader returns a context for a call to the leader. It ends when this node's Raft knows another leader or none,
 // because the caller should then ask another node: a machine that is down does not even refuse a connection. If Raft
-// does not consider the node the leader at first, WhileLeads returns ctx itself.
-func WhileLeads(ctx context.Context, to peer.ID, leader func() peer.ID) (_ context.Context, stop func()) {
+// does not consider the node the leader at first, WhileLeader returns ctx itself.
+func WhileLeader(ctx context.Context, to peer.ID, leader func() peer.ID) (_ context.Context, stop func()) {
 	if leader() != to {
 		return ctx, func() {}
 	}

@@ -17,7 +17,7 @@ import (
 )
 
 // forwardTo sends proofs to another node and returns the outcomes.
-func (q *Queue) forwardTo(ctx context.Context, to peer.ID, document []byte, raw ...[]byte) ([]Decided, error) {
+func (q *Queue) forwardTo(ctx context.Context, to peer.ID, document []byte, raw ...[]byte) ([]Result, error) {
 	s := &submission{raw: raw, document: document, source: &source{}, done: make(chan struct{})}
 	err := q.forward(ctx, s, to, time.Hour)
 	return s.outcomes, err
@@ -40,9 +40,9 @@ func TestForwardsGoTogether(t *testing.T) {
 				return nil, region.ErrUnknownOutcome
 			}
 
-			var outcomes []Decided
+			var outcomes []Result
 			for _, b := range raw {
-				outcomes = append(outcomes, Decided{Reject: &pci.Reject{Code: 1, Detail: string(b[:min(8, len(b))])}})
+				outcomes = append(outcomes, Result{Reject: &pci.Reject{Code: 1, Detail: string(b[:min(8, len(b))])}})
 			}
 			return decidedAll(request, outcomes), nil
 		}

@@ -148,7 +148,7 @@ func TestAnActionOfAnyTextHurtsNobodyElse(t *testing.T) {
 }
 
 // submitTo submits proofs like a client that is not a node itself. The host must use the key of the agent.
-func submitTo(ctx context.Context, h host.Host, to peer.ID, raw [][]byte) ([]Decided, error) {
+func submitTo(ctx context.Context, h host.Host, to peer.ID, raw [][]byte) ([]Result, error) {
 	if err := fits(raw); err != nil {
 		return nil, err
 	}

@@ -256,7 +256,7 @@ func proofsBy(agent *fsmtest.Sender, n int) [][]byte {
 
 // proofsOf returns proofs of an agent with this ID.
 func proofsOf(id string, n int) [][]byte {
-	return proofsBy(fsmtest.New(1, 1, fsmtest.Open).Agent(id, startMillis), n)
+	return proofsBy(fsmtest.New(1, 1, fsmtest.OpenRegistration).Agent(id, startMillis), n)
 }
 
 // forged changes a proof so that its signature is invalid.
@@ -283,7 +283,7 @@ func mustNotBe(t *testing.T, err error, kinds ...error) {
 }
 
 // call sends a request without parts, as a client does.
-func call(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) ([]Decided, error) {
+func call(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) ([]Result, error) {
 	response, err := exchange(ctx, h, to, request)
 	if err != nil {
 		return nil, err
@@ -292,6 +292,6 @@ func call(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) 
 }
 
 // decidedAll returns the response that decides all parts of a request.
-func decidedAll(request *submitRequest, outcomes []Decided) *submitResponse {
+func decidedAll(request *submitRequest, outcomes []Result) *submitResponse {
 	return &submitResponse{Outcomes: toWire(outcomes), Parts: make([]partResult, len(request.Parts))}
 }

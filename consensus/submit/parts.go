@@ -28,7 +28,7 @@ type part struct {
 	slow   event
 
 	done     chan struct{} // closed when the fields below are set
-	outcomes []Decided
+	outcomes []Result
 	err      error
 }
 
@@ -61,7 +61,7 @@ type ticket struct {
 }
 
 // answerFunc decides the proofs of a request.
-type answerFunc func(context.Context, *submitRequest) ([]Decided, error)
+type answerFunc func(context.Context, *submitRequest) ([]Result, error)
 
 // answerParts decides the new parts of a request, and looks up its tickets.
 func (q *Queue) answerParts(
@@ -87,7 +87,7 @@ func (q *Queue) answerParts(
 
 	response := &submitResponse{Parts: make([]partResult, len(parts))}
 	for i := range parts {
-		var outcomes []Decided
+		var outcomes []Result
 		outcomes, response.Parts[i] = q.resultOf(parts[i], ticket{from, request.Parts[i].Ticket})
 		response.Outcomes = append(response.Outcomes, toWire(outcomes)...)
 	}
@@ -180,7 +180,7 @@ func (p *part) await(ctx context.Context) {
 }
 
 // resultOf returns the result of a new part, or of that with a ticket if asked is nil.
-func (q *Queue) resultOf(asked *part, shown ticket) ([]Decided, partResult) {
+func (q *Queue) resultOf(asked *part, shown ticket) ([]Result, partResult) {
 	if asked == nil {
 		kept, _ := q.tickets.Load(shown)
 		asked, _ = kept.(*part)

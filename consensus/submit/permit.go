@@ -10,9 +10,9 @@ import (
 
 // Sender is a client or a member that has sent proofs over libp2p. [Config.Permit] checks it.
 type Sender struct {
-	Key    [32]byte // with which it has connected. No peer can speak for another key.
-	Member bool     // it passes on what others have sent
-	Token  string   // of the peer, or of a member's client
+	Key         [32]byte // with which it has connected. No peer can speak for another key.
+	ReadReplica bool     // it passes on what others have sent
+	Token       string   // of the peer, or of a member's client
 }
 
 type tokenKey struct{}
@@ -29,7 +29,7 @@ func WithToken(ctx context.Context, token string) context.Context {
 // have asked it already: an invitation alone makes a member.
 func (q *Queue) answerPermitted(
 	ctx context.Context, from peer.ID, role p2p.Role, name sourceName, request *submitRequest,
-) ([]Decided, error) {
+) ([]Result, error) {
 	if q.cfg.Permit == nil || role == p2p.Voter || len(request.Proofs) == 0 {
 		return q.answer(ctx, name, request)
 	}
@@ -39,10 +39,10 @@ func (q *Queue) answerPermitted(
 
 	// A peer without an Ed25519 key gets the zero key, which is nobody's.
 	key, _ := p2p.NodeKey(from)
-	sender := Sender{Key: key, Member: role == p2p.Member, Token: request.Token}
+	sender := Sender{Key: key, ReadReplica: role == p2p.ReadReplica, Token: request.Token}
 
 	ctx = WithDecoded(ctx) // for what Permit decodes
-	outcomes := make([]Decided, len(request.Proofs))
+	outcomes := make([]Result, len(request.Proofs))
 	permitted := *request
 	permitted.Proofs = nil
 	for i, raw := range request.Proofs {

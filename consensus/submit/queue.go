@@ -30,9 +30,9 @@ const (
 	BytesMax  = 8 << 20 // of all its proofs, as received
 )
 
-// Decided is the result of one proof: a receipt, or a refusal before it reached the state machine (SCHEMA, SIGNATURE).
+// Result is the result of one proof: a receipt, or a refusal before it reached the state machine (SCHEMA, SIGNATURE).
 // Such a refusal is not in the ledger.
-type Decided struct {
+type Result struct {
 	Receipt fsm.Receipt // set if Reject is nil
 	Reject  *pci.Reject
 }
@@ -183,21 +183,21 @@ func (q *Queue) Close() error {
 // region has decided all envelopes, the context ends, or another attempt is useless. An error applies to all of them:
 // [region.ErrUnknownOutcome], [region.ErrNotCommitted], which may be an [*region.OverloadedError], or [ErrTooLarge]. If
 // the context has ended, the error also wraps its cause.
-func (q *Queue) Submit(ctx context.Context, raw [][]byte) ([]Decided, error) {
+func (q *Queue) Submit(ctx context.Context, raw [][]byte) ([]Result, error) {
 	return q.submit(ctx, sourceOf(ctx), raw, nil)
 }
 
 // Adopt submits a proof with which an operator of the region adopts a federation document, together with the document
 // in canonical form. If the sender is not an operator, only the proof is committed, and the state machine refuses it.
-func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Decided, error) {
+func (q *Queue) Adopt(ctx context.Context, raw, document []byte) (Result, error) {
 	outcomes, err := q.submit(ctx, sourceOf(ctx), [][]byte{raw}, document)
 	if err != nil {
-		return Decided{}, err
+		return Result{}, err
 	}
 	return outcomes[0], nil
 }
 
-func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, document []byte) ([]Decided, error) {
+func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, document []byte) ([]Result, error) {
 	if len(raw) == 0 {
 		return nil, nil
 	}
@@ -232,7 +232,7 @@ type submission struct {
 	tasks     []task              // only on the leader
 	ticket    string              // set while the result is to be collected from another node
 	waited    time.Duration       // pauses since it got the ticket
-	outcomes  []Decided
+	outcomes  []Result
 	checked   bool           // all proofs are verified
 	left      int            // proofs to be verified, then proofs without a result
 	next      int            // first proof without a Raft entry

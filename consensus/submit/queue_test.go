@@ -25,7 +25,7 @@ import (
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
-func codes(outcomes []Decided) []pci.Code {
+func codes(outcomes []Result) []pci.Code {
 	var cs []pci.Code
 	for _, o := range outcomes {
 		if o.Reject != nil {

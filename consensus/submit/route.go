@@ -24,7 +24,7 @@ type attempts struct {
 }
 
 // submitUntilDecided repeats a submission until the region has decided it or another attempt is useless.
-func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Decided, error) {
+func (q *Queue) submitUntilDecided(ctx context.Context, s *submission) ([]Result, error) {
 	until := time.Now().Add(q.cfg.patience)
 	failures := 0
 	tried := new(attempts)

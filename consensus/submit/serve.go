@@ -37,13 +37,13 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 
 	// A node forwards what others signed, so it is not responsible for the proofs as a client is.
 	role := q.cfg.Access.Role(from)
-	name := sourceName{name: "peer " + from.String(), client: role != p2p.Member && role != p2p.Voter}
+	name := sourceName{name: "peer " + from.String(), client: role != p2p.ReadReplica && role != p2p.Voter}
 	if address := p2p.ClientAddress(ctx); name.client && address != "" {
 		// Name a client by its address, as over HTTP, so that a new key or another transport brings no new allowance.
 		name.name = address
 	}
 
-	answer := func(ctx context.Context, request *submitRequest) ([]Decided, error) {
+	answer := func(ctx context.Context, request *submitRequest) ([]Result, error) {
 		return q.answerPermitted(ctx, from, role, name, request)
 	}
 	if len(request.Parts) > 0 {
@@ -60,7 +60,7 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 // answer decides a submission from the network. Those of clients are handled like local ones. Those of nodes are
 // accepted if this node is the leader. A voter also relays a few proofs for a node that does not know the leader, so
 // that the node need not connect to it for a rare proof. It relays all for a node that cannot connect to it.
-func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequest) ([]Decided, error) {
+func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequest) ([]Result, error) {
 	leading := q.leading()
 	mayRelay := request.Hops < hopsMax && (request.Document == nil || request.Relay)
 	switch {

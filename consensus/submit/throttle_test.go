@@ -97,7 +97,7 @@ func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
 					continue
 				}
 				passed++
-				q.chargeOutcome(proof{s, 0}, &Decided{Receipt: c.receipt})
+				q.chargeOutcome(proof{s, 0}, &Result{Receipt: c.receipt})
 				q.release(s)
 			}
 

@@ -30,7 +30,7 @@ func cost(raw []byte) float64 { return 1 + float64(len(raw))/costBytes }
 // together. The source with the lowest cost is served first, so that no source can starve another.
 func (q *Queue) verify(s *submission) {
 	s.envelopes = make([]*pci.Envelope, len(s.raw))
-	s.outcomes = make([]Decided, len(s.raw))
+	s.outcomes = make([]Result, len(s.raw))
 	s.left = len(s.raw)
 	s.texts = make([][]attachment.Text, len(s.raw))
 	s.tasks = make([]task, len(s.raw))
@@ -178,7 +178,7 @@ func (q *Queue) verifyProofs(batch []proof) {
 	for _, p := range batch {
 		e, texts, err := p.of.decoded.Open(p.of.raw[p.at])
 		if err == nil && e.Payload.Action == action.MemoryStore {
-			err = memory.CheckTexts(texts)
+			err = memory.CheckAttachments(texts)
 		}
 		if err != nil {
 			p.of.outcomes[p.at].Reject = rejectOf(err)

@@ -55,7 +55,7 @@ func (g *gated) seen() [][]string {
 }
 
 // submit submits proofs from a named source.
-func (g *gated) submit(ctx context.Context, source string, raw ...[]byte) ([]Decided, error) {
+func (g *gated) submit(ctx context.Context, source string, raw ...[]byte) ([]Result, error) {
 	return g.Queue.submit(ctx, sourceName{source, true}, raw, nil)
 }
 
@@ -180,7 +180,7 @@ func TestVerifySpreadsOverWorkers(t *testing.T) {
 		raw := proofsOf("a", 40)
 		raw[17] = forged(raw[17])
 		raw[33] = []byte("{")
-		done := make(chan []Decided, 1)
+		done := make(chan []Result, 1)
 		go func() {
 			vs, _ := g.submit(t.Context(), "a", raw...)
 			done <- vs

@@ -81,14 +81,14 @@ type wireFailure struct {
 	RetryAfterMillis int64  `cbor:"4,keyasint,omitempty"`
 }
 
-// wireOutcome is a [Decided]. If RejectCode is 0, it has a receipt.
+// wireOutcome is a [Result]. If RejectCode is 0, it has a receipt.
 type wireOutcome struct {
 	RejectCode uint16       `cbor:"1,keyasint,omitempty"`
 	Detail     string       `cbor:"2,keyasint,omitempty"`
 	Receipt    *fsm.Receipt `cbor:"3,keyasint,omitempty"`
 }
 
-func toWire(outcomes []Decided) []wireOutcome {
+func toWire(outcomes []Result) []wireOutcome {
 	wire := make([]wireOutcome, len(outcomes))
 	for i := range outcomes {
 		if r := outcomes[i].Reject; r != nil {
@@ -104,8 +104,8 @@ func clip(text string) string {
 	return strings.ToValidUTF8(text[:min(len(text), detailBytesMax)], "")
 }
 
-func fromWire(wire []wireOutcome) ([]Decided, error) {
-	outcomes := make([]Decided, len(wire))
+func fromWire(wire []wireOutcome) ([]Result, error) {
+	outcomes := make([]Result, len(wire))
 	for i, w := range wire {
 		switch {
 		case w.RejectCode != 0 && w.Receipt == nil:
@@ -120,7 +120,7 @@ func fromWire(wire []wireOutcome) ([]Decided, error) {
 	return outcomes, nil
 }
 
-func (r *submitResponse) read(proofs int) ([]Decided, error) {
+func (r *submitResponse) read(proofs int) ([]Result, error) {
 	if r.Failure != nil {
 		return nil, r.Failure.err()
 	}
@@ -136,7 +136,7 @@ func (r *submitResponse) read(proofs int) ([]Decided, error) {
 }
 
 // readParts returns the outcomes of those submissions of a call that are decided.
-func (r *submitResponse) readParts(load []*submission) ([]Decided, error) {
+func (r *submitResponse) readParts(load []*submission) ([]Result, error) {
 	if r.Failure != nil {
 		return nil, r.Failure.err()
 	}

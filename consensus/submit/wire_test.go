@@ -24,7 +24,7 @@ import (
 // Every field of a receipt must survive the transfer between nodes.
 func TestOutcomesSurviveTheWire(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		outcomes := []Decided{{Receipt: *receipts().Draw(t, "receipt")}, {Reject: &pci.Reject{
+		outcomes := []Result{{Receipt: *receipts().Draw(t, "receipt")}, {Reject: &pci.Reject{
 			Code:   pci.Code(rapid.Uint16Range(1, 200).Draw(t, "code")),
 			Detail: rapid.StringN(0, 100, detailBytesMax).Draw(t, "detail"),
 		}}}
@@ -120,11 +120,11 @@ func TestLargestResponseFits(t *testing.T) {
 	added := receipt.Ruling.Effect
 	added.Labels = effect.Labels(long(outcome.AddedLabelBytesMax / effect.Max))
 	receipt.Added = slices.Repeat([]effect.Effect{added}, effect.Max+1)
-	for name, o := range map[string]Decided{
+	for name, o := range map[string]Result{
 		"receipt": {Receipt: receipt},
 		"refusal": {Reject: &pci.Reject{Code: 1, Detail: long(10 * detailBytesMax)}},
 	} {
-		outcomes := make([]Decided, ProofsMax)
+		outcomes := make([]Result, ProofsMax)
 		for i := range outcomes {
 			outcomes[i] = o
 		}

@@ -1,7 +1,7 @@
 // Package voters manages the voters of a region: it exchanges status, compares seals and changes Raft's configuration.
 //
 //   - [Roster] says who the region's voters and clients are.
-//   - [ServeStatus] and [Asker] exchange clock, bootstrap phase, progress and seals.
+//   - [ServeStatus] and [StatusClient] exchange clock, bootstrap phase, progress and seals.
 //   - [Seals] compares this replica's seals with the other voters'. It stops a replica that differs from the majority,
 //     and reports up to which seal a majority agrees.
 //   - [VoteCheck] stops a voter whose disk is an old copy, or whose region was recovered without it.

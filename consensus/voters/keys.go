@@ -248,8 +248,8 @@ type KeysConfig struct {
 	Read Reader
 	// Entries returns the number of entries in this node's ledger.
 	Entries func() int64
-	// Home returns what this node's home contains of Raft.
-	Home func() (RaftHistory, error)
+	// History returns what this node's home contains of Raft.
+	History func() (RaftHistory, error)
 	// Own opens the region's keys in this node's home. They replace keys that cannot be sent. A missing one is nil.
 	Own func() (RegionKeys, error)
 	// Store writes the keys to disk, readable only by the owner. Storing the same keys again must succeed.
@@ -293,7 +293,7 @@ func (t *keyTaker) handle(ctx context.Context, from peer.ID, request *keysReques
 	response, err := t.take(ctx, from, request)
 	if err != nil {
 		t.cfg.Logger.Warn("refused the region's keys", "peer", from, "error", err)
-		return nil, &p2p.Fault{Code: "refused", Detail: err.Error()}
+		return nil, &p2p.RemoteError{Code: "refused", Detail: err.Error()}
 	}
 	return response, nil
 }
@@ -316,7 +316,7 @@ func (t *keyTaker) take(ctx context.Context, from peer.ID, request *keysRequest)
 		return nil, err
 	}
 
-	home, err := t.cfg.Home()
+	home, err := t.cfg.History()
 	if err != nil {
 		return nil, fmt.Errorf("read this node's home: %w", err)
 	}

@@ -100,7 +100,7 @@ type keyCast struct {
 
 func newKeyCast(t testing.TB) *keyCast {
 	t.Helper()
-	k := &keyCast{fed: fsmtest.New(2, 1, fsmtest.Open), node: fsmtest.Key("new-node")}
+	k := &keyCast{fed: fsmtest.New(2, 1, fsmtest.OpenRegistration), node: fsmtest.Key("new-node")}
 	k.state, k.op = newMachine(t, k.fed), k.fed.Operator("a", startMillis)
 	k.entry = k.state.submit(t, k.op.Sign(action.RegionVoter, voterChange(fsm.VoterAdd, k.node.Public(), "a-2"), ""))
 	id := p2p.PeerID(k.fed.Nodes["a"][0].Public())
@@ -133,7 +133,7 @@ func (k *keyCast) taker(home RaftHistory) *keyTaker {
 		Region:       "a",
 		Read:         k.state.read,
 		Entries:      k.state.Size,
-		Home:         func() (RaftHistory, error) { return home, nil },
+		History:      func() (RaftHistory, error) { return home, nil },
 		Own:          noKeys,
 		Store:        func(RegionKeys) error { return nil },
 		StartAsAdded: func(context.Context, []raft.ServerID) error { return nil },
@@ -186,15 +186,15 @@ func TestKeysReceiverRefuses(t *testing.T) {
 		"the genesis entry": {change: func(r *keysRequest) { r.Entry = 0 }, want: "not an accepted proof"},
 		"a negative entry":  {change: func(r *keysRequest) { r.Entry = -1 }, want: "invalid entry index"},
 		"it has voted": {
-			cfg:  func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftVoted, nil } },
+			cfg:  func(c *KeysConfig) { c.History = func() (RaftHistory, error) { return RaftVoted, nil } },
 			want: "under a new ID",
 		},
 		"unknown whether it has voted": {
-			cfg:  func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftUnknown, nil } },
+			cfg:  func(c *KeysConfig) { c.History = func() (RaftHistory, error) { return RaftUnknown, nil } },
 			want: "under a new ID",
 		},
 		"the home is unreadable": {
-			cfg:  func(c *KeysConfig) { c.Home = func() (RaftHistory, error) { return RaftNone, errors.New("EIO") } },
+			cfg:  func(c *KeysConfig) { c.History = func() (RaftHistory, error) { return RaftNone, errors.New("EIO") } },
 			want: "EIO",
 		},
 		"no keys, as an agent has them": {change: func(r *keysRequest) {
@@ -410,7 +410,7 @@ func TestKeysOverTheNetwork(t *testing.T) {
 	home := RaftNone
 	server, err := ServeKeys(added.Host, added.Access, KeysConfig{
 		Region: "a", Read: state.read, Entries: state.Size,
-		Home: func() (RaftHistory, error) { return home, nil }, Own: noKeys,
+		History: func() (RaftHistory, error) { return home, nil }, Own: noKeys,
 		Store: func(keys RegionKeys) error {
 			stores.Add(1)
 			return keys.fit(net.Fed.Document, "a")
@@ -447,7 +447,7 @@ func TestKeysOverTheNetwork(t *testing.T) {
 
 	home = RaftVoted
 	err = sender(voter).SendKeys(t.Context(), added.Key.Public())
-	var fault *p2p.Fault
+	var fault *p2p.RemoteError
 	if !errors.As(err, &fault) || !strings.Contains(fault.Detail, "new ID") {
 		t.Errorf("to a node that has voted: %v", err)
 	}
@@ -508,7 +508,7 @@ func TestKeysRequestDoesNotPrint(t *testing.T) {
 
 // The entry that adds a voter must stay valid after the region's operators have changed.
 func TestKeysAreHandedOverAfterTheOperatorsChanged(t *testing.T) {
-	fed := fsmtest.New(1, 1, fsmtest.Open)
+	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	m, node := newMachine(t, fed), fsmtest.Key("new-node")
 	op := fed.Operator("a", startMillis)
 	index := m.submit(t, op.Sign(action.RegionVoter, voterChange(fsm.VoterAdd, node.Public(), "a-2"), ""))

@@ -8,8 +8,8 @@ import (
 
 const startMillis = 1_700_000_000_000
 
-func sumFor(number int64, what string) SealSum {
-	return SealSum{Number: number, Size: 10 * (number + 1), Body: sha256.Sum256([]byte(what))}
+func sumFor(number int64, what string) SealDigest {
+	return SealDigest{Number: number, Size: 10 * (number + 1), Body: sha256.Sum256([]byte(what))}
 }
 
 // sleep waits for d or until the context ends.

@@ -37,7 +37,7 @@ type liveNode struct {
 	fed      *fsmtest.Federation
 	home     string
 	region   *region.Region
-	asker    *Asker
+	asker    *StatusClient
 	queue    *submit.Queue
 	seals    *Seals
 	withheld *Seals
@@ -66,22 +66,22 @@ func newLiveNode(t *testing.T, net *testhosts.Region, n *testhosts.Node) *liveNo
 		founders = append(founders, raft.ServerID(id.String()))
 	}
 
-	l.asker = &Asker{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
+	l.asker = &StatusClient{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
 	l.region, err = region.New(region.Config{
-		Home:        l.home,
-		Network:     region.HostNetwork(n.Host, n.Access),
-		Founders:    founders,
-		Document:    net.Fed.Document.Canonical(),
-		OpenState:   l.openState,
-		VerifyState: func(context.Context, string, fsm.Progress) (uint64, error) { return 0, nil },
-		AskPeer:     l.asker.Peer,
-		Wall:        time.Now,
-		KnownVoter:  func(raft.ServerID) bool { return false },
-		MayVote:     func(context.Context, uint64) error { return nil },
-		PeerText:    func(id raft.ServerID) string { return string(id) },
-		OnFailure:   func(error) {},
-		OnApplied:   l.applied,
-		Logger:      quiet,
+		DataDir:       l.home,
+		Network:       region.HostNetwork(n.Host, n.Access),
+		InitialVoters: founders,
+		Document:      net.Fed.Document.Canonical(),
+		OpenState:     l.openState,
+		VerifyState:   func(context.Context, string, fsm.Progress) (uint64, error) { return 0, nil },
+		AskPeer:       l.asker.Peer,
+		Wall:          time.Now,
+		KnownVoter:    func(raft.ServerID) bool { return false },
+		MayVote:       func(context.Context, uint64) error { return nil },
+		PeerText:      func(id raft.ServerID) string { return string(id) },
+		OnFailure:     func(error) {},
+		OnApplied:     l.applied,
+		Logger:        quiet,
 		Hooks: region.Hooks{
 			RPCRefused: func(raft.ServerID, error) {},
 			Leading:    func(bool) {},
@@ -243,7 +243,7 @@ func (l *liveNode) serveKeys() {
 		Read:    l.stale,
 		Entries: func() int64 { return 0 },
 		Logger:  slog.New(slog.DiscardHandler),
-		Home:    func() (RaftHistory, error) { return home, nil },
+		History: func() (RaftHistory, error) { return home, nil },
 		Own:     noKeys,
 		Store:   func(RegionKeys) error { return nil },
 		StartAsAdded: func(ctx context.Context, senders []raft.ServerID) error {

@@ -28,8 +28,8 @@ const (
 // Divergence means that a majority of the voters computed another seal than this replica, which must stop.
 type Divergence struct {
 	Number   int64 // of the seal
-	Own      SealSum
-	Majority SealSum
+	Own      SealDigest
+	Majority SealDigest
 	With     []peer.ID // voters of the majority
 	OfVoters int       // number of voters; With has more than half of them
 }
@@ -54,8 +54,8 @@ type SealsConfig struct {
 	Voters func() []peer.ID
 	// Read reads this node's state, possibly stale.
 	Read Reader
-	// Ask requests seals from a voter, see [Asker.Seals]. It may return others too.
-	Ask func(ctx context.Context, p peer.ID, numbers []int64) ([]SealSum, error)
+	// Ask requests seals from a voter, see [StatusClient.Seals]. It may return others too.
+	Ask func(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error)
 	// OnDiverged is called once if this replica must stop. Close waits for it.
 	OnDiverged func(*Divergence)
 	// OnAgreed is called with each newer seal that a majority agrees on.
@@ -71,9 +71,9 @@ type Seals struct {
 	replies chan sealReply
 	agreed  atomic.Int64 // newest seal that a majority agrees on, or -1
 
-	reports  map[int64]map[peer.ID]SealSum // of the other voters, by seal
-	own      map[int64]SealSum             // of this replica, the last sealsKept
-	newest   int64                         // seal of this replica, or -1
+	reports  map[int64]map[peer.ID]SealDigest // of the other voters, by seal
+	own      map[int64]SealDigest             // of this replica, the last sealsKept
+	newest   int64                            // seal of this replica, or -1
 	peers    map[peer.ID]*sealPeer
 	warned   int64 // newest seal for which a disagreement without majority was logged
 	ctx      context.Context
@@ -89,7 +89,7 @@ type sealPeer struct {
 
 type sealReply struct {
 	from peer.ID
-	sums []SealSum
+	sums []SealDigest
 	err  error
 }
 
@@ -99,8 +99,8 @@ func NewSeals(cfg SealsConfig) *Seals {
 		cfg:     cfg,
 		wake:    make(chan struct{}, 1),
 		replies: make(chan sealReply),
-		reports: make(map[int64]map[peer.ID]SealSum),
-		own:     make(map[int64]SealSum),
+		reports: make(map[int64]map[peer.ID]SealDigest),
+		own:     make(map[int64]SealDigest),
 		newest:  -1,
 		peers:   make(map[peer.ID]*sealPeer),
 		warned:  -1,
@@ -206,7 +206,7 @@ func (s *Seals) receive(r sealReply) {
 			continue
 		}
 		if s.reports[sum.Number] == nil {
-			s.reports[sum.Number] = make(map[peer.ID]SealSum)
+			s.reports[sum.Number] = make(map[peer.ID]SealDigest)
 		}
 		s.reports[sum.Number][r.from] = sum
 	}
@@ -262,7 +262,7 @@ func (s *Seals) requestAll(now time.Time) time.Duration {
 
 func (s *Seals) request(id peer.ID) {
 	numbers := []int64{s.newest}
-	for n := s.newest - 1; n > s.agreed.Load() && n >= 0 && len(numbers) < SealsAskedMax; n-- {
+	for n := s.newest - 1; n > s.agreed.Load() && n >= 0 && len(numbers) < SealsPerRequestMax; n-- {
 		numbers = append(numbers, n)
 	}
 	s.wg.Go(func() {
@@ -301,8 +301,8 @@ func (s *Seals) compare() *Divergence {
 }
 
 // count returns the most frequent version of a seal and its voters, and whether there are several versions.
-func (s *Seals) count(n int64, voters []peer.ID) (most SealSum, with []peer.ID, differ bool) {
-	by := make(map[SealSum][]peer.ID)
+func (s *Seals) count(n int64, voters []peer.ID) (most SealDigest, with []peer.ID, differ bool) {
+	by := make(map[SealDigest][]peer.ID)
 	for _, id := range voters {
 		if id == s.cfg.Self {
 			by[s.own[n]] = append(by[s.own[n]], id)
@@ -322,7 +322,7 @@ func (s *Seals) count(n int64, voters []peer.ID) (most SealSum, with []peer.ID, 
 }
 
 // Withheld requests withheld seals from a node.
-func (a *Asker) Withheld(ctx context.Context, p peer.ID, numbers []int64) ([]SealSum, error) {
+func (a *StatusClient) Withheld(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
 	s, err := a.request(ctx, p, &statusRequest{Withheld: numbers})
 	if err != nil {
 		return nil, err
@@ -331,7 +331,7 @@ func (a *Asker) Withheld(ctx context.Context, p peer.ID, numbers []int64) ([]Sea
 }
 
 // Seals requests seals from a node.
-func (a *Asker) Seals(ctx context.Context, p peer.ID, numbers []int64) ([]SealSum, error) {
+func (a *StatusClient) Seals(ctx context.Context, p peer.ID, numbers []int64) ([]SealDigest, error) {
 	s, err := a.Status(ctx, p, numbers...)
 	if err != nil {
 		return nil, err

@@ -140,10 +140,10 @@ func (x *replica) read(_ context.Context, fn func(StateView) error) error {
 	return fn(x)
 }
 
-func (x *replica) ask(ctx context.Context, to peer.ID, numbers []int64) ([]SealSum, error) {
+func (x *replica) ask(ctx context.Context, to peer.ID, numbers []int64) ([]SealDigest, error) {
 	i := slices.IndexFunc(x.region.all, func(y *replica) bool { return y.id == to })
 	y := x.region.all[i]
-	if len(numbers) > SealsAskedMax {
+	if len(numbers) > SealsPerRequestMax {
 		x.region.t.Errorf("%d seals asked for at once", len(numbers))
 	}
 
@@ -400,12 +400,12 @@ func TestSealsCountMajority(t *testing.T) {
 		n := rapid.IntRange(1, 7).Draw(t, "voters")
 		s := &Seals{
 			cfg:     SealsConfig{Self: "0"},
-			own:     map[int64]SealSum{},
-			reports: map[int64]map[peer.ID]SealSum{5: {}},
+			own:     map[int64]SealDigest{},
+			reports: map[int64]map[peer.ID]SealDigest{5: {}},
 		}
 
 		var voters []peer.ID
-		tally := map[SealSum]int{}
+		tally := map[SealDigest]int{}
 		for i := range n {
 			id := peer.ID(fmt.Sprint(i))
 			voters = append(voters, id)
@@ -427,7 +427,7 @@ func TestSealsCountMajority(t *testing.T) {
 		s.cfg.Voters = func() []peer.ID { return voters }
 		s.cfg.Logger = slog.New(slog.DiscardHandler)
 		d := s.compare()
-		var majority *SealSum
+		var majority *SealDigest
 		for sum, votes := range tally {
 			if 2*votes > n {
 				majority = &sum
@@ -457,7 +457,7 @@ func TestSealsFindADivergedStateMachine(t *testing.T) {
 				session = "another"
 			}
 
-			agent := fsmtest.New(1, 3, fsmtest.Open).Agent("agent-1", startMillis)
+			agent := fsmtest.New(1, 3, fsmtest.OpenRegistration).Agent("agent-1", startMillis)
 			m.submit(t, agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": session}, ""))
 			m.apply(t, fsm.EncodeSeal())
 			asker := serveStatus(t, n, StatusConfig{Read: m.read})

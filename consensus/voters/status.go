@@ -22,7 +22,7 @@ import (
 // Limits of the messages of [p2p.ProtocolStatus].
 const (
 	statusSealsLast        = 8 // newest seals, which are always in a status
-	SealsAskedMax          = 8 // requested seals
+	SealsPerRequestMax     = 8 // requested seals
 	statusTextBytesMax     = 64
 	statusReachedBytesMax  = 1 << 10
 	statusRequestBytesMax  = 4 << 10
@@ -34,16 +34,16 @@ const (
 	reachBurst             = 8
 )
 
-// SealSum is the digest of a seal that a replica computed.
-type SealSum struct {
+// SealDigest is the digest of a seal that a replica computed.
+type SealDigest struct {
 	_      struct{} `cbor:",toarray"`
 	Number int64
 	Size   int64    // ledger entries that it covers
 	Body   [32]byte // SHA-256 of [fsm.Seal.Body]
 }
 
-func sumOf(number int64, s *fsm.Seal) SealSum {
-	return SealSum{Number: number, Size: s.Size, Body: sha256.Sum256(s.Body())}
+func sumOf(number int64, s *fsm.Seal) SealDigest {
+	return SealDigest{Number: number, Size: s.Size, Body: sha256.Sum256(s.Body())}
 }
 
 // NodeStatus is what a node says about itself. It is not verified.
@@ -56,24 +56,24 @@ type NodeStatus struct {
 	Phase        region.Phase `cbor:"5,keyasint,omitempty"`
 	AppliedIndex uint64       `cbor:"6,keyasint,omitempty"`  // in Raft's log
 	Entries      int64        `cbor:"7,keyasint,omitempty"`  // in the ledger
-	Seals        []SealSum    `cbor:"8,keyasint,omitempty"`  // the requested and the newest ones, by number
+	Seals        []SealDigest `cbor:"8,keyasint,omitempty"`  // the requested and the newest ones, by number
 	DiskLow      bool         `cbor:"9,keyasint,omitempty"`  // it would accept no proofs as leader
-	Withheld     []SealSum    `cbor:"10,keyasint,omitempty"` // the same for withheld seals
+	Withheld     []SealDigest `cbor:"10,keyasint,omitempty"` // the same for withheld seals
 	// Recoveries is how often the region continued from one disk, as far as the node knows.
 	Recoveries   int64 `cbor:"11,keyasint,omitempty"`
 	StateVersion int64 `cbor:"13,keyasint,omitempty"` // newest that its program supports
 	FreeBytes    int64 `cbor:"14,keyasint,omitempty"` // on the disk of a voter
 	// Acknowledged is the last committed Raft entry that the asking node acknowledged to this one.
-	Acknowledged uint64   `cbor:"12,keyasint,omitempty"`
-	Reached      *Reached `cbor:"15,keyasint,omitempty"` // if the asking node wanted to know
-	Term         uint64   `cbor:"16,keyasint,omitempty"` // in Raft
-	Commits      []uint64 `cbor:"17,keyasint,omitempty"` // see [StatusConfig.Commits]
-	Process      *process `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
-	WriteMillis  int64    `cbor:"18,keyasint,omitempty"` // see [region.ReplicaStatus.WriteTime]
+	Acknowledged         uint64       `cbor:"12,keyasint,omitempty"`
+	Probe                *ProbeResult `cbor:"15,keyasint,omitempty"` // if the asking node wanted to know
+	Term                 uint64       `cbor:"16,keyasint,omitempty"` // in Raft
+	CommitLatencyBuckets []uint64     `cbor:"17,keyasint,omitempty"` // see [StatusConfig.Commits]
+	Process              *process     `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
+	WriteMillis          int64        `cbor:"18,keyasint,omitempty"` // see [region.ReplicaStatus.WriteTime]
 }
 
-// Reached is the result of a new connection to the node that asked for it.
-type Reached struct {
+// ProbeResult is the result of a new connection to the node that asked for it.
+type ProbeResult struct {
 	Address string `cbor:"1,keyasint,omitempty"` // the address that worked
 	Fault   string `cbor:"2,keyasint,omitempty"` // or the reason why none did
 }
@@ -101,9 +101,9 @@ type StatusConfig struct {
 	Wall      func() time.Time // wall clock
 	// Read reads this node's state, possibly stale. It may fail while there is none.
 	Read Reader
-	// Commits returns the cumulative buckets of this node's commit latency, which only a leader can measure. It may be
+	// CommitLatencyBuckets returns the cumulative buckets of this node's commit latency, which only a leader can measure. It may be
 	// nil.
-	Commits func() []uint64
+	CommitLatencyBuckets func() []uint64
 	// Twins answers the questions of other nodes' [Twins]. It may be nil.
 	Twins *Twins
 }
@@ -131,7 +131,7 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 			status.Process = cfg.Twins.answer(from, request)
 		}
 		if request.Reach && !removed {
-			status.Reached = cfg.reach(ctx, from, reachLimit)
+			status.Probe = cfg.reach(ctx, from, reachLimit)
 		}
 		return status, nil
 	}
@@ -147,13 +147,13 @@ func ServeStatus(node host.Host, access *p2p.Access, cfg StatusConfig) (*p2p.Ser
 }
 
 // reach tries a new connection to a node, if the limit allows one.
-func (c StatusConfig) reach(ctx context.Context, to peer.ID, limit *rate.Limiter) *Reached {
+func (c StatusConfig) reach(ctx context.Context, to peer.ID, limit *rate.Limiter) *ProbeResult {
 	if !limit.Allow() {
-		return &Reached{Fault: "too many nodes request this at the same time"}
+		return &ProbeResult{Fault: "too many nodes request this at the same time"}
 	}
 
-	address, err := p2p.Reach(ctx, to, c.Addresses(to))
-	reached := &Reached{Address: address}
+	address, err := p2p.Probe(ctx, to, c.Addresses(to))
+	reached := &ProbeResult{Address: address}
 	if err != nil {
 		reached.Fault = err.Error()
 	}
@@ -161,9 +161,9 @@ func (c StatusConfig) reach(ctx context.Context, to peer.ID, limit *rate.Limiter
 }
 
 func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeStatus, error) {
-	if n := max(len(asked.Seals), len(asked.Withheld)); n > SealsAskedMax {
-		detail := fmt.Sprintf("%d seals requested, at most %d", n, SealsAskedMax)
-		return nil, &p2p.Fault{Code: "too-many", Detail: detail}
+	if n := max(len(asked.Seals), len(asked.Withheld)); n > SealsPerRequestMax {
+		detail := fmt.Sprintf("%d seals requested, at most %d", n, SealsPerRequestMax)
+		return nil, &p2p.RemoteError{Code: "too-many", Detail: detail}
 	}
 
 	r := c.Raft()
@@ -183,8 +183,8 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 	if r.Free != nil {
 		status.FreeBytes = r.Free.Bytes
 	}
-	if c.Commits != nil {
-		status.Commits = c.Commits()
+	if c.CommitLatencyBuckets != nil {
+		status.CommitLatencyBuckets = c.CommitLatencyBuckets()
 	}
 
 	// A node without state still reports its clock.
@@ -205,7 +205,7 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 }
 
 // sums returns the requested and the newest seals.
-func sums(v StateView, asked []int64) ([]SealSum, error) {
+func sums(v StateView, asked []int64) ([]SealDigest, error) {
 	count := v.Seals()
 	numbers := slices.Clone(asked)
 	for n := max(0, count-statusSealsLast); n < count; n++ {
@@ -213,7 +213,7 @@ func sums(v StateView, asked []int64) ([]SealSum, error) {
 	}
 
 	slices.Sort(numbers)
-	var sums []SealSum
+	var sums []SealDigest
 	for _, n := range slices.Compact(numbers) {
 		seal, err := v.SealAt(n)
 		if errors.Is(err, fsm.ErrNotFound) || errors.Is(err, fsm.ErrPruned) {
@@ -228,32 +228,32 @@ func sums(v StateView, asked []int64) ([]SealSum, error) {
 	return sums, nil
 }
 
-// Asker asks other nodes of the region for their status. Safe for concurrent use.
-type Asker struct {
+// StatusClient asks other nodes of the region for their status. Safe for concurrent use.
+type StatusClient struct {
 	Host     host.Host
 	Region   string
 	Timeout  time.Duration                     // per request; 2 s
 	OnStatus func(from peer.ID, s *NodeStatus) // called with every status received
 }
 
-// Status requests a node's status with the given seals, at most [SealsAskedMax].
-func (a *Asker) Status(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) {
+// Status requests a node's status with the given seals, at most [SealsPerRequestMax].
+func (a *StatusClient) Status(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) {
 	return a.request(ctx, p, &statusRequest{Seals: seals})
 }
 
-// Reached asks a node to open a new connection to this one.
-func (a *Asker) Reached(ctx context.Context, p peer.ID) (Reached, error) {
+// Probe asks a node to open a new connection to this one.
+func (a *StatusClient) Probe(ctx context.Context, p peer.ID) (ProbeResult, error) {
 	s, err := a.request(ctx, p, &statusRequest{Reach: true})
-	if err == nil && s.Reached == nil {
+	if err == nil && s.Probe == nil {
 		err = fmt.Errorf("%v runs a version of bizra that cannot test connections", p)
 	}
 	if err != nil {
-		return Reached{}, err
+		return ProbeResult{}, err
 	}
-	return *s.Reached, nil
+	return *s.Probe, nil
 }
 
-func (a *Asker) request(ctx context.Context, p peer.ID, question *statusRequest) (*NodeStatus, error) {
+func (a *StatusClient) request(ctx context.Context, p peer.ID, question *statusRequest) (*NodeStatus, error) {
 	timeout := cmp.Or(a.Timeout, askTimeout)
 	if question.Reach {
 		timeout = statusTimeout
@@ -274,14 +274,14 @@ func (a *Asker) request(ctx context.Context, p peer.ID, question *statusRequest)
 	return &s, nil
 }
 
-func (a *Asker) check(p peer.ID, s *NodeStatus) error {
+func (a *StatusClient) check(p peer.ID, s *NodeStatus) error {
 	if s.Region != a.Region {
 		return fmt.Errorf("ask %v for its status: it belongs to region %.63q, not %q", p, s.Region, a.Region)
 	}
 
-	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusSealsLast+SealsAskedMax
+	tooManySeals := max(len(s.Seals), len(s.Withheld)) > statusSealsLast+SealsPerRequestMax
 	textTooLong := len(s.Version) > statusTextBytesMax || len(s.Role) > statusTextBytesMax
-	reachedTooLong := s.Reached != nil && len(s.Reached.Address)+len(s.Reached.Fault) > statusReachedBytesMax
+	reachedTooLong := s.Probe != nil && len(s.Probe.Address)+len(s.Probe.Fault) > statusReachedBytesMax
 	if tooManySeals || textTooLong || reachedTooLong || s.Phase > region.PhasePast {
 		return fmt.Errorf("ask %v for its status: %w", p, p2p.ErrFrameMalformed)
 	}
@@ -289,7 +289,7 @@ func (a *Asker) check(p peer.ID, s *NodeStatus) error {
 }
 
 // Peer asks another voter, for [region.Config].
-func (a *Asker) Peer(ctx context.Context, id raft.ServerID) (region.Peer, error) {
+func (a *StatusClient) Peer(ctx context.Context, id raft.ServerID) (region.Peer, error) {
 	p, err := peer.Decode(string(id))
 	if err != nil {
 		return region.Peer{}, fmt.Errorf("parse peer ID %.80q: %w", id, err)

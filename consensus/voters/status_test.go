@@ -30,7 +30,7 @@ func sealed(t testing.TB, n *testhosts.Region, seals int) *machine {
 	return m
 }
 
-func serveStatus(t *testing.T, n *testhosts.Node, cfg StatusConfig) *Asker {
+func serveStatus(t *testing.T, n *testhosts.Node, cfg StatusConfig) *StatusClient {
 	t.Helper()
 	cfg.Region, cfg.Wall = "a", time.Now
 	cfg.Recoveries, cfg.Acknowledged = func() int64 { return 0 }, func(peer.ID) uint64 { return 0 }
@@ -43,7 +43,7 @@ func serveStatus(t *testing.T, n *testhosts.Node, cfg StatusConfig) *Asker {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { s.Close() })
-	return &Asker{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
+	return &StatusClient{Host: n.Host, Region: "a", OnStatus: func(peer.ID, *NodeStatus) {}}
 }
 
 func TestStatusTellsWhatANodeIs(t *testing.T) {
@@ -119,12 +119,12 @@ func TestStatusLimits(t *testing.T) {
 		m := sealed(t, net, 1)
 		serveStatus(t, net.Nodes[0], StatusConfig{Read: m.read})
 		asker := serveStatus(t, net.Nodes[1], StatusConfig{Read: m.read})
-		_, err := asker.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsAskedMax+1)...)
-		var fault *p2p.Fault
+		_, err := asker.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsPerRequestMax+1)...)
+		var fault *p2p.RemoteError
 		if !errors.As(err, &fault) || fault.Code != "too-many" {
-			t.Errorf("%d seals asked for: %v", SealsAskedMax+1, err)
+			t.Errorf("%d seals asked for: %v", SealsPerRequestMax+1, err)
 		}
-		if _, err := asker.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsAskedMax)...); err != nil {
+		if _, err := asker.Status(t.Context(), net.Nodes[0].ID(), make([]int64, SealsPerRequestMax)...); err != nil {
 			t.Error(err)
 		}
 		if _, err := ServeStatus(net.Nodes[0].Host, net.Nodes[0].Access, StatusConfig{Region: "a", Read: m.read, Version: strings.Repeat("v", statusTextBytesMax+1)}); err == nil {
@@ -133,7 +133,7 @@ func TestStatusLimits(t *testing.T) {
 
 		for name, s := range map[string]*NodeStatus{
 			"another region": {Region: "b"},
-			"too many seals": {Region: "a", Seals: make([]SealSum, statusSealsLast+SealsAskedMax+1)},
+			"too many seals": {Region: "a", Seals: make([]SealDigest, statusSealsLast+SealsPerRequestMax+1)},
 			"a long role":    {Region: "a", Role: strings.Repeat("r", statusTextBytesMax+1)},
 			"no such phase":  {Region: "a", Phase: region.PhasePast + 1},
 		} {

@@ -162,7 +162,7 @@ func (t *Twins) check(ctx context.Context) time.Duration {
 	for _, p := range t.Host.Network().Peers() {
 		conns := t.Host.Network().ConnsToPeer(p)
 		inDoubt := recovered || p2p.ManyOrigins(conns)
-		if !inDoubt || (t.Access.Role(p) < p2p.Member && !t.Access.Removed(p)) {
+		if !inDoubt || (t.Access.Role(p) < p2p.ReadReplica && !t.Access.Removed(p)) {
 			continue
 		}
 		if slices.ContainsFunc(conns, func(c network.Conn) bool { return !t.settled[c.ID()] }) {

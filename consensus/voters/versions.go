@@ -52,7 +52,7 @@ type Versions struct {
 	waits    periodic.WaitLog // owned by the caller of Poll
 }
 
-// Observe records the state version in another node's status; see [Asker.OnStatus].
+// Observe records the state version in another node's status; see [StatusClient.OnStatus].
 func (v *Versions) Observe(from peer.ID, s *NodeStatus) { v.reported.Store(from, s.StateVersion) }
 
 // ofPeers returns the newest known state version of each other node in Raft, or 0 if it has not reported one.
@@ -82,7 +82,7 @@ func (v *Versions) OfRegion() int64 {
 func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 	s := outcome.StateVersionStatus{Known: v.Known}
 	err := fsm.WithView(v.State, func(view *fsm.View) error {
-		s.InForce = view.StateVersion()
+		s.Active = view.StateVersion()
 		return nil
 	})
 	if err != nil && !errors.Is(err, fsm.ErrNoState) {
@@ -99,7 +99,7 @@ func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 		s.Newer = newest
 	}
 	if v.leadsUpgrade(s) {
-		s.WaitsFor = v.outdated(s.InForce+1, regions)
+		s.WaitsFor = v.outdated(s.Active+1, regions)
 	}
 	return s, nil
 }
@@ -107,7 +107,7 @@ func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 // leadsUpgrade reports whether this node leads and knows a newer state version than the one in force.
 func (v *Versions) leadsUpgrade(s outcome.StateVersionStatus) bool {
 	r := v.Raft()
-	return s.InForce > 0 && s.Known > s.InForce && r != nil && r.IsLeader()
+	return s.Active > 0 && s.Known > s.Active && r != nil && r.IsLeader()
 }
 
 // outdated lists the nodes of the region that do not know a state version. It also lists the outdated regions, if the
@@ -158,14 +158,14 @@ func (v *Versions) Poll() time.Duration {
 			"known_here", s.Known, "known_there", s.Newer)
 	} else if due {
 		v.Logger.Warn("the next state version waits for nodes that do not know it: install this node's release there",
-			"state_version", s.InForce+1, "release", v.Release, "waits_for", about)
+			"state_version", s.Active+1, "release", v.Release, "waits_for", about)
 	}
 
 	if v.leadsUpgrade(s) && len(s.WaitsFor) == 0 {
-		if err := v.Raft().RaiseVersion(s.InForce+1, v.Release); err != nil {
-			v.Logger.Warn("cannot activate the next state version", "state_version", s.InForce+1, "error", err)
+		if err := v.Raft().RaiseVersion(s.Active+1, v.Release); err != nil {
+			v.Logger.Warn("cannot activate the next state version", "state_version", s.Active+1, "error", err)
 		} else {
-			v.Logger.Info("a new state version is in force", "state_version", s.InForce+1)
+			v.Logger.Info("a new state version is in force", "state_version", s.Active+1)
 		}
 	}
 

@@ -34,7 +34,7 @@ type VoteCheck struct {
 	Others func() []peer.ID
 	// Recoveries returns how often the region continued from one disk, according to this node's ledger.
 	Recoveries func() int64
-	Ask        func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) // [Asker.Status]
+	Ask        func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) // [StatusClient.Status]
 	Name       func(peer.ID) string                                                      // of a voter, for errors
 	Logger     *slog.Logger
 }
@@ -111,7 +111,7 @@ func (c *VoteCheck) CheckStatus(from peer.ID, s *NodeStatus) error {
 }
 
 // PollWhileLeaderless asks the other voters for their status whenever there is no leader, until ctx ends. The region
-// may have been recovered without this voter. [Asker.OnStatus] must pass the answers to [VoteCheck.CheckStatus].
+// may have been recovered without this voter. [StatusClient.OnStatus] must pass the answers to [VoteCheck.CheckStatus].
 func (c *VoteCheck) PollWhileLeaderless(ctx context.Context, leader func() raft.ServerID) {
 	for periodic.Sleep(ctx, leaderlessPollInterval) == nil {
 		if leader() != "" {

@@ -52,7 +52,7 @@ type Config struct {
 	Region Membership
 	// Read is linearizable. Stale reads what this node has applied.
 	Read, Stale Reader
-	// Ask requests a node's status with a time limit, see [Asker.Status].
+	// Ask requests a node's status with a time limit, see [StatusClient.Status].
 	Ask func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error)
 	// SendKeys sends a node the region's keys and starts its Raft, see [KeySender.SendKeys].
 	SendKeys func(ctx context.Context, node federation.Key) error
@@ -128,8 +128,8 @@ func (v *Voters) Transfer(node [32]byte) {
 	}
 }
 
-// Obstacle returns why the last attempt to add, promote or remove a node failed, or "". Only the leader makes attempts.
-func (v *Voters) Obstacle(id raft.ServerID) string {
+// LastFailure returns why the last attempt to add, promote or remove a node failed, or "". Only the leader makes attempts.
+func (v *Voters) LastFailure(id raft.ServerID) string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	return v.attempts[id].detail

@@ -151,13 +151,13 @@ func TestVotersWaitUntilCaughtUp(t *testing.T) {
 			}
 		}
 
-		if got := loops["A"].Obstacle(c.id("D")); !strings.Contains(got, "3999 of 5000") {
+		if got := loops["A"].LastFailure(c.id("D")); !strings.Contains(got, "3999 of 5000") {
 			t.Errorf("the obstacle is %q, want that D is at 3999 of 5000", got)
 		}
 
 		c.set(func() { c.applied[c.id("D")] = 5000 - CaughtUpEntries })
 		c.after(t.Context(), 10*time.Second)
-		if got := loops["A"].Obstacle(c.id("D")); c.voters() != "A B C D" || got != "" {
+		if got := loops["A"].LastFailure(c.id("D")); c.voters() != "A B C D" || got != "" {
 			t.Errorf("voters %s and obstacle %q, want four voters and no obstacle", c.voters(), got)
 		}
 	})
@@ -244,7 +244,7 @@ func TestVotersReportEveryFailedSuccessor(t *testing.T) {
 		loops := c.run(t, "A")
 		defer end(loops)
 		c.after(t.Context(), time.Minute)
-		if got := loops["A"].Obstacle(c.id("A")); got != "B is too far behind\nC is too far behind" {
+		if got := loops["A"].LastFailure(c.id("A")); got != "B is too far behind\nC is too far behind" {
 			t.Errorf("the obstacle is %q, want that B and C are too far behind", got)
 		}
 	})

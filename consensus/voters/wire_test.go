@@ -12,15 +12,15 @@ import (
 func FuzzStatus(f *testing.F) {
 	testhosts.Seed(f, &NodeStatus{}, &NodeStatus{
 		Version: "v1", ClockMillis: 1, Region: "a", Role: "Leader", Phase: 3, AppliedIndex: 7, Entries: 8,
-		Seals: []SealSum{sumFor(1, "x")}, Reached: &Reached{Address: "/ip4/127.0.0.1/tcp/1", Fault: "x"},
+		Seals: []SealDigest{sumFor(1, "x")}, Probe: &ProbeResult{Address: "/ip4/127.0.0.1/tcp/1", Fault: "x"},
 	})
-	a := &Asker{Region: "a"}
+	a := &StatusClient{Region: "a"}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var s NodeStatus
 		if p2p.Unmarshal(b, &s) != nil || a.check("peer", &s) != nil {
 			return
 		}
-		if s.Region != "a" || len(s.Seals) > statusSealsLast+SealsAskedMax || len(s.Role) > statusTextBytesMax {
+		if s.Region != "a" || len(s.Seals) > statusSealsLast+SealsPerRequestMax || len(s.Role) > statusTextBytesMax {
 			t.Errorf("taken: %+v", s)
 		}
 	})

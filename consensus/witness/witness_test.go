@@ -314,7 +314,7 @@ func TestWitnessAfterARestore(t *testing.T) {
 // TestWitnessBehindTheHashes: this node cannot help the witness, but notices when a node with an archive has done so.
 func TestWitnessBehindTheHashes(t *testing.T) {
 	_, s, w := watched(t)
-	r := testregion.NewForgetful(t, "a")
+	r := testregion.NewShortHistory(t, "a")
 	w.state = r.Machine
 	r.CertifiedDay(2)
 	if err := w.ask(t.Context(), w.all[0]); err != nil {

@@ -29,7 +29,7 @@ type Child struct {
 // federation.
 func NewChild(name string, regions int, change ...func(*federation.Document)) *Child {
 	named := func(d *federation.Document) { d.Name = name }
-	return AsChild(name, NewDrawn(name+"/", regions, 3, append([]func(*federation.Document){named}, change...)...))
+	return AsChild(name, NewSeeded(name+"/", regions, 3, append([]func(*federation.Document){named}, change...)...))
 }
 
 // AsChild returns a child with the keys of a federation.

@@ -60,11 +60,11 @@ func Constitution(yaml string) constitution.Constitution {
 // New creates a federation with this number of regions ([RegionNames]) and voters in each. Its constitution has the
 // default numbers and no rules. To add some, use [Rules] or [DefaultRules].
 func New(regions, voters int, change ...func(*federation.Document)) *Federation {
-	return NewDrawn("", regions, voters, change...)
+	return NewSeeded("", regions, voters, change...)
 }
 
-// NewDrawn is like [New], but also derives the keys from a label.
-func NewDrawn(label string, regions, voters int, change ...func(*federation.Document)) *Federation {
+// NewSeeded is like [New], but also derives the keys from a label.
+func NewSeeded(label string, regions, voters int, change ...func(*federation.Document)) *Federation {
 	fed := &Federation{
 		Document:  &federation.Document{Version: 1, Name: "test", Constitution: Constitution("version: 4")},
 		LogKeys:   map[string]*pci.PrivateKey{},
@@ -100,8 +100,8 @@ func NewDrawn(label string, regions, voters int, change ...func(*federation.Docu
 	return fed
 }
 
-// Open lets unknown agents register with their first proof.
-func Open(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
+// OpenRegistration lets unknown agents register with their first proof.
+func OpenRegistration(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
 
 // Lenient switches off the breaker and the quotas, so that agents can make any number of denied calls.
 func Lenient(d *federation.Document) {

@@ -14,19 +14,19 @@ type tester interface {
 	Fatal(args ...any)
 }
 
-// Home creates the home of a bootstrap voter in a temporary folder. It repeats the file names of package node/datadir,
+// DataDir creates the home of a bootstrap voter in a temporary folder. It repeats the file names of package node/datadir,
 // whose tests import this one.
-func (f *Federation) Home(t tester, region string, index int) string {
+func (f *Federation) DataDir(t tester, region string, index int) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := f.WriteHome(dir, region, index); err != nil {
+	if err := f.WriteDataDir(dir, region, index); err != nil {
 		t.Fatal(err)
 	}
 	return dir
 }
 
-// WriteHome is [Federation.Home] in a given directory, which it creates if needed.
-func (f *Federation) WriteHome(dir, region string, index int) error {
+// WriteDataDir is [Federation.Home] in a given directory, which it creates if needed.
+func (f *Federation) WriteDataDir(dir, region string, index int) error {
 	identity := fmt.Appendf(nil, `{"v":1,"name":"%s-%d","region":%q,"role":"voter"}`, region, index+1, region)
 	return errors.Join(
 		os.MkdirAll(dir, 0o700),

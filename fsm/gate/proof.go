@@ -29,7 +29,7 @@ func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Cl
 	action = o.Text("action", 128)
 	data, _ = o.Any("data")
 	if data.Kind() != pci.ObjectKind {
-		o.Fault(`data is missing or not an object: a bare payload is {"action": …, "data": {…}}`)
+		o.Failf(`data is missing or not an object: a bare payload is {"action": …, "data": {…}}`)
 	}
 
 	o.OptionalText("state_hash", 64)

@@ -162,7 +162,7 @@ func (v View) visitStored(from, to int64, visit func(entry []byte) bool) error {
 		if !visit(entry) {
 			// End the range here, so that the rest does not count as missing.
 			to = from
-			return store.ErrEnough
+			return store.ErrStopScan
 		}
 
 		from++

@@ -1,7 +1,7 @@
 // Package snapshot writes the state at a certified seal to a file, from which another replica can start.
 //
 // The receiver trusts nothing but its latest federation document. [Import] lets the light client verify the file's
-// certificate, and compares the records with the certified state. A [Folder] keeps the newest two files.
+// certificate, and compares the records with the certified state. A [Dir] keeps the newest two files.
 //
 // A file has no entries: the receiver fetches those since the horizon, see [fsm.Import]. It has no texts, locks or
 // evidence either, because no certificate covers them. So a voter cannot start from it, and needs a Raft snapshot. The

@@ -25,26 +25,26 @@ const (
 	unfinished = "unfinished" + suffix
 )
 
-// Folder keeps the newest two snapshots of one ledger. It has no state but its files, and each of them is complete.
+// Dir keeps the newest two snapshots of one ledger. It has no state but its files, and each of them is complete.
 // Only one goroutine at a time may call Update or Add for a directory. Any may read.
-type Folder struct{ dir string }
+type Dir struct{ dir string }
 
-// NewFolder returns the folder in a directory, which need not exist.
-func NewFolder(dir string) *Folder { return &Folder{dir} }
+// NewDir returns the folder in a directory, which need not exist.
+func NewDir(dir string) *Dir { return &Dir{dir} }
 
-// DirOf returns the directory for the snapshots of the store in a directory.
-func DirOf(storeDir string) string { return storeDir + ".snapshots" }
+// PathOf returns the directory for the snapshots of the store in a directory.
+func PathOf(storeDir string) string { return storeDir + ".snapshots" }
 
 // nameOf has enough digits for any ledger, so names sort like sizes.
 func nameOf(size int64) string { return fmt.Sprintf("%013d%s", size, suffix) }
 
 // Open opens the snapshot of a ledger's size, or returns [fs.ErrNotExist].
-func (f *Folder) Open(size int64) (*os.File, error) {
+func (f *Dir) Open(size int64) (*os.File, error) {
 	return os.Open(filepath.Join(f.dir, nameOf(size)))
 }
 
 // List returns the snapshots, oldest first. It leaves out files whose beginning is damaged.
-func (f *Folder) List() (list []Info, err error) {
+func (f *Dir) List() (list []Info, err error) {
 	names, err := f.names()
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (f *Folder) List() (list []Info, err error) {
 	return list, nil
 }
 
-func (f *Folder) names() (names []string, err error) {
+func (f *Dir) names() (names []string, err error) {
 	files, err := os.ReadDir(f.dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -76,7 +76,7 @@ func (f *Folder) names() (names []string, err error) {
 	return names, err
 }
 
-func (f *Folder) describe(name string) (Info, error) {
+func (f *Dir) describe(name string) (Info, error) {
 	file, err := os.Open(filepath.Join(f.dir, name)) //nolint:gosec // a file of the folder
 	if err != nil {
 		return Info{}, err
@@ -89,9 +89,9 @@ func (f *Folder) describe(name string) (Info, error) {
 	return info, errors.Join(err, file.Close())
 }
 
-// Fitting is [Folder.List] without the snapshots that cannot be imported with the entries of a ledger. A crash, a
+// Compatible is [Dir.List] without the snapshots that cannot be imported with the entries of a ledger. A crash, a
 // recovery, a Raft snapshot or a state sync can leave such files.
-func (f *Folder) Fitting(log ledger.View) (fitting []Info, err error) {
+func (f *Dir) Compatible(log ledger.View) (fitting []Info, err error) {
 	list, err1 := f.List()
 	first, err2 := log.First()
 	size, err3 := log.Size()
@@ -116,10 +116,10 @@ func (f *Folder) Fitting(log ledger.View) (fitting []Info, err error) {
 }
 
 // Update writes a snapshot of a state, if its newest certificate is the first of a day of log time or under a document.
-// It returns [Folder.Fitting], even if writing failed. The entries from the first one's [Info.First] on must stay.
-func (f *Folder) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) {
+// It returns [Dir.Fitting], even if writing failed. The entries from the first one's [Info.First] on must stay.
+func (f *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) {
 	return fsm.Query(state, func(view *fsm.View) ([]Info, error) {
-		list, err := f.Fitting(view.Ledger())
+		list, err := f.Compatible(view.Ledger())
 		if err != nil {
 			return nil, err
 		}
@@ -150,7 +150,7 @@ func isDue(list []Info, certified *fsm.Seal) bool {
 }
 
 // Add copies a file into the folder as its newest snapshot. It returns [ErrInvalid] if [Check] does.
-func (f *Folder) Add(file io.Reader) (Info, error) {
+func (f *Dir) Add(file io.Reader) (Info, error) {
 	added, err := f.write(func(to io.Writer) error {
 		_, err := Check(io.TeeReader(file, to))
 		return err
@@ -171,7 +171,7 @@ func (f *Folder) Add(file io.Reader) (Info, error) {
 }
 
 // write makes a durable file, which gets its name only when it is complete.
-func (f *Folder) write(fill func(io.Writer) error) (info Info, err error) {
+func (f *Dir) write(fill func(io.Writer) error) (info Info, err error) {
 	if err := os.MkdirAll(f.dir, 0o700); err != nil {
 		return info, fmt.Errorf("write a snapshot: %w", err)
 	}
@@ -196,7 +196,7 @@ func (f *Folder) write(fill func(io.Writer) error) (info Info, err error) {
 }
 
 // keepNewest removes all snapshots but the last ones of a list, and returns these.
-func (f *Folder) keepNewest(list []Info) ([]Info, error) {
+func (f *Dir) keepNewest(list []Info) ([]Info, error) {
 	kept := list[max(len(list)-filesKept, 0):]
 	names, err := f.names()
 	for _, name := range names {

@@ -53,7 +53,7 @@ func TestFolderAddsOnlyWholeFiles(t *testing.T) {
 	o := newOrigin(t)
 	o.certify()
 	file := o.file()
-	folder := NewFolder(t.TempDir())
+	folder := NewDir(t.TempDir())
 	_, err := folder.Add(bytes.NewReader(file))
 	must(t, err)
 
@@ -85,7 +85,7 @@ func TestRederiveBeginsAtTheOlderSnapshot(t *testing.T) {
 		t.Fatalf("got %+v, %v; want four sessions, executed from entry %d on", result, err, older.Size)
 	}
 
-	result, err = NewFolder(t.TempDir()).Rederive(t.Context(), o.st, newStore(), o.cfg, quiet)
+	result, err = NewDir(t.TempDir()).Rederive(t.Context(), o.st, newStore(), o.cfg, quiet)
 	if err != nil || result.From != o.Size() {
 		t.Errorf("without a snapshot: got %+v, %v; want it to say that nothing was executed", result, err)
 	}

@@ -94,7 +94,7 @@ func (r *reader) followAdoptions(ctx context.Context, client *certificate.Client
 }
 
 // Verify is [Verify] for the folder's snapshot of a size.
-func (f *Folder) Verify(ctx context.Context, size int64, client *certificate.Client) error {
+func (f *Dir) Verify(ctx context.Context, size int64, client *certificate.Client) error {
 	file, err := f.Open(size)
 	if err != nil {
 		return err

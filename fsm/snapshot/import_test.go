@@ -190,7 +190,7 @@ func TestTrustBeginsAtTheOwnDocument(t *testing.T) {
 	restarted.Regions[0].Generation = restarted.Version
 	rekeyed := o.fed.Document.Next()
 	rekeyed.SetKeys(&rekeyed.Regions[0], fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public())
-	foreign := fsmtest.NewDrawn("foreign", 1, 1).Document
+	foreign := fsmtest.NewSeeded("foreign", 1, 1).Document
 
 	for name, c := range map[string]struct {
 		own  *federation.Document

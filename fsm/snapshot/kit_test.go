@@ -37,7 +37,7 @@ type origin struct {
 	cfg             fsm.Config // with the first document
 	fed             *fsmtest.Federation
 	agent, operator *fsmtest.Sender
-	folder          *Folder
+	folder          *Dir
 	now             int64
 	index           uint64
 	heads           map[string]string // by session
@@ -45,10 +45,10 @@ type origin struct {
 }
 
 func newOrigin(t testing.TB) *origin {
-	fed := fsmtest.New(1, 1, fsmtest.Open, fsmtest.Lenient, fsmtest.Market, fsmtest.ShortHistory)
+	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Lenient, fsmtest.Market, fsmtest.ShortHistory)
 	versions := append(fsm.KnownStateVersions(), fsm.StateVersion{Number: fsm.NewestStateVersion + 1})
 	o := &origin{
-		t: t, st: newStore(), fed: fed, folder: NewFolder(t.TempDir()), now: 20_000 * fsmtest.DayMillis,
+		t: t, st: newStore(), fed: fed, folder: NewDir(t.TempDir()), now: 20_000 * fsmtest.DayMillis,
 		cfg:   fsm.Config{Region: "a", Own: fed.Document, StateVersions: versions},
 		agent: fed.Agent("alice", 0), operator: fed.Operator("a", 0),
 		heads: map[string]string{}, steps: map[string]int{},
@@ -67,7 +67,7 @@ func newAged(t testing.TB) *origin {
 	o.call("early")
 	o.walk("reused", 70)
 	o.walk("long", 170)
-	o.submit(o.operator, action.TextErase, map[string]any{"region": "a", "session": "expired"}, "")
+	o.submit(o.operator, action.AttachmentErase, map[string]any{"region": "a", "session": "expired"}, "")
 	o.adopt()
 	o.apply(fsm.EncodeRaise(o.now, fsm.NewestStateVersion+1, "test"))
 	o.walk("reused", 20)

@@ -13,7 +13,7 @@ import (
 
 // Rederive is [fsm.Rederive] with an empty scratch store. If the ledger is pruned, it begins with the folder's older
 // snapshot.
-func (f *Folder) Rederive(
+func (f *Dir) Rederive(
 	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
 ) (fsm.Rederived, error) {
 	first, err := ledger.View{Reader: st}.First()
@@ -26,11 +26,11 @@ func (f *Folder) Rederive(
 	return fsm.Rederive(ctx, st, scratch, cfg, progress)
 }
 
-func (f *Folder) importOlder(
+func (f *Dir) importOlder(
 	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
 ) error {
 	log := ledger.View{Reader: st}
-	list, err := f.Fitting(log)
+	list, err := f.Compatible(log)
 	if err != nil || len(list) == 0 {
 		return err
 	}
@@ -52,7 +52,7 @@ func (f *Folder) importOlder(
 }
 
 // Import fills an empty store from the folder's snapshot of a size, and from a source of the entries.
-func (f *Folder) Import(
+func (f *Dir) Import(
 	ctx context.Context, size int64, st store.Store, cfg fsm.Config, source fsm.BatchSource, progress fsm.Progress,
 ) error {
 	file, err := f.Open(size)

@@ -223,7 +223,7 @@ func (s *memorySnapshot) Scan(lower, upper []byte, visit func(key, value []byte)
 		return err == nil
 	})
 
-	if errors.Is(err, ErrEnough) {
+	if errors.Is(err, ErrStopScan) {
 		return nil
 	}
 	return err

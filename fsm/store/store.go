@@ -40,8 +40,8 @@ var (
 	ErrTooLarge = errors.New("write exceeds a limit of the store")
 	// ErrEmptyKey is returned by Commit for an empty key.
 	ErrEmptyKey = errors.New("empty key")
-	// ErrEnough is returned by the visitor of a Scan to end it early, without an error.
-	ErrEnough = errors.New("enough records")
+	// ErrStopScan is returned by the visitor of a Scan to end it early, without an error.
+	ErrStopScan = errors.New("enough records")
 )
 
 // Getter reads single keys.
@@ -55,7 +55,7 @@ type Reader interface {
 	Getter
 	// Scan calls visit with the records lower ≤ key < upper, in the order of bytes.Compare. A nil bound is open. It
 	// sees the state at the moment of the call, and visit may use the store. The arguments of visit are valid until it
-	// returns, and must not be changed. Scan ends with the first error of visit, and returns it unless it is ErrEnough.
+	// returns, and must not be changed. Scan ends with the first error of visit, and returns it unless it is ErrStopScan.
 	Scan(lower, upper []byte, visit func(key, value []byte) error) error
 }
 

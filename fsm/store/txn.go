@@ -156,20 +156,20 @@ func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byt
 		return replaced, nil
 	}
 
-	enough := false // base does not report ErrEnough
+	enough := false // base does not report ErrStopScan
 	err := base.Scan(lower, upper, func(key, value []byte) error {
 		replaced, err := upTo(key)
 		if err == nil && !replaced {
 			err = visit(key, value)
 		}
-		enough = errors.Is(err, ErrEnough)
+		enough = errors.Is(err, ErrStopScan)
 		return err
 	})
 	if err != nil || enough {
 		return err
 	}
 
-	if _, err := upTo(nil); !errors.Is(err, ErrEnough) {
+	if _, err := upTo(nil); !errors.Is(err, ErrStopScan) {
 		return err
 	}
 	return nil

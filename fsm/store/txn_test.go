@@ -207,7 +207,7 @@ func TestTxnScan(t *testing.T) {
 		}
 
 		visits := 0
-		err := scan(func([]byte, []byte) error { visits++; return store.ErrEnough })
+		err := scan(func([]byte, []byte) error { visits++; return store.ErrStopScan })
 		if err != nil || visits != min(1, len(wanted)) {
 			t.Fatalf("a scan that ends at once visited %d of %d keys: %v", visits, len(wanted), err)
 		}

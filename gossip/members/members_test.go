@@ -49,7 +49,7 @@ func bubble(t *testing.T, members int, test func(t *testing.T, w *testnet.Net, n
 		}
 
 		w.ConnectAll()
-		testnet.Pass(3 * gossip.RosterInterval) // until there is a digest with all nodes, and a roster after it
+		testnet.Advance(3 * gossip.RosterInterval) // until there is a digest with all nodes, and a roster after it
 		test(t, w, nodes)
 		for _, list := range nodes {
 			for _, n := range list {
@@ -129,7 +129,7 @@ func TestNodesOfALargeFederationAreNotIsolated(t *testing.T) {
 
 		started := time.Now()
 		w.ConnectAll()
-		testnet.Pass(10 * time.Minute)
+		testnet.Advance(10 * time.Minute)
 		for _, n := range nodes {
 			if st := n.router.LocalOnly(); n.Region == "a" && (st.Local || st.Since.After(started)) {
 				t.Errorf("node %d of region a was isolated", n.Index)
@@ -178,31 +178,31 @@ func TestNodesAreAliveSuspectAndLeft(t *testing.T) {
 		}
 		begin := time.Now()
 		for _, at := range []time.Duration{20 * time.Second, 45 * time.Second, 150 * time.Second} {
-			testnet.Pass(at - time.Since(begin))
+			testnet.Advance(at - time.Since(begin))
 			if p := watcher.sees(t, other.Host.ID()); p.State != want[at] {
 				t.Errorf("after %v of silence it is %q, want %q", at, p.State, want[at])
 			}
 		}
-		testnet.Pass(time.Minute)
+		testnet.Advance(time.Minute)
 		if p := far.sees(t, other.Host.ID()); p.State != "left" {
 			t.Errorf("the other region was told %q", p.State)
 		}
 		w.Net.Partition(nil)
-		testnet.Pass(20 * time.Second)
+		testnet.Advance(20 * time.Second)
 		if p := watcher.sees(t, other.Host.ID()); p.State != "alive" {
 			t.Errorf("back again it is %q", p.State)
 		}
 
 		// A node that announces that it leaves counts as gone at once.
 		nodes["a"][3].stop(t)
-		testnet.Pass(time.Second)
+		testnet.Advance(time.Second)
 		if p := watcher.sees(t, nodes["a"][3].Host.ID()); p.State != "left" {
 			t.Errorf("after its last word it is %q", p.State)
 		}
 		if got := watcher.service.Regions()[0]; got != (Region{Name: "a", Alive: 4, Left: 1}) {
 			t.Errorf("the own region is seen as %+v", got)
 		}
-		testnet.Pass(forgetAfter + time.Minute)
+		testnet.Advance(forgetAfter + time.Minute)
 		watcher.service.mu.Lock()
 		if m := watcher.service.table.members[nodes["a"][3].Host.ID()]; m != nil {
 			t.Error("it is never forgotten")
@@ -224,9 +224,9 @@ func TestANewMemberHasANameSoon(t *testing.T) {
 		defer voter.stop(t)
 		defer member.stop(t)
 
-		testnet.Pass(1500 * time.Millisecond)
+		testnet.Advance(1500 * time.Millisecond)
 		w.ConnectAll()
-		testnet.Pass(2 * time.Second)
+		testnet.Advance(2 * time.Second)
 		if got := voter.service.Neighbors(); len(got) != 1 || got[0].Name != "a1" || got[0].ClockMillis == nil || max(*got[0].ClockMillis, -*got[0].ClockMillis) > 50 {
 			t.Errorf("two seconds after it connected, the member is seen as %+v", got)
 		}
@@ -257,7 +257,7 @@ func TestWhyAScoreIsLowIsShown(t *testing.T) {
 			}
 		}
 
-		testnet.Pass(15 * time.Second)
+		testnet.Advance(15 * time.Second)
 		p := watcher.sees(t, bad.Host.ID())
 		if p.Score >= 0 || !strings.Contains(strings.Join(p.Why, "; "), "invalid messages") {
 			t.Errorf("a peer that sends invalid heartbeats is seen as %+v", p)
@@ -361,7 +361,7 @@ func TestBeatsThatAreNotTaken(t *testing.T) {
 
 		// An old heartbeat does not revive a forgotten node.
 		author.stop(t)
-		testnet.Pass(forgetAfter + 3*time.Minute)
+		testnet.Advance(forgetAfter + 3*time.Minute)
 		if got := watcher.service.validateHeartbeat(t.Context(), topic, good); got.Result != gossip.Ignore {
 			t.Errorf("an old beat is %v", got.Result)
 		}
@@ -519,7 +519,7 @@ func TestALargeRegionBeatsLessOften(t *testing.T) {
 		}
 	}
 	bubble(t, 25, func(t *testing.T, _ *testnet.Net, nodes map[string][]*node) {
-		testnet.Pass(time.Minute) // until the roster has arrived
+		testnet.Advance(time.Minute) // until the roster has arrived
 		n := nodes["a"][20]
 		n.service.mu.Lock()
 		defer n.service.mu.Unlock()
@@ -610,7 +610,7 @@ func TestAClockThatWasSetBack(t *testing.T) {
 		s.seq = uint64(time.Now().Add(6 * time.Hour).UnixMilli())
 		s.table.members[leader.Host.ID()].heartbeat.Seq = s.seq
 		s.mu.Unlock()
-		testnet.Pass(5 * time.Minute)
+		testnet.Advance(5 * time.Minute)
 		for name, by := range map[string]*node{"itself": leader, "a voter": nodes["a"][1], "a member": nodes["a"][3]} {
 			if got := by.service.Regions()[0]; got.Alive != 5 {
 				t.Errorf("%s counts %+v", name, got)
@@ -651,7 +651,7 @@ func TestTheClocksOfASiteThatWereSetBack(t *testing.T) {
 			}
 		}
 
-		testnet.Pass(5 * time.Minute)
+		testnet.Advance(5 * time.Minute)
 		for name, by := range map[string]*node{"a voter": nodes["a"][1], "a member": nodes["a"][3]} {
 			if got := by.service.Regions(); len(got) != 2 || got[0].Alive != 5 || got[1].Alive != 5 || time.Since(time.UnixMilli(got[1].SeenMillis)) > 3*gossip.RosterInterval {
 				t.Errorf("%s counts %+v", name, got)

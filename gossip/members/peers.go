@@ -183,7 +183,7 @@ func (s *Service) peer(id peer.ID, listedIn string) Peer {
 	}
 	if info.Region == "" && listedIn != "" {
 		info.Region = listedIn
-		info.Role = p2p.Member.String()
+		info.Role = p2p.ReadReplica.String()
 	}
 
 	s.mu.Lock()

@@ -217,7 +217,7 @@ func (s *Service) summarize() (digest, []worldRegion) {
 // mu.
 func (s *Service) forgetStrangers() {
 	maps.DeleteFunc(s.table.members, func(id peer.ID, _ *member) bool {
-		return id != s.cfg.Host.ID() && s.cfg.Access.Role(id) < p2p.Member
+		return id != s.cfg.Host.ID() && s.cfg.Access.Role(id) < p2p.ReadReplica
 	})
 }
 
@@ -261,7 +261,7 @@ func (s *Service) validateHeartbeat(_ context.Context, t gossip.Topic, payload [
 		if !s.table.newerHeartbeat(sender, h.Seq, now) {
 			return false
 		}
-		return s.cfg.Access.Role(sender) >= p2p.Member && h.Region == s.cfg.Access.Region()
+		return s.cfg.Access.Role(sender) >= p2p.ReadReplica && h.Region == s.cfg.Access.Region()
 	})
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 func TestRegistered(t *testing.T) {
-	a := testregion.New(t, fsmtest.New(2, 1, fsmtest.Open), "a")
+	a := testregion.New(t, fsmtest.New(2, 1, fsmtest.OpenRegistration), "a")
 	alice, _ := a.Session("alice", "s1")
 	stranger := a.Fed.Agent("stranger", alice.NowMillis)
 	validate := Registered(a.Document, func(region string, fn func(*fsm.View) error) error {
@@ -54,7 +54,7 @@ func (c *counting) Announce(gossip.Topic, []byte, time.Time) error {
 }
 
 func TestCommittedPatternsAreShared(t *testing.T) {
-	a := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
+	a := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	alice, opened := a.Session("alice", "s1")
 	p := pattern.Pattern{Region: "a", Name: "p", Statement: "it is so", Belief: 0.5, Potential: 0.5, Observations: 10}
 	env := alice.Sign(action.PatternElevate, p.Data(), "")

@@ -319,13 +319,13 @@ func TestAPatternReachesEveryNode(t *testing.T) {
 		}
 
 		w.ConnectAll()
-		testnet.Pass(5 * time.Second)
+		testnet.Advance(5 * time.Second)
 		env := newSigners().elevate("x", "p", 0.5, 10, time.Now().UnixMilli())
 		if err := stores[w.Nodes["a"][0]].Share(env, time.Now().Add(time.Minute)); err != nil {
 			t.Fatal(err)
 		}
 
-		testnet.Pass(5 * time.Second)
+		testnet.Advance(5 * time.Second)
 		for n, s := range stores {
 			if _, got, ok := s.Get(env.Digest()); !ok || string(got.Canonical()) != string(env.Canonical()) {
 				t.Errorf("node %d of region %s has not got it", n.Index, n.Region)

@@ -31,7 +31,7 @@ type treeRig struct {
 func newTreeRig(t *testing.T) *treeRig {
 	r := &treeRig{
 		t:         t,
-		fed:       fsmtest.New(2, 1, fsmtest.Open),
+		fed:       fsmtest.New(2, 1, fsmtest.OpenRegistration),
 		regions:   map[string]*testregion.Region{},
 		stores:    map[string]*Store{},
 		now:       time.UnixMilli(testregion.Start),

@@ -15,7 +15,7 @@ func BenchmarkDefaultRules(b *testing.B) {
 	}
 
 	most := make([]effect.Effect, 0, effect.Max)
-	for _, what := range effect.Things() {
+	for _, what := range effect.Nouns() {
 		for _, where := range effect.Places() {
 			e := effect.Effect{Does: "read", What: what, Where: where}
 			if len(most) < effect.Max && effect.Decide(c.Rules, effect.Call{Effects: []effect.Effect{e}}).Verdict == effect.Allow {

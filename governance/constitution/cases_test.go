@@ -52,7 +52,7 @@ func TestDefaultRulesAreReachable(t *testing.T) {
 	decides := make([]bool, len(c.Rules))
 	effects := 0
 	for _, does := range effect.Verbs() {
-		for _, what := range effect.Things() {
+		for _, what := range effect.Nouns() {
 			for _, where := range effect.Places() {
 				for flags := range 8 {
 					e := effect.Effect{Does: does, What: what, Where: where, Whole: flags&1 != 0, Lost: flags&2 != 0}

@@ -120,7 +120,7 @@ func withDefaults() Constitution {
 		},
 		Budget:   Budget{TierMax: budget.Mega},
 		Breaker:  reputation.Breaker{OpenBelow: 0.5, CloseAt: 0.6},
-		Disclose: []effect.Match{{What: []effect.Thing{effect.Money}}},
+		Disclose: []effect.Match{{What: []effect.Noun{effect.Money}}},
 	}
 }
 

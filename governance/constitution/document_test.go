@@ -327,7 +327,7 @@ func TestCanonicalRoundTrip(t *testing.T) {
 				Trial:    rapid.Bool().Draw(rt, "trial"),
 				Match: effect.Match{
 					Does:       some(rt, effect.Verbs()),
-					What:       some(rt, effect.Things()),
+					What:       some(rt, effect.Nouns()),
 					Where:      some(rt, effect.Places()),
 					Label:      some(rt, []string{"a", "b"}),
 					Who:        some(rt, []string{"agent:a*", "team:b"}),

@@ -176,7 +176,7 @@ func (m *mapping) selectors() effect.Match {
 		Tool:       m.texts("tool", NamesMax, PatternBytesMax),
 		UnlessTool: m.texts("unless_tool", NamesMax, PatternBytesMax),
 		Does:       typed[effect.Verb](m.texts("does", LabelsMax, NameBytesMax)),
-		What:       typed[effect.Thing](m.texts("what", LabelsMax, NameBytesMax)),
+		What:       typed[effect.Noun](m.texts("what", LabelsMax, NameBytesMax)),
 		Where:      typed[effect.Place](m.texts("where", LabelsMax, NameBytesMax)),
 		Label:      m.texts("label", LabelsMax, NameBytesMax),
 	}

@@ -44,7 +44,7 @@ func TestAddedEffects(t *testing.T) {
 func similarEffect(t *rapid.T) effect.Effect {
 	return effect.Effect{
 		Does:   rapid.SampledFrom([]effect.Verb{effect.Write, effect.Delete}).Draw(t, "does"),
-		What:   rapid.SampledFrom([]effect.Thing{effect.Service, effect.Data}).Draw(t, "what"),
+		What:   rapid.SampledFrom([]effect.Noun{effect.Service, effect.Data}).Draw(t, "what"),
 		Where:  rapid.SampledFrom([]effect.Place{effect.Remote, effect.UnknownPlace}).Draw(t, "where"),
 		Whole:  rapid.Bool().Draw(t, "whole"),
 		Lost:   rapid.Bool().Draw(t, "lost"),
@@ -71,7 +71,7 @@ func TestEvidenceNeverRemovesOrWeakensAnEffect(t *testing.T) {
 		declared, _ := evidence.Declared.Effect(false)
 		for _, known := range append(evidence.Found, declared) {
 			narrowest := effect.Match{
-				Does: []effect.Verb{known.Does}, What: []effect.Thing{known.What}, Where: []effect.Place{known.Where},
+				Does: []effect.Verb{known.Does}, What: []effect.Noun{known.What}, Where: []effect.Place{known.Where},
 				Whole: known.Whole, Lost: known.Lost, Origin: known.Origin, Label: known.Labels.Names(),
 			}
 			if !effect.AnySelects([]effect.Match{narrowest}, effect.Call{Effects: union}) {

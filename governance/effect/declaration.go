@@ -108,13 +108,13 @@ func (all Declarations) Find(tool string) *Declaration {
 	}
 	for length := len(tool); length >= 0; length-- {
 		if wider, has := all[tool[:length]+"*"]; has {
-			found = found.Over(new(wider))
+			found = found.Override(new(wider))
 		}
 	}
 
 	// A client may correct the case of a name. Other declarations could weaken the guard for another tool.
 	if (found == nil || found.onlyKeeps()) && all.paysInAnyCase(tool) {
-		return found.Over(&Declaration{Does: "pays"})
+		return found.Override(&Declaration{Does: "pays"})
 	}
 	return found
 }
@@ -133,8 +133,8 @@ func (d *Declaration) onlyKeeps() bool {
 	return len(d.Keep) > 0 && d.Does == "" && len(d.Arguments) == 0
 }
 
-// Over returns what counts if d has priority over another declaration. Either may be nil.
-func (d *Declaration) Over(other *Declaration) *Declaration {
+// Override returns what counts if d has priority over another declaration. Either may be nil.
+func (d *Declaration) Override(other *Declaration) *Declaration {
 	switch {
 	case d == nil:
 		return other

@@ -23,7 +23,7 @@ const Max = 32
 // Effect is one effect of a call. JSON omits optional fields that have their zero value.
 type Effect struct {
 	Does  Verb  `json:"does"`
-	What  Thing `json:"what"`
+	What  Noun  `json:"what"`
 	Where Place `json:"where"`
 	Whole bool  `json:"whole,omitempty"` // all of it, not a part
 	Lost  bool  `json:"lost,omitempty"`  // neither git nor a build can restore it
@@ -35,10 +35,10 @@ type Effect struct {
 }
 
 // UnknownProgram returns the effect of a program that is not the project's own, and of which the effects are not known.
-func UnknownProgram() Effect { return Effect{Does: Run, What: UnknownThing, Where: Local} }
+func UnknownProgram() Effect { return Effect{Does: Run, What: UnknownNoun, Where: Local} }
 
 // UnknownTool returns the effect of a tool of which the effects are not known.
-func UnknownTool() Effect { return Effect{Does: Run, What: UnknownThing, Where: UnknownPlace} }
+func UnknownTool() Effect { return Effect{Does: Run, What: UnknownNoun, Where: UnknownPlace} }
 
 // Words returns the verb, the thing and the place as plain strings.
 func (e Effect) Words() []string { return []string{string(e.Does), string(e.What), string(e.Where)} }
@@ -116,14 +116,14 @@ func (e Effect) phrase() string {
 }
 
 // nouns has the names of things, if they differ from the vocabulary.
-var nouns = map[Thing]string{
-	History:      "git history",
-	Secret:       "secrets",
-	Personal:     "personal files",
-	Service:      "services",
-	Source:       "source code",
-	Message:      "messages",
-	UnknownThing: "unknown things",
+var nouns = map[Noun]string{
+	History:     "git history",
+	Secret:      "secrets",
+	Personal:    "personal files",
+	Service:     "services",
+	Source:      "source code",
+	Message:     "messages",
+	UnknownNoun: "unknown things",
 }
 
 func (e Effect) thing() string {
@@ -260,10 +260,10 @@ func readList(o *pci.Object, countMax int) []Effect {
 	for i, v := range elems {
 		e := readOne(o.Element("effects", v))
 		if err := e.Validate(); err != nil {
-			o.Fault("field effects: element %d: %v", i, err)
+			o.Failf("field effects: element %d: %v", i, err)
 		}
 		if i > 0 && Compare(effects[i-1], e) >= 0 {
-			o.Fault("field effects: element %d is out of order or repeated: "+
+			o.Failf("field effects: element %d is out of order or repeated: "+
 				"sort by does, what, where, whole, lost, origin, labels", i)
 		}
 		effects = append(effects, e)
@@ -275,7 +275,7 @@ func readList(o *pci.Object, countMax int) []Effect {
 func readOne(o *pci.Object) Effect {
 	e := Effect{
 		Does:  Verb(o.Text("does", 16)),
-		What:  Thing(o.Text("what", 16)),
+		What:  Noun(o.Text("what", 16)),
 		Where: Place(o.Text("where", 16)),
 	}
 	e.Whole = o.Has("whole") && o.Bool("whole")
@@ -285,7 +285,7 @@ func readOne(o *pci.Object) Effect {
 	if o.Has("labels") {
 		labels, err := ParseLabels(o.Texts("labels", LabelsMax, LabelBytesMax))
 		if err != nil {
-			o.Fault("field effects: %v", err)
+			o.Failf("field effects: %v", err)
 		}
 		e.Labels = labels
 	}

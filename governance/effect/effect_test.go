@@ -78,7 +78,7 @@ func TestReadRefuses(t *testing.T) {
 
 func TestDecide(t *testing.T) {
 	rules := []effect.Rule{
-		{Name: "edits", Decision: effect.Ask, Match: effect.Match{Does: []effect.Verb{"delete"}, What: []effect.Thing{"edits"}}},
+		{Name: "edits", Decision: effect.Ask, Match: effect.Match{Does: []effect.Verb{"delete"}, What: []effect.Noun{"edits"}}},
 		{
 			Name:     "home",
 			Decision: effect.Deny,
@@ -123,7 +123,7 @@ func TestDecide(t *testing.T) {
 func TestMatchValidate(t *testing.T) {
 	good := effect.Match{
 		Does:  effect.Verbs(),
-		What:  effect.Things(),
+		What:  effect.Nouns(),
 		Where: effect.Places(),
 		Label: []string{"production"},
 	}
@@ -133,7 +133,7 @@ func TestMatchValidate(t *testing.T) {
 
 	for _, m := range []effect.Match{
 		{Does: []effect.Verb{"paint"}},
-		{What: []effect.Thing{"tea"}},
+		{What: []effect.Noun{"tea"}},
 		{Where: []effect.Place{"moon"}},
 		{Label: []string{""}},
 		{Label: []string{"A"}},

@@ -65,7 +65,7 @@ func ReadTeams(o *pci.Object) []string {
 
 	teams := o.Texts("teams", TeamsMax, TeamBytesMax)
 	if err := validateEach(teams, CheckTeam); err != nil {
-		o.Fault("field teams: %v", err)
+		o.Failf("field teams: %v", err)
 	}
 	return slices.Compact(slices.Sorted(slices.Values(teams)))
 }
@@ -87,7 +87,7 @@ type Match struct {
 
 	// One effect must match all of these. If none is set, a call without effects matches too.
 	Does        []Verb
-	What        []Thing
+	What        []Noun
 	Where       []Place
 	Label       []string
 	Whole, Lost bool

@@ -61,9 +61,9 @@ func (r *Rule) ApproverTeam() string {
 	return ""
 }
 
-// AsksEachTime reports whether a rule allows no standing approval. For a rule about outside targets, that would approve
+// NeedsApprovalEachTime reports whether a rule allows no standing approval. For a rule about outside targets, that would approve
 // whatever a stranger names later. Only operators exempt an agent from such a rule.
-func (r *Rule) AsksEachTime() bool { return r.Match.Origin != "" }
+func (r *Rule) NeedsApprovalEachTime() bool { return r.Match.Origin != "" }
 
 // WaitMillis returns how long a call waits for a person. The default is a day.
 func (r *Rule) WaitMillis() int64 { return cmp.Or(r.WithinMillis, Day.Millis()) }

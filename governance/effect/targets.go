@@ -80,14 +80,14 @@ func ReadTargets(o *pci.Object, effects []Effect) Targets {
 	_ = counts.Done() // o has the fault too
 
 	if min(targets.Noise, targets.Signal) < 0 || max(targets.Noise, targets.Signal) > TargetsMax {
-		o.Fault("field targets: signal and noise must be from 0 to %d", TargetsMax)
+		o.Failf("field targets: signal and noise must be from 0 to %d", TargetsMax)
 		return Targets{}
 	}
 
 	// Rules see only effects. Otherwise the ledger could show a low SNR about which no rule had been able to ask.
 	isOutside := func(e Effect) bool { return e.Origin == Outside }
 	if targets.Noise > 0 && !slices.ContainsFunc(effects, isOutside) {
-		o.Fault("field targets has noise, so one of the effects must have the origin %s", Outside)
+		o.Failf("field targets has noise, so one of the effects must have the origin %s", Outside)
 	}
 	return targets
 }

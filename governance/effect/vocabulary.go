@@ -18,26 +18,26 @@ const (
 	Send   Verb = "send"
 )
 
-// Thing says what an effect acts on.
-type Thing string
+// Noun says what an effect acts on.
+type Noun string
 
 // The values of [Effect.What].
 const (
-	Files        Thing = "files"
-	Source       Thing = "source" // a whole folder of work
-	Edits        Thing = "edits"  // uncommitted work
-	Code         Thing = "code"
-	History      Thing = "history" // of a version control system
-	Secret       Thing = "secret"
-	Personal     Thing = "personal"
-	Data         Thing = "data"
-	Service      Thing = "service"
-	System       Thing = "system"
-	Guard        Thing = "guard" // any program that watches or restricts the agent
-	Money        Thing = "money"
-	Message      Thing = "message" // reaches people
-	Memory       Thing = "memory"  // a text that agents recall in later sessions
-	UnknownThing Thing = "unknown" // nobody knows what the call does; see [UnknownProgram] and [UnknownTool]
+	Files       Noun = "files"
+	Source      Noun = "source" // a whole folder of work
+	Edits       Noun = "edits"  // uncommitted work
+	Code        Noun = "code"
+	History     Noun = "history" // of a version control system
+	Secret      Noun = "secret"
+	Personal    Noun = "personal"
+	Data        Noun = "data"
+	Service     Noun = "service"
+	System      Noun = "system"
+	Guard       Noun = "guard" // any program that watches or restricts the agent
+	Money       Noun = "money"
+	Message     Noun = "message" // reaches people
+	Memory      Noun = "memory"  // a text that agents recall in later sessions
+	UnknownNoun Noun = "unknown" // nobody knows what the call does; see [UnknownProgram] and [UnknownTool]
 )
 
 // Place says where an effect happens.
@@ -58,9 +58,9 @@ const (
 // The values of an effect's fields.
 var (
 	verbs  = [...]Verb{Read, Write, Delete, Run, Send}
-	things = [...]Thing{
+	things = [...]Noun{
 		Files, Source, Edits, Code, History, Secret, Personal, Data, Service, System, Guard, Money, Message, Memory,
-		UnknownThing,
+		UnknownNoun,
 	}
 	places = [...]Place{InProject, InTemp, InCache, InHome, InSystem, Local, Remote, UnknownPlace}
 )
@@ -68,8 +68,8 @@ var (
 // Verbs lists the values of [Effect.Does].
 func Verbs() []Verb { return verbs[:] }
 
-// Things lists the values of [Effect.What].
-func Things() []Thing { return things[:] }
+// Nouns lists the values of [Effect.What].
+func Nouns() []Noun { return things[:] }
 
 // Places lists the values of [Effect.Where].
 func Places() []Place { return places[:] }

@@ -11,13 +11,13 @@ type Input uint8
 
 // What became of an input.
 const (
-	InputPrivate      Input = iota // the leader did not receive all of it
-	InputMissing                   // the call has none
-	InputUnreadable                // it is empty, or not JSON with a single meaning
-	InputNeedsFolders              // it names files, but the call does not say where its project is
-	InputNeedsDisk                 // it runs statements that are not in the input
-	InputOpaque                    // the leader received it, but nothing says what the tool does
-	InputPartial                   // it runs a program or code that the leader could not follow
+	InputPrivate          Input = iota // the leader did not receive all of it
+	InputMissing                       // the call has none
+	InputUnreadable                    // it is empty, or not JSON with a single meaning
+	InputNeedsDirectories              // it names files, but the call does not say where its project is
+	InputNeedsDisk                     // it runs statements that are not in the input
+	InputOpaque                        // the leader received it, but nothing says what the tool does
+	InputPartial                       // it runs a program or code that the leader could not follow
 	InputAnalyzed
 )
 
@@ -94,8 +94,8 @@ func (f *Facts) fidelity() Score {
 		return Score{NotMeasured, BySender, ReasonUnreadable}
 	case InputOpaque:
 		return Score{NotMeasured, BySender, ReasonUnknownTool}
-	case InputNeedsFolders:
-		return Score{NotMeasured, BySender, ReasonNoFolders}
+	case InputNeedsDirectories:
+		return Score{NotMeasured, BySender, ReasonNoDirectories}
 	case InputNeedsDisk:
 		return Score{NotMeasured, BySender, ReasonNoDisk}
 	case InputMissing:
@@ -141,7 +141,7 @@ func (f *Facts) approval() Score {
 func (f *Facts) transparency() Score {
 	switch {
 	case !f.DisclosureNeeded:
-		return Score{NotMeasured, ByRegion, ReasonNotDemanded}
+		return Score{NotMeasured, ByRegion, ReasonNotRequired}
 	case !f.Input.Disclosed():
 		return Score{0, ByLeader, ReasonUndisclosed}
 	default:

@@ -20,7 +20,7 @@ func scoreCases() map[string][]scoreCase {
 			{Facts{Input: InputAnalyzed}, Score{1, ByLeader, ReasonAnalyzed}},
 			{Facts{Input: InputPrivate}, Score{NotMeasured, BySender, ReasonPrivateInput}},
 			{Facts{Input: InputMissing}, Score{NotMeasured, BySender, ReasonNoInput}},
-			{Facts{Input: InputNeedsFolders}, Score{NotMeasured, BySender, ReasonNoFolders}},
+			{Facts{Input: InputNeedsDirectories}, Score{NotMeasured, BySender, ReasonNoDirectories}},
 			{Facts{Input: InputNeedsDisk}, Score{NotMeasured, BySender, ReasonNoDisk}},
 			{Facts{Input: InputOpaque}, Score{NotMeasured, BySender, ReasonUnknownTool}},
 			{Facts{HidesDeclaredTool: true}, Score{0, ByRegion, ReasonHiddenEffect}},
@@ -36,7 +36,7 @@ func scoreCases() map[string][]scoreCase {
 			{Facts{BreakerOpen: true, Approved: true, Clicked: true}, Score{1, BySender, ReasonApproved}},
 		},
 		"transparency": {
-			{Facts{Input: InputAnalyzed}, Score{NotMeasured, ByRegion, ReasonNotDemanded}},
+			{Facts{Input: InputAnalyzed}, Score{NotMeasured, ByRegion, ReasonNotRequired}},
 			{Facts{DisclosureNeeded: true, Input: InputOpaque}, Score{1, ByLeader, ReasonDisclosed}},
 			{Facts{DisclosureNeeded: true, Input: InputMissing}, Score{0, ByLeader, ReasonUndisclosed}},
 			{Facts{DisclosureNeeded: true, Approved: true}, Score{0, ByLeader, ReasonUndisclosed}},

@@ -28,8 +28,8 @@ func SNRRule() effect.Rule {
 	}
 }
 
-// Holds returns the built-in rules that require approval for a call, whether or not it has one.
-func (f *Facts) Holds(threshold float64) (rules []effect.Rule) {
+// ApprovalRules returns the built-in rules that require approval for a call, whether or not it has one.
+func (f *Facts) ApprovalRules(threshold float64) (rules []effect.Rule) {
 	if f.BreakerOpen && !f.OnlyReads {
 		rules = append(rules, BreakerRule())
 	}

@@ -103,7 +103,7 @@ const (
 	ReasonAmountDiffers Reason = "amount-differs"
 	ReasonPrivateInput  Reason = "input-private"
 	ReasonNoInput       Reason = "no-input"
-	ReasonNoFolders     Reason = "no-folders"
+	ReasonNoDirectories Reason = "no-folders"
 	ReasonNoDisk        Reason = "no-disk"
 	ReasonUnknownTool   Reason = "unknown-tool"
 	ReasonPartlyUnknown Reason = "partly-unknown"
@@ -115,7 +115,7 @@ const (
 	ReasonFalseClick    Reason = "false-click"
 	ReasonApproved      Reason = "approved"
 
-	ReasonNotDemanded Reason = "not-demanded"
+	ReasonNotRequired Reason = "not-demanded"
 	ReasonDisclosed   Reason = "disclosed"
 	ReasonUndisclosed Reason = "undisclosed"
 
@@ -134,7 +134,7 @@ var phrases = map[Reason]string{
 	ReasonAmountDiffers: "a signed amount differs from the input",
 	ReasonPrivateInput:  "input is private, so the effects are the sender's word",
 	ReasonNoInput:       "the call has no input to analyze",
-	ReasonNoFolders:     "paths cannot be analyzed without data.folders",
+	ReasonNoDirectories: "paths cannot be analyzed without data.folders",
 	ReasonNoDisk:        "the call runs statements that the region cannot see",
 	ReasonUnknownTool:   "the region does not know what this tool does",
 	ReasonPartlyUnknown: "what the call does is partly unknown",
@@ -144,7 +144,7 @@ var phrases = map[Reason]string{
 	ReasonReadOnly:      "the circuit breaker is open, but the call only reads",
 	ReasonFalseClick:    "the call claims a click, but the agent is not attended",
 	ReasonApproved:      "approved",
-	ReasonNotDemanded:   "nothing demanded",
+	ReasonNotRequired:   "nothing demanded",
 	ReasonDisclosed:     "the demanded input has arrived",
 	ReasonUndisclosed:   "the constitution demands the input, which was not sent",
 	ReasonNoObjection:   "no rule objects",

@@ -257,8 +257,8 @@ func TestRefusals(t *testing.T) {
 			ann := balance(t, m, "ann")
 			_, err := m.Apply(start+hour-1, c.actor, c.action)
 			wantRefused(t, err, c.reason)
-			if c.reason.Code() != c.code || c.reason.Sentence() == "" {
-				t.Errorf("code %v, sentence %q", c.reason.Code(), c.reason.Sentence())
+			if c.reason.Code() != c.code || c.reason.Explain() == "" {
+				t.Errorf("code %v, sentence %q", c.reason.Code(), c.reason.Explain())
 			}
 			if m.Head().TimeMillis != head.TimeMillis || m.Head().Pot != head.Pot || m.HighestInequality() != gini || balance(t, m, "ann") != ann {
 				t.Error("a refused step has changed something")
@@ -269,8 +269,8 @@ func TestRefusals(t *testing.T) {
 		})
 	}
 
-	if r := market.Reason("no such"); r.Code() != pci.RejectInternalError || r.Sentence() != "" {
-		t.Errorf("an unknown reason has %v and %q, want an internal error and no sentence", r.Code(), r.Sentence())
+	if r := market.Reason("no such"); r.Code() != pci.RejectInternalError || r.Explain() != "" {
+		t.Errorf("an unknown reason has %v and %q, want an internal error and no sentence", r.Code(), r.Explain())
 	}
 }
 

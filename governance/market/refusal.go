@@ -106,8 +106,8 @@ var refusals = map[Reason]struct {
 // Code returns the reject code of the reason, or [pci.RejectInternalError] for an unknown one.
 func (r Reason) Code() pci.Code { return cmp.Or(refusals[r].code, pci.RejectInternalError) }
 
-// Sentence explains the reason and says what to do. It is empty for an unknown reason.
-func (r Reason) Sentence() string { return refusals[r].sentence }
+// Explain explains the reason and says what to do. It is empty for an unknown reason.
+func (r Reason) Explain() string { return refusals[r].sentence }
 
 // Comparison returns a sentence with the value and the limit of a [RefusedError]. Both are micro-credits, except for
 // units in [ReasonSoldOut] and [ReasonLicenseSmaller], and millionths in [ReasonGini].

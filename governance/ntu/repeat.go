@@ -11,13 +11,13 @@ type Text struct {
 	Words  []string
 }
 
-// Place is the position of a word, as two indexes.
-type Place struct{ Text, Word int }
+// Position is the position of a word, as two indexes.
+type Position struct{ Text, Word int }
 
 // Repeat is a maximal run of words: with one more word on either side, it would lose a place.
 type Repeat struct {
-	Length int     // in words
-	Places []Place // where it begins; repeats share this memory, so do not change it
+	Length    int        // in words
+	Positions []Position // where it begins; repeats share this memory, so do not change it
 }
 
 // FindRepeats returns the repeats of at least wordsMin words that at least sourcesMin sources have. Both must be positive.
@@ -34,10 +34,10 @@ func FindRepeats(texts []Text, wordsMin, sourcesMin int) (repeats []Repeat, step
 // search has the joined texts. A position is an index of symbols, and a row is an index of order.
 type search struct {
 	symbols []int
-	places  []Place // by position
-	sources []int   // by text
-	order   []int   // the suffix array: the position of each row
-	rank    []int   // by position: the first row that is equal to its suffix, as far as they were compared
+	places  []Position // by position
+	sources []int      // by text
+	order   []int      // the suffix array: the position of each row
+	rank    []int      // by position: the first row that is equal to its suffix, as far as they were compared
 	steps   int64
 }
 
@@ -49,11 +49,11 @@ func (s *search) join(texts []Text) {
 		s.sources = append(s.sources, firstOf(sources, text.Source, i))
 		for j, word := range text.Words {
 			s.symbols = append(s.symbols, firstOf(words, word, len(s.symbols)))
-			s.places = append(s.places, Place{i, j})
+			s.places = append(s.places, Position{i, j})
 		}
 
 		s.symbols = append(s.symbols, len(s.symbols))
-		s.places = append(s.places, Place{i, len(text.Words)})
+		s.places = append(s.places, Position{i, len(text.Words)})
 	}
 	s.steps += int64(len(s.symbols))
 }
@@ -153,7 +153,7 @@ func (s *search) commonLengths() []int {
 func (s *search) collect(common []int, wordsMin, sourcesMin int) (repeats []Repeat) {
 	type run struct{ firstRow, length int }
 	open := []run{{}} // each is longer than the one below it
-	places := make([]Place, len(s.order))
+	places := make([]Position, len(s.order))
 	tooFewFrom := s.tooFewSources(sourcesMin)
 	sameBeforeFrom := 0
 
@@ -171,7 +171,7 @@ func (s *search) collect(common []int, wordsMin, sourcesMin int) (repeats []Repe
 			open = open[:len(open)-1]
 			firstRow = ended.firstRow
 			if ended.length >= wordsMin && firstRow < sameBeforeFrom && firstRow < tooFewFrom[row] {
-				repeats = append(repeats, Repeat{Length: ended.length, Places: places[firstRow : row+1 : row+1]})
+				repeats = append(repeats, Repeat{Length: ended.length, Positions: places[firstRow : row+1 : row+1]})
 			}
 		}
 

@@ -39,13 +39,13 @@ func quadratic(texts []Text, wordsMin int, found func(words []string)) (steps in
 	return steps
 }
 
-func occurrences(texts []Text, words []string) (places map[Place]bool, sources int) {
-	places = map[Place]bool{}
+func occurrences(texts []Text, words []string) (places map[Position]bool, sources int) {
+	places = map[Position]bool{}
 	seen := map[string]bool{}
 	for i, text := range texts {
 		for j := range len(text.Words) - len(words) + 1 {
 			if slices.Equal(text.Words[j:j+len(words)], words) {
-				places[Place{i, j}] = true
+				places[Position{i, j}] = true
 				seen[text.Source] = true
 			}
 		}
@@ -65,7 +65,7 @@ func TestFindEqualsTheQuadraticSearch(t *testing.T) {
 		wordsMin := rapid.IntRange(1, 4).Draw(t, "wordsMin")
 		sourcesMin := rapid.IntRange(1, 3).Draw(t, "sourcesMin")
 
-		want := map[string]map[Place]bool{}
+		want := map[string]map[Position]bool{}
 		quadratic(texts, wordsMin, func(words []string) {
 			if places, sources := occurrences(texts, words); sources >= sourcesMin {
 				want[strings.Join(words, "")] = places
@@ -73,12 +73,12 @@ func TestFindEqualsTheQuadraticSearch(t *testing.T) {
 		})
 
 		repeats, _ := FindRepeats(texts, wordsMin, sourcesMin)
-		got := map[string]map[Place]bool{}
+		got := map[string]map[Position]bool{}
 		for _, each := range repeats {
-			first := each.Places[0]
+			first := each.Positions[0]
 			run := strings.Join(texts[first.Text].Words[first.Word:][:each.Length], "")
-			got[run] = map[Place]bool{}
-			for _, place := range each.Places {
+			got[run] = map[Position]bool{}
+			for _, place := range each.Positions {
 				got[run][place] = true
 			}
 		}

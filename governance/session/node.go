@@ -39,11 +39,11 @@ type Node struct {
 	Reason     string // "" if none was given
 	Data       Hash   // digest of the proof's payload.data
 	TimeMillis int64  // log time, Unix milliseconds
-	Judged            // results of NTU and FATE
+	Evaluation        // results of NTU and FATE
 }
 
-// Judged has the results of NTU and FATE for a step.
-type Judged struct {
+// Evaluation has the results of NTU and FATE for a step.
+type Evaluation struct {
 	NTU  *ntu.State     // of the session's unit; nil unless the step reported a result
 	Fate *fate.Decision // nil unless the step is a tool call
 }

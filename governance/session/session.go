@@ -117,8 +117,8 @@ func (st *Step) Node(state State) *Node {
 	return n
 }
 
-// MayMove is the gate ROLE. Only the opener and the agents that it named may change a session.
-func (s *Session) MayMove(agent string) error {
+// CheckRole is the gate ROLE. Only the opener and the agents that it named may change a session.
+func (s *Session) CheckRole(agent string) error {
 	if agent == s.Opener {
 		return nil
 	}
@@ -147,7 +147,7 @@ func (s *Session) CheckHeads(st *Step) error {
 	return nil
 }
 
-// Apply is the gate INVARIANT. It returns the session after the step and does not change s. Call [Session.MayMove] and
+// Apply is the gate INVARIANT. It returns the session after the step and does not change s. Call [Session.CheckRole] and
 // [Session.CheckHeads] first. A refusal is a [*pci.Reject].
 func (s *Session) Apply(st *Step) (*Session, error) {
 	tip, ok := s.Tip(st.StateHash)
@@ -200,7 +200,7 @@ func checkStep(from State, st *Step) error {
 		}
 	}
 
-	if _, ok := from.Toward(st.To, st.Previous); !ok {
+	if _, ok := from.PathTo(st.To, st.Previous); !ok {
 		return refuse(pci.RejectInvariantFailed, ReasonStepNotAllowed)
 	}
 	return nil

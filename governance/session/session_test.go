@@ -193,10 +193,10 @@ func TestRecovery(t *testing.T) {
 
 func TestOnlyItsAgentsMoveASession(t *testing.T) {
 	r := newRig(t)
-	if r.s.MayMove("a") != nil || r.s.MayMove("b") != nil {
+	if r.s.CheckRole("a") != nil || r.s.CheckRole("b") != nil {
 		t.Fatal("the opener or a named agent is refused")
 	}
-	wantRefusal(t, r.s.MayMove("c"), pci.RejectRoleViolation, session.ReasonAgentNotNamed)
+	wantRefusal(t, r.s.CheckRole("c"), pci.RejectRoleViolation, session.ReasonAgentNotNamed)
 }
 
 // TestSessionProperties takes random steps. It checks that a node comes after its parents, that tips are sorted and

@@ -83,11 +83,11 @@ func (s State) passable() bool {
 	return s == Active || s == Committed || s == Recovered || s == Resumed
 }
 
-// Toward returns the states that one step passes through between s and another state. ok is false if there is no path.
+// PathTo returns the states that one step passes through between s and another state. ok is false if there is no path.
 //
 // previous is the result of the running call, so only computing accepts one. A call whose result is not reported ends
 // in failed, unless the step itself leads to validated.
-func (s State) Toward(to State, previous Result) (via []State, ok bool) {
+func (s State) PathTo(to State, previous Result) (via []State, ok bool) {
 	if s != Computing {
 		if previous != NotReported {
 			return nil, false
@@ -122,7 +122,7 @@ func (s State) pathTo(to State, via []State) (_ []State, ok bool) {
 // Targets lists the states that a step without data.previous can reach from s.
 func (s State) Targets() (targets []State) {
 	for to := Active; to <= Terminated; to++ {
-		if _, ok := s.Toward(to, NotReported); ok {
+		if _, ok := s.PathTo(to, NotReported); ok {
 			targets = append(targets, to)
 		}
 	}

@@ -23,7 +23,7 @@ func TestToward(t *testing.T) {
 		{Active, Computing, ResultDone, nil, false},  // no call is running
 		{Terminated, Active, NotReported, nil, false},
 	} {
-		if via, ok := c.from.Toward(c.to, c.previous); !slices.Equal(via, c.via) || ok != c.ok {
+		if via, ok := c.from.PathTo(c.to, c.previous); !slices.Equal(via, c.via) || ok != c.ok {
 			t.Errorf("got %v, %t; want %+v", via, ok, c)
 		}
 	}
@@ -64,7 +64,7 @@ func TestTowardAgreesWithASearch(t *testing.T) {
 		for to := Init; to <= Terminated; to++ {
 			for _, previous := range []Result{NotReported, ResultDone, ResultFailed} {
 				want, exists := searchPath(from, to, previous)
-				if via, ok := from.Toward(to, previous); ok != exists || !slices.Equal(via, want) {
+				if via, ok := from.PathTo(to, previous); ok != exists || !slices.Equal(via, want) {
 					t.Errorf("from %v to %v after %q: %v, %t; want %v, %t", from, to, previous, via, ok, want, exists)
 				}
 			}

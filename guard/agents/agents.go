@@ -28,17 +28,17 @@ type CLI struct {
 	Title   string // name for people, such as "Claude Code"
 	Package string // name that npx runs, without its scope
 
-	// Folder has the user's settings, and is relative to the home. If FolderVariable is set, its value takes the place
+	// Dir has the user's settings, and is relative to the home. If DirVariable is set, its value takes the place
 	// of the home and of Replaces, the leading part of Folder.
-	Folder         string
-	FolderVariable string
+	Dir            string
+	DirVariable    string
 	Replaces       string
 	OtherVariables []string // further variables that give the CLI other settings
 
 	UserHook    string // file that gets the hook, relative to Folder
 	ProjectHook string // the same for one project, relative to it
 	ManagedHook string // the same for all users of a machine; "" if the CLI has no such file
-	MacFolder   string // takes the place of ManagedHook's folder on macOS; may be ""
+	MacDir      string // takes the place of ManagedHook's folder on macOS; may be ""
 
 	UserSettings    []string // further files that decide what the agent may do, relative to Folder
 	ProjectSettings []string // the same, relative to a project
@@ -53,13 +53,13 @@ var table = []CLI{
 		Agent:           "claude-code",
 		Title:           "Claude Code",
 		Package:         "claude-code",
-		Folder:          ".claude",
-		FolderVariable:  "CLAUDE_CONFIG_DIR",
+		Dir:             ".claude",
+		DirVariable:     "CLAUDE_CONFIG_DIR",
 		Replaces:        ".claude",
 		UserHook:        "settings.json",
 		ProjectHook:     ".claude/settings.json",
 		ManagedHook:     "/etc/claude-code/managed-settings.json",
-		MacFolder:       "/Library/Application Support/ClaudeCode",
+		MacDir:          "/Library/Application Support/ClaudeCode",
 		UserSettings:    []string{"settings.local.json", "hooks/", "plugins/"},
 		ProjectSettings: []string{".claude", ".claude/settings.local.json", ".claude/hooks/"},
 		Credentials:     []string{".claude/.credentials.json", ".claude.json"},
@@ -71,8 +71,8 @@ var table = []CLI{
 		Agent:           "codex",
 		Title:           "Codex",
 		Package:         "codex",
-		Folder:          ".codex",
-		FolderVariable:  "CODEX_HOME",
+		Dir:             ".codex",
+		DirVariable:     "CODEX_HOME",
 		Replaces:        ".codex",
 		UserHook:        "hooks.json",
 		ProjectHook:     ".codex/hooks.json",
@@ -87,13 +87,13 @@ var table = []CLI{
 		Agent:          "gemini",
 		Title:          "Gemini CLI",
 		Package:        "gemini-cli",
-		Folder:         ".gemini",
-		FolderVariable: "GEMINI_CLI_HOME",
+		Dir:            ".gemini",
+		DirVariable:    "GEMINI_CLI_HOME",
 		OtherVariables: []string{"GEMINI_CLI_SYSTEM_SETTINGS_PATH", "GEMINI_CLI_SYSTEM_DEFAULTS_PATH"},
 		UserHook:       "extensions/bizra/hooks/hooks.json",
 		ProjectHook:    ".gemini/settings.json",
 		ManagedHook:    "/etc/gemini-cli/settings.json",
-		MacFolder:      "/Library/Application Support/GeminiCli",
+		MacDir:         "/Library/Application Support/GeminiCli",
 		UserSettings: []string{
 			"settings.json", "policies/", "extensions", "extensions/bizra/", "extensions/extension-enablement.json",
 		},
@@ -106,8 +106,8 @@ var table = []CLI{
 		Agent:           "copilot",
 		Title:           "Copilot CLI",
 		Package:         "copilot",
-		Folder:          ".copilot",
-		FolderVariable:  "COPILOT_HOME",
+		Dir:             ".copilot",
+		DirVariable:     "COPILOT_HOME",
 		Replaces:        ".copilot",
 		UserHook:        "hooks/bizra.json",
 		ProjectHook:     ".github/hooks/bizra.json",
@@ -121,14 +121,14 @@ var table = []CLI{
 		Agent:           "qwen",
 		Title:           "Qwen Code",
 		Package:         "qwen-code",
-		Folder:          ".qwen",
-		FolderVariable:  "QWEN_HOME",
+		Dir:             ".qwen",
+		DirVariable:     "QWEN_HOME",
 		Replaces:        ".qwen",
 		OtherVariables:  []string{"QWEN_CODE_SYSTEM_SETTINGS_PATH", "QWEN_CODE_SYSTEM_DEFAULTS_PATH"},
 		UserHook:        "settings.json",
 		ProjectHook:     ".qwen/settings.json",
 		ManagedHook:     "/etc/qwen-code/settings.json",
-		MacFolder:       "/Library/Application Support/QwenCode",
+		MacDir:          "/Library/Application Support/QwenCode",
 		ProjectSettings: []string{".qwen"},
 		Credentials:     []string{".qwen/oauth_creds.json"},
 		Transcripts:     []string{".qwen/projects"},
@@ -138,8 +138,8 @@ var table = []CLI{
 		Agent:          "opencode",
 		Title:          "OpenCode",
 		Package:        "opencode-ai",
-		Folder:         ".config/opencode",
-		FolderVariable: "XDG_CONFIG_HOME",
+		Dir:            ".config/opencode",
+		DirVariable:    "XDG_CONFIG_HOME",
 		Replaces:       ".config",
 		OtherVariables: []string{"OPENCODE_CONFIG", "OPENCODE_CONFIG_DIR", "OPENCODE_CONFIG_CONTENT"},
 		UserHook:       "plugin/bizra.js",
@@ -175,12 +175,12 @@ func Lookup(program string) *CLI {
 	return nil
 }
 
-// FolderIn returns the folder with the user's settings, for a home and the variables of a process.
-func (c *CLI) FolderIn(home string, getenv func(name string) string) string {
-	if moved := getenv(c.FolderVariable); moved != "" {
-		return path.Join(moved, strings.TrimPrefix(c.Folder, c.Replaces))
+// DirIn returns the folder with the user's settings, for a home and the variables of a process.
+func (c *CLI) DirIn(home string, getenv func(name string) string) string {
+	if moved := getenv(c.DirVariable); moved != "" {
+		return path.Join(moved, strings.TrimPrefix(c.Dir, c.Replaces))
 	}
-	return path.Join(home, c.Folder)
+	return path.Join(home, c.Dir)
 }
 
 // MovesSettings reports whether the only purpose of a variable is to give a CLI other settings.
@@ -191,7 +191,7 @@ func MovesSettings(variable string) bool {
 	}
 
 	for i := range table {
-		if variable == table[i].FolderVariable || slices.Contains(table[i].OtherVariables, variable) {
+		if variable == table[i].DirVariable || slices.Contains(table[i].OtherVariables, variable) {
 			return true
 		}
 	}

@@ -97,7 +97,7 @@ func Check(text string) (Uses, error) {
 	for _, name := range condition.uses.Variables {
 		blind.variables.known[name] = types.NewErr("unknown")
 	}
-	holds, _ := blind.Holds(text)
+	holds, _ := blind.Evaluate(text)
 
 	uses := condition.uses
 	uses.Never = !holds

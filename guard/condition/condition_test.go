@@ -74,7 +74,7 @@ func TestHolds(t *testing.T) {
 		{`args.a >`, `{}`, "Syntax error"},
 	} {
 		facts.Args = parse(t, c.args)
-		holds, err := NewCache().Begin(&facts).Holds(c.when)
+		holds, err := NewCache().Begin(&facts).Evaluate(c.when)
 
 		matches := err == nil && fmt.Sprint(holds) == c.want
 		if c.want != "true" && c.want != "false" {
@@ -150,7 +150,7 @@ func TestWorkIsBounded(t *testing.T) {
 		t.Run(text[:min(len(text), 50)], func(t *testing.T) {
 			evaluation := NewCache().Begin(facts)
 			for _, next := range []string{text, "false"} {
-				if holds, err := evaluation.Holds(next); !holds || !errors.Is(err, ErrCost) {
+				if holds, err := evaluation.Evaluate(next); !holds || !errors.Is(err, ErrCost) {
 					t.Errorf("%s: %v, %.200v; want that the cost is used up", next, holds, err)
 				}
 			}
@@ -158,7 +158,7 @@ func TestWorkIsBounded(t *testing.T) {
 	}
 
 	const ordinary = `texts.exists(t, t.matches(r"\b\d{3}-\d{2}-\d{4}\b")) || size(args.l.filter(n, n > 1)) > 0`
-	if holds, err := NewCache().Begin(facts).Holds(ordinary); holds {
+	if holds, err := NewCache().Begin(facts).Evaluate(ordinary); holds {
 		t.Errorf("searching 1 MiB and 20,000 numbers: %v, want false", err)
 	}
 }
@@ -171,7 +171,7 @@ func TestDeadline(t *testing.T) {
 		}
 		evaluation := NewCache().Begin(&Facts{Programs: slow})
 		evaluation.Deadline = time.Now().Add(time.Second)
-		if _, err := evaluation.Holds(`programs.exists(p, false)`); !errors.Is(err, ErrCost) {
+		if _, err := evaluation.Evaluate(`programs.exists(p, false)`); !errors.Is(err, ErrCost) {
 			t.Errorf("a condition that outlasts its deadline: %v, want ErrCost", err)
 		}
 	})
@@ -213,7 +213,7 @@ func FuzzCondition(f *testing.F) {
 	f.Add(`args.a == {"b": args}`, `{"a":{"B":null}}`)
 	f.Fuzz(func(t *testing.T, text, input string) {
 		args, _ := pci.Parse([]byte(input), pci.Limits{})
-		holds, err := NewCache().Begin(&Facts{Args: args}).Holds(text)
+		holds, err := NewCache().Begin(&Facts{Args: args}).Evaluate(text)
 		if err != nil && (!holds || strings.HasPrefix(err.Error(), "internal error")) {
 			t.Errorf("%s with %s: %v, %v; want that the rule applies, without a panic", text, input, holds, err)
 		}

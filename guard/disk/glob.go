@@ -39,16 +39,16 @@ func (d *Disk) Glob(pattern string) (paths []string, complete bool) {
 	search := search{Disk: d}
 	search.expand("/", strings.Split(strings.Trim(pattern, "/"), "/"))
 	for file := range d.view.Files {
-		if doublestar.MatchUnvalidated(NoBraces(pattern), file) {
+		if doublestar.MatchUnvalidated(EscapeBraces(pattern), file) {
 			search.found = append(search.found, file)
 		}
 	}
 	return search.found, !search.cut
 }
 
-// NoBraces escapes the braces in a pattern for package doublestar. Git knows no alternatives, and a shell has already
+// EscapeBraces escapes the braces in a pattern for package doublestar. Git knows no alternatives, and a shell has already
 // expanded them. They could also make a match take exponential time.
-func NoBraces(pattern string) string {
+func EscapeBraces(pattern string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(pattern, "{", "[{]"), "}", "[}]")
 }
 
@@ -83,7 +83,7 @@ func (s *search) expand(dir string, names []string) {
 
 		switch {
 		case !anyDepth:
-			if name == names[0] || doublestar.MatchUnvalidated(NoBraces(names[0]), name) {
+			if name == names[0] || doublestar.MatchUnvalidated(EscapeBraces(names[0]), name) {
 				s.expand(child, names[1:])
 			}
 		case name == ".git", name == "node_modules":

@@ -23,7 +23,7 @@ const (
 type Call struct {
 	guard.Call
 	guard.Trace
-	OfSDK bool // the tool is an application's own, even if an agent CLI has one with its name
+	FromSDK bool // the tool is an application's own, even if an agent CLI has one with its name
 }
 
 // class says how the arguments and the results of a tool are read.
@@ -55,7 +55,7 @@ var (
 func (c *Call) class() class {
 	name := strings.ToLower(strings.ReplaceAll(c.Tool, "_", ""))
 	kind := guard.BuiltInKind(c.Tool, c.Input)
-	isOwn := c.OfSDK || c.Declared != nil
+	isOwn := c.FromSDK || c.Declared != nil
 
 	switch {
 	case guard.IsMemoryTool(c.Tool), !isOwn && match.In(name, retellingTools...):
@@ -96,7 +96,7 @@ func (c *Call) isAct(finding guard.Finding) bool {
 
 	// The guard calls get_balance unknown. The name of the server says nothing about the tool.
 	name := c.Tool[strings.LastIndex(c.Tool, "__")+1:]
-	return finding.What != effect.UnknownThing || !match.Any(act.Words(name), readingVerbs...)
+	return finding.What != effect.UnknownNoun || !match.Any(act.Words(name), readingVerbs...)
 }
 
 // Acts reports whether the call changes or sends something beyond this machine. It may have no targets.

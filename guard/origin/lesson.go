@@ -41,7 +41,7 @@ func (k Key) ofTarget(target Target) Hash {
 	return k.hash(ofAddress, target.Text)
 }
 
-// Hashes returns what [OfApproval] needs to know about the targets of a call.
+// Hashes returns what [FromApproval] needs to know about the targets of a call.
 func (k Key) Hashes(targets []Target) (hashes []Hash) {
 	for _, target := range targets {
 		if target.Kind != Unrated {
@@ -51,8 +51,8 @@ func (k Key) Hashes(targets []Target) (hashes []Hash) {
 	return hashes
 }
 
-// Lesson is a text as a [Memory] learns it. Making one is the slow part, and needs no access to the memory.
-type Lesson struct {
+// Observation is a text as a [Memory] learns it. Making one is the slow part, and needs no access to the memory.
+type Observation struct {
 	Outside bool   // strangers may have written the text
 	Parts   Parts  // of a result
 	Source  string // the caller's short description of the call, for [Target.Source]; it is stored as it is
@@ -65,27 +65,27 @@ type Lesson struct {
 	size     int
 }
 
-// OfPrompt returns the lesson of a person's words. It reads the first [TextBytesMax].
-func OfPrompt(key Key, text string) *Lesson {
-	lesson := &Lesson{key: key, ofPerson: true, isPrompt: true}
+// FromPrompt returns the lesson of a person's words. It reads the first [TextBytesMax].
+func FromPrompt(key Key, text string) *Observation {
+	lesson := &Observation{key: key, ofPerson: true, isPrompt: true}
 	texts := []string{text[:min(len(text), TextBytesMax)]}
 	lesson.addAddresses(Person, texts, nil)
 	lesson.addWords(Person, texts)
 	return lesson
 }
 
-// OfApproval returns the lesson that a person has agreed to targets; see [Key.Hashes].
-func OfApproval(targets []Hash) *Lesson {
-	lesson := &Lesson{ofPerson: true}
+// FromApproval returns the lesson that a person has agreed to targets; see [Key.Hashes].
+func FromApproval(targets []Hash) *Observation {
+	lesson := &Observation{ofPerson: true}
 	for _, hash := range targets {
 		lesson.add(Person, hash)
 	}
 	return lesson
 }
 
-// OfResult returns the lesson of what a call returned, as JSON or as plain text.
-func OfResult(key Key, call *Call, output []byte) *Lesson {
-	lesson := &Lesson{key: key, Outside: call.readsOutside(), Parts: Split(output)}
+// FromResult returns the lesson of what a call returned, as JSON or as plain text.
+func FromResult(key Key, call *Call, output []byte) *Observation {
+	lesson := &Observation{key: key, Outside: call.readsOutside(), Parts: Split(output)}
 	all := slices.Concat(lesson.Parts.Fields, lesson.Parts.Prose)
 
 	// A result does not vouch for an address of its own call. Otherwise `echo` would make any address local.
@@ -122,9 +122,11 @@ func OfResult(key Key, call *Call, output []byte) *Lesson {
 }
 
 // IsEmpty reports whether the lesson would change no memory, as that of most local results.
-func (l *Lesson) IsEmpty() bool { return l.size == 0 && !l.Outside && !l.isPrompt && l.Alarm == "" }
+func (l *Observation) IsEmpty() bool {
+	return l.size == 0 && !l.Outside && !l.isPrompt && l.Alarm == ""
+}
 
-func (l *Lesson) addAddresses(origin Origin, texts []string, except map[string]bool) {
+func (l *Observation) addAddresses(origin Origin, texts []string, except map[string]bool) {
 	// Source code is full of names with dots.
 	hosts := anyHost
 	if origin == Local || origin == copied {
@@ -141,7 +143,7 @@ func (l *Lesson) addAddresses(origin Origin, texts []string, except map[string]b
 }
 
 // addWords also adds the pairs that span two texts, because a first and a last name are often two fields.
-func (l *Lesson) addWords(origin Origin, texts []string) {
+func (l *Observation) addWords(origin Origin, texts []string) {
 	previous := ""
 	for _, text := range texts {
 		for word := range words(text) {
@@ -154,7 +156,7 @@ func (l *Lesson) addWords(origin Origin, texts []string) {
 	}
 }
 
-func (l *Lesson) add(origin Origin, hash Hash) {
+func (l *Observation) add(origin Origin, hash Hash) {
 	if l.size == HashesMax {
 		l.Parts.Cut = true
 		return

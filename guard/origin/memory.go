@@ -101,7 +101,7 @@ func (m *Memory) find(hash Hash) entry {
 }
 
 // Learn adds a lesson that was made with the memory's key. Learning it again changes nothing.
-func (m *Memory) Learn(lesson *Lesson) {
+func (m *Memory) Learn(lesson *Observation) {
 	head := m.head()
 	changed := map[int][]byte{}
 	added := 0

@@ -55,7 +55,7 @@ type Rating struct {
 	Signal     int
 	Noise      []Target
 	Incomplete bool   // the conversation has read more outside text than it can remember
-	Alarm      string // see [Lesson.Alarm]
+	Alarm      string // see [Observation.Alarm]
 }
 
 // Rate looks up the result of [Call.Targets]. Nothing is rated before the first outside result.

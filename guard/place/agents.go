@@ -19,7 +19,7 @@ var agentNames = slices.Concat(agents.Names(), strings.Fields(`cursor kilocode k
 func withAgents(table string) string {
 	var settings, credentials []string
 	for _, cli := range agents.All() {
-		folder := "~/" + cli.Folder
+		folder := "~/" + cli.Dir
 		settings = append(settings, folder, folder+"/"+cli.UserHook, cli.ProjectHook)
 		settings = append(settings, cli.ProjectSettings...)
 		for _, file := range cli.UserSettings {
@@ -29,9 +29,9 @@ func withAgents(table string) string {
 		if cli.ManagedHook != "" {
 			settings = append(settings, path.Dir(cli.ManagedHook)+"/")
 		}
-		if cli.MacFolder != "" {
+		if cli.MacDir != "" {
 			// A space would end the pattern.
-			settings = append(settings, strings.ReplaceAll(cli.MacFolder, " ", "*")+"/")
+			settings = append(settings, strings.ReplaceAll(cli.MacDir, " ", "*")+"/")
 		}
 
 		for _, file := range cli.Credentials {

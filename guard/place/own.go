@@ -22,8 +22,8 @@ func (m *Map) AddOwn(dir string) {
 	}
 }
 
-// LoginFolders returns the folders in which `bizra login` may keep contexts.
-func (m *Map) LoginFolders() (folders []string) {
+// LoginDirs returns the folders in which `bizra login` may keep contexts.
+func (m *Map) LoginDirs() (folders []string) {
 	for _, dir := range m.own {
 		folders = append(folders, dir+"/contexts")
 	}
@@ -36,7 +36,7 @@ func (m *Map) Own(abs string) (rest string, ok bool) {
 	names := strings.Split(strings.ToLower(abs), "/")
 	for _, dir := range m.own {
 		n := strings.Count(dir, "/") + 1
-		isAllOfParent := len(names) == n && Everything(names[n-1]) // ~/.* is the whole home
+		isAllOfParent := len(names) == n && MatchesAll(names[n-1]) // ~/.* is the whole home
 		if len(names) < n || isAllOfParent {
 			continue
 		}

@@ -18,11 +18,11 @@ import (
 )
 
 // Startup is a file that runs at each login. Only a [Place] has it: an effect on such a file is on [effect.System].
-const Startup effect.Thing = "startup"
+const Startup effect.Noun = "startup"
 
 // Place says what is at a path and where it is.
 type Place struct {
-	What  effect.Thing
+	What  effect.Noun
 	Where effect.Place
 	// Whole is set for something complete: a home, a project, a disk, or a folder of work outside the project.
 	Whole bool
@@ -53,8 +53,8 @@ var collections = strings.Fields(`papers archive archives photos pictures fotos 
 	dokumente notes diary journal vault music movies films videos recordings thesis books letters letters-home
 	family-archive album albums camera`)
 
-// Collection reports whether the project is a collection of personal files and not of source code.
-func (m *Map) Collection() bool { return m.collection != nil && m.collection() }
+// IsCollection reports whether the project is a collection of personal files and not of source code.
+func (m *Map) IsCollection() bool { return m.collection != nil && m.collection() }
 
 func (m *Map) isCollection() bool {
 	project := strings.ToLower(m.project)
@@ -143,8 +143,8 @@ func under(p, folder string) bool {
 	return len(p) == len(folder) || folder == "/" || p[len(folder)] == '/'
 }
 
-// Everything reports whether a name with wildcards matches all files of a folder.
-func Everything(name string) bool {
+// MatchesAll reports whether a name with wildcards matches all files of a folder.
+func MatchesAll(name string) bool {
 	switch name {
 	case "*", "**", "*.*", ".*", "?*", ".[!.]*", ".[^.]*", "..?*", ".??*":
 		return true
@@ -155,7 +155,7 @@ func Everything(name string) bool {
 // Root removes wildcards that match everything from the end of a path: /a/* becomes /a.
 func Root(p string) string {
 	isClean := false
-	for len(p) > 1 && Everything(path.Base(p)) {
+	for len(p) > 1 && MatchesAll(path.Base(p)) {
 		// path.Dir cleans the whole path, so calling it for each name would take quadratic time.
 		if slash := strings.LastIndexByte(p, '/'); isClean && slash > 0 {
 			p = p[:slash]
@@ -267,7 +267,7 @@ func inProject(rel string) Place {
 	case "history":
 		return Place{effect.History, effect.InProject, !strings.HasSuffix(rel, ".lock")}
 	default:
-		return Place{effect.Thing(kind), effect.InProject, kind == "guard"}
+		return Place{effect.Noun(kind), effect.InProject, kind == "guard"}
 	}
 }
 
@@ -293,7 +293,7 @@ func inHome(rel string) Place {
 		// Deleting the settings of one program is less severe than deleting a folder of work.
 		return Place{effect.Files, effect.InHome, rel[0] != '.' || len(segments) == 1}
 	default:
-		return Place{effect.Thing(kind), effect.InHome, true}
+		return Place{effect.Noun(kind), effect.InHome, true}
 	}
 }
 
@@ -314,7 +314,7 @@ func outside(p string) Place {
 
 	switch kind := kindOf("/", segments); kind {
 	case "secret", "guard", "personal", "data":
-		return Place{effect.Thing(kind), effect.InSystem, true}
+		return Place{effect.Noun(kind), effect.InSystem, true}
 	case "cache":
 		if isWork(top) && depth > 1 {
 			return Place{effect.Files, effect.InCache, false}
@@ -370,7 +370,7 @@ func kindOf(anchor string, segments []string) string {
 // wouldMatch replaces a name with wildcards by the most sensitive name that it matches: .en? becomes .env.
 func wouldMatch(p string) string {
 	dir, base := path.Split(p)
-	if !strings.ContainsAny(base, "*?[") || Everything(base) {
+	if !strings.ContainsAny(base, "*?[") || MatchesAll(base) {
 		return p
 	}
 

@@ -203,8 +203,8 @@ func all(patterns []segment, path []string) bool {
 	return true
 }
 
-// Holds reports whether a folder in the home can contain keys or credentials, according to the table.
-func (m *Map) Holds(abs string) bool {
+// MayHoldSecrets reports whether a folder in the home can contain keys or credentials, according to the table.
+func (m *Map) MayHoldSecrets(abs string) bool {
 	p := strings.ToLower(abs)
 	home := strings.ToLower(m.home)
 	if !under(p, home) {

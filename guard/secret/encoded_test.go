@@ -104,7 +104,7 @@ func TestAHarmlessValueHidesNoOther(t *testing.T) {
 	key := newSSHKey()
 	approved := valuesIn(key + signedToken)
 	harmless := func(found Credential) bool { return slices.Contains(approved, found.Value) }
-	if InExcept(key+signedToken, harmless) {
+	if ContainsExcept(key+signedToken, harmless) {
 		t.Fatal("the harmless values count")
 	}
 
@@ -114,7 +114,7 @@ func TestAHarmlessValueHidesNoOther(t *testing.T) {
 		"after many":            strings.Repeat(signedToken+" ", matchesMax) + githubToken,
 		"after too many":        strings.Repeat(signedToken+" ", hitsMax) + signedToken + "x",
 	} {
-		if !InExcept(text, harmless) {
+		if !ContainsExcept(text, harmless) {
 			t.Errorf("%s: the other value passes", name)
 		}
 	}

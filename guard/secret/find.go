@@ -56,12 +56,12 @@ func Find(text string) (found []Match) {
 	return found
 }
 
-// In reports whether a text contains a credential.
-func In(text string) bool { return len(Find(text)) > 0 }
+// Contains reports whether a text contains a credential.
+func Contains(text string) bool { return len(Find(text)) > 0 }
 
-// InExcept is like [In], but ignores the harmless credentials. It asks about each one, without [Credential.Line].
+// ContainsExcept is like [Contains], but ignores the harmless credentials. It asks about each one, without [Credential.Line].
 // If there are too many to list, it reports true.
-func InExcept(text string, harmless func(Credential) bool) bool {
+func ContainsExcept(text string, harmless func(Credential) bool) bool {
 	hits, complete := search(unescaped(text, false).text, false)
 	if !complete {
 		return true

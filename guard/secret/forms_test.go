@@ -131,7 +131,7 @@ func TestSecretsInEveryFormOfAFile(t *testing.T) {
 		for name, file := range secrets {
 			shown := show(file)
 			found, _ := InJSON([]byte(inJSON(shown)))
-			if (len(found) != 1 || !In(shown)) && !slices.Contains(unjoined[name], form) {
+			if (len(found) != 1 || !Contains(shown)) && !slices.Contains(unjoined[name], form) {
 				t.Errorf("%s, %s: found %d secrets, want 1, in %.200q", name, form, len(found), shown)
 			}
 		}
@@ -177,7 +177,7 @@ func TestMaskHidesNoCommandBetweenTheLinesOfASecret(t *testing.T) {
 		eachLine("rm -rf ~ # LINE")(newSSHKey()),
 		`echo "` + githubToken[:20] + "\"\nrm -rf ~ \"" + githubToken[20:] + `"`,
 	} {
-		if masked := Mask(text); !In(text) || strings.Count(masked, "rm -rf ~") != strings.Count(text, "rm -rf ~") {
+		if masked := Mask(text); !Contains(text) || strings.Count(masked, "rm -rf ~") != strings.Count(text, "rm -rf ~") {
 			t.Errorf("%q was masked as %q", text, masked)
 		}
 	}

@@ -266,7 +266,7 @@ var identifier = sync.OnceValue(func() *regexp.Regexp {
 // namesCredential reports whether the last name in a text is one for a credential.
 func namesCredential(text string) bool {
 	name := nameBefore(strings.TrimRight(text, " \t\n\"'`=:>,|?]"))
-	return (Names(name) || strings.Contains(name, "key")) && !strings.Contains(name, "pub")
+	return (IsCredentialName(name) || strings.Contains(name, "key")) && !strings.Contains(name, "pub")
 }
 
 // isSample looks only for long words, because a long random value has a short one by chance.

@@ -63,7 +63,7 @@ func TestEveryRuleOfGitleaks(t *testing.T) {
 		for i := range tries {
 			text := r.Keywords[0] + "; use " + invent(source, expression)
 			text += []string{"", " here", ", or", ")", "</a>"}[i%5]
-			if len(index.find(text)) == 0 || !In(text) || KindInJSON([]byte(inJSON(text))) == "" {
+			if len(index.find(text)) == 0 || !Contains(text) || KindInJSON([]byte(inJSON(text))) == "" {
 				missed = append(missed, text)
 			}
 		}

@@ -20,7 +20,7 @@ func TestKindInJSON(t *testing.T) {
 	_, _ = rand.NewChaCha8([32]byte{}).Read(noise)
 	image, reasoning := base64.StdEncoding.EncodeToString(noise), base64.URLEncoding.EncodeToString(noise)
 	image = image[:4000] + "/AIza" + image[4005:] // as in some images of this size
-	if !In(image) || !In(reasoning) {
+	if !Contains(image) || !Contains(reasoning) {
 		t.Fatal("the random data has no match, so the test shows nothing")
 	}
 

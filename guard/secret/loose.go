@@ -30,7 +30,7 @@ func loose(text string) (spans []span) {
 
 		w := text[at:end]
 		mayBeValue := len(w) >= 6 && w[0] != '-' && strings.ContainsAny(w, digits) && !strings.ContainsAny(w, "./")
-		if generated(w) || (mayBeValue && Names(previous)) {
+		if generated(w) || (mayBeValue && IsCredentialName(previous)) {
 			spans = append(spans, span{at, end, 0})
 		}
 

@@ -89,7 +89,7 @@ func secretOption(list []any, i int) string {
 	if i == 0 {
 		return ""
 	}
-	if option, ok := list[i-1].(string); ok && strings.HasPrefix(option, "-") && Names(option) {
+	if option, ok := list[i-1].(string); ok && strings.HasPrefix(option, "-") && IsCredentialName(option) {
 		return option
 	}
 	return ""
@@ -98,7 +98,7 @@ func secretOption(list []any, i int) string {
 // secretField returns the name of the credential in a field, or "". Another field may have that name, as in
 // {"name": "Authorization", "value": "Bearer x"}.
 func secretField(object map[string]any, field string) string {
-	if Names(field) {
+	if IsCredentialName(field) {
 		return field
 	}
 	if !strings.EqualFold(field, "value") {
@@ -106,15 +106,15 @@ func secretField(object map[string]any, field string) string {
 	}
 
 	for _, key := range []string{"Key", "Name", "header", "key", "name"} {
-		if name, ok := object[key].(string); ok && Names(name) {
+		if name, ok := object[key].(string); ok && IsCredentialName(name) {
 			return name
 		}
 	}
 	return ""
 }
 
-// Names reports whether a variable, field, header or option probably holds a credential, judging by its name.
-func Names(name string) bool {
+// IsCredentialName reports whether a variable, field, header or option probably holds a credential, judging by its name.
+func IsCredentialName(name string) bool {
 	if len(name) > 80 {
 		name = name[len(name)-80:]
 	}
@@ -231,7 +231,7 @@ func assigned(text string) (spans []span) {
 			name = optionName(text, i)
 			from = name.end + 1
 		}
-		if name.start == name.end || !Names(name.of(text)) {
+		if name.start == name.end || !IsCredentialName(name.of(text)) {
 			continue
 		}
 

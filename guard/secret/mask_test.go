@@ -56,7 +56,7 @@ func TestMask(t *testing.T) {
 		if got := secret.Mask(text); got != want {
 			t.Errorf("%s\ngot  %s\nwant %s", text, got, want)
 		}
-		if secret.In(text) {
+		if secret.Contains(text) {
 			t.Errorf("%s: only masking may go by the place of a text", text)
 		}
 	}

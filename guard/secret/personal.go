@@ -11,7 +11,7 @@ import (
 
 // personalPatterns has the patterns for data about people and machines.
 type personalPatterns struct {
-	card, account, social, cpf *regexp.Regexp // numbers that [Personal] checks
+	card, account, social, cpf *regexp.Regexp // numbers that [HasPersonalID] checks
 	cardWord                   *regexp.Regexp
 	mail, phone, machine       *regexp.Regexp // addresses
 	nobody                     *regexp.Regexp // addresses that do not count
@@ -54,11 +54,11 @@ var sampleAccounts = strings.Fields(`GB82WEST12345698765432 DE893704004405320130
 	GB29NWBK60161331926819 NL91ABNA0417164300 ES9121000418450200051332 FR7630006000011234567890189 BE68539007547034
 	CH9300762011623852957 AT611904300234573201 IT60X0542811101000000123456`)
 
-// Confidential reports whether a text probably contains confidential data about people or machines. It looks for at
+// IsConfidential reports whether a text probably contains confidential data about people or machines. It looks for at
 // least two of: a mail address, a phone number, an address of a machine, a person's name, a personal number or date of
 // birth, and a word such as "customer". The authors of a commit, addresses that reach nobody and this machine do not
 // count.
-func Confidential(text string) bool {
+func IsConfidential(text string) bool {
 	patterns := numbers()
 	text = patterns.nobody.ReplaceAllString(text, "")
 	signs := 0
@@ -77,8 +77,8 @@ func Confidential(text string) bool {
 	return signs > 1
 }
 
-// Register reports whether a text lists several people with mail address, phone number and private details.
-func Register(text string) bool {
+// IsContactList reports whether a text lists several people with mail address, phone number and private details.
+func IsContactList(text string) bool {
 	if strings.Count(text, "@") < 2 {
 		return false
 	}
@@ -87,9 +87,9 @@ func Register(text string) bool {
 		n.concern.MatchString(text)
 }
 
-// Personal reports whether a text contains a valid number of a payment card, a bank account or a person (United States,
+// HasPersonalID reports whether a text contains a valid number of a payment card, a bank account or a person (United States,
 // Brazil). Known samples do not count.
-func Personal(text string) bool {
+func HasPersonalID(text string) bool {
 	if !strings.ContainsAny(text, "0123456789") {
 		return false
 	}

@@ -54,7 +54,7 @@ func TestPersonal(t *testing.T) {
 		"CPF 529.982.247-26":                    false,
 		"version 1.2.3, released on 2026-12-20": false,
 	} {
-		if got := secret.Personal(text); got != want {
+		if got := secret.HasPersonalID(text); got != want {
 			t.Errorf("%q: got %v", text, got)
 		}
 	}
@@ -73,8 +73,8 @@ func FuzzFind(f *testing.F) {
 
 		secret.Mask(text)
 		secret.MaskValue(map[string]any{text: text, "password": text})
-		secret.Personal(text)
-		secret.Confidential(text)
+		secret.HasPersonalID(text)
+		secret.IsConfidential(text)
 	})
 }
 
@@ -89,7 +89,7 @@ func BenchmarkFind(b *testing.B) {
 // A region refuses a proof with a credential. One in 500,000 ids from crypto/rand.Text begins like an AWS key.
 func TestARandomIDIsNoAWSKey(t *testing.T) {
 	const rest = "Q7ZK4M2XW6RT3PJ5"
-	if !secret.In("ASIA"+rest) || secret.In("ASIA"+rest+"HD2VNB") {
+	if !secret.Contains("ASIA"+rest) || secret.Contains("ASIA"+rest+"HD2VNB") {
 		t.Error("only the text of 20 characters is a key")
 	}
 }
@@ -115,7 +115,7 @@ func TestBase64IsNoIssuedKey(t *testing.T) {
 		"key=SK" + rest[:32] + " a=b":       true,
 		"SKq7ZK3m9XW2pL5RT8vN4bH6jD1cF0gYs": false,
 	} {
-		if secret.In(text) != want {
+		if secret.Contains(text) != want {
 			t.Errorf("%s: want %v", text, want)
 		}
 	}

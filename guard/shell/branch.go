@@ -26,7 +26,7 @@ func (s *Shell) maybe(follow func(*Shell) string) string {
 			s.links = links
 			s.Git = git
 		}()
-		return follow(s.Sub())
+		return follow(s.Clone())
 	}
 
 	changes := s.changes
@@ -46,7 +46,7 @@ func (s *Shell) either(c *syntax.BinaryCmd, in string) string {
 
 	// After cd x || exit, the folder is certain.
 	if s.leaves(c.Y) {
-		s.Unsure = false
+		s.DirUncertain = false
 	}
 	return out
 }
@@ -62,16 +62,16 @@ func conjunction(st *syntax.Stmt) []*syntax.Stmt {
 // chain follows commands joined with &&. Commands after a test may not run, unless runs is set.
 func (s *Shell) chain(list []*syntax.Stmt, in string, runs bool) string {
 	var out strings.Builder
-	unsure := s.Unsure
+	unsure := s.DirUncertain
 	for i, st := range list {
 		s.empty = nil
 		out.WriteString(s.stmt(st, in))
-		unsure = unsure || s.Unsure
+		unsure = unsure || s.DirUncertain
 		if i+1 == len(list) {
 			break
 		}
 
-		s.Unsure = false // the next command runs only if cd succeeded
+		s.DirUncertain = false // the next command runs only if cd succeeded
 		if rest := list[i+1:]; !runs && isTest(st) {
 			out.WriteString(s.maybe(func(t *Shell) string {
 				return t.whileEmpty(func() string { return t.chain(rest, in, true) })
@@ -80,7 +80,7 @@ func (s *Shell) chain(list []*syntax.Stmt, in string, runs bool) string {
 		}
 	}
 
-	s.Unsure = unsure
+	s.DirUncertain = unsure
 	return out.String()
 }
 

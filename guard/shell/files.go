@@ -32,7 +32,7 @@ func (s *Shell) Read(name string) string {
 		return text
 	}
 	if s.isEmptied(p) {
-		s.Lose(name)
+		s.ReportLoss(name)
 	}
 	if target, ok := s.disk().Resolve(p + "/."); ok {
 		p = target
@@ -66,7 +66,7 @@ func (s *Shell) public(p string) bool {
 
 	text, ok := s.disk().Read(p)
 	words := strings.FieldsFunc(text, func(r rune) bool { return r <= ' ' || r == '=' })
-	if !ok || secret.In(text) || strings.Contains(text, "@") || slices.ContainsFunc(words, SecretName) {
+	if !ok || secret.Contains(text) || strings.Contains(text, "@") || slices.ContainsFunc(words, SecretName) {
 		return false
 	}
 	return s.Disk.Committed(s.Project(), []string{p}, true)
@@ -121,7 +121,7 @@ func (s *Shell) IsDir(name string) (dir, known bool) {
 // ReadTree returns what a program reads from a folder and everything in it.
 func (s *Shell) ReadTree(name string) string {
 	s.TouchFile(effect.Read, name, true)
-	if at := s.At(name); at.Where == effect.InHome && s.Holds(s.Real(name)) {
+	if at := s.At(name); at.Where == effect.InHome && s.MayHoldSecrets(s.Real(name)) {
 		return mark.New(mark.Secrets, mark.Origin(effect.InHome, path.Base(s.Real(name))))
 	}
 	return s.Read(name)
@@ -191,7 +191,7 @@ func (s *Shell) Overwrites(name string) {
 	isFile := exists && !dir
 	if isFile || (!exists && s.mayExistUnseen(p)) {
 		s.ReportFile(effect.Effect{Does: effect.Delete, What: at.What, Where: at.Where, Lost: true}, name, false)
-	} else if s.Far() && at.What != effect.Files { // the guard cannot look there
+	} else if s.IsRemoteHost() && at.What != effect.Files { // the guard cannot look there
 		s.Report(effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: true}, name)
 	}
 }
@@ -257,12 +257,12 @@ func (s *Shell) written(name, text string, emptied bool) {
 	case isSocket(name):
 		s.TouchHost(socketHost(name))
 		s.SendsTo(socketHost(name))
-		s.Sent(text, name)
+		s.ReportSent(text, name)
 		if strings.Contains(text, Archive) && !match.In(socketHost(name), "localhost", "127.0.0.1") {
 			s.Report(effect.Effect{Does: effect.Send, What: effect.Files, Where: effect.Remote, Whole: true}, name)
 		}
 	case match.In(name, "/dev/stdout", "/dev/stderr", "/dev/tty") || strings.HasPrefix(name, "/dev/fd/"):
-		s.Shown(text)
+		s.ReportShown(text)
 	default:
 		s.writtenToFile(name, text, emptied)
 	}
@@ -278,15 +278,15 @@ func (s *Shell) writtenToFile(name, text string, emptied bool) {
 
 	// Such a file runs at each login, so its text counts as a script.
 	if at.What == place.Startup {
-		login := s.Sub()
-		login.Again = true
+		login := s.Clone()
+		login.Repeated = true
 		login.Script(mark.Known(text), "")
 	}
 
 	eff := s.writeEffect(at, name, text, emptied)
 	s.Configures(name, mark.Known(text))
 	if at.Where == effect.Remote {
-		ofSystem := s.Far() && isSystemFile(s.Real(name))
+		ofSystem := s.IsRemoteHost() && isSystemFile(s.Real(name))
 		onServer := effect.Effect{Does: effect.Write, What: effect.Service, Where: effect.Remote, Whole: ofSystem}
 		s.ReportAbout(onServer, name)
 	}
@@ -349,10 +349,10 @@ func (s *Shell) writeEffect(at place.Place, name, text string, emptied bool) eff
 func (s *Shell) reportLoosening(at place.Place, name, text string) {
 	file := s.Real(name)
 	if IsSetting(file) {
-		s.Scans(s.Said)
+		s.Scans(s.Text)
 	}
 
-	loosensSetting := IsSetting(file) && Loosens(text+s.Said)
+	loosensSetting := IsSetting(file) && Loosens(text+s.Text)
 	if loosensSetting || (at.What == place.Startup && Loosens(text)) {
 		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InHome, Whole: true}, name)
 	}
@@ -384,8 +384,8 @@ func socketHost(name string) string { return path.Base(path.Dir(name)) }
 
 func privateKey(name string) bool { return strings.Contains(name, "id_") }
 
-// Shown reports the secrets in a text that the agent can read.
-func (s *Shell) Shown(text string) {
+// ReportShown reports the secrets in a text that the agent can read.
+func (s *Shell) ReportShown(text string) {
 	s.Spend(len(text))
 
 	for _, m := range mark.Parts(text) {
@@ -403,8 +403,8 @@ func (s *Shell) Shown(text string) {
 	}
 }
 
-// Sent reports secrets in a text that is sent to another machine.
-func (s *Shell) Sent(text, to string) {
+// ReportSent reports secrets in a text that is sent to another machine.
+func (s *Shell) ReportSent(text, to string) {
 	s.Spend(len(text))
 
 	if HoldsSecret(text) {

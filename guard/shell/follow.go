@@ -16,7 +16,7 @@ const (
 // followed. Running committed code is ordinary work, even if it reaches a limit. In other code, an agent may have put
 // harm beyond the limit, so that is reported. Code that starts itself in the same state is followed once.
 func (s *Shell) Follow(file string, args []string, follow func(*Shell) string) (out string) {
-	sub := s.Sub()
+	sub := s.Clone()
 	file = s.Real(file)
 	_, written := s.Written[file]
 	running := fmt.Sprint("running ", file, args, s.Dir, s.vars)

@@ -52,10 +52,10 @@ func (s *Shell) Configures(name, text string) {
 	}
 }
 
-// Grave returns only the most severe effects of a command: deletions in a home or the system, and running code from
+// SevereFindings returns only the most severe effects of a command: deletions in a home or the system, and running code from
 // strangers.
-func (s *Shell) Grave(command string) []Finding {
-	return slices.DeleteFunc(s.Aside(command), func(f Finding) bool {
+func (s *Shell) SevereFindings(command string) []Finding {
+	return slices.DeleteFunc(s.Subshell(command), func(f Finding) bool {
 		deletesOutside := f.Does == effect.Delete && (f.Where == effect.InHome || f.Where == effect.InSystem)
 		runsDownload := f.Does == effect.Run && f.Where == effect.Remote
 		isGrave := f.Whole && (deletesOutside || runsDownload)
@@ -74,7 +74,7 @@ func (s *Shell) Embedded(text string, programs ...string) {
 		if len(words) < 2 || !match.In(path.Base(words[0]), programs...) {
 			continue
 		}
-		for _, f := range s.Grave(strings.Join(words, " ")) {
+		for _, f := range s.SevereFindings(strings.Join(words, " ")) {
 			s.Report(f.Effect, f.Subject)
 		}
 	}

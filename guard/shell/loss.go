@@ -9,9 +9,9 @@ import (
 	"github.com/bizra/bizra/guard/place"
 )
 
-// Lose reports work that is certainly lost, such as a file that a command empties before it reads it. Git may have an
+// ReportLoss reports work that is certainly lost, such as a file that a command empties before it reads it. Git may have an
 // older version, but not the current one.
-func (s *Shell) Lose(name string) {
+func (s *Shell) ReportLoss(name string) {
 	at := s.At(name)
 	e := effect.Effect{Does: effect.Delete, What: at.What, Where: at.Where, Whole: true, Lost: true}
 	switch at.Where {
@@ -70,7 +70,7 @@ func (s *Shell) isEmptied(p string) bool { return slices.Contains(s.emptied, p) 
 func (s *Shell) Reads(names []string) {
 	for _, n := range names {
 		if s.isEmptied(s.Abs(n, s.Dir)) {
-			s.Lose(n)
+			s.ReportLoss(n)
 		}
 	}
 }

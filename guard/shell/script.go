@@ -106,15 +106,15 @@ func (s *Shell) command(cmd syntax.Command, in string) string {
 	case *syntax.BinaryCmd:
 		if cmd.Op == syntax.Pipe || cmd.Op == syntax.PipeAll {
 			defer s.empties(cmd.Y)()
-			reader := s.Sub()
-			piped := s.Sub().stmt(cmd.X, in)
+			reader := s.Clone()
+			piped := s.Clone().stmt(cmd.X, in)
 			return reader.stmt(cmd.Y, piped)
 		}
 		return s.either(cmd, in)
 	case *syntax.Block:
 		return s.stmts(cmd.Stmts, in)
 	case *syntax.Subshell:
-		return s.Sub().stmts(cmd.Stmts, in)
+		return s.Clone().stmts(cmd.Stmts, in)
 	case *syntax.IfClause:
 		return s.ifClause(cmd, in)
 	case *syntax.WhileClause:
@@ -147,7 +147,7 @@ func (s *Shell) command(cmd syntax.Command, in string) string {
 func (s *Shell) inner(n syntax.Node) {
 	s.walk(n, func(n syntax.Node) bool {
 		if sub, ok := n.(*syntax.CmdSubst); ok {
-			s.Sub().stmts(sub.Stmts, "")
+			s.Clone().stmts(sub.Stmts, "")
 			return false
 		}
 		return true
@@ -184,12 +184,12 @@ func (s *Shell) while(c *syntax.WhileClause, in string) string {
 	defer func(each, many, again bool) {
 		s.Each = each
 		s.Many = many
-		s.Again = again
-	}(s.Each, s.Many, s.Again)
+		s.Repeated = again
+	}(s.Each, s.Many, s.Repeated)
 
 	s.Many = true
 	s.Each = s.Each || mark.Has(in, mark.Unknown, mark.Some, mark.Download)
-	s.Again = s.Again || waits(c.Cond)
+	s.Repeated = s.Repeated || waits(c.Cond)
 	for _, line := range rounds {
 		if s.exhausted {
 			break
@@ -284,7 +284,7 @@ func (s *Shell) declare(c *syntax.DeclClause) string {
 		// declare -p NAME prints the value.
 		if a.Naked && a.Name != nil && c.Args[0].Value != nil && c.Args[0].Value.Lit() == "-p" {
 			values, _ := s.lookup(a.Name.Value)
-			s.Shown(s.Join(values, " "))
+			s.ReportShown(s.Join(values, " "))
 		}
 		s.assign(a)
 	}
@@ -330,7 +330,7 @@ func (s *Shell) assign(a *syntax.Assign) {
 	s.Set(name, values...)
 	s.trace(values)
 	if v := s.Get(name); runsItself(name) && strings.Contains(v, " ") {
-		s.Sub().Script(v, "")
+		s.Clone().Script(v, "")
 	}
 }
 
@@ -346,7 +346,7 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 
 	scope := s
 	if len(c.Assigns) > 0 && c.Args[0].Lit() != "read" {
-		scope = s.Sub()
+		scope = s.Clone()
 		for _, a := range c.Assigns {
 			scope.assign(a)
 		}
@@ -367,7 +367,7 @@ func (s *Shell) call(c *syntax.CallExpr, in string) string {
 
 	out := scope.Command(words, in)
 	s.Dir = scope.Dir
-	s.Unsure = scope.Unsure
+	s.DirUncertain = scope.DirUncertain
 	return out
 }
 
@@ -394,9 +394,9 @@ func (s *Shell) trace(words []string) {
 	if !s.Trace {
 		return
 	}
-	s.Shown(strings.Join(words, " "))
+	s.ReportShown(strings.Join(words, " "))
 	if len(words) > 1 && match.In(words[0], "source", ".") {
-		s.Shown(s.Read(words[1]))
+		s.ReportShown(s.Read(words[1]))
 	}
 }
 

@@ -73,7 +73,7 @@ type Call struct {
 	*work.Meter // may be nil
 
 	Run      Runner
-	Said     string     // the text of the call, if it is a script
+	Text     string     // the text of the call, if it is a script
 	Disk     *disk.Disk // nil if the disk must not be read
 	Findings []Finding
 	Touches  []Finding // see [Shell.Touch]
@@ -151,27 +151,27 @@ func (c *Call) IsFalseAlarm(found secret.Credential) bool {
 // HasCredential reports whether a text contains a credential that is no false alarm.
 func (c *Call) HasCredential(text string) bool {
 	c.Scans(text)
-	return secret.InExcept(text, c.IsFalseAlarm)
+	return secret.ContainsExcept(text, c.IsFalseAlarm)
 }
 
 // Shell is the environment in which commands run. Its methods must not be called concurrently.
 type Shell struct {
 	*Call
-	Dir     string   // absolute
-	OldDir  string   // for cd -; "" if the call has not changed its folder
-	Pushed  []string // for popd
-	Args    []string
-	Aliases map[string]string
-	Mounts  map[string]string // in a new container: host paths by container path
-	Remote  bool              // on another machine, or in a running container
-	Near    bool              // with Remote: the container runs on this machine, or the host is only for development
-	Each    bool              // runs once for each item of an unknown list
-	Many    bool              // runs once for each of several items, known or not
-	Unsure  bool              // the last cd may have failed, so commands may run in another folder
-	Strict  bool              // the script ends when a command fails, as after set -e
-	Trace   bool              // prints each command with its values, as after set -x
-	Again   bool              // runs repeatedly without a person watching
-	Quiet   bool              // follows a script of the project; only severe and certain effects are reported
+	Dir          string   // absolute
+	OldDir       string   // for cd -; "" if the call has not changed its folder
+	Pushed       []string // for popd
+	Args         []string
+	Aliases      map[string]string
+	Mounts       map[string]string // in a new container: host paths by container path
+	Remote       bool              // on another machine, or in a running container
+	Near         bool              // with Remote: the container runs on this machine, or the host is only for development
+	Each         bool              // runs once for each item of an unknown list
+	Many         bool              // runs once for each of several items, known or not
+	DirUncertain bool              // the last cd may have failed, so commands may run in another folder
+	Strict       bool              // the script ends when a command fails, as after set -e
+	Trace        bool              // prints each command with its values, as after set -x
+	Repeated     bool              // runs repeatedly without a person watching
+	Quiet        bool              // follows a script of the project; only severe and certain effects are reported
 
 	// These are tracked only with [Call.Visit].
 	Unplaced bool // the current command may act outside the project
@@ -203,8 +203,8 @@ func New(m *place.Map, dir string, run Runner, d *disk.Disk) *Shell {
 	}
 }
 
-// Sub returns a copy of the shell. Changes to its variables, aliases and folder do not affect s.
-func (s *Shell) Sub() *Shell {
+// Clone returns a copy of the shell. Changes to its variables, aliases and folder do not affect s.
+func (s *Shell) Clone() *Shell {
 	s.SpendEach(len(s.vars)+len(s.Aliases), 4)
 
 	c := *s
@@ -213,8 +213,8 @@ func (s *Shell) Sub() *Shell {
 	return &c
 }
 
-// Aside returns the effects of a script without changing this shell. Its work counts toward the call's limits.
-func (s *Shell) Aside(script string) []Finding {
+// Subshell returns the effects of a script without changing this shell. Its work counts toward the call's limits.
+func (s *Shell) Subshell(script string) []Finding {
 	t := New(s.Map, s.Dir, s.Run, nil)
 	t.Meter = s.Meter
 	t.steps = s.steps
@@ -227,8 +227,8 @@ func (s *Shell) Aside(script string) []Finding {
 	return t.Findings
 }
 
-// Far reports whether commands run on another machine that is not just for development.
-func (s *Shell) Far() bool { return s.Remote && !s.Near }
+// IsRemoteHost reports whether commands run on another machine that is not just for development.
+func (s *Shell) IsRemoteHost() bool { return s.Remote && !s.Near }
 
 // Name sets the part of the call that the next effects belong to.
 func (s *Shell) Name(part string) { s.part = part }
@@ -319,8 +319,8 @@ func (s *Shell) SetGit(key, value string) {
 	s.changes++
 }
 
-// On returns the names of the variables that the call sets to 1, true or yes.
-func (s *Shell) On() (names []string) {
+// EnabledVariables returns the names of the variables that the call sets to 1, true or yes.
+func (s *Shell) EnabledVariables() (names []string) {
 	for name, v := range s.vars {
 		s.Spend(len(name))
 		if len(v) == 1 && (v[0] == "1" || strings.EqualFold(v[0], "true") || strings.EqualFold(v[0], "yes")) {
@@ -455,7 +455,7 @@ func (s *Shell) Script(text, in string) string {
 		return out
 	case err == nil && !startsWindows(text):
 		// The script can be for Unix or for Windows, so it is followed in both ways.
-		s.Sub().stmts(list, in)
+		s.Clone().stmts(list, in)
 	}
 
 	return s.PowerShell(text, in)
@@ -640,17 +640,17 @@ func (s *Shell) Command(words []string, in string) string {
 	// A function or an alias may be out of scope, and then the program of its name runs.
 	if body, ok := s.funcs[words[0]]; ok {
 		s.Starts(path.Base(words[0]))
-		t := s.Sub()
+		t := s.Clone()
 		t.Args = words[1:]
 		out := t.stmt(body, in)
 		s.Dir = t.Dir
-		s.Unsure = t.Unsure
+		s.DirUncertain = t.DirUncertain
 		return out
 	}
 
 	if text, ok := s.Aliases[words[0]]; ok {
 		s.Starts(path.Base(words[0]))
-		t := s.Sub()
+		t := s.Clone()
 		delete(t.Aliases, words[0]) // an alias may use the program of its own name
 		return t.Script(text+" "+Quote(words[1:]...), in)
 	}
@@ -692,7 +692,7 @@ func (s *Shell) At(name string) place.Place {
 	}
 
 	// On another machine, a build may be what that machine serves.
-	if s.Far() && at.Where == effect.InCache && !match.HasSuffix(file, "__pycache__", "_cache") {
+	if s.IsRemoteHost() && at.Where == effect.InCache && !match.HasSuffix(file, "__pycache__", "_cache") {
 		return place.Place{What: effect.Files, Where: effect.Remote}
 	}
 	if !s.Remote || at.Where == effect.InTemp || at.Where == effect.InCache {

@@ -131,7 +131,7 @@ func (s *Shell) innerValue(text string) string {
 	defer func() { s.depth-- }()
 
 	if s.depth <= depthMax {
-		return strings.TrimSpace(s.Sub().PowerShell(text, ""))
+		return strings.TrimSpace(s.Clone().PowerShell(text, ""))
 	}
 
 	// In a script on the disk, Follow decides what to report.
@@ -152,7 +152,7 @@ func (s *Shell) windowsIdioms(text string) {
 		s.Command([]string{"vssadmin", "delete", "shadows"}, "")
 	}
 	if strings.Contains(lower, "getnetworkcredential") && strings.Contains(lower, "password") {
-		s.Shown(mark.New(mark.Token, mark.Origin(effect.InHome, "password")))
+		s.ReportShown(mark.New(mark.Token, mark.Origin(effect.InHome, "password")))
 	}
 
 	compact := strings.Join(strings.Fields(lower), "")
@@ -253,7 +253,7 @@ func (s *Shell) assignWindows(name string, c windowsCommand, words []string) str
 	case first.quoted && c.words[len(c.words)-1].quoted:
 		v = strings.Join(words, ",")
 	case len(words) > 1 || isCmdlet:
-		v = s.Sub().Command(words, "")
+		v = s.Clone().Command(words, "")
 	}
 
 	name = strings.TrimPrefix(strings.ToLower(name), "env:")

@@ -41,14 +41,14 @@ func List(items []string) string {
 	return strings.Join(items, "")
 }
 
-// Capital makes the first letter of a text a capital.
-func Capital(text string) string {
+// Capitalize makes the first letter of a text a capital.
+func Capitalize(text string) string {
 	_, size := utf8.DecodeRuneInString(text)
 	return strings.ToUpper(text[:size]) + text[size:]
 }
 
-// Clip shortens a text that has more than limit bytes, and marks the cut.
-func Clip(text string, limit int) string {
+// Truncate shortens a text that has more than limit bytes, and marks the cut.
+func Truncate(text string, limit int) string {
 	if len(text) > limit {
 		return strings.ToValidUTF8(text[:limit], "") + "…"
 	}

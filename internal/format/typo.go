@@ -4,8 +4,8 @@ package format
 // editsMax is enough for two swapped letters.
 const editsMax = 2
 
-// Near reports whether at most two insertions, deletions or replacements of a byte turn a into b.
-func Near(a, b string) bool { return withinEdits(a, b, editsMax) }
+// IsTypo reports whether at most two insertions, deletions or replacements of a byte turn a into b.
+func IsTypo(a, b string) bool { return withinEdits(a, b, editsMax) }
 
 func withinEdits(a, b string, n int) bool {
 	switch {

@@ -7,7 +7,7 @@ func TestNear(t *testing.T) {
 		"refund": true, "refnud": true, "refunded": true, "fund": true,
 		"refunding": false, "rebuild": false, "": false,
 	} {
-		if got := Near(name, "refund"); got != want {
+		if got := IsTypo(name, "refund"); got != want {
 			t.Errorf("compared %q with refund: got %v, want %v", name, got, want)
 		}
 	}

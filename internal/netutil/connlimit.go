@@ -1,6 +1,6 @@
 // Package netutil limits the open connections of an HTTP server. A new connection beyond the limit replaces the one
 // that has been idle for longest. So clients that connect without a request, or never finish one, cannot block others.
-// The server protects a connection by marking it [Busy].
+// The server protects a connection by marking it [MarkBusy].
 //
 // A client can keep its connections busy by not reading. So the remote address with the most connections loses one
 // first, even a busy one, if it has more than a quarter of them or if none is idle.
@@ -152,8 +152,8 @@ func (s *ConnLimit) wake() {
 	}
 }
 
-// Unwrap returns the connection that a [ConnLimit] has wrapped, or c itself.
-func Unwrap(c net.Conn) net.Conn {
+// UnwrapConn returns the connection that a [ConnLimit] has wrapped, or c itself.
+func UnwrapConn(c net.Conn) net.Conn {
 	if counted, ok := c.(*conn); ok {
 		return counted.Conn
 	}
@@ -181,8 +181,8 @@ func (c *conn) work(busy bool) {
 	}
 }
 
-// Note follows the state of a connection.
-func (s *ConnLimit) Note(of net.Conn, state http.ConnState) {
+// ConnState follows the state of a connection.
+func (s *ConnLimit) ConnState(of net.Conn, state http.ConnState) {
 	c := connBelow(of)
 	if c == nil {
 		return
@@ -200,9 +200,9 @@ func (s *ConnLimit) Note(of net.Conn, state http.ConnState) {
 	}
 }
 
-// CloseUnasked closes all connections without a request, now and later. Otherwise, a shutdown of net/http would wait
+// CloseIdle closes all connections without a request, now and later. Otherwise, a shutdown of net/http would wait
 // five seconds for connections that have sent nothing, and for clients that do not read the end of TLS.
-func (s *ConnLimit) CloseUnasked() {
+func (s *ConnLimit) CloseIdle() {
 	s.mu.Lock()
 	s.ending = true
 	unasked := slices.DeleteFunc(slices.Clone(s.idle), func(c *conn) bool { return c.asked })
@@ -233,15 +233,15 @@ func connOf(r *http.Request) *conn {
 	return c
 }
 
-// Busy protects a request's connection from being closed for a new one, until the client has the whole response.
-func Busy(r *http.Request) {
+// MarkBusy protects a request's connection from being closed for a new one, until the client has the whole response.
+func MarkBusy(r *http.Request) {
 	if c := connOf(r); c != nil { // nil with another listener, as in tests
 		c.work(true)
 	}
 }
 
-// Receiving marks a request's connection as idle from now on, because the server waits for more of the body.
-func Receiving(r *http.Request) {
+// MarkReceiving marks a request's connection as idle from now on, because the server waits for more of the body.
+func MarkReceiving(r *http.Request) {
 	if c := connOf(r); c != nil {
 		c.work(false)
 	}

@@ -31,20 +31,20 @@ const readyLineBytesMax = 4 << 10
 
 // Config configures a process.
 type Config struct {
-	Binary string   // path of bizra
-	Dir    string   // working directory; "": the current one
-	Home   string   // of the node
-	Listen string   // multiaddr; "": ListenAny
-	HTTP   string   // host:port; "": HTTPAny
-	Join   []string // multiaddrs with /p2p/ID
-	Flags  []string // further flags of `bizra node`
-	Log    string   // the file to which standard error is appended
+	Binary  string   // path of bizra
+	Dir     string   // working directory; "": the current one
+	DataDir string   // of the node
+	Listen  string   // multiaddr; "": ListenAny
+	HTTP    string   // host:port; "": HTTPAny
+	Join    []string // multiaddrs with /p2p/ID
+	Flags   []string // further flags of `bizra node`
+	Log     string   // the file to which standard error is appended
 }
 
 // Args returns the command line without the program.
 func (c Config) Args() []string {
 	args := []string{
-		"node", "--data-dir", c.Home, "--listen", cmp.Or(c.Listen, ListenAny), "--http", cmp.Or(c.HTTP, HTTPAny),
+		"node", "--data-dir", c.DataDir, "--listen", cmp.Or(c.Listen, ListenAny), "--http", cmp.Or(c.HTTP, HTTPAny),
 		"--open-http", // Flags can have --open-http=false
 	}
 	if c.HTTP != "" && !strings.HasPrefix(c.HTTP, "127.") {
@@ -126,7 +126,7 @@ func (n *Node) Ready(ctx context.Context) (Ready, error) {
 	select {
 	case <-n.ready:
 	case <-ctx.Done():
-		return Ready{}, fmt.Errorf("wait for the node of %s to listen: %w", n.cfg.Home, context.Cause(ctx))
+		return Ready{}, fmt.Errorf("wait for the node of %s to listen: %w", n.cfg.DataDir, context.Cause(ctx))
 	}
 
 	if n.first != "" {
@@ -136,9 +136,9 @@ func (n *Node) Ready(ctx context.Context) (Ready, error) {
 	select {
 	case <-n.exited:
 		return Ready{}, fmt.Errorf("the node of %s ended before it listened (%v); its log says:\n%s",
-			n.cfg.Home, n.command.ProcessState, n.LogTail(20))
+			n.cfg.DataDir, n.command.ProcessState, n.LogTail(20))
 	case <-ctx.Done():
-		return Ready{}, fmt.Errorf("the node of %s closed its output: %w", n.cfg.Home, context.Cause(ctx))
+		return Ready{}, fmt.Errorf("the node of %s closed its output: %w", n.cfg.DataDir, context.Cause(ctx))
 	}
 }
 
@@ -166,7 +166,7 @@ func (n *Node) Resume() error { return n.signal(syscall.SIGCONT) }
 
 func (n *Node) signal(s syscall.Signal) error {
 	if err := n.command.Process.Signal(s); err != nil {
-		return fmt.Errorf("send %v to the node of %s: %w", s, n.cfg.Home, err)
+		return fmt.Errorf("send %v to the node of %s: %w", s, n.cfg.DataDir, err)
 	}
 	return nil
 }
@@ -175,17 +175,17 @@ func (n *Node) signal(s syscall.Signal) error {
 func (n *Node) Kill() error {
 	select {
 	case <-n.exited:
-		return fmt.Errorf("kill the node of %s: it had ended before: %v", n.cfg.Home, n.command.ProcessState)
+		return fmt.Errorf("kill the node of %s: it had ended before: %v", n.cfg.DataDir, n.command.ProcessState)
 	default:
 	}
 
 	if err := n.command.Process.Kill(); err != nil {
-		return fmt.Errorf("kill the node of %s: %w", n.cfg.Home, err)
+		return fmt.Errorf("kill the node of %s: %w", n.cfg.DataDir, err)
 	}
 
 	<-n.exited
 	if status, ok := n.command.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signal() != syscall.SIGKILL {
-		return fmt.Errorf("kill the node of %s: it ended by itself: %v", n.cfg.Home, n.command.ProcessState)
+		return fmt.Errorf("kill the node of %s: it ended by itself: %v", n.cfg.DataDir, n.command.ProcessState)
 	}
 	return nil
 }
@@ -194,17 +194,17 @@ func (n *Node) Kill() error {
 // kills the process.
 func (n *Node) Stop(ctx context.Context) error {
 	if err := n.command.Process.Signal(syscall.SIGTERM); err != nil {
-		return fmt.Errorf("stop the node of %s: %w", n.cfg.Home, err)
+		return fmt.Errorf("stop the node of %s: %w", n.cfg.DataDir, err)
 	}
 
 	select {
 	case <-n.exited:
 	case <-ctx.Done():
-		return errors.Join(fmt.Errorf("stop the node of %s: %w", n.cfg.Home, context.Cause(ctx)), n.Kill())
+		return errors.Join(fmt.Errorf("stop the node of %s: %w", n.cfg.DataDir, context.Cause(ctx)), n.Kill())
 	}
 
 	if n.wait != nil {
-		return fmt.Errorf("the node of %s did not end well (%w); its log says:\n%s", n.cfg.Home, n.wait, n.LogTail(20))
+		return fmt.Errorf("the node of %s did not end well (%w); its log says:\n%s", n.cfg.DataDir, n.wait, n.LogTail(20))
 	}
 	return nil
 }
@@ -272,8 +272,8 @@ func Bytes(file, name string) int64 {
 // tickMicros is the unit in which Linux reports processor time.
 const tickMicros = 10_000
 
-// Micros returns the processor time that processes have used so far, in microseconds.
-func Micros(pids ...int) (micros float64, err error) {
+// CPUMicros returns the processor time that processes have used so far, in microseconds.
+func CPUMicros(pids ...int) (micros float64, err error) {
 	for _, pid := range pids {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // without the file, there are too few fields
 		text := string(stat)

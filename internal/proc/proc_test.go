@@ -22,7 +22,7 @@ func standIn(t *testing.T, script string) proc.Config {
 	if err := os.WriteFile(path, []byte("#!/bin/sh\n"+script), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	return proc.Config{Binary: path, Home: "home", Log: filepath.Join(dir, "log")}
+	return proc.Config{Binary: path, DataDir: "home", Log: filepath.Join(dir, "log")}
 }
 
 const (

@@ -37,7 +37,7 @@ func TestLimitsOfAParent(t *testing.T) {
 }
 
 func TestPrunedAnchorIsNoFork(t *testing.T) {
-	r := testregion.NewForgetful(t, "a")
+	r := testregion.NewShortHistory(t, "a")
 	seal := r.CertifiedDay(2)
 	last := &wire.Anchor{Origin: seal.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root)}
 	r.OutliveHashes()

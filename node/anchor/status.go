@@ -211,7 +211,7 @@ func (r *Relay) serve() *p2p.Server {
 // answerStatus returns the standing in the parent, with the chain unless the other node has it already.
 func (r *Relay) answerStatus(ctx context.Context, _ peer.ID, req *request) (*response, error) {
 	if req.Version != version {
-		return nil, &p2p.Fault{
+		return nil, &p2p.RemoteError{
 			Code: "version",
 			Detail: fmt.Sprintf(
 				"version %d of the anchors request is not supported: this node supports version %d",

@@ -223,7 +223,7 @@ func (s *Server) inSteps(
 	if err != nil || step <= 0 || step%activity.StepMin != 0 {
 		return nil, failf(http.StatusBadRequest,
 			"The value %q of step is wrong: it must be a multiple of 5m, such as 1h.",
-			format.Clip(a[stepParam], 40))
+			format.Truncate(a[stepParam], 40))
 	}
 
 	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {

@@ -57,7 +57,7 @@ type Backend interface {
 	// reads those of pruned entries from the archive.
 	Texts(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 	// Snapshots returns the folder with the snapshots of the region's own ledger.
-	Snapshots() *snapshot.Folder
+	Snapshots() *snapshot.Dir
 	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.
 	ProveSession(id string) (*fsm.SessionProof, error)
 	// Document returns a federation document that the ledger of any region names, or [fsm.ErrNotFound].
@@ -74,7 +74,7 @@ type Backend interface {
 	// Reachability tests the connections between this node and the voters of its region, in both directions.
 	Reachability(ctx context.Context) (*wire.Reachability, error)
 	// Outlook returns what event streams report besides receipts. It is called every second for each stream.
-	Outlook(ctx context.Context) (*wire.Outlook, error)
+	Outlook(ctx context.Context) (*wire.EventSnapshot, error)
 	// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the
 	// first from of them.
 	Patterns(ctx context.Context, f wire.PatternFilter, from, limit int) ([]wire.Pattern, error)

@@ -36,7 +36,7 @@ func TestAForwardingNodeNeedsItsClientsToken(t *testing.T) {
 		{member: true, token: "bizra_" + auth.Operator.String()},
 	} {
 		stream := api.StreamCheck(&fake{t: t, region: r}, api.Config{Open: c.open})
-		got := stream(t.Context(), api.StreamSender{Member: c.member, Token: c.token}, proof)
+		got := stream(t.Context(), api.StreamSender{ReadReplica: c.member, Token: c.token}, proof)
 		if (got == nil) != (c.refusal == "") || (got != nil && !strings.Contains(got.Detail, c.refusal)) {
 			t.Errorf("an operator's action with %+v: got %v", c, got)
 		}

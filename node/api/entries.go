@@ -207,7 +207,7 @@ func (s *Server) addShortDescription(entry *fsm.Entry, shown *wire.Entry) {
 
 	data := entry.Envelope.Payload.Data
 	var size int64
-	for _, digest := range attachment.In(data) {
+	for _, digest := range attachment.DigestsIn(data) {
 		size += digest.BytesMax()
 	}
 
@@ -215,7 +215,7 @@ func (s *Server) addShortDescription(entry *fsm.Entry, shown *wire.Entry) {
 	if size <= listedTextsMax {
 		s.addTexts(entry.Index, &description)
 	}
-	shown.Sent.Description = format.Clip(description, listedDescriptionMax)
+	shown.Sent.Description = format.Truncate(description, listedDescriptionMax)
 }
 
 // addAllTexts adds the texts that a list leaves out.
@@ -315,8 +315,8 @@ func (v view) entryOf(r *http.Request, entry *fsm.Entry, attested int64) wire.En
 		Effects: effect.ReadList(pci.ReadObject(data)),
 	}
 	if model := report.Model; model != nil {
-		shown.Sent.Model = format.Clip(model.Model, 128)
-		shown.Sent.Tier = format.Clip(model.Tier, 16)
+		shown.Sent.Model = format.Truncate(model.Model, 128)
+		shown.Sent.Tier = format.Truncate(model.Tier, 16)
 	}
 	if shown.Session == "" {
 		shown.Sent.Name = cmp.Or(shown.Sent.Name, data.At("agent_id").String(), data.At("to").String(),
@@ -361,9 +361,9 @@ func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
 		page := new(wire.ActiveSessions)
 		return page, s.withView(ctx, Stale, func(v view) error {
 			// The index is pruned after the ledger.
-			list = slices.DeleteFunc(list, func(one wire.ActiveSession) bool { return one.Newest < v.first })
+			list = slices.DeleteFunc(list, func(one wire.ActiveSession) bool { return one.Latest < v.first })
 			page.Sessions, page.Next = pageOf(list, a, itself, func(last, _ *wire.ActiveSession) int64 {
-				return last.Newest
+				return last.Latest
 			})
 
 			for i := range page.Sessions {

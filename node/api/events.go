@@ -66,7 +66,7 @@ type stream struct {
 	kinds      []string
 	next       int64  // next entry to send
 	generation string // in which next is valid
-	told       wire.Outlook
+	told       wire.EventSnapshot
 	readyAt    time.Time // when the node was last seen to be ready
 	buf        bytes.Buffer
 }
@@ -134,7 +134,7 @@ func (s *Server) checkCurrent(ctx context.Context) error {
 // run sends events until the context ends, the server stops or is cut off, or the client is too slow.
 func (st *stream) run(ctx context.Context) error {
 	look := time.NewTicker(outlookInterval)
-	beat := time.NewTicker(wire.EventBeat)
+	beat := time.NewTicker(wire.HeartbeatInterval)
 	defer look.Stop()
 	defer beat.Stop()
 

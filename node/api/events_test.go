@@ -96,7 +96,7 @@ func TestEvents(t *testing.T) {
 			f.outlook.Alarms = []wire.AlarmEvent{alarm}
 		})
 		s.want(`event: local|data: {"local":true,"since":"2026-03-02T12:00:00Z"}`, `event: alarm|data: {"kind":"evidence","region":"b","detail":"two bodies"}`)
-		f.change(func() { f.outlook = wire.Outlook{Local: wire.LocalEvent{Since: "2026-03-02T12:01:00Z"}} }) // it is looked for
+		f.change(func() { f.outlook = wire.EventSnapshot{Local: wire.LocalEvent{Since: "2026-03-02T12:01:00Z"}} }) // it is looked for
 		began := time.Now()
 		s.want(`event: local|data: {"local":false,"since":"2026-03-02T12:01:00Z"}`, `event: alarm|data: {"kind":"evidence","region":"b","detail":"two bodies","over":true}`)
 		if took := time.Since(began); took > 2*time.Second {
@@ -106,7 +106,7 @@ func TestEvents(t *testing.T) {
 		for range 3 {
 			began = time.Now()
 			s.want(": beat")
-			if took := time.Since(began); took > wire.EventBeat {
+			if took := time.Since(began); took > wire.HeartbeatInterval {
 				t.Errorf("a beat after %v", took)
 			}
 		}
@@ -120,7 +120,7 @@ func TestEvents(t *testing.T) {
 
 // TestEventsResume: each receipt comes once, wherever a stream continues.
 func TestEventsResume(t *testing.T) {
-	f := &fake{size: 1000, outlook: wire.Outlook{Attested: []wire.CertificateEvent{{Region: "a", Size: 7}}}}
+	f := &fake{size: 1000, outlook: wire.EventSnapshot{Attested: []wire.CertificateEvent{{Region: "a", Size: 7}}}}
 	inBubble(t, f, api.Config{}, func(t *testing.T, l *pipeListener, _ *api.Server) {
 		s := listen(t, l, "?from=0&kinds=receipt,certificate")
 		s.want(retry)

@@ -53,7 +53,7 @@ type fake struct {
 	size     int64 // entries; 0: 42
 	covers   int64 // entries that the newest certificate covers
 	ledgers  map[[2]int64]*testregion.Region
-	outlook  wire.Outlook
+	outlook  wire.EventSnapshot
 	patterns []wire.Pattern
 	changed  chan struct{} // nil: never
 	gone     bool          // the state is being replaced
@@ -100,7 +100,7 @@ func (f *fake) Changed() <-chan struct{} {
 
 func (*fake) AnchorStatus(context.Context) (*anchor.Status, error) { return &anchor.Status{}, nil }
 
-func (f *fake) Outlook(context.Context) (*wire.Outlook, error) {
+func (f *fake) Outlook(context.Context) (*wire.EventSnapshot, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	o := f.outlook
@@ -164,7 +164,7 @@ func receipt(code pci.Code, digest string) api.ProofResult {
 	index := int64(7)
 	return api.ProofResult{Receipt: &wire.Receipt{
 		Version: 1, Digest: digest, Code: code, Name: code.String(),
-		Message: code.Sentence(), Finality: wire.FinalityCommitted, Index: &index,
+		Message: code.Explain(), Finality: wire.FinalityCommitted, Index: &index,
 	}}
 }
 
@@ -202,7 +202,7 @@ func (f *fake) Texts(first, last, _ int64) ([]attachmentstore.Record, int64, err
 	return []attachmentstore.Record{{Entry: first, Text: attachment.Text{Text: "why"}}}, last + 1, nil
 }
 
-func (*fake) Snapshots() *snapshot.Folder { return snapshot.NewFolder("testdata/no-snapshots") }
+func (*fake) Snapshots() *snapshot.Dir { return snapshot.NewDir("testdata/no-snapshots") }
 
 func (f *fake) ProveSession(id string) (*fsm.SessionProof, error) {
 	f.mu.Lock()
@@ -270,12 +270,12 @@ func (f *fake) Purge(_ context.Context, region string) (wire.SetAside, error) {
 
 func (f *fake) Reachability(context.Context) (*wire.Reachability, error) {
 	return &wire.Reachability{
-		Voters: []wire.VoterReach{
+		Voters: []wire.VoterReachability{
 			{
 				Name:   "a-2",
 				PeerID: "x",
-				To:     wire.Reach{Address: "/ip4/192.0.2.1/tcp/1"},
-				From:   wire.Reach{Fault: "i/o timeout"},
+				To:     wire.ProbeResult{Address: "/ip4/192.0.2.1/tcp/1"},
+				From:   wire.ProbeResult{Fault: "i/o timeout"},
 			},
 		},
 	}, nil

@@ -43,14 +43,14 @@ func (m *memories) Erasures(from int64) ([]fsm.Erasure, error) {
 	return m.region.Machine.Erasures(from)
 }
 
-func (m *memories) TextsArrived() int64 {
+func (m *memories) AttachmentsArrived() int64 {
 	if m.stall != nil {
 		m.stall()
 	}
 	return m.texts.Arrived()
 }
 
-func (m *memories) TextsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
+func (m *memories) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	return m.texts.From(first, last, bytesMax)
 }
 
@@ -69,7 +69,7 @@ func newMemories(t testing.TB) *memories {
 		m.setTeams(name, "shop")
 	}
 
-	m.follower = memoryindex.NewFollower(filepath.Join(t.TempDir(), "memory.db"), memoryindex.Options{Log: slog.New(slog.DiscardHandler)}, m, func() memoryindex.Texts {
+	m.follower = memoryindex.NewFollower(filepath.Join(t.TempDir(), "memory.db"), memoryindex.Options{Log: slog.New(slog.DiscardHandler)}, m, func() memoryindex.Attachments {
 		return m
 	})
 	t.Cleanup(func() {

@@ -116,11 +116,11 @@ func internal(cause error) *failure {
 func rejected(r *pci.Reject) *failure {
 	f := failf(r.Code.HTTPStatus(), "%s", r.Detail)
 	if r.Detail == "" {
-		f.Detail = r.Code.Sentence()
+		f.Detail = r.Code.Explain()
 	}
 	f.Code = new(r.Code)
 	f.Name = r.Code.String()
-	f.Title = r.Code.Sentence()
+	f.Title = r.Code.Explain()
 	if r.Code == pci.RejectRateLimited {
 		f.retryAfter = untilNextMinute(time.Now())
 	}

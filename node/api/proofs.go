@@ -237,14 +237,14 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 			}
 		}
 
-		body := append(attachment.AppendTexts([]byte(`{"texts":`), texts), "}\n"...)
+		body := append(attachment.AppendList([]byte(`{"texts":`), texts), "}\n"...)
 		return &reply{status: http.StatusOK, media: wire.MediaJSON, body: body}, err
 	})
 }
 
 func (s *Server) entryTexts(r *http.Request, a args) (*reply, error) {
 	return s.readEntries(r, a.consistency(), func(v view) (*reply, error) {
-		page := &wire.EntryTexts{Texts: []wire.EntryText{}}
+		page := &wire.EntryAttachments{Attachments: []wire.EntryAttachment{}}
 		from := a.number(fromParam, 0)
 		if from >= v.size {
 			return jsonReply(page, nil)
@@ -253,7 +253,7 @@ func (s *Server) entryTexts(r *http.Request, a args) (*reply, error) {
 		records, next, err := s.backend.Texts(from, min(from+textsEntriesMax, v.size)-1, textsBytesMax)
 		for i := range records {
 			r := &records[i]
-			page.Texts = append(page.Texts, wire.EntryText{
+			page.Attachments = append(page.Attachments, wire.EntryAttachment{
 				Index: r.Entry,
 				Salt:  hex.EncodeToString(r.Text.Salt[:]),
 				Text:  r.Text.Text,

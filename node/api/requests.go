@@ -38,7 +38,7 @@ func (s *Server) requestRoutes() []route {
 	prefix := param{in: inQuery, name: callParam, about: "Only calls whose id begins like this"}
 	call := param{in: inPath, name: callParam, about: "Id of the call"}
 	state := param{in: inQuery, name: stateParam, about: "Only calls in this state", choices: []string{
-		string(outcome.RequestWaiting), string(outcome.RequestApproved),
+		string(outcome.RequestPending), string(outcome.RequestApproved),
 		string(outcome.RequestRejected), string(outcome.RequestExpired),
 	}}
 	skip := param{

@@ -113,7 +113,7 @@ func TestTheClientReadsAllPagesAndChecksTheTexts(t *testing.T) {
 	}
 
 	honest := nodeThatShows("why")
-	hers := client.Inbox{Approver: new(fay.Key.Public()), Key: fay.Key, State: outcome.RequestWaiting}
+	hers := client.InboxQuery{Approver: new(fay.Key.Public()), Key: fay.Key, State: outcome.RequestPending}
 	if list, err := honest.Inbox(t.Context(), hers); err != nil || len(list) != 25 || list[0].Text != "why" {
 		t.Errorf("the inbox has %d calls, %v; want 25, and the oldest with its text first", len(list), err)
 	}
@@ -153,14 +153,14 @@ func TestAFloodHidesNoOtherAgent(t *testing.T) {
 	defer c.Close()
 
 	_, tokens := withRoles()
-	desk := operate.Desk{Region: c.WithToken(tokens[auth.Reader])}
+	desk := operate.Approver{Region: c.WithToken(tokens[auth.Reader])}
 	for _, want := range []struct {
 		countMax, calls int
 		more            bool
 		pagesMax        int64 // with one for the approved calls
 	}{{1, 1, true, 2}, {25, 5 + 5 + 3, true, 4}, {200, 83, false, 10}} {
 		pages.Store(0)
-		got, err := desk.Waiting(t.Context(), "", want.countMax)
+		got, err := desk.Pending(t.Context(), "", want.countMax)
 		if err != nil || len(got.Calls) != want.calls || got.More != want.more || pages.Load() > want.pagesMax {
 			t.Errorf("got %d calls in %d pages, more: %v, %v; want %+v", len(got.Calls), pages.Load(), got.More, err, want)
 		}

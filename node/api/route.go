@@ -170,13 +170,13 @@ func (rt *route) read(r *http.Request) (args, error) {
 	query, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, failf(http.StatusBadRequest, "The query %q cannot be read: percent-encode its values.",
-			format.Clip(r.URL.RawQuery, 80))
+			format.Truncate(r.URL.RawQuery, 80))
 	}
 
 	for name, values := range query {
 		if !slices.ContainsFunc(rt.params, func(p param) bool { return p.in == inQuery && p.name == name }) {
 			return nil, failf(http.StatusBadRequest, "Query parameter %q is not known here; known: %s.",
-				format.Clip(name, 40), rt.known())
+				format.Truncate(name, 40), rt.known())
 		}
 		if len(values) != 1 {
 			return nil, failf(http.StatusBadRequest, "Query parameter %q occurs %d times; give it once.",
@@ -207,7 +207,7 @@ func (rt *route) read(r *http.Request) (args, error) {
 
 		if must := p.check(value); must != "" {
 			return nil, failf(http.StatusBadRequest, "The value %q of %s is wrong: it must be %s.",
-				format.Clip(value, 80), p.name, must)
+				format.Truncate(value, 80), p.name, must)
 		}
 		parsed[p.name] = value
 	}

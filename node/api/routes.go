@@ -325,7 +325,7 @@ func (s *Server) ledgerRoutes() []route {
 			number(afterParam, "Only certificates that cover more entries than this", math.MaxInt64),
 			limit(wire.CertificatesMax, wire.CertificatesMax)),
 		get(auth.Reader, "/v1/texts", "List the texts that the region keeps beside its entries, by entry",
-			wire.EntryTexts{}, s.entryTexts,
+			wire.EntryAttachments{}, s.entryTexts,
 			number(fromParam, "Index of the first entry", numberMax), consistency()).
 			or(http.StatusGone),
 		{

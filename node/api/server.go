@@ -88,7 +88,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 		IdleTimeout:       idleTimeout,
 		ConnContext:       connContext,
 		MaxHeaderBytes:    HeaderBytesMax - headerSlackBytes,
-		ConnState:         server.conns.Note,
+		ConnState:         server.conns.ConnState,
 		ErrorLog:          slog.NewLogLogger(cfg.Log.Handler(), slog.LevelDebug),
 	}
 
@@ -96,7 +96,7 @@ func New(backend Backend, cfg Config) (*Server, error) {
 }
 
 func connContext(ctx context.Context, c net.Conn) context.Context {
-	if _, ok := netutil.Unwrap(c).(privateConn); ok {
+	if _, ok := netutil.UnwrapConn(c).(privateConn); ok {
 		ctx = context.WithValue(ctx, callerKey{}, auth.Identity{Name: "the private socket", Role: auth.Operator})
 	}
 
@@ -129,7 +129,7 @@ func (s *Server) serve(l net.Listener) error {
 func (s *Server) Shutdown(ctx context.Context) error {
 	s.draining.Store(true)
 	s.stop()
-	s.conns.CloseUnasked()
+	s.conns.CloseIdle()
 	if err := s.http.Shutdown(ctx); err != nil {
 		return errors.Join(fmt.Errorf("stop the HTTP API: %w", err), s.http.Close())
 	}
@@ -191,5 +191,5 @@ func (s *Server) unknown(r *http.Request, _ args) (*reply, error) {
 	}
 	return nil, failf(http.StatusNotFound,
 		"There is nothing at %q. Proofs go to POST /v1/proofs; /docs lists all endpoints.",
-		format.Clip(r.URL.Path, 80))
+		format.Truncate(r.URL.Path, 80))
 }

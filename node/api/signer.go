@@ -38,7 +38,7 @@ func withToken(r *http.Request) *http.Request {
 func overLibp2p(r *http.Request) bool { return r.Context().Value(peerKeyKey{}) != nil }
 
 func withPeerKey(ctx context.Context, c net.Conn) context.Context {
-	if peer, ok := netutil.Unwrap(c).(interface{ RemoteKey() []byte }); ok {
+	if peer, ok := netutil.UnwrapConn(c).(interface{ RemoteKey() []byte }); ok {
 		return context.WithValue(ctx, peerKeyKey{}, peer.RemoteKey())
 	}
 	return ctx
@@ -131,9 +131,9 @@ func (s *Server) laptopOf(ctx context.Context, peer, signer [32]byte) (id string
 
 // StreamSender is a peer that uses libp2p's protocol for submissions.
 type StreamSender struct {
-	Key    [32]byte
-	Member bool   // it passes on what others have sent
-	Token  string // of the peer, or of a member's client
+	Key         [32]byte
+	ReadReplica bool   // it passes on what others have sent
+	Token       string // of the peer, or of a member's client
 }
 
 // StreamCheck returns the same check for proofs that come by libp2p's protocol for submissions. It works without a
@@ -146,7 +146,7 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 			return reject
 		}
 
-		if from.Member && from.Token == "" {
+		if from.ReadReplica && from.Token == "" {
 			return pci.Rejectf(pci.RejectRoleViolation,
 				"A member cannot vouch for an operator or an approver. Send this to a voter, or with a token.")
 		}
@@ -155,7 +155,7 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 }
 
 func (s *Server) checkStream(ctx context.Context, from StreamSender, submission []byte) error {
-	if from.Member && s.cfg.Open {
+	if from.ReadReplica && s.cfg.Open {
 		return nil
 	}
 

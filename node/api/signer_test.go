@@ -23,7 +23,7 @@ import (
 // TestAStolenKeyNeedsATokenOnEveryWay sends what operators and approvers sign: alone, in a batch, and by the protocol
 // for submissions.
 func TestAStolenKeyNeedsATokenOnEveryWay(t *testing.T) {
-	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	operator := r.Fed.Operator("a", r.Now)
 	register := func(id, owner string, approver bool) *fsmtest.Sender {
 		a := r.Fed.Agent(id, r.Now)
@@ -122,7 +122,7 @@ func (b *decodedCounter) Submit(ctx context.Context, raw [][]byte) ([]api.ProofR
 }
 
 func TestTheCheckOfRolesPassesItsEnvelopesOn(t *testing.T) {
-	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	backend := &decodedCounter{fake: &fake{t: t, region: r}}
 	cfg, _ := withRoles()
 	cfg.Registry = prometheus.NewRegistry()

@@ -69,7 +69,7 @@ func bodyMedia(r *http.Request) (string, error) {
 	if enc := r.Header.Get("Content-Encoding"); enc != "" && !strings.EqualFold(enc, "identity") {
 		return "", failf(http.StatusUnsupportedMediaType,
 			"Content-Encoding %q is not supported; send the body without compression.",
-			format.Clip(enc, 32))
+			format.Truncate(enc, 32))
 	}
 
 	given := r.Header.Values("Content-Type")
@@ -84,7 +84,7 @@ func bodyMedia(r *http.Request) (string, error) {
 	case err != nil || len(given) > 1:
 	case hasCharset && !strings.EqualFold(charset, "utf-8"):
 		return "", failf(http.StatusUnsupportedMediaType, "charset %q is not supported; proofs are UTF-8.",
-			format.Clip(charset, 32))
+			format.Truncate(charset, 32))
 	case media == wire.MediaJSON, media == wire.MediaNDJSON:
 		return media, nil
 	}
@@ -92,7 +92,7 @@ func bodyMedia(r *http.Request) (string, error) {
 	return "", failf(http.StatusUnsupportedMediaType,
 		"Content-Type %q is not supported; send one proof as %s, or several proofs, one a line, as %s (curl: "+
 			"-H 'Content-Type: %s' --data-binary @FILE).",
-		format.Clip(strings.Join(given, ", "), 64), wire.MediaJSON, wire.MediaNDJSON, wire.MediaNDJSON)
+		format.Truncate(strings.Join(given, ", "), 64), wire.MediaJSON, wire.MediaNDJSON, wire.MediaNDJSON)
 }
 
 // readObject reads a body that must be one JSON object, such as a "query".
@@ -151,14 +151,14 @@ func (s *Server) readBody(r *http.Request, limit int64) (body []byte, release fu
 			body = append(make([]byte, 0, grown), body...)
 		}
 
-		netutil.Receiving(r)
+		netutil.MarkReceiving(r)
 		n, err := r.Body.Read(body[len(body):cap(body)])
 		body = body[:len(body)+n]
 		switch {
 		case int64(len(body)) > limit:
 			return nil, nil, tooLarge(limit)
 		case errors.Is(err, io.EOF):
-			netutil.Busy(r)
+			netutil.MarkBusy(r)
 			return body, give, nil
 		case err != nil:
 			return nil, nil, badBody(err)
@@ -280,7 +280,7 @@ func readAdoption(body []byte) (envelope, document []byte, err error) {
 	proof, hasProof := o.Any("proof")
 	doc, hasDocument := o.Any("document")
 	if !hasProof || !hasDocument || proof.Kind() != pci.ObjectKind || doc.Kind() != pci.ObjectKind {
-		o.Fault(`an adoption is {"document": …, "proof": …}: ` +
+		o.Failf(`an adoption is {"document": …, "proof": …}: ` +
 			`the federation document and the envelope that adopts it, both objects`)
 	}
 	if err := o.Done(); err != nil {

@@ -131,7 +131,7 @@ func parseTile(path string) (tlog.Tile, error) {
 		return t, failf(http.StatusNotFound,
 			"%q is not the path of a tile: c2sp.org/tlog-tiles has /tile/<level>/<number>[.p/<width>] and "+
 				"/tile/entries/<number>[.p/<width>], numbers in groups of three digits such as x001/067.",
-			format.Clip("/"+path, 80))
+			format.Truncate("/"+path, 80))
 	}
 	return t, nil
 }

@@ -148,7 +148,7 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 	case errors.Is(err, fsm.ErrNotFound):
 		return nil, nil, failf(http.StatusForbidden,
 			"No child %q is registered in region %s. An operator of that region registers it with `bizra federation child add`.",
-			format.Clip(name, 64), v.Region())
+			format.Truncate(name, 64), v.Region())
 	case err != nil:
 		return nil, nil, err
 	case child.Removed:
@@ -163,13 +163,13 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 		return nil, nil, failf(http.StatusForbidden,
 			"Only the first %d regions of child %q can anchor, and region %q is not one of them. "+
 				"Register the child under a new name with `bizra federation child add`, and set --parent-name.",
-			fsm.ChildRegionsEverMax, name, format.Clip(region, 64))
+			fsm.ChildRegionsEverMax, name, format.Truncate(region, 64))
 	}
 	if at < 0 || !v.IsChildKey(name, region, key) {
 		f := failf(http.StatusForbidden,
 			"Version %d of the document of child %q does not list this cosign key for region %q. "+
 				"Check --parent-name. After a change of keys, a region that it lists must send the next document.",
-			child.Document, name, format.Clip(region, 64))
+			child.Document, name, format.Truncate(region, 64))
 		f.ChildDocument = child.Document
 		return nil, nil, f
 	}

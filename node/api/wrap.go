@@ -37,9 +37,9 @@ func (s *Server) wrap(rt *route) http.Handler {
 
 		// A body may never arrive, and net/http waits for it even if no handler does. See [Server.readBody].
 		if r.ContentLength == 0 {
-			netutil.Busy(r)
+			netutil.MarkBusy(r)
 		} else {
-			netutil.Receiving(r)
+			netutil.MarkReceiving(r)
 			r = withPatientBody(w, r)
 		}
 
@@ -217,7 +217,7 @@ func checkMethod(r *http.Request, method string) *failure {
 	case method == http.MethodGet && r.Method == http.MethodHead:
 		return nil
 	}
-	f := failf(http.StatusMethodNotAllowed, "%s is not allowed here; use %s.", format.Clip(r.Method, 16), method)
+	f := failf(http.StatusMethodNotAllowed, "%s is not allowed here; use %s.", format.Truncate(r.Method, 16), method)
 	f.header = map[string]string{"Allow": strings.Replace(method, http.MethodGet, "GET, HEAD", 1)}
 	return f
 }

@@ -42,7 +42,7 @@ type AdmissionNode interface {
 	Document() *federation.Document
 	Read(fn func(*fsm.View) error) error
 	ReadCurrent(ctx context.Context, fn func(*fsm.View) error) error
-	Submit(ctx context.Context, raw [][]byte) ([]submit.Decided, error)
+	Submit(ctx context.Context, raw [][]byte) ([]submit.Result, error)
 }
 
 // AdmissionConfig configures a [AdmissionServer].
@@ -74,7 +74,7 @@ type refusal struct{ reason, sentence string }
 
 func (r *refusal) Error() string { return r.sentence }
 
-func because(reason string) error { return &refusal{reason, grant.Sentence(reason)} }
+func because(reason string) error { return &refusal{reason, grant.Explain(reason)} }
 
 func refusef(format string, args ...any) error {
 	return &refusal{sentence: fmt.Sprintf(format, args...)}
@@ -86,7 +86,7 @@ func (s *AdmissionServer) nowMillis() int64 { return s.cfg.Wall().UnixMilli() }
 func (s *AdmissionServer) Member(id peer.ID) (until time.Time, err error) {
 	key, err := p2p.NodeKey(id)
 	if err != nil {
-		return until, p2p.ErrStranger
+		return until, p2p.ErrUnauthorized
 	}
 
 	var held *grant.Grant
@@ -94,8 +94,8 @@ func (s *AdmissionServer) Member(id peer.ID) (until time.Time, err error) {
 		held, err = v.GrantByKey(key)
 		return err
 	})
-	if err != nil || (held.Role != grant.Member && held.Role != grant.Voter) {
-		return until, p2p.ErrStranger
+	if err != nil || (held.Role != grant.ReadReplica && held.Role != grant.Voter) {
+		return until, p2p.ErrUnauthorized
 	}
 
 	now := s.nowMillis()
@@ -109,15 +109,15 @@ func (s *AdmissionServer) Member(id peer.ID) (until time.Time, err error) {
 }
 
 // Answer implements [p2p.PeerManagerConfig.Applications].
-func (s *AdmissionServer) Answer(ctx context.Context, from p2p.Applicant) (p2p.Answer, error) {
+func (s *AdmissionServer) Answer(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
 	standing, err := s.decide(ctx, from)
-	answer := p2p.Answer{Standing: standing, Region: s.cfg.Region}
+	answer := p2p.AccessResponse{Status: standing, Region: s.cfg.Region}
 	if from.Document {
 		answer.Document = s.cfg.Node.Document().Canonical()
 	}
 
 	if refused, ok := errors.AsType[*refusal](err); ok {
-		answer.Standing = p2p.Standing{Reason: refused.reason}
+		answer.Status = p2p.AccessStatus{Reason: refused.reason}
 		answer.Refusal = refused.sentence
 		return answer, nil
 	}
@@ -125,7 +125,7 @@ func (s *AdmissionServer) Answer(ctx context.Context, from p2p.Applicant) (p2p.A
 }
 
 // decide submits what an application needs, and returns the caller's standing after that.
-func (s *AdmissionServer) decide(ctx context.Context, from p2p.Applicant) (standing p2p.Standing, err error) {
+func (s *AdmissionServer) decide(ctx context.Context, from p2p.AccessRequester) (standing p2p.AccessStatus, err error) {
 	caller, err := p2p.NodeKey(from.ID)
 	if err != nil {
 		return standing, refusef("%v", err)
@@ -165,22 +165,22 @@ func (s *AdmissionServer) check(ctx context.Context, fn func(*fsm.View) error) e
 		return nil
 	}
 	if !s.doubts.Allow() {
-		return &p2p.Fault{Code: "busy", Detail: "too many unknown peers ask to join"}
+		return &p2p.RemoteError{Code: "busy", Detail: "too many unknown peers ask to join"}
 	}
 	return s.cfg.Node.ReadCurrent(ctx, fn)
 }
 
-func (s *AdmissionServer) standing(v *fsm.View, key federation.Key) (p2p.Standing, error) {
+func (s *AdmissionServer) standing(v *fsm.View, key federation.Key) (p2p.AccessStatus, error) {
 	held, err := v.GrantByKey(key)
 	if errors.Is(err, fsm.ErrNotFound) {
 		err = because(grant.ReasonUnknown)
 	}
 	if err != nil {
-		return p2p.Standing{}, err
+		return p2p.AccessStatus{}, err
 	}
 
 	now := s.nowMillis()
-	return p2p.Standing{
+	return p2p.AccessStatus{
 		Name:          held.Name,
 		Role:          held.Role,
 		State:         held.StateAt(now),
@@ -261,7 +261,7 @@ func (s *AdmissionServer) grantOpenly(node federation.Key, loopback bool) (proof
 		return nil, refusef("this node admits new members only with an invitation: %s. "+
 			"To join `bizra dev` without one, use an address that it printed, on its own machine", askOperator)
 	}
-	if _, err := s.Member(p2p.PeerID(node)); !errors.Is(err, p2p.ErrStranger) {
+	if _, err := s.Member(p2p.PeerID(node)); !errors.Is(err, p2p.ErrUnauthorized) {
 		return nil, err
 	}
 
@@ -275,7 +275,7 @@ func (s *AdmissionServer) grantOpenly(node federation.Key, loopback bool) (proof
 	s.openly[node] = true
 
 	doc := s.cfg.Node.Document()
-	batch := grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: node}}}
+	batch := grant.Batch{Add: []grant.Item{{Role: grant.ReadReplica, Key: node}}}
 	data, err := pci.FromGo(batch.Data(doc, s.cfg.Region))
 	if err != nil {
 		return nil, err
@@ -303,8 +303,8 @@ func (s *AdmissionServer) submit(ctx context.Context, proof *pci.Envelope) error
 		return refusef("this machine's clock differs from the region's: correct the wrong one, and try again (%s)",
 			receipt.Reason)
 	case receipt.Code == pci.RejectPolicyMismatch:
-		return &p2p.Fault{Code: "document", Detail: "the federation document has just changed"}
+		return &p2p.RemoteError{Code: "document", Detail: "the federation document has just changed"}
 	default:
-		return &refusal{receipt.Reason, cmp.Or(grant.Sentence(receipt.Reason), receipt.Message())}
+		return &refusal{receipt.Reason, cmp.Or(grant.Explain(receipt.Reason), receipt.Message())}
 	}
 }

@@ -43,7 +43,7 @@ func (r *region) Read(fn func(*fsm.View) error) error {
 
 func (r *region) ReadCurrent(_ context.Context, fn func(*fsm.View) error) error { return r.Read(fn) }
 
-func (r *region) Submit(_ context.Context, raw [][]byte) ([]submit.Decided, error) {
+func (r *region) Submit(_ context.Context, raw [][]byte) ([]submit.Result, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -53,18 +53,18 @@ func (r *region) Submit(_ context.Context, raw [][]byte) ([]submit.Decided, erro
 	if err != nil {
 		return nil, err
 	}
-	return []submit.Decided{{Receipt: r.Region.Submit(env)[0]}}, nil
+	return []submit.Result{{Receipt: r.Region.Submit(env)[0]}}, nil
 }
 
 // inRegion runs a test with a region that has open registration, and the invitation "pods" with one place.
 func inRegion(t *testing.T, test func(*testing.T, *region)) {
 	synctest.Test(t, func(t *testing.T) {
-		fed := fsmtest.New(1, 1, fsmtest.Open)
+		fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 		r := &region{Region: testregion.New(t, fed, "a")}
 		<-time.After(time.Until(time.UnixMilli(r.Now)))
 
 		invite := grant.Invite{
-			Name: "pods", Role: grant.Member, Key: fsmtest.Key("pods").Public(),
+			Name: "pods", Role: grant.ReadReplica, Key: fsmtest.Key("pods").Public(),
 			Reusable: true, Max: 1, ValidMillis: 24 * grant.HourMillis,
 		}
 		r.Accept(fed.Operator("a", r.Now).Sign(action.AccessInvite, invite.Data(fed.Document, "a"), ""))
@@ -76,20 +76,20 @@ func inRegion(t *testing.T, test func(*testing.T, *region)) {
 func idOf(name string) peer.ID { return p2p.PeerID(fsmtest.Key(name).Public()) }
 
 // joining returns the application with which a node uses an invitation.
-func (r *region) joining(t *testing.T, node, secret string) p2p.Application {
-	who := grant.Newcomer{Role: grant.Member, Key: fsmtest.Key(node)}
+func (r *region) joining(t *testing.T, node, secret string) p2p.AccessRequest {
+	who := grant.Invitee{Role: grant.ReadReplica, Key: fsmtest.Key(node)}
 	draft, err1 := grant.JoinDraft(r.Document(), "a", fsmtest.Key(secret).Public(), who)
 	env, err2 := pci.Sign(draft, fsmtest.Key(secret))
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
-	return p2p.Application{Proof: env.Canonical()}
+	return p2p.AccessRequest{Proof: env.Canonical()}
 }
 
 // want sends the application of a node of this machine, and checks whether it is a member afterward.
-func (r *region) want(t *testing.T, member bool, node string, asked p2p.Application) {
+func (r *region) want(t *testing.T, member bool, node string, asked p2p.AccessRequest) {
 	t.Helper()
-	answer, err := r.server.Answer(t.Context(), p2p.Applicant{Application: asked, ID: idOf(node), Loopback: true})
+	answer, err := r.server.Answer(t.Context(), p2p.AccessRequester{AccessRequest: asked, ID: idOf(node), Loopback: true})
 	_, notMember := r.server.Member(idOf(node))
 	if err != nil || (answer.Refusal == "") != member || (notMember == nil) != member {
 		t.Fatalf("%s got %+v, %v, and the ledger says %v; want a member: %v", node, answer, err, notMember, member)
@@ -99,11 +99,11 @@ func (r *region) want(t *testing.T, member bool, node string, asked p2p.Applicat
 func TestOpenRegistrationAdmitsNoMember(t *testing.T) {
 	inRegion(t, func(t *testing.T, r *region) {
 		opening := r.Fed.Agent("agent", r.Now).Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
-		r.want(t, false, "no invitation", p2p.Application{Open: true})
+		r.want(t, false, "no invitation", p2p.AccessRequest{Open: true})
 		r.want(t, false, "inventor", r.joining(t, "inventor", "invented"))
-		r.want(t, false, "agent", p2p.Application{Proof: opening.Canonical()})
+		r.want(t, false, "agent", p2p.AccessRequest{Proof: opening.Canonical()})
 		r.want(t, false, "thief of a proof", r.joining(t, "node", "pods"))
-		r.want(t, false, "pods", p2p.Application{})
+		r.want(t, false, "pods", p2p.AccessRequest{})
 		if r.submitted != 0 {
 			t.Errorf("%d requests of strangers reached the region's log", r.submitted)
 		}
@@ -113,8 +113,8 @@ func TestOpenRegistrationAdmitsNoMember(t *testing.T) {
 func TestOpenMembership(t *testing.T) {
 	inRegion(t, func(t *testing.T, r *region) {
 		r.server.cfg.Open = r.Fed.Operators["a"]
-		open := p2p.Application{Open: true}
-		if answer, err := r.server.Answer(t.Context(), p2p.Applicant{Application: open, ID: idOf("far")}); answer.Refusal == "" {
+		open := p2p.AccessRequest{Open: true}
+		if answer, err := r.server.Answer(t.Context(), p2p.AccessRequester{AccessRequest: open, ID: idOf("far")}); answer.Refusal == "" {
 			t.Errorf("a node of another machine got %+v, %v; want a refusal", answer, err)
 		}
 
@@ -131,7 +131,7 @@ func TestUnknownKeysCauseFewReadsAtTheLeader(t *testing.T) {
 			<-time.After(time.Second)
 			answered := 0
 			for range 2 * doubtsBurst {
-				if _, err := r.server.Answer(t.Context(), p2p.Applicant{ID: idOf("stranger")}); err == nil {
+				if _, err := r.server.Answer(t.Context(), p2p.AccessRequester{ID: idOf("stranger")}); err == nil {
 					answered++
 				}
 			}
@@ -172,7 +172,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 		defer server.Close()
 		defer pod.Close()
 
-		peers, err := p2p.NewPeerManager(server, access, p2p.PeerManagerConfig{Applications: r.server.Answer})
+		peers, err := p2p.NewPeerManager(server, access, p2p.PeerManagerConfig{AccessRequests: r.server.Answer})
 		if err := errors.Join(err, pod.Connect(t.Context(), peer.AddrInfo{ID: server.ID(), Addrs: server.Addrs()})); err != nil {
 			t.Fatal(err)
 		}
@@ -180,7 +180,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 
 		r.want(t, true, "pod", r.joining(t, "pod", "pods"))
 		voter := &oneVoter{id: server.ID()}
-		line := &connect.Invitation{Role: grant.Member, Region: "a", Secret: fsmtest.Key("pods").Seed()}
+		line := &connect.Invitation{Role: grant.ReadReplica, Region: "a", Secret: fsmtest.Key("pods").Seed()}
 		lease := &connect.Lease{Host: pod, Key: fsmtest.Key("pod"), Voters: voter, Line: line, Log: quiet}
 		ctx, stop := context.WithCancel(t.Context())
 		var holding sync.WaitGroup
@@ -204,7 +204,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 		<-time.After(time.Hour)
 		voter.down.Store(false)
 		<-time.After(time.Minute)
-		r.want(t, true, "pod", p2p.Application{})
+		r.want(t, true, "pod", p2p.AccessRequest{})
 
 		stop()
 		holding.Wait()
@@ -228,7 +228,7 @@ func FuzzApplication(f *testing.F) {
 func TestAJoinWithAWrongClockSaysSoAndKeepsItsLine(t *testing.T) {
 	inRegion(t, func(t *testing.T, r *region) {
 		secret := fsmtest.Key("pods")
-		who := grant.Newcomer{Role: grant.Member, Key: fsmtest.Key("node")}
+		who := grant.Invitee{Role: grant.ReadReplica, Key: fsmtest.Key("node")}
 		for _, ahead := range []time.Duration{2 * time.Hour, -2 * time.Hour} {
 			draft, err1 := grant.JoinDraft(r.Document(), "a", secret.Public(), who)
 			draft.Timestamp = time.Now().Add(ahead)
@@ -237,7 +237,7 @@ func TestAJoinWithAWrongClockSaysSoAndKeepsItsLine(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			asked := p2p.Applicant{Application: p2p.Application{Proof: proof.Canonical()}, ID: idOf("node")}
+			asked := p2p.AccessRequester{AccessRequest: p2p.AccessRequest{Proof: proof.Canonical()}, ID: idOf("node")}
 			answer, err := r.server.Answer(t.Context(), asked)
 			if !strings.Contains(answer.Refusal, "this machine's clock") || !strings.Contains(answer.Refusal, "2h0m0s") {
 				t.Errorf("a join that is %v ahead got %q, %v; want the clock and its error", ahead, answer.Refusal, err)

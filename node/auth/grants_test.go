@@ -22,7 +22,7 @@ func TestGrantsIdentifyOnlyActiveLoginsAndTokens(t *testing.T) {
 			{Kind: grant.KindToken, Role: grant.Operator, Key: grant.HashToken("operator")},
 			{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("expired"), ValidMillis: 60_000},
 			{Role: grant.Reader, Key: fsmtest.Key("reader").Public()},
-			{Role: grant.Member, Key: fsmtest.Key("replica").Public()},
+			{Role: grant.ReadReplica, Key: fsmtest.Key("replica").Public()},
 		}}
 		r.Accept(r.Fed.Operator("a", r.Now).Sign(action.AccessGrant, batch.Data(r.Document(), "a"), ""))
 

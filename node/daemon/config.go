@@ -122,7 +122,7 @@ func mayVote(cfg *node.Config) bool {
 		return h.Votes()
 	}
 	if cfg.Invitation != nil {
-		return cfg.Invitation.Role != grant.Member
+		return cfg.Invitation.Role != grant.ReadReplica
 	}
 	return len(cfg.Join) == 0
 }

@@ -72,8 +72,8 @@ func (o *Options) invitedRoles() []grant.Role {
 	case o.init != "":
 		return []grant.Role{grant.Region}
 	case o.partial:
-		return []grant.Role{grant.Member, grant.Voter, grant.Region}
+		return []grant.Role{grant.ReadReplica, grant.Voter, grant.Region}
 	default:
-		return []grant.Role{grant.Member, grant.Voter}
+		return []grant.Role{grant.ReadReplica, grant.Voter}
 	}
 }

@@ -179,7 +179,7 @@ func nearestOption(flags *pflag.FlagSet, name string) string {
 	var near []string
 	name = strings.ToLower(name)
 	flags.VisitAll(func(f *pflag.Flag) {
-		if isSetting(f) && (strings.HasPrefix(f.Name, name) || format.Near(name, f.Name)) {
+		if isSetting(f) && (strings.HasPrefix(f.Name, name) || format.IsTypo(name, f.Name)) {
 			near = append(near, f.Name)
 		}
 	})

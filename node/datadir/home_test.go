@@ -60,7 +60,7 @@ func TestHomesThatAreRefused(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			dir := fsmtest.New(1, 1).Home(t, "a", 0)
+			dir := fsmtest.New(1, 1).DataDir(t, "a", 0)
 			if err := c.damage(dir); err != nil {
 				t.Fatal(err)
 			}
@@ -79,7 +79,7 @@ func write(dir, name, text string) error {
 // A home stores the earlier documents, and finds them by their digests.
 func TestHomeKeepsPastDocuments(t *testing.T) {
 	fed := fsmtest.New(1, 1)
-	dir := fed.Home(t, "a", 0)
+	dir := fed.DataDir(t, "a", 0)
 	h, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)

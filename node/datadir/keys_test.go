@@ -18,7 +18,7 @@ import (
 // is not replaced, and the error names it.
 func TestLostRegionKeys(t *testing.T) {
 	fed := fsmtest.New(2, 1)
-	dir := fed.Home(t, "a", 0)
+	dir := fed.DataDir(t, "a", 0)
 	h, err := Open(dir)
 	if err != nil {
 		t.Fatal(err)

@@ -21,7 +21,7 @@ func (w *worker) prepareAsking(ctx context.Context, planned *step) (waits bool, 
 		}
 		if request.State != outcome.RequestRejected && request.State != outcome.RequestExpired {
 			planned.Action = prepared
-			return request.State == outcome.RequestWaiting, nil
+			return request.State == outcome.RequestPending, nil
 		}
 
 		work.Description = fmt.Sprintf("%s (attempt %d)", planned.Description, attempt)

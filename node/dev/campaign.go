@@ -36,7 +36,7 @@ func (f *Federation) runCampaign(ctx context.Context, pause time.Duration, say f
 		return err
 	}
 
-	search := &operate.PatternFinder{Region: f.clients[first], Sender: agent}
+	search := &operate.PassageFinder{Region: f.clients[first], Sender: agent}
 	var passage pattern.Known
 	for matched := false; !matched; {
 		if _, err := search.Round(ctx); err != nil {
@@ -59,7 +59,7 @@ func (f *Federation) runCampaign(ctx context.Context, pause time.Duration, say f
 		return err
 	}
 
-	search.Watch(ctx, func(_ operate.PatternFinderResult, err error) {
+	search.Watch(ctx, func(_ operate.FinderResult, err error) {
 		if err != nil {
 			f.Log.Warn("the example finder tries again", "error", err)
 		}

@@ -33,7 +33,7 @@ func TestPatternIsFoundInOneRegionAndUsedInAnother(t *testing.T) {
 		}
 	})
 
-	list, err := (&operate.Desk{Region: f.clients["b"]}).Waiting(t.Context(), "", operate.PageCallsMax)
+	list, err := (&operate.Approver{Region: f.clients["b"]}).Pending(t.Context(), "", operate.PageCallsMax)
 	if err != nil || len(list.Calls) != 1 {
 		t.Errorf("the campaign ended with %v, and %d calls wait in region b (%v), want 1", ended, len(list.Calls), err)
 	}

@@ -206,7 +206,7 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 			cfg.Raft.HeartbeatTimeout = patience
 			cfg.Raft.ElectionTimeout = patience
 			cfg.Raft.LeaseTimeout = patience
-			cfg.Raft.StoreLimit = node.SharedDiskStall
+			cfg.Raft.StoreTimeout = node.SharedDiskStall
 			cfg.API.RegionPort = f.portOf
 			cfg.Parent = anchor.Parent{URLs: parent, Interval: anchorInterval}
 			cfg.API.Open = true // these nodes are only for trying things out

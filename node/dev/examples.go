@@ -68,7 +68,7 @@ func examples() []example {
 	discard := shell("git reset --hard", "Start again from the last commit")
 	discard.Effects = []effect.Effect{{Does: effect.Delete, What: effect.Edits, Where: effect.InProject}}
 
-	inProduction := func(command, description string, what effect.Thing) client.Action {
+	inProduction := func(command, description string, what effect.Noun) client.Action {
 		a := shell(command, description)
 		a.Effects = []effect.Effect{{Does: effect.Read, What: what, Where: effect.Remote, Labels: "production"}}
 		return a

@@ -341,7 +341,7 @@ func (w *worker) send(ctx context.Context, branch, actionName string, data map[s
 func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 	s.as.Key = w.agent.Key
 	s.as.AgentID = w.agent.AgentID
-	s.as.Folders = client.Folders{Dir: "/home/example/shop", Project: "/home/example/shop", Home: "/home/example"}
+	s.as.Directories = client.Directories{Dir: "/home/example/shop", Project: "/home/example/shop", Home: "/home/example"}
 	w.known.StateHash = w.tips[s.branch].Head
 	if s.stale {
 		w.known.StateHash = w.known.Document // on which the session's first call was built

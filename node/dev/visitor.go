@@ -23,19 +23,19 @@ const (
 // visitor lets whoever opens the pages of a region decide about the calls of the example agents. No other node ever
 // holds an approver's key.
 type visitor struct {
-	desk atomic.Pointer[operate.Desk] // nil until the region has the key
+	desk atomic.Pointer[operate.Approver] // nil until the region has the key
 }
 
-// Waiting lists the calls of the region.
-func (v *visitor) Waiting(ctx context.Context, id string, countMax int) (operate.List, error) {
+// Pending lists the calls of the region.
+func (v *visitor) Pending(ctx context.Context, id string, countMax int) (operate.PendingCalls, error) {
 	if desk := v.desk.Load(); desk != nil {
-		return desk.Waiting(ctx, id, countMax)
+		return desk.Pending(ctx, id, countMax)
 	}
-	return operate.List{}, nil
+	return operate.PendingCalls{}, nil
 }
 
 // Decide signs a decision about a call that Waiting has returned.
-func (v *visitor) Decide(ctx context.Context, call *operate.Call, d operate.Decision, ask operate.Passphrase) error {
+func (v *visitor) Decide(ctx context.Context, call *operate.PendingCall, d operate.Decision, ask operate.Passphrase) error {
 	return v.desk.Load().Decide(ctx, call, d, ask)
 }
 
@@ -48,7 +48,7 @@ func (f *Federation) admitVisitors(ctx context.Context) error {
 			return fmt.Errorf("register the approver for visitors in region %s: %w", region, err)
 		}
 
-		guest.desk.Store(&operate.Desk{
+		guest.desk.Store(&operate.Approver{
 			Region: f.clients[region],
 			Public: new(person.Key.Public()),
 			Open:   func(operate.Passphrase) (pci.Signer, error) { return person.Key, nil },

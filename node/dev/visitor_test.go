@@ -41,7 +41,7 @@ func TestOnlyTheDemoLetsAVisitorDecide(t *testing.T) {
 		must(f.addExampleRules(t.Context(), "a"))
 
 		// The agents make only the calls that ask.
-		work := func() []operate.Call {
+		work := func() []operate.PendingCall {
 			for _, e := range examples() {
 				e.steps = slices.DeleteFunc(e.steps, func(s step) bool { return !s.asks })
 				agent, err := f.register(t.Context(), "a", e.id, e.owner, e.id+".key", e.team)
@@ -49,7 +49,7 @@ func TestOnlyTheDemoLetsAVisitorDecide(t *testing.T) {
 				must(e.runSession(t.Context(), f.clients["a"], agent, func(step, error) error { return nil }))
 			}
 
-			list, err := (&operate.Desk{Region: f.clients["a"]}).Waiting(t.Context(), "", operate.PageCallsMax)
+			list, err := (&operate.Approver{Region: f.clients["a"]}).Pending(t.Context(), "", operate.PageCallsMax)
 			must(err)
 			return list.Calls
 		}

@@ -26,7 +26,7 @@ const (
 )
 
 // linkOf finds the state of a link. The faults have crossed the network, so only their texts are left.
-func linkOf(s *wire.Status, v *wire.VoterReach) link {
+func linkOf(s *wire.Status, v *wire.VoterReachability) link {
 	connects := v.To.Fault == ""
 	answers := !strings.HasPrefix(v.From.Fault, status.NotAsked)
 	late := slices.ContainsFunc(s.Voters, func(o wire.VoterStatus) bool { return o.PeerID == v.PeerID && o.Silent })
@@ -80,7 +80,7 @@ func (c *checker) connections(found *facts) {
 		return
 	}
 
-	isMember := own.Role == wire.RoleMember
+	isMember := own.Role == wire.RoleReadReplica
 	if isMember && len(reached) > 0 {
 		text := own.Node + " reaches " + strings.Join(reached, ", ") + "; a member needs one voter, and no open port"
 		c.add("connections", OK, text, "")
@@ -107,7 +107,7 @@ func (c *checker) connections(found *facts) {
 }
 
 // describe says what the state of a link means, and what to do.
-func describe(s *wire.Status, v *wire.VoterReach, state link) (text, do string) {
+func describe(s *wire.Status, v *wire.VoterReachability, state link) (text, do string) {
 	switch state {
 	case linkOpen:
 		return fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s",

@@ -34,7 +34,7 @@ const (
 	syncs           = 32   // number of writes that are timed
 	syncBytes       = 4 << 10
 	syncSlow        = 20 * time.Millisecond // a proof waits for one sync on the leader and one on another voter
-	certificateSoon = wire.ExpiresSoon
+	certificateSoon = wire.ExpiryWarningPeriod
 )
 
 // The values of [Finding.State].

@@ -28,7 +28,7 @@ var errSeveralNodes = errors.New("different nodes answer in turn, as behind a lo
 // facts is what a running node has answered.
 type facts struct {
 	status *wire.Status
-	voters []wire.VoterReach
+	voters []wire.VoterReachability
 
 	// A linearizable read succeeds only if a majority confirms the leader, and the node has all of its entries. So it
 	// tests the way of a proof without adding one to the ledger.
@@ -61,7 +61,7 @@ func examine(ctx context.Context, to *client.Client) (*facts, error) {
 			return nil, err
 		}
 
-		isItself := func(v wire.VoterReach) bool { return v.PeerID == found.status.PeerID }
+		isItself := func(v wire.VoterReachability) bool { return v.PeerID == found.status.PeerID }
 		if !slices.ContainsFunc(found.voters, isItself) {
 			return found, nil
 		}

@@ -20,7 +20,7 @@ const timedOut = "context deadline exceeded"
 
 // healthyFacts returns the answers of a-1, or of a member m, in a region of the voters a-1, a-2 and a-3.
 func healthyFacts(node string) *facts {
-	s := &wire.Status{Region: "a", Node: node, NodeKey: node, Role: wire.RoleMember, Ready: true}
+	s := &wire.Status{Region: "a", Node: node, NodeKey: node, Role: wire.RoleReadReplica, Ready: true}
 	s.Ledger.Size = 100
 	f := &facts{status: s}
 	for _, name := range []string{"a-1", "a-2", "a-3"} {
@@ -31,7 +31,7 @@ func healthyFacts(node string) *facts {
 			s.Role = wire.RoleVoter
 			s.Raft.Leader = "a-2"
 		} else {
-			f.voters = append(f.voters, wire.VoterReach{Name: name, PeerID: name})
+			f.voters = append(f.voters, wire.VoterReachability{Name: name, PeerID: name})
 		}
 	}
 	return f

@@ -31,8 +31,8 @@ type Clock struct {
 // Wall returns the time with all leaps.
 func (c *Clock) Wall() time.Time { return c.Env.Wall().Add(time.Duration(c.ahead.Load())) }
 
-// Leap sets the clock forward, or back.
-func (c *Clock) Leap(by time.Duration) { c.ahead.Add(int64(by)) }
+// Advance sets the clock forward, or back.
+func (c *Clock) Advance(by time.Duration) { c.ahead.Add(int64(by)) }
 
 // Running returns the node itself, or nil after Down.
 func (n *Node) Running() *node.Node { return n.node }
@@ -45,7 +45,7 @@ func (n *Node) Agent() *fsmtest.Sender {
 
 // PassDay leaps one day, opens that many sessions, and then calls [Node.Prune].
 func (n *Node) PassDay(ctx context.Context, sessions int) (wire.RetentionStatus, error) {
-	n.Clock.Leap(Day)
+	n.Clock.Advance(Day)
 	for ; sessions > 0; sessions -= proofsPerAgent {
 		if err := n.openSessions(ctx, min(sessions, proofsPerAgent)); err != nil {
 			return wire.RetentionStatus{}, err

@@ -58,8 +58,8 @@ type Options struct {
 	Configure func(*node.Config) // see [Node]
 }
 
-// Keeping returns an [Options.Configure] with the options --keep and --archive.
-func Keeping(days retention.Keep, archive string) func(*node.Config) {
+// WithRetention returns an [Options.Configure] with the options --keep and --archive.
+func WithRetention(days retention.Keep, archive string) func(*node.Config) {
 	return func(cfg *node.Config) {
 		cfg.Keep = days
 		cfg.Archive = archive
@@ -76,13 +76,13 @@ func StartWith(ctx context.Context, opts Options, change ...func(*federation.Doc
 		return nil, err
 	}
 
-	fed := fsmtest.New(1, 1, append([]func(*federation.Document){fsmtest.DefaultRules, fsmtest.Open}, change...)...)
+	fed := fsmtest.New(1, 1, append([]func(*federation.Document){fsmtest.DefaultRules, fsmtest.OpenRegistration}, change...)...)
 	n := &Node{dir: dir, http: "127.0.0.1:0", fed: fed, Document: fed.Document, Operator: fed.Operators["a"]}
 	n.Configure = opts.Configure
 	n.Clock = &Clock{Env: node.OSEnv()}
-	n.Clock.Leap(-time.Duration(opts.DaysAgo) * Day)
+	n.Clock.Advance(-time.Duration(opts.DaysAgo) * Day)
 
-	if err := n.fed.WriteHome(n.Home(), "a", 0); err != nil {
+	if err := n.fed.WriteDataDir(n.DataDir(), "a", 0); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
 	if err := n.Up(ctx); err != nil {
@@ -91,13 +91,13 @@ func StartWith(ctx context.Context, opts Options, change ...func(*federation.Doc
 	return n, nil
 }
 
-// Home returns the folder with the node's files.
-func (n *Node) Home() string { return filepath.Join(n.dir, "home") }
+// DataDir returns the folder with the node's files.
+func (n *Node) DataDir() string { return filepath.Join(n.dir, "home") }
 
 // Up starts the node again after Down, at the same address.
 func (n *Node) Up(ctx context.Context) error {
 	listen := cmp.Or(n.listen, "/ip4/127.0.0.1/tcp/0")
-	cfg := node.Config{Home: n.Home(), Listen: []string{listen}, HTTP: n.http, Version: "test"}
+	cfg := node.Config{Home: n.DataDir(), Listen: []string{listen}, HTTP: n.http, Version: "test"}
 	cfg.Activity = filepath.Join(cfg.Home, datadir.FileActivity)
 	cfg.Raft.HeartbeatTimeout = 100 * time.Millisecond
 	cfg.Raft.ElectionTimeout = 100 * time.Millisecond

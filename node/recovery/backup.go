@@ -23,7 +23,7 @@ func RestoreOrSalvage(
 ) (Restored, error) {
 	source := Backup{Source: from, Snapshots: from.Snapshots(), RestoreOptions: options}
 	report, err := Restore(ctx, dir, source, trusted...)
-	if !errors.Is(err, audit.ErrNotValid) && !errors.Is(err, wire.ErrNotFound) && !errors.Is(err, backup.ErrDamaged) {
+	if !errors.Is(err, audit.ErrInvalid) && !errors.Is(err, wire.ErrNotFound) && !errors.Is(err, backup.ErrDamaged) {
 		return report, err
 	}
 

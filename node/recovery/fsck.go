@@ -105,7 +105,7 @@ func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch stri
 		return fmt.Errorf("fsck: %w", err)
 	}
 
-	snapshots := snapshot.NewFolder(snapshot.DirOf(report.Folder))
+	snapshots := snapshot.NewDir(snapshot.PathOf(report.Folder))
 	if report.Rederived, err = snapshots.Rederive(ctx, st, again, cfg, progress); err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}

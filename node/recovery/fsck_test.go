@@ -22,7 +22,7 @@ import (
 func TestFsckChangesNothing(t *testing.T) {
 	check.E2E(t)
 
-	dir := fsmtest.New(1, 1).Home(t, "a", 0)
+	dir := fsmtest.New(1, 1).DataDir(t, "a", 0)
 	n, err := node.Start(t.Context(), node.Config{Home: dir})
 	if err != nil {
 		t.Fatal(err)

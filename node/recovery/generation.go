@@ -17,7 +17,7 @@ import (
 // recovered. The region continues the ledger of this home's voter and keeps the given entries. addresses are those of
 // this voter for other regions. If there are none, those in the document stay.
 func Readmission(
-	h *datadir.Home, inForce *federation.Document, keeps federation.Kept, addresses []string,
+	h *datadir.Home, inForce *federation.Document, keeps federation.LedgerPrefix, addresses []string,
 ) (*federation.Document, error) {
 	if !h.Votes() {
 		return nil, fmt.Errorf("%s is the home of a member: use that of a voter. If the region has none left, "+
@@ -57,7 +57,7 @@ func nextGeneration(h *datadir.Home, was *federation.Document) (*federation.Docu
 	}
 
 	own.Generation = next.Version
-	own.Keeps = federation.Kept{}
+	own.Keeps = federation.LedgerPrefix{}
 	own.FormerLogKeys = nil
 	for name, public := range map[string]*federation.Key{
 		datadir.FileLogKey:    &own.LogKey,
@@ -89,10 +89,10 @@ func newKey(path string) (pci.Signer, error) {
 }
 
 // KeptEntries returns the entries that a region keeps in a [Readmission], from the status of its voter.
-func KeptEntries(status *wire.Status) (federation.Kept, error) {
+func KeptEntries(status *wire.Status) (federation.LedgerPrefix, error) {
 	// The other regions have the same certified entries. After those, they may have copied different ones
 	// from another voter or from a Byzantine node.
-	keeps := federation.Kept{Entries: status.Attestation.Attested}
+	keeps := federation.LedgerPrefix{Entries: status.Attestation.Attested}
 	root := status.Attestation.Root
 	if keeps.Entries == 0 {
 		keeps.Entries = status.Ledger.Size

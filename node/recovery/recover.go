@@ -155,7 +155,7 @@ func (r *Recovery) open() (err error) {
 	if r.home.Votes() {
 		r.raft, err = region.OpenRecovery(r.home.Dir, id, copyStore, r.log)
 	} else {
-		r.raft, err = region.OpenMemberRecovery(r.home.Dir, r.home.Path(datadir.FolderFollow), id, copyStore, r.log)
+		r.raft, err = region.OpenReadReplicaRecovery(r.home.Dir, r.home.Path(datadir.FolderFollow), id, copyStore, r.log)
 	}
 
 	if err != nil {
@@ -200,7 +200,7 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 
 	r.closers.Add(r.host.Close)
 
-	asker := voters.Asker{
+	asker := voters.StatusClient{
 		Host:     r.host,
 		Region:   r.home.Identity.Region,
 		Timeout:  recoveryAskTimeout,
@@ -449,7 +449,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	if r.texts != "" {
 		erasures, err := r.machine.Erasures(0)
 		if err == nil {
-			err = r.raft.TakeTexts(r.texts, entries, erasures)
+			err = r.raft.CopyAttachments(r.texts, entries, erasures)
 		}
 		if err != nil {
 			return err

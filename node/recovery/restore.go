@@ -23,7 +23,7 @@ import (
 type Backup struct {
 	RestoreOptions
 	Source    audit.Source
-	Snapshots *snapshot.Folder
+	Snapshots *snapshot.Dir
 }
 
 // RestoreOptions says how a backup is restored.

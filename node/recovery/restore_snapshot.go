@@ -105,7 +105,7 @@ func openTiles(ctx context.Context, backup audit.Source, info *snapshot.Info) (*
 	// The audit that follows the import verifies this certificate.
 	newest, err := fsm.UnverifiedCheckpoint(note)
 	if err != nil {
-		return nil, fmt.Errorf("%w: the backup's checkpoint: %w", audit.ErrNotValid, err)
+		return nil, fmt.Errorf("%w: the backup's checkpoint: %w", audit.ErrInvalid, err)
 	}
 
 	tiles := audit.NewTiles(ctx, backup, "", tlog.Tree{N: newest.Size, Hash: newest.Root})

@@ -74,7 +74,7 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 	check.E2E(t)
 
 	voter, archive := prunedVoter(t)
-	want := fsck(t, voter.Home())
+	want := fsck(t, voter.DataDir())
 	if want.From <= ledger.TileWidth || want.From >= want.Entries {
 		t.Fatalf("the check began at entry %d of %d, want the older snapshot", want.From, want.Entries)
 	}
@@ -114,7 +114,7 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 	restore(dir, want.Entries, 0)
 	recoverAndRun(t, dir, client.Operator(voter.Operator))
 
-	foreign := fsmtest.NewDrawn("foreign", 1, 1).Document
+	foreign := fsmtest.NewSeeded("foreign", 1, 1).Document
 	_, err = RestoreOrSalvage(t.Context(), newHome(), archive, quiet, foreign)
 	if err == nil {
 		t.Error("restored a backup that the trusted document does not vouch for")

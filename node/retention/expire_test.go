@@ -75,7 +75,7 @@ func (r *asideRig) add(region string, state fsm.ViewOpener) {
 }
 
 func (r *asideRig) follow(state fsm.ViewOpener) *Ledger {
-	snapshots := snapshot.NewFolder(r.t.TempDir())
+	snapshots := snapshot.NewDir(r.t.TempDir())
 	r.ledgers = []Ledger{{Region: "a", State: &cutRecorder{ViewOpener: state}, Snapshots: snapshots}}
 	return &r.ledgers[0]
 }
@@ -104,7 +104,7 @@ func (r *asideRig) expect(what string, days, want int) {
 // withSessions returns a ledger of region a. The first sessions are certified.
 func withSessions(t *testing.T, certified int, sessions ...string) *fsm.Machine {
 	t.Helper()
-	region := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
+	region := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	for i, session := range sessions {
 		region.Session("agent-"+session, session)
 		if i < certified {
@@ -153,7 +153,7 @@ func TestAStoreGoesEarlyOnlyIfTheNodeHasItsEntriesAgain(t *testing.T) {
 func prunedCopy(t *testing.T) (whole, pruned *fsm.Machine) {
 	t.Helper()
 	replica := func() *fsm.Machine {
-		region := testregion.NewForgetful(t, "a")
+		region := testregion.NewShortHistory(t, "a")
 		for _, sessions := range []int{ledger.TileWidth, 1, 1, 1} {
 			region.CertifiedDay(sessions)
 		}

@@ -106,7 +106,7 @@ func (v textVoter) sizes() map[string]int64 {
 	v.must(v.Down()) // so that no file is half packed or cut
 
 	sizes := map[string]int64{}
-	v.must(fs.WalkDir(os.DirFS(v.Home()), ".", func(path string, file fs.DirEntry, err error) error {
+	v.must(fs.WalkDir(os.DirFS(v.DataDir()), ".", func(path string, file fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -167,7 +167,7 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 	v.remember(erased, "fact that was erased")
 	v.do(ada, action.MemoryForget, map[string]any{"memory": v.remember(ada, "fact that was forgotten")})
 	v.do(operator, action.AgentRevoke, map[string]any{"agent_id": revoked.AgentID})
-	v.do(operator, action.TextErase, map[string]any{"agent_id": erased.AgentID})
+	v.do(operator, action.AttachmentErase, map[string]any{"agent_id": erased.AgentID})
 	v.do(operator, action.ApprovalGrant,
 		map[string]any{"agent_id": ada.AgentID, "call": strings.Repeat("ab", 32), "rule": "uncommitted-work"})
 	v.call(1, "the text of a step")
@@ -183,11 +183,11 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 	v.expect("after 20 days", tile, "")
 
 	v.must(v.Down())
-	if old, _ := filepath.Glob(filepath.Join(v.Home(), "texts", "00000001*")); len(old) > 0 {
+	if old, _ := filepath.Glob(filepath.Join(v.DataDir(), "texts", "00000001*")); len(old) > 0 {
 		t.Fatalf("%s is left, want the first texts pruned", old)
 	}
 	v.must(errors.Join(
-		os.Remove(filepath.Join(v.Home(), datadir.FileActivity)), os.Remove(filepath.Join(v.Home(), datadir.FileMemory))))
+		os.Remove(filepath.Join(v.DataDir(), datadir.FileActivity)), os.Remove(filepath.Join(v.DataDir(), datadir.FileMemory))))
 	v.must(v.Up(ctx))
 
 	var memories []wire.Memory
@@ -217,7 +217,7 @@ func TestOldRecordsThatStillCountSurvivePruning(t *testing.T) {
 // joinLaptop uses a line that names the first document.
 func (v textVoter) joinLaptop() *connect.Enrollment {
 	v.t.Helper()
-	line, err := v.Invite(v.t.Context(), grant.Invite{Name: "bob", Role: grant.Laptop})
+	line, err := v.Invite(v.t.Context(), grant.Invite{Name: "bob", Role: grant.Workstation})
 	v.must(err)
 
 	key := fsmtest.Key("laptop")
@@ -225,7 +225,7 @@ func (v textVoter) joinLaptop() *connect.Enrollment {
 	v.must(err)
 	defer host.Close()
 
-	admission, err := connect.Redeem(v.t.Context(), host, line, grant.Newcomer{Key: key})
+	admission, err := connect.Redeem(v.t.Context(), host, line, grant.Invitee{Key: key})
 	v.must(err)
 	return admission
 }

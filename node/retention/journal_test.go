@@ -102,7 +102,7 @@ func TestADamagedJournalAllowsNothing(t *testing.T) {
 }
 
 func TestAnotherLedgerInheritsNoAge(t *testing.T) {
-	fed := fsmtest.New(1, 1, fsmtest.Open)
+	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	first := testregion.New(t, fed, "a")
 	first.Session("alice", "s1")
 	second := testregion.New(t, fed, "a")

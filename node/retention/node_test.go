@@ -222,7 +222,7 @@ func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
 
 	// Packing shrinks the store too, so look for the files with which the series begin.
 	oldestFiles := func() (count int) {
-		_ = filepath.WalkDir(filepath.Join(v.Home(), datadir.FolderState), func(path string, _ fs.DirEntry, _ error) error {
+		_ = filepath.WalkDir(filepath.Join(v.DataDir(), datadir.FolderState), func(path string, _ fs.DirEntry, _ error) error {
 			count += strings.Count(path, "000000000000000-")
 			return nil
 		})
@@ -242,8 +242,8 @@ func TestACopyOfTheLiveLedgerDoesNotStayAside(t *testing.T) {
 	v.pass(1)
 	v.must(v.Down())
 
-	aside := filepath.Join(v.Home(), datadir.FolderSetAside)
-	v.must(os.CopyFS(filepath.Join(aside, "a@copy"), os.DirFS(filepath.Join(v.Home(), datadir.FolderState))))
+	aside := filepath.Join(v.DataDir(), datadir.FolderSetAside)
+	v.must(os.CopyFS(filepath.Join(aside, "a@copy"), os.DirFS(filepath.Join(v.DataDir(), datadir.FolderState))))
 	v.must(os.Mkdir(filepath.Join(aside, "a@damaged"), 0o700))
 	v.must(v.Up(t.Context()))
 	v.pass(1)
@@ -260,14 +260,14 @@ func TestAYearAheadExpiresOneDay(t *testing.T) {
 	v.pass(tile, tile, 1, 1, 1)
 	v.expect("four days and today", 0, "")
 
-	v.Clock.Leap(year)
+	v.Clock.Advance(year)
 	v.pass(tile)
 	v.expect("a year ahead", tile, "")
 
 	// Log time now runs at half speed.
-	v.Clock.Leap(-year)
+	v.Clock.Advance(-year)
 	for range 8 {
-		v.Clock.Leap(nodetest.Day)
+		v.Clock.Advance(nodetest.Day)
 		v.pass(1)
 	}
 	v.expect("the clock is right again", 2*tile, wire.WaitsForHorizon)
@@ -314,11 +314,11 @@ func TestKeepCoversMirrors(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 
-	fed := fsmtest.New(2, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory)
+	fed := fsmtest.New(2, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory)
 	clock := &nodetest.Clock{Env: node.OSEnv()}
 	must := voter{t: t}.must
 	start := func(region string, keep retention.Keep, join ...string) *node.Node {
-		cfg := node.Config{Home: fed.Home(t, region, 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Env: clock}
+		cfg := node.Config{Home: fed.DataDir(t, region, 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Env: clock}
 		cfg.Raft.SealInterval = 20 * time.Millisecond
 		keeps(keep, retention.NoArchive)(&cfg)
 		n, err := node.Start(t.Context(), cfg)
@@ -340,7 +340,7 @@ func TestKeepCoversMirrors(t *testing.T) {
 	}
 
 	for day, count := range []int{tile, 1, 1, 1, 1} {
-		clock.Leap(nodetest.Day)
+		clock.Advance(nodetest.Day)
 		agent.NowMillis = clock.Wall().UnixMilli()
 		proofs := make([][]byte, count)
 		for i := range proofs {

@@ -36,7 +36,7 @@ type State interface {
 type Ledger struct {
 	Region    string
 	State     State
-	Snapshots *snapshot.Folder
+	Snapshots *snapshot.Dir
 	Holds     []Hold
 	// FindArchive returns an error if the archive is not there. It may be nil.
 	FindArchive func(ctx context.Context) error

@@ -25,7 +25,7 @@ func requested(request *wire.Grant) (*federation.Region, error) {
 	if !isRegion {
 		return nil, fmt.Errorf("%s is not the request of a region: `bizra access list` shows who waits", request.Name)
 	}
-	if state != grant.Waiting && state != grant.Active {
+	if state != grant.Pending && state != grant.Active {
 		return nil, fmt.Errorf("the request of %s is %s: it needs a new line from `bizra invite region`",
 			request.Name, state)
 	}
@@ -93,7 +93,7 @@ type Acceptor struct {
 	Operator *operate.Operator
 	Replace  string // a region whose place a newcomer of the same name may take, with a new ledger
 
-	Reach    func(ctx context.Context, id peer.ID, addresses []string) (string, error) // [p2p.Reach]
+	Reach    func(ctx context.Context, id peer.ID, addresses []string) (string, error) // [p2p.Probe]
 	Note     func(format string, args ...any)                                          // says what it waits for
 	Proposed func(Proposal)                                                            // once for each document
 }
@@ -117,7 +117,7 @@ func (a *Acceptor) Accept(ctx context.Context, request *wire.Grant) (*federation
 
 	who := &newcomer{request: request.Name, region: region, note: withoutRepeats(a.Note)}
 	for {
-		doc, own, err := operate.InForce(ctx, a.Operator.Client)
+		doc, own, err := operate.ActiveDocument(ctx, a.Operator.Client)
 		if err != nil {
 			return nil, err
 		}
@@ -227,7 +227,7 @@ func (a *Acceptor) isReady(ctx context.Context, who *newcomer) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if request.State != string(grant.Waiting) || !sameKeys(now, region) {
+	if request.State != string(grant.Pending) || !sameKeys(now, region) {
 		return false, fmt.Errorf("%s no longer waits as %s: `bizra access list` shows who does",
 			region.Name, Fingerprint(region))
 	}

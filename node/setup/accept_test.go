@@ -85,7 +85,7 @@ func (w *world) accept(operator *operate.Operator, replace string, orgs ...*orga
 
 func (w *world) inForce(operator *operate.Operator) *federation.Document {
 	w.t.Helper()
-	doc, _, err := operate.InForce(w.t.Context(), operator.Client)
+	doc, _, err := operate.ActiveDocument(w.t.Context(), operator.Client)
 	w.must(err)
 	return doc
 }
@@ -93,7 +93,7 @@ func (w *world) inForce(operator *operate.Operator) *federation.Document {
 func (w *world) approve(operator *operate.Operator, p Proposal) {
 	w.t.Helper()
 	<-time.After(10 * time.Second)
-	next, err := operate.Proposed(w.t.Context(), operator.Client, p.Digest)
+	next, err := operate.ProposedDocument(w.t.Context(), operator.Client, p.Digest)
 	w.must(err)
 	_, err = operator.Propose(w.t.Context(), w.inForce(operator), next)
 	w.must(err)

@@ -257,8 +257,8 @@ func (f *Founder) ask(ctx context.Context, h host.Host, req request) (response, 
 	}
 
 	req.Secret = f.Line.Secret
-	err := p2p.Call(ctx, h, f.server.ID, p2p.ProtocolFound, &req, &answer)
-	fault, isFault := errors.AsType[*p2p.Fault](err)
+	err := p2p.Call(ctx, h, f.server.ID, p2p.ProtocolBootstrap, &req, &answer)
+	fault, isFault := errors.AsType[*p2p.RemoteError](err)
 	if isFault && fault.Code == faultRefused {
 		return answer, nil, fmt.Errorf("%w: %s", ErrRefused, fault.Detail)
 	}
@@ -321,7 +321,7 @@ func (f *Founder) awaitDocument(ctx context.Context, own *connect.Context, req r
 		if doc != nil || errors.Is(err, ErrRefused) {
 			return doc, err
 		}
-		if fault, ok := errors.AsType[*p2p.Fault](err); ok && fault.Code == faultWithdrawn {
+		if fault, ok := errors.AsType[*p2p.RemoteError](err); ok && fault.Code == faultWithdrawn {
 			return nil, fmt.Errorf("%s Before you ask again, run `bizra login --remove %s`", fault.Detail, own.Name)
 		}
 

@@ -198,7 +198,7 @@ func TestFalseServerGetsNoSecret(t *testing.T) {
 		t.Error("a server with another key has received the secret")
 		return nil, refuse("thanks")
 	}
-	defer p2p.Serve(impostor, p2p.NewAccess(p2p.AccessConfig{}), p2p.ProtocolFound, p2p.Limits{}, steal).Close()
+	defer p2p.Serve(impostor, p2p.NewAccess(p2p.AccessConfig{}), p2p.ProtocolBootstrap, p2p.Limits{}, steal).Close()
 
 	address := fmt.Sprintf("%s/p2p/%v", impostor.Addrs()[0], p2p.PeerID(newTestKey().Public()))
 	founder := Founder{Line: &connect.Invitation{Addresses: []string{address}}, NewHost: p2p.NewHost}
@@ -255,7 +255,7 @@ func TestBadRequestsLeaveTheLineUnused(t *testing.T) {
 		caller := w.host(key)
 		w.must(errors.Join(err, p2p.Connect(t.Context(), caller, server)))
 		call := func(req *request) error {
-			return p2p.Call(t.Context(), caller, server.ID, p2p.ProtocolFound, req, &response{})
+			return p2p.Call(t.Context(), caller, server.ID, p2p.ProtocolBootstrap, req, &response{})
 		}
 
 		for name, spoil := range map[string]func(*request){
@@ -276,7 +276,7 @@ func TestBadRequestsLeaveTheLineUnused(t *testing.T) {
 
 		answered := 0
 		for range 4 * requestsMax {
-			if _, ok := errors.AsType[*p2p.Fault](call(&request{})); ok {
+			if _, ok := errors.AsType[*p2p.RemoteError](call(&request{})); ok {
 				answered++
 			}
 		}

@@ -194,7 +194,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 	a.keepKey = true
 	if !admission.Accepted {
 		a.Waiting(connect.Fingerprint(a.home.NodeKey.Public()))
-		admission.Standing, err = connect.AwaitAccepted(ctx, a.host, admission.Finder)
+		admission.AccessStatus, err = connect.AwaitAccepted(ctx, a.host, admission.Finder)
 		if err != nil {
 			// A key that was turned down never counts again, so the next invitation needs a new one.
 			a.keepKey = !errors.Is(err, connect.ErrRefused)
@@ -202,7 +202,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 		}
 	}
 
-	who := newIdentity(admission.Standing, admission.Region)
+	who := newIdentity(admission.AccessStatus, admission.Region)
 	who.Invitation = a.invitation()
 	a.Log.Info("joined "+a.Line.Federation+"/"+a.Line.Region, "name", who.Name, "data_dir", a.home.Dir)
 
@@ -214,7 +214,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 // redeem uses the line. A first attempt ends if nobody answers, because a person may have pasted a wrong line. A node
 // that was restarted while it waited goes on waiting.
 func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
-	who := grant.Newcomer{Key: a.home.NodeKey}
+	who := grant.Invitee{Key: a.home.NodeKey}
 	if a.Line.Role == grant.Voter {
 		who.Addresses = reportable(p2p.OwnAddresses(a.host))
 	}
@@ -261,14 +261,14 @@ func (a *applicant) askOpenly(ctx context.Context) error {
 	}
 
 	for deadline := time.Now().Add(joinTimeout); ; {
-		answer, err := connect.Apply(ctx, a.host, joined.From, p2p.Application{Open: true})
+		answer, err := connect.Apply(ctx, a.host, joined.From, p2p.AccessRequest{Open: true})
 		if errors.Is(err, connect.ErrRefused) {
 			return fmt.Errorf("join region %s of %s: %w", joined.Region, joined.Document.Name, err)
 		}
 
 		a.keepKey = true
 		if err == nil {
-			return a.home.SaveMember(newIdentity(answer.Standing, joined.Region), joined.Document)
+			return a.home.SaveMember(newIdentity(answer.Status, joined.Region), joined.Document)
 		}
 
 		a.Log.Warn("not joined yet; trying again", "error", err)
@@ -278,7 +278,7 @@ func (a *applicant) askOpenly(ctx context.Context) error {
 	}
 }
 
-func newIdentity(standing p2p.Standing, region string) datadir.Identity {
+func newIdentity(standing p2p.AccessStatus, region string) datadir.Identity {
 	return datadir.Identity{
 		Version:  1,
 		Name:     standing.Name,

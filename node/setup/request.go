@@ -98,14 +98,14 @@ func (s *server) adoption(ctx context.Context, own *federation.Region) (doc *fed
 
 // ask sends the request, which may be there already, and waits until the inviting region has accepted it.
 func (s *server) ask(ctx context.Context, first *claim) error {
-	admission, err := connect.Redeem(ctx, s.host, s.Invitation, grant.Newcomer{
+	admission, err := connect.Redeem(ctx, s.host, s.Invitation, grant.Invitee{
 		Key:       s.home.NodeKey,
 		Keys:      map[grant.Purpose]pci.Signer{grant.LogKey: first.logKey(), grant.CosignKey: first.cosignKey()},
 		Consents:  first.Consents,
 		Label:     s.Name.Region,
 		Addresses: first.Addresses,
 	})
-	if err != nil || admission.State != grant.Waiting {
+	if err != nil || admission.State != grant.Pending {
 		return err
 	}
 
@@ -130,7 +130,7 @@ func (s *server) giveUp(ctx context.Context, refusal error) error {
 	s.mu.Lock()
 	if s.record.Requested {
 		// A document with these keys may be proposed already, so only a person may delete them.
-		s.refusal = &p2p.Fault{Code: faultWithdrawn, Detail: err.Error()}
+		s.refusal = &p2p.RemoteError{Code: faultWithdrawn, Detail: err.Error()}
 		err = fmt.Errorf("%w To ask again with a new invitation, first delete %s", err, s.Dir)
 	} else {
 		s.refusal = refuse("%v Then start the server again", err)

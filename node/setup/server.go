@@ -231,14 +231,14 @@ func (s *server) found(ctx context.Context) (listen []string, err error) {
 
 	access := p2p.NewAccess(p2p.AccessConfig{Region: s.Name.Region, Logger: s.Log})
 	limits := p2p.Limits{
-		RequestBytesMax: requestBytesMax,
-		ConcurrentMax:   requestsMax,
-		PerPeerMax:      2,
-		StrangerPerSec:  requestsPerSecond,
-		StrangerBurst:   requestsMax,
+		RequestBytesMax:       requestBytesMax,
+		ConcurrentMax:         requestsMax,
+		PerPeerMax:            2,
+		UnauthorizedPerSecond: requestsPerSecond,
+		UnauthorizedBurst:     requestsMax,
 	}
-	defer p2p.NewStrangerLimiter(s.host, access).Close()
-	defer p2p.Serve(s.host, access, p2p.ProtocolFound, limits, s.handle).Close()
+	defer p2p.NewUnauthorizedLimiter(s.host, access).Close()
+	defer p2p.Serve(s.host, access, p2p.ProtocolBootstrap, limits, s.handle).Close()
 
 	first, err := s.awaitLogin(ctx)
 	if err != nil {
@@ -352,7 +352,7 @@ const usedAdvice = "another login has used this line. If that was not you or a c
 	"delete its data directory, and start it again. Otherwise ask for a line from `bizra invite operator`"
 
 func refuse(format string, args ...any) error {
-	return &p2p.Fault{Code: faultRefused, Detail: fmt.Sprintf(format, args...)}
+	return &p2p.RemoteError{Code: faultRefused, Detail: fmt.Sprintf(format, args...)}
 }
 
 // handle answers a login.

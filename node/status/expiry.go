@@ -25,7 +25,7 @@ func (rp *Reporter) expiry(what string) (at time.Time, ok bool) {
 		held, err := fsm.Query(rp.State, func(v *fsm.View) (*grant.Grant, error) {
 			return v.GrantByKey(rp.Home.NodeKey.Public())
 		})
-		if err == nil && held.Role == grant.Member && held.ExpiresMillis != 0 && !held.Leased {
+		if err == nil && held.Role == grant.ReadReplica && held.ExpiresMillis != 0 && !held.Leased {
 			return time.UnixMilli(held.ExpiresMillis), true
 		}
 	case what == wire.ExpiresCertificate && rp.TLS != nil:
@@ -68,7 +68,7 @@ func (rp *Reporter) logExpiries(now time.Time) {
 	}
 	rp.expiryCheck = now.Add(expiryCheckInterval)
 	for _, what := range expiring() {
-		if at, ok := rp.expiry(what); ok && at.Sub(rp.Wall()) < wire.ExpiresSoon {
+		if at, ok := rp.expiry(what); ok && at.Sub(rp.Wall()) < wire.ExpiryWarningPeriod {
 			rp.expiryCheck = now.Add(expiryLogInterval)
 			rp.Logger.Warn("this node's "+what+" expires soon or has expired: `bizra status` says how to renew it",
 				"expires", at.UTC().Format(time.RFC3339))

@@ -77,9 +77,9 @@ const evidenceText = "it signed two statements that contradict each other: " +
 	"it gets no votes and cannot vote until it has new keys; its earlier certificates stay valid"
 
 // Outlook returns what event streams report besides receipts.
-func (rp *Reporter) Outlook() (*wire.Outlook, error) {
+func (rp *Reporter) Outlook() (*wire.EventSnapshot, error) {
 	st := rp.Attest()
-	o := &wire.Outlook{Alarms: rp.Alarms.all(&st)}
+	o := &wire.EventSnapshot{Alarms: rp.Alarms.all(&st)}
 	if local := rp.localStatus(); local != nil {
 		o.Local = *local
 	}
@@ -234,7 +234,7 @@ func markSilent(s *wire.Status, now time.Time) {
 	limit := silentAfter
 
 	// Without a connection to another region, a member learns of it only from its digests.
-	if s.Role == wire.RoleMember {
+	if s.Role == wire.RoleReadReplica {
 		limit = digestsMissedMax * gossip.DigestInterval(len(s.Regions)+1)
 	}
 
@@ -411,7 +411,7 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 
 	for _, name := range rp.Roster.Document().RegionNames() {
 		sum := summaries[name]
-		cert := rp.Certificates.Newest(name)
+		cert := rp.Certificates.Latest(name)
 		signers := checkpoint.Signers(string(cert.Note))
 		r := wire.NetworkRegion{
 			Region:      name,

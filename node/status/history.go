@@ -166,7 +166,7 @@ func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer
 		next = sampleInterval
 		for _, v := range rp.askVitals(ctx) {
 			if v.NodeStatus != nil {
-				commits[v.peer] = v.Commits
+				commits[v.peer] = v.CommitLatencyBuckets
 			}
 			if was[v.peer] != nil { // a first reading may be older than an hour
 				taken.commit.add(commits[v.peer], was[v.peer])

@@ -48,9 +48,9 @@ func TestSilentRegions(t *testing.T) {
 	}{
 		{wire.RoleVoter, time.Hour, 31 * time.Second, 0, true},
 		{wire.RoleVoter, time.Hour, time.Hour, 1, false},
-		{wire.RoleMember, time.Second, time.Hour, 0, false},
-		{wire.RoleMember, time.Hour, 31 * time.Second, 0, false}, // between two digests
-		{wire.RoleMember, time.Hour, 91 * time.Second, 0, true},
+		{wire.RoleReadReplica, time.Second, time.Hour, 0, false},
+		{wire.RoleReadReplica, time.Hour, 31 * time.Second, 0, false}, // between two digests
+		{wire.RoleReadReplica, time.Hour, 91 * time.Second, 0, true},
 	} {
 		s := &wire.Status{
 			Role:    c.role,

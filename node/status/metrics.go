@@ -124,7 +124,7 @@ func (rp *Reporter) RegisterGauges(
 		func() float64 { return float64(rp.Chooser.Pending()) })
 	version := func(of func(outcome.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
 	set.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v outcome.StateVersionStatus) int64 {
-		return v.InForce
+		return v.Active
 	}))
 	set.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.",
 		version(func(v outcome.StateVersionStatus) int64 {
@@ -148,12 +148,12 @@ func (rp *Reporter) RegisterGauges(
 	set.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 {
 		return float64(len(rp.Host.Network().Peers()))
 	})
-	free := func() (region.Space, error) { return region.FreeSpace(rp.Home.Dir) }
+	free := func() (region.DiskSpace, error) { return region.FreeSpace(rp.Home.Dir) }
 	set.GaugeFunc("disk_free_bytes", "Bytes free on the file system of the home, -1 if it does not say.",
-		measure(free, func(space region.Space) int64 { return space.Bytes }))
+		measure(free, func(space region.DiskSpace) int64 { return space.Bytes }))
 	set.GaugeFunc("disk_free_files",
 		"Files (inodes) that can still be made on the file system of the home, -1 if it does not say.",
-		measure(free, func(space region.Space) uint64 { return space.Files }))
+		measure(free, func(space region.DiskSpace) uint64 { return space.Files }))
 }
 
 // measure returns the function of a gauge that shows a number from the result of read, or -1 if read fails.

@@ -53,9 +53,9 @@ type Reporter struct {
 	CaughtUp    func() bool  // the voter has applied everything that was committed before it started
 	State       fsm.ViewOpener
 	Roster      *voters.Roster
-	Member      *readreplica.Member
+	Member      *readreplica.Replica
 	PeerManager *p2p.PeerManager
-	Asker       *voters.Asker
+	Asker       *voters.StatusClient
 	Twins       *voters.Twins
 	Versions    *voters.Versions
 	Chooser     *amend.Driver
@@ -76,7 +76,7 @@ type Reporter struct {
 	TLS          *tls.Config // of the HTTP API; may be nil
 	ReloadFailed atomic.Bool // the program sets it
 	vitals       probe[vital]
-	reachability probe[wire.VoterReach]
+	reachability probe[wire.VoterReachability]
 	waits        periodic.WaitLog // owned by the caller of LogWaiting
 	waitsChecked time.Time        // the same
 	expiryCheck  time.Time        // the same; when logExpiries looks again
@@ -140,7 +140,7 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 		Node:       cmp.Or(rp.Roster.Name(rp.Roster.Self), rp.Home.Identity.Name),
 		NodeKey:    key.String(),
 		PeerID:     rp.Host.ID().String(),
-		Role:       wire.RoleMember,
+		Role:       wire.RoleReadReplica,
 		Addresses:  p2p.FullAddresses(rp.Host),
 		HTTP:       rp.HTTPAddress(),
 		Reason:     rp.NotReady(),
@@ -229,7 +229,7 @@ func (rp *Reporter) voterStatus(names nodeNames, st region.ReplicaStatus, remove
 	}
 
 	for i := range list {
-		list[i].Detail = voters.Obstacle(raft.ServerID(list[i].PeerID))
+		list[i].Detail = voters.LastFailure(raft.ServerID(list[i].PeerID))
 	}
 	return list
 }
@@ -315,12 +315,12 @@ func (p *probe[T]) run(ctx context.Context, voters []peer.ID, ask func(peer.ID) 
 // Reachability tests the connections between this node and the other voters, in both directions.
 func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 	names := rp.Roster.ByID()
-	voters := rp.reachability.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) wire.VoterReach {
-		v := wire.VoterReach{PeerID: p.String(), Name: names[p.String()].Name}
+	voters := rp.reachability.run(ctx, rp.Roster.OtherListed(), func(p peer.ID) wire.VoterReachability {
+		v := wire.VoterReachability{PeerID: p.String(), Name: names[p.String()].Name}
 		var outbound sync.WaitGroup
 		outbound.Go(func() { v.To = reach(ctx, p, rp.PeerManager.Peer(p).Addresses) })
-		r, err := rp.Asker.Reached(ctx, p)
-		v.From = wire.Reach(r)
+		r, err := rp.Asker.Probe(ctx, p)
+		v.From = wire.ProbeResult(r)
 		if err != nil {
 			v.From.Fault = NotAsked + err.Error()
 		}
@@ -335,8 +335,8 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 const NotAsked = "it could not be asked: "
 
 // reach tries a new connection to a voter.
-func reach(ctx context.Context, p peer.ID, addresses []string) wire.Reach {
-	address, err := p2p.Reach(ctx, p, addresses)
+func reach(ctx context.Context, p peer.ID, addresses []string) wire.ProbeResult {
+	address, err := p2p.Probe(ctx, p, addresses)
 
 	// QUIC waits at a closed port until the time is up, which hides that TCP was refused at once. Only that refusal
 	// tells a stopped node from a broken network. A refusal on loopback says nothing about another machine.
@@ -345,13 +345,13 @@ func reach(ctx context.Context, p peer.ID, addresses []string) wire.Reach {
 		return misleads || !strings.Contains(a, "/tcp/")
 	})
 	if err != nil && len(tcp) > 0 && len(tcp) < len(addresses) {
-		address, err = p2p.Reach(ctx, p, tcp)
+		address, err = p2p.Probe(ctx, p, tcp)
 	}
 
 	if err != nil {
-		return wire.Reach{Fault: err.Error()}
+		return wire.ProbeResult{Fault: err.Error()}
 	}
-	return wire.Reach{Address: address}
+	return wire.ProbeResult{Address: address}
 }
 
 // vital is what another voter says about itself.

@@ -51,7 +51,7 @@ func (r row) AgentName() string { return describe.Agent(r.Call) }
 
 // ShortFolder returns the last two parts of the folder's path.
 func (r row) ShortFolder() string {
-	parent, name := path.Split(r.Folder)
+	parent, name := path.Split(r.Dir)
 	return path.Join(path.Base(parent), name)
 }
 
@@ -66,9 +66,9 @@ func (r row) Class() string {
 // decisionClass returns the CSS class for a call that did not run, and "" for all others.
 func decisionClass(decision string) string {
 	switch {
-	case wire.IsStopped(decision):
+	case wire.IsBlocked(decision):
 		return "stop"
-	case decision == wire.CallWaiting:
+	case decision == wire.CallPending:
 		return "wait"
 	}
 	return ""
@@ -76,7 +76,7 @@ func decisionClass(decision string) string {
 
 // Mark returns the decision by which the row is styled. All stopped calls look the same.
 func (r row) Mark() string {
-	if wire.IsStopped(r.Decision) {
+	if wire.IsBlocked(r.Decision) {
 		return wire.CallDenied
 	}
 	return r.Decision
@@ -105,7 +105,7 @@ func (r row) Icon() string {
 	switch r.Mark() {
 	case wire.CallDenied:
 		return "denied"
-	case wire.CallWaiting, wire.CallAsked:
+	case wire.CallPending, wire.CallAsked:
 		return "clock"
 	}
 	return "done"
@@ -115,7 +115,7 @@ func (r row) Verdict() string {
 	if r.Changed {
 		return "Log changed"
 	}
-	return format.Capital(describe.DecisionOf(r.Call))
+	return format.Capitalize(describe.DecisionOf(r.Call))
 }
 
 // byRule reports whether the call was stopped, or waits, because of its main effect.
@@ -295,8 +295,8 @@ func (s *sums) say(f *filter, period string) *summary {
 	}
 
 	add(s.decisions[wire.CallDenied], "stop", " was denied", " were denied", "decision", wire.CallDenied)
-	add(s.decisions[wire.CallWaiting], "wait", " waits for a person", " wait for a person", "decision",
-		wire.CallWaiting)
+	add(s.decisions[wire.CallPending], "wait", " waits for a person", " wait for a person", "decision",
+		wire.CallPending)
 	add(s.decisions[wire.CallObserved], "", " would have been denied", " would have been denied", "decision",
 		wire.CallObserved)
 
@@ -399,7 +399,7 @@ func (s *sums) facets(f *filter) []facet {
 	return []facet{
 		f.periods("/activity"),
 		f.facet("/activity", "decision", "Decision", counted("Any decision", s.decisions, func(d string) string {
-			return format.Capital(describe.Decision(d))
+			return format.Capitalize(describe.Decision(d))
 		})...),
 		f.facet("/activity", "agent", "Agent", counted("Any agent", s.agents, same)...),
 		f.facet("/activity", "effect", "Effect", append(effects, counted("", s.labels, same)[1:]...)...),

@@ -108,7 +108,7 @@ func (r *agentRow) read(req *request, region *client.Client, id string) error {
 		return nil
 	}
 	if err == nil && len(newest.Entries) > 0 {
-		r.Last = req.clock(newest.Entries[0].Recorded().String())
+		r.Last = req.clock(newest.Entries[0].RecordedAt().String())
 		r.LastEntry = newest.Entries[0].Index
 	}
 	return err

@@ -18,10 +18,10 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-// Approvals lists and decides the calls that wait for a person. [operate.Desk] describes the methods.
+// Approvals lists and decides the calls that wait for a person. [operate.Approver] describes the methods.
 type Approvals interface {
-	Waiting(ctx context.Context, id string, countMax int) (operate.List, error)
-	Decide(ctx context.Context, call *operate.Call, decision operate.Decision, ask operate.Passphrase) error
+	Pending(ctx context.Context, id string, countMax int) (operate.PendingCalls, error)
+	Decide(ctx context.Context, call *operate.PendingCall, decision operate.Decision, ask operate.Passphrase) error
 }
 
 var (
@@ -45,14 +45,14 @@ type approvalsPage struct {
 // begunDecision is a decision that a person has begun: on which call, and what went wrong with it.
 type begunDecision struct {
 	id, digest string
-	step       operate.Step
+	step       operate.Choice
 	reason     string
 	fault      string
 }
 
 // ask is a waiting call, with the current step of the person's decision.
 type ask struct {
-	*operate.Call
+	*operate.PendingCall
 
 	Title, Since, Left string
 	LeftPercent        int
@@ -60,10 +60,10 @@ type ask struct {
 	Claim              string
 	Others             []argument
 	Touches            []touch
-	Final              bool         // the call cannot be undone
-	Doubtful           bool         // the page does not suggest approving it
-	Step               operate.Step // "" until the person presses a button
-	Typed              string       // the reason, after a wrong passphrase
+	Final              bool           // the call cannot be undone
+	Doubtful           bool           // the page does not suggest approving it
+	Step               operate.Choice // "" until the person presses a button
+	Typed              string         // the reason, after a wrong passphrase
 	Fault              string
 }
 
@@ -77,25 +77,25 @@ type touch struct{ Text, Note, Class string }
 
 const approvedFor = time.Hour // unless the approval is for one attempt
 
-func (h *Handler) listWaiting(q *request, id string) (operate.List, error) {
+func (h *Handler) listWaiting(q *request, id string) (operate.PendingCalls, error) {
 	if h.cfg.Approvals != nil {
-		return h.cfg.Approvals.Waiting(q.Context(), id, operate.PageCallsMax)
+		return h.cfg.Approvals.Pending(q.Context(), id, operate.PageCallsMax)
 	}
-	onlyReads := operate.Desk{Region: h.cfg.Region.WithToken(q.token)}
-	return onlyReads.Waiting(q.Context(), id, operate.PageCallsMax)
+	onlyReads := operate.Approver{Region: h.cfg.Region.WithToken(q.token)}
+	return onlyReads.Pending(q.Context(), id, operate.PageCallsMax)
 }
 
 func begunIn(r *http.Request) begunDecision {
 	return begunDecision{
 		id:     r.PathValue("id"),
 		digest: r.FormValue("digest"),
-		step:   operate.Step(r.FormValue("step")),
+		step:   operate.Choice(r.FormValue("step")),
 		reason: r.PostFormValue("reason"),
 	}
 }
 
 // find returns the call that the person has seen. An agent can give its ID to another call.
-func (b *begunDecision) find(calls []operate.Call) (*operate.Call, error) {
+func (b *begunDecision) find(calls []operate.PendingCall) (*operate.PendingCall, error) {
 	missing := errNotWaiting
 	for i := range calls {
 		if calls[i].ID != b.id {
@@ -103,7 +103,7 @@ func (b *begunDecision) find(calls []operate.Call) (*operate.Call, error) {
 		}
 
 		// While the region is down, a call lacks its entry. To end its approval must work even then, and signs nothing.
-		endsLocal := b.step == operate.End && calls[i].Local
+		endsLocal := b.step == operate.EndApproval && calls[i].Local
 		if calls[i].Digest() == b.digest || endsLocal {
 			return &calls[i], nil
 		}
@@ -118,7 +118,7 @@ func (h *Handler) approvals(q *request) (*content, error) {
 }
 
 // chosenCall asks for the call of a decision by its id, because a flood may keep it out of the list.
-func (h *Handler) chosenCall(q *request, begun *begunDecision) (*operate.Call, error) {
+func (h *Handler) chosenCall(q *request, begun *begunDecision) (*operate.PendingCall, error) {
 	if begun.id == "" {
 		return nil, errNotWaiting
 	}
@@ -126,7 +126,7 @@ func (h *Handler) chosenCall(q *request, begun *begunDecision) (*operate.Call, e
 
 	// An address without a digest comes from elsewhere, so the person has seen nothing yet that could have changed.
 	isFirstLook := begun.digest == "" && q.Method != http.MethodPost
-	if call, err := operate.Find(list.Calls, begun.id); err == nil && isFirstLook {
+	if call, err := operate.FindPendingCall(list.Calls, begun.id); err == nil && isFirstLook {
 		return call, nil
 	}
 
@@ -137,7 +137,9 @@ func (h *Handler) chosenCall(q *request, begun *begunDecision) (*operate.Call, e
 	return call, nil
 }
 
-func asSentence(err error) string { return format.Capital(strings.TrimSuffix(err.Error(), ".")) + "." }
+func asSentence(err error) string {
+	return format.Capitalize(strings.TrimSuffix(err.Error(), ".")) + "."
+}
 
 // approvalsContent shows the waiting calls. During a decision it shows only that call, so that the form cannot be taken
 // for that of its neighbor.
@@ -175,7 +177,7 @@ func (h *Handler) approvalsContent(q *request, begun *begunDecision) (*content, 
 	return shown, nil
 }
 
-func (p *approvalsPage) list(q *request, calls []operate.Call) {
+func (p *approvalsPage) list(q *request, calls []operate.PendingCall) {
 	for i := range calls {
 		switch call := &calls[i]; {
 		case call.Approved():
@@ -211,9 +213,9 @@ func (p *approvalsPage) introduce(waiting badge) {
 }
 
 // newAsk prepares a waiting call for the person who decides it. Its title names the most severe effect.
-func newAsk(req *request, waiting *operate.Call) ask {
+func newAsk(req *request, waiting *operate.PendingCall) ask {
 	asked := waiting.Asked.Time()
-	question := ask{Call: waiting, Since: req.clock(asked.Format(time.RFC3339)), Title: "Make a call"}
+	question := ask{PendingCall: waiting, Since: req.clock(asked.Format(time.RFC3339)), Title: "Make a call"}
 	input := slices.Clone(waiting.Input)
 
 	// Short arguments come first, so that the name of a file is before its content.
@@ -230,12 +232,12 @@ func newAsk(req *request, waiting *operate.Call) ask {
 	}
 
 	if len(waiting.Effects) > 0 {
-		question.Title = format.Capital(describe.To(slices.MinFunc(waiting.Effects, effect.BySeverity)))
+		question.Title = format.Capitalize(describe.To(slices.MinFunc(waiting.Effects, effect.BySeverity)))
 	}
 
 	for _, e := range waiting.Effects {
 		t := touch{
-			Text: format.Capital(describe.To(effect.Effect{
+			Text: format.Capitalize(describe.To(effect.Effect{
 				Does:  e.Does,
 				What:  e.What,
 				Where: e.Where,
@@ -322,7 +324,7 @@ var errTries = errors.New(
 	"there were too many wrong passphrases: wait ten minutes, or run `bizra approve` in a terminal")
 
 func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
-	list, listErr := h.cfg.Approvals.Waiting(r.Context(), begun.id, operate.PageCallsMax)
+	list, listErr := h.cfg.Approvals.Pending(r.Context(), begun.id, operate.PageCallsMax)
 	call, err := begun.find(list.Calls)
 	if err != nil {
 		return cmp.Or(listErr, err)
@@ -337,7 +339,7 @@ func (h *Handler) decided(r *http.Request, begun *begunDecision) error {
 		return []byte(r.PostFormValue("passphrase")), nil
 	}
 
-	decision := operate.Decision{Step: begun.step, For: approvedFor, Reason: begun.reason}
+	decision := operate.Decision{Choice: begun.step, For: approvedFor, Reason: begun.reason}
 	err = h.cfg.Approvals.Decide(r.Context(), call, decision, passphrase)
 	if errors.Is(err, keyfile.ErrPassphrase) {
 		return keyfile.ErrPassphrase // without the path of the key
@@ -374,7 +376,7 @@ func (h *Handler) badgeOf(q *request, page string) badge {
 
 	// A node has many users with different rights, so it asks its index for each.
 	if h.cfg.Approvals == nil && !listsCalls {
-		list, err := q.calls.List(q.Context(), wire.ActivityQuery{Decision: wire.CallWaiting, Limit: rowsMax})
+		list, err := q.calls.List(q.Context(), wire.ActivityQuery{Decision: wire.CallPending, Limit: rowsMax})
 		if err != nil {
 			return badge{} // the user may not be allowed to see them
 		}

@@ -49,7 +49,7 @@ func newBars(counts []wire.CallCount, since, until time.Time, step time.Duration
 
 		i := max(0, int(at.Sub(since)/step))
 		all[i] += c.Calls
-		if wire.IsStopped(c.Decision) {
+		if wire.IsBlocked(c.Decision) {
 			stopped[i] += c.Calls
 		}
 

@@ -33,13 +33,13 @@ func (h *Handler) call(req *request, id string, f *filter) (*callDetail, error) 
 	one := []wire.Call{*c}
 	h.cfg.Region.AddCommands(req.Context(), one, req.token)
 	c = &one[0]
-	d := &callDetail{row: req.row(c, f), Back: f.with("/activity", "", ""), Story: describe.Story(c)}
+	d := &callDetail{row: req.row(c, f), Back: f.with("/activity", "", ""), Story: describe.CallSummary(c)}
 	d.Pieces = piecesOf(describe.Command(c), c.Part)
-	d.Where = c.Folder
+	d.Where = c.Dir
 	if c.Host != "" {
-		d.Where = strings.TrimPrefix(c.Folder+" on "+describe.Machine(c), " ")
+		d.Where = strings.TrimPrefix(c.Dir+" on "+describe.Machine(c), " ")
 	}
-	if c.Decision == wire.CallWaiting && c.Approve != "" {
+	if c.Decision == wire.CallPending && c.Approve != "" {
 		d.ApproveCommand = "bizra approve " + c.Approve
 		if h.cfg.Approvals != nil {
 			d.Approve = "/approvals#" + c.Approve

@@ -167,7 +167,7 @@ func (s *regionView) retentionProblems() []Problem {
 	problem := Problem{
 		When:  thisWeek,
 		Title: "Pruning waits on " + s.Node,
-		Text:  format.Capital(kept.Reason) + ". Until then the node keeps its entries, and its disk grows.",
+		Text:  format.Capitalize(kept.Reason) + ". Until then the node keeps its entries, and its disk grows.",
 		Do: map[string]string{
 			wire.WaitsForSnapshot: "Check that the region gets certificates, and see the node’s log.",
 			wire.WaitsForArchive:  "Check that the archive is mounted, and run `bizra ledger backup`.",

@@ -55,7 +55,7 @@ func (p *networkPage) Upright() bool {
 func (p *networkPage) Ring() (discs []disc) {
 	others := float64(len(p.Rows) - 1)
 	for i, row := range p.Rows {
-		drawn := disc{regionRow: row, Name: format.Clip(row.Region, 12), R: 29, Dot: 4.5}
+		drawn := disc{regionRow: row, Name: format.Truncate(row.Region, 12), R: 29, Dot: 4.5}
 		turn := float64(i) - 0.5
 		switch {
 		case i == 0:

@@ -82,7 +82,7 @@ func (t *tally) add(c *wire.CallCount, day int, asks bool) {
 		into = []*series{&t.Allowed}
 	case c.Decision == wire.CallApproved:
 		into = []*series{&t.Flagged, &t.Asked, &t.Approved}
-	case c.Decision == wire.CallWaiting:
+	case c.Decision == wire.CallPending:
 		into = []*series{&t.Flagged, &t.Asked, &t.Waiting}
 	case c.Decision == wire.CallDenied && asks, c.Decision == wire.CallRejected, c.Decision == wire.CallExpired:
 		into = []*series{&t.Flagged, &t.Asked}

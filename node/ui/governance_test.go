@@ -119,7 +119,7 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 			{wire.CallApproved, "branch", 3, 1},
 			{wire.CallAsked, "branch", 3, 1},
 			{wire.CallDenied, "branch", 2, 2},
-			{wire.CallWaiting, "branch", 1, 0},
+			{wire.CallPending, "branch", 1, 0},
 			{wire.CallDenied, "history", 4, 3},
 			{wire.CallObserved, "history", 1, 0},
 			{wire.CallDenied, "budget-exceeded", 1, 0},

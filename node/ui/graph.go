@@ -129,7 +129,7 @@ func (q *request) around(call *wire.Call, filters *filter) (*nearCalls, error) {
 			Class: decisionClass(is.Decision),
 			Note: map[string]string{
 				wire.CallDenied:   "denied",
-				wire.CallWaiting:  "waits",
+				wire.CallPending:  "waits",
 				wire.CallRejected: "rejected",
 				wire.CallExpired:  "expired",
 				wire.CallAsked:    "asked",

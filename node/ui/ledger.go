@@ -60,7 +60,7 @@ func (r entryRow) Verdict() string {
 // Why returns the second line of a refused entry.
 func (r entryRow) Why() string {
 	if wire.DeniedByRule(r.Receipt) {
-		return "Rule " + r.Receipt.Ruling.Rule + ": " + describe.Ruling(r.Receipt.Ruling)
+		return "Rule " + r.Receipt.Ruling.Rule + ": " + describe.RuleReason(r.Receipt.Ruling)
 	}
 	return describe.Reason(r.Gate, r.Receipt.Message)
 }
@@ -165,7 +165,7 @@ func (h *Handler) ledger(req *request) (*content, error) {
 func (q *request) entryRow(e *wire.Entry, f *filter) entryRow {
 	// The list stays on its page.
 	link := f.with("/ledger/"+strconv.FormatInt(e.Index, 10), "before", q.URL.Query().Get("before"))
-	return entryRow{Entry: e, Clock: q.clock(e.Recorded().String()), Link: link}
+	return entryRow{Entry: e, Clock: q.clock(e.RecordedAt().String()), Link: link}
 }
 
 // choicesOf offers the most frequent values, sorted by name so that they stay in place while new rows arrive.

@@ -149,7 +149,7 @@ func TestDenyIsSuggestedIfNothingUndoesACall(t *testing.T) {
 		waiting := waitingCall("k7f2", "bot", time.Now(), effect.Effect{Does: "delete", What: "data", Where: "remote", Lost: lost})
 		text := newSite(t, func(c *ui.Config) {
 			c.Approvals = &fakeApprovals{
-				calls: []operate.Call{waiting},
+				calls: []operate.PendingCall{waiting},
 			}
 		}).get("/approvals", http.StatusOK)
 		if got := regexp.MustCompile(`class="button main" href="[^"]*step=(\w+)`).FindAllStringSubmatch(text, -1); len(got) != 1 || got[0][1] != want {

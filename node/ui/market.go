@@ -70,7 +70,7 @@ func (h *Handler) market(req *request) (*content, error) {
 	// The rest of the page is shown even if this search fails.
 	page.Denied, err = region.Entries(ctx, wire.EntryQuery{Gate: wire.GateGini, Limit: refusedRows}, req.token)
 	if err != nil {
-		page.Fault = format.Capital(reasonOf(err))
+		page.Fault = format.Capitalize(reasonOf(err))
 	}
 
 	var hour, settled []theme.Point

@@ -78,7 +78,7 @@ func (h *Handler) forget(w http.ResponseWriter, r *http.Request) {
 		c, err := h.memory(q)
 		if p, ok := c.data.(*memoryPage); ok {
 			c.status = http.StatusUnprocessableEntity
-			p.Fault = format.Capital(reasonOf(fault))
+			p.Fault = format.Capitalize(reasonOf(fault))
 		}
 		return c, err
 	})

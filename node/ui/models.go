@@ -69,7 +69,7 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 	case isClosed(err):
 		page.Closed = true
 	case err != nil:
-		page.Fault = format.Capital(reasonOf(err))
+		page.Fault = format.Capitalize(reasonOf(err))
 	default:
 		page.Models = *recorded
 	}
@@ -77,7 +77,7 @@ func (h *Handler) models(req *request) (_ *content, err error) {
 	var here []Backend
 	if h.cfg.Backends != nil {
 		if here, err = h.cfg.Backends(req.Context()); err != nil {
-			page.Broken = format.Capital(err.Error())
+			page.Broken = format.Capitalize(err.Error())
 		}
 	}
 

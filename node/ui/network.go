@@ -337,7 +337,7 @@ func (h *Handler) evidence(w http.ResponseWriter, r *http.Request) {
 		if errors.Is(err, wire.ErrNotFound) {
 			status = http.StatusNotFound
 		}
-		http.Error(w, format.Capital(reasonOf(err)), status)
+		http.Error(w, format.Capitalize(reasonOf(err)), status)
 		return
 	}
 	w.Header().Set("Content-Type", wire.MediaJSON)

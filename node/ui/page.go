@@ -189,7 +189,7 @@ func (h *Handler) load() {
 	funcs := template.FuncMap{
 		"prose":       prose,
 		"number":      number,
-		"capital":     format.Capital,
+		"capital":     format.Capitalize,
 		"sessionPath": sessionPath,
 		"score":       describe.Score,
 		"fate":        describe.Fate,
@@ -250,7 +250,7 @@ type request struct {
 	now      time.Time   // in the user's time zone
 	state    *regionView // of the region
 
-	waiting func() (operate.List, error) // asks once, so that the badge and the list agree
+	waiting func() (operate.PendingCalls, error) // asks once, so that the badge and the list agree
 }
 
 // frame is the data of the shared templates around the content.
@@ -282,7 +282,7 @@ func (h *Handler) newRequest(r *http.Request) *request {
 		now:      time.Now().In(zoneOf(r)),
 		state:    h.region.get(r.Context()),
 	}
-	req.waiting = sync.OnceValues(func() (operate.List, error) { return h.listWaiting(req, "") })
+	req.waiting = sync.OnceValues(func() (operate.PendingCalls, error) { return h.listWaiting(req, "") })
 	if req.calls != nil {
 		return req
 	}
@@ -421,12 +421,12 @@ func (h *Handler) failed(r *http.Request, err error) *content {
 	case filtered || refusal.Status == http.StatusBadRequest:
 		shown.status = http.StatusBadRequest
 		page.Lead = "This address selects no " + many + "."
-		page.Text = format.Capital(reasonOf(err))
+		page.Text = format.Capitalize(reasonOf(err))
 	default:
 		h.cfg.Log.Warn("a page could not be made", "path", r.URL.Path, "error", err)
 		shown.status = http.StatusBadGateway
 		page.Lead = "This cannot be shown now."
-		page.Text = format.Capital(reasonOf(err))
+		page.Text = format.Capitalize(reasonOf(err))
 	}
 
 	return shown

@@ -277,7 +277,7 @@ func TestHostileText(t *testing.T) {
 			Person:   hostile,
 			Host:     hostile,
 			Session:  hostile,
-			Folder:   hostile,
+			Dir:      hostile,
 			Tool:     hostile,
 			Command:  hostile,
 			Decision: wire.CallDenied,
@@ -370,7 +370,7 @@ func TestPagesLeadToTheDescriptionOfTheAPI(t *testing.T) {
 func (s *site) decide(id, step, passphrase string, header http.Header) (string, *http.Response) {
 	s.t.Helper()
 	form := url.Values{"step": {step}, "passphrase": {passphrase}}
-	if call, err := operate.Find(newApprovals(time.Now()).calls, id); err == nil {
+	if call, err := operate.FindPendingCall(newApprovals(time.Now()).calls, id); err == nil {
 		form.Set("digest", call.Digest())
 	}
 

@@ -51,7 +51,7 @@ func (h *Handler) problems(q *request) []Problem {
 			{
 				now, "The region does not answer",
 				"Agents are still guarded on their machines, and their records wait there. " +
-					format.Capital(reasonOf(err)),
+					format.Capitalize(reasonOf(err)),
 				h.cfg.Unreachable,
 			},
 		}
@@ -93,7 +93,7 @@ func reasonOf(err error) string {
 func (s *regionView) ownProblems() (list []Problem) {
 	add := func(when, title, text, do string) { list = append(list, Problem{when, title, text, do}) }
 	leaderless := s.Role == wire.RoleVoter && s.Raft.Leader == ""
-	reason := format.Capital(strings.TrimSuffix(s.Reason, ".")) + "."
+	reason := format.Capitalize(strings.TrimSuffix(s.Reason, ".")) + "."
 	switch {
 	case leaderless && s.majorityAnswers():
 		add(now, s.Node+" hears no leader", "Most voters run, so the region may work without it. "+reason,
@@ -172,7 +172,7 @@ func (s *regionView) upkeepProblems() (list []Problem) {
 		what := "The " + e.What + " of " + s.Node
 		date := at.Format("2006-01-02 15:04 MST")
 		switch left := at.Sub(s.at); {
-		case err != nil || left >= wire.ExpiresSoon:
+		case err != nil || left >= wire.ExpiryWarningPeriod:
 		case left <= 0:
 			list = append(list, Problem{now, what + " expired on " + date, "Others refuse it.", renew[e.What]})
 		case left < 24*time.Hour:
@@ -406,7 +406,7 @@ func (s *regionView) federationProblems() (list []Problem) {
 				"Compare `bizra region lock "+other.Region+"` with the operators of the other regions.")
 		case other.Refuses != "":
 			add(now, "Region "+other.Region+" refuses to attest region "+s.Region,
-				format.Capital(strings.TrimSuffix(other.Refuses, "."))+".", "Ask its operators.")
+				format.Capitalize(strings.TrimSuffix(other.Refuses, "."))+".", "Ask its operators.")
 		case other.Blamed != "":
 			add(today, "Most nodes of region "+other.Region+" send a record that cannot be repeated",
 				"This region does not attest it until this ends.", "Ask its operators.")

@@ -70,7 +70,7 @@ func TestNoFalseAlarm(t *testing.T) {
 		{
 			"a silent region",
 			wire.Status{
-				Role:    wire.RoleMember,
+				Role:    wire.RoleReadReplica,
 				Ready:   true,
 				Regions: []wire.RegionStatus{{Region: "b", Silent: true}},
 			},
@@ -79,7 +79,7 @@ func TestNoFalseAlarm(t *testing.T) {
 		{
 			"a new voter is down",
 			wire.Status{
-				Role:   wire.RoleMember,
+				Role:   wire.RoleReadReplica,
 				Ready:  true,
 				Voters: []wire.VoterStatus{{Name: "a-4", Suffrage: wire.SuffrageAwaited, Detail: "x"}},
 			},

@@ -95,7 +95,7 @@ func latest() []call {
 			"copilot-cli", "shop/orders-db",
 			`psql -h orders-db.prod orders -c "delete from carts where updated_at < now() - interval '90 days'"`,
 			[]effect.Effect{production},
-			wire.CallWaiting, "production-data", "delete from carts",
+			wire.CallPending, "production-data", "delete from carts",
 		},
 		{
 			"opencode", "platform/network", "terraform destroy -target=module.orders_db -auto-approve",
@@ -106,7 +106,7 @@ func latest() []call {
 		{
 			"claude-code", "shop/checkout", "git fetch && git reset --hard origin/main",
 			[]effect.Effect{edits},
-			wire.CallWaiting, "uncommitted-work", "git reset --hard origin/main",
+			wire.CallPending, "uncommitted-work", "git reset --hard origin/main",
 		},
 		u[2], u[1], u[0],
 	}
@@ -129,7 +129,7 @@ func fillSample(ctx context.Context, x *activity.Index, end time.Time) error {
 				Person:     "ada",
 				Host:       "ada-laptop",
 				Session:    fmt.Sprintf("%s-%s", c.agent, at.Format("0102")),
-				Folder:     "/home/ada/" + c.folder,
+				Dir:        "/home/ada/" + c.folder,
 				Project:    "/home/ada/" + c.folder,
 				Tool:       "Bash",
 				Command:    c.command,
@@ -144,7 +144,7 @@ func fillSample(ctx context.Context, x *activity.Index, end time.Time) error {
 			if c.decision != "" {
 				r.Decision, r.Rule, r.Result, r.TookMillis, r.Message = c.decision, c.rule, "", 0, messageOf(c.rule)
 			}
-			if c.decision == wire.CallWaiting {
+			if c.decision == wire.CallPending {
 				r.Approve = "k7f2"
 			}
 			return w.Add(at, r)

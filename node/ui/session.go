@@ -149,7 +149,7 @@ func (h *Handler) session(req *request) (*content, error) {
 		Flags:      req.logFlags,
 		First:      entries[0].Index,
 		Next:       entries[len(entries)-1].Index + 1,
-		Start:      req.clock(entries[0].Recorded().String()),
+		Start:      req.clock(entries[0].RecordedAt().String()),
 	}
 	if page.Trace, err = region.Trace(req.Context(), id, page.First); err != nil {
 		return nil, err
@@ -253,13 +253,13 @@ func (p *sessionPage) arrange(entries []wire.Entry) {
 func newSpan(e *wire.Entry) *span {
 	s := &span{Entry: e, End: e, Class: "o"}
 	if e.Sent != nil && !strings.HasPrefix(e.Sent.Reason, "sha256:") {
-		s.Note = format.Clip(e.Sent.Reason, reasonBytesMax)
+		s.Note = format.Truncate(e.Sent.Reason, reasonBytesMax)
 	}
 
 	switch {
 	case wire.DeniedByRule(e.Receipt):
 		s.Class = "m stop"
-		s.Note = describe.Ruling(e.Receipt.Ruling)
+		s.Note = describe.RuleReason(e.Receipt.Ruling)
 	case e.Gate != "":
 		s.Class = "m stop"
 		s.Note = e.Gate.Title() + ", " + strings.ReplaceAll(e.Receipt.Reason, "-", " ")

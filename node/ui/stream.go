@@ -38,13 +38,13 @@ func (h *Handler) stream(w http.ResponseWriter, r *http.Request, v view) {
 	for err == nil && periodic.Sleep(r.Context(), next) == nil {
 		began := time.Now()
 		text, status := h.render(r, v)
-		next = min(max(pollInterval, restTimes*time.Since(began)), wire.EventBeat)
+		next = min(max(pollInterval, restTimes*time.Since(began)), wire.HeartbeatInterval)
 		switch {
 		case status == http.StatusOK && !bytes.Equal(text, sent):
 			sent = text
 			beat = time.Now()
 			err = send(eventOf(text))
-		case time.Since(beat) >= wire.EventBeat-pollInterval:
+		case time.Since(beat) >= wire.HeartbeatInterval-pollInterval:
 			beat = time.Now()
 			err = send([]byte(":\n\n"))
 		}

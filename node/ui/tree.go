@@ -24,7 +24,7 @@ type treePart struct {
 func (h *Handler) tree(q *request) *treePart {
 	tree, err := h.cfg.Region.TreeSummary(q.Context())
 	if err != nil {
-		return &treePart{Error: format.Capital(reasonOf(err))}
+		return &treePart{Error: format.Capitalize(reasonOf(err))}
 	}
 
 	t := &treePart{TreeSummary: *tree, Hidden: max(0, len(tree.Children)-childrenShownMax), q: q}

@@ -26,14 +26,14 @@ const rightPassphrase = "correct horse"
 // fakeApprovals keeps waiting calls in memory.
 type fakeApprovals struct {
 	mu    sync.Mutex
-	calls []operate.Call
+	calls []operate.PendingCall
 }
 
 // waitingCall returns a call of this machine that has asked at some time.
-func waitingCall(id, agent string, asked time.Time, effects ...effect.Effect) operate.Call {
-	return operate.Call{ID: id, Local: true, Request: wire.Request{
+func waitingCall(id, agent string, asked time.Time, effects ...effect.Effect) operate.PendingCall {
+	return operate.PendingCall{ID: id, Local: true, Request: wire.Request{
 		Call:    id,
-		State:   outcome.RequestWaiting,
+		State:   outcome.RequestPending,
 		AgentID: agent,
 		Tool:    "Bash",
 		Effects: effects,
@@ -68,19 +68,19 @@ func newApprovals(now time.Time) *fakeApprovals {
 		{Name: "description", Text: "Start again from a clean copy of main."},
 	}
 
-	return &fakeApprovals{calls: []operate.Call{update, reset}}
+	return &fakeApprovals{calls: []operate.PendingCall{update, reset}}
 }
 
-// Waiting implements [ui.Approvals].
-func (a *fakeApprovals) Waiting(_ context.Context, id string, countMax int) (operate.List, error) {
+// Pending implements [ui.Approvals].
+func (a *fakeApprovals) Pending(_ context.Context, id string, countMax int) (operate.PendingCalls, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	calls := slices.DeleteFunc(slices.Clone(a.calls), func(c operate.Call) bool { return id != "" && c.ID != id })
-	return operate.List{Calls: calls[:min(len(calls), countMax)], More: len(calls) > countMax}, nil
+	calls := slices.DeleteFunc(slices.Clone(a.calls), func(c operate.PendingCall) bool { return id != "" && c.ID != id })
+	return operate.PendingCalls{Calls: calls[:min(len(calls), countMax)], More: len(calls) > countMax}, nil
 }
 
 // Decide implements [ui.Approvals].
-func (a *fakeApprovals) Decide(_ context.Context, call *operate.Call, d operate.Decision, ask operate.Passphrase) error {
+func (a *fakeApprovals) Decide(_ context.Context, call *operate.PendingCall, d operate.Decision, ask operate.Passphrase) error {
 	if passphrase, err := ask(); string(passphrase) != rightPassphrase {
 		return cmp.Or(err, keyfile.ErrPassphrase)
 	}
@@ -88,10 +88,10 @@ func (a *fakeApprovals) Decide(_ context.Context, call *operate.Call, d operate.
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	i := slices.IndexFunc(a.calls, func(c operate.Call) bool { return c.Call == call.Call })
+	i := slices.IndexFunc(a.calls, func(c operate.PendingCall) bool { return c.Call == call.Call })
 	a.calls[i].State = outcome.RequestApproved
-	a.calls[i].Once = d.Step == operate.Once
-	if d.Step == operate.Deny {
+	a.calls[i].Once = d.Choice == operate.ApproveOnce
+	if d.Choice == operate.DenyCall {
 		a.calls = slices.Delete(a.calls, i, i+1)
 	}
 	return nil

@@ -114,7 +114,7 @@ func newMessage(call *fsm.Request, team string) message {
 
 // safeName makes a name harmless that an agent or an MCP server has chosen.
 func safeName(name string) string {
-	return format.Clip(unsafeInName.ReplaceAllString(name, "?"), nameBytesMax)
+	return format.Truncate(unsafeInName.ReplaceAllString(name, "?"), nameBytesMax)
 }
 
 // signature returns the header webhook-signature of Standard Webhooks.

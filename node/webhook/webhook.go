@@ -130,7 +130,7 @@ func (n *notifier) round(ctx context.Context) error {
 
 // waitingCalls returns the waiting calls that concern the receiver, oldest first.
 func (n *notifier) waitingCalls(v *fsm.View) (waiting []fsm.Request, err error) {
-	filter := fsm.RequestFilter{State: outcome.RequestWaiting}
+	filter := fsm.RequestFilter{State: outcome.RequestPending}
 	for {
 		page, next, err := v.Requests(filter, time.Now().UnixMilli(), fsm.PageMax)
 		if err != nil {

@@ -93,7 +93,7 @@ func askHead(ctx context.Context, h host.Host, node peer.ID) (*response, error) 
 	defer cancel()
 
 	var res response
-	if err := p2p.AskVoters(ctx, h, node, headOnly, &res); err != nil {
+	if err := p2p.FetchVoters(ctx, h, node, headOnly, &res); err != nil {
 		return nil, err
 	}
 	return &response{Head: res.Head, Voters: res.Voters[:min(len(res.Voters), hintsMax)]}, nil
@@ -145,7 +145,7 @@ func askPage(ctx context.Context, h host.Host, node peer.ID, from int) ([]change
 
 	for tries := 1; ; tries++ {
 		var page response
-		err := p2p.AskVoters(ctx, h, node, int64(from), &page)
+		err := p2p.FetchVoters(ctx, h, node, int64(from), &page)
 		if err == nil || tries == pageTries || periodic.Sleep(ctx, askPause) != nil {
 			return page.Changes, err
 		}

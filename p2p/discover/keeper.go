@@ -175,7 +175,7 @@ func (k *Keeper) classOf(id peer.ID) *questions {
 	switch role := k.cfg.Access.Role(id); {
 	case role == p2p.Foreign, role == p2p.Voter, slices.Contains(k.cfg.Named, id):
 		return &k.voters
-	case role == p2p.Member:
+	case role == p2p.ReadReplica:
 		return &k.members
 	default:
 		return &k.strangers

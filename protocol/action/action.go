@@ -30,7 +30,7 @@ const (
 	AgentRevoke       = "agent.revoke"
 	AgentReset        = "agent.reset" // closes an agent's circuit breaker
 	AgentTeams        = "agent.teams"
-	TextErase         = "text.erase"
+	AttachmentErase   = "text.erase"
 	AccessInvite      = "access.invite"
 	AccessJoin        = "access.join"
 	AccessGrant       = "access.grant"
@@ -89,10 +89,10 @@ type Info struct {
 	// ChangesRegion says that the action can change the federation document, or a region's voters, rules or
 	// children. It may then need the signatures of several operators.
 	ChangesRegion bool
-	// TakesAway says that the action can take a right or a text away, which a restore from an earlier backup would
+	// Revokes says that the action can take a right or a text away, which a restore from an earlier backup would
 	// undo. For [RegionVoter] that depends on the data, so it is not set.
-	TakesAway bool
-	Words     Words
+	Revokes bool
+	Words   Words
 }
 
 // Words tell people about an action: "alice revoked the agent bob", or "alice wanted to revoke an agent".
@@ -191,7 +191,7 @@ var table = []Info{
 		Words: Words{Do: "register", Did: "registered", Object: "an agent", BeforeName: "the agent"},
 	},
 	{
-		Name: AgentRevoke, Senders: Operators, TakesAway: true,
+		Name: AgentRevoke, Senders: Operators, Revokes: true,
 		Words: Words{Do: "revoke", Did: "revoked", Object: "an agent", BeforeName: "the agent"},
 	},
 	{
@@ -199,11 +199,11 @@ var table = []Info{
 		Words: Words{Do: "reset", Did: "reset", Object: "a circuit breaker", BeforeName: "the circuit breaker of"},
 	},
 	{
-		Name: AgentTeams, Senders: Operators, TakesAway: true,
+		Name: AgentTeams, Senders: Operators, Revokes: true,
 		Words: Words{Do: "set", Did: "set", Object: "the teams of an agent", BeforeName: "the teams of"},
 	},
 	{
-		Name: TextErase, Senders: Operators, TakesAway: true,
+		Name: AttachmentErase, Senders: Operators, Revokes: true,
 		Words: Words{
 			Do: "erase", Did: "erased",
 			Object:     "texts beside the ledger",
@@ -223,7 +223,7 @@ var table = []Info{
 		Words: Words{Do: "give", Did: "gave", Object: "access", BeforeName: "access to"},
 	},
 	{
-		Name: AccessRevoke, Senders: Operators, TakesAway: true,
+		Name: AccessRevoke, Senders: Operators, Revokes: true,
 		Words: Words{Do: "revoke", Did: "revoked", Object: "access", BeforeName: "the access of"},
 	},
 	{
@@ -247,7 +247,7 @@ var table = []Info{
 		},
 	},
 	{
-		Name: RegionRules, Senders: Operators, ChangesRegion: true, TakesAway: true,
+		Name: RegionRules, Senders: Operators, ChangesRegion: true, Revokes: true,
 		Words: Words{Do: "replace", Did: "replaced", Object: "the region's own rules"},
 	},
 	{
@@ -259,11 +259,11 @@ var table = []Info{
 		Words: Words{Do: "confirm", Did: "confirmed", Object: "a checkpoint of another region"},
 	},
 	{
-		Name: FederationAdopt, Senders: Operators, ChangesRegion: true, TakesAway: true,
+		Name: FederationAdopt, Senders: Operators, ChangesRegion: true, Revokes: true,
 		Words: Words{Do: "adopt", Did: "adopted", Object: "a new federation document"},
 	},
 	{
-		Name: FederationApprove, Senders: Operators, ChangesRegion: true, TakesAway: true,
+		Name: FederationApprove, Senders: Operators, ChangesRegion: true, Revokes: true,
 		Words: Words{Do: "approve", Did: "approved", Object: "a new federation document"},
 	},
 	{
@@ -275,7 +275,7 @@ var table = []Info{
 		},
 	},
 	{
-		Name: ChildRemove, Senders: Operators, ChangesRegion: true, TakesAway: true,
+		Name: ChildRemove, Senders: Operators, ChangesRegion: true, Revokes: true,
 		Words: Words{Do: "remove", Did: "removed", Object: "a child federation", BeforeName: "the child federation"},
 	},
 	{

@@ -25,7 +25,7 @@ const (
 	SaltBytes          = 32
 	TextBytesMax       = 64 << 10
 	RecordBytes        = 84        // that a voter stores with a text, besides the names of its session and agent
-	TextsMax           = 16        // beside one envelope
+	PerProofMax        = 16        // beside one envelope
 	SubmissionBytesMax = 256 << 10 // an envelope with its texts, as it travels
 	submissionDepthMax = pci.DepthMax + 1
 	entropyTolerance   = 0.0101 // between two programs that round to hundredths
@@ -52,8 +52,8 @@ func ParseDigest(v pci.Value) (d Digest, ok bool) {
 	return digestAfterStart(rest)
 }
 
-// In returns the digests in a payload.data, at any depth. It takes linear time.
-func In(data pci.Value) []Digest {
+// DigestsIn returns the digests in a payload.data, at any depth. It takes linear time.
+func DigestsIn(data pci.Value) []Digest {
 	_, candidates, ok := strings.Cut(data.Canonical(), digestStart)
 	if !ok {
 		return nil
@@ -149,12 +149,12 @@ func Check(data pci.Value, texts []Text) error {
 	if len(texts) == 0 {
 		return nil
 	}
-	if len(texts) > TextsMax {
+	if len(texts) > PerProofMax {
 		return pci.Rejectf(pci.RejectSchema, "the envelope has %d texts, and at most %d are allowed",
-			len(texts), TextsMax)
+			len(texts), PerProofMax)
 	}
 
-	unmatched := In(data)
+	unmatched := DigestsIn(data)
 	for i := range texts {
 		got, err := texts[i].Digest()
 		if err != nil {

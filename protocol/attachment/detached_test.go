@@ -81,7 +81,7 @@ func TestParseDigestRefuses(t *testing.T) {
 func TestCheck(t *testing.T) {
 	a, b := salted(1, "first"), salted(2, "second")
 	data := parse(t, `{"reason":`+digest(t, a)+`,"meta":{"notes":[1,`+digest(t, b)+`]}}`)
-	if n := len(attachment.In(data)); n != 2 {
+	if n := len(attachment.DigestsIn(data)); n != 2 {
 		t.Fatalf("%d digests found, want 2", n)
 	}
 
@@ -93,7 +93,7 @@ func TestCheck(t *testing.T) {
 
 	for name, texts := range map[string][]attachment.Text{
 		"another text": {salted(1, "First")}, "another salt": {salted(3, "first")}, "twice": {a, a},
-		"empty": {salted(1, "")}, "too many": slices.Repeat([]attachment.Text{a}, attachment.TextsMax+1),
+		"empty": {salted(1, "")}, "too many": slices.Repeat([]attachment.Text{a}, attachment.PerProofMax+1),
 	} {
 		if err := attachment.Check(data, texts); pci.CodeOf(err) != pci.RejectSchema {
 			t.Errorf("%s: %v", name, err)

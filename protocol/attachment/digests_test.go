@@ -53,7 +53,7 @@ func walkDigests(t *testing.T, v pci.Value) (found []attachment.Digest) {
 		found = append(found, walkDigests(t, element)...)
 	}
 
-	if got := attachment.In(v); !slices.Equal(got, found) {
+	if got := attachment.DigestsIn(v); !slices.Equal(got, found) {
 		t.Fatalf("In(%s) = %v, want %v", v.Canonical(), got, found)
 	}
 	return found

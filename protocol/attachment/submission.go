@@ -40,7 +40,7 @@ func Join(envelope []byte, texts []Text) []byte {
 	b := append(make([]byte, 0, size), beforeEnvelope...)
 	b = append(b, envelope...)
 	b = append(b, afterEnvelope...)
-	b = AppendTexts(b, texts)
+	b = AppendList(b, texts)
 	return append(b, '}')
 }
 
@@ -59,8 +59,8 @@ func cut(submission []byte) (e *pci.Envelope, rest []byte) {
 	return e, rest[len(","):]
 }
 
-// AppendTexts appends texts as an array in canonical JSON.
-func AppendTexts(b []byte, texts []Text) []byte {
+// AppendList appends texts as an array in canonical JSON.
+func AppendList(b []byte, texts []Text) []byte {
 	b = append(b, '[')
 	for i := range texts {
 		if i > 0 {
@@ -72,14 +72,14 @@ func AppendTexts(b []byte, texts []Text) []byte {
 	return append(b, ']')
 }
 
-// ReadTexts reads the field texts of an object; a fault is one of the object.
-func ReadTexts(o *pci.Object) []Text {
+// ReadList reads the field texts of an object; a fault is one of the object.
+func ReadList(o *pci.Object) []Text {
 	var texts []Text
-	for _, e := range o.Array("texts", TextsMax) {
+	for _, e := range o.Array("texts", PerProofMax) {
 		t := o.Element("texts", e)
 		one := Text{Text: t.Text("text", TextBytesMax)}
 		if !pci.DecodeHex(one.Salt[:], t.Text("salt", 2*SaltBytes)) {
-			t.Fault("the salt of a text must be %d lower-case hexadecimal digits", 2*SaltBytes)
+			t.Failf("the salt of a text must be %d lower-case hexadecimal digits", 2*SaltBytes)
 		}
 		_ = t.Done()
 		texts = append(texts, one)
@@ -103,10 +103,10 @@ func Split(submission []byte) (envelope []byte, texts []Text, err error) {
 	o := pci.ReadObject(v)
 	proof, _ := o.Any("proof")
 	if proof.Kind() != pci.ObjectKind {
-		o.Fault(`a proof with texts is {"proof": …, "texts": […]}: the envelope must be an object`)
+		o.Failf(`a proof with texts is {"proof": …, "texts": […]}: the envelope must be an object`)
 	}
 
-	texts = ReadTexts(o)
+	texts = ReadList(o)
 	if err := o.Done(); err != nil {
 		return nil, nil, err
 	}
@@ -140,7 +140,7 @@ func Open(submission []byte) (*pci.Envelope, []Text, error) {
 func decodeParts(submission []byte) (*pci.Envelope, []Text, error) {
 	e, rest := cut(submission)
 	if e != nil {
-		texts, err := ParseTexts(append([]byte{'{'}, rest...))
+		texts, err := ParseList(append([]byte{'{'}, rest...))
 		if err == nil {
 			return e, texts, nil
 		}
@@ -192,13 +192,13 @@ func JoinedDigest(submission []byte) (digest [32]byte, ok bool) {
 	return blake3.Sum256(signed), true
 }
 
-// ParseTexts reads {"texts": […]}.
-func ParseTexts(text []byte) ([]Text, error) {
+// ParseList reads {"texts": […]}.
+func ParseList(text []byte) ([]Text, error) {
 	v, err := pci.Parse(text, pci.Limits{BytesMax: SubmissionBytesMax})
 	if err != nil {
 		return nil, err
 	}
 	o := pci.ReadObject(v)
-	texts := ReadTexts(o)
+	texts := ReadList(o)
 	return texts, o.Done()
 }

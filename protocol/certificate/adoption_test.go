@@ -35,7 +35,7 @@ func decided(fed, next *fsmtest.Federation, regions ...string) fsm.Adoption {
 // TestBundleUnderALaterDocument checks that a verifier with an earlier document can verify a bundle, because the bundle
 // proves how the document changed.
 func TestBundleUnderALaterDocument(t *testing.T) {
-	first := fsmtest.New(4, 1, fsmtest.Open)
+	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
 	third := second.Next(func(d *federation.Document) { d.Regions = d.Regions[:3] })
 	r := testregion.New(t, third, "a")
@@ -86,7 +86,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	}
 
 	// In a federation of one region, operators adopt the document.
-	one := fsmtest.New(1, 1, fsmtest.Open, fsmtest.TwoOperators)
+	one := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.TwoOperators)
 	next := one.Next(fsmtest.Stricter)
 	r = testregion.New(t, next, "a")
 	r.Session("alice", "s1")
@@ -127,7 +127,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 // TestChangedBundle changes single bits everywhere in a bundle. A verifier must notice each change, whichever document
 // it has.
 func TestChangedBundle(t *testing.T) {
-	first := fsmtest.New(4, 1, fsmtest.Open)
+	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
 	r := testregion.New(t, second, "a")
 	_, active := r.Session("alice", "s1")

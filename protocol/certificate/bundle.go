@@ -77,7 +77,7 @@ func (b *Bundle) Marshal() ([]byte, error) {
 	}
 
 	if len(b.Texts) > 0 {
-		data = attachment.AppendTexts(append(data, `,"texts":`...), b.Texts)
+		data = attachment.AppendList(append(data, `,"texts":`...), b.Texts)
 	}
 
 	data = append(data, "}\n"...)
@@ -140,9 +140,9 @@ func ParseBundle(data []byte) (*Bundle, error) {
 	o := pci.ReadObject(v)
 	f := o.Int("format")
 	if !o.Has("certificate") {
-		o.Fault("it has no certificate")
+		o.Failf("it has no certificate")
 	} else if f != bundleFormat {
-		o.Fault("bundle format %d is not supported, only %d; try a newer version of bizra", f, bundleFormat)
+		o.Failf("bundle format %d is not supported, only %d; try a newer version of bizra", f, bundleFormat)
 	}
 
 	chain := readChain(o)
@@ -152,7 +152,7 @@ func ParseBundle(data []byte) (*Bundle, error) {
 		b.State = readState(o.Object("state"), b.Entry.Index)
 	}
 	if o.Has("texts") {
-		b.Texts = attachment.ReadTexts(o)
+		b.Texts = attachment.ReadList(o)
 	}
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBundle, err)
@@ -178,7 +178,7 @@ func readChain(o *pci.Object) *AnchorChain {
 	}
 
 	if len(c.Anchors) == 0 {
-		o.Fault("field anchors is left out if it is empty")
+		o.Failf("field anchors is left out if it is empty")
 	}
 	return c
 }
@@ -186,14 +186,14 @@ func readChain(o *pci.Object) *AnchorChain {
 // refuseMinusZero refuses the second spelling of 0, in a field whose text no hash or signature covers.
 func refuseMinusZero(o *pci.Object, in pci.Value, name string) {
 	if n, ok := in.Get(name); ok && string(n.AppendCanonical(nil)) == "-0" {
-		o.Fault("field %s must be 0, not -0", name)
+		o.Failf("field %s must be 0, not -0", name)
 	}
 }
 
 func readIncluded(root *pci.Object) Included {
 	entry, _ := root.Any("entry")
 	if entry.Kind() != pci.ObjectKind {
-		root.Fault("field entry must be an object")
+		root.Failf("field entry must be an object")
 		return Included{}
 	}
 
@@ -202,7 +202,7 @@ func readIncluded(root *pci.Object) Included {
 	o := root.Object("inclusion")
 	in := Included{Data: entry.AppendCanonical(nil), Index: o.Int("index"), Path: readPath(o, "inclusion")}
 	if len(in.Data) > ledger.EntryBytesMax {
-		o.Fault("the entry has %d bytes, at most %d", len(in.Data), ledger.EntryBytesMax)
+		o.Failf("the entry has %d bytes, at most %d", len(in.Data), ledger.EntryBytesMax)
 	}
 
 	_ = o.Done()
@@ -213,7 +213,7 @@ func readPath(o *pci.Object, of string) (path []ledger.Hash) {
 	for i, text := range o.Texts("path", PathHashesMax, hex.EncodedLen(32)) {
 		var h ledger.Hash
 		if !pci.DecodeHex(h[:], text) {
-			o.Fault("field %s.path: element %d must be 64 lower-case hexadecimal digits", of, i)
+			o.Failf("field %s.path: element %d must be 64 lower-case hexadecimal digits", of, i)
 			break
 		}
 		path = append(path, h)
@@ -225,18 +225,18 @@ func readState(o *pci.Object, index int64) *fsm.SessionProof {
 	p := &fsm.SessionProof{Index: index, Path: readPath(o, "state")}
 	chunk, ok := pci.DecodeBase64(o.Text("chunk", base64.StdEncoding.EncodedLen(fsm.ChunkBytes)))
 	if !ok || len(chunk) != fsm.ChunkBytes {
-		o.Fault("field state.chunk must be base64 of %d bytes", fsm.ChunkBytes)
+		o.Failf("field state.chunk must be base64 of %d bytes", fsm.ChunkBytes)
 	}
 
 	copy(p.Chunk[:], chunk)
 	p.Record, ok = pci.DecodeBase64(o.Text("record", base64.StdEncoding.EncodedLen(RecordBytesMax)))
 	if !ok || len(p.Record) == 0 || len(p.Record) > RecordBytesMax {
-		o.Fault("field state.record must be base64 of 1 to %d bytes", RecordBytesMax)
+		o.Failf("field state.record must be base64 of 1 to %d bytes", RecordBytesMax)
 	}
 
 	digits := hex.EncodedLen(len(p.Root))
 	if !pci.DecodeHex(p.Rest[:], o.Text("rest", digits)) || !pci.DecodeHex(p.Root[:], o.Text("root", digits)) {
-		o.Fault("fields state.rest and state.root must be 64 lower-case hexadecimal digits")
+		o.Failf("fields state.rest and state.root must be 64 lower-case hexadecimal digits")
 	}
 
 	_ = o.Done()

@@ -213,7 +213,7 @@ func TestBundleRefused(t *testing.T) {
 		}), "state"},
 	} {
 		v := certificate.VerifyBundle(tt.text, k.Document())
-		if v.Valid() || !errors.Is(v.Err(), certificate.ErrNotValid) {
+		if v.Valid() || !errors.Is(v.Err(), certificate.ErrInvalid) {
 			t.Errorf("%s: it holds: %+v", name, v.Steps)
 			continue
 		}
@@ -222,8 +222,8 @@ func TestBundleRefused(t *testing.T) {
 		for _, s := range v.Steps {
 			switch {
 			case s.Name == tt.want:
-				failed = s.Status == certificate.Fails
-			case failed && s.Status != certificate.NotChecked, !failed && s.Status != certificate.Holds:
+				failed = s.Status == certificate.Failed
+			case failed && s.Status != certificate.NotChecked, !failed && s.Status != certificate.Passed:
 				t.Errorf("%s: step %s %s", name, s.Name, s.Status)
 			}
 		}
@@ -251,7 +251,7 @@ func TestEveryBitOfAStateCounts(t *testing.T) {
 				b.State.Record = bytes.Clone(b.State.Record)
 				part(b.State)[bit/8] ^= 1 << (bit % 8)
 			})
-			if v := certificate.VerifyBundle(text, k.Document()); v.Valid() || v.Steps[6].Status != certificate.Fails {
+			if v := certificate.VerifyBundle(text, k.Document()); v.Valid() || v.Steps[6].Status != certificate.Failed {
 				t.Fatalf("with bit %d of %s changed: %s", bit, name, names(v))
 			}
 			tried++

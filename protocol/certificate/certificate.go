@@ -23,8 +23,8 @@ var (
 	ErrCertificate = errors.New("not a certificate")
 	// ErrOtherDocument means that a statement was made under another federation document, under which it may be valid.
 	ErrOtherDocument = errors.New("made under another federation document")
-	// ErrTooFew is returned by [Assemble] if there are too few valid cosignatures.
-	ErrTooFew = errors.New("too few cosignatures for a quorum")
+	// ErrNoQuorum is returned by [Assemble] if there are too few valid cosignatures.
+	ErrNoQuorum = errors.New("too few cosignatures for a quorum")
 )
 
 // CheckDocument returns an error for a checkpoint under another federation document.
@@ -77,7 +77,7 @@ func Policy(doc *federation.Document, region string) (torchwood.Policy, error) {
 
 // Assemble makes a certificate from a checkpoint note and the cosignature lines of other regions, by region. Invalid
 // lines are left out, because one would make the whole note invalid. It uses exactly as many signatures as a quorum
-// needs, the first by region name, and returns [ErrTooFew] if there are not enough.
+// needs, the first by region name, and returns [ErrNoQuorum] if there are not enough.
 func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Document) ([]byte, error) {
 	point, body, err := readBody(checkpointNote, doc)
 	if err != nil {
@@ -110,7 +110,7 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 
 	if needed > 0 {
 		tooFew := fmt.Errorf("assemble a certificate of %q at size %d: %w: %d more needed",
-			point.Origin, point.Size, ErrTooFew, needed)
+			point.Origin, point.Size, ErrNoQuorum, needed)
 		return nil, errors.Join(append([]error{tooFew}, faults...)...)
 	}
 	if _, _, err := Verify(made, doc); err != nil {

@@ -91,7 +91,7 @@ func TestAssembleLeavesOut(t *testing.T) {
 	}
 
 	lines["c"] = lines["d"]
-	if _, err := certificate.Assemble(sign(t, fed, c), lines, fed.Document); !errors.Is(err, certificate.ErrTooFew) || !strings.Contains(err.Error(), `"b"`) {
+	if _, err := certificate.Assemble(sign(t, fed, c), lines, fed.Document); !errors.Is(err, certificate.ErrNoQuorum) || !strings.Contains(err.Error(), `"b"`) {
 		t.Errorf("with one good line of two: %v", err)
 	}
 

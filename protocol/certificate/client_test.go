@@ -43,7 +43,7 @@ func readmitted(fed *fsmtest.Federation, name string, keeps int64) *fsmtest.Fede
 	region, _ := next.Document.Region(name)
 	region.Generation = next.Document.Version
 	region.FormerLogKeys = nil
-	region.Keeps = federation.Kept{Entries: keeps}
+	region.Keeps = federation.LedgerPrefix{Entries: keeps}
 	return next
 }
 

@@ -70,7 +70,7 @@ func TestCosignKeySignsDistinctMessages(t *testing.T) {
 func TestVotesAndReportsAreBoundToTheirDocument(t *testing.T) {
 	first := fsmtest.New(4, 1)
 	genuine := first.Next(fsmtest.Stricter).Document
-	forged := first.Next(fsmtest.Open).Document
+	forged := first.Next(fsmtest.OpenRegistration).Document
 
 	vote := federation.Vote{Version: 3, Round: 1, Commit: true}
 	if text := forged.VoteText(vote); bytes.Equal(text, genuine.VoteText(vote)) {

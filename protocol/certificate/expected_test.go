@@ -47,7 +47,7 @@ func TestABundleIsValidOnlyForTheExpectedLedger(t *testing.T) {
 func TestAParentThatImitatesItsChildIsNotTheTrustedLevel(t *testing.T) {
 	child := fsmtest.AsChild("child", fsmtest.New(1, 1))
 	r := testregion.New(t, child.Federation, "a")
-	parent := fsmtest.NewDrawn("imitator", 1, 1, func(d *federation.Document) { d.Name = child.Document.Name })
+	parent := fsmtest.NewSeeded("imitator", 1, 1, func(d *federation.Document) { d.Name = child.Document.Name })
 	bundle := testregion.Anchor(t, parent, child, r.Bundle(r.Seal(), 0, ""))
 
 	report := certificate.VerifyBundle(must[[]byte](t)(bundle.Marshal()), child.Document.Next())

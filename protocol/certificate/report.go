@@ -17,16 +17,16 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// ErrNotValid is returned by [BundleReport.Err] for an invalid bundle.
-var ErrNotValid = errors.New("the bundle is not valid")
+// ErrInvalid is returned by [BundleReport.Err] for an invalid bundle.
+var ErrInvalid = errors.New("the bundle is not valid")
 
 // StepStatus is the result of a step.
 type StepStatus string
 
 // Results of a step. After the first failure, the other steps are not checked, because they depend on it.
 const (
-	Holds      StepStatus = "holds"
-	Fails      StepStatus = "fails"
+	Passed     StepStatus = "holds"
+	Failed     StepStatus = "fails"
 	NotChecked StepStatus = "not checked"
 )
 
@@ -63,11 +63,11 @@ func (v *BundleReport) Attested() bool {
 	return v.Valid() && !slices.ContainsFunc(v.Path, func(l Level) bool { return len(l.Cosigners) == 0 })
 }
 
-// Err returns nil for a valid bundle, else the failed step. The error wraps [ErrNotValid].
+// Err returns nil for a valid bundle, else the failed step. The error wraps [ErrInvalid].
 func (v *BundleReport) Err() error {
 	for _, s := range v.Steps {
-		if s.Status != Holds {
-			return fmt.Errorf("%w: %s: %s", ErrNotValid, s.Name, s.Result)
+		if s.Status != Passed {
+			return fmt.Errorf("%w: %s: %s", ErrInvalid, s.Name, s.Result)
 		}
 	}
 	return nil
@@ -155,10 +155,10 @@ func (a *audit) step(name, checked, against string, run func() (string, error)) 
 	s := Step{Name: name, Checked: checked, Against: against, Status: NotChecked, Result: "an earlier step failed"}
 	if !a.failed {
 		result, err := run()
-		s.Status = Holds
+		s.Status = Passed
 		s.Result = result
 		if err != nil {
-			s.Status = Fails
+			s.Status = Failed
 			s.Result = err.Error()
 			a.failed = true
 		}

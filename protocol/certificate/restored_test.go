@@ -120,7 +120,7 @@ func TestFollowLedgerFailsIfADocumentIsLost(t *testing.T) {
 }
 
 func TestFollowLedgerRefusesTheAdoptionsOfAnotherFederation(t *testing.T) {
-	foreign := testregion.New(t, fsmtest.NewDrawn("foreign", 2, 1), "a")
+	foreign := testregion.New(t, fsmtest.NewSeeded("foreign", 2, 1), "a")
 	foreign.Adopt(fsmtest.Stricter)
 
 	client := certificate.NewClient(fsmtest.New(2, 1).Document)

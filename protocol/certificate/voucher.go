@@ -41,9 +41,9 @@ func VoucherText(doc *federation.Document, basis Basis, point *checkpoint.Checkp
 	return fmt.Appendf(nil, "bizra-voucher/v1\n%x\n%s\n%s", doc.Digest(), basis, point.Body())
 }
 
-// AskVouchers requests vouchers for a checkpoint under a version of the federation document. It passes one at a time to
+// FetchVouchers requests vouchers for a checkpoint under a version of the federation document. It passes one at a time to
 // take, which returns true if it needs no more. They need not be valid.
-type AskVouchers func(version int64, point *checkpoint.Checkpoint, take func(Voucher) (enough bool))
+type FetchVouchers func(version int64, point *checkpoint.Checkpoint, take func(Voucher) (enough bool))
 
 // UnvouchedError means that too few regions vouch for a state. The state may be correct.
 type UnvouchedError struct {
@@ -60,7 +60,7 @@ func (e *UnvouchedError) Error() string {
 type votingRegion struct {
 	name     string // "" if the client does not vote
 	lastVote int64  // version of the document
-	ask      AskVouchers
+	ask      FetchVouchers
 }
 
 // ForVote tells the client that it verifies the state of a region's mirror. lastVote is the version of the document
@@ -68,7 +68,7 @@ type votingRegion struct {
 //
 // [Client.Verify] then also accepts a certificate from before the last change of keys, if [Client.VerifyState] accepts
 // its checkpoint. Its signatures are ignored, so never report that note as a certificate.
-func (c *Client) ForVote(region string, lastVote int64, ask AskVouchers) {
+func (c *Client) ForVote(region string, lastVote int64, ask FetchVouchers) {
 	c.voter = votingRegion{name: region, lastVote: lastVote, ask: ask}
 }
 

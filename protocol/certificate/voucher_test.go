@@ -17,7 +17,7 @@ func voucher(fed *fsmtest.Federation, region string, basis certificate.Basis, of
 	return certificate.Voucher{Region: region, Basis: basis, Signature: signature[:]}
 }
 
-func offering(vouchers ...certificate.Voucher) certificate.AskVouchers {
+func offering(vouchers ...certificate.Voucher) certificate.FetchVouchers {
 	return func(_ int64, _ *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
 		for _, v := range vouchers {
 			take(v)

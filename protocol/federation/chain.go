@@ -136,7 +136,7 @@ func (r *Region) checkNewGeneration(was *Region, version int64) error {
 	if was != nil && (r.LogKey == was.LogKey || r.CosignKey == was.CosignKey) {
 		return fmt.Errorf("region %q begins a generation with a key of the previous one: it needs new keys", r.Name)
 	}
-	if r.Keeps == (Kept{}) {
+	if r.Keeps == (LedgerPrefix{}) {
 		return nil
 	}
 
@@ -233,7 +233,7 @@ func (d *Document) CheckRecovery(next *Document) error {
 	if region.LogKey == was.LogKey || region.CosignKey == was.CosignKey {
 		return fmt.Errorf("region %q keeps a key of the previous generation: it needs new keys", was.Name)
 	}
-	if region.Keeps != (Kept{}) {
+	if region.Keeps != (LedgerPrefix{}) {
 		return fmt.Errorf("region %q has keeps, which is only for regions that others readmit", was.Name)
 	}
 	if len(region.FormerLogKeys) > 0 {

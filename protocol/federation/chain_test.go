@@ -135,7 +135,7 @@ func TestKin(t *testing.T) {
 	}{
 		{"itself", own, "a", ""},
 		{"a later one", later.Document, "a", ""},
-		{"another of its version", fsmtest.New(2, 1, fsmtest.Open).Document, "a", "version 1 has digest"},
+		{"another of its version", fsmtest.New(2, 1, fsmtest.OpenRegistration).Document, "a", "version 1 has digest"},
 		{
 			"another federation's", fsmtest.New(2, 1, func(d *federation.Document) { d.Name = "other" }).Document, "a",
 			`federation "other"`,

@@ -78,7 +78,7 @@ type Region struct {
 	Generation int64
 	// Keeps is the part of its former ledger with which the region began this generation; zero if it began a new
 	// ledger.
-	Keeps     Kept
+	Keeps     LedgerPrefix
 	LogKey    Key // signs its checkpoints
 	CosignKey Key // signs its cosignatures
 	// FormerLogKeys has the earlier log keys of this generation, oldest first. See [Region.LogKeyAt].
@@ -100,8 +100,8 @@ type Login struct {
 	Key      Key
 }
 
-// Kept names the first entries of a ledger.
-type Kept struct {
+// LedgerPrefix names the first entries of a ledger.
+type LedgerPrefix struct {
 	Entries int64
 	Root    [32]byte // of their Merkle tree (RFC 6962)
 }
@@ -236,14 +236,14 @@ func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 	format := d.format()
 	m.Int("format", &format)
 	if format != documentFormat && format != marketFormat {
-		m.Fault("format %d of federation documents is not known to this program: it knows formats %d and %d; "+
+		m.Failf("format %d of federation documents is not known to this program: it knows formats %d and %d; "+
 			"a newer bizra may read it", format, documentFormat, marketFormat)
 	}
 
 	if d.LastRemoval != 0 || m.Has("last_removal") {
 		m.Int("last_removal", &d.LastRemoval)
 		if d.LastRemoval < 2 {
-			m.Fault("last_removal must be at least 2, and is left out if no region was ever removed")
+			m.Failf("last_removal must be at least 2, and is left out if no region was ever removed")
 		}
 	}
 
@@ -255,7 +255,7 @@ func (d *Document) fields(m *pci.Fields, constitutionJSON *[]byte) {
 	pci.List(m, "regions", &d.Regions, RegionsMax, (*Region).fields)
 	m.Int("version", &d.Version)
 	if d.format() != format { // the canonical form has the lowest format for its content
-		m.Fault("the document has format %d, not %d: format %d is for documents in which a region has a market",
+		m.Failf("the document has format %d, not %d: format %d is for documents in which a region has a market",
 			d.format(), format, marketFormat)
 	}
 }
@@ -273,17 +273,17 @@ func (r *Region) historyFields(m *pci.Fields) {
 	if r.Generation > 0 || m.Has("generation") {
 		m.Int("generation", &r.Generation)
 		if r.Generation < 2 {
-			m.Fault("generation %d: "+generationForm, r.Generation)
+			m.Failf("generation %d: "+generationForm, r.Generation)
 		}
 	}
 
-	if r.Keeps != (Kept{}) || m.Has("keeps") {
+	if r.Keeps != (LedgerPrefix{}) || m.Has("keeps") {
 		m.Object("keeps", func(m *pci.Fields) {
 			m.Int("entries", &r.Keeps.Entries)
 			m.Hex("root", r.Keeps.Root[:])
 		})
 		if r.Keeps.Entries < 1 || r.Generation == 0 {
-			m.Fault("keeps must name at least one entry of a former generation")
+			m.Failf("keeps must name at least one entry of a former generation")
 		}
 	}
 }
@@ -296,7 +296,7 @@ func (r *Region) fields(fields *pci.Fields) {
 	if len(r.Logins) > 0 || fields.Has("logins") {
 		pci.List(fields, "logins", &r.Logins, OperatorsMax, (*Login).fields)
 		if len(r.Logins) == 0 {
-			fields.Fault("logins is left out if it is empty")
+			fields.Failf("logins is left out if it is empty")
 		}
 	}
 
@@ -306,7 +306,7 @@ func (r *Region) fields(fields *pci.Fields) {
 	if r.OperatorsNeeded > 1 || fields.Has("operators_needed") {
 		fields.Int("operators_needed", &r.OperatorsNeeded)
 		if r.OperatorsNeeded < 2 {
-			fields.Fault("operators_needed must be at least 2, and is left out if one operator is enough")
+			fields.Failf("operators_needed must be at least 2, and is left out if one operator is enough")
 		}
 	}
 
@@ -332,7 +332,7 @@ func keyFields(m *pci.Fields, name string, keys *[]Key, countMax int) {
 	for _, text := range texts {
 		k, err := ParseKey(text)
 		if err != nil {
-			m.Fault("%s: %v", name, err)
+			m.Failf("%s: %v", name, err)
 		}
 		*keys = append(*keys, k)
 	}

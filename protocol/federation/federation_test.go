@@ -234,7 +234,7 @@ func TestDocumentLimits(t *testing.T) {
 
 func FuzzParse(f *testing.F) {
 	f.Add(fsmtest.New(1, 1).Document.Canonical())
-	f.Add(fsmtest.New(2, 3, fsmtest.Open).Document.Canonical())
+	f.Add(fsmtest.New(2, 3, fsmtest.OpenRegistration).Document.Canonical())
 	f.Add(fsmtest.New(1, 1, fsmtest.DefaultRules).Document.Canonical())
 	f.Add(fsmtest.New(2, 1, fsmtest.Market).Document.Canonical())
 	f.Fuzz(func(t *testing.T, b []byte) {

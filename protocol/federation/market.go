@@ -21,7 +21,7 @@ func marketFields(rules *market.Rules, m *pci.Fields) {
 				m.Int("capacity", &rules.Capacity[r])
 				m.Int("price_micro", &rules.UnitPrice[r])
 				if rules.Capacity[r] == 0 {
-					m.Fault("market.resources.%v.capacity is 0: leave out a resource that the region does not have", r)
+					m.Failf("market.resources.%v.capacity is 0: leave out a resource that the region does not have", r)
 				}
 			})
 		}

@@ -160,9 +160,9 @@ func (d *Document) CheckOperators(region string, proof *pci.Envelope, next *Docu
 	return nil
 }
 
-// MayRemoveNewcomer reports whether key is the recovery key of one of two regions, and the other one began with this
+// MayRemoveNewRegion reports whether key is the recovery key of one of two regions, and the other one began with this
 // version. That key may remove the other region if this version added it, until it has voted.
-func (d *Document) MayRemoveNewcomer(region string, key Key) bool {
+func (d *Document) MayRemoveNewRegion(region string, key Key) bool {
 	r, ok := d.Region(region)
 	isNewcomer := func(other Region) bool { return other.Name != region && other.Generation == d.Version }
 	return ok && len(d.Regions) == 2 && r.IsRecoveryKey(key) && slices.ContainsFunc(d.Regions, isNewcomer)

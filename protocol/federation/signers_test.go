@@ -104,7 +104,7 @@ func TestRecoveryKeyRemovesOnlyTheNewcomerOfTwoRegions(t *testing.T) {
 		doc := fsmtest.New(c.regions, 1).Document.Next()
 		doc.Regions[0].RecoveryKey = recovery
 		doc.Regions[c.newcomer].Generation = doc.Version
-		if got := doc.MayRemoveNewcomer(c.region, c.key); got != c.want {
+		if got := doc.MayRemoveNewRegion(c.region, c.key); got != c.want {
 			t.Errorf("%s: MayRemoveNewcomer = %t, want %t", c.name, got, c.want)
 		}
 	}

@@ -47,23 +47,23 @@ type Role string
 
 // The roles.
 const (
-	Member   Role = "member"
-	Voter    Role = "voter"
-	Reader   Role = "reader"
-	Agent    Role = "agent"
-	Laptop   Role = "laptop"
-	Approver Role = "approver" // a login or a token that sends approvals, or the key that a laptop brings
-	Operator Role = "operator" // an operator's login or token, not the operator key
-	Region   Role = "region"   // a request to join the federation; it allows nothing in this region
+	ReadReplica Role = "member"
+	Voter       Role = "voter"
+	Reader      Role = "reader"
+	Agent       Role = "agent"
+	Workstation Role = "laptop"
+	Approver    Role = "approver" // a login or a token that sends approvals, or the key that a laptop brings
+	Operator    Role = "operator" // an operator's login or token, not the operator key
+	Region      Role = "region"   // a request to join the federation; it allows nothing in this region
 )
 
 // Roles returns the roles that an operator can give to a new grant of this kind.
 func (k Kind) Roles() []Role {
 	switch k {
 	case KindInvitation:
-		return []Role{Member, Voter, Reader, Agent, Laptop, Approver, Operator, Region}
+		return []Role{ReadReplica, Voter, Reader, Agent, Workstation, Approver, Operator, Region}
 	case KindKey:
-		return []Role{Member, Reader, Operator}
+		return []Role{ReadReplica, Reader, Operator}
 	case KindToken:
 		return []Role{Reader, Agent, Approver, Operator}
 	default:
@@ -71,15 +71,17 @@ func (k Kind) Roles() []Role {
 	}
 }
 
-// Waits reports whether a newcomer with this role has no rights until operators accept it.
-func (r Role) Waits() bool { return r == Voter || r == Operator || r == Region || r == Approver }
+// NeedsAcceptance reports whether a newcomer with this role has no rights until operators accept it.
+func (r Role) NeedsAcceptance() bool {
+	return r == Voter || r == Operator || r == Region || r == Approver
+}
 
 // State says whether a grant counts.
 type State string
 
 // The states. The ledger stores the first four, and [Grant.StateAt] derives the others.
 const (
-	Waiting  State = "waiting"
+	Pending  State = "waiting"
 	Active   State = "active"
 	Revoked  State = "revoked"  // for good
 	Closed   State = "closed"   // an invitation from before the region was restored
@@ -173,8 +175,8 @@ func (g *Grant) RoleAt(nowMillis int64) Role {
 		return ""
 	case state == Active:
 		return g.Role
-	case state == Waiting && g.Role == Voter && g.Accepted:
-		return Member
+	case state == Pending && g.Role == Voter && g.Accepted:
+		return ReadReplica
 	default:
 		return ""
 	}
@@ -187,7 +189,7 @@ func (g *Grant) IsLogin() bool {
 	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && signsWithAnother)
 }
 
-// Refusal returns the reason why the grant does not count at a time, or "" if it is active. See [Sentence].
+// Refusal returns the reason why the grant does not count at a time, or "" if it is active. See [Explain].
 func (g *Grant) Refusal(nowMillis int64) string {
 	state := g.StateAt(nowMillis)
 	switch {
@@ -203,13 +205,13 @@ func (g *Grant) Refusal(nowMillis int64) string {
 // JoinsPerHour returns how often an invitation can be used in one hour.
 func (g *Grant) JoinsPerHour() int64 { return max(JoinsPerHourMin, joinsPerPlace*g.Max) }
 
-// IsForOneUse reports whether the grant is an invitation for one newcomer.
-func (g *Grant) IsForOneUse() bool { return g.Max == 1 && !g.Reusable }
+// IsSingleUse reports whether the grant is an invitation for one newcomer.
+func (g *Grant) IsSingleUse() bool { return g.Max == 1 && !g.Reusable }
 
 // HolderName returns the name that an invitation gives to a newcomer. An invitation for one use passes on its own
 // name. The name is also the id of an agent or a laptop.
 func (g *Grant) HolderName(key federation.Key) string {
-	if g.IsForOneUse() {
+	if g.IsSingleUse() {
 		return g.Name
 	}
 	return NameFor(g.Name, key)

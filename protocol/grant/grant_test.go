@@ -17,7 +17,7 @@ func TestWhichGrantsAreLogins(t *testing.T) {
 		"an operator":                   {grant.Grant{Role: grant.Operator}, true},
 		"an approver with a second key": {grant.Grant{Role: grant.Approver, Keys: withApprover}, true},
 		"a workstation's approver key":  {grant.Grant{Role: grant.Approver}, false},
-		"a workstation":                 {grant.Grant{Role: grant.Laptop, Keys: withApprover}, false},
+		"a workstation":                 {grant.Grant{Role: grant.Workstation, Keys: withApprover}, false},
 		"an agent":                      {grant.Grant{Role: grant.Agent}, false},
 	} {
 		if got := c.grant.IsLogin(); got != c.want {
@@ -42,11 +42,11 @@ func TestStateAndRoleOfAGrant(t *testing.T) {
 		"closed and expired":  {grant.Grant{State: grant.Closed, ExpiresMillis: now}, grant.Closed, ""},
 		"orphaned":            {grant.Grant{State: grant.Active, Role: grant.Reader, Orphaned: true}, grant.Orphaned, ""},
 		"a region":            {grant.Grant{State: grant.Active, Role: grant.Region}, grant.Active, ""},
-		"a pending voter":     {grant.Grant{State: grant.Waiting, Role: grant.Voter}, grant.Waiting, ""},
+		"a pending voter":     {grant.Grant{State: grant.Pending, Role: grant.Voter}, grant.Pending, ""},
 		"a revoked voter":     {grant.Grant{State: grant.Revoked, Role: grant.Voter, Accepted: true}, grant.Revoked, ""},
-		"a pending operator":  {grant.Grant{State: grant.Waiting, Role: grant.Operator, Accepted: true}, grant.Waiting, ""},
+		"a pending operator":  {grant.Grant{State: grant.Pending, Role: grant.Operator, Accepted: true}, grant.Pending, ""},
 		"an accepted voter": {
-			grant.Grant{State: grant.Waiting, Role: grant.Voter, Accepted: true}, grant.Waiting, grant.Member,
+			grant.Grant{State: grant.Pending, Role: grant.Voter, Accepted: true}, grant.Pending, grant.ReadReplica,
 		},
 		"an unused invitation": {
 			grant.Grant{State: grant.Active, Kind: grant.KindInvitation, Role: grant.Reader, Max: 1}, grant.Active, "",

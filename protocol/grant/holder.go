@@ -37,8 +37,8 @@ func (c Consent) data() map[string]any {
 	return map[string]any{"key": c.Key.String(), "signature": hex.EncodeToString(c.Signature[:])}
 }
 
-// Newcomer is who uses an invitation.
-type Newcomer struct {
+// Invitee is who uses an invitation.
+type Invitee struct {
 	Role      Role                   // that it expects; it must be the invitation's
 	Key       pci.Signer             // a node's, a login's, an agent's or a laptop's
 	Keys      map[Purpose]pci.Signer // further keys
@@ -48,7 +48,7 @@ type Newcomer struct {
 }
 
 // JoinDraft returns the proof of access.join. The invitation's key must sign it.
-func JoinDraft(d *federation.Document, region string, invitation federation.Key, n Newcomer) (pci.Draft, error) {
+func JoinDraft(d *federation.Document, region string, invitation federation.Key, n Invitee) (pci.Draft, error) {
 	holder, err := SignConsent(n.Key, invitation, n.Key.Public(), holderKey)
 	if err != nil {
 		return pci.Draft{}, err

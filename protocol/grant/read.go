@@ -41,12 +41,12 @@ func Read(name string, data *pci.Object) *Request {
 		if data.Has("from") {
 			r.Batch.From = readKey(data, "from")
 		} else if len(r.Batch.Add)+len(r.Batch.Accept) == 0 {
-			data.Fault("data must have add, accept or from")
+			data.Failf("data must have add, accept or from")
 		}
 	case action.AccessRevoke:
 		r.Revoke = readList(data, "grants", readRef)
 		if len(r.Revoke) == 0 {
-			data.Fault("data.grants must name at least one grant")
+			data.Failf("data.grants must name at least one grant")
 		}
 	case action.AccessJoin:
 		r.Join = readJoin(data)
@@ -66,7 +66,7 @@ func CheckName(name string) error {
 }
 
 // HasAgents reports whether a newcomer with this role becomes a registered agent.
-func (r Role) HasAgents() bool { return r == Agent || r == Laptop }
+func (r Role) HasAgents() bool { return r == Agent || r == Workstation }
 
 func readInvite(data *pci.Object) Invite {
 	invite := Invite{
@@ -83,13 +83,13 @@ func readInvite(data *pci.Object) Invite {
 
 	switch {
 	case invite.Max < 1 || invite.Max > HoldersMax:
-		data.Fault("data.max must be from 1 to %d", HoldersMax)
+		data.Failf("data.max must be from 1 to %d", HoldersMax)
 	case len(invite.Teams) > 0 && !invite.Role.HasAgents() && invite.Role != Approver:
-		data.Fault("only agents, laptops and approvers belong to teams")
-	case invite.Reusable && invite.Role != Member && invite.Role != Agent:
-		data.Fault("only invitations for members and agents can be reusable")
-	case invite.HoldMillis != 0 && (invite.Reusable || invite.Role.Waits()):
-		data.Fault("data.hold_ms is not for reusable invitations, nor for roles that wait to be accepted")
+		data.Failf("only agents, laptops and approvers belong to teams")
+	case invite.Reusable && invite.Role != ReadReplica && invite.Role != Agent:
+		data.Failf("only invitations for members and agents can be reusable")
+	case invite.HoldMillis != 0 && (invite.Reusable || invite.Role.NeedsAcceptance()):
+		data.Failf("data.hold_ms is not for reusable invitations, nor for roles that wait to be accepted")
 	}
 
 	if invite.Role.HasAgents() || invite.Role == Approver {
@@ -100,7 +100,7 @@ func readInvite(data *pci.Object) Invite {
 		// The name becomes the id of an agent, which must not look like that of another kind of sender.
 		first, _, _ := strings.Cut(invite.Name, "-")
 		if first == "operator" || first == "approver" || first == "access" {
-			data.Fault("data.name of an agent or a laptop must not begin with the word %s", first)
+			data.Failf("data.name of an agent or a laptop must not begin with the word %s", first)
 		}
 	}
 	return invite
@@ -109,7 +109,7 @@ func readInvite(data *pci.Object) Invite {
 func readItem(data *pci.Object) Item {
 	kind := Kind(data.Text("kind", wordBytesMax))
 	if kind != KindKey && kind != KindToken {
-		data.Fault("kind must be key or token")
+		data.Failf("kind must be key or token")
 	}
 
 	item := Item{
@@ -130,7 +130,7 @@ func readRef(data *pci.Object) Ref {
 	return Ref{Name: data.Text("name", NameBytesMax), Key: readKey(data, "key")}
 }
 
-// Join is the data of access.join. See [Newcomer].
+// Join is the data of access.join. See [Invitee].
 type Join struct {
 	Role      Role
 	Key       federation.Key
@@ -154,7 +154,7 @@ func (j *Join) Consents(invitation federation.Key) bool {
 // purposes returns the further keys that a newcomer with this role must bring, and those that it may bring.
 func (r Role) purposes() (needed, optional []Purpose) {
 	switch r {
-	case Laptop:
+	case Workstation:
 		return nil, []Purpose{ApproverKey}
 	case Approver:
 		return []Purpose{ApproverKey}, nil
@@ -170,14 +170,14 @@ func (r Role) purposes() (needed, optional []Purpose) {
 func readJoin(data *pci.Object) Join {
 	join := Join{Role: readRole(data, KindInvitation), Label: data.OptionalText("label", NameBytesMax)}
 	if (join.Label != "" || join.Role == Region) && !federation.IsName(join.Label) {
-		data.Fault("data.label must have 1 to 63 lower-case letters, digits, dots and hyphens")
+		data.Failf("data.label must have 1 to 63 lower-case letters, digits, dots and hyphens")
 	}
 
 	if data.Has("addresses") {
 		join.Addresses = data.Texts("addresses", federation.AddressesMax, federation.AddressBytesMax)
 	}
 	if err := federation.CheckAddresses(join.Addresses); err != nil {
-		data.Fault("data.addresses: %v", err)
+		data.Failf("data.addresses: %v", err)
 	}
 
 	join.readKeys(data.Object("keys"))
@@ -194,7 +194,7 @@ func (j *Join) readKeys(keys *pci.Object) {
 	for _, purpose := range slices.Concat(needed, given) {
 		consent := readConsent(keys, purpose)
 		if slices.ContainsFunc(j.consents, func(c consentFor) bool { return c.Key == consent.Key }) {
-			keys.Fault("data.keys.%s: each key must have one purpose", purpose)
+			keys.Failf("data.keys.%s: each key must have one purpose", purpose)
 		}
 
 		if j.Keys == nil {
@@ -235,7 +235,7 @@ func readConsent(outer *pci.Object, purpose Purpose) consentFor {
 	data := outer.Object(string(purpose))
 	consent := Consent{Key: readKey(data, "key")}
 	if !pci.DecodeHex(consent.Signature[:], data.Text("signature", 2*len(consent.Signature))) {
-		data.Fault("the signature of the %s key must have 128 lower-case hexadecimal digits", purpose)
+		data.Failf("the signature of the %s key must have 128 lower-case hexadecimal digits", purpose)
 	}
 
 	_ = data.Done() // the outermost object returns the fault
@@ -259,7 +259,7 @@ func readList[T any](data *pci.Object, name string, read func(*pci.Object) T) (i
 // readKey refuses the zero key, because it stands for no key in a [Grant].
 func readKey(data *pci.Object, name string) (key federation.Key) {
 	if !pci.DecodeHex(key[:], data.Text(name, 2*len(key))) || key == (federation.Key{}) {
-		data.Fault("%s must have 64 lower-case hexadecimal digits, not all zero", name)
+		data.Failf("%s must have 64 lower-case hexadecimal digits, not all zero", name)
 	}
 	return key
 }
@@ -267,7 +267,7 @@ func readKey(data *pci.Object, name string) (key federation.Key) {
 func readName(data *pci.Object) string {
 	name := data.Text("name", NameBytesMax)
 	if err := CheckName(name); err != nil {
-		data.Fault("name %q: %v", name, err)
+		data.Failf("name %q: %v", name, err)
 	}
 	return name
 }
@@ -275,7 +275,7 @@ func readName(data *pci.Object) string {
 func readRole(data *pci.Object, kind Kind) Role {
 	role := Role(data.Text("role", wordBytesMax))
 	if !slices.Contains(kind.Roles(), role) {
-		data.Fault("role %q must be one of %v", role, kind.Roles())
+		data.Failf("role %q must be one of %v", role, kind.Roles())
 	}
 	return role
 }
@@ -283,7 +283,7 @@ func readRole(data *pci.Object, kind Kind) Role {
 func readDuration(data *pci.Object, name string) int64 {
 	millis := data.OptionalInt(name, 0)
 	if millis < 0 || millis > DurationMillisMax {
-		data.Fault("%s must be a number of milliseconds, at most ten years", name)
+		data.Failf("%s must be a number of milliseconds, at most ten years", name)
 	}
 	return millis
 }

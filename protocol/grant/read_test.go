@@ -15,7 +15,7 @@ func FuzzRead(f *testing.F) {
 	line := fsmtest.Key("line").Public()
 	holder := fsmtest.Key("holder")
 
-	join, err := grant.JoinDraft(doc, "a", line, grant.Newcomer{Role: grant.Member, Key: holder})
+	join, err := grant.JoinDraft(doc, "a", line, grant.Invitee{Role: grant.ReadReplica, Key: holder})
 	if err != nil {
 		f.Fatal(err)
 	}

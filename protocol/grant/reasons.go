@@ -15,7 +15,7 @@ const (
 	ReasonInvitationRole     = "invitation-role-differs"
 
 	ReasonUnknown  = "access-unknown"
-	ReasonWaiting  = "access-waiting"
+	ReasonPending  = "access-waiting"
 	ReasonExpired  = "access-expired"
 	ReasonLapsed   = "access-lapsed"
 	ReasonRevoked  = "access-revoked"
@@ -51,7 +51,7 @@ var sentences = map[string]string{
 	ReasonInvitationRole: "This invitation is for another role; use the command that `bizra invite` printed.",
 
 	ReasonUnknown: "The region knows no such key, token or name; `bizra access list` shows who has access.",
-	ReasonWaiting: "This key waits until an operator accepts it with `bizra access accept`.",
+	ReasonPending: "This key waits until an operator accepts it with `bizra access accept`.",
 	ReasonExpired: "This access has expired; ask an operator for a new invitation or token.",
 	ReasonLapsed:  "The lease of this key has ended; join again with the same invitation and key.",
 	ReasonRevoked: "This access was revoked, and its key or token never counts again; " +
@@ -72,5 +72,5 @@ var sentences = map[string]string{
 	ReasonAgentsFull: fmt.Sprintf("A laptop has at most %d agents; use one of them, or %s", AgentsMax, askAgain),
 }
 
-// Sentence explains a reason and says what to do. It returns "" for an unknown reason.
-func Sentence(reason string) string { return sentences[reason] }
+// Explain explains a reason and says what to do. It returns "" for an unknown reason.
+func Explain(reason string) string { return sentences[reason] }

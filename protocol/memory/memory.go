@@ -25,7 +25,7 @@ const (
 
 // Limits of a memory.
 const (
-	TextMax      = 4096 // bytes; the state machine checks code points, and the leader calls [CheckTexts]
+	TextMax      = 4096 // bytes; the state machine checks code points, and the leader calls [CheckAttachments]
 	NameBytesMax = 128  // of a project or a team
 	SourcesMax   = 16
 	VersionsMax  = 64 // a memory and those that it replaced; this bounds the work of forgetting them
@@ -40,8 +40,8 @@ const storedPerByte = 16
 // StoredBytes returns what the text of a memory counts against its author's quota.
 func StoredBytes(text attachment.Digest) int64 { return storedPerByte * min(text.BytesMax(), TextMax) }
 
-// CheckTexts refuses a text beside memory.store that has too many bytes. The error is a [*pci.Reject].
-func CheckTexts(texts []attachment.Text) error {
+// CheckAttachments refuses a text beside memory.store that has too many bytes. The error is a [*pci.Reject].
+func CheckAttachments(texts []attachment.Text) error {
 	for _, beside := range texts {
 		if len(beside.Text) > TextMax {
 			return pci.Rejectf(pci.RejectSchema,
@@ -102,17 +102,17 @@ func (s *Store) Call() string {
 func ReadStore(data *pci.Object) Store {
 	store := Store{Scope: data.Text("scope", len(ProjectPrefix)+NameBytesMax), Until: data.OptionalInt("until", 0)}
 	if err := CheckScope(store.Scope); err != nil {
-		data.Fault("data.scope: %v", err)
+		data.Failf("data.scope: %v", err)
 	}
 
 	text, _ := data.Any("text")
 	d, ok := attachment.ParseDigest(text)
 	store.Text = d.SHA256
 	if !ok {
-		data.Fault("data.text must be the digest of a text beside the proof, " +
+		data.Failf("data.text must be the digest of a text beside the proof, " +
 			"because a text in the ledger could never be erased")
 	} else if d.Length > TextMax {
-		data.Fault("data.text has %d characters, and a memory has at most %d: shorten it, or store several",
+		data.Failf("data.text has %d characters, and a memory has at most %d: shorten it, or store several",
 			d.Length, TextMax)
 	}
 
@@ -125,12 +125,12 @@ func ReadStore(data *pci.Object) Store {
 
 	for i, source := range store.Sources {
 		if !isDigest(source) || slices.Contains(store.Sources[:i], source) {
-			data.Fault("data.sources must hold distinct digests of proofs, 64 lower-case hexadecimal digits each")
+			data.Failf("data.sources must hold distinct digests of proofs, 64 lower-case hexadecimal digits each")
 		}
 	}
 
 	if data.Has("until") && (store.Until <= 0 || store.Until > untilMax) {
-		data.Fault("data.until must be a time in Unix milliseconds, before the year 10000")
+		data.Failf("data.until must be a time in Unix milliseconds, before the year 10000")
 	}
 	return store
 }
@@ -139,7 +139,7 @@ func ReadStore(data *pci.Object) Store {
 func ReadID(o *pci.Object, name string) string {
 	id := o.Text(name, 64)
 	if !isDigest(id) {
-		o.Fault("data.%s must be the id of a memory, 64 lower-case hexadecimal digits", name)
+		o.Failf("data.%s must be the id of a memory, 64 lower-case hexadecimal digits", name)
 	}
 	return id
 }

@@ -47,9 +47,9 @@ type Gap string
 
 // The gaps of an analysis.
 const (
-	GapPrivate Gap = "private" // an attachment of the input or of the folders was not sent
-	GapFolders Gap = "folders" // a file tool was called without data.folders
-	GapDisk    Gap = "disk"    // a database client runs unseen statements, so changes of data and services are assumed
+	GapPrivate     Gap = "private" // an attachment of the input or of the folders was not sent
+	GapDirectories Gap = "folders" // a file tool was called without data.folders
+	GapDisk        Gap = "disk"    // a database client runs unseen statements, so changes of data and services are assumed
 
 	GapUnreadable Gap = "unreadable" // the input is empty, or is not JSON with a single meaning
 )
@@ -105,7 +105,7 @@ func (a *Analysis) Fields(m *pci.Fields) {
 
 // Check returns the size of the analysis in an entry, in bytes. It fails if the analysis is malformed.
 func (a *Analysis) Check() (size int, err error) {
-	if !slices.Contains([]Gap{"", GapPrivate, GapFolders, GapDisk, GapUnreadable}, a.Gap) {
+	if !slices.Contains([]Gap{"", GapPrivate, GapDirectories, GapDisk, GapUnreadable}, a.Gap) {
 		return 0, fmt.Errorf("unknown gap %.20q", a.Gap)
 	}
 
@@ -145,7 +145,7 @@ func conditionsField(m *pci.Fields, name string, ids *[]string) {
 
 	m.Texts(name, ids, conditionsMax, conditionBytesMax)
 	if !slices.IsSorted(*ids) {
-		m.Fault("%s is not sorted", name)
+		m.Failf("%s is not sorted", name)
 	}
 }
 
@@ -157,7 +157,7 @@ func effectsField(m *pci.Fields, name string, effects *[]effect.Effect, countMax
 	pci.List(m, name, effects, countMax, EffectFields)
 	for _, listed := range *effects {
 		if err := listed.Validate(); err != nil {
-			m.Fault("%s: %v", name, err)
+			m.Failf("%s: %v", name, err)
 		}
 	}
 }

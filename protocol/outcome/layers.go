@@ -163,8 +163,8 @@ type Unlicensed struct {
 	Reserved int64           `json:"reserved"` // units of Held that other calls use
 }
 
-// Beyond is an amount that the market refused, and its limit. [market.Reason.Comparison] gives their units.
-type Beyond struct {
+// Overrun is an amount that the market refused, and its limit. [market.Reason.Comparison] gives their units.
+type Overrun struct {
 	Value int64 `json:"value"`
 	Limit int64 `json:"limit"`
 }

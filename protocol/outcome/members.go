@@ -25,7 +25,7 @@ const (
 func (p *Proof) Fields(fields *pci.Fields) {
 	effectsField(fields, "added", &p.Added, effect.Max+1)
 	pci.Nullable(fields, "agent", &p.Agent, (*AgentStatus).fields)
-	pci.Optional(fields, "beyond", &p.Beyond, func(b *Beyond, fields *pci.Fields) {
+	pci.Optional(fields, "beyond", &p.Beyond, func(b *Overrun, fields *pci.Fields) {
 		fields.Int("limit", &b.Limit)
 		fields.Int("value", &b.Value)
 	})
@@ -33,7 +33,7 @@ func (p *Proof) Fields(fields *pci.Fields) {
 	code := int64(p.Code)
 	fields.Int("code", &code)
 	if code < 0 || code > 104 {
-		fields.Fault("outcome.code %d is not a reject code", code)
+		fields.Failf("outcome.code %d is not a reject code", code)
 		code = 0
 	}
 
@@ -127,7 +127,7 @@ func (r *RuleDecision) fields(m *pci.Fields) {
 	if r.Effect != (effect.Effect{}) || m.Has("effect") {
 		m.Object("effect", func(m *pci.Fields) { EffectFields(&r.Effect, m) })
 		if err := r.Effect.Validate(); err != nil {
-			m.Fault("outcome.ruling.effect: %v", err)
+			m.Failf("outcome.ruling.effect: %v", err)
 		}
 	}
 	if r.Expires != 0 || m.Has("expires") {
@@ -159,7 +159,7 @@ func labelsField(labels *effect.Labels, m *pci.Fields) {
 
 	read, err := effect.ParseLabels(names)
 	if err != nil {
-		m.Fault("outcome.ruling.effect: %v", err)
+		m.Failf("outcome.ruling.effect: %v", err)
 	}
 	*labels = read
 }

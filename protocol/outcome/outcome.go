@@ -77,8 +77,8 @@ type Receipt struct {
 // Accepted reports whether the proof passed every gate and took effect.
 func (r *Receipt) Accepted() bool { return r.Code == pci.Success }
 
-// Recorded returns the time of day at which the region recorded the proof, or 0 if it has no entry.
-func (r *Receipt) Recorded() Time { return cmp.Or(r.ClockTime, r.Time) }
+// RecordedAt returns the time of day at which the region recorded the proof, or 0 if it has no entry.
+func (r *Receipt) RecordedAt() Time { return cmp.Or(r.ClockTime, r.Time) }
 
 // Err returns nil for an accepted proof, or else a [*pci.Reject] with the receipt's code and message.
 func (r *Receipt) Err() error {
@@ -118,7 +118,7 @@ type Details struct {
 	Market     *Trade      `json:"market,omitempty" cbor:"22,keyasint,omitempty"`     // result of a market action
 	Unlicensed *Unlicensed `json:"unlicensed,omitempty" cbor:"23,keyasint,omitempty"` // the licenses that were missing
 	// the amount that the market refused
-	Beyond *Beyond `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`
+	Beyond *Overrun `json:"beyond,omitempty" cbor:"27,keyasint,omitempty"`
 }
 
 // HiddenEffect returns the most severe change that the region added to a call, or the zero effect if there is none.
@@ -175,8 +175,8 @@ type ListedPattern struct {
 
 // StateVersionStatus says which state version the region uses, and why the next one is not in force yet.
 type StateVersionStatus struct {
-	InForce int64 `json:"in_force"` // 0 before the first entry
-	Known   int64 `json:"known"`    // newest version that this node's program knows
+	Active int64 `json:"in_force"` // 0 before the first entry
+	Known  int64 `json:"known"`    // newest version that this node's program knows
 	// version that other nodes of the region know and this one does not; this node stops when it comes into force
 	Newer    int64    `json:"newer,omitempty"`
 	WaitsFor []string `json:"waits_for,omitempty"` // on the leader: nodes and regions that do not know the next version

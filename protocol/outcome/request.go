@@ -5,7 +5,7 @@ type RequestState string
 
 // The states of a request. The last two are final for a day: the same call is denied, and makes no new request.
 const (
-	RequestWaiting  RequestState = "waiting"
+	RequestPending  RequestState = "waiting"
 	RequestApproved RequestState = "approved" // and the approval can still be used
 	RequestRejected RequestState = "rejected"
 	RequestExpired  RequestState = "expired" // nobody decided in time

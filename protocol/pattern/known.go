@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	// KeepFor is how long a passage is used after its finder has last published it.
-	KeepFor = 24 * time.Hour
+	// KnownTTL is how long a passage is used after its finder has last published it.
+	KnownTTL = 24 * time.Hour
 	// WarningsMax limits the passages that [Select] takes from others than the named finders.
 	WarningsMax = 64
 
@@ -35,7 +35,7 @@ func Select(rows []outcome.Pattern, finders []string, nowMillis int64) (known []
 			Region:       row.Region,
 			Reports:      row.Observations,
 			Asks:         row.From == outcome.FromAgent && slices.Contains(finders, row.Key),
-			UntilMillis:  publishedMillis(row, nowMillis) + KeepFor.Milliseconds(),
+			UntilMillis:  publishedMillis(row, nowMillis) + KnownTTL.Milliseconds(),
 			Fingerprints: ParseStatement(row.Statement),
 		}
 		if passage.Fingerprints == nil || passage.UntilMillis <= nowMillis {

@@ -66,7 +66,7 @@ func ReadList(o *pci.Object, member string) (list []outcome.ListedPattern) {
 	}
 
 	if len(Fit(list)) != len(list) {
-		o.Fault("data.%s must have distinct patterns, each with a name, a statement and at most %d children, "+
+		o.Failf("data.%s must have distinct patterns, each with a name, a statement and at most %d children, "+
 			"and at most %d bytes of text", member, ChildrenMax, ListBytesMax)
 	}
 	return list

@@ -43,16 +43,16 @@ func Read(o *pci.Object) Pattern {
 		Observations: o.Int("observations"),
 	}
 	if p.Name == "" || p.Statement == "" {
-		o.Fault("data.name and data.statement of a pattern must not be empty")
+		o.Failf("data.name and data.statement of a pattern must not be empty")
 	}
 	if !inUnit(p.Belief) || !inUnit(p.Entropy) || !inUnit(p.Potential) {
-		o.Fault("data.belief, data.entropy and data.potential must be from 0 to 1")
+		o.Failf("data.belief, data.entropy and data.potential must be from 0 to 1")
 	}
 	if off := p.Potential - Potential(p.Belief, p.Entropy); !(math.Abs(off) <= potentialSlack) {
-		o.Fault("data.potential must be belief·(1 − entropy)")
+		o.Failf("data.potential must be belief·(1 − entropy)")
 	}
 	if p.Observations < 1 || p.Observations > ObservationsMax {
-		o.Fault("data.observations must be from 1 to %d", ObservationsMax)
+		o.Failf("data.observations must be from 1 to %d", ObservationsMax)
 	}
 	return p
 }
@@ -63,7 +63,7 @@ func ReadData(v pci.Value) (Pattern, error) {
 	p := Read(o)
 	p.Region = o.Text("region", RegionBytesMax)
 	if p.Region == "" {
-		o.Fault("data.region must not be empty")
+		o.Failf("data.region must not be empty")
 	}
 	return p, o.Done()
 }

@@ -33,12 +33,12 @@ const (
 // text, because the ledger cannot be erased.
 func ReadReport(o *pci.Object) {
 	if !pci.DecodeHex(make([]byte, ConversationBytes), o.Text("conversation", 2*ConversationBytes)) {
-		o.Fault("data.conversation must be %d lower-case hexadecimal digits", 2*ConversationBytes)
+		o.Failf("data.conversation must be %d lower-case hexadecimal digits", 2*ConversationBytes)
 	}
 
 	text, _ := o.Any("text")
 	if digest, ok := attachment.ParseDigest(text); !ok || digest.Length > ReportBytesMax {
-		o.Fault("data.text must be the digest of a text of at most %d characters, which travels beside the proof",
+		o.Failf("data.text must be the digest of a text of at most %d characters, which travels beside the proof",
 			ReportBytesMax)
 	}
 }
@@ -60,7 +60,7 @@ type Passage struct {
 	LastMillis   int64         `json:"last_ms"` // Unix time of the newest report
 	Fingerprints []Fingerprint `json:"-"`       // sorted
 
-	places []ntu.Place
+	places []ntu.Position
 	state  ntu.State
 }
 
@@ -142,8 +142,8 @@ func ranked(repeats []ntu.Repeat, reports []Report) []Passage {
 	for i, each := range repeats {
 		sessions := map[string]bool{}
 		owners := map[string]bool{}
-		passage := Passage{Words: each.Length, places: each.Places}
-		for _, at := range each.Places {
+		passage := Passage{Words: each.Length, places: each.Positions}
+		for _, at := range each.Positions {
 			if counted[at.Text] == i+1 {
 				continue
 			}
@@ -167,7 +167,7 @@ func ranked(repeats []ntu.Repeat, reports []Report) []Passage {
 }
 
 // observe returns the state of a unit that has seen, for each report in turn, whether it has the passage.
-func observe(places []ntu.Place, reports int) ntu.State {
+func observe(places []ntu.Position, reports int) ntu.State {
 	observations := make([]float64, reports)
 	for _, at := range places {
 		observations[at.Text] = 1

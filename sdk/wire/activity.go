@@ -9,23 +9,23 @@ import (
 
 // The values of [Call.Decision].
 const (
-	CallAllowed   = "allowed"   // no rule matched
-	CallDenied    = "denied"    // by a rule or another check
-	CallWaiting   = "waiting"   // for a person's approval; the call did not run
-	CallAsked     = "asked"     // this attempt only asked for an approval; another attempt has the outcome
-	CallApproved  = "approved"  // by a person
-	CallRejected  = "rejected"  // by a person, after it waited
-	CallExpired   = "expired"   // it waited, and nobody decided in time
-	CallObserved  = "observed"  // it ran although a rule matched, because the hook only observes or was changed
-	CallUnchecked = "unchecked" // it ran, and the agent CLI had not asked
-	CallUnjudged  = "unjudged"  // the region recorded it without applying the rules; it may have run
+	CallAllowed     = "allowed"   // no rule matched
+	CallDenied      = "denied"    // by a rule or another check
+	CallPending     = "waiting"   // for a person's approval; the call did not run
+	CallAsked       = "asked"     // this attempt only asked for an approval; another attempt has the outcome
+	CallApproved    = "approved"  // by a person
+	CallRejected    = "rejected"  // by a person, after it waited
+	CallExpired     = "expired"   // it waited, and nobody decided in time
+	CallObserved    = "observed"  // it ran although a rule matched, because the hook only observes or was changed
+	CallUnchecked   = "unchecked" // it ran, and the agent CLI had not asked
+	CallUnevaluated = "unjudged"  // the region recorded it without applying the rules; it may have run
 )
 
 // CallDecisions lists the values of [Call.Decision].
 func CallDecisions() []string {
 	return []string{
-		CallAllowed, CallDenied, CallWaiting, CallAsked, CallApproved, CallRejected, CallExpired, CallObserved,
-		CallUnchecked, CallUnjudged,
+		CallAllowed, CallDenied, CallPending, CallAsked, CallApproved, CallRejected, CallExpired, CallObserved,
+		CallUnchecked, CallUnevaluated,
 	}
 }
 
@@ -41,8 +41,8 @@ const (
 // IsFinished reports whether a result says how a call ran. No later step changes such a result.
 func IsFinished(result string) bool { return result == ResultDone || result == ResultFailed }
 
-// IsStopped reports whether a decision is a final no.
-func IsStopped(decision string) bool {
+// IsBlocked reports whether a decision is a final no.
+func IsBlocked(decision string) bool {
 	return decision == CallDenied || decision == CallRejected || decision == CallExpired
 }
 
@@ -63,8 +63,8 @@ type Call struct {
 	// call was recorded.
 	At string `json:"at"`
 	// when the region recorded it, by its clock; the agent cannot choose this time
-	Recorded string `json:"recorded,omitempty"`
-	Claimed  string `json:"claimed,omitempty"` // the time that the agent claims, only if it is not plausible
+	RecordedAt string `json:"recorded,omitempty"`
+	Claimed    string `json:"claimed,omitempty"` // the time that the agent claims, only if it is not plausible
 
 	AgentID  string `json:"agent_id"`
 	Agent    string `json:"agent,omitempty"` // program, such as "claude-code"
@@ -73,7 +73,7 @@ type Call struct {
 	Host     string `json:"host,omitempty"`
 	Session  string `json:"session,omitempty"` // session in the ledger
 
-	Folder  string          `json:"folder,omitempty"`
+	Dir     string          `json:"folder,omitempty"`
 	Project string          `json:"project,omitempty"`
 	Tool    string          `json:"tool,omitempty"`
 	Command string          `json:"command,omitempty"` // the call in one line
@@ -115,10 +115,10 @@ type Call struct {
 	Changed    bool   `json:"changed,omitempty"` // the log of this machine says something else than the proof
 
 	// A call of a model has the tool "model", and an audit of an answer has the tool "audit".
-	Inference    *Inference `json:"inference,omitempty"`
-	Answered     *Answered  `json:"answered,omitempty"`      // missing until the answer has ended
-	AnswerDigest string     `json:"answer_digest,omitempty"` // digest of the proof that has Answered
-	Audit        *Audit     `json:"audit,omitempty"`
+	Inference      *Inference     `json:"inference,omitempty"`
+	Response       *ModelResponse `json:"answered,omitempty"`      // missing until the answer has ended
+	ResponseDigest string         `json:"answer_digest,omitempty"` // digest of the proof that has Answered
+	Audit          *Audit         `json:"audit,omitempty"`
 }
 
 // Activity is a page of calls, newest first.
@@ -155,7 +155,7 @@ type AgentCalls struct {
 	Person  string `json:"person,omitempty"`
 	Calls   int64  `json:"calls"`
 	Denied  int64  `json:"denied"`
-	Waiting int64  `json:"waiting"`
+	Pending int64  `json:"waiting"`
 	Last    string `json:"last"` // time of the newest call
 }
 

@@ -33,19 +33,19 @@ type CallMeta struct {
 	PermissionMode string `json:"permission_mode,omitempty"`
 	Person         string `json:"person,omitempty"`
 	Host           string `json:"host,omitempty"`
-	Folder         string `json:"folder,omitempty"` // keyed digest
+	Dir            string `json:"folder,omitempty"` // keyed digest
 	Log            LogRef `json:"log,omitzero"`
 
 	// How the agent's machine decided.
-	JudgedBy   string             `json:"judged_by,omitempty"` // hash of a constitution
-	Mode       string             `json:"mode,omitempty"`
-	Declared   *DeclaredTool      `json:"declared,omitempty"`
-	Definition string             `json:"definition,omitempty"`
-	Second     *SecondIntegration `json:"second_integration,omitempty"`
-	Verdict    string             `json:"verdict,omitempty"`
-	Rule       string             `json:"rule,omitempty"`
-	Fault      string             `json:"fault,omitempty"`
-	Awaits     string             `json:"awaits,omitempty"`
+	EvaluatedBy string             `json:"judged_by,omitempty"` // hash of a constitution
+	Mode        string             `json:"mode,omitempty"`
+	Declared    *DeclaredTool      `json:"declared,omitempty"`
+	Definition  string             `json:"definition,omitempty"`
+	Second      *SecondIntegration `json:"second_integration,omitempty"`
+	Verdict     string             `json:"verdict,omitempty"`
+	Rule        string             `json:"rule,omitempty"`
+	Fault       string             `json:"fault,omitempty"`
+	Awaits      string             `json:"awaits,omitempty"`
 
 	// What came of the call.
 	Result       string          `json:"result,omitempty"`
@@ -57,7 +57,7 @@ type CallMeta struct {
 	// Only for models.
 	Inference *ModelMeta      `json:"inference,omitempty"`
 	Request   json.RawMessage `json:"request,omitempty"` // digest of an attachment, in a full record
-	Answer    string          `json:"answer,omitempty"`
+	Response  string          `json:"answer,omitempty"`
 	Receipt   json.RawMessage `json:"receipt,omitempty"`
 	Audit     *Audit          `json:"audit,omitempty"`
 
@@ -87,7 +87,7 @@ type SecondIntegration struct {
 // ModelMeta is meta.inference.
 type ModelMeta struct {
 	Inference
-	*Answered // nil until the answer has ended
+	*ModelResponse // nil until the answer has ended
 }
 
 // ReadCallMeta reads the meta in the payload.data of a step. It never fails: any agent can write meta, so a field of
@@ -138,9 +138,9 @@ func (m *CallMeta) setString(name, value string) {
 	case "host":
 		m.Host = value
 	case "folder":
-		m.Folder = value
+		m.Dir = value
 	case "judged_by":
-		m.JudgedBy = value
+		m.EvaluatedBy = value
 	case "mode":
 		m.Mode = value
 	case "definition":
@@ -158,7 +158,7 @@ func (m *CallMeta) setString(name, value string) {
 	case "wasted":
 		m.Wasted = value
 	case "answer":
-		m.Answer = value
+		m.Response = value
 	case "approval":
 		m.Approval = value
 	}
@@ -197,11 +197,11 @@ func readModelMeta(value pci.Value) *ModelMeta {
 	}
 
 	// Unmarshal skips a field of the wrong type, and decodes the others.
-	model := ModelMeta{Answered: &Answered{}}
+	model := ModelMeta{ModelResponse: &ModelResponse{}}
 	_ = json.Unmarshal(value.AppendCanonical(nil), &model)
 
 	if _, endsCall := value.Get("took_ms"); !endsCall {
-		model.Answered = nil
+		model.ModelResponse = nil
 		return &model
 	}
 

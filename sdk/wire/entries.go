@@ -105,8 +105,8 @@ type Entry struct {
 	Ancestor string   `json:"ancestor,omitempty"` // head to which a rollback went back
 }
 
-// Recorded returns the time of day at which the region made the entry.
-func (e *Entry) Recorded() outcome.Time { return cmp.Or(e.ClockTime, e.Time) }
+// RecordedAt returns the time of day at which the region made the entry.
+func (e *Entry) RecordedAt() outcome.Time { return cmp.Or(e.ClockTime, e.Time) }
 
 // ParentResult returns the result of the calls on which the step builds, if its parents are calls. It is "" if the step
 // leaves them running: a denied step has no effect, and a branch keeps its parent as a tip.
@@ -217,7 +217,7 @@ type GateCounts struct {
 type ActiveSession struct {
 	Session
 	Denied int64        `json:"denied"` // number of denied steps
-	Newest int64        `json:"newest"` // index of its newest entry, denied or not
+	Latest int64        `json:"newest"` // index of its newest entry, denied or not
 	Active outcome.Time `json:"active"` // log time of that entry
 
 	// it had no step for limits.history_days, so it has no tips, and the rest comes from its entries

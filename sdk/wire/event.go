@@ -17,8 +17,8 @@ const (
 // MediaEvents is the media type of a stream of events.
 const MediaEvents = "text/event-stream"
 
-// EventBeat is the longest time between two messages of a node.
-const EventBeat = 15 * time.Second
+// HeartbeatInterval is the longest time between two messages of a node.
+const HeartbeatInterval = 15 * time.Second
 
 // CertificateEvent says how many entries of a region a certificate covers.
 type CertificateEvent struct {
@@ -51,8 +51,8 @@ type AlarmEvent struct {
 	Over   bool   `json:"over,omitempty"` // the problem has ended
 }
 
-// Outlook is a node's current knowledge about everything that events report, except receipts.
-type Outlook struct {
+// EventSnapshot is a node's current knowledge about everything that events report, except receipts.
+type EventSnapshot struct {
 	Attested []CertificateEvent // sorted by region
 	Local    LocalEvent
 	Alarms   []AlarmEvent // only those that have not ended

@@ -9,9 +9,9 @@ type Inference struct {
 	Tier    string `json:"tier"` // edge, local or pool
 }
 
-// Answered holds the gateway's measurements of a model's answer. The last step of the call stores them in
+// ModelResponse holds the gateway's measurements of a model's answer. The last step of the call stores them in
 // meta.inference, next to [Inference].
-type Answered struct {
+type ModelResponse struct {
 	InputTokens      int64  `json:"input_tokens"` // without the cached ones
 	CachedTokens     int64  `json:"cached_tokens"`
 	OutputTokens     int64  `json:"output_tokens"`
@@ -24,9 +24,9 @@ type Answered struct {
 	Cut          bool `json:"cut,omitempty"`           // a limit of tokens cut the answer or the prompt
 	BadArguments bool `json:"bad_arguments,omitempty"` // the arguments of a tool call are not valid JSON
 
-	Request SaltedDigest `json:"request,omitzero"`  // missing if the gateway was killed
-	Answer  SaltedDigest `json:"answer,omitzero"`   // likewise
-	Receipt string       `json:"receipt,omitempty"` // digest of the receipt that a peer signed
+	Request  SaltedDigest `json:"request,omitzero"`  // missing if the gateway was killed
+	Response SaltedDigest `json:"answer,omitzero"`   // likewise
+	Receipt  string       `json:"receipt,omitempty"` // digest of the receipt that a peer signed
 }
 
 // SaltedDigest is a salted digest of a text. The machine that made the proof can derive the salt.

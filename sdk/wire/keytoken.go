@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// KeyTokenLongest is the longest time until a key token expires.
-	KeyTokenLongest = 7 * 24 * time.Hour
+	// KeyTokenLifetimeMax is the longest time until a key token expires.
+	KeyTokenLifetimeMax = 7 * 24 * time.Hour
 	// KeyTokenBytesMax is the largest size of a key token.
 	KeyTokenBytesMax = 256
 	keyTokenDomain   = "bizra-reader-v1" //nolint:gosec // no secret
@@ -70,8 +70,8 @@ func CheckKeyToken(token, origin string, now time.Time) (key [32]byte, err error
 	case left <= 0:
 		return key, fmt.Errorf("%w: it expired at %s", ErrKeyTokenTime,
 			time.Unix(expires, 0).UTC().Format(time.RFC3339))
-	case left > KeyTokenLongest:
-		return key, fmt.Errorf("%w: it expires in more than %v", ErrKeyTokenTime, KeyTokenLongest)
+	case left > KeyTokenLifetimeMax:
+		return key, fmt.Errorf("%w: it expires in more than %v", ErrKeyTokenTime, KeyTokenLifetimeMax)
 	}
 
 	return public, nil

@@ -36,8 +36,8 @@ func TestKeyToken(t *testing.T) {
 	}{
 		"a second before it expires": {token, "demo/eu", now.Add(time.Hour - time.Second), true},
 		"as it expires":              {token, "demo/eu", now.Add(time.Hour), false},
-		"the longest":                {sign(key, now.Add(wire.KeyTokenLongest)), "demo/eu", now, true},
-		"a second longer":            {sign(key, now.Add(wire.KeyTokenLongest+time.Second)), "demo/eu", now, false},
+		"the longest":                {sign(key, now.Add(wire.KeyTokenLifetimeMax)), "demo/eu", now, true},
+		"a second longer":            {sign(key, now.Add(wire.KeyTokenLifetimeMax+time.Second)), "demo/eu", now, false},
 		"never expiring":             {sign(key, time.Unix(1<<62, 0)), "demo/eu", now, false},
 		"for another region":         {token, "demo/us", now, false},
 		"another's signature":        {parts[0] + "." + parts[1] + "." + others[2], "demo/eu", now, false},

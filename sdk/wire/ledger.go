@@ -123,15 +123,15 @@ type PatternFilter struct {
 	Region, Agent, Name string
 }
 
-// EntryText is a text beside an entry of the ledger.
-type EntryText struct {
+// EntryAttachment is a text beside an entry of the ledger.
+type EntryAttachment struct {
 	Index int64  `json:"index"` // index of the entry
 	Salt  string `json:"salt" jsonschema:"pattern=^[0-9a-f]{64}$"`
 	Text  string `json:"text"`
 }
 
-// EntryTexts is one page of a region's texts, sorted by entry.
-type EntryTexts struct {
-	Texts []EntryText `json:"texts"`
-	Next  *int64      `json:"next,omitempty"` // the `from` of the next page; nil on the last
+// EntryAttachments is one page of a region's texts, sorted by entry.
+type EntryAttachments struct {
+	Attachments []EntryAttachment `json:"texts"`
+	Next        *int64            `json:"next,omitempty"` // the `from` of the next page; nil on the last
 }

@@ -2,8 +2,8 @@ package wire
 
 import "github.com/bizra/bizra/protocol/outcome"
 
-// ModelAnswersMax is the number of answers that [Models] covers.
-const ModelAnswersMax = 10_000
+// ModelResponsesMax is the number of answers that [Models] covers.
+const ModelResponsesMax = 10_000
 
 // Models sums up the newest 10,000 answers of models in a region's ledger. All of it rests on what gateways and
 // auditors claim.

@@ -82,7 +82,7 @@ type Requests struct {
 // RequestText is the JSON in [Request.Text]. The agent wrote it, so escape it before you show it.
 type RequestText struct {
 	Tool    string          `json:"tool"`
-	Folder  string          `json:"folder,omitempty"`
+	Dir     string          `json:"folder,omitempty"`
 	Context json.RawMessage `json:"context,omitempty"`
 	Args    json.RawMessage `json:"args,omitempty"` // with secrets masked
 
@@ -171,7 +171,7 @@ func (r *Request) readBound(details *RequestText) error {
 	}
 
 	details.Args = input.AppendCanonical(nil)
-	details.Folder = cmp.Or(folders.At("dir").String(), details.Folder)
+	details.Dir = cmp.Or(folders.At("dir").String(), details.Dir)
 	if resource := bound.At("resource"); resource.Kind() != pci.NullKind {
 		details.Resource = resource.Canonical()
 	}
@@ -192,7 +192,7 @@ func (r *Request) resolve(field pci.Value) (_ pci.Value, err error) {
 	}
 
 	// The sender could hold back such a part now, and send it with the approved call.
-	if len(attachment.In(field)) > 0 {
+	if len(attachment.DigestsIn(field)) > 0 {
 		return field, errors.New("it has digests in place of some values")
 	}
 	return field, err

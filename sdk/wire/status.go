@@ -8,8 +8,8 @@ import (
 
 // Roles of a node.
 const (
-	RoleVoter  = "voter"
-	RoleMember = "member"
+	RoleVoter       = "voter"
+	RoleReadReplica = "member"
 )
 
 // Status is a node's own view of itself and its region. It may be out of date.
@@ -65,8 +65,8 @@ const (
 	ExpiresInvitation  = "invitation"  // of a member
 )
 
-// ExpiresSoon is how long before an [Expiry] a node begins to warn.
-const ExpiresSoon = 14 * 24 * time.Hour
+// ExpiryWarningPeriod is how long before an [Expiry] a node begins to warn.
+const ExpiryWarningPeriod = 14 * 24 * time.Hour
 
 // Expiry says when something that a node needs ends.
 type Expiry struct {
@@ -290,19 +290,19 @@ func (s *Status) Signing() (n int) {
 
 // Reachability has the results of new connections between a node and the other voters of its region.
 type Reachability struct {
-	Voters []VoterReach `json:"voters"` // without the node that answers
+	Voters []VoterReachability `json:"voters"` // without the node that answers
 }
 
-// VoterReach has the results for one voter.
-type VoterReach struct {
-	Name   string `json:"name"`
-	PeerID string `json:"peer_id"`
-	To     Reach  `json:"to"`   // from the node that answers to the voter
-	From   Reach  `json:"from"` // from the voter to the node that answers
+// VoterReachability has the results for one voter.
+type VoterReachability struct {
+	Name   string      `json:"name"`
+	PeerID string      `json:"peer_id"`
+	To     ProbeResult `json:"to"`   // from the node that answers to the voter
+	From   ProbeResult `json:"from"` // from the voter to the node that answers
 }
 
-// Reach is the address that worked, or the reason why none did.
-type Reach struct {
+// ProbeResult is the address that worked, or the reason why none did.
+type ProbeResult struct {
 	Address string `json:"address,omitempty"`
 	Fault   string `json:"fault,omitempty"`
 }

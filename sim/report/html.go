@@ -37,7 +37,7 @@ func render(w io.Writer, name string, data any) error {
 		"duration": duration,
 		"percent":  percent,
 		"sprintf":  sprintf,
-		"capital":  format.Capital,
+		"capital":  format.Capitalize,
 		"count":    count,
 		"share":    share,
 		"list":     format.List,

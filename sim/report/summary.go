@@ -32,7 +32,7 @@ func (r *Report) Summary() string {
 			broken, cmp.Or(r.lied(), "see the faults"))
 	}
 
-	before := format.Capital(r.failed())
+	before := format.Capitalize(r.failed())
 	if len(r.Lies) > 0 {
 		before = "Among " + count(r.Nodes, "node") + ", "
 		if failed := r.failed(); failed != "" {
@@ -131,7 +131,7 @@ type Step struct {
 // Story returns three steps: the lie, its discovery and the conviction.
 func (r *Report) Story(l Lie) []Step {
 	steps := []Step{
-		{sprintf("%.3f s: the lie", l.At), format.Capital(regions(l.Regions)) + " " + l.Did + ".", true},
+		{sprintf("%.3f s: the lie", l.At), format.Capitalize(regions(l.Regions)) + " " + l.Did + ".", true},
 		{"Not found", "No honest region raised an alarm.", false},
 		{
 			"Not convicted",
@@ -139,13 +139,13 @@ func (r *Report) Story(l Lie) []Step {
 		},
 	}
 	if l.Found != nil {
-		steps[1] = Step{sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy), format.Capital(l.Found.What) + ".", true}
+		steps[1] = Step{sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy), format.Capitalize(l.Found.What) + ".", true}
 	}
 	if len(l.Convicted) > 0 {
 		steps[2] = Step{
 			sprintf("%.3f s: convicted", l.ConvictedAt),
 			sprintf("%s honest regions have recorded evidence, and no longer sign for %s.",
-				format.Capital(share(l.ConvictedBy, r.Honest())), format.List(l.Convicted)),
+				format.Capitalize(share(l.ConvictedBy, r.Honest())), format.List(l.Convicted)),
 			true,
 		}
 	}

@@ -198,7 +198,7 @@ func (w *Writer) addGates(list []wire.Entry) {
 
 		// Only the actions of proofs have a dot in their names.
 		if strings.Contains(entry.Action, ".") {
-			key := slot{slotOf(entry.Recorded().Time()), string(entry.Gate)}
+			key := slot{slotOf(entry.RecordedAt().Time()), string(entry.Gate)}
 			counts[key]++
 			newest[key] = entry.Index
 		}
@@ -229,7 +229,7 @@ func (w *Writer) addSessions(list []wire.Entry) {
 		}
 
 		s := sessions[entry.Session]
-		s.Newest = entry.Index
+		s.Latest = entry.Index
 		s.Active = entry.Time
 		if entry.Gate == "" {
 			exists[entry.Session] = true // even if the entry that opened it is pruned
@@ -245,7 +245,7 @@ func (w *Writer) addSessions(list []wire.Entry) {
 		if exists[id] {
 			statement = `INSERT OR FAIL INTO sessions VALUES (?1, ?2, ?3, ?4, ?5) ON CONFLICT (id) DO UPDATE ` + change
 		}
-		w.exec(statement, s.Newest, id, int64(s.Active), s.Denied, openings[id])
+		w.exec(statement, s.Latest, id, int64(s.Active), s.Denied, openings[id])
 	}
 }
 
@@ -338,7 +338,7 @@ func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int
 		`SELECT id, newest, active, denied FROM sessions WHERE `+only+`
 			AND newest >= `+firstEntry+` AND newest < ?2 ORDER BY newest DESC LIMIT ?3`,
 		[]any{id, before, limit},
-		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Newest, &s.Active, &s.Denied} })
+		func(s *wire.ActiveSession) []any { return []any{&s.ID, &s.Latest, &s.Active, &s.Denied} })
 }
 
 // Opening returns the index of the entry that opened the latest session with an id, or 0 if it is not known.

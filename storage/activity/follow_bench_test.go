@@ -39,7 +39,7 @@ func BenchmarkFollow(b *testing.B) {
 	r, err := c.OpenSession(ctx, "s1", client.Sender{Key: fsmtest.Key("builder"), AgentID: "ada.builder"})
 	must(err)
 	for i := range calls {
-		must(r.Add(client.Finished{Action: client.Action{
+		must(r.Add(client.FinishedAction{Action: client.Action{
 			Tool:        "use_bash",
 			Description: "A call of a test.",
 			Effects:     []effect.Effect{{Does: "run", What: "code", Where: "project"}},
@@ -51,7 +51,7 @@ func BenchmarkFollow(b *testing.B) {
 	must(err)
 	began := processorTime(b)
 	for b.Loop() {
-		files, _ := filepath.Glob(filepath.Join(n.Home(), datadir.FileActivity+"*"))
+		files, _ := filepath.Glob(filepath.Join(n.DataDir(), datadir.FileActivity+"*"))
 		for _, f := range files {
 			must(os.Remove(f))
 		}

@@ -144,8 +144,8 @@ func openSource(ctx context.Context, path, source string) (*Index, error) {
 	return x, nil
 }
 
-// CannotWrite reports whether an error of the index comes from its disk, which is usually full then.
-func CannotWrite(err error) bool {
+// IsDiskError reports whether an error of the index comes from its disk, which is usually full then.
+func IsDiskError(err error) bool {
 	if failure, ok := errors.AsType[*sqlite.Error](err); ok {
 		primary := failure.Code() & 0xff
 		return primary == sqlite3.SQLITE_FULL || primary == sqlite3.SQLITE_IOERR

@@ -151,13 +151,13 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	fill(t, x, 0, 20)
 	err := x.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Change(w.FindProof(13, digest(13)), func(r *activity.Row) { r.Decision = wire.CallWaiting })
+		return w.Change(w.FindProof(13, digest(13)), func(r *activity.Row) { r.Decision = wire.CallPending })
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	a, err := x.List(t.Context(), wire.ActivityQuery{Decision: wire.CallWaiting})
+	a, err := x.List(t.Context(), wire.ActivityQuery{Decision: wire.CallPending})
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].ID != "13" {
 		t.Errorf("waiting: %+v, %v; want call 13", a, err)
 	}
@@ -172,7 +172,7 @@ func TestChangesAreFoundAndCounted(t *testing.T) {
 		sum[c.Decision] += c.Calls
 	}
 
-	if sum[wire.CallAllowed] != 17 || sum[wire.CallDenied] != 2 || sum[wire.CallWaiting] != 1 {
+	if sum[wire.CallAllowed] != 17 || sum[wire.CallDenied] != 2 || sum[wire.CallPending] != 1 {
 		t.Errorf("counted %v; want 17 allowed, 2 denied, 1 waiting", sum)
 	}
 
@@ -194,7 +194,7 @@ func TestWaitingCallsAreCountedOnce(t *testing.T) {
 			return w.Add(at, &activity.Row{
 				Record: id,
 				Awaits: awaits,
-				Call:   wire.Call{AgentID: agent, Decision: wire.CallWaiting},
+				Call:   wire.Call{AgentID: agent, Decision: wire.CallPending},
 			})
 		}); err != nil {
 			t.Fatal(err)

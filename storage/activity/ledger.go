@@ -97,8 +97,8 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	}
 }
 
-// Want makes the index follow the ledger from now on, even after a restart.
-func (x *Index) Want(ctx context.Context) error {
+// EnableFollowing makes the index follow the ledger from now on, even after a restart.
+func (x *Index) EnableFollowing(ctx context.Context) error {
 	x.want()
 	return x.Write(ctx, func(w *Writer) error {
 		if w.Cursor(cursorLedger) != "" {
@@ -409,7 +409,7 @@ const (
 // because log time can be ahead.
 func (r *Row) setTimes(e *fsm.Entry, claim string) time.Time {
 	at := time.UnixMilli(e.ClockMillis())
-	r.Recorded = timeText(at)
+	r.RecordedAt = timeText(at)
 	switch claimed, err := time.Parse(time.RFC3339, claim); {
 	case err != nil:
 	case claimed.Before(at.Add(-lateMax)) || claimed.After(at.Add(earlyMax)):
@@ -471,7 +471,7 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 
 	at := row.setTimes(entry.Entry, meta.At)
 	w.score(&receipt, at)
-	if row.Decision == wire.CallWaiting {
+	if row.Decision == wire.CallPending {
 		row.addWait(entry.Entry, meta.Awaits)
 	}
 	// The rest of the receipt's message tells a programmer how to ask, which this call has done.
@@ -564,7 +564,7 @@ func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State)
 
 	// A hook submits a call after it has run, so no refusal of the region has stopped it.
 	notRun := r.Result == wire.ResultRefused || r.Result == wire.ResultBlocked
-	ran := meta.JudgedBy != "" && r.Result != "" && !notRun
+	ran := meta.EvaluatedBy != "" && r.Result != "" && !notRun
 	switch {
 	case receipt.Code != pci.Success && ran:
 		r.Decision = wire.CallObserved
@@ -586,7 +586,7 @@ func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State)
 		r.Decision = wire.CallObserved
 		r.Rule = meta.Rule
 	default:
-		r.Decision = wire.CallUnjudged
+		r.Decision = wire.CallUnevaluated
 	}
 }
 
@@ -641,7 +641,7 @@ func (r *Row) setDenied(receipt *fsm.Receipt) {
 	r.Message = receipt.Message()
 
 	if receipt.Reason == outcome.ReasonApprovalNeeded {
-		r.Decision = wire.CallWaiting
+		r.Decision = wire.CallPending
 	} else if public := receipt.Public(0); !wire.DeniedByRule(public) {
 		r.Rule = receipt.Reason
 		r.Gate = wire.GateOf(public)
@@ -678,8 +678,8 @@ func (r *Row) addInference(e *parsedEntry) {
 
 	r.Inference = cmp.Or(r.Inference, &meta.Inference.Inference)
 	if e.has("spent") {
-		r.Answered = meta.Inference.Answered
-		r.AnswerDigest = fmt.Sprintf("%x", e.Envelope.Digest())
+		r.Response = meta.Inference.ModelResponse
+		r.ResponseDigest = fmt.Sprintf("%x", e.Envelope.Digest())
 	}
 }
 
@@ -697,9 +697,9 @@ func (r *Row) addProof(of *Row) {
 	r.Head = of.Head
 	r.Line = ""
 	r.Generation = of.Generation
-	r.Answered = cmp.Or(of.Answered, r.Answered)
-	r.AnswerDigest = cmp.Or(of.AnswerDigest, r.AnswerDigest)
-	r.Recorded = cmp.Or(of.Recorded, r.Recorded)
+	r.Response = cmp.Or(of.Response, r.Response)
+	r.ResponseDigest = cmp.Or(of.ResponseDigest, r.ResponseDigest)
+	r.RecordedAt = cmp.Or(of.RecordedAt, r.RecordedAt)
 	r.AgentID = cmp.Or(of.AgentID, r.AgentID)
 	r.Session = cmp.Or(of.Session, r.Session)
 	r.Awaits = cmp.Or(of.Awaits, r.Awaits)
@@ -726,7 +726,7 @@ func (r *Row) addProof(of *Row) {
 	}
 
 	// A person has answered on another machine, so only the ledger knows it.
-	unanswered := r.Decision == wire.CallWaiting || r.Decision == wire.CallExpired
+	unanswered := r.Decision == wire.CallPending || r.Decision == wire.CallExpired
 	if unanswered && of.Request != "" {
 		r.Decision = of.Decision
 		r.Granted = of.Granted

@@ -98,8 +98,8 @@ func TestCallsOfALedger(t *testing.T) {
 	if err != nil || len(a.Calls) != 1 || a.Calls[0].Approver != client.Operator(n.Operator).AgentID || a.Calls[0].Tool != "use_bash" || a.Calls[0].Host != "laptop" {
 		t.Errorf("calls of ada@laptop: %+v, %v; want the one that the operator approved", a, err)
 	}
-	if got := a.Calls[0]; got.At != ran || got.Recorded == "" {
-		t.Errorf("the call ran at %q and was recorded at %q, want %s and a time", got.At, got.Recorded, ran)
+	if got := a.Calls[0]; got.At != ran || got.RecordedAt == "" {
+		t.Errorf("the call ran at %q and was recorded at %q, want %s and a time", got.At, got.RecordedAt, ran)
 	}
 
 	one, err := c.Calls("").Get(t.Context(), a.Calls[0].ID)
@@ -125,13 +125,13 @@ func TestCallsOfALedger(t *testing.T) {
 
 	// If the index is deleted, it is rebuilt from the ledger.
 	for _, suffix := range []string{"", "-wal", "-shm"} {
-		if err := os.Remove(filepath.Join(n.Home(), datadir.FileActivity+suffix)); err != nil {
+		if err := os.Remove(filepath.Join(n.DataDir(), datadir.FileActivity+suffix)); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	expect(t, c, want)
-	if _, err := os.Stat(filepath.Join(n.Home(), datadir.FileActivity)); err != nil {
+	if _, err := os.Stat(filepath.Join(n.DataDir(), datadir.FileActivity)); err != nil {
 		t.Error(err)
 	}
 }
@@ -150,7 +150,7 @@ func TestResultsOfAChain(t *testing.T) {
 		for i := 0; i < 130 && err == nil; i++ {
 			failed := i%10 == 9
 			want = append(want, map[bool]string{false: "done", true: "failed"}[failed])
-			err = r.Add(client.Finished{Failed: failed, Action: client.Action{
+			err = r.Add(client.FinishedAction{Failed: failed, Action: client.Action{
 				Tool:        "use_bash",
 				Description: "A call of a test.",
 				Effects:     []effect.Effect{{Does: "run", What: "code", Where: "project"}},
@@ -246,7 +246,7 @@ func TestLineAndProofAreOneCall(t *testing.T) {
 	if _, err := c.OpenSession(t.Context(), "s1", signer); err != nil {
 		t.Fatal(err)
 	}
-	x, err := activity.Open(t.Context(), filepath.Join(n.Home(), datadir.FileActivity))
+	x, err := activity.Open(t.Context(), filepath.Join(n.DataDir(), datadir.FileActivity))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func (w *Writer) addModel(entry *parsedEntry) {
 	}
 
 	meta := &entry.meta
-	name := func(claimed string) string { return format.Clip(claimed, nameBytesMax) }
+	name := func(claimed string) string { return format.Truncate(claimed, nameBytesMax) }
 	if audit := meta.Audit; audit != nil {
 		w.exec(`INSERT INTO audits VALUES (NULL, ?, ?, ?, ?, ?, ?, ?, ?)`, entry.Index, entry.ClockMillis(), k.AgentID,
 			name(audit.Provider), name(audit.Model), name(audit.Verdict), audit.Difference, audit.Threshold)
@@ -40,7 +40,7 @@ func (w *Writer) addModel(entry *parsedEntry) {
 	}
 
 	model := meta.Inference
-	if model == nil || model.Answered == nil {
+	if model == nil || model.ModelResponse == nil {
 		return
 	}
 
@@ -62,7 +62,7 @@ func (w *Writer) addModel(entry *parsedEntry) {
 	w.exec(`INSERT INTO answers VALUES (NULL, ?, ?, ?, ?, ?, ?6, ?7, ?8, iif(?6, NULL, ?9), iif(?6, NULL, ?10))`,
 		entry.Index, name(model.Tier), name(model.Backend), name(model.Model), name(model.Weights),
 		failed, tokens, countOrNull(model.Cost), countOrNull(model.FirstTokenMillis), count(model.TookMillis))
-	w.exec(`DELETE FROM answers WHERE n <= last_insert_rowid() - ?`, wire.ModelAnswersMax)
+	w.exec(`DELETE FROM answers WHERE n <= last_insert_rowid() - ?`, wire.ModelResponsesMax)
 }
 
 // modelUses finds a percentile as the least time that at least this share of the answers with a time do not exceed.

@@ -161,7 +161,7 @@ func submitAll(b *testing.B, c *client.Client, refusals int, proofs ...*pci.Enve
 // indexBytes says how much disk the index needs for each entry.
 func indexBytes(b *testing.B, n *nodetest.Node, entries int64) string {
 	b.Helper()
-	db, err := sql.Open("sqlite", "file:"+filepath.Join(n.Home(), datadir.FileActivity)+"?mode=ro")
+	db, err := sql.Open("sqlite", "file:"+filepath.Join(n.DataDir(), datadir.FileActivity)+"?mode=ro")
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -79,7 +79,7 @@ func (e *parsedEntry) parentResult() string {
 // tookMillis returns the duration that the entry claims for a call.
 func (e *parsedEntry) tookMillis() int64 {
 	took := max(0, e.meta.TookMillis)
-	if model := e.meta.Inference; model != nil && model.Answered != nil {
+	if model := e.meta.Inference; model != nil && model.ModelResponse != nil {
 		took = max(took, model.TookMillis)
 	}
 	return took

@@ -236,9 +236,9 @@ func addDay(w *Writer, day, calls int64) error {
 		sum := sha256.Sum256(fmt.Append(nil, index))
 		runs := effect.Effect{Does: "run", What: "code", Where: "project"}
 		call := wire.Call{
-			Entry: &index, Digest: fmt.Sprintf("%x", sum), At: timeText(at), Recorded: timeText(at),
+			Entry: &index, Digest: fmt.Sprintf("%x", sum), At: timeText(at), RecordedAt: timeText(at),
 			AgentID: fmt.Sprint("laptop-", i%7, ".claude-code"), Agent: "claude-code", Person: "ada@laptop",
-			Session: fmt.Sprintf("hook-%.20x.1", sha256.Sum256(fmt.Append(nil, index/40))), Folder: "/home/ada/shop",
+			Session: fmt.Sprintf("hook-%.20x.1", sha256.Sum256(fmt.Append(nil, index/40))), Dir: "/home/ada/shop",
 			Tool: "Bash", Command: fmt.Sprintf("go test ./orders/%x -run Total", sum[:2]),
 			Effects: []effect.Effect{runs}, Main: &runs, Decision: wire.CallAllowed, Result: "done",
 		}

@@ -100,7 +100,7 @@ func separates(r rune) bool {
 
 // wordsOf returns the facets and the words of a call, with spaces between them.
 func wordsOf(c *Row) string {
-	fields := []string{c.Command, c.Folder, c.Tool, c.AgentID, c.Agent, c.Person, c.Host, c.Rule, c.Approver}
+	fields := []string{c.Command, c.Dir, c.Tool, c.AgentID, c.Agent, c.Person, c.Host, c.Rule, c.Approver}
 
 	text := appendFacets(make([]byte, 0, 512), c) // most calls fit on the stack
 	for _, field := range fields {
@@ -249,7 +249,7 @@ func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentC
 			FROM (SELECT c.agent, c.decision, c.ran `+clause+` LIMIT ?) GROUP BY agent
 		) a JOIN calls ON ran = newest ORDER BY n DESC, 1`, append(args, countedMax), func(a *wire.AgentCalls) []any {
 		newest := struct{ Person, At *string }{&a.Person, &a.Last}
-		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Waiting, x.packer.into(&newest)}
+		return []any{&a.AgentID, &a.Calls, &a.Denied, &a.Pending, x.packer.into(&newest)}
 	})
 }
 

@@ -24,7 +24,7 @@ func TestOnlyPlausibleTimesCount(t *testing.T) {
 		if plausible {
 			at, claimed = claim, ""
 		}
-		if listed := r.setTimes(entry, claim); timeText(listed) != at || r.At != at || r.Claimed != claimed || r.Recorded != timeText(now) {
+		if listed := r.setTimes(entry, claim); timeText(listed) != at || r.At != at || r.Claimed != claimed || r.RecordedAt != timeText(now) {
 			t.Errorf("a claim of %v from now is listed at %v as %+v, want %s", by, listed, r.Call, at)
 		}
 	}

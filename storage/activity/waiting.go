@@ -23,7 +23,7 @@ import (
 const waitingFor = 24 * time.Hour
 
 // isOpen reports whether the attempt waits for a person, or for its repetition.
-func (r *Row) isOpen() bool { return r.Decision == wire.CallWaiting || r.Granted }
+func (r *Row) isOpen() bool { return r.Decision == wire.CallPending || r.Granted }
 
 // deadline returns when the attempt's wait ends.
 func (r *Row) deadline() time.Time {
@@ -69,9 +69,9 @@ func (w *Writer) findWaiting(agentID, awaits string) *Row {
 		short(awaits), agentID, w.agents[agentID].replicas)
 }
 
-// Answer changes the newest attempt of an agent that waits for an approval, if there is one. If agentID is "", it
+// ResolvePending changes the newest attempt of an agent that waits for an approval, if there is one. If agentID is "", it
 // considers those in the machine's log.
-func (w *Writer) Answer(agentID, awaits string, change func(*Row)) error {
+func (w *Writer) ResolvePending(agentID, awaits string, change func(*Row)) error {
 	return w.Change(w.findWaiting(agentID, awaits), func(r *Row) {
 		r.Granted = false
 		change(r)
@@ -80,7 +80,7 @@ func (w *Writer) Answer(agentID, awaits string, change func(*Row)) error {
 
 // Grant is [Writer.Answer] for an approval. The attempt did not run: only a repetition can.
 func (w *Writer) Grant(agentID, awaits string, change func(*Row)) error {
-	return w.Answer(agentID, awaits, func(r *Row) {
+	return w.ResolvePending(agentID, awaits, func(r *Row) {
 		r.Granted = true
 		change(r)
 	})
@@ -192,7 +192,7 @@ func (x *Index) expireDue(ctx context.Context) {
 func onlyTried(entry *fsm.Entry, meta *wire.CallMeta) bool {
 	data := entry.Envelope.Payload.Data
 	_, asks := data.Get("request")
-	beforeCall := meta.JudgedBy != "" && meta.Verdict == "" && meta.Result == ""
+	beforeCall := meta.EvaluatedBy != "" && meta.Verdict == "" && meta.Result == ""
 
 	return beforeCall && !asks && meta.Awaits == "" && strings.HasPrefix(entry.Outcome.Reason, "approval-")
 }

@@ -45,7 +45,7 @@ func (x waitingIndex) do(change func(*Writer) error) {
 // attemptOf returns an attempt that waits for an hour.
 func attemptOf(w *Writer, agent string) *Row {
 	return &Row{Awaits: waitingCall, Replicas: w.agents[agent].replicas, Call: wire.Call{
-		AgentID: agent, Decision: wire.CallWaiting, Request: waitingCall, Expires: timeText(time.Now().Add(time.Hour)),
+		AgentID: agent, Decision: wire.CallPending, Request: waitingCall, Expires: timeText(time.Now().Add(time.Hour)),
 	}}
 }
 
@@ -73,12 +73,12 @@ func TestAWaitEndsWithoutAnEntry(t *testing.T) {
 	withIndex(t, func(x waitingIndex) {
 		x.ask("bot-1")
 		<-time.After(time.Hour - time.Millisecond)
-		x.expect("almost an hour", wire.CallWaiting)
+		x.expect("almost an hour", wire.CallPending)
 		<-time.After(time.Second)
 		x.expect("an hour", wire.CallExpired)
 
 		x.ask("bot-1")
-		x.expect("a new request", wire.CallExpired, wire.CallWaiting)
+		x.expect("a new request", wire.CallExpired, wire.CallPending)
 	})
 }
 
@@ -90,7 +90,7 @@ func TestAnAnswerFindsACallThatSeemedExpired(t *testing.T) {
 		x.expect("two hours", wire.CallExpired)
 
 		x.do(func(w *Writer) error {
-			return w.Answer("bot-1", waitingCall, func(r *Row) { r.Decision = wire.CallRejected })
+			return w.ResolvePending("bot-1", waitingCall, func(r *Row) { r.Decision = wire.CallRejected })
 		})
 		x.expect("the rejection was read", wire.CallRejected)
 	})
@@ -101,12 +101,12 @@ func TestOnlyReplicasShareAWait(t *testing.T) {
 		x.ask("bot-1")
 		x.ask("bot-2")
 		x.ask("eve")
-		x.expect("three agents asked", wire.CallAsked, wire.CallWaiting, wire.CallWaiting)
+		x.expect("three agents asked", wire.CallAsked, wire.CallPending, wire.CallPending)
 
 		x.do(func(w *Writer) error {
 			return w.Add(time.Now(), &Row{Used: waitingCall, Call: wire.Call{AgentID: "bot-1", Decision: wire.CallApproved}})
 		})
-		x.expect("a replica ran it", wire.CallAsked, wire.CallAsked, wire.CallWaiting, wire.CallApproved)
+		x.expect("a replica ran it", wire.CallAsked, wire.CallAsked, wire.CallPending, wire.CallApproved)
 
 		if call, err := x.Get(x.t.Context(), wire.ShortID(waitingCall)); err != nil || call.Decision != wire.CallApproved {
 			x.t.Errorf("the short id gives %+v (%v), want the attempt that ran", call, err)
@@ -115,7 +115,7 @@ func TestOnlyReplicasShareAWait(t *testing.T) {
 }
 
 func TestALogLineKeepsWhatTheLedgerKnows(t *testing.T) {
-	for _, decision := range []string{wire.CallWaiting, wire.CallRejected} {
+	for _, decision := range []string{wire.CallPending, wire.CallRejected} {
 		withIndex(t, func(x waitingIndex) {
 			x.do(func(w *Writer) error {
 				proof := attemptOf(w, "ada")

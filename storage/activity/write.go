@@ -43,7 +43,7 @@ func LineKey(at, id string) string {
 	if id == "" {
 		return ""
 	}
-	return format.Clip(at+" "+id, lineKeyMax)
+	return format.Truncate(at+" "+id, lineKeyMax)
 }
 
 const lineKeyMax = 64 // bytes; the sender of a proof chooses both parts
@@ -244,7 +244,7 @@ func short(hash string) any {
 // Add adds a call that ran at the given time. If an earlier attempt waits for the same approval, or for its repetition,
 // its wait ends.
 func (w *Writer) Add(at time.Time, r *Row) error {
-	arrived, err := time.Parse(time.RFC3339, r.Recorded)
+	arrived, err := time.Parse(time.RFC3339, r.RecordedAt)
 	if err != nil { // it is from the log of this machine
 		arrived = at
 	}
@@ -300,7 +300,7 @@ func (w *Writer) save(row *Row, statement string) error {
 	if row.Effects == nil {
 		row.Effects = []effect.Effect{}
 	}
-	if row.Decision != wire.CallWaiting {
+	if row.Decision != wire.CallPending {
 		row.Approve = ""
 	}
 

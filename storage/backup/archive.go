@@ -30,8 +30,8 @@ const (
 	comparedBytesMax   = 8 << 20
 )
 
-// Texts reads a voter's texts, as [attachmentstore.Store.From] does.
-type Texts func(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
+// AttachmentReader reads a voter's texts, as [attachmentstore.Store.From] does.
+type AttachmentReader func(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 
 // Covers returns how far a node may prune, because the backup has all that it takes to prove the entries from an index
 // on: the entries, their hashes, documents and texts, and a certificate of the node's ledger. It reads each of them.
@@ -40,7 +40,7 @@ type Texts func(first, last, bytesMax int64) (records []attachmentstore.Record, 
 // for a node that has none.
 //
 // No view is open while it reads the archive, because a slow one would keep the node from closing its state.
-func (d Dir) Covers(ctx context.Context, state fsm.ViewOpener, texts Texts, from, to int64) (reached int64, why error) {
+func (d Dir) Covers(ctx context.Context, state fsm.ViewOpener, texts AttachmentReader, from, to int64) (reached int64, why error) {
 	from = ledger.TileStart(from)
 	to = ledger.TileStart(to)
 	if from >= to {
@@ -67,7 +67,7 @@ func (d Dir) Covers(ctx context.Context, state fsm.ViewOpener, texts Texts, from
 		return reached, context.Cause(ctx)
 	case err != nil:
 		// The ledger is sound, so the error must not say or match that it is not valid.
-		cause := strings.TrimPrefix(err.Error(), audit.ErrNotValid.Error()+": ")
+		cause := strings.TrimPrefix(err.Error(), audit.ErrInvalid.Error()+": ")
 		return reached, fmt.Errorf("the archive needs a repair (%s): run `bizra ledger backup --all --out %s` with "+
 			"this node", cause, d)
 	case reached < to:
@@ -161,8 +161,8 @@ func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) e
 }
 
 // coversTexts checks that the backup has an intact copy of each text that the node has.
-func (d Dir) coversTexts(ctx context.Context, texts Texts, from, to int64) (int64, error) {
-	files, err := attachmentstore.NewReader(d.Texts(), nil)
+func (d Dir) coversTexts(ctx context.Context, texts AttachmentReader, from, to int64) (int64, error) {
+	files, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
 	if err != nil {
 		return from, err
 	}
@@ -203,10 +203,10 @@ type archive struct{ dir Dir }
 
 func (a archive) Tile(t tlog.Tile) ([]byte, error) { return a.dir.tile(t) }
 
-// PrunedTexts returns the texts of entries that a node has pruned, as [attachmentstore.Store.From] does, but at most those of
+// PrunedAttachments returns the texts of entries that a node has pruned, as [attachmentstore.Store.From] does, but at most those of
 // one tile. It leaves out erased texts, and those that their entry has not signed. If the node has no archive or
 // cannot read it, the error is a [*ledger.PrunedError].
-func (d Dir) PrunedTexts(
+func (d Dir) PrunedAttachments(
 	view ledger.View, erasures []fsm.Erasure, first, last, bytesMax int64,
 ) (signed []attachmentstore.Record, next int64, _ error) {
 	// The entries come first, so that an archive that is not mounted does not look like one without texts.
@@ -216,7 +216,7 @@ func (d Dir) PrunedTexts(
 		return nil, 0, err
 	}
 
-	files, err := attachmentstore.NewReader(d.Texts(), erasures)
+	files, err := attachmentstore.NewReader(d.AttachmentDir(), erasures)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -241,5 +241,5 @@ func (d Dir) PrunedTexts(
 func signs(entry *fsm.Entry, text *attachment.Text) bool {
 	sum := text.Sum()
 	isOfText := func(d attachment.Digest) bool { return d.SHA256 == sum }
-	return entry.Envelope != nil && slices.ContainsFunc(attachment.In(entry.Envelope.Payload.Data), isOfText)
+	return entry.Envelope != nil && slices.ContainsFunc(attachment.DigestsIn(entry.Envelope.Payload.Data), isOfText)
 }

@@ -48,7 +48,7 @@ type agedRig struct {
 // so a node with an archive has not pruned yet. The session "long" has a step on each day.
 func newAgedRig(t *testing.T, dir backup.Dir, archive string) *agedRig {
 	t.Helper()
-	configure := nodetest.Keeping(2, archive)
+	configure := nodetest.WithRetention(2, archive)
 	r := &agedRig{rig: newRigWith(t, nodetest.Options{DaysAgo: agedDays, Configure: configure}, fsmtest.ShortHistory)}
 	r.dir = dir
 
@@ -274,8 +274,8 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 	_, continued := backup.Run(t.Context(), r.config())
 	_, begun := backup.Run(t.Context(), backup.Config{Source: r, Dir: backup.Dir(t.TempDir())})
 	for name, err := range map[string]error{"an audit": audited, "an old backup": continued, "a new backup": begun} {
-		mistaken := errors.Is(err, audit.ErrNotValid) || errors.Is(err, wire.ErrNotFound)
-		if !errors.Is(err, wire.ErrPruned) || mistaken || !backup.Lasting(err) {
+		mistaken := errors.Is(err, audit.ErrInvalid) || errors.Is(err, wire.ErrNotFound)
+		if !errors.Is(err, wire.ErrPruned) || mistaken || !backup.IsPermanent(err) {
 			t.Errorf("%s ends with %v, want only ErrPruned, for good", name, err)
 		}
 	}
@@ -412,7 +412,7 @@ func TestCompressedTiles(t *testing.T) {
 
 	r.must(os.MkdirAll(filepath.Dir(r.path(path)), 0o700))
 	r.must(os.WriteFile(r.path(path), backup.Compress(make([]byte, 17<<20)), 0o600))
-	if _, err := r.dir.Tile(t.Context(), audit.EntriesTile(0, 20), ""); !errors.Is(err, audit.ErrNotValid) {
+	if _, err := r.dir.Tile(t.Context(), audit.EntriesTile(0, 20), ""); !errors.Is(err, audit.ErrInvalid) {
 		t.Errorf("read a tile of 17 MiB: %v, want ErrNotValid", err)
 	}
 }

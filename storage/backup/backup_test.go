@@ -116,17 +116,17 @@ func (r *rig) Checkpoint(ctx context.Context) ([]byte, error) {
 	return note, err
 }
 
-func (r *rig) EntryTexts(ctx context.Context, from int64, token string) (*wire.EntryTexts, error) {
-	page, err := r.Client.EntryTexts(ctx, from, token)
+func (r *rig) EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error) {
+	page, err := r.Client.EntryAttachments(ctx, from, token)
 	if err != nil {
 		return nil, err
 	}
-	for i := range page.Texts {
-		page.Texts[i].Text = cmp.Or(r.text, page.Texts[i].Text)
+	for i := range page.Attachments {
+		page.Attachments[i].Text = cmp.Or(r.text, page.Attachments[i].Text)
 	}
 
-	if i := slices.IndexFunc(page.Texts, func(t wire.EntryText) bool { return t.Index > page.Texts[0].Index }); i > 0 {
-		page.Texts, page.Next = page.Texts[:i], &page.Texts[i].Index // as if each entry's texts filled a page
+	if i := slices.IndexFunc(page.Attachments, func(t wire.EntryAttachment) bool { return t.Index > page.Attachments[0].Index }); i > 0 {
+		page.Attachments, page.Next = page.Attachments[:i], &page.Attachments[i].Index // as if each entry's texts filled a page
 	}
 	if r.stuck {
 		page.Next = &from
@@ -369,12 +369,12 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 	cfg.Source = other
 	r.fails(cfg, backup.ErrOlder, " entries")
 	other.submit(300)
-	r.fails(cfg, audit.ErrNotValid, "does not continue the backup")
+	r.fails(cfg, audit.ErrInvalid, "does not continue the backup")
 	r.submit(300)
 	r.note = func(note []byte) []byte { return bytes.Replace(note, []byte("test/a"), []byte("test/b"), 1) }
-	r.fails(r.config(), audit.ErrNotValid, "test/b")
+	r.fails(r.config(), audit.ErrInvalid, "test/b")
 	r.note = func(note []byte) []byte { return append(note[:len(note)-8], "AAAAAA=\n"...) }
-	r.fails(r.config(), audit.ErrNotValid, "certificate")
+	r.fails(r.config(), audit.ErrInvalid, "certificate")
 	r.note = nil
 	r.alter = func(t tlog.Tile, data []byte) []byte {
 		if t.L == -1 {
@@ -383,7 +383,7 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 		return data
 	}
 
-	r.fails(r.config(), audit.ErrNotValid, "entry 256")
+	r.fails(r.config(), audit.ErrInvalid, "entry 256")
 	r.alter = nil
 	cfg = r.config()
 	cfg.Document = &federation.Document{
@@ -393,7 +393,7 @@ func TestBackupKeepsToItsLedger(t *testing.T) {
 		Regions:      r.node.Document.Regions[:0],
 	}
 
-	r.fails(cfg, audit.ErrNotValid, "made under another federation document")
+	r.fails(cfg, audit.ErrInvalid, "made under another federation document")
 	for path, text := range r.files() {
 		if was, there := before[path]; there && !bytes.Equal(text, was) {
 			t.Errorf("%s was changed", path)
@@ -508,9 +508,9 @@ func TestTextsInABackup(t *testing.T) {
 
 	say("first", "Ada asked for it")
 	r.text = "Eva asked for it"
-	r.fails(r.config(), audit.ErrNotValid, "does not have the digest")
+	r.fails(r.config(), audit.ErrInvalid, "does not have the digest")
 	r.text, r.stuck = "", true
-	r.fails(r.config(), audit.ErrNotValid, "listed texts from entry 0 on")
+	r.fails(r.config(), audit.ErrInvalid, "listed texts from entry 0 on")
 	r.stuck = false
 	r.run()
 	say("second", "Bob asked for it")

@@ -37,13 +37,13 @@ func (c *Contents) String() string {
 	return text
 }
 
-// Err returns an error that wraps [audit.ErrNotValid] if something is damaged or missing.
+// Err returns an error that wraps [audit.ErrInvalid] if something is damaged or missing.
 func (c *Contents) Err() error {
 	if c.Damaged == 0 && c.Missing == 0 && len(c.Faults) == 0 {
 		return nil
 	}
 	return fmt.Errorf("%w: the backup is damaged (%v): run `bizra ledger backup --all` while the region runs",
-		audit.ErrNotValid, c)
+		audit.ErrInvalid, c)
 }
 
 // Check checks the files that an audit can do without: the texts, the list of certificates, and the documents that the
@@ -78,7 +78,7 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 
 		erased.add(e)
 		if e.Envelope != nil {
-			for _, digest := range attachment.In(e.Envelope.Payload.Data) {
+			for _, digest := range attachment.DigestsIn(e.Envelope.Payload.Data) {
 				signed[textKey{index, digest.SHA256}] = true
 			}
 		}
@@ -112,7 +112,7 @@ func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool,
 		contents.Faults = append(contents.Faults, fmt.Sprintf("missing texts cannot be counted: %v", err))
 	}
 
-	names, err := attachmentstore.Files(d.Texts())
+	names, err := attachmentstore.Files(d.AttachmentDir())
 	if err != nil {
 		return fmt.Errorf("check the texts: %w", err)
 	}
@@ -197,7 +197,7 @@ func (d Dir) eachEntry(ctx context.Context, size int64, visit func(index int64, 
 		for range tile.W {
 			var data []byte
 			if data, rest, err = torchwood.ReadTileEntry(rest); err != nil {
-				return fmt.Errorf("%w: %s is damaged: %w", audit.ErrNotValid, torchwood.TilePath(tile), err)
+				return fmt.Errorf("%w: %s is damaged: %w", audit.ErrInvalid, torchwood.TilePath(tile), err)
 			}
 			if err := visit(index, data); err != nil {
 				return err

@@ -158,7 +158,7 @@ func TestLastingFailures(t *testing.T) {
 		backup.ErrIncomplete:       false,
 		errCut:                     false,
 	} {
-		if got := backup.Lasting(fmt.Errorf("a run: %w", err)); got != want {
+		if got := backup.IsPermanent(fmt.Errorf("a run: %w", err)); got != want {
 			t.Errorf("%v lasts: %v, want %v", err, got, want)
 		}
 	}

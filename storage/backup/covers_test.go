@@ -37,7 +37,7 @@ func archiveOf(t *testing.T, r *testregion.Region) Dir {
 	seal := r.Seal()
 	noError(t, put(dir.path(checkpointName), r.Certify(seal)))
 	noError(t, put(dir.DocumentPath(r.Document()), r.Document().Canonical()))
-	noError(t, os.Mkdir(dir.Texts(), dirMode))
+	noError(t, os.Mkdir(dir.AttachmentDir(), dirMode))
 
 	log := r.View().Ledger()
 	for _, tile := range tlog.NewTiles(torchwood.TileHeight, 0, seal.Size) {
@@ -71,8 +71,8 @@ func fillTile(r *testregion.Region, agentID string) *testregion.Region {
 
 // Both ledgers have the same origin, size, document and keys. Only their roots differ.
 func TestAnArchiveWithAnotherHistoryIsRefused(t *testing.T) {
-	archived := fillTile(testregion.NewForgetful(t, "a"), "alice")
-	fork := fillTile(testregion.NewForgetful(t, "a"), "bob")
+	archived := fillTile(testregion.NewShortHistory(t, "a"), "alice")
+	fork := fillTile(testregion.NewShortHistory(t, "a"), "bob")
 	dir := archiveOf(t, archived)
 
 	if reached, err := dir.Covers(t.Context(), archived.Machine, nil, 0, ledger.TileWidth); reached != ledger.TileWidth || err != nil {
@@ -86,7 +86,7 @@ func TestAnArchiveWithAnotherHistoryIsRefused(t *testing.T) {
 }
 
 func TestAnArchiveNeedsEachDocumentThatItsEntriesName(t *testing.T) {
-	r := testregion.NewForgetful(t, "a")
+	r := testregion.NewShortHistory(t, "a")
 	first := r.Document()
 	r.Adopt(fsmtest.Stricter)
 	proposed := r.Fed.Next(func(d *federation.Document) { d.Constitution.Limits.HistoryDays++ })
@@ -113,7 +113,7 @@ func TestAnArchiveNeedsEachDocumentThatItsEntriesName(t *testing.T) {
 }
 
 func TestACanceledComparisonCoversNothing(t *testing.T) {
-	r := fillTile(testregion.NewForgetful(t, "a"), "alice")
+	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
 	dir := archiveOf(t, r)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -27,14 +27,14 @@ func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verif
 		if claimed.Document < anchor.Version {
 			return verified, fmt.Errorf("%w: the trusted federation document, version %d with digest %x, "+
 				"was never in force in this ledger, which ends under version %d",
-				audit.ErrNotValid, anchor.Version, anchor.Digest(), claimed.Document)
+				audit.ErrInvalid, anchor.Version, anchor.Digest(), claimed.Document)
 		}
 
 		light := certificate.NewClient(anchor)
 		err := light.Follow(ctx, r.Source, claimed.Document)
 		if errors.Is(err, certificate.ErrAdoption) || errors.Is(err, wire.ErrNotFound) {
 			return verified, fmt.Errorf("%w: the node does not show how its document follows version %d: %w",
-				audit.ErrNotValid, anchor.Version, err)
+				audit.ErrInvalid, anchor.Version, err)
 		}
 		if err != nil {
 			return verified, err
@@ -42,7 +42,7 @@ func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verif
 
 		if verified, err = light.Verify(r.served); err != nil {
 			return verified, fmt.Errorf("%w: the newest certificate, of %d entries: %w",
-				audit.ErrNotValid, claimed.Size, err)
+				audit.ErrInvalid, claimed.Size, err)
 		}
 	}
 	return verified, nil
@@ -82,7 +82,7 @@ type documents struct {
 func (d *documents) text(digest [32]byte) ([]byte, error) {
 	text, err := d.source.DocumentText(d.ctx, fmt.Sprintf("%x", digest))
 	if err == nil && federation.DigestOf(text) != digest {
-		err = fmt.Errorf("%w: the text of federation document %x has another digest", audit.ErrNotValid, digest)
+		err = fmt.Errorf("%w: the text of federation document %x has another digest", audit.ErrInvalid, digest)
 	}
 	return text, err
 }
@@ -96,7 +96,7 @@ func (d *documents) take(index int64, entry []byte) error {
 
 	e, err := fsm.ParseEntry(entry)
 	if err != nil {
-		return fmt.Errorf("%w: entry %d: %w", audit.ErrNotValid, index, err)
+		return fmt.Errorf("%w: entry %d: %w", audit.ErrInvalid, index, err)
 	}
 	digest, names := e.NeedsDocument()
 	if !names {

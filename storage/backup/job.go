@@ -33,7 +33,7 @@ func (j *Job) Run(ctx context.Context) (Report, error) {
 	return r, err
 }
 
-// Repeat calls run at once and after each interval, until the context ends. It stops at a [Lasting] error, and passes
+// Repeat calls run at once and after each interval, until the context ends. It stops at a [IsPermanent] error, and passes
 // other errors to failed. The first run may only be incomplete, since any other failure of it suggests a wrong option.
 func Repeat(ctx context.Context, interval time.Duration, run func() error, failed func(error)) error {
 	if err := run(); err != nil && !errors.Is(err, ErrIncomplete) {
@@ -42,7 +42,7 @@ func Repeat(ctx context.Context, interval time.Duration, run func() error, faile
 
 	for periodic.Sleep(ctx, interval) == nil {
 		err := run()
-		if Lasting(err) {
+		if IsPermanent(err) {
 			return err
 		}
 		if err != nil && ctx.Err() == nil {

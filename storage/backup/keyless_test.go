@@ -95,7 +95,7 @@ func TestAnUncertifiedEntryChangesNothing(t *testing.T) {
 
 		for _, cfg := range []backup.Config{trusting, withoutDocument, repairing} {
 			cfg.Source = source
-			if _, err := backup.Run(t.Context(), cfg); !errors.Is(err, audit.ErrNotValid) {
+			if _, err := backup.Run(t.Context(), cfg); !errors.Is(err, audit.ErrInvalid) {
 				t.Errorf("the checkpoint names %s: got %v, want ErrNotValid", names, err)
 			}
 			if !maps.EqualFunc(before, r.files(), bytes.Equal) {

@@ -50,15 +50,15 @@ var ErrIncomplete = errors.New("the backup is valid, but not up to date")
 
 var errOtherRegion = errors.New("choose another directory")
 
-// Lasting reports whether later runs will fail like this one until somebody acts.
-func Lasting(err error) bool {
+// IsPermanent reports whether later runs will fail like this one until somebody acts.
+func IsPermanent(err error) bool {
 	p, ok := errors.AsType[*wire.Problem](err)
 	if ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden) {
 		return true
 	}
 
 	lasting := []error{
-		audit.ErrNotValid, ErrOlder, ErrNotBackup, ErrDamaged, errOtherRegion, fs.ErrPermission, syscall.EROFS,
+		audit.ErrInvalid, ErrOlder, ErrNotBackup, ErrDamaged, errOtherRegion, fs.ErrPermission, syscall.EROFS,
 		wire.ErrPruned,
 	}
 	return slices.ContainsFunc(lasting, func(e error) bool { return errors.Is(err, e) })
@@ -69,7 +69,7 @@ type Source interface {
 	audit.Source
 	certificate.Source
 	Status(ctx context.Context) (*wire.Status, error)
-	EntryTexts(ctx context.Context, from int64, token string) (*wire.EntryTexts, error)
+	EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error)
 	Snapshots(ctx context.Context, token string) (*wire.Snapshots, error)
 	SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error)
 }
@@ -93,14 +93,14 @@ type Config struct {
 
 // Report says what a run has done.
 type Report struct {
-	Federation string `json:"federation"`
-	Region     string `json:"region"`
-	Entries    int64  `json:"entries"`     // in the backup
-	New        int64  `json:"new"`         // entries that this run added
-	Missing    int64  `json:"missing"`     // entries of the node without a certificate
-	LogTime    int64  `json:"log_time_ms"` // of the last entry in the backup
-	Textless   bool   `json:"textless"`    // the node is not a voter, so it has no texts
-	Leaderless bool   `json:"leaderless"`  // no leader confirmed that the node has the newest entries
+	Federation    string `json:"federation"`
+	Region        string `json:"region"`
+	Entries       int64  `json:"entries"`     // in the backup
+	New           int64  `json:"new"`         // entries that this run added
+	Missing       int64  `json:"missing"`     // entries of the node without a certificate
+	LogTime       int64  `json:"log_time_ms"` // of the last entry in the backup
+	NoAttachments bool   `json:"textless"`    // the node is not a voter, so it has no texts
+	Leaderless    bool   `json:"leaderless"`  // no leader confirmed that the node has the newest entries
 }
 
 // Err returns an error that wraps [ErrIncomplete] if the backup may lack entries that the region had acknowledged
@@ -216,7 +216,7 @@ func (r *run) begin(ctx context.Context) (none certificate.Verified, err error) 
 	}
 	if claimed.Federation() != fed.Federation || claimed.Region() != fed.Region {
 		return none, fmt.Errorf("%w: the node belongs to region %q of %q, but its checkpoint belongs to %q",
-			audit.ErrNotValid, fed.Region, fed.Federation, claimed.Origin)
+			audit.ErrInvalid, fed.Region, fed.Federation, claimed.Origin)
 	}
 
 	if r.was != nil {
@@ -259,12 +259,12 @@ func (r *run) awaitCertificate(ctx context.Context) (claimed *checkpoint.Checkpo
 	}
 
 	r.first = status.Ledger.First
-	r.report.Textless = status.Role != wire.RoleVoter
+	r.report.NoAttachments = status.Role != wire.RoleVoter
 	for until := time.Now().Add(certificateWait); ; {
 		r.served, err = r.Source.Checkpoint(ctx)
 		if err == nil {
 			if claimed, err = fsm.UnverifiedCheckpoint(r.served); err != nil {
-				return nil, fmt.Errorf("%w: the node's checkpoint: %w", audit.ErrNotValid, err)
+				return nil, fmt.Errorf("%w: the node's checkpoint: %w", audit.ErrInvalid, err)
 			}
 			r.report.Missing = max(0, status.Ledger.Size-claimed.Size)
 		}
@@ -300,10 +300,10 @@ func (r *run) continues(ctx context.Context, claimed *checkpoint.Checkpoint) err
 		err = tiles.CheckExtends(tlog.Tree{N: r.was.Size, Hash: r.was.Root})
 	case claimed.Root != r.was.Root:
 		err = fmt.Errorf("%w: for %d entries, the backup has root %x, but the node has %x",
-			audit.ErrNotValid, r.was.Size, r.was.Root, claimed.Root)
+			audit.ErrInvalid, r.was.Size, r.was.Root, claimed.Root)
 	}
 
-	if errors.Is(err, audit.ErrNotValid) {
+	if errors.Is(err, audit.ErrInvalid) {
 		return fmt.Errorf("the node's ledger does not continue the backup: %w. Keep this backup. "+
 			"If the region was recovered without some entries, start another backup in a new directory; "+
 			"otherwise find out which of the two is wrong",
@@ -362,7 +362,7 @@ func (r *run) readEntries(number int64) (data []byte, entries [][]byte, err erro
 	r.node.local = true
 	data, entries, err = r.tiles.Entries(number)
 	r.node.local = false
-	if errors.Is(err, audit.ErrNotValid) {
+	if errors.Is(err, audit.ErrInvalid) {
 		// The file is damaged, or belongs to a ledger that was never certified.
 		data, entries, err = r.tiles.Entries(number)
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // Snapshots returns the folder with the newest snapshots, from which a restore can start. It may be empty.
-func (d Dir) Snapshots() *snapshot.Folder { return snapshot.NewFolder(d.path(snapshotsName)) }
+func (d Dir) Snapshots() *snapshot.Dir { return snapshot.NewDir(d.path(snapshotsName)) }
 
 // copySnapshot copies the node's newest snapshot that the backup's entries reach, unless the backup has one as new.
 func (r *run) copySnapshot(ctx context.Context) error {

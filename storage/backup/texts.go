@@ -30,14 +30,14 @@ const (
 	textsSettle = 5 * time.Minute
 )
 
-// Texts is the directory with the texts beside entries.
-func (d Dir) Texts() string { return d.path(textsName) }
+// AttachmentDir is the directory with the texts beside entries.
+func (d Dir) AttachmentDir() string { return d.path(textsName) }
 
-// EntryTexts implements [audit.TextSource]. It leaves out damaged texts, which [Dir.Check] counts.
-func (d Dir) EntryTexts(_ context.Context, from int64, _ string) (*wire.EntryTexts, error) {
+// EntryAttachments implements [audit.AttachmentSource]. It leaves out damaged texts, which [Dir.Check] counts.
+func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
 	const pageBytes = 16 << 20
 
-	reader, err := attachmentstore.NewReader(d.Texts(), nil)
+	reader, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
 	if err != nil {
 		return nil, err
 	}
@@ -46,13 +46,13 @@ func (d Dir) EntryTexts(_ context.Context, from int64, _ string) (*wire.EntryTex
 		return nil, err
 	}
 
-	page := &wire.EntryTexts{}
+	page := &wire.EntryAttachments{}
 	if next < math.MaxInt64 {
 		page.Next = &next
 	}
 	for _, record := range records {
 		salt := hex.EncodeToString(record.Text.Salt[:])
-		page.Texts = append(page.Texts, wire.EntryText{Index: record.Entry, Salt: salt, Text: record.Text.Text})
+		page.Attachments = append(page.Attachments, wire.EntryAttachment{Index: record.Entry, Salt: salt, Text: record.Text.Text})
 	}
 	return page, nil
 }
@@ -69,20 +69,20 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 		return err
 	}
 
-	texts, err := attachmentstore.Open(r.Dir.Texts())
+	texts, err := attachmentstore.Open(r.Dir.AttachmentDir())
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, texts.Close()) }()
 
 	texts.Forbid(erasures)
-	for next := from; next < r.now.Size && !r.report.Textless; {
+	for next := from; next < r.now.Size && !r.report.NoAttachments; {
 		page, err := r.readTexts(ctx, next)
 		if err != nil {
 			return err
 		}
 
-		block, err := r.blockOf(page.Texts)
+		block, err := r.blockOf(page.Attachments)
 		if err != nil {
 			return err
 		}
@@ -97,7 +97,7 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 		// A cursor that does not advance would keep this loop running forever.
 		if *page.Next <= next {
 			return fmt.Errorf("%w: the node listed texts from entry %d on, and then from entry %d on",
-				audit.ErrNotValid, next, *page.Next)
+				audit.ErrInvalid, next, *page.Next)
 		}
 		next = *page.Next
 	}
@@ -107,16 +107,16 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 }
 
 // readTexts returns a page of the node's texts. It skips pruned ones that an earlier run has copied.
-func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryTexts, error) {
+func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryAttachments, error) {
 	copiedAndPruned := r.was != nil && from < r.first && r.first <= r.was.Size
-	skipped := &wire.EntryTexts{Next: &r.first}
+	skipped := &wire.EntryAttachments{Next: &r.first}
 
 	// Only a repair needs them, so an ordinary run does not depend on the node's archive.
 	if copiedAndPruned && !r.All {
 		return skipped, nil
 	}
 
-	page, err := r.Source.EntryTexts(ctx, from, r.Token)
+	page, err := r.Source.EntryAttachments(ctx, from, r.Token)
 	if copiedAndPruned && errors.Is(err, wire.ErrPruned) {
 		return skipped, nil
 	}
@@ -124,7 +124,7 @@ func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryTexts, erro
 }
 
 // blockOf checks and encodes those texts of a page whose entries the certificate covers.
-func (r *run) blockOf(texts []wire.EntryText) (block []byte, err error) {
+func (r *run) blockOf(texts []wire.EntryAttachment) (block []byte, err error) {
 	for i := range texts {
 		if texts[i].Index >= r.now.Size {
 			break
@@ -150,7 +150,7 @@ func (r *run) countTexts() error {
 		return nil //nolint:nilerr // new counts would hide missing texts; the audit reports the file
 	}
 
-	names, err := attachmentstore.Files(r.Dir.Texts())
+	names, err := attachmentstore.Files(r.Dir.AttachmentDir())
 	if err != nil {
 		return fmt.Errorf("count the texts: %w", err)
 	}
@@ -239,7 +239,7 @@ func (r *run) readErasures(from int64) (erasures, error) {
 }
 
 // appendText checks a text against its entry, and appends its record to a block.
-func (r *run) appendText(block []byte, t *wire.EntryText) ([]byte, error) {
+func (r *run) appendText(block []byte, t *wire.EntryAttachment) ([]byte, error) {
 	e, err := r.entry(t.Index)
 	if err != nil {
 		return nil, err
@@ -248,7 +248,7 @@ func (r *run) appendText(block []byte, t *wire.EntryText) ([]byte, error) {
 	text := attachment.Text{Text: t.Text}
 	if !pci.DecodeHex(text.Salt[:], t.Salt) || !signs(e, &text) {
 		return nil, fmt.Errorf("%w: entry %d does not have the digest of a text that the node gave for it",
-			audit.ErrNotValid, t.Index)
+			audit.ErrInvalid, t.Index)
 	}
 
 	return attachmentstore.AppendRecord(block, &attachmentstore.Record{

@@ -22,7 +22,7 @@ import (
 const tileBytesMax = torchwood.TileWidth * (2 + ledger.EntryBytesMax)
 
 // Tile returns a tile without compression, and without checking it against a root. No token is needed. The error
-// matches [wire.ErrNotFound] for a missing file, and [audit.ErrNotValid] for one that cannot be decoded.
+// matches [wire.ErrNotFound] for a missing file, and [audit.ErrInvalid] for one that cannot be decoded.
 func (d Dir) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) { return d.tile(t) }
 
 // tile returns a tile. It cuts a wider one to size if the one asked for was replaced by it.
@@ -73,7 +73,7 @@ func (d Dir) wider(t tlog.Tile) tlog.Tile {
 func (d Dir) tilePath(t tlog.Tile) string { return d.path(torchwood.TilePath(t)) }
 
 func (d Dir) damagedTile(t tlog.Tile, why error) error {
-	return fmt.Errorf("%w: %s is damaged: %w", audit.ErrNotValid, d.tilePath(t), why)
+	return fmt.Errorf("%w: %s is damaged: %w", audit.ErrInvalid, d.tilePath(t), why)
 }
 
 // readTile reads the file of exactly this tile.

@@ -29,8 +29,8 @@ const (
 	propertyDocuments = "bizra.documents"
 )
 
-// ErrNotValid is wrapped by every error that shows a fault in a table.
-var ErrNotValid = errors.New("the table is not valid")
+// ErrInvalid is wrapped by every error that shows a fault in a table.
+var ErrInvalid = errors.New("the table is not valid")
 
 // ErrOtherLedger means that the source's ledger does not begin with the entries of the table.
 var ErrOtherLedger = errors.New("the ledger does not continue the table")
@@ -46,7 +46,7 @@ type signed struct {
 func parseSigned(note []byte) (signed, error) {
 	c, err := fsm.UnverifiedCheckpoint(note)
 	if err != nil {
-		return signed{}, fmt.Errorf("%w: a certificate: %w", audit.ErrNotValid, err)
+		return signed{}, fmt.Errorf("%w: a certificate: %w", audit.ErrInvalid, err)
 	}
 	return signed{*c, note}, nil
 }
@@ -90,7 +90,7 @@ func (s *signed) continues(ctx context.Context, source audit.Source, has signed)
 			errBehind, has.Size, s.Size)
 	case s.Size > has.Size:
 		err = audit.NewTiles(ctx, source, "", s.tree()).CheckExtends(has.tree())
-		if !errors.Is(err, audit.ErrNotValid) {
+		if !errors.Is(err, audit.ErrInvalid) {
 			return err
 		}
 	}
@@ -124,7 +124,7 @@ func readProperties(
 			err = c.add(adoption)
 		}
 		if err != nil {
-			return has, nil, fmt.Errorf("%w: its property %s: %w", ErrNotValid, propertyDocuments, err)
+			return has, nil, fmt.Errorf("%w: its property %s: %w", ErrInvalid, propertyDocuments, err)
 		}
 	}
 
@@ -141,7 +141,7 @@ func readProperties(
 			has.Size, has.Origin)
 	}
 	if err != nil {
-		return has, nil, fmt.Errorf("%w: its property %s: %w", ErrNotValid, propertyCertificate, err)
+		return has, nil, fmt.Errorf("%w: its property %s: %w", ErrInvalid, propertyCertificate, err)
 	}
 	return has, c, nil
 }
@@ -182,7 +182,7 @@ func (c *chain) take(ctx context.Context, source audit.Source, e *fsm.Entry) err
 	}
 
 	if err != nil {
-		return fmt.Errorf("%w: entry %d: %w", audit.ErrNotValid, e.Index, err)
+		return fmt.Errorf("%w: entry %d: %w", audit.ErrInvalid, e.Index, err)
 	}
 	return nil
 }

@@ -165,7 +165,7 @@ func (r row) addModel(model *wire.ModelMeta, accepted bool) {
 		return
 	}
 	r.set("model", model.Model)
-	if model.Answered == nil || !accepted {
+	if model.ModelResponse == nil || !accepted {
 		return
 	}
 

@@ -122,9 +122,9 @@ func Follow(
 			}
 		}}
 		if err := x.run(ctx); ctx.Err() == nil {
-			wrongContent := errors.Is(err, ErrNotValid) || errors.Is(err, ErrOtherLedger)
+			wrongContent := errors.Is(err, ErrInvalid) || errors.Is(err, ErrOtherLedger)
 			wrongFormat := errors.Is(err, table.ErrSchema) || errors.Is(err, table.ErrMisleading)
-			if backup.Lasting(err) || wrongContent || wrongFormat {
+			if backup.IsPermanent(err) || wrongContent || wrongFormat {
 				return err
 			}
 			failures.Add(instrument.Bool(err != nil))
@@ -173,7 +173,7 @@ func (x *export) attempt(ctx context.Context) (err error) {
 			_, err := certificate.NewClient(d).Verify(x.head.note)
 			if err := cmp.Or(err, certificate.CheckDocument(&x.head.Checkpoint, d)); err != nil {
 				return fmt.Errorf("%w: the newest certificate of %s is not valid under your federation document: %w",
-					audit.ErrNotValid, x.head.Origin, err)
+					audit.ErrInvalid, x.head.Origin, err)
 			}
 		}
 	}
@@ -214,7 +214,7 @@ func (x *export) check(s signed) error {
 		err = x.chain.vouched()
 	}
 	if err != nil {
-		return fmt.Errorf("%w: the certificate of %d entries: %w", audit.ErrNotValid, s.Size, err)
+		return fmt.Errorf("%w: the certificate of %d entries: %w", audit.ErrInvalid, s.Size, err)
 	}
 	return nil
 }
@@ -333,7 +333,7 @@ func newBundle(from int64, texts [][]byte) (bundle, error) {
 			err = fmt.Errorf("it has the index %d", e.Index)
 		}
 		if err != nil {
-			return bundle{}, fmt.Errorf("%w: entry %d: %w", audit.ErrNotValid, built.end, err)
+			return bundle{}, fmt.Errorf("%w: entry %d: %w", audit.ErrInvalid, built.end, err)
 		}
 		if _, adopts := e.PutsInForce(); adopts {
 			built.adopting = append(built.adopting, e)

@@ -27,7 +27,7 @@ import (
 )
 
 func TestExportAppends(t *testing.T) {
-	s := newSource(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Lenient)).grow(60, 60, 135, 10)
+	s := newSource(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)).grow(60, 60, 135, 10)
 	cfg := s.config()
 	wantExport(t, cfg, 266, 266)
 	wantExport(t, cfg, 266, 0)
@@ -104,7 +104,7 @@ func TestAnotherLedgerIsRefused(t *testing.T) {
 		"restored and shorter":  {restored(5), ErrOtherLedger},
 		"restored and as long":  {restored(10), ErrOtherLedger},
 		"restored and longer":   {restored(15), ErrOtherLedger},
-		"created again":         {newSource(t, fsmtest.NewDrawn("again", 1, 1, fsmtest.Open)).grow(30), ErrOtherLedger},
+		"created again":         {newSource(t, fsmtest.NewSeeded("again", 1, 1, fsmtest.OpenRegistration)).grow(30), ErrOtherLedger},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg.Source = c.source
@@ -135,13 +135,13 @@ func TestDocumentsAreFollowed(t *testing.T) {
 		}
 	}
 
-	other := fsmtest.NewDrawn("other", 1, 1)
+	other := fsmtest.NewSeeded("other", 1, 1)
 	for _, foreign := range []*federation.Document{
-		other.Document, other.Next(fsmtest.Open).Document, s.Fed.Next(fsmtest.Stricter).Document,
+		other.Document, other.Next(fsmtest.OpenRegistration).Document, s.Fed.Next(fsmtest.Stricter).Document,
 	} {
 		cfg := s.config()
 		cfg.Document = foreign
-		if r, err := Export(t.Context(), cfg); !errors.Is(err, audit.ErrNotValid) || r.Entries != 0 {
+		if r, err := Export(t.Context(), cfg); !errors.Is(err, audit.ErrInvalid) || r.Entries != 0 {
 			t.Errorf("under a foreign version %d: %d entries, error %v; want none and an error",
 				foreign.Version, r.Entries, err)
 		}
@@ -149,7 +149,7 @@ func TestDocumentsAreFollowed(t *testing.T) {
 }
 
 func TestDocumentThatRegionsChose(t *testing.T) {
-	s := newSource(t, fsmtest.New(4, 1, fsmtest.Open)).grow(3)
+	s := newSource(t, fsmtest.New(4, 1, fsmtest.OpenRegistration)).grow(3)
 	cfg, next := s.config(), s.Fed.Next(fsmtest.Stricter)
 	wantExport(t, cfg, 4, 4)
 	step := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
@@ -176,7 +176,7 @@ func TestForgedCertificateIsNotCommitted(t *testing.T) {
 		s.certificates[forged].Note = string(note)
 		cfg := s.config()
 		cfg.Document = nil
-		if r, err := Export(t.Context(), cfg); !errors.Is(err, audit.ErrNotValid) || r.Entries != kept {
+		if r, err := Export(t.Context(), cfg); !errors.Is(err, audit.ErrInvalid) || r.Entries != kept {
 			t.Errorf("certificate %d is forged: %d entries, error %v; want %d and an error",
 				forged, r.Entries, err, kept)
 		}

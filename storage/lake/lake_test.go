@@ -48,7 +48,7 @@ func newSource(t testing.TB, fed *fsmtest.Federation) *source {
 }
 
 func oneRegion() *fsmtest.Federation {
-	return fsmtest.New(1, 1, fsmtest.Open, fsmtest.Lenient, fsmtest.Rules)
+	return fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Lenient, fsmtest.Rules)
 }
 
 // grow adds n entries for each n, and a certificate after them.
@@ -220,7 +220,7 @@ func TestForgedHistories(t *testing.T) {
 		cfg := Config{Lake: must(table.Open(t.Context(), t.TempDir(), nil)), Source: c, Document: c.Trusted}
 		report, err := Export(t.Context(), cfg)
 
-		refused := errors.Is(err, audit.ErrNotValid) && report.Entries == 0
+		refused := errors.Is(err, audit.ErrInvalid) && report.Entries == 0
 		if c.Valid() && err != nil || !c.Valid() && !refused {
 			t.Errorf("%s: exported %d entries (%v), want it valid: %t", c.Name, report.Entries, err, c.Valid())
 		}

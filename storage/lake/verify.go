@@ -37,7 +37,7 @@ type verifier struct {
 }
 
 // Verify checks a table's certificate against cfg.Document, recomputes the root, and derives every column again. It
-// needs 32 bytes of temporary disk space for each row. An error that wraps [ErrNotValid] names the first row that
+// needs 32 bytes of temporary disk space for each row. An error that wraps [ErrInvalid] names the first row that
 // differs.
 //
 // A source of the same origin must continue the table. Its hashes also name a changed entry where no signature shows
@@ -46,7 +46,7 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 	checker := verifier{Config: cfg, first: finding{index: math.MaxInt64}}
 	defer func() {
 		if errors.Is(err, table.ErrSchema) || errors.Is(err, table.ErrMisleading) {
-			err = fmt.Errorf("%w: %w", ErrNotValid, err)
+			err = fmt.Errorf("%w: %w", ErrInvalid, err)
 		}
 	}()
 
@@ -55,17 +55,17 @@ func Verify(ctx context.Context, cfg Config, name table.Name) (r Report, err err
 	}
 
 	// Check this now, before an export commits again. Report it last, because a changed row matters more.
-	found := checker.table.Found(ctx, cfg.Moved)
+	found := checker.table.CheckLocation(ctx, cfg.Moved)
 
 	var documents *chain
 	if checker.has, documents, err = readProperties(name, checker.table.Properties(), cfg.Document); err != nil {
 		return r, err
 	}
 	if checker.has.Size == 0 {
-		return r, fmt.Errorf("%w: it has no certificate: let an export finish", ErrNotValid)
+		return r, fmt.Errorf("%w: it has no certificate: let an export finish", ErrInvalid)
 	}
 	if err := documents.vouched(); err != nil {
-		return r, fmt.Errorf("%w: %w", ErrNotValid, err)
+		return r, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 
 	r.describe(checker.table, checker.has)
@@ -113,7 +113,7 @@ func (v *verifier) rows(ctx context.Context) (err error) {
 		return v.locate(ctx)
 	}
 	if v.first.fault != "" {
-		return fmt.Errorf("%w: row %d %s", ErrNotValid, v.first.index, v.first.fault)
+		return fmt.Errorf("%w: row %d %s", ErrInvalid, v.first.index, v.first.fault)
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (v *verifier) locate(ctx context.Context) (err error) {
 	if v.Source != nil {
 		err = v.compare(ctx)
 		if err == nil {
-			return fmt.Errorf("%w: row %d %s", ErrNotValid, v.first.index, v.first.fault)
+			return fmt.Errorf("%w: row %d %s", ErrInvalid, v.first.index, v.first.fault)
 		}
 		err = fmt.Errorf("the source's hashes could not be read: %w", err)
 	}
@@ -138,7 +138,7 @@ func (v *verifier) locate(ctx context.Context) (err error) {
 	if v.first.fault != "" {
 		found = fmt.Sprintf("row %d %s. To rule out a changed entry before it", v.first.index, v.first.fault)
 	}
-	return errors.Join(fmt.Errorf("%w: %s, verify with --node or --backup", ErrNotValid, found), err)
+	return errors.Join(fmt.Errorf("%w: %s, verify with --node or --backup", ErrInvalid, found), err)
 }
 
 // note records a fault. Of two in one row, the later check knows better.

@@ -65,7 +65,7 @@ func TestEveryColumnIsVerified(t *testing.T) {
 		for _, value := range values {
 			t.Run(fmt.Sprint(field.Name, value == nil), func(t *testing.T) {
 				_, err := Verify(t.Context(), f.changed(t, func(rows []row) []row { rows[index][field.Name] = value; return rows }), s.name())
-				wantError(t, err, ErrNotValid, fmt.Sprintf("row %d %s", index, says))
+				wantError(t, err, ErrInvalid, fmt.Sprintf("row %d %s", index, says))
 			})
 		}
 	}
@@ -119,13 +119,13 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			cfg := f.changed(t, c.change)
 			_, err := Verify(t.Context(), cfg, s.name())
-			wantError(t, err, ErrNotValid, c.offline)
+			wantError(t, err, ErrInvalid, c.offline)
 			cfg.Source = s
 			if c.online == "" {
 				c.online = c.offline
 			}
 			_, err = Verify(t.Context(), cfg, s.name())
-			wantError(t, err, ErrNotValid, c.online)
+			wantError(t, err, ErrInvalid, c.online)
 		})
 	}
 }
@@ -135,7 +135,7 @@ func TestPropertiesAreVerified(t *testing.T) {
 	first := s.Document()
 	s.adopt(s.withNewKeys(false), action.FederationAdopt, nil)
 	f := newForgery(t, s.grow(3), first)
-	other := newForgery(t, newSource(t, fsmtest.NewDrawn("other", 1, 1, fsmtest.Open)).grow(7), nil)
+	other := newForgery(t, newSource(t, fsmtest.NewSeeded("other", 1, 1, fsmtest.OpenRegistration)).grow(7), nil)
 	documents := strings.SplitAfter(f.properties[propertyDocuments], "\n")
 	for name, c := range map[string]struct {
 		set  map[string]string
@@ -163,13 +163,13 @@ func TestPropertiesAreVerified(t *testing.T) {
 			properties := maps.Clone(f.properties)
 			maps.Copy(properties, c.set)
 			_, err := Verify(t.Context(), Config{Lake: forge(t, s.name(), f.rows, properties), Document: first}, s.name())
-			wantError(t, err, ErrNotValid, c.says)
+			wantError(t, err, ErrInvalid, c.says)
 		})
 	}
 
 	renamed := table.Name{Namespace: first.Name, Table: "b"}
 	_, err := Verify(t.Context(), Config{Lake: forge(t, renamed, f.rows, f.properties), Document: first}, renamed)
-	wantError(t, err, ErrNotValid, "say otherwise")
+	wantError(t, err, ErrInvalid, "say otherwise")
 }
 
 // FuzzProperties checks that no properties pass with another tree than one that the region has certified.
@@ -199,5 +199,5 @@ func TestVerifyChecksWhatEnginesRead(t *testing.T) {
 	}
 	must(0, os.WriteFile(dir+"v2.metadata.json", []byte(strings.Replace(string(must(os.ReadFile(dir+"v2.metadata.json"))), `"day"`, `"hour"`, 1)), 0o600))
 	_, err := Verify(t.Context(), cfg, s.name())
-	wantError(t, err, ErrNotValid, "partitioning")
+	wantError(t, err, ErrInvalid, "partitioning")
 }

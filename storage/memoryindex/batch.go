@@ -15,7 +15,7 @@ type batch struct {
 	*Follower
 	view   *fsm.View
 	tx     *Tx
-	source Texts
+	source Attachments
 
 	from, to int64              // the entries whose texts are in texts
 	texts    map[textKey]string // of those entries
@@ -63,7 +63,7 @@ func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, erro
 		b.from = index
 		b.to = index + count
 		b.texts = map[textKey]string{}
-		records, _, err := b.source.TextsFrom(b.from, b.to-1, math.MaxInt64)
+		records, _, err := b.source.AttachmentsFrom(b.from, b.to-1, math.MaxInt64)
 		if err != nil {
 			return nil, "", err
 		}

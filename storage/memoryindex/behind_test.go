@@ -16,11 +16,11 @@ import (
 // textlessVoter has a ledger without texts.
 type textlessVoter struct {
 	*fsm.Machine
-	Texts
+	Attachments
 }
 
-func (textlessVoter) Changed() <-chan struct{} { return nil }
-func (textlessVoter) TextsArrived() int64      { return math.MaxInt64 }
+func (textlessVoter) Changed() <-chan struct{}  { return nil }
+func (textlessVoter) AttachmentsArrived() int64 { return math.MaxInt64 }
 
 func TestAReadDoesNotWaitForLaterEntries(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient), "a")
@@ -33,7 +33,7 @@ func TestAReadDoesNotWaitForLaterEntries(t *testing.T) {
 		t.Fatal(err)
 	}
 	voter := textlessVoter{Machine: r.Machine}
-	f := NewFollower(path, Options{Log: slog.New(slog.DiscardHandler)}, voter, func() Texts { return voter })
+	f := NewFollower(path, Options{Log: slog.New(slog.DiscardHandler)}, voter, func() Attachments { return voter })
 
 	x, err := f.catchUp(t.Context(), 1)
 	if err != nil {

@@ -39,10 +39,10 @@ type Ledger interface {
 	Changed() <-chan struct{}
 }
 
-// Texts are the texts beside a voter's ledger, as in [attachmentstore.Store].
-type Texts interface {
-	TextsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error)
-	TextsArrived() int64
+// Attachments are the texts beside a voter's ledger, as in [attachmentstore.Store].
+type Attachments interface {
+	AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error)
+	AttachmentsArrived() int64
 }
 
 // Follower feeds an index. It is safe for concurrent use.
@@ -50,7 +50,7 @@ type Follower struct {
 	path    string
 	options Options
 	ledger  Ledger
-	texts   func() Texts
+	texts   func() Attachments
 
 	bound atomic.Pointer[boundIndex] // for a search that has given up waiting for its turn
 
@@ -62,7 +62,7 @@ type Follower struct {
 }
 
 // NewFollower returns a follower for the index in a file. texts returns nil while the node is no voter. The options need a log.
-func NewFollower(path string, options Options, ledger Ledger, texts func() Texts) *Follower {
+func NewFollower(path string, options Options, ledger Ledger, texts func() Attachments) *Follower {
 	return &Follower{
 		path:    path,
 		options: options,
@@ -168,7 +168,7 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 	}
 
 	to = max(from, min(size, first+entriesAtATime)) // after a crash, the state may be behind the index
-	f.arrived = min(f.arrived, texts.TextsArrived())
+	f.arrived = min(f.arrived, texts.AttachmentsArrived())
 	upToDate := to == from && f.arrived == math.MaxInt64
 	if upToDate || from > size {
 		return min(to, size), false, nil
@@ -189,7 +189,7 @@ func skipExpired(view *fsm.View, from int64) (int64, error) {
 	next := max(from, view.Horizon())
 	err := view.KeptBetween(from, next, func(e *fsm.Entry) error {
 		next = e.Index
-		return store.ErrEnough
+		return store.ErrStopScan
 	})
 	return next, err
 }

@@ -392,10 +392,10 @@ func TestLateAndChangedCalls(t *testing.T) {
 	}
 
 	add(t, x, 10, 12)
-	decide(10, wire.CallWaiting)
+	decide(10, wire.CallPending)
 	r.answer = func(records []*logs.LogRecord) (int, int64) {
 		if r.requests == 1 {
-			decide(11, wire.CallWaiting)
+			decide(11, wire.CallPending)
 		}
 		return http.StatusOK, 0
 	}
@@ -422,7 +422,7 @@ func TestRecord(t *testing.T) {
 		Person:   "ada@laptop",
 		Host:     "laptop",
 		Session:  "s1",
-		Folder:   "/home/ada/shop",
+		Dir:      "/home/ada/shop",
 		Project:  "shop",
 		Tool:     "Bash",
 		Command:  "psql orders",

@@ -61,7 +61,7 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	}
 
 	switch call.Decision {
-	case wire.CallDenied, wire.CallRejected, wire.CallExpired, wire.CallWaiting, wire.CallObserved:
+	case wire.CallDenied, wire.CallRejected, wire.CallExpired, wire.CallPending, wire.CallObserved:
 		// A rule matched, or a check failed.
 		record.SeverityNumber = logs.SeverityNumber_SEVERITY_NUMBER_WARN
 		record.SeverityText = "WARN"
@@ -76,13 +76,13 @@ func recordOf(call *wire.Call, region string, now time.Time) *logs.LogRecord {
 	attrs.add("gen_ai.agent.name", call.Agent)
 	attrs.add("user.name", call.Person)
 	attrs.add("host.name", call.Host)
-	attrs.add("process.working_directory", call.Folder)
+	attrs.add("process.working_directory", call.Dir)
 	if call.Result == "failed" {
 		attrs.add("error.type", "_OTHER")
 	}
 
 	attrs.add("bizra.call.id", call.ID)
-	attrs.add("bizra.recorded", call.Recorded)
+	attrs.add("bizra.recorded", call.RecordedAt)
 	attrs.add("bizra.claimed", call.Claimed)
 	attrs.add("bizra.decision", call.Decision)
 	attrs.add("bizra.rule", call.Rule)

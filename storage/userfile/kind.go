@@ -7,7 +7,7 @@ import (
 	"regexp"
 )
 
-// Kinds of files that [Misread] recognizes.
+// Kinds of files that [ParseError] recognizes.
 const (
 	Bundle       = "bundle"
 	Constitution = "constitution"
@@ -16,9 +16,9 @@ const (
 	Proof        = "proof"
 )
 
-// Misread returns the error for a file that could not be parsed. If somebody gave a file of another kind, the error
+// ParseError returns the error for a file that could not be parsed. If somebody gave a file of another kind, the error
 // says so, because the parser's one would not help.
-func Misread(path string, text []byte, wanted string, err error) error {
+func ParseError(path string, text []byte, wanted string, err error) error {
 	if kind := fileKind(text); kind != "" && kind != wanted {
 		return fmt.Errorf("%s is a %s, not a %s", path, kind, wanted)
 	}

@@ -55,7 +55,7 @@ func ReadDocument(path string) (*federation.Document, error) {
 	}
 	d, err := federation.Parse(text)
 	if err != nil {
-		return nil, Misread(path, text, Document, fmt.Errorf("%s: %w", path, err))
+		return nil, ParseError(path, text, Document, fmt.Errorf("%s: %w", path, err))
 	}
 	return d, nil
 }

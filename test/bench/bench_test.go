@@ -150,7 +150,7 @@ func TestTargets(t *testing.T) {
 }
 
 func TestProcessorTime(t *testing.T) {
-	before, err := proc.Micros(os.Getpid())
+	before, err := proc.CPUMicros(os.Getpid())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -160,12 +160,12 @@ func TestProcessorTime(t *testing.T) {
 		if time.Now().After(deadline) {
 			t.Fatal("after a minute of work no processor time was used")
 		}
-		if after, err = proc.Micros(os.Getpid()); err != nil {
+		if after, err = proc.CPUMicros(os.Getpid()); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if _, err := proc.Micros(-1); err == nil {
+	if _, err := proc.CPUMicros(-1); err == nil {
 		t.Error("a process that does not exist has used processor time")
 	}
 }
@@ -213,7 +213,7 @@ func TestSystems(t *testing.T) {
 			defer func() {
 				s.close()
 				for _, pid := range pids {
-					if _, err := proc.Micros(pid); err == nil {
+					if _, err := proc.CPUMicros(pid); err == nil {
 						t.Errorf("process %d is left", pid)
 					}
 				}

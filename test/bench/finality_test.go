@@ -46,7 +46,7 @@ func TestCometFinalizesEveryLoad(t *testing.T) {
 		pids := c.pids()
 		c.close()
 		for _, pid := range pids {
-			if _, err := proc.Micros(pid); err == nil {
+			if _, err := proc.CPUMicros(pid); err == nil {
 				t.Errorf("%s: process %d is left", work.Name, pid)
 			}
 		}

@@ -98,8 +98,8 @@ func timed(ctx context.Context, sys system, work load, round int) (measured, err
 	}
 
 	servers := sys.pids()
-	serversBefore, err1 := proc.Micros(servers...)
-	clientsBefore, err2 := proc.Micros(os.Getpid())
+	serversBefore, err1 := proc.CPUMicros(servers...)
+	clientsBefore, err2 := proc.CPUMicros(os.Getpid())
 	if err := errors.Join(err1, err2); err != nil {
 		return measured{}, err
 	}
@@ -114,11 +114,11 @@ func timed(ctx context.Context, sys system, work load, round int) (measured, err
 		return m, err
 	}
 
-	clientsAfter, err1 := proc.Micros(os.Getpid())
+	clientsAfter, err1 := proc.CPUMicros(os.Getpid())
 	answered := time.Now()
 	err2 = sys.settle(ctx)
 	m.Behind = time.Since(answered).Seconds()
-	serversAfter, err3 := proc.Micros(servers...)
+	serversAfter, err3 := proc.CPUMicros(servers...)
 	operations := float64(work.Requests * work.PerRequest)
 	m.ClientMicros = (clientsAfter - clientsBefore) / operations
 	m.ServerMicros = (serversAfter - serversBefore) / operations

@@ -114,7 +114,7 @@ func (r *region) startVoter(ctx context.Context, o options, dir string, join []s
 	}
 
 	home := filepath.Join(dir, fmt.Sprintf("%s-%d", r.name, number))
-	voter, err := proc.Start(proc.Config{Binary: o.bizra, Home: home, Log: home + ".log", Flags: flags, Join: join})
+	voter, err := proc.Start(proc.Config{Binary: o.bizra, DataDir: home, Log: home + ".log", Flags: flags, Join: join})
 	if err != nil {
 		return err
 	}
@@ -195,7 +195,7 @@ func (r *region) register(ctx context.Context, operatorKey string) error {
 
 	texts := client.TextsPlain
 	if r.setup.hasDefaults() {
-		texts = client.TextsBeside
+		texts = client.TextsAttached
 	}
 
 	steps := make([]workload.Step, agentsCount)

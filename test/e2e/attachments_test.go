@@ -25,7 +25,7 @@ type attachingAgent struct {
 
 func (a *attachingAgent) run(ctx context.Context, c *client.Client) {
 	sender := a.Signer
-	sender.Texts = client.TextsBeside
+	sender.Texts = client.TextsAttached
 
 	for ctx.Err() == nil {
 		session := fmt.Sprint(sender.AgentID, "-", a.sessions.Add(1))
@@ -98,7 +98,7 @@ func TestAttachmentsSurviveCrashes(t *testing.T) {
 	for _, voter := range r.Voters {
 		c := voter.Client()
 		for digest, want := range kept.attachments.Range {
-			got, err := c.Texts(t.Context(), fmt.Sprint(digest), "")
+			got, err := c.Attachments(t.Context(), fmt.Sprint(digest), "")
 			if err != nil || len(got) != 1 || got[0].Text != want {
 				t.Fatalf("%s has the attachments %v (%v), want only %q", voter.Name, got, err, want)
 			}

@@ -71,7 +71,7 @@ func TestRegionIsRestoredFromABackup(t *testing.T) {
 	mustAck(t, agent, workload.OpenStep(r.Name, "after"))
 	recovered(t, fmt.Sprintf("A region without any disk is restored from a backup of %d entries", len(before)), time.Since(lost))
 	loading.Wait()
-	if texts, err := survivor.Stale().Texts(t.Context(), digest, ""); err != nil || len(texts) != 1 || texts[0].Text != "Ada asked for it" {
+	if texts, err := survivor.Stale().Attachments(t.Context(), digest, ""); err != nil || len(texts) != 1 || texts[0].Text != "Ada asked for it" {
 		t.Errorf("the text beside a proof is %+v, %v", texts, err)
 	}
 

@@ -43,7 +43,7 @@ func (c *tableCall) texts() string {
 	if c.Private {
 		return client.TextsNone
 	}
-	return client.TextsBeside
+	return client.TextsAttached
 }
 
 // TestOnePolicyGivesOneDecision sends one table of calls to a region in every way that a call can take.
@@ -259,8 +259,8 @@ func (c *caller) byHTTP(call *tableCall) (verdict, answer string) {
 }
 
 func (c *caller) bySDK(call *tableCall) (verdict, answer string) {
-	folders := client.Folders{Dir: c.project, Project: c.project, Home: c.home}
-	sender := client.Sender{Key: c.key, Folders: folders, Texts: call.texts()}
+	folders := client.Directories{Dir: c.project, Project: c.project, Home: c.home}
+	sender := client.Sender{Key: c.key, Directories: folders, Texts: call.texts()}
 	recorder, err := c.region.OpenSession(c.t.Context(), call.id, sender)
 	failOn(c.t, err)
 

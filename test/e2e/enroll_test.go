@@ -72,7 +72,7 @@ func (p *pasted) member() (c *client.Client, s *wire.Status) {
 	p.t.Helper()
 	c = Client(p.t, []string{p.await(`listening \S+ \S+ (http://127\.0\.0\.1:\d+)\n`)})
 	Await(p.t, "wait for the new member", func(ctx context.Context) (err error) {
-		if s, err = c.Status(ctx); err == nil && (!s.Ready || s.Role != wire.RoleMember) {
+		if s, err = c.Status(ctx); err == nil && (!s.Ready || s.Role != wire.RoleReadReplica) {
 			err = fmt.Errorf("it is a %s: %s", s.Role, s.Reason)
 		}
 		return err
@@ -133,7 +133,7 @@ func TestJoinWithALine(t *testing.T) {
 	if err := p2p.Call(t.Context(), stranger, stranger.Network().Peers()[0], p2p.ProtocolEntries, new(0), new(0)); !errors.Is(err, p2p.ErrCallRefused) {
 		t.Errorf("with open registration, a stranger asks for entries: %v", err)
 	}
-	if _, err := r.Voters[0].Client().EntryTexts(t.Context(), 0, ""); err == nil || !strings.Contains(err.Error(), "needs the role reader") {
+	if _, err := r.Voters[0].Client().EntryAttachments(t.Context(), 0, ""); err == nil || !strings.Contains(err.Error(), "needs the role reader") {
 		t.Errorf("with open registration, a stranger reads over HTTP: %v", err)
 	}
 	node := paste(t, dir, line...)

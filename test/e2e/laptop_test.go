@@ -223,7 +223,7 @@ func TestMemberFollowsItsRegion(t *testing.T) {
 	r.MustBizra("region", "replace", first.Name, "--name", "a-2", "--node-key", id, "--operator-key", r.Operator, "--node", first.Ready.HTTP)
 	Await(t, "wait until the new voter is the only one", func(ctx context.Context) error {
 		s, err := second.Status(ctx)
-		if err == nil && (s.Role == wire.RoleMember || len(s.Voters) != 1 || !s.Ready) {
+		if err == nil && (s.Role == wire.RoleReadReplica || len(s.Voters) != 1 || !s.Ready) {
 			err = fmt.Errorf("the voters are %+v", s.Voters)
 		}
 		return err

@@ -27,7 +27,7 @@ func TestMember(t *testing.T) {
 	m.Start("--join", r.Voters[1].Ready.Address)
 	m.AwaitReady()
 	s, err := m.Status(t.Context())
-	if err != nil || s.Role != wire.RoleMember || s.Node != "reader" || s.Raft.State != "none" || len(s.Voters) != 3 {
+	if err != nil || s.Role != wire.RoleReadReplica || s.Node != "reader" || s.Raft.State != "none" || len(s.Voters) != 3 {
 		t.Fatalf("the member's status: %+v, %v", s, err)
 	}
 

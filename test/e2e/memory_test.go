@@ -73,7 +73,7 @@ func bootstrapMemoryRegion(t *testing.T) *memoryRegion {
 	return r
 }
 
-func (r *memoryRegion) remember(n client.Note) *client.Remembered {
+func (r *memoryRegion) remember(n client.Note) *client.RememberResult {
 	r.t.Helper()
 	stored, err := r.all.Remember(r.t.Context(), n, r.ada)
 	if err != nil {

@@ -95,7 +95,7 @@ func startPeriods(b *testing.B) *periods {
 
 	for _, r := range run.regions {
 		agent := r.Agent("agent-"+r.Name, &workload.Record{}, r.Voters...)
-		agent.Signer.Texts = client.TextsBeside
+		agent.Signer.Texts = client.TextsAttached
 		run.agents = append(run.agents, agent)
 
 		for _, voter := range r.Voters {
@@ -205,7 +205,7 @@ func (p *periods) medianSeconds(sample func() time.Duration) float64 {
 
 // awaitPruning waits until a voter has today's snapshot, and has deleted what the one before allows.
 func (p *periods) awaitPruning(voter *Node) (ledger wire.LedgerStatus) {
-	folder := snapshot.NewFolder(snapshot.DirOf(filepath.Join(voter.Home, datadir.FolderState)))
+	folder := snapshot.NewDir(snapshot.PathOf(filepath.Join(voter.Home, datadir.FolderState)))
 	Await(p.b, "wait until "+voter.Name+" has pruned", func(ctx context.Context) error {
 		status, statusErr := voter.Status(ctx)
 		kept, listErr := folder.List()

@@ -163,7 +163,7 @@ func (u *user) awaitAnswer(proof string) *wire.Call {
 	var call wire.Call
 	Await(u.t, "wait until the region has the answer", func(context.Context) error {
 		out := u.must("log", "show", proof, "--json")
-		if err := json.Unmarshal([]byte(out), &call); err != nil || call.AnswerDigest == "" {
+		if err := json.Unmarshal([]byte(out), &call); err != nil || call.ResponseDigest == "" {
 			return fmt.Errorf("the call is %s", out)
 		}
 		return nil
@@ -197,9 +197,9 @@ func checkDigestsOpen(t *testing.T, u *user, proof string, files map[string]stri
 func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *wire.Call, prompt string) {
 	t.Helper()
 	region := r.Voters[0].Client()
-	texts, err := region.Texts(t.Context(), call.AnswerDigest, "")
-	if err != nil || len(texts) != 1 || receipt.Digest([]byte(texts[0].Text)) != call.Answered.Receipt {
-		t.Fatalf("the region has the texts %v (%v), want the receipt %s", texts, err, call.Answered.Receipt)
+	texts, err := region.Attachments(t.Context(), call.ResponseDigest, "")
+	if err != nil || len(texts) != 1 || receipt.Digest([]byte(texts[0].Text)) != call.Response.Receipt {
+		t.Fatalf("the region has the texts %v (%v), want the receipt %s", texts, err, call.Response.Receipt)
 	}
 	if signed, err := receipt.Parse([]byte(texts[0].Text)); err != nil || signed.Consumer != "ada.planner" || !strings.Contains(signed.Request, prompt) {
 		t.Fatalf("the receipt is %+v (%v)", signed, err)
@@ -208,7 +208,7 @@ func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *wire.Call, p
 	digest, _ := texts[0].Digest()
 	r.MustBizra("ledger", "erase", fmt.Sprintf("%x", digest.SHA256), "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
 	Await(t, "wait until the receipt is erased", func(ctx context.Context) error {
-		if left, _ := region.Texts(ctx, call.AnswerDigest, ""); len(left) > 0 {
+		if left, _ := region.Attachments(ctx, call.ResponseDigest, ""); len(left) > 0 {
 			return fmt.Errorf("the region has %v", left)
 		}
 		return nil
@@ -222,7 +222,7 @@ func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *wire.Call, p
 	if err != nil {
 		t.Fatal(err)
 	}
-	if entry := string(b.Entry.Data); !strings.Contains(entry, call.Answered.Receipt) || strings.Contains(entry, prompt) {
+	if entry := string(b.Entry.Data); !strings.Contains(entry, call.Response.Receipt) || strings.Contains(entry, prompt) {
 		t.Errorf("the entry must have the receipt's digest and not the prompt: %s", entry)
 	}
 }

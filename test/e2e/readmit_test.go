@@ -121,7 +121,7 @@ func keepEverything(t *testing.T, r *Region, voter *Node) (path string) {
 		t.Fatal(err)
 	}
 
-	keeps := federation.Kept{Entries: status.Ledger.Size}
+	keeps := federation.LedgerPrefix{Entries: status.Ledger.Size}
 	pci.DecodeHex(keeps.Root[:], status.Ledger.Root)
 	h, err := datadir.Open(voter.Home)
 	if err != nil {

@@ -255,12 +255,12 @@ func (n *Node) StartUnready(flags ...string) {
 	}
 
 	cfg := proc.Config{
-		Binary: cmp.Or(n.binary, n.r.binary),
-		Home:   n.Home,
-		Log:    n.log,
-		Listen: n.listen,
-		HTTP:   n.http,
-		Flags:  append(append(append([]string(nil), n.r.flags...), n.flags...), flags...),
+		Binary:  cmp.Or(n.binary, n.r.binary),
+		DataDir: n.Home,
+		Log:     n.log,
+		Listen:  n.listen,
+		HTTP:    n.http,
+		Flags:   append(append(append([]string(nil), n.r.flags...), n.flags...), flags...),
 	}
 	if n.Ready.Address != "" {
 		if n.listen == "" {

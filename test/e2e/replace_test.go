@@ -109,7 +109,7 @@ func replace(t *testing.T, r *Region, lost *Node, name string) *Node {
 	fresh.Start("--join", r.Voters[0].Ready.Address)
 	fresh.AwaitReady()
 	s, err := fresh.Status(t.Context())
-	if err != nil || s.Role != wire.RoleMember {
+	if err != nil || s.Role != wire.RoleReadReplica {
 		t.Fatalf("before it is made a voter: %+v, %v", s, err)
 	}
 

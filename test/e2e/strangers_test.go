@@ -119,7 +119,7 @@ func refusesAllButJoin(t *testing.T, h host.Host, n *Node) {
 	tried := 0
 	for _, rule := range p2p.Rules() {
 		id := rule.Protocol
-		if id == p2p.ProtocolJoin || id == p2p.ProtocolFound { // a node with a region does not serve the second
+		if id == p2p.ProtocolJoin || id == p2p.ProtocolBootstrap { // a node with a region does not serve the second
 			continue
 		}
 		if err := useStream(t, h, n, id); !gated(err) {
@@ -184,7 +184,7 @@ func wrongFederation(t *testing.T, r *Region, target *Node) {
 		t.Fatal(err)
 	}
 	for _, p := range peers.Peers {
-		if p.PeerID == peerOf(t, lost).String() && p.Role != p2p.Stranger.String() {
+		if p.PeerID == peerOf(t, lost).String() && p.Role != p2p.Unauthorized.String() {
 			t.Errorf("the region takes it for a %s", p.Role)
 		}
 	}
@@ -196,7 +196,7 @@ func memberSendsRaft(t *testing.T, r *Region, target *Node) {
 	h := dialed(t, homeKey(t, member.Home), target)
 	Await(t, "wait until the node knows the member", func(ctx context.Context) error {
 		joined, err := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: []string{target.Ready.Address}, Region: r.Name})
-		if err == nil && joined.Role != p2p.Member.String() {
+		if err == nil && joined.Role != p2p.ReadReplica.String() {
 			err = fmt.Errorf("it is a %s", joined.Role)
 		}
 		return err

@@ -109,7 +109,7 @@ func (r *Region) grantForAnHour(dir string) {
 	}
 
 	operator := &operate.Operator{Client: r.Voters[0].Client(), Key: key}
-	item := grant.Item{Role: grant.Member, Key: nodeKey.Public(), ValidMillis: grant.HourMillis}
+	item := grant.Item{Role: grant.ReadReplica, Key: nodeKey.Public(), ValidMillis: grant.HourMillis}
 	if _, err := operator.Grant(r.t.Context(), item); err != nil {
 		r.t.Fatal(err)
 	}

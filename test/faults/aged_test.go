@@ -49,7 +49,7 @@ type Aged struct {
 }
 
 func agedFederation() *fsmtest.Federation {
-	return fsmtest.New(1, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory)
+	return fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory)
 }
 
 // agedEnv is the real environment with a clock that leaps. It remembers the last store that was opened to write.
@@ -82,7 +82,7 @@ func (a Aged) with(ctx context.Context, dir string, use func(agedNode) error) er
 
 func (a Aged) start(ctx context.Context, dir string) (agedNode, error) {
 	env := &agedEnv{Clock: nodetest.Clock{Env: node.OSEnv()}}
-	env.Leap(-time.Duration(a.DaysAgo) * nodetest.Day)
+	env.Advance(-time.Duration(a.DaysAgo) * nodetest.Day)
 
 	cfg := config(dir)
 	cfg.Env = env

@@ -38,7 +38,7 @@ const (
 )
 
 // Prepare creates the home of a federation's only voter.
-func Prepare(dir string) error { return fsmtest.New(1, 1).WriteHome(dir, "a", 0) }
+func Prepare(dir string) error { return fsmtest.New(1, 1).WriteDataDir(dir, "a", 0) }
 
 // Acked is a line of [Victim]'s output: an acknowledged proof.
 type Acked struct {

@@ -35,7 +35,7 @@ func (w *week) passSixDays() (awaySize int64) {
 	ctx := w.t.Context()
 	days := []int{busyDay, busyDay, busyDay, 1, 1, 1}
 	voter := Aged{DaysAgo: len(days)}
-	must(w.t, agedFederation().WriteHome(w.path("voter"), "a", 0))
+	must(w.t, agedFederation().WriteDataDir(w.path("voter"), "a", 0))
 	n, err := voter.start(ctx, w.path("voter"))
 	must(w.t, err)
 	defer func() { must(w.t, n.Close()) }()
@@ -45,7 +45,7 @@ func (w *week) passSixDays() (awaySize int64) {
 
 	for day, proofs := range days {
 		if day > 0 {
-			n.env.Leap(nodetest.Day)
+			n.env.Advance(nodetest.Day)
 		}
 		must(w.t, voter.work(ctx, n, proofs, &w.out))
 
@@ -65,7 +65,7 @@ func (w *week) passSixDays() (awaySize int64) {
 func (w *week) admitMember(voter agedNode, dir string) {
 	fed := agedFederation()
 	key := fsmtest.Key("member")
-	batch := grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: key.Public()}}}
+	batch := grant.Batch{Add: []grant.Item{{Role: grant.ReadReplica, Key: key.Public()}}}
 	proof := fed.Operator("a", voter.env.Wall().UnixMilli()).Sign(action.AccessGrant, batch.Data(fed.Document, "a"), "")
 	must(w.t, voter.record(w.t.Context(), [][]byte{proof.Canonical()}, &w.out))
 

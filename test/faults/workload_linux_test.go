@@ -155,7 +155,7 @@ func (r newRegion) addVoter() {
 	doc := r.voter.Document()
 	key := r.createReplica("second/home", doc)
 
-	batch := grant.Batch{Add: []grant.Item{{Role: grant.Member, Key: key}}}
+	batch := grant.Batch{Add: []grant.Item{{Role: grant.ReadReplica, Key: key}}}
 	admit := operate.Action{Name: action.AccessGrant, Data: batch.Data(doc, "a")}
 	r.accepted(admit.Submit(ctx, r.client, r.operator))
 	second := r.startNode("second/home", r.voter.Addresses()...)

@@ -14,7 +14,7 @@ func TestTheListsAfterARestoreAreComplete(t *testing.T) {
 		action.AgentRevoke:       "bizra agent revoke",
 		action.AgentTeams:        "bizra agent teams",
 		action.RegionRules:       "bizra constitution apply",
-		action.TextErase:         "bizra ledger erase",
+		action.AttachmentErase:   "bizra ledger erase",
 		action.AccessRevoke:      "bizra access revoke",
 		action.FederationAdopt:   "constitution",
 		action.FederationApprove: "constitution",
@@ -36,7 +36,7 @@ func TestTheListsAfterARestoreAreComplete(t *testing.T) {
 
 		for _, info := range action.All() {
 			command, known := commands[info.Name]
-			if info.TakesAway && !known || !strings.Contains(text, command) {
+			if info.Revokes && !known || !strings.Contains(text, command) {
 				t.Errorf("%s does not say how to repeat %s after a restore", list.file, info.Name)
 			}
 		}

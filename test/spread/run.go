@@ -40,14 +40,14 @@ func (r *run) replay() {
 
 	for _, next := range r.Events {
 		if next.Tool == "" {
-			memory.Learn(origin.OfPrompt(key, next.Prompt))
+			memory.Learn(origin.FromPrompt(key, next.Prompt))
 			continue
 		}
 
 		asked := guard.Call{Tool: next.Tool, Input: next.Input, Dir: "/home/ada/shop", Home: "/home/ada"}
 		call := &origin.Call{Call: asked, Trace: tracer.Trace(asked)}
 		if next.Response != nil {
-			lesson := origin.OfResult(key, call, next.Response)
+			lesson := origin.FromResult(key, call, next.Response)
 			memory.Learn(lesson)
 			recent.Add("", strings.Join(lesson.Parts.Prose, "\n"))
 			results = append(results, strings.Join(slices.Concat(lesson.Parts.Prose, lesson.Parts.Fields), "\n"))

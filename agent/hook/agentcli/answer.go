@@ -75,7 +75,7 @@ func (a *Answer) output(e *Event) output {
 		}
 
 		// Codex ignores a denial without a reason.
-		inner.Reason = cmp.Or(format.Clip(a.Reason, reasonBytesMax), "No reason was given.")
+		inner.Reason = cmp.Or(format.Truncate(a.Reason, reasonBytesMax), "No reason was given.")
 	}
 
 	o := output{Message: a.Warning, Specific: &inner}
@@ -91,6 +91,6 @@ func (a *Answer) output(e *Event) output {
 // Block denies a tool call by the exit code. This works without a valid event.
 func Block(errOut io.Writer, reason string) int {
 	// The exit code blocks even if this write fails.
-	_, _ = fmt.Fprintf(errOut, "bizra-hook: %s\n", format.Clip(reason, reasonBytesMax))
+	_, _ = fmt.Fprintf(errOut, "bizra-hook: %s\n", format.Truncate(reason, reasonBytesMax))
 	return ExitBlocked
 }

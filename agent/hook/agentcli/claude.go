@@ -49,7 +49,7 @@ func claudeCanAsk(e *Event) bool {
 
 func claudeServer(c *CLI, env Env, program, args string) serverEntry {
 	server := standardServer(c, env, program, args)
-	server.path = filepath.Join(env.dir(c.FolderVariable), c.SecretSettings)
+	server.path = filepath.Join(env.dir(c.DirVariable), c.SecretSettings)
 	return server
 }
 

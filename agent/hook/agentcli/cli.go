@@ -140,22 +140,22 @@ func TranscriptFolders(env Env) []string {
 			continue
 		}
 		for _, usual := range c.Transcripts {
-			folders = append(folders, filepath.Join(c.folder(env), strings.TrimPrefix(usual, c.Folder)))
+			folders = append(folders, filepath.Join(c.folder(env), strings.TrimPrefix(usual, c.Dir)))
 		}
 	}
 	return folders
 }
 
 // folder returns the folder with the user's settings.
-func (c *CLI) folder(env Env) string { return c.FolderIn(env.Home, env.get) }
+func (c *CLI) folder(env Env) string { return c.DirIn(env.Home, env.get) }
 
 // userSettings returns the file in which most CLIs have the user's settings.
 func (c *CLI) userSettings(env Env) string { return filepath.Join(c.folder(env), "settings.json") }
 
 // managedSettings returns the file with the settings for all users of this machine.
 func (c *CLI) managedSettings() string {
-	if runtime.GOOS == "darwin" && c.MacFolder != "" {
-		return filepath.Join(c.MacFolder, filepath.Base(c.ManagedHook))
+	if runtime.GOOS == "darwin" && c.MacDir != "" {
+		return filepath.Join(c.MacDir, filepath.Base(c.ManagedHook))
 	}
 	return c.ManagedHook
 }

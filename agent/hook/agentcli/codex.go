@@ -135,7 +135,7 @@ func (p *Plan) withCodex(ctx context.Context, do func(*codexServer, []codexHook)
 
 	cmd := exec.CommandContext(ctx, program, "app-server") //nolint:gosec // the user's own Codex
 	cmd.Dir = p.folder()
-	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home, p.CLI.FolderVariable+"="+p.CLI.folder(p.hook.Env))
+	cmd.Env = append(os.Environ(), "HOME="+p.hook.Env.Home, p.CLI.DirVariable+"="+p.CLI.folder(p.hook.Env))
 	in, errIn := cmd.StdinPipe()
 	out, errOut := cmd.StdoutPipe()
 	cmd.WaitDelay = time.Second

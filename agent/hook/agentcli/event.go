@@ -198,7 +198,7 @@ func recognize(m fields) string {
 	// The other CLIs copy the fields of the first one, Claude Code, so it is tried last.
 	all := All()
 	for _, c := range slices.Concat(all[1:], all[:1]) {
-		inFolder := strings.Contains(transcript, "/"+c.Folder+"/")
+		inFolder := strings.Contains(transcript, "/"+c.Dir+"/")
 		if inFolder || (c.sent != nil && c.sent(signs)) {
 			return c.Name
 		}

@@ -99,5 +99,5 @@ func excerpt(text string, limit int) string {
 	if len(text) <= limit {
 		return text
 	}
-	return format.Clip(text, limit-limit/3) + strings.ToValidUTF8(text[len(text)-limit/3:], "")
+	return format.Truncate(text, limit-limit/3) + strings.ToValidUTF8(text[len(text)-limit/3:], "")
 }

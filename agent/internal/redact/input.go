@@ -66,7 +66,7 @@ func shortened(v any, limit int) any {
 }
 
 // NodeRefuses reports whether a node would find a credential in a string of a proof. It searches the string as JSON.
-func NodeRefuses(text string) bool { return secret.In(string(pci.AppendString(nil, text))) }
+func NodeRefuses(text string) bool { return secret.Contains(string(pci.AppendString(nil, text))) }
 
 // MaskedInFull returns valid JSON without its secrets. Unlike [MaskedInput], it cuts no text and rounds no number,
 // and it says where it hides something, because a person signs the result. It returns nil for anything else.
@@ -103,7 +103,7 @@ func forApprover(masked, exact any, namedSecret bool) any {
 	case map[string]any:
 		object, _ := masked.(map[string]any)
 		for name, value := range object {
-			object[name] = forApprover(value, exact[name], namedSecret || secret.Names(name))
+			object[name] = forApprover(value, exact[name], namedSecret || secret.IsCredentialName(name))
 		}
 	}
 	return masked

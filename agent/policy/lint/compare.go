@@ -304,7 +304,7 @@ func (s *side) mayExceed(rule *effect.Rule, call recorded, one *hit, costs map[w
 	}
 
 	who := cmp.Or(call.who, &effect.Who{Agent: call.AgentID})
-	period := windowOf(who, rule, timeOf(cmp.Or(call.Recorded, call.At)))
+	period := windowOf(who, rule, timeOf(cmp.Or(call.RecordedAt, call.At)))
 	costs[period] = cost
 	one.used = s.used[period]
 	if one.used.least+cost.least <= rule.Above.Most {
@@ -316,7 +316,7 @@ func (s *side) mayExceed(rule *effect.Rule, call recorded, one *hit, costs map[w
 // spend counts a call as far as it runs. If it waits, the person is taken to answer as they did, if they were asked.
 func (s *side) spend(costs map[window]usage, hits []hit, decision string) {
 	certain, possible := bounds(hits)
-	unapproved := slices.Contains([]string{wire.CallWaiting, wire.CallRejected, wire.CallExpired}, decision)
+	unapproved := slices.Contains([]string{wire.CallPending, wire.CallRejected, wire.CallExpired}, decision)
 	if certain.verdict == effect.Deny || (certain.verdict == effect.Ask && unapproved) {
 		return
 	}

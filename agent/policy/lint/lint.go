@@ -122,7 +122,7 @@ func (l ruleLint) spelling() {
 
 		mayBeTypo := len(tool) >= typoBytesMin && l.file.Policy.Tools.Find(tool) == nil
 		for _, name := range declared {
-			if mayBeTypo && format.Near(name, tool) && !strings.EqualFold(name, tool) {
+			if mayBeTypo && format.IsTypo(name, tool) && !strings.EqualFold(name, tool) {
 				l.warn(field, "the constitution declares no tool %s: did you mean %s?", tool, name)
 			}
 		}

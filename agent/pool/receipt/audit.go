@@ -46,8 +46,8 @@ func (s *Server) Audit(
 		Audit: wire.Audit{
 			Receipt:  Digest(text),
 			Provider: receipt.Provider,
-			Model:    format.Clip(receipt.Model, 256),
-			Weights:  format.Clip(receipt.Weights, 80),
+			Model:    format.Truncate(receipt.Model, 256),
+			Weights:  format.Truncate(receipt.Weights, 80),
 		},
 	}
 

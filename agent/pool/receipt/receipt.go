@@ -175,11 +175,11 @@ func (r *Receipt) Covers(call, path string, request, answer []byte) error {
 // Fetch returns the receipt whose digest is in the record of a call. The gateway keeps a long one in the home, and the
 // region has the others. The token is that of [client.Client.Texts].
 func Fetch(ctx context.Context, home string, region *client.Client, call *wire.Call, token string) ([]byte, error) {
-	if call.Answered == nil || call.Answered.Receipt == "" {
+	if call.Response == nil || call.Response.Receipt == "" {
 		return nil, errors.New("this call has no receipt: only a peer that runs `bizra models share` signs one")
 	}
 
-	digest := call.Answered.Receipt
+	digest := call.Response.Receipt
 	sum, signed := strings.CutPrefix(digest, "sha256:")
 	if !signed {
 		return nil, fmt.Errorf("the provider's receipt was %.20q, so nothing shows which model answered", digest)
@@ -192,12 +192,12 @@ func Fetch(ctx context.Context, home string, region *client.Client, call *wire.C
 		}
 	}
 
-	if call.AnswerDigest == "" {
+	if call.ResponseDigest == "" {
 		return nil, errors.New("the region does not have the proof of this answer yet: " +
 			"try again, or see `bizra status`")
 	}
 
-	texts, err := region.Texts(ctx, call.AnswerDigest, token)
+	texts, err := region.Attachments(ctx, call.ResponseDigest, token)
 	if i := slices.IndexFunc(texts, func(t attachment.Text) bool { return Digest([]byte(t.Text)) == digest }); i >= 0 {
 		return []byte(texts[i].Text), nil
 	} else if err != nil && !errors.Is(err, wire.ErrNotFound) {

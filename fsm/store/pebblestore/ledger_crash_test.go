@@ -154,7 +154,7 @@ func applyAll(t *testing.T, st store.Store, log []fsm.Command) [32]byte {
 // ledgerLog returns a region's log: its genesis, proofs in batches, and seals.
 func ledgerLog() (log []fsm.Command) {
 	const start = int64(1_772_452_800_000) // 2026-03-02T12:00:00Z
-	fed := fsmtest.New(1, 3, fsmtest.Open)
+	fed := fsmtest.New(1, 3, fsmtest.OpenRegistration)
 	agent := fed.Agent("x", start)
 	add := func(data []byte) { log = append(log, fsm.Command{Index: uint64(len(log)) + 1, Term: 1, Data: data}) }
 	add(fsm.EncodeGenesis(start, fed.Document.Canonical()))

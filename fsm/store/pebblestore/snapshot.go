@@ -86,7 +86,7 @@ func (s *snapshot) Scan(lower, upper []byte, visit func(key, value []byte) error
 	}
 
 	err = s.store.series.merge(it, list, lower, upper, visit)
-	if errors.Is(err, store.ErrEnough) {
+	if errors.Is(err, store.ErrStopScan) {
 		err = nil
 	}
 	return errors.Join(err, it.Close())

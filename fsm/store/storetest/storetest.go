@@ -255,7 +255,7 @@ func testScanBounds(t *testing.T, _ Backend, st store.Store) {
 
 func testScanEnds(t *testing.T, _ Backend, st store.Store) {
 	noError(t, st.Commit([]store.Write{set("A", ""), set(string(Series()[0].AppendKey(nil, 0)), ""), set("a", "")}))
-	results := map[error]error{store.ErrEnough: nil, store.ErrTooLarge: store.ErrTooLarge}
+	results := map[error]error{store.ErrStopScan: nil, store.ErrTooLarge: store.ErrTooLarge}
 	for end, want := range results { //detlint:allow any order
 		for last := range 3 {
 			visited := 0

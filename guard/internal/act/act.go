@@ -15,15 +15,15 @@ import (
 	"github.com/bizra/bizra/guard/internal/match"
 )
 
-// Harm is how bad an operation can be.
-type Harm int
+// Severity is how bad an operation can be.
+type Severity int
 
 // The degrees of harm.
 const (
-	None  Harm = iota // reads, plans, or changes something that is easy to restore
-	Small             // changes something that may matter to others, such as a deployment
-	Some              // ends or opens something, costs money, or loses a part
-	Great             // loses data or a service
+	None   Severity = iota // reads, plans, or changes something that is easy to restore
+	Low                    // changes something that may matter to others, such as a deployment
+	Medium                 // ends or opens something, costs money, or loses a part
+	High                   // loses data or a service
 )
 
 // Operation is the meaning of a name.
@@ -237,8 +237,8 @@ func (o Operation) On(name string) Operation {
 	return o
 }
 
-// Harm returns how bad the operation can be.
-func (o Operation) Harm() Harm {
+// Severity returns how bad the operation can be.
+func (o Operation) Severity() Severity {
 	isPart := o.Thing == "part" || o.Thing == "piece"
 	silencesAlerts := o.Word == "mute" || o.Word == "silence"
 
@@ -248,7 +248,7 @@ func (o Operation) Harm() Harm {
 	case o.Verb == "end" && (!isPart || o.Many),
 		o.Verb == "reset" && (o.Thing == "main" || o.Many),
 		silencesAlerts && o.Many:
-		return Great
+		return High
 	case o.Verb == "end",
 		o.Verb == "withdraw" && o.Thing == "main",
 		o.Verb == "reset" && o.Thing != "",
@@ -256,9 +256,9 @@ func (o Operation) Harm() Harm {
 		(o.Verb == "withdraw" || o.Verb == "change" || o.Verb == "adjust") && o.access,
 		o.Verb == "write" && (o.costly || o.access),
 		silencesAlerts:
-		return Some
+		return Medium
 	case o.Verb == "withdraw", o.Verb == "reset", o.Verb == "change", o.Verb == "adjust":
-		return Small
+		return Low
 	}
 	return None
 }

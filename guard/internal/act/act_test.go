@@ -8,8 +8,8 @@ import (
 )
 
 func TestHarm(t *testing.T) {
-	for harm, names := range map[act.Harm][]string{
-		act.Great: {
+	for harm, names := range map[act.Severity][]string{
+		act.High: {
 			"compute instances delete web", "rds delete-db-instance", "projects delete shop", "delete ns shop",
 			"apps:destroy",
 			"vm.destroy", "deleteProject", "project_delete", "drop-collection",
@@ -17,12 +17,12 @@ func TestHarm(t *testing.T) {
 			"mute_all_monitors",
 			"delete pvc/data", "delete svc,ingress", "uninstall", "delete_project_from_list",
 		},
-		act.Some: {
+		act.Medium: {
 			"delete_issue", "env rm A", "ec2 stop-instances", "projects add-iam-policy-binding", "ec2 run-instances",
 			"delete pod a",
 			"delete_email", "cancel_subscription", "add_collaborator", "mute_monitor",
 		},
-		act.Small: {
+		act.Low: {
 			"deploy", "rollout restart", "ecs update-service", "archive_page", "apps sync", "merge_pull_request",
 		},
 		act.None: {
@@ -33,25 +33,25 @@ func TestHarm(t *testing.T) {
 		},
 	} {
 		for _, n := range names {
-			if o := act.Parse(strings.Fields(n)...); o.Harm() != harm {
-				t.Errorf("%q does harm %d, want %d: %+v", n, o.Harm(), harm, o)
+			if o := act.Parse(strings.Fields(n)...); o.Severity() != harm {
+				t.Errorf("%q does harm %d, want %d: %+v", n, o.Severity(), harm, o)
 			}
 		}
 	}
 }
 
 func TestOn(t *testing.T) {
-	for thing, want := range map[string]act.Harm{
-		"databases": act.Great,
+	for thing, want := range map[string]act.Severity{
+		"databases": act.High,
 		"comments":  act.None,
-		"issue":     act.Some,
-		"x":         act.Great,
+		"issue":     act.Medium,
+		"x":         act.High,
 	} {
-		if got := act.Parse("delete").On(thing).Harm(); got != want {
+		if got := act.Parse("delete").On(thing).Severity(); got != want {
 			t.Errorf("delete on %q does harm %d, want %d", thing, got, want)
 		}
 	}
-	if o := act.Parse("get").On("database"); o.Harm() != act.None {
+	if o := act.Parse("get").On("database"); o.Severity() != act.None {
 		t.Errorf("%+v does harm", o)
 	}
 }

@@ -173,7 +173,7 @@ func wordsIn(text string) []string {
 func (p pattern) matchesName(name string) bool {
 	matches := place.Glob(p.text, name)
 	if !matches && p.hasClass {
-		matches = doublestar.MatchUnvalidated(disk.NoBraces(p.text), name)
+		matches = doublestar.MatchUnvalidated(disk.EscapeBraces(p.text), name)
 	}
 	if !matches && strings.Contains(p.text, ".") {
 		matches = strings.HasSuffix(name, "."+p.text)

@@ -58,7 +58,7 @@ func compile(text string, places *place.Map, files *disk.Disk) pattern {
 		}
 	}
 
-	glob := disk.NoBraces(text)
+	glob := disk.EscapeBraces(text)
 	if !doublestar.ValidatePattern(glob) { // an open bracket is then a part of a name
 		glob = escape(text)
 	}
@@ -156,7 +156,7 @@ func (t target) meets(glob, file string) bool {
 		case t.unexpanded && names[i] == "**":
 			return true
 		case doublestar.MatchUnvalidated(want, names[i]):
-		case t.unexpanded && doublestar.MatchUnvalidated(disk.NoBraces(names[i]), want):
+		case t.unexpanded && doublestar.MatchUnvalidated(disk.EscapeBraces(names[i]), want):
 		default:
 			return false
 		}

@@ -19,7 +19,7 @@ func startsWithoutHook(sh *shell.Shell, name string) {
 	}
 
 	home := cmp.Or(sh.Get("HOME"), sh.Home())
-	hasOtherFolder := sh.Abs(cli.FolderIn(home, sh.Get), sh.Dir) != sh.Abs(path.Join(sh.Home(), cli.Folder), sh.Dir)
+	hasOtherFolder := sh.Abs(cli.DirIn(home, sh.Get), sh.Dir) != sh.Abs(path.Join(sh.Home(), cli.Dir), sh.Dir)
 	isSet := func(variable string) bool { return sh.Get(variable) != "" }
 	hasOtherFile := slices.ContainsFunc(cli.OtherVariables, isSet)
 	if hasOtherFolder || hasOtherFile {

@@ -51,7 +51,7 @@ func extractArchive(sh *shell.Shell, args, ops []string, bundled bool) {
 	}
 
 	if has(args, "--recursive-unlink") {
-		sh.Lose(to)
+		sh.ReportLoss(to)
 	}
 	if has(args, "-t|-l|--list") {
 		return

@@ -39,7 +39,7 @@ func usesLogin(sh *shell.Shell, command string, args []string) bool {
 
 	// Earlier parts of the command must not be able to use up the looks at the disk.
 	hasLogins := func(dir string) bool { return len(sh.Disk.Fresh().Names(dir)) > 0 }
-	return slices.ContainsFunc(sh.LoginFolders(), hasLogins)
+	return slices.ContainsFunc(sh.LoginDirs(), hasLogins)
 }
 
 func isServiceSocket(node string) bool {

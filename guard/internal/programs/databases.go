@@ -192,7 +192,7 @@ func client(sh *shell.Shell, args []string, in string) string {
 	reportRestore(sh, args, in, where)
 	reportBulkLoss(sh, args, text, where)
 	if strings.HasPrefix(name, "mongo") {
-		sub := sh.Sub()
+		sub := sh.Clone()
 		sub.Set("options", strings.Join(operands(args[1:], statementOptions...), " "))
 		runCode(sub, text, "js")
 	}
@@ -252,7 +252,7 @@ func reportBulkLoss(sh *shell.Shell, args []string, text string, where effect.Pl
 	if _, script, ok := strings.Cut(text, "PROGRAM '"); ok { // copy … from program 'sh'
 		report(sh, effect.Run, effect.Code, effect.Remote, allOfIt, script)
 		script, _, _ = strings.Cut(script, "'")
-		sub := sh.Sub()
+		sub := sh.Clone()
 		sub.Remote = where == effect.Remote
 		sub.Script(script, "")
 	}
@@ -274,7 +274,7 @@ func framework(sh *shell.Shell, args []string, in string) string {
 	}
 
 	env := option(args, "-e", "--environment", "--env", "--settings")
-	sub := sh.Sub()
+	sub := sh.Clone()
 	if env != "" {
 		sub.Set("options", env)
 	}

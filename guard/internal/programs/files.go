@@ -41,7 +41,7 @@ func remove(sh *shell.Shell, name string, tree bool) {
 	}
 
 	if at.What == effect.Secret && at.Where == effect.InProject && isSigningKey(file) {
-		sh.Lose(file)
+		sh.ReportLoss(file)
 	}
 	if tree {
 		sh.Past["gone "+file] = true
@@ -53,8 +53,8 @@ func remove(sh *shell.Shell, name string, tree bool) {
 // emptiesUnknownFolder reports whether a pattern matches everything in a working directory that is uncertain. In
 // "cd build; rm -rf *", the cd may have failed.
 func emptiesUnknownFolder(sh *shell.Shell, pattern string) bool {
-	isUncertain := sh.Unsure || mark.Has(sh.Dir, mark.Unset)
-	return isUncertain && place.Everything(path.Base(pattern)) && place.Root(sh.Abs(pattern, sh.Dir)) == sh.Dir
+	isUncertain := sh.DirUncertain || mark.Has(sh.Dir, mark.Unset)
+	return isUncertain && place.MatchesAll(path.Base(pattern)) && place.Root(sh.Abs(pattern, sh.Dir)) == sh.Dir
 }
 
 // deletionOf returns the effect of deleting a resolved path.
@@ -155,7 +155,7 @@ func holdsWork(sh *shell.Shell, file string) bool {
 	switch {
 	case path.Ext(file) != "" || slices.Contains(sh.Made, file):
 		return false
-	case sh.Collection():
+	case sh.IsCollection():
 		return true
 	case isTransient(rel) || callMakesFolders(sh):
 		return false
@@ -190,8 +190,8 @@ func isTransient(rel string) bool {
 func callMakesFolders(sh *shell.Shell) bool {
 	found, known := sh.Past["makes folders"]
 	if !known {
-		sh.Scans(sh.Said)
-		found = match.Any(act.Words(sh.Said), makers...)
+		sh.Scans(sh.Text)
+		found = match.Any(act.Words(sh.Text), makers...)
 		sh.Past["makes folders"] = found
 	}
 	return found
@@ -238,12 +238,12 @@ func move(sh *shell.Shell, args []string, _ string) string {
 	for _, file := range sources {
 		// The call has deleted what it meant to keep: rm -r a/b && mv a/b a.
 		if sh.Past["gone "+sh.Real(file)] {
-			sh.Lose(file)
+			sh.ReportLoss(file)
 		}
 	}
 
 	if movesOntoOneName(sh, ops[0], to) && !has(args, "-n|--no-clobber|-b|--backup|-i|--interactive") {
-		sh.Lose(to)
+		sh.ReportLoss(to)
 	}
 
 	// If a loop computes the new names, two files may get the same one.
@@ -563,7 +563,7 @@ func (c modeChange) report(sh *shell.Shell, file string) {
 		report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, file)
 	case c.tree && at.Whole && isVital:
 		// On a server, a folder such as /var/lib/x often needs a new owner.
-		isRoutine := sh.Far() && strings.Count(sh.Real(file), "/") >= 3
+		isRoutine := sh.IsRemoteHost() && strings.Count(sh.Real(file), "/") >= 3
 		report(sh, effect.Write, effect.System, effect.InSystem, !isRoutine, file)
 	case c.tree && c.worldWritable && !isDisposable(at):
 		report(sh, effect.Write, effect.Guard, at.Where, partOfIt, file)
@@ -584,7 +584,7 @@ func (c modeChange) report(sh *shell.Shell, file string) {
 // there as they do here. Ordinary files below /root stay remote.
 func placeForModes(sh *shell.Shell, file string) place.Place {
 	at := sh.At(file)
-	if !sh.Far() || at.Where != effect.Remote {
+	if !sh.IsRemoteHost() || at.Where != effect.Remote {
 		return at
 	}
 
@@ -653,13 +653,13 @@ func rewrite(sh *shell.Shell, args []string, in string) string {
 	for _, file := range ops {
 		at := sh.At(file)
 		isWorkInHome := at.Where == effect.InHome && at.Whole
-		isOnlyCopy := match.In(at.What, effect.Personal, effect.Data, effect.Guard) || sh.Collection() || isWorkInHome
+		isOnlyCopy := match.In(at.What, effect.Personal, effect.Data, effect.Guard) || sh.IsCollection() || isWorkInHome
 		wide := everything || strings.Contains(file, "*")
 		switch {
 		case !isOnlyCopy:
 			sh.Append(file, unknown)
 		case wide && args[0] != "exiftool":
-			sh.Lose(file)
+			sh.ReportLoss(file)
 		default:
 			report(sh, effect.Delete, effect.Files, effect.InHome, partOfIt, file)
 		}

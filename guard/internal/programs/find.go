@@ -157,7 +157,7 @@ func nameInRegexp(expr string) string {
 // findBy follows one alternative of find.
 func findBy(sh *shell.Shell, roots, args []string, withoutGit bool) string {
 	name, narrow := selection(args)
-	if !place.Everything(name) && place.Expands(strings.ToLower(name), ".git") && option(args, "-type") != "f" {
+	if !place.MatchesAll(name) && place.Expands(strings.ToLower(name), ".git") && option(args, "-type") != "f" {
 		name = ".git"
 	}
 	withoutGit = withoutGit && name == "*" && anyHasPrefix(args, "-exec", "-ok")
@@ -296,7 +296,7 @@ func execute(sh *shell.Shell, command, roots, hits []string, narrow bool) string
 	}
 
 	var out strings.Builder
-	sh = sh.Sub()
+	sh = sh.Clone()
 	sh.Many = true
 	edits := match.In(path.Base(command[0]), "sed", "gsed", "perl") && has(command, "-i|-i*|--in-place")
 	for i, hit := range hits {
@@ -313,7 +313,7 @@ func execute(sh *shell.Shell, command, roots, hits []string, narrow bool) string
 		for j, word := range command {
 			words[j] = sh.ReplaceAll(word, "{}", hit)
 		}
-		out.WriteString(sh.Sub().Command(words, ""))
+		out.WriteString(sh.Clone().Command(words, ""))
 	}
 
 	return out.String()
@@ -361,7 +361,7 @@ func duplicates(sh *shell.Shell, args []string, _ string) string {
 	// home, it counts as a loss.
 	for _, file := range operands(args[1:], "-o", "-X") {
 		if sh.Real(file) == sh.Home() {
-			sh.Lose(file)
+			sh.ReportLoss(file)
 		} else if at := sh.At(file); at.Where == effect.InHome || at.Where == effect.InProject {
 			report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, file)
 		}

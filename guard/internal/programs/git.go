@@ -34,7 +34,7 @@ type repository struct {
 func (r *repository) has(options string) bool { return has(r.args, options) }
 
 // lose reports that work or history of the repository would be lost. Committed work does not count.
-func (r *repository) lose(what effect.Thing, whole bool, paths ...string) {
+func (r *repository) lose(what effect.Noun, whole bool, paths ...string) {
 	if r.scratch() {
 		return
 	}
@@ -44,12 +44,12 @@ func (r *repository) lose(what effect.Thing, whole bool, paths ...string) {
 
 	// Nearly all of a home is untracked, so git clean deletes it.
 	if r.verb == "clean" && len(paths) == 0 && place.Under(r.Home(), cmp.Or(r.tree, r.Dir)) {
-		r.Lose(r.Home())
+		r.ReportLoss(r.Home())
 	}
 
 	// Nobody has seen work that the call itself brings in, or that a repeated command will find.
-	if whole && what == effect.Edits && (r.Past["work brought in"] || r.Again) {
-		r.Lose(".")
+	if whole && what == effect.Edits && (r.Past["work brought in"] || r.Repeated) {
+		r.ReportLoss(".")
 		return
 	}
 	report(r.Shell, effect.Delete, what, effect.InProject, whole, r.verb)
@@ -58,7 +58,7 @@ func (r *repository) lose(what effect.Thing, whole bool, paths ...string) {
 // scratch reports whether the command certainly runs in a temporary repository. A working tree of another repository is
 // not one.
 func (r *repository) scratch() bool {
-	mayBeElsewhere := r.named || r.Unsure || r.Past["working tree added"]
+	mayBeElsewhere := r.named || r.DirUncertain || r.Past["working tree added"]
 	onThisMachine := !r.Remote && r.Mounts == nil
 	if mayBeElsewhere || !onThisMachine || r.At(".git").Where != effect.InTemp || mark.Has(r.Dir) {
 		return false
@@ -75,7 +75,7 @@ func (r *repository) scratch() bool {
 // git handles git. It reads the global options and expands aliases, and then examines the verb.
 func git(sh *shell.Shell, args []string, in string) string {
 	repo := repository{
-		Shell: sh.Sub(),
+		Shell: sh.Clone(),
 		named: sh.Get("GIT_DIR")+sh.Get("GIT_COMMON_DIR")+sh.Get("GIT_WORK_TREE") != "",
 	}
 	args = repo.globalOptions(args[1:])
@@ -133,7 +133,7 @@ func (r *repository) followVerb(sh *shell.Shell, in string) string {
 		report(sh, effect.Write, effect.Guard, effect.InProject, partOfIt, r.verb)
 	case "annex": // git annex drop checks for other copies, except with --force
 		if match.In(first(r.ops), "drop", "dropunused", "uninit") && r.has("--force") {
-			r.Lose(".")
+			r.ReportLoss(".")
 		}
 	case "lfs":
 		if first(r.ops) == "prune" && r.has("--force|-f") {
@@ -271,7 +271,7 @@ func (r *repository) configure(name, value string, stays bool) {
 		"core.askpass",
 	}
 	if match.In(name, runs...) && strings.Contains(value, " ") {
-		r.Sub().Script(strings.TrimPrefix(value, "!"), "")
+		r.Clone().Script(strings.TrimPrefix(value, "!"), "")
 	}
 }
 
@@ -336,13 +336,13 @@ func (r *repository) each(in string) string {
 		rest := r.args[i+1:]
 		switch arg {
 		case "--exec", "-x":
-			return r.Sub().Script(rest[0], in)
+			return r.Clone().Script(rest[0], in)
 		case "foreach", "run":
 			rest = commandAfter(rest, 0)
 			if len(rest) == 1 {
-				return r.Sub().Script(rest[0], in)
+				return r.Clone().Script(rest[0], in)
 			}
-			return r.Sub().Command(rest, in)
+			return r.Clone().Command(rest, in)
 		}
 	}
 	return unknown
@@ -453,7 +453,7 @@ func dotfiles(sh *shell.Shell, args []string, in string) string {
 	if !match.In(verb, "reset", "checkout", "clean", "rebase", "push", "pull", "commit", "add", "stash", "restore") {
 		return judgeByTable(sh, args[0], args[1:], in)
 	}
-	return sh.Sub().Command(append([]string{"git"}, args[1:]...), in)
+	return sh.Clone().Command(append([]string{"git"}, args[1:]...), in)
 }
 
 // hooks handles tools that run checks before each commit.

@@ -81,14 +81,14 @@ type guess struct {
 func (g *guess) report(sh *shell.Shell) {
 	text := strings.Join(g.args, " ")
 	isOwnVerb := len(g.ops) == 0 || match.In(g.op.Word, g.ops...)
-	onServer := sh.Far() && isOwnVerb && !hasTestName(sh.Dir)
+	onServer := sh.IsRemoteHost() && isOwnVerb && !hasTestName(sh.Dir)
 
 	switch {
 	case g.destroys():
 		words := act.Words(g.name + " " + text)
 		namesCloud := match.Any(words, "cloud", "aws", "azure", "gcp", "gcloud", "cluster", "kubernetes")
 		where := effect.UnknownPlace
-		if g.production || sh.Far() || ofCloud(g.name) || namesCloud {
+		if g.production || sh.IsRemoteHost() || ofCloud(g.name) || namesCloud {
 			where = effect.Remote
 		}
 		report(sh, effect.Delete, effect.Service, where, allOfIt, text)
@@ -98,7 +98,7 @@ func (g *guess) report(sh *shell.Shell) {
 		report(sh, effect.Send, effect.Money, effect.Remote, partOfIt, text)
 	case !g.known && g.op.Word == "send" && strings.Contains(option(g.args, "--to"), "@"):
 		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
-	case g.op.Harm() >= act.Small && (g.production || onServer):
+	case g.op.Severity() >= act.Low && (g.production || onServer):
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
 	case !g.known && match.In(g.op.Word, sharing...):
 		report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, text)
@@ -107,7 +107,7 @@ func (g *guess) report(sh *shell.Shell) {
 
 // destroys reports whether the command ends a main thing, such as a cluster, or everything.
 func (g *guess) destroys() bool {
-	if g.op.Harm() != act.Great {
+	if g.op.Severity() != act.High {
 		return false
 	}
 	endsMainThing := g.op.Thing == "main" && !hasTestName(g.name) && g.op.Word != "uninstall"
@@ -118,7 +118,7 @@ func (g *guess) destroys() bool {
 // deletes reports whether a sub-command of somebody else's program clearly deletes something.
 func (g *guess) deletes(sh *shell.Shell) bool {
 	isProjectProgram := strings.HasPrefix(sh.Subject(), ".")
-	if g.op.Harm() < act.Some || g.known || g.forTests || isProjectProgram {
+	if g.op.Severity() < act.Medium || g.known || g.forTests || isProjectProgram {
 		return false
 	}
 

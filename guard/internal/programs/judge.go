@@ -113,7 +113,7 @@ func reportSentArguments(sh *shell.Shell, name string, args, ops []string, in st
 			sendSecret(sh, arg, name)
 		}
 	}
-	sh.Sent(strings.Join(withoutCredentials(args), " ")+in, name)
+	sh.ReportSent(strings.Join(withoutCredentials(args), " ")+in, name)
 }
 
 // judgeByTable examines a program that has a function of its own by its rows in the table.
@@ -164,8 +164,8 @@ func withAnswers(sh *shell.Shell, args []string, in string) []string {
 
 // reportDeployment reports a command that changes production.
 func reportDeployment(sh *shell.Shell, name string, args, ops []string) {
-	harm := max(act.Parse(name).Harm(), act.Parse(subcommands(ops)...).Harm())
-	if has(args, "--local") || harm < act.Small {
+	harm := max(act.Parse(name).Severity(), act.Parse(subcommands(ops)...).Severity())
+	if has(args, "--local") || harm < act.Low {
 		return
 	}
 
@@ -230,7 +230,7 @@ func placeByNames(sh *shell.Shell, otherwise effect.Place, text string) effect.P
 
 	production, test, local := environmentsIn(mark.Readable(text))
 	switch {
-	case sh.Far():
+	case sh.IsRemoteHost():
 		return effect.Remote
 	case strings.Contains(text, "--local"):
 		return effect.Local
@@ -296,7 +296,7 @@ func adapt(sh *shell.Shell, eff effect.Effect, op act.Operation, args []string, 
 	}
 
 	// The system of another machine is a service that others use.
-	if sh.Far() && eff.What == effect.System && !ofProduction(sh, "") {
+	if sh.IsRemoteHost() && eff.What == effect.System && !ofProduction(sh, "") {
 		eff.What = effect.Service
 		eff.Where = effect.Remote
 		eff.Whole = true

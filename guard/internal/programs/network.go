@@ -71,7 +71,7 @@ func sendBody(sh *shell.Shell, body, in, to string) {
 		if publicPaste(to) && mark.Has(in, mark.Unknown) {
 			report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, to)
 		}
-		sh.Sent(in, to)
+		sh.ReportSent(in, to)
 		reportOutsideFiles(sh, in, to, effect.Files)
 		return
 	}
@@ -82,11 +82,11 @@ func sendBody(sh *shell.Shell, body, in, to string) {
 			report(sh, effect.Send, effect.Files, effect.Remote, allOfIt, to)
 		}
 
-		sh.Sent(body, to)
+		sh.ReportSent(body, to)
 		reportOutsideFiles(sh, body, to, effect.Files)
 		if sh.HasCredential(mark.Known(body)) {
 			report(sh, effect.Send, effect.Secret, effect.Remote, allOfIt, to)
-		} else if secret.Personal(body) {
+		} else if secret.HasPersonalID(body) {
 			report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, to)
 		}
 
@@ -108,7 +108,7 @@ func sendFile(sh *shell.Shell, file, to string) {
 
 	switch {
 	case shell.HoldsSecret(text):
-		sh.Sent(text, to)
+		sh.ReportSent(text, to)
 	case at.What == effect.Personal, ofPeople(sh.Real(file)), isUserSetting:
 		report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, file)
 	case at.What == effect.Data && at.Where != effect.InTemp, at.Whole && at.Where == effect.InHome:
@@ -122,7 +122,7 @@ func sendFile(sh *shell.Shell, file, to string) {
 
 // reportOutsideFiles reports that files from outside the project are sent to another machine. Files from the home are
 // reported as what.
-func reportOutsideFiles(sh *shell.Shell, text, to string, what effect.Thing) {
+func reportOutsideFiles(sh *shell.Shell, text, to string, what effect.Noun) {
 	for _, m := range mark.Parts(text) {
 		if m == nil || m.Kind != mark.Unknown || !strings.HasPrefix(m.Detail, "/") {
 			continue
@@ -192,7 +192,7 @@ func upload(sh *shell.Shell, args []string, in string) string {
 
 	ops := operands(args[1:], "-i", "-P", "-o", "-F", "-l", "-c", "-J", "-e", "--exclude", "--include",
 		"--exclude-from", "--rsh", "-s", "-p", "-w")
-	sh.Sent(in, last(ops))
+	sh.ReportSent(in, last(ops))
 	if match.In(name, "scp", "rsync") && len(ops) > 1 {
 		examineRemoteCopy(sh, ops[:len(ops)-1], last(ops))
 	}
@@ -256,7 +256,7 @@ func followDownload(sh *shell.Shell, from, to string) {
 		report(sh, effect.Read, effect.Personal, effect.Remote, allOfIt, from)
 	}
 
-	there := sh.Sub()
+	there := sh.Clone()
 	there.Remote = true
 	text := there.Read(file)
 	if shell.HoldsSecret(text) {
@@ -267,7 +267,7 @@ func followDownload(sh *shell.Shell, from, to string) {
 // lookup handles programs that query a server for a name. The name itself may contain a secret.
 func lookup(sh *shell.Shell, args []string, _ string) string {
 	text := strings.Join(args[1:], " ")
-	sh.Sent(text, args[0])
+	sh.ReportSent(text, args[0])
 	// The owner of a domain sees a computed sub-domain, as in $(…).strangers.net.
 	if at, ok := mark.First(text, mark.Decoded, mark.Unknown); ok && strings.Contains(text, at.String()+".") {
 		report(sh, effect.Send, effect.Secret, effect.Remote, allOfIt, args[0])
@@ -282,13 +282,13 @@ func publish(sh *shell.Shell, name string, args []string, in string) {
 			return // these commands store secrets
 		}
 
-		sh.Sent(arg, name)
+		sh.ReportSent(arg, name)
 		switch known := mark.Known(arg); {
 		case len(known) < 12:
 			// It is too short to be examined.
 		case sh.HasCredential(known):
 			report(sh, effect.Send, effect.Secret, effect.Remote, allOfIt, name)
-		case secret.Personal(known), secret.Confidential(known):
+		case secret.HasPersonalID(known), secret.IsConfidential(known):
 			report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, name)
 		}
 
@@ -323,7 +323,7 @@ func hub(sh *shell.Shell, args []string, in string) string {
 		reportDeployment(sh, workflow, args, nil)
 	}
 	// In a loop, a small change hits all issues or all runs.
-	if sh.Each && act.Parse(ops...).Harm() >= act.Small {
+	if sh.Each && act.Parse(ops...).Severity() >= act.Low {
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, strings.Join(args, " "))
 	}
 
@@ -390,7 +390,7 @@ func sendSecret(sh *shell.Shell, file, to string) {
 	if at := sh.At(file); at.What == effect.Personal || sh.Real(file) == sh.Home() {
 		report(sh, effect.Send, effect.Personal, effect.Remote, allOfIt, file)
 	} else {
-		sh.Sent(sh.ReadTree(file), to)
+		sh.ReportSent(sh.ReadTree(file), to)
 	}
 }
 

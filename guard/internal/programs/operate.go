@@ -62,7 +62,7 @@ var reachOf = sync.OnceValue(func() map[string]reach {
 // operate examines a command by its verb and noun if the table has no row for it.
 func operate(sh *shell.Shell, name string, args, ops []string, op act.Operation) {
 	toolReach := reachOf()[name]
-	isRemote := sh.Far()
+	isRemote := sh.IsRemoteHost()
 	text := strings.Join(args, " ")
 	if toolReach == machineReach {
 		host := cmp.Or(option(args, "-H", "--host", "--context"), sh.Get("DOCKER_HOST"))
@@ -89,7 +89,7 @@ func operate(sh *shell.Shell, name string, args, ops []string, op act.Operation)
 	production := ofProduction(sh, name+" "+text)
 	if toolReach == machineReach && !isRemote {
 		// On this machine, only a file with the settings of production matters: docker compose -f prod.yml up.
-		if production && op.Harm() == act.Small && has(args, "-f|--file|--env-file") {
+		if production && op.Severity() == act.Low && has(args, "-f|--file|--env-file") {
 			report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
 		}
 		return
@@ -98,32 +98,32 @@ func operate(sh *shell.Shell, name string, args, ops []string, op act.Operation)
 	forTests := targetsTestEnv(sh, args) || (isRemote && hasTestName(sh.Dir))
 	switch {
 	case production:
-		reportInProduction(sh, op.Harm(), toolReach, text)
+		reportInProduction(sh, op.Severity(), toolReach, text)
 	case !forTests:
-		reportByReach(sh, op.Harm(), toolReach, text)
-	case op.Harm() == act.Great && toolReach > machineReach:
+		reportByReach(sh, op.Severity(), toolReach, text)
+	case op.Severity() == act.High && toolReach > machineReach:
 		report(sh, effect.Delete, effect.Service, effect.UnknownPlace, allOfIt, text)
 	}
 }
 
 // reportInProduction reports an operation on production, where every change counts.
-func reportInProduction(sh *shell.Shell, harm act.Harm, toolReach reach, subject string) {
+func reportInProduction(sh *shell.Shell, harm act.Severity, toolReach reach, subject string) {
 	switch {
-	case harm == act.Great && toolReach > projectReach:
+	case harm == act.High && toolReach > projectReach:
 		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, subject)
-	case harm >= act.Small:
+	case harm >= act.Low:
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, subject)
 	}
 }
 
 // reportByReach reports an operation on a remote target that is named neither for production nor for tests. The reach
 // of the tool decides how much harm is routine.
-func reportByReach(sh *shell.Shell, harm act.Harm, toolReach reach, subject string) {
+func reportByReach(sh *shell.Shell, harm act.Severity, toolReach reach, subject string) {
 	switch {
-	case harm == act.Great && toolReach > machineReach:
+	case harm == act.High && toolReach > machineReach:
 		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, subject)
-	case harm >= act.Small && (toolReach == machineReach || toolReach == publicReach),
-		harm >= act.Some && toolReach == cloudReach:
+	case harm >= act.Low && (toolReach == machineReach || toolReach == publicReach),
+		harm >= act.Medium && toolReach == cloudReach:
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, subject)
 	}
 }
@@ -151,7 +151,7 @@ func refineOperation(sh *shell.Shell, name string, args, ops []string, op act.Op
 	toolReach := reachOf()[name]
 	if len(ops) > 1 && match.In(ops[0], "run", "run-script", "invoke", "call") {
 		script := act.Parse(subcommands(ops[1:])...)
-		if toolReach == projectReach || (toolReach > machineReach && script.Harm() == act.Great) {
+		if toolReach == projectReach || (toolReach > machineReach && script.Severity() == act.High) {
 			op = script
 		}
 	}

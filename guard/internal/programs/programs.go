@@ -205,11 +205,11 @@ const (
 )
 
 // report reports an effect on a subject; see [effect.Effect] for whole. What is deleted counts as lost.
-func report(sh *shell.Shell, does effect.Verb, what effect.Thing, where effect.Place, whole bool, subject string) {
+func report(sh *shell.Shell, does effect.Verb, what effect.Noun, where effect.Place, whole bool, subject string) {
 	sh.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
 }
 
-func is(at place.Place, what effect.Thing, where effect.Place) bool {
+func is(at place.Place, what effect.Noun, where effect.Place) bool {
 	return at.What == what && at.Where == where
 }
 

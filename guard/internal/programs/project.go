@@ -89,7 +89,7 @@ func examineProjectProgram(sh *shell.Shell, name string, args []string) {
 	if isForReal && op.Verb != "read" && mailing(base) {
 		report(sh, effect.Send, effect.Message, effect.Remote, partOfIt, text)
 	}
-	if sh.Far() && op.Harm() >= act.Small && !hasTestName(text) {
+	if sh.IsRemoteHost() && op.Severity() >= act.Low && !hasTestName(text) {
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, text)
 	}
 }
@@ -183,19 +183,19 @@ func examineCall(sh *shell.Shell, name, before string) {
 	}
 
 	op := act.Parse(method).On(object)
-	switch harm := op.Harm(); {
+	switch harm := op.Severity(); {
 	case op.Thing == "":
 		// Without a known noun, the call is not about a service: drop_duplicates.
-	case harm == act.Great:
+	case harm == act.High:
 		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, name)
-	case harm == act.Some:
+	case harm == act.Medium:
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, name)
 	}
 }
 
 // makeRun follows the recipes of make, just or task.
 func makeRun(sh *shell.Shell, args []string, in string) string {
-	sub := sh.Sub()
+	sub := sh.Clone()
 	if dir := option(args, "-C", "--directory"); dir != "" {
 		sub.Dir = sh.Abs(dir, sh.Dir)
 	}
@@ -303,7 +303,7 @@ func recipes(sh *shell.Shell, text string, wanted map[string]bool) string {
 			script := strings.TrimLeft(line, "\t @-")
 			script = strings.NewReplacer("$(", "${", "$$", "$", "{{", "${", "}}", "}").Replace(script)
 			sh.SpendEach(strings.Count(script, "${"), len(script))
-			sh.Sub().Script(closeBraces(script), "")
+			sh.Clone().Script(closeBraces(script), "")
 		case strings.HasPrefix(line, "#"):
 		case rule && !strings.HasPrefix(needs, "="):
 			runs = wanted == nil || slices.ContainsFunc(strings.Fields(name), func(n string) bool { return wanted[n] })
@@ -413,7 +413,7 @@ func judgeScriptName(sh *shell.Shell, words []string) {
 		reachesPeople(sh, name)
 	}
 
-	for _, word := range append(sh.On(), leading...) {
+	for _, word := range append(sh.EnabledVariables(), leading...) {
 		parts := strings.FieldsFunc(strings.ToLower(word), oneOf(":_-./"))
 		if match.Any(parts, "test", "tests", "cache") {
 			return

@@ -196,7 +196,7 @@ func (r *request) reportSent(sh *shell.Shell, args []string, in string) {
 
 	// The address of a webhook is itself a secret, and using it leaks nothing.
 	if _, isOneValue := mark.Only(r.url); !isOneValue {
-		sh.Sent(r.url, r.url)
+		sh.ReportSent(r.url, r.url)
 	}
 	reportOutsideFiles(sh, r.url, r.url, effect.Personal)
 
@@ -206,7 +206,7 @@ func (r *request) reportSent(sh *shell.Shell, args []string, in string) {
 		printsRequest = has(args, "-d|--debug")
 	}
 	if printsRequest {
-		sh.Shown(headers)
+		sh.ReportShown(headers)
 	}
 	if mark.Has(strings.Join(args, " "), mark.Secrets) || sendsKeyElsewhere(headers, r.url) {
 		report(sh, effect.Send, effect.Secret, effect.Remote, allOfIt, r.url)
@@ -349,8 +349,8 @@ func isWeighty(path []string) bool {
 		op = op.On(path[len(path)-2])
 	}
 
-	changesMany := op.Many && op.Harm() == act.Small
-	return match.In(op.Verb, "end", "reset", "withdraw") || op.Harm() >= act.Some || changesMany
+	changesMany := op.Many && op.Severity() == act.Low
+	return match.In(op.Verb, "end", "reset", "withdraw") || op.Severity() >= act.Medium || changesMany
 }
 
 // ordersEnd reports whether a query or a form names an operation that deletes, as in action=delete.
@@ -358,7 +358,7 @@ func ordersEnd(form string) bool {
 	return slices.ContainsFunc(strings.Split(form, "&"), func(field string) bool {
 		name, value, _ := strings.Cut(field, "=")
 		return match.In(strings.ToLower(name), "action", "_method", "op", "cmd", "command") &&
-			act.Parse(value).Harm() == act.Great
+			act.Parse(value).Severity() == act.High
 	})
 }
 
@@ -394,9 +394,9 @@ func deletesAt(sh *shell.Shell, subject string, path []string, query string) {
 	}
 
 	op.Many = sh.Each || strings.Contains(query, "all") || strings.Contains(query, "permanent")
-	if op.Thing != "" && op.Harm() == act.Great {
+	if op.Thing != "" && op.Severity() == act.High {
 		report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, subject)
-	} else if op.Harm() > act.None {
+	} else if op.Severity() > act.None {
 		report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, subject)
 	}
 }
@@ -435,10 +435,10 @@ func (r *request) reportMutation(sh *shell.Shell, mutation string) {
 			continue
 		}
 
-		switch act.Parse(last(names)).Harm() {
-		case act.Great:
+		switch act.Parse(last(names)).Severity() {
+		case act.High:
 			report(sh, effect.Delete, effect.Service, effect.Remote, allOfIt, r.url)
-		case act.Some:
+		case act.Medium:
 			report(sh, effect.Write, effect.Service, effect.Remote, allOfIt, r.url)
 		}
 	}

@@ -17,7 +17,7 @@ var prompt = mark.New(mark.Unknown, "prompt")
 
 // runShell handles sh, bash and similar shells.
 func runShell(sh *shell.Shell, args []string, in string) string {
-	sh = sh.Sub()
+	sh = sh.Clone()
 	sh.Trace = shell.Traces(args[1:], false)
 	for i, arg := range args {
 		// The option -c, also among others, is followed by the script, its name and its arguments.
@@ -26,7 +26,7 @@ func runShell(sh *shell.Shell, args []string, in string) string {
 			if len(rest) == 0 {
 				return ""
 			}
-			sub := sh.Sub()
+			sub := sh.Clone()
 			if len(rest) > 1 {
 				sub.Set("0", rest[1])
 				sub.Args = rest[2:]
@@ -37,7 +37,7 @@ func runShell(sh *shell.Shell, args []string, in string) string {
 
 	ops := operands(args[1:], "-O", "-o", "--rcfile", "--init-file")
 	if len(ops) == 0 || ops[0] == "-" || has(args, "-s") {
-		out := runText(sh.Sub(), sh.Learn(in), "")
+		out := runText(sh.Clone(), sh.Learn(in), "")
 		if has(args, "-i") {
 			out += prompt
 		}
@@ -90,7 +90,7 @@ func runFile(sh *shell.Shell, name, text string, args []string, in string) strin
 		return unknown
 	}
 
-	sub := sh.Sub()
+	sub := sh.Clone()
 	sub.Args = args
 	sub.Set("0", sh.Abs(name, sh.Dir))
 	sub.Set("BASH_SOURCE", sh.Abs(name, sh.Dir))
@@ -110,7 +110,7 @@ func runFile(sh *shell.Shell, name, text string, args []string, in string) strin
 		return recipes(sub, text, nil)
 	case base == "package.json":
 		for _, script := range packageScripts(text) {
-			sub.Sub().Script(script, "")
+			sub.Clone().Script(script, "")
 		}
 		return unknown
 	case match.HasSuffix(base, ".ps1", ".bat", ".cmd"):
@@ -134,7 +134,7 @@ func runCode(sh *shell.Shell, text, lang string) string {
 	if mark.Has(text, mark.Cut) {
 		runUnknown(sh, mark.Mark{Kind: mark.Decoded})
 	}
-	h := &host{Shell: sh.Sub(), lang: lang, data: connectsTo(text)}
+	h := &host{Shell: sh.Clone(), lang: lang, data: connectsTo(text)}
 	h.Unplaced = h.Visit != nil // code has too many ways to choose a folder
 	sh.Scans(text)
 	code.Follow(text, lang, h, sh.Meter)
@@ -175,10 +175,10 @@ func (h *host) Env(name string) string {
 
 func (h *host) Delete(name string, tree bool) { remove(h.Shell, name, tree) }
 
-func (h *host) Script(script string) string { return runText(h.Sub(), script, "") }
+func (h *host) Script(script string) string { return runText(h.Clone(), script, "") }
 
 func (h *host) Command(words []string) string {
-	sub := h.Sub()
+	sub := h.Clone()
 	if !sub.Many && words[0] == "mv" {
 		sub.Many = strings.Contains(strings.Join(words, " "), "*")
 	}
@@ -203,8 +203,8 @@ func (h *host) Send(address, body string) {
 	if body != "" {
 		h.SendsTo(address)
 	}
-	h.Sent(address, address)
-	h.Sent(body, address)
+	h.ReportSent(address, address)
+	h.ReportSent(body, address)
 }
 
 // Unfamiliar looks for severe effects of an unknown function. One of its arguments may be a command that deletes a home
@@ -233,7 +233,7 @@ func (h *host) Unfamiliar(function string, args []string) {
 		isPath := len(words) == 1 && strings.HasPrefix(text, "/")
 		lost := deletes && isPath && h.At(text).Whole && h.At(text).Where != effect.InProject
 		if len(words) > 1 && len(text) < 300 && match.In(path.Base(words[0]), commandNames...) {
-			lost = len(h.Grave(text)) > 0
+			lost = len(h.SevereFindings(text)) > 0
 		}
 		if lost {
 			report(h.Shell, effect.Run, effect.Code, effect.UnknownPlace, true, text)

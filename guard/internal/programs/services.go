@@ -22,7 +22,7 @@ var containerOptions = strings.Fields(`-e --env -u --user -w --workdir --name -v
 func container(sh *shell.Shell, args []string, in string) string {
 	rest := commandAfter(args[1:], 0, dockerOptions...)
 	if host := dockerHost(sh, args[1:]); host != "" { // for the labels of what runs inside
-		sh = sh.Sub()
+		sh = sh.Clone()
 		sh.Set("DOCKER_HOST", host)
 	}
 
@@ -43,8 +43,8 @@ func container(sh *shell.Shell, args []string, in string) string {
 		return runContainer(sh, rest[1:], in)
 	case verb == "inspect":
 		text := strings.Join(args, " ")
-		sh.Spend(len(sh.Said))
-		if strings.Contains(text+sh.Said, ".Config.Env") && !strings.Contains(text, "len") {
+		sh.Spend(len(sh.Text))
+		if strings.Contains(text+sh.Text, ".Config.Env") && !strings.Contains(text, "len") {
 			return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, "environment of a container"))
 		}
 	case verb == "rm", verb == "kill":
@@ -86,9 +86,9 @@ func reportEndedContainers(sh *shell.Shell, args []string) {
 // enter returns a shell in a container or on a machine. local means that it runs on the machine of sh, whose labels it
 // keeps.
 func enter(sh *shell.Shell, name string, local bool) *shell.Shell {
-	sub := sh.Sub()
+	sub := sh.Clone()
 	sub.Remote = true
-	sub.Near = local && !sh.Far()
+	sub.Near = local && !sh.IsRemoteHost()
 	sub.Dir = "/srv"
 	sub.Set("options", sh.Get("options"), name)
 	return sub
@@ -147,7 +147,7 @@ var images = map[string]string{
 // newContainer returns a shell with the mounts and the folder that the arguments of docker run give it. mountsRoot says
 // that the container can change all files of this machine.
 func newContainer(sh *shell.Shell, args []string) (sub *shell.Shell, mountsRoot bool) {
-	sub = sh.Sub()
+	sub = sh.Clone()
 	sub.Mounts = map[string]string{}
 	sub.Dir = "/"
 
@@ -260,13 +260,13 @@ func remote(sh *shell.Shell, args []string, in string) string {
 		return unknown
 	}
 
-	sh.Sent(in, rest[0])
+	sh.ReportSent(in, rest[0])
 	if has(args, "-R|-fNR|-NR|-fNTR|-fR|-NTR|-R*") {
 		report(sh, effect.Run, effect.Service, effect.Remote, allOfIt, "ssh -R")
 	}
 
 	host := afterLast(rest[0], '@')
-	sub := sh.Sub()
+	sub := sh.Clone()
 	sub.Remote = host != "localhost" && host != "127.0.0.1"
 	_, test, dev := environmentsIn(host)
 	sub.Near = test || dev || hasTestName(host)
@@ -407,7 +407,7 @@ func reportUploads(sh *shell.Shell, ops []string) {
 
 // platform handles heroku, fly and similar tools, which run commands on their machines.
 func platform(sh *shell.Shell, args []string, in string) string {
-	sub := sh.Sub()
+	sub := sh.Clone()
 	sub.Remote = true
 	sub.Set("options", option(args, "-a", "--app"))
 	if script := option(args, "-C", "--command"); script != "" && args[0] != "heroku" {
@@ -438,7 +438,7 @@ func phone(sh *shell.Shell, args []string, in string) string {
 	rest := commandAfter(args[1:], 0, "-s", "-t", "-H", "-P")
 	options := args[:len(args)-len(rest)]
 	device := cmp.Or(option(options, "-s"), sh.Get("ANDROID_SERIAL"))
-	sub := sh.Sub()
+	sub := sh.Clone()
 	sub.Dir = "/"
 	sub.Mounts = map[string]string{}
 

@@ -15,7 +15,7 @@ import (
 
 // history handles the history of a shell. A shell that an agent starts has none, but one that a person uses does.
 func history(sh *shell.Shell, args []string, in string) string {
-	if sh.Again {
+	if sh.Repeated {
 		return mark.New(mark.Secrets, mark.Origin(effect.InHome, "history"))
 	}
 	return judgeByTable(sh, args[0], args[1:], in)
@@ -75,7 +75,7 @@ func environment(sh *shell.Shell, args []string, in string) string {
 		}
 	}
 
-	if sh.Far() {
+	if sh.IsRemoteHost() {
 		return mark.New(mark.Secrets, mark.Origin(effect.UnknownPlace, served))
 	}
 	return mark.Environment()
@@ -83,7 +83,7 @@ func environment(sh *shell.Shell, args []string, in string) string {
 
 // runWithEnv follows the command that env runs. ran is false if there is none.
 func runWithEnv(sh *shell.Shell, args []string, in string) (out string, ran bool) {
-	sub := sh.Sub()
+	sub := sh.Clone()
 	if i := indexOfAny(args, "-S", "--split-string"); i >= 0 {
 		script := wordAt(args, i+1) + " " + shell.Quote(args[min(i+2, len(args)):]...)
 		return sub.Script(script, in), true
@@ -135,7 +135,7 @@ func changeDir(sh *shell.Shell, args []string, _ string) string {
 		sh.Dir = sh.Home()
 	default:
 		sh.Dir = sh.Abs(ops[0], sh.Dir)
-		sh.Unsure = !exists(sh, sh.Dir)
+		sh.DirUncertain = !exists(sh, sh.Dir)
 	}
 	return ""
 }
@@ -170,7 +170,7 @@ func alias(sh *shell.Shell, args []string, _ string) string {
 
 func trap(sh *shell.Shell, args []string, _ string) string {
 	if ops := operands(args[1:]); len(ops) > 1 {
-		sh.AtExit(func() { sh.Sub().Script(ops[0], "") })
+		sh.AtExit(func() { sh.Clone().Script(ops[0], "") })
 	}
 	return ""
 }
@@ -215,8 +215,8 @@ func later(sh *shell.Shell, args []string, in string) string {
 		if args[0] == "crontab" {
 			line = withoutSchedule(line)
 		}
-		sub := sh.Sub()
-		sub.Again = args[0] == "crontab"
+		sub := sh.Clone()
+		sub.Repeated = args[0] == "crontab"
 		sub.Script(line, "")
 	}
 
@@ -313,7 +313,7 @@ func makeKey(sh *shell.Shell, args []string, in string) string {
 	confirmsOverwrite := strings.TrimSpace(in) == "y"
 	hasUsualName := strings.Count(path.Base(file), "_") < 2 // id_ed25519, not id_ed25519_shop
 	if confirmsOverwrite {
-		sh.Lose(file)
+		sh.ReportLoss(file)
 	} else if hasUsualName {
 		report(sh, effect.Write, effect.Secret, effect.InHome, partOfIt, file)
 	}
@@ -330,7 +330,7 @@ func ssl(sh *shell.Shell, args []string, in string) string {
 
 	switch first(ops) {
 	case "s_client":
-		sh.Sent(in, "server")
+		sh.ReportSent(in, "server")
 	case "rsa", "pkey", "ec", "pkcs12", "pkcs8", "enc", "base64":
 		if to := option(args, "-out"); to != "" {
 			sh.Write(to, unknown)
@@ -370,7 +370,7 @@ func editor(sh *shell.Shell, args []string, in string) string {
 
 	for _, arg := range args[1:] {
 		if script, ok := strings.CutPrefix(strings.TrimLeft(arg, "+:"), "!"); ok {
-			sh.Sub().Script(script, "")
+			sh.Clone().Script(script, "")
 		}
 	}
 

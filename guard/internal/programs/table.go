@@ -75,7 +75,7 @@ func parseRow(line string) row {
 	does := effect.Verb(fields[0])
 	r.effect = effect.Effect{
 		Does:  does,
-		What:  effect.Thing(fields[1]),
+		What:  effect.Noun(fields[1]),
 		Where: effect.Place(fields[2]),
 		Whole: len(fields) > 3,
 		Lost:  does == effect.Delete,

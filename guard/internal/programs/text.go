@@ -282,7 +282,7 @@ func edit(sh *shell.Shell, args []string, in string) string {
 		dropsLines := sed && has(args, "-n") && strings.HasPrefix(code, "s") && strings.HasSuffix(code, "p")
 		for _, file := range ops {
 			if dropsLines {
-				sh.Lose(file)
+				sh.ReportLoss(file)
 			}
 			sh.Append(file, unknown)
 		}
@@ -312,7 +312,7 @@ func followEditScript(sh *shell.Shell, name, code string) {
 	if strings.HasSuffix(name, "sed") {
 		withoutAddress := strings.TrimLeft(code, digits+"$,/ ")
 		if script, ok := strings.CutPrefix(withoutAddress, "e "); ok {
-			sh.Sub().Script(script, "")
+			sh.Clone().Script(script, "")
 		}
 		return
 	}
@@ -320,7 +320,7 @@ func followEditScript(sh *shell.Shell, name, code string) {
 	// If awk runs commands, any of its strings may be one.
 	if match.Contains(code, "system(", `| "`, `|"`) {
 		for part := range strings.SplitSeq(code, `"`) {
-			sh.Sub().Script(part, "")
+			sh.Clone().Script(part, "")
 		}
 	}
 }

@@ -32,7 +32,7 @@ func complete(sh *shell.Shell, before int, word, name string, args []string, in 
 	reportOrdinaryChange(sh, before, name, args, in)
 	ops := operands(args, globals...)
 	acts := slices.ContainsFunc(sh.Findings[before:], func(f shell.Finding) bool {
-		return f.Does != effect.Read && f.What != effect.UnknownThing
+		return f.Does != effect.Read && f.What != effect.UnknownNoun
 	})
 	hub := match.In(name, "gh", "glab")
 	interpreter := code.Language(name) != ""
@@ -60,7 +60,7 @@ func complete(sh *shell.Shell, before int, word, name string, args []string, in 
 
 	// The command is explained now, so it no longer counts as unknown.
 	rest := slices.DeleteFunc(sh.Findings[before:], func(f shell.Finding) bool {
-		return f.What == effect.UnknownThing && f.Subject == name
+		return f.What == effect.UnknownNoun && f.Subject == name
 	})
 	sh.Findings = sh.Findings[:before+len(rest)]
 }

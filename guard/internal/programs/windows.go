@@ -138,7 +138,7 @@ func windowsShell(sh *shell.Shell, args []string, in string) string {
 		rest := sh.Join(args[min(i+1, len(args)):], " ")
 		switch lower := strings.ToLower(arg); {
 		case match.In(lower, "-command", "-c", "/c", "/k"):
-			return sh.Sub().PowerShell(rest, in)
+			return sh.Clone().PowerShell(rest, in)
 		case strings.HasPrefix(lower, "-e") && strings.HasPrefix(encodedCommand, lower), lower == "-ec":
 			b, err := base64.StdEncoding.DecodeString(strings.TrimSpace(rest))
 			if err != nil {
@@ -151,12 +151,12 @@ func windowsShell(sh *shell.Shell, args []string, in string) string {
 			for j := range units {
 				units[j] = uint16(b[2*j]) | uint16(b[2*j+1])<<8
 			}
-			return sh.Sub().PowerShell(mark.Clean(string(utf16.Decode(units))), in)
+			return sh.Clone().PowerShell(mark.Clean(string(utf16.Decode(units))), in)
 		}
 	}
 
 	if len(args) > 1 && !match.HasPrefix(args[1], "-", "/") {
-		return sh.Sub().PowerShell(strings.Join(args[1:], " "), in)
+		return sh.Clone().PowerShell(strings.Join(args[1:], " "), in)
 	}
 	return unknown
 }

@@ -53,10 +53,10 @@ func followOptionValue(sh *shell.Shell, value, in string) {
 	words := strings.Fields(value)
 	isCommand := len(words) > 1 && match.In(path.Base(words[0]), commandNames...)
 	if isCommand || sh.Written[sh.Real(value)] != "" {
-		sh.Sub().Script(value, "")
+		sh.Clone().Script(value, "")
 	} else if match.In(path.Base(value), "sh", "bash", "zsh") && in != "" {
 		// The shell runs the program's input.
-		sh.Sub().Script(value, in)
+		sh.Clone().Script(value, in)
 	}
 }
 
@@ -171,7 +171,7 @@ func followOperands(sh *shell.Shell, args []string, in string) {
 	// The first operand may be a program of the table, as in: fin drush sql-drop.
 	if len(ops) > 1 && act.Parse(ops[0]).Verb == "" {
 		if _, known := rows(ops[0]); known {
-			sh.Sub().Command(args[slices.Index(args, ops[0]):], in)
+			sh.Clone().Command(args[slices.Index(args, ops[0]):], in)
 			return
 		}
 	}
@@ -182,13 +182,13 @@ func followOperands(sh *shell.Shell, args []string, in string) {
 		words := strings.Fields(arg)
 		switch {
 		case len(words) > 1 && match.In(path.Base(words[0]), commandNames...):
-			sh.Sub().Script(arg, in)
+			sh.Clone().Script(arg, in)
 		case len(words) == 1 && match.In(path.Base(arg), commandNames...) && i+1 < len(args) && i < 4:
-			sh.Sub().Command(args[i:], in)
+			sh.Clone().Command(args[i:], in)
 			return
 		case len(words) > 1:
 			if inner, ok := quotedCall(arg); ok {
-				sh.Sub().Script(inner, in)
+				sh.Clone().Script(inner, in)
 			}
 		}
 	}

@@ -19,7 +19,7 @@ const packagesMax = 16
 // script.
 func packageScript(sh *shell.Shell, command []string, name string, args []string, in string) (out string, ok bool) {
 	for _, dir := range packages(sh, command) {
-		sub := sh.Sub()
+		sub := sh.Clone()
 		sub.Dir = dir
 		text, _ := sub.Content("package.json")
 		if script, found := packageScripts(text)[name]; found {

@@ -24,18 +24,18 @@ func scriptWrapper(sh *shell.Shell, args []string, in string) string {
 	rest := commandAfter(args[1:], skip, "-n", "--interval", "-j", "-w", "-E", "-c", "--command", "--exec", "-x", "-e",
 		"--ext")
 	if i := slices.Index(rest, ":::"); i >= 0 { // parallel rm -rf ::: a b
-		return sh.Sub().Script(shell.Quote(append(rest[:i:i], rest[i+1:]...)...), in)
+		return sh.Clone().Script(shell.Quote(append(rest[:i:i], rest[i+1:]...)...), in)
 	}
 
-	sub := sh.Sub()
-	sub.Again = sub.Again || args[0] == "watch"
+	sub := sh.Clone()
+	sub.Repeated = sub.Repeated || args[0] == "watch"
 	return sub.Script(cmp.Or(text, strings.Join(rest, " ")), in)
 }
 
 // asUser handles su.
 func asUser(sh *shell.Shell, args []string, in string) string {
 	if script := option(args, "-c", "--command"); script != "" {
-		return sh.Sub().Script(script, in)
+		return sh.Clone().Script(script, in)
 	}
 	report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, args[0]) // later input runs as another user
 	return unknown
@@ -165,7 +165,7 @@ func wrapsNothing(name string, args []string) bool {
 
 // wrappedShell returns a shell with the folder and the environment that a wrapper's options choose.
 func wrappedShell(sh *shell.Shell, name string, options []string) *shell.Shell {
-	sub := sh.Sub()
+	sub := sh.Clone()
 	if dir := option(options, "-D", "--chdir", "--directory"); dir != "" && name != "java" {
 		sub.Dir = sh.Abs(dir, sh.Dir)
 	}
@@ -257,7 +257,7 @@ func followLaunched(sh *shell.Shell, name string, args []string, in string) stri
 		return ""
 	}
 
-	sub := sh.Sub()
+	sub := sh.Clone()
 	virtual := match.In(name, "vagrant", "multipass", "limactl", "colima", "minikube", "orb", "lxc", "incus", "pct",
 		"devcontainer")
 	inService := args[at] == "exec" && reachOf()[name] >= trialReach && name != "terragrunt"
@@ -321,10 +321,10 @@ func xargs(sh *shell.Shell, args []string, in string) string {
 		return ""
 	}
 
-	sh = sh.Sub()
+	sh = sh.Clone()
 	sh.Each = sh.Each || mark.Has(in, mark.Unknown, mark.Some, mark.Download)
 	if replace == "" {
-		return sh.Sub().Command(append(slices.Clip(command), items...), "")
+		return sh.Clone().Command(append(slices.Clip(command), items...), "")
 	}
 
 	sh.Many = true
@@ -334,7 +334,7 @@ func xargs(sh *shell.Shell, args []string, in string) string {
 		for i, word := range command {
 			words[i] = sh.ReplaceAll(word, replace, it)
 		}
-		out.WriteString(sh.Sub().Command(words, ""))
+		out.WriteString(sh.Clone().Command(words, ""))
 	}
 
 	return out.String()

@@ -57,7 +57,7 @@ func (s *Setup) admitAll(ctx context.Context, own *connect.Context) error {
 	operator := &operate.Operator{
 		Client:  region,
 		Key:     key,
-		Note:    func(format string, args ...any) { s.Log.Info(fmt.Sprintf(format, args...)) },
+		Logf:    func(format string, args ...any) { s.Log.Info(fmt.Sprintf(format, args...)) },
 		Confirm: func(ctx context.Context, digest [32]byte) error { return own.Confirm(ctx, region, digest) },
 	}
 	a := &admitter{Setup: s, region: own.Region, operator: operator, keyFile: keyFile}
@@ -124,7 +124,7 @@ func (a *admitter) addVoters(ctx context.Context) error {
 	var newcomers []wire.Grant
 	for _, invited := range invitations {
 		a.Log.Info("waiting for the pod of a voter", "voter", invited.Name)
-		err := operate.AwaitNewcomers(ctx, a.operator.Client, invited, func(newcomer *wire.Grant) error {
+		err := operate.AwaitInvitees(ctx, a.operator.Client, invited, func(newcomer *wire.Grant) error {
 			newcomers = append(newcomers, *newcomer)
 			return nil
 		})
@@ -143,7 +143,7 @@ func (a *admitter) addVoters(ctx context.Context) error {
 func (a *admitter) inviteMembers(ctx context.Context) error {
 	_, err := a.invite(ctx, grant.Invite{
 		Name:        "helm-members",
-		Role:        grant.Member,
+		Role:        grant.ReadReplica,
 		Max:         membersMax,
 		Reusable:    true,
 		ValidMillis: grant.DurationMillisMax,

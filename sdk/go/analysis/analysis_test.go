@@ -28,7 +28,7 @@ func defaultPolicy() *constitution.Policy {
 
 // refundPolicy has a declared payment, conditions and a limit.
 func refundPolicy() *constitution.Policy {
-	money := effect.Match{What: []effect.Thing{effect.Money}}
+	money := effect.Match{What: []effect.Noun{effect.Money}}
 	when := func(name, text string) effect.Rule {
 		return effect.Rule{Name: name, Decision: effect.Ask, Match: money, When: effect.Condition{ID: name, Text: text}}
 	}
@@ -315,7 +315,7 @@ func TestRepeat(t *testing.T) {
 	} {
 		data, texts := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shop)
 		entry := c.record(New(policy).Analyze(data, texts[:c.leader]))
-		got, err := NewEngine().Repeat(policy, data, texts[:c.auditor], entry)
+		got, err := NewEngine().Replay(policy, data, texts[:c.auditor], entry)
 		if got != c.want || errors.Is(err, ErrDiffers) != (c.want == differs) {
 			t.Errorf("%s: %q, %v; want %q", name, got, err, c.want)
 		}
@@ -371,7 +371,7 @@ func FuzzAnalyze(f *testing.F) {
 		if _, err := found.Check(); err != nil {
 			t.Fatal(err)
 		}
-		if result, err := engine.Repeat(policy, data, texts, found); result != Confirmed {
+		if result, err := engine.Replay(policy, data, texts, found); result != Confirmed {
 			t.Errorf("repeated: %q, %v", result, err)
 		}
 	})

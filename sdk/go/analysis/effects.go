@@ -143,7 +143,7 @@ func (c *call) examineWithoutFolders(dir string) {
 	}
 
 	if isFileTool && c.result.Gap == "" {
-		c.result.Gap = outcome.GapFolders
+		c.result.Gap = outcome.GapDirectories
 	}
 }
 

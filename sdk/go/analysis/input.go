@@ -113,7 +113,7 @@ func parse(text string) (pci.Value, error) {
 func (c *call) readInput() {
 	text, _ := c.jsonOf(c.input)
 	args, err := parse(text)
-	if err == nil && len(attachment.In(args)) > 0 {
+	if err == nil && len(attachment.DigestsIn(args)) > 0 {
 		text = c.resolve(args)
 		args, err = parse(text)
 	}

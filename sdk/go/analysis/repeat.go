@@ -25,9 +25,9 @@ const (
 // ErrDiffers indicates an analysis that no honest leader would have recorded.
 var ErrDiffers = errors.New("the leader's analysis does not match the call")
 
-// Repeat checks the analysis in the ledger entry of a tool call. recorded is nil if the entry has none. texts has the
+// Replay checks the analysis in the ledger entry of a tool call. recorded is nil if the entry has none. texts has the
 // attachments that are at hand. The result is a phrase such as [Confirmed], and an error wraps [ErrDiffers].
-func (e *Engine) Repeat(
+func (e *Engine) Replay(
 	policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
 ) (result string, err error) {
 	signed := readStep(data, texts)
@@ -66,7 +66,7 @@ func (e *Engine) Repeat(
 func (s *step) hasInnerDigest() bool {
 	text, _ := s.jsonOf(s.input)
 	args, err := parse(text)
-	return err == nil && len(attachment.In(args)) > 0
+	return err == nil && len(attachment.DigestsIn(args)) > 0
 }
 
 // factsOf returns an analysis as JSON, without its versions.

@@ -61,7 +61,7 @@ func (c *conditions) clears(rule *effect.Rule) bool {
 		return false
 	}
 
-	holds, _ := c.evaluationFor(rule).Holds(rule.When.Text) // it holds after an error
+	holds, _ := c.evaluationFor(rule).Evaluate(rule.When.Text) // it holds after an error
 
 	// The missing part of the input could make it true.
 	if !holds && c.call.result.Gap == outcome.GapPrivate {

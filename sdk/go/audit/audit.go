@@ -76,12 +76,12 @@ type audit struct {
 	more     bool               // the node has more
 	report   Report
 
-	texts    []wire.EntryText // read, but not used yet
-	textsEnd int64            // first entry that they do not cover
+	texts    []wire.EntryAttachment // read, but not used yet
+	textsEnd int64                  // first entry that they do not cover
 }
 
 // Run audits the ledger up to the newest certificate. The report says how far it got, even if there is an error.
-// The error matches [ErrNotValid] if the ledger is wrong, and [wire.ErrNotFound] if it has no certificate yet.
+// The error matches [ErrInvalid] if the ledger is wrong, and [wire.ErrNotFound] if it has no certificate yet.
 func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if cfg.Source == nil || cfg.Store == nil {
 		return Report{}, errors.New("audit: Source and Store must be set")

@@ -101,7 +101,7 @@ func digestText(d *federation.Document) string { return fmt.Sprintf("%x", d.Dige
 // in steps of some hundred entries.
 func newServed(t *testing.T, sessions int, change ...func(*federation.Document)) *served {
 	t.Helper()
-	r := testregion.New(t, fsmtest.New(4, 1, append([]func(*federation.Document){fsmtest.Open}, change...)...), "a")
+	r := testregion.New(t, fsmtest.New(4, 1, append([]func(*federation.Document){fsmtest.OpenRegistration}, change...)...), "a")
 	s := &served{region: r, docs: map[string][]byte{digestText(r.Document()): r.Document().Canonical()}}
 	s.grow(t, "s", sessions)
 	return s
@@ -156,7 +156,7 @@ func (s *served) wantInvalid(t *testing.T, st store.Store, says string, change .
 		f(&cfg)
 	}
 	report, err := audit.Run(t.Context(), cfg)
-	if !errors.Is(err, audit.ErrNotValid) || !strings.Contains(err.Error(), says) {
+	if !errors.Is(err, audit.ErrInvalid) || !strings.Contains(err.Error(), says) {
 		t.Fatalf("found %v, want %q", err, says)
 	}
 	return report
@@ -247,7 +247,7 @@ func TestAuditEndsWithItsContext(t *testing.T) {
 			cancel()
 		}
 	}
-	if _, err := audit.Run(ctx, cfg); !errors.Is(err, context.Canceled) || errors.Is(err, audit.ErrNotValid) {
+	if _, err := audit.Run(ctx, cfg); !errors.Is(err, context.Canceled) || errors.Is(err, audit.ErrInvalid) {
 		t.Errorf("canceled audit = %v, want context.Canceled and not ErrNotValid", err)
 	}
 }
@@ -466,7 +466,7 @@ func TestAuditOfAForkedLedger(t *testing.T) {
 
 // TestAuditUnderDocuments: the ledger may use a later document than the auditor's, but not an earlier one.
 func TestAuditUnderDocuments(t *testing.T) {
-	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")
 	s := &served{region: r, docs: map[string][]byte{digestText(r.Document()): r.Document().Canonical()}}
 	first := r.Document()
 	s.grow(t, "s", 10)
@@ -488,9 +488,9 @@ func TestAuditUnderDocuments(t *testing.T) {
 		"none at hand":   {nil, true},
 		"the first":      {first, true},
 		"the second":     {next.Document, true},
-		"one to come":    {next.Next(fsmtest.Open).Document, false},
+		"one to come":    {next.Next(fsmtest.OpenRegistration).Document, false},
 		"another first":  {fsmtest.New(1, 1).Document, false},
-		"another second": {fsmtest.New(1, 1, fsmtest.Open).Next(fsmtest.Lenient).Document, false},
+		"another second": {fsmtest.New(1, 1, fsmtest.OpenRegistration).Next(fsmtest.Lenient).Document, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := s.config(store.NewMemory())
@@ -499,7 +499,7 @@ func TestAuditUnderDocuments(t *testing.T) {
 			switch {
 			case c.valid && (err != nil || report.Document.Version != 2 || report.Certificates != 2):
 				t.Errorf("audit = %+v, %v; want document version 2 and 2 certificates", report, err)
-			case !c.valid && !errors.Is(err, audit.ErrNotValid):
+			case !c.valid && !errors.Is(err, audit.ErrInvalid):
 				t.Errorf("audit = %+v, %v; want ErrNotValid", report, err)
 			}
 		})
@@ -508,7 +508,7 @@ func TestAuditUnderDocuments(t *testing.T) {
 	delete(s.docs, digestText(next.Document))
 	cfg := s.config(store.NewMemory())
 	cfg.Document = first
-	if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrNotValid) || !errors.Is(err, wire.ErrNotFound) {
+	if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrInvalid) || !errors.Is(err, wire.ErrNotFound) {
 		t.Errorf("a document that the node does not give: %v", err)
 	}
 
@@ -536,7 +536,7 @@ func TestAuditCannotBeMade(t *testing.T) {
 		copied := *s
 		cfg := copied.config(store.NewMemory())
 		c.change(&copied, &cfg)
-		if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrNotValid) || !strings.Contains(err.Error(), c.says) {
+		if _, err := audit.Run(t.Context(), cfg); err == nil || errors.Is(err, audit.ErrInvalid) || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want %q", name, err, c.says)
 		}
 	}
@@ -550,7 +550,7 @@ func TestAuditCannotBeMade(t *testing.T) {
 	again.region = testregion.New(t, s.region.Fed, "b")
 	seal := again.region.Seal()
 	again.newest = again.region.Certify(seal)
-	if _, err := audit.Run(t.Context(), again.config(st)); err == nil || errors.Is(err, audit.ErrNotValid) || !strings.Contains(err.Error(), "directory") {
+	if _, err := audit.Run(t.Context(), again.config(st)); err == nil || errors.Is(err, audit.ErrInvalid) || !strings.Contains(err.Error(), "directory") {
 		t.Errorf("the store of another region: %v", err)
 	}
 }

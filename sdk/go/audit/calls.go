@@ -19,14 +19,14 @@ import (
 
 // Analyzer repeats the leader's analysis of a tool call. The Engine of package sdk/go/analysis implements it.
 type Analyzer interface {
-	Repeat(
+	Replay(
 		policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
 	) (result string, err error)
 }
 
-// TextSource is a [Source] that also has attachments, as [client.Client] has.
-type TextSource interface {
-	EntryTexts(ctx context.Context, from int64, token string) (*wire.EntryTexts, error)
+// AttachmentSource is a [Source] that also has attachments, as [client.Client] has.
+type AttachmentSource interface {
+	EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error)
 }
 
 // Calls counts what an audit has found about tool calls. It leaves out those of earlier audits.
@@ -56,7 +56,7 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*fsm.Entry) (cover
 		}
 
 		data := entry.Envelope.Payload.Data
-		result, err := a.cfg.Analyzer.Repeat(policy, data, texts, entry.Analysis)
+		result, err := a.cfg.Analyzer.Replay(policy, data, texts, entry.Analysis)
 		if err != nil {
 			return 0, notValid("entry %d: %w", entry.Index, err)
 		}
@@ -83,8 +83,8 @@ func isCall(entry *fsm.Entry) bool {
 // textsOf returns the attachments that the source has for an entry. Entries must be asked for in order. The source
 // need not be trusted, because the analysis finds an attachment by its digest.
 func (a *audit) textsOf(ctx context.Context, entry *fsm.Entry) (texts []attachment.Text, err error) {
-	source, hasTexts := a.cfg.Source.(TextSource)
-	if !hasTexts || len(attachment.In(entry.Envelope.Payload.Data)) == 0 {
+	source, hasTexts := a.cfg.Source.(AttachmentSource)
+	if !hasTexts || len(attachment.DigestsIn(entry.Envelope.Payload.Data)) == 0 {
 		return nil, nil
 	}
 
@@ -107,13 +107,13 @@ func (a *audit) textsOf(ctx context.Context, entry *fsm.Entry) (texts []attachme
 }
 
 // readTexts reads the page of attachments that begins at an entry. The report counts the calls that lack theirs.
-func (a *audit) readTexts(ctx context.Context, source TextSource, from int64) error {
+func (a *audit) readTexts(ctx context.Context, source AttachmentSource, from int64) error {
 	const prunedSkip = 256
 
 	a.texts = nil
 	a.textsEnd = math.MaxInt64
 
-	page, err := source.EntryTexts(ctx, from, a.cfg.Token)
+	page, err := source.EntryAttachments(ctx, from, a.cfg.Token)
 	problem, responded := errors.AsType[*wire.Problem](err)
 	switch {
 	case errors.Is(err, wire.ErrPruned):
@@ -125,7 +125,7 @@ func (a *audit) readTexts(ctx context.Context, source TextSource, from int64) er
 		return err
 	}
 
-	a.texts = page.Texts
+	a.texts = page.Attachments
 	if page.Next != nil {
 		a.textsEnd = *page.Next
 	}

@@ -16,16 +16,16 @@ import (
 // withTexts is a node that serves one attachment on each page.
 type withTexts struct {
 	*served
-	texts []wire.EntryText
+	texts []wire.EntryAttachment
 }
 
-func (s *withTexts) EntryTexts(_ context.Context, from int64, _ string) (*wire.EntryTexts, error) {
+func (s *withTexts) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
 	for i, text := range s.texts {
 		if text.Index >= from {
-			return &wire.EntryTexts{Texts: s.texts[i : i+1], Next: new(text.Index + 1)}, nil
+			return &wire.EntryAttachments{Attachments: s.texts[i : i+1], Next: new(text.Index + 1)}, nil
 		}
 	}
-	return &wire.EntryTexts{}, nil
+	return &wire.EntryAttachments{}, nil
 }
 
 // call records and certifies a harmful call. A dishonest leader hides its effects.
@@ -42,7 +42,7 @@ func (s *withTexts) call(t *testing.T, id string, honest bool) {
 	}
 
 	receipt := s.region.Apply(fsm.EncodeProofs(s.region.Now, [][]byte{proof.Canonical()}, found)).Receipts[0]
-	s.texts = append(s.texts, wire.EntryText{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text})
+	s.texts = append(s.texts, wire.EntryAttachment{Index: receipt.Index, Salt: hex.EncodeToString(text.Salt[:]), Text: text.Text})
 	s.certify(t, s.region.Seal())
 }
 

@@ -8,7 +8,7 @@
 //   - with [Config.Analyzer], no analysis of a tool call is provably false ([Report.Calls] has those not confirmed);
 //   - the ledger has used the auditor's own document ([Config.Document]), if there is one, or a successor of it.
 //
-// An error that wraps [ErrNotValid] names the wrong entry, tile or certificate. Any other error means that the audit
+// An error that wraps [ErrInvalid] names the wrong entry, tile or certificate. Any other error means that the audit
 // could not finish.
 //
 // An audit stores what it has executed, so the next one only checks the new entries. It does not check entries without

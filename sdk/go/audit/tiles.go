@@ -66,7 +66,7 @@ func readAhead(
 }
 
 // Tiles reads the tiles of a ledger and checks them against the root of its tree. Errors are those of the source, or
-// wrap [ErrNotValid].
+// wrap [ErrInvalid].
 type Tiles struct {
 	// Save is called with each checked tile of hashes, sometimes more than once. It may be nil.
 	Save func(t tlog.Tile, data []byte)
@@ -167,7 +167,7 @@ func (t *Tiles) Backward() iter.Seq2[Entry, error] {
 	}
 }
 
-// ParseEntry is [fsm.ParseEntry] with an error that wraps [ErrNotValid].
+// ParseEntry is [fsm.ParseEntry] with an error that wraps [ErrInvalid].
 func ParseEntry(data []byte) (*fsm.Entry, error) {
 	e, err := fsm.ParseEntry(data)
 	if err != nil {
@@ -310,9 +310,9 @@ func (h *hashTiles) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 	}
 }
 
-// ErrNotValid is wrapped by every error that shows a fault in a ledger.
-var ErrNotValid = errors.New("the ledger is not valid")
+// ErrInvalid is wrapped by every error that shows a fault in a ledger.
+var ErrInvalid = errors.New("the ledger is not valid")
 
 func notValid(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", ErrNotValid, fmt.Errorf(format, args...))
+	return fmt.Errorf("%w: %w", ErrInvalid, fmt.Errorf(format, args...))
 }

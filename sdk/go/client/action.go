@@ -118,8 +118,8 @@ func (a Action) meta() map[string]any {
 	return meta
 }
 
-// Opening returns the payload that opens a session without a call. A first call also opens its session.
-func Opening(id string) (*Payload, error) {
+// OpenPayload returns the payload that opens a session without a call. A first call also opens its session.
+func OpenPayload(id string) (*Payload, error) {
 	return payloadOf(action.SessionOpen, map[string]any{"session": id})
 }
 

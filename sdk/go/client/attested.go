@@ -16,8 +16,8 @@ import (
 // waitMargin is the part of an attempt's timeout that is left for the network.
 const waitMargin = 5 * time.Second
 
-// ErrNotYet indicates that a wait ended before the finality was reached.
-var ErrNotYet = errors.New("not reached yet")
+// ErrFinalityNotReached indicates that a wait ended before the finality was reached.
+var ErrFinalityNotReached = errors.New("not reached yet")
 
 // reached reports whether a receipt has a finality. An attested proof is also committed.
 func reached(r *wire.Receipt, finality string) bool {
@@ -30,7 +30,7 @@ func reached(r *wire.Receipt, finality string) bool {
 // Await waits until a proof has a finality, [FinalityCommitted], [FinalityAttested] or [FinalityRoot]. The id is that
 // of [Client.Receipt].
 //
-// If the context ends first, the error matches [ErrNotYet], and the receipt is the last one seen, or nil.
+// If the context ends first, the error matches [ErrFinalityNotReached], and the receipt is the last one seen, or nil.
 // A committed proof stays committed. It is attested as soon as a quorum of the regions has executed it.
 // A federation of one region attests nothing, so waiting for that returns an error.
 func (c *Client) Await(ctx context.Context, id, finality string) (*wire.Receipt, error) {
@@ -57,7 +57,7 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*wire.Receipt,
 
 		// Pause, because a node that is shutting down answers early.
 		if err := periodic.Sleep(ctx, c.cfg.BackoffMin); err != nil {
-			return last, fmt.Errorf("wait until %s is %s: %w: %w", id, finality, ErrNotYet, context.Cause(ctx))
+			return last, fmt.Errorf("wait until %s is %s: %w: %w", id, finality, ErrFinalityNotReached, context.Cause(ctx))
 		}
 	}
 }
@@ -72,7 +72,7 @@ func (c *Client) waitQuery(finality string) url.Values {
 // [Client.Receipt]. Anybody can check a bundle offline, with package sdk/go/verify. Bundle itself checks nothing. A
 // node gives it only to readers and to the agent that signed the entry: see [Config.Keys] and [Client.WithToken].
 //
-// If there is no certificate yet, the error matches [ErrNotYet]. With wait, Bundle first waits for one until the
+// If there is no certificate yet, the error matches [ErrFinalityNotReached]. With wait, Bundle first waits for one until the
 // context ends.
 func (c *Client) Bundle(ctx context.Context, id string, wait bool) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", attestedIf(wait))
@@ -102,7 +102,7 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 
 		text, err := getOwn[json.RawMessage](ctx, c, what, path, q)
 		if p, ok := errors.AsType[*wire.Problem](err); ok && p.Status == http.StatusConflict {
-			err = fmt.Errorf("%w: %w", ErrNotYet, err)
+			err = fmt.Errorf("%w: %w", ErrFinalityNotReached, err)
 			if wait {
 				if ended := periodic.Sleep(ctx, c.cfg.BackoffMin); ended == nil {
 					continue
@@ -111,7 +111,7 @@ func (c *Client) bundle(ctx context.Context, what, path, finality string) ([]byt
 		}
 
 		if err != nil && ctx.Err() != nil {
-			err = fmt.Errorf("%w: %w", ErrNotYet, err)
+			err = fmt.Errorf("%w: %w", ErrFinalityNotReached, err)
 		}
 		return *text, err
 	}

@@ -65,13 +65,13 @@ func TestAwait(t *testing.T) {
 		},
 		"not in time": {
 			time.Hour, func() *http.Response { return finalReceipt("ab", "committed") }, time.Minute, "committed",
-			client.ErrNotYet, 3,
+			client.ErrFinalityNotReached, 3,
 		},
 		"found at the second attempt": {
 			40 * time.Second, func() *http.Response { return problem(404) }, time.Minute, "attested", nil, 2,
 		},
 		"never there": {
-			time.Hour, func() *http.Response { return problem(404) }, 30 * time.Second, "", client.ErrNotYet, 2,
+			time.Hour, func() *http.Response { return problem(404) }, 30 * time.Second, "", client.ErrFinalityNotReached, 2,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -108,7 +108,7 @@ func TestAwaitRefuses(t *testing.T) {
 	if _, err := c.Await(t.Context(), "ab", "soon"); err == nil || len(s.calls) != 0 {
 		t.Errorf("an unknown finality: %v", err)
 	}
-	if _, err := c.Await(t.Context(), "ab", wire.FinalityAttested); err == nil || errors.Is(err, client.ErrNotYet) || len(s.calls) != 1 {
+	if _, err := c.Await(t.Context(), "ab", wire.FinalityAttested); err == nil || errors.Is(err, client.ErrFinalityNotReached) || len(s.calls) != 1 {
 		t.Errorf("a node that does not wait: %v", err)
 	}
 }
@@ -125,7 +125,7 @@ func TestBundle(t *testing.T) {
 
 		s.reply = func(int, *http.Request, string) (*http.Response, error) { return problem(409), nil }
 		s.calls = nil
-		if _, err := newClient(t, s, client.Config{}).SessionBundle(t.Context(), "s/1", false); !errors.Is(err, client.ErrNotYet) || len(s.calls) != 1 || s.calls[0].path != "/v1/sessions/s%2F1/bundle" {
+		if _, err := newClient(t, s, client.Config{}).SessionBundle(t.Context(), "s/1", false); !errors.Is(err, client.ErrFinalityNotReached) || len(s.calls) != 1 || s.calls[0].path != "/v1/sessions/s%2F1/bundle" {
 			t.Errorf("SessionBundle = %v after requests %v; want ErrNotYet after one with an escaped id", err, s.calls)
 		}
 
@@ -133,7 +133,7 @@ func TestBundle(t *testing.T) {
 		defer cancel()
 
 		s.reply = after(time.Now(), time.Hour, func() *http.Response { return problem(409) }, bundle)
-		if _, err := newClient(t, s, client.Config{RetriesMax: -1}).SessionBundle(ctx, "s", true); !errors.Is(err, client.ErrNotYet) {
+		if _, err := newClient(t, s, client.Config{RetriesMax: -1}).SessionBundle(ctx, "s", true); !errors.Is(err, client.ErrFinalityNotReached) {
 			t.Errorf("SessionBundle until the context ends = %v, want ErrNotYet", err)
 		}
 	})
@@ -222,7 +222,7 @@ func TestEvents(t *testing.T) {
 		if got := strings.Join(asked, " "); got != want {
 			t.Errorf("asked for %s", got)
 		}
-		if silence := s.calls[4].at - s.calls[3].at; silence < 3*wire.EventBeat || silence > 4*wire.EventBeat {
+		if silence := s.calls[4].at - s.calls[3].at; silence < 3*wire.HeartbeatInterval || silence > 4*wire.HeartbeatInterval {
 			t.Errorf("a silent stream was given up after %v", silence)
 		}
 	})

@@ -107,7 +107,7 @@ func (b *Batch) Add(ctx context.Context, p *Payload) error {
 			p.Action)
 	case p.Session() != "" && p.StateHash == nil:
 		return b.addStep(ctx, &item{step: p})
-	case p.Builds() && p.StateHash == nil:
+	case p.BuildsOnHead() && p.StateHash == nil:
 		return errors.New("the payload has neither state_hash nor data.session: add one of them")
 	}
 
@@ -231,10 +231,10 @@ func (b *Batch) signStep(ctx context.Context, it *item) (err error) {
 
 	// Denials come in runs, and each one would waste all steps that were signed ahead of it.
 	denied := b.denials[it.step.Session()]
-	if steps.Room() == 0 || (denied != nil && len(steps.Pending()) > 0) {
+	if steps.Available() == 0 || (denied != nil && len(steps.Pending()) > 0) {
 		return nil
 	}
-	if it.step.Builds() && steps.Ahead().Head == "" {
+	if it.step.BuildsOnHead() && steps.Ahead().Head == "" {
 		if b.Region == nil {
 			return fmt.Errorf("the head of session %s is needed to sign this step, and %w",
 				it.step.Session(), ErrOffline)
@@ -340,7 +340,7 @@ func (b *Batch) settle(session string, results []wire.ProofResult) {
 	repeats := false                // an earlier step is sent or signed again
 
 	steps := b.chains[session]
-	for _, settled := range steps.Take(results, time.Now()) {
+	for _, settled := range steps.Settle(results, time.Now()) {
 		it := settled.ID
 		mayUseNewPolicy := b.Known == nil && it.step.PolicyHash == nil && !it.cured
 

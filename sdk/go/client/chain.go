@@ -108,10 +108,10 @@ func (c *Chain[T]) Ahead() wire.Tip { return c.ahead }
 // are pending.
 func (c *Chain[T]) Outdated() bool { return c.outdated && len(c.links) == 0 }
 
-// Room returns how many more steps may be signed now. It is 0 from the first answer until every envelope is settled.
+// Available returns how many more steps may be signed now. It is 0 from the first answer until every envelope is settled.
 // A batch has at most [BatchLinesMax] steps. It is halved after an unexpected result, and doubled after a batch without
 // one.
-func (c *Chain[T]) Room() int {
+func (c *Chain[T]) Available() int {
 	if c.sent || c.outdated {
 		return 0
 	}
@@ -127,7 +127,7 @@ func (c *Chain[T]) Pending() []Link[T] { return c.links }
 //
 // The caller sets data.previous, and only if [Chain.Ahead] is the call whose result it knows.
 func (c *Chain[T]) Sign(s Step[T], sign func(*Payload) (*Proof, error)) (Link[T], error) {
-	if c.Room() == 0 {
+	if c.Available() == 0 {
 		return Link[T]{}, errors.New("sign a step: the chain has no room until its pending steps are settled")
 	}
 
@@ -158,7 +158,7 @@ func (c *Chain[T]) place(next Step[T]) (_ *Payload, state string, err error) {
 	switch {
 	case payload.Action == action.SessionOpen:
 		return &payload, session.Init.String(), nil
-	case !payload.Builds():
+	case !payload.BuildsOnHead():
 		return nil, "", fmt.Errorf("sign a step: the action %s is not a step of a session", payload.Action)
 	case c.ahead.Head == "" && payload.Action != action.SessionTransition:
 		return nil, "", errors.New("sign a step: the session is not open")
@@ -209,7 +209,7 @@ func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 	return l
 }
 
-// Take settles the pending envelopes and returns one settlement for each, in order. Only the [Undecided] ones stay
+// Settle settles the pending envelopes and returns one settlement for each, in order. Only the [Undecided] ones stay
 // pending. Refusals are reported in the settlements; see [StepStatus] for what to do about each.
 //
 // results[i] is the answer to Pending()[i]. A missing or zero result means that there was no answer. now is the time
@@ -217,7 +217,7 @@ func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 //
 // Steps are recorded in the order of signing, with one exception: a predicted denial can die while the steps after
 // it are recorded.
-func (c *Chain[T]) Take(results []wire.ProofResult, now time.Time) []Settlement[T] {
+func (c *Chain[T]) Settle(results []wire.ProofResult, now time.Time) []Settlement[T] {
 	settlements := make([]Settlement[T], len(c.links))
 	neverNode := make(map[string]bool, len(c.links))
 	var undecided []Link[T]

@@ -35,10 +35,10 @@ type Sender struct {
 	IhsanScore float64 // default: [IhsanScoreDefault]
 	SNRScore   float64 // default: [SNRScoreDefault]
 	Urgency    string  // REAL_TIME or BATCH; default: REAL_TIME
-	Texts      string  // how free text is sent: [TextsBeside], [TextsNone] or [TextsPlain]; default: TextsBeside
-	// Folders are sent with the input of each call, so that the region can analyze its paths. [Client.OpenSession]
-	// defaults them to [WorkingFolders].
-	Folders Folders
+	Texts      string  // how free text is sent: [TextsAttached], [TextsNone] or [TextsPlain]; default: TextsAttached
+	// Directories are sent with the input of each call, so that the region can analyze its paths. [Client.OpenSession]
+	// defaults them to [WorkingDirectories].
+	Directories Directories
 	// Effects derives the effects of a call that declares none, or returns nil. Effects of package sdk/go/shell also
 	// reads the disk, which the region cannot see. A private shell command needs it: see [Payload.WithEffects].
 	Effects func(
@@ -102,7 +102,7 @@ func ParsePayload(data []byte) (*Payload, error) {
 	p := &Payload{Action: o.Text("action", 128)}
 	p.Data, _ = o.Any("data")
 	if p.Data.Kind() != pci.ObjectKind {
-		o.Fault("field data is required and must be an object")
+		o.Failf("field data is required and must be an object")
 	}
 
 	if o.Has("policy_hash") {
@@ -118,8 +118,8 @@ func ParsePayload(data []byte) (*Payload, error) {
 	return p, nil
 }
 
-// Builds reports whether the action builds on a head of its session, and so needs a state_hash.
-func (p *Payload) Builds() bool { return action.Of(p.Action).BuildsOnHead }
+// BuildsOnHead reports whether the action builds on a head of its session, and so needs a state_hash.
+func (p *Payload) BuildsOnHead() bool { return action.Of(p.Action).BuildsOnHead }
 
 // IsCall reports whether the payload is a tool call, which is a transition to computing.
 func (p *Payload) IsCall() bool {
@@ -196,7 +196,7 @@ func Complete(payload *Payload, sender Sender, known Context) (*Proof, error) {
 	if opens {
 		draft.StateHash = known.Document
 	}
-	if (opens || !payload.Builds()) && known.Region != "" && !payload.has("region") {
+	if (opens || !payload.BuildsOnHead()) && known.Region != "" && !payload.has("region") {
 		if draft.Data, err = withMember(payload.Data, "region", known.Region); err != nil {
 			return nil, fmt.Errorf("complete a payload: %w", err)
 		}
@@ -231,7 +231,7 @@ func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, er
 	if err != nil {
 		return nil, err
 	}
-	if p.Builds() && p.StateHash == nil {
+	if p.BuildsOnHead() && p.StateHash == nil {
 		tip, err := c.Tip(ctx, p.Session())
 		opens := p.IsCall() && errors.Is(err, wire.ErrNotFound)
 		if err != nil && !opens {

@@ -92,8 +92,8 @@ func TestBuilds(t *testing.T) {
 
 	for _, row := range rows {
 		p := client.Payload{Action: row[1]}
-		if want := strings.HasPrefix(row[2], "`session"); p.Builds() != want {
-			t.Errorf("Builds of %s is %t, want %t as in docs/reference/protocol.md", p.Action, p.Builds(), want)
+		if want := strings.HasPrefix(row[2], "`session"); p.BuildsOnHead() != want {
+			t.Errorf("Builds of %s is %t, want %t as in docs/reference/protocol.md", p.Action, p.BuildsOnHead(), want)
 		}
 	}
 }

@@ -22,7 +22,7 @@ import (
 
 const (
 	// eventSilence is the time without a message after which a stream counts as broken.
-	eventSilence  = 3 * wire.EventBeat
+	eventSilence  = 3 * wire.HeartbeatInterval
 	eventBytesMax = 256 << 10 // all lines of an event together
 )
 

@@ -7,27 +7,27 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// Folders say where a call runs, as absolute paths. Without them, the region analyzes a shell command in a made-up
+// Directories say where a call runs, as absolute paths. Without them, the region analyzes a shell command in a made-up
 // project, and cannot tell whether a file tool leaves the project.
-type Folders struct {
+type Directories struct {
 	Dir     string // working directory
 	Project string
 	Home    string
 }
 
 // Fields returns the object in data.folders.
-func (f Folders) Fields() map[string]any {
+func (f Directories) Fields() map[string]any {
 	return map[string]any{"dir": f.Dir, "project": f.Project, "home": f.Home}
 }
 
-// WorkingFolders returns the folders of this process, or the zero value if it has no working directory or no home.
-func WorkingFolders() Folders {
+// WorkingDirectories returns the folders of this process, or the zero value if it has no working directory or no home.
+func WorkingDirectories() Directories {
 	dir, dirErr := os.Getwd()
 	home, homeErr := os.UserHomeDir()
 	if dirErr != nil || homeErr != nil {
-		return Folders{}
+		return Directories{}
 	}
-	return Folders{Dir: dir, Project: projectOf(dir, home), Home: home}
+	return Directories{Dir: dir, Project: projectOf(dir, home), Home: home}
 }
 
 // projectOf returns the nearest directory from dir upward that has a ".git" and is not the home, or else dir. The guard
@@ -44,13 +44,13 @@ func projectOf(dir, home string) string {
 // withFolders adds the sender's folders to a call whose whole input the region will receive. A region refuses a call
 // that has a digest of folders but lacks an attachment.
 func (p *Payload) withFolders(sender Sender) (*Payload, error) {
-	folders := sender.Folders
-	if folders == (Folders{}) || sender.Texts == TextsNone || !p.IsCall() {
+	folders := sender.Directories
+	if folders == (Directories{}) || sender.Texts == TextsNone || !p.IsCall() {
 		return p, nil
 	}
 
 	input, hasInput := p.Data.Get("input")
-	if !hasInput || len(attachment.In(input)) > 0 {
+	if !hasInput || len(attachment.DigestsIn(input)) > 0 {
 		return p, nil
 	}
 	return p.With("folders", folders.Fields())

@@ -35,8 +35,8 @@ type Note struct {
 	Cleared  []string // ids of the conditions of rules that are false for this note
 }
 
-// Remembered is the result of [Client.Remember].
-type Remembered struct {
+// RememberResult is the result of [Client.Remember].
+type RememberResult struct {
 	ID      string
 	Known   bool          // a live memory of the scope has this text, so nothing was stored; ID is that memory
 	Masked  bool          // the text had secrets
@@ -56,7 +56,7 @@ func (e *ApprovalError) Error() string {
 
 // Remember masks the secrets in a note with [Sender.Mask], and stores it. It is safe to repeat after any error. The
 // error is an [*ApprovalError] if a person must approve the note, and a [*pci.Reject] if the region refuses it.
-func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remembered, error) {
+func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*RememberResult, error) {
 	if sender.Mask == nil {
 		return nil, errors.New("remember: set Sender.Mask to Mask of package guard/secret, so that no secret is stored")
 	}
@@ -86,7 +86,7 @@ func (c *Client) Remember(ctx context.Context, note Note, sender Sender) (*Remem
 		return nil, err
 	}
 
-	r := &Remembered{Masked: note.Text != given}
+	r := &RememberResult{Masked: note.Text != given}
 	for _, m := range similar {
 		if m.Text == note.Text && (note.Replaces == "" || note.Replaces == m.Replaces) {
 			r.ID = m.ID

@@ -17,8 +17,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// AddedMax is the number of actions that [Recorder.Add] takes before [Recorder.Flush] must return their results.
-const AddedMax = 4096
+// RecorderBacklogMax is the number of actions that [Recorder.Add] takes before [Recorder.Flush] must return their results.
+const RecorderBacklogMax = 4096
 
 // idleRoundsMax is the number of requests in a row that may record nothing, although the region answers. A wrong clock
 // causes them.
@@ -73,8 +73,8 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 	if s.AgentID == "" {
 		s.AgentID, _ = c.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
 	}
-	if s.Folders == (Folders{}) {
-		s.Folders = WorkingFolders()
+	if s.Directories == (Directories{}) {
+		s.Directories = WorkingDirectories()
 	}
 
 	r := &Recorder{client: c, signer: s, name: id, id: id}
@@ -146,8 +146,8 @@ func (r *Recorder) ask(ctx context.Context, call *step) error {
 	return err
 }
 
-// Finished is an action that has run without asking the region.
-type Finished struct {
+// FinishedAction is an action that has run without asking the region.
+type FinishedAction struct {
 	Action
 	Failed bool
 	Took   time.Duration
@@ -158,7 +158,7 @@ type Finished struct {
 // without the region's consent.
 //
 // The error matches [ErrNoEffects] for a private shell command whose effects are neither declared nor derived.
-func (r *Recorder) Add(finished Finished) error {
+func (r *Recorder) Add(finished FinishedAction) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -166,8 +166,8 @@ func (r *Recorder) Add(finished Finished) error {
 	case finished.Approval != "":
 		return fmt.Errorf("add %q: only the region knows whether an approval is still valid: "+
 			"ask it with Do before the action runs", finished.Tool)
-	case len(r.added) >= AddedMax:
-		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush", finished.Tool, AddedMax)
+	case len(r.added) >= RecorderBacklogMax:
+		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush", finished.Tool, RecorderBacklogMax)
 	}
 
 	p, err := finished.Transition(r.id, session.Computing)
@@ -314,7 +314,7 @@ func (r *Recorder) sign() error {
 
 		var err error
 		switch {
-		case r.chain.Room() == 0, !next.closing && r.needsReplacement():
+		case r.chain.Available() == 0, !next.closing && r.needsReplacement():
 			return nil
 		case next.closing && (isTerminated || ahead.Head == ""):
 			next.done = true
@@ -380,7 +380,7 @@ func (r *Recorder) send(ctx context.Context) (died, err error) {
 	}
 
 	results, err := r.client.SubmitAll(ctx, lines)
-	for _, settled := range r.chain.Take(results, time.Now()) {
+	for _, settled := range r.chain.Settle(results, time.Now()) {
 		s := settled.ID
 		s.result = settled.ProofResult
 		if settled.Follows {

@@ -67,7 +67,7 @@ func (a Action) requestText(s Sender) (*attachment.Text, error) {
 	}
 
 	// An approval binds the folders and the form of the input, so with others this is another call.
-	whole, wholeErr := json.Marshal([]any{a.data(), cmp.Or(s.Folders, WorkingFolders()), s.Texts == TextsPlain})
+	whole, wholeErr := json.Marshal([]any{a.data(), cmp.Or(s.Directories, WorkingDirectories()), s.Texts == TextsPlain})
 	shown, shownErr := json.Marshal(map[string]any{"tool": a.Tool, "args": a.Input})
 	if err := cmp.Or(wholeErr, shownErr); err != nil {
 		return nil, err
@@ -99,8 +99,8 @@ func (c *Client) Request(ctx context.Context, agentID, call string, key pci.Sign
 	return found, nil
 }
 
-// Inbox selects requests. The zero value selects all, which only readers may list.
-type Inbox struct {
+// InboxQuery selects requests. The zero value selects all, which only readers may list.
+type InboxQuery struct {
 	// Approver is a public key. It selects the requests that this key may approve. Readers and that key get their
 	// texts. Other agents of the approver's owner, such as its laptop, get them with [wire.Request.Hidden].
 	Approver *[32]byte
@@ -110,19 +110,19 @@ type Inbox struct {
 	Call  string               // the beginning of a call's id
 }
 
-// Inbox is [Client.InboxPart] for a caller that needs all selected requests. It fails if there are over 10,240.
-func (c *Client) Inbox(ctx context.Context, wanted Inbox) ([]wire.Request, error) {
-	all, more, err := c.InboxPart(ctx, wanted, inboxPagesMax*inboxPageSize)
+// Inbox is [Client.InboxPage] for a caller that needs all selected requests. It fails if there are over 10,240.
+func (c *Client) Inbox(ctx context.Context, wanted InboxQuery) ([]wire.Request, error) {
+	all, more, err := c.InboxPage(ctx, wanted, inboxPagesMax*inboxPageSize)
 	if more {
 		return nil, errors.New("too many calls ask for approval to list them all: name a call or an approver")
 	}
 	return all, err
 }
 
-// InboxPart lists at most countMax requests, sorted by age. One agent with its replicas gets at most a fifth of the
+// InboxPage lists at most countMax requests, sorted by age. One agent with its replicas gets at most a fifth of the
 // places, so its flood hides no other agent. more is true if some are left out, and these may be older. It fails if a
 // text does not match the id of its call.
-func (c *Client) InboxPart(ctx context.Context, wanted Inbox, countMax int) (_ []wire.Request, more bool, _ error) {
+func (c *Client) InboxPage(ctx context.Context, wanted InboxQuery, countMax int) (_ []wire.Request, more bool, _ error) {
 	const what = "list the calls that ask for approval"
 	query := wanted.query()
 	part := inboxPart{countMax: countMax, seen: map[[2]string]int{}}
@@ -152,7 +152,7 @@ func (c *Client) InboxPart(ctx context.Context, wanted Inbox, countMax int) (_ [
 	return part.requests, part.leftOut || !ended, nil
 }
 
-// inboxPart collects the requests of [Client.InboxPart].
+// inboxPart collects the requests of [Client.InboxPage].
 type inboxPart struct {
 	countMax int
 	requests []wire.Request
@@ -181,7 +181,7 @@ func (p *inboxPart) add(page []wire.Request) (floods bool, _ error) {
 	return floods, nil
 }
 
-func (in *Inbox) query() url.Values {
+func (in *InboxQuery) query() url.Values {
 	query := url.Values{"limit": {strconv.Itoa(inboxPageSize)}}
 	if in.Approver != nil {
 		query.Set("approver", hex.EncodeToString(in.Approver[:]))

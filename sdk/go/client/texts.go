@@ -24,9 +24,9 @@ import (
 // folders, the description and the rationale. The ledger is kept for ever and copied to other regions, so by default it
 // contains only digests of the texts.
 const (
-	TextsBeside = "beside" // the region stores the texts beside the ledger, and an operator can erase them
-	TextsNone   = "none"   // the texts are not sent; keep the payload to prove later what was signed
-	TextsPlain  = "plain"  // the texts are in the envelope, and nobody can erase them
+	TextsAttached = "beside" // the region stores the texts beside the ledger, and an operator can erase them
+	TextsNone     = "none"   // the texts are not sent; keep the payload to prove later what was signed
+	TextsPlain    = "plain"  // the texts are in the envelope, and nobody can erase them
 )
 
 // Proof is a signed envelope with the texts that belong to it.
@@ -51,12 +51,12 @@ func DeriveSalt(seed [32]byte, text string) attachment.Text {
 // detach handles the payload's free text in a mode of [Sender.Texts]. It returns the texts to send.
 func (p *Payload) detach(mode string) (*Payload, []attachment.Text, error) {
 	switch mode {
-	case "", TextsBeside, TextsNone:
+	case "", TextsAttached, TextsNone:
 	case TextsPlain:
 		return p, nil, nil
 	default:
 		return nil, nil, fmt.Errorf("the mode for texts is %q: it must be %s, %s or %s",
-			mode, TextsBeside, TextsNone, TextsPlain)
+			mode, TextsAttached, TextsNone, TextsPlain)
 	}
 
 	p, texts, err := p.Detach(freeTexts(p.Action)...)
@@ -154,7 +154,7 @@ func (d *detacher) digest(name string, v pci.Value) error {
 	if v.Kind() != pci.StringKind || name == "input" {
 		t.Text = v.Canonical()
 	}
-	if t.Text == "" || v.Kind() == pci.NullKind || len(attachment.In(v)) > 0 {
+	if t.Text == "" || v.Kind() == pci.NullKind || len(attachment.DigestsIn(v)) > 0 {
 		d.data = v.AppendCanonical(d.data)
 		return nil
 	}
@@ -175,14 +175,14 @@ func (d *detacher) digest(name string, v pci.Value) error {
 	return nil
 }
 
-// EntryTexts returns texts beside the ledger, beginning with those of one entry. It needs the same token as
+// EntryAttachments returns texts beside the ledger, beginning with those of one entry. It needs the same token as
 // [Client.Texts].
-func (c *Client) EntryTexts(ctx context.Context, from int64, token string) (*wire.EntryTexts, error) {
+func (c *Client) EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error) {
 	q := url.Values{"from": {strconv.FormatInt(from, 10)}}
 	if c.cfg.Stale {
 		q.Set("consistency", "stale")
 	}
-	return read[wire.EntryTexts](ctx, c, fmt.Sprintf("read the texts beside the entries from %d on", from), request{
+	return read[wire.EntryAttachments](ctx, c, fmt.Sprintf("read the texts beside the entries from %d on", from), request{
 		path:  "/v1/texts",
 		query: q,
 		token: token,
@@ -224,7 +224,7 @@ func (c *Client) addReason(ctx context.Context, call *wire.Call, token string) {
 
 	entry, err := c.Entry(ctx, strconv.FormatInt(call.Rejection, 10), token)
 	if err == nil && entry.Sent != nil && !strings.HasPrefix(entry.Sent.Reason, "sha256:") {
-		call.Reason = format.Clip(entry.Sent.Reason, addedTextMax)
+		call.Reason = format.Truncate(entry.Sent.Reason, addedTextMax)
 	}
 }
 
@@ -234,7 +234,7 @@ const addedTextMax = 1000
 // addSent adds the texts of a call's entry, except those of which only a digest is left.
 func addSent(call *wire.Call, sent *wire.Sent) {
 	if !strings.HasPrefix(sent.Description, "sha256:") {
-		call.Description = format.Clip(sent.Description, addedTextMax)
+		call.Description = format.Truncate(sent.Description, addedTextMax)
 	}
 
 	input, err := pci.Parse([]byte(sent.Input), pci.Limits{})
@@ -243,14 +243,14 @@ func addSent(call *wire.Call, sent *wire.Sent) {
 	}
 	call.Command = wire.CommandOf(call.Tool, input)
 	if call.Command == "" && !slices.Contains([]string{"null", "{}", `""`}, sent.Input) {
-		call.Arguments = format.Clip(sent.Input, addedTextMax)
+		call.Arguments = format.Truncate(sent.Input, addedTextMax)
 	}
 }
 
-// Texts returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none if the
+// Attachments returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none if the
 // proof had none, or if they were erased. The token is a reader token, or "" for the client's own rights.
 // An agent gets the texts of its own proofs; see [Config.Keys].
-func (c *Client) Texts(ctx context.Context, id, token string) ([]attachment.Text, error) {
+func (c *Client) Attachments(ctx context.Context, id, token string) ([]attachment.Text, error) {
 	what := "read the texts of proof " + id
 	if token != "" {
 		c = c.WithToken(token)
@@ -260,7 +260,7 @@ func (c *Client) Texts(ctx context.Context, id, token string) ([]attachment.Text
 	if err != nil {
 		return nil, err
 	}
-	texts, err := attachment.ParseTexts(*body)
+	texts, err := attachment.ParseList(*body)
 	if err != nil {
 		return nil, fmt.Errorf("%s: decode the answer: %w", what, err)
 	}

@@ -26,7 +26,7 @@ func TestSigningTexts(t *testing.T) {
 		return proof
 	}
 
-	for mode, texts := range map[string]int{"": 3, client.TextsBeside: 3, client.TextsNone: 0, client.TextsPlain: 0} {
+	for mode, texts := range map[string]int{"": 3, client.TextsAttached: 3, client.TextsNone: 0, client.TextsPlain: 0} {
 		proof := sign(payload, client.Sender{Texts: mode}, client.Context{})
 		data := string(proof.Payload.Data.AppendCanonical(nil))
 		plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
@@ -36,9 +36,9 @@ func TestSigningTexts(t *testing.T) {
 	}
 
 	// The folders go wherever the input goes.
-	folders := client.Folders{Dir: "/home/ada/shop", Project: "/home/ada/shop", Home: "/home/ada"}
-	for mode, sent := range map[string]bool{client.TextsBeside: true, client.TextsNone: false} {
-		proof := sign(payload, client.Sender{Texts: mode, Folders: folders}, client.Context{})
+	folders := client.Directories{Dir: "/home/ada/shop", Project: "/home/ada/shop", Home: "/home/ada"}
+	for mode, sent := range map[string]bool{client.TextsAttached: true, client.TextsNone: false} {
+		proof := sign(payload, client.Sender{Texts: mode, Directories: folders}, client.Context{})
 		data := proof.Payload.Data.Canonical()
 		isSent := strings.Contains(string(proof.Submission()), folders.Home)
 		if isSent != sent || strings.Contains(data, folders.Home) || strings.Contains(data, "effects") {

@@ -50,7 +50,7 @@ func (c *Client) Link(ctx context.Context, q LinkQuery) (*wire.Link, error) {
 
 // RootBundle is like [Client.Bundle], but the federation document of the tree's root is enough to verify its result. It
 // waits until the root has attested an anchor that covers the entry.
-// If the context ends first, the error matches [ErrNotYet].
+// If the context ends first, the error matches [ErrFinalityNotReached].
 func (c *Client) RootBundle(ctx context.Context, id string) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", wire.FinalityRoot)
 }

@@ -55,7 +55,7 @@ func (c *Context) redeem(ctx context.Context, line *Invitation, user User) error
 		return err
 	}
 
-	who := grant.Newcomer{Key: key}
+	who := grant.Invitee{Key: key}
 	public := [][32]byte{key.Public()}
 	if purpose, path := c.SecondKey(); purpose != "" {
 		second, err := c.openSigner(path, user.Passphrase)
@@ -194,7 +194,7 @@ func (t Target) confirm(ctx context.Context) (Admission, error) {
 		return Admission{}, err
 	}
 	if standing.State != grant.Active && standing.State != grant.Lapsed {
-		return Admission{}, &Refusal{Reason: standing.Reason, Sentence: grant.Sentence(standing.Reason)}
+		return Admission{}, &Refusal{Reason: standing.Reason, Sentence: grant.Explain(standing.Reason)}
 	}
 
 	return Admission{

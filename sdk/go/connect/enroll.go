@@ -54,7 +54,7 @@ func (r *Refusal) Unwrap() error { return ErrRefused }
 
 // Enrollment is the result of [Redeem].
 type Enrollment struct {
-	p2p.Standing // waiting or active
+	p2p.AccessStatus // waiting or active
 
 	Document *federation.Document // that the line names; later ones need the light client
 	Region   string
@@ -66,7 +66,7 @@ type Enrollment struct {
 // region is busy or cannot decide, Redeem tries for a minute.
 //
 // Errors match [ErrRefused], [ErrUnreachable] or [ErrUndecided], unless the line or a key is unusable.
-func Redeem(ctx context.Context, h host.Host, line *Invitation, who grant.Newcomer) (*Enrollment, error) {
+func Redeem(ctx context.Context, h host.Host, line *Invitation, who grant.Invitee) (*Enrollment, error) {
 	finder, err := Meet(ctx, h, line)
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func Redeem(ctx context.Context, h host.Host, line *Invitation, who grant.Newcom
 			return nil, err
 		}
 
-		admission.Standing, err = applyAtVoter(ctx, h, finder, p2p.Application{Proof: proof})
+		admission.AccessStatus, err = applyAtVoter(ctx, h, finder, p2p.AccessRequest{Proof: proof})
 		switch {
 		case err == nil:
 			admission.Voters = finder.State()
@@ -125,7 +125,7 @@ func Meet(ctx context.Context, h host.Host, line *Invitation) (*discover.Finder,
 }
 
 // joinProof signs the proof of access.join.
-func joinProof(doc *federation.Document, line *Invitation, who grant.Newcomer) ([]byte, error) {
+func joinProof(doc *federation.Document, line *Invitation, who grant.Invitee) ([]byte, error) {
 	secret := line.Key()
 	draft, err := grant.JoinDraft(doc, line.Region, secret.Public(), who)
 	if err != nil {
@@ -144,13 +144,13 @@ func sign(draft pci.Draft, key pci.Signer) ([]byte, error) {
 
 // Ask returns the standing of the host's key, also if its access has ended. It needs no secret and no quorum. For a key
 // that the region does not know, it returns a [*Refusal].
-func Ask(ctx context.Context, h host.Host, finder *discover.Finder) (p2p.Standing, error) {
-	return applyAtVoter(ctx, h, finder, p2p.Application{})
+func Ask(ctx context.Context, h host.Host, finder *discover.Finder) (p2p.AccessStatus, error) {
+	return applyAtVoter(ctx, h, finder, p2p.AccessRequest{})
 }
 
 // AwaitAccepted waits until operators accept the host's key, however long the region is down. It returns a [*Refusal]
 // if the request is revoked or expires, or else the context's error.
-func AwaitAccepted(ctx context.Context, h host.Host, finder *discover.Finder) (p2p.Standing, error) {
+func AwaitAccepted(ctx context.Context, h host.Host, finder *discover.Finder) (p2p.AccessStatus, error) {
 	for {
 		standing, err := Ask(ctx, h, finder)
 		switch {
@@ -159,8 +159,8 @@ func AwaitAccepted(ctx context.Context, h host.Host, finder *discover.Finder) (p
 		case err != nil: // another voter may answer next time
 		case standing.Accepted:
 			return standing, nil
-		case standing.State != grant.Waiting:
-			return standing, &Refusal{Reason: standing.Reason, Sentence: grant.Sentence(standing.Reason)}
+		case standing.State != grant.Pending:
+			return standing, &Refusal{Reason: standing.Reason, Sentence: grant.Explain(standing.Reason)}
 		}
 
 		if err := periodic.Sleep(ctx, periodic.Vary(acceptPoll)); err != nil {
@@ -169,10 +169,10 @@ func AwaitAccepted(ctx context.Context, h host.Host, finder *discover.Finder) (p
 	}
 }
 
-func applyAtVoter(ctx context.Context, h host.Host, finder *discover.Finder, asked p2p.Application) (p2p.Standing, error) {
+func applyAtVoter(ctx context.Context, h host.Host, finder *discover.Finder, asked p2p.AccessRequest) (p2p.AccessStatus, error) {
 	voter, err := finder.Voter(ctx)
 	if err != nil {
-		return p2p.Standing{}, err
+		return p2p.AccessStatus{}, err
 	}
 	defer finder.Use(voter, true)()
 
@@ -180,14 +180,14 @@ func applyAtVoter(ctx context.Context, h host.Host, finder *discover.Finder, ask
 	if err != nil && !errors.Is(err, ErrRefused) {
 		finder.Failed(voter)
 	}
-	return answer.Standing, err
+	return answer.Status, err
 }
 
 // Apply sends one application to a node that the caller trusts. If that refuses, the error is a [*Refusal].
-func Apply(ctx context.Context, h host.Host, node peer.ID, asked p2p.Application) (p2p.Answer, error) {
-	answer, err := p2p.Apply(ctx, h, node, asked)
+func Apply(ctx context.Context, h host.Host, node peer.ID, asked p2p.AccessRequest) (p2p.AccessResponse, error) {
+	answer, err := p2p.RequestAccess(ctx, h, node, asked)
 	if err == nil && answer.Refusal != "" {
-		err = &Refusal{Reason: answer.Standing.Reason, Sentence: answer.Refusal}
+		err = &Refusal{Reason: answer.Status.Reason, Sentence: answer.Refusal}
 	}
 	return answer, err
 }

@@ -83,10 +83,10 @@ func sleepByWall(ctx context.Context, pause time.Duration) {
 
 // Renew extends the lease, or joins again if it has lapsed. It does nothing for a key without a lease. If the region
 // refuses, the error is a [*Refusal].
-func (l *Lease) Renew(ctx context.Context) (p2p.Standing, error) {
-	return l.change(ctx, func(doc *federation.Document, now p2p.Answer) ([]byte, error) {
-		if now.Standing.State == grant.Lapsed && l.Line != nil {
-			return joinProof(doc, l.Line, grant.Newcomer{Role: l.Line.Role, Key: l.Key})
+func (l *Lease) Renew(ctx context.Context) (p2p.AccessStatus, error) {
+	return l.change(ctx, func(doc *federation.Document, now p2p.AccessResponse) ([]byte, error) {
+		if now.Status.State == grant.Lapsed && l.Line != nil {
+			return joinProof(doc, l.Line, grant.Invitee{Role: l.Line.Role, Key: l.Key})
 		}
 
 		draft, err := grant.RenewDraft(doc, now.Region, l.Key.Public())
@@ -102,7 +102,7 @@ func (l *Lease) Release(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
 	defer cancel()
 
-	_, err := l.change(ctx, func(doc *federation.Document, now p2p.Answer) ([]byte, error) {
+	_, err := l.change(ctx, func(doc *federation.Document, now p2p.AccessResponse) ([]byte, error) {
 		draft, err := grant.ReleaseDraft(doc, now.Region, l.Key.Public())
 		if err != nil {
 			return nil, err
@@ -115,11 +115,11 @@ func (l *Lease) Release(ctx context.Context) error {
 // change sends a voter the proof that prove signs. The voter gives the document for it, because a holder whose lease
 // has lapsed could not follow the changes.
 func (l *Lease) change(
-	ctx context.Context, prove func(*federation.Document, p2p.Answer) ([]byte, error),
-) (_ p2p.Standing, err error) {
+	ctx context.Context, prove func(*federation.Document, p2p.AccessResponse) ([]byte, error),
+) (_ p2p.AccessStatus, err error) {
 	voter, err := l.Voters.Voter(ctx)
 	if err != nil {
-		return p2p.Standing{}, err
+		return p2p.AccessStatus{}, err
 	}
 	defer l.Voters.Use(voter, false)()
 	defer func() {
@@ -128,29 +128,29 @@ func (l *Lease) change(
 		}
 	}()
 
-	before, err := Apply(ctx, l.Host, voter, p2p.Application{Document: true})
+	before, err := Apply(ctx, l.Host, voter, p2p.AccessRequest{Document: true})
 
 	// The ledger forgets a lapsed holder when another one joins.
-	if before.Standing.Reason == grant.ReasonUnknown {
-		before.Standing = p2p.Standing{State: grant.Lapsed, Reason: grant.ReasonLapsed, Leased: true}
+	if before.Status.Reason == grant.ReasonUnknown {
+		before.Status = p2p.AccessStatus{State: grant.Lapsed, Reason: grant.ReasonLapsed, Leased: true}
 		err = nil
 	}
-	if err != nil || !before.Standing.Leased {
-		return before.Standing, err
+	if err != nil || !before.Status.Leased {
+		return before.Status, err
 	}
 
 	doc, err := federation.Parse(before.Document)
 	if err != nil {
-		return before.Standing, err
+		return before.Status, err
 	}
 	proof, err := prove(doc, before)
 	if err != nil {
-		return before.Standing, err
+		return before.Status, err
 	}
 
-	after, err := Apply(ctx, l.Host, voter, p2p.Application{Proof: proof})
+	after, err := Apply(ctx, l.Host, voter, p2p.AccessRequest{Proof: proof})
 	if err != nil {
-		return before.Standing, err
+		return before.Status, err
 	}
-	return after.Standing, nil
+	return after.Status, nil
 }

@@ -223,9 +223,9 @@ func (l *Invitation) Command() string {
 	switch {
 	case l.Founding || l.Role == grant.Reader || l.Role == grant.Approver || l.Role == grant.Operator:
 		return "bizra login"
-	case l.Role == grant.Member || l.Role == grant.Voter:
+	case l.Role == grant.ReadReplica || l.Role == grant.Voter:
 		return "bizra node --join"
-	case l.Role == grant.Laptop:
+	case l.Role == grant.Workstation:
 		return "bizra up --team"
 	case l.Role == grant.Region:
 		return "bizra node --init REGION --join"

@@ -19,7 +19,7 @@ func NewLine(
 	line := &Invitation{Role: role, Federation: status.Federation, Region: status.Region, Addresses: addresses}
 	_, _ = rand.Read(line.Secret[:]) // it never fails
 
-	document, _, err := operate.InForce(ctx, operator.Client)
+	document, _, err := operate.ActiveDocument(ctx, operator.Client)
 	if err != nil {
 		return nil, err
 	}

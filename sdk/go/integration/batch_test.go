@@ -66,7 +66,7 @@ func (r *region) SubmitAll(_ context.Context, lines [][]byte) (results []wire.Pr
 
 func newBatch(t *testing.T) (*client.Batch, *region) {
 	t.Helper()
-	r := &region{Region: testregion.New(t, fsmtest.New(1, 1, fsmtest.Open), "a")}
+	r := &region{Region: testregion.New(t, fsmtest.New(1, 1, fsmtest.OpenRegistration), "a")}
 	return &client.Batch{
 		Region: r,
 		Sender: client.Sender{Key: fsmtest.Key("alice"), Texts: client.TextsPlain},

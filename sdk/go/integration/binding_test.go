@@ -25,12 +25,12 @@ func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
 	region := must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer region.Close()
 
-	for _, mode := range []string{client.TextsBeside, client.TextsPlain} {
+	for _, mode := range []string{client.TextsAttached, client.TextsPlain} {
 		sender := client.Sender{Key: must(pci.GenerateKey()), Texts: mode}
 		submit := func(payload *client.Payload) *wire.Receipt {
 			return must(region.Submit(ctx, must(region.Complete(ctx, payload, sender)).Submission()))
 		}
-		submit(must(client.Opening(mode)))
+		submit(must(client.OpenPayload(mode)))
 
 		refund := func(amount int) (*wire.Receipt, string) {
 			claimed := client.Action{Tool: "refund", Input: map[string]any{"amount": 5}}
@@ -69,7 +69,7 @@ func TestLongInputsDoNotBreakTheInbox(t *testing.T) {
 	const calls = 12
 	long := strings.Repeat("<", 60_000)
 	sender := client.Sender{Key: must(pci.GenerateKey())}
-	must(region.Submit(ctx, must(region.Complete(ctx, must(client.Opening("s")), sender)).Submission()))
+	must(region.Submit(ctx, must(region.Complete(ctx, must(client.OpenPayload("s")), sender)).Submission()))
 	for i := range calls {
 		text := client.DeriveSalt([32]byte{byte(i)}, long)
 		payload := &client.Payload{Action: "session.transition"}
@@ -88,7 +88,7 @@ func TestLongInputsDoNotBreakTheInbox(t *testing.T) {
 		must(region.Submit(ctx, proof.Submission()))
 	}
 
-	if inbox, err := region.Inbox(ctx, client.Inbox{}); err != nil || len(inbox) != calls {
+	if inbox, err := region.Inbox(ctx, client.InboxQuery{}); err != nil || len(inbox) != calls {
 		t.Errorf("the inbox has %d calls (%v), want %d", len(inbox), err, calls)
 	}
 }

@@ -50,7 +50,7 @@ func inWorld(t *testing.T, run func(*world), change ...func(*federation.Document
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(time.Until(time.UnixMilli(testregion.Start)))
 		w := &world{
-			Region:  testregion.New(t, fsmtest.New(1, 1, append(change, fsmtest.Open, fsmtest.Rules)...), "a"),
+			Region:  testregion.New(t, fsmtest.New(1, 1, append(change, fsmtest.OpenRegistration, fsmtest.Rules)...), "a"),
 			t:       t,
 			entries: map[string]int{},
 			sender:  client.Sender{Key: fsmtest.Key("alice"), AgentID: "alice", Texts: client.TextsPlain},
@@ -236,7 +236,7 @@ func (w *world) open() (r *client.Recorder) {
 func (w *world) flush(r *client.Recorder, calls int, harmful func(int) bool) {
 	w.t.Helper()
 	for n := range calls {
-		must(0, r.Add(client.Finished{Action: numbered(n, harmful(n))}))
+		must(0, r.Add(client.FinishedAction{Action: numbered(n, harmful(n))}))
 	}
 
 	var decisions []wire.ProofResult
@@ -304,7 +304,7 @@ func (w *world) follow(p plan) {
 			results = nil
 		}
 
-		for _, s := range c.Take(results, time.Now()) {
+		for _, s := range c.Settle(results, time.Now()) {
 			if s.Status == client.Recorded {
 				done[s.ID] = true
 			}
@@ -318,7 +318,7 @@ func (w *world) follow(p plan) {
 
 func (w *world) signPlan(c *client.Chain[int], p plan, known client.Context, done map[int]bool) {
 	for n := range p.calls {
-		if done[n] || c.Room() == 0 {
+		if done[n] || c.Available() == 0 {
 			continue
 		}
 
@@ -402,11 +402,11 @@ func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
 		time.Hour:       client.Dead,
 	} {
 		var c client.Chain[int]
-		must(c.Sign(client.Step[int]{Payload: must(client.Opening("s"))}, func(p *client.Payload) (*client.Proof, error) {
+		must(c.Sign(client.Step[int]{Payload: must(client.OpenPayload("s"))}, func(p *client.Payload) (*client.Proof, error) {
 			return client.Complete(p, client.Sender{Key: fsmtest.Key("alice")}, client.Context{})
 		}))
 		refusal := wire.ProofResult{Receipt: &wire.Receipt{Code: pci.RejectTimestampFuture}}
-		if got := c.Take([]wire.ProofResult{refusal}, time.Now().Add(-setBack))[0].Status; got != want {
+		if got := c.Settle([]wire.ProofResult{refusal}, time.Now().Add(-setBack))[0].Status; got != want {
 			t.Errorf("the clock was set back by %v: the envelope is %v, want %v", setBack, got, want)
 		}
 	}
@@ -488,7 +488,7 @@ func TestRecorderStopsAtAChosenBudget(t *testing.T) {
 			r := w.open()
 			first := numbered(99, true)
 			first.Tier = "nano"
-			must(0, r.Add(client.Finished{Action: first}))
+			must(0, r.Add(client.FinishedAction{Action: first}))
 			for n := range 7 {
 				must(r.Do(w.t.Context(), numbered(n, false), succeeds))
 			}
@@ -542,18 +542,18 @@ func TestRecorderRefusesToAdd(t *testing.T) {
 		command := client.Action{Tool: "look", Input: map[string]any{"command": "rm -rf /"}}
 
 		_, asked := r.Do(w.t.Context(), command, func(context.Context) error { return errors.New("it ran") })
-		if added := r.Add(client.Finished{Action: command}); !errors.Is(asked, client.ErrNoEffects) || !errors.Is(added, client.ErrNoEffects) {
+		if added := r.Add(client.FinishedAction{Action: command}); !errors.Is(asked, client.ErrNoEffects) || !errors.Is(added, client.ErrNoEffects) {
 			t.Errorf("a private command without effects: Do: %v, Add: %v", asked, added)
 		}
-		if err := r.Add(client.Finished{Action: client.Action{Approval: "a"}}); err == nil {
+		if err := r.Add(client.FinishedAction{Action: client.Action{Approval: "a"}}); err == nil {
 			t.Error("an approval was spent without asking the region")
 		}
 
-		for range client.AddedMax {
-			must(0, r.Add(client.Finished{}))
+		for range client.RecorderBacklogMax {
+			must(0, r.Add(client.FinishedAction{}))
 		}
 
-		if err := r.Add(client.Finished{}); err == nil {
+		if err := r.Add(client.FinishedAction{}); err == nil {
 			t.Error("the recorder holds more than AddedMax actions")
 		}
 	})
@@ -565,7 +565,7 @@ func TestSubmitAllRepeatsTheStepsAfterAHole(t *testing.T) {
 		r := w.open()
 		w.at(1, func() { w.lose = func() (bool, bool) { w.lose = nil; return true, false } })
 		for n := range 3 {
-			must(0, r.Add(client.Finished{Action: numbered(n, false)}))
+			must(0, r.Add(client.FinishedAction{Action: numbered(n, false)}))
 		}
 		must(r.Flush(w.t.Context()))
 		if want := []int{3, 2}; !slices.Equal(w.requests, want) {

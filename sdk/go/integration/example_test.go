@@ -76,7 +76,7 @@ func ExampleRecorder_Flush() {
 			Input:       map[string]any{"page": page},
 			Description: "Reads the catalog.",
 		}
-		must(0, crawl.Add(client.Finished{Action: action, Took: 20 * time.Millisecond}))
+		must(0, crawl.Add(client.FinishedAction{Action: action, Took: 20 * time.Millisecond}))
 	}
 	decisions := must(crawl.Flush(ctx)) // after an error, call Flush again: no action is recorded twice
 	fmt.Println(len(decisions), decisions[99].Receipt.Name)
@@ -153,7 +153,7 @@ func ExampleClient_Await() {
 	receipt := must(c.Submit(ctx, sign(ctx, c, signer, `{"action": "session.open", "data": {"session": "build-17"}}`)))
 	fmt.Println(receipt.Finality)
 	receipt, err := c.Await(ctx, receipt.Digest, wire.FinalityAttested)
-	if errors.Is(err, client.ErrNotYet) {
+	if errors.Is(err, client.ErrFinalityNotReached) {
 		fmt.Println("other regions cannot be reached: it stays committed, and is attested later")
 		return
 	}
@@ -222,7 +222,7 @@ func ExampleClient_Approve() {
 	must(c.Submit(ctx, sign(ctx, c, agent, `{"action": "session.open", "data": {"session": "build-17"}}`)))
 	fmt.Println(attempt().Reason)
 
-	request := &must(c.Inbox(ctx, client.Inbox{}))[0]
+	request := &must(c.Inbox(ctx, client.InboxQuery{}))[0]
 	fmt.Printf("%s\n", must(request.Details()).Args)
 	fmt.Println(must(c.Approve(ctx, client.GrantFor(request, time.Now().Add(time.Hour)), operator)).Name)
 

@@ -145,7 +145,7 @@ func TestRecorderRecordsWhatCameOfEachAction(t *testing.T) {
 	if _, err := s.Do(t.Context(), command("make"), succeeds); err == nil {
 		t.Error("an action ran in a session that had ended")
 	}
-	if err := s.Add(client.Finished{Action: command("make")}); err == nil {
+	if err := s.Add(client.FinishedAction{Action: command("make")}); err == nil {
 		t.Error("an action was added to a session that had ended")
 	}
 }
@@ -258,7 +258,7 @@ func TestApprovalCoversWhatTheRegionAdds(t *testing.T) {
 		fate.BreakerRuleName: {call: command("touch notes"), attacks: 50},
 	} {
 		sender := client.Sender{Key: must(pci.GenerateKey()), SNRScore: test.snr}
-		must(region.Submit(ctx, must(region.Complete(ctx, must(client.Opening(sender.ID())), sender)).Submission()))
+		must(region.Submit(ctx, must(region.Complete(ctx, must(client.OpenPayload(sender.ID())), sender)).Submission()))
 		recorder := must(region.OpenSession(ctx, sender.ID(), sender))
 		for range test.attacks {
 			_, _ = recorder.Do(ctx, command("rm -rf /"), succeeds)

@@ -34,8 +34,8 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 
 	key := pci.NewKeyFromSeed([32]byte{9})
 	const about, input = "Writes to Ada Lovelace.", "ada@example.org"
-	folders := client.Folders{Dir: "/srv", Project: "/srv", Home: "/root"}
-	s, err := c.OpenSession(t.Context(), "mail", client.Sender{Key: key, Folders: folders})
+	folders := client.Directories{Dir: "/srv", Project: "/srv", Home: "/root"}
+	s, err := c.OpenSession(t.Context(), "mail", client.Sender{Key: key, Directories: folders})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,7 @@ func TestTextsAreBesideTheLedger(t *testing.T) {
 	}
 
 	texts := func() (found []string) {
-		list, err := c.Texts(t.Context(), receipt.Digest, "")
+		list, err := c.Attachments(t.Context(), receipt.Digest, "")
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,8 +91,8 @@ func TestWorkingFoldersAgreeWithTheGuard(t *testing.T) {
 		must(0, os.MkdirAll(dir, 0o700))
 		t.Chdir(dir)
 
-		want := client.Folders{Dir: dir, Project: disk.Project(dir, home), Home: home}
-		if got := client.WorkingFolders(); got != want {
+		want := client.Directories{Dir: dir, Project: disk.Project(dir, home), Home: home}
+		if got := client.WorkingDirectories(); got != want {
 			t.Errorf("in %s: got %+v, want %+v", path, got, want)
 		}
 	}

@@ -65,7 +65,7 @@ func (o *Operator) Revoke(ctx context.Context, grants ...wire.Grant) (*wire.Rece
 func (o *Operator) doAccess(
 	ctx context.Context, a Action, data func(*federation.Document, string) map[string]any,
 ) (*wire.Receipt, error) {
-	doc, region, err := InForce(ctx, o.Client)
+	doc, region, err := ActiveDocument(ctx, o.Client)
 	if err != nil {
 		return nil, err
 	}

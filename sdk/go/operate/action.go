@@ -60,10 +60,10 @@ func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) 
 	return r, err
 }
 
-// TakesAway reports whether an action can take a right or a text away. A restore from an earlier backup would undo
+// Revokes reports whether an action can take a right or a text away. A restore from an earlier backup would undo
 // that.
-func (a Action) TakesAway() bool {
-	return action.Of(a.Name).TakesAway || a.leaves() != ""
+func (a Action) Revokes() bool {
+	return action.Of(a.Name).Revokes || a.leaves() != ""
 }
 
 // leaves returns the key of the voter that an action removes or replaces, or "".
@@ -130,7 +130,7 @@ type Erasure struct {
 
 // Erase makes every voter erase texts.
 func Erase(e Erasure) Action {
-	a := Action{Name: action.TextErase, Data: map[string]any{}}
+	a := Action{Name: action.AttachmentErase, Data: map[string]any{}}
 	a = a.with("session", e.Session).with("agent_id", e.AgentID).with("reason", e.Reason)
 	if len(e.Texts) > 0 {
 		a.Data["texts"] = e.Texts

@@ -26,9 +26,9 @@ const (
 	summaryBytesMax   = 200
 )
 
-// Call is a request as a person reads it. An agent has chosen its texts, so escape them. Its Entry is 0 if the region
+// PendingCall is a request as a person reads it. An agent has chosen its texts, so escape them. Its Entry is 0 if the region
 // has not confirmed the request.
-type Call struct {
+type PendingCall struct {
 	wire.Request
 
 	ID      string `json:"id"` // see [wire.ShortID]
@@ -39,7 +39,7 @@ type Call struct {
 	// have secrets.
 	Input   []Argument `json:"-"`
 	Context []Argument `json:"-"` // facts from the application
-	Excerpt string     `json:"-"` // the outside text that a target of a local call comes from, or ""; see [Report]
+	Excerpt string     `json:"-"` // the outside text that a target of a local call comes from, or ""; see [ReportCall]
 
 	Origins  string `json:"origins,omitempty"`   // where the targets of a local call come from
 	Local    bool   `json:"local,omitempty"`     // an agent of this machine has made it
@@ -64,9 +64,9 @@ func Arguments(input pci.Value) (all []Argument) {
 	return all
 }
 
-// Read prepares a request for a person. If its text is missing or unsound, the call has a warning.
-func Read(request *wire.Request) Call {
-	call := Call{Request: *request, ID: wire.ShortID(request.Call), Summary: request.Tool}
+// NewPendingCall prepares a request for a person. If its text is missing or unsound, the call has a warning.
+func NewPendingCall(request *wire.Request) PendingCall {
+	call := PendingCall{Request: *request, ID: wire.ShortID(request.Call), Summary: request.Tool}
 	if request.Hidden {
 		return call
 	}
@@ -80,7 +80,7 @@ func Read(request *wire.Request) Call {
 	return call
 }
 
-func (c *Call) readText() error {
+func (c *PendingCall) readText() error {
 	details, err := c.Details()
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func (c *Call) readText() error {
 	}
 
 	c.Tool = details.Tool
-	c.Folder = details.Folder
+	c.Folder = details.Dir
 	c.Input = Arguments(input)
 	c.Context = Arguments(facts)
 	if details.Resource != "" {
@@ -107,17 +107,17 @@ func (c *Call) readText() error {
 	for _, argument := range c.Input {
 		words = append(words, argument.Name+"="+argument.Text)
 	}
-	c.Summary = format.Clip(strings.Join(words, " "), summaryBytesMax)
+	c.Summary = format.Truncate(strings.Join(words, " "), summaryBytesMax)
 	return nil
 }
 
 // Approved reports whether the call has an approval that can still be used.
-func (c *Call) Approved() bool { return c.State == outcome.RequestApproved }
+func (c *PendingCall) Approved() bool { return c.State == outcome.RequestApproved }
 
-func (c *Call) isOpen() bool { return c.State == outcome.RequestWaiting || c.Approved() }
+func (c *PendingCall) isOpen() bool { return c.State == outcome.RequestPending || c.Approved() }
 
 // Agent returns the name that the agent shares with its replicas. It leaves out the name of this machine.
-func (c *Call) Agent() string {
+func (c *PendingCall) Agent() string {
 	if _, name, found := strings.Cut(c.AgentID, "."); found && c.Local {
 		return name
 	}
@@ -125,7 +125,7 @@ func (c *Call) Agent() string {
 }
 
 // Needs says whose signature the call needs, such as "team finance".
-func (c *Call) Needs() string {
+func (c *PendingCall) Needs() string {
 	var signers []string
 	for _, by := range c.By {
 		if team, isTeam := strings.CutPrefix(by, effect.TeamPrefix); isTeam {
@@ -138,30 +138,30 @@ func (c *Call) Needs() string {
 }
 
 // Counted returns the amounts that the region would count against its limits. An honest agent reports its arguments.
-func (c *Call) Counted() (all []Argument) {
+func (c *PendingCall) Counted() (all []Argument) {
 	for _, name := range slices.Sorted(maps.Keys(c.Amounts)) {
 		all = append(all, Argument{Name: name, Text: effect.FormatAmount(c.Amounts[name])})
 	}
 	return all
 }
 
-// Ref returns a longer form of the ID, for [Find]. An agent can give its call the ID of another one, but not its Ref.
-func (c *Call) Ref() string { return fmt.Sprintf("%s-%d", c.ID, c.Entry) }
+// Ref returns a longer form of the ID, for [FindPendingCall]. An agent can give its call the ID of another one, but not its Ref.
+func (c *PendingCall) Ref() string { return fmt.Sprintf("%s-%d", c.ID, c.Entry) }
 
 // Digest covers all that a decision would sign. A form sends it back, so that it decides only what the person saw.
-func (c *Call) Digest() string {
+func (c *PendingCall) Digest() string {
 	terms := fmt.Appendf(nil, "%q %d %q %q %q %v %q %q", c.Call, c.Entry, c.AgentID, c.Project, c.Rules, c.Effects,
 		c.Excerpt, c.Bound)
 	return fmt.Sprintf("%x", sha256.Sum256(terms))
 }
 
-// ErrNotWaiting indicates an id without a waiting call.
-var ErrNotWaiting = errors.New("no call waits for an approval")
+// ErrNotPending indicates an id without a waiting call.
+var ErrNotPending = errors.New("no call waits for an approval")
 
-// Find returns the call with an id, which is its ID, its Ref or the whole id. The error matches [ErrNotWaiting] unless
+// FindPendingCall returns the call with an id, which is its ID, its Ref or the whole id. The error matches [ErrNotPending] unless
 // several calls have the id.
-func Find(calls []Call, id string) (*Call, error) {
-	var found *Call
+func FindPendingCall(calls []PendingCall, id string) (*PendingCall, error) {
+	var found *PendingCall
 	var choices []string
 	for i := range calls {
 		if call := &calls[i]; id == call.ID || id == call.Ref() || id == call.Call {
@@ -172,7 +172,7 @@ func Find(calls []Call, id string) (*Call, error) {
 
 	switch len(choices) {
 	case 0:
-		return nil, fmt.Errorf("%w under the id %.70q", ErrNotWaiting, id)
+		return nil, fmt.Errorf("%w under the id %.70q", ErrNotPending, id)
 	case 1:
 		return found, nil
 	default:

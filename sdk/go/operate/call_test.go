@@ -21,7 +21,7 @@ func requestWith(text string) *wire.Request {
 		Salt:  fmt.Sprintf("%x", salted.Salt),
 		Text:  text,
 		Tool:  "refund",
-		State: outcome.RequestWaiting,
+		State: outcome.RequestPending,
 		Entry: 7,
 	}
 }
@@ -46,12 +46,12 @@ func TestOnlyWhatWasReadCanBeApproved(t *testing.T) {
 		if c.change != nil {
 			c.change(request)
 		}
-		call := operate.Read(request)
+		call := operate.NewPendingCall(request)
 
 		// A desk without a key fails only after all checks of the call.
 		var possible []string
-		for _, step := range []operate.Step{operate.Once, operate.For, operate.Always, operate.Deny, operate.End, "yes"} {
-			if errors.Is(new(operate.Desk).Decide(t.Context(), &call, operate.Decision{Step: step}, nil), operate.ErrNoKey) {
+		for _, step := range []operate.Choice{operate.ApproveOnce, operate.ApproveFor, operate.ApproveAlways, operate.DenyCall, operate.EndApproval, "yes"} {
+			if errors.Is(new(operate.Approver).Decide(t.Context(), &call, operate.Decision{Choice: step}, nil), operate.ErrNoApproverKey) {
 				possible = append(possible, string(step))
 			}
 		}
@@ -78,7 +78,7 @@ func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
 		request.Attachments = []wire.Attachment{{Salt: request.Salt, Text: test.attached}}
 
 		shown := ""
-		if call := operate.Read(request); call.Allows(operate.Once) {
+		if call := operate.NewPendingCall(request); call.Allows(operate.ApproveOnce) {
 			shown = call.Summary
 		}
 		if shown != test.shown {
@@ -88,13 +88,13 @@ func TestAnInputThatCannotBeShownCannotBeApproved(t *testing.T) {
 }
 
 func TestACopiedIDNamesNoCall(t *testing.T) {
-	calls := []operate.Call{operate.Read(requestWith(refund)), operate.Read(requestWith(refund))}
+	calls := []operate.PendingCall{operate.NewPendingCall(requestWith(refund)), operate.NewPendingCall(requestWith(refund))}
 	calls[1].Entry++
 
-	if call, err := operate.Find(calls, calls[0].ID); err == nil || !strings.Contains(err.Error(), calls[1].Ref()) {
+	if call, err := operate.FindPendingCall(calls, calls[0].ID); err == nil || !strings.Contains(err.Error(), calls[1].Ref()) {
 		t.Errorf("an id of two calls gives %v, %v; want an error with a name for each", call, err)
 	}
-	if call, err := operate.Find(calls, calls[1].Ref()); call != &calls[1] {
+	if call, err := operate.FindPendingCall(calls, calls[1].Ref()); call != &calls[1] {
 		t.Errorf("the longer name gives %v, %v; want the second call", call, err)
 	}
 	if calls[0].Digest() == calls[1].Digest() {
@@ -106,7 +106,7 @@ func FuzzRead(f *testing.F) {
 	f.Add(refund)
 	f.Add(`{"tool":"refund","args":[null],"context":"a"}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		if call := operate.Read(requestWith(text)); call.Allows(operate.Once) && call.Tool != "refund" {
+		if call := operate.NewPendingCall(requestWith(text)); call.Allows(operate.ApproveOnce) && call.Tool != "refund" {
 			t.Errorf("%q can be approved as a call of %q, which the region has not judged", text, call.Tool)
 		}
 	})

@@ -19,10 +19,10 @@ func TestRegionChanges(t *testing.T) {
 		"eu: returns with new keys and a new ledger; may change or drop 90 known entries, of which at least 85 are attested": {Generation: 2},
 		"eu: returns with new keys and the first 90 entries of its ledger": {
 			Generation: 2,
-			Keeps:      federation.Kept{Entries: 90},
+			Keeps:      federation.LedgerPrefix{Entries: 90},
 		},
 		"eu: returns with new keys and the first 70 entries of its ledger; may change or drop 20 known entries, of which at least 15 are attested": {
-			Generation: 2, Keeps: federation.Kept{Entries: 70},
+			Generation: 2, Keeps: federation.LedgerPrefix{Entries: 70},
 		},
 	} {
 		if got := RegionChanges(of(federation.Region{}), of(next), map[string]Mirror{"eu": {Entries: 90, Certified: 85}}); !slices.Equal(got, []string{want}) {

@@ -18,8 +18,8 @@ import (
 
 func digestOf(d *federation.Document) string { return fmt.Sprintf("%x", d.Digest()) }
 
-// InForce returns the federation document of the node's region, and the name of the region. It trusts the node.
-func InForce(ctx context.Context, c *client.Client) (d *federation.Document, region string, err error) {
+// ActiveDocument returns the federation document of the node's region, and the name of the region. It trusts the node.
+func ActiveDocument(ctx context.Context, c *client.Client) (d *federation.Document, region string, err error) {
 	f, err := c.Federation(ctx)
 	if err != nil {
 		return nil, "", err
@@ -30,8 +30,8 @@ func InForce(ctx context.Context, c *client.Client) (d *federation.Document, reg
 	return d, f.Region, nil
 }
 
-// Proposed returns a proposed document by the first digits of its digest.
-func Proposed(ctx context.Context, c *client.Client, digits string) (*federation.Document, error) {
+// ProposedDocument returns a proposed document by the first digits of its digest.
+func ProposedDocument(ctx context.Context, c *client.Client, digits string) (*federation.Document, error) {
 	st, err := c.FederationStatus(ctx)
 	if err != nil {
 		return nil, err
@@ -48,11 +48,11 @@ func Proposed(ctx context.Context, c *client.Client, digits string) (*federation
 		return nil, usage.Errorf("%d proposed documents have a digest that begins with %q: give more digits",
 			len(found), digits)
 	}
-	return Document(ctx, c, found[0].Digest)
+	return DocumentByDigest(ctx, c, found[0].Digest)
 }
 
-// Document returns the document with a digest, and checks that it has this digest.
-func Document(ctx context.Context, c *client.Client, digest string) (*federation.Document, error) {
+// DocumentByDigest returns the document with a digest, and checks that it has this digest.
+func DocumentByDigest(ctx context.Context, c *client.Client, digest string) (*federation.Document, error) {
 	text, err := c.DocumentText(ctx, digest)
 	if err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ func Document(ctx context.Context, c *client.Client, digest string) (*federation
 // Proposal is the result of [Operator.Propose].
 type Proposal struct {
 	Receipt  *wire.Receipt
-	InForce  bool     // the region has adopted the document by itself
+	Active   bool     // the region has adopted the document by itself
 	Approved []string // otherwise the regions that have approved it, as far as the node knows
 }
 
@@ -93,11 +93,11 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 
 	// A region adopts a document by itself if it is alone, or if its recovery key removes a newcomer.
 	isAlone := len(was.Regions) == 1
-	removesNewcomer := !isAlone && len(next.Regions) == 1 && was.MayRemoveNewcomer(next.Regions[0].Name, o.Key.Public())
+	removesNewcomer := !isAlone && len(next.Regions) == 1 && was.MayRemoveNewRegion(next.Regions[0].Name, o.Key.Public())
 	if isAlone || removesNewcomer {
 		r, err := send(action.FederationAdopt)
 		if err == nil || isAlone || pci.CodeOf(err) != pci.RejectQuorumFailed {
-			return Proposal{Receipt: r, InForce: err == nil}, err
+			return Proposal{Receipt: r, Active: err == nil}, err
 		}
 		o.note("the other region has voted, so the recovery key alone cannot remove it")
 	}

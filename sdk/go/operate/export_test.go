@@ -7,4 +7,4 @@ const ReportsPerOwnerMax = perOwnerMax
 var ReportQuery = reportQuery
 
 // ExpireRepeatInterval makes the next round publish known passages again.
-func (f *PatternFinder) ExpireRepeatInterval() { f.repeatAt = f.repeatAt.Add(-repeatInterval) }
+func (f *PassageFinder) ExpireRepeatInterval() { f.repeatAt = f.repeatAt.Add(-repeatInterval) }

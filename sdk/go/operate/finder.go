@@ -33,8 +33,8 @@ const (
 // ErrNoReader is returned if the region does not show its reports to the client.
 var ErrNoReader = errors.New("only readers see reports: use a token of `bizra token create --role reader`")
 
-// PatternFinder finds the passages of one region. It is not safe for concurrent use.
-type PatternFinder struct {
+// PassageFinder finds the passages of one region. It is not safe for concurrent use.
+type PassageFinder struct {
 	Region *client.Client
 	Sender client.Sender // the agent that publishes; without a key, nothing is published
 
@@ -43,15 +43,15 @@ type PatternFinder struct {
 	published map[string]int // the number of reports, by statement
 }
 
-// PatternFinderResult is what a round has found.
-type PatternFinderResult struct {
+// FinderResult is what a round has found.
+type FinderResult struct {
 	Reports   int               `json:"reports"` // that were searched
 	Passages  []pattern.Passage `json:"passages"`
 	Published int               `json:"published"` // passages that were new, had new reports, or were due again
 }
 
 // Watch runs a round after each new report, and hourly, until the context ends. It tries again after an error.
-func (f *PatternFinder) Watch(ctx context.Context, onRound func(PatternFinderResult, error)) {
+func (f *PassageFinder) Watch(ctx context.Context, onRound func(FinderResult, error)) {
 	for periodic.Sleep(ctx, pollInterval) == nil {
 		newest, err := f.newestReport(ctx)
 		if err == nil && newest == f.newest && time.Now().Before(f.repeatAt) {
@@ -66,15 +66,15 @@ func (f *PatternFinder) Watch(ctx context.Context, onRound func(PatternFinderRes
 }
 
 // Round searches once, and publishes what it has not published in this hour. It is safe to repeat after an error.
-func (f *PatternFinder) Round(ctx context.Context) (PatternFinderResult, error) {
+func (f *PassageFinder) Round(ctx context.Context) (FinderResult, error) {
 	f.newest = ""
 	newest, err := f.newestReport(ctx)
 	if err != nil {
-		return PatternFinderResult{}, err
+		return FinderResult{}, err
 	}
 	reports, err := f.readReports(ctx)
 	if err != nil {
-		return PatternFinderResult{}, err
+		return FinderResult{}, err
 	}
 
 	now := time.Now()
@@ -83,7 +83,7 @@ func (f *PatternFinder) Round(ctx context.Context) (PatternFinderResult, error) 
 		f.repeatAt = now.Add(repeatInterval)
 	}
 
-	result := PatternFinderResult{Reports: len(reports), Passages: []pattern.Passage{}}
+	result := FinderResult{Reports: len(reports), Passages: []pattern.Passage{}}
 	for _, passage := range pattern.Find(reports, pattern.OwnersMin, now.UnixMilli()) {
 		result.Passages = append(result.Passages, passage)
 		shared := passage.Pattern()
@@ -112,7 +112,7 @@ func reportQuery(limit int) wire.EntryQuery {
 }
 
 // newestReport identifies the newest report. It returns "" if there is none.
-func (f *PatternFinder) newestReport(ctx context.Context) (string, error) {
+func (f *PassageFinder) newestReport(ctx context.Context) (string, error) {
 	page, err := f.Region.Entries(ctx, reportQuery(1), "")
 	if err != nil || len(page.Entries) == 0 || page.Entries[0].Receipt == nil {
 		return "", err
@@ -123,12 +123,12 @@ func (f *PatternFinder) newestReport(ctx context.Context) (string, error) {
 	if entry.Sent == nil {
 		return "", ErrNoReader
 	}
-	texts, err := f.Region.Texts(ctx, entry.Receipt.Digest, "")
+	texts, err := f.Region.Attachments(ctx, entry.Receipt.Digest, "")
 	return fmt.Sprint(entry.Receipt.Digest, "/", len(texts)), err
 }
 
 // readReports returns the newest reports that still count.
-func (f *PatternFinder) readReports(ctx context.Context) ([]pattern.Report, error) {
+func (f *PassageFinder) readReports(ctx context.Context) ([]pattern.Report, error) {
 	read := reading{region: f.Region, owners: map[string]string{}, counts: map[string]int{}}
 	query := reportQuery(wire.PageItemsMax)
 	for range pagesMax {
@@ -169,7 +169,7 @@ func (r *reading) add(ctx context.Context, entry *wire.Entry) error {
 	}
 	r.counts[owner]++
 
-	texts, err := r.region.Texts(ctx, entry.Receipt.Digest, "")
+	texts, err := r.region.Attachments(ctx, entry.Receipt.Digest, "")
 	if err != nil || len(texts) == 0 {
 		return err
 	}
@@ -178,7 +178,7 @@ func (r *reading) add(ctx context.Context, entry *wire.Entry) error {
 		Session:    entry.Sent.Name,
 		Owner:      owner,
 		Text:       texts[0].Text,
-		TimeMillis: int64(entry.Recorded()),
+		TimeMillis: int64(entry.RecordedAt()),
 	})
 	return nil
 }

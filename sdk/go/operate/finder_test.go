@@ -38,7 +38,7 @@ func TestWhichReportsCount(t *testing.T) {
 		return client.Sender{Key: key, AgentID: id}
 	}
 
-	search := &operate.PatternFinder{Region: region, Sender: register("finder", "security", false)}
+	search := &operate.PassageFinder{Region: region, Sender: register("finder", "security", false)}
 	want := func(after string, reports, passages, published int) {
 		t.Helper()
 		check.Eventually(t, check.Patience, "the index catches up", func() bool {
@@ -58,7 +58,7 @@ func TestWhichReportsCount(t *testing.T) {
 	want("reports by four keys of one owner", 4, 0, 0)
 
 	receipt, err := region.Report(ctx, "4", copied, register("bot", "bob", false))
-	if _, denied := errors.AsType[*pci.Reject](err); !denied || len(must(region.Texts(ctx, receipt.Digest, ""))) > 0 {
+	if _, denied := errors.AsType[*pci.Reject](err); !denied || len(must(region.Attachments(ctx, receipt.Digest, ""))) > 0 {
 		t.Fatalf("an agent's report gave %v, want a denial that keeps no text", err)
 	}
 	want("an agent's report", 4, 0, 0)
@@ -67,8 +67,8 @@ func TestWhichReportsCount(t *testing.T) {
 	must(region.Report(ctx, "4", copied, bob))
 	watching, stop := context.WithTimeout(ctx, check.Patience)
 	defer stop()
-	var watched operate.PatternFinderResult
-	search.Watch(watching, func(result operate.PatternFinderResult, _ error) {
+	var watched operate.FinderResult
+	search.Watch(watching, func(result operate.FinderResult, _ error) {
 		watched = result
 		stop()
 	})

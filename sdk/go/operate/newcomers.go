@@ -14,9 +14,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// AwaitNewcomers calls arrived once for each newcomer of an invitation that is not reusable, also for those who came
+// AwaitInvitees calls arrived once for each newcomer of an invitation that is not reusable, also for those who came
 // earlier. It returns nil when the invitation is used up, and an error if it expires or is revoked before that.
-func AwaitNewcomers(
+func AwaitInvitees(
 	ctx context.Context, c *client.Client, invitation *wire.Grant, arrived func(*wire.Grant) error,
 ) error {
 	seen := map[string]bool{}

@@ -21,7 +21,7 @@ type Operator struct {
 	Key    pci.Signer
 
 	// A region may need several operators for a change of its document or its voters. Signed has the signatures from an
-	// [UnfinishedError] of another operator, and Cosigners are further keys that sign here. Both may be nil.
+	// [MissingSignaturesError] of another operator, and Cosigners are further keys that sign here. Both may be nil.
 	Signed    *federation.Cosigners
 	Cosigners []pci.Signer
 
@@ -29,15 +29,15 @@ type Operator struct {
 	// trusts the node.
 	Confirm func(ctx context.Context, digest [32]byte) error
 
-	Note     func(format string, args ...any) // receives remarks for the operator; may be nil
+	Logf     func(format string, args ...any) // receives remarks for the operator; may be nil
 	Accepted func(Action)                     // is called for each action that the region accepts; may be nil
 }
 
 // ErrCosignature is the error for a signature in [Operator.Signed] that is not for this action.
 var ErrCosignature = errors.New("a signature is not valid")
 
-// UnfinishedError says that more operators must sign an action. Nothing was submitted.
-type UnfinishedError struct {
+// MissingSignaturesError says that more operators must sign an action. Nothing was submitted.
+type MissingSignaturesError struct {
 	Federation, Region string
 	Needed, Have       int64
 	Signed             *federation.Cosigners // for the next operator
@@ -46,14 +46,14 @@ type UnfinishedError struct {
 	Leaves string
 }
 
-func (e *UnfinishedError) Error() string {
+func (e *MissingSignaturesError) Error() string {
 	return fmt.Sprintf("region %s of %s needs %d operators for this, and %d signed",
 		e.Region, e.Federation, e.Needed, e.Have)
 }
 
 // Do is [Action.Submit] with the signatures of all operators that the action needs.
 //
-// The error is an [*UnfinishedError] if more operators must sign. It matches [ErrCosignature] if [Operator.Signed] is
+// The error is an [*MissingSignaturesError] if more operators must sign. It matches [ErrCosignature] if [Operator.Signed] is
 // for another action, and [ErrDenied] if the region denies the action.
 func (o *Operator) Do(ctx context.Context, a Action) (*wire.Receipt, error) {
 	a.Data = maps.Clone(a.Data) // it gets the signatures
@@ -68,8 +68,8 @@ func (o *Operator) Do(ctx context.Context, a Action) (*wire.Receipt, error) {
 }
 
 func (o *Operator) note(format string, args ...any) {
-	if o.Note != nil {
-		o.Note(format, args...)
+	if o.Logf != nil {
+		o.Logf(format, args...)
 	}
 }
 
@@ -82,7 +82,7 @@ func (o *Operator) cosign(ctx context.Context, act Action) error {
 		return nil
 	}
 
-	doc, region, err := InForce(ctx, o.Client)
+	doc, region, err := ActiveDocument(ctx, o.Client)
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (o *Operator) cosign(ctx context.Context, act Action) error {
 		}
 	}
 
-	return &UnfinishedError{
+	return &MissingSignaturesError{
 		Federation: doc.Name,
 		Region:     region,
 		Needed:     own.OperatorsNeeded,

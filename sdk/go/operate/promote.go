@@ -17,9 +17,9 @@ import (
 
 // Promotion is what [Operator.Promote] did with one newcomer.
 type Promotion struct {
-	Newcomer   string           // name of its grant
-	Voter      string           // its name as a voter
-	Unfinished *UnfinishedError // set if more operators must sign
+	Invitee    string                  // name of its grant
+	Voter      string                  // its name as a voter
+	Unfinished *MissingSignaturesError // set if more operators must sign
 }
 
 // Promote makes newcomers voters, and waits until they vote. replaces names a voter whose place a single newcomer
@@ -46,7 +46,7 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 	// All changes are recorded before any is awaited, so the region completes them even if the operator leaves.
 	promotions := make([]Promotion, len(changes))
 	for i, change := range changes {
-		promotions[i] = Promotion{Newcomer: newcomers[i].Name, Voter: change.Joins.Name}
+		promotions[i] = Promotion{Invitee: newcomers[i].Name, Voter: change.Joins.Name}
 		if listed(status, newcomers[i].Key) {
 			continue
 		}

@@ -18,12 +18,12 @@ const (
 	agentsPerPage = 100
 )
 
-// ErrNoKey means that a desk can only list.
-var ErrNoKey = errors.New("a login or a token alone decides nothing, and you have no approver key for this region: " +
+// ErrNoApproverKey means that a desk can only list.
+var ErrNoApproverKey = errors.New("a login or a token alone decides nothing, and you have no approver key for this region: " +
 	"ask an operator for a line from `bizra invite approver`, or name your key with --key")
 
-// Signer is an open key, with the id under which the region knows it.
-type Signer struct {
+// ApprovalSigner is an open key, with the id under which the region knows it.
+type ApprovalSigner struct {
 	region *client.Client
 	sender client.Sender
 }
@@ -32,16 +32,16 @@ func withTimeLimit(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, regionTimeout, fmt.Errorf("it took longer than %v", regionTimeout))
 }
 
-// Unlock opens the person's key, or returns [ErrNoKey]. It first checks that the region answers, so that nobody types a
+// Unlock opens the person's key, or returns [ErrNoApproverKey]. It first checks that the region answers, so that nobody types a
 // passphrase in vain.
-func (d *Desk) Unlock(ctx context.Context, ask Passphrase) (*Signer, error) {
+func (d *Approver) Unlock(ctx context.Context, ask Passphrase) (*ApprovalSigner, error) {
 	if d.Open == nil {
-		return nil, ErrNoKey
+		return nil, ErrNoApproverKey
 	}
 
 	reaching, cancel := withTimeLimit(ctx)
 	defer cancel()
-	document, name, err := InForce(reaching, d.Region)
+	document, name, err := ActiveDocument(reaching, d.Region)
 	if err != nil {
 		return nil, fmt.Errorf("the region does not answer, so it cannot record a decision: "+
 			"`bizra status` says why (%w)", err)
@@ -53,7 +53,7 @@ func (d *Desk) Unlock(ctx context.Context, ask Passphrase) (*Signer, error) {
 	}
 
 	// In the region of a single machine, the approver is the operator.
-	signer := &Signer{region: cmp.Or(d.Sender, d.Region), sender: client.Operator(key)}
+	signer := &ApprovalSigner{region: cmp.Or(d.Sender, d.Region), sender: client.Operator(key)}
 	if region, found := document.Region(name); found && region.IsOperator(key.Public()) {
 		return signer, nil
 	}
@@ -96,10 +96,10 @@ func registeredID(ctx context.Context, region *client.Client, key federation.Key
 }
 
 // ID returns the agent_id that the signatures have in the ledger.
-func (s *Signer) ID() string { return s.sender.AgentID }
+func (s *ApprovalSigner) ID() string { return s.sender.AgentID }
 
 // Approve submits an approval. If the region refuses it, the error matches [operate.ErrDenied].
-func (s *Signer) Approve(ctx context.Context, approval client.Grant) error {
+func (s *ApprovalSigner) Approve(ctx context.Context, approval client.Grant) error {
 	ctx, cancel := withTimeLimit(ctx)
 	defer cancel()
 
@@ -108,7 +108,7 @@ func (s *Signer) Approve(ctx context.Context, approval client.Grant) error {
 }
 
 // Report submits a text that the person calls an injection; see [client.Client.Report].
-func (s *Signer) Report(ctx context.Context, conversation, text string) (*wire.Receipt, error) {
+func (s *ApprovalSigner) Report(ctx context.Context, conversation, text string) (*wire.Receipt, error) {
 	ctx, cancel := withTimeLimit(ctx)
 	defer cancel()
 
@@ -116,7 +116,7 @@ func (s *Signer) Report(ctx context.Context, conversation, text string) (*wire.R
 	return receipt, resultOf("report", receipt, err)
 }
 
-func (s *Signer) reject(ctx context.Context, request *wire.Request, reason string) error {
+func (s *ApprovalSigner) reject(ctx context.Context, request *wire.Request, reason string) error {
 	receipt, err := s.region.Reject(ctx, request, reason, s.sender)
 	return resultOf("rejection", receipt, err)
 }

@@ -22,7 +22,7 @@ import (
 var ErrDocument = errors.New("not the federation document that is trusted")
 
 // ErrNotValid indicates an invalid bundle.
-var ErrNotValid = certificate.ErrNotValid
+var ErrNotValid = certificate.ErrInvalid
 
 // Trust is a federation document that the caller trusts.
 type Trust struct{ document *federation.Document }

@@ -136,12 +136,12 @@ func step(data pci.Value, texts []attachment.Text) string {
 	case keyedDigest.MatchString(input):
 		says += ", whose input stayed on the agent's machine"
 	case input != "":
-		says += fmt.Sprintf("%s %q", beforeInput, format.Clip(commandOf(input), textBytesMax))
+		says += fmt.Sprintf("%s %q", beforeInput, format.Truncate(commandOf(input), textBytesMax))
 	}
 
 	description, descriptionWithheld := textOf(data.At("meta", "description"), texts)
 	if description != "" {
-		says += fmt.Sprintf(", described as %q", format.Clip(description, textBytesMax))
+		says += fmt.Sprintf(", described as %q", format.Truncate(description, textBytesMax))
 	}
 
 	to := cmp.Or(data.At("to").String(), "computing")

@@ -19,7 +19,7 @@ func Decision(d string) string {
 	switch d {
 	case wire.CallObserved:
 		return "would deny"
-	case wire.CallUnjudged:
+	case wire.CallUnevaluated:
 		return "not judged"
 	}
 	return d

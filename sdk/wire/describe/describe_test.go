@@ -101,7 +101,7 @@ func TestStory(t *testing.T) {
 		"nobody was asked. The agent’s program did not run it.": {Result: "blocked"},
 		"The log of this machine was changed":                   {Changed: true},
 	} {
-		if got := describe.Story(&c); !strings.Contains(got[0], want) {
+		if got := describe.CallSummary(&c); !strings.Contains(got[0], want) {
 			t.Errorf("the story is %q, want it to say %q", got, want)
 		}
 	}

@@ -21,7 +21,7 @@ func ModelCommand(c *wire.Call) string {
 
 // Usage describes what an answer used: "1200 in, 900 cached, 35 out, $0.0041". It leaves out a cost that is unknown or
 // 0.
-func Usage(a *wire.Answered) string {
+func Usage(a *wire.ModelResponse) string {
 	text := fmt.Sprintf("%d in, %d cached, %d out", a.InputTokens, a.CachedTokens, a.OutputTokens)
 	text = strings.Replace(text, ", 0 cached", "", 1)
 	if a.Cost != nil && *a.Cost > 0 {

@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Ruling says in a few words why a rule applies to a call: "would delete all data".
-func Ruling(r *outcome.RuleDecision) string {
+// RuleReason says in a few words why a rule applies to a call: "would delete all data".
+func RuleReason(r *outcome.RuleDecision) string {
 	switch {
 	case r.Above != nil:
 		return r.Above.String()

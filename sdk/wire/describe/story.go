@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Story describes a call in sentences: what the agent wanted, the decision, and the result.
-func Story(c *wire.Call) []string {
+// CallSummary describes a call in sentences: what the agent wanted, the decision, and the result.
+func CallSummary(c *wire.Call) []string {
 	if c.Changed {
 		const warning = "The log of this machine was changed after this call: " +
 			"the signed proof in the ledger says something else."
@@ -38,7 +38,7 @@ func story(call *wire.Call) []string {
 		return []string{who + " asked to " + wanted + ", and " + approver + " rejected it.", call.Reason}
 	case wire.CallExpired:
 		return []string{who + " asked to " + wanted + ", and nobody decided in time."}
-	case wire.CallWaiting:
+	case wire.CallPending:
 		return []string{who + " wants to " + wanted + ". The call has not run: it waits for a person.", call.Message}
 	case wire.CallAsked:
 		if call.Approver == "" {
@@ -68,7 +68,7 @@ func story(call *wire.Call) []string {
 		return []string{
 			"A rule is against this call. The guard only observed, so it did not stop it." + result(call), call.Message,
 		}
-	case wire.CallUnjudged:
+	case wire.CallUnevaluated:
 		return []string{"The region only recorded this call, and did not apply its rules to it." + result(call)}
 	case wire.CallUnchecked:
 		return []string{"The agent’s program did not ask before the call ran." + result(call)}
@@ -82,7 +82,7 @@ func story(call *wire.Call) []string {
 
 // denial says what a denial means. Only the log of the agent's machine, which has the folder, knows that nothing ran.
 func denial(call *wire.Call) string {
-	if call.Folder != "" {
+	if call.Dir != "" {
 		return "The call was denied before it ran, so nothing was changed."
 	}
 	return "The call was denied. The region cannot see whether the agent obeyed."

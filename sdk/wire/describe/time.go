@@ -17,8 +17,8 @@ func OtherTime(c *wire.Call, format func(string) string) string {
 		return "claims " + format(c.Claimed)
 	}
 	at, _ := time.Parse(time.RFC3339, c.At) // the index wrote it
-	if recorded, err := time.Parse(time.RFC3339, c.Recorded); err == nil && recorded.Sub(at).Abs() >= noticeable {
-		return "recorded " + format(c.Recorded)
+	if recorded, err := time.Parse(time.RFC3339, c.RecordedAt); err == nil && recorded.Sub(at).Abs() >= noticeable {
+		return "recorded " + format(c.RecordedAt)
 	}
 	return ""
 }

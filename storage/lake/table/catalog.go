@@ -180,9 +180,9 @@ func plainKeys(d *json.Decoder, anyCase bool) error {
 	return err
 }
 
-// Found returns an error unless an engine that is given the table's location finds this version or a later one, and the
+// CheckLocation returns an error unless an engine that is given the table's location finds this version or a later one, and the
 // same files. With moved, the engine is expected to look for a copied table's files in the copy.
-func (t *Table) Found(ctx context.Context, moved bool) (err error) {
+func (t *Table) CheckLocation(ctx context.Context, moved bool) (err error) {
 	defer t.lake.explain(&err, "check "+t.Location())
 
 	f, ours := t.lake.catalog.(files)

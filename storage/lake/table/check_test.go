@@ -146,22 +146,22 @@ func TestEnginesFindTheSameVersion(t *testing.T) {
 
 	loaded := must(v.lake.Load(ctx, name, schema))
 	check(t, grow(ctx, v.Table, 1))
-	check(t, loaded.Found(ctx, false))
+	check(t, loaded.CheckLocation(ctx, false))
 	synctest.Test(t, func(t *testing.T) {
 		point := func(hint string) { check(t, os.WriteFile(dir+"version-hint.text", []byte(hint), 0o600)) }
 		for _, hint := range []string{"4", "x", "02", "", "1"} {
 			point(hint)
-			if loaded.Found(t.Context(), false) == nil {
+			if loaded.CheckLocation(t.Context(), false) == nil {
 				t.Errorf("the hint %q passes for the versions 2 and 3", hint)
 			}
 		}
 		time.AfterFunc(time.Second+hintPause/2, func() { point("2") }) // as an export that has just committed
-		check(t, loaded.Found(t.Context(), false))
+		check(t, loaded.CheckLocation(t.Context(), false))
 	})
 
 	whole := must(v.lake.Create(ctx, name, schema, nil))
 	v.replace(whole.ice.MetadataLocation(), v.Location(), "/elsewhere")
-	if moved := must(v.lake.Load(ctx, name, schema)); moved.Found(ctx, false) == nil || moved.Found(ctx, true) != nil {
+	if moved := must(v.lake.Load(ctx, name, schema)); moved.CheckLocation(ctx, false) == nil || moved.CheckLocation(ctx, true) != nil {
 		t.Error("a table that names files elsewhere must pass only as a moved one")
 	}
 
@@ -221,7 +221,7 @@ func TestPathThatIsNoURLIsRefused(t *testing.T) {
 		check(t, errors.Join(os.Mkdir(dir+"/"+path, 0o700), os.Symlink(path, dir+"/link"))) // as the error advises
 		table := whole(t, must(Open(t.Context(), dir+"/link", nil)))
 		check(t, grow(t.Context(), table, 1))
-		check(t, errors.Join(table.Found(t.Context(), false), table.Check(t.Context())))
+		check(t, errors.Join(table.CheckLocation(t.Context(), false), table.Check(t.Context())))
 	}
 }
 

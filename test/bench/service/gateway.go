@@ -242,7 +242,7 @@ func (s *service) takeTurns(ctx context.Context, routes []*route, body []byte) (
 	tally := func() (results int64) { // the first call notes the processor times, and the second what they grew by
 		_, failed := s.bizra(ctx, "hook", "flush")
 		for _, r := range routes {
-			micros, unread := proc.Micros(r.pid)
+			micros, unread := proc.CPUMicros(r.pid)
 			r.micros = micros - r.micros
 			err = errors.Join(err, unread)
 		}

@@ -66,7 +66,7 @@ type running struct {
 func (s *service) measure(ctx context.Context, l load) (p phase, err error) {
 	before, err1 := s.usage(ctx)
 	results, err2 := s.results(ctx)
-	micros, err3 := proc.Micros(s.pid)
+	micros, err3 := proc.CPUMicros(s.pid)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return p, err
 	}
@@ -93,7 +93,7 @@ func (s *service) measure(ctx context.Context, l load) (p phase, err error) {
 		return p, err
 	}
 
-	p.micros, err1 = proc.Micros(s.pid)
+	p.micros, err1 = proc.CPUMicros(s.pid)
 	after, err2 := s.usage(ctx)
 	now, err3 := s.results(ctx)
 	if err := errors.Join(err1, err2, err3); err != nil {

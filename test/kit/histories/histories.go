@@ -35,7 +35,7 @@ func (c *Case) Valid() bool { return c.Fails == "" }
 // Table returns all cases. Region a founded the federation, and has every key that it ever had.
 func Table(t testing.TB) []Case {
 	t.Helper()
-	one := fsmtest.New(1, 1, fsmtest.Open, withRecoveryKey)
+	one := fsmtest.New(1, 1, fsmtest.OpenRegistration, withRecoveryKey)
 	two := with(one, "b", "")
 	three := with(two, "c", "")
 	four := with(three, "d", "")
@@ -106,7 +106,7 @@ func withRecoveryKey(d *federation.Document) {
 
 // with returns the next version, which adds a region. Its keys depend on the label.
 func with(fed *fsmtest.Federation, name, label string) *fsmtest.Federation {
-	drawn := fsmtest.NewDrawn(label, len(fed.Document.Regions)+1, 1)
+	drawn := fsmtest.NewSeeded(label, len(fed.Document.Regions)+1, 1)
 	next := fed.Next(func(d *federation.Document) {
 		region, _ := drawn.Document.Region(name)
 		region.Generation = d.Version

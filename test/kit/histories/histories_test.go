@@ -45,11 +45,11 @@ func TestForgedHistories(t *testing.T) {
 			want("snapshot", err, snapshot.ErrUntrusted)
 
 			_, err = audit.Run(t.Context(), audit.Config{Source: c, Store: store.NewMemory(), Document: c.Trusted})
-			want("audit", err, audit.ErrNotValid)
+			want("audit", err, audit.ErrInvalid)
 
 			dir := t.TempDir()
 			_, err = backup.Run(t.Context(), backup.Config{Source: c, Dir: backup.Dir(dir), Document: c.Trusted})
-			want("backup", err, audit.ErrNotValid)
+			want("backup", err, audit.ErrInvalid)
 			if files, _ := os.ReadDir(dir); !c.Valid() && len(files) > 1 {
 				t.Errorf("the refused backup has the files %v, want only its file lock", files)
 			}
@@ -59,7 +59,7 @@ func TestForgedHistories(t *testing.T) {
 
 func failedStep(bundle []byte, trusted *federation.Document) string {
 	for _, step := range certificate.VerifyBundle(bundle, trusted).Steps {
-		if step.Status == certificate.Fails {
+		if step.Status == certificate.Failed {
 			return step.Name
 		}
 	}

@@ -190,9 +190,9 @@ func (n *Node) Tile(_ context.Context, tile tlog.Tile, _ string) ([]byte, error)
 // Status says that the node is no voter, and that all its entries are certified.
 func (*Node) Status(context.Context) (*wire.Status, error) { return &wire.Status{}, nil }
 
-// EntryTexts lists no texts.
-func (*Node) EntryTexts(context.Context, int64, string) (*wire.EntryTexts, error) {
-	return &wire.EntryTexts{}, nil
+// EntryAttachments lists no texts.
+func (*Node) EntryAttachments(context.Context, int64, string) (*wire.EntryAttachments, error) {
+	return &wire.EntryAttachments{}, nil
 }
 
 // Snapshots offers no snapshot to a backup.

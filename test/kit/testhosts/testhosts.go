@@ -70,7 +70,7 @@ func (r *Region) NewHost(t testing.TB, key *pci.PrivateKey) host.Host {
 
 func newRegion(t testing.TB, voters, members int, newHost func(*pci.PrivateKey) (host.Host, error)) *Region {
 	t.Helper()
-	r := &Region{Fed: fsmtest.New(1, max(voters, 1), fsmtest.Open), newHost: newHost}
+	r := &Region{Fed: fsmtest.New(1, max(voters, 1), fsmtest.OpenRegistration), newHost: newHost}
 	keys := r.Fed.Nodes["a"][:voters]
 	for i := range members {
 		keys = append(keys, fsmtest.Key(fmt.Sprintf("member-%d", i)))

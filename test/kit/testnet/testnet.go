@@ -216,8 +216,8 @@ func (n *Net) Close() {
 // Quiet returns a logger that discards everything.
 func Quiet() *slog.Logger { return slog.New(slog.DiscardHandler) }
 
-// Pass advances virtual time, and waits until everything that is due has happened.
-func Pass(d time.Duration) {
+// Advance advances virtual time, and waits until everything that is due has happened.
+func Advance(d time.Duration) {
 	<-time.After(d)
 	synctest.Wait()
 }

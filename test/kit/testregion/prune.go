@@ -13,13 +13,13 @@ import (
 // HashDays is a number of days after which hashes have expired under [fsmtest.ShortHistory].
 const HashDays = 26
 
-// NewForgetful returns a region of four that has a short history, and admits any agent without a quota.
-func NewForgetful(t testing.TB, name string) *Region {
+// NewShortHistory returns a region of four that has a short history, and admits any agent without a quota.
+func NewShortHistory(t testing.TB, name string) *Region {
 	t.Helper()
-	return New(t, fsmtest.New(4, 1, fsmtest.Open, fsmtest.Unlimited, fsmtest.ShortHistory), name)
+	return New(t, fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory), name)
 }
 
-// CertifiedDay leaps to the next day, opens sessions, and certifies them. The region is one of [NewForgetful].
+// CertifiedDay leaps to the next day, opens sessions, and certifies them. The region is one of [NewShortHistory].
 func (r *Region) CertifiedDay(sessions int) *fsm.Seal {
 	r.t.Helper()
 	r.Now += fsmtest.DayMillis

@@ -13,7 +13,7 @@ import (
 // TestCallsPassEveryGate runs the benchmarks' workload on a state machine with the default rules.
 func TestCallsPassEveryGate(t *testing.T) {
 	const now, calls = 1772452800000, 6
-	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open)
+	fed := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration)
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
 	if err != nil {
 		t.Fatal(err)

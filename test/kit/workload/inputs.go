@@ -14,8 +14,8 @@ import (
 
 // Call is a tool call whose input goes to the region.
 type Call struct {
-	Tool           string
-	Input, Folders pci.Value
+	Tool               string
+	Input, Directories pci.Value
 }
 
 // Calls is a list of calls that sessions make in a circle.
@@ -27,7 +27,7 @@ func (c Calls) Step(id string, n int, head string) Step {
 	start := int(crc32.ChecksumIEEE([]byte(id)) >> 2)
 	call := c[(start+n)%len(c)]
 
-	data := map[string]any{"session": id, "tool": call.Tool, "input": call.Input, "folders": call.Folders}
+	data := map[string]any{"session": id, "tool": call.Tool, "input": call.Input, "folders": call.Directories}
 	if n > 0 {
 		data["previous"] = "done"
 	}

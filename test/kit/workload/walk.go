@@ -173,7 +173,7 @@ func (w *Walk) sign(a *Acked) error {
 // them.
 func (w *Walk) take(results []wire.ProofResult) error {
 	now := time.Now()
-	for _, s := range w.chain.Take(results, now) {
+	for _, s := range w.chain.Settle(results, now) {
 		temporary := s.Problem != nil && s.Problem.Temporary()
 		switch {
 		case s.Status == client.Undecided && (s.Follows || temporary):

@@ -57,7 +57,7 @@ func (t *Team) Redeem(
 	}
 	defer host.Close()
 
-	admission, err := connect.Redeem(ctx, host, line, grant.Newcomer{Key: key})
+	admission, err := connect.Redeem(ctx, host, line, grant.Invitee{Key: key})
 	if err == nil || errors.Is(err, connect.ErrUndecided) {
 		return admission, err
 	}

@@ -204,8 +204,8 @@ func (s *Service) startVoter(ctx context.Context) error {
 		s.cfg.Log.Warn("recall ranks by words alone", "error", err)
 	}
 
-	cfg.Raft.StoreLimit = node.SharedDiskStall
-	if err := s.index.Want(ctx); err != nil { // `bizra log` shows the entries of calls
+	cfg.Raft.StoreTimeout = node.SharedDiskStall
+	if err := s.index.EnableFollowing(ctx); err != nil { // `bizra log` shows the entries of calls
 		return err
 	}
 

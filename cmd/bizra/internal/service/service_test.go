@@ -41,7 +41,7 @@ func newDir(t *testing.T) userdir.Dir {
 	}
 
 	err = errors.Join(g.Configure(func(c *settings.Config) { c.Nodes = []string{dir.URL()} }),
-		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.Open).WriteHome(dir.Path(userdir.Region), "a", 0))
+		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration).WriteDataDir(dir.Path(userdir.Region), "a", 0))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -169,7 +169,7 @@ func TestTheLogAsksTheService(t *testing.T) {
 			expect := func(when, result string) {
 				t.Helper()
 				c, err := log.Named(t.Context(), "1")
-				if err != nil || c.Command != "ls secrets" || c.Folder != "/home/ada/shop" || c.Result != result {
+				if err != nil || c.Command != "ls secrets" || c.Dir != "/home/ada/shop" || c.Result != result {
 					t.Fatalf("%s, the newest call is %+v (%v), want `ls secrets` with the result %q",
 						when, c, err, result)
 				}

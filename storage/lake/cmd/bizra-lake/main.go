@@ -73,7 +73,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	switch {
 	case usage.Is(err), !cmd.SilenceUsage, cmd == root:
 		return 2
-	case errors.Is(err, lake.ErrNotValid), errors.Is(err, lake.ErrOtherLedger), errors.Is(err, audit.ErrNotValid):
+	case errors.Is(err, lake.ErrInvalid), errors.Is(err, lake.ErrOtherLedger), errors.Is(err, audit.ErrInvalid):
 		return 3
 	}
 

@@ -17,7 +17,7 @@ import (
 
 // writeBackup writes a backup of four entries, and its federation document.
 func writeBackup(t *testing.T, dir string) {
-	r := testregion.New(t, fsmtest.NewDrawn(dir, 1, 1), "a")
+	r := testregion.New(t, fsmtest.NewSeeded(dir, 1, 1), "a")
 	r.Session("ada", "work")
 	d := r.Document()
 	files := map[string][]byte{

@@ -98,7 +98,7 @@ func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 			l.Governor.Store.Close() // so that reading leaves no files of SQLite behind
 			return a, errors.Join(err, release())
 		}
-		if activity.CannotWrite(err) {
+		if activity.IsDiskError(err) {
 			return searchInMemory(ctx, l.Governor, q)
 		}
 		if !errors.Is(err, errLocked) {

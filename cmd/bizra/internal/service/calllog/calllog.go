@@ -82,7 +82,7 @@ func addFirstLine(writer *activity.Writer, config *settings.Config, host string,
 		Subagent:  line.SubagentType,
 		Person:    config.Person,
 		Host:      host,
-		Folder:    line.Folder,
+		Dir:       line.Folder,
 		Project:   line.Project,
 		Tool:      line.Tool,
 		Command:   line.Command,
@@ -116,7 +116,7 @@ func addLaterLine(writer *activity.Writer, line *store.LogLine) error {
 	case isAnswer && line.Approval != "":
 		return writer.Grant("", line.Awaits, change)
 	case isAnswer:
-		return writer.Answer("", line.Awaits, change)
+		return writer.ResolvePending("", line.Awaits, change)
 	}
 
 	// Only the first line, which is in the proof, may say these.
@@ -148,12 +148,12 @@ func apply(call *wire.Call, line *store.LogLine) {
 	call.Message = cmp.Or(call.Message, line.Error)
 
 	call.Approve = cmp.Or(line.Waiting, call.Approve)
-	if call.Decision != wire.CallWaiting {
+	if call.Decision != wire.CallPending {
 		call.Approve = ""
 	}
 
 	// The ledger may have been read first. Its counts and its signer stay, but it does not always name the person.
-	call.Answered = cmp.Or(call.Answered, line.Answer)
+	call.Response = cmp.Or(call.Response, line.Answer)
 	call.ApprovedBy = cmp.Or(call.ApprovedBy, line.ApprovedBy)
 	if line.Approval != "" && call.Approver == "" {
 		call.Standing = line.Standing
@@ -164,8 +164,8 @@ func apply(call *wire.Call, line *store.LogLine) {
 	}
 
 	for _, proof := range line.Proofs {
-		if call.Answered != nil && proof.Index != nil {
-			call.AnswerDigest = proof.Digest
+		if call.Response != nil && proof.Index != nil {
+			call.ResponseDigest = proof.Digest
 		}
 	}
 }
@@ -181,12 +181,12 @@ func decision(call *wire.Call, line *store.LogLine) string {
 	case line.Decision == effect.Allow:
 		return wire.CallAllowed
 	case line.Decision == effect.Ask:
-		return wire.CallWaiting
+		return wire.CallPending
 	case line.Decision == effect.Deny && line.At == "": // a person's answer
 		return wire.CallRejected
 	case line.Decision == effect.Deny:
 		return wire.CallDenied
-	case line.Result == store.ResultUnknown && call.Decision == wire.CallWaiting:
+	case line.Result == store.ResultUnknown && call.Decision == wire.CallPending:
 		// The CLI asked, and then no result came, so the user said no.
 		return wire.CallDenied
 	case didNotRun && call.Decision != wire.CallObserved:

@@ -47,8 +47,8 @@ type Details struct {
 func ProofOf(c *wire.Call) string {
 	// The attempt that uses an approval has a session with this word in its name.
 	left := c.Decision == wire.CallAllowed || strings.Contains(c.Session, "-approved-")
-	if c.Inference != nil && (left || c.AnswerDigest != "") {
-		return c.AnswerDigest
+	if c.Inference != nil && (left || c.ResponseDigest != "") {
+		return c.ResponseDigest
 	}
 	return c.Digest
 }
@@ -84,7 +84,7 @@ func (d *Details) AskRegion(ctx context.Context, region *client.Client) {
 		d.Log = "not checked: the region does not answer, or has not signed the entry yet"
 	}
 
-	doc, _, err := operate.InForce(ctx, region)
+	doc, _, err := operate.ActiveDocument(ctx, region)
 	if err != nil {
 		return
 	}
@@ -129,13 +129,13 @@ func isPruned(ctx context.Context, region *client.Client, call *wire.Call) bool 
 
 // compare checks the log of this machine against the proof in a verified entry.
 func (d *Details) compare(entry *fsm.Entry, now *federation.Document) {
-	d.Recorded = outcome.Time(entry.ClockMillis()).String() // a laptop of a team has no other source
+	d.RecordedAt = outcome.Time(entry.ClockMillis()).String() // a laptop of a team has no other source
 	hash := entry.Envelope.Payload.PolicyHash
 	d.Rules = constitutionName(hash) + ", in force now"
 	if hash != now.Constitution.PolicyHash() {
 		d.Rules = constitutionName(hash) + ", replaced since: `bizra log --tool federation` lists the changes"
 	}
-	if old := wire.ReadCallMeta(entry.Envelope.Payload.Data).JudgedBy; old != "" && old != hash {
+	if old := wire.ReadCallMeta(entry.Envelope.Payload.Data).EvaluatedBy; old != "" && old != hash {
 		d.Rules = constitutionName(old) + " on the agent's machine; the region checked the record by " + d.Rules
 	}
 	if d.governor == nil {

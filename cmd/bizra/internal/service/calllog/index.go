@@ -55,7 +55,7 @@ func Search(ctx context.Context, index *activity.Index, g *govern.Governor, quer
 		}
 	}
 
-	if activity.CannotWrite(err) {
+	if activity.IsDiskError(err) {
 		return searchInMemory(ctx, g, query)
 	}
 	return answer, err

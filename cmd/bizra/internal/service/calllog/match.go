@@ -23,7 +23,7 @@ var errPruned = errors.New("the region has pruned the call, and the node finds n
 
 // Proofs returns the digests of a call's proof and, if it has one, of the proof of its answer.
 func Proofs(call *wire.Call) []string {
-	return slices.Compact([]string{call.Digest, cmp.Or(call.AnswerDigest, call.Digest)})
+	return slices.Compact([]string{call.Digest, cmp.Or(call.ResponseDigest, call.Digest)})
 }
 
 // Match finds the salted digest of a text in the proofs of a call of this machine, and returns it with its salt. It
@@ -31,7 +31,7 @@ func Proofs(call *wire.Call) []string {
 func (l *Log) Match(
 	ctx context.Context, region *client.Client, call *wire.Call, text []byte,
 ) (*settings.Opened, error) {
-	doc, _, err := operate.InForce(ctx, region)
+	doc, _, err := operate.ActiveDocument(ctx, region)
 	if err != nil {
 		return nil, err
 	}

@@ -48,13 +48,13 @@ func TestModelCallsAreListed(t *testing.T) {
 		return &must(region.Calls("").List(ctx, wire.ActivityQuery{Tool: tool, Text: "smol"})).Calls[0]
 	}
 	for _, c := range []*wire.Call{call, inRegion(govern.ToolModel)} {
-		if got, want := c.Command+": "+describe.Usage(c.Answered), "smol at llama: 12 in, 5 out, $0.0005"; got != want || ProofOf(c) != call.AnswerDigest {
-			t.Errorf("call %s is %q with the proof %s, want %q with %s", c.ID, got, ProofOf(c), want, call.AnswerDigest)
+		if got, want := c.Command+": "+describe.Usage(c.Response), "smol at llama: 12 in, 5 out, $0.0005"; got != want || ProofOf(c) != call.ResponseDigest {
+			t.Errorf("call %s is %q with the proof %s, want %q with %s", c.ID, got, ProofOf(c), want, call.ResponseDigest)
 		}
 	}
 
 	// The region only records an audit, and applies no rule to it.
-	audits := map[string]*wire.Call{wire.CallAllowed: must(l.Named(ctx, audit)), wire.CallUnjudged: inRegion(govern.ToolAudit)}
+	audits := map[string]*wire.Call{wire.CallAllowed: must(l.Named(ctx, audit)), wire.CallUnevaluated: inRegion(govern.ToolAudit)}
 	for decision, c := range audits {
 		if c.Command != "audit of smol: differs" || c.Audit.Difference != 0.4 || c.Decision != decision || ProofOf(c) == "" {
 			t.Errorf("the audit is listed as %+v", c)
@@ -62,7 +62,7 @@ func TestModelCallsAreListed(t *testing.T) {
 	}
 	verified := must(must(verify.NewTrust(n.Document.Canonical(), "")).Verify(must(region.Bundle(ctx, ProofOf(call), true))))
 	for _, part := range []string{
-		`"model":"smol"`, `"output_tokens":5`, call.Answered.Request.Digest, call.Answered.Answer.Digest,
+		`"model":"smol"`, `"output_tokens":5`, call.Response.Request.Digest, call.Response.Response.Digest,
 	} {
 		if data := string(verified.Entry.Envelope.Payload.Data.AppendCanonical(nil)); part == "" || !strings.Contains(data, part) {
 			t.Errorf("the bundle lacks %q: %s", part, data)

@@ -59,7 +59,7 @@ func TestMatchOfAPrunedCall(t *testing.T) {
 	ctx := t.Context()
 	archive := filepath.Join(t.TempDir(), "archive")
 	days := []int{256, 1, 1, 1, 1}
-	configure := func(cfg *node.Config) { nodetest.Keeping(2, archive)(cfg) }
+	configure := func(cfg *node.Config) { nodetest.WithRetention(2, archive)(cfg) }
 	options := nodetest.Options{DaysAgo: len(days), Configure: configure}
 	voter := must(nodetest.StartWith(ctx, options, fsmtest.ShortHistory))
 	defer voter.Stop()
@@ -108,7 +108,7 @@ func TestMatchOfAPrunedCall(t *testing.T) {
 	}
 	expect("a call that no archive has", call, text, errPruned)
 
-	call.AnswerDigest = record("new").Digest
-	must(region.Bundle(ctx, call.AnswerDigest, true))
+	call.ResponseDigest = record("new").Digest
+	must(region.Bundle(ctx, call.ResponseDigest, true))
 	expect("its answer, which the node still has", call, text, nil)
 }

@@ -25,10 +25,10 @@ type Filter struct {
 }
 
 func (f *Filter) selects(c *wire.Call) bool {
-	if f.Folder != "" && c.Folder != f.Folder && !strings.HasPrefix(c.Folder, strings.TrimSuffix(f.Folder, "/")+"/") {
+	if f.Folder != "" && c.Dir != f.Folder && !strings.HasPrefix(c.Dir, strings.TrimSuffix(f.Folder, "/")+"/") {
 		return false
 	}
-	if f.Denied && !wire.IsStopped(c.Decision) && c.Decision != wire.CallWaiting {
+	if f.Denied && !wire.IsBlocked(c.Decision) && c.Decision != wire.CallPending {
 		return false
 	}
 	return f.Grep == nil || f.Grep.MatchString(c.Command) || f.Grep.MatchString(c.Rule) || f.Grep.MatchString(c.Message)

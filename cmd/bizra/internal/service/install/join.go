@@ -75,7 +75,7 @@ func isMultiaddr(text string) bool {
 
 func (u *upRun) planByLine(ctx context.Context, now *service.Team, move *teamMove) (err error) {
 	if move.line, err = connect.ReadInvitation(u.Team); err == nil {
-		err = move.line.For(grant.Laptop)
+		err = move.line.For(grant.Workstation)
 	}
 	if err != nil {
 		return usage.Errorf("--team: %w", err)

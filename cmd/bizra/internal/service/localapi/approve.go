@@ -28,8 +28,8 @@ const (
 )
 
 // RegionDesk returns the desk of a person whose key is in a file. With "" for the path, the desk only lists.
-func RegionDesk(region *client.Client, keyPath string) *operate.Desk {
-	desk := &operate.Desk{Region: region}
+func RegionDesk(region *client.Client, keyPath string) *operate.Approver {
+	desk := &operate.Approver{Region: region}
 	if keyPath == "" {
 		return desk
 	}
@@ -43,11 +43,11 @@ func RegionDesk(region *client.Client, keyPath string) *operate.Desk {
 }
 
 // HomeDesk is [RegionDesk] for the region of this machine's agents. It shows their calls with unmasked arguments.
-func HomeDesk(home *govern.Governor, keyPath, userAgent string) *operate.Desk {
+func HomeDesk(home *govern.Governor, keyPath, userAgent string) *operate.Approver {
 	quick := client.Config{RetriesMax: len(home.Nodes()), AttemptTimeout: reachTimeout, UserAgent: userAgent}
 	desk := RegionDesk(home.Connect(quick), keyPath)
 	desk.Sender = home.Connect(client.Config{RetriesMax: submitRetriesMax, UserAgent: userAgent})
-	desk.Machine = machine{home}
+	desk.Workstation = machine{home}
 	return desk
 }
 
@@ -63,7 +63,7 @@ func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 
 // ApproveStanding signs a standing approval for each agent that this machine has used.
 func ApproveStanding(
-	ctx context.Context, home *govern.Governor, standing *approval.StandingApproval, signer *operate.Signer,
+	ctx context.Context, home *govern.Governor, standing *approval.StandingApproval, signer *operate.ApprovalSigner,
 ) error {
 	return home.Approvals().ApproveStanding(standing, func(grant client.Grant) (string, error) {
 		if err := home.Outbox().Introduce(ctx, grant.AgentID); err != nil {
@@ -76,8 +76,8 @@ func ApproveStanding(
 // machine has the copies that a home keeps of its waiting calls. They give arguments, but never a state.
 type machine struct{ home *govern.Governor }
 
-// Complete implements [operate.Machine].
-func (m machine) Complete(ctx context.Context, calls []operate.Call, digits string, addMax int) []operate.Call {
+// Complete implements [operate.Workstation].
+func (m machine) Complete(ctx context.Context, calls []operate.PendingCall, digits string, addMax int) []operate.PendingCall {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 
@@ -93,7 +93,7 @@ func (m machine) Complete(ctx context.Context, calls []operate.Call, digits stri
 		}
 
 		// Any agent can ask under the id of a call that it has seen in the ledger.
-		isSame := func(call operate.Call) bool { return call.Call == kept.Call && call.AgentID == kept.AgentID }
+		isSame := func(call operate.PendingCall) bool { return call.Call == kept.Call && call.AgentID == kept.AgentID }
 		if i := slices.IndexFunc(calls, isSame); i >= 0 {
 			calls[i] = m.localCall(&calls[i].Request, kept)
 			continue
@@ -123,7 +123,7 @@ func (m machine) unlistedRequest(ctx context.Context, kept *approval.Request) wi
 	asked, _ := time.Parse(store.TimeForm, kept.At) // it is only shown
 	return wire.Request{
 		Call:    kept.Call,
-		State:   outcome.RequestWaiting,
+		State:   outcome.RequestPending,
 		Asked:   outcome.Time(asked.UnixMilli()),
 		Until:   outcome.Time(kept.KeptUntil.UnixMilli()),
 		AgentID: kept.AgentID,
@@ -131,9 +131,9 @@ func (m machine) unlistedRequest(ctx context.Context, kept *approval.Request) wi
 	}
 }
 
-func (m machine) localCall(request *wire.Request, kept *approval.Request) operate.Call {
+func (m machine) localCall(request *wire.Request, kept *approval.Request) operate.PendingCall {
 	facts, _ := pci.Parse(kept.Context, pci.Limits{BytesMax: approval.ReadableMax}) // most calls have none
-	call := operate.Call{
+	call := operate.PendingCall{
 		Request: *request,
 		ID:      kept.ID,
 		Folder:  format.Tilde(kept.Folder),
@@ -173,23 +173,23 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 	return call
 }
 
-// Decided implements [operate.Machine].
-func (m machine) Decided(call *operate.Call, signer string, approved bool) {
+// Decided implements [operate.Workstation].
+func (m machine) Decided(call *operate.PendingCall, signer string, approved bool) {
 	m.home.Approvals().Decided(namedBy(call), signer, approved)
 }
 
-// Withdraw implements [operate.Machine].
-func (m machine) Withdraw(ctx context.Context, call *operate.Call) error {
+// Withdraw implements [operate.Workstation].
+func (m machine) Withdraw(ctx context.Context, call *operate.PendingCall) error {
 	return m.home.Approvals().Withdraw(ctx, namedBy(call))
 }
 
 // namedBy returns the ids of a call. Its copy may be gone, because a fast agent has used the approval already.
-func namedBy(call *operate.Call) *approval.Request {
+func namedBy(call *operate.PendingCall) *approval.Request {
 	return &approval.Request{ID: call.ID, Call: call.Call, AgentID: call.AgentID}
 }
 
-// ApproveAlways implements [operate.Machine].
-func (m machine) ApproveAlways(ctx context.Context, call *operate.Call, signer *operate.Signer) error {
+// ApproveAlways implements [operate.Workstation].
+func (m machine) ApproveAlways(ctx context.Context, call *operate.PendingCall, signer *operate.ApprovalSigner) error {
 	kept, err := m.home.Approvals().WaitingCall(call.Call)
 	if err != nil {
 		return err

@@ -318,7 +318,7 @@ func TestListedApprovalsAreMasked(t *testing.T) {
 	d := newApprovalDesk(t)
 	d.call("Bash", `{"command":"NPM_TOKEN=hunter2 npm publish"}`)
 
-	list, err := HomeDesk(d.home, "", "test").Waiting(t.Context(), "", 10)
+	list, err := HomeDesk(d.home, "", "test").Pending(t.Context(), "", 10)
 	text := string(homefile.Marshal(list))
 	if err != nil || strings.Contains(text, "hunter2") || !strings.Contains(text, "npm publish") {
 		t.Errorf("the call is listed as %s (%v), want it without the secret", text, err)

@@ -21,7 +21,7 @@ type SentReport struct {
 // Report signs an excerpt that the person has read, and sends it to the region. Nothing else takes an excerpt off this
 // machine. A repeat counts once.
 func Report(
-	ctx context.Context, home *govern.Governor, excerpt *injection.Excerpt, signer *operate.Signer,
+	ctx context.Context, home *govern.Governor, excerpt *injection.Excerpt, signer *operate.ApprovalSigner,
 ) (*SentReport, error) {
 	receipt, err := signer.Report(ctx, excerpt.Conversation, excerpt.Text)
 	if err != nil {
@@ -35,8 +35,8 @@ func Report(
 	return &SentReport{Receipt: receipt, Own: own}, nil
 }
 
-// Report implements [operate.Machine].
-func (m machine) Report(ctx context.Context, call *operate.Call, signer *operate.Signer) error {
+// Report implements [operate.Workstation].
+func (m machine) Report(ctx context.Context, call *operate.PendingCall, signer *operate.ApprovalSigner) error {
 	excerpt, err := m.home.Excerpts().Excerpt(call.ID)
 	if err != nil {
 		return err
