@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -104,7 +105,7 @@ func (g *Governor) lockConversation(ctx context.Context, call *Call) (unlock fun
 		return func() {}, nil
 	}
 
-	lock, err := homefile.Lock(ctx, g.Path("locks", "earlier-"+homefile.KeyOf(call.Session)[:2]), homefile.LockPoll)
+	lock, err := durable.Lock(ctx, g.Path("locks", "earlier-"+homefile.KeyOf(call.Session)[:2]), durable.LockPoll)
 	if err != nil {
 		return nil, err
 	}

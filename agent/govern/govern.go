@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/approval"
-	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/settings"
@@ -68,7 +67,7 @@ func OpenAlone(ctx context.Context, dir string, agent settings.Alone) (*Governor
 	if err != nil {
 		return nil, err
 	}
-	lock, err := homefile.Lock(ctx, home.Path(lockAlone), homefile.LockPoll)
+	lock, err := durable.Lock(ctx, home.Path(lockAlone), durable.LockPoll)
 	if err != nil {
 		return nil, err
 	}

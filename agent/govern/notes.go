@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/durable"
 )
 
 // NotesMax limits the remedies that a new session gets, and also its memories.
@@ -48,7 +49,7 @@ func update[T any](ctx context.Context, g *Governor, path string, change func(*T
 		return err
 	}
 
-	lock, err := homefile.Lock(ctx, g.Path(dirMemory, "notes.lock"), homefile.LockPoll)
+	lock, err := durable.Lock(ctx, g.Path(dirMemory, "notes.lock"), durable.LockPoll)
 	if err != nil {
 		return err
 	}

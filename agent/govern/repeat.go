@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/durable"
 )
 
 // An integration may ask twice about one call, for example after it lost the answer. The stored answers say which calls
@@ -53,7 +54,7 @@ func isRepeat(tx *store.Tx, att *attempt, last store.Answer, decision Decision) 
 // lockCall waits until no other goroutine or process decides about a call with this id. The calls share 256 files.
 func (g *Governor) lockCall(ctx context.Context, call *Call) (*os.File, error) {
 	name := homefile.KeyOf(call.Session + "\x00" + call.ID)[:2]
-	return homefile.Lock(ctx, g.Path("locks", name), homefile.LockPoll)
+	return durable.Lock(ctx, g.Path("locks", name), durable.LockPoll)
 }
 
 // runsApproved reports whether an earlier attempt of a call has used an approval or a limit, and has no result yet.

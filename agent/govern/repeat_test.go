@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -33,7 +34,7 @@ func shellCall(t testing.TB, id, command string) *Call {
 func offline(t testing.TB) *Governor {
 	t.Helper()
 	h := newHome(t)
-	l, err := homefile.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
+	l, err := durable.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -65,7 +65,7 @@ func TestService(t *testing.T) {
 // TestHooksDoNotWait holds the locks that a hook needs.
 func TestHooksDoNotWait(t *testing.T) {
 	h := newHome(t)
-	l, err := homefile.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
+	l, err := durable.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
 	if err != nil {
 		t.Fatal(err)
 	}

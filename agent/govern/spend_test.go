@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -154,7 +155,7 @@ func TestAnUnrecordedAnswerStillCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := setLimits(t, newHome(t), tokensADay(100))
 		ticket := mustReserve(t, h, callWithin("s", 40, 10))
-		lock, err := homefile.Lock(t.Context(), h.Path(store.FileLock), 0)
+		lock, err := durable.Lock(t.Context(), h.Path(store.FileLock), 0)
 		succeed(t, err)
 		if err := h.AfterModel(t.Context(), ticket, ModelAnswer{OutputTokens: 80}); err == nil {
 			t.Fatal("an answer was recorded although the outbox is locked")

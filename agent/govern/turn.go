@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/durable"
 )
 
 // Begin returns what a new session should know: for the agent, the calls that were denied in the project's last
@@ -138,7 +138,7 @@ func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
 	g.owner = "owner-" + store.NewID() + ".lock"
 
 	// Under its final name, another process could take the file for abandoned before it is locked.
-	lock, err := homefile.Lock(ctx, g.Path(g.owner+".new"), 0)
+	lock, err := durable.Lock(ctx, g.Path(g.owner+".new"), 0)
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
 // finds them again.
 func (g *Governor) endAbandoned(ctx context.Context) {
 	for _, path := range g.Glob("owner-*.lock") {
-		lock, err := homefile.Lock(ctx, path, 0)
+		lock, err := durable.Lock(ctx, path, 0)
 		if err != nil {
 			continue // the owner still runs
 		}

@@ -1,7 +1,6 @@
 package homefile
 
 import (
-	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -10,10 +9,8 @@ import (
 	"os"
 	"path/filepath"
 	"syscall"
-	"time"
 
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/internal/periodic"
 )
 
 // Modes and limits of the files in a home.
@@ -21,7 +18,6 @@ const (
 	FileMode = 0o600
 	DirMode  = 0o700
 	BytesMax = 4 << 20
-	LockPoll = 2 * time.Millisecond
 )
 
 // WriteDurably replaces a file atomically and durably. After a crash there is either the old or the new one.
@@ -150,34 +146,6 @@ func WriteJSON(path string, v any, synced bool) error {
 	}
 	return replace(path, append(data, '\n'), synced)
 }
-
-// Lock locks a file against other processes until the caller closes it or is killed. It tries once every poll until
-// the context ends. If poll is 0, it tries only once. The error matches [ErrBusy] if the file stays locked.
-func Lock(ctx context.Context, path string, poll time.Duration) (*os.File, error) {
-	f, err := OpenOwn(path, 0)
-	if err != nil {
-		return nil, fmt.Errorf("lock %s: %w", path, err)
-	}
-
-	for {
-		err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
-		if err == nil {
-			return f, nil
-		}
-		if !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR) {
-			return nil, errors.Join(fmt.Errorf("lock %s: %w", path, err), f.Close())
-		}
-		if poll == 0 {
-			return nil, errors.Join(fmt.Errorf("%w: it holds %s", ErrBusy, path), f.Close())
-		}
-		if err := periodic.Sleep(ctx, poll); err != nil {
-			return nil, errors.Join(fmt.Errorf("%w: %s: %w", ErrBusy, path, err), f.Close())
-		}
-	}
-}
-
-// ErrBusy indicates that another process held a file lock for too long.
-var ErrBusy = errors.New("another hook process is running")
 
 // Missing reports whether nothing has this path, not even a link.
 func Missing(path string) bool {

@@ -6,13 +6,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"syscall"
 	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/connect"
 )
@@ -67,7 +65,7 @@ func Open(ctx context.Context, dir string, line *connect.Invitation) (*Agent, er
 
 // admitOnce returns the admission in a folder. If there is none, it uses the line.
 func admitOnce(ctx context.Context, dir string, line *connect.Invitation, key *pci.PrivateKey) (admission, error) {
-	lock, err := homefile.Lock(ctx, filepath.Join(dir, lockJoin), lockPoll)
+	lock, err := durable.Lock(ctx, filepath.Join(dir, lockJoin), lockPoll)
 	if err != nil {
 		return admission{}, fmt.Errorf("wait for the process that joins the region: %w", err)
 	}
@@ -90,26 +88,5 @@ func admitOnce(ctx context.Context, dir string, line *connect.Invitation, key *p
 
 // becomeUser keeps other processes from releasing the lease, until the file is closed or this process is killed.
 func becomeUser(ctx context.Context, dir string) (*os.File, error) {
-	users, err := homefile.OpenOwn(filepath.Join(dir, lockUsers), 0)
-	if err != nil {
-		return nil, err
-	}
-
-	for {
-		err := syscall.Flock(int(users.Fd()), syscall.LOCK_SH|syscall.LOCK_NB)
-		if err == nil {
-			return users, nil
-		}
-		if !errors.Is(err, syscall.EWOULDBLOCK) || periodic.Sleep(ctx, lockPoll) != nil {
-			return nil, errors.Join(fmt.Errorf("lock %s: %w", users.Name(), err), users.Close())
-		}
-	}
-}
-
-// isLastUser reports whether no other process uses the folder. If so, none can begin to until the file is closed.
-func isLastUser(users *os.File) bool {
-	// Without this step, two processes that end together could each leave the release to the other.
-	_ = syscall.Flock(int(users.Fd()), syscall.LOCK_UN)
-
-	return syscall.Flock(int(users.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
+	return durable.LockAs(ctx, filepath.Join(dir, lockUsers), durable.Shared, lockPoll)
 }

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -170,7 +171,7 @@ func (a *Agent) Close() error {
 	if a.users != nil {
 		defer a.users.Close()
 	}
-	if a.users == nil || isLastUser(a.users) {
+	if a.users == nil || durable.TryUpgrade(a.users) {
 		_ = a.link.lease.Release(context.Background())
 	}
 	return a.conn.Close()

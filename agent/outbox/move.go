@@ -30,7 +30,7 @@ func (o *Outbox) Move(ctx context.Context, name string, newKeys bool, switchSett
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), storeTimeout)
 	defer cancel()
 
-	lock, err := homefile.Lock(ctx, o.settings.Path(LockDrain), homefile.LockPoll)
+	lock, err := durable.Lock(ctx, o.settings.Path(LockDrain), durable.LockPoll)
 	if err != nil {
 		return 0, fmt.Errorf("move the hooks to another region: %w", err)
 	}

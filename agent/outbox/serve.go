@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -28,7 +29,7 @@ type Callbacks struct {
 }
 
 // Serve submits the outbox until the context ends, and updates the home's copy of the constitution. Meanwhile, hooks
-// submit nothing themselves. The error matches [homefile.ErrBusy] if another process did so all the time.
+// submit nothing themselves. The error matches [durable.ErrBusy] if another process did so all the time.
 func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
 	return o.drain(ctx, drainLockPoll, false, func(sub *submitter) error {
 		stop, err := homefile.Listen(o.settings.Path(fileWakeup), o.wake)
@@ -45,9 +46,9 @@ func (o *Outbox) Serve(ctx context.Context, service Callbacks) error {
 	})
 }
 
-// drain calls use with a submitter, and holds the drain lock meanwhile. poll is that of [homefile.Lock].
+// drain calls use with a submitter, and holds the drain lock meanwhile. poll is that of [durable.Lock].
 func (o *Outbox) drain(ctx context.Context, poll time.Duration, force bool, use func(*submitter) error) error {
-	lock, err := homefile.Lock(ctx, o.settings.Path(LockDrain), poll)
+	lock, err := durable.Lock(ctx, o.settings.Path(LockDrain), poll)
 	if err != nil {
 		return err
 	}
@@ -155,7 +156,7 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	})
 
 	switch {
-	case errors.Is(err, homefile.ErrBusy):
+	case errors.Is(err, durable.ErrBusy):
 		o.wakeService()
 	case !errors.Is(err, ErrLater) && ctx.Err() == nil:
 		return err
@@ -180,14 +181,14 @@ func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
 		}
 
 		left, countErr := o.Len()
-		if !errors.Is(err, homefile.ErrBusy) {
+		if !errors.Is(err, durable.ErrBusy) {
 			return submitted, errors.Join(fmt.Errorf("%d records are not submitted: %w", left, err), countErr)
 		}
 		if countErr != nil || left == 0 {
 			return 0, countErr
 		}
 		if err := periodic.Sleep(ctx, drainLockPoll); err != nil {
-			return 0, fmt.Errorf("%d records are not submitted yet: %w: %w", left, homefile.ErrBusy, err)
+			return 0, fmt.Errorf("%d records are not submitted yet: %w: %w", left, durable.ErrBusy, err)
 		}
 	}
 }

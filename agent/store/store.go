@@ -18,8 +18,8 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/internal/durable"
 )
 
 // Files of a store in its home.
@@ -94,7 +94,7 @@ func (s *Store) View(read func(*Tx)) error {
 // Update calls change in a transaction, and commits it unless change or a statement fails. All other writers wait
 // meanwhile, so change must be quick, and must not begin another transaction.
 //
-// After an error nothing has changed, unless it matches [ErrNotSynced]. It matches [homefile.ErrBusy] if the context
+// After an error nothing has changed, unless it matches [ErrNotSynced]. It matches [durable.ErrBusy] if the context
 // ended during the wait for other writers, and [syscall.ENOSPC] if the disk is full. It may match [ErrDamaged].
 func (s *Store) Update(ctx context.Context, change func(*Tx) error) error {
 	tx, err := s.commit(ctx, change)
@@ -141,10 +141,10 @@ func (s *Store) lock(ctx context.Context) (unlock func(), err error) {
 	select {
 	case s.writer <- struct{}{}:
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: write to %s: %w", homefile.ErrBusy, s.path(), ctx.Err())
+		return nil, fmt.Errorf("%w: write to %s: %w", durable.ErrBusy, s.path(), ctx.Err())
 	}
 
-	held, err := homefile.Lock(ctx, filepath.Join(s.dir, FileLock), homefile.LockPoll)
+	held, err := durable.Lock(ctx, filepath.Join(s.dir, FileLock), durable.LockPoll)
 	if err != nil {
 		<-s.writer
 		return nil, err

@@ -1,5 +1,5 @@
 // Package durable writes small files that survive a crash of the machine: after it, a file has either its old or its
-// new content.
+// new content. It also locks files against other processes; a lock ends with its process.
 package durable
 
 import (

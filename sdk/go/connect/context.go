@@ -2,13 +2,12 @@ package connect
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
-
-	"github.com/gofrs/flock"
 
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/keyfile"
@@ -186,8 +185,8 @@ func (c *Context) IsOperator() bool { return c.Role == string(grant.Operator) }
 
 // locked calls change while no other process changes what the context has learned.
 func (c *Context) locked(change func() error) error {
-	lock := flock.New(c.Path(fileLock))
-	if err := lock.Lock(); err != nil {
+	lock, err := durable.LockAs(context.Background(), c.Path(fileLock), durable.Exclusive, durable.LockPoll)
+	if err != nil {
 		return fmt.Errorf("lock context %s: %w", c.Name, err)
 	}
 	defer lock.Close()

@@ -32,6 +32,22 @@ func Eventually(t testing.TB, limit time.Duration, what string, ok func() bool) 
 	}
 }
 
+// NoError fails the test if any of the errors is not nil.
+func NoError(t testing.TB, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Must returns value, or panics with err. It is for setup that cannot fail, where an expression is needed.
+func Must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
 // ErrorIs fails the test unless err is each of the targets.
 func ErrorIs(t testing.TB, err error, targets ...error) {
 	t.Helper()

@@ -10,13 +10,10 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"os"
-	"syscall"
 	"time"
 
-	"github.com/gofrs/flock"
-
 	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/storage/activity"
@@ -40,7 +37,7 @@ func Own(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func(
 	defer cancel()
 
 	for {
-		x, release, err = open(ctx, dir, exclusive)
+		x, release, err = open(ctx, dir, durable.Exclusive)
 		if !errors.Is(err, errLocked) {
 			return x, release, err
 		}
@@ -53,28 +50,16 @@ func Own(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func(
 
 var errLocked = errors.New("another process writes the index of calls")
 
-type lockMode int
-
-const (
-	shared lockMode = iota
-	exclusive
-)
-
 // open opens the index if it gets the file lock at once. Otherwise it returns errLocked.
-func open(ctx context.Context, dir userdir.Dir, mode lockMode) (x *activity.Index, release func() error, err error) {
-	const flags = os.O_RDONLY | os.O_CREATE | syscall.O_NOFOLLOW
-	lock := flock.New(dir.Path(userdir.IndexLock), flock.SetFlag(flags), flock.SetPermissions(userdir.FileMode))
-	tryLock := lock.TryRLock
-	if mode == exclusive {
-		tryLock = lock.TryLock
+func open(
+	ctx context.Context, dir userdir.Dir, mode durable.LockMode,
+) (x *activity.Index, release func() error, err error) {
+	lock, err := durable.LockAs(ctx, dir.Path(userdir.IndexLock), mode, 0)
+	if errors.Is(err, durable.ErrBusy) {
+		return nil, nil, errLocked
 	}
-
-	locked, err := tryLock()
 	if err != nil {
 		return nil, nil, fmt.Errorf("lock the index of calls: %w", err)
-	}
-	if !locked {
-		return nil, nil, errLocked
 	}
 
 	x, err = activity.Open(ctx, dir.Path(datadir.FileActivity))
@@ -92,7 +77,7 @@ var ErrNoAnswer = errors.New("the service does not answer")
 func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 	dir := userdir.Dir(l.Governor.Dir)
 	for within := time.Now().Add(askTimeout); ; {
-		x, release, err := open(ctx, dir, shared)
+		x, release, err := open(ctx, dir, durable.Shared)
 		if err == nil {
 			a, err := Search(ctx, x, l.Governor, q)
 			l.Governor.Store.Close() // so that reading leaves no files of SQLite behind

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -40,7 +41,7 @@ func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
 func TestTheServiceWaitsForAQuery(t *testing.T) {
 	dir := userdir.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
-		_, finish, err := open(t.Context(), dir, shared)
+		_, finish, err := open(t.Context(), dir, durable.Shared)
 		if err != nil {
 			t.Fatal(err)
 		}
