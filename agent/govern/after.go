@@ -76,9 +76,6 @@ func (g *Governor) after(ctx context.Context, call *Call, result Result) error {
 	if report.warning != "" && result.Warn != nil {
 		result.Warn(report.warning)
 	}
-	if !report.finished.Private {
-		g.learn(ctx, call, result.Output, report.seen, report.finished.Data.Effects)
-	}
 	return nil
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 )
 
-// dirMemory has the remedies of each project, and what else new sessions need.
+// dirMemory has the links of projects, and what new sessions need.
 const dirMemory = "memory"
 
 // recall returns a text for a new session about the calls that were denied in the last one. Without denials, it returns

@@ -106,7 +106,6 @@ func isCheck(simple string) bool {
 // observation is what the monitor keeps of a call and its result. A mark is a short digest.
 type observation struct {
 	failed, red bool
-	command     string // of a shell on this machine; otherwise ""
 	call        []byte // mark of the call with its result
 	edit, undo  []byte // marks of an edit and of its opposite; nil for other calls
 }
@@ -124,8 +123,6 @@ func observe(call *Call, result Result) observation {
 	identity := input.command
 	if isShell := input.command != "" && input.file == ""; !isShell {
 		identity = call.Input.Canonical()
-	} else if !strings.HasPrefix(call.Tool, "mcp_") {
-		seen.command = input.command
 	}
 
 	seen.call = mark(result.Output, call.Subagent, call.Tool, call.Folder, identity)

@@ -52,7 +52,6 @@ func newMemoryCommand() *cobra.Command {
 		newMemoryLinkCommand(),
 		newMemoryExportCommand(),
 		newMemoryImportCommand(),
-		newMemoryRemediesCommand(),
 		newMemoryServeCommand(),
 	)
 }

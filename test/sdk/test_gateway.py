@@ -285,26 +285,6 @@ def test_an_sdk_behind_the_gateway_needs_one_approval(gateway: str, tmp_path: Pa
     assert [(call["decision"], call.get("result")) for call in calls[1:]] == [("approved", "done"), ("waiting", None)]
 
 
-def test_a_remedy_reaches_the_model_in_a_later_session(gateway: str, tmp_path: Path) -> None:
-    env = variables(gateway, "learning-cli", tmp_path) | {"CLAUDE_CODE_DISABLE_NONESSENTIAL_TRAFFIC": "1"}
-    options = claude.ClaudeAgentOptions(env=env, cwd=tmp_path, model="stand-in", allowed_tools=["Bash"], setting_sources=["user"])
-    note = "`python9` failed here in 2 sessions; `python3` worked"
-    (tmp_path / "a.py").touch()
-
-    async def model_gets_note(prompt: str) -> bool:
-        before = len(Backend.requests)
-        async for _ in claude.query(prompt=prompt, options=options):
-            pass
-        return any(note in body for body in Backend.requests[before:])
-
-    bizra("hook", "install", "--yes", "claude-code")
-    try:
-        prompts = ["RUN[python9 a.py] RUN[python3 a.py]"] * 2 + ["Hello"]
-        assert [asyncio.run(model_gets_note(prompt)) for prompt in prompts] == [False, False, True]
-    finally:
-        subprocess.run(["sign-approval", "--run", "bizra", "hook", "uninstall", "--yes", "claude-code"], check=True)
-
-
 def test_graph_of_thoughts_with_a_model(gateway: str, tmp_path: Path) -> None:
     sdk = HERE.parents[1] / "sdk/python"
     env = os.environ | variables(gateway, "thinker", tmp_path) | {"PYTHONPATH": str(sdk / "src")}
