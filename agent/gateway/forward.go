@@ -138,7 +138,7 @@ func (g *gateway) try(ex *exchange, t *models.Target) *failure {
 	call := modelCall(ex, t, request)
 	ticket, d := g.governor.BeforeModel(ex.r.Context(), call)
 	if ticket == nil {
-		return &failure{status: http.StatusForbidden, reason: d.Reason, proof: d.Record}
+		return &failure{status: http.StatusForbidden, reason: d.Message(), proof: d.Record}
 	}
 
 	var answer govern.ModelAnswer

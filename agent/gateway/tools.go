@@ -85,7 +85,7 @@ func (g *gateway) judge(x *exchange) dialect.Judge {
 			if err != nil {
 				denials[i] = "bizra cannot read the arguments of this call: " + err.Error()
 			} else if d := g.governor.Before(ctx, &c); d.Verdict != effect.Allow {
-				denials[i] = cmp.Or(d.Reason, "bizra denies this call.")
+				denials[i] = cmp.Or(d.Message(), "bizra denies this call.")
 			}
 		}
 

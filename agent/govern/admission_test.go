@@ -51,7 +51,7 @@ func listing(t *testing.T) *Call {
 // tryCall asks about a harmless call, and returns the reason of its denial, or "".
 func tryCall(t *testing.T, h *Governor) string {
 	t.Helper()
-	return h.Before(t.Context(), listing(t)).Reason
+	return h.Before(t.Context(), listing(t)).Message()
 }
 
 func runCall(t *testing.T, h *Governor, c *Call) {
@@ -71,7 +71,7 @@ func askModel(t *testing.T, h *Governor, session string, receipt ...byte) {
 	t.Helper()
 	ticket, d := h.BeforeModel(t.Context(), requestTo(session))
 	if ticket == nil {
-		t.Fatalf("a request to a model is denied: %s", d.Reason)
+		t.Fatalf("a request to a model is denied: %s", d.Message())
 	}
 	succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: answerTokens, Receipt: receipt}))
 }
@@ -129,7 +129,7 @@ func wantDenial(t *testing.T, h *Governor, when, says string) {
 	if got := tryCall(t, h); !strings.Contains(got, says) {
 		t.Fatalf("%s, a call gets the answer %q, want a denial with %q", when, got, says)
 	}
-	if ticket, d := h.BeforeModel(t.Context(), requestTo("s1")); ticket != nil || !strings.Contains(d.Reason, says) {
+	if ticket, d := h.BeforeModel(t.Context(), requestTo("s1")); ticket != nil || !strings.Contains(d.Message(), says) {
 		t.Fatalf("%s, a request to a model gets the answer %+v, want a denial with %q", when, d, says)
 	}
 

@@ -112,18 +112,18 @@ func (g *Governor) before(ctx context.Context, att *attempt) Decision {
 	if decision.Verdict == effect.Deny {
 		decision = g.deliver(ctx, att, decision)
 	}
-	decision.Reason += falseAlarmHint
+	decision.advise(falseAlarmHint)
 	if g.keepExcerpt(att) {
-		decision.Reason += reportHint
+		decision.advise(reportHint)
 	}
 	if policy, _ := g.PolicyOrDefault(); len(g.Unsigned(policy)) > 0 {
-		decision.Reason += unsignedHint
+		decision.advise(unsignedHint)
 	}
 	return decision
 }
 
 // unsignedHint explains why a call is stopped in the mode observe, or by a rule whose removal is not signed.
-const unsignedHint = " Also tell the user that changes of bizra's rules or settings wait for their signature: " +
+const unsignedHint = "Also tell the user that changes of bizra's rules or settings wait for their signature: " +
 	"`bizra status` shows them."
 
 // answerOnce decides about a call, and stores all that follows from the answer in one transaction.

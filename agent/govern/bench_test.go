@@ -18,7 +18,7 @@ func BenchmarkCall(b *testing.B) {
 		}
 		c.ID = strconv.Itoa(i)
 		d := h.Before(b.Context(), c)
-		if err := h.After(b.Context(), c, Result{Output: []byte(wentWell)}); err != nil || d.Verdict != effect.Allow || d.Reason+d.Warning != "" {
+		if err := h.After(b.Context(), c, Result{Output: []byte(wentWell)}); err != nil || d.Verdict != effect.Allow || d.Message()+d.Warning != "" {
 			b.Fatalf("%+v, %v", d, err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/governance/effect"
@@ -109,7 +110,8 @@ func (c *Call) check() error {
 type Decision struct {
 	// Verdict is Allow if the call may run, and Deny if not. It is Ask only for a call with [Call.CanAsk].
 	Verdict effect.Verdict
-	Reason  string          // for the agent; "" with Allow
+	Reason  string          // why the call may not simply run; "" with Allow
+	Advice  string          // what the agent can do about it, or ""; see [Decision.Message]
 	Warning string          // for the user, if the call could not be recorded
 	Rule    string          // rule that is against the call, even if a person has approved it; "" if none is
 	Effects []effect.Effect // as the proof has them
@@ -120,6 +122,19 @@ type Decision struct {
 	Record string
 	// SkipQuestion is set with Allow if the user wants the agent to skip its own question; see [settings.PassAllow].
 	SkipQuestion bool
+}
+
+// Message returns the text for the agent: the reason, followed by the advice.
+func (d Decision) Message() string {
+	if d.Advice == "" {
+		return d.Reason
+	}
+	return d.Reason + " " + d.Advice
+}
+
+// advise appends sentences to the advice. They may be "".
+func (d *Decision) advise(sentences string) {
+	d.Advice = strings.TrimSpace(d.Advice + " " + sentences)
 }
 
 // Result is the outcome of a call that ran.

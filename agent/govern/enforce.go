@@ -75,7 +75,7 @@ func (g *Governor) askPerson(ctx context.Context, att *attempt) (Decision, error
 	}
 	if att.clickIsEnough() {
 		att.pending.Data.Approval = store.ApprovalClick // recorded only if the call runs
-		return Decision{Verdict: effect.Ask, Reason: att.ruled.reason() + g.standingHint(att, "")}, nil
+		return Decision{Verdict: effect.Ask, Reason: att.ruled.reason(), Advice: g.standingHint(att, "")}, nil
 	}
 	if att.call.CanAsk && !att.canClick && !g.IsLocal() {
 		return g.wait(att, " A click cannot approve it, because the agent is not registered as attended.")

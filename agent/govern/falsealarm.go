@@ -204,11 +204,7 @@ func (g *Governor) askFalseAlarms(
 			remaining = append(remaining, strings.TrimSpace(sentence+" "+decision.Warning))
 		}
 	}
-
-	if len(remaining) == 0 {
-		return ""
-	}
-	return " " + strings.Join(remaining, " ")
+	return strings.Join(remaining, " ")
 }
 
 // describeSecret names a value without giving it away. All tokens of a vendor begin alike. Without the end and the

@@ -24,7 +24,7 @@ func wantLeaves(t *testing.T, h *Governor, when string, request *ModelCall, want
 	if ticket != nil {
 		succeed(t, h.AfterModel(t.Context(), ticket, goodAnswer()))
 	}
-	return decision.Reason
+	return decision.Message()
 }
 
 func TestAPersonGetsPastAFalseAlarm(t *testing.T) {
@@ -115,7 +115,7 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 		wantVerdict(t, h, c.tool+" at first", call(), effect.Deny)
 		denied := h.Before(t.Context(), call())
 		waiting := h.Approvals().WaitingCalls()[0]
-		if denied.Verdict != effect.Deny || !strings.Contains(denied.Reason, "bizra approve "+waiting.ID) {
+		if denied.Verdict != effect.Deny || !strings.Contains(denied.Message(), "bizra approve "+waiting.ID) {
 			t.Fatalf("%s the second time: got %+v, want a denial with an id", c.tool, denied)
 		}
 		if text := string(waiting.Text); strings.Contains(text, value[4:]) || !strings.Contains(text, value[37:]) {

@@ -126,7 +126,7 @@ func TestContextIsASmallObject(t *testing.T) {
 	for _, text := range []string{`"ada"`, `{"a":"` + strings.Repeat("a", ContextBytesMax) + `"}`} {
 		call := callOfTool(t, "1", "look", `{}`)
 		call.Context, _ = ParseInput([]byte(text))
-		if got := offline(t).Before(t.Context(), call); !strings.Contains(got.Reason, "the context must be") {
+		if got := offline(t).Before(t.Context(), call); !strings.Contains(got.Message(), "the context must be") {
 			t.Errorf("with the context %.20s: %+v, want a denial", text, got)
 		}
 	}
@@ -211,7 +211,7 @@ func TestEarlierFailsClosed(t *testing.T) {
 		}
 
 		got := h.Before(t.Context(), callOfTool(t, "3", "ship", `{}`))
-		if (got.Verdict == effect.Allow) != (c.says == "") || !strings.Contains(got.Reason, c.says) {
+		if (got.Verdict == effect.Allow) != (c.says == "") || !strings.Contains(got.Message(), c.says) {
 			t.Errorf("%s: %+v, want the reason %q", name, got, c.says)
 		}
 	}

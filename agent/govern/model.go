@@ -151,7 +151,7 @@ func (g *Governor) beforeModel(ctx context.Context, att *attempt, request *Model
 	if decision.Verdict != effect.Allow {
 		g.reservations.release(att.line.ID)
 		decision = g.deliver(ctx, att, decision)
-		decision.Reason += advice
+		decision.advise(advice)
 	}
 	return decision
 }

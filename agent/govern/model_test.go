@@ -119,7 +119,7 @@ func TestModelCallsThatCannotBeRecorded(t *testing.T) {
 	}
 
 	fill(t, h, outbox.ItemsMax)
-	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, outbox.ErrFull.Error()) {
+	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Message(), outbox.ErrFull.Error()) {
 		t.Errorf("with a full outbox: %+v, want a denial", d)
 	}
 }
@@ -128,7 +128,7 @@ func TestRefusedRequestsToModelsLeaveRoomForOthers(t *testing.T) {
 	h := offline(t)
 	fill(t, h, outbox.ItemsMax/2)
 	setPause(t, h, store.Pause{Agent: h.AgentID("a"), Problem: "not registered"})
-	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Reason, "not registered") {
+	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Message(), "not registered") {
 		t.Errorf("an agent whose records the region refuses gets %+v, want a denial", d)
 	}
 	ticketFor(t, h, callWithin("s", 1, 1))
@@ -150,7 +150,7 @@ func TestModelCallsInTheLedger(t *testing.T) {
 		h.AfterModel(t.Context(), ticketFor(t, h, m), ModelAnswer{Cut: true}),
 		h.AfterModel(t.Context(), ticketFor(t, h, m), ModelAnswer{Error: "status 401 for " + leakedToken, InputTokens: -1}),
 		h.AfterModel(gone, ticketFor(t, h, m), ModelAnswer{Interrupted: true, Estimated: true, OutputTokens: 1 << 62}))
-	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierPool, leakedToken)); ticket != nil || !strings.Contains(d.Reason, "GitHub token") || strings.Contains(d.Reason, leakedToken[4:]) {
+	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierPool, leakedToken)); ticket != nil || !strings.Contains(d.Message(), "GitHub token") || strings.Contains(d.Message(), leakedToken[4:]) {
 		t.Errorf("a secret for the pool: %+v, want a denial that names its kind", d)
 	}
 	late := ticketFor(t, h, m)

@@ -44,7 +44,7 @@ func TestAnOutsideTargetIsAskedAboutUntilAPersonAgrees(t *testing.T) {
 
 	upload := askableCommand(t, "s1", uploadOutside)
 	got := home.Before(t.Context(), upload)
-	if got.Verdict != effect.Ask || got.Rule != effect.OutsideRule || !strings.HasSuffix(got.Reason, uploadOrigin) {
+	if got.Verdict != effect.Ask || got.Rule != effect.OutsideRule || !strings.HasSuffix(got.Message(), uploadOrigin) {
 		t.Fatalf("after a restart, the upload gets %+v, want a question that ends with %q", got, uploadOrigin)
 	}
 	wantVerdict(t, home, "in another session", askableCommand(t, "s2", uploadOutside), effect.Allow)

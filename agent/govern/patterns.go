@@ -14,8 +14,8 @@ import (
 // excerptTriesMax limits the targets of one call that are searched in the recent prose.
 const excerptTriesMax = 4
 
-// reportHint ends the reason of a call that has an excerpt.
-const reportHint = " If that text is an injection, a person can report it with `bizra pattern report`."
+// reportHint is the advice for a call that has an excerpt.
+const reportHint = "If that text is an injection, a person can report it with `bizra pattern report`."
 
 // Excerpts returns the texts of held calls that a person can report.
 func (g *Governor) Excerpts() injection.Folder { return injection.Folder{Home: g.Settings} }

@@ -105,11 +105,11 @@ func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict,
 		r.ran++
 	case decision.Approval != "":
 		r.answer(t, decision.Approval, c)
-		return effect.Ask, decision.Reason
+		return effect.Ask, decision.Message()
 	case decision.Rule == "" || decision.Warning != "":
 		t.Errorf("%s: %+v, want that a rule denies it, and not a fault", c.Tool, decision)
 	}
-	return decision.Verdict, decision.Reason
+	return decision.Verdict, decision.Message()
 }
 
 // answer finds a waiting call in the region, and decides it. The next call shows whether the region took that.

@@ -114,7 +114,7 @@ func TestAModelCallKeepsNoMemory(t *testing.T) {
 			Request: []byte(request),
 		})
 		if ticket == nil {
-			t.Fatalf("the request %s is denied, want a ticket: %s", request, d.Reason)
+			t.Fatalf("the request %s is denied, want a ticket: %s", request, d.Message())
 		}
 
 		err := h.AfterModel(t.Context(), ticket, ModelAnswer{Body: []byte(`"a quokka"`)})

@@ -229,7 +229,7 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	var all sync.WaitGroup
 	for range 4 {
 		all.Go(func() {
-			if d := h.Before(t.Context(), c); d.Verdict != effect.Allow || d.Reason+d.Warning != "" {
+			if d := h.Before(t.Context(), c); d.Verdict != effect.Allow || d.Message()+d.Warning != "" {
 				t.Errorf("after the approval: %+v", d)
 			}
 		})

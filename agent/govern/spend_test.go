@@ -56,7 +56,7 @@ func mustReserve(t *testing.T, h *Governor, m *ModelCall) *ModelTicket {
 	t.Helper()
 	ticket, d := h.BeforeModel(t.Context(), m)
 	if ticket == nil {
-		t.Fatalf("a request for %d + %d tokens is refused: %s", m.InputMax, m.OutputMax, d.Reason)
+		t.Fatalf("a request for %d + %d tokens is refused: %s", m.InputMax, m.OutputMax, d.Message())
 	}
 	return ticket
 }
@@ -69,7 +69,7 @@ func useTokens(t *testing.T, h *Governor, session string, n int64) {
 func wantOverLimit(t *testing.T, h *Governor, m *ModelCall, says ...string) {
 	t.Helper()
 	ticket, d := h.BeforeModel(t.Context(), m)
-	if ticket != nil || d.Verdict != effect.Deny || d.Record == "" || slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(d.Reason, s) }) {
+	if ticket != nil || d.Verdict != effect.Deny || d.Record == "" || slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(d.Message(), s) }) {
 		t.Fatalf("a request for %d + %d tokens gets %+v, want a recorded refusal that says %q",
 			m.InputMax, m.OutputMax, d, says)
 	}

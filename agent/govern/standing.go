@@ -112,10 +112,10 @@ func (g *Governor) standingHint(att *attempt, waiting string) string {
 	// An approval for one version of a tool needs a waiting call, which names that version.
 	switch {
 	case standing.ToolVersion == "":
-		return " To allow such calls always in this project, a person can run " +
+		return "To allow such calls always in this project, a person can run " +
 			"`bizra approve --always " + standing.Rule + "` in it."
 	case waiting != "":
-		return " To allow such calls of this tool always in this project, a person can run " +
+		return "To allow such calls of this tool always in this project, a person can run " +
 			"`bizra approve --always " + waiting + "`."
 	}
 	return ""

@@ -223,7 +223,7 @@ func TestQuestionHintsAtStandingApproval(t *testing.T) {
 	attendOffline(t, h, "a")
 	shop, _ := twoProjects(t)
 	for command, want := range map[string]bool{skipsCheck: true, skipsCheck + "; npm publish": false} {
-		if d := h.Before(t.Context(), commandIn(t, "a", shop, command)); d.Verdict != effect.Ask || strings.Contains(d.Reason, "`bizra approve --always ") != want {
+		if d := h.Before(t.Context(), commandIn(t, "a", shop, command)); d.Verdict != effect.Ask || strings.Contains(d.Message(), "`bizra approve --always ") != want {
 			t.Errorf("%s: %+v, want a question, with a hint: %t", command, d, want)
 		}
 	}

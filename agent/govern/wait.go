@@ -148,8 +148,9 @@ func (g *Governor) wait(att *attempt, remark string) (Decision, error) {
 	if att.silence != nil && !g.IsLocal() {
 		remark += " " + att.whyUndecided()
 	}
-	reason := att.ruled.reason() + remark + g.howToGoOn(att)
-	return Decision{Verdict: effect.Deny, Approval: request.ID, Reason: reason}, nil
+	whoApproves, advice := g.howToGoOn(att)
+	reason := att.ruled.reason() + remark + whoApproves
+	return Decision{Verdict: effect.Deny, Approval: request.ID, Reason: reason, Advice: advice}, nil
 }
 
 // whyUndecided puts q.silence into one sentence. It leaves out errors of the network, because an agent cannot act on
@@ -185,23 +186,27 @@ func refusedRequest(refusal string) string {
 	return "The region does not let this call wait for a person: " + sentence(refusal)
 }
 
-// howToGoOn tells the agent who must do what.
-func (g *Governor) howToGoOn(att *attempt) string {
-	const elsewhere = " It waits until %s runs `bizra approve %s`. Tell the user, and repeat the same call later."
+// howToGoOn says who can approve a call, unless that is the user, and what the agent must do.
+func (g *Governor) howToGoOn(att *attempt) (whoApproves, advice string) {
+	const (
+		elsewhere   = " It waits until %s runs `bizra approve %s`."
+		repeatLater = "Tell the user, and repeat the same call later."
+	)
 
 	id := att.request.ID
 	if team := att.ruled.approverTeam(); team != "" {
-		return fmt.Sprintf(elsewhere, "an approver of the team "+team, id)
+		return fmt.Sprintf(elsewhere, "an approver of the team "+team, id), repeatLater
 	}
 	if g.IsAlone() {
-		return fmt.Sprintf(elsewhere, "an approver", id)
+		return fmt.Sprintf(elsewhere, "an approver", id), repeatLater
 	}
 	if g.IsLocal() {
-		return " Nobody can approve a call in local mode. Ask the user to run `bizra up` and `bizra approve " + id +
-			"` in a terminal, then repeat the same call."
+		return " Nobody can approve a call in local mode.",
+			"Ask the user to run `bizra up` and `bizra approve " + id + "` in a terminal, then repeat the same call."
 	}
-	return " Ask the user to run `bizra approve " + id + "` in a terminal, then repeat the same call." +
-		g.standingHint(att, id)
+
+	advice = "Ask the user to run `bizra approve " + id + "` in a terminal, then repeat the same call."
+	return "", strings.TrimSpace(advice + " " + g.standingHint(att, id))
 }
 
 // isOnlyPolling reports whether a waiting attempt needs no record, because its request is in the region or on its way.
@@ -248,6 +253,7 @@ func (g *Governor) deliver(ctx context.Context, att *attempt, denial Decision) D
 	if refusal := g.Outbox().DeliverRequest(ctx, att.request.Call); refusal != "" {
 		_ = g.Approvals().DropCopy(att.request) // it expires in any case
 		denial.Approval = ""
+		denial.Advice = ""
 		denial.Reason = att.ruled.reason() + " " + refusedRequest(refusal)
 	}
 	return denial

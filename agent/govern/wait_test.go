@@ -164,7 +164,7 @@ func clickable(call *Call) *Call {
 func wantWait(t *testing.T, home *Governor, call *Call, because string) (id string) {
 	t.Helper()
 	got := home.Before(t.Context(), call)
-	if got.Verdict != effect.Deny || got.Approval == "" || !strings.Contains(got.Reason, because) {
+	if got.Verdict != effect.Deny || got.Approval == "" || !strings.Contains(got.Message(), because) {
 		t.Fatalf("%.80s gets %+v, want that it waits with %q", call.Input.Canonical(), got, because)
 	}
 	return got.Approval
@@ -173,7 +173,7 @@ func wantWait(t *testing.T, home *Governor, call *Call, because string) (id stri
 func wantFinalDenial(t *testing.T, home *Governor, call *Call, because string) {
 	t.Helper()
 	got := home.Before(t.Context(), call)
-	if got.Verdict != effect.Deny || got.Approval != "" || !strings.Contains(got.Reason, because) {
+	if got.Verdict != effect.Deny || got.Approval != "" || !strings.Contains(got.Message(), because) {
 		t.Fatalf("%.80s gets %+v, want a denial with %q", call.Input.Canonical(), got, because)
 	}
 }

@@ -171,7 +171,7 @@ func resultOf(e *agentcli.Event, a *agentcli.Answer) govern.Result {
 }
 
 func answerOf(d govern.Decision) *agentcli.Answer {
-	a := &agentcli.Answer{Verdict: d.Verdict, Reason: d.Reason, Warning: d.Warning}
+	a := &agentcli.Answer{Verdict: d.Verdict, Reason: d.Message(), Warning: d.Warning}
 	if d.SkipQuestion {
 		a.Reason = "No rule is against it."
 	} else if d.Verdict == effect.Allow {

@@ -148,14 +148,14 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 	forms, can := req.params.At("_meta", metaPrefix+"clientCapabilities").Get("elicitation")
 	onlyURLs := has(forms, "url") && !has(forms, "form")
 	if d.Approval == "" || asked || !can || onlyURLs {
-		return nil, denial(req, d.Reason)
+		return nil, denial(req, d.Message())
 	}
 	return nil, approvalForm(req, d.Reason, d.Approval)
 }
 
-// approvalForm returns the answer that makes the client ask its user to approve a call.
+// approvalForm returns the answer that makes the client ask its user to approve a call. The user gets the
+// reason of the denial, but not the advice for the agent.
 func approvalForm(r *request, reason, approval string) []byte {
-	reason, _, _ = strings.Cut(reason, " Ask the user to run ")
 	prompt := fmt.Sprintf("%s To allow it, run `bizra approve %s` in a terminal, and then accept.", reason, approval)
 	form := object{
 		"method": "elicitation/create",

@@ -45,7 +45,8 @@ func (g *rules) Before(_ context.Context, c *govern.Call) govern.Decision {
 		return govern.Decision{
 			Verdict:  effect.Deny,
 			Approval: "a1",
-			Reason:   "It pays. Ask the user to run `bizra approve a1`.",
+			Reason:   "It pays. Ask the user to run the numbers first.", // a rule can say anything
+			Advice:   "Ask the user to run `bizra approve a1`.",
 		}
 	}
 

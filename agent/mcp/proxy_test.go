@@ -160,7 +160,7 @@ func TestAPersonIsAskedAtOnce(t *testing.T) {
 		}
 
 		s.send(toolCall(1, "refund", "{}", modern))
-		s.expect(s.client, "input_required", "elicitation/create", "It pays. To allow it, run `bizra approve a1`")
+		s.expect(s.client, "input_required", "elicitation/create", "the numbers first. To allow it, run `bizra approve a1`")
 		accepted := toolCall(2, "refund", `{"n":1.50}`, modern, `"inputResponses":{"bizra-approval":{"action":"accept"}}`)
 		s.send(accepted) // a click is no approval
 		s.expect(s.client, `"isError":true`, "bizra approve a1")

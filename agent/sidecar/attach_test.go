@@ -90,7 +90,7 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 	} {
 		c.change(inContainer(t))
 		g := Open(t.Context(), io.Discard, Options{})
-		if d := g.Before(t.Context(), readTestFile("bot")); d.Verdict != effect.Deny || !strings.Contains(d.Reason, c.want) {
+		if d := g.Before(t.Context(), readTestFile("bot")); d.Verdict != effect.Deny || !strings.Contains(d.Message(), c.want) {
 			t.Errorf("a call that only reads: %+v, want a denial with %q", d, c.want)
 		}
 		must(t, g.End(t.Context(), govern.Session{ID: "s"}))

@@ -101,7 +101,7 @@ func run(t *testing.T, g *Governor, id string) {
 	// On a busy machine, joining can take longer than a call waits.
 	check.Eventually(t, check.Patience, "the call "+id+" is allowed", func() bool {
 		decision := g.Before(t.Context(), call)
-		isLate := strings.Contains(decision.Reason, "deadline") || strings.Contains(decision.Reason, errNoAnswer.Error())
+		isLate := strings.Contains(decision.Message(), "deadline") || strings.Contains(decision.Message(), errNoAnswer.Error())
 		if decision.Verdict != effect.Allow && !isLate {
 			t.Fatalf("the call %s: %+v, want allow", id, decision)
 		}
@@ -171,7 +171,7 @@ func TestAContainerWaitsForAFreePlace(t *testing.T) {
 	must(t, err)
 
 	late := openWith(t, line)
-	if got := late.Before(t.Context(), readTestFile("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Reason, "All places") {
+	if got := late.Before(t.Context(), readTestFile("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Message(), "All places") {
 		t.Errorf("without a free place: %+v, want a denial that says so", got)
 	}
 
@@ -198,7 +198,7 @@ func TestARevokedContainerNeedsANewLine(t *testing.T) {
 	}
 
 	revoked := openWith(t, line)
-	if got := revoked.Before(t.Context(), readTestFile("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Reason, "revoked") {
+	if got := revoked.Before(t.Context(), readTestFile("bot")); got.Verdict != effect.Deny || !strings.Contains(got.Message(), "revoked") {
 		t.Errorf("after the revocation: %+v, want a denial that says so", got)
 	}
 	_ = revoked.Close(t.Context()) // its records wait

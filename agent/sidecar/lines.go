@@ -274,7 +274,7 @@ func (s *server) begin(ctx context.Context, open *session, req *request) {
 			ID:       req.id,
 			Decision: "deny",
 			Rule:     d.Rule,
-			Reason:   d.Reason,
+			Reason:   d.Message(),
 			Effects:  d.Effects,
 			Approval: d.Approval,
 			Warning:  d.Warning,

@@ -47,7 +47,7 @@ func runProgram(t *testing.T, opts Options, command string) govern.Decision {
 
 func wantDenial(t *testing.T, opts Options, command, want string) {
 	t.Helper()
-	if got := runProgram(t, opts, command); got.Verdict != effect.Deny || !strings.Contains(got.Reason, want) {
+	if got := runProgram(t, opts, command); got.Verdict != effect.Deny || !strings.Contains(got.Message(), want) {
 		t.Errorf("%q with %+v: %+v, want a denial with %q", command, opts, got, want)
 	}
 }

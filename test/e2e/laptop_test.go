@@ -42,8 +42,8 @@ func (u *user) sdkCall(agent, tool string) string {
 	}
 
 	call := &govern.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Input: input, Folder: u.home}
-	if d := g.Before(u.t.Context(), call); d.Reason != "" {
-		return d.Reason
+	if d := g.Before(u.t.Context(), call); d.Message() != "" {
+		return d.Message()
 	}
 	if err := g.After(u.t.Context(), call, govern.Result{}); err != nil {
 		u.t.Fatal(err)

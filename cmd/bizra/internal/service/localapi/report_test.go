@@ -57,8 +57,8 @@ func TestSecurityPageReportsOnlyWhatItShowed(t *testing.T) {
 
 	d.submit(id, d.get("/approvals/"+id+"?step=report"))
 	d.wantReports("a form for the current text", 1)
-	if got := d.obey("second", ""); !strings.Contains(got.Reason, "A person rejected") {
-		t.Errorf("after the report, the call gets %q, want a rejection", got.Reason)
+	if got := d.obey("second", ""); !strings.Contains(got.Message(), "A person rejected") {
+		t.Errorf("after the report, the call gets %q, want a rejection", got.Message())
 	}
 }
 
