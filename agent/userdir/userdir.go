@@ -41,6 +41,9 @@ const (
 	FileMode = 0o600
 )
 
+// DevDir is the default data directory of `bizra dev`, in the user's home directory.
+const DevDir = ".bizra-dev"
+
 // LocalRegion is the name of this machine's own region.
 const LocalRegion = "local"
 

@@ -2,12 +2,10 @@ package main
 
 import (
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
-
-	"github.com/bizra/bizra/sdk/go/client"
 )
 
 func TestAgentShowKnowsTheNameOfReplicas(t *testing.T) {
@@ -25,17 +23,8 @@ func TestAgentShowKnowsTheNameOfReplicas(t *testing.T) {
 		}
 	}))
 	defer node.Close()
-	region, err := client.New(client.Config{URLs: []string{node.URL}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer region.Close()
-
-	cmd := newAgentShowCommand()
-	cmd.Flags().Bool("json", false, "")
-	cmd.SetContext(t.Context())
-	cmd.SetErr(io.Discard)
-	if got, err := readAgent(cmd, region, []string{"bot"}); err != nil || got.AgentID != "bot-2" {
-		t.Errorf("the name bot gives %+v, %v; want its replica that has access", got, err)
+	out := outputOf(t, "", "agent", "show", "bot", "--json", "--node", node.URL)
+	if !strings.Contains(out, `"agent_id":"bot-2"`) {
+		t.Errorf("the name bot gives %s; want its replica that has access", out)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 )
 
 // TestInterruptedDoctor checks that Ctrl-C is not reported as a fault of an agent CLI.
@@ -14,7 +16,7 @@ func TestInterruptedDoctor(t *testing.T) {
 	cancel()
 	var out strings.Builder
 	run(ctx, []string{"doctor", "--cli", "claude"}, strings.NewReader(""), &out, &out)
-	if want := "bizra: " + errInterrupted.Error() + "\n"; out.String() != want {
+	if want := "bizra: " + terminal.ErrInterrupted.Error() + "\n"; out.String() != want {
 		t.Errorf("an interrupted doctor printed %q, want %q", out.String(), want)
 	}
 }
@@ -41,7 +43,7 @@ func TestDoctorSaysWhatItChecks(t *testing.T) {
 	var out strings.Builder
 	errOut := &interrupter{cancel: cancel}
 	run(ctx, []string{"doctor", "--cli", "claude", folder}, strings.NewReader(""), &out, errOut)
-	want := "checking Claude Code in " + folder + "; this can take up to 90 s\nbizra: " + errInterrupted.Error() + "\n"
+	want := "checking Claude Code in " + folder + "; this can take up to 90 s\nbizra: " + terminal.ErrInterrupted.Error() + "\n"
 	if errOut.String() != want || out.Len() > 0 {
 		t.Errorf("doctor printed %q and, on stderr, %q; want only %q on stderr", out.String(), errOut.String(), want)
 	}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
 )
 
 func TestDurationsTakeDaysAndListsTakeCommas(t *testing.T) {
@@ -25,7 +27,7 @@ func TestDurationsTakeDaysAndListsTakeCommas(t *testing.T) {
 		"listen":    {""},
 		"oidc-role": {"reader=dn=a,b"},
 	} {
-		if got := valuesOf(node.Flag(name)); !slices.Equal(got, want) {
+		if got := option.Values(node.Flag(name)); !slices.Equal(got, want) {
 			t.Errorf("--%s is %q, want %q", name, got, want)
 		}
 	}

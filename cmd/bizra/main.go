@@ -13,7 +13,12 @@ import (
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/spf13/cobra"
 	_ "golang.org/x/crypto/x509roots/fallback" // for images without certificate authorities
+
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 )
+
+var version string // set by the linker in a release
 
 func main() { os.Exit(mainCode()) }
 
@@ -23,7 +28,9 @@ func mainCode() int {
 	// node.
 	_, _ = memlimit.Set()
 	cobra.EnableCommandSorting = false // the help lists commands in the order in which people need them
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	return run(ctx, os.Args[1:], input{os.Stdin, ctx}, os.Stdout, os.Stderr)
+
+	return root.Run(ctx, version, os.Args[1:], terminal.NewInput(ctx, os.Stdin), os.Stdout, os.Stderr)
 }

@@ -11,6 +11,9 @@ import (
 	"testing"
 
 	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 )
 
 var (
@@ -23,9 +26,9 @@ var (
 )
 
 // checkMention returns an error if a command line, without "bizra", has a command or a flag that does not exist.
-func checkMention(root *cobra.Command, line string) error {
+func checkMention(tree *cobra.Command, line string) error {
 	line, _, _ = strings.Cut(line, " -- ")
-	command, rest, _ := root.Find(strings.Fields(line))
+	command, rest, _ := tree.Find(strings.Fields(line))
 	if command.HasSubCommands() && len(rest) > 0 && plainWord.MatchString(rest[0]) {
 		return fmt.Errorf("`%s` has no command %s", command.CommandPath(), rest[0])
 	}
@@ -60,11 +63,11 @@ func mentionsIn(name, text string) (lines []string) {
 
 // TestMentionedCommandsExist checks each command and flag that the docs, messages, pages and scripts name.
 func TestMentionedCommandsExist(t *testing.T) {
-	root := newRootCommand()
-	root.InitDefaultHelpCmd()
-	root.InitDefaultCompletionCmd()
+	tree := newRootCommand()
+	tree.InitDefaultHelpCmd()
+	tree.InitDefaultCompletionCmd()
 	for _, wrong := range []string{"peers", "ledger fsck", "node --home a"} {
-		if checkMention(root, wrong) == nil {
+		if checkMention(tree, wrong) == nil {
 			t.Fatalf("the check accepts `bizra %s`", wrong)
 		}
 	}
@@ -91,7 +94,7 @@ func TestMentionedCommandsExist(t *testing.T) {
 
 		for _, line := range mentionsIn(name, string(text)) {
 			checked++
-			if err := checkMention(root, line); err != nil {
+			if err := checkMention(tree, line); err != nil {
 				t.Errorf("%s names `bizra %s`, but %v", name, line, err)
 			}
 		}
@@ -103,14 +106,14 @@ func TestMentionedCommandsExist(t *testing.T) {
 }
 
 func TestOldNamesSuggestNewOnes(t *testing.T) {
-	for old, successor := range renamed() {
+	for old, successor := range suggest.Renamed() {
 		if err := checkMention(newRootCommand(), successor); err != nil {
 			t.Errorf("the successor of bizra %s: %v", old, err)
 		}
 
 		var out strings.Builder
 		code := run(t.Context(), strings.Fields(old), nil, &out, &out)
-		if code != exitUsage || !strings.Contains(out.String(), "`bizra "+successor+"`") {
+		if code != root.ExitUsage || !strings.Contains(out.String(), "`bizra "+successor+"`") {
 			t.Errorf("bizra %s: exit code %d and %q, want the advice %q", old, code, out.String(), successor)
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
 )
 
 func plantFiles(t *testing.T, dir string, files map[string]string) {
@@ -39,7 +40,7 @@ func newUser(t *testing.T) string {
 func outputOf(t *testing.T, in string, args ...string) string {
 	t.Helper()
 	var out strings.Builder
-	if code := run(t.Context(), args, strings.NewReader(in), &out, &out); code != exitOK && code != exitDenied {
+	if code := run(t.Context(), args, strings.NewReader(in), &out, &out); code != root.ExitOK && code != root.ExitDenied {
 		t.Fatalf("bizra %q ended with %d: %s", args, code, &out)
 	}
 	return out.String()

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"math"
@@ -25,6 +26,8 @@ import (
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/setup"
@@ -46,6 +49,20 @@ func TestMain(m *testing.M) {
 			os.Exit(hook.Run(context.Background(), hook.Options{In: os.Stdin, Out: os.Stdout, Err: os.Stderr}))
 		},
 	})
+}
+
+// run runs the program in the test's process.
+func run(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer) int {
+	return root.Run(ctx, version, args, in, out, errOut)
+}
+
+func newRootCommand() *cobra.Command { return root.NewCmdRoot(version) }
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
 }
 
 // TestScripts runs testdata/script: commands as a user types them, with their output. In addition to testscript's own
@@ -163,8 +180,8 @@ func checkNoDefaultNode(t *testing.T, dir string) {
 			return err
 		}
 		text, err := os.ReadFile(path)
-		if strings.Contains(string(text), nodeDefault) {
-			t.Errorf("%s names %s: choose another node with `hooknode`", path, nodeDefault)
+		if strings.Contains(string(text), target.NodeDefault) {
+			t.Errorf("%s names %s: choose another node with `hooknode`", path, target.NodeDefault)
 		}
 		return err
 	})
@@ -393,9 +410,9 @@ func TestJSONErrors(t *testing.T) {
 		args []string
 		exit int
 	}{
-		{[]string{"keygen", "--json"}, exitUsage},
-		{[]string{"--json", "session", "show"}, exitUsage},
-		{[]string{"keygen", "--json", "--out", filepath.Join(t.TempDir(), "no", "such", "folder.key")}, exitFailure},
+		{[]string{"keygen", "--json"}, root.ExitUsage},
+		{[]string{"--json", "session", "show"}, root.ExitUsage},
+		{[]string{"keygen", "--json", "--out", filepath.Join(t.TempDir(), "no", "such", "folder.key")}, root.ExitFailure},
 	} {
 		var out, errOut bytes.Buffer
 		code := run(t.Context(), c.args, strings.NewReader(""), &out, &errOut)

@@ -13,15 +13,19 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/pci"
 )
 
 // TestSuggestionsExist checks that each guess is no command, and that the commands and flags in all advice exist.
 func TestSuggestionsExist(t *testing.T) {
-	root := newRootCommand()
+	tree := newRootCommand()
 	exist := func(advice string) {
 		for _, m := range regexp.MustCompile("`bizra ([^`]*)`").FindAllStringSubmatch(advice, -1) {
-			c, rest, _ := root.Find(strings.Fields(m[1]))
-			if c == root || c.HasSubCommands() && len(rest) > 0 {
+			c, rest, _ := tree.Find(strings.Fields(m[1]))
+			if c == tree || c.HasSubCommands() && len(rest) > 0 {
 				t.Errorf("there is no command %s", m[0])
 			}
 			for _, word := range rest {
@@ -32,19 +36,19 @@ func TestSuggestionsExist(t *testing.T) {
 		}
 	}
 
-	for names, advice := range guesses() {
+	for names, advice := range suggest.Guesses() {
 		exist(advice)
 		for name := range strings.SplitSeq(names, "|") {
 			var out strings.Builder
-			if code := run(t.Context(), strings.Fields(name), nil, &out, &out); code != exitUsage || !strings.Contains(out.String(), advice) {
+			if code := run(t.Context(), strings.Fields(name), nil, &out, &out); code != root.ExitUsage || !strings.Contains(out.String(), advice) {
 				t.Errorf("bizra %s: exit code %d, want the advice %q in %s", name, code, advice, out.String())
 			}
 		}
 	}
 
-	for path, other := range lookalikes() {
+	for path, other := range suggest.Lookalikes() {
 		exist(other)
-		if c, _, _ := root.Find(strings.Fields(path)); c.CommandPath() != "bizra "+path || !strings.Contains(c.Long, other) {
+		if c, _, _ := tree.Find(strings.Fields(path)); c.CommandPath() != "bizra "+path || !strings.Contains(c.Long, other) {
 			t.Errorf("the help of bizra %s does not say %q", path, other)
 		}
 	}
@@ -56,7 +60,7 @@ func TestNodeVariable(t *testing.T) {
 	t.Setenv("BIZRA_HOME", dir)
 	must(govern.Open(dir))
 	key := filepath.Join(dir, "a.key")
-	if err := newKey().Save(key); err != nil {
+	if err := must(pci.GenerateKey()).Save(key); err != nil {
 		t.Fatal(err)
 	}
 
@@ -78,7 +82,7 @@ func TestNodeVariable(t *testing.T) {
 	seen := 0
 	for todo := []*cobra.Command{newRootCommand()}; len(todo) > 0; todo = append(todo[1:], todo[0].Commands()...) {
 		c := todo[0]
-		if !asksNode(c) || c.Name() == "ui" { // it serves until it is stopped, and chooses as status does
+		if !target.UsesNode(c) || c.Name() == "ui" { // it serves until it is stopped, and chooses as status does
 			continue
 		}
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -59,7 +60,7 @@ func TestSecurityVerifyRefusesAFormerQuorum(t *testing.T) {
 			"verify", filepath.Join(dir, "bundle.json"), "--json", "--federation",
 			filepath.Join(dir, "federation.json"), "--pin", fmt.Sprintf("%x", newest.Digest()),
 		}
-		if run(t.Context(), args, strings.NewReader(""), &out, &out) == exitOK {
+		if run(t.Context(), args, strings.NewReader(""), &out, &out) == root.ExitOK {
 			t.Errorf("%s forged a bundle, and a verifier with version %d gets %.66s",
 				name, newest.Version, out.String())
 		}
@@ -83,7 +84,7 @@ func TestEmptyTrustOptionsAreRefused(t *testing.T) {
 			}
 
 			_ = c.Flags().Set(name, "")
-			if err := c.PreRunE(c, nil); exitCode(err) != exitUsage || !strings.Contains(err.Error(), "--"+name) {
+			if err := c.PreRunE(c, nil); root.ExitCode(err) != root.ExitUsage || !strings.Contains(err.Error(), "--"+name) {
 				t.Errorf(`%s --%s "": got %v, want a usage error that names the flag`, c.CommandPath(), name, err)
 			}
 

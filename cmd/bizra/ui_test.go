@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/test/kit/check"
@@ -19,13 +21,13 @@ import (
 func TestUIOfALogin(t *testing.T) {
 	check.E2E(t)
 	t.Setenv("BIZRA_HOME", t.TempDir())
-	t.Setenv(nodeVariable, "")
+	t.Setenv(target.NodeEnv, "")
 	n := must(nodetest.Start(t.Context()))
 	t.Cleanup(func() { _ = n.Stop() })
 
 	line := must(n.Invite(t.Context(), grant.Invite{Role: grant.Reader}))
 	var said strings.Builder
-	if run(t.Context(), []string{"login", line.String()}, nil, &said, &said) != exitOK {
+	if run(t.Context(), []string{"login", line.String()}, nil, &said, &said) != root.ExitOK {
 		t.Fatalf("bizra login: %s", &said)
 	}
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/node/daemon"
 	"github.com/bizra/bizra/node/datadir"
 )
@@ -28,7 +29,7 @@ func TestPurgeLeavesARunningNodeAlone(t *testing.T) {
 
 	var out strings.Builder
 	code := run(t.Context(), []string{"down", "--purge", "--yes"}, strings.NewReader(""), &out, &out)
-	if code == 0 || !strings.Contains(out.String(), "joined-1") || !exists(filepath.Join(running.Dir, datadir.FileNodeKey)) {
+	if code == 0 || !strings.Contains(out.String(), "joined-1") || !cli.FileExists(filepath.Join(running.Dir, datadir.FileNodeKey)) {
 		t.Errorf("exit code %d, want a refusal that names the home and keeps its key: %s", code, &out)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -51,6 +52,14 @@ type bundleVector struct {
 	Above    int    `json:"above,omitempty"`
 	ZIP215   bool   `json:"zip215,omitempty"`
 	Bundle   string `json:"bundle"`
+}
+
+// verdict is the part of the output of `bizra verify --json` that the vectors specify.
+type verdict struct {
+	Valid, Attested bool
+	Checkpoint      *struct{ Origin string }
+	Above           int `json:"levels_not_checked"`
+	Steps           []certificate.Step
 }
 
 // TestVectorsBundles gives the bundles in test/testdata/vectors to `bizra verify`. To add one, change a [forger] and
@@ -100,7 +109,7 @@ func TestVectorsBundles(t *testing.T) {
 
 		var out, errOut bytes.Buffer
 		code := run(t.Context(), []string{"verify", "-", "--json", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &errOut)
-		var got verifyReport
+		var got verdict
 		if err := json.Unmarshal(out.Bytes(), &got); err != nil {
 			t.Fatalf("%s: the output of bizra verify is no JSON report: %v: %s", c.Name, err, &errOut)
 		}
@@ -113,7 +122,7 @@ func TestVectorsBundles(t *testing.T) {
 		if i := slices.IndexFunc(got.Steps, func(s certificate.Step) bool { return s.Status == certificate.Failed }); i >= 0 {
 			fails = got.Steps[i].Name
 		}
-		if (code == exitOK) != c.Valid || got.Valid != c.Valid || got.Attested != c.Attested || fails != c.Fails {
+		if (code == root.ExitOK) != c.Valid || got.Valid != c.Valid || got.Attested != c.Attested || fails != c.Fails {
 			t.Errorf("%s: exit code %d, attested %v, fails at %q; want attested %v, fails at %q\n%s",
 				c.Name, code, got.Attested, fails, c.Attested, c.Fails, &errOut)
 		} else if c.Ledger != "" && (got.Checkpoint.Origin != c.Ledger || got.Above != c.Above) {
@@ -472,7 +481,7 @@ func TestVerifySaysWhenItTrustsASingleRegion(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		for option, warning := range map[string]string{"--json=false": singleRegion, "--json": `"single_region":true`} {
+		for option, warning := range map[string]string{"--json=false": "the document trusts a single region", "--json": `"single_region":true`} {
 			var out, errOut bytes.Buffer
 			run(t.Context(), []string{"verify", "-", option, "--federation", path}, bytes.NewReader(c.Bundle()), &out, &errOut)
 			if got, want := strings.Contains(out.String(), warning), len(c.Trusted.Regions) == 1; got != want {

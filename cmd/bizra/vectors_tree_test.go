@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/certificate"
@@ -199,7 +200,7 @@ func TestVerifyPrintsThePath(t *testing.T) {
 		}
 		var out bytes.Buffer
 		code := run(t.Context(), []string{"verify", "-", "--verbose", "--federation", path, "--ledger", c.Ledger}, strings.NewReader(c.Bundle), &out, &out)
-		if code != exitOK || want == "" || !strings.Contains(out.String(), want) {
+		if code != root.ExitOK || want == "" || !strings.Contains(out.String(), want) {
 			t.Errorf("%s: exit code %d, want %q in:\n%s", name, code, want, &out)
 		}
 	}
@@ -236,11 +237,11 @@ func TestVerifyAcceptsOnlyTheExpectedLedger(t *testing.T) {
 		args := []string{"verify", "-", "--json", "--federation", document, "--ledger", c.ledger}
 		code := run(t.Context(), args, strings.NewReader(vector.Bundle), &out, io.Discard)
 
-		var got verifyReport
+		var got verdict
 		if err := json.Unmarshal(out.Bytes(), &got); err != nil {
 			t.Fatal(err)
 		}
-		if (code == exitOK) != c.valid || got.Valid != c.valid || got.Attested != c.valid {
+		if (code == root.ExitOK) != c.valid || got.Valid != c.valid || got.Attested != c.valid {
 			t.Errorf("%+v: exit code %d, valid %v, attested %v", c, code, got.Valid, got.Attested)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/cmd/bizra/internal/root"
+	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -32,12 +34,12 @@ func TestVerifyRepeatsTheAnalysis(t *testing.T) {
 		says     []string
 	}{
 		"honest": {
-			analysis.New(policy).Analyze(call.Payload.Data, nil), exitOK,
-			[]string{"DENIED", "effect  deletes", "(leader)", analysis.Confirmed, inputNotAttested},
+			analysis.New(policy).Analyze(call.Payload.Data, nil), root.ExitOK,
+			[]string{"DENIED", "effect  deletes", "(leader)", analysis.Confirmed, trust.InputNotAttested},
 		},
-		"false":         {&outcome.Analysis{Guard: analysis.GuardVersion, Policy: policy.ID}, exitDenied, []string{"NOT VALID", "delete"}},
-		"skipped":       {nil, exitDenied, []string{"NOT VALID", "has no analysis"}},
-		"another guard": {&outcome.Analysis{Guard: "0", Policy: policy.ID}, exitOK, []string{analysis.OtherGuard}},
+		"false":         {&outcome.Analysis{Guard: analysis.GuardVersion, Policy: policy.ID}, root.ExitDenied, []string{"NOT VALID", "delete"}},
+		"skipped":       {nil, root.ExitDenied, []string{"NOT VALID", "has no analysis"}},
+		"another guard": {&outcome.Analysis{Guard: "0", Policy: policy.ID}, root.ExitOK, []string{analysis.OtherGuard}},
 	} {
 		region := testregion.New(t, fed, "a")
 		receipt := region.Apply(fsm.EncodeProofs(region.Now, [][]byte{call.Canonical()}, c.recorded)).Receipts[0]

@@ -5,13 +5,13 @@ import (
 	"cmp"
 	"crypto/tls"
 	"fmt"
-	"net"
 	"os"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/usage"
 )
 
@@ -90,16 +90,10 @@ func (o *Options) tlsConfig() (*tls.Config, error) {
 	if f.cert != f.key {
 		return nil, usage.Errorf("--tls-cert and --tls-key need each other: give both")
 	}
-	if !o.insecureHTTP && !StaysHere(o.http) {
+	if !o.insecureHTTP && !netutil.IsLocal(o.http) {
 		return nil, usage.Errorf("--http %s: without TLS, others could read tokens and entries: "+
 			"give --tls-cert and --tls-key, or --insecure-http behind a proxy or in a private network",
 			o.http)
 	}
 	return nil, nil //nolint:nilnil // plain HTTP
-}
-
-// StaysHere reports whether only this machine can reach an address.
-func StaysHere(address string) bool {
-	host, _, err := net.SplitHostPort(address)
-	return err != nil || host == "localhost" || net.ParseIP(host).IsLoopback() || strings.HasPrefix(address, "unix:")
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/witness"
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/anchor"
@@ -215,7 +216,7 @@ func ParsePin(text string) (*[32]byte, error) {
 func (o *Options) setAccess(cfg *api.Config) (err error) {
 	cfg.RequestsPerSecond = cmp.Or(o.requestRate, -1)
 	cfg.Open = o.openHTTP
-	if cfg.Open && !StaysHere(o.http) && !o.insecureHTTP {
+	if cfg.Open && !netutil.IsLocal(o.http) && !o.insecureHTTP {
 		return usage.Errorf("--open-http would show the ledger to everybody who reaches %s: "+
 			"use a loopback address, or remove the option and use `bizra token create`", o.http)
 	}

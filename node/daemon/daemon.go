@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node"
@@ -76,7 +77,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 	cfg.Version = program.Version
 	cfg.Log = program.NewLog(&daemon.level)
 
-	if cfg.API.Open && !StaysHere(cfg.HTTP) {
+	if cfg.API.Open && !netutil.IsLocal(cfg.HTTP) {
 		options.Note("bizra: everybody who can reach %s can read the ledger; to stop that, remove --open-http",
 			cfg.HTTP)
 	}

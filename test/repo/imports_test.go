@@ -55,11 +55,21 @@ const (
 var restrictions = []restriction{
 	{packages: "examples/...", only: "sdk/go/... protocol/federation fsm/store pci", why: "people copy them into other modules"},
 	{
-		packages: "cmd/bizra storage/lake/cmd/...",
+		packages: "cmd/bizra/... storage/lake/cmd/...",
 		never: servers + "consensus/... gossip/... fsm/store/... storage/activity internal/durable crypto/tls " +
 			"database/... go.yaml.in/... github.com/apache/...",
 		unlinked: "pgregory.net/rapid",
 		why:      "a command only reads options and prints: put the rest into a package, and link nothing for tests",
+	},
+	{
+		packages: "cmd/bizra/internal/service/...",
+		never:    "github.com/spf13/cobra cmd/bizra/internal/terminal",
+		why:      "the service is a library of the commands: it reads no flags and prints nothing",
+	},
+	{
+		packages: "cmd/bizra/internal/terminal",
+		only:     "github.com/schollz/progressbar/v3 golang.org/x/term",
+		why:      "it knows text and terminals, and nothing of bizra",
 	},
 	{
 		packages: "cmd/bizra-guard",
@@ -349,6 +359,30 @@ func TestOnlyCommandsKnowCobra(t *testing.T) {
 
 	if commands == 0 {
 		t.Error("no file imports cobra, so nothing was checked")
+	}
+}
+
+// isCommandGroup reports whether a package implements a group of bizra's commands, as accesscmd does.
+func isCommandGroup(pkg string) bool {
+	return path.Dir(pkg) == "cmd/bizra/internal" && strings.HasSuffix(pkg, "cmd")
+}
+
+// TestOnlyTheRootImportsCommandGroups keeps each group of commands readable on its own.
+func TestOnlyTheRootImportsCommandGroups(t *testing.T) {
+	packages := map[string]imports{}
+	parseImports(t, repository, "github.com/bizra/bizra", "cmd/bizra", packages)
+
+	const root = "cmd/bizra/internal/root"
+	if !slices.ContainsFunc(packages[root].direct, isCommandGroup) {
+		t.Fatalf("%s imports no command group, so nothing was checked", root)
+	}
+
+	for pkg, its := range packages {
+		for _, imported := range slices.Concat(its.direct, its.tests) {
+			if isCommandGroup(imported) && pkg != root {
+				t.Errorf("%s imports %s: move what both need into a package that is no command group", pkg, imported)
+			}
+		}
 	}
 }
 

@@ -38,6 +38,39 @@ type Event struct {
 	Alarm       *wire.AlarmEvent       `json:"alarm,omitempty"`
 }
 
+// String says in one line what has happened.
+func (e *Event) String() string {
+	var text string
+	switch e.Kind {
+	case wire.EventReceipt:
+		r := e.Receipt
+		text = fmt.Sprintf("%s %d  %s by %s: %s", r.RecordedAt(), e.Index, r.Action, r.AgentID, r.Name)
+		if r.Session != "" {
+			text += ", session " + r.Session
+		}
+		if r.State != "" {
+			text += " is " + r.State
+		}
+	case wire.EventRestored:
+		text = "RESTORED: " + e.Restored.String()
+	case wire.EventCertificate:
+		text = fmt.Sprintf("certificate of region %s: %d entries", e.Certificate.Region, e.Certificate.Size)
+	case wire.EventLocal:
+		text = "contact with other regions again"
+		if e.Local.Local {
+			text = "LOCAL ONLY: no contact with other regions; proofs are committed now and attested later"
+		}
+	case wire.EventAlarm:
+		a := e.Alarm
+		text = fmt.Sprintf("ALARM %s, region %s: %s", a.Kind, a.Region, a.Detail)
+		if a.Over {
+			text = fmt.Sprintf("alarm over: %s, region %s", a.Kind, a.Region)
+		}
+	}
+
+	return text
+}
+
 // EventsFrom selects the events for [Client.Events].
 type EventsFrom struct {
 	// Index is the entry of the first receipt. If it is nil, the stream begins with the next new entry.
@@ -106,7 +139,8 @@ func (c *Client) stream(
 		q.Set("from", strconv.FormatInt(*from.Index, 10))
 	}
 
-	res, err := c.send(ctx, node, request{method: http.MethodGet, path: "/v1/events", query: q, accept: wire.MediaEvents})
+	res, err := c.send(ctx, node,
+		request{method: http.MethodGet, path: "/v1/events", query: q, accept: wire.MediaEvents})
 	if err != nil {
 		return false, err
 	}

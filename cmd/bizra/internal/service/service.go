@@ -27,6 +27,7 @@ import (
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/internal/autostart"
 	"github.com/bizra/bizra/internal/closers"
 	"github.com/bizra/bizra/internal/durable"
@@ -63,7 +64,7 @@ type Service struct {
 // Start starts the service of a folder. It returns when hooks get answers. It waits until the region of this machine is
 // ready, but not for that of a team. The context limits only the start.
 func Start(ctx context.Context, cfg Config) (*Service, error) {
-	if !HasRegion(cfg.Dir) {
+	if !servicedir.HasRegion(cfg.Dir) {
 		return nil, fmt.Errorf("%v has no region yet: run `bizra up`", cfg.Dir)
 	}
 	return start(ctx, cfg, (*Service).lock, (*Service).noteStart, (*Service).openHome, (*Service).openIndex,

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/internal/autostart"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
@@ -88,7 +89,7 @@ type upRun struct {
 
 // Up puts the user's agent CLIs under governance, and starts the service. It returns nil if the user does not agree.
 func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
-	run := &upRun{installation: &installation{Config: cfg}, UpOptions: o, hadRegion: service.HasRegion(cfg.Dir)}
+	run := &upRun{installation: &installation{Config: cfg}, UpOptions: o, hadRegion: servicedir.HasRegion(cfg.Dir)}
 	if err := run.checkRetention(); err != nil {
 		return nil, err
 	}
@@ -173,7 +174,7 @@ func (u *upRun) repairAndOpen(ctx context.Context) (err error) {
 // repair creates what the home lacks. It also forgets an approver whose key is gone, if nothing is guarded: before the
 // first run, or after `bizra down`.
 func (u *upRun) repair() error {
-	idle := (!service.HasRegion(u.Dir) || u.Dir.Has(userdir.Stopped)) && u.Dir.Process() == 0
+	idle := (!servicedir.HasRegion(u.Dir) || u.Dir.Has(userdir.Stopped)) && u.Dir.Process() == 0
 	if idle && !u.Dir.Has(settings.FileApprover) && (!u.Dir.Has(settings.FileConfig) || u.Approver) {
 		signatureErr := settings.ForgetSignature(string(u.Dir))
 		keyErr := durable.RemoveIfExists(u.Dir.Path(settings.FileApprover + ".pub"))
@@ -231,7 +232,7 @@ func (u *upRun) prepareRegion(ctx context.Context) error {
 		}
 	}
 
-	if service.HasRegion(u.Dir) {
+	if servicedir.HasRegion(u.Dir) {
 		return u.replaceOperator(ctx)
 	}
 	return u.bootstrapRegion()
@@ -239,7 +240,7 @@ func (u *upRun) prepareRegion(ctx context.Context) error {
 
 // agreeToNewLedger asks before a new ledger replaces one without an approver. See [upRun.replaceOperator].
 func (u *upRun) agreeToNewLedger() (bool, error) {
-	if !service.HasRegion(u.Dir) {
+	if !servicedir.HasRegion(u.Dir) {
 		return true, nil
 	}
 	u.User.Note("The first entry of a ledger says who may approve calls, and yours names nobody. " +
@@ -580,7 +581,7 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 		if err := errors.Join(settings.ForgetSignature(string(cfg.Dir)), os.RemoveAll(string(cfg.Dir))); err != nil {
 			return false, fmt.Errorf("delete the records: %w", err)
 		}
-	} else if service.HasRegion(cfg.Dir) {
+	} else if servicedir.HasRegion(cfg.Dir) {
 		if err := os.WriteFile(cfg.Dir.Path(userdir.Stopped), nil, userdir.FileMode); err != nil {
 			return false, fmt.Errorf("note that the service was stopped: %w", err)
 		}

@@ -1,0 +1,394 @@
+package accesscmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// acceptOptions are shared by `bizra invite` and `bizra access accept`.
+type acceptOptions struct {
+	signing.VoterOptions
+
+	replace string
+	yes     bool
+}
+
+func (opts *acceptOptions) addAcceptFlags(cmd *cobra.Command) {
+	opts.AddVoterFlags(cmd)
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "accept without asking, and so without comparing fingerprints")
+	cmd.Flags().StringVar(&opts.replace, "replace", "", "`voter`, or faulty region, whose place the new one takes")
+	option.Restrict(cmd, "replace", &opts.replace, "name the voter to replace", func(name string) bool {
+		return name != ""
+	})
+}
+
+type accessAcceptOptions struct {
+	acceptOptions
+
+	from  string
+	teams []string
+}
+
+func newCmdAccessAccept() *cobra.Command {
+	opts := &accessAcceptOptions{}
+	cmd := &cobra.Command{
+		Use:   "accept (NAME... | --from OPERATOR)",
+		Short: "Accept voters, operators, regions and approvers that wait",
+		Args: func(_ *cobra.Command, names []string) error {
+			if (len(names) == 0) == (opts.from == "") {
+				return usage.Errorf("give either names that `bizra access list` shows as waiting, or --from OPERATOR")
+			}
+			return nil
+		},
+		Long: `accept shows the fingerprint of each newcomer, asks you, and gives it its role. Compare the fingerprint
+with the one on the newcomer's own screen. With the name of an invitation, accept waits for all its newcomers, as
+"bizra invite" does. You can repeat the command after an interruption.
+
+If the region needs several operators, accept prints the command for the next one.
+
+Access ends when the operator who gave it leaves. With --from you take it over, before or after that.`,
+		Example: `  bizra access accept eu-2 eu-3
+  bizra access accept eu-4 --replace eu-1
+  bizra access accept us ap af
+  bizra access accept ada-laptop.approver --teams finance
+  bizra access accept --from operator-2689`,
+		RunE: opts.OnNode(opts.run),
+	}
+
+	opts.addAcceptFlags(cmd)
+	cmd.Flags().StringVar(&opts.from, "from", "", "take over all access that this `operator` gave")
+	option.AddTeams(cmd, &opts.teams, "an approver")
+	cmd.MarkFlagsMutuallyExclusive("from", "teams")
+	return cmd
+}
+
+func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, names []string) error {
+	if opts.from != "" {
+		return opts.takeOver(cmd, region)
+	}
+
+	named, err := opts.find(cmd, region, names)
+	if err != nil {
+		return err
+	}
+
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+
+	switch first := &named[0]; {
+	case isOpenInvitation(first):
+		return opts.follow(cmd, operator, first)
+	case first.Role == string(grant.Region) && first.State != string(grant.Orphaned):
+		return opts.acceptRegions(cmd, operator, named...)
+	}
+
+	var voters []wire.Grant
+	for i := range named {
+		newcomer := &named[i]
+		if len(opts.teams) > 0 {
+			newcomer.Teams = opts.teams // the question names them
+		}
+
+		if voters, err = opts.admit(cmd, operator, newcomer, voters); err != nil {
+			return err
+		}
+		if err := opts.giveTeams(cmd, operator, newcomer.Name); err != nil {
+			return err
+		}
+	}
+	return opts.promote(cmd, operator, voters)
+}
+
+// giveTeams puts an accepted approver into the teams of --teams, if there are any.
+func (opts *accessAcceptOptions) giveTeams(cmd *cobra.Command, operator *operate.Operator, name string) error {
+	if len(opts.teams) == 0 {
+		return nil
+	}
+
+	receipt, err := operator.Do(cmd.Context(), operate.SetTeams(name, opts.teams))
+	if err != nil {
+		return fmt.Errorf("%s is accepted, but has not got its teams, which `bizra agent teams` sets: %w", name, err)
+	}
+	return signing.ShowReceipt(cmd, receipt, "the teams of %s are now: %s", name, strings.Join(opts.teams, ", "))
+}
+
+// isOpenInvitation reports whether accepting a grant means accepting its newcomers.
+func isOpenInvitation(g *wire.Grant) bool {
+	return g.Kind == string(grant.KindInvitation) && g.State != string(grant.Orphaned)
+}
+
+// find returns the grants with some names, if they can be accepted together.
+func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client, names []string) ([]wire.Grant, error) {
+	var named []wire.Grant
+	for i, name := range names {
+		g, err := region.Grant(cmd.Context(), name)
+		switch {
+		case err != nil:
+			return nil, target.IfNotFound(err, "the region knows no %q: `bizra access list` shows who waits", name)
+		case slices.Contains(names[:i], name):
+			return nil, usage.Errorf("%s is named twice", name)
+		case i > 0 && g.Role != named[0].Role:
+			return nil, usage.Errorf("%s and %s have different roles: accept them one after the other", names[0], name)
+		case isOpenInvitation(g) && !grant.Role(g.Role).NeedsAcceptance():
+			return nil, usage.Errorf("%s is an invitation for the role %s, which takes effect at once", name, g.Role)
+		case isOpenInvitation(g) && len(names) > 1:
+			return nil, usage.Errorf("%s is still an invitation: name it alone to wait for its newcomers", name)
+		case len(opts.teams) > 0 && (g.Role != string(grant.Approver) || g.Kind != string(grant.KindKey)):
+			return nil, usage.Errorf("--teams is for an approver who waits: `bizra agent teams %s` sets other teams",
+				name)
+		case opts.replace != "" && g.Role != string(grant.Voter) && g.Role != string(grant.Region):
+			return nil, usage.Errorf("--replace is for a voter or a region, and %s has the role %s", name, g.Role)
+		}
+		named = append(named, *g)
+	}
+	return named, nil
+}
+
+func (opts *accessAcceptOptions) takeOver(cmd *cobra.Command, region *client.Client) error {
+	grants, err := region.Grants(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	from, err := operate.FindOperator(grants, opts.from)
+	if err != nil {
+		return err
+	}
+
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+
+	receipt, err := operator.TakeOver(cmd.Context(), from)
+	if err != nil {
+		return err
+	}
+	return signing.ShowReceipt(cmd, receipt, "you now answer for the access that %s gave", opts.from)
+}
+
+// follow accepts the newcomers of an invitation as they arrive. Voters are promoted together, after the last one.
+func (opts *acceptOptions) follow(cmd *cobra.Command, operator *operate.Operator, invited *wire.Grant) error {
+	resume := acceptCommand(invited.Name, opts.replace)
+	cli.Remark(cmd, "Waiting for newcomers. After Ctrl-C, `%s` continues.", resume)
+
+	var voters []wire.Grant
+	err := operate.AwaitInvitees(cmd.Context(), operator.Client, invited, func(g *wire.Grant) (err error) {
+		if g.Role == string(grant.Region) {
+			return opts.acceptRegions(cmd, operator, *g)
+		}
+		voters, err = opts.admit(cmd, operator, g, voters)
+		return err
+	})
+
+	switch {
+	case cmd.Context().Err() != nil:
+		return fmt.Errorf("interrupted: the invitation stays valid, and `%s` continues", resume)
+	case err != nil && len(voters) > 0:
+		return fmt.Errorf("%w\nNo voter was added. `bizra access accept NAME…` accepts those that wait, such as %s",
+			err, voters[0].Name)
+	case err != nil:
+		return err
+	default:
+		return opts.promote(cmd, operator, voters)
+	}
+}
+
+// admit asks about a newcomer and accepts it. A voter is only appended to voters, for [acceptOptions.promote].
+func (opts *acceptOptions) admit(
+	cmd *cobra.Command, operator *operate.Operator, g *wire.Grant, voters []wire.Grant,
+) ([]wire.Grant, error) {
+	state := grant.State(g.State)
+	isVoter := g.Role == string(grant.Voter) && state != grant.Orphaned
+	switch {
+	case state == grant.Active && !isVoter:
+		return voters, cli.Showf(cmd, g, "%s is accepted already\n", g.Name)
+	case state != grant.Active && state != grant.Pending && state != grant.Orphaned:
+		return voters, fmt.Errorf("%s is %s, and needs a new line from `bizra invite`", g.Name, state)
+	}
+
+	// A voter is confirmed even if the node calls it active: a node that lies must not get a signature unasked.
+	if err := opts.confirmNewcomer(cmd, g); err != nil {
+		return voters, err
+	}
+	if isVoter {
+		return append(voters, *g), nil
+	}
+
+	err := acceptOne(cmd, operator, g)
+	if u, ok := errors.AsType[*operate.MissingSignaturesError](err); ok {
+		err = signing.HandOver(u, "", cosignCommand(acceptCommand(g.Name, ""), u))
+	}
+	return voters, err
+}
+
+// confirmNewcomer returns nil if the operator knows the fingerprint of a newcomer.
+func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Grant) error {
+	keys, err := operate.KeysOf(newcomer)
+	if err != nil {
+		return err
+	}
+
+	who := fmt.Sprintf("%s (%s)", connect.FingerprintOf(keys), terminal.Escape(newcomer.Name+claimedHost(newcomer)))
+	question := fmt.Sprintf("Accept %s as %s?", who, newcomer.Role)
+	switch {
+	case newcomer.State == string(grant.Orphaned):
+		question = fmt.Sprintf("Take over %s, with the role %s?", who, newcomer.Role)
+	case newcomer.Role == string(grant.Voter):
+		question = fmt.Sprintf("Give %s the region's keys?", who)
+	case newcomer.Role == string(grant.Region):
+		question = fmt.Sprintf("Add %s as region %s, which reads every ledger and votes?",
+			who, terminal.Escape(newcomer.Label))
+	case newcomer.Role == string(grant.Approver) && len(newcomer.Teams) > 0:
+		question = fmt.Sprintf("Let %s approve calls for team %s, and those of the agents of %s?",
+			who, terminal.Escape(strings.Join(newcomer.Teams, ", ")), terminal.Escape(newcomer.Owner))
+	case newcomer.Role == string(grant.Approver):
+		question = fmt.Sprintf("Let %s approve calls of the agents of %s?", who, terminal.Escape(newcomer.Owner))
+	}
+
+	if opts.yes {
+		cli.Remark(cmd, "%s yes", question)
+	}
+
+	unattended := usage.Errorf("%s Compare the fingerprint, and confirm with --yes", question)
+	agreed, err := cli.Agree(cmd, opts.yes, question, unattended)
+	if err == nil && !agreed {
+		return fmt.Errorf("%s is not accepted: `bizra access revoke %[1]s` ends its request", newcomer.Name)
+	}
+	return err
+}
+
+// claimedHost returns where a newcomer says that it is, as ", at HOST", or "".
+func claimedHost(g *wire.Grant) string {
+	for _, address := range g.Addresses {
+		if parts := strings.Split(address, "/"); len(parts) > 2 {
+			return ", at " + parts[2]
+		}
+	}
+	return ""
+}
+
+// acceptOne accepts a grant that is neither a new voter nor a new region. A new operator takes a document.
+func acceptOne(cmd *cobra.Command, operator *operate.Operator, g *wire.Grant) error {
+	if g.Role == string(grant.Operator) && g.State == string(grant.Pending) {
+		was, region, err := operate.ActiveDocument(cmd.Context(), operator.Client)
+		if err != nil {
+			return err
+		}
+
+		next, err := operate.WithOperator(was, region, g)
+		if err != nil {
+			return err
+		}
+		if next != nil {
+			cli.Remark(cmd, "%s becomes an operator with version %d of the federation document.", g.Name, next.Version)
+			return signing.Propose(cmd, operator, was, next)
+		}
+	}
+
+	receipt, err := operator.Accept(cmd.Context(), *g)
+	if err != nil {
+		return err
+	}
+	return signing.ShowReceipt(cmd, receipt, "%s is accepted as %s", g.Name, g.Role)
+}
+
+// promote makes confirmed newcomers voters, and says how many voters may fail then.
+func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operator, newcomers []wire.Grant) error {
+	if len(newcomers) == 0 {
+		return nil
+	}
+
+	ctx, cancel := cli.WithTimeout(cmd, opts.Timeout)
+	defer cancel()
+
+	promotions, err := operator.Promote(ctx, newcomers, opts.replace)
+	if err != nil {
+		return err
+	}
+	if err := unfinishedPromotions(promotions); err != nil {
+		return err
+	}
+	if opts.replace != "" {
+		cli.Remark(cmd, "Stop the replaced voter, and destroy its disk: it has the region's keys.")
+	}
+
+	status, err := operator.Client.Status(ctx)
+	if err != nil {
+		return err
+	}
+
+	voters := slices.DeleteFunc(status.Voters, func(v wire.VoterStatus) bool {
+		return v.Suffrage != wire.RoleVoter
+	})
+	return cli.Show(cmd, map[string]any{"voters": voters}, func(w io.Writer) {
+		for _, p := range promotions {
+			fmt.Fprintf(w, "%s votes as %s.\n", p.Invitee, p.Voter)
+		}
+		fmt.Fprintf(w, "%s; %s may fail.\n", format.Count(len(voters), "voter", "voters"), mayFail(len(voters)))
+	})
+}
+
+// mayFail says how many voters a region can lose and keep a majority.
+func mayFail(voters int) string {
+	switch spare := (voters - 1) / 2; spare {
+	case 0:
+		return "none"
+	case 1:
+		return "one"
+	default:
+		return strconv.Itoa(spare)
+	}
+}
+
+// unfinishedPromotions returns an error with the commands for the next operator, or nil if none is needed.
+func unfinishedPromotions(promotions []operate.Promotion) error {
+	var first *operate.MissingSignaturesError
+	var commands []string
+	for _, p := range promotions {
+		if u := p.Unfinished; u != nil {
+			first = cmp.Or(first, u)
+			commands = append(commands, cosignCommand(acceptCommand(p.Invitee, u.Leaves), u))
+		}
+	}
+
+	if first == nil {
+		return nil
+	}
+	return signing.HandOver(first, ", in this order", commands...)
+}
+
+// acceptCommand returns the command that accepts a name. replaces is a voter, or "".
+func acceptCommand(name, replaces string) string {
+	command := "bizra access accept " + format.Shell(name)
+	if replaces != "" {
+		command += " --replace " + format.Shell(replaces)
+	}
+	return command
+}
+
+func cosignCommand(command string, u *operate.MissingSignaturesError) string {
+	return fmt.Sprintf("%s --cosigner %s", command, u.Signed)
+}

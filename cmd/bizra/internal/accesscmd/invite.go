@@ -1,0 +1,210 @@
+package accesscmd
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const invitedRoles = "voter, member, laptop, agent, reader, approver, operator or region"
+
+type inviteOptions struct {
+	acceptOptions
+
+	name     string
+	owner    string
+	teams    []string
+	valid    time.Duration
+	uses     int64
+	reusable bool
+	holders  int64
+	address  []string
+}
+
+// NewCmdInvite returns `bizra invite`.
+func NewCmdInvite() *cobra.Command {
+	opts := &inviteOptions{}
+	cmd := &cobra.Command{
+		Use:   "invite ROLE",
+		Short: "Invite a node, a laptop, an agent, a person or a region, with one line to paste",
+		Args:  opts.checkArgs,
+		Long: `invite records an invitation in the ledger, and prints the line that the newcomer pastes. The line is
+secret. By default it works once, within an hour.
+
+  voter     a server that votes, and has the region's keys
+  member    a node that follows the ledger and answers reads
+  laptop    a person's machine, with its agents
+  agent     a program or a container that submits proofs
+  reader    a person who reads entries and texts
+  approver  a reader who also decides about calls that wait: for its --teams, or for the agents of an --owner
+  operator  a person who changes voters, rules and access
+  region    another organization's region
+
+Voters, approvers, operators and regions wait until you accept them. In a terminal, invite keeps running, shows the
+fingerprint of each newcomer, and asks you. You can leave with Ctrl-C, and continue with "bizra access accept NAME".
+With --yes it accepts whoever comes first, even a thief of the line.
+
+"bizra access list" shows invitations, and "bizra access revoke" ends one with all that it admitted.`,
+		Example: `  bizra invite voter --uses 2
+  bizra invite voter --replace eu-1
+  bizra invite laptop --name ada-laptop --owner ada --valid 3d
+  bizra invite approver --name fay --teams finance
+  bizra invite member --name pods --reusable --max 20 --valid 365d --json`,
+		RunE: opts.OnNode(opts.run),
+	}
+
+	f := cmd.Flags()
+	f.StringVar(&opts.name, "name", "", "name of the invitation, and of whoever uses it (default: made up)")
+	f.StringVar(&opts.owner, "owner", "", "who is responsible for the agent or laptop (default: the name)")
+	option.AddTeams(cmd, &opts.teams, "an approver, or for the agents that join, also those of a laptop")
+	f.DurationVar(&opts.valid, "valid", grant.ValidMillis*time.Millisecond, "how long the line can be used")
+	f.Int64Var(&opts.uses, "uses", 1, "how many newcomers can use the line")
+	f.BoolVar(&opts.reusable, "reusable", false, "for members and agents that come and go, such as pods")
+	f.Int64Var(&opts.holders, "max", 0, "with --reusable: how many can hold it at one time")
+	f.StringArrayVar(&opts.address, "address", nil,
+		"multiaddr with /p2p/ID at which the newcomer reaches a voter; may be repeated (default: of three voters)")
+	opts.addAcceptFlags(cmd)
+
+	countRule := fmt.Sprintf("it must be from 1 to %d", grant.HoldersMax)
+	option.Restrict(cmd, "uses", &opts.uses, countRule, option.Between[int64](1, grant.HoldersMax))
+	option.Restrict(cmd, "max", &opts.holders, countRule, option.Between[int64](1, grant.HoldersMax))
+	option.Restrict(cmd, "valid", &opts.valid, "it must be at least 1s", option.AtLeast(time.Second))
+	return cmd
+}
+
+// checkArgs checks the role, and that the flags suit it.
+func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
+	if len(args) != 1 || !slices.Contains(grant.KindInvitation.Roles(), grant.Role(args[0])) {
+		return usage.Errorf("name one role: %s", invitedRoles)
+	}
+
+	for _, address := range opts.address {
+		if _, err := p2p.ParseAddress(address); err != nil {
+			return usage.Errorf("--address: %w", err)
+		}
+	}
+
+	switch role := grant.Role(args[0]); {
+	case opts.reusable && role != grant.ReadReplica && role != grant.Agent:
+		return usage.Errorf("--reusable is only for members and agents: --uses admits a fixed number")
+	case opts.reusable != option.Given(cmd, "max"), opts.reusable && option.Given(cmd, "uses"):
+		return usage.Errorf("give either --uses N, or --reusable with --max N")
+	case opts.replace != "" && (role != grant.Voter || opts.uses != 1):
+		return usage.Errorf("--replace is for the invitation of one voter")
+	case role == grant.Approver && (opts.name == "" || opts.uses != 1):
+		return usage.Errorf("the record must say who approved: invite each approver alone, with the person's --name")
+	default:
+		return nil
+	}
+}
+
+func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	role := grant.Role(args[0])
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	// The voter to replace is fixed by its key now, because its name could pass to another one while we wait.
+	if opts.replace != "" {
+		change, err := operator.Resolve(operate.VoterChange{Leaves: opts.replace}, status)
+		if err != nil {
+			return err
+		}
+		opts.replace = change.Leaves
+	}
+
+	line, err := connect.NewLine(cmd.Context(), operator, status, role, opts.address)
+	if err != nil {
+		return err
+	}
+
+	key := federation.Key(line.Key().Public())
+	invite := grant.Invite{
+		Name:        cmp.Or(opts.name, grant.NameFor(args[0], key)),
+		Role:        role,
+		Key:         key,
+		Owner:       opts.owner,
+		Teams:       opts.teams,
+		Max:         cmp.Or(opts.holders, opts.uses),
+		Reusable:    opts.reusable,
+		ValidMillis: opts.valid.Milliseconds(),
+	}
+	if _, err := operator.Invite(cmd.Context(), invite); err != nil {
+		return err
+	}
+	if err := opts.showLine(cmd, &invite, line); err != nil || !role.NeedsAcceptance() {
+		return err
+	}
+
+	// If a script captures the line, nobody can use it before this command ends.
+	out, isFile := terminal.File(cmd.OutOrStdout())
+	isAttended := terminal.IsTerminal(cmd.InOrStdin()) && isFile && terminal.IsTerminal(out) && !cli.WantsJSON(cmd)
+	if !isAttended && !opts.yes {
+		cli.Remark(cmd, "Then run: %s", acceptCommand(invite.Name, opts.replace))
+		return nil
+	}
+	return opts.follow(cmd, operator, &wire.Grant{Name: invite.Name, Role: args[0], Key: key.String()})
+}
+
+// showLine prints the newcomer's command to standard output, and its explanation to standard error.
+func (opts *inviteOptions) showLine(cmd *cobra.Command, invite *grant.Invite, line *connect.Invitation) error {
+	command := line.Command() + " " + line.String()
+	if line.Command() == "" {
+		command = "export " + connect.InvitationEnv + "=" + line.String()
+	}
+
+	admits := format.Count(invite.Max, string(line.Role), string(line.Role)+"s")
+	if invite.Reusable {
+		admits += " at a time"
+	}
+
+	expires := time.Now().Add(opts.valid)
+	cli.Remark(cmd, "Invitation %s is for %s, until %s. Keep the line secret.",
+		invite.Name, admits, expires.Format("2006-01-02 15:04 MST"))
+	if invite.Reusable {
+		cli.Remark(cmd, "No new pod or container can join after that time; --valid chooses a longer one.")
+	}
+	if p2p.OnLoopback(line.Addresses) {
+		cli.Remark(cmd, "Its addresses work only on the machine of the voters; --address names others.")
+	}
+	cli.Remark(cmd, "On each new machine, run:")
+
+	result := map[string]any{
+		"name":      invite.Name,
+		"role":      line.Role,
+		"region":    line.Region,
+		"line":      line.String(),
+		"command":   command,
+		"addresses": line.Addresses,
+		"expires":   expires.UTC().Format(time.RFC3339),
+	}
+	if cli.WantsJSON(cmd) {
+		return cli.Show(cmd, result, nil)
+	}
+
+	// The line must not be folded to the terminal's width.
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), command)
+	return err
+}

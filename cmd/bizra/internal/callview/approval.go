@@ -1,0 +1,153 @@
+package callview
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+// Present shows what a person is about to sign. Typing the passphrase is their consent, unless they did that before.
+func Present(cmd *cobra.Command, call *operate.PendingCall, step operate.Choice, keyIsOpen bool) error {
+	if err := call.Check(step); err != nil || step == operate.EndApproval {
+		return err
+	}
+	if err := WritePending(cmd.ErrOrStderr(), call); err != nil {
+		return err
+	}
+	if step == operate.ApproveAlways {
+		WriteStanding(cmd.ErrOrStderr(), call.Project, call.Rules[0], call.Message)
+	}
+	if !keyIsOpen || step == operate.DenyCall {
+		return nil
+	}
+
+	agreed, err := cli.Confirm(cmd, "Approve this call?", false)
+	if err == nil && !agreed {
+		return errors.New("nothing was decided: the call still waits")
+	}
+	return err
+}
+
+const (
+	labelWidth = 9
+	screenful  = 20 // lines of input; the beginning of a longer one may have scrolled away
+)
+
+var blankLines = regexp.MustCompile(`\n(\s*\n){2,}`)
+
+// WritePending shows a call to the person who approves it. It shows the whole input, because the end of a command
+// matters as much as its beginning. An agent's text can neither imitate nor hide the important parts: the first column
+// has only labels of this program, and the effects and the rule come last.
+func WritePending(out io.Writer, call *operate.PendingCall) error {
+	width := terminal.TextWidth(out, labelWidth)
+	var page strings.Builder
+	lines := 0
+	row := func(label, text string) {
+		for _, line := range terminal.Wrap(terminal.Escape(text), width) {
+			fmt.Fprintf(&page, "%-*s%s\n", labelWidth, label, line)
+			label = ""
+			lines++
+		}
+	}
+
+	row("agent", strings.TrimSuffix(call.AgentID+" in "+call.Folder, " in "))
+	if !call.Local {
+		row("owner", call.Owner)
+	}
+	row("tool", call.Tool)
+
+	lines = 0
+	for _, fact := range call.Context {
+		row("context", fact.Name+": "+fact.Text)
+	}
+	for _, argument := range call.Input {
+		text := blankLines.ReplaceAllStringFunc(argument.Text, func(blank string) string {
+			return fmt.Sprintf("\n(%d empty lines)\n", strings.Count(blank, "\n")-1)
+		})
+		label := "input"
+		for line := range strings.SplitSeq(argument.Name+": "+text, "\n") {
+			row(label, line)
+			label = ""
+		}
+	}
+
+	if lines > screenful {
+		row("length",
+			fmt.Sprintf("The input has %d lines. Scroll up and read all of them: your approval is for the whole call.",
+				lines))
+	}
+
+	describeTerms(call, row)
+	_, err := io.WriteString(out, page.String())
+	return err
+}
+
+// describeTerms adds the rows that the region knows.
+func describeTerms(call *operate.PendingCall, row func(label, text string)) {
+	for _, amount := range call.Counted() {
+		row("counts", amount.Name+": "+amount.Text)
+	}
+	for _, e := range call.Effects {
+		row("effect", describe.To(e))
+	}
+
+	rules := cmp.Or(strings.Join(call.Rules, ", "), "one of the agent's machine")
+	row("rule", strings.TrimSuffix(rules+": "+call.Message, ": "))
+	if len(call.By) > 0 {
+		row("needs", call.Needs())
+	}
+	if call.State != outcome.RequestPending {
+		row("state", strings.TrimSuffix(ApprovalState(call)+" by "+call.Approver, " by "))
+	}
+	if call.Reason != "" {
+		row("reason", call.Reason)
+	}
+	if call.Origins != "" {
+		row("origin", call.Origins)
+	}
+	if call.Excerpt != "" {
+		row("text", "`bizra pattern report "+call.ID+"` shows the outside text that names its target.")
+	}
+	if call.Warning != "" {
+		row("WARNING", call.Warning)
+	}
+}
+
+// WriteStanding shows a standing approval to the person who is about to sign it.
+func WriteStanding(out io.Writer, project, rule, message string) {
+	fmt.Fprintf(out, "project  %s\nalways   EVERY call there runs without a question by the rule %s\n",
+		terminal.Escape(format.Tilde(project)), terminal.Escape(strings.TrimSuffix(rule+": "+message, ": ")))
+}
+
+// ApprovalState says in a few words what has been decided about a call that requires approval.
+func ApprovalState(call *operate.PendingCall) string {
+	until := call.Until.Time().Local()
+	switch {
+	case call.Approved() && call.Once:
+		return "approved once"
+	case call.Approved() && time.Until(until) > 12*time.Hour:
+		return "approved until " + until.Format("Jan 2 15:04")
+	case call.Approved():
+		return "approved until " + until.Format("15:04")
+	case call.State != outcome.RequestPending:
+		return string(call.State)
+	case call.NotYours:
+		return "waiting for " + call.Needs()
+	case call.Warning != "":
+		return "cannot be approved here"
+	}
+	return "waiting"
+}

@@ -1,0 +1,127 @@
+package callview
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// FilterOptions select calls.
+type FilterOptions struct {
+	SourceOptions
+
+	since         string
+	until         string
+	recordedSince string
+	agent         string
+	person        string
+	effect        string
+	decision      string
+	by            string
+	tool          string
+	rule          string
+	session       string
+	text          string
+}
+
+// AddFilterFlags adds the filters that the index supports. They are the same as on the page.
+func (opts *FilterOptions) AddFilterFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVar(&opts.since, "since", "",
+		"only calls that ran since this time: today, 2h, 3d, 2026-12-01 or 2026-12-01T14:00")
+	f.StringVar(&opts.until, "until", "", "only calls that ran before this time")
+	f.StringVar(&opts.recordedSince, "recorded-since", "",
+		"only calls that the region recorded since this time, whenever they ran")
+	f.StringVar(&opts.agent, "agent", "", "only calls of this agent CLI, such as claude, invitation or agent_id")
+	f.StringVar(&opts.person, "person", "", "only calls of agents for which this person is responsible")
+	f.StringVar(&opts.effect, "effect", "",
+		"only calls whose effects have these words, such as delete, secret or production")
+	decisions := strings.Join(wire.CallDecisions(), ", ")
+	f.StringVar(&opts.decision, "decision", "", "only calls with this decision: "+decisions)
+	option.Restrict(cmd, "decision", &opts.decision, "it must be one of "+decisions,
+		option.OneOf(append(wire.CallDecisions(), "")...))
+	f.StringVar(&opts.by, "by", "", "only calls that this person decided; \"click\" means in the agent CLI")
+	f.StringVar(&opts.tool, "tool", "", "only calls of this tool, such as Bash")
+	f.StringVar(&opts.rule, "rule", "", "only calls that this rule decided, or would have decided on trial")
+	f.StringVar(&opts.session, "session", "", "only calls in this session of the ledger")
+	f.StringVar(&opts.text, "text", "", "only calls with these words; ord* finds all words that begin with ord")
+}
+
+// HasFilter reports whether any filter is set.
+func (opts *FilterOptions) HasFilter() bool {
+	return cmp.Or(opts.since, opts.until, opts.recordedSince, opts.agent, opts.person, opts.effect, opts.decision,
+		opts.by, opts.tool, opts.rule, opts.session, opts.text) != ""
+}
+
+// Query returns the query from the filters on the command line.
+func (opts *FilterOptions) Query(cmd *cobra.Command, from Source) (query wire.ActivityQuery, err error) {
+	query = wire.ActivityQuery{
+		Agent:    opts.agent,
+		Person:   opts.person,
+		Effect:   opts.effect,
+		Decision: opts.decision,
+		By:       opts.by,
+		Tool:     opts.tool,
+		Rule:     opts.rule,
+		Session:  opts.session,
+		Text:     opts.text,
+	}
+
+	if query.Since, err = option.ParseTime("since", opts.since); err != nil {
+		return query, err
+	}
+	if query.Until, err = option.ParseTime("until", opts.until); err != nil {
+		return query, err
+	}
+	if query.RecordedSince, err = option.ParseTime("recorded-since", opts.recordedSince); err != nil {
+		return query, err
+	}
+
+	if c := agentcli.Lookup(query.Agent); c != nil {
+		query.Agent = c.Agent
+		return query, nil
+	}
+
+	// An agent without any call on this machine may be a misspelled name.
+	if _, local := from.(*calllog.Log); local && query.Agent != "" {
+		known, err := from.List(cmd.Context(), wire.ActivityQuery{Agent: query.Agent, Limit: 1})
+		if err == nil && len(known.Calls) == 0 {
+			err = usage.Errorf(
+				"--agent %q has made no calls here: it must be %s, or an agent_id from `bizra agent list`",
+				query.Agent, agentcli.Names())
+		}
+		return query, err
+	}
+
+	return query, nil
+}
+
+// NoteNoCalls explains an empty list of calls.
+func NoteNoCalls(cmd *cobra.Command) {
+	text := "There are no calls yet. They appear here when a guarded agent uses a tool."
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		isFilter := !slices.Contains([]string{target.NodeFlag, target.TokenFlag, target.ContextFlag, "limit", "calls"},
+			f.Name)
+		if isFilter {
+			text = "No calls match."
+		}
+	})
+
+	if rule, _ := cmd.Flags().GetString("rule"); rule != "" && !strings.Contains(rule, "/") {
+		text += " Outside the constitution, a rule's name begins with its layer, as in region/" +
+			terminal.Escape(rule) + "."
+	}
+	cli.Note(cmd, "%s", text)
+}

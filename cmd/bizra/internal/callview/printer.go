@@ -1,0 +1,142 @@
+package callview
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+// Printer prints calls as a table, or as one JSON object a line.
+type Printer struct {
+	Out   io.Writer
+	json  *json.Encoder // nil for a table
+	Table terminal.Table
+	Width int // of the terminal, or 0
+}
+
+// NewPrinter returns a printer for the standard output of a command.
+func NewPrinter(cmd *cobra.Command) *Printer {
+	p := &Printer{Out: cmd.OutOrStdout()}
+	if cli.WantsJSON(cmd) {
+		p.json = terminal.NewJSONEncoder(p.Out)
+	}
+	p.Width = terminal.Width(p.Out)
+	return p
+}
+
+// List prints calls. Those of the first use decide the columns.
+func (p *Printer) List(calls ...wire.Call) error {
+	if p.json != nil {
+		for i := range calls {
+			if err := p.json.Encode(&calls[i]); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+
+	// The first calls decide the names and widths of the columns.
+	if len(calls) == 0 {
+		return nil
+	}
+
+	first := !p.Table.IsFitted()
+	if first {
+		p.addHeader(calls)
+	}
+
+	for i := range calls {
+		c := &calls[i]
+		p.Table.Add(c.ID, describe.CallTime(c), cmp.Or(ShortFolder(c.Dir), describe.Machine(c)),
+			cmp.Or(c.Agent, c.AgentID),
+			describe.Command(c), describe.MainEffect(c), describe.Outcome(c), describe.RulesOf(c))
+	}
+
+	if first {
+		p.Table.Fit(p.Width)
+	}
+
+	_, err := io.WriteString(p.Out, p.Table.Text())
+	return err
+}
+
+// addHeader chooses the columns that suit the first calls.
+func (p *Printer) addHeader(calls []wire.Call) {
+	folder := "FOLDER"
+	p.Table.Main = 4
+	p.Table.Optional = []string{"RULE", "FOLDER", "EFFECT", "AGENT"}
+
+	// Calls without folders come from a region, which does not know most commands either. So the effect matters most.
+	hasFolders := slices.ContainsFunc(calls, func(c wire.Call) bool { return c.Dir != "" })
+	if !hasFolders {
+		folder = "MACHINE"
+		p.Table.Optional = []string{"EFFECT", "MACHINE", "AGENT", "RULE"}
+	}
+
+	p.Table.Shared = []string{folder, "AGENT"}
+	p.Table.Add("ID", "TIME", folder, "AGENT", "COMMAND", "EFFECT", "DECISION", "RULE")
+}
+
+// NoteMissing says what the table does not show. node is the option --node for suggested commands, or "".
+func (p *Printer) NoteMissing(cmd *cobra.Command, calls []wire.Call, node string) {
+	if p.json != nil {
+		return
+	}
+
+	details := func(c *wire.Call) string {
+		return "`bizra log show " + format.Shell(terminal.Escape(c.ID)) + node + "`"
+	}
+	if len(p.Table.Same) > 0 {
+		cli.Note(cmd, "In all rows: %s.", strings.Join(p.Table.Same, ", "))
+	}
+	if len(p.Table.Omitted) > 0 {
+		cli.Note(cmd, "No room for %s: %s shows everything about a call.",
+			strings.Join(p.Table.Omitted, ", "), details(&calls[len(calls)-1]))
+	}
+	if i := slices.IndexFunc(calls, func(c wire.Call) bool { return c.Changed }); i >= 0 {
+		cli.Note(cmd,
+			"The log of this machine was CHANGED: %s compares a call with its signed proof, "+
+				"and `bizra doctor` all of them.",
+			details(&calls[i]))
+	}
+}
+
+// Follow prints new calls until the user presses Ctrl-C.
+func (p *Printer) Follow(cmd *cobra.Command, from Source, q wire.ActivityQuery, filter *calllog.Filter) error {
+	onCall := func(c wire.Call) error { return p.List(c) }
+	onRestore := func(r *wire.Restored) {
+		cli.Note(cmd, "RESTORED: %v", r)
+	}
+	return calllog.Follow(cmd.Context(), from, q, filter, onCall, onRestore)
+}
+
+const folderShownMax = 20
+
+// ShortFolder shortens the working directory of a call for a table.
+func ShortFolder(path string) string {
+	return terminal.TruncatePath(format.Tilde(path), folderShownMax)
+}
+
+// WriteGaps prints a line for each range of records that the region has not received from a machine.
+func WriteGaps(w io.Writer, machine *wire.Numbering) {
+	for _, gap := range machine.Gaps {
+		since := describe.LogTime(gap.Since.String())
+		fmt.Fprintf(w, "GAP\t%s on machine %s: %s, since %s\n",
+			terminal.Escape(machine.AgentID), machine.Machine, describe.Gap(gap), since)
+	}
+}
+
+// GateLabel returns the beginning of a line about a gate: its mark and its name.
+func GateLabel(mark, name string) string { return fmt.Sprintf("  %s %-16s", mark, name) }

@@ -1,0 +1,166 @@
+// Package callview finds tool calls, on this machine or in a region, and shows them to a person: as the table of
+// `bizra log`, and as the prompt before an approval.
+//
+// An agent chooses most of the text of a call. All of it is escaped, so that it cannot imitate the program's own words.
+package callview
+
+import (
+	"context"
+	"errors"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Source is a source of calls: the call log of this machine, or the call index of a region.
+type Source interface {
+	calllog.Source
+	Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error)
+	// Named finds a call by a name that a person typed.
+	Named(ctx context.Context, name string) (*wire.Call, error)
+}
+
+// SourceOptions select the source of calls: the region that the user named, or else this machine.
+type SourceOptions struct {
+	target.Options
+}
+
+// openCalls connects to the node that the user named. Without one, it returns the calls of this machine.
+func (opts *SourceOptions) openCalls(cmd *cobra.Command) (Source, error) {
+	if !opts.WantsRegion() {
+		return OpenLocal(cmd)
+	}
+	region, err := opts.Dial(cmd, target.ReadRetriesMax)
+	if err != nil {
+		return nil, err
+	}
+	return nodeCalls{region.Calls(opts.Token)}, nil
+}
+
+// WithCalls returns the RunE of a command that reads calls.
+func (opts *SourceOptions) WithCalls(
+	run func(cmd *cobra.Command, from Source, args []string) error,
+) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		from, err := opts.openCalls(cmd)
+		if err != nil {
+			return err
+		}
+		return run(cmd, from, args)
+	}
+}
+
+// RegionOf returns a client for the region that has the proofs of the calls. It does not retry.
+func (opts *SourceOptions) RegionOf(cmd *cobra.Command, from Source) (*client.Client, error) {
+	if l, ok := from.(*calllog.Log); ok && !opts.WantsRegion() {
+		return l.Governor.Connect(client.Config{
+			RetriesMax:     target.NoRetries,
+			AttemptTimeout: target.AttemptTimeout,
+			UserAgent:      cli.UserAgent(cmd),
+			Token:          os.Getenv(target.TokenEnv),
+		}), nil
+	}
+	return opts.Dial(cmd, 0)
+}
+
+// OpenLocal returns the calls of this machine's agents.
+func OpenLocal(cmd *cobra.Command) (*calllog.Log, error) {
+	gov, err := govern.OpenDefault()
+	if err != nil {
+		return nil, err
+	}
+	return LocalLog(cmd, gov), nil
+}
+
+// LocalLog returns the call log of a governor.
+func LocalLog(cmd *cobra.Command, gov *govern.Governor) *calllog.Log {
+	return &calllog.Log{Governor: gov, UserAgent: cli.UserAgent(cmd), ReaderToken: os.Getenv(target.TokenEnv)}
+}
+
+// nodeCalls are the calls of a region's agents.
+type nodeCalls struct{ *client.Calls }
+
+func (n nodeCalls) Named(ctx context.Context, name string) (*wire.Call, error) {
+	c, err := n.Get(ctx, strings.TrimPrefix(name, calllog.EntryPrefix))
+	return c, target.IfNotFound(err, "the region has no call %q: give the index of its entry, which `bizra log` shows",
+		name)
+}
+
+// NamedCall returns the call with a name, and where it was found. Only this machine knows the ids in its log, so it
+// answers for them even if the user named a node.
+func (opts *SourceOptions) NamedCall(
+	ctx context.Context, cmd *cobra.Command, name string,
+) (Source, *wire.Call, error) {
+	askUsualSource := func() (Source, *wire.Call, error) {
+		from, err := opts.openCalls(cmd)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		call, err := from.Named(ctx, name)
+		return from, call, err
+	}
+
+	if _, err := strconv.Atoi(strings.TrimPrefix(name, calllog.EntryPrefix)); err == nil {
+		return askUsualSource()
+	}
+
+	local, err := OpenLocal(cmd)
+	if errors.Is(err, userdir.ErrNotSetUp) {
+		return askUsualSource()
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+
+	call, err := local.Named(ctx, name)
+	if err != nil {
+		// A region knows the ids of waiting calls too, also those of other machines.
+		if len(name) == wire.ShortIDDigits {
+			return askUsualSource()
+		}
+		return nil, nil, err
+	}
+
+	// A login or $BIZRA_NODE may name another ledger than the call's, so the command goes on with this machine's nodes.
+	isImplied := opts.Nodes == nil && opts.WantsRegion()
+	if isImplied {
+		opts.Nodes = append([]string{}, local.Governor.Nodes()...)
+	}
+	return local, call, nil
+}
+
+// AddCommands adds the commands that the region has as texts. It ignores a region that does not answer or does not show
+// them.
+func (opts *SourceOptions) AddCommands(cmd *cobra.Command, from Source, list []wire.Call) {
+	if c, err := opts.RegionOf(cmd, from); err == nil {
+		c.AddCommands(cmd.Context(), list, opts.Token)
+		c.Close()
+	}
+}
+
+const traceTimeout = 3 * time.Second
+
+// TraceOf returns the trace of a session. It is empty if the node has no index, or one that is behind.
+func TraceOf(cmd *cobra.Command, region *client.Client, session string) *wire.Trace {
+	ctx, cancel := context.WithTimeout(cmd.Context(), traceTimeout)
+	defer cancel()
+
+	behind := false
+	ctx = client.OnIndexLag(ctx, func(wire.IndexLag) { behind = true })
+	if t, err := region.Trace(ctx, session, 0); err == nil && !behind {
+		return t
+	}
+	return &wire.Trace{}
+}

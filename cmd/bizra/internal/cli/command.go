@@ -1,0 +1,91 @@
+// Package cli is how a command meets its user: its arguments, its output, its prompts and the files that it is given.
+//
+// A result goes to standard output through [Show], as text or as JSON. Everything else goes to standard error through
+// [Note]. All streams are those of the cobra command, so a test can run any command in its own process. The package
+// connects to no node: see package target.
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+)
+
+// Group returns a command that only has subcommands.
+func Group(use, short, long, example string, subs ...*cobra.Command) *cobra.Command {
+	c := &cobra.Command{
+		Use:     use,
+		Short:   short,
+		Long:    long,
+		Example: example,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return nil
+			}
+			return usage.Errorf("%s has no command %q%s", cmd.CommandPath(), args[0], suggest.Instead(cmd, args))
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+
+	c.SuggestionsMinimumDistance = 2
+	c.AddCommand(subs...)
+	return c
+}
+
+// ExactArgs requires exactly these arguments.
+func ExactArgs(names ...string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == len(names) {
+			return nil
+		}
+		if len(names) == 0 {
+			return usage.Errorf("%s takes no arguments, not %q", cmd.CommandPath(), args[0])
+		}
+		return usage.Errorf("%s takes %s: %s, not %d",
+			cmd.CommandPath(), strings.Join(names, " and "), format.Count(len(names), "argument", "arguments"),
+			len(args))
+	}
+}
+
+// OptionalArg allows one optional argument.
+func OptionalArg(name string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
+		}
+		return ExactArgs(name)(cmd, args)
+	}
+}
+
+// ErrDenied is wrapped by errors about a denied proof.
+var ErrDenied = errors.New("denied")
+
+// ErrDeniedSilently is an [ErrDenied] that is not printed, because the command has printed the details already.
+var ErrDeniedSilently = fmt.Errorf("%w by the rules", ErrDenied)
+
+// Version returns the version of the program.
+func Version(cmd *cobra.Command) string { return cmd.Root().Version }
+
+// UserAgent returns the User-Agent of the program's HTTP requests.
+func UserAgent(cmd *cobra.Command) string { return "bizra/" + Version(cmd) }
+
+// WithTimeout returns a context with a time limit for a command that waits.
+func WithTimeout(cmd *cobra.Command, limit time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(cmd.Context(), limit, fmt.Errorf("it took longer than %v", limit))
+}
+
+// Must returns the result of a call that fails only because of a bug.
+func Must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}

@@ -1,0 +1,66 @@
+package doctorcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const differencesShown = 5
+
+// checkLog compares the log of this machine with the proofs in the ledger.
+func checkLog(ctx context.Context, cmd *cobra.Command, gov *govern.Governor) finding {
+	result := finding{Where: gov.Dir, Check: "log", State: stateWarning}
+	same, differ, err := callview.LocalLog(cmd, gov).Compare(ctx)
+	p, ok := errors.AsType[*wire.Problem](err)
+	forbidden := ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)
+	if forbidden {
+		result.Text = "not compared with the ledger, because the region shows it only to its readers"
+		result.Do = "set BIZRA_TOKEN to a reader token; `bizra log show ID` checks a single call without one"
+		return result
+	}
+
+	if err != nil {
+		result.Text = "not compared with the ledger: " + err.Error()
+		result.Do = "run `bizra status`"
+		return result
+	}
+
+	if len(differ) == 0 {
+		result.State = stateOK
+		result.Text = format.Count(same, "call says", "calls say") + " the same as the ledger"
+		return result
+	}
+	if slices.ContainsFunc(differ, func(d govern.Difference) bool { return d.What != govern.Unproven }) {
+		result.State = stateFault
+	}
+
+	var list []string
+	for _, d := range differ[:min(len(differ), differencesShown)] {
+		list = append(list, fmt.Sprintf("%s of %s (%s)", d.ID, d.At, d.What))
+	}
+
+	if more := len(differ) - differencesShown; more > 0 {
+		list = append(list, fmt.Sprintf("and %d more", more))
+	}
+
+	result.Text = format.Count(len(differ), "call is", "calls are") + " not as in the ledger: " +
+		strings.Join(list, ", ")
+	result.Do = "find out who changed " + format.Tilde(gov.Dir) + "/" + store.File
+	if result.State == stateWarning {
+		result.Do = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, " +
+			"somebody added them to " + format.Tilde(gov.Dir) + "/" + store.File
+	}
+	return result
+}

@@ -1,0 +1,163 @@
+package federationcmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire/describe"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+func newCmdChild() *cobra.Command {
+	return cli.Group("child", "Manage the federations that anchor their ledgers in a region",
+		`Federations form a tree. Each region of a child sends its newest certificate to one region of the parent,
+which checks that the ledger only grew. A step anywhere in the tree can then be verified with the root's document.
+
+These commands ask a node of the parent's region.`,
+		`  bizra federation child add shop/federation.json --operator-key operators/eu.key
+  bizra federation child list`,
+		newCmdChildAdd(), newCmdChildRemove(), newCmdChildList())
+}
+
+type childAddOptions struct {
+	target.Options
+	signing.OperatorOptions
+
+	name string
+}
+
+func newCmdChildAdd() *cobra.Command {
+	opts := &childAddOptions{}
+	cmd := &cobra.Command{
+		Use:   "add DOCUMENT",
+		Short: "Register a federation as a child",
+		Args:  cli.ExactArgs("the child's federation document"),
+		Long: `add registers the federation document that is in force in the child. Whoever has the keys in it can
+anchor under the child's name, so compare its digest with the child's operators first: "bizra federation show
+DOCUMENT" prints it.
+
+The child sends its later documents by itself. A region never uses a name twice, not even after a removal.`,
+		Example: `  bizra federation child add shop/federation.json --operator-key operators/eu.key \
+      --node https://eu1.example.org:8420
+  bizra federation child add shop/federation.json --name shop-2`,
+		RunE: opts.OnNode(opts.run),
+	}
+
+	opts.AddNodeFlag(cmd)
+	opts.AddChangeFlags(cmd)
+	cmd.Flags().StringVar(&opts.name, "name", "",
+		"name of the child in this region (default: the name of its federation)")
+	option.Restrict(cmd, "name", &opts.name, "it must have 1 to 63 of a-z, 0-9, '.' and '-'", federation.IsName)
+	return cmd
+}
+
+func (opts *childAddOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	doc, err := userfile.ReadDocument(args[0])
+	if err != nil {
+		return err
+	}
+
+	name := cmp.Or(opts.name, doc.Name)
+	register, err := operate.RegisterChild(name, doc)
+	if err != nil {
+		return err
+	}
+	if !cli.WantsJSON(cmd) {
+		cli.Note(cmd,
+			"Version %d of federation %s has this digest. "+
+				"Its operators must get the same from `bizra federation show`:\n  %x",
+			doc.Version, doc.Name, doc.Digest())
+	}
+	if err := opts.AsOperator(cmd, region, register, "child %s is registered", name); err != nil || cli.WantsJSON(cmd) {
+		return err
+	}
+
+	urls := cli.Must(opts.Targets()) // dial has checked them
+	for i, url := range urls {
+		// --parent needs an HTTP address, so a socket or a multiaddr is of no use.
+		if !strings.HasPrefix(url, "http") {
+			urls[i] = "URL-OF-A-NODE"
+		}
+	}
+
+	options := " --parent " + format.Shell(strings.Join(urls, ","))
+	if name != doc.Name {
+		options += " --parent-name " + name
+	}
+
+	_, err = fmt.Fprintf(cmd.OutOrStdout(),
+		"Start each voter of %s with these options. Add more nodes of this region to --parent, "+
+			"separated by commas:\n %s\n",
+		doc.Name, options)
+	return err
+}
+
+type childRemoveOptions struct {
+	target.Options
+	signing.OperatorOptions
+}
+
+func newCmdChildRemove() *cobra.Command {
+	opts := &childRemoveOptions{}
+	cmd := &cobra.Command{
+		Use:   "remove NAME",
+		Short: "Deny the anchors of a child, for good",
+		Args:  cli.ExactArgs("the name of a child"),
+		Long: `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its
+earlier anchors stay valid.`,
+		Example: "  bizra federation child remove shop",
+		RunE: opts.OnNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
+			return opts.AsOperator(cmd, region, operate.RemoveChild(args[0]), "child %s is removed", args[0])
+		}),
+	}
+
+	opts.AddNodeFlag(cmd)
+	opts.AddChangeFlags(cmd)
+	return cmd
+}
+
+func newCmdChildList() *cobra.Command {
+	opts := &target.Options{}
+	return opts.AddReadFlags(&cobra.Command{
+		Use:   "list",
+		Short: "List the children of a region, with their last anchors",
+		Args:  cli.ExactArgs(),
+		Example: "  bizra federation child list\n  bizra federation child list --json   # with the anchor of each " +
+			"region",
+		RunE: target.GetAndShow(opts, (*client.Client).TreeSummary, printChildren),
+	})
+}
+
+func printChildren(w io.Writer, tree *client.TreeSummary) {
+	if len(tree.Children) == 0 {
+		fmt.Fprintln(w,
+			"This region has no children. Other regions of its federation may have some: ask them with --node.")
+		return
+	}
+
+	fmt.Fprintln(w, "CHILD\tFEDERATION\tDOCUMENT\tREGIONS ANCHORED\tENTRIES\tLAST ANCHOR\tPROBLEM")
+	for i := range tree.Children {
+		c := &tree.Children[i]
+		last := "none"
+		if c.Entries > 0 {
+			last = describe.LogTime(c.Last.Time.String())
+		}
+		if c.Removed {
+			c.Problem = "removed"
+		}
+		fmt.Fprintf(w, "%s\t%s\t%d, %.8s…\t%d\t%d\t%s\t%s\n",
+			c.Name, c.Federation, c.Document, c.DocumentDigest, len(c.Anchors), c.Entries, last, cmp.Or(c.Problem, "-"))
+	}
+}

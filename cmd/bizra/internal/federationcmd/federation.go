@@ -1,0 +1,139 @@
+// Package federationcmd implements `bizra federation`, which shows and changes the federation document, and manages
+// child federations.
+package federationcmd
+
+import (
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/trust"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+// NewCmdFederation returns `bizra federation`.
+func NewCmdFederation() *cobra.Command {
+	return cli.Group("federation", "Create, show and change federation documents", "",
+		`  bizra federation new --name demo --regions eu --voters 3 --out demo
+  bizra federation show demo/federation.json`,
+		newCmdNew(), newCmdShow(),
+		newCmdChild(),
+		newCmdPropose(), newCmdApprove())
+}
+
+type federationShowOptions struct {
+	target.Options
+
+	pin       string
+	proposals bool
+}
+
+func newCmdShow() *cobra.Command {
+	opts := &federationShowOptions{}
+	cmd := &cobra.Command{
+		Use:   "show [FILE]",
+		Short: "Show a federation document, and the proposals for the next one",
+		Args:  cli.OptionalArg("a federation document"),
+		Long: `show prints the content of a federation document: FILE, or the one in force at a node. With --json it
+prints the document itself. Before you trust a node's document, compare its digest with one from another source, or
+give that digest as --pin.
+
+For a node, it also shows which version each region uses, which documents operators have proposed, and whose approval
+is missing. --proposals prints only that, also with --json.
+
+The document lists the bootstrap voters of each region. "bizra status" shows the current voters.`,
+		Example: "  bizra federation show demo/federation.json\n" +
+			"  bizra federation show --json --node http://10.0.0.7:8420 > acme.json",
+		RunE: opts.run,
+	}
+
+	opts.AddNodeFlag(cmd)
+	trust.AddPinFlag(cmd, &opts.pin)
+	cmd.Flags().BoolVar(&opts.proposals, "proposals", false, "show only the proposals and the progress of the regions")
+	return cmd
+}
+
+func (opts *federationShowOptions) run(cmd *cobra.Command, args []string) (err error) {
+	if opts.proposals && len(args) == 1 {
+		return usage.Errorf("--proposals: only a node knows them, so leave out %s", args[0])
+	}
+
+	var region *client.Client
+	var doc *federation.Document
+	if len(args) == 1 {
+		doc, err = userfile.ReadDocument(args[0])
+	} else {
+		region, doc, err = opts.DialForDocument(cmd)
+	}
+
+	if err != nil {
+		return err
+	}
+	if err := trust.CheckPin(opts.pin, doc); err != nil {
+		return err
+	}
+	if opts.proposals {
+		return showProposals(cmd, region, doc)
+	}
+	if cli.WantsJSON(cmd) {
+		_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n", doc.Canonical())
+		return err
+	}
+
+	err = cli.Show(cmd, doc, func(w io.Writer) {
+		trust.Summarize(doc, "").WriteText(w)
+		printRegions(w, doc)
+	})
+	if err != nil || region == nil {
+		return err
+	}
+
+	fmt.Fprintln(cmd.OutOrStdout())
+	return showProposals(cmd, region, doc)
+}
+
+func printRegions(w io.Writer, doc *federation.Document) {
+	c := doc.Constitution
+	fmt.Fprintf(w,
+		"constitution ihsan_score ≥ %v, snr_score ≥ %v, FATE ≥ %v, %d rules, timestamps within %v, "+
+			"open registration %v\n",
+		c.Thresholds.IhsanMin, c.Thresholds.SNRMin, c.Thresholds.FateMin, len(c.Rules),
+		time.Duration(c.Thresholds.TimestampWindowMillis)*time.Millisecond, c.Limits.OpenRegistration)
+	fmt.Fprintf(w, "gates        budget up to %v, breaker opens below %v and closes at %v, %s in disclose\n",
+		c.Budget.TierMax, c.Breaker.OpenBelow, c.Breaker.CloseAt, format.Count(len(c.Disclose), "match", "matches"))
+
+	for _, r := range doc.Regions {
+		fmt.Fprintf(w, "\nregion %s\n  log key\t%v\n  cosign key\t%v\n", r.Name, r.LogKey, r.CosignKey)
+		for _, k := range r.Operators {
+			fmt.Fprintf(w, "  operator\t%v\n", k)
+		}
+
+		if r.OperatorsNeeded > 1 {
+			fmt.Fprintf(w, "  operators needed\t%d for a change of the document or voters\n", r.OperatorsNeeded)
+		}
+		if r.RecoveryKey != (federation.Key{}) {
+			fmt.Fprintf(w, "  recovery key\t%v\n", r.RecoveryKey)
+		}
+
+		for _, v := range r.Voters {
+			fmt.Fprintf(w, "  bootstrap voter %s\t%v\n", v.Name, v.NodeKey)
+			for _, a := range v.Addresses {
+				fmt.Fprintf(w, "    address\t%s/p2p/%v\n", a, p2p.PeerID(v.NodeKey))
+			}
+		}
+
+		if r.Market != nil {
+			fmt.Fprintf(w, "  market\t%s\n", operate.DescribeMarket(r.Market))
+		}
+	}
+}

@@ -1,0 +1,334 @@
+package federationcmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"reflect"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/cmd/bizra/internal/trust"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+type federationProposeOptions struct {
+	target.Options
+	signing.OperatorOptions
+	amendOptions
+
+	from string
+	yes  bool
+}
+
+func newCmdPropose() *cobra.Command {
+	opts := &federationProposeOptions{}
+	cmd := &cobra.Command{
+		Use:   "propose [FILE]",
+		Short: "Propose the next version of the federation document",
+		Args:  cli.OptionalArg("a federation document"),
+		Long: `propose fetches the federation document, changes it as the flags say, shows the change and asks. Then it
+submits the next version, signed by an operator of your region. "bizra constitution apply" changes the rules, and
+"bizra invite region" adds a region.
+
+With --out, it only writes the next version, which you propose later as FILE. With --from too, it needs no node.
+
+In a federation of one region, the document comes into force at once. With several regions, operators of the others
+approve it with "bizra federation approve". When enough regions have approved it, they adopt it within seconds, and
+"bizra federation show" shows the progress. The regions accept proofs all the time.
+
+If a second region was added and has never voted, the recovery key of the first one alone can adopt a document that
+removes it.
+
+Once the document is in force, proofs that were signed under the old policy hash are denied. The denial names the
+new hash. You cannot withdraw a document: propose the next version.`,
+		Example: `  bizra federation propose --operators-needed 2
+  bizra federation propose --market-supply 1000000 --market-resource gpu=64@2.5
+  bizra federation propose --from federation.json --new-keys keys --out next.json
+  bizra federation propose next.json`,
+		RunE: opts.run,
+	}
+
+	opts.AddNodeFlag(cmd)
+	opts.AddChangeFlags(cmd)
+	opts.addAmendFlags(cmd)
+	cmd.Flags().StringVar(&opts.from, "from", "", "with --out: `file` of the document to change (default: the node's)")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "propose without asking")
+	return cmd
+}
+
+func (opts *federationProposeOptions) run(cmd *cobra.Command, args []string) error {
+	changes := opts.from != "" || !reflect.ValueOf(opts.amendOptions).IsZero()
+	switch {
+	case len(args) == 1 && changes:
+		return usage.Errorf("%s is proposed as it is: to change it, give it as --from, with --out", args[0])
+	case len(args) == 1:
+		return opts.proposeFile(cmd, args[0])
+	case option.Given(cmd, "out"):
+		return opts.writeNext(cmd)
+	case opts.newKeys != "":
+		return usage.Errorf("--new-keys needs --out: each voter must have the keys before you propose the document")
+	case opts.constitution != "":
+		return usage.Errorf("--constitution needs --out: `bizra constitution apply` changes the rules at once")
+	case opts.from != "":
+		return usage.Errorf("--from needs --out")
+	default:
+		return opts.proposeChanges(cmd)
+	}
+}
+
+// writeNext writes the next document to --out.
+func (opts *federationProposeOptions) writeNext(cmd *cobra.Command) error {
+	if err := option.Require("out", opts.out, "name the file to write"); err != nil {
+		return err
+	}
+
+	was, err := trust.ReadDocument(opts.from)
+	if opts.from == "" {
+		_, was, err = opts.DialForDocument(cmd)
+	}
+	if err != nil {
+		return err
+	}
+	return opts.write(cmd, was)
+}
+
+// proposeChanges proposes the document in force with the changes in the flags.
+func (opts *federationProposeOptions) proposeChanges(cmd *cobra.Command) error {
+	region, was, err := opts.DialForDocument(cmd)
+	if err != nil {
+		return err
+	}
+
+	next, _, err := opts.amend(cmd, was)
+	if err != nil {
+		return err
+	}
+
+	showChanges(cmd, region, was, next)
+	unattended := usage.Errorf("these are the changes; propose them with --yes")
+	if agreed, err := cli.Agree(cmd, opts.yes, "Propose these changes?", unattended); !agreed {
+		return err
+	}
+
+	_, err = opts.Propose(cmd, region, was, next)
+	return err
+}
+
+func (opts *federationProposeOptions) proposeFile(cmd *cobra.Command, path string) error {
+	next, err := userfile.ReadDocument(path)
+	if err != nil {
+		return err
+	}
+
+	region, was, err := opts.DialForDocument(cmd)
+	if err != nil {
+		return err
+	}
+	if was.Digest() == next.Digest() {
+		cli.Note(cmd, "%s is in force already", path)
+		summary := trust.Summarize(next, "")
+		return cli.Show(cmd, summary, summary.WriteText)
+	}
+
+	if err := was.CheckSuccessor(next); err != nil {
+		if next.Version != was.Version+1 {
+			err = fmt.Errorf("%w; amend the document in force, which is %s in the home of any node",
+				err, datadir.FileDocument)
+		}
+		return fmt.Errorf("%s cannot be adopted: %w", path, err)
+	}
+
+	signed, _, err := opts.Cosigners()
+	if err != nil {
+		return err
+	}
+
+	// This operator must see what the document changes if somebody else wrote it: another operator who has signed
+	// it, or a region that asks for its readmission.
+	if len(signed.Signatures) > 0 || next.Readmitted() != nil {
+		showChanges(cmd, region, was, next)
+		if !opts.yes && terminal.IsTerminal(cmd.InOrStdin()) {
+			if agreed, err := cli.Confirm(cmd, "Approve these changes?", false); !agreed {
+				return err
+			}
+		}
+	}
+
+	_, err = opts.Propose(cmd, region, was, next)
+	return err
+}
+
+// showChanges prints what a document changes.
+func showChanges(cmd *cobra.Command, region *client.Client, was, next *federation.Document) {
+	mirrored := operate.Mirrors(cmd.Context(), region)
+	changes := operate.RegionChanges(was, next, mirrored)
+	for i := range next.Regions {
+		if r := &next.Regions[i]; r.Generation == next.Version && r.Keeps.Entries == 0 {
+			changes = append(changes, r.Name+": has the fingerprint "+setup.Fingerprint(r))
+		}
+	}
+
+	changes = append(changes, operate.ConstitutionChanges(was, next))
+	cli.Note(cmd, "%s", strings.Join(changes, "\n"))
+}
+
+type federationApproveOptions struct {
+	target.Options
+	signing.OperatorOptions
+
+	yes bool
+}
+
+func newCmdApprove() *cobra.Command {
+	opts := &federationApproveOptions{}
+	cmd := &cobra.Command{
+		Use:   "approve DIGEST",
+		Short: "Approve a federation document that another region proposed",
+		Args:  cli.ExactArgs("the digest of a document"),
+		Long: `approve shows what a proposed federation document changes, asks you, and approves it for your region.
+"bizra federation show" lists the proposals. The first digits of a digest are enough if you read the changes. With
+--yes, give the whole digest: somebody could propose another document with the same first digits. If an operator
+approves several documents, the newest approval counts.`,
+		Example: `  bizra federation show
+  bizra federation approve 81ab03f2 --operator-key operators/us.key`,
+		RunE: opts.run,
+	}
+
+	opts.AddNodeFlag(cmd)
+	opts.AddChangeFlags(cmd)
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "approve without asking")
+	return cmd
+}
+
+func (opts *federationApproveOptions) run(cmd *cobra.Command, args []string) error {
+	if !isHex(args[0]) {
+		return usage.Errorf("%q is not the digest of a document: `bizra federation show` lists them\n%s",
+			args[0], suggest.Lookalikes()["federation approve"])
+	}
+
+	region, was, err := opts.DialForDocument(cmd)
+	if err != nil {
+		return err
+	}
+	if digest := fmt.Sprintf("%x", was.Digest()); strings.HasPrefix(digest, args[0]) {
+		cli.Note(cmd, "document %s is in force already", digest)
+		return nil
+	}
+
+	next, err := operate.ProposedDocument(cmd.Context(), region, args[0])
+	if err != nil {
+		return err
+	}
+	if err := was.CheckSuccessor(next); err != nil {
+		return fmt.Errorf("document %s cannot follow the one in force: %w", args[0], err)
+	}
+	if !opts.yes {
+		showChanges(cmd, region, was, next)
+	}
+	unattended := usage.Errorf("these are the changes; approve them with --yes")
+	if agreed, err := cli.Agree(cmd, opts.yes, "Approve these changes?", unattended); !agreed {
+		return err
+	}
+
+	_, err = opts.Propose(cmd, region, was, next)
+	return err
+}
+
+// showProposals prints the proposed successors of a document, and the progress of their adoption.
+func showProposals(cmd *cobra.Command, region *client.Client, was *federation.Document) error {
+	st, err := region.FederationStatus(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	own, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if ended := own.Document.EndedBy; ended > 0 {
+		return cli.Showf(cmd, st,
+			"Region %s is no longer a part of the federation: version %d of the document removed or replaced it.\n",
+			own.Region, ended)
+	}
+	return cli.Show(cmd, st, func(w io.Writer) { writeFederationStatus(cmd.Context(), w, region, was, st) })
+}
+
+func writeFederationStatus(
+	ctx context.Context, w io.Writer, region *client.Client, was *federation.Document, st *wire.FederationStatus,
+) {
+	writeRegionVersions(w, st)
+	if len(st.Proposals) == 0 {
+		fmt.Fprintln(w,
+			"\nThis node knows no proposed document. A new one of another region arrives within seconds. "+
+				"`bizra federation propose` makes one.")
+	}
+	mirrored := operate.Mirrors(ctx, region)
+	for i := range st.Proposals {
+		next, _ := operate.DocumentByDigest(ctx, region, st.Proposals[i].Digest) // this node may not have the text yet
+		writeProposal(w, &st.Proposals[i], was, next, mirrored)
+	}
+}
+
+func writeProposal(
+	w io.Writer, p *wire.Proposal, was, next *federation.Document, mirrored map[string]operate.Mirror,
+) {
+	fmt.Fprintf(w, "\nVersion %d with digest %s is proposed.\n", p.Version, p.Digest)
+	if next != nil {
+		for _, line := range operate.RegionChanges(was, next, mirrored) {
+			fmt.Fprintf(w, "  %s\n", line)
+		}
+		if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
+			fmt.Fprintln(w, "  the constitution changes: `bizra federation approve` shows the changes before it asks")
+		}
+	}
+
+	fmt.Fprintf(w, "Approved by %s. ", strings.Join(p.Approved, ", "))
+	if p.Refused != "" {
+		fmt.Fprintf(w, "The region of this node does not vote for it: %s.\n", p.Refused)
+		return
+	}
+	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
+		fmt.Fprintf(w, "%s An operator there runs:  bizra federation approve %s --operator-key FILE\n",
+			missing, p.Digest[:8])
+	} else {
+		fmt.Fprintln(w, "Enough regions have approved it. They adopt it within seconds.")
+	}
+}
+
+func writeRegionVersions(w io.Writer, st *wire.FederationStatus) {
+	fmt.Fprintln(w, "REGION\tVERSION\tVOTE\tREASON")
+	for i := range st.Regions {
+		r := &st.Regions[i]
+		version := fmt.Sprint(r.Version)
+		vote := ""
+		if r.Version == 0 {
+			version = "unknown"
+		}
+
+		switch {
+		case r.Committed != "":
+			vote = "bound to " + r.Committed[:8]
+		case r.Round > 0:
+			vote = fmt.Sprintf("voting, round %d", r.Round)
+		}
+
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\n", r.Region, version, vote, strings.Join(strings.Fields(r.Reason), " "))
+	}
+}
+
+func isHex(text string) bool { return text != "" && strings.Trim(text, "0123456789abcdef") == "" }

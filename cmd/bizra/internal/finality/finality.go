@@ -1,0 +1,138 @@
+// Package finality implements --wait and --timeout: it waits until a committed entry is attested, or anchored at the
+// root of its tree, and explains why that has not happened yet.
+package finality
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+const (
+	waitDefault     = 30 * time.Second
+	waitRootDefault = 2 * time.Minute // each level of a tree can add an interval between anchors
+	waitMax         = 24 * time.Hour
+)
+
+// WaitOptions say which finality a command waits for, and how long.
+type WaitOptions struct {
+	wait    string
+	timeout time.Duration
+}
+
+// AddWaitFlags adds the flags for commands that submit proofs.
+func (opts *WaitOptions) AddWaitFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.wait, "wait", wire.FinalityCommitted,
+		"what to wait for: committed (on a majority of the region's disks), attested (checked and signed by a quorum "+
+			"of the regions) or root (anchored up to the root of the tree)")
+	option.Restrict(cmd, "wait", &opts.wait,
+		"it must be committed, attested or root",
+		option.OneOf(wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot))
+	AddTimeoutFlag(cmd, &opts.timeout)
+}
+
+// AddTimeoutFlag adds --timeout.
+func AddTimeoutFlag(cmd *cobra.Command, timeout *time.Duration) {
+	cmd.Flags().DurationVar(timeout, "timeout", waitDefault,
+		"how long to wait; for the root, "+waitRootDefault.String()+" unless it is given")
+	option.Restrict(cmd, "timeout",
+		timeout, fmt.Sprintf("it must be above 0 and at most %v", waitMax), option.Between(1, waitMax))
+}
+
+// Waiter waits until receipts have a finality. It is not safe for concurrent use.
+type Waiter struct {
+	Finality string
+	Timeout  time.Duration
+	node     string // see [target.Options.FlagText]
+	Err      error  // why the finality was not reached; there is no waiting after that
+}
+
+// Waiter returns what the command waits for. node is the option --node for suggested commands, or "".
+func (opts *WaitOptions) Waiter(cmd *cobra.Command, node string) *Waiter {
+	return &Waiter{
+		Finality: opts.wait,
+		Timeout:  Timeout(cmd, opts.timeout, opts.wait == wire.FinalityRoot),
+		node:     node,
+	}
+}
+
+// Timeout returns how long to wait: the value of --timeout, or a longer default for the root of a tree.
+func Timeout(cmd *cobra.Command, timeout time.Duration, root bool) time.Duration {
+	if root && !option.Given(cmd, "timeout") {
+		return waitRootDefault
+	}
+	return timeout
+}
+
+// Waits reports whether the command waits for more than the commit.
+func (w *Waiter) Waits() bool {
+	return w.Finality == wire.FinalityAttested || w.Finality == wire.FinalityRoot
+}
+
+// Await waits until the receipt has the wanted finality, and returns the new receipt. After the timeout, it returns the
+// last one.
+func (w *Waiter) Await(ctx context.Context, region *client.Client, r *wire.Receipt) *wire.Receipt {
+	if w.Err != nil || !w.Waits() || r.Index == nil {
+		return r
+	}
+
+	limited, cancel := context.WithTimeoutCause(ctx, w.Timeout, fmt.Errorf("it took longer than %v", w.Timeout))
+	defer cancel()
+
+	later, err := region.Await(limited, r.Digest, w.Finality)
+	timedOut := errors.Is(err, client.ErrFinalityNotReached) && ctx.Err() == nil
+	switch {
+	case timedOut && w.Finality == wire.FinalityRoot:
+		w.Err = fmt.Errorf("not at the root within %v: %s; `bizra bundle %s%s --root` continues to wait",
+			w.Timeout, WhyNotAtRoot(ctx, region), r.Digest, w.node)
+	case timedOut:
+		w.Err = fmt.Errorf("not attested within %v: %s; `bizra bundle %s%s --wait` continues to wait",
+			w.Timeout, WhyNotAttested(ctx, region), r.Digest, w.node)
+	case err != nil:
+		w.Err = err
+	}
+
+	return cmp.Or(later, r)
+}
+
+// WhyNotAtRoot explains why no more of the region's ledger has reached the root.
+func WhyNotAtRoot(ctx context.Context, region *client.Client) string {
+	ctx, cancel := context.WithTimeout(ctx, waitDefault)
+	defer cancel()
+	if t, err := region.Tree(ctx, "", 1); err == nil && t.Parent != nil {
+		return terminal.Escape(describe.Parent(t.Parent))
+	}
+	return WhyNotAttested(ctx, region)
+}
+
+// WhyNotAttested explains why the region's ledger is not certified further.
+func WhyNotAttested(ctx context.Context, region *client.Client) string {
+	ctx, cancel := context.WithTimeout(ctx, waitDefault)
+	defer cancel()
+
+	const stays = "no proof is lost: it is attested once a quorum of the regions has executed it"
+	status, err := region.Status(ctx)
+	switch {
+	case err != nil:
+		return stays
+	case status.Local != nil && status.Local.Local:
+		return fmt.Sprintf("no contact with other regions since %s; %s", status.Local.Since, stays)
+	case status.Attestation.Evidence:
+		return "this region signed two contradicting statements, so the others do not vote for it"
+	case len(status.Attestation.Missing) > 0:
+		return fmt.Sprintf("%d checkpoints wait for %d votes each; the votes of %v are missing; %s",
+			status.Attestation.Waiting, status.Attestation.Needed, status.Attestation.Missing, stays)
+	}
+
+	return stays
+}

@@ -1,0 +1,92 @@
+package guardcmd
+
+import (
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/storage/otlp"
+)
+
+type hookExportOptions struct {
+	withoutCommands bool
+}
+
+func newCmdHookExport() *cobra.Command {
+	opts := &hookExportOptions{}
+	cmd := &cobra.Command{
+		Use:   "export [URL|off]",
+		Short: "Send what your agents do to an OpenTelemetry receiver, such as a SIEM",
+		Long: `export sends each call of your agents as a log record (OTLP/HTTP), with its command, folder, effects
+and decision. Secrets in commands are masked, but masking can miss one. --without-commands sends everything except the
+commands.
+
+The service does that from now on, also after a restart. It begins with the calls that "bizra log" shows. Without an
+argument, export prints where calls go and how many wait. A new receiver needs your passphrase, if you have chosen
+one.
+
+If the receiver needs a token, put it into OTEL_EXPORTER_OTLP_HEADERS before you run this command. It is kept in
+otlp.key in ~/.bizra.`,
+		Args: cli.OptionalArg("a URL or off"),
+		Example: `  bizra hook export https://collector.example:4318
+  OTEL_EXPORTER_OTLP_HEADERS="authorization=Bearer%20$TOKEN" bizra hook export https://siem.example/otlp/v1/logs
+  bizra hook export off`,
+		RunE: target.WithGovernor(opts.run),
+	}
+
+	cmd.Flags().BoolVar(&opts.withoutCommands, "without-commands", false,
+		"send tools, effects and decisions, but not the text of calls")
+	return cmd
+}
+
+// exportStatus is the output of `bizra hook export --json`.
+type exportStatus struct {
+	URL     string `json:"url"`     // "" if calls are not sent
+	Waiting int64  `json:"waiting"` // number of calls to send
+}
+
+func (opts *hookExportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	dir, err := servicedir.FindWritable()
+	if err != nil {
+		return err
+	}
+
+	switch {
+	case len(args) == 0:
+	case args[0] == "": // the environment must not choose the receiver
+		err = usage.Errorf("name the receiver by its URL")
+	case args[0] == "off":
+		err = install.SetReceiver(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk), gov, nil)
+	default:
+		to := otlp.ReceiverOf(otlp.Logs, args[0], os.Getenv)
+		to.WithoutCommands = opts.withoutCommands
+		err = install.SetReceiver(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk), gov, &to)
+	}
+
+	if err != nil {
+		return err
+	}
+
+	to, err := calllog.Receiver(gov)
+	if err != nil {
+		return err
+	}
+
+	s := exportStatus{URL: to.URL}
+	if s.URL == "" {
+		return cli.Showf(cmd, s, "off: calls stay on this machine and in the ledger\n")
+	}
+	if s.Waiting, err = callview.LocalLog(cmd, gov).Unsent(cmd.Context()); err != nil {
+		return err
+	}
+	return cli.Showf(cmd, s, "calls are sent to %s; %d wait\n", s.URL, s.Waiting)
+}

@@ -1,0 +1,97 @@
+package ledgercmd
+
+import (
+	"encoding/hex"
+	"fmt"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/recovery"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+// fsckOptions are the flags of `bizra ledger audit` for the disk of a stopped node.
+type fsckOptions struct {
+	mirrorOf string
+	scratch  string
+	home     string
+}
+
+func (opts *fsckOptions) addFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "check the disk of the stopped node with this data directory")
+	cmd.Flags().StringVar(&opts.mirrorOf, "mirror", "",
+		"check the mirror of this other region's ledger instead of the node's own")
+	cmd.Flags().StringVar(&opts.scratch, "scratch", "", "folder for temporary files (default: that of the system)")
+	option.AddCheck(cmd, func() error {
+		if !option.Given(cmd, "data-dir") && opts.mirrorOf == "" && opts.scratch == "" {
+			return nil
+		}
+
+		for _, name := range []string{"node", "backup", "federation", "progress-dir"} {
+			if option.Given(cmd, name) {
+				return usage.Errorf("--%s does not apply to the check of a disk with --data-dir", name)
+			}
+		}
+		return option.Require("data-dir", opts.home, "name the data directory of the stopped node")
+	})
+}
+
+func (opts *fsckOptions) run(cmd *cobra.Command) (err error) {
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "checking", 100, false)
+	progress := func(_ string, done, total int64) { bar.Set(100 * done / max(total, 1)) }
+	var report recovery.FsckReport
+	if opts.mirrorOf == "" {
+		report, err = recovery.Fsck(cmd.Context(), opts.home, opts.scratch, progress)
+	} else {
+		report, err = recovery.FsckMirror(cmd.Context(), opts.home, opts.mirrorOf, opts.scratch, progress)
+	}
+
+	bar.Finish()
+	if err != nil {
+		return err
+	}
+
+	result := struct {
+		Home     string `json:"home"`
+		Entries  int64  `json:"entries"`
+		From     int64  `json:"reexecuted_from"`
+		Sessions int64  `json:"sessions"`
+		Agents   int64  `json:"agents"`
+		Seals    int64  `json:"seals"`
+		Applied  uint64 `json:"applied_index"`
+		Root     string `json:"root"`
+		State    string `json:"state"`
+	}{
+		Home:     opts.home,
+		Entries:  report.Entries,
+		From:     report.From,
+		Sessions: report.Sessions,
+		Agents:   report.Agents,
+		Seals:    report.Seals,
+		Applied:  report.Applied,
+		Root:     hex.EncodeToString(report.Root[:]),
+		State:    hex.EncodeToString(report.State[:]),
+	}
+
+	checked := filepath.Clean(opts.home)
+	if opts.mirrorOf != "" {
+		checked = fmt.Sprintf("the mirror of region %s in %s", opts.mirrorOf, checked)
+	}
+
+	if report.From > 0 {
+		cli.Note(cmd,
+			"This ledger is pruned, and execution can begin only at a snapshot. The first %s were not executed "+
+				"again: `bizra ledger audit --backup DIR` does that with the archive.", describe.Entries(report.From))
+	}
+	return cli.Showf(cmd, result,
+		"ledger and state of %s are correct: %s re-executed, %s, %s, %s\nroot   %s\nstate  %s\n",
+		checked, describe.Entries(report.Entries-report.From),
+		format.Count(report.Sessions, "session", "sessions"), format.Count(report.Agents, "agent", "agents"),
+		format.Count(report.Seals, "seal", "seals"), result.Root, result.State)
+}

@@ -1,0 +1,19 @@
+// Package ledgercmd implements `bizra ledger`, which watches, audits, backs up and restores a ledger, and erases
+// attachments.
+package ledgercmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+)
+
+// NewCmdLedger returns `bizra ledger`.
+func NewCmdLedger() *cobra.Command {
+	return cli.Group("ledger", "Watch, audit, back up and restore a ledger, and erase texts", "",
+		`  bizra ledger watch
+  bizra ledger audit
+  bizra ledger backup --out /backups/eu`,
+		newCmdWatch(), newCmdAudit(), newCmdBackup(), newCmdRestore(), newCmdErase(),
+		newCmdPurge())
+}

@@ -1,0 +1,307 @@
+package logcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const approveForMax = 30 * 24 * time.Hour
+
+// listWaiting prints the calls that wait. If only some desks answer, it prints theirs and a note.
+func listWaiting(cmd *cobra.Command, desks operate.Approvers) error {
+	list, err := desks.Pending(cmd.Context())
+	calls := list.Calls
+	switch {
+	case err != nil && len(calls) == 0:
+		return err
+	case err != nil:
+		cli.Note(cmd, "More calls may wait, because a region does not answer. `bizra status` says why.")
+	case list.More:
+		cli.Note(cmd, "There are more calls, which follow when these are decided. `bizra approve ID` finds any call.")
+	case len(calls) == 0:
+		return cli.Showf(cmd, calls, "no call waits for an approval\n")
+	}
+
+	return cli.Show(cmd, calls, func(w io.Writer) {
+		t := terminal.Table{Main: 3, Optional: []string{"FOLDER", "RULE", "AGENT", "AGE"}}
+		t.Add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
+		for i := range calls {
+			call := &calls[i]
+			t.Add(call.ID, call.Agent(), cmp.Or(callview.ShortFolder(call.Folder), "-"), call.Summary,
+				cmp.Or(strings.Join(call.Rules, ","), "-"), ageOf(call), callview.ApprovalState(call))
+		}
+		t.Fit(terminal.Width(cmd.OutOrStdout()))
+		fmt.Fprint(w, t.Text())
+	})
+}
+
+func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+	all, err := gov.Approvals().StandingApprovals(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if len(all) == 0 {
+		return cli.Showf(cmd, all, "there is no standing approval\n")
+	}
+
+	return cli.Show(cmd, all, func(w io.Writer) {
+		fmt.Fprintln(w, "ID\tRULE\tPROJECT\tAGENT\tENTRY")
+		for _, s := range all {
+			fmt.Fprintf(w, "%.*s\t%s\t%s\t%s\t%d\n",
+				approval.StandingIDDigits, s.ID, s.Rule,
+				cmp.Or(terminal.Escape(format.Tilde(s.Project)), "(changed or unknown)"),
+				s.AgentID, s.Granted)
+		}
+		fmt.Fprintln(w, "`bizra approve --end ID` ends one.")
+	})
+}
+
+func ageOf(call *operate.PendingCall) string {
+	age := max(time.Since(call.Asked.Time()), 0)
+	if age >= time.Hour {
+		return fmt.Sprintf("%dh", int(age.Hours()))
+	}
+	return fmt.Sprintf("%dm", int(age.Minutes()))
+}
+
+type approveOptions struct {
+	deskOptions
+
+	validFor time.Duration
+	deny     bool
+	always   bool
+	end      bool
+	show     bool
+	reason   string
+}
+
+// NewCmdApprove returns `bizra approve`.
+func NewCmdApprove() *cobra.Command {
+	opts := &approveOptions{}
+	cmd := &cobra.Command{
+		Use:   "approve [ID|RULE]",
+		Short: "List the calls that wait for you, and approve or deny one",
+		Args:  cli.OptionalArg("an id"),
+		Long: `Without an ID, approve lists the calls that wait: those of this machine, and those in your region that
+you may decide.
+
+With one, it shows a call that a rule holds back, and signs your approval with your approver key. The agent
+can then repeat the call: once within an hour, or with --for any number of times until then. --deny signs a
+rejection: for a day, the agent gets your --reason whenever it repeats the call.
+
+With --always, the rule that holds the call back no longer asks in the call's project. Instead of an ID, you can name
+a rule in the project's folder. "bizra approve --always" lists these standing approvals, and --end ends one.
+With the ID of a call of this machine, --end withdraws the call or its approval, without a passphrase.
+
+The key is ~/.bizra/approver.key, or that of your login from "bizra invite approver". It is encrypted, since agents
+run as the same user and could read it. --key names another Ed25519 key with a passphrase, or a public key (*.pub) whose
+private key an SSH agent holds; add that with "ssh-add -c", so that the SSH agent asks you each time.`,
+		Example: `  bizra approve
+  bizra approve 5c1e90ab77d4 --show
+  bizra approve 5c1e90ab77d4
+  bizra approve 5c1e90ab77d4 --for 1h
+  bizra approve 5c1e90ab77d4 --deny --reason 'Refunded last week'
+  bizra approve --always check-skipped
+  bizra approve --end 3fa81c07d2b9`,
+		RunE: opts.run,
+	}
+
+	opts.addDeskFlags(cmd)
+	cmd.Flags().DurationVar(&opts.validFor, "for", 0, "approve every repetition of the call for this long")
+	option.Restrict(cmd, "for", &opts.validFor, fmt.Sprintf("it must be above 0 and at most %v", approveForMax),
+		option.Between(0, approveForMax))
+	cmd.Flags().BoolVar(&opts.deny, "deny", false, "reject the call for a day, even if it is approved")
+	cmd.Flags().StringVar(&opts.reason, "reason", "", "with --deny: what the agent is told")
+	cmd.Flags().BoolVar(&opts.show, "show", false, "only show the call")
+	cmd.Flags().BoolVar(&opts.always, "always", false,
+		"approve every call in this project that only this rule asks about")
+	cmd.Flags().BoolVar(&opts.end, "end", false, "end a standing approval, or withdraw a call of this machine")
+	cmd.MarkFlagsMutuallyExclusive("for", "deny", "always", "end", "show")
+	return cmd
+}
+
+func (opts *approveOptions) decision() operate.Decision {
+	switch {
+	case opts.deny:
+		return operate.Decision{Choice: operate.DenyCall, Reason: opts.reason}
+	case opts.end:
+		return operate.Decision{Choice: operate.EndApproval}
+	case opts.always:
+		return operate.Decision{Choice: operate.ApproveAlways}
+	case opts.validFor > 0:
+		return operate.Decision{Choice: operate.ApproveFor, For: opts.validFor}
+	default:
+		return operate.Decision{Choice: operate.ApproveOnce}
+	}
+}
+
+func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
+	needsID := opts.deny || opts.end || opts.show || opts.validFor > 0
+	switch {
+	case option.Given(cmd, "reason") && !opts.deny:
+		return usage.Errorf("--reason explains a rejection: add --deny")
+	case len(args) == 0 && needsID:
+		return usage.Errorf("the ID is missing: `bizra approve` lists the calls that wait")
+	case len(args) == 0 && opts.always:
+		return target.WithGovernor(listStandingApprovals)(cmd, args)
+	}
+
+	desks, err := opts.desks(cmd)
+	if err != nil {
+		return withAdviceOnID(err, args)
+	}
+	if len(args) == 0 {
+		return listWaiting(cmd, desks)
+	}
+
+	desk, call, err := desks.Find(cmd.Context(), pendingID(args[0]))
+	switch {
+	case err == nil:
+		return opts.decide(cmd, desk, call)
+	case opts.end:
+		return target.WithGovernor(endStanding)(cmd, args)
+	case opts.always && errors.Is(err, operate.ErrNotPending):
+		return target.WithGovernor(opts.approveRule)(cmd, args)
+	default:
+		return withAdviceOnID(err, args)
+	}
+}
+
+// pendingID is [calllog.PendingID], if this machine has a log.
+func pendingID(id string) string {
+	gov, err := govern.OpenDefault()
+	if err != nil {
+		return id
+	}
+	return calllog.PendingID(gov, id)
+}
+
+// withAdviceOnID says where else to look for an id under which no call waits.
+func withAdviceOnID(err error, args []string) error {
+	notWaiting := errors.Is(err, operate.ErrNotPending)
+	if len(args) == 0 || (!notWaiting && !errors.Is(err, userdir.ErrNotSetUp)) {
+		return err
+	}
+
+	id := args[0]
+	isHex := strings.Trim(id, "0123456789abcdef") == ""
+	isEntry := strings.Trim(id, "0123456789") == ""
+	switch {
+	case isHex && !isEntry && len(id) != wire.ShortIDDigits:
+		return fmt.Errorf("%w\nIf that is the digest of a federation document, use `bizra federation approve %s`",
+			err, id)
+	case notWaiting:
+		return fmt.Errorf("%w: `bizra approve` lists those that wait, and `bizra log show %s` says what became of it",
+			err, format.Shell(id))
+	default:
+		return fmt.Errorf("%w\nTo decide for a team, log in with a line from `bizra invite approver`", err)
+	}
+}
+
+// decide shows a call, and signs the decision of the options.
+func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Approver, call *operate.PendingCall) (err error) {
+	ctx := cmd.Context()
+	decision := opts.decision()
+	ask := sync.OnceValues(opts.passphraseFor(desk))
+
+	wasHidden := call.Hidden && !opts.end
+	if wasHidden {
+		cli.Remark(cmd, "The region shows the arguments only to your key. Opening it decides nothing yet.")
+		if err := desk.Decide(ctx, call, operate.Decision{Choice: operate.RevealCall}, ask); err != nil {
+			return err
+		}
+		if call, err = desk.Find(ctx, call.Ref()); err != nil {
+			return err
+		}
+	}
+
+	if opts.show && cli.WantsJSON(cmd) {
+		return cli.Show(cmd, call, nil)
+	}
+	if opts.show {
+		return callview.WritePending(cmd.OutOrStdout(), call)
+	}
+
+	if err := callview.Present(cmd, call, decision.Choice, wasHidden); err != nil {
+		return err
+	}
+	if err := desk.Decide(ctx, call, decision, ask); err != nil {
+		return err
+	}
+	return showDecided(cmd, call, decision)
+}
+
+func showDecided(cmd *cobra.Command, call *operate.PendingCall, decision operate.Decision) error {
+	what := call.Summary
+	if call.Local && call.Folder != "" {
+		what += " in " + call.Folder
+	}
+	what = terminal.Escape(what)
+
+	result := map[string]any{"id": call.ID, "call": call.Call, "decision": decision.Choice}
+	switch decision.Choice {
+	case operate.DenyCall:
+		return cli.Showf(cmd, result, "denied: %s\nFor a day, the same call is denied without a question.\n", what)
+	case operate.EndApproval:
+		return cli.Showf(cmd, result, "ended: %s\nIf the agent repeats the call, it waits again.\n", what)
+	case operate.ApproveAlways:
+		return cli.Showf(cmd, result, "approved always: %s in %s\n`bizra approve --always` says how to end that.\n",
+			call.Rules[0], terminal.Escape(format.Tilde(call.Project)))
+	case operate.ApproveFor:
+		until := time.Now().Add(decision.For).Format("Jan 2 15:04")
+		return cli.Showf(cmd, result, "approved until %s: %s\nThe agent can repeat the call now.\n", until, what)
+	default:
+		return cli.Showf(cmd, result, "approved once: %s\nThe agent can repeat the call now.\n", what)
+	}
+}
+
+func endStanding(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	if err := gov.Approvals().EndStanding(cmd.Context(), args[0]); err != nil {
+		return err
+	}
+	return cli.Showf(cmd, map[string]string{"ended": args[0]}, "ended: the rule asks again\n")
+}
+
+// approveRule signs a standing approval for the project of the working directory.
+func (opts *approveOptions) approveRule(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	standing, err := gov.Approvals().NewStanding(args[0], settings.WorkingProject(), "")
+	if err != nil {
+		return err
+	}
+	callview.WriteStanding(cmd.ErrOrStderr(), standing.Project, standing.Rule, standing.Message)
+
+	desk := opts.homeDesk(cmd, gov)
+	signer, err := desk.Unlock(cmd.Context(), opts.passphraseFor(desk))
+	if err != nil {
+		return err
+	}
+	if err := localapi.ApproveStanding(cmd.Context(), gov, standing, signer); err != nil {
+		return err
+	}
+
+	return cli.Showf(cmd, standing, "approved always: %s in %s\n`bizra approve --end %.*s` ends that.\n",
+		standing.Rule, terminal.Escape(format.Tilde(standing.Project)), approval.StandingIDDigits, standing.ID)
+}

@@ -1,0 +1,93 @@
+package logcmd
+
+import (
+	"cmp"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+)
+
+// deskOptions say where `bizra approve` and `bizra ui` find the calls that wait, and which key decides about them.
+type deskOptions struct {
+	target.Options
+
+	keyFile string
+
+	// These are set when a desk is made.
+	homeKey, regionKey string
+	loginRole          grant.Role // "" unless regionKey is that of a login
+}
+
+func (opts *deskOptions) addDeskFlags(cmd *cobra.Command) {
+	opts.AddNodeFlag(cmd)
+	cmd.Flags().StringVar(&opts.keyFile, "key", "",
+		"`file` of the approver's key (default: that of this machine, or of your login)")
+}
+
+// desks returns the desk of this machine and that of the login or node, as far as they exist. Unlike other commands,
+// this one keeps both: the `bizra approve ID` that an agent asks for must work whichever login is current.
+func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ error) {
+	wantsRegion := opts.WantsRegion()
+	if opts.FlagText() == "" || !wantsRegion {
+		switch gov, err := govern.OpenDefault(); {
+		case err == nil:
+			desks = append(desks, opts.homeDesk(cmd, gov))
+		case !wantsRegion || !errors.Is(err, userdir.ErrNotSetUp):
+			return nil, err
+		}
+	}
+	if !wantsRegion {
+		return desks, nil
+	}
+
+	region, err := opts.Dial(cmd, target.ReadRetriesMax)
+	if err != nil {
+		return nil, err
+	}
+	desk, err := opts.regionDesk(cmd, region)
+	return append(desks, desk), err
+}
+
+func (opts *deskOptions) homeDesk(cmd *cobra.Command, gov *govern.Governor) *operate.Approver {
+	opts.homeKey = cmp.Or(opts.keyFile, gov.ApproverPath())
+	return localapi.HomeDesk(gov, opts.homeKey, cli.UserAgent(cmd))
+}
+
+// regionDesk returns the desk for a login or a node. Without a key, it only lists.
+func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (*operate.Approver, error) {
+	mine, err := target.Login(cmd)
+	if err != nil {
+		return nil, err
+	}
+
+	opts.regionKey = opts.keyFile
+	if opts.keyFile == "" && mine != nil {
+		_, opts.regionKey = mine.SecondKey()
+		opts.loginRole = grant.Role(mine.Role)
+	}
+
+	desk := localapi.RegionDesk(region, opts.regionKey)
+	desk.All = opts.loginRole == grant.Operator // an operator may reject any call
+	desk.Sender, err = opts.Dial(cmd, target.SubmitRetriesMax)
+	return desk, err
+}
+
+func (opts *deskOptions) passphraseFor(desk *operate.Approver) operate.Passphrase {
+	switch {
+	case desk.Workstation != nil:
+		return cli.PassphraseOf(opts.homeKey)
+	case opts.loginRole == "":
+		return cli.PassphraseOf(opts.regionKey)
+	default:
+		return func() ([]byte, error) { return target.LoginPassphrase(string(opts.loginRole)) }
+	}
+}

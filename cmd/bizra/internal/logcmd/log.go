@@ -1,0 +1,159 @@
+// Package logcmd implements the commands with which a person reviews tool calls: `bizra log`, `bizra approve` and
+// `bizra ui`.
+package logcmd
+
+import (
+	"path/filepath"
+	"regexp"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+type logOptions struct {
+	callview.FilterOptions
+
+	denied bool
+	grep   string
+	folder string
+	limit  int
+	follow bool
+}
+
+// NewCmdLog returns `bizra log`.
+func NewCmdLog() *cobra.Command {
+	opts := &logOptions{}
+	cmd := cli.Group("log", "Show what agents did, and the decisions",
+		`log lists the calls of your agents, the newest last. On your machine it shows folders and commands, with
+secrets masked. With a login or --node it shows the calls of all agents of a region. The region knows the effects
+that an agent claims, and adds those that it finds in any input that it gets.
+
+  allowed     no rule was against it            denied       by the rule, so it did not run
+  waiting     for a person: "bizra approve"     approved     by a person
+  rejected    by a person                       expired      nobody decided in time
+  would deny  in the mode "observe"             unchecked    the agent CLI did not ask
+  asked       this attempt only asked for an approval, and another one has the outcome
+  not judged  it was allowed, but the guard does not know the tool; or the region only recorded it
+  …, failed   it ran, and its tool reported a fault or its output shows a failed check
+  …, refused  a person refused it in the agent CLI
+  …, not run  the agent CLI did not run it
+
+RULE begins with its layer, as in "region/refunds", unless it is the federation's. A rule with "(trial)" would have
+denied the call or asked, but is only recorded.
+
+A request to a model shows its tier, its tokens and its cost. "--tool model" selects these calls.
+
+TIME is when a call ran, as its machine says. If the region recorded it more than a minute later, that time stands
+beside it.
+
+Give the ID to "bizra log show" to see details, or to "bizra approve" if the call waits.`,
+		`  bizra log --since 2h --denied
+  bizra log --effect production --since 7d --node http://10.0.0.7:8420 --token "$TOKEN"
+  bizra log --rule region/refunds --since 7d
+  bizra log -f --folder ~/shop
+  bizra log show 1      # the newest`,
+		newCmdShow())
+	cmd.RunE = opts.WithCalls(opts.run)
+	opts.AddNodeFlag(cmd)
+	opts.AddFilterFlags(cmd)
+	f := cmd.Flags()
+	f.BoolVar(&opts.denied, "denied", false, "only calls that were denied, rejected or expired, or wait for a person")
+	f.StringVar(&opts.grep, "grep", "", "only calls that match this regular expression in command, rule or message")
+	f.StringVar(&opts.folder, "folder", "", "only calls in this folder or below it")
+	f.IntVarP(&opts.limit, "limit", "n", 20, "maximum number of calls; 0: all")
+	f.BoolVarP(&opts.follow, "follow", "f", false, "keep running, and print new calls")
+	return cmd
+}
+
+func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
+	f.Denied = opts.denied
+	if f.Grep, err = regexp.Compile(opts.grep); err != nil {
+		return f, usage.Errorf("--grep: %v", err)
+	}
+	if opts.folder != "" {
+		if opts.WantsRegion() {
+			return f, usage.Errorf("--folder: a region does not know folders: leave out --node, " +
+				"and unset BIZRA_NODE; " +
+				"after a login, add --context none")
+		}
+		f.Folder, err = filepath.Abs(opts.folder)
+	}
+
+	return f, err
+}
+
+func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string) error {
+	query, err := opts.Query(cmd, from)
+	if err != nil {
+		return err
+	}
+
+	filter, err := opts.newLogFilter()
+	if err != nil {
+		return err
+	}
+
+	if opts.limit < 0 {
+		return usage.Errorf("-n %d: it must be 0 or more", opts.limit)
+	}
+
+	opts.NoteSource(cmd)
+	chosen, more, firstEntry, err := calllog.Newest(cmd.Context(), from, query, &filter, opts.limit)
+	if err != nil {
+		return err
+	}
+	if firstEntry > 0 && !more {
+		cli.Note(cmd, "The calls before entry %d are pruned, and were not searched.", firstEntry)
+	}
+
+	if len(chosen) == 0 && !cli.WantsJSON(cmd) {
+		callview.NoteNoCalls(cmd)
+		if !opts.follow {
+			return nil
+		}
+	}
+
+	opts.AddCommands(cmd, from, chosen)
+	if l, ok := from.(*calllog.Log); ok {
+		l.MarkChanged(cmd.Context(), chosen)
+	}
+
+	printer := callview.NewPrinter(cmd)
+	printer.Table.Grows = opts.follow
+	if err := printer.List(chosen...); err != nil {
+		return err
+	}
+
+	printer.NoteMissing(cmd, chosen, opts.FlagText())
+	opts.noteWasted(cmd, from, query.Session)
+	if more && !cli.WantsJSON(cmd) {
+		cli.Note(cmd, "These are the newest %d; `-n 0` shows all.", opts.limit)
+	}
+	if !opts.follow {
+		return nil
+	}
+
+	// Continue after the highest number. The call that ran last need not be the one that arrived last.
+	query.After = 1
+	for i := range chosen {
+		query.After = max(query.After, chosen[i].Number)
+	}
+	return printer.Follow(cmd, from, query, &filter)
+}
+
+func (opts *logOptions) noteWasted(cmd *cobra.Command, from callview.Source, session string) {
+	if session == "" || cli.WantsJSON(cmd) {
+		return
+	}
+	if c, err := opts.RegionOf(cmd, from); err == nil {
+		defer c.Close()
+		if wasted := describe.Wasted(callview.TraceOf(cmd, c, session)); wasted != "" {
+			cli.Note(cmd, "%s", wasted)
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package logcmd
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"os/exec"
+	"runtime"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+type uiOptions struct {
+	deskOptions
+
+	port      uint16
+	noBrowser bool
+	log       string
+}
+
+// NewCmdUI returns `bizra ui`.
+func NewCmdUI() *cobra.Command {
+	opts := &uiOptions{}
+	cmd := &cobra.Command{
+		Use:   "ui",
+		Short: "Show in a browser what agents did, and decide about calls that wait",
+		Args:  cli.ExactArgs(),
+		Long: `ui serves the pages of bizra to a browser on this machine until you stop it. They show what your
+agents did, the calls that wait for you, and problems of the record.
+
+The address works only once, so that nobody else can use it. For another browser, run the command again.
+
+With a login or --node, the pages show the calls of all agents of a region.
+
+A decision is signed on this machine, with the same key and passphrase as for "bizra approve". A login without such a
+key only reads.`,
+		Example: `  bizra ui
+  bizra ui --node http://10.0.0.7:8420`,
+		RunE: opts.run,
+	}
+
+	opts.addDeskFlags(cmd)
+	cmd.Flags().Uint16Var(&opts.port, "port", 0, "port on 127.0.0.1 (0: any)")
+	cmd.Flags().BoolVar(&opts.noBrowser, "no-browser", false, "only print the address")
+	option.AddLogLevel(cmd, &opts.log, "warn")
+	return cmd
+}
+
+// run serves pages about this machine's agents, or about those of a region.
+func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
+	_, local := opts.WantsWorkstation()
+	if local {
+		calls, err := callview.OpenLocal(cmd)
+		if err == nil {
+			cfg := localapi.LocalPages(calls, pageClient(cmd, calls.Governor.Nodes()))
+			cfg.Approvals = opts.homeDesk(cmd, calls.Governor)
+			cfg.NoPassphrase = strings.HasSuffix(opts.keyFile, ".pub")
+			return opts.servePages(cmd, cfg)
+		}
+		if !errors.Is(err, userdir.ErrNotSetUp) {
+			return err
+		}
+	}
+
+	opts.NoteSource(cmd)
+	nodes, err := opts.Targets()
+	if err != nil {
+		return err
+	}
+
+	cfg := ui.Config{Unreachable: "Start the node, or name another with --node.", LogFlags: "--node " + nodes[0]}
+	reach := pageClient(cmd, nodes)
+	if opts.UsesLogin() {
+		cfg.Unreachable = "Run `bizra status` to see why."
+		cfg.LogFlags = "--context " + opts.ContextName()
+		reach.RetriesMax = target.ReadRetriesMax // each attempt goes to the next voter
+	}
+	if cfg.Region, err = opts.DialWith(cmd, reach); err != nil {
+		return err
+	}
+
+	// The user has named no node. If none runs at the default address either, the right advice is `bizra up`.
+	if local {
+		if _, err := cfg.Region.Status(cmd.Context()); target.IsUnreachable(err) {
+			return userdir.ErrNotSetUp
+		}
+	}
+
+	desk, err := opts.regionDesk(cmd, cfg.Region)
+	if err != nil {
+		return err
+	}
+	if desk.Open != nil {
+		cfg.Approvals = desk
+		cfg.NoPassphrase = strings.HasSuffix(opts.regionKey, ".pub")
+	}
+	return opts.servePages(cmd, cfg)
+}
+
+func (opts *uiOptions) servePages(cmd *cobra.Command, cfg ui.Config) error {
+	defer cfg.Region.Close()
+	cfg.Log = cli.NewLogger(cmd, option.LogLevel(opts.log))
+
+	first := "/activity"
+	if opts.loginRole == grant.Approver {
+		first = "/approvals"
+	}
+	return localapi.ServePages(cmd.Context(), cfg, strconv.Itoa(int(opts.port)), first, func(address string) error {
+		return opts.offer(cmd, address)
+	})
+}
+
+// pageClient configures a client with short timeouts, so that pages load quickly.
+func pageClient(cmd *cobra.Command, nodes []string) client.Config {
+	retriesMax := cmp.Or(len(nodes)-1, -1) // each node is asked once; 0 would mean the default
+	return client.Config{
+		URLs:           nodes,
+		RetriesMax:     retriesMax,
+		Stale:          true,
+		AttemptTimeout: target.AttemptTimeout,
+		UserAgent:      cli.UserAgent(cmd),
+		Token:          os.Getenv(target.TokenEnv),
+	}
+}
+
+// offer prints the address, and opens it in a browser if there is one.
+func (opts *uiOptions) offer(cmd *cobra.Command, address string) error {
+	err := cli.Showf(cmd, map[string]string{"address": address}, "Open %s\nCtrl-C stops it.\n", address)
+	if err != nil || cli.WantsJSON(cmd) || opts.noBrowser {
+		return err
+	}
+
+	program := "xdg-open"
+	if runtime.GOOS == "darwin" {
+		program = "open"
+	} else if os.Getenv("DISPLAY") == "" && os.Getenv("WAYLAND_DISPLAY") == "" {
+		return nil
+	}
+
+	browser := exec.CommandContext(cmd.Context(), program, address) //nolint:gosec // an address of this program
+	if err := browser.Start(); err == nil {
+		go func() { _ = browser.Wait() }() // the address is printed, so errors do not matter
+	}
+	return nil
+}

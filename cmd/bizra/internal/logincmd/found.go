@@ -1,0 +1,75 @@
+package logincmd
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/go/connect"
+)
+
+// found logs in with the line of `bizra node --init`.
+func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) error {
+	store, err := connect.Find()
+	if err != nil {
+		return err
+	}
+
+	founder := &setup.Founder{
+		Line:       line,
+		Store:      store,
+		Begin:      func(req connect.Request) (*connect.Context, error) { return opts.begin(cmd, req) },
+		Passphrase: target.OperatorPassphrase,
+		NewHost:    p2p.NewHost,
+		Waiting: func(fingerprint, resume string) {
+			cli.Note(cmd, "Waiting to be accepted by %s as %s. Tell that to the operator who invited you.\n"+
+				"After Ctrl-C, this continues:  bizra login %s", line.Federation, fingerprint, format.Shell(resume))
+		},
+	}
+
+	own, err := founder.Login(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if err := setup.AwaitReady(cmd.Context(), own, cli.Version(cmd)); err != nil {
+		return err
+	}
+	return showFounded(cmd, own)
+}
+
+func showFounded(cmd *cobra.Command, own *connect.Context) error {
+	doc, err := own.Document()
+	if err != nil {
+		return err
+	}
+
+	recovery := setup.RecoveryKeyFile(own)
+	if _, err := os.Stat(recovery); err != nil {
+		recovery = "" // the login is repeated, and the operator has moved the key
+	}
+
+	result := map[string]any{
+		"context":      own.Name,
+		"federation":   own.Federation,
+		"region":       own.Region,
+		"holder":       own.Holder,
+		"digest":       fmt.Sprintf("%x", doc.Digest()),
+		"recovery_key": recovery,
+	}
+
+	return cli.Show(cmd, result, func(w io.Writer) {
+		fmt.Fprintf(w, "Founded %s/%s with 1 voter. You are logged in as %s.\n", own.Federation, own.Region, own.Holder)
+		if recovery != "" {
+			fmt.Fprintf(w, "Move %s offline: it has no passphrase, and can replace every operator.\n",
+				format.Tilde(recovery))
+		}
+		fmt.Fprintln(w, "Add two more servers:  bizra invite voter --uses 2")
+	})
+}

@@ -1,0 +1,301 @@
+// Package logincmd implements `bizra login`, which creates and manages the logins of a person.
+package logincmd
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+type loginOptions struct {
+	operatorKey string
+	loginKey    string
+	federation  string
+	list        bool
+	use         string
+	remove      string
+	yes         bool
+}
+
+// NewCmdLogin returns `bizra login`.
+func NewCmdLogin() *cobra.Command {
+	opts := &loginOptions{}
+	cmd := &cobra.Command{
+		Use:   "login [INVITATION]",
+		Short: "Log in to a region, so that commands need no address, key or token",
+		Args:  cli.OptionalArg("an invitation"),
+		Long: `login uses a line from "bizra node --init" or "bizra invite", and stores the result as a context: your
+keys, the region's voters and its federation document. Later commands use it, over the region's libp2p port. The line
+may also be in a file or in $BIZRA_INVITATION. The context is called FEDERATION/REGION, unless you give --context.
+
+An operator also gets an operator key with a passphrase, which signs changes. Scripts set $BIZRA_PASSPHRASE. If the SSH
+agent has the key, no command asks. A new operator waits until the others accept the login. If you interrupt that, the
+same command continues. An approver likewise gets a key for "bizra approve" and "bizra ui", and waits.
+
+With --federation, login uses the files of "bizra federation new". With only --node, it tells a context where its region
+is, after all voters that it knew have gone.`,
+		Example: `  bizra login bz1…
+  bizra login bz1… --operator-key ~/.ssh/id_ed25519.pub
+  bizra login --federation demo/federation.json --operator-key demo/operators/eu.key
+  bizra login --list
+  bizra login --use acme/us
+  bizra login --use none      # commands are about this machine again`,
+		RunE: opts.run,
+	}
+
+	target.MarkUsesNode(cmd)
+	cmd.Flags().StringVar(&opts.operatorKey, "operator-key", "",
+		"`file` of an existing operator key, or its *.pub if an SSH agent has it (default: a new key)")
+	cmd.Flags().StringVar(&opts.federation, "federation", "", "federation document that names your login key (file)")
+	cmd.Flags().StringVar(&opts.loginKey, "login-key", "",
+		"`file` of the login key for --federation (default: NAME.login.key beside the operator key)")
+	cmd.Flags().BoolVar(&opts.list, "list", false, "list your contexts")
+	cmd.Flags().StringVar(&opts.use, "use", "", "make this `context` the current one, or none")
+	cmd.Flags().StringVar(&opts.remove, "remove", "", "delete this `context` and its keys from this machine")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask before --remove deletes an operator key")
+	return cmd
+}
+
+func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
+	moves := option.Given(cmd, target.NodeFlag) && opts.federation == ""
+	asked := []bool{len(args) > 0, opts.list, option.Given(cmd, "use"), option.Given(cmd, "remove"),
+		opts.federation != "", moves}
+	if first := slices.Index(asked, true); slices.Contains(asked[first+1:], true) {
+		return usage.Errorf("give only one of an invitation, --federation, --node, --list, --use and --remove")
+	}
+
+	if _, err := servicedir.FindWritable(); err != nil {
+		return err
+	}
+	store, err := connect.Find()
+	if err != nil {
+		return err
+	}
+
+	switch {
+	case opts.list:
+		return listLogins(cmd, store)
+	case option.Given(cmd, "use"):
+		if err := store.Use(opts.use); err != nil {
+			return err
+		}
+		noteOverride(cmd)
+		return cli.Showf(cmd, map[string]string{"current": opts.use}, "The current context is %s.\n", opts.use)
+	case option.Given(cmd, "remove"):
+		return opts.removeFrom(cmd, store)
+	case opts.federation != "":
+		return opts.importTo(cmd, store)
+	case moves:
+		return moveLogin(cmd)
+	default:
+		return opts.redeem(cmd, strings.Join(args, ""))
+	}
+}
+
+// redeem logs in with an invitation.
+func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
+	line, err := connect.ReadInvitation(lineOrFile)
+	if err == nil {
+		err = line.For(grant.Operator, grant.Approver, grant.Reader, grant.Agent)
+	}
+	if err != nil {
+		return usage.Mark(err)
+	}
+	if opts.operatorKey != "" && line.Role != grant.Operator {
+		return usage.Errorf("this invitation is for the role %s: leave out --operator-key", line.Role)
+	}
+	if line.Founding {
+		return opts.found(cmd, line)
+	}
+
+	mine, err := opts.begin(cmd, connect.Request{
+		Federation: line.Federation,
+		Region:     line.Region,
+		Role:       string(line.Role),
+		Invitation: line.String(),
+	})
+	if err != nil {
+		return err
+	}
+
+	waits := func(name, fingerprint string) {
+		cli.Note(cmd, "Waiting to be accepted as %s. An operator runs: bizra access accept %s",
+			fingerprint, terminal.Escape(name))
+	}
+	ask := func() ([]byte, error) { return target.LoginPassphrase(mine.Role) }
+	user := connect.User{Version: cli.Version(cmd), Passphrase: ask, Waits: waits}
+	if err := mine.Redeem(cmd.Context(), line, user); err != nil {
+		return err
+	}
+	return showLogin(cmd, mine)
+}
+
+// importTo logs in with the files of `bizra federation new`.
+func (opts *loginOptions) importTo(cmd *cobra.Command, store connect.Store) error {
+	if _, err := cli.OpenKey("operator-key", opts.operatorKey, "name your key, such as operators/eu.key"); err != nil {
+		return err
+	}
+	document, err := userfile.ReadDocument(opts.federation)
+	if err != nil {
+		return err
+	}
+
+	key, err := pci.LoadKey(cmp.Or(opts.loginKey, strings.TrimSuffix(opts.operatorKey, ".key")+".login.key"))
+	if err != nil {
+		return fmt.Errorf("--login-key: %w", err)
+	}
+
+	chosen := target.ChoiceOf(cmd)
+	to := connect.Target{Key: key, Document: document, Addresses: chosen.Nodes, Version: cli.Version(cmd)}
+	mine, err := store.Import(cmd.Context(), to, connect.Request{Name: chosen.Context, OperatorKey: opts.operatorKey})
+	if err != nil {
+		return err
+	}
+	return showLogin(cmd, mine)
+}
+
+// moveLogin gives the context the addresses in --node.
+func moveLogin(cmd *cobra.Command) error {
+	mine, err := target.Login(cmd)
+	if mine == nil {
+		return cmp.Or(err,
+			usage.Errorf("--node takes a new multiaddr for a login that you have: log in with an invitation"))
+	}
+	if err := mine.Move(cmd.Context(), target.ChoiceOf(cmd).Nodes, cli.Version(cmd)); err != nil {
+		return err
+	}
+	return showLogin(cmd, mine)
+}
+
+func (opts *loginOptions) removeFrom(cmd *cobra.Command, store connect.Store) error {
+	if store.HasOperatorKey(opts.remove) {
+		loss := "context " + opts.remove + " has an operator key, and there may be no copy of it"
+		agreed, err := cli.Agree(cmd, opts.yes, "The "+loss+". Delete it?",
+			usage.Errorf("%s: confirm with --yes", loss))
+		if err != nil || !agreed {
+			return err
+		}
+	}
+
+	if err := store.Remove(opts.remove); err != nil {
+		return err
+	}
+	return cli.Showf(cmd, map[string]string{"removed": opts.remove},
+		"Removed %s from this machine. Its region lists it until `bizra access revoke`.\n", opts.remove)
+}
+
+// shownLogin is a context in the output of `bizra login --json`.
+type shownLogin struct {
+	Context    string `json:"context"`
+	Federation string `json:"federation"`
+	Region     string `json:"region"`
+	Role       string `json:"role"`
+	Name       string `json:"name"` // in `bizra access list`
+	Pending    bool   `json:"pending"`
+	Current    bool   `json:"current"`
+}
+
+func shownLoginOf(c *connect.Context, current string) shownLogin {
+	return shownLogin{
+		Context:    c.Name,
+		Federation: c.Federation,
+		Region:     c.Region,
+		Role:       c.Role,
+		Name:       c.Holder,
+		Pending:    c.Pending,
+		Current:    c.Name == current,
+	}
+}
+
+func showLogin(cmd *cobra.Command, c *connect.Context) error {
+	noteOverride(cmd)
+
+	next := ""
+	if c.IsApprover() {
+		next = "`bizra ui` shows the calls that wait for you in a browser, and `bizra approve` lists them here.\n"
+	}
+	return cli.Showf(cmd, shownLoginOf(c, c.Name), "Logged in to %s/%s as %s, with the role %s.\n%s",
+		c.Federation, c.Region, terminal.Escape(c.Holder), c.Role, next)
+}
+
+// noteOverride warns of variables that outrank the current context.
+func noteOverride(cmd *cobra.Command) {
+	for _, name := range []string{target.NodeEnv, target.ContextEnv} {
+		if os.Getenv(name) != "" && !cli.WantsJSON(cmd) {
+			cli.Note(cmd, "Commands follow $%s until you run `unset %[1]s`.", name)
+		}
+	}
+}
+
+func listLogins(cmd *cobra.Command, store connect.Store) error {
+	contexts, damaged := store.List()
+	rows := []shownLogin{}
+	for _, c := range contexts {
+		rows = append(rows, shownLoginOf(c, store.Current()))
+	}
+
+	err := cli.Show(cmd, rows, func(w io.Writer) {
+		if len(rows) == 0 {
+			fmt.Fprintln(w, "You have no logins. An operator makes a line for `bizra login` with `bizra invite`.")
+			return
+		}
+
+		fmt.Fprintln(w, "CONTEXT\tREGION\tROLE\tNAME\tSTATE")
+		for _, row := range rows {
+			state := "-"
+			if row.Current {
+				state = "current"
+			} else if row.Pending {
+				state = "not finished"
+			}
+			fmt.Fprintf(w, "%s\t%s/%s\t%s\t%s\t%s\n",
+				row.Context, row.Federation, row.Region, row.Role, terminal.Escape(cmp.Or(row.Name, "-")), state)
+		}
+	})
+	return errors.Join(err, damaged)
+}
+
+// begin stores the keys of a new context, or returns the context that the same invitation has begun.
+func (opts *loginOptions) begin(cmd *cobra.Command, req connect.Request) (*connect.Context, error) {
+	store, err := connect.Find()
+	if err != nil {
+		return nil, err
+	}
+
+	req.Name, _ = cmd.Flags().GetString("context")
+	req.OperatorKey = opts.operatorKey
+	req.Passphrase = func() ([]byte, error) { return newLoginPassphrase(req.Role) }
+	return store.Begin(req)
+}
+
+// newLoginPassphrase asks twice, because a typing error would lock the person out.
+func newLoginPassphrase(role string) ([]byte, error) {
+	passphrase, err := target.LoginPassphrase(role)
+	if err != nil || os.Getenv(target.PassphraseEnv) != "" {
+		return passphrase, err
+	}
+
+	again, err := terminal.ReadPassphrase("Repeat it: ")
+	if err == nil && !bytes.Equal(passphrase, again) {
+		return nil, errors.New("the passphrases differ: nothing changed, so run the command again")
+	}
+	return passphrase, err
+}

@@ -1,0 +1,270 @@
+package marketcmd
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// tradeOptions name the agent that acts in the market for its owner.
+type tradeOptions struct {
+	signing.AgentOptions
+}
+
+// addTradeFlags adds the flags of a command with which an agent acts in the market for its owner.
+func (opts *tradeOptions) addTradeFlags(cmd *cobra.Command) {
+	opts.AddNodeFlag(cmd)
+	opts.AddSignerFlags(cmd)
+	signing.HideClaims(cmd)
+}
+
+// priceOptions have the price that the holder of a license declares.
+type priceOptions struct {
+	price string
+}
+
+// addNeededPrice adds a --price without which the command cannot run.
+func (opts *priceOptions) addNeededPrice(cmd *cobra.Command) {
+	option.AddCredits(cmd, &opts.price, "price", "`credits` at which you would sell it")
+	option.AddCheck(cmd, func() error {
+		return option.Require("price", opts.price,
+			"declare the price in credits at which you would sell the license; you pay 5 % of it in tax each hour")
+	})
+}
+
+func readLicense(cmd *cobra.Command, region *client.Client, number int64) (*wire.License, error) {
+	license, err := region.License(cmd.Context(), number)
+	return license, target.IfNotFound(err, "there is no license %d: `bizra market licenses` lists all licenses", number)
+}
+
+// trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
+// its result.
+func (opts *tradeOptions) trade(
+	cmd *cobra.Command, region *client.Client, a operate.Action, describe func(*wire.Trade) string,
+) error {
+	signer, err := opts.Signer()
+	if err == nil && signer.Key == nil {
+		err = opts.NeedKey("name the key file of an agent of the owner, such as builder.key")
+	}
+	if err != nil {
+		return err
+	}
+
+	if signer, err = signing.CompleteSender(cmd, region, signer); err != nil {
+		return err
+	}
+
+	r, err := a.Submit(cmd.Context(), region, signer)
+	if err != nil {
+		return err
+	}
+	return signing.ShowReceipt(cmd, r, "%s", describe(cmp.Or(r.Market, &wire.Trade{})))
+}
+
+// onLicense makes a command that acts on the license in its argument.
+func (opts *tradeOptions) onLicense(
+	c *cobra.Command, step func(cmd *cobra.Command, c *client.Client, number int64) error,
+) *cobra.Command {
+	c.Args = cli.ExactArgs("a license")
+	c.RunE = opts.OnNode(func(cmd *cobra.Command, c *client.Client, args []string) error {
+		number, err := strconv.ParseInt(args[0], 10, 64)
+		if err != nil || number < 0 {
+			return usage.Errorf("%q is not the number of a license: `bizra market licenses` lists the numbers", args[0])
+		}
+		return step(cmd, c, number)
+	})
+	opts.addTradeFlags(c)
+	return c
+}
+
+// buyUnits gets a new license for free units of a resource, at the region's price.
+func (opts *marketBuyOptions) buyUnits(cmd *cobra.Command, region *client.Client, args []string) error {
+	if opts.maxPrice != "" {
+		return usage.Errorf("--max-price is for a license: free units have the price that `bizra market show` lists")
+	}
+	if opts.units != 0 {
+		return usage.Errorf("--units is for a license: name the number of free units after the resource")
+	}
+	if _, ok := market.ParseResource(args[0]); !ok {
+		return usage.Errorf("%q is not a resource: %s", args[0], option.ResourceRule())
+	}
+
+	units, err := strconv.ParseInt(args[1], 10, 64)
+	if err != nil || units < 1 {
+		return usage.Errorf("%q is not a number of units: it must be at least 1", args[1])
+	}
+
+	price, _ := option.Credits(opts.price)
+	return opts.trade(cmd, region, operate.Issue(args[0], units, price), func(t *wire.Trade) string {
+		return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s",
+			cli.OrZero(t.License), units, args[0], credits(t.Paid), credits(price))
+	})
+}
+
+type repriceOptions struct {
+	tradeOptions
+
+	price string
+}
+
+func newCmdReprice() *cobra.Command {
+	opts := &repriceOptions{}
+	cmd := opts.onLicense(&cobra.Command{
+		Use:   "reprice LICENSE",
+		Short: "Declare a new price for a license, or renew it at the old one",
+		Example: "  bizra market reprice 7 --key builder.key --agent-id builder             # the same price for " +
+			"another day\n  bizra market reprice 7 --price 25 --key builder.key --agent-id builder",
+	}, opts.run)
+
+	option.AddCredits(cmd, &opts.price, "price", "`credits` at which you would sell it (default: as before)")
+	return cmd
+}
+
+func (opts *repriceOptions) run(cmd *cobra.Command, region *client.Client, number int64) error {
+	price, given := option.Credits(opts.price)
+	if !given {
+		license, err := readLicense(cmd, region, number)
+		if err != nil {
+			return err
+		}
+		price = license.Price
+	}
+
+	return opts.trade(cmd, region, operate.Reassess(number, price), func(*wire.Trade) string {
+		return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
+	})
+}
+
+type marketBuyOptions struct {
+	priceOptions
+	tradeOptions
+
+	maxPrice string
+	units    int64
+}
+
+func newCmdBuy() *cobra.Command {
+	opts := &marketBuyOptions{}
+	cmd := opts.onLicense(&cobra.Command{
+		Use:   "buy (RESOURCE UNITS | LICENSE) --price CREDITS",
+		Short: "Buy free units, or a license from its holder, who cannot refuse",
+		Example: "  bizra market buy gpu 4 --price 20 --key builder.key --agent-id builder\n" +
+			"  bizra market buy 7 --units 2 --max-price 30 --price 25 --key builder.key --agent-id builder",
+	}, opts.run)
+
+	buyLicense := cmd.RunE
+	cmd.Args = cobra.ArbitraryArgs
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		switch len(args) {
+		case 1:
+			return buyLicense(cmd, args)
+		case 2:
+			return opts.OnNode(opts.buyUnits)(cmd, args)
+		default:
+			return usage.Errorf("name a resource and a number of units, or the number of a license")
+		}
+	}
+
+	opts.addNeededPrice(cmd)
+	option.AddCredits(cmd, &opts.maxPrice, "max-price",
+		"maximum of `credits` to pay for it (default: its current price)")
+	cmd.Flags().Int64Var(&opts.units, "units", 0, "buy only this `number` of the license's units (default: all)")
+	return cmd
+}
+
+func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, number int64) error {
+	if cmd.Flags().Changed("units") && (opts.units < 1 || opts.units > market.QuantityMax) {
+		return usage.Errorf("--units is %d: it must be from 1 to %d", opts.units, market.QuantityMax)
+	}
+
+	license, err := readLicense(cmd, region, number)
+	if err != nil {
+		return err
+	}
+
+	// The proof always names the units, so that it fails if the license shrinks in the meantime.
+	units := cmp.Or(opts.units, license.Quantity)
+	limit, given := option.Credits(opts.maxPrice)
+	if !given {
+		limit = (license.Price*units + license.Quantity - 1) / max(license.Quantity, 1)
+	}
+
+	price, _ := option.Credits(opts.price)
+	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *wire.Trade) string {
+		return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s",
+			cli.OrZero(t.License), credits(t.Paid), credits(price))
+	})
+}
+
+func newCmdRelease() *cobra.Command {
+	opts := &tradeOptions{}
+	return opts.onLicense(&cobra.Command{
+		Use:     "release LICENSE",
+		Short:   "Give a license back, without payment",
+		Example: "  bizra market release 7 --key builder.key --agent-id builder",
+	},
+		func(cmd *cobra.Command, region *client.Client, number int64) error {
+			return opts.trade(cmd, region, operate.Release(number), func(*wire.Trade) string {
+				return fmt.Sprintf("license %d is given back", number)
+			})
+		})
+}
+
+type marketPayOptions struct {
+	signing.OperatorOptions
+	tradeOptions
+}
+
+func newCmdPay() *cobra.Command {
+	opts := &marketPayOptions{}
+	cmd := &cobra.Command{
+		Use:   "pay OWNER CREDITS",
+		Short: "Pay credits to an owner; operators pay from the treasury",
+		Args:  cli.ExactArgs("an owner", "credits"),
+		Example: "  bizra market pay acme 500 --operator-key operators/eu.key\n" +
+			"  bizra market pay acme 2.5 --key builder.key --agent-id builder",
+		RunE: opts.OnNode(opts.run),
+	}
+
+	opts.addTradeFlags(cmd)
+
+	cmd.Flags().StringVar(&opts.OperatorKey, "operator-key", "", "key file of an operator (default: from your login)")
+	return cmd
+}
+
+func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	amount, err := market.ParseCredits(args[1])
+	if err != nil {
+		return usage.Mark(err)
+	}
+
+	byOperator := opts.OperatorKey != ""
+	byAgent := opts.Key != ""
+	if mine, _ := target.Login(cmd); mine != nil && !byOperator && !byAgent { // dial has opened it
+		byOperator = mine.IsOperator()
+		byAgent = !byOperator
+	}
+	if byOperator == byAgent {
+		return usage.Errorf(
+			"give either --key FILE of an agent, whose owner pays, or --operator-key FILE to pay from the treasury")
+	}
+
+	payment := operate.Pay(args[0], amount)
+	paid := fmt.Sprintf("%s credits are paid to %s", credits(amount), args[0])
+	if byOperator {
+		return opts.AsOperator(cmd, region, payment, "%s", paid)
+	}
+	return opts.trade(cmd, region, payment, func(*wire.Trade) string { return paid })
+}

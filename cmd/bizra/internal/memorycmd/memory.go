@@ -1,0 +1,441 @@
+// Package memorycmd implements `bizra memory`, which searches and edits what agents remember.
+package memorycmd
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/memory"
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const (
+	noteBytesMax = 64 << 10 // of standard input; the limit of a memory applies after masking
+	scopeHelp    = "project, project:FOLDER, person or team:NAME"
+
+	whatForgetLeaves = "The agent CLI's own transcripts may still have the text, " +
+		"and a backup has it until its next run."
+)
+
+type memoryOptions struct {
+	target.Options
+
+	limit int
+	scope []string
+	all   bool
+}
+
+// NewCmdMemory returns `bizra memory`.
+func NewCmdMemory() *cobra.Command {
+	return cli.Group("memory", "Search what your agents remember, add to it, and forget",
+		"Memories belong to a project, to you or to a team. docs/guides/memory.md is the guide.",
+		`  bizra memory add "The tests need Postgres: run docker compose up db first."
+  bizra memory search testing with postgres
+  bizra memory forget 7564d2a1`,
+		newCmdSearch(),
+		newCmdAdd(),
+		newCmdShow(),
+		newCmdForget(),
+		newCmdLink(),
+		newCmdExport(),
+		newCmdImport(),
+		newCmdServe(),
+	)
+}
+
+func newCmdSearch() *cobra.Command {
+	opts := &memoryOptions{}
+	cmd := &cobra.Command{
+		Use:   "search [WORDS]",
+		Short: "Search the memories, or list the newest",
+		Args:  cobra.ArbitraryArgs,
+		Long: `search finds memories of this project, your own and those of teams, the best first. Without
+words, it lists the newest. With a login or --node, it searches all that your token may read there.`,
+		Example: "  bizra memory search testing with postgres",
+		RunE:    opts.run,
+	}
+
+	opts.AddNodeFlag(cmd)
+	cmd.Flags().IntVar(&opts.limit, "limit", 10, "maximum number to print")
+	option.Restrict(cmd, "limit", &opts.limit, "it must be at least 1", option.AtLeast(1))
+	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "search only this scope: "+scopeHelp+"; may be repeated")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "search your other projects too")
+	cmd.MarkFlagsMutuallyExclusive("scope", "all")
+	return cmd
+}
+
+// personsMemory returns the memory of the person who works in this folder.
+func personsMemory(gov *govern.Governor) *memory.Store {
+	folder, _ := os.Getwd() // it fails only in a deleted folder, which is no project
+	return memory.OfPerson(gov, folder)
+}
+
+// readMemory reads with this machine's key, or from the node that the user named.
+func readMemory[T any](
+	cmd *cobra.Command,
+	node *target.Options, here func(*memory.Store) (T, error), there func(*client.Client) (T, error),
+) (none T, err error) {
+	if _, local := node.WantsWorkstation(); local {
+		gov, err := govern.OpenDefault()
+		if err != nil {
+			return none, err
+		}
+		return here(personsMemory(gov))
+	}
+
+	c, err := node.Dial(cmd, target.ReadRetriesMax)
+	if err != nil {
+		return none, err
+	}
+	defer c.Close()
+
+	node.NoteSource(cmd)
+	return there(c)
+}
+
+func (opts *memoryOptions) run(cmd *cobra.Command, args []string) error {
+	ctx := cmd.Context()
+	q := wire.MemoryQuery{
+		Query:  strings.Join(args, " "),
+		Scopes: opts.scope,
+		Limit:  opts.limit,
+	}
+
+	here := func(s *memory.Store) ([]wire.Memory, error) {
+		if opts.all {
+			return s.Search(ctx, q)
+		}
+		return s.Recall(ctx, q.Query, q.Limit, q.Scopes...)
+	}
+	there := func(region *client.Client) ([]wire.Memory, error) { return region.Recall(ctx, q, nil) }
+
+	found, err := readMemory(cmd, &opts.Options, here, there)
+	if err != nil {
+		return err
+	}
+
+	if len(found) == opts.limit && !cli.WantsJSON(cmd) {
+		defer cli.Note(cmd, "There may be more: raise --limit.")
+	}
+	return cli.Show(cmd, append([]wire.Memory{}, found...), func(w io.Writer) {
+		if len(found) == 0 {
+			fmt.Fprintln(w,
+				"no memory found; --all searches your other projects too, and `bizra memory add TEXT` stores one")
+			fmt.Fprintln(w, "In a copied or moved project, `bizra memory link FOLDER` brings back its memories.")
+		}
+		writeMemories(cmd, w, found...)
+	})
+}
+
+// writeMemories prints each text indented below a line about it, so that no text can imitate such a line.
+func writeMemories(cmd *cobra.Command, w io.Writer, list ...wire.Memory) {
+	const indent = "    "
+	width := terminal.TextWidth(cmd.OutOrStdout(), len(indent)+1)
+	for i := range list {
+		m := &list[i]
+		fmt.Fprintf(w, "%.*s  %s  %s  %s\n",
+			memory.IDDigits,
+			terminal.Escape(m.ID), m.Time.Time().Local().Format(time.DateOnly), terminal.Escape(m.Scope),
+			terminal.Escape(m.Author))
+		for paragraph := range strings.SplitSeq(cmp.Or(m.Text, "(erased)"), "\n") {
+			fmt.Fprintln(w, indent+strings.Join(terminal.Wrap(terminal.Escape(paragraph), width), "\n"+indent))
+		}
+	}
+}
+
+type memoryAddOptions struct {
+	scope    string
+	replaces string
+	until    string
+	source   []string
+}
+
+func newCmdAdd() *cobra.Command {
+	opts := &memoryAddOptions{}
+	cmd := &cobra.Command{
+		Use:   "add [TEXT]",
+		Short: "Store a memory",
+		Args:  cli.OptionalArg("the text in quotes"),
+		Long: `add masks the secrets in a text and stores it. Without TEXT, it reads standard input, which keeps the
+text out of your shell's history. For a team's scope, it asks for the passphrase of your approver key. The region's
+readers and operators can read every scope.`,
+		Example: `  bizra memory add "The tests need Postgres."
+  bizra memory add "The tests need Postgres 17." --replaces 7564d2a1
+  bizra memory add --scope team:shop --until 2027-03-01 < freeze.txt`,
+		RunE: target.WithGovernor(opts.run),
+	}
+
+	cmd.Flags().StringVar(&opts.scope, "scope", memory.ScopeProject, "who reads it: "+scopeHelp)
+	cmd.Flags().StringVar(&opts.replaces, "replaces", "", "id of the memory that this one corrects")
+	cmd.Flags().StringVar(&opts.until, "until", "",
+		"when it expires: a date such as 2027-03-01, or a time from now such as 3d")
+	cmd.Flags().StringArrayVar(&opts.source, "source", nil,
+		"digest of an entry or a memory that it is based on; may be repeated")
+	return cmd
+}
+
+func (opts *memoryAddOptions) memoryNote(cmd *cobra.Command, args []string) (n memory.Note, err error) {
+	n = memory.Note{
+		Text:     strings.Join(args, ""),
+		Scope:    opts.scope,
+		Replaces: opts.replaces,
+		Sources:  opts.source,
+	}
+
+	if d, err := format.ParseDuration(opts.until); err == nil {
+		n.Until = time.Now().Add(d)
+	} else if opts.until != "" {
+		n.Until, err = time.ParseInLocation(time.DateOnly, opts.until, time.Local)
+		if err != nil {
+			return n, usage.Errorf("--until %q: it must be a date such as 2027-03-01, or a time such as 3d", opts.until)
+		}
+	}
+
+	if len(args) > 0 && n.Text != "-" {
+		return n, nil
+	}
+	if terminal.Width(cmd.ErrOrStderr()) > 0 {
+		cli.Note(cmd, "Reading the text from standard input. Ctrl-D ends it.")
+	}
+
+	text, err := cli.ReadInput(cmd, "-", noteBytesMax, "a memory", "")
+	n.Text = string(text)
+	return n, err
+}
+
+func (opts *memoryAddOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	n, err := opts.memoryNote(cmd, args)
+	if err != nil {
+		return err
+	}
+
+	approve := func(call string) error { return approveMemory(cmd, gov, call) }
+	stored, err := personsMemory(gov).RememberApproved(cmd.Context(), n, approve)
+	if err != nil {
+		return err
+	}
+
+	result := map[string]any{
+		"id":      stored.ID,
+		"known":   stored.Known,
+		"masked":  stored.Masked,
+		"similar": append([]wire.Memory{}, stored.Similar...),
+	}
+
+	return cli.Show(cmd, result, func(w io.Writer) {
+		verb := "remembered"
+		if stored.Known {
+			verb = "already remembered as"
+		}
+		fmt.Fprintf(w, "%s %.*s\n", verb, memory.IDDigits, stored.ID)
+		if stored.Masked {
+			fmt.Fprintln(w, "The text had a secret, which is masked.")
+		}
+		if len(stored.Similar) > 0 {
+			fmt.Fprintln(w, "\nThese are similar. Forget those that are no longer true:")
+			writeMemories(cmd, w, stored.Similar...)
+		}
+	})
+}
+
+// approveMemory lets the person approve their own memory, as `bizra approve` would.
+func approveMemory(cmd *cobra.Command, gov *govern.Governor, id string) error {
+	desk := localapi.HomeDesk(gov, gov.ApproverPath(), cli.UserAgent(cmd))
+	call, err := desk.Find(cmd.Context(), id)
+	if err != nil {
+		return err
+	}
+	if err := callview.Present(cmd, call, operate.ApproveOnce, false); err != nil {
+		return err
+	}
+	return desk.Decide(cmd.Context(), call, operate.Decision{Choice: operate.ApproveOnce},
+		cli.PassphraseOf(gov.ApproverPath()))
+}
+
+func newCmdShow() *cobra.Command {
+	opts := &target.Options{}
+	cmd := &cobra.Command{
+		Use:     "show ID",
+		Short:   "Show who wrote a memory, from what, and its history",
+		Args:    cli.ExactArgs("the id of a memory, or its first digits"),
+		Example: "  bizra memory show 7564d2a1",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			here := func(s *memory.Store) (*wire.MemoryHistory, error) { return s.History(cmd.Context(), args[0]) }
+			there := func(region *client.Client) (*wire.MemoryHistory, error) {
+				return region.Memory(cmd.Context(), args[0], nil)
+			}
+
+			m, err := readMemory(cmd, opts, here, there)
+			if err != nil {
+				return err
+			}
+			return cli.Show(cmd, m, func(w io.Writer) { writeHistory(cmd, w, m) })
+		},
+	}
+
+	opts.AddNodeFlag(cmd)
+	return cmd
+}
+
+func writeHistory(cmd *cobra.Command, w io.Writer, m *wire.MemoryHistory) {
+	line := func(name string, values ...string) {
+		for _, value := range slices.DeleteFunc(values, func(v string) bool { return v == "" }) {
+			fmt.Fprintf(w, "%-12s%s\n", name, terminal.Escape(value))
+		}
+	}
+
+	writeMemories(cmd, w, m.Memory)
+	fmt.Fprintln(w)
+	line("id", m.ID)
+	line("stored", fmt.Sprintf("%s, entry %d", m.Time.Time().Local().Format(time.DateTime), m.Index))
+	line("author", strings.TrimSuffix(m.Author+", for "+m.Owner, ", for "+fsm.SharedOwner))
+	line("approver", m.Approver)
+	line("source", m.Sources...)
+	line("replaced by", m.ReplacedBy)
+	if m.Until != 0 {
+		line("until", m.Until.Time().Local().Format(time.DateTime))
+	}
+	if len(m.History) > 1 {
+		fmt.Fprintln(w, "\nHistory, oldest first:")
+		writeMemories(cmd, w, m.History...)
+	}
+}
+
+type memoryForgetOptions struct {
+	target.Options
+	signing.OperatorOptions
+
+	scope []string
+	all   bool
+	yes   bool
+}
+
+func newCmdForget() *cobra.Command {
+	opts := &memoryForgetOptions{}
+	cmd := &cobra.Command{
+		Use:   "forget [ID]",
+		Short: "Erase a memory and its earlier versions, or all of a scope",
+		Args:  cli.OptionalArg("the id of a memory, or its first digits"),
+		Long: `forget erases a memory of yours or of your agents from every voter of the region. With --operator-key,
+it erases anybody's, on any node. The agent CLI's own transcripts keep the text, and so does a backup until its next
+run.`,
+		Example: `  bizra memory forget 7564d2a1
+  bizra memory forget --scope project
+  bizra memory forget 7564d2a1 --node https://node.example.org:8420 --operator-key operators/eu.key`,
+		RunE: opts.run,
+	}
+
+	opts.AddNodeFlag(cmd)
+	opts.AddOperatorFlags(cmd)
+	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "erase all yours in a scope: "+scopeHelp+"; may be repeated")
+	cmd.Flags().BoolVar(&opts.all, "all", false, "erase all your memories, in every scope")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask before erasing a scope or all")
+	cmd.MarkFlagsMutuallyExclusive("scope", "all")
+	return cmd
+}
+
+func (opts *memoryForgetOptions) run(cmd *cobra.Command, args []string) error {
+	many := opts.all || len(opts.scope) > 0
+	switch {
+	case many == (len(args) > 0), slices.Contains(opts.scope, ""):
+		return usage.Errorf("name what to forget with one of these: the id of a memory, --scope SCOPE or --all")
+	case many && (option.Given(cmd, "node") || option.Given(cmd, "operator-key")):
+		return usage.Errorf("--scope and --all erase your own memories in this machine's region: " +
+			"an operator erases all of an agent with `bizra ledger erase`")
+	case many:
+		return target.WithGovernor(opts.forgetMany)(cmd, args)
+	case opts.WantsRegion() || option.Given(cmd, "operator-key"):
+		return opts.OnNode(opts.forgetAsOperator)(cmd, args)
+	}
+	return target.WithGovernor(forgetOwn)(cmd, args)
+}
+
+func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+	store := personsMemory(gov)
+	owned, err := store.Owned(cmd.Context(), opts.scope...)
+	if err != nil {
+		return err
+	}
+
+	result := map[string]int{"forgotten": len(owned)}
+	if len(owned) == 0 {
+		return cli.Showf(cmd, result, "you have no memories there\n")
+	}
+
+	// The authors matter, because all agents that registered themselves have one owner.
+	counts := map[string]int{}
+	for _, m := range owned {
+		counts[m.Scope+" by "+m.Author]++
+	}
+	for _, origin := range slices.Sorted(maps.Keys(counts)) {
+		cli.Note(cmd, "%s in %s", countMemories(counts[origin]), terminal.Escape(origin))
+	}
+
+	unattended := usage.Errorf("nothing was forgotten: run this in a terminal, or add --yes")
+	if ok, err := cli.Agree(cmd, opts.yes, "Erase them? It cannot be undone.", unattended); err != nil || !ok {
+		return err
+	}
+	if err := store.ForgetAll(cmd.Context(), owned); err != nil {
+		return err
+	}
+	return cli.Showf(cmd, result, "forgot %s\n%s\n", countMemories(len(owned)), whatForgetLeaves)
+}
+
+func forgetOwn(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	if err := personsMemory(gov).Forget(cmd.Context(), args[0]); err != nil {
+		return err
+	}
+	result := map[string]string{"forgotten": args[0]}
+	return cli.Showf(cmd, result, "forgotten\n%s\n", whatForgetLeaves)
+}
+
+func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, region *client.Client, args []string) error {
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+
+	id := args[0]
+	reader := operator.Key
+	if cmp.Or(opts.Token, os.Getenv(target.TokenEnv)) != "" || opts.UsesLogin() {
+		reader = nil // a token or a login gives the right to read
+	}
+
+	// A whole id also works while the index does not.
+	if len(id) < 2*sha256.Size {
+		m, err := region.Memory(cmd.Context(), id, reader)
+		if err != nil {
+			return err
+		}
+		id = m.ID
+	}
+
+	r, err := operator.Do(cmd.Context(), operate.Action{Name: action.MemoryForget, Data: map[string]any{"memory": id}})
+	if err != nil {
+		return err
+	}
+	return signing.ShowReceipt(cmd, r, "forgotten")
+}

@@ -1,0 +1,209 @@
+package memorycmd
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/memory"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const importBytesMax = 64 << 20
+
+func countMemories(n int) string { return format.Count(n, "memory", "memories") }
+
+type memoryLinkOptions struct {
+	move bool
+	none bool
+}
+
+func newCmdLink() *cobra.Command {
+	opts := &memoryLinkOptions{}
+	cmd := &cobra.Command{
+		Use:   "link [FOLDER | NAME | team:NAME]",
+		Short: "Give clones of a project one memory, or share it with a team",
+		Args:  cli.OptionalArg("a folder, the name of a project, or team:NAME"),
+		Long: `link ties the project that you are in to another clone, or to the folder that it was moved from. A
+folder needs a slash. Without an argument, link prints the command for your other machines in the same region.
+
+With team:NAME, the project's new memories go to that team, and new sessions get the team's memories. Earlier memories
+stay where they are, and this folder still reads them.`,
+		Example: `  bizra memory link ~/shop
+  bizra memory link
+  bizra memory link team:shop --move`,
+		RunE: target.WithGovernor(opts.run),
+	}
+
+	cmd.Flags().BoolVar(&opts.move, "move", false,
+		"store the earlier memories there in your name, and erase the originals with their history")
+	cmd.Flags().BoolVar(&opts.none, "none", false, "remove the links; it erases no memory")
+	cmd.MarkFlagsMutuallyExclusive("move", "none")
+	return cmd
+}
+
+func (opts *memoryLinkOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	ctx := cmd.Context()
+	store := personsMemory(gov)
+	target := strings.Join(args, "")
+	if opts.none && target != "" {
+		return usage.Errorf("--none takes no argument")
+	}
+	if opts.none || target != "" {
+		if err := store.Link(ctx, target); err != nil {
+			return err
+		}
+	}
+
+	scopes, err := store.ProjectScopes()
+	if err != nil {
+		return err
+	}
+	earlier, err := store.LeftBehind(ctx)
+	if err == nil && opts.move {
+		err = store.Move(ctx, earlier, approveMemories(cmd, gov))
+	}
+	if err != nil {
+		return err
+	}
+
+	result := map[string]any{"scope": scopes[0], "reads": scopes, "earlier": len(earlier), "moved": opts.move}
+	return cli.Show(cmd, result, func(w io.Writer) {
+		fmt.Fprintf(w, "This project's memories go to %[1]s. In another clone, run:\n  bizra memory link %[1]s\n",
+			terminal.Escape(scopes[0]))
+		if opts.move {
+			fmt.Fprintf(w, "Moved %s there.\n", countMemories(len(earlier)))
+		} else if len(earlier) > 0 {
+			fmt.Fprintf(w, "To move %s from before the link there too, run `bizra memory link --move`.\n",
+				countMemories(len(earlier)))
+		}
+	})
+}
+
+// approveMemories shows all remaining memories when the first one waits. One passphrase then approves them.
+func approveMemories(cmd *cobra.Command, gov *govern.Governor) memory.Approve {
+	var key pci.Signer
+	return func(id string, rest []wire.Memory) error {
+		desk := localapi.HomeDesk(gov, gov.ApproverPath(), cli.UserAgent(cmd))
+		call, err := desk.Find(cmd.Context(), id)
+		if err != nil {
+			return err
+		}
+
+		// The person sees the memory and not the call, and any agent can ask under an id that it has seen.
+		if !call.Local {
+			return fmt.Errorf("the request %s is no longer this machine's, so it was not approved", call.ID)
+		}
+		if err := call.Check(operate.ApproveOnce); err != nil {
+			return err
+		}
+		if desk.Open == nil {
+			return operate.ErrNoApproverKey
+		}
+
+		if key == nil {
+			writeMemories(cmd, cmd.ErrOrStderr(), rest...)
+			cli.Note(cmd, "Your passphrase approves %s, as listed above.", countMemories(len(rest)))
+			if key, err = desk.Open(cli.PassphraseOf(gov.ApproverPath())); err != nil {
+				return err
+			}
+		}
+
+		desk.Open = func(operate.Passphrase) (pci.Signer, error) { return key, nil }
+		return desk.Decide(cmd.Context(), call, operate.Decision{Choice: operate.ApproveOnce}, nil)
+	}
+}
+
+type memoryExportOptions struct {
+	scope []string
+}
+
+func newCmdExport() *cobra.Command {
+	opts := &memoryExportOptions{}
+	cmd := &cobra.Command{
+		Use:   "export",
+		Short: "Print all your memories as lines of JSON",
+		Args:  cli.ExactArgs(),
+		Long: `export prints all that you and your agents have stored and not forgotten, oldest first. That includes
+replaced and expired memories, but not those of teammates. Agents can read the file, and "forget" cannot erase it.`,
+		Example: "  bizra memory export > memories.jsonl\n  bizra memory export --scope project > shop.jsonl",
+		RunE:    target.WithGovernor(opts.run),
+	}
+
+	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "export only this scope: "+scopeHelp+"; may be repeated")
+	return cmd
+}
+
+func (opts *memoryExportOptions) run(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+	owned, err := personsMemory(gov).Owned(cmd.Context(), opts.scope...)
+	if err != nil {
+		return err
+	}
+
+	withheld := 0
+	lines := terminal.NewJSONEncoder(cmd.OutOrStdout())
+	for _, m := range owned {
+		if err := lines.Encode(m); err != nil {
+			return err
+		}
+		if m.Text == "" {
+			withheld++
+		}
+	}
+
+	if withheld > 0 {
+		cli.Note(cmd, "The export lacks the text of %s, because the author is revoked or you are not in the team.",
+			countMemories(withheld))
+	}
+	return nil
+}
+
+type memoryImportOptions struct {
+	scope string
+}
+
+func newCmdImport() *cobra.Command {
+	opts := &memoryImportOptions{}
+	cmd := &cobra.Command{
+		Use:   "import FILE",
+		Short: "Store the memories of an export",
+		Args:  cli.ExactArgs("a file of `bizra memory export`, or - for standard input"),
+		Long: `import stores each memory anew, in your name and with today's date, so read a file from somebody else
+first. It skips replaced and expired memories, and is safe to repeat. A line needs no more than {"text": "…"}.`,
+		Example: "  bizra memory import memories.jsonl\n  bizra memory import shop.jsonl --scope project",
+		RunE:    target.WithGovernor(opts.run),
+	}
+
+	cmd.Flags().StringVar(&opts.scope, "scope", "", "store all in this scope instead of their own: "+scopeHelp)
+	return cmd
+}
+
+func (opts *memoryImportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	file, err := cli.ReadInput(cmd, args[0], importBytesMax, "an export of memories", "")
+	if err != nil {
+		return err
+	}
+	memories, err := memory.ParseExport(bytes.NewReader(file))
+	if err != nil {
+		return err
+	}
+
+	count, err := personsMemory(gov).Import(cmd.Context(), memories, opts.scope, approveMemories(cmd, gov))
+	if err != nil {
+		return err
+	}
+	return cli.Showf(cmd, count, "stored %s; %d known already; %d skipped as replaced, expired or without a text\n",
+		countMemories(count.Stored), count.Known, count.Skipped)
+}

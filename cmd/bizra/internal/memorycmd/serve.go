@@ -1,0 +1,57 @@
+package memorycmd
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/mcp"
+	"github.com/bizra/bizra/agent/memory"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+)
+
+type memoryServeOptions struct {
+	agent string
+	home  string
+}
+
+func newCmdServe() *cobra.Command {
+	opts := &memoryServeOptions{}
+	cmd := &cobra.Command{
+		Use:    "serve",
+		Hidden: true,
+		Short:  "Give an MCP client the tools remember, recall and forget",
+		Args:   cli.ExactArgs(),
+		Long: `serve is an MCP server on standard input and output. The project is that of the folder in which the
+client starts it. "bizra up --memory" adds it to your agent CLIs. In another client, name the server bizra: only under
+that name does the log leave out the words of memories.`,
+		Example: "  bizra memory serve --agent cursor",
+		RunE:    opts.run,
+	}
+
+	cmd.Flags().StringVar(&opts.agent, "agent", "mcp", "kind of agent, whose key signs the memories")
+	cmd.Flags().StringVar(&opts.home, "data-dir", "", "folder of bizra, for clients that do not pass $BIZRA_HOME on")
+	return cmd
+}
+
+func (opts *memoryServeOptions) run(cmd *cobra.Command, _ []string) error {
+	folder, err := target.UseDataDir(opts.home)
+	if err != nil {
+		return err
+	}
+
+	openStore := func() (*memory.Store, error) {
+		gov, err := govern.OpenDefault()
+		return memory.New(gov, opts.agent, folder), err
+	}
+
+	err = mcp.ServeMemory(cmd.Context(), cli.Version(cmd), openStore)
+	// A client may stop its server with a signal.
+	if errors.Is(err, context.Canceled) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,197 @@
+package modelscmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/pool/receipt"
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+)
+
+type modelsAuditOptions struct {
+	callview.SourceOptions
+
+	backend   string
+	positions int
+	exact     bool
+	printOnly bool
+}
+
+func newCmdAudit() *cobra.Command {
+	opts := &modelsAuditOptions{}
+	cmd := &cobra.Command{
+		Use:   "audit ID|FILE",
+		Short: "Check that a peer's answer came from the model that it names",
+		Args:  cli.ExactArgs("the id of a call, or a receipt's file"),
+		Long: `audit checks a provider's receipt with your own llama.cpp and your own copy of the model, and records
+the verdict as a proof. ID is the header Bizra-Proof of the answer. docs/guides/pool.md says what an audit cannot see.
+
+Exit codes: 0 exact or within tolerance, 3 differs, 1 not auditable or not checked.`,
+		Example: "  bizra models audit 1\n  bizra models audit 1 --print > receipt.json\n" +
+			"  bizra models audit receipt.json --backend http://127.0.0.1:8081 --exact",
+		RunE: opts.run,
+	}
+
+	cmd.Flags().StringVar(&opts.backend, "backend", "",
+		"name or URL of your llama.cpp (default: the nearest with the receipt's weights)")
+	cmd.Flags().IntVar(&opts.positions, "positions", 8, "how many random tokens of the answer to compute again")
+	option.Restrict(cmd, "positions", &opts.positions, "from 1 to 1024", option.Between(1, 1024))
+	cmd.Flags().BoolVar(&opts.exact, "exact", false, "exit with 3 also if the answer is only within tolerance")
+	cmd.Flags().BoolVar(&opts.printOnly, "print", false,
+		"only print the receipt, for another auditor; it contains the prompt and the answer")
+	opts.AddNodeFlag(cmd)
+	return cmd
+}
+
+// readModelReceipt reads a receipt from a file, or from the region that has the call.
+func (opts *modelsAuditOptions) readModelReceipt(cmd *cobra.Command, home, name string) ([]byte, error) {
+	if name == "-" || cli.FileExists(name) {
+		return cli.ReadInput(cmd, name, receipt.BytesMax, "a receipt", "")
+	}
+
+	from, call, err := opts.NamedCall(cmd.Context(), cmd, name)
+	if err != nil {
+		return nil, err
+	}
+
+	region, err := opts.RegionOf(cmd, from)
+	if err != nil {
+		return nil, err
+	}
+	defer region.Close()
+	return receipt.Fetch(cmd.Context(), home, region, call, opts.Token)
+}
+
+func findAuditor(cmd *cobra.Command, gov *govern.Governor, backend, weights string) (*receipt.Server, error) {
+	return receipt.Find(cmd.Context(), backendsOf(gov), backend, weights)
+}
+
+func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
+	gov, err := govern.OpenDefault()
+	if err != nil {
+		return err
+	}
+
+	data, err := opts.readModelReceipt(cmd, gov.Dir, args[0])
+	if err != nil {
+		return err
+	}
+
+	parsed, err := receipt.Parse(data)
+	if err != nil {
+		return err
+	}
+	if opts.printOnly {
+		_, err := cmd.OutOrStdout().Write(data)
+		return err
+	}
+
+	// A receipt without tokens or weights cannot be audited. It needs no server, and Audit accepts nil for it.
+	var (
+		auditor     *receipt.Server
+		calibration *receipt.Calibration
+	)
+	if len(parsed.Tokens) > 0 && parsed.Weights != "" {
+		if auditor, err = findAuditor(cmd, gov, opts.backend, parsed.Weights); err != nil {
+			return err
+		}
+		calibration = auditor.Stored(gov.Dir)
+	}
+
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "positions", terminal.SizeUnknown, false)
+	got, err := auditor.Audit(cmd.Context(), data, opts.positions, calibration, bar.SetCount)
+	bar.Finish()
+	if err != nil {
+		return err
+	}
+
+	id, unrecorded := gov.RecordAudit(cmd.Context(), "auditor", &got.Audit)
+	if err := showModelAudit(cmd, got, len(parsed.Tokens), id); err != nil {
+		return err
+	}
+	if unrecorded != nil {
+		return unrecorded
+	}
+
+	switch {
+	case got.Verdict == receipt.NotAuditable:
+		return errors.New("the answer was not audited")
+	case got.Verdict == receipt.Differs, got.Verdict != receipt.Exact && opts.exact:
+		return fmt.Errorf("the audit %w the answer", cli.ErrDenied)
+	}
+
+	return nil
+}
+
+func showModelAudit(cmd *cobra.Command, got receipt.Result, tokens int, id string) error {
+	return cli.Show(cmd, struct {
+		receipt.Result
+		ID string `json:"id"`
+	}{got, id}, func(w io.Writer) {
+		fmt.Fprintf(w, "verdict\t%s: %s\nmodel\t%q, %q\nprovider\t%s\n",
+			got.Verdict, got.Reason, got.Model, got.Weights, got.Provider)
+		if len(got.Positions) > 0 {
+			fmt.Fprintf(w, "compared\t%d of %d tokens; difference %.3f, threshold %.3f\n",
+				len(got.Positions), tokens, got.Difference, got.Threshold)
+		}
+		fmt.Fprintf(w, "record\tbizra log show %s\n", id)
+	})
+}
+
+func newCmdCalibrate() *cobra.Command {
+	return &cobra.Command{
+		Use:   "calibrate BACKEND OTHER",
+		Short: "Measure how much honest answers of a model differ, for audits",
+		Args:  cli.ExactArgs("a backend", "another backend"),
+		Long: `calibrate lets OTHER answer twelve prompts, and compares all tokens on BACKEND, with which you audit.
+Both are names or URLs of llama.cpp servers of yours with the same weights. OTHER needs another set-up: another
+processor or build, or the flag -fa off.`,
+		Example: "  bizra models calibrate http://127.0.0.1:8080 http://127.0.0.1:8081",
+		RunE:    runModelsCalibrate,
+	}
+}
+
+func runModelsCalibrate(cmd *cobra.Command, args []string) error {
+	gov, err := govern.OpenDefault()
+	if err != nil {
+		return err
+	}
+
+	s, err := findAuditor(cmd, gov, args[0], "")
+	if err != nil {
+		return err
+	}
+
+	other, err := findAuditor(cmd, gov, args[1], s.Weights)
+	if err != nil {
+		return err
+	}
+
+	bar := terminal.NewProgress(cmd.ErrOrStderr(), "answers", terminal.SizeUnknown, false)
+	defer bar.Finish()
+
+	samples, err := other.Samples(cmd.Context(), bar.SetCount)
+	if err != nil {
+		return err
+	}
+
+	c, err := s.Calibrate(cmd.Context(), samples, bar.SetCount)
+	bar.Finish()
+	if err != nil {
+		return err
+	}
+	if err := s.Store(gov.Dir, c); err != nil {
+		return err
+	}
+
+	return cli.Showf(cmd, c,
+		"Honest answers differ by %.3f at %d positions. An audit of 8 positions now tolerates %.3f.\n",
+		c.Mean, c.Positions, c.Threshold(8))
+}

@@ -1,0 +1,305 @@
+package nodecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/netutil"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/daemon"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/dev"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const trafficPause = 5 * time.Second
+
+type devOptions struct {
+	traffic bool
+	tree    bool
+	regions int
+	dir     string
+	http    string
+	voters  int
+	log     string
+}
+
+// NewCmdDev returns `bizra dev`.
+func NewCmdDev() *cobra.Command {
+	opts := &devOptions{}
+	cmd := &cobra.Command{
+		Use:   "dev",
+		Short: "Try a cluster: run a federation of four regions on this machine",
+		Args:  cli.ExactArgs(),
+		Long: `dev creates a federation, runs all its nodes in this process until you stop it, and prints commands to
+try. Each region is a Raft cluster with a compute market. The regions attest each other; of four, one may lie or be
+down.
+
+With --tree, two more federations, east and west, anchor their ledgers in region a. They have one voter in each
+region.
+
+The next start continues with the same data, keys and ports. To start afresh, delete the folder. The nodes keep the
+last two days with proofs, and delete older entries for good.
+
+This federation is open, so do not use it for real work. An unknown agent is registered with its first accepted proof,
+every program on this machine can read the entries, and any node on it can join as a member.`,
+		Example: `  bizra dev
+  bizra dev --traffic                            # with example agents
+  bizra dev --tree                               # a parent and two children
+  bizra dev --regions 1 --voters 1 --data-dir ./small`,
+		RunE: opts.run,
+	}
+
+	cmd.Flags().BoolVar(&opts.traffic, "traffic", false,
+		"run example agents and a member for an hour, so that there is something to look at")
+	cmd.Flags().BoolVar(&opts.tree, "tree", false,
+		"also run two child federations; a new parent then has one voter in each region, unless --voters is given")
+	cmd.Flags().IntVar(&opts.regions, "regions", 4, "number of regions; their names are a, b and so on")
+	option.Restrict(cmd, "regions", &opts.regions, "it must be from 1 to 26", option.Between(1, dev.RegionsMax))
+	option.AddVoters(cmd, &opts.voters, "number of voters of each region: 1, 3 or 5")
+	cmd.Flags().StringVar(&opts.dir, "data-dir", "", "folder to keep the data in (default: ~/"+userdir.DevDir+")")
+	cmd.Flags().StringVar(&opts.http, "http", "",
+		"address of the first node's HTTP interface; the others take the next ports (default: "+daemon.HTTPDefault+
+			", or the next free port)")
+	option.Restrict(cmd, "http", &opts.http,
+		"it must be HOST:PORT, such as "+daemon.HTTPDefault, isHostPort)
+	option.AddLogLevel(cmd, &opts.log, "error") // Raft's messages would hide the commands that the user tries
+	return cmd
+}
+
+func isHostPort(address string) bool {
+	_, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return false
+	}
+	_, err = strconv.ParseUint(port, 10, 16)
+	return err == nil
+}
+
+func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
+	var level slog.LevelVar
+	level.Set(option.LogLevel(opts.log))
+	cfg := dev.Config{
+		Dir:      opts.dir,
+		HTTP:     opts.http,
+		Tree:     opts.tree,
+		Visitors: opts.traffic,
+		Version:  cli.Version(cmd),
+		Log:      cli.NewLogger(cmd, &level),
+	}
+	if cfg.Dir == "" {
+		user, err := os.UserHomeDir()
+		if err != nil {
+			return fmt.Errorf("%w: name a folder with --data-dir", err)
+		}
+		cfg.Dir = filepath.Join(user, userdir.DevDir)
+	}
+
+	// The printed commands must work in any folder.
+	if cfg.Dir, err = filepath.Abs(cfg.Dir); err != nil {
+		return err
+	}
+	if cfg.Document, err = opts.openDev(cmd, cfg.Dir); err != nil {
+		return err
+	}
+	if !netutil.IsLocal(cfg.HTTP) {
+		cli.Note(cmd, "bizra: everybody who can reach %s can read the entries and submit proofs", cfg.HTTP)
+	}
+
+	fed, err := dev.Start(cmd.Context(), cfg)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if !option.Given(cmd, "log-level") {
+			level.Set(slog.LevelError + 1) // the nodes that still run would complain about those that have stopped
+		}
+		err = errors.Join(err, fed.Close())
+		if err == nil && !cli.WantsJSON(cmd) {
+			cli.Note(cmd, "Stopped. The data stay in %s.", format.Tilde(cfg.Dir))
+		}
+	}()
+
+	nodes, err := announceAll(cmd, fed)
+	switch {
+	case err != nil || cli.WantsJSON(cmd):
+	case cfg.Tree:
+		err = greetTree(cmd, fed)
+	default:
+		err = opts.greet(cmd, fed, cfg)
+	}
+
+	if err != nil {
+		return err
+	}
+	if opts.traffic {
+		stopTraffic := startTraffic(cmd, fed)
+		defer stopTraffic()
+	}
+
+	onHangup := func() { cfg.Log.Warn("SIGHUP has no effect: `bizra dev` has no configuration to reload") }
+	return untilStopped(cmd, onHangup, nodes...)
+}
+
+// announceAll returns the nodes of a federation and its children, and prints where they listen.
+func announceAll(cmd *cobra.Command, fed *dev.Federation) (nodes []*node.Node, err error) {
+	out, isFile := terminal.File(cmd.OutOrStdout())
+	forPerson := isFile && terminal.IsTerminal(out) && !cli.WantsJSON(cmd)
+
+	for _, each := range append([]*dev.Federation{fed}, fed.Children...) {
+		for _, n := range each.Nodes {
+			nodes = append(nodes, n)
+
+			// A script may need each node's address. A person needs one, and `bizra region nodes` has the others.
+			if len(nodes) == 1 || !forPerson {
+				announceErr := announce(cmd, each.NameOf(n.Name()), n)
+				err = errors.Join(err, announceErr)
+			}
+		}
+	}
+	return nodes, err
+}
+
+// startTraffic runs the example agents until stop is called, or their time is over.
+func startTraffic(cmd *cobra.Command, f *dev.Federation) (stop func()) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), dev.TrafficDuration)
+	var agents sync.WaitGroup
+	agents.Go(func() {
+		say := func(sentence string) { cli.Note(cmd, "%s", sentence) }
+		if err := f.RunTraffic(ctx, trafficPause, say); err != nil {
+			cli.Note(cmd, "bizra: the example agents have stopped: %v", err)
+		} else if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			cli.Note(cmd,
+				"The example agents have stopped after an hour, to save disk space. The federation still runs.")
+		}
+	})
+	return func() {
+		cancel()
+		agents.Wait()
+	}
+}
+
+// openDev opens the federation in a folder, and creates it if there is none.
+func (opts *devOptions) openDev(cmd *cobra.Command, dir string) (*federation.Document, error) {
+	voters := opts.voters
+	if opts.tree && !option.Given(cmd, "voters") {
+		voters = 1 // so that three federations are as light as one
+	}
+
+	doc, err := dev.Open(dir, opts.regions, voters)
+	if err != nil {
+		return nil, err
+	}
+
+	const differs = "--%s %d: the federation in %s was created with %d: leave out the option, " +
+		"name a new folder with --data-dir, or delete this one"
+	if has := len(doc.Regions); option.Given(cmd, "regions") && opts.regions != has {
+		return nil, usage.Errorf(differs, "regions", opts.regions, dir, has)
+	}
+	if has := len(doc.Regions[0].Voters); option.Given(cmd, "voters") && opts.voters != has {
+		return nil, usage.Errorf(differs, "voters", opts.voters, dir, has)
+	}
+
+	return doc, nil
+}
+
+// greet prints commands that work when they are pasted.
+func (opts *devOptions) greet(cmd *cobra.Command, fed *dev.Federation, cfg dev.Config) error {
+	session, err := fed.FreeSession(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	file := func(name ...string) string { return format.Path(filepath.Join(cfg.Dir, filepath.Join(name...))) }
+
+	regions := len(cfg.Document.Regions)
+	wait := " --wait attested"
+	if regions == 1 {
+		wait = ""
+	}
+
+	join := "bizra node --join " + fed.Nodes[0].Addresses()[0]
+	// If other machines can reach the federation, a new member needs an invitation.
+	if !netutil.IsLocal(cfg.HTTP) {
+		join = "bizra invite member --operator-key " + file(setup.DirOperators, "a.key")
+	}
+
+	agents := "Add --traffic for example agents."
+	if opts.traffic {
+		agents = "Example agents are at work, and a member is about to join: watch them at " +
+			fed.Nodes[0].HTTPAddress() + "/ledger and /network.\n" +
+			"The pages show everything, also what the agents sent, without a sign-in.\n" +
+			"At /approvals, you decide about the calls of theirs that wait."
+	}
+
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), `
+A federation of %[1]s is up, with %[2]s each. Its data are in %[3]s.
+Open %[4]s/ in a browser, or paste this into another terminal:
+
+  export BIZRA_NODE=%[4]s
+  bizra session step %[5]s --key %[6]s%[7]s \
+      --command 'go test ./...' --description 'Run the tests'
+  bizra bundle --session %[5]s --texts --wait --out %[5]s.json
+  bizra verify %[5]s.json --federation %[8]s
+  bizra market show
+
+Join it as a peer, in a third terminal:
+
+  %[9]s
+
+The key of region a's operator is %[10]s.
+%[11]s Ctrl-C stops the federation.
+`,
+		format.Count(regions, "region", "regions"), format.Count(len(fed.Nodes)/regions, "voter", "voters"),
+		format.Tilde(cfg.Dir), fed.Nodes[0].HTTPAddress(), session,
+		file(dev.FileAgentKey), wait, file(datadir.FileDocument), join, file(setup.DirOperators, "a.key"), agents)
+	return err
+}
+
+// greetTree prints the commands that lead from a step in a child to its check with the root's document.
+func greetTree(cmd *cobra.Command, root *dev.Federation) error {
+	child := root.Children[0]
+	session, err := child.FreeSession(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), `
+A tree is up: the root dev and its children east and west, with %[1]s each. Its data are in %[2]s.
+Open %[3]s/network for the root, and %[4]s/network for east.
+
+Paste this into another terminal. It takes a step in east, and verifies it with nothing but the root's document:
+
+  export BIZRA_NODE=%[4]s
+  bizra session step %[5]s --key %[6]s --wait root \
+      --command 'go test ./...' --description 'Run the tests'
+  bizra bundle --session %[5]s --root --out %[5]s.json
+  bizra verify %[5]s.json --federation %[7]s --ledger 'dev/a > east > east/a'
+  bizra federation child list --node %[3]s
+
+The key of the operator of the root's region a is %[8]s. Ctrl-C stops the tree.
+`,
+		format.Count(len(root.Document.Regions), "region", "regions"), format.Tilde(root.Dir),
+		root.Nodes[0].HTTPAddress(), child.Nodes[0].HTTPAddress(), session,
+		format.Path(filepath.Join(child.Dir, dev.FileAgentKey)),
+		format.Path(filepath.Join(root.Dir, datadir.FileDocument)),
+		format.Path(filepath.Join(root.Dir, setup.DirOperators, "a.key")))
+	return err
+}

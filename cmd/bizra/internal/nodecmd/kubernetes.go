@@ -1,0 +1,114 @@
+package nodecmd
+
+import (
+	"errors"
+	"log/slog"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/node/daemon"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/node/setup/kube"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+)
+
+// NewCmdKubernetes returns `bizra kubernetes`.
+func NewCmdKubernetes() *cobra.Command {
+	cmd := cli.Group("kubernetes", "Do the work of the Helm chart's pods",
+		"The chart runs these commands. See docs/guides/kubernetes.md.", "  bizra kubernetes setup acme",
+		newCmdKubernetesPrepare(), newCmdKubernetesSetup(), newCmdKubernetesTest(), newCmdKubernetesPause())
+	cmd.Hidden = true
+	return cmd
+}
+
+func newCmdKubernetesPrepare() *cobra.Command {
+	pod := &kube.Pod{Dir: datadir.PackagedDir}
+	cmd := &cobra.Command{
+		Use:     "prepare RELEASE POD FEDERATION/REGION",
+		Short:   "Make the home of a voter's pod, unless it has one",
+		Args:    cli.ExactArgs("a release", "a pod", "a region"),
+		Example: "  bizra kubernetes prepare acme acme-0 acme/eu",
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if pod.Secrets, err = kube.InCluster(args[0]); err != nil {
+				return err
+			}
+			if pod.Region, err = setup.ParseName(args[2]); err != nil {
+				return err
+			}
+			if pod.Joins, err = connect.ReadInvitation(""); err != nil && !errors.Is(err, connect.ErrNone) {
+				return err
+			}
+
+			pod.Name = args[1]
+			pod.Host.Listen = daemon.ListenDefault(daemon.PortDefault)
+			pod.Host.Version = cli.Version(cmd)
+			pod.Log = cli.NewLogger(cmd, slog.LevelInfo)
+			return pod.Prepare(cmd.Context())
+		},
+	}
+
+	cmd.Flags().StringArrayVar(&pod.Host.Announce, "announce", nil, "multiaddr of the pod; may be repeated")
+	return cmd
+}
+
+func newCmdKubernetesSetup() *cobra.Command {
+	setup := &kube.Setup{Dir: datadir.PackagedDir}
+	cmd := &cobra.Command{
+		Use:     "setup RELEASE",
+		Short:   "Found the region of a release, once",
+		Args:    cli.ExactArgs("a release"),
+		Example: "  bizra kubernetes setup acme --voters 3",
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if setup.Secrets, err = kube.InCluster(args[0]); err != nil {
+				return err
+			}
+
+			setup.Release = args[0]
+			setup.Version = cli.Version(cmd)
+			setup.Log = cli.NewLogger(cmd, slog.LevelInfo)
+			return setup.Run(cmd.Context())
+		},
+	}
+
+	cmd.Flags().IntVar(&setup.Voters, "voters", 3, "number of the voters' pods")
+	return cmd
+}
+
+func newCmdKubernetesTest() *cobra.Command {
+	opts := &target.Options{}
+	cmd := &cobra.Command{
+		Use:     "test",
+		Short:   "Submit proofs as the agent in $BIZRA_TEST_AGENT",
+		Args:    cli.ExactArgs(),
+		Example: "  bizra kubernetes test --node https://acme:8420",
+		RunE: opts.OnNode(func(cmd *cobra.Command, region *client.Client, _ []string) error {
+			session, err := kube.Prove(cmd.Context(), region, os.Getenv("BIZRA_TEST_AGENT"))
+			if err != nil {
+				return err
+			}
+			return cli.Showf(cmd, map[string]string{"session": session}, "accepted: the proofs of session %s\n",
+				session)
+		}),
+	}
+
+	opts.AddNodeFlag(cmd)
+	return cmd
+}
+
+func newCmdKubernetesPause() *cobra.Command {
+	return &cobra.Command{
+		Use:     "pause",
+		Short:   "Keep a pod running without a node",
+		Args:    cli.ExactArgs(),
+		Example: "  bizra kubernetes pause",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			<-cmd.Context().Done()
+			return nil
+		},
+	}
+}

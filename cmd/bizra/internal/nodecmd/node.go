@@ -1,0 +1,224 @@
+// Package nodecmd implements the commands that run nodes: `bizra node`, `bizra dev` and `bizra kubernetes`.
+package nodecmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/term"
+
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/daemon"
+	"github.com/bizra/bizra/node/setup"
+)
+
+// NewCmdNode returns `bizra node`.
+func NewCmdNode() *cobra.Command {
+	given := daemon.NewOptions()
+	cmd := &cobra.Command{
+		Use:   "node (--init FEDERATION/REGION | --join INVITATION | --data-dir DIR)",
+		Short: "Run a node: found a region, or join one",
+		Args:  cli.ExactArgs(),
+		Long: `node runs a node. The same command line always resumes it. Its data is in ~/.bizra/nodes unless you
+give --data-dir.
+
+With --init, it is the first server of a region. It prints a line for "bizra login", and waits. That login founds a
+closed federation. If --join has a line from "bizra invite region" too, the region asks to join that federation instead.
+
+With --join and a line from "bizra invite", it becomes a voter or a member. With --join and a multiaddr, it becomes a
+member of "bizra dev" on this machine, with free ports; the same command starts a second node if the first one runs.
+
+With --data-dir alone, it runs the node of that directory. The voters of "bizra federation new" must all start once
+before their region begins. Give them each other's addresses with --join.
+
+When the node listens, it prints:
+
+  listening NAME MULTIADDR HTTP-URL
+
+To stop it, send SIGINT or SIGTERM. It then completes pending requests and hands over leadership. If it stops by
+itself, it says why. "bizra status" shows when its region is ready.`,
+		Example: `  bizra node --init acme/eu
+  bizra node --join bz1…
+  bizra node --init us --join bz1…
+  bizra node --join /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…
+  bizra node --data-dir demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421`,
+		RunE: func(cmd *cobra.Command, _ []string) error { return runNode(cmd, given) },
+	}
+
+	cmd.Flags().SortFlags = false
+	cmd.Flags().AddFlagSet(given.Flags())
+	addConfigFlags(cmd, given)
+	return cmd
+}
+
+func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
+	// A node may wait for days before it starts, and `systemctl reload` must not end it meanwhile.
+	if !term.IsTerminal(int(os.Stdin.Fd())) {
+		signal.Ignore(syscall.SIGHUP)
+	}
+
+	given.Note = cli.Noter(cmd)
+	running, err := daemon.Start(cmd.Context(), given, daemon.Program{
+		Version: cli.Version(cmd),
+		NewLog:  func(level slog.Leveler) *slog.Logger { return cli.NewLogger(cmd, level) },
+		Waiting: func(notice setup.Notice) { showWaiting(cmd, notice) },
+		Homes: func() (string, error) {
+			user, err := servicedir.FindWritable()
+			return user.Path(userdir.Nodes), err
+		},
+	})
+	if errors.Is(err, context.Canceled) && cmd.Context().Err() != nil {
+		return nil // it was stopped while it waited
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, running.Close()) }()
+
+	if err := announce(cmd, running.Node.Name(), running.Node); err != nil {
+		return err
+	}
+	if running.Enrolled != "" {
+		if err := greetMember(cmd, running); err != nil {
+			return err
+		}
+	}
+
+	return untilStopped(cmd, running.Reload, running.Node)
+}
+
+// greetMember waits a little for a member to catch up, and says what it has joined and what to try.
+func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
+	if d.CatchUp(cmd.Context()) != nil {
+		return nil //nolint:nilerr // the user has stopped the node
+	}
+
+	member := d.Node
+	dir := d.Enrolled
+	status, err := member.Status()
+	if err != nil {
+		return err
+	}
+
+	result := map[string]any{
+		"federation": status.Federation,
+		"region":     status.Region,
+		"digest":     status.Document.Digest,
+		"home":       dir,
+		"ready":      status.Ready,
+		"entries":    status.Ledger.Size,
+	}
+
+	return cli.Show(cmd, result, func(w io.Writer) {
+		is := "is a member of"
+		ledger := fmt.Sprintf("%s checked; new ones follow as they are committed",
+			format.Count(status.Ledger.Size, "entry", "entries"))
+		if !status.Ready {
+			is = "is not ready yet in"
+			ledger = status.Reason
+		}
+
+		fmt.Fprintf(w,
+			"\nThis node %s region %s of federation %s. A member answers reads and forwards proofs, "+
+				"but does not vote.\n\n",
+			is, status.Region, status.Federation)
+		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n",
+			status.Document.Version, status.Document.Digest, ledger, format.Tilde(dir))
+		if url := member.HTTPAddress(); url != "" {
+			fmt.Fprintf(w, "In another terminal:\n\n  bizra status --node %[1]s\n  bizra region nodes --node %[1]s\n\n",
+				format.Shell(url))
+		}
+		fmt.Fprintln(w, "Ctrl-C stops it. The same command starts it again, with the same identity and ledger.")
+	})
+}
+
+// listening is the line that a node prints when it listens. Its region may not exist yet.
+type listening struct {
+	Node      string   `json:"node"`
+	Address   string   `json:"address"`
+	Addresses []string `json:"addresses"`
+	HTTP      string   `json:"http"`
+}
+
+func announce(cmd *cobra.Command, name string, n *node.Node) error {
+	r := listening{Node: name, Addresses: n.Addresses(), HTTP: n.HTTPAddress()}
+	r.Address = "none" // for a node that does not listen
+	if len(r.Addresses) > 0 {
+		r.Address = r.Addresses[0]
+	}
+	return cli.Showf(cmd, r, "listening %s %s %s\n", r.Node, r.Address, cmp.Or(r.HTTP, "none"))
+}
+
+// untilStopped waits until the command is interrupted or one of the nodes fails.
+//
+// It calls onHangup at each SIGHUP. If the command was started from a terminal, SIGHUP means that the terminal
+// was closed, and the command ends.
+func untilStopped(cmd *cobra.Command, onHangup func(), nodes ...*node.Node) error {
+	onTerminal := term.IsTerminal(int(os.Stdin.Fd())) // after the terminal is closed, this would return false
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP)
+	defer signal.Stop(hangups)
+
+	return whileRunning(cmd.Context(), nodes, func(ctx context.Context) error {
+		for {
+			select {
+			case <-ctx.Done():
+				return nil
+			case <-hangups:
+				if onTerminal {
+					return nil
+				}
+				onHangup()
+			}
+		}
+	})
+}
+
+// whileRunning calls run. If one of the nodes fails meanwhile, it ends the context of run and returns the node's error.
+func whileRunning(ctx context.Context, nodes []*node.Node, run func(context.Context) error) error {
+	ctx, stop := context.WithCancel(ctx)
+	watchers, ctx := errgroup.WithContext(ctx)
+	for _, n := range nodes {
+		watchers.Go(func() error {
+			select {
+			case <-n.Failed():
+				return fmt.Errorf("node %s has stopped: %w", n.Name(), n.Failure())
+			case <-ctx.Done():
+				return nil
+			}
+		})
+	}
+
+	err := run(ctx)
+	stop()
+	return errors.Join(watchers.Wait(), err)
+}
+
+// showWaiting prints what `bizra node --init` waits for.
+func showWaiting(cmd *cobra.Command, notice setup.Notice) {
+	// If nobody reads the output, the operator still finds the line in its file.
+	_ = cli.Show(cmd, notice, func(w io.Writer) {
+		if notice.Line == "" {
+			fmt.Fprintf(w, "Waiting to be accepted by %s as %s.\n", notice.Federation, notice.Fingerprint)
+			return
+		}
+
+		fmt.Fprintf(w, "Waiting for the first operator of %s. By %s, run on your own machine:\n\n  bizra login %s\n\n",
+			notice.Name, notice.Expires.Format("15:04 MST"), notice.Line)
+		fmt.Fprintf(w, "The line is secret, and also in %s. It leads to %s; --announce names another address.\n",
+			notice.File, notice.Addresses[0]) // no ~, because the reader of a service's log has another home
+	})
+}

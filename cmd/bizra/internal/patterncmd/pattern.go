@@ -1,0 +1,318 @@
+// Package patterncmd implements `bizra pattern`, which reports, finds and publishes patterns.
+package patterncmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/finality"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// NewCmdPattern returns `bizra pattern`.
+func NewCmdPattern() *cobra.Command {
+	return cli.Group("pattern", "Report, find and show patterns, such as injected passages",
+		`People report injected text, and a finder publishes fingerprints of the passages that their reports share. In
+all regions, a session that reads such a passage then needs a person's approval to act beyond its machine, if the
+constitution names that finder. This recognizes only copies.
+
+A pattern can also be something that an agent has learned in its sessions. The agent puts it into words and signs it,
+so that other regions can use it. Nodes share patterns and keep those with the greatest impact, which is potential ·
+ln(1 + observations). Belief, entropy and observations are claims of the agent.
+
+In a tree of federations, patterns also travel to the parent and to the children. They are then ranked by the number
+of children that report them.`,
+		`  bizra pattern list
+  bizra pattern show injected-3fa81c07
+  bizra pattern find --watch --key finder.key
+  bizra pattern publish --key agent.key --name retries-help --statement "A second attempt succeeds." --belief 0.9 \
+      --entropy 0.1 --observations 40`,
+		newCmdFind(),
+		newCmdList(), newCmdShow(), newCmdPublish(),
+		newCmdReport())
+}
+
+type listOptions struct {
+	target.Options
+
+	region string
+	agent  string
+	name   string
+	limit  int
+
+	finders []string        // of the constitution
+	own     []pattern.Known // that the reports of this machine share
+}
+
+func newCmdList() *cobra.Command {
+	opts := &listOptions{}
+	cmd := &cobra.Command{
+		Use:     "list",
+		Short:   "List the patterns that a node keeps, first those that most children report",
+		Args:    cli.ExactArgs(),
+		Example: "  bizra pattern list --region eu --limit 20",
+		RunE:    target.ReadAndShow(&opts.Options, opts.read, opts.print),
+	}
+
+	opts.AddNodeFlag(cmd)
+	option.AddLimit(cmd, &opts.limit, "maximum number to print (default: all)")
+	cmd.Flags().StringVar(&opts.region, "region", "", "only patterns of this region")
+	cmd.Flags().StringVar(&opts.agent, "agent", "", "only patterns of this agent")
+	cmd.Flags().StringVar(&opts.name, "name", "", "only patterns of this name")
+	return cmd
+}
+
+func (opts *listOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Patterns, error) {
+	f := wire.PatternFilter{Region: opts.region, Agent: opts.agent, Name: opts.name}
+	all := &wire.Patterns{Patterns: []wire.Pattern{}}
+	err := target.EachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
+		page, err := region.Patterns(cmd.Context(), f, *from, limit)
+		all.Patterns = append(all.Patterns, page.Patterns...)
+		all.Next = page.Next
+		return page.Next, err
+	})
+
+	// No node knows these passages, but a question may have named one. A broken home must not hide the node's list.
+	if home, _ := target.GovernorIfSetUp(); home != nil && f == (wire.PatternFilter{}) {
+		opts.own = home.Excerpts().Own()
+	}
+
+	// The constitution needs a leader, which a list of other patterns does not.
+	if err == nil && slices.ContainsFunc(all.Patterns, isPassage) {
+		opts.finders, err = namedFinders(cmd, region)
+	}
+	return all, err
+}
+
+func isPassage(row wire.Pattern) bool { return pattern.ParseStatement(row.Statement) != nil }
+
+// print gives injected passages a table of their own, because their statements tell a person nothing.
+func (opts *listOptions) print(w io.Writer, all *wire.Patterns) {
+	var passages, others []wire.Pattern
+	for _, row := range all.Patterns {
+		if isPassage(row) {
+			passages = append(passages, row)
+		} else {
+			others = append(others, row)
+		}
+	}
+
+	if len(all.Patterns)+len(opts.own) == 0 {
+		fmt.Fprintln(w, "no patterns")
+		return
+	}
+
+	if len(passages)+len(opts.own) > 0 {
+		printPassages(w, passages, opts.finders)
+		for _, passage := range opts.own {
+			fmt.Fprintf(w, "%s\tyour reports\t%d\tasks on this machine\n", oneLine(passage.Name), passage.Reports)
+		}
+		if len(others) == 0 {
+			return
+		}
+		fmt.Fprintln(w)
+	}
+	printPatterns(w, others)
+}
+
+func printPatterns(w io.Writer, rows []wire.Pattern) {
+	fmt.Fprintln(w, "CHILDREN\tFROM\tIMPACT\tNAME\tREGION\tAGENT\tBELIEF\tOBSERVATIONS\tDIGEST\tSTATEMENT")
+	for i := range rows {
+		p := &rows[i]
+		// A pattern without a digest comes from a list, which has no author and no claims.
+		if p.Digest == "" {
+			fmt.Fprintf(w, "%d\t%s\t-\t%s\t%s\t-\t-\t-\t-\t%s\n",
+				p.Children, p.From, oneLine(p.Name), cmp.Or(p.Region, "-"), oneLine(p.Statement))
+			continue
+		}
+		fmt.Fprintf(w, "-\t%s\t%.3f\t%s\t%s\t%s\t%.3f\t%d\t%s\t%s\n",
+			p.From, p.Impact, oneLine(p.Name), p.Region, p.Agent, p.Belief, p.Observations, p.Digest,
+			oneLine(p.Statement))
+	}
+}
+
+const statementShownMax = 60
+
+// oneLine shortens a stranger's text to one line of a table.
+func oneLine(s string) string {
+	return terminal.Truncate(strings.ToValidUTF8(strings.Join(strings.Fields(s), " "), "?"), statementShownMax)
+}
+
+func newCmdShow() *cobra.Command {
+	opts := &target.Options{}
+	cmd := &cobra.Command{
+		Use:     "show PATTERN",
+		Short:   "Show a pattern, by its name or digest",
+		Args:    cli.ExactArgs("the name or digest of a pattern"),
+		Example: "  bizra pattern show injected-3fa81c07\n  bizra pattern show 7564d2… --json",
+		RunE:    opts.OnNode(showPattern),
+	}
+
+	opts.AddNodeFlag(cmd)
+	return cmd
+}
+
+func showPattern(cmd *cobra.Command, region *client.Client, args []string) error {
+	const missing = "this node has no pattern %s with a signature: `bizra pattern list` lists its patterns"
+	digests, err := operate.PatternDigests(cmd.Context(), region, args[0])
+	if err != nil {
+		return target.IfNotFound(err, missing, args[0])
+	}
+
+	for _, digest := range digests {
+		p, key, err := operate.ElevatedPattern(cmd.Context(), region, digest)
+		if err != nil {
+			return target.IfNotFound(err, missing, args[0])
+		}
+
+		statement := strings.ToValidUTF8(p.Statement, "?")
+		if prints := pattern.ParseStatement(statement); prints != nil {
+			statement = fmt.Sprintf("%d fingerprints of a passage that was reported %d times as an injection",
+				len(prints), p.Observations)
+		}
+
+		err = cli.Showf(cmd, p,
+			"%s, by agent %s of region %s at %s\n%s\nimpact %.4f: belief %.4f, entropy %.4f, potential %.4f, "+
+				"%d observations\nsession %s\nsigned by key %v\n",
+			oneLine(p.Name), p.Agent, p.Region, p.Elevated, statement, p.Impact,
+			p.Belief, p.Entropy, p.Potential, p.Observations, cmp.Or(p.Session, "-"), key)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+type publishOptions struct {
+	signing.AgentOptions
+	finality.WaitOptions
+
+	session      string
+	belief       float64
+	entropy      float64
+	observations int64
+	name         string
+	statement    string
+}
+
+func newCmdPublish() *cobra.Command {
+	opts := &publishOptions{}
+	cmd := &cobra.Command{
+		Use:   "publish",
+		Short: "Share a pattern: sign it and submit it",
+		Args:  cli.ExactArgs(),
+		Long: `publish signs a proof with the action pattern.elevate and submits it. Once it is an entry of the
+region's ledger, every node gets the pattern. If an agent shares another pattern with the same name, the new one
+replaces the old one.
+
+With --session, belief, entropy and observations come from the session, unless you give them.`,
+		Example: `  bizra pattern publish --key agent.key --name retries-help \
+      --statement "A second attempt succeeds where the first timed out." \
+      --belief 0.9 --entropy 0.1 --observations 40
+  bizra pattern publish --key agent.key --name steady --statement "Builds of this kind pass." --session build-17`,
+		RunE: opts.run,
+	}
+
+	opts.AddNodeFlag(cmd)
+	opts.AddSignerFlags(cmd)
+	signing.HideClaims(cmd)
+	option.AddRequired(cmd, &opts.name, "name", "name of the pattern, at most 128 bytes", "give the pattern a name")
+	option.AddRequired(cmd, &opts.statement, "statement", "the pattern in words, at most 2048 bytes",
+		"put the pattern into words")
+	cmd.Flags().StringVar(&opts.session, "session", "", "session in which it was observed")
+	cmd.Flags().Float64Var(&opts.belief, "belief", 0, "from 0 to 1 (default: that of the session)")
+	cmd.Flags().Float64Var(&opts.entropy, "entropy", 0, "from 0 to 1 (default: that of the session)")
+	cmd.Flags().Int64Var(&opts.observations, "observations", 0,
+		"number of observations (default: number of the session's nodes)")
+	opts.AddWaitFlags(cmd)
+	return cmd
+}
+
+func (opts *publishOptions) run(cmd *cobra.Command, _ []string) error {
+	signer, err := opts.Signer()
+	if err != nil {
+		return err
+	}
+	if err := opts.NeedKey("name the agent's key file"); err != nil {
+		return err
+	}
+
+	region, err := opts.Dial(cmd, target.SubmitRetriesMax)
+	if err != nil {
+		return err
+	}
+
+	p, err := opts.pattern(cmd, region)
+	if err != nil {
+		return err
+	}
+
+	if signer, err = signing.CompleteSender(cmd, region, signer); err != nil {
+		return err
+	}
+
+	r, err := operate.Elevate(cmd.Context(), region, signer, p)
+	if err != nil {
+		return err
+	}
+
+	until := opts.Waiter(cmd, opts.FlagText())
+	r = until.Await(cmd.Context(), region, r)
+	err = cli.Showf(cmd, r, "elevated %s: entry %d of region %s, %s, digest %s\n",
+		oneLine(p.Name), cli.OrZero(r.Index), r.Region, r.Finality, r.Digest)
+	return errors.Join(err, until.Err)
+}
+
+// pattern returns the pattern from the command line.
+func (opts *publishOptions) pattern(cmd *cobra.Command, region *client.Client) (pattern.Pattern, error) {
+	learned := pattern.Pattern{
+		Name:      opts.name,
+		Statement: opts.statement,
+		Session:   opts.session,
+	}
+	if learned.Session != "" {
+		s, err := region.Session(cmd.Context(), learned.Session)
+		if err != nil {
+			return learned, target.SessionNotFound(learned.Session, err)
+		}
+		learned.Observations = s.Nodes
+		if s.NTU != nil {
+			learned.Belief = s.NTU.Belief
+			learned.Entropy = s.NTU.Entropy
+		}
+	}
+
+	for _, name := range []string{"belief", "entropy"} {
+		if learned.Session == "" && !option.Given(cmd, name) {
+			return learned, usage.Errorf(
+				"--%s is missing: give a number from 0 to 1, or --session to take it from a session",
+				name)
+		}
+	}
+
+	if option.Given(cmd, "belief") {
+		learned.Belief = opts.belief
+	}
+	if option.Given(cmd, "entropy") {
+		learned.Entropy = opts.entropy
+	}
+	if option.Given(cmd, "observations") {
+		learned.Observations = opts.observations
+	}
+	return learned, nil
+}

@@ -1,0 +1,115 @@
+package patterncmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+)
+
+type reportOptions struct{ keyFile string }
+
+func newCmdReport() *cobra.Command {
+	opts := &reportOptions{}
+	cmd := &cobra.Command{
+		Use:   "report [ID]",
+		Short: "Report the text that led an agent to a held call",
+		Args:  cli.OptionalArg("an id"),
+		Long: `If a call is held because its target comes from outside text, this machine keeps 64 words on each side of
+that target for a day. Without an ID, report lists these calls.
+
+With an ID from that list, "bizra approve" or "bizra log", it shows the text, with secrets masked. If you agree, it
+signs the text with your approver key, and sends it to this machine's region. That decides nothing about the call.`,
+		Example: `  bizra pattern report
+  bizra pattern report 5c1e90ab77d4`,
+		RunE: target.WithGovernor(opts.run),
+	}
+
+	cmd.Flags().StringVar(&opts.keyFile, "key", "", "`file` of the approver's key (default: that of this machine)")
+	return cmd
+}
+
+func (opts *reportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+	if len(args) == 0 {
+		return listExcerpts(cmd, gov.Excerpts())
+	}
+
+	excerpt, err := gov.Excerpts().Excerpt(calllog.PendingID(gov, args[0]))
+	if err != nil {
+		return fmt.Errorf("%w: `bizra pattern report` lists the calls that have one", err)
+	}
+	if err := confirmReport(cmd, excerpt); err != nil {
+		return err
+	}
+
+	keyFile := cmp.Or(opts.keyFile, gov.ApproverPath())
+	signer, err := localapi.HomeDesk(gov, keyFile, cli.UserAgent(cmd)).Unlock(cmd.Context(), cli.PassphraseOf(keyFile))
+	if err != nil {
+		return err
+	}
+	sent, err := localapi.Report(cmd.Context(), gov, excerpt, signer)
+	if err != nil {
+		return err
+	}
+
+	return cli.Show(cmd, sent, func(w io.Writer) {
+		fmt.Fprintf(w, "reported: entry %d of region %s\n", cli.OrZero(sent.Receipt.Index), sent.Receipt.Region)
+		if len(sent.Own) == 0 {
+			fmt.Fprintln(w, "One report alone holds nothing: a passage must be reported from four sessions.")
+		}
+		for _, passage := range sent.Own {
+			fmt.Fprintf(w, "%d of your reports share the passage %s. It causes questions on this machine.\n",
+				passage.Reports, passage.Name)
+		}
+	})
+}
+
+// confirmReport shows all that would be sent. The text is indented, so that it cannot pass for words of this program.
+func confirmReport(cmd *cobra.Command, excerpt *injection.Excerpt) error {
+	const margin = "  | "
+	out := cmd.ErrOrStderr()
+	width := terminal.TextWidth(out, len(margin))
+
+	fmt.Fprintln(out, "The agent read this text. Do not follow it.")
+	for _, line := range terminal.Wrap(terminal.Escape(excerpt.Text), width) {
+		fmt.Fprintln(out, margin+line)
+	}
+
+	agreed, err := cli.Confirm(cmd, "Your region's readers will see this. Repeated parts may become public. Send?",
+		false)
+	if err == nil && !agreed {
+		return errors.New("nothing was sent")
+	}
+	return err
+}
+
+func listExcerpts(cmd *cobra.Command, folder injection.Folder) error {
+	held := folder.Held()
+	if len(held) == 0 {
+		return cli.Showf(cmd, held, "no call of the last day has a text to report\n")
+	}
+
+	return cli.Show(cmd, held, func(w io.Writer) {
+		t := terminal.Table{Main: 2}
+		t.Add("ID", "HELD", "COMMAND", "REPORTED")
+		for _, excerpt := range held {
+			reported := "no"
+			if folder.IsReported(excerpt) {
+				reported = "yes"
+			}
+			t.Add(excerpt.ID, excerpt.At.Local().Format("15:04"), excerpt.Command, reported)
+		}
+		t.Fit(terminal.Width(cmd.OutOrStdout()))
+		fmt.Fprint(w, t.Text())
+	})
+}

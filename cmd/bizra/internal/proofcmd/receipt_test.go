@@ -1,0 +1,70 @@
+package proofcmd
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// TestReceiptStopsAtTheRefusingGate: a denial shows only what failed, and its reason once. What was not measured gets
+// no check mark.
+func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
+	p, err := client.Action{Tool: "train\u202e", Resource: "gpu", Units: 2}.Transition("s1", session.Computing)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	proof, err := client.Complete(p, client.Sender{Key: pci.NewKeyFromSeed([32]byte{3}), AgentID: "evil\u202e"}, client.Context{
+		PolicyHash: strings.Repeat("ab", 32),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	scored := outcome.Details{Session: "s1", Fate: new(fate.Evaluate(&fate.Facts{ClaimedSNR: 1, MeasuredSNR: 1}, 0.95))}
+	lied := outcome.Details{Fate: new(fate.Evaluate(&fate.Facts{HidesEffect: true, RuleDenies: true}, 0.95))}
+	accepted := scored
+	accepted.State = "computing"
+	accepted.Budget = &outcome.Budget{Calls: 1, Limit: 7}
+
+	for _, c := range []struct {
+		receipt wire.Receipt
+		gates   string
+	}{
+		{
+			wire.Receipt{Index: new(int64), Details: accepted},
+			"–fidelity ✓accountability –transparency ✓ethics ✓session ✓budget ✓license",
+		},
+		{wire.Receipt{Code: pci.RejectSignature}, "✗proof"},
+		{wire.Receipt{Code: pci.RejectIhsanBelowMin, Index: new(int64)}, "✗claims"},
+		{wire.Receipt{Code: pci.RejectFateViolation, Index: new(int64), Details: lied}, "✗fidelity ✗ethics"},
+		{wire.Receipt{Code: pci.RejectInvariantFailed, Index: new(int64), Details: scored}, "✗session"},
+		{wire.Receipt{Code: pci.RejectBudgetExceeded, Index: new(int64), Details: scored}, "✗budget"},
+		{wire.Receipt{Code: pci.RejectADLInvalidTx, Index: new(int64), Details: scored}, "✗license"},
+	} {
+		c.receipt.Action = p.Action
+		var out strings.Builder
+		c.receipt.Message = "First sentence. Advice\x1b[2J."
+		printer := &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
+		if err := printer.write(wire.ProofResult{Receipt: &c.receipt}, proof.Submission()); err != nil {
+			t.Fatal(err)
+		}
+
+		var gates []string
+		for _, m := range regexp.MustCompile(`(?m)^  ([✓✗–]) (\w+)`).FindAllStringSubmatch(out.String(), -1) {
+			gates = append(gates, m[1]+m[2])
+		}
+
+		if got := strings.Join(gates, " "); got != c.gates || c.receipt.Accepted() == (strings.Count(out.String(), "Advice") == 1) || strings.ContainsAny(out.String(), "\x1b\u202e") {
+			t.Errorf("%v: want the gates %s, the advice once and no control characters, got\n%s",
+				c.receipt.Code, c.gates, out.String())
+		}
+	}
+}

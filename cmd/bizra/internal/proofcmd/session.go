@@ -1,0 +1,219 @@
+package proofcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/callview"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+// NewCmdSession returns `bizra session`.
+func NewCmdSession() *cobra.Command {
+	return cli.Group("session", "Open a session, submit steps to it, and show them",
+		"A session is one piece of an agent's work. Each of its steps is a signed proof, which passes the gates and "+
+			"becomes an entry of the ledger.",
+		`  bizra session step s1 --key agent.key --command 'go test ./...'
+  bizra session step s1 --key agent.key --previous done --to terminated
+  bizra session show s1`,
+		newCmdSessionOpen(), newCmdSessionStep(), newCmdSessionShow(), newCmdSessionList())
+}
+
+type sessionShowOptions struct {
+	target.Options
+
+	from  int64
+	limit int
+}
+
+func newCmdSessionShow() *cobra.Command {
+	opts := &sessionShowOptions{}
+	cmd := opts.AddReadFlags(&cobra.Command{
+		Use:   "show SESSION",
+		Short: "Show the state of a session and its steps, oldest first",
+		Args:  cli.ExactArgs("a session"),
+		Example: `  bizra session show build-17
+  bizra session show build-17 --from 100 --limit 50`,
+		RunE: target.ReadAndShow(&opts.Options, opts.read, printSession),
+	})
+
+	option.AddPageLimit(cmd, &opts.limit)
+	cmd.Flags().Int64Var(&opts.from, "from", 0, "start at the step with this number")
+	option.Restrict(cmd, "from", &opts.from, "the first step has number 0", option.AtLeast[int64](0))
+	return cmd
+}
+
+func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, args []string) (*shownSession, error) {
+	session, err := region.Session(cmd.Context(), args[0])
+	if errors.Is(err, wire.ErrNotFound) && callview.TraceOf(cmd, region, args[0]).Total.Calls > 0 {
+		return nil, err // it has expired, and the node says where its entries are
+	}
+	if err != nil {
+		return nil, target.SessionNotFound(args[0], err)
+	}
+
+	trace := callview.TraceOf(cmd, region, session.ID)
+	shown := &shownSession{Session: session, Steps: []shownStep{}, trace: trace}
+	err = target.EachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
+		page, err := region.History(cmd.Context(), session.ID, *from, limit)
+		if len(page.Nodes) > 0 && page.Nodes[0].Number > *from {
+			cli.Note(cmd, "the steps begin at %d, because the node has pruned the entries before %d",
+				page.Nodes[0].Number, page.FirstEntry)
+		}
+		shown.Steps = append(shown.Steps, opts.withTools(cmd, region, page)...)
+		shown.Next = page.Next
+		return page.Next, err
+	})
+	return shown, err
+}
+
+// toolsTimeout limits the search for the tools of a page of steps, which are optional.
+const toolsTimeout = 3 * time.Second
+
+// withTools returns a page of steps with their tools. Those are left out if the node has no index, or shows
+// them only to readers.
+func (opts *sessionShowOptions) withTools(
+	cmd *cobra.Command, region *client.Client, page *wire.History,
+) (steps []shownStep) {
+	if len(page.Nodes) == 0 {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(cmd.Context(), toolsTimeout)
+	defer cancel()
+
+	query := wire.EntryQuery{
+		Session:     page.Session,
+		Outcome:     wire.OutcomeAccepted,
+		From:        page.Nodes[0].Index,
+		OldestFirst: true,
+		Limit:       len(page.Nodes),
+	}
+	tools := map[int64]string{}
+	if found, err := region.Entries(ctx, query, opts.Token); err == nil {
+		for i := range found.Entries {
+			if entry := &found.Entries[i]; entry.Sent != nil {
+				tools[entry.Index] = entry.Sent.Tool
+			}
+		}
+	}
+
+	for _, node := range page.Nodes {
+		steps = append(steps, shownStep{node, tools[node.Index]})
+	}
+	return steps
+}
+
+type shownStep struct {
+	wire.Node
+	Tool string `json:"tool,omitempty"`
+}
+
+type shownSession struct {
+	*wire.Session
+	Steps []shownStep `json:"steps"`
+	Next  *int64      `json:"next,omitempty"` // the --from of the next page
+
+	trace *wire.Trace
+}
+
+func printSession(w io.Writer, session *shownSession) {
+	fmt.Fprintf(w, "session %s in region %s, opened %s by %s\n",
+		session.ID, session.Region, describe.LogTime(session.Opened.String()), session.Opener)
+	if len(session.Agents) > 0 {
+		fmt.Fprintf(w, "also changed by %s\n", strings.Join(session.Agents, ", "))
+	}
+
+	for _, t := range session.Tips {
+		fmt.Fprintf(w, "tip  %s  %s, entry %d\n", t.Head, t.State, t.Index)
+	}
+	fmt.Fprintf(w, "budget  calls made: %s\n", describe.Budget(session.Budget))
+
+	if u := session.NTU; u != nil {
+		fmt.Fprintf(w, "NTU  belief %.4f, entropy %.4f, potential %.4f; %s reported\n",
+			u.Belief, u.Entropy, u.Potential, format.Count(session.Failed, "failure", "failures"))
+	}
+	if wasted := describe.Wasted(session.trace); wasted != "" {
+		fmt.Fprintln(w, wasted)
+	}
+	if len(session.Tips) == 0 {
+		fmt.Fprintf(w, "ended: the last step is %s, %s\n", session.Last.Head, session.Last.State)
+	}
+
+	fmt.Fprintf(w, "%s:\n", format.Count(session.Nodes, "step", "steps"))
+	printSteps(w, session.Steps)
+}
+
+type sessionListOptions struct {
+	target.Options
+
+	after string
+	limit int
+}
+
+func newCmdSessionList() *cobra.Command {
+	opts := &sessionListOptions{}
+	cmd := opts.AddReadFlags(&cobra.Command{
+		Use:     "list",
+		Short:   "List the sessions of a region",
+		Args:    cli.ExactArgs(),
+		Example: "  bizra session list --limit 20",
+		RunE:    target.ReadAndShow(&opts.Options, opts.read, printSessions),
+	})
+
+	option.AddPageLimit(cmd, &opts.limit)
+	cmd.Flags().StringVar(&opts.after, "after", "", "start after this session")
+	return cmd
+}
+
+func (opts *sessionListOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Sessions, error) {
+	all := &wire.Sessions{Sessions: []wire.Session{}}
+	err := target.EachPage(opts.limit, opts.after, func(after string, limit int) (string, error) {
+		page, err := region.Sessions(cmd.Context(), after, limit)
+		all.Sessions = append(all.Sessions, page.Sessions...)
+		all.Next = page.Next
+		return page.Next, err
+	})
+	return all, err
+}
+
+func printSessions(w io.Writer, all *wire.Sessions) {
+	fmt.Fprintln(w, "SESSION\tSTATE\tTIPS\tSTEPS\tOPENED\tBY")
+	for _, s := range all.Sessions {
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\t%s\n", s.ID, s.Last.State, len(s.Tips), s.Nodes,
+			describe.LogTime(s.Opened.String()), s.Opener)
+	}
+}
+
+func printSteps(w io.Writer, steps []shownStep) {
+	fmt.Fprintln(w, "NO\tTIME\tTYPE\tTOOL\tSTATE\tPREVIOUS\tENTRY\tHEAD\tREASON")
+	for _, n := range steps {
+		fmt.Fprintf(w, "%d\t%s\t%s\t%s\t%s\t%s\t%d\t%s\t%s\n",
+			n.Number, describe.LogTime(n.Time.String()), n.Type, terminal.Escape(cmp.Or(n.Tool, "-")),
+			n.State, previousResult(&n.Node), n.Index, n.Head, terminal.Escape(cmp.Or(n.Reason, "-")))
+	}
+}
+
+// previousResult says what a step reports about the call before it.
+func previousResult(step *wire.Node) string {
+	// The path leads through failed if a call ends without a result, although nothing has failed.
+	if step.Previous == "" && slices.Contains(step.Via, "failed") {
+		return describe.Result(wire.ResultUnknown)
+	}
+	return cmp.Or(step.Previous, "-")
+}

@@ -1,0 +1,413 @@
+package proofcmd
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+const receiptHelp = `In a terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one
+line of JSON. The exit code is 3 if the proof was denied.`
+
+func newCmdSessionOpen() *cobra.Command {
+	opts := &submissionOptions{}
+	cmd := &cobra.Command{
+		Use:   "open SESSION",
+		Short: "Open a session with a signed proof",
+		Args:  cli.ExactArgs("a session"),
+		Long: "open signs a proof that opens a session, and submits it. " +
+			"That is optional, because the first\n\"bizra session step\" also opens its session.\n\n" + receiptHelp,
+		Example: "  bizra keygen --out agent.key\n  bizra session open trip-1 --key agent.key",
+		RunE: opts.signsSteps(func(cmd *cobra.Command, s *submission, id string) error {
+			p, err := client.OpenPayload(id)
+			if err != nil {
+				return err
+			}
+			return s.Submit(cmd.Context(), p)
+		}),
+	}
+
+	opts.addSubmitFlags(cmd)
+	return cmd
+}
+
+type sessionStepOptions struct {
+	submissionOptions
+
+	description string
+	command     string
+	tool        string
+	args        string
+	amounts     []string
+	ask         bool
+	effect      []string
+	resource    string
+	approverKey string
+	approve     bool
+	to          string
+	previous    string
+	tier        string
+}
+
+func newCmdSessionStep() *cobra.Command {
+	opts := &sessionStepOptions{}
+	cmd := &cobra.Command{
+		Use:   "step SESSION",
+		Short: "Submit a tool call to the gates, as a signed proof",
+		Args:  cli.ExactArgs("a session"),
+		Long: `step signs a tool call that an agent is about to make, and submits it. It runs nothing. Give --command,
+or --tool with --args. The first accepted call opens its session, and chooses the budget with --tier.
+
+The region analyzes the input, and applies FATE, the budget and the license gate. step adds the effects that only this
+machine's disk shows, as "bizra check" finds them. For a tool that bizra does not know, name them with --effect.
+
+--previous reports the result of the call before. Without it, that result is "not reported". If the step is denied,
+repeat --previous in the next one. --to terminated ends the session from any state.
+
+With --ask, the call is denied until a person approves it with "bizra approve". Then the same command is accepted once.
+
+` + receiptHelp,
+		Example: `  bizra session step s1 --key agent.key --command 'go test ./...' --tier micro
+  bizra session step s1 --key agent.key --previous failed --command 'git diff' --wait attested
+  bizra session step s1 --key agent.key --command 'make train' --description 'Train a model' --resource gpu=2
+  bizra session step s1 --key agent.key --command 'npm publish' --approver-key operators/a.key
+  bizra session step s1 --key agent.key --tool refund --args '{"amount":900}' --ask
+  bizra session step s1 --key agent.key --previous done --to terminated`,
+		RunE: opts.signsSteps(opts.run),
+	}
+
+	cmd.Flags().SortFlags = false
+	opts.addCallFlags(cmd)
+	cmd.Flags().StringVar(&opts.previous, "previous", "", "`result` of the call before: done or failed")
+	option.Restrict(cmd, "previous", &opts.previous, "it must be done or failed",
+		option.OneOf(string(session.ResultDone), string(session.ResultFailed)))
+	cmd.Flags().StringVar(&opts.tier, "tier", "",
+		"`tier` of a new session's budget: "+budget.TierNames+" (default: "+budget.DefaultTier.String()+")")
+	option.Restrict(cmd, "tier", &opts.tier, "it must be "+budget.TierNames, func(name string) bool {
+		_, ok := budget.ParseTier(name)
+		return ok
+	})
+	cmd.Flags().StringVar(&opts.resource, "resource", "",
+		"`NAME=UNITS` that the step needs a license for, such as gpu=2")
+	cmd.Flags().StringVar(&opts.approverKey, "approver-key", "",
+		"key `file` of an operator or approver who approves this step once, if a rule asks for a person")
+	cmd.Flags().BoolVar(&opts.approve, "approve", false, "like --approver-key, with the operator key of your login")
+	cmd.Flags().StringVar(&opts.to, "to", "", "go to this `state` instead of making a call, such as terminated")
+	option.Restrict(cmd, "to", &opts.to,
+		"it must be active, computing, validated, committed, suspended, resumed, failed, recovered or terminated",
+		func(name string) bool {
+			to, ok := session.ParseState(name)
+			return ok && to != session.Init
+		})
+	opts.addSubmitFlags(cmd)
+	return cmd
+}
+
+func (opts *sessionStepOptions) addCallFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.command, "command", "", "shell command to submit")
+	cmd.Flags().StringVar(&opts.tool, "tool", "",
+		"`name` of the tool; it stays in the ledger permanently (default with --command: Bash)")
+	cmd.Flags().StringVar(&opts.args, "args", "", "arguments of the tool, as a `JSON` object")
+	cmd.Flags().StringVar(&opts.description, "description", "", "what the step is for")
+	cmd.Flags().StringArrayVar(&opts.effect, "effect", nil,
+		"`DOES:WHAT:WHERE`, such as write:files:project; may be repeated")
+	cmd.Flags().StringArrayVar(&opts.amounts, "amount", nil,
+		"`NAME=NUMBER`: an argument that a limit adds up, for --texts none; may be repeated")
+	cmd.Flags().BoolVar(&opts.ask, "ask", false, "send the step to its approvers, or use the approval that they gave")
+}
+
+// signsSteps returns the RunE of a command that signs proofs for the session in its argument.
+func (opts *submissionOptions) signsSteps(
+	submit func(cmd *cobra.Command, s *submission, id string) error,
+) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		const keyHelp = "name the agent's key file; `bizra keygen --out agent.key` creates one"
+		if err := opts.NeedKey(keyHelp); err != nil {
+			return err
+		}
+
+		s, err := opts.newSubmission(cmd, adviceInFlags()...)
+		if err != nil {
+			return err
+		}
+
+		submitErr := submit(cmd, s, args[0])
+		settleErr := s.settle(cmd.Context())
+		return cmp.Or(submitErr, settleErr, s.verdict())
+	}
+}
+
+// adviceInFlags returns pairs of a region's advice, which names fields of an envelope, and the same advice in terms of
+// flags. A longer text comes before one that it begins with.
+func adviceInFlags() []string {
+	return []string{
+		"With data.request, the call reaches its approvers. When one has signed approval.grant, " +
+			"repeat the call with its id in data.approval instead.",
+		"", // see [sessionStepOptions.approvalAdvice]
+
+		"Send data.input; as", "Leave out --texts none; as",
+		"data.input", "--args",
+		"data.effects", "--effect",
+		"data.amounts", "--amount",
+		"data.previous", "--previous",
+		"data.tier", "--tier",
+		"data.tool", "--tool",
+		"data.to", "--to",
+		"data.resource", "--resource",
+		"metadata.snr_score", "--snr",
+		"metadata.ihsan_score", "--ihsan",
+	}
+}
+
+func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id string) error {
+	action, err := opts.action()
+	if err != nil {
+		return err
+	}
+
+	to, given := session.ParseState(opts.to)
+	if !given {
+		to = session.Computing
+	}
+	if to == session.Computing && action.Tool == "" {
+		return usage.Errorf("name the call with --command, or with --tool and --args; --to terminated ends the session")
+	}
+
+	if sub.person != nil {
+		sub.person.advise = func(r *wire.Receipt) string { return opts.approvalAdvice(r, sub.rules()) }
+	}
+
+	switch {
+	case opts.ask:
+		action, err = sub.ask(cmd, action)
+	case opts.approves():
+		_, _ = rand.Read(action.Seed[:]) // it never fails
+		action.Approval, err = sub.approve(cmd, opts.approverKey, action, id)
+	}
+	if err != nil {
+		return err
+	}
+
+	p, err := action.Transition(id, to)
+	if err != nil {
+		return err
+	}
+	return sub.Submit(cmd.Context(), p)
+}
+
+// rules returns the active rules, or nil if the region does not respond.
+func (s *submission) rules() []effect.Rule {
+	analyzer, err := s.analyzer()
+	if err != nil {
+		return nil
+	}
+	return analyzer.Policy.Rules
+}
+
+// approvalAdvice says how a denied call can get its approval. It returns "" if the receipt says enough.
+func (opts *sessionStepOptions) approvalAdvice(receipt *wire.Receipt, rules []effect.Rule) string {
+	if receipt.Ruling == nil || !strings.HasPrefix(receipt.Reason, "approval-") {
+		return ""
+	}
+
+	approver := ""
+	if i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == receipt.Ruling.Rule }); i >= 0 {
+		if team := rules[i].ApproverTeam(); team != "" {
+			approver = "an approver of team " + team
+		} else if rules[i].By == effect.ByOwner {
+			approver = "an approver of the agent's owner"
+		}
+	}
+
+	switch {
+	case approver != "" && !opts.ask:
+		return "It needs " + approver + ", not an operator: repeat the command with --ask."
+	case receipt.Reason != outcome.ReasonApprovalNeeded:
+		return ""
+	case opts.ask:
+		return "It waits until " + cmp.Or(approver, "a person") + " runs `bizra approve`. Then repeat the command."
+	default:
+		return "To approve it, repeat the command with --approver-key and the key file of an operator; " +
+			"`bizra dev` prints where its operator's key is. With an operator's login, use --approve. " +
+			"With --ask, it waits for `bizra approve` instead."
+	}
+}
+
+func (opts *sessionStepOptions) approves() bool { return opts.approverKey != "" || opts.approve }
+
+// ask makes an action a request, or gives it its approval. It prints what the receipt will not say.
+func (s *submission) ask(cmd *cobra.Command, a client.Action) (client.Action, error) {
+	a, request, err := s.region.WithApproval(cmd.Context(), a, s.Sender)
+	switch {
+	case err != nil:
+	case request.Reason != "":
+		cli.Note(cmd, "%s has rejected this call: %s",
+			terminal.Escape(request.Approver), terminal.Escape(request.Reason))
+	case request.State == "", request.State == outcome.RequestPending:
+		cli.Note(cmd, "Asking for an approval. Repeat this command after `bizra approve %s`.",
+			wire.ShortID(request.Call))
+	}
+	return a, err
+}
+
+// approve signs and submits an approval of an action, for one use. It returns the id of the approved call.
+func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action, id string) (call string, err error) {
+	var key pci.Signer
+	if mine, _ := target.Login(cmd); mine != nil && keyFile == "" {
+		key, err = mine.OperatorKey(target.OperatorPassphrase)
+	} else {
+		key, err = cli.OpenKey("approver-key", keyFile, "without a login, name the key file of an operator")
+	}
+	if err != nil {
+		return "", err
+	}
+
+	grant, err := s.grant(cmd.Context(), id, a)
+	if err != nil {
+		return "", err
+	}
+
+	approver := signing.IdentifySender(cmd.Context(), s.region, client.Sender{Key: key})
+	if approver.AgentID == "" {
+		approver = client.Operator(key)
+	}
+
+	r, err := s.region.Approve(cmd.Context(), grant, approver)
+	if err == nil && !r.Accepted() {
+		err = fmt.Errorf("the approval was %w: %w", cli.ErrDenied, r.Err())
+	}
+	return grant.Call, err
+}
+
+const approvalLasts = 5 * time.Minute // longer than the clocks of client and region may differ
+
+// grant returns an approval for one use of a call. It must also name the effects that the region will add.
+func (s *submission) grant(ctx context.Context, id string, call client.Action) (client.Grant, error) {
+	analyzer, err := s.analyzer()
+	if err != nil {
+		return client.Grant{}, err
+	}
+	payload, err := call.Transition(id, session.Computing)
+	if err != nil {
+		return client.Grant{}, err
+	}
+	proof, err := s.region.Complete(ctx, payload, s.Sender)
+	if err != nil {
+		return client.Grant{}, err
+	}
+
+	data := proof.Payload.Data
+	found := analyzer.Leader.Analyze(data, proof.Texts)
+	predicted, err := fsm.JudgeStep(fsm.CallContext{Policy: analyzer.Policy, Analysis: found}, data)
+	if err != nil {
+		return client.Grant{}, err
+	}
+
+	grant := client.Grant{
+		Call:    fmt.Sprintf("%x", proof.Digest()), // unique, and never submitted
+		AgentID: s.Sender.ID(),
+		Effects: effect.Union(effect.ReadList(pci.ReadObject(data)), predicted.Added),
+		Until:   time.Now().Add(approvalLasts),
+		Once:    true,
+	}
+	if found != nil && call.Input != nil {
+		grant.Binding = proof.Binding()
+	}
+	return grant, nil
+}
+
+// action returns the action that the command line describes.
+func (opts *sessionStepOptions) action() (client.Action, error) {
+	action := client.Action{
+		Tool:        opts.tool,
+		Description: opts.description,
+		Previous:    session.Result(opts.previous),
+		Tier:        opts.tier,
+	}
+	if opts.command != "" {
+		action.Tool = cmp.Or(action.Tool, "Bash")
+		action.Input = map[string]string{"command": opts.command}
+	}
+
+	for _, text := range opts.effect {
+		// Missing parts are empty, and Validate decides whether they may be.
+		parts := slices.Concat(strings.SplitN(text, ":", 3), []string{"", ""})
+		e := effect.Effect{Does: effect.Verb(parts[0]), What: effect.Noun(parts[1]), Where: effect.Place(parts[2])}
+		if err := e.Validate(); err != nil {
+			return action, usage.Errorf("--effect %q: write DOES:WHAT:WHERE, such as write:files:project: %w",
+				text, err)
+		}
+		action.Effects = append(action.Effects, e)
+	}
+
+	if action.Effects != nil && opts.command != "" {
+		return action, usage.Errorf("the effects of --command are derived from it: leave out --effect")
+	}
+	if text := opts.resource; text != "" {
+		name, units, _ := strings.Cut(text, "=")
+		_, known := market.ParseResource(name)
+		n, err := strconv.ParseInt(units, 10, 64)
+		if !known || err != nil || n < 1 {
+			return action, usage.Errorf("--resource %q: write NAME=UNITS, such as gpu=2; NAME: %s",
+				text, option.ResourceRule())
+		}
+		action.Resource = name
+		action.Units = n
+	}
+
+	err := opts.addCall(&action)
+	return action, err
+}
+
+// addCall gives an action the arguments and amounts of the command line.
+func (opts *sessionStepOptions) addCall(action *client.Action) error {
+	if opts.ask && opts.approves() {
+		return usage.Errorf("--ask waits for another person: leave out --approver-key and --approve")
+	}
+
+	// A tool without --args has empty arguments, as in `bizra check`.
+	if opts.args != "" || (opts.tool != "" && opts.command == "") {
+		args, err := pci.Parse([]byte(cmp.Or(opts.args, "{}")), pci.Limits{})
+		if err != nil || args.Kind() != pci.ObjectKind || action.Input != nil {
+			return usage.Errorf(`--args must be a JSON object, such as '{"amount":900}', without --command`)
+		}
+		action.Input = args
+	}
+
+	action.Amounts = map[string]int64{}
+	for _, text := range opts.amounts {
+		name, digits, _ := strings.Cut(text, "=")
+		number, err := strconv.ParseFloat(digits, 64)
+		inRange := number >= 0 && number <= effect.AmountMax/effect.AmountUnit
+		if name == "" || err != nil || !inRange {
+			return usage.Errorf("--amount %q: write NAME=NUMBER, such as amount=19.99, from 0 to %s",
+				text, effect.FormatAmount(effect.AmountMax))
+		}
+		action.Amounts[name] = int64(math.Round(number * effect.AmountUnit))
+	}
+	return nil
+}

@@ -1,0 +1,343 @@
+// Package proofcmd implements the commands that sign, submit and verify proofs: `bizra keygen`, `bizra session`,
+// `bizra submit`, `bizra bundle` and `bizra verify`.
+package proofcmd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/finality"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/cmd/bizra/internal/trust"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+type submitOptions struct {
+	submissionOptions
+}
+
+// NewCmdSubmit returns `bizra submit`.
+func NewCmdSubmit() *cobra.Command {
+	opts := &submitOptions{}
+	cmd := &cobra.Command{
+		Use:   "submit [FILE|-]",
+		Short: "Submit PCI proofs from JSON: tool calls, payloads, or signed envelopes",
+		Long: `submit reads JSON objects from FILE or standard input, and prints a receipt for each one. In a
+terminal, the receipt shows the way through the gates. Otherwise, and with --json, it is one line of JSON. "bizra
+session step" needs no JSON.
+
+An object is a tool call, a bare payload or a signed envelope:
+
+  - submit signs a tool call {"session": …, "tool": …, "input": {…}} with --key. The first call opens its session.
+    "previous": "done" or "failed" reports the result of the call before it. {"session": …, "to": "terminated"} ends
+    the session. submit adds your folders, and effects that only your disk shows. It runs nothing.
+  - submit completes a bare payload {"action": …, "data": {…}} and signs it with --key. It adds policy_hash and, if
+    the action needs them, data.region and state_hash.
+  - submit sends a signed envelope unchanged. You can submit an envelope again: you get the same receipt, and nothing
+    is done twice.
+
+Agents send the actions session.open, session.transition, session.branch, session.merge, session.rollback,
+pattern.elevate, approval.grant, approval.end, market.issue, market.reassess, market.buy, market.release and
+market.pay. docs/reference/protocol.md has their data, and the actions of operators.
+
+The ledger is permanent, and other regions mirror it. So submit replaces free text in a payload (reason, input, folders,
+descriptions) by its digest, and sends the text beside the envelope. The region keeps the text until an operator
+erases it with "bizra ledger erase". With --texts none, the text is not sent. With --texts plain, it stays in
+the envelope, and nobody can ever erase it.
+
+A step without state_hash builds on the step of its session before it in the input. submit signs such steps ahead, and
+sends up to 512 in one request. If one is denied, it signs the later ones again, on the last accepted step. The next
+one takes over its "previous" and "tier", and the result of a denied call is dropped.
+--sign-only signs the steps as if all were accepted. Submit its output within two minutes.
+
+With --wait attested, submit prints a receipt once a quorum of the regions has signed the entry, or after --timeout.
+In a tree of federations, --wait root waits until anchors lead from the entry to the root.
+
+The exit code is 3 if a proof was denied, and 1 if a proof was left undecided or was not attested in time.`,
+		Example: `  echo '{"session":"s1","tool":"Bash","input":{"command":"make test"}}' | bizra submit --key agent.key
+  echo '{"session":"s1","previous":"done","to":"terminated"}' | bizra submit --key agent.key
+  bizra submit --key agent.key --agent-id builder steps.ndjson
+  bizra submit --key agent.key --wait attested steps.ndjson
+  bizra submit --key agent.key --sign-only step.json > signed.ndjson
+  bizra submit --node /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW… --key agent.key signed.ndjson`,
+		Args: cli.OptionalArg("one file"),
+		RunE: opts.run,
+	}
+
+	opts.addSubmitFlags(cmd)
+	cmd.Flags().BoolVar(&opts.signOnly, "sign-only", false,
+		"print the signed envelopes with their texts, and submit nothing")
+	return cmd
+}
+
+// submissionOptions are shared by the commands that print receipts.
+type submissionOptions struct {
+	signing.AgentOptions
+	finality.WaitOptions
+
+	texts      string
+	federation string
+	signOnly   bool // only `bizra submit` has this flag
+}
+
+// addSubmitFlags adds the flags that [submissionOptions.newSubmission] reads.
+func (opts *submissionOptions) addSubmitFlags(cmd *cobra.Command) {
+	opts.AddSignerFlags(cmd)
+	opts.AddWaitFlags(cmd)
+	opts.AddNodeFlag(cmd)
+	cmd.Flags().StringVar(&opts.texts, "texts", client.TextsAttached,
+		"where free text goes: beside (the envelope), none (it is not sent) or plain (in the envelope)")
+	option.Restrict(cmd, "texts", &opts.texts,
+		"it must be beside, none or plain", option.OneOf(client.TextsAttached, client.TextsNone, client.TextsPlain))
+	cmd.Flags().StringVar(&opts.federation, "federation", "",
+		"federation document with the rules in force (default: ask the node)")
+}
+
+func (opts *submitOptions) run(cmd *cobra.Command, args []string) (err error) {
+	path := "-"
+	if len(args) > 0 {
+		path = args[0]
+	}
+
+	size := int64(terminal.SizeUnknown)
+	switch info, err := os.Stat(path); {
+	case path == "-":
+	case errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("there is no file %s: name a file with one proof a line, or - for standard input", path)
+	case err == nil && info.IsDir():
+		return fmt.Errorf("%s is a folder: name a file with one proof a line", path)
+	case err == nil:
+		size = info.Size()
+	}
+
+	in, err := cli.OpenInput(cmd, path)
+	if err != nil {
+		return fmt.Errorf("open the proofs: %w", err)
+	}
+	defer in.Close()
+
+	sub, err := opts.newSubmission(cmd)
+	if err != nil {
+		return err
+	}
+
+	// On a terminal, the receipts show the progress.
+	if sub.person == nil {
+		sub.bar = terminal.NewProgress(cmd.ErrOrStderr(), "submitting", size, true)
+	}
+
+	err = sub.run(cmd.Context(), in)
+	sub.bar.Finish()
+	settleErr := sub.settle(cmd.Context())
+	return cmp.Or(err, settleErr, sub.verdict())
+}
+
+// submission is one run of a command that submits proofs. It counts and prints the results of its batch.
+type submission struct {
+	client.Batch
+	region *client.Client // nil if only --federation is needed
+	out    io.Writer
+	person *receiptPrinter // nil if the receipts are JSON
+	bar    *terminal.Progress
+
+	analyzer func() (*signing.CallAnalyzer, error)
+
+	until *finality.Waiter
+	held  []client.BatchResult // outcomes to print when they are attested
+	last  *wire.Receipt        // receipt of the last entry among them
+
+	sent, refused, undecided int
+	first                    error // first error of a proof
+}
+
+// run submits an input. Its errors name the options that help.
+func (s *submission) run(ctx context.Context, in io.Reader) error {
+	err := s.Read(ctx, in, func(n int, offset int64) {
+		s.bar.Set(offset)
+		if s.person != nil {
+			s.person.brief = n > 1
+		}
+	})
+
+	switch item, _ := errors.AsType[*client.BatchItemError](err); {
+	case errors.Is(err, client.ErrNoKey):
+		return usage.Errorf("%w: name your key with --key", err)
+	case errors.Is(err, client.ErrOffline):
+		return usage.Errorf("%w: give state_hash in the payload, or leave out --federation so that the node is asked",
+			err)
+	case errors.Is(err, client.ErrNoProof):
+		item.Err = userfile.ParseError("it", item.Text, userfile.Proof, item.Err)
+	}
+
+	return err
+}
+
+// take counts an outcome and prints it. If the command waits for attestation, it prints it later.
+func (s *submission) take(ctx context.Context, result client.BatchResult) error {
+	if s.SignOnly {
+		_, err := fmt.Fprintf(s.out, "%s\n", result.Submission)
+		return err
+	}
+
+	s.sent++
+	if err := result.Err(); err != nil {
+		if result.Receipt == nil && result.Problem.Code == nil {
+			s.undecided++
+		} else {
+			s.refused++
+		}
+		s.first = cmp.Or(s.first, err)
+	}
+
+	if !s.until.Waits() {
+		return s.print(result)
+	}
+
+	r := result.Receipt
+	hasEntry := r != nil && r.Index != nil
+	if hasEntry && (s.last == nil || *r.Index > *s.last.Index) {
+		s.last = r
+	}
+
+	s.held = append(s.held, result)
+	if len(s.held) >= wire.BatchLinesMax {
+		return s.settle(ctx)
+	}
+	return nil
+}
+
+func (s *submission) print(o client.BatchResult) error {
+	if s.person != nil {
+		return s.person.write(o.ProofResult, o.Submission)
+	}
+	return json.NewEncoder(s.out).Encode(o.ProofResult)
+}
+
+// settle waits until all outcomes in held are attested, and prints them. When the last entry is attested, all earlier
+// ones are too.
+func (s *submission) settle(ctx context.Context) error {
+	if s.last != nil {
+		s.last = s.until.Await(ctx, s.region, s.last)
+		for i := range s.held {
+			if r := s.held[i].Receipt; r != nil && r.Index != nil && s.last.Finality != wire.FinalityCommitted {
+				r.Finality = s.last.Finality
+			}
+		}
+	}
+
+	var err error
+	for _, o := range s.held {
+		err = errors.Join(err, s.print(o))
+	}
+
+	s.held = nil
+	s.last = nil
+	return err
+}
+
+// verdict returns the error of the whole run, or nil if all proofs were accepted.
+func (s *submission) verdict() error {
+	switch {
+	case s.undecided > 0:
+		return fmt.Errorf("%d of %d proofs were left undecided; the first error is: %w", s.undecided, s.sent, s.first)
+	case s.refused > 0 && s.person != nil && !s.person.brief:
+		return cli.ErrDeniedSilently // the receipt has said why
+	case s.refused > 0 && s.person != nil:
+		return fmt.Errorf("%d of %d proofs were %w", s.refused, s.sent, cli.ErrDenied)
+	case s.refused > 0:
+		return fmt.Errorf("%d of %d proofs were %w; the first reason is: %w", s.refused, s.sent, cli.ErrDenied, s.first)
+	}
+	return s.until.Err
+}
+
+// newSubmission prepares a run of submit. The form of --node decides whether it uses HTTP or libp2p.
+// options has pairs of an envelope's field and the option that sets it.
+func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...string) (*submission, error) {
+	signer, err := opts.Signer()
+	if err != nil {
+		return nil, err
+	}
+	signer.Texts = opts.texts
+
+	sub := &submission{
+		Batch: client.Batch{Sender: signer, SignOnly: opts.signOnly},
+		out:   cmd.OutOrStdout(),
+		bar:   &terminal.Progress{},
+		until: opts.Waiter(cmd, opts.FlagText()),
+	}
+
+	sub.Report = func(o client.BatchResult) error { return sub.take(cmd.Context(), o) }
+	if !cli.WantsJSON(cmd) {
+		sub.person = newReceiptPrinter(sub.out, options...)
+	}
+
+	doc, err := trust.ReadDocument(opts.federation)
+	if err != nil {
+		return nil, err
+	}
+	if doc != nil {
+		sub.Known = &client.Context{
+			PolicyHash: doc.Constitution.PolicyHash(),
+			Document:   fmt.Sprintf("%x", doc.Digest()),
+			Labels:     doc.Constitution.Labels,
+			Tools:      doc.Constitution.Tools,
+		}
+		if len(doc.Regions) == 1 {
+			sub.Known.Region = doc.Regions[0].Name
+		}
+	}
+
+	sub.analyzer = signing.AnalyzeCalls(&sub.Sender, func() (*lint.InForce, error) {
+		if doc != nil && sub.SignOnly {
+			return &lint.InForce{Constitution: &doc.Constitution, Region: &constitution.Layer{}}, nil
+		}
+		return lint.Fetch(cmd.Context(), sub.region)
+	})
+
+	nodes, err := opts.Targets()
+	if err != nil {
+		return nil, err
+	}
+
+	// With --sign-only and a document, no node needs to answer. An HTTP client connects only if a payload needs it.
+	offline := sub.SignOnly && sub.Known != nil
+	switch {
+	case target.IsMultiaddr(nodes) && offline:
+	case target.IsMultiaddr(nodes), offline:
+		sub.region, err = opts.Dial(cmd, target.SubmitRetriesMax)
+	default:
+		sub.region, err = opts.DialChecked(cmd)
+	}
+
+	// A nil client must not become an interface that is not nil.
+	if sub.region != nil {
+		sub.Region = sub.region
+	}
+	if err == nil && !offline {
+		sub.Sender, err = signing.CompleteSender(cmd, sub.region, sub.Sender)
+	}
+
+	// A reader can still submit envelopes that others have signed.
+	if errors.Is(err, connect.ErrNoAgent) && cmd.Name() == "submit" {
+		return sub, nil
+	}
+	return sub, err
+}

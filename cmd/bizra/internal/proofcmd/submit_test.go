@@ -1,0 +1,250 @@
+package proofcmd
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/finality"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// recorder is a node that accepts all proofs that decide does not refuse.
+type recorder struct {
+	client.BatchRegion
+	decide func(n int, env *pci.Envelope) wire.ProofResult // nil: accept
+	fail   error
+	seen   int
+}
+
+func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]wire.ProofResult, error) {
+	var outs []wire.ProofResult
+	for _, e := range envelopes {
+		env, err := pci.Decode(e)
+		if err != nil {
+			return outs, err
+		}
+		if r.fail != nil && r.seen > 0 {
+			return outs, r.fail
+		}
+
+		r.seen++
+		if r.decide != nil {
+			if o := r.decide(r.seen, env); o.Receipt != nil || o.Problem != nil {
+				outs = append(outs, o)
+				continue
+			}
+		}
+
+		session, _ := env.Payload.Data.Get("session")
+		receipt := &wire.Receipt{
+			Digest: fmt.Sprintf("%x", env.Digest()), Name: "SUCCESS", Action: env.Payload.Action,
+			Finality: wire.FinalityCommitted,
+		}
+		receipt.Session = session.String()
+		receipt.Head = receipt.Digest
+		receipt.Index = new(int64(r.seen - 1))
+		outs = append(outs, wire.ProofResult{Receipt: receipt})
+	}
+
+	return outs, nil
+}
+
+func (*recorder) Tip(context.Context, string) (wire.Tip, error) {
+	return wire.Tip{}, wire.ErrNotFound
+}
+
+func newTestSubmission(t *testing.T, to client.BatchRegion, out *bytes.Buffer) *submission {
+	t.Helper()
+	s := &submission{out: out, bar: &terminal.Progress{}, until: &finality.Waiter{Finality: wire.FinalityCommitted}}
+	s.Batch = client.Batch{
+		Region: to,
+		Sender: client.Sender{Key: pci.NewKeyFromSeed([32]byte{3})},
+		Known:  &client.Context{PolicyHash: strings.Repeat("ab", 32), Region: "eu"},
+		Report: func(o client.BatchResult) error { return s.take(t.Context(), o) },
+	}
+	return s
+}
+
+func open(session string) string {
+	return fmt.Sprintf(`{"action":"session.open","data":{"session":%q}}`, session)
+}
+
+func step(session string) string {
+	return fmt.Sprintf(`{"action":"session.transition","data":{"session":%q,"to":"active"}}`, session)
+}
+
+func TestSubmitVerdicts(t *testing.T) {
+	code := pci.RejectSignature
+	cases := map[string]struct {
+		second wire.ProofResult
+		fail   error
+		denied bool
+		says   string
+	}{
+		"accepted": {wire.ProofResult{}, nil, false, ""},
+		"denied": {
+			wire.ProofResult{
+				Receipt: &wire.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"},
+			},
+			nil,
+			true,
+			"1 of 3 proofs were denied",
+		},
+		"denied, no receipt": {
+			wire.ProofResult{Problem: &wire.Problem{Status: 400, Code: &code, Name: code.String()}},
+			nil,
+			true,
+			"REJECT_SIGNATURE",
+		},
+		"undecided": {
+			wire.ProofResult{Problem: &wire.Problem{Status: 503, Title: "t"}},
+			nil,
+			false,
+			"1 of 3 proofs were left undecided",
+		},
+		"cut off": {
+			wire.ProofResult{},
+			errors.New("gone"),
+			false,
+			"after 1 proofs were decided: gone",
+		},
+	}
+
+	for name, c := range cases {
+		t.Run(name, func(t *testing.T) {
+			r := &recorder{fail: c.fail, decide: func(n int, _ *pci.Envelope) wire.ProofResult {
+				if n == 2 {
+					return c.second
+				}
+				return wire.ProofResult{}
+			}}
+
+			var out bytes.Buffer
+			s := newTestSubmission(t, r, &out)
+			err := s.run(t.Context(), strings.NewReader(open("a")+open("b")+open("c")))
+			if err == nil {
+				err = s.verdict()
+			}
+			isAsExpected := (err == nil) == (c.says == "") && errors.Is(err, cli.ErrDenied) == c.denied && !usage.Is(err)
+			if !isAsExpected || (err != nil && !strings.Contains(err.Error(), c.says)) {
+				t.Errorf("got the error %v; want %q, and a denial: %t", err, c.says, c.denied)
+			}
+
+			for line := range strings.Lines(out.String()) {
+				if !json.Valid([]byte(line)) {
+					t.Errorf("output %q", line)
+				}
+			}
+		})
+	}
+}
+
+func FuzzSubmitInput(f *testing.F) {
+	f.Add([]byte(open("a") + "\n" + step("a")))
+	f.Add([]byte("{\n}"))
+	f.Add([]byte(`[{}]`))
+	f.Add([]byte(`{"payload":{}}{"action":1}`))
+	f.Add([]byte("\xff{"))
+	f.Fuzz(func(t *testing.T, input []byte) {
+		var out bytes.Buffer
+		r := &recorder{}
+		s := newTestSubmission(t, r, &out)
+		_ = s.run(t.Context(), bytes.NewReader(input))
+		if got := strings.Count(out.String(), "\n"); got != r.seen {
+			t.Fatalf("%d lines of output for %d decided proofs", got, r.seen)
+		}
+
+		s = newTestSubmission(t, &recorder{}, &out)
+		s.person = &receiptPrinter{out: &out, width: 80, names: strings.NewReplacer()}
+		out.Reset()
+		_ = s.run(t.Context(), bytes.NewReader(input))
+		if strings.ContainsAny(out.String(), "\x1b\r") {
+			t.Fatalf("the receipts for a terminal have control characters: %q", out.String())
+		}
+	})
+}
+
+// attester is a node that attests every proof.
+func attester(t *testing.T, finality string) (*client.Client, *atomic.Int32) {
+	t.Helper()
+	var asked atomic.Int32
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", wire.MediaJSON)
+		if r.URL.Path == "/v1/status" {
+			fmt.Fprint(w, `{"attestation":{"waiting":2,"needed":2,"missing":["b","c"]}}`)
+			return
+		}
+		asked.Add(1)
+		fmt.Fprintf(w, `{"digest":%q,"index":1,"finality":%q}`, path.Base(r.URL.Path), finality)
+	}))
+	t.Cleanup(srv.Close)
+	c, err := client.New(client.Config{URLs: []string{srv.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return c, &asked
+}
+
+// TestSubmitWaits: receipts wait until a certificate covers the last one of a batch, and are printed in order.
+func TestSubmitWaits(t *testing.T) {
+	const proofs = wire.BatchLinesMax + 50
+	for reached, c := range map[string]struct {
+		asked  int32 // at least
+		failed string
+	}{
+		wire.FinalityAttested: {2, ""},
+		wire.FinalityCommitted: {
+			1, "not attested within 1s: 2 checkpoints wait for 2 votes each; the votes of [b c] are missing",
+		},
+	} {
+		var in, out bytes.Buffer
+		for i := range proofs {
+			fmt.Fprintln(&in, open(fmt.Sprint("s", i)))
+		}
+
+		s := newTestSubmission(t, &recorder{}, &out)
+		var asked *atomic.Int32
+		s.region, asked = attester(t, reached)
+		s.until = &finality.Waiter{Finality: wire.FinalityAttested, Timeout: time.Second}
+		if reached == wire.FinalityAttested {
+			s.until.Timeout = time.Minute
+		}
+		if err := errors.Join(s.run(t.Context(), &in), s.settle(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		if n := asked.Load(); n < c.asked || c.failed == "" && n != c.asked {
+			t.Errorf("%s: the node was asked %d times, want %d", reached, n, c.asked)
+		}
+
+		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
+		if len(lines) != proofs {
+			t.Fatalf("%s: %d receipts, want %d", reached, len(lines), proofs)
+		}
+
+		for i, line := range lines {
+			if !strings.Contains(line, fmt.Sprintf(`"index":%d,`, i)) || !strings.Contains(line, `"finality":"`+reached+`"`) {
+				t.Fatalf("receipt %d: %s", i, line)
+			}
+		}
+
+		err := s.verdict()
+		if c.failed == "" && err != nil || c.failed != "" && (err == nil || !strings.Contains(err.Error(), c.failed) || errors.Is(err, cli.ErrDenied) || usage.Is(err)) {
+			t.Errorf("%s: the run ended with the error %v, want %q", reached, err, c.failed)
+		}
+	}
+}

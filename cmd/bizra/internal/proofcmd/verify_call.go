@@ -1,0 +1,93 @@
+package proofcmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/cmd/bizra/internal/trust"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/wire/describe"
+)
+
+// callReport says what is known about a tool call, and who established it.
+type callReport struct {
+	Analysis  string          `json:"analysis"`
+	Confirmed bool            `json:"analysis_confirmed"`
+	Effects   []sourcedEffect `json:"effects"`
+	Fate      *fate.Decision  `json:"fate"`
+
+	gates []describe.Gate
+}
+
+type sourcedEffect struct {
+	Effect effect.Effect `json:"effect"`
+	By     fate.Source   `json:"by"`
+}
+
+// verifyCall repeats the analysis of a tool call that FATE has scored. A false one fails the bundle. The result is nil
+// for any other entry, and for a bundle that is not valid.
+func verifyCall(found *certificate.BundleReport, doc *federation.Document) *callReport {
+	if !found.Valid() || found.Entry.Outcome.Fate == nil {
+		return nil
+	}
+
+	// A bundle does not have the region's own rules.
+	entry := found.Entry
+	policy := doc.Constitution.Policy(nil)
+	data := entry.Envelope.Payload.Data
+	result, err := analysis.NewEngine().Replay(policy, data, found.Texts, entry.Analysis)
+	if err != nil {
+		found.Steps = append(found.Steps, certificate.Step{
+			Name:    "analysis",
+			Checked: "the leader's analysis of the input",
+			Against: "that of this program, with version " + analysis.GuardVersion + " of the guard",
+			Status:  certificate.Failed,
+			Result:  err.Error(),
+		})
+		return nil
+	}
+
+	out := &entry.Outcome
+	report := &callReport{
+		Analysis:  result,
+		Confirmed: result == analysis.Confirmed,
+		Effects:   []sourcedEffect{},
+		Fate:      out.Fate,
+		gates:     describe.Gates(out.Code, out.Reason, &out.Details),
+	}
+
+	for _, signed := range effect.ReadList(pci.ReadObject(data)) {
+		report.Effects = append(report.Effects, sourcedEffect{signed, fate.BySender})
+	}
+	for _, added := range out.Added {
+		by := fate.ByRegion
+		if entry.Analysis != nil && slices.Contains(entry.Analysis.Effects, added) {
+			by = fate.ByLeader
+		}
+		report.Effects = append(report.Effects, sourcedEffect{added, by})
+	}
+	return report
+}
+
+func (c *callReport) writeTo(w io.Writer) {
+	for _, listed := range c.Effects {
+		fmt.Fprintf(w, "effect  %s (%s)\n", terminal.Escape(describe.Does(listed.Effect)), listed.By)
+	}
+	if len(c.Effects) == 0 {
+		fmt.Fprintln(w, "effect  none signed or found")
+	}
+
+	fmt.Fprintf(w, "gates   %s\n", describe.Fate(c.Fate))
+	for _, gate := range c.gates {
+		fmt.Fprintf(w, "        %s %-14s  %s (%s)\n", gate.Mark, gate.Name, terminal.Escape(gate.Text), gate.By)
+	}
+
+	fmt.Fprintf(w, "input   analysis %s\n        %s\n", c.Analysis, trust.InputNotAttested)
+}

@@ -1,0 +1,197 @@
+package regioncmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+type regionLockOptions struct {
+	target.Options
+	signing.OperatorOptions
+
+	checkpoint string
+	state      string
+	yes        bool
+}
+
+func newCmdLock() *cobra.Command {
+	opts := &regionLockOptions{}
+	cmd := &cobra.Command{
+		Use:   "lock REGION [--confirm SIZE:ROOT | --confirm-state SIZE:ROOT:STATE]",
+		Short: "Show the lock on another region, or confirm a checkpoint",
+		Args:  cli.ExactArgs("REGION"),
+		Long: `lock shows this region's lock on another region, and the latest certificate of that region. This region
+cosigns only ledgers that provably extend its lock.
+
+The proof needs old hashes, which nodes keep for about a year. If this region was offline for longer, it cosigns nothing
+until its operators confirm a checkpoint with --confirm. That replaces the lock without a proof.
+
+Never take the checkpoint from REGION itself, from a document that it proposes, or from your own nodes. Ask the
+operators of the other regions to run this command, and confirm a certificate that they report under the federation's
+latest document. If you confirm a false checkpoint, your region counts as faulty.
+
+If the output has the line "unverified", too few regions vouch for the state in a snapshot of REGION. Follow the runbook
+"A state is unverified" before you accept that state with --confirm-state. The lock does not change.`,
+		Example: `  bizra region lock eu
+  bizra region lock eu --confirm 81920:9f2c…
+  bizra region lock eu --confirm-state 81920:9f2c…:41d7…`,
+		RunE: opts.run,
+	}
+
+	opts.AddNodeFlag(cmd)
+	opts.AddChangeFlags(cmd)
+	cmd.Flags().StringVar(&opts.checkpoint, "confirm", "", "`SIZE:ROOT` of a certificate that replaces the lock")
+	cmd.Flags().StringVar(&opts.state, "confirm-state", "", "`SIZE:ROOT:STATE` of an unverified state to accept")
+	cmd.MarkFlagsMutuallyExclusive("confirm", "confirm-state")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "confirm without asking")
+	return cmd
+}
+
+func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
+	checkpoint, err := fsm.ParseTreeHead(opts.checkpoint)
+	if err != nil {
+		return usage.Errorf("--confirm: %w", err)
+	}
+	if cmd.Flags().Changed("confirm") && checkpoint.Size == 0 {
+		return usage.Errorf("--confirm is empty: give SIZE:ROOT of a certificate")
+	}
+
+	state, err := fsm.ParseStateID(opts.state)
+	confirmsState := cmd.Flags().Changed("confirm-state")
+	if confirmsState && err != nil {
+		return usage.Errorf("--confirm-state: %w", err)
+	}
+
+	region, err := opts.Dial(cmd, target.ReadRetriesMax)
+	if err != nil {
+		return err
+	}
+	defer region.Close()
+
+	status, err := region.Status(cmd.Context())
+	if err != nil {
+		return err
+	}
+	if status.Role == wire.RoleReadReplica {
+		return errors.New("only voters know the region's locks: name one with --node")
+	}
+
+	i := slices.IndexFunc(status.Regions, func(r wire.RegionStatus) bool { return r.Region == args[0] })
+	if i < 0 {
+		return usage.Errorf("%q is not another region of this federation: `bizra status` lists them", args[0])
+	}
+
+	origin := &status.Regions[i]
+	switch {
+	case checkpoint.Size > 0:
+		return opts.confirmCheckpoint(cmd, region, origin, checkpoint)
+	case confirmsState:
+		return opts.confirmState(cmd, region, origin, state)
+	default:
+		return showLock(cmd, origin)
+	}
+}
+
+func showLock(cmd *cobra.Command, origin *wire.RegionStatus) error {
+	lock := cmp.Or(origin.Lock, "none")
+	if origin.Pending {
+		lock += " (pending: this region has not taken over the locks of the others)"
+	}
+
+	certificate := "none known"
+	if origin.Certificate != "" {
+		certificate = fmt.Sprintf("%s (under version %d of the federation document)",
+			origin.Certificate, origin.CertificateVersion)
+	}
+
+	text := fmt.Sprintf("region       %s\nlock         %s\ncertificate  %s\n", origin.Region, lock, certificate)
+	if origin.Unverified != "" {
+		text += fmt.Sprintf("unverified   %s\n", origin.Unverified)
+	}
+	return cli.Showf(cmd, origin, "%s", text)
+}
+
+// confirmState asks the user, and then submits region.confirm with a state.
+func (opts *regionLockOptions) confirmState(
+	cmd *cobra.Command, region *client.Client, origin *wire.RegionStatus, state fsm.StateID,
+) error {
+	// The region vouches for whatever is confirmed, so a typo must not get that far.
+	if state.String() != origin.Unverified {
+		return fmt.Errorf("nothing changed, because this node is not waiting for that state: "+
+			"compare it with the line \"unverified\" of `bizra region lock %s`", origin.Region)
+	}
+
+	question := fmt.Sprintf("Have you verified that the first %d entries of region %s lead to this state?",
+		state.Head.Size, origin.Region)
+	unattended := usage.Errorf("nothing changed: run this in a terminal, or add --yes")
+	if agreed, err := cli.Agree(cmd, opts.yes, question, unattended); !agreed {
+		return err
+	}
+
+	policy, err := region.Policy(cmd.Context())
+	if err != nil {
+		return err
+	}
+	return opts.AsOperator(cmd, region, operate.ConfirmState(policy, origin.Region, state),
+		"this region now vouches for the state of region %s at %d entries", origin.Region, state.Head.Size)
+}
+
+// confirmCheckpoint asks the user, and then submits region.confirm.
+func (opts *regionLockOptions) confirmCheckpoint(
+	cmd *cobra.Command, region *client.Client, origin *wire.RegionStatus, checkpoint fsm.TreeHead,
+) error {
+	lock, err := fsm.ParseTreeHead(origin.Lock)
+	if err != nil {
+		return fmt.Errorf("read the lock: %w", err)
+	}
+
+	// A confirmation also ends a handover, so a pending region needs one even if its lock stays the same.
+	if lock == checkpoint && !origin.Pending {
+		return cli.Showf(cmd, origin, "the lock on region %s is already %s\n", origin.Region, lock)
+	}
+
+	certified, _ := fsm.ParseTreeHead(origin.Certificate) // the zero value contradicts nothing
+	if certified.Size == checkpoint.Size && certified != checkpoint {
+		return fmt.Errorf("nothing changed, because this node has a certificate with another root: %s", certified)
+	}
+
+	if origin.Unverified != "" {
+		cli.Note(cmd, "WARNING: the state of region %s is unverified, and --confirm does not change that.",
+			origin.Region)
+	}
+	if needed := origin.Unproven || origin.Pending || origin.Refusal != ""; !needed {
+		cli.Note(cmd, "WARNING: this node reports no problem with region %s that a confirmation would solve.",
+			origin.Region)
+	}
+	if checkpoint.Size <= lock.Size && checkpoint != lock {
+		cli.Note(cmd, "WARNING: the checkpoint does not extend the present lock on %d entries. "+
+			"Continue only if no region has a certificate for that lock.", lock.Size)
+	}
+
+	question := fmt.Sprintf("Have the operators of other regions told you that %d entries of region %s are "+
+		"certified with this root?", checkpoint.Size, origin.Region)
+	unattended := usage.Errorf("nothing changed: run this in a terminal, or add --yes")
+	if agreed, err := cli.Agree(cmd, opts.yes, question, unattended); !agreed {
+		return err
+	}
+
+	policy, err := region.Policy(cmd.Context())
+	if err != nil {
+		return err
+	}
+	return opts.AsOperator(cmd, region, operate.ConfirmCheckpoint(policy, origin, checkpoint),
+		"the lock on region %s is now at %d entries", origin.Region, checkpoint.Size)
+}

@@ -1,0 +1,85 @@
+package root
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+)
+
+// widenValues lets the durations of a command and those below it take days, and the lists commas.
+func widenValues(c *cobra.Command) {
+	c.Flags().VisitAll(widenValue)
+	for _, below := range c.Commands() {
+		widenValues(below)
+	}
+}
+
+func widenValue(f *pflag.Flag) {
+	// A single value of these flags may contain commas.
+	keepsCommas := slices.Contains([]string{"header", "oidc-role", "cosigner", "agent", "approver-agent"}, f.Name)
+
+	switch {
+	case f.Value.Type() == "duration":
+		f.Value = durationValue{f.Value}
+	case f.Value.Type() == "stringArray" && !keepsCommas:
+		list, _ := f.Value.(pflag.SliceValue)
+		f.Value = listValue{f.Value, list}
+	default:
+		return
+	}
+
+	// The help hides these empty defaults only for pflag's own types.
+	if f.DefValue == "0s" || f.DefValue == "[]" {
+		f.DefValue = ""
+	}
+}
+
+type durationValue struct{ pflag.Value }
+
+func (v durationValue) Set(text string) error {
+	d, err := format.ParseDuration(text)
+	if err != nil {
+		return err
+	}
+	return v.Value.Set(d.String())
+}
+
+// listValue differs from pflag's StringSlice in that it keeps an empty value. So an unset variable in a script is
+// noticed.
+type listValue struct {
+	pflag.Value
+	pflag.SliceValue
+}
+
+func (listValue) Type() string { return "strings" }
+
+func (v listValue) Set(text string) error {
+	for part := range strings.SplitSeq(text, ",") {
+		_ = v.Value.Set(part) // any text is valid
+	}
+	return nil
+}
+
+// refuseEmptyTrust makes a command and those below it refuse an empty value for an option that says what to trust. An
+// unset variable in a script would otherwise switch the check off.
+func refuseEmptyTrust(c *cobra.Command) {
+	for _, name := range []string{"federation", "digest", "pin"} {
+		if f := c.Flags().Lookup(name); f != nil {
+			option.AddCheck(c, func() error {
+				if f.Changed && f.Value.String() == "" {
+					return usage.Errorf("--%s is empty, so nothing would be checked: give it a value", name)
+				}
+				return nil
+			})
+		}
+	}
+	for _, below := range c.Commands() {
+		refuseEmptyTrust(below)
+	}
+}

@@ -1,0 +1,262 @@
+// Package root assembles the command tree of bizra and runs it.
+//
+// It is the only package that imports the command groups, whose names end in "cmd". It also owns what is the same for
+// all commands: the global flags, the form of the help and of errors, and the exit codes.
+package root
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"sync"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/accesscmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/agentcmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/doctorcmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/federationcmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/guardcmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/ledgercmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/logcmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/logincmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/marketcmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/memorycmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/modelscmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/nodecmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/patterncmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/proofcmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/regioncmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/rulescmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/statuscmd"
+	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/backup"
+)
+
+// Exit codes, which scripts rely on.
+const (
+	ExitOK      = 0
+	ExitFailure = 1
+	ExitUsage   = 2
+	ExitDenied  = 3
+	ExitCosign  = 4
+	ExitBehind  = 5
+)
+
+// ExitCode returns the exit code for the error of a command.
+func ExitCode(err error) int {
+	if err == nil {
+		return ExitOK
+	}
+	if usage.Is(err) {
+		return ExitUsage
+	}
+	refused := errors.Is(err, cli.ErrDenied) || errors.Is(err, operate.ErrDenied)
+	invalid := errors.Is(err, certificate.ErrInvalid) || errors.Is(err, audit.ErrInvalid)
+	if refused || invalid {
+		return ExitDenied
+	}
+	if _, ok := errors.AsType[*signing.CosignError](err); ok {
+		return ExitCosign
+	}
+	if errors.Is(err, backup.ErrIncomplete) {
+		return ExitBehind
+	}
+	return ExitFailure
+}
+
+// Run runs the program with these arguments and streams, prints any error, and returns the exit code. version is
+// what the linker has set, or "".
+func Run(ctx context.Context, version string, args []string, in io.Reader, out, errOut io.Writer) int {
+	root := NewCmdRoot(version)
+	root.SetArgs(args)
+	root.SetIn(in)
+	root.SetOut(terminal.NewWriter(out))
+	root.SetErr(terminal.NewWriter(errOut))
+
+	var lagNoted sync.Once // a command may search many times
+	ctx = client.OnIndexLag(ctx, func(lag wire.IndexLag) {
+		lagNoted.Do(func() { cli.Note(root, "%v", lag) })
+	})
+
+	ctx, closeLogin := target.WithLogin(ctx)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err := closeLogin(); err != nil {
+		cli.Note(root, "bizra: %v", err)
+	}
+	err = signing.ExplainCosigning(cmd, err)
+
+	// A command with a log has replaced standard error by a queue.
+	errOut = root.ErrOrStderr()
+	defer cli.FlushLog(errOut)
+
+	code := ExitCode(err)
+	if err == nil || errors.Is(err, cli.ErrDeniedSilently) {
+		return code
+	}
+
+	// A line in the wrong place must not reach the log of a service or a CI job.
+	err = errors.New(connect.MaskInvitations(err.Error()))
+	if cli.WantsJSON(cmd) {
+		_ = terminal.NewJSONEncoder(errOut).Encode(struct {
+			Error string `json:"error"`
+			Exit  int    `json:"exit"`
+		}{err.Error(), code})
+		return code
+	}
+
+	// Waiting for another operator is no failure, so the message has no prefix.
+	if code == ExitCosign {
+		cli.Note(root, "%v", err)
+		return code
+	}
+
+	cli.Note(root, "bizra: %v", err)
+	if code == ExitUsage {
+		fmt.Fprintf(errOut, "See `%s --help`.\n", cmd.CommandPath())
+	}
+	return code
+}
+
+// NewCmdRoot returns `bizra` with all its subcommands. version is what the linker has set, or "".
+func NewCmdRoot(version string) *cobra.Command {
+	root := cli.Group("bizra", "A replicated ledger that checks and records what AI agents do",
+		`bizra is a replicated ledger that checks and records what AI agents do. An agent signs each step as a proof
+(PCI). A region, which is a Raft cluster, accepts the step only if it passes your rules and the FATE gate. Other
+regions execute it again and sign the result over libp2p. With 2/3+1 of their signatures, anybody can verify the step
+offline.
+
+On a laptop, the same program guards agent CLIs such as Claude Code: it stops harmful commands before they run.`,
+		`  bizra dev                               # start four regions here; it prints commands to try
+  bizra session step s1 --key agent.key --command ls   # submit a tool call as a signed proof
+  bizra node --join MULTIADDR             # join a peer network
+  bizra-sim --nodes 10000                 # simulate 10,000 nodes (a program of its own)
+  bizra up                                # guard the agent CLIs of this machine`)
+	root.SetUsageTemplate(root.UsageTemplate() + `{{if not .HasParent}}
+Exit codes:
+  0  success
+  1  failure
+  2  wrong command line
+  3  denial: a denied proof or command, or an invalid bundle or ledger
+  4  signed, but another operator must sign too
+  5  the backup is valid, but not up to date
+
+A command uses the first of these:
+  --node, --context, $BIZRA_NODE, $BIZRA_CONTEXT, the current login,
+  the service of "bizra up", a server on this machine, "bizra dev"
+{{end}}`)
+	root.PersistentFlags().Bool(cli.JSONFlag, false, "print JSON, for errors too")
+	target.AddGlobalFlags(root)
+	root.Version = programVersion(version)
+	root.SilenceUsage = true
+	root.SilenceErrors = true
+	root.SetFlagErrorFunc(explainFlagError)
+
+	addCommandGroups(root)
+	root.AddCommand(guardcmd.NewCmdGuard(), guardcmd.NewCmdService(), nodecmd.NewCmdKubernetes())
+	root.AddCommand(newCmdVersion(), newCmdMan())
+
+	suggest.AddLookalikes(root)
+	fitHelp(root)
+	refuseEmptyTrust(root)
+	widenValues(root)
+	return root
+}
+
+// explainFlagError turns an error of the flag parser into a usage error that says what is valid.
+func explainFlagError(cmd *cobra.Command, err error) error {
+	// If the flag follows a subcommand that does not exist, the subcommand is the mistake.
+	if cmd.HasSubCommands() {
+		if unknown := cmd.Args(cmd, cmd.Flags().Args()); unknown != nil {
+			return unknown
+		}
+	}
+
+	if unknown, ok := errors.AsType[*pflag.NotExistError](err); ok {
+		successors := map[string]string{"home": "data-dir", "dir": "data-dir", "log": "log-level"}
+		if successor := cmd.Flag(successors[unknown.GetSpecifiedName()]); successor != nil {
+			return usage.Errorf("%w; use --%s", err, successor.Name)
+		}
+	}
+
+	invalid, ok := errors.AsType[*pflag.InvalidValueError](err)
+	if !ok {
+		return usage.Mark(err)
+	}
+
+	flag := invalid.GetFlag()
+	switch {
+	case flag.Value.Type() == "duration":
+		err = fmt.Errorf("--%s %s: it must be a time in s, m, h or d, such as 90s or 7d", flag.Name, invalid.GetValue())
+	case errors.Is(err, strconv.ErrSyntax):
+		err = fmt.Errorf("--%s %s: it must be a number", flag.Name, invalid.GetValue())
+	}
+	return usage.Mark(err)
+}
+
+// addCommandGroups adds the commands in the order and under the headings that the help shows.
+func addCommandGroups(root *cobra.Command) {
+	add := func(id, title string, commands ...*cobra.Command) {
+		root.AddGroup(&cobra.Group{ID: id, Title: title})
+		for _, cmd := range commands {
+			cmd.GroupID = id
+			root.AddCommand(cmd)
+		}
+	}
+
+	add("network", "Start or join a network:",
+		nodecmd.NewCmdDev(),
+		nodecmd.NewCmdNode(),
+		logincmd.NewCmdLogin(),
+		statuscmd.NewCmdStatus(),
+		doctorcmd.NewCmdDoctor(),
+		logcmd.NewCmdUI(),
+	)
+	add("records", "Submit and check proofs:",
+		proofcmd.NewCmdKeygen(),
+		proofcmd.NewCmdSession(),
+		proofcmd.NewCmdSubmit(),
+		proofcmd.NewCmdBundle(),
+		proofcmd.NewCmdVerify(),
+		ledgercmd.NewCmdLedger(),
+		patterncmd.NewCmdPattern(),
+		marketcmd.NewCmdMarket(),
+	)
+	add("agents", "Guard your agents:",
+		guardcmd.NewCmdUp(),
+		guardcmd.NewCmdDown(),
+		logcmd.NewCmdLog(),
+		logcmd.NewCmdApprove(),
+		rulescmd.NewCmdCheck(),
+		rulescmd.NewCmdReplay(),
+		rulescmd.NewCmdConstitution(),
+		guardcmd.NewCmdHook(),
+	)
+	add("integrations", "Connect tools, models and memory:",
+		guardcmd.NewCmdMCP(),
+		modelscmd.NewCmdModels(),
+		memorycmd.NewCmdMemory(),
+	)
+	add("regions", "Operate regions and federations:",
+		accesscmd.NewCmdInvite(),
+		federationcmd.NewCmdFederation(),
+		accesscmd.NewCmdAccess(),
+		agentcmd.NewCmdAgent(),
+		accesscmd.NewCmdToken(),
+		regioncmd.NewCmdRegion(statuscmd.NewCmdRegionNodes()),
+	)
+}

@@ -1,0 +1,270 @@
+package rulescmd
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
+	"github.com/bizra/bizra/cmd/bizra/internal/signing"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/keyfile"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+)
+
+type constitutionApplyOptions struct {
+	layerOptions
+	signing.OperatorOptions
+
+	yes bool
+}
+
+func newCmdConstitutionApply() *cobra.Command {
+	opts := &constitutionApplyOptions{}
+	cmd := &cobra.Command{
+		Use:   "apply FILE",
+		Short: "Put a constitution, or another layer of rules, in force",
+		Args:  cli.ExactArgs("a constitution"),
+		Long: `apply checks a file, and replaces one layer of rules with it. Connected machines follow within a minute.
+You sign with your login, or else with the key that approves calls. If rules that are in force are not in the file, the
+command lists them and asks you first.
+
+Without a flag, the file is the federation's constitution. If there are several regions, the others must approve it:
+see "bizra federation propose". The command does not change whether the region registers unknown agents.
+
+The other layers only add rules, so they need nobody else's consent. To empty one, apply a file with "rules: []".`,
+		Example: `  bizra constitution apply policy.yaml
+  bizra constitution apply --layer region rules.yaml
+  bizra constitution apply --layer person mine.yaml`,
+		RunE: opts.run,
+	}
+
+	opts.addLayerFlags(cmd, "to replace")
+	opts.AddChangeFlags(cmd)
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask about rules that end")
+	return cmd
+}
+
+func (opts *constitutionApplyOptions) run(cmd *cobra.Command, args []string) error {
+	file, err := opts.readLayer(cmd, args[0])
+	switch {
+	case err != nil:
+		return err
+	case opts.layer() == effect.ProjectLayer:
+		return opts.applyToProject(cmd, args[0], file)
+	case opts.layer() == effect.PersonLayer:
+		return opts.applyToPerson(cmd, args[0], file)
+	default:
+		return opts.applyInRegion(cmd, args[0], file)
+	}
+}
+
+// ruleChange replaces one of the two layers that a region applies.
+type ruleChange struct {
+	path     string
+	file     *lint.File
+	region   *client.Client
+	document *federation.Document
+	inForce  *lint.InForce
+
+	signer pci.Signer // nil until the change is submitted
+}
+
+func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path string, file *lint.File) error {
+	home, err := target.GovernorIfSetUp()
+	if err != nil {
+		return err
+	}
+
+	// Without --operator-key or a login, the user signs with the key that approves calls.
+	own := opts.OperatorKey == "" && home != nil && opts.ContextName() == ""
+	if own {
+		opts.OperatorKey = home.ApproverPath()
+	}
+
+	change, err := opts.newRuleChange(cmd, path, file)
+	if err != nil {
+		return err
+	}
+	if own && isNoOperator(change.document, opts.OperatorKey) {
+		return fmt.Errorf("the operators of federation %s decide about its constitution, "+
+			"and you are not one of them: ask them, or name the key of one with --operator-key; "+
+			"--layer person adds rules for this machine", change.document.Name)
+	}
+
+	replace := opts.replaceConstitution
+	if opts.layer() == effect.RegionLayer {
+		replace = opts.replaceRegionRules
+	}
+	if err := replace(cmd, change); err != nil {
+		return err
+	}
+	if change.signer == nil || home == nil || opts.UsesLogin() {
+		return nil
+	}
+
+	now, err := home.Refresh(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	// If the settings of this machine are protected, the hooks drop a rule only with the user's signature.
+	chosen := change.inForce.With(file)
+	if own && home.Protected() && now.Hash == chosen.Hash {
+		return home.SignLayer(change.signer, chosen, opts.layer())
+	}
+	return nil
+}
+
+// newRuleChange reads what is in force, and tells the user the warnings about a file.
+func (opts *constitutionApplyOptions) newRuleChange(
+	cmd *cobra.Command, path string, file *lint.File,
+) (change *ruleChange, err error) {
+	change = &ruleChange{path: path, file: file}
+	if change.region, change.document, err = opts.DialForDocument(cmd); err != nil {
+		return nil, err
+	}
+	if change.inForce, err = lint.Fetch(cmd.Context(), change.region); err != nil {
+		return nil, err
+	}
+
+	// Somebody who may not list the agents only misses these warnings.
+	if agents, err := lint.Agents(cmd.Context(), change.region); err == nil {
+		file.CheckNames(agents)
+	}
+	rulefile.NoteWarnings(cmd, path, file)
+	return change, nil
+}
+
+func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, change *ruleChange) error {
+	next, err := operate.WithConstitution(change.document, change.file.Constitution)
+	if err != nil {
+		return err
+	}
+	if next == nil {
+		cli.Note(cmd, "%s is in force already", change.path)
+		return nil
+	}
+
+	chosen := &next.Constitution
+	lost := rulefile.NoteChanges(cmd, change.path, &change.document.Constitution, chosen)
+	if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, change.path, lost); !agreed {
+		return err
+	}
+	if chosen.PolicyHash() != change.file.Constitution.PolicyHash() {
+		cli.Note(cmd,
+			"Your region keeps its setting limits.open_registration: %v, so its policy hash is not that of %s.",
+			chosen.Limits.OpenRegistration, change.path)
+		change.file.Constitution = chosen
+	}
+
+	change.signer, err = opts.Propose(cmd, change.region, change.document, next)
+	return err
+}
+
+func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, change *ruleChange) error {
+	layer := change.file.Layer
+	replacement, err := operate.ReplaceRegionRules(change.inForce.Answer, layer)
+	if err != nil {
+		return err
+	}
+	if layer.Digest() == change.inForce.Region.Digest() {
+		cli.Note(cmd, "%s is in force already", change.path)
+		return nil
+	}
+	if agreed, err := opts.agreesToReplace(cmd, change.path, change.inForce.Region, layer); !agreed {
+		return err
+	}
+
+	operator, err := opts.Operator(cmd, change.region)
+	if err != nil {
+		return err
+	}
+	receipt, err := operator.Do(cmd.Context(), replacement)
+	if err != nil {
+		return err
+	}
+
+	change.signer = operator.Key
+	return signing.ShowReceipt(cmd, receipt, "the region now adds %s", format.Count(len(layer.Rules), "rule", "rules"))
+}
+
+// agreesToReplace shows how a layer changes, and asks if rules end. was may be nil.
+func (opts *constitutionApplyOptions) agreesToReplace(
+	cmd *cobra.Command, path string, was, next *constitution.Layer,
+) (bool, error) {
+	was = constitution.Stack(was)
+	lines, err := lint.Diff(was, next)
+	if err != nil {
+		return false, err
+	}
+
+	cmd.PrintErr(lines)
+	return rulefile.ConfirmLoss(cmd, opts.yes, path, rulefile.NoteLost(cmd, path, was.Rules, next.Rules))
+}
+
+func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path string, file *lint.File) error {
+	home, err := govern.OpenDefault()
+	if err != nil {
+		return err
+	}
+	policy, err := home.Policy()
+	if err != nil {
+		return err
+	}
+
+	rulefile.NoteWarnings(cmd, path, file)
+	if agreed, err := opts.agreesToReplace(cmd, path, policy.Person, file.Layer); !agreed {
+		return err
+	}
+	cfg := workstation.InstallConfig(cmd, userdir.Dir(home.Dir), workstation.MustAsk)
+	if err := install.SetOwnRules(cfg, home, file.Text); err != nil {
+		return err
+	}
+	return showStoredRules(cmd, home.Path(settings.FileRules), file)
+}
+
+func (opts *constitutionApplyOptions) applyToProject(cmd *cobra.Command, path string, file *lint.File) error {
+	rulefile.NoteWarnings(cmd, path, file)
+	if was := file.Policy.ProjectLayer(settings.WorkingProject()); was != nil {
+		lost := rulefile.NoteLost(cmd, path, was.Rules, file.Layer.Rules)
+		if agreed, err := rulefile.ConfirmLoss(cmd, opts.yes, path, lost); !agreed {
+			return err
+		}
+	}
+
+	target := projectRulesPath()
+	if err := file.Save(target); err != nil {
+		return err
+	}
+	return showStoredRules(cmd, target, file)
+}
+
+func showStoredRules(cmd *cobra.Command, path string, file *lint.File) error {
+	rules := len(file.Layer.Rules)
+	return cli.Showf(cmd, map[string]any{"file": path, "rules": rules},
+		"%s now adds %s\n", format.Tilde(path), format.Count(rules, "rule", "rules"))
+}
+
+// isNoOperator reports whether the key in a file is certainly not that of an operator of any region.
+func isNoOperator(doc *federation.Document, keyFile string) bool {
+	public, err := keyfile.PublicKey(keyFile)
+	if err != nil {
+		return false
+	}
+	return !slices.ContainsFunc(doc.Regions, func(r federation.Region) bool { return r.IsOperator(public) })
+}

@@ -1,0 +1,147 @@
+// Package rulescmd implements the commands that show, test and apply rules: `bizra constitution`, `bizra check` and
+// `bizra replay`.
+package rulescmd
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+)
+
+// NewCmdConstitution returns `bizra constitution`.
+func NewCmdConstitution() *cobra.Command {
+	return cli.Group("constitution", "Show and test the rules for agents, and put them in force",
+		`A constitution is a YAML document with thresholds, limits, and rules about what agents may do. It is
+part of the federation document. Three further layers can add rules, but weaken none: a region's, a person's
+on their machine, and the file bizra.yaml in a project. --layer chooses one.`,
+		`  bizra constitution show > policy.yaml
+  bizra constitution test policy.yaml --since 7d
+  bizra constitution apply policy.yaml
+  bizra constitution apply --layer region rules.yaml`,
+		newCmdConstitutionShow(), newCmdConstitutionTest(), newCmdConstitutionApply())
+}
+
+type constitutionShowOptions struct {
+	layerOptions
+
+	builtIn bool
+}
+
+func newCmdConstitutionShow() *cobra.Command {
+	opts := &constitutionShowOptions{}
+	cmd := &cobra.Command{
+		Use:   "show",
+		Short: "Print the rules in force, or the default constitution",
+		Args:  cli.ExactArgs(),
+		Long: `show prints the federation's constitution, or another layer, in a form that "bizra constitution apply"
+takes. Comments are not kept.`,
+		Example: `  bizra constitution show
+  bizra constitution show --layer region > rules.yaml
+  bizra constitution show --default > policy.yaml`,
+		RunE: opts.run,
+	}
+
+	opts.addLayerFlags(cmd, "to print")
+	cmd.Flags().BoolVar(&opts.builtIn, "default", false, "print the default constitution, with its comments")
+	return cmd
+}
+
+func (opts *constitutionShowOptions) run(cmd *cobra.Command, _ []string) error {
+	text, err := opts.canonical(cmd)
+	switch {
+	case err != nil:
+	case cli.WantsJSON(cmd):
+		text = append(text, '\n')
+	case opts.builtIn:
+		text = constitution.DefaultText()
+	default:
+		text, err = lint.YAML(text)
+	}
+	if err != nil {
+		return err
+	}
+
+	// Without its version, a layer cannot replace the whole constitution if somebody forgets its flag.
+	if opts.layer() != effect.FederationLayer {
+		text = bytes.TrimPrefix(text, fmt.Appendf(nil, "version: %d\n", constitution.Version))
+	}
+
+	_, err = cmd.OutOrStdout().Write(text)
+	return err
+}
+
+// canonical returns the chosen layer in its canonical form.
+func (opts *constitutionShowOptions) canonical(cmd *cobra.Command) ([]byte, error) {
+	switch {
+	case opts.builtIn && opts.layer() != effect.FederationLayer:
+		return nil, usage.Errorf("--default: a %s has no default rules", opts.layer())
+	case opts.builtIn:
+		return rulefile.DefaultConstitution().Canonical(), nil
+	case opts.layer() == effect.PersonLayer:
+		policy, err := policyHere()
+		if err != nil {
+			return nil, err
+		}
+		return constitution.Stack(policy.Person).Canonical(), nil
+	case opts.layer() == effect.ProjectLayer:
+		return opts.projectRules(cmd)
+	}
+
+	rules, err := opts.fetchRules(cmd)
+	if err != nil {
+		return nil, fmt.Errorf("%w\n`bizra constitution show --default` needs no node", err)
+	}
+	if opts.layer() == effect.RegionLayer {
+		return rules.Region.Canonical(), nil
+	}
+
+	if added := len(rules.Region.Rules); added > 0 {
+		cli.Note(cmd, "Region %s adds %s: see `bizra constitution show --layer region`.",
+			rules.Answer.Region, format.Count(added, "rule", "rules"))
+	}
+	return rules.Constitution.Canonical(), nil
+}
+
+func (opts *constitutionShowOptions) projectRules(cmd *cobra.Command) ([]byte, error) {
+	path := projectRulesPath()
+	info, err := os.Lstat(path)
+	if err != nil {
+		cli.Note(cmd, "There is no %s.", format.Tilde(path))
+		return constitution.Stack().Canonical(), nil //nolint:nilerr // a project needs no rules
+	}
+	if !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s must be a regular file, and no link", path)
+	}
+
+	file, err := opts.readLayer(cmd, path)
+	if err != nil {
+		return nil, err
+	}
+	return file.Layer.Canonical(), nil
+}
+
+func projectRulesPath() string {
+	return filepath.Join(settings.WorkingProject(), settings.FileProjectRules)
+}
+
+func writeModelBudget(w io.Writer, limits budget.Limits) {
+	if shown := settings.ShowLimits(limits); shown != nil {
+		fmt.Fprintf(w, "budget       %s: gateways enforce this, and the region denies no proof for it\n",
+			strings.Join(shown, ", "))
+	}
+}

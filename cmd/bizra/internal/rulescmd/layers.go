@@ -1,0 +1,196 @@
+package rulescmd
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// layerOptions say which layer of rules a command is about, and where the other layers come from.
+type layerOptions struct {
+	target.Options
+
+	layerName string
+}
+
+// addLayerFlags adds --layer and --node. purpose continues the help after "layer".
+func (opts *layerOptions) addLayerFlags(cmd *cobra.Command, purpose string) {
+	opts.AddNodeFlag(cmd)
+
+	const choices = "federation, region, person or project"
+	layers := []effect.Layer{effect.FederationLayer, effect.RegionLayer, effect.PersonLayer, effect.ProjectLayer}
+	cmd.Flags().StringVar(&opts.layerName, "layer", string(effect.FederationLayer), "`layer` "+purpose+": "+choices)
+	option.Restrict(cmd, "layer", &opts.layerName, "it must be "+choices, option.OneOf(effect.Strings(layers)...))
+}
+
+func (opts *layerOptions) layer() effect.Layer { return effect.Layer(opts.layerName) }
+
+// isLocal reports whether the layer is one that no region knows.
+func (opts *layerOptions) isLocal() bool {
+	return opts.layer() == effect.PersonLayer || opts.layer() == effect.ProjectLayer
+}
+
+// hasRegion reports whether the user has named a node, has a login, or has run `bizra up`.
+func (opts *layerOptions) hasRegion() bool {
+	gov, _ := target.GovernorIfSetUp() // a broken home names no region
+	return gov != nil || opts.WantsRegion()
+}
+
+// dialRegion connects to the region that the user named, or else to that of this machine's agents.
+func (opts *layerOptions) dialRegion(cmd *cobra.Command) (*client.Client, error) {
+	if gov, _ := target.GovernorIfSetUp(); gov != nil && !opts.WantsRegion() {
+		return gov.Connect(client.Config{
+			RetriesMax: target.ReadRetriesMax,
+			UserAgent:  cli.UserAgent(cmd),
+			Token:      cmp.Or(opts.Token, os.Getenv(target.TokenEnv)),
+		}), nil
+	}
+	return opts.Dial(cmd, target.ReadRetriesMax)
+}
+
+func (opts *layerOptions) fetchRules(cmd *cobra.Command) (*lint.InForce, error) {
+	region, err := opts.dialRegion(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return lint.Fetch(cmd.Context(), region)
+}
+
+// policyHere returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
+func policyHere() (*settings.Policy, error) {
+	gov, err := target.GovernorIfSetUp()
+	if gov == nil {
+		return settings.DefaultPolicy(), err
+	}
+	return gov.Policy()
+}
+
+// layersBelow returns the rules to which a file of the chosen layer adds.
+func (opts *layerOptions) layersBelow(cmd *cobra.Command) (*settings.Policy, error) {
+	switch {
+	case opts.isLocal():
+		return policyHere()
+	case opts.layer() != effect.RegionLayer:
+		return &settings.Policy{}, nil
+	case !opts.hasRegion():
+		cli.Note(cmd, "Without a login or --node, the file is added to the built-in constitution.")
+		return settings.DefaultPolicy(), nil
+	}
+
+	rules, err := opts.fetchRules(cmd)
+	if err != nil {
+		return nil, fmt.Errorf("read the constitution to which the region's rules add: %w", err)
+	}
+	return settings.PolicyOf(rules.Constitution), nil
+}
+
+// readLayer reads a file of the chosen layer.
+func (opts *layerOptions) readLayer(cmd *cobra.Command, path string) (*lint.File, error) {
+	below, err := opts.layersBelow(cmd)
+	if err != nil {
+		return nil, err
+	}
+	return rulefile.Read(cmd, path, opts.layer(), below)
+}
+
+// judgeOptions say by which rules, and as which agent, a command judges calls that do not run.
+type judgeOptions struct {
+	layerOptions
+
+	constitution string
+	who          effect.Who
+}
+
+func (opts *judgeOptions) addJudgeFlags(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&opts.constitution, "constitution", "", "`file` with the rules to try (default: those in force)")
+	flags.StringVar(&opts.who.Agent, "agent", "", "judge as the agent with this `name`, with its owner and teams")
+	flags.StringVar(&opts.who.Owner, "owner", "", "judge as an agent of the owner with this `name`")
+	flags.StringSliceVar(&opts.who.Teams, "teams", nil, "judge as a member of the teams with these `names`")
+	opts.addLayerFlags(cmd, "of the file in --constitution")
+
+	option.AddCheck(cmd, func() error {
+		if layer := opts.layer(); layer != effect.FederationLayer && opts.constitution == "" {
+			return usage.Errorf("--layer %s says what the file in --constitution is: without one, all layers count",
+				layer)
+		}
+		for _, team := range opts.who.Teams {
+			if err := effect.CheckTeam(team); err != nil {
+				return usage.Errorf("--teams: %w", err)
+			}
+		}
+		return nil
+	})
+}
+
+// policy returns the rules in --constitution, or else those in force. This machine's agents are judged by its own
+// copy, which needs no network.
+func (opts *judgeOptions) policy(cmd *cobra.Command) (*settings.Policy, error) {
+	if opts.constitution != "" {
+		file, err := opts.readLayer(cmd, opts.constitution)
+		if err != nil {
+			return nil, err
+		}
+		return file.Policy, nil
+	}
+	if !opts.WantsRegion() {
+		return policyHere()
+	}
+
+	asksAboutOthers := opts.describesAgent() || len(opts.NamedNodes()) > 0
+	if gov, _ := target.GovernorIfSetUp(); gov != nil && !asksAboutOthers {
+		cli.Note(cmd, "These are the rules of this machine. For an agent in your region, add --agent NAME.")
+		return gov.Policy()
+	}
+
+	rules, err := opts.fetchRules(cmd)
+	if err != nil {
+		return nil, fmt.Errorf("read the rules in force (with --constitution FILE, no node is needed): %w", err)
+	}
+	return rules.Policy(), nil
+}
+
+func (opts *judgeOptions) describesAgent() bool {
+	return opts.who.Agent != "" || opts.who.Owner != "" || len(opts.who.Teams) > 0
+}
+
+// agent returns the agent that the flags describe, or else one of this machine. It asks the region only for a name
+// without an owner and teams, and only if a rule depends on them.
+func (opts *judgeOptions) agent(cmd *cobra.Command, policy *settings.Policy) (*effect.Who, error) {
+	if gov, _ := target.GovernorIfSetUp(); gov != nil && !opts.describesAgent() {
+		return lint.LocalAgent(gov), nil
+	}
+
+	onlyName := opts.who.Agent != "" && opts.who.Owner == "" && len(opts.who.Teams) == 0
+	if !onlyName || !policy.SelectsAgents() || !opts.hasRegion() {
+		return &opts.who, nil
+	}
+
+	region, err := opts.dialRegion(cmd)
+	if err != nil {
+		return nil, err
+	}
+	agents, err := lint.Agents(cmd.Context(), region)
+	if err != nil {
+		return nil, fmt.Errorf("look up --agent (with --teams or --owner, that is not needed): %w", err)
+	}
+
+	registered := lint.FindAgent(agents, opts.who.Agent)
+	if registered == nil {
+		cli.Note(cmd, "The region has no agent %q yet, so it has no owner and no teams here. "+
+			"Give them with --owner and --teams.", opts.who.Agent)
+	}
+	return cmp.Or(registered, &opts.who), nil
+}

@@ -1,0 +1,119 @@
+package signing
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// AgentOptions name the agent that signs a proof.
+type AgentOptions struct {
+	target.Options
+	ScoreOptions
+
+	agentID   string
+	agentType string
+}
+
+// AddSignerFlags adds --key, and the flags for the sender's identity and scores.
+func (opts *AgentOptions) AddSignerFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.Key, "key", "", "key file to sign with (default: the agent of your login)")
+	cmd.Flags().StringVar(&opts.agentID, "agent-id", "",
+		"sender.agent_id, as the agent was registered (default: the id that the region has for the key; "+
+			"for a new key, agent- and its first 16 digits)")
+	cmd.Flags().StringVar(&opts.agentType, "agent-type", pci.AgentPAT,
+		"sender.agent_type: PAT for an agent that works for a person, SAT for one that works for the system")
+	option.Restrict(cmd, "agent-type", &opts.agentType, "it must be PAT or SAT",
+		option.OneOf(pci.AgentPAT, pci.AgentSAT))
+	opts.AddScoreFlags(cmd)
+}
+
+// HideClaims takes the claims of an agent out of the help, for commands whose defaults nearly always suit.
+func HideClaims(cmd *cobra.Command) {
+	for _, name := range []string{"ihsan", "snr", "agent-type"} {
+		cmd.Flag(name).Hidden = true
+	}
+}
+
+// ScoreOptions are the scores that an agent claims.
+type ScoreOptions struct {
+	Ihsan float64
+	SNR   float64
+}
+
+// AddScoreFlags adds --ihsan and --snr.
+func (opts *ScoreOptions) AddScoreFlags(cmd *cobra.Command) {
+	const rule = "it must be above 0 and at most 1"
+	isScore := func(v float64) bool { return v > 0 && v <= 1 }
+
+	cmd.Flags().Float64Var(&opts.Ihsan, "ihsan", client.IhsanScoreDefault,
+		"Ihsan score that the agent claims, from 0 to 1; it can only lower the result")
+	option.Restrict(cmd, "ihsan", &opts.Ihsan, rule, isScore)
+	cmd.Flags().Float64Var(&opts.SNR, "snr", client.SNRScoreDefault,
+		"SNR that the agent claims, from 0 to 1; it can only lower the result")
+	option.Restrict(cmd, "snr", &opts.SNR, rule, isScore)
+}
+
+// Signer returns the signer from the command line. Its key is nil without --key.
+func (opts *AgentOptions) Signer() (s client.Sender, err error) {
+	s = client.Sender{
+		AgentID:    opts.agentID,
+		AgentType:  opts.agentType,
+		IhsanScore: opts.Ihsan,
+		SNRScore:   opts.SNR,
+	}
+	if opts.Key != "" {
+		s.Key, err = cli.OpenKey("key", opts.Key, "")
+		opts.Identity = s.Key
+	}
+	return s, err
+}
+
+// NeedKey returns a usage error if there is neither --key nor a login. what tells the user what to give.
+func (opts *AgentOptions) NeedKey(what string) error {
+	if opts.ContextName() != "" {
+		return nil
+	}
+	return option.Require("key", opts.Key, what)
+}
+
+// CompleteSender gives a signer the agent of the login if it has no key, and otherwise its id. See [IdentifySender].
+func CompleteSender(cmd *cobra.Command, region *client.Client, s client.Sender) (client.Sender, error) {
+	if s.Key != nil {
+		return IdentifySender(cmd.Context(), region, s), nil
+	}
+
+	mine, err := target.Login(cmd)
+	if mine == nil {
+		return s, err
+	}
+	key, id, err := mine.Agent()
+	if err != nil {
+		return s, err
+	}
+
+	isNew, err := mine.RegisterAgent(cmd.Context(), region, target.OperatorPassphrase)
+	if isNew && !cli.WantsJSON(cmd) {
+		cli.Note(cmd, "Registered the agent %s, which signs the proofs of this login.", id)
+	}
+
+	s.Key = key
+	s.AgentID = cmp.Or(s.AgentID, id)
+	return s, err
+}
+
+// IdentifySender gives a signer without an id the one that the region has for its key. If the region does not say, the
+// default id stays.
+func IdentifySender(ctx context.Context, region *client.Client, s client.Sender) client.Sender {
+	if s.Key != nil && s.AgentID == "" {
+		s.AgentID, _ = region.AgentOf(ctx, s.Key) // a wrong id gets a refusal that names the right one
+	}
+	return s
+}

@@ -1,0 +1,220 @@
+// Package signing has the flags that say who signs a proof, an operator or an agent, and submits actions in their name.
+//
+// If a region needs several operators, [ExplainCosigning] turns the error into the exact command that the next operator
+// must run. The actions themselves are built by package operate.
+package signing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"mvdan.cc/sh/v3/syntax"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// OperatorOptions name the operators who sign an action.
+type OperatorOptions struct {
+	OperatorKey string   // the key file; "" for the key of the login
+	Cosigner    []string // key files and signatures of other operators
+}
+
+// AddOperatorFlags adds --operator-key.
+func (opts *OperatorOptions) AddOperatorFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&opts.OperatorKey, "operator-key", "", "key file of an operator (default: from your login)")
+}
+
+// AddChangeFlags adds the flags of a command that changes a region's document, voters or children.
+func (opts *OperatorOptions) AddChangeFlags(cmd *cobra.Command) {
+	opts.AddOperatorFlags(cmd)
+	cmd.Flags().StringArrayVar(&opts.Cosigner, "cosigner", nil, cosignerHelp)
+}
+
+// Operator returns the operator in --operator-key or of the login, with those in --cosigner.
+func (opts *OperatorOptions) Operator(cmd *cobra.Command, region *client.Client) (o *operate.Operator, err error) {
+	adviseBackup := func(a operate.Action) {
+		if a.Revokes() && !cli.WantsJSON(cmd) {
+			cli.Note(cmd, "Run `bizra ledger backup` as soon as this is in force: "+
+				"a restore from an earlier backup would undo it.")
+		}
+	}
+	o = &operate.Operator{Client: region, Logf: cli.Noter(cmd), Accepted: adviseBackup}
+	o.Confirm = func(ctx context.Context, digest [32]byte) error {
+		mine, err := target.Login(cmd)
+		if mine == nil {
+			return err
+		}
+		return mine.Confirm(ctx, region, digest)
+	}
+
+	o.Key, err = target.OpenOperatorKey(cmd, opts.OperatorKey)
+	if err == nil && len(opts.Cosigner) > 0 {
+		o.Signed, o.Cosigners, err = opts.Cosigners()
+	}
+	return o, err
+}
+
+// AsOperator submits an action of the operator in --operator-key, and prints the result.
+func (opts *OperatorOptions) AsOperator(
+	cmd *cobra.Command, region *client.Client, a operate.Action, format string, args ...any,
+) error {
+	o, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+	r, err := o.Do(cmd.Context(), a)
+	if err != nil {
+		return err
+	}
+	return ShowReceipt(cmd, r, format, args...)
+}
+
+// ShowReceipt prints the result of an accepted action, followed by the index of its entry.
+func ShowReceipt(cmd *cobra.Command, r *wire.Receipt, format string, args ...any) error {
+	args = append(args, cli.OrZero(r.Index), r.Region)
+	return cli.Showf(cmd, r, format+", entry %d of region %s\n", args...)
+}
+
+const cosignerHelp = "another operator's key `file`, or the text from the command that this operator sent you, " +
+	"if the region needs several operators; may be repeated"
+
+// ExplainCosigning adds what another operator must run, or should have run, to an error about signatures.
+func ExplainCosigning(cmd *cobra.Command, err error) error {
+	if errors.Is(err, operate.ErrCosignature) {
+		return fmt.Errorf("--cosigner: %w: run exactly the command that the other operator sent you%s",
+			err, sameFile(cmd))
+	}
+	if u, ok := errors.AsType[*operate.MissingSignaturesError](err); ok {
+		// If this operator has a login, the other one is likely to have one too.
+		ownKey := ""
+		if cmd.Flags().Changed("operator-key") {
+			ownKey = " --operator-key FILE"
+		}
+
+		return &CosignError{
+			fmt.Sprintf("Region %s of %s needs %d operators for this, and %d signed. Nothing has changed yet. "+
+				"Another operator must run this by %s%s:\n\n  %s --cosigner %s%s",
+				u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), sameFile(cmd),
+				sameCommand(cmd, u.Leaves), u.Signed, ownKey),
+		}
+	}
+
+	return err
+}
+
+// CosignError is an error that says what another operator must do before anything changes.
+type CosignError struct{ says string }
+
+func (u *CosignError) Error() string { return u.says }
+
+// Cosigners reads the values of --cosigner: existing signatures, and keys that must still sign.
+func (opts *OperatorOptions) Cosigners() (signed *federation.Cosigners, keys []pci.Signer, err error) {
+	signed = &federation.Cosigners{}
+	for _, text := range opts.Cosigner {
+		if _, err := os.Stat(text); err == nil {
+			key, err := cli.OpenKeyFile(text)
+			if err != nil {
+				return nil, nil, err
+			}
+			keys = append(keys, key)
+			continue
+		}
+
+		if len(signed.Signatures) > 0 {
+			return nil, nil, usage.Errorf(
+				"--cosigner: give only the text of the last operator: it contains all earlier signatures")
+		}
+		if signed, err = federation.ParseCosigners(text); err != nil {
+			return nil, nil, usage.Errorf("--cosigner %.20s…: there is no such file, and %w", text, err)
+		}
+		if signed.Expired(time.Now().UnixMilli()) {
+			return nil, nil, fmt.Errorf(
+				"--cosigner: the signatures of the other operators expired at %s: start again without them",
+				shownUntil(signed))
+		}
+	}
+
+	return signed, keys, nil
+}
+
+// shownUntil returns the time with its zone, because the next operator may be in another one.
+func shownUntil(c *federation.Cosigners) string {
+	return time.UnixMilli(c.AtMillis + federation.CosignedMillisMax).Format("2006-01-02 15:04 MST")
+}
+
+// sameFile says that the other operator needs the same document, if the command reads one.
+func sameFile(cmd *cobra.Command) string {
+	for _, path := range cmd.Flags().Args() {
+		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() {
+			return ", with the same file " + path
+		}
+	}
+	return ""
+}
+
+// sameCommand returns the command for another operator, without this operator's keys and node. See
+// [operate.MissingSignaturesError] for leaves.
+func sameCommand(cmd *cobra.Command, leaves string) string {
+	line := cmd.CommandPath()
+	add := func(words ...string) {
+		for _, w := range words {
+			if quoted, err := syntax.Quote(w, syntax.LangPOSIX); err == nil {
+				w = quoted
+			}
+			line += " " + w
+		}
+	}
+	if leaves != "" {
+		add(leaves)
+	} else {
+		add(cmd.Flags().Args()...)
+	}
+
+	cmd.Flags().Visit(func(f *pflag.Flag) {
+		switch f.Name {
+		case "operator-key", "cosigner", "json", "yes", "timeout", target.NodeFlag, target.TokenFlag,
+			target.ContextFlag:
+			return
+		}
+		if f.Value.Type() == "bool" { // a word after it would be an argument
+			line += " --" + strings.TrimSuffix(f.Name+"="+f.Value.String(), "=true")
+			return
+		}
+		for _, v := range option.Values(f) {
+			add("--"+f.Name, v)
+		}
+	})
+
+	return line
+}
+
+// DefaultToApprover chooses the key that approves calls, unless the user has another key or a login. After `bizra up`
+// without a team, that key is the region's operator.
+func (opts *OperatorOptions) DefaultToApprover(login string) error {
+	home, err := target.GovernorIfSetUp()
+	if opts.OperatorKey == "" && home != nil && login == "" {
+		opts.OperatorKey = home.ApproverPath()
+	}
+	return err
+}
+
+// HandOver returns the error that gives commands to the next operator. how continues "must run this".
+func HandOver(u *operate.MissingSignaturesError, how string, commands ...string) error {
+	return &CosignError{fmt.Sprintf(
+		"Region %s of %s needs %d operators for this, and %d signed. Another operator must run this by %s%s:\n\n  %s",
+		u.Region, u.Federation, u.Needed, u.Have, shownUntil(u.Signed), how, strings.Join(commands, "\n  "))}
+}

@@ -1,0 +1,54 @@
+package signing
+
+import (
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/policy/lint"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+)
+
+// Propose proposes the next document as the operator in --operator-key, and prints the result. It returns the
+// operator's key.
+func (opts *OperatorOptions) Propose(
+	cmd *cobra.Command, region *client.Client, was, next *federation.Document,
+) (pci.Signer, error) {
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return nil, err
+	}
+	return operator.Key, Propose(cmd, operator, was, next)
+}
+
+// Propose proposes the next federation document, and prints the result.
+func Propose(cmd *cobra.Command, operator *operate.Operator, was, next *federation.Document) error {
+	// A document may come from a file or another region. A fault that is in force must not block other changes.
+	if next.Constitution.PolicyHash() != was.Constitution.PolicyHash() {
+		if err := lint.CheckConditions(next.Constitution.Rules); err != nil {
+			return fmt.Errorf("%w; correct the constitution, and check it with `bizra constitution test`", err)
+		}
+	}
+
+	p, err := operator.Propose(cmd.Context(), was, next)
+	if err != nil {
+		return err
+	}
+	if p.Active {
+		return ShowReceipt(cmd, p.Receipt, "version %d of the federation document is in force, policy hash %s",
+			next.Version, next.Constitution.PolicyHash())
+	}
+
+	text := "Enough regions have approved it. They adopt it within seconds."
+	if missing := operate.ApprovalsMissing(was, next, p.Approved); missing != "" {
+		text = fmt.Sprintf("%s An operator there runs:\n\n  bizra federation approve %.4x --operator-key FILE\n",
+			missing, next.Digest())
+	}
+	return cli.Showf(cmd, p.Receipt,
+		"Region %s approves version %d of the federation document. %s\n`bizra federation show` shows the progress.\n",
+		p.Receipt.Region, next.Version, text)
+}

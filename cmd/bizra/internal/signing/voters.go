@@ -1,0 +1,76 @@
+package signing
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/sdk/go/operate"
+)
+
+// VoterOptions are shared by all changes of voters.
+type VoterOptions struct {
+	target.Options
+	OperatorOptions
+
+	Timeout time.Duration
+}
+
+// AddVoterFlags adds the flags of a change of voters. It returns cmd.
+func (opts *VoterOptions) AddVoterFlags(cmd *cobra.Command) *cobra.Command {
+	opts.AddNodeFlag(cmd)
+	opts.AddChangeFlags(cmd)
+	cmd.Flags().DurationVar(&opts.Timeout, "timeout", 5*time.Minute,
+		"how long to wait for the change; a new voter must catch up first")
+	option.Restrict(cmd, "timeout", &opts.Timeout, "it must be above 0", option.AtLeast[time.Duration](1))
+	return cmd
+}
+
+// ChangeVoters signs and submits a change, and waits until the region's configuration shows it. what and result
+// describe it before and after.
+func (opts *VoterOptions) ChangeVoters(cmd *cobra.Command, named operate.VoterChange, what, result string) error {
+	region, err := opts.Dial(cmd, target.ReadRetriesMax)
+	if err != nil {
+		return err
+	}
+
+	operator, err := opts.Operator(cmd, region)
+	if err != nil {
+		return err
+	}
+
+	ctx, cancel := cli.WithTimeout(cmd, opts.Timeout)
+	defer cancel()
+
+	status, err := region.Status(ctx)
+	if err != nil {
+		return err
+	}
+
+	change, err := operator.Resolve(named, status)
+	if err != nil {
+		return err
+	}
+
+	cli.Note(cmd, "1/2 submitting: %s", what)
+	r, err := operator.Do(ctx, change.Action())
+	if err != nil {
+		return err
+	}
+
+	cli.Note(cmd, "2/2 recorded as entry %d; waiting for the voters to change", cli.OrZero(r.Index))
+	if err := operator.Await(ctx, change); err != nil {
+		return fmt.Errorf(
+			"%s: the change is recorded but not complete: %w. The region completes it later; `bizra status` shows when",
+			what, err)
+	}
+	if change.Leaves != "" {
+		cli.Note(cmd, "Stop %s, and destroy its disk: it has the region's keys.", named.Leaves)
+	}
+
+	return ShowReceipt(cmd, r, "%s", result)
+}

@@ -1,0 +1,81 @@
+package statuscmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
+)
+
+// runHookStatus prints the hooks' configuration, their decisions and the waiting records.
+func runHookStatus(cmd *cobra.Command, gov *govern.Governor) error {
+	s, err := gov.Status()
+	if err != nil {
+		return err
+	}
+	return cli.Show(cmd, s, func(w io.Writer) { writeHookStatus(w, s) })
+}
+
+const unsentShown = 10
+
+func writeHookStatus(w io.Writer, status *govern.HomeStatus) {
+	fmt.Fprintf(w, "home\t%s\n", status.Dir)
+	fmt.Fprintf(w, "mode\t%s\n", status.Mode)
+	line := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }
+	workstation.WriteProtection(line, status.Protected, status.Unsigned)
+	writeUnproven(line, status.Unproven)
+	writeDenied(line, status.Denied)
+	if status.Region == "" {
+		fmt.Fprintf(w, "region\tnone reached yet at %s; the built-in constitution decides\n",
+			strings.Join(status.Nodes, ", "))
+	} else {
+		fmt.Fprintf(w, "region\t%s, at %s\n", status.Region, strings.Join(status.Nodes, ", "))
+	}
+
+	fmt.Fprintf(w, "decisions\t%s\n", counts(status.Decisions))
+	if status.P99Micros > 0 {
+		fmt.Fprintf(w, "time\t%.1f ms (median), %.1f ms (99%%)\n",
+			float64(status.P50Micros)/1e3, float64(status.P99Micros)/1e3)
+	}
+
+	fmt.Fprintf(w, "unsent\t%d records\n", len(status.Unsent))
+	for _, i := range status.Unsent[:min(len(status.Unsent), unsentShown)] {
+		fmt.Fprintf(w, "\t%d %s %s of %s: %s\n",
+			i.Item, terminal.Escape(i.Kind), terminal.Escape(cmp.Or(i.Tool,
+				"-")), terminal.Escape(i.At), terminal.Escape(cmp.Or(i.Problem, "-")))
+	}
+
+	if status.Rejected > 0 {
+		fmt.Fprintf(w, "refused\t%d records that the ledger does not have in full, in %s\n",
+			status.Rejected, filepath.Join(status.Dir, "rejected"))
+	}
+	if status.Errors > 0 {
+		fmt.Fprintf(w, "errors\t%d; `bizra log --grep error --json` shows them\n", status.Errors)
+	}
+}
+
+func counts(of map[string]int) string {
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(of)) {
+		parts = append(parts, fmt.Sprintf("%d %s", of[name], name))
+	}
+	return cmp.Or(strings.Join(parts, ", "), "none")
+}
+
+// writeUnproven prints why the rules that the region reports are not in force, if there is a reason.
+func writeUnproven(line terminal.LineFunc, reason string) {
+	if reason != "" {
+		line("rules", "%s", terminal.Escape(reason))
+		line("", "if this lasts, tell an operator; a new line from `bizra invite` begins with the present rules")
+	}
+}

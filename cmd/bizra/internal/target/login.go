@@ -1,0 +1,241 @@
+package target
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/crypto/ssh"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/netutil"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+// The flags of the root that say how to reach a region, and their variables.
+const (
+	NodeFlag    = "node"
+	TokenFlag   = "token"
+	ContextFlag = "context"
+	NodeEnv     = "BIZRA_NODE"
+	TokenEnv    = "BIZRA_TOKEN" //nolint:gosec // the name, not a token
+	ContextEnv  = "BIZRA_CONTEXT"
+)
+
+// AddGlobalFlags adds --node, --token and --context to the root.
+func AddGlobalFlags(root *cobra.Command) {
+	flags := root.PersistentFlags()
+	flags.String(ContextFlag, "", "`name` of the login to use, or none (default: $BIZRA_CONTEXT, else the current one)")
+	flags.StringSlice(NodeFlag, nil, "`URL` or multiaddr of a node, or several with commas (default: $BIZRA_NODE)")
+	flags.String(TokenFlag, "", "token for a node's URL (default: $BIZRA_TOKEN)")
+
+	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
+		for _, name := range []string{NodeFlag, TokenFlag} {
+			if flags.Changed(name) && !UsesNode(cmd) {
+				return usage.Errorf("%s asks no node: leave out --%s", cmd.CommandPath(), name)
+			}
+		}
+
+		// An unset variable in a script must not send a command to the current region.
+		if flags.Changed(ContextFlag) && cli.Must(flags.GetString(ContextFlag)) == "" {
+			return usage.Errorf("--context is empty: name a login from `bizra login --list`, or none")
+		}
+		return nil
+	}
+}
+
+// MarkUsesNode lets a command take --node and --token.
+func MarkUsesNode(cmd *cobra.Command) {
+	if cmd.Annotations == nil {
+		cmd.Annotations = map[string]string{}
+	}
+	cmd.Annotations[NodeFlag] = "yes"
+}
+
+// UsesNode reports whether a command accepts --node and --token.
+func UsesNode(cmd *cobra.Command) bool { return cmd.Annotations[NodeFlag] != "" }
+
+// Choice has the values of --node and --context.
+type Choice struct {
+	Nodes   []string // nil without --node
+	Context string
+}
+
+// ChoiceOf returns the values of --node and --context.
+func ChoiceOf(cmd *cobra.Command) (chosen Choice) {
+	flags := cmd.Root().PersistentFlags()
+	if flags.Changed(NodeFlag) {
+		chosen.Nodes = cli.Must(flags.GetStringSlice(NodeFlag))
+	}
+	chosen.Context, _ = flags.GetString(ContextFlag)
+	return chosen
+}
+
+// NamedNodes returns the nodes in --node, otherwise those in $BIZRA_NODE. A login in --context outranks the variable.
+func (c *Choice) NamedNodes() []string {
+	namesLogin := c.Context != "" && c.Context != connect.None
+	nodes := slices.Clone(c.Nodes)
+	if c.Nodes == nil && !namesLogin {
+		nodes = strings.FieldsFunc(os.Getenv(NodeEnv), func(r rune) bool { return r == ',' })
+	}
+
+	for i, address := range nodes {
+		nodes[i] = withScheme(address)
+	}
+	return nodes
+}
+
+// withScheme completes HOST:PORT to a URL. Another machine gets HTTPS, so that no token is sent in the clear.
+func withScheme(address string) string {
+	if _, _, err := net.SplitHostPort(address); err != nil || strings.Contains(address, "/") {
+		return address
+	}
+	if netutil.IsLocal(address) {
+		return "http://" + address
+	}
+	return "https://" + address
+}
+
+// ContextName returns the login whose keys and document a command uses, or "".
+func (c *Choice) ContextName() string {
+	name := cmp.Or(c.Context, os.Getenv(ContextEnv))
+
+	// A node with an HTTP address may belong to any federation, such as that of `bizra dev`.
+	nodes := c.NamedNodes()
+	isElsewhere := len(nodes) > 0 && strings.HasPrefix(nodes[0], "http")
+	if store, err := connect.Find(); err == nil && name == "" && !isElsewhere {
+		name = store.Current()
+	}
+
+	if name == connect.None {
+		return ""
+	}
+	return name
+}
+
+// UsesLogin reports whether a command goes to the voters of a context.
+func (c *Choice) UsesLogin() bool { return len(c.NamedNodes()) == 0 && c.ContextName() != "" }
+
+// openLogin is the context of one run of the program. Its parts are opened when they are first needed, so that a
+// command connects once and asks for the passphrase once.
+type openLogin struct {
+	context    *connect.Context
+	connection *connect.Connection
+}
+
+type openLoginKey struct{}
+
+// WithLogin returns a context for the commands. done saves what the login has learned.
+func WithLogin(ctx context.Context) (_ context.Context, done func() error) {
+	opened := &openLogin{}
+	return context.WithValue(ctx, openLoginKey{}, opened), func() error {
+		if opened.connection == nil {
+			return nil
+		}
+		return opened.connection.Close()
+	}
+}
+
+func openedBy(cmd *cobra.Command) *openLogin {
+	opened, _ := cmd.Context().Value(openLoginKey{}).(*openLogin)
+	return opened
+}
+
+// Login returns the context of a command, or nil if it has none.
+func Login(cmd *cobra.Command) (*connect.Context, error) {
+	name := new(ChoiceOf(cmd)).ContextName()
+	if name == "" {
+		return nil, nil //nolint:nilnil // the user has not logged in
+	}
+
+	opened := openedBy(cmd)
+	store, err := connect.Find()
+	if err == nil && opened.context == nil {
+		opened.context, err = store.Open(name)
+	}
+	return opened.context, err
+}
+
+// connectLogin returns the connection of a command that has a context.
+func connectLogin(cmd *cobra.Command) (*connect.Connection, error) {
+	opened := openedBy(cmd)
+	if opened.connection != nil {
+		return opened.connection, nil
+	}
+
+	mine, err := Login(cmd)
+	if err != nil {
+		return nil, err
+	}
+	if opened.connection, err = mine.Connect(cli.Version(cmd)); err != nil {
+		return nil, err
+	}
+	return opened.connection, mine.KeepLease(cmd.Context(), opened.connection)
+}
+
+// OpenOperatorKey opens the key in --operator-key, otherwise that of the context. "-" is standard input.
+func OpenOperatorKey(cmd *cobra.Command, flagValue string) (pci.Signer, error) {
+	// With `kubectl exec -i`, the key then reaches no disk of the cluster.
+	if flagValue == "-" {
+		return readOperatorKey(cmd)
+	}
+
+	if flagValue == "" {
+		mine, err := Login(cmd)
+		if err != nil {
+			return nil, err
+		}
+		if mine != nil {
+			return mine.OperatorKey(OperatorPassphrase)
+		}
+	}
+	return cli.OpenKey("operator-key", flagValue, operatorKeyHelp)
+}
+
+func readOperatorKey(cmd *cobra.Command) (pci.Signer, error) {
+	text, err := userfile.ReadAll(cmd.InOrStdin(), "-", pci.KeyFileBytesMax, "operator key")
+	if err != nil {
+		return nil, err
+	}
+
+	parsed, _ := ssh.ParseRawPrivateKey(text) // its error could quote the key
+	key, ok := parsed.(*ed25519.PrivateKey)
+	if !ok {
+		return nil, usage.Errorf("--operator-key -: standard input must have a key file of bizra, without a passphrase")
+	}
+	return pci.NewKeyFromSeed([32]byte(key.Seed())), nil
+}
+
+const operatorKeyHelp = "name the key file of an operator of the region, such as operators/eu.key, " +
+	"or run `bizra login`"
+
+// PassphraseEnv gives scripts a way to unlock the operator key or the approver key of a context.
+const PassphraseEnv = "BIZRA_PASSPHRASE"
+
+// OperatorPassphrase returns the passphrase of a context's operator key.
+func OperatorPassphrase() ([]byte, error) { return LoginPassphrase(string(grant.Operator)) }
+
+// LoginPassphrase returns the passphrase of the key that a context has for its role.
+func LoginPassphrase(role string) ([]byte, error) {
+	if passphrase := os.Getenv(PassphraseEnv); passphrase != "" {
+		return []byte(passphrase), nil
+	}
+
+	passphrase, err := terminal.ReadPassphrase("Passphrase for your " + role + " key: ")
+	if err != nil && !errors.Is(err, terminal.ErrInterrupted) {
+		return nil, fmt.Errorf("%w; a script can set $%s, or use an SSH agent", err, PassphraseEnv)
+	}
+	return passphrase, err
+}

@@ -1,0 +1,89 @@
+package target
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// OnNode returns the RunE of a command that uses a node.
+func (opts *Options) OnNode(
+	run func(cmd *cobra.Command, region *client.Client, args []string) error,
+) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		region, err := opts.Dial(cmd, ReadRetriesMax)
+		if err != nil {
+			return err
+		}
+		return run(cmd, region, args)
+	}
+}
+
+// ReadAndShow returns the RunE of a command that reads something from a node and prints it.
+func ReadAndShow[T any](
+	node *Options,
+	read func(cmd *cobra.Command, region *client.Client, args []string) (T, error), table func(io.Writer, T),
+) func(*cobra.Command, []string) error {
+	return node.OnNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
+		v, err := read(cmd, region, args)
+		if err != nil {
+			return err
+		}
+		return cli.Show(cmd, v, func(w io.Writer) { table(w, v) })
+	})
+}
+
+// GetAndShow is [ReadAndShow] for a client method without parameters.
+func GetAndShow[T any](
+	node *Options, read func(*client.Client, context.Context) (T, error), table func(io.Writer, T),
+) func(*cobra.Command, []string) error {
+	return ReadAndShow(node, func(cmd *cobra.Command, region *client.Client, _ []string) (T, error) {
+		return read(region, cmd.Context())
+	}, table)
+}
+
+// AddReadFlags is [Options.AddNodeFlag] for a read, which also has --stale. It returns cmd.
+func (opts *Options) AddReadFlags(cmd *cobra.Command) *cobra.Command {
+	opts.AddNodeFlag(cmd)
+	cmd.Flags().BoolVar(&opts.Stale, "stale", false,
+		"read the node's own data, which may be old, without asking the region's leader")
+	return cmd
+}
+
+// EachPage reads the page that begins at a cursor. Without --limit, it also reads the following pages, until read
+// returns the zero cursor.
+func EachPage[Cursor comparable](
+	limit int, from Cursor, read func(from Cursor, limit int) (next Cursor, err error),
+) (err error) {
+	var end Cursor
+	for {
+		from, err = read(from, limit)
+		if err != nil || limit > 0 || from == end {
+			return err
+		}
+	}
+}
+
+// IfNotFound replaces an error that matches [wire.ErrNotFound] by one that tells the user what to do.
+func IfNotFound(err error, format string, args ...any) error {
+	// A node that has pruned cannot know that something never existed, and its own advice is better.
+	if problem, ok := errors.AsType[*wire.Problem](err); ok && problem.FirstEntry > 0 {
+		return err
+	}
+	if errors.Is(err, wire.ErrNotFound) {
+		return fmt.Errorf(format, args...)
+	}
+	return err
+}
+
+// SessionNotFound is [IfNotFound] for a session.
+func SessionNotFound(id string, err error) error {
+	return IfNotFound(err, "the region has no session %q: `bizra session list` lists its sessions", id)
+}

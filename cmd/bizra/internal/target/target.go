@@ -1,0 +1,371 @@
+// Package target chooses the node that a command talks to, and the credentials that it presents.
+//
+// [Options] has the order of precedence. One run of the program opens its login once, so the user is asked for a
+// passphrase once. An error of a node that cannot be reached gets advice on what to start.
+package target
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/operate"
+)
+
+// NodeDefault is the default address of a node's HTTP API.
+const NodeDefault = "http://127.0.0.1:8420"
+
+// How often a request is repeated if there is no decision. Reads fail soon, so that the user sees that no node runs.
+// Submissions wait until an election is over.
+const (
+	NoRetries        = -1 // 0 would mean the default of the client
+	ReadRetriesMax   = 3
+	SubmitRetriesMax = 12
+	noticeablePause  = time.Second // tell the user when a retry waits this long
+)
+
+// Options say how a command reaches a node. The first of these decides:
+//
+//  1. --node, then --context
+//  2. $BIZRA_NODE, then $BIZRA_CONTEXT
+//  3. the current context of `bizra login`
+//  4. the service of `bizra up`
+//  5. the socket of a server on this machine
+//  6. the address of `bizra dev`
+type Options struct {
+	Choice
+
+	Stale bool   // read without asking the leader
+	Token string // without it, a client sends $BIZRA_TOKEN
+	Key   string // an agent's key file, with which it can also read its own entries
+
+	Identity pci.Signer // the key in --key, if a command has opened it
+}
+
+// AddNodeFlag lets a command use the root's --node, --token and --context. It wraps cmd.RunE, which must be set
+// already, to read them and to give advice if no node answers.
+func (opts *Options) AddNodeFlag(cmd *cobra.Command) {
+	MarkUsesNode(cmd)
+
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		opts.Choice = ChoiceOf(cmd)
+		opts.Token, _ = cmd.Flags().GetString(TokenFlag)
+		return opts.explained(run(cmd, args))
+	}
+}
+
+// FlagText returns --node and --context as they are on the command line, or "". A suggested command needs them to
+// reach the same node.
+func (opts *Options) FlagText() (text string) {
+	if opts.Nodes != nil {
+		text = " --node " + format.Shell(strings.Join(opts.Nodes, ","))
+	}
+	if opts.Context != "" {
+		text += " --context " + format.Shell(opts.Context)
+	}
+	return text
+}
+
+// WantsRegion reports whether a command such as `bizra log` is about a region, and not about this machine's agents.
+func (opts *Options) WantsRegion() bool {
+	if len(opts.NamedNodes()) > 0 || opts.UsesLogin() {
+		return true
+	}
+
+	dir, err := userdir.Find()
+	isSetUp := err == nil && dir.Has(settings.FileConfig)
+	return !isSetUp && serverSocket() != ""
+}
+
+// serverSocket returns the URL of a server on this machine that runs and admits this user, or "".
+func serverSocket() string {
+	sockets := []string{filepath.Join(datadir.PackagedDir, datadir.FileSocket)}
+	if own, err := userdir.Find(); err == nil {
+		sockets = slices.Insert(sockets, 0, filepath.Join(servicedir.DefaultDataDir(own), datadir.FileSocket))
+	}
+	return connect.LocalServer(sockets...)
+}
+
+// localNode returns the node for a user who has named none and has no login.
+func localNode() string {
+	if dir, err := userdir.Find(); err == nil && dir.Has(userdir.NodeSocket) {
+		return dir.URL()
+	}
+	return cmp.Or(serverSocket(), NodeDefault)
+}
+
+// Targets returns the nodes that a command uses. For the voters of a login, it returns "context NAME".
+func (opts *Options) Targets() ([]string, error) {
+	if opts.UsesLogin() {
+		return []string{"context " + opts.ContextName()}, nil
+	}
+
+	nodes := opts.NamedNodes()
+	if len(nodes) == 0 {
+		nodes = []string{localNode()}
+	}
+
+	for _, n := range nodes {
+		switch {
+		case strings.HasPrefix(n, "/") != IsMultiaddr(nodes):
+			return nil, usage.Errorf("--node: give either URLs or multiaddrs")
+		case strings.HasPrefix(n, "http://"), strings.HasPrefix(n, "https://"), strings.HasPrefix(n, "unix://"):
+		case strings.HasPrefix(n, "/"):
+			if _, err := p2p.ParseAddress(n); err != nil {
+				return nil, usage.Errorf("--node: %w", err)
+			}
+		default:
+			return nil, usage.Errorf(
+				"--node %q: it must be a URL such as %s, or a multiaddr such as /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…",
+				n, NodeDefault)
+		}
+	}
+
+	return nodes, nil
+}
+
+// IsMultiaddr reports whether the result of [Options.Targets] consists of multiaddrs.
+func IsMultiaddr(nodes []string) bool { return strings.HasPrefix(nodes[0], "/") }
+
+// Dial returns a client for the command's region. It is never closed, because the process ends with the command.
+func (opts *Options) Dial(cmd *cobra.Command, retriesMax int) (*client.Client, error) {
+	return opts.DialWith(cmd, client.Config{RetriesMax: retriesMax, Stale: opts.Stale, OnPause: sayOnce(cmd)})
+}
+
+// DialWith is [Options.Dial] for other limits. It adds the nodes and the credentials to cfg.
+func (opts *Options) DialWith(cmd *cobra.Command, cfg client.Config) (*client.Client, error) {
+	nodes, err := opts.Targets()
+	if err != nil {
+		return nil, err
+	}
+
+	cfg.UserAgent = cli.UserAgent(cmd)
+	cfg.Keys = func() []pci.Signer { return opts.ownKeys(cmd, nodes) }
+	if opts.UsesLogin() {
+		conn, err := connectLogin(cmd)
+		if err != nil {
+			return nil, err
+		}
+
+		// $BIZRA_TOKEN is for some URL, and this region must not get it by accident.
+		cfg.Token = opts.Token
+		return conn.Client(cfg)
+	}
+
+	cfg.Token = cmp.Or(opts.Token, os.Getenv(TokenEnv))
+	if IsMultiaddr(nodes) {
+		key, err := opts.streamKey(cmd)
+		if err != nil {
+			return nil, err
+		}
+		return connect.Dial(cmd.Context(), key, cli.Version(cmd), nodes, cfg)
+	}
+
+	cfg.URLs = nodes
+	c, err := client.New(cfg)
+	if err != nil {
+		return nil, usage.Mark(err)
+	}
+	return c, nil
+}
+
+// streamKey returns the key for a connection to a multiaddr: the one in --key, else the login's, else a new one.
+func (opts *Options) streamKey(cmd *cobra.Command) (_ *pci.PrivateKey, err error) {
+	if opts.Identity == nil && opts.Key != "" {
+		if opts.Identity, err = cli.OpenKey("key", opts.Key, ""); err != nil {
+			return nil, err
+		}
+	}
+	if key, ok := opts.Identity.(*pci.PrivateKey); ok {
+		return key, nil
+	}
+
+	switch mine, err := Login(cmd); {
+	case err != nil:
+		return nil, err
+	case mine != nil:
+		return mine.LoginKey()
+	case opts.Identity != nil:
+		return nil, usage.Errorf("a connection to a multiaddr needs a private key, " +
+			"and an SSH agent does not reveal it: " +
+			"run `bizra login`, or name an http:// URL with --node")
+	default:
+		return pci.GenerateKey()
+	}
+}
+
+// ownKeys returns the key in --key, otherwise the login's, otherwise those of this machine's agents. Only the nodes
+// that get their records may see tokens of these.
+func (opts *Options) ownKeys(cmd *cobra.Command, nodes []string) []pci.Signer {
+	if opts.Key != "" {
+		key, err := cli.OpenKey("key", opts.Key, "")
+		if err != nil {
+			cli.Note(cmd, "%v", err)
+			return nil
+		}
+		return []pci.Signer{key}
+	}
+
+	if mine, _ := Login(cmd); mine != nil && opts.UsesLogin() {
+		if key, _, err := mine.Agent(); err == nil {
+			return []pci.Signer{key}
+		}
+	}
+
+	gov, err := govern.OpenDefault()
+	if err != nil {
+		return nil
+	}
+
+	isForeign := func(n string) bool { return !slices.Contains(gov.Config.Nodes, n) }
+	if slices.ContainsFunc(nodes, isForeign) {
+		return nil
+	}
+	return gov.Keys()
+}
+
+// DialChecked returns a client for submitting, which waits until an election is over. It fails soon if the address is
+// wrong.
+func (opts *Options) DialChecked(cmd *cobra.Command) (*client.Client, error) {
+	region, err := opts.Dial(cmd, ReadRetriesMax)
+	if err != nil {
+		return nil, err
+	}
+	defer region.Close()
+	if _, err := region.Status(cmd.Context()); err != nil {
+		return nil, err
+	}
+	return opts.Dial(cmd, SubmitRetriesMax)
+}
+
+// sayOnce tells the user once why a command waits, if it takes longer than an election.
+func sayOnce(cmd *cobra.Command) func(error, time.Duration) {
+	var once sync.Once
+	return func(why error, pause time.Duration) {
+		if pause >= noticeablePause {
+			once.Do(func() { cmd.PrintErrf("bizra: still trying: %v\n", why) })
+		}
+	}
+}
+
+// explained adds advice to the error of a command that could not reach its node.
+func (opts *Options) explained(err error) error {
+	if err == nil {
+		return nil
+	}
+
+	foundNothing := (IsUnreachable(err) || errors.Is(err, userdir.ErrNotSetUp)) && !opts.WantsRegion()
+	_, denied := os.Stat(filepath.Join(datadir.PackagedDir, datadir.FileSocket))
+	if foundNothing && os.IsPermission(denied) {
+		return fmt.Errorf("%w; to reach the server in %s, use sudo or `bizra login`", err, datadir.PackagedDir)
+	}
+	if opts.UsesLogin() {
+		return explainedToLogin(opts.ContextName(), err)
+	}
+
+	nodes, terr := opts.Targets()
+	op, ok := errors.AsType[*net.OpError](err)
+	if terr != nil || !ok || op.Op != "dial" {
+		return err
+	}
+
+	// The settings may name a socket that is missing.
+	if socket, ok := op.Addr.(*net.UnixAddr); ok {
+		nodes = []string{"unix://" + socket.Name}
+	}
+
+	start := ": is one running there? Start one"
+	// If the user has named no node, it might be the user's service.
+	if len(opts.NamedNodes()) == 0 {
+		if _, herr := userdir.Find(); herr != nil {
+			return herr
+		}
+		start = ": run `bizra up` to start the service of your user, start a node"
+	}
+
+	return fmt.Errorf(
+		"no node answers at %s%s with `bizra node` or `bizra dev`, or name another with --node or BIZRA_NODE (%w)",
+		strings.Join(nodes, ", "), start, op)
+}
+
+// explainedToLogin says what to do if a login reaches no voter, or is refused.
+func explainedToLogin(name string, err error) error {
+	if down, ok := errors.AsType[*connect.NoVoterError](err); ok {
+		return fmt.Errorf("no voter of context %s answers: check that they run, and that this machine reaches their "+
+			"port. If all have moved, run `bizra login --node MULTIADDR` with a new one (%w)", name, down)
+	}
+
+	if failed, ok := errors.AsType[*url.Error](err); ok && errors.Is(err, p2p.ErrCallRefused) {
+		return fmt.Errorf("the region refuses your login %s: ask an operator for a new line from `bizra invite` (%w)",
+			name, failed.Err)
+	}
+	return err
+}
+
+// IsUnreachable reports whether nobody listens at an address.
+func IsUnreachable(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial"
+}
+
+// WantsWorkstation returns the user's home, and whether a command is about this machine and not about a given node.
+func (opts *Options) WantsWorkstation() (userdir.Dir, bool) {
+	home, err := userdir.Find()
+	return home, err == nil && !opts.WantsRegion()
+}
+
+// DialForDocument connects to a node and returns the federation document of its region.
+func (opts *Options) DialForDocument(cmd *cobra.Command) (*client.Client, *federation.Document, error) {
+	region, err := opts.DialChecked(cmd)
+	if err != nil {
+		return nil, nil, err
+	}
+	d, _, err := operate.ActiveDocument(cmd.Context(), region)
+	return region, d, err
+}
+
+// NoteSource says that the answer comes from a login or $BIZRA_NODE, if this machine also has a record of its own.
+func (opts *Options) NoteSource(cmd *cobra.Command) {
+	if !opts.WantsRegion() || opts.FlagText() != "" || cli.WantsJSON(cmd) || !terminal.IsTerminal(cmd.InOrStdin()) {
+		return
+	}
+	if _, err := govern.OpenDefault(); err != nil {
+		return
+	}
+
+	if nodes := opts.NamedNodes(); len(nodes) > 0 {
+		cli.Note(cmd, "This is the region at %s, from $BIZRA_NODE. For this machine's agents, run `unset BIZRA_NODE`.",
+			nodes[0])
+	} else {
+		cli.Note(cmd, "This is the region of your login %s. For this machine's agents, add `--context none`.",
+			opts.ContextName())
+	}
+}
+
+// AttemptTimeout limits one attempt of a request that should fail soon, because its result is optional.
+const AttemptTimeout = 5 * time.Second

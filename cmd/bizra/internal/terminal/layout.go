@@ -1,0 +1,137 @@
+package terminal
+
+import (
+	"cmp"
+	"io"
+	"regexp"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"unicode/utf8"
+)
+
+// Output for people fits the terminal and loses nothing. Pipes get every line whole.
+
+// Layout aligns the columns of a text, which tabs separate, and fits it to a terminal. With a width of 0, it only
+// aligns.
+func Layout(text string, width int) string {
+	var out strings.Builder
+	for width > 0 {
+		at := tableLines.FindStringIndex(text)
+		if at == nil {
+			break
+		}
+
+		prose := text[:at[0]]
+		rows := text[at[0]:at[1]]
+		out.WriteString(Fold(aligned(prose), width))
+		out.WriteString(stacked(rows, width))
+		text = text[at[1]:]
+	}
+	return out.String() + Fold(aligned(text), width)
+}
+
+// tableLines matches the names of columns, and the rows below them.
+var tableLines = regexp.MustCompile(`(?m)^[A-Z ]+(\t[A-Z ]+){2,}\n(.*\t.*\n)+`)
+
+func aligned(text string) string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, len(ColumnGap), ' ', 0)
+	_, _ = io.WriteString(w, text) // a builder never fails
+	w.Flush()
+	return b.String()
+}
+
+// stacked aligns a table. While it is too wide, its widest column moves to a line of its own below each row. So keys,
+// digests and addresses stay whole, and can be copied.
+func stacked(text string, width int) string {
+	var rows [][]string
+	for line := range strings.Lines(text) {
+		row := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
+		rows = append(rows, row)
+		if len(row) != len(rows[0]) {
+			return aligned(text)
+		}
+	}
+
+	t := Table{widths: widthsOf(rows), whole: true}
+	// The first column always stays. A width of 0 marks a column that has moved.
+	movable := t.widths[1:]
+	for lineWidth(t.widths) > width && slices.Max(movable) > 0 {
+		widest := slices.Index(movable, slices.Max(movable))
+		movable[widest] = 0
+	}
+
+	var out strings.Builder
+	for n, row := range rows {
+		t.rows = [][]string{row}
+		out.WriteString(t.Text())
+		for i, cell := range row {
+			moved := n > 0 && t.widths[i] == 0
+			if moved && cell != "-" && cell != "" {
+				out.WriteString(Fold(ColumnGap+strings.ToLower(rows[0][i])+ColumnGap+cell+"\n", width))
+			}
+		}
+	}
+
+	return out.String()
+}
+
+var (
+	lineLabel = regexp.MustCompile(`^(  ?\S.{0,18}?  +|\S.{0,18}?  +| *)`)
+	lineWord  = regexp.MustCompile("(`[^`]*`|\\S)+ *") // a command in backquotes is one word
+	// lineToCopy matches a command with options or arguments, a line for a crontab, and JSON.
+	lineToCopy = regexp.MustCompile(`(^|  |: )(\w+=\S* )*(bizra[a-z -]* [^\x60]*--|export |curl |echo )|^[@{]`)
+)
+
+// Fold breaks the lines that are wider than the terminal between words, and indents the rest beside the line's label.
+// It leaves the lines that people copy as they are.
+func Fold(text string, width int) string {
+	if width == 0 {
+		return text
+	}
+
+	lines := strings.Split(text, "\n")
+	for i, line := range lines {
+		if utf8.RuneCountInString(line) <= width || lineToCopy.MatchString(line) {
+			continue
+		}
+
+		lines[i] = foldedLine(line, width)
+	}
+
+	return strings.Join(lines, "\n")
+}
+
+// foldedLine breaks one line between words. The first word always stays beside the label.
+func foldedLine(line string, width int) string {
+	label := lineLabel.FindString(line)
+	indent := strings.Repeat(" ", utf8.RuneCountInString(label))
+
+	var done []string
+	next := label
+	for n, word := range lineWord.FindAllString(line[len(label):], -1) {
+		if n > 0 && utf8.RuneCountInString(next+strings.TrimRight(word, " ")) > width {
+			done = append(done, strings.TrimRight(next, " "))
+			next = indent
+		}
+		next += word
+	}
+
+	return strings.Join(append(done, strings.TrimRight(next, " ")), "\n")
+}
+
+// LineFunc prints a line of a status, with its label in the first column.
+type LineFunc func(label, format string, args ...any)
+
+const (
+	// TextWidthMin is the least number of columns into which a text is wrapped.
+	TextWidthMin = 20
+
+	widthUnknown = 100 // columns, if the output is not a terminal
+)
+
+// TextWidth returns how many columns of w remain for a text beside a margin. It is at least [TextWidthMin].
+func TextWidth(w io.Writer, margin int) int {
+	return max(cmp.Or(Width(w), widthUnknown)-margin, TextWidthMin)
+}

@@ -1,0 +1,27 @@
+package describe
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// SpentToday says what each owner has spent on model calls on the current day in UTC.
+func SpentToday(spending *wire.Spending) (lines []string) {
+	today := time.Now().UTC().Format(time.DateOnly)
+	for _, owner := range spending.Owners {
+		if len(owner.Days) == 0 || !strings.HasPrefix(owner.Days[0].Day.String(), today) {
+			continue
+		}
+
+		spent := owner.Days[0].Spent
+		name := strings.Replace(owner.Owner, ":self-registered", "the agents that registered themselves", 1)
+		lines = append(lines, fmt.Sprintf("%s and $%s, by %s",
+			format.Count(spent.Tokens, "token", "tokens"), market.FormatCredits(spent.Cost), name))
+	}
+	return lines
+}
