@@ -40,7 +40,7 @@ var deletions = map[string]map[string]int{
 		"consensus/region/durable.go": 1,
 	},
 	"it deletes no ledger that was in use": {
-		"node/api/listen.go": 1, "node/setup/dir.go": 2, "node/setup/kube/setup.go": 1, "sdk/go/connect/store.go": 2,
+		"node/api/listen.go": 1, "node/setup/dir.go": 2, "node/setup/kube/setup.go": 1,
 		"node/nodetest/nodetest.go": 2,
 	},
 }

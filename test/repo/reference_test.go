@@ -65,7 +65,7 @@ func ruleRow(t *testing.T, node *yaml.Node) string {
 // has all metrics. TestMetricsAreExported in package node checks the page against running nodes.
 func TestMetricsDocument(t *testing.T) {
 	metrics := map[string]metric{}
-	for _, path := range files(t, repository, `^(consensus|gossip|node|p2p|service|storage)/.*\.go$`) {
+	for _, path := range files(t, repository, `^(agent|cmd/bizra/internal/service|consensus|gossip|node|p2p|sdk/go/connect|storage)/.*\.go$`) {
 		source := read(t, repository, path)
 		hasMetrics := strings.Contains(source, `/instrument"`) || strings.Contains(source, `/prometheus"`)
 		if !hasMetrics || strings.HasSuffix(path, "_test.go") {

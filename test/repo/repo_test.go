@@ -302,7 +302,10 @@ func unfuzzedDecoders(t *testing.T, root, document, folders string) (findings []
 }
 
 func TestEveryDecoderIsFuzzed(t *testing.T) {
-	expectNone(t, unfuzzedDecoders(t, repository, "docs/promises.md", "cmd/bizra|consensus|fsm|gossip|guard/condition|guard/origin|guard/secret|storage/userfile|node|p2p|pci|sdk|service|storage/backup|storage/lake|storage/memoryindex"))
+	const folders = "agent|cmd/bizra|consensus|fsm|gossip|governance|guard/condition|guard/origin|guard/secret|node|p2p|pci|" +
+		"protocol|sdk|storage/backup|storage/lake|storage/memoryindex|storage/userfile"
+
+	expectNone(t, unfuzzedDecoders(t, repository, "docs/promises.md", folders))
 	root := plant(t, map[string]string{
 		"doc.md":   "| `a` | x | `old.go` | `FuzzGone` |\n",
 		"a/new.go": "package a\n\nfunc f() { json.Unmarshal(nil, nil) }\n",

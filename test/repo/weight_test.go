@@ -62,7 +62,7 @@ func TestNothingImportsHeavyPackages(t *testing.T) {
 // TestSDKIsLight follows `go mod tidy`, which also resolves the tests of every package that a program links.
 func TestSDKIsLight(t *testing.T) {
 	linked := goList(t, "-deps", "-f", "{{if and .Module .Module.Main}}{{.ImportPath}}{{end}}",
-		"./pci", "./sdk/go/client", "./sdk/go/client", "./sdk/wire/...")
+		"./pci", "./sdk/go/client", "./sdk/wire/...")
 
 	listModules := []string{"-deps", "-test", "-f", "{{with .Module}}{{.Path}}{{end}}"}
 	for _, module := range goList(t, append(listModules, linked...)...) {
