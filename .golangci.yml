@@ -76,7 +76,7 @@ linters:
             - "!${config-path}/governance/constitution/tree.go" # only people write YAML; the state machine reads canonical JSON
             - "!${config-path}/protocol/pattern/fingerprint.go" # clients split texts into words; the state machine never does
             - "!${config-path}/fsm/fsmtest/**"
-            - "!${config-path}/fsm/snapshot/folder.go" # files of the state, not inputs to it
+            - "!${config-path}/fsm/snapshot/dir.go" # files of the state, not inputs to it
             - "!${config-path}/fsm/store/memory.go" # a checkpoint on disk is the state, not an input to it
             - "!${config-path}/fsm/store/pebblestore/**"
             - "!${config-path}/fsm/store/storetest/**"

@@ -7,7 +7,7 @@
 //  3. Throttling of agents that the region limits (throttle.go).
 //  4. Analysis of tool calls. Accounts take turns (screen.go, backlog.go, turns.go, analyze.go).
 //  5. A Raft entry, together with other proofs that are ready (entry.go).
-//  6. After the commit, storage of the detached texts that came with the proof (texts.go).
+//  6. After the commit, storage of the attachments that came with the proof.
 //
 // Other nodes admit a proof too, and forward it unchanged to the leader (route.go, forward.go, parts.go, wire.go).
 //

@@ -23,7 +23,7 @@ var deletions = map[string]map[string]int{
 	},
 	"it passes on a call from package retention, or to it": {
 		"node/config.go": 1, "node/retention.go": 5, "consensus/follow/mirror_prune.go": 1,
-		"consensus/region/texts.go": 1, "node/nodetest/days.go": 2,
+		"consensus/region/attachments.go": 1, "node/nodetest/days.go": 2,
 	},
 	"an operator has ordered it": {
 		"node/api/purge.go": 1, "node/backend.go": 1, "node/recovery/recover.go": 1,
