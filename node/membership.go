@@ -35,11 +35,11 @@ func (n *Node) startLease() error {
 	}
 
 	lease := &connect.Lease{
-		Host:   n.host,
-		Key:    n.home.NodeKey,
-		Voters: &leaseVoters{node: n},
-		Line:   n.cfg.Invitation,
-		Log:    n.log,
+		Host:       n.host,
+		Key:        n.home.NodeKey,
+		Voters:     &leaseVoters{node: n},
+		Invitation: n.cfg.Invitation,
+		Log:        n.log,
 	}
 
 	var holding sync.WaitGroup
@@ -51,7 +51,7 @@ func (n *Node) startLease() error {
 	return nil
 }
 
-// leaseVoters implements [connect.Voters] for one goroutine. It takes the nearest voter, or another if that has failed.
+// leaseVoters implements [connect.VoterSelector] for one goroutine. It takes the nearest voter, or another if that has failed.
 type leaseVoters struct {
 	node   *Node
 	failed []peer.ID

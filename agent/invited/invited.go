@@ -86,7 +86,7 @@ type admission struct {
 }
 
 func redeem(ctx context.Context, line *connect.Invitation, key *pci.PrivateKey) (admission, error) {
-	if err := line.For(grant.Agent); err != nil {
+	if err := line.CheckRole(grant.Agent); err != nil {
 		return admission{}, err
 	}
 	host, err := connect.NewHost(key, version)
@@ -202,7 +202,7 @@ func (l *leasedLink) keep(ctx context.Context) {
 	}
 }
 
-// renewIfDue renews the lease, or joins again. The error is an [*connect.Refusal] if the agent has no access.
+// renewIfDue renews the lease, or joins again. The error is an [*connect.RefusedError] if the agent has no access.
 func (l *leasedLink) renewIfDue(ctx context.Context) error {
 	select {
 	case l.turn <- struct{}{}:
@@ -220,7 +220,7 @@ func (l *leasedLink) renewIfDue(ctx context.Context) error {
 		return err
 	}
 	if standing.State != grant.Active {
-		return &connect.Refusal{Reason: standing.Reason, Sentence: grant.Explain(standing.Reason)}
+		return &connect.RefusedError{Reason: standing.Reason, Message: grant.Explain(standing.Reason)}
 	}
 
 	l.renewed.Store(time.Now().UnixMilli())

@@ -70,7 +70,7 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 	}{
 		{func(string) {}, "no voter of the invitation's region answers"},
 		{func(string) { t.Setenv(connect.InvitationEnv, "") }, "run `bizra up`, or in a container set BIZRA_INVITATION"},
-		{func(string) { t.Setenv(connect.InvitationEnv, lineToNowhere(grant.Agent)[:60]) }, connect.ErrDamaged.Error()},
+		{func(string) { t.Setenv(connect.InvitationEnv, lineToNowhere(grant.Agent)[:60]) }, connect.ErrInvalidInvitation.Error()},
 		{func(string) { t.Setenv(connect.InvitationEnv, lineToNowhere(grant.Workstation)) }, "bizra up --team"},
 		{func(string) { t.Setenv(connect.InvitationEnv, "withheld-../../elsewhere") }, "a line that begins with bz1"},
 		{func(string) { takeInvitation() }, "has not joined yet"},

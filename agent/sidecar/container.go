@@ -94,7 +94,7 @@ func (c *container) readLine(value string) (err error) {
 		value = c.line.String()
 	}
 	c.lineID = lineID(value)
-	return c.line.For(grant.Agent)
+	return c.line.CheckRole(grant.Agent)
 }
 
 func isPrivate(dir string) bool {

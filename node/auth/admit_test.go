@@ -143,7 +143,7 @@ func TestUnknownKeysCauseFewReadsAtTheLeader(t *testing.T) {
 	})
 }
 
-// oneVoter implements [connect.Voters].
+// oneVoter implements [connect.VoterSelector].
 type oneVoter struct {
 	id   peer.ID
 	down atomic.Bool
@@ -181,7 +181,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 		r.want(t, true, "pod", r.joining(t, "pod", "pods"))
 		voter := &oneVoter{id: server.ID()}
 		line := &connect.Invitation{Role: grant.ReadReplica, Region: "a", Secret: fsmtest.Key("pods").Seed()}
-		lease := &connect.Lease{Host: pod, Key: fsmtest.Key("pod"), Voters: voter, Line: line, Log: quiet}
+		lease := &connect.Lease{Host: pod, Key: fsmtest.Key("pod"), Voters: voter, Invitation: line, Log: quiet}
 		ctx, stop := context.WithCancel(t.Context())
 		var holding sync.WaitGroup
 		holding.Go(func() { lease.Hold(ctx) })

@@ -156,7 +156,7 @@ func (o *Options) setJoin(cfg *node.Config) (err error) {
 		}
 		cfg.Invitation, err = connect.ReadInvitation(text)
 		if err == nil {
-			err = cfg.Invitation.For(o.invitedRoles()...)
+			err = cfg.Invitation.CheckRole(o.invitedRoles()...)
 		}
 		if err != nil {
 			return usage.Errorf("--join: %w", err)

@@ -75,7 +75,7 @@ func RecoveryKeyFile(c *connect.Context) string {
 func (f *Founder) Login(ctx context.Context) (*connect.Context, error) {
 	servers, err := p2p.ParseAddresses("", f.Line.Addresses)
 	if err != nil || len(servers) != 1 {
-		return nil, connect.ErrDamaged
+		return nil, connect.ErrInvalidInvitation
 	}
 	f.server = servers[0]
 	if f.serverKey, err = p2p.NodeKey(f.server.ID); err != nil {

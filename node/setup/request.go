@@ -49,7 +49,7 @@ func (s *server) awaitAdoption(ctx context.Context, first *claim) (*federation.D
 		case doc != nil:
 			return doc, nil
 		case errors.Is(err, errOtherKeys):
-			return nil, s.giveUp(ctx, &connect.Refusal{Sentence: err.Error() + "; it must remove the region."})
+			return nil, s.giveUp(ctx, &connect.RefusedError{Message: err.Error() + "; it must remove the region."})
 		case refused != nil:
 			return nil, s.giveUp(ctx, refused)
 		case err == nil:

@@ -325,7 +325,7 @@ func newSeed() (seed [32]byte) {
 func (s *server) offer(now *record) error {
 	line := connect.Invitation{
 		Role:       grant.Operator,
-		Founding:   true,
+		Bootstrap:  true,
 		Federation: s.Name.Federation,
 		Region:     s.Name.Region,
 		Secret:     now.Secret,

@@ -317,9 +317,9 @@ func TestRevokedLaptopJoinsAgain(t *testing.T) {
 	other := newUser(t)
 	before := other.files()
 	for want, bad := range map[string]string{
-		"used already":             line,
-		connect.ErrDamaged.Error(): line[:len(line)-9],
-		"BIZRA_INVITATION":         lineIn(operateAt(team, node, "invite", "agent")),
+		"used already":                       line,
+		connect.ErrInvalidInvitation.Error(): line[:len(line)-9],
+		"BIZRA_INVITATION":                   lineIn(operateAt(team, node, "invite", "agent")),
 	} {
 		if _, said, code := other.run("up", "--yes", "--team", bad); code == 0 || !strings.Contains(said, want) {
 			t.Errorf("bizra up --team with a bad line: exit %d and %q, want a failure with %q", code, said, want)

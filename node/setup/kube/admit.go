@@ -86,7 +86,7 @@ func (a *admitter) invite(ctx context.Context, invite grant.Invite, key string) 
 	if err != nil {
 		return nil, err
 	}
-	line, err := connect.NewLine(ctx, a.operator, status, invite.Role, nil)
+	line, err := connect.NewInvitation(ctx, a.operator, status, invite.Role, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -93,7 +93,7 @@ func (p *Pod) join(ctx context.Context, text string) error {
 	if err != nil {
 		return err
 	}
-	if err := line.For(grant.Voter); err != nil {
+	if err := line.CheckRole(grant.Voter); err != nil {
 		return err
 	}
 

@@ -16,12 +16,12 @@ import (
 type User struct {
 	Version    string                         // of the program
 	Passphrase func() ([]byte, error)         // of the operator key or the approver key
-	Waits      func(name, fingerprint string) // is called if operators must accept the login first
+	OnPending  func(name, fingerprint string) // is called if operators must accept the login first
 }
 
-// Redeem uses the line that began the context, waits until the login counts, and finishes the context. After an error,
+// Join uses the line that began the context, waits until the login counts, and finishes the context. After an error,
 // the context stays only if the region may still admit its keys. Calling Redeem again then continues.
-func (c *Context) Redeem(ctx context.Context, line *Invitation, user User) error {
+func (c *Context) Join(ctx context.Context, line *Invitation, user User) error {
 	err := c.redeem(ctx, line, user)
 	if err == nil {
 		c.followSinceInvitation(ctx, user.Version)
@@ -84,7 +84,7 @@ func (c *Context) redeem(ctx context.Context, line *Invitation, user User) error
 
 	c.isNew = false
 	if !admitted.Accepted {
-		user.Waits(admitted.Name, Fingerprint(public...))
+		user.OnPending(admitted.Name, Fingerprint(public...))
 		if _, err := AwaitAccepted(ctx, h, admitted.Finder); errors.Is(err, ErrRefused) {
 			return err
 		} else if err != nil {
@@ -194,7 +194,7 @@ func (t Target) confirm(ctx context.Context) (Admission, error) {
 		return Admission{}, err
 	}
 	if standing.State != grant.Active && standing.State != grant.Lapsed {
-		return Admission{}, &Refusal{Reason: standing.Reason, Sentence: grant.Explain(standing.Reason)}
+		return Admission{}, &RefusedError{Reason: standing.Reason, Message: grant.Explain(standing.Reason)}
 	}
 
 	return Admission{

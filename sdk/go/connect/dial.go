@@ -83,9 +83,9 @@ func Dial(
 	return client.New(cfg)
 }
 
-// LocalServer returns the URL of the first private socket whose server runs and admits this user,
+// FindSocket returns the URL of the first private socket whose server runs and admits this user,
 // or "". It connects to find that out, because a crash leaves the socket behind.
-func LocalServer(sockets ...string) string {
+func FindSocket(sockets ...string) string {
 	for _, path := range sockets {
 		conn, err := netutil.WithSocketPath(path, func(short string) (net.Conn, error) {
 			return net.DialTimeout("unix", short, dialTimeout)

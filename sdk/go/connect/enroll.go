@@ -40,17 +40,17 @@ var (
 		"the region has not decided; `bizra status` on one of its nodes says why, and the same command tries again")
 )
 
-// Refusal is a region's final answer.
-type Refusal struct {
-	Reason   string // one of package grant, or another reason of a receipt
-	Sentence string // says what happened and what to do
+// RefusedError is a region's final answer.
+type RefusedError struct {
+	Reason  string // one of package grant, or another reason of a receipt
+	Message string // says what happened and what to do
 }
 
 // Error implements error.
-func (r *Refusal) Error() string { return ErrRefused.Error() + ": " + r.Sentence }
+func (r *RefusedError) Error() string { return ErrRefused.Error() + ": " + r.Message }
 
 // Unwrap returns [ErrRefused].
-func (r *Refusal) Unwrap() error { return ErrRefused }
+func (r *RefusedError) Unwrap() error { return ErrRefused }
 
 // Enrollment is the result of [Redeem].
 type Enrollment struct {
@@ -98,7 +98,7 @@ func Redeem(ctx context.Context, h host.Host, line *Invitation, who grant.Invite
 func Meet(ctx context.Context, h host.Host, line *Invitation) (*discover.Finder, error) {
 	named, err := p2p.ParseAddresses(h.ID(), line.Addresses)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
+		return nil, fmt.Errorf("%w: %w", ErrInvalidInvitation, err)
 	}
 
 	pin := discover.Pin{Document: line.Document, History: line.History}
@@ -160,7 +160,7 @@ func AwaitAccepted(ctx context.Context, h host.Host, finder *discover.Finder) (p
 		case standing.Accepted:
 			return standing, nil
 		case standing.State != grant.Pending:
-			return standing, &Refusal{Reason: standing.Reason, Sentence: grant.Explain(standing.Reason)}
+			return standing, &RefusedError{Reason: standing.Reason, Message: grant.Explain(standing.Reason)}
 		}
 
 		if err := periodic.Sleep(ctx, periodic.Vary(acceptPoll)); err != nil {
@@ -187,7 +187,7 @@ func applyAtVoter(ctx context.Context, h host.Host, finder *discover.Finder, ask
 func Apply(ctx context.Context, h host.Host, node peer.ID, asked p2p.AccessRequest) (p2p.AccessResponse, error) {
 	answer, err := p2p.RequestAccess(ctx, h, node, asked)
 	if err == nil && answer.Refusal != "" {
-		err = &Refusal{Reason: answer.Status.Reason, Sentence: answer.Refusal}
+		err = &RefusedError{Reason: answer.Status.Reason, Message: answer.Refusal}
 	}
 	return answer, err
 }

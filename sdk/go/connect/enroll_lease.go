@@ -23,8 +23,8 @@ const (
 	quietFailures  = 2                // that are not logged: at its start, a node has no connection yet
 )
 
-// Voters chooses the voter for each request. A discover.Finder is one.
-type Voters interface {
+// VoterSelector chooses the voter for each request. A discover.Finder is one.
+type VoterSelector interface {
 	Voter(ctx context.Context) (peer.ID, error)
 	Use(voter peer.ID, active bool) (done func())
 	Failed(voter peer.ID)
@@ -32,11 +32,11 @@ type Voters interface {
 
 // Lease keeps the place that a reusable invitation has given to the key of a host.
 type Lease struct {
-	Host   host.Host
-	Key    pci.Signer // the host's
-	Voters Voters
-	Line   *Invitation // to join again after a lapse; may be nil
-	Log    *slog.Logger
+	Host       host.Host
+	Key        pci.Signer // the host's
+	Voters     VoterSelector
+	Invitation *Invitation // to join again after a lapse; may be nil
+	Log        *slog.Logger
 }
 
 // Hold renews the lease until the context ends, and then releases it. It returns early if the key has no lease or was
@@ -85,8 +85,8 @@ func sleepByWall(ctx context.Context, pause time.Duration) {
 // refuses, the error is a [*Refusal].
 func (l *Lease) Renew(ctx context.Context) (p2p.AccessStatus, error) {
 	return l.change(ctx, func(doc *federation.Document, now p2p.AccessResponse) ([]byte, error) {
-		if now.Status.State == grant.Lapsed && l.Line != nil {
-			return joinProof(doc, l.Line, grant.Invitee{Role: l.Line.Role, Key: l.Key})
+		if now.Status.State == grant.Lapsed && l.Invitation != nil {
+			return joinProof(doc, l.Invitation, grant.Invitee{Role: l.Invitation.Role, Key: l.Key})
 		}
 
 		draft, err := grant.RenewDraft(doc, now.Region, l.Key.Public())

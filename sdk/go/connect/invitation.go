@@ -35,18 +35,18 @@ const InvitationEnv = "BIZRA_INVITATION"
 
 // Limits of a line.
 const (
-	BytesMax     = 8 << 10
-	AddressesMax = 9 // three for each of three voters
-	nameBytesMax = 63
-	base         = 62 // only letters and digits, so that a double click selects a whole line
+	invitationBytesMax = 8 << 10
+	addressesMax       = 9 // three for each of three voters
+	nameBytesMax       = 63
+	base               = 62 // only letters and digits, so that a double click selects a whole line
 )
 
 const checksumBytes = 4
 
 // Errors of lines; test with errors.Is.
 var (
-	ErrNone    = errors.New("there is no invitation: give the line that `bizra invite` printed, or set " + InvitationEnv)
-	ErrDamaged = errors.New("the invitation is incomplete or mistyped: copy the whole line, beginning with " + InvitationPrefix)
+	ErrNoInvitation      = errors.New("there is no invitation: give the line that `bizra invite` printed, or set " + InvitationEnv)
+	ErrInvalidInvitation = errors.New("the invitation is incomplete or mistyped: copy the whole line, beginning with " + InvitationPrefix)
 )
 
 // Invitation is an invitation, as its newcomer gets it.
@@ -59,8 +59,8 @@ type Invitation struct {
 	Document   [32]byte // digest of the federation document at that time
 	History    [32]byte // digest of the history of voters at that time; see package discover
 
-	// Founding marks the line that `bizra node --init` prints. There is no ledger yet, so it has no digests.
-	Founding bool
+	// Bootstrap marks the line that `bizra node --init` prints. There is no ledger yet, so it has no digests.
+	Bootstrap bool
 }
 
 // encoded is a line in CBOR.
@@ -74,19 +74,19 @@ type encoded struct {
 }
 
 // Key returns the invitation's secret key.
-func (l *Invitation) Key() *pci.PrivateKey { return pci.NewKeyFromSeed(l.Secret) }
+func (inv *Invitation) Key() *pci.PrivateKey { return pci.NewKeyFromSeed(inv.Secret) }
 
-// String returns the text to paste, which is secret. It has the first [AddressesMax] addresses that are valid.
-func (l *Invitation) String() string {
+// String returns the text to paste, which is secret. It has the first [addressesMax] addresses that are valid.
+func (inv *Invitation) String() string {
 	fields := encoded{
-		Role:       l.Role,
-		Federation: l.Federation,
-		Region:     l.Region,
-		Secret:     l.Secret[:],
-		Document:   bytes.TrimRight(l.Document[:], "\x00"),
-		History:    bytes.TrimRight(l.History[:], "\x00"),
-		Addresses:  packAddresses(l.Addresses),
-		Founding:   l.Founding,
+		Role:       inv.Role,
+		Federation: inv.Federation,
+		Region:     inv.Region,
+		Secret:     inv.Secret[:],
+		Document:   bytes.TrimRight(inv.Document[:], "\x00"),
+		History:    bytes.TrimRight(inv.History[:], "\x00"),
+		Addresses:  packAddresses(inv.Addresses),
+		Founding:   inv.Bootstrap,
 	}
 
 	body, _ := cbor.Marshal(fields) // it has only bytes and texts
@@ -101,7 +101,7 @@ func packAddresses(texts []string) (packed [][]byte) {
 	var previous *ma.Component
 	for _, text := range texts {
 		address, err := ma.NewMultiaddr(text)
-		if err != nil || len(packed) == AddressesMax {
+		if err != nil || len(packed) == addressesMax {
 			continue
 		}
 
@@ -142,45 +142,45 @@ func IsInvitation(text string) bool {
 	return strings.HasPrefix(strings.TrimSpace(text), InvitationPrefix)
 }
 
-// ParseInvitation parses the result of [Invitation.String], or returns [ErrDamaged]. It ignores white space, because mail programs
+// ParseInvitation parses the result of [Invitation.String], or returns [ErrInvalidInvitation]. It ignores white space, because mail programs
 // break long lines.
 func ParseInvitation(text string) (*Invitation, error) {
-	if len(text) > BytesMax {
-		return nil, ErrDamaged
+	if len(text) > invitationBytesMax {
+		return nil, ErrInvalidInvitation
 	}
 
 	text = strings.Join(strings.Fields(text), "")
 	number, ok := new(big.Int).SetString(strings.TrimPrefix(text, InvitationPrefix), base)
 	if !ok {
-		return nil, ErrDamaged
+		return nil, ErrInvalidInvitation
 	}
 
 	var fields encoded
 	if _, err := cbor.UnmarshalFirst(number.Bytes(), &fields); err != nil {
-		return nil, ErrDamaged
+		return nil, ErrInvalidInvitation
 	}
 
-	line := &Invitation{
+	inv := &Invitation{
 		Role:       fields.Role,
 		Federation: fields.Federation,
 		Region:     fields.Region,
 		Addresses:  unpackAddresses(fields.Addresses),
-		Founding:   fields.Founding,
+		Bootstrap:  fields.Founding,
 	}
-	copy(line.Secret[:], fields.Secret)
-	copy(line.Document[:], fields.Document)
-	copy(line.History[:], fields.History)
+	copy(inv.Secret[:], fields.Secret)
+	copy(inv.Document[:], fields.Document)
+	copy(inv.History[:], fields.History)
 
 	// Writing the line again checks its prefix, its checksum and all lengths.
-	if line.String() != text || !line.isComplete() {
-		return nil, ErrDamaged
+	if inv.String() != text || !inv.isComplete() {
+		return nil, ErrInvalidInvitation
 	}
-	return line, nil
+	return inv, nil
 }
 
-func (l *Invitation) isComplete() bool {
-	hasRole := slices.Contains(grant.KindInvitation.Roles(), l.Role)
-	return hasRole && isName(l.Federation) && isName(l.Region) && len(l.Addresses) > 0
+func (inv *Invitation) isComplete() bool {
+	hasRole := slices.Contains(grant.KindInvitation.Roles(), inv.Role)
+	return hasRole && isName(inv.Federation) && isName(inv.Region) && len(inv.Addresses) > 0
 }
 
 // isName reports whether a name is safe to print. Commands show it before they have verified anything.
@@ -189,11 +189,11 @@ func isName(name string) bool {
 	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, isOdd)
 }
 
-// ReadInvitation parses a line, or the file that has one. For "" it takes either from [InvitationEnv], or returns [ErrNone].
+// ReadInvitation parses a line, or the file that has one. For "" it takes either from [InvitationEnv], or returns [ErrNoInvitation].
 func ReadInvitation(lineOrFile string) (*Invitation, error) {
 	text := cmp.Or(lineOrFile, os.Getenv(InvitationEnv))
 	if text == "" {
-		return nil, ErrNone
+		return nil, ErrNoInvitation
 	}
 	if IsInvitation(text) {
 		return ParseInvitation(text)
@@ -215,34 +215,34 @@ func readFile(path string) ([]byte, error) {
 	}
 	defer file.Close()
 
-	return io.ReadAll(io.LimitReader(file, BytesMax+1))
+	return io.ReadAll(io.LimitReader(file, invitationBytesMax+1))
 }
 
 // Command returns the command that takes the line as its next argument. An agent's line has none, and gets "".
-func (l *Invitation) Command() string {
+func (inv *Invitation) Command() string {
 	switch {
-	case l.Founding || l.Role == grant.Reader || l.Role == grant.Approver || l.Role == grant.Operator:
+	case inv.Bootstrap || inv.Role == grant.Reader || inv.Role == grant.Approver || inv.Role == grant.Operator:
 		return "bizra login"
-	case l.Role == grant.ReadReplica || l.Role == grant.Voter:
+	case inv.Role == grant.ReadReplica || inv.Role == grant.Voter:
 		return "bizra node --join"
-	case l.Role == grant.Workstation:
+	case inv.Role == grant.Workstation:
 		return "bizra up --team"
-	case l.Role == grant.Region:
+	case inv.Role == grant.Region:
 		return "bizra node --init REGION --join"
 	default:
 		return ""
 	}
 }
 
-// For returns nil if the line has one of the roles. Otherwise the error says where the line belongs.
-func (l *Invitation) For(roles ...grant.Role) error {
+// CheckRole returns nil if the line has one of the roles. Otherwise the error says where the line belongs.
+func (inv *Invitation) CheckRole(roles ...grant.Role) error {
 	switch {
-	case slices.Contains(roles, l.Role):
+	case slices.Contains(roles, inv.Role):
 		return nil
-	case l.Command() == "":
-		return fmt.Errorf("this invitation is for the role %s: set %s to it where the agent runs", l.Role, InvitationEnv)
+	case inv.Command() == "":
+		return fmt.Errorf("this invitation is for the role %s: set %s to it where the agent runs", inv.Role, InvitationEnv)
 	default:
-		return fmt.Errorf("this invitation is for the role %s: use it with `%s %s…`", l.Role, l.Command(), InvitationPrefix)
+		return fmt.Errorf("this invitation is for the role %s: use it with `%s %s…`", inv.Role, inv.Command(), InvitationPrefix)
 	}
 }
 

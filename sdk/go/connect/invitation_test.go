@@ -43,7 +43,7 @@ func TestADamagedLineIsRefusedAndNotRepeated(t *testing.T) {
 	text := example().String()
 	hostile := example()
 	hostile.Region = "\x1b[2J"
-	damaged := []string{text + "A", text[1:], hostile.String(), text + strings.Repeat(" ", BytesMax)}
+	damaged := []string{text + "A", text[1:], hostile.String(), text + strings.Repeat(" ", invitationBytesMax)}
 	for i := len(InvitationPrefix); i < len(text); i++ {
 		damaged = append(damaged, text[:i], text[:i]+string(text[i]^1)+text[i+1:])
 	}
@@ -57,9 +57,9 @@ func TestADamagedLineIsRefusedAndNotRepeated(t *testing.T) {
 
 func TestALineHasFewAddresses(t *testing.T) {
 	line := example()
-	line.Addresses = slices.Repeat(line.Addresses, AddressesMax)
-	if got, err := ParseInvitation(line.String()); err != nil || !slices.Equal(got.Addresses, line.Addresses[:AddressesMax]) {
-		t.Errorf("got %#v, %v; want the first %d addresses", got, err, AddressesMax)
+	line.Addresses = slices.Repeat(line.Addresses, addressesMax)
+	if got, err := ParseInvitation(line.String()); err != nil || !slices.Equal(got.Addresses, line.Addresses[:addressesMax]) {
+		t.Errorf("got %#v, %v; want the first %d addresses", got, err, addressesMax)
 	}
 }
 
@@ -75,7 +75,7 @@ func FuzzLine(f *testing.F) {
 	f.Add(InvitationPrefix)
 	f.Fuzz(func(t *testing.T, text string) {
 		line, err := ParseInvitation(text)
-		if errors.Is(err, ErrDamaged) {
+		if errors.Is(err, ErrInvalidInvitation) {
 			return
 		}
 		if again, err := ParseInvitation(line.String()); err != nil || !reflect.DeepEqual(again, line) {

@@ -235,7 +235,7 @@ func TestInvitationsAreMasked(t *testing.T) {
 			Region:     []string{"eu", "example", "test"}[i%3],
 			Secret:     key.Seed(),
 			Addresses:  []string{"/ip4/10.0.0.1/tcp/4420/p2p/" + p2p.PeerID(key.Public()).String()},
-			Founding:   true,
+			Bootstrap:  true,
 		}
 
 		const shownMax = 40

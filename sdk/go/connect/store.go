@@ -23,8 +23,8 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Folder is the name of the [Store] in a user's bizra folder.
-const Folder = "contexts"
+// DirName is the name of the [Store] in a user's bizra folder.
+const DirName = "contexts"
 
 const (
 	fileCurrent = ".current" // has the name of the context that commands use
@@ -43,10 +43,10 @@ var namePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9._@/-]{0,159}$`)
 // Store is the folder with a user's contexts. It need not exist.
 type Store string
 
-// Find returns the store of this user.
-func Find() (Store, error) {
+// DefaultStore returns the store of this user.
+func DefaultStore() (Store, error) {
 	dir, err := userhome.Dir()
-	return Store(filepath.Join(dir, Folder)), err
+	return Store(filepath.Join(dir, DirName)), err
 }
 
 func (s Store) path(name string) string {

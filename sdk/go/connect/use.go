@@ -126,7 +126,7 @@ func (c *Context) KeepLease(ctx context.Context, conn *Connection) error {
 		return err
 	}
 
-	lease := &Lease{Host: conn.host, Key: key, Voters: conn.voters, Line: line}
+	lease := &Lease{Host: conn.host, Key: key, Voters: conn.voters, Invitation: line}
 	renew := func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
 		defer cancel()

@@ -135,7 +135,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		opts.replace = change.Leaves
 	}
 
-	line, err := connect.NewLine(cmd.Context(), operator, status, role, opts.address)
+	line, err := connect.NewInvitation(cmd.Context(), operator, status, role, opts.address)
 	if err != nil {
 		return err
 	}

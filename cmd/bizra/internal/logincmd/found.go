@@ -17,7 +17,7 @@ import (
 
 // found logs in with the line of `bizra node --init`.
 func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) error {
-	store, err := connect.Find()
+	store, err := connect.DefaultStore()
 	if err != nil {
 		return err
 	}

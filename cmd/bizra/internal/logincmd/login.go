@@ -85,7 +85,7 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 	if _, err := servicedir.FindWritable(); err != nil {
 		return err
 	}
-	store, err := connect.Find()
+	store, err := connect.DefaultStore()
 	if err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 	line, err := connect.ReadInvitation(lineOrFile)
 	if err == nil {
-		err = line.For(grant.Operator, grant.Approver, grant.Reader, grant.Agent)
+		err = line.CheckRole(grant.Operator, grant.Approver, grant.Reader, grant.Agent)
 	}
 	if err != nil {
 		return usage.Mark(err)
@@ -122,7 +122,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 	if opts.operatorKey != "" && line.Role != grant.Operator {
 		return usage.Errorf("this invitation is for the role %s: leave out --operator-key", line.Role)
 	}
-	if line.Founding {
+	if line.Bootstrap {
 		return opts.found(cmd, line)
 	}
 
@@ -141,8 +141,8 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 			fingerprint, terminal.Escape(name))
 	}
 	ask := func() ([]byte, error) { return target.LoginPassphrase(mine.Role) }
-	user := connect.User{Version: cli.Version(cmd), Passphrase: ask, Waits: waits}
-	if err := mine.Redeem(cmd.Context(), line, user); err != nil {
+	user := connect.User{Version: cli.Version(cmd), Passphrase: ask, OnPending: waits}
+	if err := mine.Join(cmd.Context(), line, user); err != nil {
 		return err
 	}
 	return showLogin(cmd, mine)
@@ -275,7 +275,7 @@ func listLogins(cmd *cobra.Command, store connect.Store) error {
 
 // begin stores the keys of a new context, or returns the context that the same invitation has begun.
 func (opts *loginOptions) begin(cmd *cobra.Command, req connect.Request) (*connect.Context, error) {
-	store, err := connect.Find()
+	store, err := connect.DefaultStore()
 	if err != nil {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ func newCmdKubernetesPrepare() *cobra.Command {
 			if pod.Region, err = setup.ParseName(args[2]); err != nil {
 				return err
 			}
-			if pod.Joins, err = connect.ReadInvitation(""); err != nil && !errors.Is(err, connect.ErrNone) {
+			if pod.Joins, err = connect.ReadInvitation(""); err != nil && !errors.Is(err, connect.ErrNoInvitation) {
 				return err
 			}
 

@@ -15,8 +15,8 @@ import (
 // InvitationID returns the [Team.Invitation] for a line.
 func InvitationID(line *connect.Invitation) string { return fmt.Sprintf("%.8x", line.Key().Public()) }
 
-// Behind returns the team to which a line leads, with the document that it names. It does not use the line.
-func Behind(ctx context.Context, line *connect.Invitation, version string) (*Team, error) {
+// PreviewTeam returns the team to which a line leads, with the document that it names. It does not use the line.
+func PreviewTeam(ctx context.Context, line *connect.Invitation, version string) (*Team, error) {
 	host, err := connect.NewHost(nil, version)
 	if err != nil {
 		return nil, err

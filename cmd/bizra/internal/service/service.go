@@ -160,8 +160,8 @@ func (s *Service) search(ctx context.Context, q *calllog.Query) (calllog.Answer,
 // startLedger makes the user's socket lead to the ledger: to the region that the user has joined, or to the voter of
 // this machine.
 func (s *Service) startLedger(ctx context.Context) error {
-	t, err := Read(s.cfg.Dir)
-	if err := errors.Join(err, CheckSigned(s.cfg.Dir)); err != nil {
+	t, err := ReadTeam(s.cfg.Dir)
+	if err := errors.Join(err, CheckTeamSigned(s.cfg.Dir)); err != nil {
 		return err
 	}
 

@@ -53,8 +53,8 @@ type Team struct {
 	Parsed *federation.Document `json:"-"`
 }
 
-// Read returns the region that a user has joined, or nil.
-func Read(dir userdir.Dir) (*Team, error) {
+// ReadTeam returns the region that a user has joined, or nil.
+func ReadTeam(dir userdir.Dir) (*Team, error) {
 	text, err := os.ReadFile(dir.Path(settings.FileTeam))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil //nolint:nilnil // the user has joined no region
@@ -92,8 +92,8 @@ func parse(data []byte) (*Team, error) {
 	return &t, err
 }
 
-// Name returns the names of the region and its federation.
-func (t *Team) Name() string { return t.Region + " of " + t.Parsed.Name }
+// Title returns the names of the region and its federation.
+func (t *Team) Title() string { return t.Region + " of " + t.Parsed.Name }
 
 // KeyName returns the name of the folder with the agents' keys for this region.
 func (t *Team) KeyName() string {
@@ -114,8 +114,8 @@ func (t *Team) nodes() ([]peer.AddrInfo, error) {
 	return p2p.ParseAddresses("", addresses)
 }
 
-// CheckSigned returns an error if the user has not signed where the records go.
-func CheckSigned(dir userdir.Dir) error {
+// CheckTeamSigned returns an error if the user has not signed where the records go.
+func CheckTeamSigned(dir userdir.Dir) error {
 	g, err := settings.Open(string(dir))
 	changesTeam := func(c settings.Change) bool { return c.Setting == settings.SettingTeam }
 	if err == nil && slices.ContainsFunc(g.Unsigned(nil), changesTeam) {
@@ -207,7 +207,7 @@ func (t *Team) Meet(ctx context.Context, address string, state []byte, version s
 
 	voters := t.finder(h, state)
 	if err := voters.Meet(ctx, to); err != nil {
-		return nil, fmt.Errorf("nothing changed: that address leads to no voter of region %s: %w", t.Name(), err)
+		return nil, fmt.Errorf("nothing changed: that address leads to no voter of region %s: %w", t.Title(), err)
 	}
 	return voters.State(), nil
 }

@@ -33,7 +33,7 @@ func FuzzTeam(f *testing.F) {
 		// The service needs the result of these methods.
 		nodes, err := joined.nodes()
 		if err != nil || joined.KeyName() == "" {
-			t.Errorf("%d nodes (%v) of %s", len(nodes), err, joined.Name())
+			t.Errorf("%d nodes (%v) of %s", len(nodes), err, joined.Title())
 		}
 	})
 }

@@ -115,7 +115,7 @@ func (c *Choice) ContextName() string {
 	// A node with an HTTP address may belong to any federation, such as that of `bizra dev`.
 	nodes := c.NamedNodes()
 	isElsewhere := len(nodes) > 0 && strings.HasPrefix(nodes[0], "http")
-	if store, err := connect.Find(); err == nil && name == "" && !isElsewhere {
+	if store, err := connect.DefaultStore(); err == nil && name == "" && !isElsewhere {
 		name = store.Current()
 	}
 
@@ -161,7 +161,7 @@ func Login(cmd *cobra.Command) (*connect.Context, error) {
 	}
 
 	opened := openedBy(cmd)
-	store, err := connect.Find()
+	store, err := connect.DefaultStore()
 	if err == nil && opened.context == nil {
 		opened.context, err = store.Open(name)
 	}

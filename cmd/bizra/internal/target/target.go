@@ -108,7 +108,7 @@ func serverSocket() string {
 	if own, err := userdir.Find(); err == nil {
 		sockets = slices.Insert(sockets, 0, filepath.Join(servicedir.DefaultDataDir(own), datadir.FileSocket))
 	}
-	return connect.LocalServer(sockets...)
+	return connect.FindSocket(sockets...)
 }
 
 // localNode returns the node for a user who has named none and has no login.

@@ -36,7 +36,7 @@ func keepSetupKey(created *setup.Federation, dir string) error {
 // registerAgents registers the agent CLIs that can ask their user, in the region of this machine. That includes those
 // that are not installed, because the operator's key may not be available later.
 func (u *upRun) registerAgents(ctx context.Context) error {
-	if joined, err := service.Read(u.Dir); err != nil || joined != nil {
+	if joined, err := service.ReadTeam(u.Dir); err != nil || joined != nil {
 		return err
 	}
 	if err := u.governor.Reload(); err != nil {

@@ -79,7 +79,7 @@ func (h *installation) start(ctx context.Context, restart bool) error {
 		return err
 	}
 
-	joined, err := service.Read(h.Dir)
+	joined, err := service.ReadTeam(h.Dir)
 	if err != nil {
 		return err
 	}

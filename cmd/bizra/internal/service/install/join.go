@@ -44,7 +44,7 @@ type teamMove struct {
 
 // planTeam finds out what [UpOptions.Team] or [UpOptions.NoTeam] would change. It writes nothing, and uses no line.
 func (u *upRun) planTeam(ctx context.Context) error {
-	now, readErr := service.Read(u.Dir)
+	now, readErr := service.ReadTeam(u.Dir)
 	move := &teamMove{from: userdir.LocalRegion}
 	if readErr != nil { // joining and leaving are the ways out of a damaged file
 		move.from = unknownRegion
@@ -75,7 +75,7 @@ func isMultiaddr(text string) bool {
 
 func (u *upRun) planByLine(ctx context.Context, now *service.Team, move *teamMove) (err error) {
 	if move.line, err = connect.ReadInvitation(u.Team); err == nil {
-		err = move.line.For(grant.Workstation)
+		err = move.line.CheckRole(grant.Workstation)
 	}
 	if err != nil {
 		return usage.Errorf("--team: %w", err)
@@ -87,7 +87,7 @@ func (u *upRun) planByLine(ctx context.Context, now *service.Team, move *teamMov
 	}
 
 	u.move = move
-	move.to, err = service.Behind(ctx, move.line, u.Version)
+	move.to, err = service.PreviewTeam(ctx, move.line, u.Version)
 	return err
 }
 
@@ -111,7 +111,7 @@ func (u *upRun) planByAddress(ctx context.Context, now *service.Team, move *team
 	}
 	if !move.to.Parsed.Constitution.Limits.OpenRegistration {
 		return fmt.Errorf("nothing changed: region %s admits only invited machines: "+
-			"ask an operator to run `bizra invite laptop`, and paste the line that it prints", move.to.Name())
+			"ask an operator to run `bizra invite laptop`, and paste the line that it prints", move.to.Title())
 	}
 
 	u.move = move
@@ -161,7 +161,7 @@ func (m *teamMove) target() string {
 	if m.to == nil {
 		return "the ledger of this machine"
 	}
-	return "region " + m.to.Name()
+	return "region " + m.to.Title()
 }
 
 // makeFolder creates bizra's folder, and uses the line if there is one. A refused line leaves no new folder.
@@ -223,7 +223,7 @@ func (u *upRun) moveToTeam(ctx context.Context) error {
 
 // addAddress stores another address of the region that the user has joined. The keys and the waiting records stay.
 func (u *upRun) addAddress(ctx context.Context) error {
-	now, err := service.Read(u.Dir)
+	now, err := service.ReadTeam(u.Dir)
 	if err != nil || now == nil {
 		return err
 	}

@@ -25,7 +25,7 @@ type Membership struct {
 // membership offers the user's approver key to the team if that is due, and asks the region about this machine. It
 // returns nil without a team.
 func (u *upRun) membership(ctx context.Context) (*Membership, error) {
-	joined, err := service.Read(u.Dir)
+	joined, err := service.ReadTeam(u.Dir)
 	if err != nil || joined == nil {
 		return nil, err
 	}

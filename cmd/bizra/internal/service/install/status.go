@@ -118,11 +118,11 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		return nil, err
 	}
 
-	joined, err := service.Read(inst.Dir)
+	joined, err := service.ReadTeam(inst.Dir)
 	if err != nil {
 		return nil, err
 	}
-	if joined != nil && service.CheckSigned(inst.Dir) == nil {
+	if joined != nil && service.CheckTeamSigned(inst.Dir) == nil {
 		status.Joined = true
 		status.Region = joined.Region
 		status.Federation = joined.Parsed.Name

@@ -419,7 +419,7 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 		return u.bootstrapRegion()
 	}
 
-	joined, err := service.Read(u.Dir)
+	joined, err := service.ReadTeam(u.Dir)
 	if err != nil {
 		return err
 	}
@@ -443,7 +443,7 @@ func (u *upRun) startService(ctx context.Context) error {
 	if err := u.configureHooks(); err != nil {
 		return err
 	}
-	if err := service.CheckSigned(u.Dir); err != nil && u.move == nil {
+	if err := service.CheckTeamSigned(u.Dir); err != nil && u.move == nil {
 		return err
 	}
 
@@ -552,7 +552,7 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
 				"stop that `bizra node` first", format.Tilde(dir))
 		}
-		if name := connect.Store(cfg.Dir.Path(connect.Folder)).WithOperatorKey(); name != "" {
+		if name := connect.Store(cfg.Dir.Path(connect.DirName)).WithOperatorKey(); name != "" {
 			return false, fmt.Errorf("--purge would delete your operator key for %s: "+
 				"if the region can do without it, first run `bizra login --remove %[1]s`", name)
 		}

@@ -11,13 +11,13 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// NewLine returns a line with a new secret, for the region of a status. It does not record the invitation. Without
+// NewInvitation returns a line with a new secret, for the region of a status. It does not record the invitation. Without
 // addresses, the line has those of up to three voters.
-func NewLine(
+func NewInvitation(
 	ctx context.Context, operator *operate.Operator, status *wire.Status, role grant.Role, addresses []string,
 ) (*Invitation, error) {
-	line := &Invitation{Role: role, Federation: status.Federation, Region: status.Region, Addresses: addresses}
-	_, _ = rand.Read(line.Secret[:]) // it never fails
+	inv := &Invitation{Role: role, Federation: status.Federation, Region: status.Region, Addresses: addresses}
+	_, _ = rand.Read(inv.Secret[:]) // it never fails
 
 	document, _, err := operate.ActiveDocument(ctx, operator.Client)
 	if err != nil {
@@ -25,17 +25,17 @@ func NewLine(
 	}
 
 	// The newcomer trusts whichever document the line names.
-	line.Document = document.Digest()
-	if err := operator.Confirm(ctx, line.Document); err != nil {
+	inv.Document = document.Digest()
+	if err := operator.Confirm(ctx, inv.Document); err != nil {
 		return nil, err
 	}
 
-	if status.VoterHistory != "" && !pci.DecodeHex(line.History[:], status.VoterHistory) {
+	if status.VoterHistory != "" && !pci.DecodeHex(inv.History[:], status.VoterHistory) {
 		return nil, fmt.Errorf("node %s has sent no valid digest of the history of voters", status.Node)
 	}
 
-	if len(line.Addresses) > 0 {
-		return line, nil
+	if len(inv.Addresses) > 0 {
+		return inv, nil
 	}
 
 	known, err := operator.Client.Peers(ctx)
@@ -43,9 +43,9 @@ func NewLine(
 		return nil, err
 	}
 
-	line.Addresses = operate.ContactAddresses(status, known.Peers)
-	if len(line.Addresses) == 0 {
+	inv.Addresses = operate.ContactAddresses(status, known.Peers)
+	if len(inv.Addresses) == 0 {
 		return nil, fmt.Errorf("node %s knows no address of a voter: name one with --address", status.Node)
 	}
-	return line, nil
+	return inv, nil
 }
