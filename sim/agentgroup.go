@@ -22,7 +22,7 @@ const (
 
 // agentGroup is the agents of one region. Each has an owner of its own.
 type agentGroup struct {
-	world  *World
+	world  *testbed
 	region string
 	draw   *rand.Rand
 	agents []*fsmtest.Sender
@@ -134,7 +134,7 @@ func (s *jobs) pop() (j *job) {
 }
 
 // newAgentGroup creates the agents for a number of proofs.
-func newAgentGroup(w *World, region string, proofs int, seed uint64) *agentGroup {
+func newAgentGroup(w *testbed, region string, proofs int, seed uint64) *agentGroup {
 	c := &agentGroup{world: w, region: region, draw: rand.New(rand.NewPCG(seed, 0))} //nolint:gosec // not a secret
 	for i := range min(agentsMax, max(agentsMin, proofs/proofsPerAgent)) {
 		c.agents = append(c.agents, w.newAgent(fmt.Sprintf("worker-%d-of-%s", i, region)))

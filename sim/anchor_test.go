@@ -39,7 +39,7 @@ import (
 
 // linked is a federation whose nodes have a closed HTTP API, and anchor in region a of a parent.
 type linked struct {
-	*World
+	*testbed
 	t        *testing.T
 	name     string
 	parent   *linked
@@ -75,12 +75,12 @@ func startLinked(t *testing.T, name string, parent *linked, interval time.Durati
 	}
 
 	var err error
-	l.World, err = New(t.Context(), cfg)
+	l.testbed, err = startTestbed(t.Context(), cfg)
 	l.must(err)
 	t.Cleanup(func() { l.must(l.Close()) })
 
 	token := grant.Batch{Add: []grant.Item{{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("reader")}}}
-	for _, region := range l.names {
+	for _, region := range l.Regions() {
 		l.byOperator(region, func(operator *fsmtest.Sender) {
 			l.must(l.submitOwn(t.Context(), region, operator.Sign(action.AccessGrant, token.Data(l.Fed.Document, region), "")))
 		})
@@ -502,7 +502,7 @@ func TestOnlyCommittedCertificatesAreAnchored(t *testing.T) {
 func TestTheParentFollowsTheChildsDocuments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		parent, child := anchoredPair(t, oneVoter(), Config{Regions: 2, Voters: 1})
-		for _, region := range child.names { // as in a real home
+		for _, region := range child.Regions() { // as in a real home
 			dir := child.Nodes(region)[0].dir
 			child.must(errors.Join(child.Fed.LogKeys[region].Save(filepath.Join(dir, datadir.FileLogKey)), child.Fed.Cosign[region].Save(filepath.Join(dir, datadir.FileCosignKey))))
 		}
@@ -515,7 +515,7 @@ func TestTheParentFollowsTheChildsDocuments(t *testing.T) {
 		child.agree(t, func(*federation.Document) {})
 		child.agree(t, func(d *federation.Document) { child.newKeys(t, d, "a") })
 		parent.proxy.Store(nil)
-		for _, region := range child.names {
+		for _, region := range child.Regions() {
 			if version := child.reachesRoot(region, 3*time.Minute).Checkpoint.Document; version != 5 {
 				t.Errorf("region %s is anchored under version %d, want 5", region, version)
 			}

@@ -20,6 +20,9 @@ import (
 // reports them, receipts when an agent gets them, and everything else in [Auditor.Audit]. It ignores the ledgers of
 // Byzantine regions.
 type Auditor struct {
+	// StateVersions are those that the auditor knows; nil: those of this program. Set it before the first audit.
+	StateVersions []fsm.StateVersion
+
 	world *World
 	began time.Time
 	roots rootTree // is filled only if nodes prune
@@ -36,39 +39,28 @@ type Auditor struct {
 	equality      *equality
 	conservation  *conservation
 	pruning       *pruning
-	ofTree        []Invariant // at the root of a tree
+	added         []Invariant // see [Auditor.Add]
 
 	mu         sync.Mutex
 	violations []*Violation
 	recent     []report.Event                      // the last ones, at most recentMax
 	alarms     map[attest.AlarmKind]map[string]int // by the region that they are about
-	raised     map[accusation]firstAlarm
+	raised     map[accusation]Alarm
 	sizes      map[string]int64 // of the regions' ledgers at their newest seal
 	observe    atomic.Pointer[observer]
-}
-
-// accusation is an alarm of one region about another.
-type accusation struct {
-	kind      attest.AlarmKind
-	by, about string
-}
-
-// firstAlarm records when an accusation was first made.
-type firstAlarm struct {
-	at     time.Time
-	detail string
 }
 
 // observer receives what nodes report: a result or a certificate.
 type observer func(n *Node, res *fsm.Result, l *attest.NewCertificate)
 
+// newAuditor returns the auditor of a world that has not started yet. Pass it to [World.Start].
 func newAuditor(w *World) *Auditor {
 	auditor := &Auditor{
 		world:  w,
 		began:  time.Now(),
 		roots:  rootTree{links: map[ledger.Hash]rootLink{}},
 		alarms: map[attest.AlarmKind]map[string]int{},
-		raised: map[accusation]firstAlarm{},
+		raised: map[accusation]Alarm{},
 		sizes:  map[string]int64{},
 	}
 
@@ -79,10 +71,10 @@ func newAuditor(w *World) *Auditor {
 		entries:       map[[32]byte][]byte{},
 	}
 
-	auditor.states = &states{invariantBase: named(InvariantStates), sealed: map[string]map[int64][]byte{}}
+	auditor.states = &states{invariantBase: named(InvariantStates), sealed: byRegion[[]byte]{}}
 	auditor.contradiction = &contradiction{
 		invariantBase: named(InvariantContradiction),
-		certified:     map[string]map[int64]certified{},
+		certified:     byRegion[certified]{},
 		doubled:       map[string]int{},
 		verified:      map[string]*checkpoint.Checkpoint{},
 	}
@@ -107,19 +99,26 @@ func (a *Auditor) Invariants() []Invariant {
 		a.survival, a.states, a.contradiction, a.reexecution, a.bundles, a.sessions, a.bounds, a.progress, a.valid,
 		a.bad,
 	}
-	if a.world.markets() {
+	if hasMarket(a.world.Fed.Document) {
 		all = append(all, a.equality, a.conservation)
 	}
 	if a.world.cfg.prunes {
 		all = append(all, a.pruning)
 	}
-	return append(all, a.ofTree...)
+	return append(all, a.added...)
+}
+
+// Add adds an invariant that the caller checks.
+func (a *Auditor) Add(name string) *invariantBase {
+	added := &invariantBase{name: name, auditor: a}
+	a.added = append(a.added, added)
+	return added
 }
 
 // watch returns the hooks through which a node reports its seals, certificates and alarms.
 func (a *Auditor) watch(watched *Node) node.Hooks {
 	// A copy of a voter is not part of the federation, but it may be the only one to have a certificate.
-	if watched.twin != nil {
+	if watched.IsCopy() {
 		return node.Hooks{Certificate: func(l attest.NewCertificate) { a.contradiction.learned(watched, l) }}
 	}
 
@@ -137,22 +136,7 @@ func (a *Auditor) watch(watched *Node) node.Hooks {
 			a.contradiction.learned(watched, l)
 			a.report(watched, nil, &l)
 		},
-		Alarm: func(alarm attest.Alarm) {
-			a.mu.Lock()
-			if a.alarms[alarm.Kind] == nil {
-				a.alarms[alarm.Kind] = map[string]int{}
-			}
-
-			a.alarms[alarm.Kind][alarm.Region]++
-			first := a.alarms[alarm.Kind][alarm.Region] == 1
-			if key := (accusation{alarm.Kind, watched.Region, alarm.Region}); a.raised[key].at.IsZero() {
-				a.raised[key] = firstAlarm{time.Now(), alarm.Detail}
-			}
-			a.mu.Unlock()
-			if first {
-				a.Note("%s raised an alarm about %s: %s", watched.Name(), alarm.Region, alarm.Kind)
-			}
-		},
+		Alarm: func(alarm attest.Alarm) { a.raise(watched, alarm) },
 	}
 }
 
@@ -163,16 +147,20 @@ func (a *Auditor) ledgerSize(region string) int64 {
 	return a.sizes[region]
 }
 
-// setObserver sets the function that receives everything that nodes report.
+// setObserver sets the function that receives everything that nodes report. It may be nil.
 func (a *Auditor) setObserver(o observer) { a.observe.Store(&o) }
 
 func (a *Auditor) report(n *Node, res *fsm.Result, l *attest.NewCertificate) {
-	if observe := a.observe.Load(); observe != nil {
+	if observe := a.observe.Load(); observe != nil && *observe != nil {
 		(*observe)(n, res, l)
 	}
 }
 
+// age returns the virtual time since the world began.
 func (a *Auditor) age() time.Duration { return time.Since(a.began) }
+
+// Began returns the virtual time at which the world began.
+func (a *Auditor) Began() time.Time { return a.began }
 
 // Note records an event. A violation contains the last events before it.
 func (a *Auditor) Note(format string, args ...any) {
@@ -182,7 +170,10 @@ func (a *Auditor) Note(format string, args ...any) {
 	a.recent = append(a.recent[max(0, len(a.recent)+1-recentMax):], e)
 }
 
-func (a *Auditor) violated(invariant string, err error) {
+// Violatedf reports a violation of the invariant with a name.
+func (a *Auditor) Violatedf(invariant, format string, args ...any) {
+	err := fmt.Errorf(format, args...)
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
@@ -212,23 +203,6 @@ func (a *Auditor) Broken() error {
 	return nil
 }
 
-// acknowledged records a proof that a region has acknowledged. It must never be lost.
-func (a *Auditor) acknowledged(x acknowledged) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.survival.proofs[x.region] = append(a.survival.proofs[x.region], x)
-}
-
-// Certified returns how many entries of a region the newest certificate covers.
-func (a *Auditor) Certified(region string) (newest int64) {
-	a.contradiction.mu.Lock()
-	defer a.contradiction.mu.Unlock()
-	for size := range a.contradiction.certified[region] {
-		newest = max(newest, size)
-	}
-	return newest
-}
-
 // Audit checks all invariants in the ledgers of the running nodes.
 func (a *Auditor) Audit() error {
 	for _, i := range a.Invariants() {
@@ -239,4 +213,24 @@ func (a *Auditor) Audit() error {
 	return a.Broken()
 }
 
+// close releases the auditor's replicas.
 func (a *Auditor) close() error { return a.reexecution.close() }
+
+// forget removes the auditor's records of a region whose ledger has ended, and closes the replica that executed it.
+func (a *Auditor) forget(region string) {
+	a.contradiction.mu.Lock()
+	delete(a.contradiction.certified, region)
+	delete(a.contradiction.doubled, region)
+	a.contradiction.mu.Unlock()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	if m := a.reexecution.replicas[region]; m != nil {
+		_ = m.Close()
+	}
+
+	delete(a.reexecution.replicas, region)
+	delete(a.states.sealed, region)
+	delete(a.survival.proofs, region)
+	delete(a.sizes, region)
+}

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -22,11 +21,11 @@ func TestTheAuditorFinds(t *testing.T) {
 	found := map[string]bool{}
 	for _, c := range []struct {
 		name, invariant, want string
-		plant                 func(t *testing.T, w *World, last *fsm.Seal)
+		plant                 func(t *testing.T, w *fixture, last *fsm.Seal)
 	}{
 		{
 			"two certificates of one size", InvariantContradiction, "contradict",
-			func(t *testing.T, w *World, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
 				other := *last.Checkpoint()
 				other.State[0] ^= 1
 				w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{
@@ -38,7 +37,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		},
 		{
 			"a certificate of a smaller size that is no prefix", InvariantContradiction, "does not match the ledger",
-			func(t *testing.T, w *World, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
 				other := *last.Checkpoint()
 				other.Size--
 				other.Root[0] ^= 1
@@ -52,7 +51,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		{
 			"a certificate of a smaller size that is no prefix, learned late", InvariantContradiction,
 			"does not match the ledger",
-			func(t *testing.T, w *World, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
 				if err := w.Auditor.Audit(); err != nil {
 					t.Fatal(err)
 				}
@@ -69,13 +68,13 @@ func TestTheAuditorFinds(t *testing.T) {
 		},
 		{
 			"an alarm about an honest region", InvariantPruning, "about the honest region a",
-			func(_ *testing.T, w *World, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
 				w.Auditor.watch(w.Leader("b")).Alarm(attest.Alarm{Kind: attest.AlarmForked, Region: "a"})
 			},
 		},
 		{
 			"a certificate of what no ledger has", InvariantReexecution, "no running node holds them",
-			func(t *testing.T, w *World, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
 				other := *last.Checkpoint()
 				other.Size++
 				w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{
@@ -87,15 +86,15 @@ func TestTheAuditorFinds(t *testing.T) {
 		},
 		{
 			"an attested ledger that does not re-execute", InvariantReexecution, "re-execution refuses",
-			func(t *testing.T, w *World, _ *fsm.Seal) {
-				w.cfg.rules = []fsm.StateVersion{{Number: fsm.NewestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.Auditor.StateVersions = []fsm.StateVersion{{Number: fsm.NewestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
 				w.Auditor.reexecution.replicas = map[string]*fsm.Machine{}
 			},
 		},
 		{
 			"a certificate on the way that re-execution refuses", InvariantContradiction, "re-execution gives",
-			func(t *testing.T, w *World, last *fsm.Seal) {
-				w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
+				w.awaitCertificate(t, w.submit(t, 1))
 				w.Auditor.contradiction.mu.Lock()
 				c := w.Auditor.contradiction.certified["a"][last.Size]
 				c.body = append([]byte(nil), c.body...)
@@ -104,26 +103,26 @@ func TestTheAuditorFinds(t *testing.T) {
 				w.Auditor.contradiction.mu.Unlock()
 			},
 		},
-		{"a voter of another state", InvariantStates, "at seal", func(_ *testing.T, w *World, last *fsm.Seal) {
+		{"a voter of another state", InvariantStates, "at seal", func(_ *testing.T, w *fixture, last *fsm.Seal) {
 			other := *last
 			other.State[0] ^= 1
 			w.Auditor.watch(w.Voters("a")[0]).Applied(&fsm.Result{Seal: &other})
 		}},
 		{
 			"an acknowledged proof that is lost", InvariantSurvival, "is lost from the ledger",
-			func(_ *testing.T, w *World, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
 				w.Auditor.survival.proofs["a"][0].digest[0] ^= 1
 			},
 		},
 		{
 			"an acknowledged proof that never came in", InvariantSurvival, "its leader",
-			func(_ *testing.T, w *World, last *fsm.Seal) {
-				w.Auditor.acknowledged(acknowledged{region: "a", index: last.Size + 5})
+			func(_ *testing.T, w *fixture, last *fsm.Seal) {
+				w.Auditor.Acknowledged("a", &fsm.Receipt{Index: last.Size + 5})
 			},
 		},
 		{
 			"something that is no certificate", InvariantContradiction, "invalid certificate",
-			func(_ *testing.T, w *World, last *fsm.Seal) {
+			func(_ *testing.T, w *fixture, last *fsm.Seal) {
 				w.Auditor.watch(w.Leader("b")).Certificate(attest.NewCertificate{
 					Origin: "a",
 					Size:   last.Size,
@@ -133,7 +132,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		},
 		{
 			"a bundle whose entry is another", InvariantBundles, "does not verify",
-			func(t *testing.T, w *World, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
 				err := w.Leader("a").read(func(v *fsm.View) error {
 					other := *last.Checkpoint()
 					other.Size = 1
@@ -145,7 +144,7 @@ func TestTheAuditorFinds(t *testing.T) {
 				}
 			},
 		},
-		{"two steps from one head", InvariantSessions, "no order explains", func(_ *testing.T, w *World, _ *fsm.Seal) {
+		{"two steps from one head", InvariantSessions, "no order explains", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
 			step := func(head string) linear.Operation {
 				return linear.Operation{
 					Input:  linear.Input{},
@@ -154,15 +153,15 @@ func TestTheAuditorFinds(t *testing.T) {
 					Return: 2,
 				}
 			}
-			w.Auditor.sessions.seen("a", "s", step("x"))
-			w.Auditor.sessions.seen("a", "s", step("y"))
+			w.Auditor.RecordOperation("a", "s", step("x"))
+			w.Auditor.RecordOperation("a", "s", step("y"))
 		}},
 		{
 			"a read of what was never written", InvariantSessions, "no order explains",
-			func(_ *testing.T, w *World, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
 				op := linear.Operation{Input: linear.Input{}, Call: 1, ClientId: 1}
-				w.Auditor.sessions.unknown("a", "s", op, [32]byte{1}) // not in the ledger, so it had no effect
-				w.Auditor.sessions.seen("a", "s", linear.Operation{
+				w.Auditor.RecordPending("a", "s", op, [32]byte{1}) // not in the ledger, so it had no effect
+				w.Auditor.RecordOperation("a", "s", linear.Operation{
 					Input:  linear.Input{Read: true},
 					Output: linear.Output{Head: "x"},
 					Call:   3,
@@ -170,7 +169,7 @@ func TestTheAuditorFinds(t *testing.T) {
 				})
 			},
 		},
-		{"memory that grows", InvariantBounds, "the heap has grown", func(_ *testing.T, w *World, _ *fsm.Seal) {
+		{"memory that grows", InvariantBounds, "the heap has grown", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
 			grown := w.Auditor.bounds.measureWorld()
 			grown.heapBytes = 2*w.Auditor.bounds.baseline.heapBytes + heapSlackBytes + 1
 			w.Auditor.bounds.measure = func() size { return grown }
@@ -178,26 +177,26 @@ func TestTheAuditorFinds(t *testing.T) {
 		}},
 		{
 			"goroutines that are left behind", InvariantBounds, "goroutines has grown",
-			func(_ *testing.T, w *World, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
 				grown := w.Auditor.bounds.measureWorld()
 				grown.goroutines = 2*1000 + goroutineSlack
 				w.Auditor.bounds.measure = func() size { return grown }
 			},
 		},
-		{"a queue without end", InvariantBounds, "unread bytes", func(_ *testing.T, w *World, _ *fsm.Seal) {
+		{"a queue without end", InvariantBounds, "unread bytes", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
 			grown := w.Auditor.bounds.measureWorld()
 			grown.queueBytes = w.net.QueueBytesMax() + 1
 			w.Auditor.bounds.measure = func() size { return grown }
 		}},
 		{
 			"an epoch that leaves too much to one", InvariantGini, "is 0.350001 after epoch 1",
-			func(_ *testing.T, w *World, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
 				w.Auditor.equality.epochs = func(*fsm.View) ([]outcome.Epoch, error) {
 					return []outcome.Epoch{{Number: 1, GiniAfter: 350_001}}, nil
 				}
 			},
 		},
-		{"credits out of nowhere", InvariantCredits, "want 1000000000000", func(_ *testing.T, w *World, _ *fsm.Seal) {
+		{"credits out of nowhere", InvariantCredits, "want 1000000000000", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
 			w.Auditor.conservation.holdings = func(v *fsm.View) (holdings, error) {
 				h, err := readHoldings(v)
 				h.balances++
@@ -206,42 +205,42 @@ func TestTheAuditorFinds(t *testing.T) {
 		}},
 		{
 			"a valid proof that is denied", InvariantValid, "the gate ihsan of a denied a valid proof",
-			func(t *testing.T, w *World, _ *fsm.Seal) {
-				w.openAs(t, &proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},
 		},
 		{
 			"a tool call that FATE has not seen", InvariantValid, "has not passed FATE",
-			func(t *testing.T, w *World, _ *fsm.Seal) {
-				w.openAs(t, &proof{purpose: purposeCall})
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{ToolCall: true})
 			},
 		},
 		{
 			"a head that is not the digest of its proof", InvariantValid, "not the digest of its proof",
-			func(t *testing.T, w *World, _ *fsm.Seal) {
-				w.openAs(t, &proof{})
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{})
 			},
 		},
 		{
 			"a bad proof that is accepted", InvariantBad, "a proof that the gate snr must deny",
-			func(t *testing.T, w *World, _ *fsm.Seal) {
-				w.openAs(t, &proof{gate: "snr"})
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{Gate: "snr"})
 			},
 		},
 		{
 			"a bad proof that another gate denies", InvariantBad,
 			"the gate ihsan of a denied a proof that only the gate snr",
-			func(t *testing.T, w *World, _ *fsm.Seal) {
-				w.openAs(t, &proof{gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{Gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},
 		},
 		{
 			"a region that is attested no more", InvariantProgress, "after the last fault",
-			func(t *testing.T, w *World, _ *fsm.Seal) {
-				last := w.submit(t, "a", 1)
-				w.cutOff(true, "a") // and never restored
-				if err := w.Auditor.progress.within(t.Context(), 10*time.Second, "everything to be attested", func() (bool, error) {
-					return w.Attested("a", last+1000), nil
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				last := w.submit(t, 1)
+				w.partition("a is cut off", func(from, to *Node) bool { return (from.Region == "a") != (to.Region == "a") })
+				if err := w.Auditor.AwaitProgress(t.Context(), 10*time.Second, "everything to be attested", func() (bool, error) {
+					return w.Auditor.Certified("a") > last+1000, nil
 				}); err == nil {
 					t.Fatal("no error")
 				}
@@ -254,17 +253,13 @@ func TestTheAuditorFinds(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				cfg := Config{Dir: dir, Voters: 1, Seed: 7, prunes: c.invariant == InvariantPruning}
 				if c.invariant == InvariantGini || c.invariant == InvariantCredits {
-					cfg.Change = markets
+					cfg.Change = withMarkets
 				}
 
-				w, err := New(context.Background(), cfg)
-				if err != nil {
-					t.Fatal(err)
-				}
-				defer func() { _ = w.Close() }()
+				w := startFixture(t, cfg)
 
-				w.attested(t, 20*time.Second, "a", w.submit(t, "a", 2))
-				seals := w.seals(t, "a")
+				w.awaitCertificate(t, w.submit(t, 2))
+				last := w.lastSeal(t)
 				if err := w.Auditor.Broken(); err != nil {
 					t.Fatalf("an invariant was violated before the test planted anything: %v", err)
 				}
@@ -273,8 +268,8 @@ func TestTheAuditorFinds(t *testing.T) {
 					heapBytes:  w.Auditor.bounds.measureWorld().heapBytes,
 					goroutines: 1000,
 				}
-				c.plant(t, w, seals[len(seals)-1])
-				err = w.Auditor.Audit()
+				c.plant(t, w, last)
+				err := w.Auditor.Audit()
 				var v *Violation
 				if !errors.As(err, &v) || v.Invariant != c.invariant || !strings.Contains(err.Error(), c.want) {
 					t.Fatalf("the auditor reports: %v", err)
@@ -293,16 +288,6 @@ func TestTheAuditorFinds(t *testing.T) {
 	}
 }
 
-// openAs opens a session in region a, and tells the auditor that the answer is that to another proof.
-func (w *World) openAs(t *testing.T, claimed *proof, change ...func(*pci.Draft)) {
-	t.Helper()
-	o, err := w.open(t.Context(), w.Leader("a"), "planted", change...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	w.Auditor.decided("a", claimed, &o)
-}
-
 func TestRecentEvents(t *testing.T) {
 	a := &Auditor{began: time.Now()}
 	for i := range recentMax + 3 {
@@ -313,49 +298,5 @@ func TestRecentEvents(t *testing.T) {
 	}
 	if a.recent[0].What != "3" {
 		t.Fatalf("the oldest is %v", a.recent[0])
-	}
-}
-
-// TestRun checks that Run provides virtual time and returns panics as errors.
-func TestRun(t *testing.T) {
-	start := time.Now()
-	if err := Run(func() error { <-time.After(24 * time.Hour); return nil }); err != nil {
-		t.Fatal(err)
-	}
-	if time.Since(start) >= 24*time.Hour {
-		t.Fatal("time was not virtual")
-	}
-	if err := Run(func() error { panic("x") }); err == nil || !strings.Contains(err.Error(), "panic: x") {
-		t.Fatalf("a panic gave %v", err)
-	}
-}
-
-func TestConfigIsChecked(t *testing.T) {
-	for _, c := range []Config{
-		{},
-		{Dir: "x", Regions: RegionsMax + 1},
-		{Dir: "x", Regions: -1},
-		{Dir: "x", Voters: VotersMax + 1},
-		{Dir: "x", Members: MembersMax + 1},
-	} {
-		if _, err := New(t.Context(), c); err == nil {
-			t.Errorf("%+v was accepted", c)
-		}
-	}
-}
-
-func TestMatrix(t *testing.T) {
-	m, err := ReadMatrix(strings.NewReader("a,b,ms\nx,x,4\nx,y,10\ny,x,30\ny,y,2\n"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if x, y := m.OneWay("x", "y"), m.OneWay("x", "x"); x != 10*time.Millisecond || y != 2*time.Millisecond {
-		t.Fatalf("one way %v and %v", x, y)
-	}
-
-	for _, bad := range []string{"h,h,h\nx,y,1\n", "h,h,h\nx,x,a\n", "h,h\nx,x\n", "h,h,h\nx,x,-1\n"} {
-		if _, err := ReadMatrix(strings.NewReader(bad)); err == nil {
-			t.Errorf("%q was taken", bad)
-		}
 	}
 }

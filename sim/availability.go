@@ -56,7 +56,7 @@ func (r *run) availability() *report.Availability {
 
 // interruptsVoters reports whether the fault has stopped honest voters or cut their links. Only then do receipts and
 // certificates show a recovery.
-func (f *Fault) interruptsVoters(w *World) bool {
+func (f *Fault) interruptsVoters(w *testbed) bool {
 	if !kinds()[f.Name()].outage {
 		return false
 	}
@@ -68,7 +68,7 @@ func (f *Fault) interruptsVoters(w *World) bool {
 
 // takesMajority reports whether the fault leaves a region without a majority of its voters, or cuts it off from a
 // quorum of regions.
-func (f *Fault) takesMajority(w *World) bool {
+func (f *Fault) takesMajority(w *testbed) bool {
 	if f.Name() == "cut-region" || f.Name() == "halves" {
 		return true
 	}

@@ -78,3 +78,29 @@ func (n *Node) restore(b *backup) error {
 	clear(n.disk.mirrors) // the node copies the ledgers of other regions again
 	return errors.Join(os.RemoveAll(n.dir), os.CopyFS(n.dir, os.DirFS(b.files)))
 }
+
+// appendCommands writes commands into the Raft logs of a region's stopped voters. The next leader commits them.
+func appendCommands(voters []*Node, commands [][]byte) error {
+	var longest uint64
+	for _, n := range voters {
+		last, _ := n.disk.log.LastIndex() // a log in memory does not fail
+		longest = max(longest, last)
+	}
+
+	for _, n := range voters {
+		var last raft.Log
+		err := n.disk.log.GetLog(longest, &last)
+		if errors.Is(err, raft.ErrLogNotFound) {
+			continue // it is behind, and gets the commands from the leader
+		}
+
+		for i, command := range commands {
+			entry := &raft.Log{Index: longest + 1 + uint64(i), Term: last.Term, Type: raft.LogCommand, Data: command}
+			err = errors.Join(err, n.disk.log.StoreLog(entry))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

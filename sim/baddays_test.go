@@ -29,7 +29,7 @@ import (
 
 // badDay is a world with parts that are slow or half reachable, but not dead. Its fields are nodes of region a.
 type badDay struct {
-	*World
+	*testbed
 	t                       *testing.T
 	leader, follower, third *Node
 	member                  *Node
@@ -43,13 +43,13 @@ func onABadDay(t *testing.T, regions int, run func(t *testing.T, d *badDay)) {
 		c.configure = func(_ *Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory }
 	}
 
-	bubble(t, shape, func(t *testing.T, w *World) {
+	bubble(t, shape, func(t *testing.T, w *testbed) {
 		w.submit(t, "a", 1)
 		w.quiet(t, 5*time.Second)
 
 		leader := w.Leader("a")
 		others := slices.DeleteFunc(slices.Clone(w.Voters("a")), func(n *Node) bool { return n == leader })
-		run(t, &badDay{World: w, t: t, leader: leader, follower: others[0], third: others[1], member: w.Nodes("a")[3]})
+		run(t, &badDay{testbed: w, t: t, leader: leader, follower: others[0], third: others[1], member: w.Nodes("a")[3]})
 	})
 }
 

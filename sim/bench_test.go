@@ -61,7 +61,7 @@ func (s *spread) floor(region string) time.Duration {
 	return quorumFloor(s.byName[region], s.places, s.matrix.OneWay)
 }
 
-func (s *spread) tap(w *World) func(from, to peer.ID, proto protocol.ID, data []byte) {
+func (s *spread) tap(w *testbed) func(from, to peer.ID, proto protocol.ID, data []byte) {
 	return func(from, to peer.ID, proto protocol.ID, data []byte) {
 		if w.node(from).Region == w.node(to).Region {
 			return
@@ -91,7 +91,7 @@ func (s *spread) run(ctx context.Context, dir string, seals int) error {
 		}
 	}}
 
-	w, err := New(ctx, cfg)
+	w, err := startTestbed(ctx, cfg)
 	if err != nil {
 		return err
 	}

@@ -42,3 +42,17 @@ func TestBubbleLeft(t *testing.T) {
 		t.Errorf("a goroutine that never ends gave %v", err)
 	}
 }
+
+// TestRun checks that Run provides virtual time and returns panics as errors.
+func TestRun(t *testing.T) {
+	start := time.Now()
+	if err := Run(func() error { <-time.After(24 * time.Hour); return nil }); err != nil {
+		t.Fatal(err)
+	}
+	if time.Since(start) >= 24*time.Hour {
+		t.Fatal("time was not virtual")
+	}
+	if err := Run(func() error { panic("x") }); err == nil || !strings.Contains(err.Error(), "panic: x") {
+		t.Fatalf("a panic gave %v", err)
+	}
+}

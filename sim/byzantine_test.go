@@ -2,7 +2,6 @@ package sim
 
 import (
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -18,7 +17,7 @@ import (
 )
 
 // seals returns the seals in a region's ledger, as its leader has them.
-func (w *World) seals(t *testing.T, region string) (seals []*fsm.Seal) {
+func (w *testbed) seals(t *testing.T, region string) (seals []*fsm.Seal) {
 	t.Helper()
 	err := w.Leader(region).read(func(v *fsm.View) error {
 		for n := range v.Seals() {
@@ -38,9 +37,9 @@ func (w *World) seals(t *testing.T, region string) (seals []*fsm.Seal) {
 
 // everyVoter reports whether holds returns true for each voter of the honest regions, given its information about a
 // region.
-func (w *World) everyVoter(about string, holds func(st attest.RegionStatus, following wire.RegionStatus) bool) bool {
+func (w *testbed) everyVoter(about string, holds func(st attest.RegionStatus, following wire.RegionStatus) bool) bool {
 	for _, n := range w.All() {
-		if !n.Votes || n.byzantine.Load() != nil || n.Region == about || n.Running() == nil {
+		if !n.Votes || n.IsByzantine() || n.Region == about || n.Running() == nil {
 			continue
 		}
 
@@ -49,7 +48,7 @@ func (w *World) everyVoter(about string, holds func(st attest.RegionStatus, foll
 			return false
 		}
 
-		rs := n.Attestation().Regions
+		rs := attestation(n).Regions
 		i := slices.IndexFunc(rs, func(r attest.RegionStatus) bool { return r.Region == about })
 		j := slices.IndexFunc(st.Regions, func(r wire.RegionStatus) bool { return r.Region == about })
 		if i < 0 || j < 0 || !holds(rs[i], st.Regions[j]) {
@@ -60,10 +59,10 @@ func (w *World) everyVoter(about string, holds func(st attest.RegionStatus, foll
 }
 
 // othersGoOn checks that the honest regions are still attested.
-func (w *World) othersGoOn(t *testing.T) {
+func (w *testbed) othersGoOn(t *testing.T) {
 	t.Helper()
 	for _, r := range w.Regions() {
-		if w.Voters(r)[0].byzantine.Load() == nil {
+		if !w.Voters(r)[0].IsByzantine() {
 			w.attested(t, 30*time.Second, r, w.submit(t, r, 1))
 		}
 	}
@@ -91,7 +90,7 @@ func lied(t *testing.T, l *ByzantineRegion) {
 // A region that signs two checkpoints of the same size gets no more votes and gives none. The others stop mirroring its
 // ledger.
 func TestAnOriginThatEquivocates(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
+	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
 		d := w.MakeByzantine("d")
 		seals := w.seals(t, "d")
@@ -132,7 +131,7 @@ func TestAnOriginThatEquivocates(t *testing.T) {
 	})
 }
 
-func (w *World) othersOf(t *testing.T, regions ...string) {
+func (w *testbed) othersOf(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, r := range regions {
 		w.attested(t, time.Minute, r, w.submit(t, r, 1))
@@ -141,7 +140,7 @@ func (w *World) othersOf(t *testing.T, regions ...string) {
 
 // A region that starts its ledger again gets no certificates for the new one.
 func TestAnOriginThatRewrites(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
+	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 5))
 		before := w.Auditor.Certified("d")
 		w.MakeByzantine("d")
@@ -152,8 +151,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 		}
 
 		for _, n := range w.Voters("d") {
-			n.disk = newDisk()
-			for _, step := range []error{os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700), n.bootstrap()} {
+			for _, step := range []error{n.wipe(), n.bootstrap()} {
 				if step != nil {
 					t.Fatalf("wipe and bootstrap the node: %v", step)
 				}
@@ -191,7 +189,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 
 // A region presents a refused entry as accepted.
 func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
+	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
 		before := w.Auditor.Certified("d")
 		d := w.MakeByzantine("d")
@@ -223,7 +221,7 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 // Other regions wait until their clocks are within ten seconds of the entries of a region whose clock is fast. They do
 // not refuse them.
 func TestAnOriginThatStampsAhead(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
+	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
 		d := w.MakeByzantine("d")
 		const ahead = 40 * time.Second
@@ -253,7 +251,7 @@ func TestAnOriginThatStampsAhead(t *testing.T) {
 
 // Log time must not go back.
 func TestAnOriginThatStampsBack(t *testing.T) {
-	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
+	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
 		before := w.Auditor.Certified("d")
 		d := w.MakeByzantine("d")
@@ -282,7 +280,7 @@ func TestAnOriginThatStampsBack(t *testing.T) {
 func TestARegionThatVotesForEverything(t *testing.T) {
 	check.E2E(t)
 
-	withOwnLedgers(t, func(c *Config) { c.Regions = 7 }, func(t *testing.T, w *World) {
+	withOwnLedgers(t, func(c *Config) { c.Regions = 7 }, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "f", w.submit(t, "f", 2))
 		before := w.Auditor.Certified("f")
 		f, g := w.MakeByzantine("f"), w.MakeByzantine("g")
@@ -325,7 +323,7 @@ func TestARegionThatVotesForEverything(t *testing.T) {
 func TestOldMessagesReplayed(t *testing.T) {
 	check.E2E(t)
 
-	withOwnLedgers(t, nil, func(t *testing.T, w *World) {
+	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		for range 4 {
 			for _, r := range w.Regions() {
 				w.attested(t, 20*time.Second, r, w.submit(t, r, 1))
@@ -349,7 +347,7 @@ func TestOldMessagesReplayed(t *testing.T) {
 					t.Fatal(err)
 				}
 				old = append(old, attest.EncodeCosignature(w.Fed.Document.Version, "d", s.Body(), line))
-				if cert, ok := w.Auditor.contradiction.of(r, s.Size); ok {
+				if cert, ok := w.Auditor.Certificate(r, s.Size); ok {
 					old = append(old, d.message(attest.KindCertificate, cert.note))
 				}
 			}

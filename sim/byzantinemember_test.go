@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"os"
 	"testing"
 	"time"
 
@@ -18,7 +17,7 @@ import (
 )
 
 // forgery returns a region's ledger with one more proof, which a known agent has signed but the region never committed.
-func (w *World) forgery(t *testing.T, liar *Node, session string) *fsm.Machine {
+func (w *testbed) forgery(t *testing.T, liar *Node, session string) *fsm.Machine {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: liar.Region, Own: w.Fed.Document})
 	if err != nil {
@@ -58,7 +57,7 @@ func (w *World) forgery(t *testing.T, liar *Node, session string) *fsm.Machine {
 }
 
 // serveForged makes a member serve a forged ledger to another member.
-func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follow.Server {
+func (w *testbed) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follow.Server {
 	t.Helper()
 	everybody := func(peer.ID) (time.Time, error) { return time.Time{}, nil }
 	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region, ReadReplica: everybody})
@@ -89,7 +88,7 @@ func (w *World) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follo
 	return srv
 }
 
-func (n *Node) has(session string) bool {
+func hasSession(n *Node, session string) bool {
 	err := n.read(func(v *fsm.View) error {
 		_, err := v.Session(session)
 		return err
@@ -103,20 +102,20 @@ func (n *Node) has(session string) bool {
 func TestAForgedLedgerIsFoundOut(t *testing.T) {
 	for name, reads := range map[string]bool{"reads": true, "no reads": false} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
+			bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *testbed) {
 				members := w.Nodes("a")[3:]
 				liar, victim := members[0], members[1]
 				last := w.submit(t, "a", 5)
 				w.attested(t, 20*time.Second, "a", last)
 				w.within(t, 10*time.Second, "the members to have it", func() bool {
-					return liar.has("s5") && victim.has("s5")
+					return hasSession(liar, "s5") && hasSession(victim, "s5")
 				})
 				forged := w.forgery(t, liar, "forged")
 				srv := w.serveForged(t, liar, victim, forged)
 				w.partition("voters", func(from, to *Node) bool {
 					return from == victim && to.Votes || from.Votes && to == victim
 				})
-				w.within(t, 5*time.Minute, "the member to be misled", func() bool { return victim.has("forged") })
+				w.within(t, 5*time.Minute, "the member to be misled", func() bool { return hasSession(victim, "forged") })
 				current := func() (shown bool, err error) {
 					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 					defer cancel()
@@ -141,13 +140,13 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 							t.Fatalf("a read as of now shows the forged proof: %v", err)
 						}
 					}
-					return !victim.has("forged") && victim.has("s5")
+					return !hasSession(victim, "forged") && hasSession(victim, "s5")
 				})
 
 				t.Logf("the member had its region's ledger %v after it reached a voter",
 					time.Since(healed).Round(time.Millisecond))
 				w.submit(t, "a", 1)
-				w.within(t, 10*time.Second, "the member to follow", func() bool { return victim.has("s6") })
+				w.within(t, 10*time.Second, "the member to follow", func() bool { return hasSession(victim, "s6") })
 				if err := srv.Close(); err != nil {
 					t.Error(err)
 				}
@@ -161,7 +160,7 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
 		member := w.Nodes("a")[3]
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 5))
 		w.within(t, 10*time.Second, "the member to have it attested", func() bool {
@@ -181,8 +180,7 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 		}
 
 		for _, n := range w.Voters("a") {
-			n.disk = newDisk()
-			if err := errors.Join(os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700), n.bootstrap(), n.Start(t.Context())); err != nil {
+			if err := errors.Join(n.wipe(), n.bootstrap(), n.Start(t.Context())); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -199,7 +197,7 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 			}
 		}
 
-		if err := member.Running().Failure(); err != nil || !member.has("s5") {
+		if err := member.Running().Failure(); err != nil || !hasSession(member, "s5") {
 			t.Errorf("the member has lost it too, or has stopped: %v", err)
 		}
 	})

@@ -12,7 +12,7 @@ import (
 func TestAMemberAsksForCertificates(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
 		member := w.Nodes("a")[w.cfg.Voters]
 		knows := func(region string) int64 {
 			st, err := member.Running().Status()
@@ -49,7 +49,7 @@ func TestAMemberAsksForCertificates(t *testing.T) {
 func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, nil, func(t *testing.T, w *World) {
+	bubble(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "b", w.submit(t, "b", 3))
 		w.quiet(t, 2*time.Minute)
 		for _, n := range w.Nodes("a")[:2] {
@@ -84,7 +84,7 @@ func TestAVoterThatRestartsAsksForCertificates(t *testing.T) {
 func TestACertificateOfBeforeIsNotMeasured(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, nil, func(t *testing.T, w *World) {
+	bubble(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 		w.quiet(t, 10*time.Second) // everything is certified
 		m := newMeasures()

@@ -27,7 +27,7 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 		c.Voters = 3
 		c.Members = 0
 		c.Change = governed
-	}, func(t *testing.T, w *World) {
+	}, func(t *testing.T, w *testbed) {
 		c := newAgentGroup(w, "a", 0, 1)
 		if err := c.prepare(t.Context()); err != nil {
 			t.Fatal(err)
@@ -62,7 +62,7 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 
 // killLeaderUnder commits the first steps of a session, sends all of them and kills the leader. The client learns
 // nothing.
-func (w *World) killLeaderUnder(t *testing.T, s *agentSession, committed int, after time.Duration, forwarded bool) {
+func (w *testbed) killLeaderUnder(t *testing.T, s *agentSession, committed int, after time.Duration, forwarded bool) {
 	t.Helper()
 	w.within(t, time.Minute, "a leader, and all voters to be ready", func() bool {
 		ready, _ := w.ready()
@@ -113,7 +113,7 @@ func (w *World) killLeaderUnder(t *testing.T, s *agentSession, committed int, af
 }
 
 // repeat sends a session's envelopes again, and returns how many of them the ledger had already.
-func (w *World) repeat(t *testing.T, s *agentSession) (known int) {
+func (w *testbed) repeat(t *testing.T, s *agentSession) (known int) {
 	t.Helper()
 	w.within(t, time.Minute, "the steps of session "+s.id+" to be decided", func() bool {
 		leader := w.Leader("a")
@@ -141,7 +141,7 @@ func (w *World) repeat(t *testing.T, s *agentSession) (known int) {
 }
 
 // checkHistory checks that every voter has exactly the signed steps in a session, in their order.
-func (w *World) checkHistory(t *testing.T, id string, signed []client.Link[*proof]) {
+func (w *testbed) checkHistory(t *testing.T, id string, signed []client.Link[*proof]) {
 	t.Helper()
 	for _, n := range w.Voters("a") {
 		var history []fsm.Step

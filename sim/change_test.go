@@ -23,7 +23,7 @@ var changeRegions = flag.Int("regions", 8, "how many regions TestFederationChang
 
 // agree makes operators of just enough regions approve the next federation document, and waits until all running
 // regions use it.
-func (w *World) agree(t *testing.T, change func(*federation.Document)) {
+func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 	t.Helper()
 	next := w.Fed.Next(change).Document
 	if err := w.Fed.Document.CheckSuccessor(next); err != nil {
@@ -32,17 +32,17 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 
 	digest := next.Digest()
 	w.within(t, time.Minute, "the running regions to have leaders and the same document", func() bool {
-		return !slices.ContainsFunc(w.names, func(region string) bool {
-			up := w.regions[region][0].Running()
+		return !slices.ContainsFunc(w.Regions(), func(region string) bool {
+			up := w.Nodes(region)[0].Running()
 			return up != nil && (w.Leader(region) == nil || up.Document().Version != w.Fed.Document.Version)
 		})
 	})
 
 	approved := 0
-	for _, region := range w.names {
+	for _, region := range w.Regions() {
 		leader := w.Leader(region)
 		own, _ := w.Fed.Document.Region(region)
-		if leader == nil || approved == federation.DecisionQuorum(len(w.names)) || !own.IsOperator(w.Fed.Operators[region].Public()) { // the region is being replaced
+		if leader == nil || approved == federation.DecisionQuorum(len(w.Regions())) || !own.IsOperator(w.Fed.Operators[region].Public()) { // the region is being replaced
 			continue
 		}
 
@@ -50,7 +50,7 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 		w.byOperator(region, func(operator *fsmtest.Sender) {
 			operator.Follow(w.Fed.Document)
 			name := action.FederationApprove
-			if len(w.names) == 1 {
+			if len(w.Regions()) == 1 {
 				name = action.FederationAdopt
 			}
 			proof = operator.Sign(name, map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", digest)}, "")
@@ -64,18 +64,18 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 	}
 
 	was := w.Fed.Document
-	w.documentsMu.Lock()
-	w.documents[next.Version], w.Fed.Document = next, next
-	w.documentsMu.Unlock()
+	w.ActivateDocument(next)
 	for _, agent := range w.agents {
 		agent.Follow(next)
 	}
 
-	w.names = slices.DeleteFunc(w.names, func(name string) bool { // remove the regions whose ledger ends
+	for _, name := range w.Regions() {
 		old, _ := was.Region(name)
 		r, ok := next.Region(name)
-		return !ok || r.Voters[0].NodeKey != old.Voters[0].NodeKey
-	})
+		if ledgerEnds := !ok || r.Voters[0].NodeKey != old.Voters[0].NodeKey; ledgerEnds {
+			w.DropRegion(name)
+		}
+	}
 
 	w.within(t, 5*time.Minute, fmt.Sprintf("version %d to be in force", next.Version), func() bool {
 		return !slices.ContainsFunc(w.All(), func(n *Node) bool {
@@ -84,8 +84,8 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 	})
 
 	for _, r := range was.Regions {
-		if !slices.Contains(w.names, r.Name) {
-			for _, n := range w.regions[r.Name] {
+		if !slices.Contains(w.Regions(), r.Name) {
+			for _, n := range w.Nodes(r.Name) {
 				if err := n.Stop(); err != nil {
 					t.Fatal(err)
 				}
@@ -95,13 +95,13 @@ func (w *World) agree(t *testing.T, change func(*federation.Document)) {
 }
 
 // newKeys gives a region in the next document new keys, and writes them into its node's home.
-func (w *World) newKeys(t *testing.T, d *federation.Document, name string) {
+func (w *testbed) newKeys(t *testing.T, d *federation.Document, name string) {
 	t.Helper()
-	noError(t, w.renewKeys(d, name, w.regions[name][:1]))
+	noError(t, w.renewKeys(d, name, w.Nodes(name)[:1]))
 }
 
 // readmit gives a region in the next document new keys. With them, it continues its ledger as the next generation.
-func (w *World) readmit(t *testing.T, d *federation.Document, name string, keeps federation.LedgerPrefix) {
+func (w *testbed) readmit(t *testing.T, d *federation.Document, name string, keeps federation.LedgerPrefix) {
 	t.Helper()
 	w.newKeys(t, d, name)
 	r, _ := d.Region(name)
@@ -111,10 +111,10 @@ func (w *World) readmit(t *testing.T, d *federation.Document, name string, keeps
 }
 
 // kept returns the position of a region's ledger.
-func (w *World) kept(t *testing.T, name string) (k federation.LedgerPrefix) {
+func (w *testbed) kept(t *testing.T, name string) (k federation.LedgerPrefix) {
 	t.Helper()
-	w.within(t, time.Minute, name+" to be ready", func() bool { return w.regions[name][0].Running().NotReady() == "" }) // after a crash, it replays its log
-	if err := w.regions[name][0].Running().Read(func(v *fsm.View) error {
+	w.within(t, time.Minute, name+" to be ready", func() bool { return w.Nodes(name)[0].Running().NotReady() == "" }) // after a crash, it replays its log
+	if err := w.Nodes(name)[0].Running().Read(func(v *fsm.View) error {
 		var err1, err2 error
 		k.Entries, err1 = v.Ledger().Size()
 		k.Root, err2 = v.Ledger().Root(k.Entries)
@@ -127,51 +127,30 @@ func (w *World) kept(t *testing.T, name string) (k federation.LedgerPrefix) {
 }
 
 // join starts a region that is in the document in force and has no ledger yet.
-func (w *World) join(t *testing.T, name string) {
+func (w *testbed) join(t *testing.T, name string) {
 	t.Helper()
-	if old := w.regions[name]; len(old) > 0 {
+	if old := w.Nodes(name); len(old) > 0 {
 		if err := os.RemoveAll(old[0].dir); err != nil {
 			t.Fatal(err)
 		}
 	}
 
 	w.Auditor.forget(name)
-	delete(w.regions, name)
-	w.names = append(w.names, name)
-	slices.Sort(w.names)
-	if err := w.add(name, 0, true, w.Fed.Nodes[name][0]); err != nil {
+	w.AddRegion(name)
+	if err := w.AddVoters(name, w.Fed.Nodes[name][:1]); err != nil {
 		t.Fatal(err)
 	}
-	if err := w.regions[name][0].Start(t.Context()); err != nil {
+	if err := w.Nodes(name)[0].Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	w.within(t, time.Minute, name+" to be ready", func() bool { return w.regions[name][0].Running().NotReady() == "" })
-}
-
-// forget removes the auditor's records of a region whose ledger has ended, and closes the replica that executed it.
-func (a *Auditor) forget(region string) {
-	a.contradiction.mu.Lock()
-	delete(a.contradiction.certified, region)
-	delete(a.contradiction.doubled, region)
-	a.contradiction.mu.Unlock()
-	a.mu.Lock()
-	defer a.mu.Unlock()
-
-	if m := a.reexecution.replicas[region]; m != nil {
-		_ = m.Close()
-	}
-
-	delete(a.reexecution.replicas, region)
-	delete(a.states.sealed, region)
-	delete(a.survival.proofs, region)
-	delete(a.sizes, region)
+	w.within(t, time.Minute, name+" to be ready", func() bool { return w.Nodes(name)[0].Running().NotReady() == "" })
 }
 
 // votes reports whether a region may vote under the federation's newest document. One that was down may still use an
 // earlier one.
-func (w *World) votes(name string) (taken bool) {
+func (w *testbed) votes(name string) (taken bool) {
 	var doc *federation.Document
-	err := w.regions[name][0].Running().Read(func(v *fsm.View) (err error) {
+	err := w.Nodes(name)[0].Running().Read(func(v *fsm.View) (err error) {
 		if doc, err = v.Document(); err == nil {
 			taken, err = v.LocksTaken()
 		}
@@ -192,7 +171,7 @@ func TestFederationChanges(t *testing.T) {
 		c.Voters = 1
 		c.Members = 0
 		c.ownLedgers = true
-	}, func(t *testing.T, w *World) {
+	}, func(t *testing.T, w *testbed) {
 		r := rand.New(rand.NewPCG(21, 1))
 		place := func(d *federation.Document, region federation.Region) {
 			d.Regions = slices.DeleteFunc(d.Regions, func(r federation.Region) bool { return r.Name == region.Name })
@@ -201,17 +180,17 @@ func TestFederationChanges(t *testing.T) {
 		}
 
 		for turn := range 10 {
-			victims := slices.DeleteFunc(slices.Clone(w.names), func(name string) bool { return name == w.names[0] })
+			victims := slices.DeleteFunc(w.Regions(), func(name string) bool { return name == w.Regions()[0] })
 			r.Shuffle(len(victims), func(i, j int) { victims[i], victims[j] = victims[j], victims[i] })
 			crashed := victims[:2]
 			cut := victims[2:4]
 			lost := victims[0]
 			keeps := w.kept(t, lost)
 			w.within(t, time.Minute, "every region to take over what others are bound to", func() bool { // otherwise it needs reports from regions that crash next
-				return !slices.ContainsFunc(w.names, func(name string) bool { return !w.votes(name) })
+				return !slices.ContainsFunc(w.Regions(), func(name string) bool { return !w.votes(name) })
 			})
 			for _, name := range crashed {
-				if err := w.regions[name][0].Crash(); err != nil {
+				if err := w.Nodes(name)[0].Crash(); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -235,14 +214,14 @@ func TestFederationChanges(t *testing.T) {
 				region := w.newcomer(joins)
 				w.agree(t, func(d *federation.Document) { place(d, region) })
 			case 4:
-				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, w.names[0]) })
+				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, w.Regions()[0]) })
 			case 5:
 				w.agree(t, func(d *federation.Document) { w.readmit(t, d, lost, keeps) })
 			}
 
 			for _, name := range crashed {
-				if slices.Contains(w.names, name) {
-					if err := w.regions[name][0].Start(t.Context()); err != nil {
+				if slices.Contains(w.Regions(), name) {
+					if err := w.Nodes(name)[0].Start(t.Context()); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -252,13 +231,13 @@ func TestFederationChanges(t *testing.T) {
 				w.join(t, joins)
 			}
 
-			w.attested(t, 2*time.Minute, w.names[0], w.submit(t, w.names[0], 1))
+			w.attested(t, 2*time.Minute, w.Regions()[0], w.submit(t, w.Regions()[0], 1))
 			if heals.Stop() {
 				w.cutOff(false, cut...)
 			}
 		}
 
-		for _, name := range w.names {
+		for _, name := range w.Regions() {
 			w.attested(t, 2*time.Minute, name, w.submit(t, name, 1))
 		}
 	})
@@ -273,35 +252,35 @@ func TestRegionReturnsAfterOthersLeft(t *testing.T) {
 		c.Voters = 1
 		c.Members = 0
 		c.NoMemo = true
-	}, func(t *testing.T, w *World) {
-		away := w.names[6]
-		if err := w.regions[away][0].Crash(); err != nil {
+	}, func(t *testing.T, w *testbed) {
+		away := w.Regions()[6]
+		if err := w.Nodes(away)[0].Crash(); err != nil {
 			t.Fatal(err)
 		}
 
-		for _, leaves := range slices.Backward(slices.Clone(w.names[3:6])) {
+		for _, leaves := range slices.Backward(slices.Clone(w.Regions()[3:6])) {
 			w.agree(t, func(d *federation.Document) {
 				d.RemoveRegion(leaves)
 			})
-			w.attested(t, 2*time.Minute, w.names[0], w.submit(t, w.names[0], 1))
+			w.attested(t, 2*time.Minute, w.Regions()[0], w.submit(t, w.Regions()[0], 1))
 		}
 
-		if err := w.regions[away][0].Start(t.Context()); err != nil {
+		if err := w.Nodes(away)[0].Start(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 
 		w.attested(t, 5*time.Minute, away, w.submit(t, away, 1))
-		if err := w.regions[w.names[1]][0].Crash(); err != nil { // now a certificate needs the region that was away
+		if err := w.Nodes(w.Regions()[1])[0].Crash(); err != nil { // now a certificate needs the region that was away
 			t.Fatal(err)
 		}
-		w.attested(t, 2*time.Minute, w.names[0], w.submit(t, w.names[0], 1))
+		w.attested(t, 2*time.Minute, w.Regions()[0], w.submit(t, w.Regions()[0], 1))
 	})
 }
 
 // TestDocumentChangedBeforeTheStart: operators may change the document before any region runs. The regions then begin
 // with a later version, and there are no earlier votes that they must know before their first one.
 func TestDocumentChangedBeforeTheStart(t *testing.T) {
-	bubble(t, func(c *Config) { c.Change = fsmtest.Later(3) }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Change = fsmtest.Later(3) }, func(t *testing.T, w *testbed) {
 		for _, region := range w.Regions() {
 			w.attested(t, time.Minute, region, w.submit(t, region, 1))
 		}

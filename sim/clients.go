@@ -31,7 +31,7 @@ const (
 // sharedSessions are the sessions of a region that several clients use at the same time, on any node. The auditor
 // checks their histories for linearizability.
 type sharedSessions struct {
-	world  *World
+	world  *testbed
 	region string
 	agents []*fsmtest.Sender
 	busy   time.Duration // of each clientCycle
@@ -48,7 +48,7 @@ type sharedSessions struct {
 
 // startClients starts clients that compete for sessions of a region until ctx ends. The duration is the expected time
 // until then.
-func (w *World) startClients(ctx context.Context, region string, duration time.Duration, rng *rand.Rand) (wait func()) {
+func (w *testbed) startClients(ctx context.Context, region string, duration time.Duration, rng *rand.Rand) (wait func()) {
 	c := &sharedSessions{
 		world:  w,
 		region: region,
@@ -217,7 +217,7 @@ func (c *sessionClient) read(ctx context.Context, n *Node, id string) {
 
 	op.Output = linear.Output{Head: t.Head}
 	op.Return = c.now()
-	c.world.Auditor.sessions.seen(c.region, id, op)
+	c.world.Auditor.RecordOperation(c.region, id, op)
 	c.known[id] = t
 }
 
@@ -255,7 +255,7 @@ func (c *sessionClient) step(ctx context.Context, target *Node, slot int, id str
 	for i, s := range chain {
 		op := linear.Operation{ClientId: c.number, Input: linear.Input{Expect: s.From.Head}, Call: called}
 		if err != nil || outcomes[i].Reject != nil {
-			c.world.Auditor.sessions.unknown(c.region, id, op, s.Envelope.Digest())
+			c.world.Auditor.RecordPending(c.region, id, op, s.Envelope.Digest())
 			continue
 		}
 
@@ -267,12 +267,12 @@ func (c *sessionClient) step(ctx context.Context, target *Node, slot int, id str
 
 		op.Output = linear.Output{Won: won, Head: r.Head}
 		op.Return = c.now()
-		c.world.Auditor.sessions.seen(c.region, id, op)
+		c.world.Auditor.RecordOperation(c.region, id, op)
 		if won {
 			c.known[id] = s.To
 			c.stepped(slot, id)
-			if target.byzantine.Load() == nil {
-				c.world.Auditor.acknowledged(acknowledged{c.region, r.Index, r.Digest})
+			if !target.IsByzantine() {
+				c.world.Auditor.Acknowledged(c.region, r)
 			}
 		}
 	}

@@ -20,7 +20,7 @@ func TestARegionWhoseClocksWereAheadServesAgain(t *testing.T) {
 }
 
 func servesAgain(t *testing.T, voters int, ahead time.Duration) {
-	bubble(t, func(c *Config) { c.Voters = voters }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Voters = voters }, func(t *testing.T, w *testbed) {
 		region := w.Regions()[0]
 		w.submit(t, region, 1)
 		set := func(ahead time.Duration) {

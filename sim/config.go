@@ -12,10 +12,11 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/memnet"
 )
 
 // Limits.
@@ -24,10 +25,19 @@ const (
 	VotersMax  = federation.VotersMax
 	MembersMax = 2000 // in one region
 
-	// Default latencies inside a region and between two regions.
-	near = time.Millisecond
-	far  = 50 * time.Millisecond
+	laptopsMax = 100_000
 )
+
+// Default one-way latencies.
+const (
+	near = time.Millisecond      // inside a region
+	far  = 50 * time.Millisecond // between two regions
+
+	laptopLatency = 15 * time.Millisecond
+)
+
+// keptDays is how long nodes keep entries if [Config.prunes] is set.
+const keptDays = 2
 
 // Config configures a [World].
 type Config struct {
@@ -38,7 +48,7 @@ type Config struct {
 	// ignored.
 	Nodes int
 
-	// Laptops is the number of laptops that have joined the first region. They work before the workload of a [Plan].
+	// Laptops is the number of laptops that have joined the first region.
 	Laptops int
 
 	// StartWindow spreads the start of the members over this time. Default: they all start at the same instant.
@@ -61,16 +71,23 @@ type Config struct {
 
 	Logger *slog.Logger // of the nodes; default: none
 
-	configure  func(*Node, *node.Config)             // changes the configuration of a node that starts; may be nil
-	prunes     bool                                  // days pass, and nodes prune; needs ownLedgers
-	ownLedgers bool                                  // nodes share results, but each executes all entries itself
-	rules      []fsm.StateVersion                    // that the auditor knows; nil: those of this program
-	times      func(region int, raft *region.Config) // changes the Raft settings of the region at a position
-	started    func()                                // called for each node that New has started
-	publishing func(n *Node, t attest.Topic)         // called before a node publishes an attestation message
-	behind     time.Duration                         // how far all wall clocks are behind at the start
+	// configure changes the configuration of a node that starts. May be nil.
+	configure func(*Node, *node.Config)
+	// prunes makes nodes prune their ledgers as days pass. It needs ownLedgers.
+	prunes bool
+	// ownLedgers makes each node execute all entries itself. Nodes still share other results.
+	ownLedgers bool
+	// times changes the Raft settings of the region at a position. May be nil.
+	times func(region int, raft *region.Config)
+	// started is called for each node that [World.Start] has started. May be nil.
+	started func()
+	// publishing is called before a node publishes an attestation message. May be nil.
+	publishing func(n *Node, t attest.Topic)
+	// behind is how far all wall clocks are behind at the start.
+	behind time.Duration
 }
 
+// withDefaults returns the configuration with the default in each unset field.
 func (c Config) withDefaults() Config {
 	c.Regions = cmp.Or(c.Regions, 4)
 	c.Voters = cmp.Or(c.Voters, 3)
@@ -99,6 +116,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+// validateRegions returns an error if the number of regions is out of range.
 func (c Config) validateRegions() error {
 	if c.Regions < 1 || c.Regions > RegionsMax {
 		return fmt.Errorf("sim: Regions is %d, want 1 to %d", c.Regions, RegionsMax)
@@ -167,5 +185,16 @@ func (c Config) federation(change ...func(*federation.Document)) *fsmtest.Federa
 	return fsmtest.NewSeeded(c.keyLabel(""), c.Regions, c.Voters, changes...)
 }
 
-// keyLabel returns the label from which a key is derived.
+// Key returns the key with a label. It depends only on the label and the seed.
+func (c Config) Key(label string) *pci.PrivateKey { return fsmtest.Key(c.keyLabel(label)) }
+
 func (c Config) keyLabel(label string) string { return fmt.Sprintf("seed-%d-%s", c.Seed, label) }
+
+func setAddresses(d *federation.Document) {
+	for r := range d.Regions {
+		for i := range d.Regions[r].Voters {
+			v := &d.Regions[r].Voters[i]
+			v.Addresses = []string{memnet.Address(v.NodeKey[:])}
+		}
+	}
+}

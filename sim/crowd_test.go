@@ -31,7 +31,7 @@ type crowd struct {
 	regions, voters, members, certificates int
 
 	place *Placement
-	world *World
+	world *testbed
 	// doing is the current phase, for the profiler outside the bubble.
 	doing atomic.Pointer[string]
 
@@ -173,7 +173,7 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 
 	before := measure(true)
 	start, err := c.during("start", func() (err error) {
-		c.world, err = New(ctx, Config{
+		c.world, err = startTestbed(ctx, Config{
 			Dir:     dir,
 			Regions: c.regions,
 			Voters:  c.voters,

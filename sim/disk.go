@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -34,6 +35,21 @@ func newDisk() *disk {
 		states:  make(map[string]*store.Memory),
 		mirrors: make(map[string]mirrorPosition),
 	}
+}
+
+// DurableStates returns the states that are synced to the node's disk, by their identity. That is their directory,
+// unless they have been received or can be replaced. A state that was never synced may be nil.
+func (n *Node) DurableStates() map[string]*store.Memory {
+	n.disk.mu.Lock()
+	defer n.disk.mu.Unlock()
+	return maps.Clone(n.disk.states)
+}
+
+// LoseState deletes one of the [Node.DurableStates] of a stopped node. Its directory stays.
+func (n *Node) LoseState(identity string) {
+	n.disk.mu.Lock()
+	defer n.disk.mu.Unlock()
+	delete(n.disk.states, identity)
 }
 
 // mount gives one start of a node access to its disk, until the node crashes.
@@ -217,3 +233,12 @@ func (l *raftLog) SetUint64(key []byte, value uint64) error {
 }
 
 func (l *raftLog) Close() error { return nil }
+
+// tear writes the first half of the Raft entries and then disables the disk. It never writes half an entry, because a
+// log drops that when it opens.
+func (l *raftLog) tear(logs []*raft.Log) error {
+	l.mount.disk.mu.Lock()
+	defer l.mount.disk.mu.Unlock()
+	l.mount.dead.Store(true)
+	return l.InmemStore.StoreLogs(logs[:len(logs)/2])
+}

@@ -33,7 +33,7 @@ import (
 func oneRegionWithAMember(c *Config) { c.Regions, c.Members = 1, 1 }
 
 // operateAccess submits an action of the operator of region a.
-func (w *World) operateAccess(t *testing.T, name string, data map[string]any) {
+func (w *testbed) operateAccess(t *testing.T, name string, data map[string]any) {
 	t.Helper()
 	var proof *pci.Envelope
 	w.byOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(name, data, "") })
@@ -43,7 +43,7 @@ func (w *World) operateAccess(t *testing.T, name string, data map[string]any) {
 }
 
 // inviteNode records an invitation in region a, and returns the options that use its line.
-func (w *World) inviteNode(t *testing.T, invite grant.Invite) setup.JoinConfig {
+func (w *testbed) inviteNode(t *testing.T, invite grant.Invite) setup.JoinConfig {
 	t.Helper()
 	doc := w.Fed.Document
 	line := &connect.Invitation{
@@ -71,7 +71,7 @@ func through(addresses []string, cfg setup.JoinConfig) setup.JoinConfig {
 }
 
 // wantMember checks that every node of region a accepts the node of a home as a member.
-func (w *World) wantMember(t *testing.T, dir string) {
+func (w *testbed) wantMember(t *testing.T, dir string) {
 	t.Helper()
 	made, err := datadir.Open(dir)
 	if err != nil {
@@ -107,7 +107,7 @@ func wantTurnedAway(t *testing.T, cfg setup.JoinConfig, reason string) {
 
 func TestNodesRaceForAnInvitation(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
+	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.ReadReplica})
 		nodes := w.Nodes("a")
 		winners := make(chan string, len(nodes))
@@ -148,7 +148,7 @@ func TestNodesRaceForAnInvitation(t *testing.T) {
 
 func TestABadLineSaysWhyAndLeavesNothing(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
+	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "short", Role: grant.ReadReplica, ValidMillis: 60_000})
 		cfg.Line.Role = grant.Voter
 		wantTurnedAway(t, cfg, grant.ReasonInvitationRole)
@@ -197,7 +197,7 @@ func (s *deafStream) Read(data []byte) (int, error) {
 // expires.
 func TestAJoinSurvivesALostAnswer(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
+	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.ReadReplica, ValidMillis: 60_000})
 		dir := t.TempDir()
 		ctx, stop := context.WithCancel(t.Context())
@@ -229,7 +229,7 @@ func TestAJoinSurvivesALostAnswer(t *testing.T) {
 // The line leads to an attacker, who has the region's document and its whole history.
 func TestAFalsePeerGainsNothing(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
+	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "one", Role: grant.ReadReplica})
 		attacker, err := cfg.NewHost(p2p.Config{Key: fsmtest.Key("attacker")})
 		access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: cfg.Log})
@@ -273,7 +273,7 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 
 func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 	t.Parallel()
-	bubble(t, oneRegionWithAMember, func(t *testing.T, w *World) {
+	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "fourth", Role: grant.Voter})
 		dir := t.TempDir()
 		shown := ""
@@ -315,7 +315,7 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 
 func TestARevokedMemberLosesItsStreamsAndSaysWhy(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *testbed) {
 		stolen, neighbor := w.Nodes("a")[3], w.Nodes("a")[4]
 		streams := func(n *Node) (count int) {
 			for _, conn := range n.host.Network().ConnsToPeer(stolen.ID) {

@@ -33,7 +33,7 @@ func TestPartsOfANode(t *testing.T) {
 	simulated := map[string][]string{}
 	dir := t.TempDir()
 	if err := Run(func() error {
-		w, err := New(context.Background(), Config{Dir: dir, Regions: 2, Voters: 1, Members: 1})
+		w, err := startTestbed(context.Background(), Config{Dir: dir, Regions: 2, Voters: 1, Members: 1})
 		if err != nil {
 			return err
 		}

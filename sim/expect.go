@@ -62,7 +62,7 @@ func (r *run) checkStall() {
 	if !r.plan.Expect.Stall || r.work == nil {
 		return
 	}
-	since := r.world.Auditor.age() - r.world.Auditor.contradiction.newest()
+	since := r.world.Auditor.age() - r.world.Auditor.LastCertifiedAt()
 	p := r.work.counts()
 	if waiting := p.Committed - p.Attested; since > stallTime && waiting > 0 {
 		r.finding("stalled as expected: nothing was attested for %v while %d of %d proofs waited",
@@ -106,7 +106,7 @@ func (r *run) startClients(ctx context.Context) (stop func()) {
 	var waits []func()
 	for i := range regions {
 		rng := rand.New(rand.NewPCG(r.plan.Config.Seed, uint64(2+i))) //nolint:gosec // not a secret
-		waits = append(waits, r.world.startClients(ctx, r.world.names[i], duration, rng))
+		waits = append(waits, r.world.startClients(ctx, r.world.Regions()[i], duration, rng))
 	}
 
 	return func() {

@@ -29,7 +29,7 @@ const plantedAgent = "planted"
 // Region b imports a false state under retired keys, and then learns of their retirement. If b still stands behind that
 // state, it makes f+1 with the liar, and c and d import it too.
 func TestAStaleRegionDoesNotSpreadAFalseState(t *testing.T) {
-	withFalseStateInB(t, func(t *testing.T, w *World, a *stateForger) {
+	withFalseStateInB(t, func(t *testing.T, w *testbed, a *stateForger) {
 		note, err := checkpoint.Sign(a.latest, w.Fed.LogKeys["a"])
 		noError(t, err)
 		message := a.region.message(attest.KindCheckpoint, note)
@@ -69,7 +69,7 @@ func TestAStaleRegionDoesNotSpreadAFalseState(t *testing.T) {
 
 // The real voter of a returns with the true ledger, and needs the vote of b.
 func TestAStaleRegionReplacesAFalseState(t *testing.T) {
-	withFalseStateInB(t, func(t *testing.T, w *World, a *stateForger) {
+	withFalseStateInB(t, func(t *testing.T, w *testbed, a *stateForger) {
 		a.stop()
 		w.cutAFrom()
 		w.stopRegions(t, "d")
@@ -93,14 +93,14 @@ type stateForger struct {
 
 // withFalseStateInB calls run when b has imported a false state of a under retired keys, and has since adopted the
 // active ones. Regions c and d have true mirrors, have not voted for a under the active keys, and cannot reach a.
-func withFalseStateInB(t *testing.T, run func(*testing.T, *World, *stateForger)) {
+func withFalseStateInB(t *testing.T, run func(*testing.T, *testbed, *stateForger)) {
 	// The side ledgers are replayed from entry 0.
 	keepAll := func(c *Config) {
 		prunedVoters(4)(c)
 		c.configure = func(_ *Node, cfg *node.Config) { cfg.Keep = retention.All }
 	}
 
-	bubble(t, keepAll, func(t *testing.T, w *World) {
+	bubble(t, keepAll, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b")
 		snapshotSize := w.ageLedgerOfA(t)
@@ -126,7 +126,7 @@ func withFalseStateInB(t *testing.T, run func(*testing.T, *World, *stateForger))
 
 // ageLedgerOfA moves the horizon of a past its first tile. It returns a recent size at which a has no seal, so that a
 // forged checkpoint of that size is no evidence against a.
-func (w *World) ageLedgerOfA(t *testing.T) (unsealedSize int64) {
+func (w *testbed) ageLedgerOfA(t *testing.T) (unsealedSize int64) {
 	submitBatch := func(name string, count int) (last int64) {
 		var proofs [][]byte
 		for i := range count {
@@ -149,7 +149,7 @@ func (w *World) ageLedgerOfA(t *testing.T) (unsealedSize int64) {
 
 // forgeSnapshot returns a pruned ledger with the first size entries of a, and the entries that follow. Its snapshot has
 // a false state, and a certificate under the first document.
-func (w *World) forgeSnapshot(t *testing.T, size int64) (forged *sideLedger, later [][]byte) {
+func (w *testbed) forgeSnapshot(t *testing.T, size int64) (forged *sideLedger, later [][]byte) {
 	entries, cfg := w.copyLedgerOfA(t)
 	st := store.NewMemory(fsm.Series()...)
 	machine, err := fsm.Open(st, cfg)
@@ -178,7 +178,7 @@ func (w *World) forgeSnapshot(t *testing.T, size int64) (forged *sideLedger, lat
 }
 
 // copyLedgerOfA returns all entries of a, and a configuration that can replay them after a has stopped.
-func (w *World) copyLedgerOfA(t *testing.T) (entries [][]byte, cfg fsm.Config) {
+func (w *testbed) copyLedgerOfA(t *testing.T) (entries [][]byte, cfg fsm.Config) {
 	texts := map[[32]byte][]byte{}
 	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
 		size, err := v.Ledger().Size()
@@ -200,7 +200,7 @@ func (w *World) copyLedgerOfA(t *testing.T) (entries [][]byte, cfg fsm.Config) {
 }
 
 // certifyWithRetiredKeys signs for a, c and d with their first keys, which w.Fed keeps after a change.
-func (w *World) certifyWithRetiredKeys(t *testing.T, point *checkpoint.Checkpoint) []byte {
+func (w *testbed) certifyWithRetiredKeys(t *testing.T, point *checkpoint.Checkpoint) []byte {
 	note, err := checkpoint.Sign(point, w.Fed.LogKeys["a"])
 	noError(t, err)
 
@@ -210,7 +210,7 @@ func (w *World) certifyWithRetiredKeys(t *testing.T, point *checkpoint.Checkpoin
 		noError(t, err)
 	}
 
-	certified, err := certificate.Assemble(note, lines, w.documents[point.Document])
+	certified, err := certificate.Assemble(note, lines, w.Document(point.Document))
 	noError(t, err)
 	return certified
 }
@@ -277,13 +277,13 @@ func (a *stateForger) serveVouchers(t *testing.T) *p2p.Server {
 }
 
 // cutAFrom cuts the links between a and some regions, and restores those that an earlier call has cut.
-func (w *World) cutAFrom(regions ...string) {
+func (w *testbed) cutAFrom(regions ...string) {
 	cuts := func(from, to *Node) bool { return from.Region == "a" && slices.Contains(regions, to.Region) }
 	w.partition("links of a", func(from, to *Node) bool { return cuts(from, to) || cuts(to, from) })
 }
 
 // hasFalseState reports whether a region's mirror of a has the planted agent.
-func (w *World) hasFalseState(region string) (found bool) {
+func (w *testbed) hasFalseState(region string) (found bool) {
 	_ = w.Nodes(region)[0].Running().ReadMirror("a", func(v *fsm.View) error {
 		_, err := v.Agent(plantedAgent)
 		found = err == nil

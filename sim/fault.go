@@ -19,13 +19,13 @@ var errNoTarget = errors.New("sim: every matching node is down or affected by an
 // Fault is something that goes wrong for a while. Its methods are called on the world's goroutine.
 type Fault struct {
 	cfg     FaultConfig
-	begin   func(f *Fault, w *World) error // see [kind]
-	end     func() error                   // may be nil
-	mu      sync.Mutex                     // guards random once the fault has begun
+	begin   func(f *Fault, w *testbed) error // see [kind]
+	end     func() error                     // may be nil
+	mu      sync.Mutex                       // guards random once the fault has begun
 	random  *rand.Rand
 	regions []string // chosen when the fault begins
 	victims []*Node  // chosen when a fault with a target begins
-	number  int      // counts the faults of a world as they begin; unlike an address, it is the same in every run
+	number  int64    // counts the faults of a world as they begin; unlike an address, it is the same in every run
 	effects atomic.Int64
 }
 
@@ -36,7 +36,7 @@ func (f *Fault) Name() string { return f.cfg.Kind }
 func (f *Fault) TookEffect() int { return int(f.effects.Load()) }
 
 // Begin starts the fault.
-func (f *Fault) Begin(w *World) error {
+func (f *Fault) Begin(w *testbed) error {
 	w.faultsBegun++
 	f.number = w.faultsBegun
 
@@ -49,7 +49,7 @@ func (f *Fault) Begin(w *World) error {
 }
 
 // End repairs everything: links work, crashed nodes start again, and Byzantine regions stop lying.
-func (f *Fault) End(w *World) (err error) {
+func (f *Fault) End(w *testbed) (err error) {
 	if f.end != nil {
 		err = f.end()
 	}
@@ -61,7 +61,7 @@ func (f *Fault) End(w *World) (err error) {
 // repair restarts every affected node, including those that shut themselves down, as a supervisor would.
 func (f *Fault) repair() (errs error) {
 	for _, n := range f.victims {
-		n.fault.Store(nil)
+		n.Release()
 		if x := n.Running(); x != nil && x.Failure() != nil {
 			errs = errors.Join(errs, n.Crash())
 		}
@@ -137,26 +137,26 @@ func (f *Fault) fixedRegions(all []string) []string {
 }
 
 // chooseRegions chooses the affected regions among those that do not lie.
-func (f *Fault) chooseRegions(w *World) []string {
-	f.regions = f.fixedRegions(w.names)
+func (f *Fault) chooseRegions(w *testbed) []string {
+	f.regions = f.fixedRegions(w.Regions())
 	if len(f.regions) > 0 {
 		return f.regions
 	}
 
-	honest := slices.DeleteFunc(slices.Clone(w.names), w.isByzantine)
+	honest := slices.DeleteFunc(w.Regions(), w.isByzantine)
 	if f.isByzantine() {
 		// Some lies copy or restore the disks of the voters, which must not be replaced meanwhile.
 		honest = slices.DeleteFunc(honest, func(region string) bool { return w.successions[region] != nil })
 	}
 
-	for _, i := range f.random.Perm(len(honest))[:min(f.regionCount(len(w.names)), len(honest))] {
+	for _, i := range f.random.Perm(len(honest))[:min(f.regionCount(len(w.Regions())), len(honest))] {
 		f.regions = append(f.regions, honest[i])
 	}
 	return f.regions
 }
 
 // chooseNodes chooses running nodes that no other fault affects.
-func (f *Fault) chooseNodes(w *World) error {
+func (f *Fault) chooseNodes(w *testbed) error {
 	f.victims = nil
 	for _, region := range f.chooseRegions(w) {
 		candidates := f.candidates(w, region)
@@ -172,7 +172,7 @@ func (f *Fault) chooseNodes(w *World) error {
 			if count <= 0 || n.Running() == nil {
 				continue
 			}
-			if claimed := n.fault.CompareAndSwap(nil, f); claimed {
+			if claimed := n.Claim(f.number); claimed {
 				f.victims = append(f.victims, n)
 				count--
 			}
@@ -186,7 +186,7 @@ func (f *Fault) chooseNodes(w *World) error {
 }
 
 // candidates returns the nodes of a region that match the fault's target.
-func (f *Fault) candidates(w *World, region string) []*Node {
+func (f *Fault) candidates(w *testbed, region string) []*Node {
 	switch f.cfg.Target {
 	case Leaders:
 		if leader := w.Leader(region); leader != nil {
@@ -196,9 +196,9 @@ func (f *Fault) candidates(w *World, region string) []*Node {
 	case Voters:
 		return w.Voters(region)
 	case Members:
-		return w.regions[region][w.cfg.Voters:]
+		return w.ReadReplicas(region)
 	default:
-		return w.regions[region]
+		return w.Nodes(region)
 	}
 }
 
@@ -214,7 +214,7 @@ func (f *Fault) victimCount(candidates int) int {
 	}
 }
 
-func (f *Fault) affects(n *Node) bool { return n.fault.Load() == f }
+func (f *Fault) affects(n *Node) bool { return n.Fault() == f.number }
 
 // inRegion returns a function that reports whether a node is in an affected region.
 func (f *Fault) inRegion() func(n *Node) bool {

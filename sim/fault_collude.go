@@ -16,38 +16,38 @@ const collusionMax = time.Minute
 // halves see a quorum. Fewer regions cannot do this: two quorums would have an honest region in common.
 type collusion struct {
 	*Fault
-	world   *World
+	world   *testbed
 	backups map[*Node]*backup
 	left    map[string]bool // honest regions that take part in the first run
 	right   map[string]bool // and in the second
 }
 
-func collude(f *Fault, world *World) error {
-	n := len(world.names)
-	quorum := federation.Quorum(len(world.names))
+func collude(f *Fault, bed *testbed) error {
+	n := len(bed.Regions())
+	quorum := federation.Quorum(len(bed.Regions()))
 	plot := &collusion{
 		Fault:   f,
-		world:   world,
+		world:   bed,
 		backups: map[*Node]*backup{},
 		left:    map[string]bool{},
 		right:   map[string]bool{},
 	}
 	f.end = plot.startAll
 	plot.cfg.Regions = 2*quorum - n
-	colluding := plot.chooseRegions(world)
+	colluding := plot.chooseRegions(bed)
 	if len(colluding) < plot.cfg.Regions {
 		return fmt.Errorf("sim: collude: %d of %d regions must collude, but some lie already", plot.cfg.Regions, n)
 	}
 
 	colludes := plot.inRegion()
-	for i, r := range world.names {
+	for i, r := range bed.Regions() {
 		switch {
-		case colludes(world.regions[r][0]):
-			world.MakeByzantine(r)
+		case colludes(bed.Nodes(r)[0]):
+			bed.MakeByzantine(r)
 		case len(plot.left) < n-quorum:
-			plot.left[world.names[i]] = true
+			plot.left[bed.Regions()[i]] = true
 		default:
-			plot.right[world.names[i]] = true
+			plot.right[bed.Regions()[i]] = true
 		}
 	}
 
@@ -66,13 +66,13 @@ func collude(f *Fault, world *World) error {
 	}
 
 	// The second history is meant to violate an invariant, so an error that comes with a new violation is no failure.
-	before := len(world.Auditor.Violations())
-	if err := plot.certify(plot.left, "twice"); err != nil && len(world.Auditor.Violations()) == before {
+	before := len(bed.Auditor.Violations())
+	if err := plot.certify(plot.left, "twice"); err != nil && len(bed.Auditor.Violations()) == before {
 		return err
 	}
 
 	plot.effects.Add(1)
-	if err := world.Auditor.Audit(); err != nil && len(world.Auditor.Violations()) == before {
+	if err := bed.Auditor.Audit(); err != nil && len(bed.Auditor.Violations()) == before {
 		return err
 	}
 	return nil
@@ -81,7 +81,7 @@ func collude(f *Fault, world *World) error {
 // restart stops the colluding regions, calls do for each of their voters, and starts the voters again.
 func (c *collusion) restart(do func(n *Node) error) (err error) {
 	for _, r := range c.regions {
-		for _, n := range c.world.regions[r] {
+		for _, n := range c.world.Nodes(r) {
 			if err := n.Stop(); err != nil {
 				return err
 			}
@@ -114,10 +114,10 @@ func (c *collusion) certify(cutOff map[string]bool, session string) error {
 	}
 
 	region := c.regions[0]
-	before := w.Auditor.contradiction.count(region)
+	before := w.Auditor.CheckpointsCertified(region)
 	what := "a certificate for the proof that " + region + " committed " + session
 	return w.Within(context.Background(), collusionMax, what, func() (bool, error) {
-		return w.Auditor.Certified(region) > o.Receipt.Index && w.Auditor.contradiction.count(region) > before, nil
+		return w.Auditor.Certified(region) > o.Receipt.Index && w.Auditor.CheckpointsCertified(region) > before, nil
 	})
 }
 
@@ -125,7 +125,7 @@ func (c *collusion) certify(cutOff map[string]bool, session string) error {
 func (c *collusion) startAll() (errs error) {
 	c.world.partition(c.key(), nil)
 	for _, r := range c.regions {
-		errs = errors.Join(errs, start(c.world.regions[r]))
+		errs = errors.Join(errs, start(c.world.Nodes(r)))
 	}
 	return errs
 }

@@ -57,7 +57,7 @@ type kind struct {
 	outage bool
 	// begin starts the fault. It sets [Fault.end] if more must be undone than the rules of the network and crashed
 	// nodes.
-	begin func(f *Fault, w *World) error
+	begin func(f *Fault, w *testbed) error
 }
 
 func kinds() map[string]kind {

@@ -8,7 +8,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/node/retention"
 )
 
 const (
@@ -16,9 +15,6 @@ const (
 	dayTime = 2 * time.Second
 	// pruneTime is how long days must pass until the entries of the first one are pruned, with one day to spare.
 	pruneTime = 6*dayTime + time.Second
-
-	// keptDays is history_days, and how long nodes keep entries, if a plan has one of the [dayFaults].
-	keptDays = 2
 
 	fillProofs  = 64                     // in one request
 	fillTimeout = 200 * time.Millisecond // short, because the workload waits meanwhile
@@ -50,14 +46,6 @@ func (p Plan) prunes() bool {
 	return slices.ContainsFunc(p.Faults, func(f Planned) bool { return f.Fault.passesDays() })
 }
 
-// keep returns how long a node keeps entries if days pass. The second member of each region keeps all.
-func (n *Node) keep() retention.Keep {
-	if n.Index == n.world.cfg.Voters+1 {
-		return retention.All
-	}
-	return keptDays
-}
-
 // aging is a ledger that a fault wants to see pruned. Only whole tiles are, which the workload alone would rarely fill.
 type aging struct {
 	region  string
@@ -66,8 +54,8 @@ type aging struct {
 	day     int64 // on which that receipt came
 }
 
-// passDays takes the victims down, if there are any. Days pass until the fault ends: see [World.advanceDays].
-func passDays(fault *Fault, w *World) error {
+// passDays takes the victims down, if there are any. Days pass until the fault ends: see [testbed.advanceDays].
+func passDays(fault *Fault, w *testbed) error {
 	if fault.cfg.Target == "" {
 		fault.chooseRegions(w)
 	}
@@ -75,7 +63,7 @@ func passDays(fault *Fault, w *World) error {
 	// A region that is down as a whole appends nothing. What it misses is the ledger of another one.
 	regions := fault.regions
 	if fault.cfg.Target == All {
-		regions = slices.DeleteFunc(slices.Clone(w.names), func(region string) bool {
+		regions = slices.DeleteFunc(w.Regions(), func(region string) bool {
 			return slices.Contains(fault.regions, region) || w.isByzantine(region)
 		})
 		regions = regions[:min(1, len(regions))]
@@ -104,9 +92,9 @@ func passDays(fault *Fault, w *World) error {
 }
 
 // countPruned counts as the fault's effects the replicas that have pruned all that there was when it began.
-func (f *Fault) countPruned(w *World, ledgers []*aging) error {
+func (f *Fault) countPruned(w *testbed, ledgers []*aging) error {
 	for _, a := range ledgers {
-		if err := w.Auditor.eachLedger(a.region, func(_ *Node, v *fsm.View) error {
+		if err := w.eachLedger(a.region, func(_ *Node, v *fsm.View) error {
 			first, err := v.Ledger().First()
 			if a.tileEnd > 0 && first >= a.tileEnd {
 				f.effects.Add(1)
@@ -121,7 +109,7 @@ func (f *Fault) countPruned(w *World, ledgers []*aging) error {
 
 // advanceDays is called often during a run. It takes only the steps that are due, so that other faults can come
 // between them. At the end of a day, all nodes prune.
-func (w *World) advanceDays(ctx context.Context) error {
+func (w *testbed) advanceDays(ctx context.Context) error {
 	if !w.cfg.prunes {
 		return nil
 	}
@@ -133,7 +121,7 @@ func (w *World) advanceDays(ctx context.Context) error {
 	}
 
 	// The auditor needs every entry, so it must not wait for the end of the run.
-	if err := w.Auditor.reexecution.keepUp(); err != nil {
+	if err := w.Auditor.KeepUp(); err != nil {
 		return err
 	}
 	if len(w.aging) == 0 || time.Now().Before(w.nextDay) {
@@ -143,7 +131,7 @@ func (w *World) advanceDays(ctx context.Context) error {
 	w.Auditor.recordRoots(w.All())
 	for _, n := range w.All() {
 		if up := n.Running(); up != nil {
-			w.Auditor.pruning.pruned(n, up.Prune(ctx))
+			w.Auditor.Pruned(n, up.Prune(ctx))
 		}
 	}
 
@@ -154,7 +142,7 @@ func (w *World) advanceDays(ctx context.Context) error {
 }
 
 // fill appends a proof, which makes the day count, and more while the tile is not full. Other faults may prevent that.
-func (a *aging) fill(ctx context.Context, w *World) {
+func (a *aging) fill(ctx context.Context, w *testbed) {
 	leader := w.Leader(a.region)
 	if leader == nil {
 		return
@@ -185,4 +173,4 @@ func (a *aging) fill(ctx context.Context, w *World) {
 
 // mayExpire reports whether a session that was opened on a day must no longer be used. It leaves a day for requests
 // that are under way.
-func (w *World) mayExpire(openedOn int64) bool { return w.days.Load()-openedOn >= keptDays }
+func (w *testbed) mayExpire(openedOn int64) bool { return w.days.Load()-openedOn >= keptDays }

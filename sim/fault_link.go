@@ -45,8 +45,8 @@ func linkFaults() map[string]kind {
 // onLinks impairs all links of some regions, also those inside.
 func onLinks(
 	draw func(f *Fault, proto protocol.ID, latency time.Duration) (i memnet.Impairment, effect bool),
-) func(*Fault, *World) error {
-	return func(f *Fault, w *World) error {
+) func(*Fault, *testbed) error {
+	return func(f *Fault, w *testbed) error {
 		f.chooseRegions(w)
 		affected := f.inRegion()
 		w.impair(f.key(), func(from, to *Node, proto protocol.ID, latency time.Duration) memnet.Impairment {
@@ -95,7 +95,7 @@ func reordering(f *Fault, proto protocol.ID, _ time.Duration) (memnet.Impairment
 }
 
 // cut cuts every link for which the rule returns true, and counts how often that made a difference.
-func (f *Fault) cut(w *World, rule func(from, to *Node) bool) {
+func (f *Fault) cut(w *testbed, rule func(from, to *Node) bool) {
 	w.partition(f.key(), func(from, to *Node) bool {
 		cut := rule(from, to)
 		if cut {
@@ -106,23 +106,23 @@ func (f *Fault) cut(w *World, rule func(from, to *Node) bool) {
 }
 
 // cutOneWay drops everything that some nodes send. They still receive.
-func cutOneWay(f *Fault, w *World) error {
+func cutOneWay(f *Fault, w *testbed) error {
 	f.cut(w, func(from, _ *Node) bool { return f.affects(from) })
 	return nil
 }
 
 // cutRegion cuts regions off from all others.
-func cutRegion(f *Fault, w *World) error {
+func cutRegion(f *Fault, w *testbed) error {
 	f.chooseRegions(w)
 	alone := f.inRegion()
 	f.cut(w, func(from, to *Node) bool { return from.Region != to.Region && (alone(from) || alone(to)) })
 	return nil
 }
 
-func halves(f *Fault, w *World) error {
+func halves(f *Fault, w *testbed) error {
 	left := map[string]bool{}
-	for _, i := range f.random.Perm(len(w.names))[:len(w.names)/2] {
-		left[w.names[i]] = true
+	for _, i := range f.random.Perm(len(w.Regions()))[:len(w.Regions())/2] {
+		left[w.Regions()[i]] = true
 	}
 	f.cut(w, func(from, to *Node) bool { return left[from.Region] != left[to.Region] })
 	return nil

@@ -2,9 +2,6 @@ package sim
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
-	"os"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/protocol"
@@ -50,8 +47,8 @@ func nodeFaults() map[string]kind {
 }
 
 // takeDown takes nodes down until the fault ends.
-func takeDown(down func(*Node) error) func(*Fault, *World) error {
-	return func(f *Fault, _ *World) error {
+func takeDown(down func(*Node) error) func(*Fault, *testbed) error {
+	return func(f *Fault, _ *testbed) error {
 		for _, n := range f.victims {
 			if err := down(n); err != nil {
 				return err
@@ -69,20 +66,10 @@ func crashAndWipe(n *Node) error {
 	return n.wipe()
 }
 
-// wipe empties the disk of a stopped node.
-func (n *Node) wipe() error {
-	n.closing.Wait()
-	if n.Running() != nil {
-		return fmt.Errorf("sim: wipe %s: it is running", n.Name())
-	}
-	n.disk = newDisk()
-	return errors.Join(os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700))
-}
-
 // onMachines changes the machines of nodes. It calls change with the fault's delay, and at the end with the negative of
 // it.
-func onMachines(change func(m *machineState, d time.Duration)) func(*Fault, *World) error {
-	return func(f *Fault, _ *World) error {
+func onMachines(change func(m *machineState, d time.Duration)) func(*Fault, *testbed) error {
+	return func(f *Fault, _ *testbed) error {
 		d := cmp.Or(f.cfg.Delay, 1)
 		for _, n := range f.victims {
 			n.machine.hits.Store(0)
@@ -104,7 +91,7 @@ func onMachines(change func(m *machineState, d time.Duration)) func(*Fault, *Wor
 func skewClock(m *machineState, d time.Duration) { m.clock.Add(int64(d)) }
 
 // pause stops machines for a while.
-func pause(f *Fault, w *World) error {
+func pause(f *Fault, w *testbed) error {
 	err := onMachines(func(m *machineState, d time.Duration) {
 		if d > 0 {
 			m.freeze()
@@ -119,7 +106,7 @@ func pause(f *Fault, w *World) error {
 }
 
 // cutOffMachines makes the network respect machineState.offline until the fault ends.
-func (w *World) cutOffMachines(f *Fault) {
+func (w *testbed) cutOffMachines(f *Fault) {
 	w.partition(f.key(), func(from, to *Node) bool {
 		switch {
 		case from.machine.offline.Load():
@@ -134,7 +121,7 @@ func (w *World) cutOffMachines(f *Fault) {
 }
 
 // slowNode delays everything that nodes write.
-func slowNode(f *Fault, w *World) error {
+func slowNode(f *Fault, w *testbed) error {
 	if err := onMachines(slowDisk)(f, w); err != nil {
 		return err
 	}
@@ -150,15 +137,7 @@ func slowNode(f *Fault, w *World) error {
 	return nil
 }
 
-// leap advances every wall clock permanently, so that everything that depends on log time becomes due at once.
-func (w *World) leap(d time.Duration) {
-	w.leaped.Add(int64(d))
-	for _, n := range w.All() {
-		skewClock(&n.machine, d)
-	}
-}
-
-func leap(f *Fault, w *World) error {
+func leap(f *Fault, w *testbed) error {
 	w.leap(f.cfg.Delay)
 	f.effects.Add(int64(len(w.All())))
 	return nil

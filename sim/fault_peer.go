@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
@@ -77,12 +76,6 @@ func peerFaults() map[string]kind {
 	}
 }
 
-// attacker marks a node as an attacker.
-type attacker struct {
-	drops   func(*pb.Message) bool // messages that it does not relay; may be nil
-	dropped atomic.Int64
-}
-
 // method describes an attack.
 type method struct {
 	interval time.Duration
@@ -96,16 +89,16 @@ type method struct {
 type attack struct {
 	*Fault
 	method
-	world  *World
+	world  *testbed
 	victim *Node // if surround is set
 }
 
 // attack begins a fault. When it ends, the attackers become honest nodes again, though their peers may still penalize
 // them.
-func (m method) attack(fault *Fault, w *World) error {
+func (m method) attack(fault *Fault, w *testbed) error {
 	active := &attack{Fault: fault, method: m, world: w}
 	if active.surround {
-		for _, n := range w.regions[fault.victims[0].Region][w.cfg.Voters:] {
+		for _, n := range w.ReadReplicas(fault.victims[0].Region) {
 			if n.Running() != nil && !fault.affects(n) {
 				active.victim = n
 			}
@@ -121,15 +114,13 @@ func (m method) attack(fault *Fault, w *World) error {
 		cancel()
 		running.Wait()
 		for _, n := range fault.victims {
-			// An empty attacker drops nothing, but still marks the node as one that has attacked.
-			ended := n.attacker.Swap(&attacker{})
-			active.effects.Add(ended.dropped.Load())
+			active.effects.Add(n.EndAttack())
 		}
 		return nil
 	}
 
 	for _, n := range fault.victims {
-		n.attacker.Store(&attacker{drops: active.drops})
+		n.BeginAttack(active.drops)
 		if active.victim != nil {
 			if err := n.host.Connect(ctx, peer.AddrInfo{ID: active.victim.ID}); err != nil {
 				return fmt.Errorf("sim: eclipse %s: %w", active.victim.Name(), err)
@@ -164,17 +155,11 @@ func (a *attack) writes(round int) (writes [][]byte) {
 const attackTimeout = time.Second
 
 func (a *attack) send(n *Node, writes [][]byte) {
-	for _, s := range n.gossip.all() {
-		if a.victim != nil && s.Conn().RemotePeer() != a.victim.ID {
-			continue
-		}
-		for _, b := range writes {
-			_ = s.SetWriteDeadline(time.Now().Add(attackTimeout))
-			if _, err := s.write(b); err == nil {
-				a.effects.Add(1)
-			}
-		}
+	var only peer.ID
+	if a.victim != nil {
+		only = a.victim.ID
 	}
+	a.effects.Add(n.InjectGossip(only, attackTimeout, writes))
 }
 
 func (a *attack) message(t gossip.Topic, attempt int, payload []byte) *pb.RPC {
@@ -207,7 +192,7 @@ func invalid(a *attack, round int) []*pb.RPC {
 }
 
 func gossipReplay(a *attack, round int) (list []*pb.RPC) {
-	for _, c := range a.world.Auditor.contradiction.some(4) {
+	for _, c := range a.world.Auditor.Certificates(4) {
 		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.note}
 		list = append(list, a.message(gossip.Topic{Kind: gossip.Certificates}, round, m.Encode()))
 	}
@@ -230,7 +215,7 @@ func ihaves(a *attack, round int) []*pb.RPC {
 
 func iwants(a *attack, _ int) []*pb.RPC {
 	var ids []string
-	for _, c := range a.world.Auditor.contradiction.some(100) {
+	for _, c := range a.world.Auditor.Certificates(100) {
 		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.note}
 		rpc := a.message(gossip.Topic{Kind: gossip.Certificates}, 0, m.Encode())
 		ids = append(ids, gossip.MessageID(rpc.Publish[0]))
@@ -256,7 +241,7 @@ func drip(round int) []byte {
 const sybilTargets = 8 // nodes that each stranger contacts
 
 // sybil adds hosts with unknown keys that try to open gossip streams.
-func sybil(f *Fault, w *World) error {
+func sybil(f *Fault, w *testbed) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	var hosts []*memnet.Host
 	var running sync.WaitGroup

@@ -56,8 +56,8 @@ func regionFaults() map[string]kind {
 }
 
 // lie makes regions lie. The auditor never trusts them again, even after the fault has ended.
-func lie(tell func(f *Fault, w *World, liars []*ByzantineRegion) error) func(*Fault, *World) error {
-	return func(f *Fault, w *World) error {
+func lie(tell func(f *Fault, w *testbed, liars []*ByzantineRegion) error) func(*Fault, *testbed) error {
+	return func(f *Fault, w *testbed) error {
 		var liars []*ByzantineRegion
 		for _, r := range f.chooseRegions(w) {
 			liars = append(liars, w.MakeByzantine(r))
@@ -66,9 +66,7 @@ func lie(tell func(f *Fault, w *World, liars []*ByzantineRegion) error) func(*Fa
 		f.end = func() error {
 			for _, x := range liars {
 				x.telling.Wait()
-				x.silent.Store(false)
-				x.replacement.Store(nil)
-				x.ChangeTimes(nil)
+				x.Reset()
 				f.effects.Add(x.lies.Load())
 			}
 			return nil
@@ -81,8 +79,8 @@ func lie(tell func(f *Fault, w *World, liars []*ByzantineRegion) error) func(*Fa
 }
 
 // lieEach is [lie] for Byzantine regions independently of each other.
-func lieEach(tell func(w *World, x *ByzantineRegion) error) func(*Fault, *World) error {
-	return lie(func(_ *Fault, w *World, liars []*ByzantineRegion) (err error) {
+func lieEach(tell func(w *testbed, x *ByzantineRegion) error) func(*Fault, *testbed) error {
+	return lie(func(_ *Fault, w *testbed, liars []*ByzantineRegion) (err error) {
 		for _, x := range liars {
 			err = errors.Join(err, tell(w, x))
 		}
@@ -91,7 +89,7 @@ func lieEach(tell func(w *World, x *ByzantineRegion) error) func(*Fault, *World)
 }
 
 // leader waits until a region has a leader.
-func (w *World) leader(region string) (n *Node, err error) {
+func (w *testbed) leader(region string) (n *Node, err error) {
 	err = w.Within(context.Background(), 20*time.Second, region+" to have a leader", func() (bool, error) {
 		n = w.Leader(region)
 		return n != nil, nil
@@ -100,7 +98,7 @@ func (w *World) leader(region string) (n *Node, err error) {
 }
 
 // lastSeal returns the newest seal of a region. It waits for the first one, which is late after a long election.
-func (w *World) lastSeal(region string) (seal *fsm.Seal, err error) {
+func (w *testbed) lastSeal(region string) (seal *fsm.Seal, err error) {
 	err = w.Within(context.Background(), time.Minute, region+" to have a leader and a seal", func() (bool, error) {
 		leader := w.Leader(region)
 		if leader == nil {
@@ -120,7 +118,7 @@ func (w *World) lastSeal(region string) (seal *fsm.Seal, err error) {
 // during the lie. The end of the fault waits for the messages.
 func (l *ByzantineRegion) tellEveryone(messages ...[]byte) {
 	from := l.speaker()
-	for _, region := range l.world.names {
+	for _, region := range l.world.Regions() {
 		if l.world.isByzantine(region) {
 			continue
 		}
@@ -137,7 +135,7 @@ func (l *ByzantineRegion) tellEveryone(messages ...[]byte) {
 
 // equivocate signs another checkpoint of the same size as the last one. Unlike [showTwins], it takes no time, which
 // the short default run needs.
-func equivocate(w *World, x *ByzantineRegion) error {
+func equivocate(w *testbed, x *ByzantineRegion) error {
 	seal, err := w.lastSeal(x.Region)
 	if err != nil {
 		return err
@@ -153,7 +151,7 @@ func equivocate(w *World, x *ByzantineRegion) error {
 }
 
 // badEntry makes a region present a refused entry as accepted.
-func badEntry(w *World, x *ByzantineRegion) error {
+func badEntry(w *testbed, x *ByzantineRegion) error {
 	if err := x.Replace(fmt.Sprintf(`"code":%d`, pci.RejectIhsanBelowMin), `"code":0`); err != nil {
 		return err
 	}
@@ -170,13 +168,13 @@ func badEntry(w *World, x *ByzantineRegion) error {
 	return err
 }
 
-func silence(_ *World, x *ByzantineRegion) error {
+func silence(_ *testbed, x *ByzantineRegion) error {
 	x.silent.Store(true)
 	return nil
 }
 
 // voteAll makes the first region sign an invented checkpoint, and all of them cosign it.
-func voteAll(_ *Fault, w *World, liars []*ByzantineRegion) error {
+func voteAll(_ *Fault, w *testbed, liars []*ByzantineRegion) error {
 	first := liars[0]
 	seal, err := w.lastSeal(first.Region)
 	if err != nil {
@@ -209,7 +207,7 @@ func voteAll(_ *Fault, w *World, liars []*ByzantineRegion) error {
 }
 
 // voteLate delays the regions' attestation messages.
-func voteLate(f *Fault, w *World, _ []*ByzantineRegion) error {
+func voteLate(f *Fault, w *testbed, _ []*ByzantineRegion) error {
 	late := f.inRegion()
 	w.impair(f.key(), func(from, to *Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
 		if late(from) && from.Region != to.Region && (proto == p2p.ProtocolAttest || proto == p2p.ProtocolGossip) {
@@ -222,9 +220,9 @@ func voteLate(f *Fault, w *World, _ []*ByzantineRegion) error {
 }
 
 // replay makes a region send its old messages about every seal again.
-func replay(w *World, x *ByzantineRegion) error {
+func replay(w *testbed, x *ByzantineRegion) error {
 	var old [][]byte
-	for _, r := range w.names {
+	for _, r := range w.Regions() {
 		for _, seal := range w.sealsOf(r) {
 			message, err := x.statementOn(seal)
 			if err != nil {
@@ -234,7 +232,7 @@ func replay(w *World, x *ByzantineRegion) error {
 		}
 	}
 
-	for _, c := range w.Auditor.contradiction.some(100) {
+	for _, c := range w.Auditor.Certificates(100) {
 		old = append(old, x.message(attest.KindCertificate, c.note))
 	}
 
@@ -256,7 +254,7 @@ func (l *ByzantineRegion) statementOn(seal *fsm.Seal) ([]byte, error) {
 }
 
 // sealsOf returns all seals of a region, or none if it has no leader.
-func (w *World) sealsOf(region string) (seals []*fsm.Seal) {
+func (w *testbed) sealsOf(region string) (seals []*fsm.Seal) {
 	n := w.Leader(region)
 	if n == nil {
 		return nil

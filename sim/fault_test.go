@@ -2,6 +2,8 @@ package sim
 
 import (
 	"fmt"
+	"maps"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -15,7 +17,7 @@ import (
 )
 
 // cutOff cuts or restores all links between some regions and the others.
-func (w *World) cutOff(cut bool, regions ...string) {
+func (w *testbed) cutOff(cut bool, regions ...string) {
 	key := fmt.Sprint("cut off ", regions)
 	if !cut {
 		w.partition(key, nil)
@@ -26,7 +28,7 @@ func (w *World) cutOff(cut bool, regions ...string) {
 	})
 }
 
-func (w *World) ready() (bool, error) {
+func (w *testbed) ready() (bool, error) {
 	for _, n := range w.All() {
 		if x := n.Running(); x != nil && x.NotReady() != "" {
 			return false, x.Failure()
@@ -36,7 +38,7 @@ func (w *World) ready() (bool, error) {
 }
 
 // submit submits n proofs to a region's leader and returns the index of the last entry.
-func (w *World) submit(t *testing.T, region string, n int) (last int64) {
+func (w *testbed) submit(t *testing.T, region string, n int) (last int64) {
 	t.Helper()
 	for range n {
 		w.within(t, 30*time.Second, region+" to have a leader", func() bool { return w.Leader(region) != nil })
@@ -49,7 +51,7 @@ func (w *World) submit(t *testing.T, region string, n int) (last int64) {
 	return last
 }
 
-func (w *World) within(t *testing.T, limit time.Duration, what string, holds func() bool) {
+func (w *testbed) within(t *testing.T, limit time.Duration, what string, holds func() bool) {
 	t.Helper()
 	err := w.Within(t.Context(), limit, what, func() (bool, error) { return holds(), nil })
 	if err == nil {
@@ -58,14 +60,14 @@ func (w *World) within(t *testing.T, limit time.Duration, what string, holds fun
 
 	for _, n := range w.All() {
 		if n.Running() != nil {
-			t.Logf("%s: %+v, local only %v", n.Name(), n.Attestation(), n.Running().LocalStatus().Local)
+			t.Logf("%s: %+v, local only %v", n.Name(), attestation(n), n.Running().LocalStatus().Local)
 		}
 	}
 
 	t.Fatal(err)
 }
 
-func (w *World) attested(t *testing.T, limit time.Duration, region string, index int64) time.Duration {
+func (w *testbed) attested(t *testing.T, limit time.Duration, region string, index int64) time.Duration {
 	t.Helper()
 	start := time.Now()
 	w.within(t, limit, fmt.Sprintf("entry %d of %s to be attested", index, region), func() bool {
@@ -75,7 +77,7 @@ func (w *World) attested(t *testing.T, limit time.Duration, region string, index
 }
 
 // attestedAt waits until every node of a region has a certificate that covers an entry.
-func (w *World) attestedAt(t *testing.T, limit time.Duration, region string, index int64) {
+func (w *testbed) attestedAt(t *testing.T, limit time.Duration, region string, index int64) {
 	t.Helper()
 	w.within(t, limit, fmt.Sprintf("every node of %s to know entry %d attested", region, index), func() bool {
 		all := true
@@ -91,7 +93,7 @@ func (w *World) attestedAt(t *testing.T, limit time.Duration, region string, ind
 }
 
 // mirrored waits until every voter of the other regions has re-executed an entry.
-func (w *World) mirrored(t *testing.T, limit time.Duration, region string, index int64) {
+func (w *testbed) mirrored(t *testing.T, limit time.Duration, region string, index int64) {
 	t.Helper()
 	w.within(t, limit, fmt.Sprintf("every mirror of %s to have entry %d", region, index), func() bool {
 		all := true
@@ -112,7 +114,7 @@ func (w *World) mirrored(t *testing.T, limit time.Duration, region string, index
 }
 
 // quiet waits and then checks all invariants.
-func (w *World) quiet(t *testing.T, d time.Duration) {
+func (w *testbed) quiet(t *testing.T, d time.Duration) {
 	t.Helper()
 	<-time.After(d)
 	if err := w.Auditor.Audit(); err != nil {
@@ -120,7 +122,7 @@ func (w *World) quiet(t *testing.T, d time.Duration) {
 	}
 }
 
-func (w *World) local(region string) (local int) {
+func (w *testbed) local(region string) (local int) {
 	for _, n := range w.Nodes(region) {
 		if n.Running() != nil && n.Running().LocalStatus().Local {
 			local++
@@ -133,7 +135,7 @@ func (w *World) local(region string) (local int) {
 // failure.
 func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
 	shortLog := func(_ *Node, c *node.Config) { c.Raft.SnapshotEntries, c.Raft.TrailingEntries = 8, 4 }
-	bubble(t, func(c *Config) { c.Regions, c.configure = 1, shortLog }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Regions, c.configure = 1, shortLog }, func(t *testing.T, w *testbed) {
 		late := w.Voters("a")[2]
 		for _, missed := range []int{40, 1} {
 			if err := late.Crash(); err != nil {
@@ -147,10 +149,9 @@ func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
 			w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
 		}
 
-		late.disk.mu.Lock()
-		defer late.disk.mu.Unlock()
-
-		if late.disk.named == 0 {
+		// Only a state that was received has another identity than its directory.
+		received := slices.DeleteFunc(slices.Collect(maps.Keys(late.DurableStates())), filepath.IsAbs)
+		if len(received) == 0 {
 			t.Error("it received no snapshot")
 		}
 	})
@@ -161,7 +162,7 @@ func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
 func TestARegionCutOff(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 		w.cutOff(true, "a")
 		var last int64
@@ -198,7 +199,7 @@ func TestARegionCutOff(t *testing.T) {
 func TestRegionsSplitInHalves(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, nil, func(t *testing.T, w *World) {
+	bubble(t, nil, func(t *testing.T, w *testbed) {
 		for _, r := range w.Regions() {
 			w.attested(t, 20*time.Second, r, w.submit(t, r, 1))
 		}
@@ -233,7 +234,7 @@ func TestRegionsSplitInHalves(t *testing.T) {
 func TestASlowRegion(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, nil, func(t *testing.T, w *World) {
+	bubble(t, nil, func(t *testing.T, w *testbed) {
 		const more = time.Second
 		usual := w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 		w.impair("slow region", func(from, to *Node, _ protocol.ID, _ time.Duration) (i memnet.Impairment) {
@@ -265,7 +266,7 @@ func TestASlowRegion(t *testing.T) {
 func TestARegionDownForLong(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, nil, func(t *testing.T, w *World) {
+	bubble(t, nil, func(t *testing.T, w *testbed) {
 		before := w.submit(t, "d", 3)
 		w.attested(t, 20*time.Second, "d", before)
 		for _, n := range w.Voters("d") {
@@ -306,7 +307,7 @@ func TestARegionDownForLong(t *testing.T) {
 func TestVotersThatCrash(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, nil, func(t *testing.T, w *World) {
+	bubble(t, nil, func(t *testing.T, w *testbed) {
 		leaders := map[*Node]bool{}
 		for round := range 9 {
 			last := w.submit(t, "a", 2)
@@ -341,7 +342,7 @@ func TestVotersThatCrash(t *testing.T) {
 
 // A leader whose messages no longer arrive is replaced, and nothing is lost.
 func TestACutOneWay(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, w *World) {
+	bubble(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 		was := w.Leader("a")
 		w.partition("one way", func(from, to *Node) bool { return from == was && to.Region == "a" })

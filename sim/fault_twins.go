@@ -15,11 +15,11 @@ const copyTimeMax = time.Minute
 
 // showTwins is the simplest schedule of [RunTwins], as a fault among others: the liars start two copies of their
 // voters, each appends another entry, and all honest regions see first one and then the other.
-func showTwins(f *Fault, world *World, liars []*ByzantineRegion) error {
-	original := &twin{net: world.net}
-	proxy := newTwinProxy(world, original)
+func showTwins(f *Fault, bed *testbed, liars []*ByzantineRegion) error {
+	original := &twin{net: bed.net}
+	proxy := newTwinProxy(bed.World, original)
 	for _, liar := range liars {
-		original.voters = append(original.voters, world.Voters(liar.Region)...)
+		original.voters = append(original.voters, bed.Voters(liar.Region)...)
 		liar.proxy.Store(proxy)
 	}
 
@@ -39,26 +39,26 @@ func showTwins(f *Fault, world *World, liars []*ByzantineRegion) error {
 	// Only the world's goroutine may sign, so the proofs are made first.
 	proofs := map[*Node][]byte{}
 	for _, agent := range []string{"first-twin", "second-twin"} {
-		copied, err := world.clone(original)
+		copied, err := bed.cloneTwin(original)
 		if err != nil {
 			return err
 		}
 
 		copies = append(copies, copied)
-		if err := world.startTwin(copied); err != nil {
+		if err := bed.startTwin(copied); err != nil {
 			return err
 		}
 		for _, n := range copied.voters {
-			proofs[n] = world.register(n.Region, world.newAgent(agent)).Canonical()
+			proofs[n] = bed.register(n.Region, bed.newAgent(agent)).Canonical()
 		}
 	}
 
 	// The workload goes on during the lie. The end of the fault waits for it.
-	honest := slices.DeleteFunc(slices.Clone(world.names), world.isByzantine)
+	honest := slices.DeleteFunc(bed.Regions(), bed.isByzantine)
 	liars[0].telling.Go(func() {
 		for _, t := range copies {
-			if err := t.seal(proofs, len(liars)); err != nil {
-				world.Auditor.Note("a copy has sealed nothing: %v", err)
+			if err := sealIn(t, proofs, len(liars)); err != nil {
+				bed.Auditor.Note("a copy has sealed nothing: %v", err)
 				return
 			}
 
@@ -72,8 +72,8 @@ func showTwins(f *Fault, world *World, liars []*ByzantineRegion) error {
 	return nil
 }
 
-// seal waits for the leaders of a twin's regions, submits a proof to each, and waits until it is sealed.
-func (t *twin) seal(proofs map[*Node][]byte, regions int) error {
+// sealIn waits for the leaders of a twin's regions, submits a proof to each, and waits until it is sealed.
+func sealIn(t *twin, proofs map[*Node][]byte, regions int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), copyTimeMax)
 	defer cancel()
 
@@ -101,4 +101,11 @@ func (t *twin) seal(proofs map[*Node][]byte, regions int) error {
 		}
 	}
 	return nil
+}
+
+// cloneTwin is [World.clone], and lets the auditor know the ledgers from which the copy may fork.
+func (w *testbed) cloneTwin(from *twin) (*twin, error) {
+	copied, err := w.clone(from)
+	w.Auditor.recordRoots(from.voters)
+	return copied, err
 }

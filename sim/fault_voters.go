@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
@@ -42,7 +41,7 @@ type succession struct {
 	retry    time.Time       // of the operator's proof
 }
 
-func replaceFounders(f *Fault, w *World) error {
+func replaceFounders(f *Fault, w *testbed) error {
 	err := fmt.Errorf("%w: no region has several bootstrap voters to replace", errNoTarget)
 	for _, region := range f.chooseRegions(w) {
 		if w.cfg.Voters == 1 || w.successions[region] != nil {
@@ -54,15 +53,16 @@ func replaceFounders(f *Fault, w *World) error {
 			s.founders = append(s.founders, w.Voters(region)[i])
 		}
 		w.successions[region] = s
+		w.JoinByAddress(region)
 		err = nil
 	}
 	return err
 }
 
 // advanceSuccessions takes the steps that are possible now, and reports whether all successions are complete.
-func (w *World) advanceSuccessions(ctx context.Context) (complete bool, err error) {
+func (w *testbed) advanceSuccessions(ctx context.Context) (complete bool, err error) {
 	complete = true
-	for _, region := range w.names {
+	for _, region := range w.Regions() {
 		if s := w.successions[region]; s != nil && len(s.founders) > 0 {
 			complete = false
 			if err := s.advance(ctx, w); err != nil {
@@ -73,20 +73,20 @@ func (w *World) advanceSuccessions(ctx context.Context) (complete bool, err erro
 	return complete, nil
 }
 
-func (s *succession) advance(ctx context.Context, w *World) error {
+func (s *succession) advance(ctx context.Context, w *testbed) error {
 	n := s.founders[0]
 	leader := w.Leader(n.Region)
 	switch {
 	case leader == nil:
 	case s.heir == nil:
-		return s.choose(n)
+		return s.choose(w, n)
 	case n.key == s.heir:
-		if leader.hasVoter(n) {
-			n.fault.Store(nil)
+		if hasVoter(leader, n) {
+			n.Release()
 			s.founders = s.founders[1:]
 			s.heir = nil
 		}
-	case leader.lists(s.heir):
+	case listsVoter(leader, s.heir):
 		s.fault.effects.Add(1)
 		return n.replaceMachine(ctx, s.heir)
 	case time.Now().After(s.retry):
@@ -99,12 +99,12 @@ func (s *succession) advance(ctx context.Context, w *World) error {
 }
 
 // choose begins to replace a voter, unless another fault affects it. Every second one fails before that.
-func (s *succession) choose(n *Node) error {
-	if n.Running() == nil || !n.fault.CompareAndSwap(nil, s.fault) {
+func (s *succession) choose(w *testbed, n *Node) error {
+	if n.Running() == nil || !n.Claim(s.fault.number) {
 		return nil
 	}
 
-	s.heir = fsmtest.Key(n.world.cfg.keyLabel("heir of " + n.Name()))
+	s.heir = w.cfg.Key("heir of " + n.Name())
 	if s.fault.random.IntN(2) == 0 {
 		return n.Crash()
 	}
@@ -112,7 +112,7 @@ func (s *succession) choose(n *Node) error {
 }
 
 // voterProof returns an operator's proof that adds or removes a key, or that replaces n by it.
-func (w *World) voterProof(op string, n *Node, key *pci.PrivateKey) (proof []byte) {
+func (w *testbed) voterProof(op string, n *Node, key *pci.PrivateKey) (proof []byte) {
 	public := federation.Key(key.Public())
 	data := map[string]any{"region": n.Region, "op": op, "node": public.String()}
 	if op != fsm.VoterRemove {
@@ -129,8 +129,8 @@ func (w *World) voterProof(op string, n *Node, key *pci.PrivateKey) (proof []byt
 	return proof
 }
 
-// lists reports whether the node's ledger has a key among its voters.
-func (n *Node) lists(key *pci.PrivateKey) (listed bool) {
+// listsVoter reports whether the node's ledger has a key among its voters.
+func listsVoter(n *Node, key *pci.PrivateKey) (listed bool) {
 	_ = n.read(func(v *fsm.View) error { // a ledger that cannot be read lists nobody
 		all, err := v.Voters()
 		listed = slices.ContainsFunc(all, func(voter fsm.Voter) bool { return voter.NodeKey == key.Public() })
@@ -140,45 +140,7 @@ func (n *Node) lists(key *pci.PrivateKey) (listed bool) {
 }
 
 // hasVoter reports whether another node votes in this running node's Raft, and is ready.
-func (n *Node) hasVoter(other *Node) bool {
+func hasVoter(n *Node, other *Node) bool {
 	configuration := raft.Configuration{Servers: n.Running().RaftStatus().Servers}
 	return slices.Contains(voters.RaftVoters(configuration), other.ID) && other.Running().NotReady() == ""
-}
-
-// replaceMachine destroys a node, and starts one with another key and an empty disk.
-func (n *Node) replaceMachine(ctx context.Context, key *pci.PrivateKey) error {
-	if n.Running() != nil {
-		if err := n.Crash(); err != nil {
-			return err
-		}
-	}
-	if err := n.wipe(); err != nil {
-		return err
-	}
-
-	n.identity.Lock()
-	n.key = key
-	n.ID = p2p.PeerID(key.Public())
-	n.identity.Unlock()
-
-	n.replaced = true
-	n.world.byID.Store(n.ID, n)
-	return n.Start(ctx)
-}
-
-// joinAddresses returns what an operator gives a node as --join. While the bootstrap voters run, it needs nothing.
-func (n *Node) joinAddresses() (addresses []string) {
-	if n.world.successions[n.Region] == nil {
-		return nil
-	}
-	for _, voter := range n.world.Voters(n.Region) {
-		addresses = append(addresses, voter.address())
-	}
-	return addresses
-}
-
-// address returns the node's multiaddr with /p2p/ID.
-func (n *Node) address() string {
-	public := n.key.Public()
-	return fmt.Sprintf("%s/p2p/%v", memnet.Address(public[:]), n.ID)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	pb "github.com/libp2p/go-libp2p-pubsub/pb"
 	"github.com/libp2p/go-libp2p/core/network"
@@ -88,6 +89,37 @@ func (h *faultyHost) NewStream(ctx context.Context, p peer.ID, protos ...protoco
 	g := &gossipStream{Stream: s, node: h.node}
 	h.node.gossip.add(g)
 	return g, nil
+}
+
+// attacker marks a node as an attacker.
+type attacker struct {
+	drops   func(*pb.Message) bool // messages that it does not relay; may be nil
+	dropped atomic.Int64
+}
+
+// BeginAttack marks the node as an attacker. It relays no gossip message that drops selects. drops may be nil.
+func (n *Node) BeginAttack(drops func(*pb.Message) bool) { n.attacker.Store(&attacker{drops: drops}) }
+
+// EndAttack undoes [Node.BeginAttack], and returns the number of dropped messages.
+// The node is never [Node.honest] again.
+func (n *Node) EndAttack() (dropped int64) { return n.attacker.Swap(&attacker{}).dropped.Load() }
+
+// InjectGossip writes to the node's gossip streams: to those of one peer, or to all if only is empty. It returns how
+// many writes have succeeded within the timeout.
+func (n *Node) InjectGossip(only peer.ID, timeout time.Duration, writes [][]byte) (written int64) {
+	for _, s := range n.gossip.all() {
+		if only != "" && s.Conn().RemotePeer() != only {
+			continue
+		}
+
+		for _, b := range writes {
+			_ = s.SetWriteDeadline(time.Now().Add(timeout))
+			if _, err := s.write(b); err == nil {
+				written++
+			}
+		}
+	}
+	return written
 }
 
 // openStreams lists a node's outgoing gossip streams, oldest first. A sync.Map would order them by their addresses,

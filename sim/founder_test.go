@@ -28,7 +28,7 @@ import (
 )
 
 // addRegions adds regions one by one, as the guide does.
-func (w *World) addRegions(t *testing.T, names ...string) {
+func (w *testbed) addRegions(t *testing.T, names ...string) {
 	for _, name := range names {
 		region := w.newcomer(name)
 		w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
@@ -69,7 +69,7 @@ func (s *sideLedger) open(agent *fsmtest.Sender) {
 }
 
 // withTail returns the real ledger of a with one more entry, which no checkpoint covers.
-func (w *World) withTail(t *testing.T, agent string) (s *sideLedger) {
+func (w *testbed) withTail(t *testing.T, agent string) (s *sideLedger) {
 	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
 		s = newSideLedger(t, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.DocumentText(digest)
@@ -86,7 +86,7 @@ func (w *World) withTail(t *testing.T, agent string) (s *sideLedger) {
 
 // invent returns another history of a. It has a snapshot under the first document, in which a alone is a quorum. Only
 // the keys of a are used.
-func (w *World) invent(t *testing.T, first *federation.Document) *sideLedger {
+func (w *testbed) invent(t *testing.T, first *federation.Document) *sideLedger {
 	const days = 365 // after that many, the hashes of the first day are pruned
 	s := newSideLedger(t, nil)
 	agent := w.Fed.Agent("invented", w.wallMillis()-(days+1)*fsmtest.DayMillis)
@@ -105,7 +105,7 @@ func (w *World) invent(t *testing.T, first *federation.Document) *sideLedger {
 	noError(t, err)
 	noError(t, s.m.Prune(t.Context(), list[0].First()))
 
-	second := w.documents[2]
+	second := w.Document(2)
 	operator := w.Fed.Operator("a", w.wallMillis())
 	operator.Follow(first)
 	data := map[string]any{"region": "a", "version": 2, "digest": fmt.Sprintf("%x", second.Digest())}
@@ -114,13 +114,13 @@ func (w *World) invent(t *testing.T, first *federation.Document) *sideLedger {
 }
 
 // catchUp copies the regions' decisions about the later documents from b's ledger, and returns a checkpoint.
-func (s *sideLedger) catchUp(w *World) *checkpoint.Checkpoint {
+func (s *sideLedger) catchUp(w *testbed) *checkpoint.Checkpoint {
 	for version := int64(3); version <= w.Fed.Document.Version; version++ {
 		noError(s.t, w.Nodes("b")[0].Running().Read(func(v *fsm.View) error {
 			d, err := v.DecisionOf(version)
 			noError(s.t, err)
 			step := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: version, Round: d.Round, Digest: d.Digest, Endorsements: d.Endorsements}
-			s.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, w.documents[version].Canonical()))
+			s.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, w.Document(version).Canonical()))
 			return nil
 		}))
 	}
@@ -130,13 +130,13 @@ func (s *sideLedger) catchUp(w *World) *checkpoint.Checkpoint {
 // impostor takes the place of a's voter, and serves side ledgers with the ordinary server.
 type impostor struct {
 	host.Host
-	w       *World
+	w       *testbed
 	region  *ByzantineRegion
 	caught  network.StreamHandler
 	servers []*follow.Server
 }
 
-func (w *World) takeOverA(t *testing.T) *impostor {
+func (w *testbed) takeOverA(t *testing.T) *impostor {
 	region := w.MakeByzantine("a")
 	voter := w.Nodes("a")[0]
 	noError(t, voter.Stop())
@@ -225,7 +225,7 @@ func (i *impostor) tell(t *testing.T, message []byte, c *checkpoint.Checkpoint, 
 	return lines
 }
 
-func (w *World) certifiedOfA(t *testing.T) (c *checkpoint.Checkpoint) {
+func (w *testbed) certifiedOfA(t *testing.T) (c *checkpoint.Checkpoint) {
 	w.attested(t, time.Minute, "a", w.submit(t, "a", 3))
 	w.quiet(t, 10*time.Second)
 	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
@@ -249,7 +249,7 @@ func TestTheFounderCannotRewriteItsLedger(t *testing.T) {
 
 	for _, others := range [][]string{{"b"}, {"b", "c", "d"}} {
 		t.Run(fmt.Sprint(1+len(others), " regions"), func(t *testing.T) {
-			bubble(t, founderAlone, func(t *testing.T, w *World) {
+			bubble(t, founderAlone, func(t *testing.T, w *testbed) {
 				first := w.Fed.Document
 				w.addRegions(t, others...)
 				old := w.certifiedOfA(t)
@@ -280,20 +280,17 @@ func TestTheFounderCannotRewriteItsLedger(t *testing.T) {
 	}
 }
 
-func (w *World) wantSnapshotAlarm(t *testing.T, by, about string) {
+func (w *testbed) wantSnapshotAlarm(t *testing.T, by, about string) {
 	t.Helper()
-	w.Auditor.mu.Lock()
-	defer w.Auditor.mu.Unlock()
-
-	alarm := w.Auditor.raised[accusation{attest.AlarmUnproven, by, about}]
+	alarm := w.alarm(attest.AlarmUnproven, by, about)
 	if !strings.Contains(fmt.Sprint(alarm), "too few regions vouch") {
-		t.Errorf("got the alarms %+v, want one of %s about the snapshot of %s", w.Auditor.raised, by, about)
+		t.Errorf("got the alarms %+v, want one of %s about the snapshot of %s", w.Auditor.Raised(), by, about)
 	}
 }
 
 // The others mirror a new generation from scratch, and it gets no certificate before they have done so.
 func TestAPrunedRegionIsReadmitted(t *testing.T) {
-	bubble(t, pruningRegions(4), func(t *testing.T, w *World) {
+	bubble(t, pruningRegions(4), func(t *testing.T, w *testbed) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 		w.outliveATile(t, 6)
 
@@ -307,7 +304,7 @@ func TestAPrunedRegionIsReadmitted(t *testing.T) {
 
 // When the region returns, every certificate needs its vote, and one signer of the latest snapshot has left.
 func TestARegionThatWasAwayDuringARemovalCosignsAgain(t *testing.T) {
-	bubble(t, pruningRegions(4), func(t *testing.T, w *World) {
+	bubble(t, pruningRegions(4), func(t *testing.T, w *testbed) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 		away := w.Nodes("c")
 		for _, n := range away {

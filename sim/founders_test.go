@@ -22,7 +22,7 @@ import (
 
 // grown is a world in which region a has grown from one voter to three. It also has a member.
 type grown struct {
-	*World
+	*testbed
 	t               *testing.T
 	founder, member *Node
 	later           []*Node
@@ -32,12 +32,12 @@ func grow(t *testing.T, regions int, run func(t *testing.T, g *grown)) {
 	t.Helper()
 	bubble(t, func(c *Config) {
 		c.Regions, c.Voters, c.Members, c.ownLedgers = regions, 1, 3, true
-	}, func(t *testing.T, w *World) {
+	}, func(t *testing.T, w *testbed) {
 		a := slices.Clone(w.Nodes("a"))
-		g := &grown{World: w, t: t, founder: a[0], later: a[1:3], member: a[3]}
+		g := &grown{testbed: w, t: t, founder: a[0], later: a[1:3], member: a[3]}
 		for _, n := range g.later {
 			noError(t, refusal(g.founder.submit(t.Context(), w.voterProof(fsm.VoterAdd, n, n.key))))
-			w.within(t, time.Minute, n.Name()+" to vote", func() bool { return g.founder.hasVoter(n) })
+			w.within(t, time.Minute, n.Name()+" to vote", func() bool { return hasVoter(g.founder, n) })
 		}
 		run(t, g)
 	})
@@ -46,7 +46,7 @@ func grow(t *testing.T, regions int, run func(t *testing.T, g *grown)) {
 // findLeader moves the leader of region a to the front, where the world looks for its only voter.
 func (g *grown) findLeader() {
 	g.t.Helper()
-	nodes := g.regions["a"]
+	nodes := g.Nodes("a")
 	leads := func(n *Node) bool { return n.Running() != nil && n.Running().RaftStatus().Role == "Leader" }
 	g.within(g.t, time.Minute, "a later voter to lead", func() bool { return slices.ContainsFunc(g.later, leads) })
 
@@ -72,7 +72,7 @@ func (g *grown) removeFounder() {
 }
 
 // followsAnew starts a member with an empty disk and one node's address, and waits until it has a new entry.
-func (w *World) followsAnew(t *testing.T, member, through *Node) {
+func (w *testbed) followsAnew(t *testing.T, member, through *Node) {
 	t.Helper()
 	noError(t, crashAndWipe(member))
 	w.cfg.configure = func(_ *Node, c *node.Config) { c.Join = []string{through.address()} }
@@ -85,9 +85,9 @@ func (w *World) followsAnew(t *testing.T, member, through *Node) {
 	})
 }
 
-func (w *World) allAttest(t *testing.T) {
+func (w *testbed) allAttest(t *testing.T) {
 	t.Helper()
-	for _, region := range w.names {
+	for _, region := range w.Regions() {
 		w.attested(t, time.Minute, region, w.submit(t, region, 1))
 	}
 }
@@ -97,7 +97,7 @@ func (g *grown) meetsLaptop() {
 	status, err := g.Leader("a").Running().Status()
 	noError(g.t, err)
 	pin := discover.Pin{Document: g.Fed.Document.Digest()}
-	if pinned := pci.DecodeHex(pin.History[:], status.VoterHistory); pinned == g.Leader("a").lists(g.founder.key) {
+	if pinned := pci.DecodeHex(pin.History[:], status.VoterHistory); pinned == listsVoter(g.Leader("a"), g.founder.key) {
 		g.t.Errorf("the digest of the history is %q, want one exactly after a removal", status.VoterHistory)
 	}
 
@@ -125,7 +125,7 @@ func TestARegionOutlivesItsFounder(t *testing.T) {
 				g.allAttest(t)
 
 				noError(t, refusal(g.Leader("a").submit(t.Context(), g.voterProof(fsm.VoterAdd, g.member, g.member.key))))
-				g.within(t, time.Minute, "the member to vote", func() bool { return g.Leader("a").hasVoter(g.member) })
+				g.within(t, time.Minute, "the member to vote", func() bool { return hasVoter(g.Leader("a"), g.member) })
 			})
 		})
 	}
@@ -139,25 +139,27 @@ func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
 		other := g.Voters("b")[0]
 		noError(t, other.Stop())
 		mirror := filepath.Join(other.dir, datadir.MirrorFolder(g.Fed.Document, "a"))
-		if other.disk.states[mirror] == nil {
+		if other.DurableStates()[mirror] == nil {
 			t.Fatal("there is no mirror to lose")
 		}
 
-		noError(t, other.mount.remove(mirror))
+		other.LoseState(mirror)
+		noError(t, os.RemoveAll(mirror))
 		noError(t, other.Start(t.Context()))
 		g.allAttest(t)
 	})
 }
 
 func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
-	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *testbed) {
 		fault, err := NewFault(FaultConfig{Kind: "replace-founders"})
 		noError(t, err)
 		noError(t, fault.Begin(w))
 		noError(t, w.Within(t.Context(), 2*time.Minute, "the founders to be replaced", func() (bool, error) {
 			return w.advanceSuccessions(t.Context())
 		}))
-		if slices.ContainsFunc(w.Fed.Nodes["a"], w.Leader("a").lists) {
+		stillVotes := func(key *pci.PrivateKey) bool { return listsVoter(w.Leader("a"), key) }
+		if slices.ContainsFunc(w.Fed.Nodes["a"], stillVotes) {
 			t.Fatal("a founder still votes")
 		}
 
@@ -169,12 +171,12 @@ func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
 
 // The only voter hands the region's keys to its successor after its own removal is in the ledger.
 func TestALoneFounderIsReplaced(t *testing.T) {
-	bubble(t, func(c *Config) { c.Regions, c.Voters, c.Members = 2, 1, 1 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Regions, c.Voters, c.Members = 2, 1, 1 }, func(t *testing.T, w *testbed) {
 		founder, heir := w.Nodes("a")[0], w.Nodes("a")[1]
 		noError(t, refusal(founder.submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.key))))
 		w.quiet(t, 20*time.Second)
 
-		(&grown{World: w, t: t, founder: founder, later: []*Node{heir}}).stopFounder()
+		(&grown{testbed: w, t: t, founder: founder, later: []*Node{heir}}).stopFounder()
 		w.allAttest(t)
 	})
 }
@@ -184,7 +186,7 @@ func TestALoneFounderIsReplaced(t *testing.T) {
 func TestAVoterWakesAmongStrangers(t *testing.T) {
 	for name, stopped := range map[string][]int{"follows": {0, 1}, "votes": {0, 1, 3}} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *World) {
+			bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *testbed) {
 				a := slices.Clone(w.Nodes("a"))
 				sleeper := a[2]
 				noError(t, sleeper.Stop())
@@ -205,7 +207,7 @@ func TestAVoterWakesAmongStrangers(t *testing.T) {
 				w.quiet(t, 10*time.Second)
 
 				noError(t, sleeper.Start(t.Context()))
-				w.within(t, time.Minute, "the voter to catch up", func() bool { return sleeper.lists(a[4].key) })
+				w.within(t, time.Minute, "the voter to catch up", func() bool { return listsVoter(sleeper, a[4].key) })
 			})
 		})
 	}
@@ -248,7 +250,7 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 }
 
 func TestUnchangedVotersNeedNoHistory(t *testing.T) {
-	bubble(t, func(c *Config) { c.Regions, c.Members = 2, 1 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Regions, c.Members = 2, 1 }, func(t *testing.T, w *testbed) {
 		w.allAttest(t)
 		for _, n := range w.All() {
 			if _, err := os.Stat(filepath.Join(n.dir, datadir.FileVoters)); err == nil {

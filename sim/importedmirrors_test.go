@@ -12,8 +12,8 @@ import (
 
 // withImportedMirrors calls run when a founder has pruned its ledger, and has then added the other regions. So every
 // mirror of a started from a snapshot.
-func withImportedMirrors(t *testing.T, others []string, run func(*testing.T, *World)) {
-	bubble(t, prunedVoters(1), func(t *testing.T, w *World) {
+func withImportedMirrors(t *testing.T, others []string, run func(*testing.T, *testbed)) {
+	bubble(t, prunedVoters(1), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 		w.addRegions(t, others...)
@@ -27,7 +27,7 @@ func withImportedMirrors(t *testing.T, others []string, run func(*testing.T, *Wo
 func TestAFourthRegionJoinsWhileOneIsDown(t *testing.T) {
 	check.E2E(t)
 
-	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *World) {
+	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *testbed) {
 		w.stopRegions(t, "c")
 		w.addRegions(t, "d")
 		w.submit(t, "a", 1)
@@ -42,7 +42,7 @@ func TestAFourthRegionJoinsWhileOneIsDown(t *testing.T) {
 func TestAnOriginIsDownDuringAJoinAndAChangeOfKeys(t *testing.T) {
 	check.E2E(t)
 
-	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *World) {
+	withImportedMirrors(t, []string{"b", "c"}, func(t *testing.T, w *testbed) {
 		w.stopRegions(t, "a")
 		w.addRegions(t, "d")
 		w.changeKeys(t, "b")
@@ -60,7 +60,7 @@ func TestAnOriginIsDownDuringQuickChangesOfKeys(t *testing.T) {
 	check.E2E(t)
 
 	others := []string{"b", "c", "d"}
-	withImportedMirrors(t, others, func(t *testing.T, w *World) {
+	withImportedMirrors(t, others, func(t *testing.T, w *testbed) {
 		w.stopRegions(t, "a")
 		for _, name := range others {
 			w.changeKeys(t, name)
@@ -76,18 +76,18 @@ func TestAnOriginIsDownDuringQuickChangesOfKeys(t *testing.T) {
 func TestImportedMirrorsSurviveOrdinaryChanges(t *testing.T) {
 	check.E2E(t)
 
-	readmitA := func(t *testing.T, w *World) {
+	readmitA := func(t *testing.T, w *testbed) {
 		keeps := w.kept(t, "a")
 		w.agree(t, func(d *federation.Document) { w.readmit(t, d, "a", keeps) })
 	}
-	changes := map[string]func(*testing.T, *World){
-		"two changes of keys": func(t *testing.T, w *World) {
+	changes := map[string]func(*testing.T, *testbed){
+		"two changes of keys": func(t *testing.T, w *testbed) {
 			for _, name := range []string{"a", "b"} {
 				w.changeKeys(t, name)
 			}
 		},
 		"readmission": readmitA,
-		"new keys and readmission": func(t *testing.T, w *World) {
+		"new keys and readmission": func(t *testing.T, w *testbed) {
 			w.changeKeys(t, "b")
 			w.wantCertificate(t, "a")
 			readmitA(t, w)
@@ -97,7 +97,7 @@ func TestImportedMirrorsSurviveOrdinaryChanges(t *testing.T) {
 	for _, others := range [][]string{{"b"}, {"b", "c"}, {"b", "c", "d"}} {
 		for name, change := range changes {
 			t.Run(fmt.Sprint(1+len(others), " regions, ", name), func(t *testing.T) {
-				withImportedMirrors(t, others, func(t *testing.T, w *World) {
+				withImportedMirrors(t, others, func(t *testing.T, w *testbed) {
 					change(t, w)
 					w.wantCertificate(t, "a")
 				})
@@ -114,7 +114,7 @@ func TestAVoterWithAnImportedMirrorMissesTwoChangesOfKeys(t *testing.T) {
 		prunedVoters(4)(c)
 		c.Voters = 3
 	}
-	bubble(t, threeVoters, func(t *testing.T, w *World) {
+	bubble(t, threeVoters, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 		for _, n := range slices.Concat(w.Nodes("b"), w.Nodes("c")) {

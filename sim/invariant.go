@@ -6,8 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -52,19 +50,28 @@ type Invariant interface {
 	audit() error
 }
 
-// invariantBase is the common part of all invariants.
+// invariantBase counts the checks of an invariant, and reports its violations. It is the common part of all
+// invariants.
 type invariantBase struct {
 	name    string
 	auditor *Auditor
 	checks  atomic.Int64
 }
 
+// Name implements [Invariant].
 func (p *invariantBase) Name() string { return p.name }
-func (p *invariantBase) Checks() int  { return int(p.checks.Load()) }
+
+// Checks implements [Invariant].
+func (p *invariantBase) Checks() int { return int(p.checks.Load()) }
+
 func (p *invariantBase) audit() error { return nil }
 
+// Checked counts a check.
+func (p *invariantBase) Checked() { p.checks.Add(1) }
+
+// violated reports a violation.
 func (p *invariantBase) violated(format string, args ...any) {
-	p.auditor.violated(p.name, fmt.Errorf(format, args...))
+	p.auditor.Violatedf(p.name, format, args...)
 }
 
 // Violation describes a broken invariant.
@@ -93,43 +100,8 @@ const (
 	violationsMax = 100 // a broken invariant may be violated again and again
 )
 
-// eachLedger calls fn with every ledger of a region that an honest node holds, its own or a copy. A node distrusts its
-// copy if fn returns an error, so fn must return only errors from reading the ledger.
-func (a *Auditor) eachLedger(region string, fn func(n *Node, v *fsm.View) error) error {
-	for _, n := range a.world.All() {
-		up := n.Running()
-		read := func(v *fsm.View) error { return fn(n, v) }
-		var err error
-		switch {
-		case up == nil, up.Failure() != nil, n.byzantine.Load() != nil:
-		case n.Region == region:
-			err = n.read(read)
-		case n.Votes:
-			err = up.ReadMirror(region, read)
-		}
-
-		// An error does not count if the node has stopped meanwhile.
-		if err != nil && n.Running() == up && up.Failure() == nil {
-			return fmt.Errorf("sim: audit %s at %s: %w", region, n.Name(), err)
-		}
-	}
-	return nil
-}
-
-// auditedStates remembers the states that an audit has read. Thousands of nodes may share one state in memory, and
-// reading it again proves nothing.
-type auditedStates map[any]bool
-
-// add records the state of a view, and reports whether it is new.
-func (seen auditedStates) add(v *fsm.View) bool {
-	identity := store.Identity(v.Ledger().Reader)
-	isNew := identity == nil || !seen[identity]
-	seen[identity] = true
-	return isNew
-}
-
 func (a *Auditor) eachRegion(fn func(region string) error) error {
-	for _, region := range a.world.names {
+	for _, region := range a.world.Regions() {
 		if err := fn(region); err != nil {
 			return err
 		}
@@ -137,18 +109,29 @@ func (a *Auditor) eachRegion(fn func(region string) error) error {
 	return nil
 }
 
+// byRegion holds values by region and by a number, such as the size of a checkpoint.
+type byRegion[T any] map[string]map[int64]T
+
+func (m byRegion[T]) put(region string, number int64, value T) {
+	if m[region] == nil {
+		m[region] = map[int64]T{}
+	}
+	m[region][number] = value
+}
+
 // progress checks that, once all faults have ended, everything committed is attested within a time limit and every node
 // catches up.
 type progress struct{ invariantBase }
 
-// within waits until holds returns true.
-func (p *progress) within(ctx context.Context, limit time.Duration, what string, holds func() (bool, error)) error {
-	p.checks.Add(1)
+// AwaitProgress waits until holds returns true. If that takes longer than limit, it reports and returns a violation of
+// [InvariantProgress].
+func (a *Auditor) AwaitProgress(ctx context.Context, limit time.Duration, what string, holds func() (bool, error)) error {
+	a.progress.checks.Add(1)
 	began := time.Now()
-	err := p.auditor.world.Within(ctx, limit, what, holds)
-	if err != nil && ctx.Err() == nil && p.auditor.Broken() == nil {
-		p.violated("%v after the last fault: %w", time.Since(began), err)
-		return p.auditor.Broken()
+	err := a.world.Within(ctx, limit, what, holds)
+	if err != nil && ctx.Err() == nil && a.Broken() == nil {
+		a.progress.violated("%v after the last fault: %w", time.Since(began), err)
+		return a.Broken()
 	}
 	return err
 }

@@ -52,7 +52,7 @@ func (b *bounds) audit() error {
 
 	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes
 	allowed += (now.entries - baseline.entries) * entryBytesMax
-	allowed += int64(len(w.names)) * int64(len(w.All())) * certificateBytes
+	allowed += int64(len(w.Regions())) * int64(len(w.All())) * certificateBytes
 	if now.heapBytes > allowed {
 		// That figure includes garbage. A collection takes seconds in a large world, so force one only if there has
 		// been none since the baseline.
@@ -94,8 +94,8 @@ func (b *bounds) measureWorld() size {
 		queueBytes:  w.net.QueueBytes(),
 		collections: m.NumGC,
 	}
-	for _, region := range w.names {
-		holders := len(w.regions[region]) + (len(w.names)-1)*w.cfg.Voters
+	for _, region := range w.Regions() {
+		holders := len(w.Nodes(region)) + (len(w.Regions())-1)*w.cfg.Voters
 		if w.sharesLedgers() {
 			holders = w.cfg.Voters + 2 // the copies in other regions share one state, and the members another
 		}
@@ -103,4 +103,27 @@ func (b *bounds) measureWorld() size {
 	}
 
 	return s
+}
+
+// TakeBaseline measures what the process uses now. Later audits check how much that has grown.
+func (a *Auditor) TakeBaseline() error { return a.bounds.audit() }
+
+// IgnoreBounds turns off the checks of [InvariantBounds].
+func (a *Auditor) IgnoreBounds() { a.bounds.measure = nil }
+
+// ShareBounds makes the first of several auditors in one process check the bounds for all, since they share a heap.
+func ShareBounds(auditors []*Auditor) {
+	for _, a := range auditors {
+		a.IgnoreBounds()
+	}
+
+	auditors[0].bounds.measure = func() (all size) {
+		for _, a := range auditors {
+			s := a.bounds.measureWorld()
+			s.entries += all.entries
+			s.queueBytes = max(s.queueBytes, all.queueBytes)
+			all = s
+		}
+		return all
+	}
 }

@@ -20,15 +20,17 @@ import (
 type contradiction struct {
 	invariantBase
 	mu        sync.Mutex                        // guards the fields below
-	certified map[string]map[int64]certified    // by region and size
+	certified byRegion[certified]               // by region and size
 	newestAt  time.Duration                     // when a node first learned of the newest one
 	doubled   map[string]int                    // by region: certificates that contradict another one of the same size
 	verified  map[string]*checkpoint.Checkpoint // by note, because every node reports the same ones
 }
 
+// certified is a certificate that a node has reported.
 type certified struct {
-	note, body []byte
-	root       ledger.Hash
+	note []byte // with its signatures
+	body []byte
+	root ledger.Hash
 }
 
 // learned checks a certificate that a node reports.
@@ -58,11 +60,13 @@ func (c *contradiction) learned(reporter *Node, cert attest.NewCertificate) {
 	}
 	c.checks.Add(1)
 	body := cp.Body()
-	first := getOrMake(c.certified, cert.Origin, cp.Size, func() certified {
+	first, known := c.certified[cert.Origin][cp.Size]
+	if !known {
 		c.newestAt = c.auditor.age()
 		c.auditor.Note("%s received a certificate of %s with %d entries", reporter.Name(), cert.Origin, cp.Size)
-		return certified{cert.Note, body, cp.Root}
-	})
+		c.certified.put(cert.Origin, cp.Size, certified{cert.Note, body, cp.Root})
+		return
+	}
 	if !bytes.Equal(first.body, body) {
 		c.doubled[cert.Origin]++
 		c.violated("two certificates of %s with %d entries contradict each other: %q and %q",
@@ -123,41 +127,51 @@ func (c *contradiction) prefixes(region string, size int64, root func(size int64
 	return nil
 }
 
-// of returns the certificate of a region with the given size.
-func (c *contradiction) of(region string, size int64) (certified, bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	x, ok := c.certified[region][size]
+// Certified returns how many entries of a region the newest certificate covers.
+func (a *Auditor) Certified(region string) (newest int64) {
+	a.contradiction.mu.Lock()
+	defer a.contradiction.mu.Unlock()
+	for size := range a.contradiction.certified[region] {
+		newest = max(newest, size)
+	}
+	return newest
+}
+
+// Certificate returns the certificate of a region with the given size.
+func (a *Auditor) Certificate(region string, size int64) (certified, bool) {
+	a.contradiction.mu.Lock()
+	defer a.contradiction.mu.Unlock()
+	x, ok := a.contradiction.certified[region][size]
 	return x, ok
 }
 
-// some returns up to most certificates: those of the first region, newest first, then those of the next one.
-func (c *contradiction) some(most int) (list []certified) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+// Certificates returns up to most certificates: those of the first region, newest first, then those of the next one.
+func (a *Auditor) Certificates(most int) (list []certified) {
+	a.contradiction.mu.Lock()
+	defer a.contradiction.mu.Unlock()
 
-	for _, region := range c.auditor.world.names {
-		for _, size := range slices.Backward(slices.Sorted(maps.Keys(c.certified[region]))) {
+	for _, region := range a.world.Regions() {
+		for _, size := range slices.Backward(slices.Sorted(maps.Keys(a.contradiction.certified[region]))) {
 			if len(list) == most {
 				return list
 			}
-			list = append(list, c.certified[region][size])
+			list = append(list, a.contradiction.certified[region][size])
 		}
 	}
 
 	return list
 }
 
-// newest returns when a node first learned of the newest certificate, as time since the world began.
-func (c *contradiction) newest() time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.newestAt
+// LastCertifiedAt returns when a node first learned of the newest certificate, as time since the world began.
+func (a *Auditor) LastCertifiedAt() time.Duration {
+	a.contradiction.mu.Lock()
+	defer a.contradiction.mu.Unlock()
+	return a.contradiction.newestAt
 }
 
-// count returns how many different checkpoints of a region were certified.
-func (c *contradiction) count(region string) int {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return len(c.certified[region]) + c.doubled[region]
+// CheckpointsCertified returns how many different checkpoints of a region were certified.
+func (a *Auditor) CheckpointsCertified(region string) int {
+	a.contradiction.mu.Lock()
+	defer a.contradiction.mu.Unlock()
+	return len(a.contradiction.certified[region]) + a.contradiction.doubled[region]
 }

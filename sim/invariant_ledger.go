@@ -25,6 +25,13 @@ type acknowledged struct {
 	digest [32]byte
 }
 
+// Acknowledged records the receipt of a proof that has an entry in a region's ledger. The entry must never be lost.
+func (a *Auditor) Acknowledged(region string, receipt *fsm.Receipt) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.survival.proofs[region] = append(a.survival.proofs[region], acknowledged{region, receipt.Index, receipt.Digest})
+}
+
 func (s *survival) audit() error {
 	return s.auditor.eachRegion(func(region string) error {
 		s.auditor.mu.Lock()
@@ -33,9 +40,9 @@ func (s *survival) audit() error {
 		if len(list) == 0 {
 			return nil
 		}
-		leader := s.auditor.world.currentLeader(region)
+		leader := currentLeader(s.auditor.world, region)
 		audited := auditedStates{}
-		return s.auditor.eachLedger(region, func(n *Node, v *fsm.View) error {
+		return s.auditor.world.eachLedger(region, func(n *Node, v *fsm.View) error {
 			if isNew := audited.add(v); !isNew && n != leader {
 				return nil
 			}
@@ -139,7 +146,7 @@ func (r *reusingReader) Get(key []byte) ([]byte, error) {
 }
 
 // currentLeader returns the leader of a region if it has applied its whole log, or nil.
-func (w *World) currentLeader(region string) *Node {
+func currentLeader(w *World, region string) *Node {
 	n := w.Leader(region)
 	if n == nil {
 		return nil
@@ -156,24 +163,23 @@ func (w *World) currentLeader(region string) *Node {
 // seal; members and mirrors in other regions are compared in audits.
 type states struct {
 	invariantBase
-	sealed map[string]map[int64][]byte // checkpoint by region and seal number; protected by the auditor's mutex
+	sealed byRegion[[]byte] // checkpoint by region and seal number; protected by the auditor's mutex
 }
 
 // seal compares a node's seal with that of the first node.
 func (s *states) seal(n *Node, region string, seal *fsm.Seal) {
-	if n.byzantine.Load() != nil {
+	if n.IsByzantine() {
 		return
 	}
 
 	body := seal.Body()
-	first := false
 	s.auditor.mu.Lock()
-	was := getOrMake(s.sealed, region, seal.Number, func() []byte {
-		first = true
-		return body
-	})
+	was, known := s.sealed[region][seal.Number]
+	if !known {
+		s.sealed.put(region, seal.Number, body)
+	}
 	s.auditor.mu.Unlock()
-	if first {
+	if !known {
 		return
 	}
 
@@ -189,7 +195,7 @@ func (s *states) audit() error {
 		if s.auditor.world.isByzantine(region) {
 			return nil
 		}
-		return s.auditor.eachLedger(region, func(n *Node, v *fsm.View) error {
+		return s.auditor.world.eachLedger(region, func(n *Node, v *fsm.View) error {
 			seal, err := v.LastSeal()
 			if errors.Is(err, fsm.ErrNotFound) {
 				return nil
@@ -201,6 +207,3 @@ func (s *states) audit() error {
 		})
 	})
 }
-
-// isByzantine reports whether a region lies or has ever lied.
-func (w *World) isByzantine(region string) bool { return w.regions[region][0].byzantine.Load() != nil }

@@ -3,9 +3,11 @@ package sim
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -93,7 +95,7 @@ func (a *Auditor) eachMarket(fn func(n *Node, region string, v *fsm.View) error)
 		}
 
 		audited := auditedStates{}
-		return a.eachLedger(region, func(n *Node, v *fsm.View) error {
+		return a.world.eachLedger(region, func(n *Node, v *fsm.View) error {
 			if isNew := audited.add(v); !isNew {
 				return nil
 			}
@@ -129,4 +131,9 @@ func (c *conservation) audit() error {
 		}
 		return nil
 	})
+}
+
+// hasMarket reports whether a region has a market.
+func hasMarket(document *federation.Document) bool {
+	return slices.ContainsFunc(document.Regions, func(r federation.Region) bool { return r.Market != nil })
 }

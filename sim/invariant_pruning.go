@@ -1,8 +1,6 @@
 package sim
 
 import (
-	"maps"
-
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -13,14 +11,6 @@ import (
 // region or stops, and none deletes what execution may still read.
 type pruning struct{ invariantBase }
 
-// pruned checks the status of a node after it has pruned.
-func (p *pruning) pruned(n *Node, status wire.RetentionStatus) {
-	p.checks.Add(1)
-	if status.WaitsFor == wire.WaitsForStore && n.honest() && n.fault.Load() == nil {
-		p.violated("%s cannot prune its healthy store: %s", n.Name(), status.Reason)
-	}
-}
-
 func (p *pruning) audit() error {
 	p.auditAlarms()
 	for _, n := range p.auditor.world.All() {
@@ -30,7 +20,7 @@ func (p *pruning) audit() error {
 	}
 
 	return p.auditor.eachRegion(func(region string) error {
-		return p.auditor.eachLedger(region, func(n *Node, v *fsm.View) error {
+		return p.auditor.world.eachLedger(region, func(n *Node, v *fsm.View) error {
 			p.checks.Add(1)
 			first, err := v.Ledger().First()
 			if first > v.Horizon() {
@@ -43,34 +33,38 @@ func (p *pruning) audit() error {
 }
 
 func (p *pruning) auditAlarms() {
-	p.auditor.mu.Lock()
-	raised := maps.Clone(p.auditor.raised)
-	p.auditor.mu.Unlock()
-
 	w := p.auditor.world
-	for alarm, first := range raised {
+	for _, alarm := range p.auditor.Raised() {
 		// A refusal is reported by both sides. Only the one that refuses is known to be honest.
 		// An unproven ledger accuses nobody: the region that raises the alarm may have been offline.
-		accuses := alarm.kind != attest.AlarmRefused && alarm.kind != attest.AlarmUnproven
-		if accuses && !w.isByzantine(alarm.by) && !w.isByzantine(alarm.about) {
+		accuses := alarm.Kind != attest.AlarmRefused && alarm.Kind != attest.AlarmUnproven
+		if accuses && !w.isByzantine(alarm.By) && !w.isByzantine(alarm.About) {
 			p.violated("%s raised the alarm %q about the honest region %s: %s",
-				alarm.by, alarm.kind, alarm.about, first.detail)
+				alarm.By, alarm.Kind, alarm.About, alarm.Detail)
 		}
 	}
 }
 
-// synced reports whether every replica of an honest region has reached the horizon of the others. One that has not may
+// Pruned checks the status of a node after it has pruned.
+func (a *Auditor) Pruned(n *Node, status wire.RetentionStatus) {
+	a.pruning.checks.Add(1)
+	if status.WaitsFor == wire.WaitsForStore && n.honest() && n.Fault() == 0 {
+		a.pruning.violated("%s cannot prune its healthy store: %s", n.Name(), status.Reason)
+	}
+}
+
+// Synced reports whether every replica of an honest region has reached the horizon of the others. One that has not may
 // be waiting for entries that are gone.
-func (p *pruning) synced() (all bool, err error) {
+func (a *Auditor) Synced() (all bool, err error) {
 	all = true
-	err = p.auditor.eachRegion(func(region string) error {
-		if p.auditor.world.isByzantine(region) {
+	err = a.eachRegion(func(region string) error {
+		if a.world.isByzantine(region) {
 			return nil
 		}
 
 		horizon := int64(0)
 		shortest := ledger.SizeMax
-		err := p.auditor.eachLedger(region, func(_ *Node, v *fsm.View) error {
+		err := a.world.eachLedger(region, func(_ *Node, v *fsm.View) error {
 			size, err := v.Ledger().Size()
 			shortest = min(shortest, size)
 			horizon = max(horizon, v.Horizon())

@@ -25,16 +25,6 @@ func (r *reexecution) audit() error {
 	return r.auditor.eachRegion(func(region string) error { return r.auditRegion(region, true) })
 }
 
-// keepUp executes the certified entries that a node can supply now, before they are pruned.
-func (r *reexecution) keepUp() error {
-	return r.auditor.eachRegion(func(region string) error {
-		if replica := r.replicas[region]; replica != nil && replica.Size() >= r.auditor.Certified(region) {
-			return nil
-		}
-		return r.auditRegion(region, false)
-	})
-}
-
 // read calls fn with the auditor's replica of a ledger, or returns [fsm.ErrNotFound] if nothing was certified.
 func (r *reexecution) read(region string, fn func(*fsm.View) error) error {
 	if r.replicas[region] == nil {
@@ -56,7 +46,7 @@ func (r *reexecution) auditRegion(region string, healed bool) error {
 		var err error
 		replica, err = fsm.Open(store.NewMemory(), fsm.Config{
 			Region:        region,
-			StateVersions: r.auditor.world.cfg.rules,
+			StateVersions: r.auditor.StateVersions,
 			Document: func(digest [32]byte) ([]byte, bool) {
 				text, err := r.from.DocumentText(digest)
 				return text, err == nil
@@ -75,7 +65,7 @@ func (r *reexecution) auditRegion(region string, healed bool) error {
 	// The entries come from the first node that holds the newest certified checkpoint.
 	up := 0
 	found := false
-	err := r.auditor.eachLedger(region, func(_ *Node, v *fsm.View) error {
+	err := r.auditor.world.eachLedger(region, func(_ *Node, v *fsm.View) error {
 		up++
 		first, err := v.Ledger().First()
 		if err != nil || found || first > replica.Size() || !r.holds(v, region, newest) {
@@ -113,7 +103,7 @@ func (r *reexecution) forked(m *fsm.Machine, from *fsm.View) bool {
 // holds reports whether a ledger contains a certified checkpoint.
 func (r *reexecution) holds(v *fsm.View, region string, size int64) bool {
 	s, err := sealFrom(v, size)
-	c, ok := r.auditor.contradiction.of(region, size)
+	c, ok := r.auditor.Certificate(region, size)
 	return err == nil && ok && s.Size == size && bytes.Equal(s.Body(), c.body)
 }
 
@@ -144,7 +134,7 @@ func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to 
 			return nil
 		}
 
-		c, ok := r.auditor.contradiction.of(region, s.Size)
+		c, ok := r.auditor.Certificate(region, s.Size)
 		if !ok {
 			continue
 		}
@@ -191,4 +181,14 @@ func (b *bundles) verify(data []byte, origin string, doc *federation.Document) {
 	if err := certificate.VerifyBundle(data, doc).Err(); err != nil {
 		b.violated("a bundle of %s does not verify: %w", origin, err)
 	}
+}
+
+// KeepUp executes the certified entries that a node can supply now, before they are pruned.
+func (a *Auditor) KeepUp() error {
+	return a.eachRegion(func(region string) error {
+		if replica := a.reexecution.replicas[region]; replica != nil && replica.Size() >= a.Certified(region) {
+			return nil
+		}
+		return a.reexecution.auditRegion(region, false)
+	})
 }

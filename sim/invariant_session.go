@@ -46,16 +46,6 @@ func (s *sessions) note(region, session string, add func(*sessionHistory)) {
 	s.of[session].changed = true
 }
 
-// seen records an operation with its outcome.
-func (s *sessions) seen(region, session string, op linear.Operation) {
-	s.note(region, session, func(h *sessionHistory) { h.known = append(h.known, op) })
-}
-
-// unknown records a step without an answer.
-func (s *sessions) unknown(region, session string, op linear.Operation, digest [32]byte) {
-	s.note(region, session, func(h *sessionHistory) { h.pending = append(h.pending, pendingStep{op, digest}) })
-}
-
 // audit checks each session that has changed. It asks the region's leader about steps without an answer. If there is no
 // leader, the session is checked later.
 func (s *sessions) audit() error {
@@ -98,7 +88,7 @@ func (s *sessions) settle(h *sessionHistory) (history []linear.Operation, ok boo
 		return history, true, nil
 	}
 
-	leader := s.auditor.world.currentLeader(h.region)
+	leader := currentLeader(s.auditor.world, h.region)
 	if leader == nil {
 		return nil, false, nil
 	}
@@ -136,4 +126,14 @@ func (s *sessions) receipt(v *fsm.View, digest [32]byte) (fsm.Receipt, error) {
 		})
 	}
 	return found, err
+}
+
+// RecordOperation records an operation on a shared session, with its outcome.
+func (a *Auditor) RecordOperation(region, session string, op linear.Operation) {
+	a.sessions.note(region, session, func(h *sessionHistory) { h.known = append(h.known, op) })
+}
+
+// RecordPending records a step whose client received no response.
+func (a *Auditor) RecordPending(region, session string, op linear.Operation, digest [32]byte) {
+	a.sessions.note(region, session, func(h *sessionHistory) { h.pending = append(h.pending, pendingStep{op, digest}) })
 }

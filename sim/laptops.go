@@ -28,15 +28,13 @@ import (
 )
 
 const (
-	laptopsMax    = 100_000
-	laptopLatency = 15 * time.Millisecond // one way
-	starvedAfter  = 100 * time.Second     // of waiting for a receipt or for the rules; less than the life of a proof
+	starvedAfter  = 100 * time.Second // of waiting for a receipt or for the rules; less than the life of a proof
 	officeAddress = "/ip4/192.0.2.1/tcp/4001"
 )
 
 // fleet is the laptops of one region.
 type fleet struct {
-	world  *World
+	world  *testbed
 	region string
 	began  time.Time
 
@@ -51,23 +49,23 @@ type fleet struct {
 // another record at a random time of the third minute. It fails if a laptop is starved, or if a node loses its
 // connection to a voter.
 func (r *run) runLaptops(ctx context.Context) error {
-	world := r.world
+	bed := r.world
 	r.update(func(p *Progress) {
 		p.Phase = PhaseLaptops
 		p.Planned = time.Since(r.started) + 3*time.Minute
 	})
 
-	r.laptops = &report.Laptops{Laptops: world.cfg.Laptops, PeakConnections: map[string]int{}}
-	laptops := &fleet{world: world, region: world.names[0], result: r.laptops}
-	agents := make([]*fsmtest.Sender, world.cfg.Laptops)
+	r.laptops = &report.Laptops{Laptops: bed.cfg.Laptops, PeakConnections: map[string]int{}}
+	laptops := &fleet{world: bed, region: bed.Regions()[0], result: r.laptops}
+	agents := make([]*fsmtest.Sender, bed.cfg.Laptops)
 	proofs := [][]byte{}
 	for i := range agents {
-		agents[i] = world.Fed.Agent(fmt.Sprintf("laptop-%d", i), 0)
-		proofs = append(proofs, world.register(laptops.region, agents[i]).Canonical())
+		agents[i] = bed.Fed.Agent(fmt.Sprintf("laptop-%d", i), 0)
+		proofs = append(proofs, bed.register(laptops.region, agents[i]).Canonical())
 	}
 
 	for batch := range slices.Chunk(proofs, wire.BatchLinesMax) {
-		if _, err := world.Voters(laptops.region)[0].Running().Submit(ctx, batch); err != nil {
+		if _, err := bed.Voters(laptops.region)[0].Running().Submit(ctx, batch); err != nil {
 			return fmt.Errorf("register the laptops: %w", err)
 		}
 	}
@@ -76,13 +74,13 @@ func (r *run) runLaptops(ctx context.Context) error {
 		return err
 	}
 
-	for _, n := range world.Nodes(laptops.region) {
+	for _, n := range bed.Nodes(laptops.region) {
 		defer laptops.watch(n)() //nolint:gocritic // each watch lasts until the function returns
 	}
 
 	var all sync.WaitGroup
 	laptops.began = time.Now()
-	rng := rand.New(rand.NewPCG(world.cfg.Seed, 0)) //nolint:gosec // not a secret
+	rng := rand.New(rand.NewPCG(bed.cfg.Seed, 0)) //nolint:gosec // not a secret
 	errs := make([]error, len(agents))
 	for i, agent := range agents {
 		second := 2*time.Minute + time.Duration(rng.IntN(60_000))*time.Millisecond

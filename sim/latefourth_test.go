@@ -23,7 +23,7 @@ func forkForFourthRegion(t *testing.T, thirdStartsLate bool) {
 		c.Regions = 2
 	}
 
-	bubble(t, twoRegions, func(t *testing.T, w *World) {
+	bubble(t, twoRegions, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
 		fork.open(w.Fed.Agent("fork", w.wallMillis()))
@@ -59,7 +59,7 @@ func forkForFourthRegion(t *testing.T, thirdStartsLate bool) {
 }
 
 // awaitAllLocks waits until some regions have finished the handover, and no origin is pending in them.
-func (w *World) awaitAllLocks(t *testing.T, regions ...string) {
+func (w *testbed) awaitAllLocks(t *testing.T, regions ...string) {
 	t.Helper()
 	w.awaitHandover(t, regions...)
 	for _, name := range regions {

@@ -3,7 +3,6 @@ package sim
 import (
 	"fmt"
 	"log/slog"
-	"slices"
 	"testing"
 	"time"
 
@@ -32,7 +31,7 @@ func TestARetiredReportDoesNotCompleteAHandover(t *testing.T) {
 }
 
 func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
-	bubble(t, unprunedRegions(1), func(t *testing.T, w *World) {
+	bubble(t, unprunedRegions(1), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b")
 		voterOfD := w.Nodes("d")[0]
@@ -61,7 +60,7 @@ func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
 
 		// The keys of d are retired now.
 		if hasRetiredKeys {
-			forgedD.adoptAndReport(w.documents[2], second)
+			forgedD.adoptAndReport(w.Document(2), second)
 			d := w.impersonate(t, voterOfD)
 			defer d.stop()
 			d.show(map[string]*handLedger{"b": forgedD})
@@ -93,7 +92,7 @@ func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
 func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, unprunedRegions(3), func(t *testing.T, w *World) {
+	bubble(t, unprunedRegions(3), func(t *testing.T, w *testbed) {
 		certified := w.certifyUnaudited(t)
 		var removed []*Node
 		for _, name := range []string{"b", "c", "d"} {
@@ -155,7 +154,7 @@ func unprunedRegions(voters int) func(*Config) {
 
 // certifyUnaudited returns the certified checkpoint of a new entry of a. It bypasses the auditor, which would miss that
 // entry in the mirrors of a fork.
-func (w *World) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoint) {
+func (w *testbed) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoint) {
 	outcomes, err := w.Leader("a").Running().Submit(t.Context(), [][]byte{w.opening("a", "certified")})
 	noError(t, err)
 	w.attested(t, time.Minute, "a", outcomes[0].Receipt.Index)
@@ -171,7 +170,7 @@ func (w *World) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoint
 }
 
 // admit adds a region to the document without starting it, and returns the decision.
-func (w *World) admit(t *testing.T, name string) (decision *federation.Decision) {
+func (w *testbed) admit(t *testing.T, name string) (decision *federation.Decision) {
 	region := w.newcomer(name)
 	region.Voters = region.Voters[:1] // [World.join] starts only one
 	w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
@@ -182,7 +181,7 @@ func (w *World) admit(t *testing.T, name string) (decision *federation.Decision)
 	return decision
 }
 
-func (w *World) removeLastVoter(t *testing.T, region string) *Node {
+func (w *testbed) removeLastVoter(t *testing.T, region string) *Node {
 	voter := w.Nodes(region)[w.cfg.Voters-1]
 	noError(t, voter.Stop())
 	<-time.After(10 * time.Second)
@@ -198,7 +197,7 @@ func (w *World) removeLastVoter(t *testing.T, region string) *Node {
 }
 
 // removeDWith lets the running regions c, d and e decide to remove d. Region a takes part through ledgersOfA.
-func (w *World) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handLedger) {
+func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handLedger) {
 	active := w.Fed.Document
 	next := w.Fed.Next(func(d *federation.Document) { d.RemoveRegion("d") }).Document
 	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
@@ -234,11 +233,9 @@ func (w *World) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handLed
 		commits = append(commits, w.awaitCommit(t, name))
 	}
 
-	w.documentsMu.Lock()
-	w.documents[next.Version], w.Fed.Document = next, next
-	w.documentsMu.Unlock()
+	w.ActivateDocument(next)
 	w.stopRegions(t, "d")
-	w.names = slices.DeleteFunc(w.names, func(name string) bool { return name == "d" })
+	w.DropRegion("d")
 
 	for _, side := range ledgersOfA {
 		side.adoptAndReport(next, &federation.Decision{Round: vote.Round, Endorsements: commits})
@@ -246,7 +243,7 @@ func (w *World) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handLed
 	publish()
 }
 
-func (w *World) awaitCommit(t *testing.T, region string) federation.Endorsement {
+func (w *testbed) awaitCommit(t *testing.T, region string) federation.Endorsement {
 	var choice *fsm.Choice
 	w.within(t, time.Minute, region+" to commit", func() bool {
 		noError(t, w.Nodes(region)[0].read(func(v *fsm.View) (err error) {
@@ -261,17 +258,17 @@ func (w *World) awaitCommit(t *testing.T, region string) federation.Endorsement 
 // handLedger is a [sideLedger] of any region.
 type handLedger struct {
 	*sideLedger
-	w      *World
+	w      *testbed
 	region string
 }
 
-func (w *World) emptyLedger(t *testing.T, region string, documents func([32]byte) ([]byte, bool)) *handLedger {
+func (w *testbed) emptyLedger(t *testing.T, region string, documents func([32]byte) ([]byte, bool)) *handLedger {
 	machine, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: region, Document: documents})
 	noError(t, err)
 	return &handLedger{sideLedger: &sideLedger{t: t, m: machine}, w: w, region: region}
 }
 
-func (w *World) copyLedger(t *testing.T, region string, read func(func(*fsm.View) error) error) (copied *handLedger) {
+func (w *testbed) copyLedger(t *testing.T, region string, read func(func(*fsm.View) error) error) (copied *handLedger) {
 	noError(t, read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.DocumentText(digest)
@@ -316,7 +313,7 @@ func (l *handLedger) adoptAndReport(doc *federation.Document, decision *federati
 }
 
 // impersonate takes the place of a stopped node.
-func (w *World) impersonate(t *testing.T, n *Node) *impostor {
+func (w *testbed) impersonate(t *testing.T, n *Node) *impostor {
 	host, err := w.net.NewHost(p2p.HostKey(n.key))
 	noError(t, err)
 	return &impostor{Host: host, w: w}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
@@ -21,7 +20,7 @@ func TestARegionThatBeginsWithAReadmissionIsLockedOnTheKeptEntries(t *testing.T)
 }
 
 func forkAfterReadmission(t *testing.T, startsLate bool) {
-	bubble(t, unprunedRegions(1), func(t *testing.T, w *World) {
+	bubble(t, unprunedRegions(1), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
 		fork.open(w.Fed.Agent("fork", w.wallMillis()))
@@ -60,16 +59,14 @@ func forkAfterReadmission(t *testing.T, startsLate bool) {
 }
 
 // readmitAWithoutE lets regions a to d decide the readmission, and gives the test the new keys of a.
-func (w *World) readmitAWithoutE(t *testing.T, keeps federation.LedgerPrefix) (decision *federation.Decision) {
+func (w *testbed) readmitAWithoutE(t *testing.T, keeps federation.LedgerPrefix) (decision *federation.Decision) {
 	next := w.Fed.Document.Next()
 	w.readmit(t, next, "a", keeps)
 	w.approveIn(t, next, "a", "b", "c", "d")
 
-	w.documentsMu.Lock()
-	w.documents[next.Version], w.Fed.Document = next, next
-	w.documentsMu.Unlock()
-	w.Fed.LogKeys["a"] = fsmtest.Key(w.cfg.keyLabel("a-" + datadir.FileLogKey + "-3"))
-	w.Fed.Cosign["a"] = fsmtest.Key(w.cfg.keyLabel("a-" + datadir.FileCosignKey + "-3"))
+	w.ActivateDocument(next)
+	w.Fed.LogKeys["a"] = w.cfg.Key("a-" + datadir.FileLogKey + "-3")
+	w.Fed.Cosign["a"] = w.cfg.Key("a-" + datadir.FileCosignKey + "-3")
 
 	<-time.After(time.Minute)
 	noError(t, w.Leader("b").read(func(v *fsm.View) (err error) {

@@ -32,7 +32,7 @@ func fewRegions(regions int) func(*Config) {
 }
 
 func forkAfterPlainChange(t *testing.T, showsExpired bool) {
-	bubble(t, fewRegions(2), func(t *testing.T, w *World) {
+	bubble(t, fewRegions(2), func(t *testing.T, w *testbed) {
 		fork, certified := w.forkAndCertify(t)
 		w.admit(t, "c")
 		w.handOverWithFork(t, fork)
@@ -44,7 +44,7 @@ func forkAfterPlainChange(t *testing.T, showsExpired bool) {
 }
 
 func forkAfterFounding(t *testing.T) {
-	bubble(t, fewRegions(1), func(t *testing.T, w *World) {
+	bubble(t, fewRegions(1), func(t *testing.T, w *testbed) {
 		fork, certified := w.forkAndCertify(t)
 		var operator fsmtest.Sender
 		w.byOperator("a", func(s *fsmtest.Sender) { operator = *s })
@@ -61,7 +61,7 @@ func forkAfterFounding(t *testing.T) {
 }
 
 // forkAndCertify returns a fork of a, and a certified checkpoint that contradicts it. Later checkpoints are delayed.
-func (w *World) forkAndCertify(t *testing.T) (*handLedger, *checkpoint.Checkpoint) {
+func (w *testbed) forkAndCertify(t *testing.T) (*handLedger, *checkpoint.Checkpoint) {
 	w.wantCertificate(t, "a")
 	fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
 	fork.open(w.Fed.Agent("fork", w.wallMillis()))
@@ -71,7 +71,7 @@ func (w *World) forkAndCertify(t *testing.T) (*handLedger, *checkpoint.Checkpoin
 }
 
 // handOverWithFork waits for the handover in a and b, and puts the same document in force in the fork.
-func (w *World) handOverWithFork(t *testing.T, fork *handLedger) {
+func (w *testbed) handOverWithFork(t *testing.T, fork *handLedger) {
 	w.awaitHandover(t, "a", "b")
 	noError(t, w.Leader("a").read(func(v *fsm.View) error {
 		decision, err := v.DecisionOf(w.Fed.Document.Version)
@@ -82,7 +82,7 @@ func (w *World) handOverWithFork(t *testing.T, fork *handLedger) {
 }
 
 // forkForThirdRegion runs c briefly while one region is isolated, admits d, and shows the fork to c when it returns.
-func (w *World) forkForThirdRegion(
+func (w *testbed) forkForThirdRegion(
 	t *testing.T, fork *handLedger, certified *checkpoint.Checkpoint, showsExpired bool, isolated string,
 ) {
 	expired := w.copyLedger(t, "a", fork.read)
@@ -93,7 +93,7 @@ func (w *World) forkForThirdRegion(
 	w.cutOff(true, isolated)
 	w.logHandoverLater(t, "c")
 	w.stopRegions(t, "c")
-	w.Nodes("c")[0].byzantine.Store(nil)
+	w.Nodes("c")[0].SetMisbehavior(nil)
 	w.cutOff(false, isolated)
 
 	w.admit(t, "d")

@@ -76,7 +76,7 @@ func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
 
 	var doc *federation.Document
 	err = Run(func() error {
-		w, err := New(context.Background(), Config{
+		w, err := startTestbed(context.Background(), Config{
 			Regions:    load.Regions,
 			Dir:        dir,
 			Latency:    places.OneWay,
@@ -114,7 +114,7 @@ type loadRun struct {
 }
 
 // run sends the proofs at an even rate and waits for their certificates. It fails if the federation does not keep up.
-func (r *loadRun) run(ctx context.Context, world *World) error {
+func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 	rate := r.Rate
 	duration := time.Duration(r.Seconds) * time.Second
 	if r.Children == 0 {
@@ -122,14 +122,14 @@ func (r *loadRun) run(ctx context.Context, world *World) error {
 	}
 
 	workload := Workload{Turns: loadTurns * r.Seconds, Rate: rate, Duration: duration}
-	k := newWork(world, Plan{Config: world.cfg, Work: workload})
+	k := newWork(bed, Plan{Config: bed.cfg, Work: workload})
 	send, err := r.prepare(ctx, k)
 	if err != nil {
 		return err
 	}
 
 	<-time.After(keepUpLimit + connectTime) // the preparation is certified, and is not counted
-	r.measure.begin(world)
+	r.measure.begin(bed)
 	for i := 0; i < rate*r.Seconds && r.ended() == nil; i++ {
 		at := time.Duration(i) * time.Second / time.Duration(rate)
 		<-time.After(time.Until(r.measure.began.Add(at)))
@@ -137,7 +137,7 @@ func (r *loadRun) run(ctx context.Context, world *World) error {
 	}
 
 	k.wg.Wait()
-	err = world.Within(ctx, livenessDefault, "certificates", func() (bool, error) {
+	err = bed.Within(ctx, livenessDefault, "certificates", func() (bool, error) {
 		p := k.counts()
 		return p.Attested == p.Committed && r.measure.everywhere(), r.ended()
 	})
@@ -156,12 +156,12 @@ func (r *loadRun) run(ctx context.Context, world *World) error {
 
 	r.Accepted = len(took)
 	r.AttestedMS = report.QuantilesOf(took)
-	r.NetworkBytes = r.measure.report(len(world.All()), 0).BytesPerNode
+	r.NetworkBytes = r.measure.report(len(bed.All()), 0).BytesPerNode
 	if want := r.Rate * r.Seconds; r.Accepted < want || r.AttestedMS.Max > report.Millis(keepUpLimit) {
 		return fmt.Errorf("the federation does not keep up: it accepted %d of %d proofs, "+
 			"and a certificate took %.0f ms", r.Accepted, want, r.AttestedMS.Max)
 	}
-	return r.readLedgers(world)
+	return r.readLedgers(bed)
 }
 
 // prepare registers the agents or the children. It returns the function that sends the next proof.
@@ -170,7 +170,7 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 		return workload.submit, workload.prepare(ctx)
 	}
 
-	world := workload.world
+	bed := workload.world
 	children := make([]*fsmtest.Child, r.Children)
 
 	// The children anchor in turn, and with each round move on to their next region. i counts the anchors.
@@ -180,7 +180,7 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 		child := children[i%len(children)]
 		region := child.Document.Regions[i/len(children)%r.ChildRegions].Name
 		last := child.Anchored[region]
-		e := child.Anchor(region, world.Fed.Document, c.region, world.wallMillis())
+		e := child.Anchor(region, bed.Fed.Document, c.region, bed.wallMillis())
 		r.ProofHashes = len(child.Ledger.Consistency(last, child.Anchored[region]))
 		return c.signed(e, purposeOther)
 	}
@@ -189,7 +189,7 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 	for i := range children {
 		c := groupOf(i)
 		children[i] = fsmtest.NewChild(fmt.Sprintf("c%03d", i), r.ChildRegions)
-		world.byOperator(c.region, func(s *fsmtest.Sender) {
+		bed.byOperator(c.region, func(s *fsmtest.Sender) {
 			first[c] = append(first[c], c.signed(children[i].Register(s, c.region), purposeOther))
 		})
 	}
@@ -209,7 +209,7 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 		c := groupOf(sent)
 		p := anchor(sent)
 		submitted := time.Now()
-		n := world.Voters(c.region)[workload.draw.IntN(world.cfg.Voters)]
+		n := bed.Voters(c.region)[workload.draw.IntN(bed.cfg.Voters)]
 		sent++
 		workload.wg.Go(func() {
 			if o, err := n.submit(ctx, p.raw); err == nil {
@@ -222,9 +222,9 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 }
 
 // readLedgers keeps the certified entries, and computes their mean sizes.
-func (r *loadRun) readLedgers(w *World) (err error) {
+func (r *loadRun) readLedgers(w *testbed) (err error) {
 	var entries, certificates int
-	for _, region := range w.names {
+	for _, region := range w.Regions() {
 		if r.before[region], err = w.readSealed(region, 0, r.measure.before[region]); err != nil {
 			return err
 		}

@@ -41,7 +41,7 @@ func TestLoadMustKeepUp(t *testing.T) {
 			measure: newMeasures(),
 		}
 
-		w, err := New(context.Background(), Config{
+		w, err := startTestbed(context.Background(), Config{
 			Regions: 2, Dir: t.TempDir(), Change: governed, publishing: r.measure.publishing,
 			times: func(_ int, raft *region.Config) { raft.SealInterval = 20 * time.Second },
 		})

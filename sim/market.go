@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"slices"
 	"time"
 
 	"github.com/bizra/bizra/fsm"
@@ -10,11 +9,6 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 )
-
-// markets reports whether a region has a market.
-func (w *World) markets() bool {
-	return slices.ContainsFunc(w.Fed.Document.Regions, func(r federation.Region) bool { return r.Market != nil })
-}
 
 // Every owner has the same number of cpus, and they trade a few more, so the market must accept every trade. The gpus
 // are so unequal that the first epoch must free some. Only offenders ask for memory.

@@ -17,21 +17,21 @@ func TestMarketsOfAFederation(t *testing.T) {
 		c.Voters = 1
 		c.Change = markets
 		c.Seed = 11
-	}, func(t *testing.T, w *World) {
+	}, func(t *testing.T, w *testbed) {
 		ahead := time.Duration(0)
 		nonces := 0
 		fresh := func(d *pci.Draft) {
 			nonces++
 			copy(d.Nonce[:], fmt.Sprintf("market %d %d", w.cfg.Seed, nonces))
 		}
-		for _, region := range w.names {
+		for _, region := range w.Regions() {
 			if err := w.submitOwn(t.Context(), region, w.register(region, w.agent(region))); err != nil {
 				t.Fatal(err)
 			}
 		}
 
 		for hour := range hours {
-			for _, region := range w.names {
+			for _, region := range w.Regions() {
 				agent, operator := w.agent(region), w.Fed.Operator(region, 0)
 				now := time.Now().Add(ahead).UnixMilli()
 				agent.NowMillis, operator.NowMillis = now, now
@@ -58,7 +58,7 @@ func TestMarketsOfAFederation(t *testing.T) {
 			}
 		}
 
-		for _, region := range w.names {
+		for _, region := range w.Regions() {
 			agent := w.agent(region)
 			agent.NowMillis = time.Now().Add(ahead).UnixMilli()
 			if err := w.submitOwn(t.Context(), region, agent.Sign("session.open", map[string]any{"region": region, "session": "s"}, "", fresh)); err != nil {
@@ -72,10 +72,10 @@ func TestMarketsOfAFederation(t *testing.T) {
 		}
 
 		// Each region's epochs are checked at its own voter and once in the state that the three copies share.
-		if n := w.Auditor.equality.Checks(); n < hours*4*2 {
+		if n := w.checks(InvariantGini); n < hours*4*2 {
 			t.Errorf("%d epochs were checked", n)
 		}
-		if n := w.Auditor.conservation.Checks(); n < 4*2 {
+		if n := w.checks(InvariantCredits); n < 4*2 {
 			t.Errorf("credits were counted %d times", n)
 		}
 	})

@@ -22,7 +22,7 @@ const localCommit = 2 * near
 
 // measures collects measurements while the workload runs.
 type measures struct {
-	world   *World
+	world   *testbed
 	numbers map[*Node]int
 	before  map[string]int64 // by region: entries certified before the workload, which restarted nodes report again
 	began   time.Time
@@ -61,14 +61,14 @@ func newMeasures() *measures {
 	}
 }
 
-func (m *measures) begin(w *World) {
+func (m *measures) begin(w *testbed) {
 	m.world = w
 	m.began = time.Now()
 	for i, n := range w.All() {
 		m.numbers[n] = i
 	}
 
-	for _, r := range w.names {
+	for _, r := range w.Regions() {
 		m.before[r] = w.Auditor.Certified(r)
 	}
 
@@ -90,7 +90,7 @@ func (m *measures) end() {
 }
 
 // copies sums up the counters of all running nodes.
-func (w *World) copies() (sum gossip.CertificateCounts) {
+func (w *testbed) copies() (sum gossip.CertificateCounts) {
 	for _, n := range w.All() {
 		if up := n.Running(); up != nil {
 			c := up.CertificateCopies()

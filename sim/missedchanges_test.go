@@ -12,19 +12,19 @@ import (
 func TestANewGenerationStallsNobodyAfterARegionMissedTwoChanges(t *testing.T) {
 	check.E2E(t)
 
-	for name, renewD := range map[string]func(*testing.T, *World){
+	for name, renewD := range map[string]func(*testing.T, *testbed){
 		"d is readmitted": readmitDBeforeCReturns,
 		"d is replaced":   replaceDAfterCReturns,
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, fewRegions(4), func(t *testing.T, w *World) {
+			bubble(t, fewRegions(4), func(t *testing.T, w *testbed) {
 				w.wantCertificate(t, "a")
 				w.stopRegions(t, "c")
 				w.agree(t, func(*federation.Document) {})
 				w.awaitAllLocks(t, "a", "b", "d")
 
 				renewD(t, w)
-				for _, origin := range w.names {
+				for _, origin := range w.Regions() {
 					w.wantCertificate(t, origin)
 				}
 			})
@@ -32,7 +32,7 @@ func TestANewGenerationStallsNobodyAfterARegionMissedTwoChanges(t *testing.T) {
 	}
 }
 
-func readmitDBeforeCReturns(t *testing.T, w *World) {
+func readmitDBeforeCReturns(t *testing.T, w *testbed) {
 	keeps := w.kept(t, "d")
 	w.agree(t, func(d *federation.Document) { w.readmit(t, d, "d", keeps) })
 	w.logHandoverLater(t, "b", "d")
@@ -40,7 +40,7 @@ func readmitDBeforeCReturns(t *testing.T, w *World) {
 	w.awaitHandover(t, "c")
 }
 
-func replaceDAfterCReturns(t *testing.T, w *World) {
+func replaceDAfterCReturns(t *testing.T, w *testbed) {
 	w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "a") })
 	w.awaitAllLocks(t, "a", "b", "d")
 	w.stopRegions(t, "d")

@@ -18,6 +18,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
@@ -36,40 +37,68 @@ import (
 // freeBytes is the free space that simulated disks report.
 const freeBytes = 1 << 40
 
-// Node is a node of a [World]. It survives crashes and restarts.
+// Node is a node of a [World]. It survives crashes and restarts. Only the world's goroutine may start and stop it.
 type Node struct {
 	Region string
 	Index  int // in its region
 	Votes  bool
-	ID     peer.ID
+	ID     peer.ID // see also [Node.CurrentID]
+	key    *pci.PrivateKey
+	dir    string // the data directory, on the real disk
 
-	world *World
-	key   *pci.PrivateKey
-	dir   string
-	disk  *disk
-	twin  *twin // that the node belongs to, if it is a copy of a voter
+	machine  machineState
+	host     *memnet.Host       // while the node is running
+	starts   int                // how often it has been started
+	patterns atomic.Int32       // that its store has added
+	rules    []fsm.StateVersion // that its program knows at the next start; nil: those of this program
+
+	world    *World
+	twin     *twin                // that the node belongs to, if it is a copy of a voter
+	document *federation.Document // the initial one in its data directory
+	disk     *disk
+	mount    *mount
+	running  atomic.Pointer[node.Node]
+	closing  sync.WaitGroup // crashed programs that have not ended yet
 
 	identity sync.Mutex // guards ID and key for other goroutines than the world's
 	replaced bool       // by a machine that is no bootstrap voter
 
-	document *federation.Document // initial document in its home
-
-	host      *memnet.Host // while the node is running
-	mount     *mount
-	running   atomic.Pointer[node.Node]
-	starts    int
-	patterns  atomic.Int32                    // that its store has added
-	rules     []fsm.StateVersion              // that its program knows at the next start; nil: those of this program
-	byzantine atomic.Pointer[ByzantineRegion] // nil for an honest region
-	attacker  atomic.Pointer[attacker]        // nil for a node that has never attacked
+	byzantine atomic.Pointer[Misbehavior] // nil for an honest region
+	attacker  atomic.Pointer[attacker]    // nil for a node that has never attacked
 	gossip    openStreams
-	machine   machineState
-	fault     atomic.Pointer[Fault] // the active fault that affects this node, or nil
-	closing   sync.WaitGroup        // crashed programs that have not ended yet
+	fault     atomic.Int64 // see [Node.Fault]
 }
 
 // Name returns the node's region and number, for example a-1.
 func (n *Node) Name() string { return fmt.Sprintf("%s-%d", n.Region, n.Index+1) }
+
+// World returns the world that the node belongs to.
+func (n *Node) World() *World { return n.world }
+
+// CurrentID returns the node's ID. Any goroutine may call it, even while the machine is being replaced.
+func (n *Node) CurrentID() peer.ID {
+	n.identity.Lock()
+	defer n.identity.Unlock()
+	return n.ID
+}
+
+// IsCopy reports whether the node is a copy of a voter, which [World.clone] has made.
+func (n *Node) IsCopy() bool { return n.twin != nil }
+
+// SetMisbehavior makes the node Byzantine, or honest again if m is nil.
+func (n *Node) SetMisbehavior(m *Misbehavior) { n.byzantine.Store(m) }
+
+// IsByzantine reports whether the node's region lies or has ever lied.
+func (n *Node) IsByzantine() bool { return n.byzantine.Load() != nil }
+
+// Claim reserves the node for the fault with a positive number. It returns false if another fault has the node.
+func (n *Node) Claim(fault int64) bool { return n.fault.CompareAndSwap(0, fault) }
+
+// Release undoes [Node.Claim].
+func (n *Node) Release() { n.fault.Store(0) }
+
+// Fault returns the number of the fault that has claimed the node, or 0.
+func (n *Node) Fault() int64 { return n.fault.Load() }
 
 // honest reports whether the node has neither lied nor attacked.
 func (n *Node) honest() bool { return n.byzantine.Load() == nil && n.attacker.Load() == nil }
@@ -103,7 +132,7 @@ func (n *Node) Start(ctx context.Context) error {
 		API:           api.Config{Open: true}, // simulated operators use any node
 		Raft:          raft,
 		Env:           env,
-		Hooks:         n.world.Auditor.watch(n),
+		Hooks:         n.world.observer.watch(n),
 		StateVersions: n.rules,
 		Log:           n.world.cfg.Logger,
 	}
@@ -269,4 +298,100 @@ func (n *Node) bootstrap() error {
 	return os.WriteFile(filepath.Join(n.dir, datadir.FileBootstrap), nil, 0o600)
 }
 
+// errNotRunning is returned for a request to a node that is down.
 var errNotRunning = errors.New("sim: the node is not running")
+
+// wipe empties the disk of a stopped node.
+func (n *Node) wipe() error {
+	n.closing.Wait()
+	if n.Running() != nil {
+		return fmt.Errorf("sim: wipe %s: it is running", n.Name())
+	}
+	n.disk = newDisk()
+	return errors.Join(os.RemoveAll(n.dir), os.MkdirAll(n.dir, 0o700))
+}
+
+// replaceMachine destroys a node, and starts one with another key and an empty disk.
+func (n *Node) replaceMachine(ctx context.Context, key *pci.PrivateKey) error {
+	if n.Running() != nil {
+		if err := n.Crash(); err != nil {
+			return err
+		}
+	}
+	if err := n.wipe(); err != nil {
+		return err
+	}
+
+	n.identity.Lock()
+	n.key = key
+	n.ID = p2p.PeerID(key.Public())
+	n.identity.Unlock()
+
+	n.replaced = true
+	n.world.byID.Store(n.ID, n)
+	return n.Start(ctx)
+}
+
+// joinAddresses returns what an operator gives a node as --join. While the bootstrap voters run, it needs nothing.
+func (n *Node) joinAddresses() (addresses []string) {
+	if !n.world.joinsByAddress[n.Region] {
+		return nil
+	}
+	for _, voter := range n.world.Voters(n.Region) {
+		addresses = append(addresses, voter.address())
+	}
+	return addresses
+}
+
+// address returns the node's multiaddr with /p2p/ID.
+func (n *Node) address() string {
+	public := n.key.Public()
+	return fmt.Sprintf("%s/p2p/%v", memnet.Address(public[:]), n.ID)
+}
+
+// keep returns how long a node keeps entries if days pass. The second member of each region keeps all.
+func (n *Node) keep() retention.Keep {
+	if n.Index == n.world.cfg.Voters+1 {
+		return retention.All
+	}
+	return keptDays
+}
+
+// readMirror calls fn with a voter's mirror of a region, if it is running and has one.
+func (n *Node) readMirror(region string, fn func(*fsm.View)) {
+	if up := n.Running(); up != nil {
+		_ = up.ReadMirror(region, func(v *fsm.View) error {
+			fn(v)
+			return nil
+		})
+	}
+}
+
+// submit submits a proof to a running node. Without one, the error is [errNotRunning].
+func (n *Node) submit(ctx context.Context, proof []byte) (submit.Result, error) {
+	up := n.Running()
+	if up == nil {
+		return submit.Result{}, errNotRunning
+	}
+	outcomes, err := up.Submit(ctx, [][]byte{proof})
+	if err != nil {
+		return submit.Result{}, err
+	}
+	return outcomes[0], nil
+}
+
+// refusal returns an error unless the proof was accepted.
+func refusal(o submit.Result, err error) error {
+	switch {
+	case err != nil:
+		return err
+	case o.Reject != nil:
+		return o.Reject
+	case !o.Receipt.Accepted():
+		return fmt.Errorf("denied: %v: %s", o.Receipt.Code, o.Receipt.Message())
+	}
+	return nil
+}
+
+// WallMillis returns the time on the node's wall clock in Unix milliseconds.
+func (n *Node) WallMillis() int64 { return time.Now().Add(n.machine.clockOffset()).UnixMilli() }

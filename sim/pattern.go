@@ -20,7 +20,7 @@ const patternTimeMax = 5 * time.Minute
 
 // timePatterns times patterns from up to four honest regions to all honest nodes. The workload must have ended.
 func (r *run) timePatterns(ctx context.Context) (report.Timing, error) {
-	r.world.Auditor.observe.Store(nil) // the certificates that follow are not the workload's
+	r.world.Auditor.setObserver(nil) // the certificates that follow are not the workload's
 
 	from := r.work.agentGroupsOf(false)
 	to := slices.DeleteFunc(r.world.All(), func(n *Node) bool { return !n.honest() })
@@ -72,14 +72,14 @@ func (c *agentGroup) timePattern(ctx context.Context, name string, to []*Node) (
 	agent := c.agents[0]
 	nodes := c.world.Nodes(c.region)
 	n := nodes[len(nodes)-1]
-	agent.NowMillis = n.world.wallMillis()
+	agent.NowMillis = c.world.wallMillis()
 	p := pattern.Pattern{Region: n.Region, Name: name, Statement: "This pattern is timed.", Observations: 1}
 	began := time.Now()
 	err = refusal(n.submit(ctx, agent.Sign(action.PatternElevate, p.Data(), "").Canonical()))
 
 	waiting := make([]*patternWatch, len(to))
 	for i, n := range to {
-		waiting[i] = &patternWatch{node: n, remote: n.world != c.world}
+		waiting[i] = &patternWatch{node: n, remote: n.World() != c.world.World}
 	}
 	for err == nil {
 		waiting = slices.DeleteFunc(waiting, func(w *patternWatch) bool { return w.lists(name) })

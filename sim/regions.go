@@ -18,10 +18,10 @@ import (
 )
 
 // newcomer creates the keys of a region that joins with the next document.
-func (w *World) newcomer(name string) federation.Region {
+func (w *testbed) newcomer(name string) federation.Region {
 	version := w.Fed.Document.Version + 1
 	key := func(role string) *pci.PrivateKey {
-		return fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, role, version)))
+		return w.cfg.Key(fmt.Sprintf("%s-%s-%d", name, role, version))
 	}
 
 	w.Fed.LogKeys[name] = key("log")
@@ -50,39 +50,32 @@ func (w *World) newcomer(name string) federation.Region {
 	return region
 }
 
-// startRegion starts the nodes of a [World.newcomer] that the active document lists.
-func (w *World) startRegion(ctx context.Context, name string) error {
-	w.names = append(w.names, name)
-	slices.Sort(w.names)
-
-	for i, key := range w.Fed.Nodes[name] {
-		if err := w.add(name, i, true, key); err != nil {
-			return err
-		}
+// startRegion starts the nodes of a [testbed.newcomer] that the active document lists.
+func (w *testbed) startRegion(ctx context.Context, name string) error {
+	w.AddRegion(name)
+	if err := w.AddVoters(name, w.Fed.Nodes[name]); err != nil {
+		return err
 	}
 	if err := start(w.Voters(name)); err != nil {
 		return err
 	}
 
-	for i := range w.cfg.Members {
-		key := fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-member-%d", name, i)))
-		if err := w.add(name, w.cfg.Voters+i, false, key); err != nil {
-			return err
-		}
+	if err := w.AddReadReplicas(name, w.cfg.Members); err != nil {
+		return err
 	}
-	for members := range slices.Chunk(w.regions[name][w.cfg.Voters:], grant.BatchMax) {
+	for members := range slices.Chunk(w.ReadReplicas(name), grant.BatchMax) {
 		if err := w.grantBatch(ctx, name, members); err != nil {
 			return err
 		}
 	}
-	return start(w.regions[name])
+	return start(w.Nodes(name))
 }
 
 // renewKeys gives a region new keys in the next document, and writes them into the data directories of some voters.
-func (w *World) renewKeys(next *federation.Document, name string, voters []*Node) error {
+func (w *testbed) renewKeys(next *federation.Document, name string, voters []*Node) error {
 	var public []federation.Key
 	for _, file := range []string{datadir.FileLogKey, datadir.FileCosignKey} {
-		key := fsmtest.Key(w.cfg.keyLabel(fmt.Sprintf("%s-%s-%d", name, file, next.Version)))
+		key := w.cfg.Key(fmt.Sprintf("%s-%s-%d", name, file, next.Version))
 		public = append(public, key.Public())
 
 		for _, n := range voters {
@@ -99,7 +92,7 @@ func (w *World) renewKeys(next *federation.Document, name string, voters []*Node
 }
 
 // approve submits the proof with which the operator of a running voter's region approves the next document.
-func (w *World) approve(ctx context.Context, n *Node, active, next *federation.Document) error {
+func (w *testbed) approve(ctx context.Context, n *Node, active, next *federation.Document) error {
 	name := action.FederationApprove
 	if len(active.Regions) == 1 {
 		name = action.FederationAdopt

@@ -30,7 +30,7 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 		c.Regions = 7
 	}
 
-	bubble(t, sevenRegions, func(t *testing.T, w *World) {
+	bubble(t, sevenRegions, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		forgedD := w.copyLedger(t, "d", w.Nodes("d")[0].read)
 		w.stopRegions(t, "b", "d")
@@ -44,7 +44,7 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 		defer liars.g.stop()
 		liars.decide(t, w.Fed.Next(func(d *federation.Document) { d.RemoveRegion("f") }).Document, "c", "e", "f", "h")
 		w.stopRegions(t, "f")
-		w.names = slices.DeleteFunc(w.names, func(name string) bool { return name == "f" })
+		w.DropRegion("f")
 
 		// Versions 4 and 5 change no keys. Region b stays at the first, and d at the second.
 		liars.decide(t, w.Fed.Document.Next(), "c", "e", "h")
@@ -66,7 +66,7 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 		formerVoter := w.impersonate(t, w.Nodes("d")[0]) // its node key stands for that of a removed voter
 		if hasRetiredKeys {
 			for version := int64(2); version <= 4; version++ {
-				forgedD.adoptAndReport(w.documents[version], liars.decisions[version])
+				forgedD.adoptAndReport(w.Document(version), liars.decisions[version])
 			}
 			formerVoter.show(map[string]*handLedger{"b": forgedD})
 		}
@@ -102,7 +102,7 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 
 // twoLiars has taken the place of regions a and g.
 type twoLiars struct {
-	w                *World
+	w                *testbed
 	a, g             *impostor
 	truth, fork, ofG *handLedger
 	pastFork, pastG  map[int64]*handLedger // by the version in force
@@ -110,7 +110,7 @@ type twoLiars struct {
 }
 
 // admitHAndLie activates version 2, and shows the fork of a to the newcomer h.
-func (w *World) admitHAndLie(t *testing.T, fork *handLedger) *twoLiars {
+func (w *testbed) admitHAndLie(t *testing.T, fork *handLedger) *twoLiars {
 	w.MakeByzantine("a").silent.Store(true)
 	second := w.admit(t, "h")
 	w.awaitHandover(t, "a", "c", "e", "f", "g")
@@ -182,9 +182,7 @@ func (l *twoLiars) decide(t *testing.T, next *federation.Document, honest ...str
 		}
 	}
 
-	w.documentsMu.Lock()
-	w.documents[next.Version], w.Fed.Document = next, next
-	w.documentsMu.Unlock()
+	w.ActivateDocument(next)
 	l.decisions[next.Version] = decision
 	for _, side := range sides {
 		side.adoptAndReport(next, decision)
@@ -193,7 +191,7 @@ func (l *twoLiars) decide(t *testing.T, next *federation.Document, honest ...str
 	w.awaitHandover(t, "c", "e", "h")
 }
 
-func (w *World) approvalOf(next *federation.Document, region string) (proof []byte) {
+func (w *testbed) approvalOf(next *federation.Document, region string) (proof []byte) {
 	w.byOperator(region, func(operator *fsmtest.Sender) {
 		operator.Follow(w.Fed.Document)
 		data := map[string]any{"region": region, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
@@ -202,7 +200,7 @@ func (w *World) approvalOf(next *federation.Document, region string) (proof []by
 	return proof
 }
 
-func (w *World) approveIn(t *testing.T, next *federation.Document, regions ...string) {
+func (w *testbed) approveIn(t *testing.T, next *federation.Document, regions ...string) {
 	for _, name := range regions {
 		_, err := w.Leader(name).Running().Adopt(t.Context(), w.approvalOf(next, name), next.Canonical())
 		noError(t, err)
@@ -210,14 +208,14 @@ func (w *World) approveIn(t *testing.T, next *federation.Document, regions ...st
 }
 
 // returnWithAPending starts a region, and lets it take over all locks but those on a.
-func (w *World) returnWithAPending(t *testing.T, region string) {
+func (w *testbed) returnWithAPending(t *testing.T, region string) {
 	w.startRegions(t, region)
 	w.awaitHandover(t, region)
 	w.logHandoverLater(t, region)
 }
 
 // logHandoverLater waits a minute, and logs whether some regions have taken over the locks on a.
-func (w *World) logHandoverLater(t *testing.T, regions ...string) {
+func (w *testbed) logHandoverLater(t *testing.T, regions ...string) {
 	t.Helper()
 	<-time.After(time.Minute)
 	for _, name := range regions {

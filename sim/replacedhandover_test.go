@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"slices"
 	"testing"
 	"time"
 
@@ -22,7 +21,7 @@ func TestKeysOfReplacedRegionsCertifyNoFork(t *testing.T) {
 }
 
 func forkAfterReplacements(t *testing.T, leaked ...string) {
-	bubble(t, fewRegions(7), func(t *testing.T, w *World) {
+	bubble(t, fewRegions(7), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b", "d")
 		liar := &loneLiar{w: w, forged: map[string]*handLedger{}, past: map[int64]map[string]*handLedger{}}
@@ -86,7 +85,7 @@ func forkAfterReplacements(t *testing.T, leaked ...string) {
 
 // loneLiar has taken the place of region a.
 type loneLiar struct {
-	w           *World
+	w           *testbed
 	a           *impostor
 	truth, fork *handLedger
 	shown       map[string]*handLedger           // the ledger of a, by reader
@@ -156,9 +155,7 @@ func (l *loneLiar) decide(t *testing.T, next *federation.Document, honest ...str
 		decision.Endorsements = append(decision.Endorsements, w.awaitCommit(t, name))
 	}
 
-	w.documentsMu.Lock()
-	w.documents[next.Version], w.Fed.Document = next, next
-	w.documentsMu.Unlock()
+	w.ActivateDocument(next)
 	l.truth.adoptAndReport(next, decision)
 	l.forgeReports(t, decision)
 	l.publish()
@@ -206,13 +203,13 @@ func (l *loneLiar) replayVersions(t *testing.T, voters map[string]*Node) {
 	l.w.logHandoverLater(t, "b", "d")
 }
 
-func (w *World) dropRegion(t *testing.T, region string) {
+func (w *testbed) dropRegion(t *testing.T, region string) {
 	w.stopRegions(t, region)
-	w.names = slices.DeleteFunc(w.names, func(name string) bool { return name == region })
+	w.DropRegion(region)
 }
 
 // copyWithSeals copies an honest region's ledger with its seals, because the auditor compares them by number.
-func (w *World) copyWithSeals(t *testing.T, region string) (copied *handLedger) {
+func (w *testbed) copyWithSeals(t *testing.T, region string) (copied *handLedger) {
 	noError(t, w.Nodes(region)[0].read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.DocumentText(digest)

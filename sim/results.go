@@ -171,28 +171,28 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 
 	convicted := map[string]bool{}
 	judges := map[string]bool{}
-	for alarm, first := range r.world.Auditor.raised {
-		at := first.at.Sub(r.measure.began).Seconds()
-		concernsFault := slices.Contains(fault.Regions, alarm.about) && at >= fault.From
-		if !concernsFault || r.world.isByzantine(alarm.by) || alarm.kind == attest.AlarmRefused {
+	for _, alarm := range r.world.Auditor.Raised() {
+		at := alarm.At.Sub(r.measure.began).Seconds()
+		concernsFault := slices.Contains(fault.Regions, alarm.About) && at >= fault.From
+		if !concernsFault || r.world.isByzantine(alarm.By) || alarm.Kind == attest.AlarmRefused {
 			continue
 		}
 
-		what := "it raised an alarm about " + alarm.about + " at " + first.detail
-		if alarm.kind == attest.AlarmEvidence {
-			what = "it recorded two checkpoints of " + alarm.about + " that contradict each other"
-			convicted[alarm.about] = true
-			judges[alarm.by] = true
+		what := "it raised an alarm about " + alarm.About + " at " + alarm.Detail
+		if alarm.Kind == attest.AlarmEvidence {
+			what = "it recorded two checkpoints of " + alarm.About + " that contradict each other"
+			convicted[alarm.About] = true
+			judges[alarm.By] = true
 			lie.ConvictedAt = max(lie.ConvictedAt, at)
 		}
-		found(at, "region "+alarm.by, what)
+		found(at, "region "+alarm.By, what)
 	}
 	lie.Convicted = slices.Sorted(maps.Keys(convicted))
 	lie.ConvictedBy = len(judges)
 
 	for _, v := range r.world.Auditor.Violations() {
 		if fault.Name == "collude" && v.Invariant == InvariantContradiction {
-			at := r.world.Auditor.began.Add(v.At).Sub(r.measure.began).Seconds()
+			at := r.world.Auditor.Began().Add(v.At).Sub(r.measure.began).Seconds()
 			found(at, "the auditor", "two certificates contradict each other")
 		}
 	}
@@ -358,7 +358,7 @@ func curve(took []time.Duration, missing int) (points []report.Point) {
 func (m *measures) regions(places *Placement) (list []report.Region, all report.Timing) {
 	var took, limits []time.Duration
 	var ratios []float64
-	for _, name := range m.world.names {
+	for _, name := range m.world.Regions() {
 		row := report.Region{
 			Name:         name,
 			Place:        places.Place(name),
@@ -389,7 +389,7 @@ func (m *measures) regions(places *Placement) (list []report.Region, all report.
 	}
 
 	slices.Sort(ratios)
-	regions := len(m.world.names)
+	regions := len(m.world.Regions())
 	return list, report.Timing{
 		Name:  "certificate",
 		What:  fmt.Sprintf("seal proposed → certificate of %d of %d regions", federation.Quorum(regions), regions),

@@ -39,7 +39,7 @@ func retaining(keep retention.Keep) func(*Config) {
 
 // All nodes run unchanged with --keep 90d. Only the clock of region a is moved.
 func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
-	bubble(t, retaining(90), func(t *testing.T, w *World) {
+	bubble(t, retaining(90), func(t *testing.T, w *testbed) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 300))
 		w.MakeByzantine("a")
 
@@ -97,7 +97,7 @@ func setAsideOn(t *testing.T, n *Node, region string) int {
 }
 
 // passDay lets a day with one certified entry of region a pass on all clocks, and makes all nodes prune.
-func (w *World) passDay(t *testing.T) {
+func (w *testbed) passDay(t *testing.T) {
 	t.Helper()
 	w.leap(24 * time.Hour)
 	w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
@@ -112,13 +112,13 @@ func (w *World) passDay(t *testing.T) {
 func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
 	check.E2E(t)
 
-	changes := map[string]func(*testing.T, *World, *federation.Document){
-		"removal":     func(_ *testing.T, _ *World, d *federation.Document) { d.RemoveRegion("d") },
-		"readmission": func(t *testing.T, w *World, d *federation.Document) { w.readmit(t, d, "d", w.kept(t, "d")) },
+	changes := map[string]func(*testing.T, *testbed, *federation.Document){
+		"removal":     func(_ *testing.T, _ *testbed, d *federation.Document) { d.RemoveRegion("d") },
+		"readmission": func(t *testing.T, w *testbed, d *federation.Document) { w.readmit(t, d, "d", w.kept(t, "d")) },
 	}
 	for name, change := range changes {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, pruningRegions(4), func(t *testing.T, w *World) {
+			bubble(t, pruningRegions(4), func(t *testing.T, w *testbed) {
 				w.attested(t, time.Minute, "d", w.submit(t, "d", 3))
 				w.quiet(t, 10*time.Second)
 				w.agree(t, func(d *federation.Document) { change(t, w, d) })
@@ -171,7 +171,7 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 		}
 	}
 
-	bubble(t, smallDisk, func(t *testing.T, w *World) {
+	bubble(t, smallDisk, func(t *testing.T, w *testbed) {
 		voter := w.Nodes("b")[0]
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 
@@ -225,7 +225,7 @@ func TestASmallerHistoryShortensNoRetention(t *testing.T) {
 		}
 	}
 
-	bubble(t, longer, func(t *testing.T, w *World) {
+	bubble(t, longer, func(t *testing.T, w *testbed) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 300))
 		w.quiet(t, 90*time.Second)
 		w.agree(t, fsmtest.ShortHistory)

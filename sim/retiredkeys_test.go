@@ -21,7 +21,7 @@ func TestRetiredLogKeysDoNotFrameHonestRegions(t *testing.T) {
 
 	for _, framed := range [][]string{{"c"}, {"c", "d"}} {
 		t.Run(strings.Join(framed, " and "), func(t *testing.T) {
-			lieToStaleB(t, func(t *testing.T, w *World) (messages [][]byte) {
+			lieToStaleB(t, func(t *testing.T, w *testbed) (messages [][]byte) {
 				for _, name := range framed {
 					one, err := checkpoint.Sign(w.inventCheckpoint(t, name, 1), w.Fed.LogKeys[name])
 					noError(t, err)
@@ -38,7 +38,7 @@ func TestRetiredLogKeysDoNotFrameHonestRegions(t *testing.T) {
 }
 
 // inventCheckpoint returns a checkpoint under the first document that is far beyond the end of a region's ledger.
-func (w *World) inventCheckpoint(t *testing.T, region string, root byte) *checkpoint.Checkpoint {
+func (w *testbed) inventCheckpoint(t *testing.T, region string, root byte) *checkpoint.Checkpoint {
 	point := w.seals(t, region)[0].Checkpoint()
 	point.Size = 1000
 	point.Root[0] = root
@@ -47,13 +47,13 @@ func (w *World) inventCheckpoint(t *testing.T, region string, root byte) *checkp
 
 // lieToStaleB keeps b down while c and d change their keys. When b returns, the liar a reaches it first, and sends
 // messages under the first document. Then a stops. The others need b to remove it, and to certify c.
-func lieToStaleB(t *testing.T, forge func(*testing.T, *World) (messages [][]byte)) {
+func lieToStaleB(t *testing.T, forge func(*testing.T, *testbed) (messages [][]byte)) {
 	// With pruning, the auditor would object to the alarm that b cannot avoid.
 	oneVoter := func(c *Config) {
 		prunedVoters(4)(c)
 		c.prunes = false
 	}
-	bubble(t, oneVoter, func(t *testing.T, w *World) {
+	bubble(t, oneVoter, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "c")
 		w.stopRegions(t, "b")
 		w.changeKeys(t, "c")
@@ -83,7 +83,7 @@ func lieToStaleB(t *testing.T, forge func(*testing.T, *World) (messages [][]byte
 func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 	check.E2E(t)
 
-	withForgedChainInB(t, func(t *testing.T, w *World, a *impostor, side *sideLedger) {
+	withForgedChainInB(t, func(t *testing.T, w *testbed, a *impostor, side *sideLedger) {
 		forged := side.m.InForce()
 		side.apply(fsm.EncodeTakeLocks(forged.Version, nil))
 
@@ -113,8 +113,8 @@ func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 
 // withForgedChainInB keeps b down while c and d change their keys. With the retired ones, the liar a decides other
 // versions 2 and 3 in a side ledger, and shows it to b alone. It calls run when b reaches c and d again.
-func withForgedChainInB(t *testing.T, run func(*testing.T, *World, *impostor, *sideLedger)) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+func withForgedChainInB(t *testing.T, run func(*testing.T, *testbed, *impostor, *sideLedger)) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b")
 		side := w.withTail(t, "side")
@@ -150,7 +150,7 @@ func withForgedChainInB(t *testing.T, run func(*testing.T, *World, *impostor, *s
 }
 
 // stepWithRetiredKeys returns a step with a vote that a, c and d have signed with their first keys.
-func (w *World) stepWithRetiredKeys(name string, active *federation.Document, vote federation.Vote) *fsm.DocumentStep {
+func (w *testbed) stepWithRetiredKeys(name string, active *federation.Document, vote federation.Vote) *fsm.DocumentStep {
 	step := &fsm.DocumentStep{Step: name, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 	for _, region := range []string{"a", "c", "d"} {
 		signature := fsmtest.Sign(w.Fed.Cosign[region], active.VoteText(vote))

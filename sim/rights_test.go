@@ -41,7 +41,7 @@ func closedByDefault(c *Config) {
 // gatekeeper is the operator of region a.
 type gatekeeper struct {
 	t *testing.T
-	w *World
+	w *testbed
 }
 
 func (g gatekeeper) must(err error) {
@@ -152,7 +152,7 @@ func (g gatekeeper) expect(what string, err error, words string) {
 // TestWhatEachKeyMayDo connects with each kind of key. Every caller has also stolen the operator's key.
 func TestWhatEachKeyMayDo(t *testing.T) {
 	t.Parallel()
-	bubble(t, closedByDefault, func(t *testing.T, w *World) {
+	bubble(t, closedByDefault, func(t *testing.T, w *testbed) {
 		g := gatekeeper{t, w}
 		g.admit("ada", grant.KindKey, grant.Operator, 0)
 		g.admit("auditor", grant.KindInvitation, grant.Reader, 0)
@@ -201,7 +201,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 func TestEveryRoleLosesItsStreams(t *testing.T) {
 	t.Parallel()
 	const valid, seconds = 20 * time.Second, 6 * time.Second
-	bubble(t, closedByDefault, func(t *testing.T, w *World) {
+	bubble(t, closedByDefault, func(t *testing.T, w *testbed) {
 		g := gatekeeper{t, w}
 		g.admit("carrier", grant.KindInvitation, grant.Agent, 0)
 		carrier := g.caller(fsmtest.Key("carrier"))
@@ -255,7 +255,7 @@ func TestEveryRoleLosesItsStreams(t *testing.T) {
 
 func TestLoginsWorkWithoutAQuorum(t *testing.T) {
 	t.Parallel()
-	bubble(t, closedByDefault, func(t *testing.T, w *World) {
+	bubble(t, closedByDefault, func(t *testing.T, w *testbed) {
 		g := gatekeeper{t, w}
 		g.admit("ada", grant.KindKey, grant.Operator, 0)
 		g.do(action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", g.admit("eve", grant.KindKey, grant.Reader, 0)))

@@ -1,15 +1,11 @@
 package sim
 
 import (
-	"cmp"
 	"fmt"
-	"maps"
-	"slices"
 	"sync"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
 // prefix identifies the first entries of a ledger.
@@ -18,16 +14,8 @@ type prefix struct {
 	root ledger.Hash
 }
 
-func prefixOf(c *checkpoint.Checkpoint) prefix { return prefix{c.Size, c.Root} }
-
+// String returns the size and the start of the root.
 func (p prefix) String() string { return fmt.Sprintf("%d entries with root %x", p.size, p.root[:4]) }
-
-// sortedPrefixes returns the members of a set, shortest first.
-func sortedPrefixes(set map[prefix]bool) []prefix {
-	return slices.SortedFunc(maps.Keys(set), func(a, b prefix) int {
-		return cmp.Or(cmp.Compare(a.size, b.size), slices.Compare(a.root[:], b.root[:]))
-	})
-}
 
 // rootTree links each root that any ledger has had to the root with one entry less. Forks are its branches. It compares
 // checkpoints after every node has pruned their hashes. It is safe for concurrent use.
@@ -73,12 +61,14 @@ func (t *rootTree) record(v ledger.View, day int64) {
 // relation says whether two prefixes belong to one ledger.
 type relation int
 
+// The relations. Without a recorded ledger that has the longer prefix, it is unknown.
 const (
 	relationUnknown relation = iota
 	relationOneLedger
 	relationForked
 )
 
+// relate compares two prefixes.
 func (t *rootTree) relate(a, b prefix) relation {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -122,3 +112,12 @@ func (a *Auditor) recordRoots(nodes []*Node) {
 		})
 	}
 }
+
+// isIn reports whether a ledger begins with the prefix.
+func (p prefix) isIn(v ledger.View) bool {
+	root, err := v.Root(p.size)
+	return err == nil && root == p.root
+}
+
+// Roots returns the tree that [Auditor.recordRoots] fills.
+func (a *Auditor) Roots() *rootTree { return &a.roots }

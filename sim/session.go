@@ -94,7 +94,7 @@ func (s *agentSession) sign(n int) []*proof {
 
 	for _, to := range s.steps[:min(n, len(s.steps), s.chain.Available())] {
 		if err := s.signStep(to); err != nil {
-			s.world.Auditor.valid.violated("session %s of %s cannot go on after the receipts that it got: %w",
+			s.world.Auditor.Violatedf(InvariantValid, "session %s of %s cannot go on after the receipts that it got: %w",
 				s.id, s.region, err)
 			break
 		}

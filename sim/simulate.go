@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"os"
-	"slices"
 	"sync"
 	"testing/synctest"
 	"time"
@@ -19,6 +18,7 @@ import (
 
 const (
 	progressInterval = 200 * time.Millisecond // real time
+	pollTime         = 20 * time.Millisecond  // virtual time between two updates of the progress
 	connectTime      = 2 * time.Second        // minimum time for nodes to connect once all regions are bootstrapped
 )
 
@@ -129,7 +129,7 @@ type run struct {
 	freeze   func(error)  // ends a run with [Plan.LeaveRunning], and never returns; otherwise nil
 	measure  *measures
 	work     *work
-	world    *World
+	world    *testbed
 	started  time.Time     // virtual
 	lasted   time.Duration // until every node had caught up
 	mu       sync.Mutex    // guards progress, which is read outside the bubble
@@ -174,10 +174,10 @@ func (r *run) inBubble(s shape) error {
 	var watch periodic.Task
 	defer watch.Stop()
 
-	watch.Start(pollInterval, func() time.Duration {
+	watch.Start(pollTime, func() time.Duration {
 		r.poll()
 		r.update(func(p *Progress) { p.Virtual = time.Since(r.started) })
-		return pollInterval
+		return pollTime
 	})
 
 	return s.simulate(ctx)
@@ -211,7 +211,7 @@ func (r *run) bootstrap(ctx context.Context) (err error) {
 		r.poll()
 		r.update(func(p *Progress) { p.NodesUp++ })
 	}
-	r.world, err = New(ctx, cfg)
+	r.world, err = startTestbed(ctx, cfg)
 	return err
 }
 
@@ -287,7 +287,7 @@ func (r *run) operate(ctx context.Context, work *work) error {
 	r.event("the workload begins")
 	r.sample()
 	r.update(func(p *Progress) { p.Phase = PhaseSafety })
-	err := r.world.Auditor.bounds.audit() // takes the baseline
+	err := r.world.Auditor.TakeBaseline()
 	if err == nil {
 		stopClients := r.startClients(ctx)
 		err = r.safety(ctx)
@@ -428,7 +428,7 @@ func (r *run) endFault(i int) error {
 func (r *run) liveness(ctx context.Context) error {
 	next := r.elapsed() + time.Second
 	const what = "everything committed to be attested and known to every node"
-	err := r.world.Auditor.progress.within(ctx, r.plan.Liveness, what, func() (bool, error) {
+	err := r.world.Auditor.AwaitProgress(ctx, r.plan.Liveness, what, func() (bool, error) {
 		if r.elapsed() >= next {
 			next += time.Second
 			r.sample()
@@ -486,19 +486,15 @@ func (r *run) sample() {
 }
 
 // running returns the number of running nodes.
-func (w *World) running() (count int) {
-	for _, r := range w.names {
+func (w *testbed) running() (count int) {
+	for _, r := range w.Regions() {
 		count += len(w.runningIn(r))
 	}
 	return count
 }
 
-func (w *World) runningIn(region string) []*Node {
-	return slices.DeleteFunc(slices.Clone(w.regions[region]), func(n *Node) bool { return n.Running() == nil })
-}
-
 // caughtUp reports whether all restarted nodes of honest regions are ready to serve.
-func (w *World) caughtUp() (bool, error) {
+func (w *testbed) caughtUp() (bool, error) {
 	for _, n := range w.All() {
 		if n.Running() == nil || n.starts < 2 {
 			continue
@@ -515,7 +511,7 @@ func (w *World) caughtUp() (bool, error) {
 	}
 
 	if w.cfg.prunes {
-		return w.Auditor.pruning.synced()
+		return w.Auditor.Synced()
 	}
 	return true, nil
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func (w *World) wantCertificate(t *testing.T, origin string) {
+func (w *testbed) wantCertificate(t *testing.T, origin string) {
 	t.Helper()
 	w.attested(t, 5*time.Minute, origin, w.submit(t, origin, 1))
 }
@@ -31,7 +31,7 @@ func prunedVoters(regions int) func(*Config) {
 
 // The only snapshot of a is certified by a alone, and the next certificate needs c.
 func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
-	bubble(t, prunedVoters(1), func(t *testing.T, w *World) {
+	bubble(t, prunedVoters(1), func(t *testing.T, w *testbed) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 		w.outliveATile(t, 6)
 
@@ -55,7 +55,7 @@ func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
 
 // All are honest. Region c is away for a week. Meanwhile d leaves, and a changes its keys.
 func TestARegionThatWasAwayDuringTwoChangesOfKeys(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 		noError(t, w.Nodes("c")[0].Stop())
 		w.outliveATile(t, 6)
@@ -72,7 +72,7 @@ func TestARegionThatWasAwayDuringTwoChangesOfKeys(t *testing.T) {
 func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 	for name, losesMirror := range map[string]bool{"b has its mirror": false, "b has only its votes": true} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+			bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 				w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 				noError(t, w.Nodes("c")[0].Stop())
 				w.outliveATile(t, 6)
@@ -101,7 +101,7 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 }
 
 // confirmStateAfterAlarm follows the runbook "A state is unverified".
-func (w *World) confirmStateAfterAlarm(t *testing.T, region, origin string) {
+func (w *testbed) confirmStateAfterAlarm(t *testing.T, region, origin string) {
 	t.Helper()
 	w.submit(t, origin, 1)
 	w.awaitUnproven(t, region, origin)
@@ -118,7 +118,7 @@ func (w *World) confirmStateAfterAlarm(t *testing.T, region, origin string) {
 
 // The operators choose the kept entries before a writes its next snapshot, and a offers only the latest one.
 func TestAPrunedRegionIsReadmittedWithALaterSnapshot(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 		keeps := w.kept(t, "a")
@@ -133,7 +133,7 @@ func TestAPrunedRegionIsReadmittedWithALaterSnapshot(t *testing.T) {
 // No signer of the snapshot of a still has its key, and the readmission ends all mirrors of a and all votes for it.
 // Besides a, only the set-aside mirrors know the state.
 func TestAPrunedRegionIsReadmittedAfterAllOthersChangedKeys(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 		keeps := w.kept(t, "a")
@@ -157,7 +157,7 @@ func TestAPrunedRegionIsReadmittedAfterAllOthersChangedKeys(t *testing.T) {
 // Region b has voted under the new keys, but a has no certificate under them. So b needs the old snapshot, for which a
 // and c can vouch.
 func TestARegionLosesItsMirrorAfterItsFirstVoteUnderNewKeys(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 		w.stopRegions(t, "a")
@@ -189,7 +189,7 @@ func TestARegionLosesItsMirrorAfterItsFirstVoteUnderNewKeys(t *testing.T) {
 // Region a has a certificate under the new keys, but can never write its snapshot: the state at a seal does not survive
 // a restart if entries follow it.
 func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
-	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 
@@ -216,7 +216,7 @@ func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
 func TestImportedMirrorsSurviveChangesOfKeysAndAReadmission(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, prunedVoters(4), func(t *testing.T, w *World) {
+	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 
@@ -250,7 +250,7 @@ func TestImportedMirrorsSurviveChangesOfKeysAndAReadmission(t *testing.T) {
 	})
 }
 
-func (w *World) stopRegions(t *testing.T, regions ...string) {
+func (w *testbed) stopRegions(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, name := range regions {
 		for _, n := range w.Nodes(name) {
@@ -259,20 +259,20 @@ func (w *World) stopRegions(t *testing.T, regions ...string) {
 	}
 }
 
-func (w *World) startRegions(t *testing.T, regions ...string) {
+func (w *testbed) startRegions(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, name := range regions {
 		noError(t, start(w.Nodes(name)))
 	}
 }
 
-func (w *World) changeKeys(t *testing.T, region string) {
+func (w *testbed) changeKeys(t *testing.T, region string) {
 	t.Helper()
 	w.agree(t, func(d *federation.Document) { w.newKeys(t, d, region) })
 }
 
 // awaitHandover waits until regions have adopted the latest document and taken over the locks.
-func (w *World) awaitHandover(t *testing.T, regions ...string) {
+func (w *testbed) awaitHandover(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, name := range regions {
 		w.within(t, 5*time.Minute, name+" to finish the handover", func() bool { return w.votes(name) })
@@ -280,7 +280,7 @@ func (w *World) awaitHandover(t *testing.T, regions ...string) {
 }
 
 // awaitVoteForA waits until a region has voted for a under the latest document.
-func (w *World) awaitVoteForA(t *testing.T, region string) {
+func (w *testbed) awaitVoteForA(t *testing.T, region string) {
 	t.Helper()
 	w.within(t, 2*time.Minute, region+" to vote for a", func() (voted bool) {
 		noError(t, w.Nodes(region)[0].read(func(v *fsm.View) error {
@@ -294,7 +294,7 @@ func (w *World) awaitVoteForA(t *testing.T, region string) {
 	})
 }
 
-func (w *World) wantMirrorsOfASetAside(t *testing.T, regions ...string) {
+func (w *testbed) wantMirrorsOfASetAside(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, name := range regions {
 		status, err := w.Nodes(name)[0].Running().Status()
@@ -306,7 +306,7 @@ func (w *World) wantMirrorsOfASetAside(t *testing.T, regions ...string) {
 }
 
 // wantSnapshotOfAUnder checks which version of the document the latest snapshot of a's voter names.
-func (w *World) wantSnapshotOfAUnder(t *testing.T, version int64) {
+func (w *testbed) wantSnapshotOfAUnder(t *testing.T, version int64) {
 	t.Helper()
 	state := filepath.Join(w.Nodes("a")[0].dir, datadir.FolderState)
 	list, err := snapshots.NewDir(snapshots.PathOf(state)).List()

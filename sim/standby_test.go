@@ -15,7 +15,7 @@ const manyRegions = 18
 func TestAVoterThatStoodByTakesOver(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *Config) { c.Regions = manyRegions }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Regions = manyRegions }, func(t *testing.T, w *testbed) {
 		names := w.Regions()
 		standing := func() (standing, following int) {
 			for _, n := range w.All() {

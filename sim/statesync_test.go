@@ -32,7 +32,7 @@ func pruningRegions(regions int) func(*Config) {
 }
 
 // outliveATile appends a tile of entries in region a, and lets days pass in which its voter must prune them.
-func (w *World) outliveATile(t *testing.T, days int) {
+func (w *testbed) outliveATile(t *testing.T, days int) {
 	t.Helper()
 	var proofs [][]byte
 	for i := range ledger.TileWidth {
@@ -55,9 +55,9 @@ func (w *World) outliveATile(t *testing.T, days int) {
 }
 
 // wantAllPrunedWithoutAlarm checks every running replica of region a's ledger.
-func (w *World) wantAllPrunedWithoutAlarm(t *testing.T) {
+func (w *testbed) wantAllPrunedWithoutAlarm(t *testing.T) {
 	t.Helper()
-	noError(t, w.Auditor.eachLedger("a", func(n *Node, v *fsm.View) error {
+	noError(t, w.eachLedger("a", func(n *Node, v *fsm.View) error {
 		first, err := v.Ledger().First()
 		if first == 0 {
 			t.Errorf("%s has the ledger of a from entry 0 on, want it pruned", n.Name())
@@ -65,10 +65,8 @@ func (w *World) wantAllPrunedWithoutAlarm(t *testing.T) {
 		return err
 	}))
 
-	w.Auditor.mu.Lock()
-	defer w.Auditor.mu.Unlock()
-	if len(w.Auditor.raised) > 0 {
-		t.Errorf("got the alarms %+v, want none", w.Auditor.raised)
+	if len(w.Auditor.Raised()) > 0 {
+		t.Errorf("got the alarms %+v, want none", w.Auditor.Raised())
 	}
 }
 
@@ -78,7 +76,7 @@ func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
 
 	for _, days := range []int{6, 30} {
 		t.Run(fmt.Sprint(days, " days"), func(t *testing.T) {
-			bubble(t, pruningRegions(4), func(t *testing.T, w *World) {
+			bubble(t, pruningRegions(4), func(t *testing.T, w *testbed) {
 				w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
 				member := w.Nodes("a")[1]
 				away := append([]*Node{member}, w.Nodes("d")...)
@@ -113,7 +111,7 @@ func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
 
 // confirmAfterAlarm follows the runbook "A region needs a confirmation". The operators of a region wait for the alarm
 // about an origin, and confirm the certificate that a third region reports.
-func (w *World) confirmAfterAlarm(t *testing.T, region, origin, informant string) {
+func (w *testbed) confirmAfterAlarm(t *testing.T, region, origin, informant string) {
 	t.Helper()
 	w.awaitUnproven(t, region, origin)
 
@@ -128,7 +126,7 @@ func (w *World) confirmAfterAlarm(t *testing.T, region, origin, informant string
 }
 
 // statusOf returns what the leader of a region reports about an origin.
-func (w *World) statusOf(t *testing.T, region, origin string) wire.RegionStatus {
+func (w *testbed) statusOf(t *testing.T, region, origin string) wire.RegionStatus {
 	t.Helper()
 	status, err := w.Leader(region).Running().Status()
 	noError(t, err)
@@ -136,18 +134,15 @@ func (w *World) statusOf(t *testing.T, region, origin string) wire.RegionStatus 
 	return status.Regions[i]
 }
 
-func (w *World) awaitUnproven(t *testing.T, region, origin string) {
+func (w *testbed) awaitUnproven(t *testing.T, region, origin string) {
 	t.Helper()
 	w.within(t, 2*time.Minute, "the alarm that the ledger is unproven", func() bool {
-		w.Auditor.mu.Lock()
-		defer w.Auditor.mu.Unlock()
-		_, raised := w.Auditor.raised[accusation{attest.AlarmUnproven, region, origin}]
-		return raised
+		return w.alarm(attest.AlarmUnproven, region, origin) != nil
 	})
 }
 
 // confirm completes and submits the data of region.confirm, and forgets the alarms that have asked for it.
-func (w *World) confirm(t *testing.T, region, origin string, data map[string]any) {
+func (w *testbed) confirm(t *testing.T, region, origin string, data map[string]any) {
 	t.Helper()
 	data["region"] = region
 	data["origin"] = origin
@@ -159,17 +154,15 @@ func (w *World) confirm(t *testing.T, region, origin string, data map[string]any
 	})
 	noError(t, refusal(w.Leader(region).submit(t.Context(), proof)))
 
-	w.Auditor.mu.Lock()
-	defer w.Auditor.mu.Unlock()
-	delete(w.Auditor.raised, accusation{attest.AlarmUnproven, region, origin})
-	delete(w.Auditor.raised, accusation{attest.AlarmRefused, origin, region})
+	w.Auditor.Excuse(attest.AlarmUnproven, region, origin)
+	w.Auditor.Excuse(attest.AlarmRefused, origin, region)
 }
 
 // In each case, no certificate is possible without the new region, so it must start from an earlier snapshot.
 func TestARegionJoinsAPrunedFederation(t *testing.T) {
 	for _, regions := range []int{1, 2} {
 		t.Run(fmt.Sprint("of ", regions), func(t *testing.T) {
-			bubble(t, pruningRegions(regions), func(t *testing.T, w *World) {
+			bubble(t, pruningRegions(regions), func(t *testing.T, w *testbed) {
 				w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 				w.outliveATile(t, 6)
 
@@ -191,14 +184,14 @@ func TestAMemberReturnsToANewVoterThatHasPruned(t *testing.T) {
 		pruningRegions(1)(c)
 		c.Members = 2
 	}
-	bubble(t, twoMembers, func(t *testing.T, w *World) {
+	bubble(t, twoMembers, func(t *testing.T, w *testbed) {
 		founder, heir, member := w.Nodes("a")[0], w.Nodes("a")[1], w.Nodes("a")[2]
 		w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
 		noError(t, member.Stop())
 
 		noError(t, refusal(founder.submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.key))))
 		w.quiet(t, 20*time.Second)
-		(&grown{World: w, t: t, founder: founder, later: []*Node{heir}}).stopFounder()
+		(&grown{testbed: w, t: t, founder: founder, later: []*Node{heir}}).stopFounder()
 		w.outliveATile(t, 6)
 
 		noError(t, start([]*Node{member}))

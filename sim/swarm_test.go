@@ -110,7 +110,7 @@ func TestAByzantineRegionMayStopItsMembers(t *testing.T) {
 
 // TestAnEclipseWithoutAVictimIsLeftOut: the only member of a region cannot surround itself.
 func TestAnEclipseWithoutAVictimIsLeftOut(t *testing.T) {
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
 		fault, err := NewFault(FaultConfig{Kind: "eclipse"})
 		if err != nil {
 			t.Fatal(err)

@@ -24,7 +24,7 @@ import (
 
 // removeAndSteal removes a bootstrap voter. Its thief then serves the true ledger as the voter had it, and says that it
 // is current. The thief uses only the node's key.
-func (w *World) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
+func (w *testbed) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 	t.Helper()
 	m, err := w.readAs(thief, thief.Region, w.Voters(thief.Region))
 	if err != nil {
@@ -59,7 +59,7 @@ func (w *World) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 }
 
 // readAs reads a region's whole ledger with a node's key.
-func (w *World) readAs(n *Node, region string, from []*Node) (*fsm.Machine, error) {
+func (w *testbed) readAs(n *Node, region string, from []*Node) (*fsm.Machine, error) {
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: region, Own: w.Fed.Document})
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (w *World) readAs(n *Node, region string, from []*Node) (*fsm.Machine, erro
 }
 
 // rollingRestart restarts the other voters of the thief's region one after the other, as an upgrade does.
-func (w *World) rollingRestart(t *testing.T, thief *Node) {
+func (w *testbed) rollingRestart(t *testing.T, thief *Node) {
 	for _, n := range w.Voters(thief.Region) {
 		if n == thief {
 			continue
@@ -116,7 +116,7 @@ func TestARemovedFounderCannotStopCertificates(t *testing.T) {
 
 	for _, seed := range []uint64{3} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble(t, func(c *Config) { c.Voters, c.Seed = 5, seed }, func(t *testing.T, w *World) {
+			bubble(t, func(c *Config) { c.Voters, c.Seed = 5, seed }, func(t *testing.T, w *testbed) {
 				w.attested(t, 20*time.Second, "a", w.submit(t, "a", 3))
 				thief := w.Voters("a")[slices.IndexFunc(w.Voters("a"), func(n *Node) bool { return n != w.Leader("a") })]
 				defer w.removeAndSteal(t, thief)()

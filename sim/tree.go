@@ -302,7 +302,7 @@ func (t *tree) bootstrap(ctx context.Context, b *branch) error {
 			cfg.HTTP = node.HTTPInMemory
 		}
 		if n.Votes && b.parent != nil && b.parent.alive {
-			number := slices.Index(n.world.names, n.Region)
+			number := slices.Index(n.World().Regions(), n.Region)
 			draw := rand.New(rand.NewPCG(b.plan.Config.Seed, uint64(number))) //nolint:gosec // not a secret
 			opens := time.Duration(draw.Int64N(int64(anchor.IntervalDefault)))
 			cfg.Parent.Transport = &uplink{tree: t, child: b, region: n.Region, opens: opens}
@@ -321,18 +321,11 @@ func (t *tree) bootstrap(ctx context.Context, b *branch) error {
 
 // shareBounds makes one auditor check the memory of the process, since all federations share it.
 func (t *tree) shareBounds() {
+	var auditors []*Auditor
 	for _, b := range t.live {
-		b.world.Auditor.bounds.measure = nil
+		auditors = append(auditors, b.world.Auditor)
 	}
-	t.live[0].world.Auditor.bounds.measure = func() (all size) {
-		for _, b := range t.live {
-			s := b.world.Auditor.bounds.measureWorld()
-			s.entries += all.entries
-			s.queueBytes = max(s.queueBytes, all.queueBytes)
-			all = s
-		}
-		return all
-	}
+	ShareBounds(auditors)
 }
 
 // register makes the operator of the parent's region register the federation.

@@ -47,16 +47,10 @@ type hop struct {
 // region.
 func (t *tree) reachRoot(ctx context.Context) error {
 	root := t.all[0].world.Auditor
-	promised := func(name string) *invariantBase {
-		p := &invariantBase{name: name, auditor: root}
-		root.ofTree = append(root.ofTree, p)
-		return p
-	}
-
-	reaches := promised(InvariantRoot)
-	bundles := promised(InvariantRootBundles)
+	reaches := root.Add(InvariantRoot)
+	bundles := root.Add(InvariantRootBundles)
 	if leaf := t.all[len(t.all)-1]; leaf.alive {
-		if err := t.forkLeaf(ctx, promised(InvariantFork), leaf); err != nil {
+		if err := t.forkLeaf(ctx, root.Add(InvariantFork), leaf); err != nil {
 			return err
 		}
 	}
@@ -65,7 +59,7 @@ func (t *tree) reachRoot(ctx context.Context) error {
 		for region, proofs := range b.proofs() {
 			var hops []hop
 			for _, p := range proofs {
-				reaches.checks.Add(1)
+				reaches.Checked()
 				what := fmt.Sprintf("entry %d of %s/%s to reach the root", p.index, b.name, region)
 				reached := func() bool {
 					hops = b.climb(region, p.index)
@@ -104,7 +98,7 @@ func (t *tree) await(ctx context.Context, p *invariantBase, what string, holds f
 // laggards names the first regions that have certified more than they have anchored, with what their leaders say.
 func (t *tree) laggards() (text string) {
 	for _, b := range t.live[1:] {
-		for _, region := range b.world.names {
+		for _, region := range b.world.Regions() {
 			certified := b.world.Auditor.Certified(region)
 			leader := b.world.Leader(region)
 			const textBytesMax = 1000
@@ -122,7 +116,7 @@ func (t *tree) laggards() (text string) {
 // scan finds the new anchors in the ledgers of the parents.
 func (t *tree) scan() (err error) {
 	for _, b := range t.live {
-		for _, region := range b.world.names {
+		for _, region := range b.world.Regions() {
 			if b.depth < leafDepth && err == nil {
 				err = b.world.Voters(region)[0].read(func(v *fsm.View) error {
 					return t.scanLedger(b, region, v.Ledger())
@@ -164,7 +158,7 @@ func (b *branch) proofs() map[string][]timedProof {
 	if !b.alive {
 		for region, r := range b.record.Regions {
 			all[region] = []timedProof{
-				{acknowledged: acknowledged{index: r.Sample.Index}, submitted: b.started.Add(r.SampleAt)},
+				{index: r.Sample.Index, submitted: b.started.Add(r.SampleAt)},
 			}
 		}
 		return all
@@ -231,7 +225,7 @@ func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 	}
 	root := hops[0]
 	last := hops[len(hops)-1]
-	top, _ := root.world.Auditor.contradiction.of(root.region, root.size)
+	top, _ := root.world.Auditor.Certificate(root.region, root.size)
 	bundle := &certificate.Bundle{Certificate: top.note, Anchors: chain[:len(chain)-1], Entry: chain[len(chain)-1]}
 	text, err := bundle.Marshal()
 	if err != nil {
@@ -243,7 +237,7 @@ func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 		expected += " > " + h.name + " > " + h.fed.Document.Origin(h.region)
 	}
 
-	p.checks.Add(1)
+	p.Checked()
 	if v := certificate.VerifyBundleOf(text, root.fed.Document, expected); v.Err() != nil {
 		p.violated("a bundle of %s/%s does not verify: %w", last.name, last.region, v.Err())
 		return errDecided
@@ -267,19 +261,19 @@ func (b *branch) sendAnchor(
 
 // forkLeaf lets a thief with all keys of a leaf rewrite the last anchored entry of a region. A quorum signs the fork,
 // at the anchored size and at a larger one. The parent must refuse both as forks, and then accept the true ledger.
-func (t *tree) forkLeaf(ctx context.Context, invariant *invariantBase, leaf *branch) error {
+func (t *tree) forkLeaf(ctx context.Context, forks *invariantBase, leaf *branch) error {
 	// The thief waits until a whole ledger is anchored, so that no honest anchor can overtake the forged one.
 	whole := func(region string) bool {
 		return slices.ContainsFunc(leaf.anchors[region], func(a anchored) bool {
 			return a.size == leaf.world.Auditor.ledgerSize(region)
 		})
 	}
-	anyWhole := func() bool { return slices.ContainsFunc(leaf.world.names, whole) }
-	if err := t.await(ctx, invariant, "an anchor of a whole ledger of "+leaf.name, anyWhole); err != nil {
+	anyWhole := func() bool { return slices.ContainsFunc(leaf.world.Regions(), whole) }
+	if err := t.await(ctx, forks, "an anchor of a whole ledger of "+leaf.name, anyWhole); err != nil {
 		return err
 	}
 
-	region := leaf.world.names[max(0, slices.IndexFunc(leaf.world.names, whole))]
+	region := leaf.world.Regions()[max(0, slices.IndexFunc(leaf.world.Regions(), whole))]
 	size := leaf.world.Auditor.ledgerSize(region)
 	thief := fsmtest.AsChild(leaf.name, leaf.fed)
 	for i := range size {
@@ -302,9 +296,9 @@ func (t *tree) forkLeaf(ctx context.Context, invariant *invariantBase, leaf *bra
 			return err
 		}
 
-		invariant.checks.Add(1)
+		forks.Checked()
 		if o.Receipt.Reason != fsm.ReasonAnchorNotExtending {
-			invariant.violated("%s answered a fork of %s/%s at %d entries with %v %s",
+			forks.violated("%s answered a fork of %s/%s at %d entries with %v %s",
 				leaf.parent.name, leaf.name, region, forked, o.Receipt.Code, o.Receipt.Reason)
 			return errDecided
 		}
@@ -315,12 +309,12 @@ func (t *tree) forkLeaf(ctx context.Context, invariant *invariantBase, leaf *bra
 		return err
 	}
 
-	invariant.checks.Add(1)
+	forks.Checked()
 	anchoredAgain := func() bool {
 		anchors := leaf.anchors[region]
 		return anchors[len(anchors)-1].size > r.Index
 	}
-	if err := t.await(ctx, invariant, "an honest anchor after the fork", anchoredAgain); err != nil {
+	if err := t.await(ctx, forks, "an honest anchor after the fork", anchoredAgain); err != nil {
 		return err
 	}
 

@@ -95,7 +95,7 @@ func (b *branch) makeRecord() error {
 		err = leader.read(func(v *fsm.View) (err error) {
 			r.Sample, err = certificate.Include(v.Ledger(), sample.index, sizes[len(sizes)-1])
 			for i := 0; i < len(sizes) && err == nil; i++ {
-				c, _ := b.world.Auditor.contradiction.of(region, sizes[i])
+				c, _ := b.world.Auditor.Certificate(region, sizes[i])
 				at, _ := b.measure.attestedAt(region, sizes[i]-1)
 				r.Certificates = append(r.Certificates, certificateRecord{
 					Note: string(c.note),

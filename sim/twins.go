@@ -89,8 +89,8 @@ type twinsRun struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	setup  twinSetup
-	world  *World
-	parent *World // may be nil
+	world  *testbed
+	parent *testbed // may be nil
 	checks *twinChecks
 	result *TwinsResult
 
@@ -118,7 +118,7 @@ func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error
 	}
 	defer r.report()
 
-	r.proxy = newTwinProxy(r.world, r.copies[0])
+	r.proxy = newTwinProxy(r.world.World, r.copies[0])
 	for _, liar := range r.setup.liars {
 		r.world.MakeByzantine(liar).proxy.Store(r.proxy)
 	}
@@ -156,7 +156,7 @@ func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error
 // keep a backup of each version.
 func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 	if r.setup.hasParent {
-		r.parent, err = New(r.ctx, Config{
+		r.parent, err = startTestbed(r.ctx, Config{
 			Regions: 1, Voters: 1, Seed: 1, Dir: filepath.Join(dir, "parent"), Logger: logger,
 			Change:    func(d *federation.Document) { d.Name = "parent" },
 			configure: func(_ *Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory },
@@ -166,7 +166,7 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 		}
 	}
 
-	r.world, err = New(r.ctx, Config{
+	r.world, err = startTestbed(r.ctx, Config{
 		Regions: r.setup.founders, Voters: r.setup.voters, Members: r.setup.members, Dir: dir, Logger: logger,
 		Change:     func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
 		configure:  r.configure,
@@ -177,7 +177,7 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 		return err
 	}
 
-	r.world.Auditor.bounds.measure = nil // it would count the copies as growth
+	r.world.Auditor.IgnoreBounds() // it would count the copies as growth
 	r.agent = r.world.newAgent("agent-of-the-liars")
 	original := &twin{net: r.world.net}
 	r.copies = []*twin{original}
@@ -191,7 +191,7 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 				return err
 			}
 		}
-		if len(r.world.names) == r.setup.regions {
+		if len(r.world.Regions()) == r.setup.regions {
 			return r.registerWithParent()
 		}
 
@@ -248,7 +248,7 @@ func (r *twinsRun) close() (err error) {
 	for _, t := range r.copies {
 		_ = t.stop()
 	}
-	for _, w := range []*World{r.world, r.parent} {
+	for _, w := range []*testbed{r.world, r.parent} {
 		if w != nil {
 			err = errors.Join(err, w.Close())
 		}
@@ -262,7 +262,7 @@ func (r *twinsRun) close() (err error) {
 func (r *twinsRun) lies(region string) bool { return slices.Contains(r.setup.liars, region) }
 
 // honest returns the honest regions of the active document.
-func (r *twinsRun) honest() []string { return slices.DeleteFunc(slices.Clone(r.world.names), r.lies) }
+func (r *twinsRun) honest() []string { return slices.DeleteFunc(r.world.Regions(), r.lies) }
 
 // sleep needs no error: only close ends the context.
 func (r *twinsRun) sleep(d time.Duration) { _ = periodic.Sleep(r.ctx, d) }
@@ -319,13 +319,11 @@ func (r *twinsRun) report() {
 		r.checks.violated(v.Invariant, "%v", v.Err)
 	}
 
-	auditor.mu.Lock()
-	for alarm := range auditor.raised {
-		if r.lies(alarm.about) {
-			r.reach("alarm: " + string(alarm.kind))
+	for _, alarm := range auditor.Raised() {
+		if r.lies(alarm.About) {
+			r.reach("alarm: " + string(alarm.Kind))
 		}
 	}
-	auditor.mu.Unlock()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()

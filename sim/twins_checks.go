@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -67,10 +68,10 @@ func newTwinChecks(run *twinsRun) *twinChecks {
 }
 
 // violated adds the first violation of an invariant to the result. Each later check would find it again.
-func (c *twinChecks) violated(invariant, format string, args ...any) {
+func (c *twinChecks) violated(name, format string, args ...any) {
 	result := c.run.result
-	if !slices.ContainsFunc(result.Violations, func(v TwinsViolation) bool { return v.Invariant == invariant }) {
-		result.Violations = append(result.Violations, TwinsViolation{invariant, fmt.Sprintf(format, args...)})
+	if !slices.ContainsFunc(result.Violations, func(v TwinsViolation) bool { return v.Invariant == name }) {
+		result.Violations = append(result.Violations, TwinsViolation{name, fmt.Sprintf(format, args...)})
 	}
 }
 
@@ -106,7 +107,7 @@ func (c *twinChecks) watch(n *Node, cfg *node.Config) {
 }
 
 func (c *twinChecks) sawCertificate(n *Node, note []byte, point *checkpoint.Checkpoint) {
-	doc := n.world.documentOf(note)
+	doc := c.run.world.documentOf(note)
 
 	// Under an early version, the liars alone may be a quorum. Nothing is guaranteed about such certificates.
 	liars := slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return !c.run.lies(name) })
@@ -124,7 +125,7 @@ func (c *twinChecks) sawCertificate(n *Node, note []byte, point *checkpoint.Chec
 	if _, _, err := certificate.Verify(note, doc); err == nil {
 		addPrefix(c.signed, key, point)
 	} else if !c.run.lies(n.Region) {
-		n.world.Auditor.contradiction.violated("%s accepted an invalid certificate: %w", n.Name(), err)
+		c.run.world.Auditor.Violatedf(InvariantContradiction, "%s accepted an invalid certificate: %w", n.Name(), err)
 	}
 }
 
@@ -160,7 +161,7 @@ func (c *twinChecks) safety() {
 		if !n.Votes || n.Running() == nil {
 			continue
 		}
-		for region := range w.regions {
+		for _, region := range w.AllRegions() {
 			if region != n.Region {
 				c.checkMirrorStart(n, region, signed)
 				c.checkRetention(mirrorKey{n, region})
@@ -170,27 +171,27 @@ func (c *twinChecks) safety() {
 }
 
 // requireOneLedger reports a violation unless two prefixes are known to belong to one ledger.
-func (c *twinChecks) requireOneLedger(invariant string, a, b prefix, what string) {
-	switch c.run.world.Auditor.roots.relate(a, b) {
+func (c *twinChecks) requireOneLedger(name string, a, b prefix, what string) {
+	switch c.run.world.Auditor.Roots().relate(a, b) {
 	case relationOneLedger:
 	case relationForked:
-		c.violated(invariant, "%s: %v and %v are different ledgers", what, a, b)
+		c.violated(name, "%s: %v and %v are different ledgers", what, a, b)
 	case relationUnknown:
-		c.violated(invariant, "%s: no ledger was seen that compares %v with %v", what, a, b)
+		c.violated(name, "%s: no ledger was seen that compares %v with %v", what, a, b)
 	}
 }
 
 // checkOneLedger checks that each checkpoint of a signer extends the next shorter one. Checking cosignatures finds a
 // region that breaks its lock long before a quorum does.
 func (c *twinChecks) checkOneLedger(key signing, sorted []prefix) {
-	invariant := InvariantCosignatures
+	name := InvariantCosignatures
 	if key.signer == byQuorum {
-		invariant = InvariantContradiction
+		name = InvariantContradiction
 	}
 
 	what := key.signer + " signed two checkpoints of " + key.origin
 	for i := 1; i < len(sorted); i++ {
-		c.requireOneLedger(invariant, sorted[i-1], sorted[i], what)
+		c.requireOneLedger(name, sorted[i-1], sorted[i], what)
 	}
 }
 
@@ -201,14 +202,14 @@ func (c *twinChecks) checkKeeps(signed map[signing][]prefix) {
 	liar := c.run.setup.liars[0]
 
 	for version := int64(2); version <= w.Fed.Document.Version; version++ {
-		region, listed := w.documents[version].Region(liar)
+		region, listed := w.Document(version).Region(liar)
 		if !listed || region.Generation != version || region.Keeps.Entries == 0 {
 			continue
 		}
 
 		kept := prefix{region.Keeps.Entries, region.Keeps.Root}
-		before := signing{w.documents[version-1].Origin(liar), byQuorum}
-		after := w.documents[version].Origin(liar)
+		before := signing{w.Document(version - 1).Origin(liar), byQuorum}
+		after := w.Document(version).Origin(liar)
 		for key, list := range signed {
 			if key != before && key.origin != after {
 				continue
@@ -254,10 +255,10 @@ func (c *twinChecks) checkMirrorStart(n *Node, region string, signed map[signing
 // checkRetention checks that a voter still has the certified entries that its mirror had, unless they are older than
 // it keeps entries. They may be anywhere on its disk.
 func (c *twinChecks) checkRetention(key mirrorKey) {
-	world := c.run.world
+	bed := c.run.world
 	keepDays := int64(c.run.setup.keepDays)
 	missing := slices.DeleteFunc(slices.Clone(c.holdings[key]), func(h holding) bool {
-		return keepDays > 0 && world.days.Load()-h.day >= keepDays
+		return keepDays > 0 && bed.days.Load()-h.day >= keepDays
 	})
 
 	key.holder.readMirror(key.region, func(v *fsm.View) {
@@ -268,12 +269,7 @@ func (c *twinChecks) checkRetention(key mirrorKey) {
 		return
 	}
 
-	disk := key.holder.disk
-	disk.mu.Lock()
-	stores := slices.Collect(maps.Values(disk.states))
-	disk.mu.Unlock()
-
-	for _, st := range stores {
+	for _, st := range key.holder.DurableStates() {
 		if st != nil {
 			missing = slices.DeleteFunc(missing, func(h holding) bool { return h.isIn(ledger.View{Reader: st}) })
 		}
@@ -281,18 +277,13 @@ func (c *twinChecks) checkRetention(key mirrorKey) {
 	if len(missing) > 0 {
 		lost := missing[0]
 		c.violated(InvariantRetention, "%s has deleted some of the certified entries %d to %d of %s after %d days",
-			key.holder.Name(), lost.first, lost.end.size-1, key.region, world.days.Load()-lost.day)
+			key.holder.Name(), lost.first, lost.end.size-1, key.region, bed.days.Load()-lost.day)
 	}
 }
 
 func (h holding) isIn(v ledger.View) bool {
 	first, err := v.First()
 	return err == nil && first <= h.first && h.end.isIn(v)
-}
-
-func (p prefix) isIn(v ledger.View) bool {
-	root, err := v.Root(p.size)
-	return err == nil && root == p.root
 }
 
 // addHolding records the entries of a mirror that the node has learned to be certified since the last call.
@@ -318,7 +309,7 @@ func (c *twinChecks) addHolding(key mirrorKey, mirror ledger.View) {
 		}
 
 		if oldest, err := mirror.Root(first + 1); err == nil {
-			day := c.run.world.Auditor.roots.dayOf(oldest)
+			day := c.run.world.Auditor.Roots().dayOf(oldest)
 			c.holdings[key] = append(c.holdings[key], holding{first, end, day})
 		}
 		return
@@ -390,4 +381,13 @@ func (c *twinChecks) lacks(region string, index int64) string {
 		return fmt.Sprintf("entry %d of %s is not anchored in the parent: %s", index, region, status.Parent.Error)
 	}
 	return ""
+}
+
+func prefixOf(c *checkpoint.Checkpoint) prefix { return prefix{c.Size, c.Root} }
+
+// sortedPrefixes returns the members of a set, shortest first.
+func sortedPrefixes(set map[prefix]bool) []prefix {
+	return slices.SortedFunc(maps.Keys(set), func(a, b prefix) int {
+		return cmp.Or(cmp.Compare(a.size, b.size), slices.Compare(a.root[:], b.root[:]))
+	})
 }

@@ -46,7 +46,6 @@ func (t *twin) leaders() []*Node {
 func (w *World) clone(from *twin) (*twin, error) {
 	// Once all other goroutines are blocked, nothing changes the disks until this one blocks too.
 	synctest.Wait()
-	w.Auditor.recordRoots(from.voters)
 
 	dir, err := os.MkdirTemp(w.cfg.Dir, "twin")
 	if err != nil {
@@ -136,6 +135,7 @@ type twinRoute struct {
 	streams []network.Stream // on which serves sends
 }
 
+// newTwinProxy returns a proxy that shows the original to every region.
 func newTwinProxy(w *World, original *twin) *twinProxy {
 	return &twinProxy{world: w, original: original, greeter: original, routes: map[string]*twinRoute{}}
 }
@@ -170,12 +170,14 @@ func (p *twinProxy) connect(region string, serves, signs *twin) {
 	}
 }
 
+// setFresh chooses the twin that a region sees once it asks for entry 0.
 func (p *twinProxy) setFresh(t *twin) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.fresh = t
 }
 
+// setGreeter chooses the twin that responds to handshakes, and so tells who the voters are.
 func (p *twinProxy) setGreeter(t *twin) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -263,16 +265,6 @@ func (p *twinProxy) dial(ctx context.Context, voter, to *Node, proto protocol.ID
 		return nil, errNotRunning
 	}
 	return host.NewStream(ctx, to.ID, proto)
-}
-
-// readMirror calls fn with a voter's mirror of a region, if it is running and has one.
-func (n *Node) readMirror(region string, fn func(*fsm.View)) {
-	if up := n.Running(); up != nil {
-		_ = up.ReadMirror(region, func(v *fsm.View) error {
-			fn(v)
-			return nil
-		})
-	}
 }
 
 func (n *Node) hasEmptyMirror(region string) (empty bool) {

@@ -25,7 +25,7 @@ func (r *twinsRun) honestNodes() []*Node {
 
 // join adds a region to the federation.
 func (r *twinsRun) join(twinStep) error {
-	used := len(r.world.regions)
+	used := len(r.world.AllRegions())
 	if used == len(regionLetters) {
 		return nil
 	}
@@ -49,7 +49,7 @@ func (r *twinsRun) join(twinStep) error {
 
 // leave removes an honest region, unless the others would be too few to tolerate the liars.
 func (r *twinsRun) leave(step twinStep) error {
-	tolerated := federation.FaultsTolerated(len(r.world.names) - 1)
+	tolerated := federation.FaultsTolerated(len(r.world.Regions()) - 1)
 	if !slices.Contains(r.honest(), step.name) || tolerated < len(r.setup.liars) {
 		return nil
 	}
@@ -62,13 +62,13 @@ func (r *twinsRun) leave(step twinStep) error {
 
 	r.reach("a region left")
 	r.checks.safety()
-	r.world.names = slices.DeleteFunc(r.world.names, func(name string) bool { return name == step.name })
+	r.world.DropRegion(step.name)
 	return r.stopRegion(step.name)
 }
 
 // rekey gives a region new keys.
 func (r *twinsRun) rekey(step twinStep) error {
-	if !slices.Contains(r.world.names, step.name) {
+	if !slices.Contains(r.world.Regions(), step.name) {
 		return nil
 	}
 
@@ -118,16 +118,14 @@ func (r *twinsRun) request(next *federation.Document, success string) error {
 // propose makes the operators of all regions approve a document, and reports whether the honest regions that can be
 // reached have adopted it. If that needs the others, they come back.
 func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool, error) {
-	world := r.world
-	active := world.Fed.Document
-	world.documentsMu.Lock()
-	world.documents[next.Version] = next
-	world.documentsMu.Unlock()
+	bed := r.world
+	active := bed.Fed.Document
+	bed.AddDocument(next)
 
 	approved := map[string]bool{}
 	adopted := func() bool {
-		for _, region := range world.names {
-			leader := world.Leader(region)
+		for _, region := range bed.Regions() {
+			leader := bed.Leader(region)
 			if !approved[region] && leader != nil && leader.Running().Document().Version == active.Version {
 				approved[region] = r.approve(leader, active, next) == nil
 			}
@@ -144,9 +142,7 @@ func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool
 		return false, nil
 	}
 
-	world.documentsMu.Lock()
-	world.Fed.Document = next
-	world.documentsMu.Unlock()
+	bed.ActivateDocument(next)
 	return true, nil
 }
 
@@ -250,7 +246,7 @@ func (r *twinsRun) heal(twinStep) error {
 // days lets days pass. The honest regions write on each of them, and prune at its end. The parent's clock stays,
 // because anchors carry the true time.
 func (r *twinsRun) days(step twinStep) error {
-	world := r.world
+	bed := r.world
 	r.fillTile()
 
 	for range step.numbers[0] {
@@ -261,14 +257,14 @@ func (r *twinsRun) days(step twinStep) error {
 
 		// The auditor needs every entry and root before it is pruned.
 		r.checks.safety()
-		if err := world.Auditor.reexecution.keepUp(); err != nil {
+		if err := bed.Auditor.KeepUp(); err != nil {
 			return err
 		}
 		r.prune(r.honestNodes())
 		r.checks.safety()
 
-		world.days.Add(1)
-		world.leap(24 * time.Hour)
+		bed.days.Add(1)
+		bed.leap(24 * time.Hour)
 		for _, t := range r.copies[1:] {
 			for _, n := range t.voters {
 				skewClock(&n.machine, 24*time.Hour)
@@ -276,7 +272,7 @@ func (r *twinsRun) days(step twinStep) error {
 		}
 	}
 
-	if slices.ContainsFunc(r.honestNodes(), (*Node).hasPruned) {
+	if slices.ContainsFunc(r.honestNodes(), hasPruned) {
 		r.reach("an honest region pruned")
 	}
 	return nil

@@ -2,13 +2,10 @@ package sim
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -42,7 +39,7 @@ func (r *twinsRun) fork(step twinStep) error {
 }
 
 func (r *twinsRun) addCopy(source *twin) error {
-	copied, err := r.world.clone(source)
+	copied, err := r.world.cloneTwin(source)
 	if err != nil {
 		return err
 	}
@@ -68,7 +65,7 @@ func (r *twinsRun) startCopy(t *twin) {
 func (r *twinsRun) backup(step twinStep) error { return r.backUp(r.copyOf(step)) }
 
 func (r *twinsRun) backUp(t *twin) error {
-	backup, err := r.world.clone(t)
+	backup, err := r.world.cloneTwin(t)
 	if err != nil {
 		return err
 	}
@@ -100,7 +97,7 @@ func (r *twinsRun) write(step twinStep) error {
 func (r *twinsRun) appendTo(t *twin, count int, change ...func(*pci.Draft)) {
 	for _, leader := range t.leaders() {
 		r.agent.Follow(leader.Running().Document())
-		r.agent.NowMillis = leader.wallMillis()
+		r.agent.NowMillis = leader.WallMillis()
 
 		var proofs [][]byte
 		for range count {
@@ -115,8 +112,6 @@ func (r *twinsRun) appendTo(t *twin, count int, change ...func(*pci.Draft)) {
 	}
 	r.world.Auditor.recordRoots(t.voters)
 }
-
-func (n *Node) wallMillis() int64 { return time.Now().Add(n.machine.clockOffset()).UnixMilli() }
 
 // age runs a copy's clocks ahead until it has pruned all its entries and their hashes, and then corrects them.
 func (r *twinsRun) age(step twinStep) error {
@@ -160,7 +155,7 @@ func (r *twinsRun) age(step twinStep) error {
 	}
 
 	for _, n := range aged.voters {
-		if n.hasPruned() {
+		if hasPruned(n) {
 			r.reach("a copy pruned")
 		}
 	}
@@ -171,12 +166,12 @@ func (r *twinsRun) age(step twinStep) error {
 func (r *twinsRun) prune(nodes []*Node) {
 	for _, n := range nodes {
 		if up := n.Running(); up != nil {
-			r.world.Auditor.pruning.pruned(n, up.Prune(r.ctx))
+			r.world.Auditor.Pruned(n, up.Prune(r.ctx))
 		}
 	}
 }
 
-func (n *Node) hasPruned() (pruned bool) {
+func hasPruned(n *Node) (pruned bool) {
 	_ = n.read(func(v *fsm.View) error {
 		first, err := v.Ledger().First()
 		pruned = first > 0
@@ -213,12 +208,11 @@ func (r *twinsRun) catchUp(twinStep) error {
 
 // missingAdoptions returns the commands that bring a copy's ledger to the active document.
 func (r *twinsRun) missingAdoptions(leader *Node) (commands [][]byte) {
-	documents := r.world.documents
 	active := leader.Running().Document()
 
 	// A region that is alone needs no decision, only its operator.
 	if len(active.Regions) == 1 {
-		next := documents[active.Version+1]
+		next := r.world.Document(active.Version + 1)
 		if next == nil || r.approve(leader, active, next) != nil {
 			return nil
 		}
@@ -238,7 +232,7 @@ func (r *twinsRun) missingAdoptions(leader *Node) (commands [][]byte) {
 			Digest:       decision.Digest,
 			Endorsements: decision.Endorsements,
 		}
-		commands = append(commands, fsm.EncodeDocumentStep(leader.wallMillis(), step, documents[version].Canonical()))
+		commands = append(commands, fsm.EncodeDocumentStep(leader.WallMillis(), step, r.world.Document(version).Canonical()))
 	}
 	return commands
 }
@@ -252,32 +246,6 @@ func (r *twinsRun) decisionOf(version int64) (decision *federation.Decision) {
 		})
 		if decision != nil {
 			return decision
-		}
-	}
-	return nil
-}
-
-// appendCommands writes commands into the Raft logs of a region's stopped voters. The next leader commits them.
-func appendCommands(voters []*Node, commands [][]byte) error {
-	var longest uint64
-	for _, n := range voters {
-		last, _ := n.disk.log.LastIndex() // a log in memory does not fail
-		longest = max(longest, last)
-	}
-
-	for _, n := range voters {
-		var last raft.Log
-		err := n.disk.log.GetLog(longest, &last)
-		if errors.Is(err, raft.ErrLogNotFound) {
-			continue // it is behind, and gets the commands from the leader
-		}
-
-		for i, command := range commands {
-			entry := &raft.Log{Index: longest + 1 + uint64(i), Term: last.Term, Type: raft.LogCommand, Data: command}
-			err = errors.Join(err, n.disk.log.StoreLog(entry))
-		}
-		if err != nil {
-			return err
 		}
 	}
 	return nil

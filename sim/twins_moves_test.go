@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,7 +12,6 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"
@@ -70,9 +68,11 @@ func statusOfA(n *Node) wire.RegionStatus {
 // loseMirrorOfA restarts a node without its mirror of region a.
 func loseMirrorOfA(ctx context.Context, n *Node) error {
 	err := n.Stop()
-	maps.DeleteFunc(n.disk.states, func(identity string, _ *store.Memory) bool {
-		return strings.Contains(identity, "a.mirror")
-	})
+	for identity := range n.DurableStates() {
+		if strings.Contains(identity, "a.mirror") {
+			n.LoseState(identity)
+		}
+	}
 
 	directories, _ := filepath.Glob(filepath.Join(n.dir, "*", "a.mirror*"))
 	for _, dir := range directories {

@@ -220,7 +220,7 @@ func (r *twinsRun) greet(greeter *twin) {
 // invent starts short-lived copies. Each adds as many new voters as a ledger allows, and tells the honest nodes.
 func (r *twinsRun) invent(step twinStep) error {
 	for range step.numbers[0] {
-		copied, err := r.world.clone(r.copies[0])
+		copied, err := r.world.cloneTwin(r.copies[0])
 		if err != nil {
 			return err
 		}

@@ -13,12 +13,12 @@ import (
 )
 
 // upgrade restarts a node with a program that knows one more state version, in which sessions cannot be branched.
-func (w *World) upgrade(t *testing.T, n *Node) {
+func (w *testbed) upgrade(t *testing.T, n *Node) {
 	t.Helper()
 	if err := n.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	n.rules = w.cfg.rules
+	n.rules = w.Auditor.StateVersions
 	if err := n.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -26,7 +26,7 @@ func (w *World) upgrade(t *testing.T, n *Node) {
 }
 
 // upgradeRegion upgrades a region's voters one after the other, with proofs and certificates in between.
-func (w *World) upgradeRegion(t *testing.T, region string) {
+func (w *testbed) upgradeRegion(t *testing.T, region string) {
 	t.Helper()
 	for _, n := range w.Voters(region) {
 		w.upgrade(t, n)
@@ -35,7 +35,7 @@ func (w *World) upgradeRegion(t *testing.T, region string) {
 }
 
 // branch opens a session and tries to branch it.
-func (w *World) branch(t *testing.T, region string) fsm.Receipt {
+func (w *testbed) branch(t *testing.T, region string) fsm.Receipt {
 	t.Helper()
 	opened, err := w.Submit(t.Context(), w.Leader(region))
 	if err != nil {
@@ -54,7 +54,7 @@ func (w *World) branch(t *testing.T, region string) fsm.Receipt {
 }
 
 // uses reports whether a state version is in force at all running voters of a region.
-func (w *World) uses(region string, version int64) bool {
+func (w *testbed) uses(region string, version int64) bool {
 	return !slices.ContainsFunc(w.Voters(region), func(n *Node) bool {
 		has := int64(0)
 		_ = n.read(func(v *fsm.View) error { has = v.StateVersion(); return nil })
@@ -62,7 +62,7 @@ func (w *World) uses(region string, version int64) bool {
 	})
 }
 
-func (w *World) versionStatus(t *testing.T, n *Node) outcome.StateVersionStatus {
+func (w *testbed) versionStatus(t *testing.T, n *Node) outcome.StateVersionStatus {
 	t.Helper()
 	s, err := n.Running().Status()
 	if err != nil {
@@ -77,9 +77,11 @@ func TestRollingUpgrade(t *testing.T) {
 	const next = fsm.NewestStateVersion + 1
 	change := func(c *Config) {
 		c.ownLedgers, c.Members = true, 1
-		c.rules = append(fsm.KnownStateVersions(), fsm.StateVersion{Number: next, Retired: []string{"session.branch"}})
 	}
-	bubble(t, change, func(t *testing.T, w *World) {
+	bubble(t, change, func(t *testing.T, w *testbed) {
+		upgraded := fsm.StateVersion{Number: next, Retired: []string{"session.branch"}}
+		w.Auditor.StateVersions = append(fsm.KnownStateVersions(), upgraded)
+
 		if r := w.branch(t, "a"); r.Code != pci.Success {
 			t.Fatalf("before the upgrade a session cannot be branched: %+v", r)
 		}
@@ -130,7 +132,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 // lateRegion checks a region that was not upgraded. It continues, says why it no longer executes another region's
 // ledger, and does not blame that region.
-func (w *World) lateRegion(t *testing.T, late, of string) {
+func (w *testbed) lateRegion(t *testing.T, late, of string) {
 	t.Helper()
 	w.attested(t, time.Minute, late, w.submit(t, late, 2))
 	for _, n := range w.Voters(late) {

@@ -24,7 +24,7 @@ type sealed struct {
 }
 
 // readSealed returns the entries of a region between two certified sizes.
-func (w *World) readSealed(region string, from, to int64) (parts []sealed, err error) {
+func (w *testbed) readSealed(region string, from, to int64) (parts []sealed, err error) {
 	err = w.Voters(region)[0].read(func(v *fsm.View) (err error) {
 		for from < to {
 			var p sealed
@@ -35,7 +35,7 @@ func (w *World) readSealed(region string, from, to int64) (parts []sealed, err e
 				return err
 			}
 
-			c, _ := w.Auditor.contradiction.of(region, p.seal.Size)
+			c, _ := w.Auditor.Certificate(region, p.seal.Size)
 			p.certificate = c.note
 			from = p.seal.Size
 			parts = append(parts, p)

@@ -21,7 +21,7 @@ import (
 type votersBench struct {
 	regions, voters int
 	place           *Placement
-	world           *World
+	world           *testbed
 	counting        atomic.Bool
 
 	times *sealTimes
@@ -101,7 +101,7 @@ func (v *votersBench) run(b *testing.B, dir string) error {
 	}
 
 	phase("")
-	w, err := New(ctx, Config{Dir: dir, Regions: v.regions, Voters: v.voters, Latency: v.place.OneWay, Tap: v.tap})
+	w, err := startTestbed(ctx, Config{Dir: dir, Regions: v.regions, Voters: v.voters, Latency: v.place.OneWay, Tap: v.tap})
 	if err != nil {
 		return err
 	}

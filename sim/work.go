@@ -17,11 +17,11 @@ import (
 )
 
 // grantMembers writes the members of all regions into their ledgers, as soon as each region has a leader.
-func (w *World) grantMembers(ctx context.Context) error {
+func (w *testbed) grantMembers(ctx context.Context) error {
 	granting, ctx := errgroup.WithContext(ctx)
-	for _, region := range w.names {
+	for _, region := range w.Regions() {
 		granting.Go(func() error {
-			for members := range slices.Chunk(w.regions[region][w.cfg.Voters:], grant.BatchMax) {
+			for members := range slices.Chunk(w.ReadReplicas(region), grant.BatchMax) {
 				if err := w.grantBatch(ctx, region, members); err != nil {
 					return err
 				}
@@ -33,7 +33,7 @@ func (w *World) grantMembers(ctx context.Context) error {
 }
 
 // grantBatch returns when all running voters know the members, so that none of them is turned away at its start.
-func (w *World) grantBatch(ctx context.Context, region string, members []*Node) error {
+func (w *testbed) grantBatch(ctx context.Context, region string, members []*Node) error {
 	var batch grant.Batch
 	for _, n := range members {
 		batch.Add = append(batch.Add, grant.Item{Name: n.Name(), Role: grant.ReadReplica, Key: n.key.Public()})
@@ -70,14 +70,14 @@ func (w *World) grantBatch(ctx context.Context, region string, members []*Node) 
 
 // Submit opens a session by submitting a proof to a node, which must accept it. The auditor then checks that the proof
 // is never lost.
-func (w *World) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
+func (w *testbed) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
 	w.proofs++
 	o, err := w.open(ctx, n, fmt.Sprintf("s%d", w.proofs))
 	if err = refusal(o, err); err != nil {
 		return o.Receipt, fmt.Errorf("sim: submit at %s: %w", n.Name(), err)
 	}
-	if n.byzantine.Load() == nil {
-		w.Auditor.acknowledged(acknowledged{n.Region, o.Receipt.Index, o.Receipt.Digest})
+	if !n.IsByzantine() {
+		w.Auditor.Acknowledged(n.Region, &o.Receipt)
 	}
 	return o.Receipt, nil
 }
@@ -85,7 +85,7 @@ func (w *World) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
 // open submits a proof that opens a session. If the ledger does not know the agent, the operator registers it. If the
 // region has another federation document than the agent expected, the agent signs again under that one, as a client
 // does.
-func (w *World) open(ctx context.Context, n *Node, session string, change ...func(*pci.Draft)) (submit.Result, error) {
+func (w *testbed) open(ctx context.Context, n *Node, session string, change ...func(*pci.Draft)) (submit.Result, error) {
 	proof := w.opening(n.Region, session, change...)
 	o, err := n.submit(ctx, proof)
 	agent := w.agent(n.Region)
@@ -105,33 +105,8 @@ func (w *World) open(ctx context.Context, n *Node, session string, change ...fun
 	return o, err
 }
 
-func (n *Node) submit(ctx context.Context, proof []byte) (submit.Result, error) {
-	up := n.Running()
-	if up == nil {
-		return submit.Result{}, errNotRunning
-	}
-	outcomes, err := up.Submit(ctx, [][]byte{proof})
-	if err != nil {
-		return submit.Result{}, err
-	}
-	return outcomes[0], nil
-}
-
-// refusal returns an error unless the proof was accepted.
-func refusal(o submit.Result, err error) error {
-	switch {
-	case err != nil:
-		return err
-	case o.Reject != nil:
-		return o.Reject
-	case !o.Receipt.Accepted():
-		return fmt.Errorf("denied: %v: %s", o.Receipt.Code, o.Receipt.Message())
-	}
-	return nil
-}
-
-// agent returns the agent that signs the proofs of [World.Submit] in a region.
-func (w *World) agent(region string) *fsmtest.Sender {
+// agent returns the agent that signs the proofs of [testbed.Submit] in a region.
+func (w *testbed) agent(region string) *fsmtest.Sender {
 	if w.agents[region] == nil {
 		w.agents[region] = w.newAgent("agent-of-" + region)
 	}
@@ -139,20 +114,20 @@ func (w *World) agent(region string) *fsmtest.Sender {
 }
 
 // newAgent returns an agent whose key depends on the seed.
-func (w *World) newAgent(id string) *fsmtest.Sender {
+func (w *testbed) newAgent(id string) *fsmtest.Sender {
 	agent := w.Fed.Agent(id, 0)
-	agent.Key = fsmtest.Key(w.cfg.keyLabel(id))
+	agent.Key = w.cfg.Key(id)
 	return agent
 }
 
 // register signs the operator's proof that registers an agent.
-func (w *World) register(region string, agent *fsmtest.Sender) (proof *pci.Envelope) {
+func (w *testbed) register(region string, agent *fsmtest.Sender) (proof *pci.Envelope) {
 	w.byOperator(region, func(operator *fsmtest.Sender) { proof = operator.Register(region, agent) })
 	return proof
 }
 
 // byOperator calls sign with a region's operator. It allows one call at a time, because every proof needs a new nonce.
-func (w *World) byOperator(region string, sign func(*fsmtest.Sender)) {
+func (w *testbed) byOperator(region string, sign func(*fsmtest.Sender)) {
 	w.operatorsMu.Lock()
 	defer w.operatorsMu.Unlock()
 	operator := w.operators[region]
@@ -165,10 +140,12 @@ func (w *World) byOperator(region string, sign func(*fsmtest.Sender)) {
 }
 
 // wallMillis returns the time on an agent's wall clock in Unix milliseconds.
-func (w *World) wallMillis() int64 { return time.Now().Add(time.Duration(w.leaped.Load())).UnixMilli() }
+func (w *testbed) wallMillis() int64 {
+	return time.Now().Add(time.Duration(w.leaped.Load())).UnixMilli()
+}
 
 // opening returns a signed proof that opens a session.
-func (w *World) opening(region, session string, change ...func(*pci.Draft)) []byte {
+func (w *testbed) opening(region, session string, change ...func(*pci.Draft)) []byte {
 	agent := w.agent(region)
 	agent.NowMillis = w.wallMillis()
 	data := map[string]any{"region": region, "session": session}

@@ -38,7 +38,7 @@ func governed(d *federation.Document) {
 
 // work runs the workload.
 type work struct {
-	world       *World
+	world       *testbed
 	plan        Plan
 	draw        *rand.Rand
 	clocksWrong bool           // the plan sets clocks wrong by more than clockErrorMax
@@ -78,19 +78,20 @@ type servedRequest struct {
 
 // timedProof is an acknowledged proof of the workload.
 type timedProof struct {
-	acknowledged
+	region    string
+	index     int64
 	purpose   purpose
 	submitted time.Time
 	took      time.Duration // until the receipt
 }
 
-func newWork(w *World, p Plan) *work {
+func newWork(w *testbed, p Plan) *work {
 	k := &work{world: w, plan: p, draw: rand.New(rand.NewPCG(p.Config.Seed, 1))} //nolint:gosec // not a secret
 	k.gateTurn = p.Work.firstGate
 	k.clocksWrong = slices.ContainsFunc(p.Faults, func(f Planned) bool {
 		return f.Fault.Name() == "clock-skew" && f.Fault.cfg.Delay.Abs() > clockErrorMax
 	})
-	for _, region := range w.names[:p.workers()] {
+	for _, region := range w.Regions()[:p.workers()] {
 		c := newAgentGroup(w, region, p.proofs()/p.workers(), k.draw.Uint64())
 		c.tally.refused = map[string]int{}
 		k.agentGroups = append(k.agentGroups, c)
@@ -233,7 +234,7 @@ func (k *work) next(group *agentGroup) *job {
 func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, o *submit.Result) {
 	by := refusedBy(o)
 	switch {
-	case from.byzantine.Load() != nil:
+	case from.IsByzantine():
 		t.proofs.Ignored++
 		return
 	case k.tooLate(sent, o):
@@ -241,7 +242,8 @@ func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, 
 		return
 	}
 
-	k.world.Auditor.decided(from.Region, sent, o)
+	known := Proof{Digest: sent.digest, ToolCall: sent.purpose.call(), Gate: sent.gate}
+	k.world.Auditor.decided(from.Region, known, o, by)
 	r := &o.Receipt
 	if sent.gate == "" && sent.purpose.call() {
 		t.judged++
@@ -257,10 +259,11 @@ func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, 
 	}
 
 	t.acked = append(t.acked, timedProof{
-		acknowledged: acknowledged{from.Region, r.Index, r.Digest},
-		purpose:      sent.purpose,
-		submitted:    submitted,
-		took:         time.Since(submitted),
+		region:    from.Region,
+		index:     r.Index,
+		purpose:   sent.purpose,
+		submitted: submitted,
+		took:      time.Since(submitted),
 	})
 }
 

@@ -5,128 +5,110 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
-// World is a running federation inside a synctest bubble. Only one goroutine may use it at a time.
+// World is a federation inside a synctest bubble. Only one goroutine may use it at a time, except where a method says
+// otherwise.
 type World struct {
-	Fed     *fsmtest.Federation
-	Auditor *Auditor
-
-	cfg     Config
-	memo    *memo
-	metrics instrument.Registry // of all nodes
+	Fed     *fsmtest.Federation // the keys, and the active document
+	cfg     Config              // with its defaults
 	net     *memnet.Network
-	names   []string                   // of the regions, in the order of the document
-	regions map[string][]*Node         // voters first
-	byID    sync.Map                   // peer.ID to *Node; regions can join while the others run
-	agents  map[string]*fsmtest.Sender // by region
-	proofs  int
-	leaped  atomic.Int64 // nanoseconds by which all wall clocks have leaped forward
+	metrics instrument.Registry // of all nodes
+	leaped  atomic.Int64        // nanoseconds by which all wall clocks have leaped forward
+	days    atomic.Int64        // how many of those leaps have ended a day
 
-	days    atomic.Int64 // that have passed by the [dayFaults]
-	nextDay time.Time
-	aging   []*aging // days pass while there are any
+	observer Observer
+	memo     *memo
 
-	faultsBegun int
-	successions map[string]*succession // by region; complete ones stay
+	names          []string           // of the active regions, in the order of the document
+	regions        map[string][]*Node // voters first
+	byID           sync.Map           // peer.ID to *Node; regions can join while the others run
+	joinsByAddress map[string]bool    // by region
+
 	partitions  map[string]func(from, to *Node) bool
 	impairments map[string]impairmentRule
 
 	documentsMu sync.Mutex
 	documents   map[int64]*federation.Document // every version
-
-	operatorsMu sync.Mutex
-	operators   map[string]*fsmtest.Sender // by region
 }
 
-// New creates a world and starts its nodes. When it returns, every region is bootstrapped and every node is ready.
-func New(ctx context.Context, cfg Config) (w *World, err error) {
+// Observer watches the nodes of a [World].
+type Observer interface {
+	// watch returns the hooks for a node that starts.
+	watch(n *Node) node.Hooks
+	// Broken returns an error once something has gone wrong, which ends every [World.Await].
+	Broken() error
+}
+
+// New creates a world whose nodes are not running yet. The caller must close it.
+func New(cfg Config) (*World, error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
 
-	w = &World{
-		cfg:         cfg,
-		memo:        newMemo(),
-		metrics:     instrument.NewShared(),
-		regions:     make(map[string][]*Node),
-		agents:      make(map[string]*fsmtest.Sender),
-		operators:   make(map[string]*fsmtest.Sender),
-		successions: make(map[string]*succession),
-		partitions:  make(map[string]func(from, to *Node) bool),
-		impairments: make(map[string]impairmentRule),
-	}
-
-	w.Fed = cfg.federation(cfg.Change)
-	if w.Fed.Document, err = federation.Parse(w.Fed.Document.Canonical()); err != nil {
+	fed := cfg.federation(cfg.Change)
+	document, err := federation.Parse(fed.Document.Canonical())
+	if err != nil {
 		return nil, err
 	}
+	fed.Document = document
 
-	w.documents = map[int64]*federation.Document{w.Fed.Document.Version: w.Fed.Document}
-	w.Auditor = newAuditor(w)
+	w := &World{
+		Fed:            fed,
+		cfg:            cfg,
+		metrics:        instrument.NewShared(),
+		memo:           newMemo(),
+		regions:        make(map[string][]*Node),
+		joinsByAddress: make(map[string]bool),
+		partitions:     make(map[string]func(from, to *Node) bool),
+		impairments:    make(map[string]impairmentRule),
+		documents:      map[int64]*federation.Document{document.Version: document},
+	}
 	w.net = memnet.New(memnet.Config{Latency: w.latency, Tap: cfg.Tap})
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, w.Close())
-			w = nil
-		}
-	}()
 
-	for number, r := range w.Fed.Document.Regions {
+	for number, r := range document.Regions {
 		w.names = append(w.names, r.Name)
-		for i, k := range w.Fed.Nodes[r.Name] {
-			if err := w.add(r.Name, i, true, k); err != nil {
-				return w, err
-			}
+		if err := w.AddVoters(r.Name, fed.Nodes[r.Name]); err != nil {
+			return nil, err
 		}
-
-		for i := range cfg.members(number) {
-			k := fsmtest.Key(cfg.keyLabel(fmt.Sprintf("%s-member-%d", r.Name, i)))
-			if err := w.add(r.Name, cfg.Voters+i, false, k); err != nil {
-				return w, err
-			}
+		if err := w.AddReadReplicas(r.Name, cfg.members(number)); err != nil {
+			return nil, err
 		}
 	}
 
 	w.leap(-cfg.behind)
-	if err := w.startAll(ctx); err != nil {
-		return w, err
-	}
-
-	err = w.Await(ctx, "every region to be bootstrapped and its nodes to be ready", w.allReady())
-	return w, err
+	return w, nil
 }
 
-// startAll starts the voters, and then the members that they have admitted.
-func (w *World) startAll(ctx context.Context) error {
+// Start starts the voters, calls admit, which must grant access to the read replicas, and starts those. When it
+// returns, every region is bootstrapped and every node is ready.
+func (w *World) Start(ctx context.Context, observer Observer, admit func(context.Context) error) error {
+	w.observer = observer
 	voters := slices.DeleteFunc(w.All(), func(n *Node) bool { return !n.Votes })
-	members := slices.DeleteFunc(w.All(), func(n *Node) bool { return n.Votes })
+	replicas := slices.DeleteFunc(w.All(), func(n *Node) bool { return n.Votes })
 
 	if err := w.startInTime(ctx, voters); err != nil {
 		return err
 	}
-	if err := w.grantMembers(ctx); err != nil {
+	if err := admit(ctx); err != nil {
 		return err
 	}
-	return w.startInTime(ctx, members)
+	if err := w.startInTime(ctx, replicas); err != nil {
+		return err
+	}
+	return w.Await(ctx, "every region to be bootstrapped and its nodes to be ready", w.allReady())
 }
 
 // startInTime starts each node at its time from now on.
@@ -150,52 +132,8 @@ func (w *World) startInTime(ctx context.Context, nodes []*Node) error {
 	return nil
 }
 
-// documentOf returns the version of the federation document that a certificate names, or the newest if there is no such
-// version.
-func (w *World) documentOf(note []byte) *federation.Document {
-	w.documentsMu.Lock()
-	defer w.documentsMu.Unlock()
-	if c, err := fsm.UnverifiedCheckpoint(note); err == nil && w.documents[c.Document] != nil {
-		return w.documents[c.Document]
-	}
-	return w.Fed.Document
-}
-
-func setAddresses(d *federation.Document) {
-	for r := range d.Regions {
-		for i := range d.Regions[r].Voters {
-			v := &d.Regions[r].Voters[i]
-			v.Addresses = []string{memnet.Address(v.NodeKey[:])}
-		}
-	}
-}
-
-// node returns the node with a peer ID, or nil.
-func (w *World) node(id peer.ID) *Node {
-	n, _ := w.byID.Load(id)
-	found, _ := n.(*Node)
-	return found
-}
-
-func (w *World) add(region string, index int, votes bool, key *pci.PrivateKey) error {
-	n := &Node{
-		Region: region, Index: index, Votes: votes, world: w, key: key, disk: newDisk(), document: w.Fed.Document,
-		dir: filepath.Join(w.cfg.Dir, fmt.Sprintf("%s-%d", region, index+1)),
-	}
-	if err := os.MkdirAll(n.dir, 0o700); err != nil {
-		return err
-	}
-
-	skewClock(&n.machine, time.Duration(w.leaped.Load())) // the other clocks may have leaped
-	n.ID = p2p.PeerID(key.Public())
-	w.byID.Store(n.ID, n)
-	w.regions[region] = append(w.regions[region], n)
-	return n.bootstrap()
-}
-
 // Close stops every node and waits for it.
 func (w *World) Close() error {
-	auditorErr := w.Auditor.close()
 	all := w.All()
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
@@ -203,31 +141,15 @@ func (w *World) Close() error {
 		wg.Go(func() { errs[i] = n.Stop() }) // all at once, or the remaining nodes would search for the stopped ones
 	}
 	wg.Wait()
-	return errors.Join(auditorErr, errors.Join(errs...), w.memo.close())
+	return errors.Join(errors.Join(errs...), w.memo.close())
 }
 
-// Nodes returns the nodes of a region, voters first.
-func (w *World) Nodes(region string) []*Node { return w.regions[region] }
-
-// Voters returns the voters of a region.
-func (w *World) Voters(region string) []*Node { return w.regions[region][:w.cfg.Voters] }
-
-// All returns the nodes of all regions.
-func (w *World) All() (all []*Node) {
-	for _, r := range w.names {
-		all = append(all, w.regions[r]...)
+// leap advances every wall clock permanently, so that everything that depends on log time becomes due at once.
+func (w *World) leap(d time.Duration) {
+	w.leaped.Add(int64(d))
+	for _, n := range w.All() {
+		n.machine.clock.Add(int64(d))
 	}
-	return all
-}
-
-// Leader returns the running voter that leads a region, or nil.
-func (w *World) Leader(region string) *Node {
-	for _, n := range w.Voters(region) {
-		if x := n.Running(); x != nil && x.RaftStatus().Role == "Leader" {
-			return n
-		}
-	}
-	return nil
 }
 
 // allReady returns a function that reports whether every node has been ready. A node that was ready is not asked again:
@@ -248,12 +170,12 @@ func (w *World) allReady() func() (bool, error) {
 
 const pollInterval = 20 * time.Millisecond
 
-// Await polls in virtual time until holds returns true. It fails when ctx ends or the auditor finds a violation.
+// Await polls in virtual time until holds returns true. It fails when ctx ends or the [Observer] reports an error.
 func (w *World) Await(ctx context.Context, what string, holds func() (bool, error)) error {
 	start := time.Now()
 	for {
 		ok, err := holds()
-		if err := errors.Join(err, w.Auditor.Broken()); err != nil {
+		if err := errors.Join(err, w.observer.Broken()); err != nil {
 			return fmt.Errorf("while waiting for %s: %w", what, err)
 		}
 		if ok {

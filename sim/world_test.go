@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 }
 
 // bubble runs a test on a world in virtual time, and audits the world at the end.
-func bubble(t *testing.T, change func(*Config), run func(t *testing.T, w *World)) {
+func bubble(t *testing.T, change func(*Config), run func(t *testing.T, w *testbed)) {
 	t.Helper()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
@@ -35,7 +35,7 @@ func bubble(t *testing.T, change func(*Config), run func(t *testing.T, w *World)
 		defer cancel()
 
 		start := time.Now()
-		w, err := New(ctx, cfg)
+		w, err := startTestbed(ctx, cfg)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,7 +59,7 @@ func bubble(t *testing.T, change func(*Config), run func(t *testing.T, w *World)
 
 // withOwnLedgers is like bubble, but each node executes every ledger itself. [TestScenarios] runs the same faults with
 // shared results.
-func withOwnLedgers(t *testing.T, change func(*Config), run func(t *testing.T, w *World)) {
+func withOwnLedgers(t *testing.T, change func(*Config), run func(t *testing.T, w *testbed)) {
 	t.Helper()
 	bubble(t, func(c *Config) {
 		if change != nil {
@@ -72,7 +72,7 @@ func withOwnLedgers(t *testing.T, change func(*Config), run func(t *testing.T, w
 // TestCalm: every node sees that committed proofs are attested, and a seal is certified almost as fast as the latencies
 // allow. Two things save a hundred milliseconds: the barrier after a seal, and asking the voters again at once.
 func TestCalm(t *testing.T) {
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
 		s := newSealTimes()
 		last := map[string]int64{}
 		for round := range 4 {
@@ -113,7 +113,7 @@ func TestCalm(t *testing.T) {
 // TestVotersAreWhereTheDocumentSays, in a federation with regions of different size. If the addresses in the document
 // were wrong, all nodes would send each other the addresses of all voters.
 func TestVotersAreWhereTheDocumentSays(t *testing.T) {
-	bubble(t, func(c *Config) { c.Nodes = 14 }, func(t *testing.T, w *World) {
+	bubble(t, func(c *Config) { c.Nodes = 14 }, func(t *testing.T, w *testbed) {
 		for _, r := range w.Fed.Document.Regions {
 			for i, n := range w.Voters(r.Name) {
 				if there := n.host.Addrs()[0].String(); !slices.Equal(r.Voters[i].Addresses, []string{there}) {

@@ -1,0 +1,52 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+)
+
+// testbed is a running [World] with its auditor, and with the state of the agents, operators and faults that act on it.
+// Only one goroutine may use it at a time.
+type testbed struct {
+	*World
+	Auditor *Auditor
+
+	agents map[string]*fsmtest.Sender // by region
+	proofs int                        // sessions that they have opened
+
+	operatorsMu sync.Mutex
+	operators   map[string]*fsmtest.Sender // by region
+
+	faultsBegun int64
+	successions map[string]*succession // by region; complete ones stay
+	aging       []*aging               // days pass while there are any
+	nextDay     time.Time
+}
+
+// startTestbed creates a world and starts its nodes. When it returns, every region is bootstrapped and every node is
+// ready.
+func startTestbed(ctx context.Context, cfg Config) (*testbed, error) {
+	created, err := New(cfg)
+	if err != nil {
+		return nil, err
+	}
+
+	w := &testbed{
+		World:       created,
+		Auditor:     newAuditor(created),
+		agents:      make(map[string]*fsmtest.Sender),
+		operators:   make(map[string]*fsmtest.Sender),
+		successions: make(map[string]*succession),
+	}
+	if err := w.Start(ctx, w.Auditor, w.grantMembers); err != nil {
+		return nil, errors.Join(err, w.Close())
+	}
+	return w, nil
+}
+
+// Close stops the auditor and every node.
+func (w *testbed) Close() error { return errors.Join(w.Auditor.close(), w.World.Close()) }
