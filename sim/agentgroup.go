@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -177,7 +178,7 @@ func (c *agentGroup) mustAccept(ctx context.Context, proofs ...*proof) (last *fs
 	outcomes, err := c.world.Voters(c.region)[0].Running().Submit(ctx, submissions(proofs))
 	for i := 0; i < len(outcomes) && err == nil; i++ {
 		last = &outcomes[i].Receipt
-		err = refusal(outcomes[i], nil)
+		err = world.Refusal(outcomes[i], nil)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("sim: prepare the agents of %s: %w", c.region, err)

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -78,7 +79,7 @@ func TestACycleReachesNoRoot(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
-		first, second := anchoredPair(t, oneVoter(), Config{Regions: 1, Voters: 3})
+		first, second := anchoredPair(t, oneVoter(), world.Config{Regions: 1, Voters: 3})
 		atRoot := second.status("a").RootSize
 		first.must(first.Nodes("a")[0].Stop())
 		first.parent = second
@@ -196,7 +197,7 @@ func TestAParentCannotBreakItsChildsStatus(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				parent, child := anchoredPair(t, oneVoter(), Config{Regions: 1, Voters: 1, Members: 1})
+				parent, child := anchoredPair(t, oneVoter(), world.Config{Regions: 1, Voters: 1, ReadReplicas: 1})
 				parent.proxy.Store(&c.proxy)
 				child.step("a")
 				<-time.After(20 * time.Second)

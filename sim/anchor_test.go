@@ -34,6 +34,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -55,12 +56,12 @@ func (l *linked) Write(line []byte) (int, error) {
 }
 
 // startLinked starts a federation. Its parent, which may be nil, does not know it yet.
-func startLinked(t *testing.T, name string, parent *linked, interval time.Duration, cfg Config) *linked {
+func startLinked(t *testing.T, name string, parent *linked, interval time.Duration, cfg world.Config) *linked {
 	t.Helper()
 	l := &linked{t: t, name: name, parent: parent}
 	cfg.Dir, cfg.Logger = t.TempDir(), slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	cfg.Change = func(d *federation.Document) { d.Name = name }
-	cfg.configure = func(n *Node, c *node.Config) {
+	cfg.Configure = func(n *world.Node, c *node.Config) {
 		c.HTTP, c.API = node.HTTPInMemory, api.Config{Access: new(auth.Control)}
 		if parent := l.parent; parent != nil && n.Votes {
 			c.Parent = anchor.Parent{Interval: interval, Transport: api.InMemory(parent.forChildren)}
@@ -89,7 +90,7 @@ func startLinked(t *testing.T, name string, parent *linked, interval time.Durati
 }
 
 // anchoredPair returns a registered child whose first entries have reached its parent, which is a root.
-func anchoredPair(t *testing.T, ofParent, ofChild Config) (parent, child *linked) {
+func anchoredPair(t *testing.T, ofParent, ofChild world.Config) (parent, child *linked) {
 	t.Helper()
 	parent = startLinked(t, "world", nil, 0, ofParent)
 	child = startLinked(t, "shop", parent, 0, ofChild).registered()
@@ -97,7 +98,7 @@ func anchoredPair(t *testing.T, ofParent, ofChild Config) (parent, child *linked
 	return parent, child
 }
 
-func oneVoter() Config { return Config{Regions: 1, Voters: 1} }
+func oneVoter() world.Config { return world.Config{Regions: 1, Voters: 1} }
 
 func (l *linked) must(err error) {
 	l.t.Helper()
@@ -107,7 +108,7 @@ func (l *linked) must(err error) {
 }
 
 func (l *linked) forChildren(host string) http.Handler {
-	up := l.Nodes("a")[slices.IndexFunc(l.Nodes("a"), func(n *Node) bool { return n.Name() == host })].Running()
+	up := l.Nodes("a")[slices.IndexFunc(l.Nodes("a"), func(n *world.Node) bool { return n.Name() == host })].Running()
 	if up == nil {
 		return nil
 	}
@@ -141,7 +142,7 @@ func (l *linked) registered() *linked {
 }
 
 // client returns a client of a node with the token of a key.
-func (l *linked) client(n *Node, key pci.Signer) *client.Client {
+func (l *linked) client(n *world.Node, key pci.Signer) *client.Client {
 	l.t.Helper()
 	token, err := wire.KeyToken(key, l.name+"/"+n.Region, time.Now().Add(time.Hour))
 	l.must(err)
@@ -153,11 +154,11 @@ func (l *linked) client(n *Node, key pci.Signer) *client.Client {
 	return c
 }
 
-func (l *linked) reader(n *Node) *client.Client {
+func (l *linked) reader(n *world.Node) *client.Client {
 	return l.client(n, fsmtest.Key("reader")).WithToken("reader")
 }
 
-func (l *linked) leader(region string) *Node {
+func (l *linked) leader(region string) *world.Node {
 	l.t.Helper()
 	l.within(l.t, time.Minute, "a leader", func() bool { return l.Leader(region) != nil })
 	return l.Leader(region)
@@ -246,9 +247,9 @@ func (l *linked) keepBusy() (stop func()) {
 
 func TestEveryNodeProvesAStepWithTheRootsDocument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		root := startLinked(t, "world", nil, 0, Config{Regions: 2, Voters: 1})
+		root := startLinked(t, "world", nil, 0, world.Config{Regions: 2, Voters: 1})
 		middle := startLinked(t, "acme", root, 0, oneVoter()).registered()
-		leaf := startLinked(t, "shop", middle, 0, Config{Regions: 2, Voters: 3, Members: 1}).registered()
+		leaf := startLinked(t, "shop", middle, 0, world.Config{Regions: 2, Voters: 3, ReadReplicas: 1}).registered()
 		leaf.reachesRoot("b", time.Minute)
 		for _, n := range leaf.Nodes("a") {
 			began := time.Now()
@@ -328,7 +329,7 @@ func TestAChildAsksItsParentLittle(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
-		parent, child := anchoredPair(t, oneVoter(), Config{Regions: 1, Voters: 3})
+		parent, child := anchoredPair(t, oneVoter(), world.Config{Regions: 1, Voters: 3})
 		count := func() (requests int64, anchors int) {
 			before, _ := parent.fromChildren(action.ChildAnchor)
 			parent.requests.Store(0)
@@ -411,7 +412,7 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				parent, child := anchoredPair(t, oneVoter(), Config{Regions: 2, Voters: 1})
+				parent, child := anchoredPair(t, oneVoter(), world.Config{Regions: 2, Voters: 1})
 				child.reachesRoot("b", time.Minute)
 				before, _ := parent.fromChildren(action.ChildAnchor)
 				atRoot, last := child.status("a").RootSize, ""
@@ -451,7 +452,7 @@ func TestAnchorsSurviveFailedNodesOnBothSides(t *testing.T) {
 	check.E2E(t)
 
 	synctest.Test(t, func(t *testing.T) {
-		three := Config{Regions: 1, Voters: 3}
+		three := world.Config{Regions: 1, Voters: 3}
 		parent, child := anchoredPair(t, three, three)
 		for _, n := range parent.Voters("a") { // one of them is the node in use
 			parent.must(n.Stop())
@@ -476,7 +477,7 @@ func TestAnchorsSurviveFailedNodesOnBothSides(t *testing.T) {
 
 func TestOnlyCommittedCertificatesAreAnchored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		parent, child := anchoredPair(t, oneVoter(), Config{Regions: 2, Voters: 1})
+		parent, child := anchoredPair(t, oneVoter(), world.Config{Regions: 2, Voters: 1})
 		child.reachesRoot("b", time.Minute)
 		before := child.status("a").Anchor.Size
 		child.must(child.Nodes("b")[0].Stop())
@@ -501,9 +502,9 @@ func TestOnlyCommittedCertificatesAreAnchored(t *testing.T) {
 
 func TestTheParentFollowsTheChildsDocuments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		parent, child := anchoredPair(t, oneVoter(), Config{Regions: 2, Voters: 1})
+		parent, child := anchoredPair(t, oneVoter(), world.Config{Regions: 2, Voters: 1})
 		for _, region := range child.Regions() { // as in a real home
-			dir := child.Nodes(region)[0].dir
+			dir := child.Nodes(region)[0].Dir
 			child.must(errors.Join(child.Fed.LogKeys[region].Save(filepath.Join(dir, datadir.FileLogKey)), child.Fed.Cosign[region].Save(filepath.Join(dir, datadir.FileCosignKey))))
 		}
 		child.agree(t, func(d *federation.Document) { child.newKeys(t, d, "a") })
@@ -554,7 +555,7 @@ func TestARefusalIsLoggedOnceAndSaysWhatToDo(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				parent := startLinked(t, "world", nil, 0, oneVoter())
 				parent.proxy.Store(new(func(http.Handler) http.Handler { return nil }))
-				child := startLinked(t, "shop", parent, 0, Config{Regions: 2, Voters: 1})
+				child := startLinked(t, "shop", parent, 0, world.Config{Regions: 2, Voters: 1})
 				c.cause(parent, child)
 				parent.proxy.Store(nil)
 				<-time.After(3 * time.Minute)
@@ -575,7 +576,7 @@ func TestARefusalIsLoggedOnceAndSaysWhatToDo(t *testing.T) {
 
 func TestAChildReadsOnlyItsOwnAnchors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		parent, child := anchoredPair(t, oneVoter(), Config{Regions: 2, Voters: 1})
+		parent, child := anchoredPair(t, oneVoter(), world.Config{Regions: 2, Voters: 1})
 		child.reachesRoot("b", time.Minute)
 		private := parent.step("a")
 		<-time.After(5 * time.Second)

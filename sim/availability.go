@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -61,7 +62,7 @@ func (f *Fault) interruptsVoters(w *testbed) bool {
 		return false
 	}
 
-	isHonestVoter := func(n *Node) bool { return n.Votes && !w.isByzantine(n.Region) }
+	isHonestVoter := func(n *world.Node) bool { return n.Votes && !w.IsByzantine(n.Region) }
 	hitsWholeRegions := f.cfg.Target == ""
 	return hitsWholeRegions || slices.ContainsFunc(f.victims, isHonestVoter)
 }
@@ -74,9 +75,9 @@ func (f *Fault) takesMajority(w *testbed) bool {
 	}
 
 	return slices.ContainsFunc(f.regions, func(region string) bool {
-		spared := slices.DeleteFunc(slices.Clone(w.Voters(region)), func(n *Node) bool {
+		spared := slices.DeleteFunc(slices.Clone(w.Voters(region)), func(n *world.Node) bool {
 			return slices.Contains(f.victims, n)
 		})
-		return 2*len(spared) <= w.cfg.Voters
+		return 2*len(spared) <= w.Config.Voters
 	})
 }

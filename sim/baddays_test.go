@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -31,16 +32,16 @@ import (
 type badDay struct {
 	*testbed
 	t                       *testing.T
-	leader, follower, third *Node
-	member                  *Node
+	leader, follower, third *world.Node
+	member                  *world.Node
 }
 
 func onABadDay(t *testing.T, regions int, run func(t *testing.T, d *badDay)) {
 	t.Helper()
-	shape := func(c *Config) {
+	shape := func(c *world.Config) {
 		c.Regions = regions
-		c.Members = 1
-		c.configure = func(_ *Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory }
+		c.ReadReplicas = 1
+		c.Configure = func(_ *world.Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory }
 	}
 
 	bubble(t, shape, func(t *testing.T, w *testbed) {
@@ -48,14 +49,14 @@ func onABadDay(t *testing.T, regions int, run func(t *testing.T, d *badDay)) {
 		w.quiet(t, 5*time.Second)
 
 		leader := w.Leader("a")
-		others := slices.DeleteFunc(slices.Clone(w.Voters("a")), func(n *Node) bool { return n == leader })
+		others := slices.DeleteFunc(slices.Clone(w.Voters("a")), func(n *world.Node) bool { return n == leader })
 		run(t, &badDay{testbed: w, t: t, leader: leader, follower: others[0], third: others[1], member: w.Nodes("a")[3]})
 	})
 }
 
 // slowLink gives the streams between some nodes and all others the speed of the slowest supported link.
-func (d *badDay) slowLink(behind ...*Node) {
-	d.impair("slow link", func(from, to *Node, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
+func (d *badDay) slowLink(behind ...*world.Node) {
+	d.Impair("slow link", func(from, to *world.Node, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
 		if slices.Contains(behind, from) != slices.Contains(behind, to) {
 			link.BytesPerSecond = deadline.BytesPerSecondMin
 		}
@@ -72,11 +73,11 @@ func (d *badDay) openings(count int) (proofs [][]byte) {
 }
 
 // burst submits proofs in one request, and returns the index of the last.
-func (d *badDay) burst(at *Node, count int) int64 {
+func (d *badDay) burst(at *world.Node, count int) int64 {
 	d.t.Helper()
 	decided, err := at.Running().Submit(d.t.Context(), d.openings(count))
 	if err == nil {
-		err = refusal(decided[count-1], nil)
+		err = world.Refusal(decided[count-1], nil)
 	}
 	if err != nil {
 		d.t.Fatalf("submit %d proofs at %s: %v", count, at.Name(), err)
@@ -85,7 +86,7 @@ func (d *badDay) burst(at *Node, count int) int64 {
 }
 
 // read makes a linearizable read, and returns how long it took.
-func (d *badDay) read(at *Node) time.Duration {
+func (d *badDay) read(at *world.Node) time.Duration {
 	d.t.Helper()
 	began := time.Now()
 	if err := at.Running().ReadCurrent(d.t.Context(), func(*fsm.View) error { return nil }); err != nil {
@@ -95,7 +96,7 @@ func (d *badDay) read(at *Node) time.Duration {
 }
 
 // wantProblem checks what `bizra status` and `bizra doctor` say on a node. With "", they must name no problem.
-func (d *badDay) wantProblem(at *Node, want string) {
+func (d *badDay) wantProblem(at *world.Node, want string) {
 	d.t.Helper()
 	inMemory := api.InMemory(func(string) http.Handler { return at.Running().Handler() })
 	region, err := client.New(client.Config{URLs: []string{"http://node"}, HTTPClient: &http.Client{Transport: inMemory}})
@@ -110,7 +111,7 @@ func (d *badDay) wantProblem(at *Node, want string) {
 	}
 }
 
-func (d *badDay) awaitEntry(at *Node, index int64, limit time.Duration) {
+func (d *badDay) awaitEntry(at *world.Node, index int64, limit time.Duration) {
 	d.t.Helper()
 	d.within(d.t, limit, at.Name()+" to catch up", func() bool {
 		return at.Running().Read(func(v *fsm.View) error {
@@ -148,7 +149,7 @@ func TestAMemberAndAMirrorWorkOverASlowLink(t *testing.T) {
 	check.E2E(t)
 
 	onABadDay(t, 2, func(t *testing.T, d *badDay) {
-		d.slowLink(append([]*Node{d.member}, d.Nodes("b")...)...)
+		d.slowLink(append([]*world.Node{d.member}, d.Nodes("b")...)...)
 		last := d.burst(d.member, 400)
 		d.awaitEntry(d.member, last, 2*time.Minute)
 		d.attested(t, 2*time.Minute, "a", last)
@@ -158,12 +159,12 @@ func TestAMemberAndAMirrorWorkOverASlowLink(t *testing.T) {
 // A laptop sends its outbox in requests of up to a mebibyte.
 func TestALaptopSubmitsOverASlowLink(t *testing.T) {
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
-		laptop, err := d.net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
+		laptop, err := d.Net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
 		noError(t, err)
 		defer laptop.Close()
 
-		noError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: d.follower.ID, Addrs: d.follower.host.Addrs()}))
-		d.net.Impair(func(from, to peer.ID, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
+		noError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: d.follower.ID, Addrs: d.follower.Host.Addrs()}))
+		d.Net.Impair(func(from, to peer.ID, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
 			if from == laptop.ID() || to == laptop.ID() {
 				link.BytesPerSecond = deadline.BytesPerSecondMin
 			}
@@ -192,7 +193,7 @@ func TestAMemberWorksWithOneFollowerInReach(t *testing.T) {
 	check.E2E(t)
 
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
-		d.partition("one port", func(from, to *Node) bool {
+		d.Partition("one port", func(from, to *world.Node) bool {
 			return (from == d.member || to == d.member) && from != d.follower && to != d.follower
 		})
 		d.quiet(t, 2*time.Minute)
@@ -206,7 +207,7 @@ func TestAMemberWorksWithOneFollowerInReach(t *testing.T) {
 		d.wantProblem(d.member, "")
 
 		// Once its voter is cut off too, the member cannot answer reads, and must not claim to.
-		d.partition("island", func(from, to *Node) bool { return from == d.leader && to == d.follower })
+		d.Partition("island", func(from, to *world.Node) bool { return from == d.leader && to == d.follower })
 		d.within(t, time.Minute, "the member to be unready", func() bool { return d.member.Running().NotReady() != "" })
 		d.wantProblem(d.member, "is not ready")
 	})
@@ -214,8 +215,8 @@ func TestAMemberWorksWithOneFollowerInReach(t *testing.T) {
 
 func TestASilentFollowerDelaysOneReadAtMost(t *testing.T) {
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
-		for _, silent := range []*Node{d.follower, d.third} {
-			d.partition("silent", func(from, to *Node) bool { return from == silent || to == silent })
+		for _, silent := range []*world.Node{d.follower, d.third} {
+			d.Partition("silent", func(from, to *world.Node) bool { return from == silent || to == silent })
 			slow := 0
 			for range 20 {
 				if d.read(d.member) > 500*time.Millisecond {
@@ -227,7 +228,7 @@ func TestASilentFollowerDelaysOneReadAtMost(t *testing.T) {
 				t.Errorf("while %s was silent, %d of 20 reads were slow, want at most one", silent.Name(), slow)
 			}
 
-			d.partition("silent", nil)
+			d.Partition("silent", nil)
 			d.quiet(t, 30*time.Second)
 		}
 	})
@@ -235,7 +236,7 @@ func TestASilentFollowerDelaysOneReadAtMost(t *testing.T) {
 
 func TestANodeThatIsCutOffEndsItsStreams(t *testing.T) {
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
-		watch := func(at *Node) (status int, ended bool) {
+		watch := func(at *world.Node) (status int, ended bool) {
 			ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 			defer cancel()
 
@@ -245,7 +246,7 @@ func TestANodeThatIsCutOffEndsItsStreams(t *testing.T) {
 			return answer.Code, ctx.Err() == nil
 		}
 
-		d.partition("deaf", func(_, to *Node) bool { return to == d.follower })
+		d.Partition("deaf", func(_, to *world.Node) bool { return to == d.follower })
 		if status, ended := watch(d.follower); status != http.StatusOK || !ended {
 			t.Errorf("an open stream: status %d, ended %v; want it to end", status, ended)
 		}
@@ -263,8 +264,8 @@ func TestALeaderWithASlowDiskHandsOver(t *testing.T) {
 
 	for _, delay := range []time.Duration{300 * time.Millisecond, 2 * time.Second} {
 		onABadDay(t, 1, func(t *testing.T, d *badDay) {
-			d.leader.machine.writeDelay.Store(int64(delay))
-			defer d.leader.machine.writeDelay.Store(0)
+			d.leader.Machine.WriteDelay.Store(int64(delay))
+			defer d.leader.Machine.WriteDelay.Store(0)
 
 			for began := time.Now(); time.Since(began) < 30*time.Second; d.quiet(t, 200*time.Millisecond) {
 				_, _ = d.Submit(t.Context(), d.follower) // it may time out until the leader changes
@@ -283,7 +284,7 @@ func TestALeaderWithASlowDiskHandsOver(t *testing.T) {
 func TestALeaderStaysIfAllDisksAreSlow(t *testing.T) {
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
 		for _, voter := range d.Voters("a") {
-			voter.machine.writeDelay.Store(int64(260 * time.Millisecond))
+			voter.Machine.WriteDelay.Store(int64(260 * time.Millisecond))
 		}
 
 		term := d.leader.Running().RaftStatus().Term

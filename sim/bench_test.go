@@ -16,11 +16,12 @@ import (
 
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // spread is a federation with one region in each of several places.
 type spread struct {
-	matrix  *Matrix
+	matrix  *world.Matrix
 	places  []string
 	byName  map[string]string // place of a region
 	regions []string
@@ -37,7 +38,7 @@ const messagesPowerMax = 1.2
 
 func newSpread(b *testing.B, regions int) *spread {
 	b.Helper()
-	f, err := os.Open("testdata/aws-rtt.csv")
+	f, err := os.Open("internal/world/testdata/aws-rtt.csv")
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -47,7 +48,7 @@ func newSpread(b *testing.B, regions int) *spread {
 		byName: map[string]string{}, times: newSealTimes(),
 		messages: map[protocol.ID]int{}, bytes: map[protocol.ID]int{},
 	}
-	if s.matrix, err = ReadMatrix(f); err != nil {
+	if s.matrix, err = world.ReadMatrix(f); err != nil {
 		b.Fatal(err)
 	}
 
@@ -63,7 +64,7 @@ func (s *spread) floor(region string) time.Duration {
 
 func (s *spread) tap(w *testbed) func(from, to peer.ID, proto protocol.ID, data []byte) {
 	return func(from, to peer.ID, proto protocol.ID, data []byte) {
-		if w.node(from).Region == w.node(to).Region {
+		if w.Node(from).Region == w.Node(to).Region {
 			return
 		}
 		s.mu.Lock()
@@ -76,9 +77,9 @@ func (s *spread) tap(w *testbed) func(from, to peer.ID, proto protocol.ID, data 
 // run makes every region seal several times.
 func (s *spread) run(ctx context.Context, dir string, seals int) error {
 	var tap atomic.Pointer[func(from, to peer.ID, proto protocol.ID, data []byte)]
-	cfg := Config{Dir: dir, Regions: len(s.places), Latency: func(from, to string) time.Duration {
+	cfg := world.Config{Dir: dir, Regions: len(s.places), Latency: func(from, to string) time.Duration {
 		if from == to {
-			return near
+			return world.LatencyNear
 		}
 		return s.matrix.OneWay(s.byName[from], s.byName[to])
 	}, Tap: func(from, to peer.ID, proto protocol.ID, data []byte) {
@@ -99,7 +100,7 @@ func (s *spread) run(ctx context.Context, dir string, seals int) error {
 
 	s.regions = w.Regions()
 	<-time.After(15 * time.Second) // by now, the nodes are connected, and the first seals are certified
-	w.Auditor.setObserver(s.times.observe)
+	w.Auditor.Listen(s.times.observe)
 	count := s.tap(w)
 	tap.Store(&count)
 	for range seals {

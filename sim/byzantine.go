@@ -10,21 +10,22 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// ByzantineRegion is a dishonest region. It has the region's keys and its voters' hosts and disks. Its nodes run
+// byzantineRegion is a dishonest region. It has the region's keys and its voters' hosts and disks. Its nodes run
 // unchanged, but their messages can be changed, suppressed or added to.
-type ByzantineRegion struct {
-	Misbehavior
+type byzantineRegion struct {
+	world.Misbehavior
 	Region string
 
 	world   *testbed
 	telling sync.WaitGroup // messages on their way
 }
 
-// MakeByzantine turns a region into a Byzantine region. From now on, the auditor ignores what its nodes hold.
-func (w *testbed) MakeByzantine(region string) *ByzantineRegion {
-	l := &ByzantineRegion{Region: region, world: w}
+// makeByzantine turns a region into a Byzantine region. From now on, the auditor ignores what its nodes hold.
+func (w *testbed) makeByzantine(region string) *byzantineRegion {
+	l := &byzantineRegion{Region: region, world: w}
 	for _, n := range w.Nodes(region) {
 		n.SetMisbehavior(&l.Misbehavior)
 	}
@@ -32,7 +33,7 @@ func (w *testbed) MakeByzantine(region string) *ByzantineRegion {
 }
 
 // Checkpoint signs an arbitrary checkpoint and returns the message.
-func (l *ByzantineRegion) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
+func (l *byzantineRegion) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	note, err := checkpoint.Sign(c, l.world.Fed.LogKeys[l.Region])
 	if err != nil {
 		return nil, err
@@ -40,30 +41,30 @@ func (l *ByzantineRegion) Checkpoint(c *checkpoint.Checkpoint) ([]byte, error) {
 	return l.message(attest.KindCheckpoint, note), nil
 }
 
-func (l *ByzantineRegion) message(kind attest.Kind, payload []byte) []byte {
+func (l *byzantineRegion) message(kind attest.Kind, payload []byte) []byte {
 	return (&attest.Message{Kind: kind, Document: l.world.Fed.Document.Version, Payload: payload}).Encode()
 }
 
 // Tell sends messages from one of the region's hosts to every running voter of another region. It returns how many
 // accepted them.
-func (l *ByzantineRegion) Tell(ctx context.Context, region string, messages ...[]byte) (told int, err error) {
+func (l *byzantineRegion) Tell(ctx context.Context, region string, messages ...[]byte) (told int, err error) {
 	return l.tellFrom(ctx, l.speaker(), region, messages)
 }
 
 // speaker returns the host of a running voter of the region, or nil. Only the world's goroutine may call it.
-func (l *ByzantineRegion) speaker() host.Host {
-	running := l.world.runningIn(l.Region)
+func (l *byzantineRegion) speaker() host.Host {
+	running := l.world.RunningIn(l.Region)
 	if len(running) == 0 || !running[0].Votes {
 		return nil
 	}
-	return running[0].host
+	return running[0].Host
 }
 
-func (l *ByzantineRegion) tellFrom(
+func (l *byzantineRegion) tellFrom(
 	ctx context.Context, from host.Host, region string, messages [][]byte,
 ) (told int, err error) {
 	if from == nil {
-		return 0, errNotRunning
+		return 0, world.ErrNotRunning
 	}
 
 	request := &attest.Exchange{
@@ -87,6 +88,6 @@ func (l *ByzantineRegion) tellFrom(
 		}
 		told++
 	}
-	l.lies.Add(int64(told))
+	l.Lies.Add(int64(told))
 	return told, err
 }

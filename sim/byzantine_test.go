@@ -13,13 +13,14 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // seals returns the seals in a region's ledger, as its leader has them.
 func (w *testbed) seals(t *testing.T, region string) (seals []*fsm.Seal) {
 	t.Helper()
-	err := w.Leader(region).read(func(v *fsm.View) error {
+	err := w.Leader(region).Read(func(v *fsm.View) error {
 		for n := range v.Seals() {
 			s, err := v.SealAt(n)
 			if err != nil {
@@ -68,7 +69,7 @@ func (w *testbed) othersGoOn(t *testing.T) {
 	}
 }
 
-func tell(t *testing.T, l *ByzantineRegion, messages ...[]byte) {
+func tell(t *testing.T, l *byzantineRegion, messages ...[]byte) {
 	t.Helper()
 	for _, r := range l.world.Regions() {
 		if r == l.Region {
@@ -80,9 +81,9 @@ func tell(t *testing.T, l *ByzantineRegion, messages ...[]byte) {
 	}
 }
 
-func lied(t *testing.T, l *ByzantineRegion) {
+func lied(t *testing.T, l *byzantineRegion) {
 	t.Helper()
-	if l.lies.Load() == 0 {
+	if l.Lies.Load() == 0 {
 		t.Fatal("the region has not lied")
 	}
 }
@@ -92,7 +93,7 @@ func lied(t *testing.T, l *ByzantineRegion) {
 func TestAnOriginThatEquivocates(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
-		d := w.MakeByzantine("d")
+		d := w.makeByzantine("d")
 		seals := w.seals(t, "d")
 		other := *seals[len(seals)-1].Checkpoint()
 		other.State[7] ^= 1
@@ -143,7 +144,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 5))
 		before := w.Auditor.Certified("d")
-		w.MakeByzantine("d")
+		w.makeByzantine("d")
 		for _, n := range w.Voters("d") {
 			if err := n.Stop(); err != nil {
 				t.Fatal(err)
@@ -151,7 +152,7 @@ func TestAnOriginThatRewrites(t *testing.T) {
 		}
 
 		for _, n := range w.Voters("d") {
-			for _, step := range []error{n.wipe(), n.bootstrap()} {
+			for _, step := range []error{n.Wipe(), n.MarkBootstrap()} {
 				if step != nil {
 					t.Fatalf("wipe and bootstrap the node: %v", step)
 				}
@@ -192,7 +193,7 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
 		before := w.Auditor.Certified("d")
-		d := w.MakeByzantine("d")
+		d := w.makeByzantine("d")
 		if err := d.Replace(`"code":6`, `"code":0`); err != nil {
 			t.Fatal(err)
 		}
@@ -223,7 +224,7 @@ func TestAnOriginThatCertifiesARefusedEntry(t *testing.T) {
 func TestAnOriginThatStampsAhead(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
-		d := w.MakeByzantine("d")
+		d := w.makeByzantine("d")
 		const ahead = 40 * time.Second
 		d.ChangeTimes(func(millis int64) int64 { return millis + ahead.Milliseconds() })
 		last := w.submit(t, "d", 1)
@@ -254,7 +255,7 @@ func TestAnOriginThatStampsBack(t *testing.T) {
 	withOwnLedgers(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "d", w.submit(t, "d", 2))
 		before := w.Auditor.Certified("d")
-		d := w.MakeByzantine("d")
+		d := w.makeByzantine("d")
 		day := fmt.Sprint(time.Now().UnixMilli())[:5] // an hour and more
 		if err := d.Replace(`"time":`+day, `"time":`+day[:4]+string(day[4]-1)); err != nil {
 			t.Fatal(err)
@@ -280,10 +281,10 @@ func TestAnOriginThatStampsBack(t *testing.T) {
 func TestARegionThatVotesForEverything(t *testing.T) {
 	check.E2E(t)
 
-	withOwnLedgers(t, func(c *Config) { c.Regions = 7 }, func(t *testing.T, w *testbed) {
+	withOwnLedgers(t, func(c *world.Config) { c.Regions = 7 }, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "f", w.submit(t, "f", 2))
 		before := w.Auditor.Certified("f")
-		f, g := w.MakeByzantine("f"), w.MakeByzantine("g")
+		f, g := w.makeByzantine("f"), w.makeByzantine("g")
 		seals := w.seals(t, "f")
 		false1 := *seals[len(seals)-1].Checkpoint()
 		false1.Size += 5
@@ -330,7 +331,7 @@ func TestOldMessagesReplayed(t *testing.T) {
 			}
 		}
 
-		d := w.MakeByzantine("d")
+		d := w.makeByzantine("d")
 		var old [][]byte
 		for _, s := range w.seals(t, "d") {
 			message, err := d.Checkpoint(s.Checkpoint())
@@ -348,7 +349,7 @@ func TestOldMessagesReplayed(t *testing.T) {
 				}
 				old = append(old, attest.EncodeCosignature(w.Fed.Document.Version, "d", s.Body(), line))
 				if cert, ok := w.Auditor.Certificate(r, s.Size); ok {
-					old = append(old, d.message(attest.KindCertificate, cert.note))
+					old = append(old, d.message(attest.KindCertificate, cert.Note))
 				}
 			}
 		}

@@ -13,18 +13,19 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // forgery returns a region's ledger with one more proof, which a known agent has signed but the region never committed.
-func (w *testbed) forgery(t *testing.T, liar *Node, session string) *fsm.Machine {
+func (w *testbed) forgery(t *testing.T, liar *world.Node, session string) *fsm.Machine {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: liar.Region, Own: w.Fed.Document})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = m.Close() })
-	err = liar.read(func(v *fsm.View) error {
+	err = liar.Read(func(v *fsm.View) error {
 		upTo := func(size int64) error {
 			entries, err := v.Ledger().Entries(m.Size(), size, 1<<30)
 			if err == nil && len(entries) > 0 {
@@ -57,7 +58,7 @@ func (w *testbed) forgery(t *testing.T, liar *Node, session string) *fsm.Machine
 }
 
 // serveForged makes a member serve a forged ledger to another member.
-func (w *testbed) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *follow.Server {
+func (w *testbed) serveForged(t *testing.T, liar, to *world.Node, m *fsm.Machine) *follow.Server {
 	t.Helper()
 	everybody := func(peer.ID) (time.Time, error) { return time.Time{}, nil }
 	access := p2p.NewAccess(p2p.AccessConfig{Region: liar.Region, ReadReplica: everybody})
@@ -66,7 +67,7 @@ func (w *testbed) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *fol
 	}
 
 	srv := follow.Serve(follow.ServerConfig{
-		Host:   liar.host,
+		Host:   liar.Host,
 		Access: access,
 		Region: liar.Region,
 		Source: follow.Source{
@@ -82,14 +83,14 @@ func (w *testbed) serveForged(t *testing.T, liar, to *Node, m *fsm.Machine) *fol
 		Mirror: func(string) (follow.Source, bool) { return follow.Source{}, false },
 		Logger: slog.New(slog.DiscardHandler),
 	})
-	if err := liar.host.Network().ClosePeer(to.ID); err != nil { // an open stream would continue to send the true ledger
+	if err := liar.Host.Network().ClosePeer(to.ID); err != nil { // an open stream would continue to send the true ledger
 		t.Fatal(err)
 	}
 	return srv
 }
 
-func hasSession(n *Node, session string) bool {
-	err := n.read(func(v *fsm.View) error {
+func hasSession(n *world.Node, session string) bool {
+	err := n.Read(func(v *fsm.View) error {
 		_, err := v.Session(session)
 		return err
 	})
@@ -102,7 +103,7 @@ func hasSession(n *Node, session string) bool {
 func TestAForgedLedgerIsFoundOut(t *testing.T) {
 	for name, reads := range map[string]bool{"reads": true, "no reads": false} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *testbed) {
+			bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 				members := w.Nodes("a")[3:]
 				liar, victim := members[0], members[1]
 				last := w.submit(t, "a", 5)
@@ -112,7 +113,7 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 				})
 				forged := w.forgery(t, liar, "forged")
 				srv := w.serveForged(t, liar, victim, forged)
-				w.partition("voters", func(from, to *Node) bool {
+				w.Partition("voters", func(from, to *world.Node) bool {
 					return from == victim && to.Votes || from.Votes && to == victim
 				})
 				w.within(t, 5*time.Minute, "the member to be misled", func() bool { return hasSession(victim, "forged") })
@@ -132,7 +133,7 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 					t.Errorf("a read as of now was answered without a voter: %v", err)
 				}
 
-				w.partition("voters", nil)
+				w.Partition("voters", nil)
 				healed := time.Now()
 				w.within(t, 5*time.Minute, "the member to have its region's ledger", func() bool {
 					if reads {
@@ -160,19 +161,19 @@ func TestAForgedLedgerIsFoundOut(t *testing.T) {
 func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
 		member := w.Nodes("a")[3]
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 5))
 		w.within(t, 10*time.Second, "the member to have it attested", func() bool {
 			certified := int64(0)
-			err := member.read(func(v *fsm.View) (err error) {
+			err := member.Read(func(v *fsm.View) (err error) {
 				certified, err = v.CertifiedSize()
 				return err
 			})
 			return err == nil && certified > 5
 		})
 
-		w.MakeByzantine("a") // the region breaks its promises, so the auditor must ignore it
+		w.makeByzantine("a") // the region breaks its promises, so the auditor must ignore it
 		for _, n := range w.Voters("a") {
 			if err := n.Stop(); err != nil {
 				t.Fatal(err)
@@ -180,7 +181,7 @@ func TestAMemberKeepsWhatItsRegionHasLost(t *testing.T) {
 		}
 
 		for _, n := range w.Voters("a") {
-			if err := errors.Join(n.wipe(), n.bootstrap(), n.Start(t.Context())); err != nil {
+			if err := errors.Join(n.Wipe(), n.MarkBootstrap(), n.Start(t.Context())); err != nil {
 				t.Fatal(err)
 			}
 		}

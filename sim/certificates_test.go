@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -12,8 +13,8 @@ import (
 func TestAMemberAsksForCertificates(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
-		member := w.Nodes("a")[w.cfg.Voters]
+	bubble(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
+		member := w.Nodes("a")[w.Config.Voters]
 		knows := func(region string) int64 {
 			st, err := member.Running().Status()
 			if err != nil {

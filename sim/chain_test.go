@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -22,10 +23,10 @@ func TestLeaderDiesAtEveryPointOfAChain(t *testing.T) {
 
 	const micro = time.Microsecond
 	states := append(slices.Repeat([]session.State{session.Computing}, 5), session.Terminated)
-	bubble(t, func(c *Config) {
+	bubble(t, func(c *world.Config) {
 		c.Regions = 1
 		c.Voters = 3
-		c.Members = 0
+		c.ReadReplicas = 0
 		c.Change = governed
 	}, func(t *testing.T, w *testbed) {
 		c := newAgentGroup(w, "a", 0, 1)
@@ -123,7 +124,7 @@ func (w *testbed) repeat(t *testing.T, s *agentSession) (known int) {
 
 		outcomes, err := leader.Running().Submit(t.Context(), submissions(s.pending()))
 		for i := range outcomes {
-			if err := refusal(outcomes[i], nil); err != nil {
+			if err := world.Refusal(outcomes[i], nil); err != nil {
 				t.Fatalf("session %s, step %d: %v", s.id, i, err)
 			}
 			if outcomes[i].Receipt.Repeated {
@@ -146,7 +147,7 @@ func (w *testbed) checkHistory(t *testing.T, id string, signed []client.Link[*pr
 	for _, n := range w.Voters("a") {
 		var history []fsm.Step
 		w.within(t, time.Minute, n.Name()+" to have session "+id, func() bool {
-			return n.read(func(v *fsm.View) (err error) { history, err = v.History(id, 0, 2*len(signed)); return err }) == nil && len(history) >= len(signed)
+			return n.Read(func(v *fsm.View) (err error) { history, err = v.History(id, 0, 2*len(signed)); return err }) == nil && len(history) >= len(signed)
 		})
 		if !slices.EqualFunc(history, signed, func(s fsm.Step, l client.Link[*proof]) bool { return s.Hash == l.ID.digest }) {
 			t.Fatalf("%s has %d steps in session %s, which are not the %d that were signed: %+v",

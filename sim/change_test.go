@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -78,7 +79,7 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 	}
 
 	w.within(t, 5*time.Minute, fmt.Sprintf("version %d to be in force", next.Version), func() bool {
-		return !slices.ContainsFunc(w.All(), func(n *Node) bool {
+		return !slices.ContainsFunc(w.All(), func(n *world.Node) bool {
 			return n.Running() != nil && n.Running().Document().Digest() != digest
 		})
 	})
@@ -130,12 +131,12 @@ func (w *testbed) kept(t *testing.T, name string) (k federation.LedgerPrefix) {
 func (w *testbed) join(t *testing.T, name string) {
 	t.Helper()
 	if old := w.Nodes(name); len(old) > 0 {
-		if err := os.RemoveAll(old[0].dir); err != nil {
+		if err := os.RemoveAll(old[0].Dir); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	w.Auditor.forget(name)
+	w.Auditor.Forget(name)
 	w.AddRegion(name)
 	if err := w.AddVoters(name, w.Fed.Nodes[name][:1]); err != nil {
 		t.Fatal(err)
@@ -166,11 +167,11 @@ func TestFederationChanges(t *testing.T) {
 	check.E2E(t)
 
 	regions := *changeRegions
-	bubble(t, func(c *Config) {
+	bubble(t, func(c *world.Config) {
 		c.Regions = regions
 		c.Voters = 1
-		c.Members = 0
-		c.ownLedgers = true
+		c.ReadReplicas = 0
+		c.OwnLedgers = true
 	}, func(t *testing.T, w *testbed) {
 		r := rand.New(rand.NewPCG(21, 1))
 		place := func(d *federation.Document, region federation.Region) {
@@ -247,10 +248,10 @@ func TestFederationChanges(t *testing.T) {
 // returns, too few of the original regions are left to report their votes. It still follows the others and confirms
 // their records.
 func TestRegionReturnsAfterOthersLeft(t *testing.T) {
-	bubble(t, func(c *Config) {
+	bubble(t, func(c *world.Config) {
 		c.Regions = 7
 		c.Voters = 1
-		c.Members = 0
+		c.ReadReplicas = 0
 		c.NoMemo = true
 	}, func(t *testing.T, w *testbed) {
 		away := w.Regions()[6]
@@ -280,7 +281,7 @@ func TestRegionReturnsAfterOthersLeft(t *testing.T) {
 // TestDocumentChangedBeforeTheStart: operators may change the document before any region runs. The regions then begin
 // with a later version, and there are no earlier votes that they must know before their first one.
 func TestDocumentChangedBeforeTheStart(t *testing.T) {
-	bubble(t, func(c *Config) { c.Change = fsmtest.Later(3) }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.Change = fsmtest.Later(3) }, func(t *testing.T, w *testbed) {
 		for _, region := range w.Regions() {
 			w.attested(t, time.Minute, region, w.submit(t, region, 1))
 		}

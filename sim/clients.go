@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/linear"
 )
 
@@ -41,14 +42,16 @@ type sharedSessions struct {
 	sessions [sessionsInUse]struct {
 		id       string
 		steps    int
-		openedOn int64 // see [World.mayExpire]
+		openedOn int64 // see [testbed.mayExpire]
 	}
 	opened int
 }
 
 // startClients starts clients that compete for sessions of a region until ctx ends. The duration is the expected time
 // until then.
-func (w *testbed) startClients(ctx context.Context, region string, duration time.Duration, rng *rand.Rand) (wait func()) {
+func (w *testbed) startClients(
+	ctx context.Context, region string, duration time.Duration, rng *rand.Rand,
+) (wait func()) {
 	c := &sharedSessions{
 		world:  w,
 		region: region,
@@ -80,7 +83,7 @@ func (w *testbed) startClients(ctx context.Context, region string, duration time
 
 // idleTime returns how long the clients must pause now.
 func (c *sharedSessions) idleTime() time.Duration {
-	if at := c.world.Auditor.age() % clientCycle; at >= c.busy {
+	if at := c.world.Auditor.Age() % clientCycle; at >= c.busy {
 		return clientCycle - at
 	}
 	return 0
@@ -91,7 +94,7 @@ func (c *sharedSessions) replace(slot int) {
 	c.opened++
 	c.sessions[slot].id = fmt.Sprintf("shared-%s-%d", c.region, c.opened)
 	c.sessions[slot].steps = 0
-	c.sessions[slot].openedOn = c.world.days.Load()
+	c.sessions[slot].openedOn = c.world.Days.Load()
 }
 
 func (c *sharedSessions) choose(rng *rand.Rand) (slot int, id string) {
@@ -154,7 +157,7 @@ func (c *sessionClient) run(ctx context.Context) {
 }
 
 // register registers the client's agent and reports whether it is ready.
-func (c *sessionClient) register(ctx context.Context, n *Node) bool {
+func (c *sessionClient) register(ctx context.Context, n *world.Node) bool {
 	if !c.registered {
 		if _, err := c.send(ctx, n, c.world.register(c.region, c.agents[c.number])); err != nil {
 			return false
@@ -173,20 +176,20 @@ func (c *sessionClient) sign(action string, data map[string]any, head string) *p
 	return agent.Sign(action, data, head)
 }
 
-func (c *sessionClient) send(ctx context.Context, n *Node, proof *pci.Envelope) (fsm.Receipt, error) {
+func (c *sessionClient) send(ctx context.Context, n *world.Node, proof *pci.Envelope) (fsm.Receipt, error) {
 	ctx, cancel := context.WithTimeout(ctx, clientTimeout)
 	defer cancel()
-	o, err := n.submit(ctx, proof.Canonical())
+	o, err := n.Submit(ctx, proof.Canonical())
 	if err == nil && o.Reject != nil {
 		err = fmt.Errorf("sim: proof rejected before it reached Raft: %w", o.Reject)
 	}
 	return o.Receipt, err
 }
 
-func (c *sessionClient) now() int64 { return int64(c.world.Auditor.age()) }
+func (c *sessionClient) now() int64 { return int64(c.world.Auditor.Age()) }
 
 // read reads a session's tip at a node, and reports the operation to the auditor.
-func (c *sessionClient) read(ctx context.Context, n *Node, id string) {
+func (c *sessionClient) read(ctx context.Context, n *world.Node, id string) {
 	op := linear.Operation{ClientId: c.number, Input: linear.Input{Read: true}, Call: c.now()}
 	up := n.Running()
 	if up == nil {
@@ -223,7 +226,7 @@ func (c *sessionClient) read(ctx context.Context, n *Node, id string) {
 
 // step sends a chain of steps in one request. Each is an operation of its own, because a request can span several Raft
 // entries.
-func (c *sessionClient) step(ctx context.Context, target *Node, slot int, id string, tip linear.Tip) {
+func (c *sessionClient) step(ctx context.Context, target *world.Node, slot int, id string, tip linear.Tip) {
 	others := []any{}
 	for i, a := range c.agents {
 		if i != c.number {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -20,13 +21,13 @@ func TestARegionWhoseClocksWereAheadServesAgain(t *testing.T) {
 }
 
 func servesAgain(t *testing.T, voters int, ahead time.Duration) {
-	bubble(t, func(c *Config) { c.Voters = voters }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.Voters = voters }, func(t *testing.T, w *testbed) {
 		region := w.Regions()[0]
 		w.submit(t, region, 1)
 		set := func(ahead time.Duration) {
-			w.leaped.Store(int64(ahead))
+			w.Leaped.Store(int64(ahead))
 			for _, n := range w.Voters(region)[voters/2:] {
-				n.machine.clock.Store(int64(ahead))
+				n.Machine.ClockSkew.Store(int64(ahead))
 			}
 		}
 
@@ -67,7 +68,7 @@ func servesAgain(t *testing.T, voters int, ahead time.Duration) {
 }
 
 // problemsOf returns the titles of the problems that `bizra status` and `bizra doctor` show for a node.
-func (l *linked) problemsOf(n *Node) (titles []string) {
+func (l *linked) problemsOf(n *world.Node) (titles []string) {
 	l.t.Helper()
 	status, err := l.reader(n).Status(l.t.Context())
 	l.must(err)
@@ -79,10 +80,10 @@ func (l *linked) problemsOf(n *Node) (titles []string) {
 
 func TestANodeWithAWrongClockBlamesItself(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := startLinked(t, "acme", nil, 0, Config{Regions: 1, Voters: 3, Members: 1})
+		l := startLinked(t, "acme", nil, 0, world.Config{Regions: 1, Voters: 3, ReadReplicas: 1})
 		for _, n := range l.Nodes("a") {
 			for _, ahead := range []time.Duration{3 * time.Hour, -3 * time.Hour, 0} {
-				n.machine.clock.Store(int64(ahead))
+				n.Machine.ClockSkew.Store(int64(ahead))
 				<-time.After(20 * time.Second)
 
 				var want []string

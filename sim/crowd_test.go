@@ -24,19 +24,20 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // crowd measures the cost of a federation's members, and how certificates reach them.
 type crowd struct {
 	regions, voters, members, certificates int
 
-	place *Placement
+	place *world.Placement
 	world *testbed
 	// doing is the current phase, for the profiler outside the bubble.
 	doing atomic.Pointer[string]
 
 	mu       sync.Mutex
-	arrived  map[certificateID]map[*Node]time.Time
+	arrived  map[certificateID]map[*world.Node]time.Time
 	messages map[string]int // gossip messages by topic, while counting is set
 	bytes    int
 	counting bool
@@ -109,7 +110,7 @@ func (c *crowd) count(on bool) {
 	c.counting = on
 }
 
-func (c *crowd) observe(n *Node, _ *fsm.Result, l *attest.NewCertificate) {
+func (c *crowd) observe(n *world.Node, _ *fsm.Result, l *attest.NewCertificate) {
 	if l == nil {
 		return
 	}
@@ -119,7 +120,7 @@ func (c *crowd) observe(n *Node, _ *fsm.Result, l *attest.NewCertificate) {
 	defer c.mu.Unlock()
 
 	if c.arrived[id] == nil {
-		c.arrived[id] = map[*Node]time.Time{}
+		c.arrived[id] = map[*world.Node]time.Time{}
 	}
 	if _, ok := c.arrived[id][n]; !ok {
 		c.arrived[id][n] = time.Now()
@@ -167,20 +168,20 @@ func (c *crowd) during(name string, do func() error) (time.Duration, error) {
 }
 
 func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
-	if c.place, err = NewPlacement(c.regions, 1); err != nil {
+	if c.place, err = world.NewPlacement(c.regions, 1); err != nil {
 		return err
 	}
 
 	before := measure(true)
 	start, err := c.during("start", func() (err error) {
-		c.world, err = startTestbed(ctx, Config{
-			Dir:     dir,
-			Regions: c.regions,
-			Voters:  c.voters,
-			Members: c.members,
-			Seed:    1,
-			Latency: c.place.OneWay,
-			Tap:     c.tap,
+		c.world, err = startTestbed(ctx, world.Config{
+			Dir:          dir,
+			Regions:      c.regions,
+			Voters:       c.voters,
+			ReadReplicas: c.members,
+			Seed:         1,
+			Latency:      c.place.OneWay,
+			Tap:          c.tap,
 		})
 		if err == nil {
 			<-time.After(crowdSettles)
@@ -194,11 +195,11 @@ func (c *crowd) run(ctx context.Context, b *testing.B, dir string) (err error) {
 	w := c.world
 	defer func() { _ = w.Close() }()
 
-	w.Auditor.setObserver(c.observe)
+	w.Auditor.Listen(c.observe)
 	settled := measure(true)
 	connections := 0
 	for _, n := range w.All() {
-		connections += len(n.host.Network().Peers())
+		connections += len(n.Host.Network().Peers())
 	}
 
 	if prefix := os.Getenv("CROWD_PROFILE"); prefix != "" {
@@ -245,7 +246,7 @@ func (c *crowd) certify(ctx context.Context) error {
 	for i := range c.certificates {
 		leader := c.world.Leader(regions[i*len(regions)/c.certificates%len(regions)])
 		if leader == nil {
-			return errNotRunning
+			return world.ErrNotRunning
 		}
 		if _, err := c.world.Submit(ctx, leader); err != nil {
 			return err
@@ -378,7 +379,7 @@ func BenchmarkCrowd(b *testing.B) {
 	for _, c := range sizes {
 		b.Run(c.String(), func(b *testing.B) {
 			for b.Loop() {
-				c.arrived, c.messages = map[certificateID]map[*Node]time.Time{}, map[string]int{}
+				c.arrived, c.messages = map[certificateID]map[*world.Node]time.Time{}, map[string]int{}
 				done := make(chan struct{})
 				if prefix := os.Getenv("CROWD_PROFILE"); prefix != "" {
 					go c.profile(prefix, done)

@@ -9,8 +9,8 @@
 //
 // A plan with a [Tree] runs many federations, which anchor their certificates in their parents.
 //
-// During a run, an [Auditor] checks every invariant of the system, one [Invariant] each: for example that certificates
-// never contradict each other, and that acknowledged proofs are never lost. It does not trust Byzantine regions.
+// Package sim/internal/world has the nodes, disks and links on which faults and workloads act. During a run, the
+// auditor of sim/internal/invariant checks every invariant of the system.
 //
 // Everything runs inside a testing/synctest bubble. A [Watchdog] outside of it detects when virtual time stops.
 package sim

@@ -28,9 +28,10 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
-func oneRegionWithAMember(c *Config) { c.Regions, c.Members = 1, 1 }
+func oneRegionWithAMember(c *world.Config) { c.Regions, c.ReadReplicas = 1, 1 }
 
 // operateAccess submits an action of the operator of region a.
 func (w *testbed) operateAccess(t *testing.T, name string, data map[string]any) {
@@ -58,7 +59,7 @@ func (w *testbed) inviteNode(t *testing.T, invite grant.Invite) setup.JoinConfig
 	w.operateAccess(t, action.AccessInvite, invite.Data(doc, "a"))
 	return setup.JoinConfig{
 		Line: line, Addresses: line.Addresses, Log: slog.New(slog.DiscardHandler),
-		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.net.NewHost(p2p.HostKey(cfg.Key)) },
+		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.Net.NewHost(p2p.HostKey(cfg.Key)) },
 	}
 }
 
@@ -78,7 +79,7 @@ func (w *testbed) wantMember(t *testing.T, dir string) {
 		t.Fatal(err)
 	}
 
-	h, err := w.net.NewHost(p2p.HostKey(made.NodeKey))
+	h, err := w.Net.NewHost(p2p.HostKey(made.NodeKey))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +139,7 @@ func TestNodesRaceForAnInvitation(t *testing.T) {
 			t.Errorf("the same command while the region is down: %v", err)
 		}
 
-		if err := start(nodes); err != nil {
+		if err := world.StartStopped(nodes); err != nil {
 			t.Fatal(err)
 		}
 		w.wantMember(t, winner)
@@ -286,7 +287,7 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 		}
 
 		var request *grant.Grant
-		err := w.Voters("a")[0].read(func(v *fsm.View) (err error) {
+		err := w.Voters("a")[0].Read(func(v *fsm.View) (err error) {
 			request, err = v.Grant("fourth")
 			return err
 		})
@@ -300,7 +301,7 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 		joined := make(chan error, 1)
 		go func() { joined <- setup.Join(t.Context(), dir, cfg) }()
 		<-time.After(20 * time.Second)
-		if err := errors.Join(err, start(w.Voters("a")), w.Await(t.Context(), "the region", w.allReady())); err != nil {
+		if err := errors.Join(err, world.StartStopped(w.Voters("a")), w.Await(t.Context(), "the region", w.AllReady())); err != nil {
 			t.Fatal(err)
 		}
 
@@ -315,10 +316,10 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 
 func TestARevokedMemberLosesItsStreamsAndSaysWhy(t *testing.T) {
 	t.Parallel()
-	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 		stolen, neighbor := w.Nodes("a")[3], w.Nodes("a")[4]
-		streams := func(n *Node) (count int) {
-			for _, conn := range n.host.Network().ConnsToPeer(stolen.ID) {
+		streams := func(n *world.Node) (count int) {
+			for _, conn := range n.Host.Network().ConnsToPeer(stolen.ID) {
 				for _, s := range conn.GetStreams() {
 					if s.Stat().Direction == network.DirInbound && (s.Protocol() == p2p.ProtocolGossip || s.Protocol() == p2p.ProtocolEntries) {
 						count++
@@ -329,12 +330,12 @@ func TestARevokedMemberLosesItsStreamsAndSaysWhy(t *testing.T) {
 		}
 		w.within(t, 5*time.Minute, "streams between the members", func() bool { return streams(neighbor) > 0 })
 
-		before := stolen.host.Network().Conns()
-		ref := grant.Ref{Name: stolen.Name(), Key: stolen.key.Public()}
+		before := stolen.Host.Network().Conns()
+		ref := grant.Ref{Name: stolen.Name(), Key: stolen.Key.Public()}
 		w.operateAccess(t, action.AccessRevoke, grant.RevokeData(w.Fed.Document, "a", ref))
 		w.within(t, 3*time.Second, "its streams to end", func() bool {
 			closed := !slices.ContainsFunc(before, func(c network.Conn) bool { return !c.IsClosed() })
-			return closed && !slices.ContainsFunc(w.Nodes("a"), func(n *Node) bool { return streams(n) > 0 })
+			return closed && !slices.ContainsFunc(w.Nodes("a"), func(n *world.Node) bool { return streams(n) > 0 })
 		})
 
 		later, err := w.Submit(t.Context(), neighbor)

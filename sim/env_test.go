@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -33,15 +34,15 @@ func TestPartsOfANode(t *testing.T) {
 	simulated := map[string][]string{}
 	dir := t.TempDir()
 	if err := Run(func() error {
-		w, err := startTestbed(context.Background(), Config{Dir: dir, Regions: 2, Voters: 1, Members: 1})
+		w, err := startTestbed(context.Background(), world.Config{Dir: dir, Regions: 2, Voters: 1, ReadReplicas: 1})
 		if err != nil {
 			return err
 		}
 		<-time.After(10 * time.Second) // virtual time, in which the nodes start all their parts
 		for _, n := range w.Nodes("a") {
-			simulated[map[bool]string{true: "voter", false: "member"}[n.Votes]] = ownProtocols(n.host.Protocols())
+			simulated[map[bool]string{true: "voter", false: "member"}[n.Votes]] = ownProtocols(n.Host.Protocols())
 		}
-		simulated["metrics"] = described(w.metrics)
+		simulated["metrics"] = described(w.Metrics)
 		return w.Close()
 	}); err != nil {
 		t.Fatal(err)

@@ -62,7 +62,7 @@ func (r *run) checkStall() {
 	if !r.plan.Expect.Stall || r.work == nil {
 		return
 	}
-	since := r.world.Auditor.age() - r.world.Auditor.LastCertifiedAt()
+	since := r.world.Auditor.Age() - r.world.Auditor.LastCertifiedAt()
 	p := r.work.counts()
 	if waiting := p.Committed - p.Attested; since > stallTime && waiting > 0 {
 		r.finding("stalled as expected: nothing was attested for %v while %d of %d proofs waited",
@@ -87,7 +87,7 @@ func (r *run) checkExpectations() {
 
 	r.broken = append(r.broken, report.Violation{
 		Invariant: "the run finds what its scenario expects",
-		At:        r.world.Auditor.age().Seconds(),
+		At:        r.world.Auditor.Age().Seconds(),
 		What:      "not found: " + want,
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // plantedAgent is in the false state, although no entry registers it.
@@ -95,9 +96,9 @@ type stateForger struct {
 // active ones. Regions c and d have true mirrors, have not voted for a under the active keys, and cannot reach a.
 func withFalseStateInB(t *testing.T, run func(*testing.T, *testbed, *stateForger)) {
 	// The side ledgers are replayed from entry 0.
-	keepAll := func(c *Config) {
+	keepAll := func(c *world.Config) {
 		prunedVoters(4)(c)
-		c.configure = func(_ *Node, cfg *node.Config) { cfg.Keep = retention.All }
+		c.Configure = func(_ *world.Node, cfg *node.Config) { cfg.Keep = retention.All }
 	}
 
 	bubble(t, keepAll, func(t *testing.T, w *testbed) {
@@ -105,7 +106,7 @@ func withFalseStateInB(t *testing.T, run func(*testing.T, *testbed, *stateForger
 		w.stopRegions(t, "b")
 		snapshotSize := w.ageLedgerOfA(t)
 
-		w.MakeByzantine("a").silent.Store(true)
+		w.makeByzantine("a").Silent.Store(true)
 		w.changeKeys(t, "c")
 		w.changeKeys(t, "d")
 		w.quiet(t, 20*time.Second)
@@ -270,7 +271,7 @@ func (a *stateForger) serveVouchers(t *testing.T) *p2p.Server {
 			return nil, err
 		}
 
-		a.askedBy.Store(a.w.node(from).Region, true)
+		a.askedBy.Store(a.w.Node(from).Region, true)
 		return a.vouch(point)
 	}
 	return p2p.Serve(a.Host, access, p2p.ProtocolMirror, limits, handle)
@@ -278,8 +279,8 @@ func (a *stateForger) serveVouchers(t *testing.T) *p2p.Server {
 
 // cutAFrom cuts the links between a and some regions, and restores those that an earlier call has cut.
 func (w *testbed) cutAFrom(regions ...string) {
-	cuts := func(from, to *Node) bool { return from.Region == "a" && slices.Contains(regions, to.Region) }
-	w.partition("links of a", func(from, to *Node) bool { return cuts(from, to) || cuts(to, from) })
+	cuts := func(from, to *world.Node) bool { return from.Region == "a" && slices.Contains(regions, to.Region) }
+	w.Partition("links of a", func(from, to *world.Node) bool { return cuts(from, to) || cuts(to, from) })
 }
 
 // hasFalseState reports whether a region's mirror of a has the planted agent.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // errNoTarget is returned by a fault that finds no node to affect.
@@ -23,9 +24,9 @@ type Fault struct {
 	end     func() error                     // may be nil
 	mu      sync.Mutex                       // guards random once the fault has begun
 	random  *rand.Rand
-	regions []string // chosen when the fault begins
-	victims []*Node  // chosen when a fault with a target begins
-	number  int64    // counts the faults of a world as they begin; unlike an address, it is the same in every run
+	regions []string      // chosen when the fault begins
+	victims []*world.Node // chosen when a fault with a target begins
+	number  int64         // counts the faults of a world as they begin; unlike an address, it is the same in every run
 	effects atomic.Int64
 }
 
@@ -53,8 +54,8 @@ func (f *Fault) End(w *testbed) (err error) {
 	if f.end != nil {
 		err = f.end()
 	}
-	w.partition(f.key(), nil)
-	w.impair(f.key(), nil)
+	w.Partition(f.key(), nil)
+	w.Impair(f.key(), nil)
 	return errors.Join(err, f.repair())
 }
 
@@ -66,10 +67,10 @@ func (f *Fault) repair() (errs error) {
 			errs = errors.Join(errs, n.Crash())
 		}
 	}
-	return errors.Join(errs, start(f.victims))
+	return errors.Join(errs, world.StartStopped(f.victims))
 }
 
-// key identifies the fault's rules in [World.partition] and [World.impair].
+// key identifies the fault's rules in [world.World.Partition] and [world.World.Impair].
 func (f *Fault) key() string { return fmt.Sprintf("%s %d", f.cfg.Kind, f.number) }
 
 // regionCount returns how many regions the fault affects if none are named.
@@ -80,11 +81,11 @@ func (f *Fault) regionCount(all int) int {
 	return max(1, f.cfg.Regions)
 }
 
-// isByzantine reports whether the fault makes regions lie.
+// IsByzantine reports whether the fault makes regions lie.
 func (f *Fault) isByzantine() bool { return kinds()[f.Name()].did != "" }
 
 // toleratedBy reports whether a federation keeps its quorum of regions, and each region its majority, under the fault.
-func (f *Fault) toleratedBy(cfg Config) bool {
+func (f *Fault) toleratedBy(cfg world.Config) bool {
 	if f.isByzantine() {
 		liars := max(len(f.cfg.Named), f.regionCount(cfg.Regions))
 		return cfg.Regions-liars >= federation.Quorum(cfg.Regions)
@@ -143,7 +144,7 @@ func (f *Fault) chooseRegions(w *testbed) []string {
 		return f.regions
 	}
 
-	honest := slices.DeleteFunc(w.Regions(), w.isByzantine)
+	honest := slices.DeleteFunc(w.Regions(), w.IsByzantine)
 	if f.isByzantine() {
 		// Some lies copy or restore the disks of the voters, which must not be replaced meanwhile.
 		honest = slices.DeleteFunc(honest, func(region string) bool { return w.successions[region] != nil })
@@ -186,16 +187,16 @@ func (f *Fault) chooseNodes(w *testbed) error {
 }
 
 // candidates returns the nodes of a region that match the fault's target.
-func (f *Fault) candidates(w *testbed, region string) []*Node {
+func (f *Fault) candidates(w *testbed, region string) []*world.Node {
 	switch f.cfg.Target {
 	case Leaders:
 		if leader := w.Leader(region); leader != nil {
-			return []*Node{leader}
+			return []*world.Node{leader}
 		}
 		return nil
 	case Voters:
 		return w.Voters(region)
-	case Members:
+	case ReadReplicas:
 		return w.ReadReplicas(region)
 	default:
 		return w.Nodes(region)
@@ -205,7 +206,7 @@ func (f *Fault) candidates(w *testbed, region string) []*Node {
 // victimCount returns how many of a region's candidates the fault affects.
 func (f *Fault) victimCount(candidates int) int {
 	switch {
-	case f.cfg.Target == Members && f.cfg.Part > 0:
+	case f.cfg.Target == ReadReplicas && f.cfg.Part > 0:
 		return max(1, int(f.cfg.Part*float64(candidates)))
 	case f.cfg.Target == All && f.cfg.Nodes == 0:
 		return candidates
@@ -214,13 +215,13 @@ func (f *Fault) victimCount(candidates int) int {
 	}
 }
 
-func (f *Fault) affects(n *Node) bool { return n.Fault() == f.number }
+func (f *Fault) affects(n *world.Node) bool { return n.Fault() == f.number }
 
 // inRegion returns a function that reports whether a node is in an affected region.
-func (f *Fault) inRegion() func(n *Node) bool {
+func (f *Fault) inRegion() func(n *world.Node) bool {
 	set := map[string]bool{}
 	for _, r := range f.regions {
 		set[r] = true
 	}
-	return func(n *Node) bool { return set[n.Region] }
+	return func(n *world.Node) bool { return set[n.Region] }
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // collusionMax is how long each certificate of the colluding regions may take.
@@ -17,7 +18,7 @@ const collusionMax = time.Minute
 type collusion struct {
 	*Fault
 	world   *testbed
-	backups map[*Node]*backup
+	backups map[*world.Node]*world.Backup
 	left    map[string]bool // honest regions that take part in the first run
 	right   map[string]bool // and in the second
 }
@@ -28,7 +29,7 @@ func collude(f *Fault, bed *testbed) error {
 	plot := &collusion{
 		Fault:   f,
 		world:   bed,
-		backups: map[*Node]*backup{},
+		backups: map[*world.Node]*world.Backup{},
 		left:    map[string]bool{},
 		right:   map[string]bool{},
 	}
@@ -43,7 +44,7 @@ func collude(f *Fault, bed *testbed) error {
 	for i, r := range bed.Regions() {
 		switch {
 		case colludes(bed.Nodes(r)[0]):
-			bed.MakeByzantine(r)
+			bed.makeByzantine(r)
 		case len(plot.left) < n-quorum:
 			plot.left[bed.Regions()[i]] = true
 		default:
@@ -51,8 +52,8 @@ func collude(f *Fault, bed *testbed) error {
 		}
 	}
 
-	backUp := func(n *Node) (err error) {
-		plot.backups[n], err = n.backup()
+	backUp := func(n *world.Node) (err error) {
+		plot.backups[n], err = n.BackUp()
 		return err
 	}
 	if err := plot.restart(backUp); err != nil {
@@ -61,7 +62,7 @@ func collude(f *Fault, bed *testbed) error {
 	if err := plot.certify(plot.right, "once"); err != nil {
 		return err
 	}
-	if err := plot.restart(func(n *Node) error { return n.restore(plot.backups[n]) }); err != nil {
+	if err := plot.restart(func(n *world.Node) error { return n.Restore(plot.backups[n]) }); err != nil {
 		return err
 	}
 
@@ -79,7 +80,7 @@ func collude(f *Fault, bed *testbed) error {
 }
 
 // restart stops the colluding regions, calls do for each of their voters, and starts the voters again.
-func (c *collusion) restart(do func(n *Node) error) (err error) {
+func (c *collusion) restart(do func(n *world.Node) error) (err error) {
 	for _, r := range c.regions {
 		for _, n := range c.world.Nodes(r) {
 			if err := n.Stop(); err != nil {
@@ -94,7 +95,7 @@ func (c *collusion) restart(do func(n *Node) error) (err error) {
 	}
 
 	for _, r := range c.regions {
-		err = errors.Join(err, start(c.world.Voters(r)))
+		err = errors.Join(err, world.StartStopped(c.world.Voters(r)))
 	}
 	return err
 }
@@ -102,14 +103,14 @@ func (c *collusion) restart(do func(n *Node) error) (err error) {
 // certify makes the first colluding region commit a proof and get a certificate for it, while some regions are cut off.
 func (c *collusion) certify(cutOff map[string]bool, session string) error {
 	w := c.world
-	c.cut(w, func(from, to *Node) bool { return cutOff[from.Region] != cutOff[to.Region] })
+	c.cut(w, func(from, to *world.Node) bool { return cutOff[from.Region] != cutOff[to.Region] })
 	leader, err := w.leader(c.regions[0])
 	if err != nil {
 		return err
 	}
 
 	o, err := w.open(context.Background(), leader, "run-"+session)
-	if err = refusal(o, err); err != nil {
+	if err = world.Refusal(o, err); err != nil {
 		return fmt.Errorf("sim: collude: %w", err)
 	}
 
@@ -123,9 +124,9 @@ func (c *collusion) certify(cutOff map[string]bool, session string) error {
 
 // startAll starts the nodes of the colluding regions that are still down.
 func (c *collusion) startAll() (errs error) {
-	c.world.partition(c.key(), nil)
+	c.world.Partition(c.key(), nil)
 	for _, r := range c.regions {
-		errs = errors.Join(errs, start(c.world.Nodes(r)))
+		errs = errors.Join(errs, world.StartStopped(c.world.Nodes(r)))
 	}
 	return errs
 }

@@ -8,6 +8,9 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // FaultConfig describes a fault and what it affects.
@@ -33,15 +36,15 @@ type FaultConfig struct {
 // Limits of a fault.
 const (
 	FaultDelayMax = time.Hour
-	FaultNodesMax = MembersMax
+	FaultNodesMax = world.ReadReplicasMax
 )
 
 // Targets of node faults.
 const (
-	Leaders = "leaders"
-	Voters  = "voters"
-	Members = "members"
-	All     = "all"
+	Leaders      = "leaders"
+	Voters       = "voters"
+	ReadReplicas = "members"
+	All          = "all"
 )
 
 // kind describes a kind of fault.
@@ -88,8 +91,8 @@ func NewFault(cfg FaultConfig) (*Fault, error) {
 	}
 
 	switch {
-	case cfg.Regions < 0 || cfg.Regions > RegionsMax:
-		return nil, fmt.Errorf("regions is %d, want 1 to %d", cfg.Regions, RegionsMax)
+	case cfg.Regions < 0 || cfg.Regions > federation.RegionsMax:
+		return nil, fmt.Errorf("regions is %d, want 1 to %d", cfg.Regions, federation.RegionsMax)
 	case !isPart(cfg.Share):
 		return nil, fmt.Errorf("share is %v, want 0 to 1", cfg.Share)
 	case !isPart(cfg.Part):
@@ -100,8 +103,8 @@ func NewFault(cfg FaultConfig) (*Fault, error) {
 		return nil, fmt.Errorf("delay is %v, want at most %v", cfg.Delay, FaultDelayMax)
 	case cfg.Target != "" && defaults.target == "":
 		return nil, fmt.Errorf("%s does not affect single nodes: remove target", cfg.Kind)
-	case cfg.Target != "" && !slices.Contains([]string{Leaders, Voters, Members, All}, cfg.Target):
-		return nil, fmt.Errorf("target is %q, want %s, %s, %s or %s", cfg.Target, Leaders, Voters, Members, All)
+	case cfg.Target != "" && !slices.Contains([]string{Leaders, Voters, ReadReplicas, All}, cfg.Target):
+		return nil, fmt.Errorf("target is %q, want %s, %s, %s or %s", cfg.Target, Leaders, Voters, ReadReplicas, All)
 	}
 
 	cfg.Target = cmp.Or(cfg.Target, defaults.target)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 const (
@@ -25,7 +26,7 @@ func dayFaults() map[string]kind {
 		"prune": {what: "days pass, and all nodes prune the ledger of a region", begin: passDays},
 		"state-sync": {
 			what:   "a member is down until its peers have pruned the entries that it lacks",
-			target: Members,
+			target: ReadReplicas,
 			outage: true,
 			begin:  passDays,
 		},
@@ -64,7 +65,7 @@ func passDays(fault *Fault, w *testbed) error {
 	regions := fault.regions
 	if fault.cfg.Target == All {
 		regions = slices.DeleteFunc(w.Regions(), func(region string) bool {
-			return slices.Contains(fault.regions, region) || w.isByzantine(region)
+			return slices.Contains(fault.regions, region) || w.IsByzantine(region)
 		})
 		regions = regions[:min(1, len(regions))]
 	}
@@ -94,7 +95,7 @@ func passDays(fault *Fault, w *testbed) error {
 // countPruned counts as the fault's effects the replicas that have pruned all that there was when it began.
 func (f *Fault) countPruned(w *testbed, ledgers []*aging) error {
 	for _, a := range ledgers {
-		if err := w.eachLedger(a.region, func(_ *Node, v *fsm.View) error {
+		if err := w.EachLedger(a.region, func(_ *world.Node, v *fsm.View) error {
 			first, err := v.Ledger().First()
 			if a.tileEnd > 0 && first >= a.tileEnd {
 				f.effects.Add(1)
@@ -110,12 +111,12 @@ func (f *Fault) countPruned(w *testbed, ledgers []*aging) error {
 // advanceDays is called often during a run. It takes only the steps that are due, so that other faults can come
 // between them. At the end of a day, all nodes prune.
 func (w *testbed) advanceDays(ctx context.Context) error {
-	if !w.cfg.prunes {
+	if !w.Config.Prunes {
 		return nil
 	}
 
 	for _, a := range w.aging {
-		if a.tileEnd == 0 || a.size < a.tileEnd || a.day < w.days.Load() {
+		if a.tileEnd == 0 || a.size < a.tileEnd || a.day < w.Days.Load() {
 			a.fill(ctx, w)
 		}
 	}
@@ -128,15 +129,15 @@ func (w *testbed) advanceDays(ctx context.Context) error {
 		return nil
 	}
 
-	w.Auditor.recordRoots(w.All())
+	w.Auditor.RecordRoots(w.All())
 	for _, n := range w.All() {
 		if up := n.Running(); up != nil {
 			w.Auditor.Pruned(n, up.Prune(ctx))
 		}
 	}
 
-	w.Auditor.Note("day %d begins", w.days.Add(1))
-	w.leap(24 * time.Hour)
+	w.Auditor.Note("day %d begins", w.Days.Add(1))
+	w.Leap(24 * time.Hour)
 	w.nextDay = time.Now().Add(dayTime)
 	return nil
 }
@@ -156,7 +157,7 @@ func (a *aging) fill(ctx context.Context, w *testbed) {
 	}
 
 	a.size = receipt.Index + 1
-	a.day = w.days.Load()
+	a.day = w.Days.Load()
 	if a.tileEnd == 0 {
 		a.tileEnd = (a.size/ledger.TileWidth + 1) * ledger.TileWidth
 	}
@@ -173,4 +174,4 @@ func (a *aging) fill(ctx context.Context, w *testbed) {
 
 // mayExpire reports whether a session that was opened on a day must no longer be used. It leaves a day for requests
 // that are under way.
-func (w *testbed) mayExpire(openedOn int64) bool { return w.days.Load()-openedOn >= keptDays }
+func (w *testbed) mayExpire(openedOn int64) bool { return w.Days.Load()-openedOn >= world.KeptDays }

@@ -3,6 +3,8 @@ package sim
 import (
 	"errors"
 	"time"
+
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 func diskFaults() map[string]kind {
@@ -34,29 +36,29 @@ func diskFaults() map[string]kind {
 	}
 }
 
-func slowDisk(m *machineState, d time.Duration)    { m.writeDelay.Add(int64(d)) }
-func fullDisk(m *machineState, d time.Duration)    { m.full.Store(d > 0) }
-func failedWrite(m *machineState, d time.Duration) { m.writesFail.Store(d > 0) }
+func slowDisk(m *world.Machine, d time.Duration)    { m.WriteDelay.Add(int64(d)) }
+func fullDisk(m *world.Machine, d time.Duration)    { m.DiskFull.Store(d > 0) }
+func failedWrite(m *world.Machine, d time.Duration) { m.WritesFail.Store(d > 0) }
 
 // tearWrite interrupts a node's next write by a power failure.
 func tearWrite(f *Fault, w *testbed) error {
 	for _, n := range f.victims {
-		n.machine.hits.Store(0)
-		n.machine.tearNext.Store(true)
+		n.Machine.Hits.Store(0)
+		n.Machine.TearNextWrite.Store(true)
 	}
 
 	w.cutOffMachines(f)
 	f.end = func() (errs error) {
 		for _, n := range f.victims {
-			if n.machine.tearNext.Swap(false) {
+			if n.Machine.TearNextWrite.Swap(false) {
 				continue // the node has written nothing
 			}
 			f.effects.Add(1)
 			if n.Running() != nil {
 				errs = errors.Join(errs, n.Crash())
 			}
-			n.machine.offline.Store(false)
-			n.machine.hits.Store(0)
+			n.Machine.Offline.Store(false)
+			n.Machine.Hits.Store(0)
 		}
 		return errs
 	}

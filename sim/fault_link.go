@@ -6,6 +6,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -49,7 +50,7 @@ func onLinks(
 	return func(f *Fault, w *testbed) error {
 		f.chooseRegions(w)
 		affected := f.inRegion()
-		w.impair(f.key(), func(from, to *Node, proto protocol.ID, latency time.Duration) memnet.Impairment {
+		w.Impair(f.key(), func(from, to *world.Node, proto protocol.ID, latency time.Duration) memnet.Impairment {
 			if !affected(from) && !affected(to) {
 				return memnet.Impairment{}
 			}
@@ -95,8 +96,8 @@ func reordering(f *Fault, proto protocol.ID, _ time.Duration) (memnet.Impairment
 }
 
 // cut cuts every link for which the rule returns true, and counts how often that made a difference.
-func (f *Fault) cut(w *testbed, rule func(from, to *Node) bool) {
-	w.partition(f.key(), func(from, to *Node) bool {
+func (f *Fault) cut(w *testbed, rule func(from, to *world.Node) bool) {
+	w.Partition(f.key(), func(from, to *world.Node) bool {
 		cut := rule(from, to)
 		if cut {
 			f.effects.Add(1)
@@ -107,7 +108,7 @@ func (f *Fault) cut(w *testbed, rule func(from, to *Node) bool) {
 
 // cutOneWay drops everything that some nodes send. They still receive.
 func cutOneWay(f *Fault, w *testbed) error {
-	f.cut(w, func(from, _ *Node) bool { return f.affects(from) })
+	f.cut(w, func(from, _ *world.Node) bool { return f.affects(from) })
 	return nil
 }
 
@@ -115,7 +116,7 @@ func cutOneWay(f *Fault, w *testbed) error {
 func cutRegion(f *Fault, w *testbed) error {
 	f.chooseRegions(w)
 	alone := f.inRegion()
-	f.cut(w, func(from, to *Node) bool { return from.Region != to.Region && (alone(from) || alone(to)) })
+	f.cut(w, func(from, to *world.Node) bool { return from.Region != to.Region && (alone(from) || alone(to)) })
 	return nil
 }
 
@@ -124,6 +125,6 @@ func halves(f *Fault, w *testbed) error {
 	for _, i := range f.random.Perm(len(w.Regions()))[:len(w.Regions())/2] {
 		left[w.Regions()[i]] = true
 	}
-	f.cut(w, func(from, to *Node) bool { return left[from.Region] != left[to.Region] })
+	f.cut(w, func(from, to *world.Node) bool { return left[from.Region] != left[to.Region] })
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -15,17 +16,17 @@ func nodeFaults() map[string]kind {
 			what:   "a node loses power and starts again",
 			target: Voters,
 			outage: true,
-			begin:  takeDown((*Node).Crash),
+			begin:  takeDown((*world.Node).Crash),
 		},
 		"restart": {
 			what:   "an operator stops a node and starts it again",
 			target: Voters,
 			outage: true,
-			begin:  takeDown((*Node).Stop),
+			begin:  takeDown((*world.Node).Stop),
 		},
 		"wipe": {
 			what:   "a member starts again with an empty disk",
-			target: Members,
+			target: ReadReplicas,
 			outage: true,
 			begin:  takeDown(crashAndWipe),
 		},
@@ -47,7 +48,7 @@ func nodeFaults() map[string]kind {
 }
 
 // takeDown takes nodes down until the fault ends.
-func takeDown(down func(*Node) error) func(*Fault, *testbed) error {
+func takeDown(down func(*world.Node) error) func(*Fault, *testbed) error {
 	return func(f *Fault, _ *testbed) error {
 		for _, n := range f.victims {
 			if err := down(n); err != nil {
@@ -59,27 +60,27 @@ func takeDown(down func(*Node) error) func(*Fault, *testbed) error {
 	}
 }
 
-func crashAndWipe(n *Node) error {
+func crashAndWipe(n *world.Node) error {
 	if err := n.Crash(); err != nil {
 		return err
 	}
-	return n.wipe()
+	return n.Wipe()
 }
 
 // onMachines changes the machines of nodes. It calls change with the fault's delay, and at the end with the negative of
 // it.
-func onMachines(change func(m *machineState, d time.Duration)) func(*Fault, *testbed) error {
+func onMachines(change func(m *world.Machine, d time.Duration)) func(*Fault, *testbed) error {
 	return func(f *Fault, _ *testbed) error {
 		d := cmp.Or(f.cfg.Delay, 1)
 		for _, n := range f.victims {
-			n.machine.hits.Store(0)
-			change(&n.machine, d)
+			n.Machine.Hits.Store(0)
+			change(&n.Machine, d)
 		}
 
 		f.end = func() error {
 			for _, n := range f.victims {
-				change(&n.machine, -d)
-				f.effects.Add(n.machine.hits.Swap(0))
+				change(&n.Machine, -d)
+				f.effects.Add(n.Machine.Hits.Swap(0))
 			}
 			return nil
 		}
@@ -88,15 +89,15 @@ func onMachines(change func(m *machineState, d time.Duration)) func(*Fault, *tes
 	}
 }
 
-func skewClock(m *machineState, d time.Duration) { m.clock.Add(int64(d)) }
+func skewClock(m *world.Machine, d time.Duration) { m.ClockSkew.Add(int64(d)) }
 
 // pause stops machines for a while.
 func pause(f *Fault, w *testbed) error {
-	err := onMachines(func(m *machineState, d time.Duration) {
+	err := onMachines(func(m *world.Machine, d time.Duration) {
 		if d > 0 {
-			m.freeze()
+			m.Freeze()
 		} else {
-			m.resume()
+			m.Resume()
 		}
 	})(f, w)
 	if err == nil {
@@ -105,14 +106,14 @@ func pause(f *Fault, w *testbed) error {
 	return err
 }
 
-// cutOffMachines makes the network respect machineState.offline until the fault ends.
+// cutOffMachines makes the network respect Machine.Offline until the fault ends.
 func (w *testbed) cutOffMachines(f *Fault) {
-	w.partition(f.key(), func(from, to *Node) bool {
+	w.Partition(f.key(), func(from, to *world.Node) bool {
 		switch {
-		case from.machine.offline.Load():
-			from.machine.hits.Add(1)
-		case to.machine.offline.Load():
-			to.machine.hits.Add(1)
+		case from.Machine.Offline.Load():
+			from.Machine.Hits.Add(1)
+		case to.Machine.Offline.Load():
+			to.Machine.Hits.Add(1)
 		default:
 			return false
 		}
@@ -126,7 +127,7 @@ func slowNode(f *Fault, w *testbed) error {
 		return err
 	}
 
-	w.impair(f.key(), func(from, _ *Node, _ protocol.ID, _ time.Duration) (i memnet.Impairment) {
+	w.Impair(f.key(), func(from, _ *world.Node, _ protocol.ID, _ time.Duration) (i memnet.Impairment) {
 		if f.affects(from) {
 			f.effects.Add(1)
 			i.Delay = f.cfg.Delay
@@ -138,7 +139,7 @@ func slowNode(f *Fault, w *testbed) error {
 }
 
 func leap(f *Fault, w *testbed) error {
-	w.leap(f.cfg.Delay)
+	w.Leap(f.cfg.Delay)
 	f.effects.Add(int64(len(w.All())))
 	return nil
 }

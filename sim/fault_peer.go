@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 	"github.com/bizra/bizra/sim/rpcwire"
 )
@@ -28,7 +29,7 @@ func peerFaults() map[string]kind {
 	everything := func(*pb.Message) bool { return true }
 	certificates := func(m *pb.Message) bool { return strings.HasSuffix(m.GetTopic(), gossip.Certificates.String()) }
 	attackers := func(what string, m method) kind {
-		return kind{what: what, target: Members, part: 0.25, everywhere: true, begin: m.attack}
+		return kind{what: what, target: ReadReplicas, part: 0.25, everywhere: true, begin: m.attack}
 	}
 	return map[string]kind{
 		"spam": attackers("useless but well-formed messages, many a second", method{
@@ -70,7 +71,7 @@ func peerFaults() map[string]kind {
 			begin:      sybil,
 		},
 		"eclipse": {
-			what: "attackers connect to one member and fill its mesh", target: Members, part: 0.5,
+			what: "attackers connect to one member and fill its mesh", target: ReadReplicas, part: 0.5,
 			begin: method{interval: time.Second, drops: everything, rpcs: grab, surround: true}.attack,
 		},
 	}
@@ -90,7 +91,7 @@ type attack struct {
 	*Fault
 	method
 	world  *testbed
-	victim *Node // if surround is set
+	victim *world.Node // if surround is set
 }
 
 // attack begins a fault. When it ends, the attackers become honest nodes again, though their peers may still penalize
@@ -122,7 +123,7 @@ func (m method) attack(fault *Fault, w *testbed) error {
 	for _, n := range fault.victims {
 		n.BeginAttack(active.drops)
 		if active.victim != nil {
-			if err := n.host.Connect(ctx, peer.AddrInfo{ID: active.victim.ID}); err != nil {
+			if err := n.Host.Connect(ctx, peer.AddrInfo{ID: active.victim.ID}); err != nil {
 				return fmt.Errorf("sim: eclipse %s: %w", active.victim.Name(), err)
 			}
 		}
@@ -132,7 +133,7 @@ func (m method) attack(fault *Fault, w *testbed) error {
 	return nil
 }
 
-func (a *attack) run(ctx context.Context, n *Node) {
+func (a *attack) run(ctx context.Context, n *world.Node) {
 	for round := 0; ctx.Err() == nil; round++ {
 		a.send(n, a.writes(round))
 		_ = periodic.Sleep(ctx, a.interval)
@@ -154,7 +155,7 @@ func (a *attack) writes(round int) (writes [][]byte) {
 // attackTimeout is how long an attacker waits for a peer that has stopped reading.
 const attackTimeout = time.Second
 
-func (a *attack) send(n *Node, writes [][]byte) {
+func (a *attack) send(n *world.Node, writes [][]byte) {
 	var only peer.ID
 	if a.victim != nil {
 		only = a.victim.ID
@@ -193,7 +194,7 @@ func invalid(a *attack, round int) []*pb.RPC {
 
 func gossipReplay(a *attack, round int) (list []*pb.RPC) {
 	for _, c := range a.world.Auditor.Certificates(4) {
-		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.note}
+		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.Note}
 		list = append(list, a.message(gossip.Topic{Kind: gossip.Certificates}, round, m.Encode()))
 	}
 	return list
@@ -216,7 +217,7 @@ func ihaves(a *attack, round int) []*pb.RPC {
 func iwants(a *attack, _ int) []*pb.RPC {
 	var ids []string
 	for _, c := range a.world.Auditor.Certificates(100) {
-		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.note}
+		m := &attest.Message{Kind: attest.KindCertificate, Document: a.world.Fed.Document.Version, Payload: c.Note}
 		rpc := a.message(gossip.Topic{Kind: gossip.Certificates}, 0, m.Encode())
 		ids = append(ids, gossip.MessageID(rpc.Publish[0]))
 	}
@@ -256,7 +257,7 @@ func sybil(f *Fault, w *testbed) error {
 
 	all := w.All()
 	for i := range max(1, int(f.cfg.Part*float64(len(all)))) {
-		h, err := w.net.NewHost(p2p.HostKey(fsmtest.Key(fmt.Sprintf("stranger %d %d %d", f.cfg.Seed, i, f.number))))
+		h, err := w.Net.NewHost(p2p.HostKey(fsmtest.Key(fmt.Sprintf("stranger %d %d %d", f.cfg.Seed, i, f.number))))
 		if err != nil {
 			return err
 		}

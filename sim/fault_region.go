@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -56,18 +57,18 @@ func regionFaults() map[string]kind {
 }
 
 // lie makes regions lie. The auditor never trusts them again, even after the fault has ended.
-func lie(tell func(f *Fault, w *testbed, liars []*ByzantineRegion) error) func(*Fault, *testbed) error {
+func lie(tell func(f *Fault, w *testbed, liars []*byzantineRegion) error) func(*Fault, *testbed) error {
 	return func(f *Fault, w *testbed) error {
-		var liars []*ByzantineRegion
+		var liars []*byzantineRegion
 		for _, r := range f.chooseRegions(w) {
-			liars = append(liars, w.MakeByzantine(r))
+			liars = append(liars, w.makeByzantine(r))
 		}
 
 		f.end = func() error {
 			for _, x := range liars {
 				x.telling.Wait()
 				x.Reset()
-				f.effects.Add(x.lies.Load())
+				f.effects.Add(x.Lies.Load())
 			}
 			return nil
 		}
@@ -79,8 +80,8 @@ func lie(tell func(f *Fault, w *testbed, liars []*ByzantineRegion) error) func(*
 }
 
 // lieEach is [lie] for Byzantine regions independently of each other.
-func lieEach(tell func(w *testbed, x *ByzantineRegion) error) func(*Fault, *testbed) error {
-	return lie(func(_ *Fault, w *testbed, liars []*ByzantineRegion) (err error) {
+func lieEach(tell func(w *testbed, x *byzantineRegion) error) func(*Fault, *testbed) error {
+	return lie(func(_ *Fault, w *testbed, liars []*byzantineRegion) (err error) {
 		for _, x := range liars {
 			err = errors.Join(err, tell(w, x))
 		}
@@ -89,7 +90,7 @@ func lieEach(tell func(w *testbed, x *ByzantineRegion) error) func(*Fault, *test
 }
 
 // leader waits until a region has a leader.
-func (w *testbed) leader(region string) (n *Node, err error) {
+func (w *testbed) leader(region string) (n *world.Node, err error) {
 	err = w.Within(context.Background(), 20*time.Second, region+" to have a leader", func() (bool, error) {
 		n = w.Leader(region)
 		return n != nil, nil
@@ -105,7 +106,7 @@ func (w *testbed) lastSeal(region string) (seal *fsm.Seal, err error) {
 			return false, nil
 		}
 
-		err := leader.read(func(v *fsm.View) (err error) {
+		err := leader.Read(func(v *fsm.View) (err error) {
 			seal, err = v.LastSeal()
 			return err
 		})
@@ -116,10 +117,10 @@ func (w *testbed) lastSeal(region string) (seal *fsm.Seal, err error) {
 
 // tellEveryone sends messages to every region that does not lie. It returns at once, so that the workload goes on
 // during the lie. The end of the fault waits for the messages.
-func (l *ByzantineRegion) tellEveryone(messages ...[]byte) {
+func (l *byzantineRegion) tellEveryone(messages ...[]byte) {
 	from := l.speaker()
 	for _, region := range l.world.Regions() {
-		if l.world.isByzantine(region) {
+		if l.world.IsByzantine(region) {
 			continue
 		}
 
@@ -135,7 +136,7 @@ func (l *ByzantineRegion) tellEveryone(messages ...[]byte) {
 
 // equivocate signs another checkpoint of the same size as the last one. Unlike [showTwins], it takes no time, which
 // the short default run needs.
-func equivocate(w *testbed, x *ByzantineRegion) error {
+func equivocate(w *testbed, x *byzantineRegion) error {
 	seal, err := w.lastSeal(x.Region)
 	if err != nil {
 		return err
@@ -151,7 +152,7 @@ func equivocate(w *testbed, x *ByzantineRegion) error {
 }
 
 // badEntry makes a region present a refused entry as accepted.
-func badEntry(w *testbed, x *ByzantineRegion) error {
+func badEntry(w *testbed, x *byzantineRegion) error {
 	if err := x.Replace(fmt.Sprintf(`"code":%d`, pci.RejectIhsanBelowMin), `"code":0`); err != nil {
 		return err
 	}
@@ -168,13 +169,13 @@ func badEntry(w *testbed, x *ByzantineRegion) error {
 	return err
 }
 
-func silence(_ *testbed, x *ByzantineRegion) error {
-	x.silent.Store(true)
+func silence(_ *testbed, x *byzantineRegion) error {
+	x.Silent.Store(true)
 	return nil
 }
 
 // voteAll makes the first region sign an invented checkpoint, and all of them cosign it.
-func voteAll(_ *Fault, w *testbed, liars []*ByzantineRegion) error {
+func voteAll(_ *Fault, w *testbed, liars []*byzantineRegion) error {
 	first := liars[0]
 	seal, err := w.lastSeal(first.Region)
 	if err != nil {
@@ -207,9 +208,9 @@ func voteAll(_ *Fault, w *testbed, liars []*ByzantineRegion) error {
 }
 
 // voteLate delays the regions' attestation messages.
-func voteLate(f *Fault, w *testbed, _ []*ByzantineRegion) error {
+func voteLate(f *Fault, w *testbed, _ []*byzantineRegion) error {
 	late := f.inRegion()
-	w.impair(f.key(), func(from, to *Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
+	w.Impair(f.key(), func(from, to *world.Node, proto protocol.ID, _ time.Duration) (i memnet.Impairment) {
 		if late(from) && from.Region != to.Region && (proto == p2p.ProtocolAttest || proto == p2p.ProtocolGossip) {
 			i.Delay = f.cfg.Delay
 			f.effects.Add(1)
@@ -220,7 +221,7 @@ func voteLate(f *Fault, w *testbed, _ []*ByzantineRegion) error {
 }
 
 // replay makes a region send its old messages about every seal again.
-func replay(w *testbed, x *ByzantineRegion) error {
+func replay(w *testbed, x *byzantineRegion) error {
 	var old [][]byte
 	for _, r := range w.Regions() {
 		for _, seal := range w.sealsOf(r) {
@@ -233,7 +234,7 @@ func replay(w *testbed, x *ByzantineRegion) error {
 	}
 
 	for _, c := range w.Auditor.Certificates(100) {
-		old = append(old, x.message(attest.KindCertificate, c.note))
+		old = append(old, x.message(attest.KindCertificate, c.Note))
 	}
 
 	if len(old) == 0 {
@@ -245,7 +246,7 @@ func replay(w *testbed, x *ByzantineRegion) error {
 }
 
 // statementOn returns the region's checkpoint if the seal is its own, and otherwise its cosignature.
-func (l *ByzantineRegion) statementOn(seal *fsm.Seal) ([]byte, error) {
+func (l *byzantineRegion) statementOn(seal *fsm.Seal) ([]byte, error) {
 	if c := seal.Checkpoint(); c.Region() == l.Region {
 		return l.Checkpoint(c)
 	}
@@ -260,7 +261,7 @@ func (w *testbed) sealsOf(region string) (seals []*fsm.Seal) {
 		return nil
 	}
 
-	_ = n.read(func(v *fsm.View) error {
+	_ = n.Read(func(v *fsm.View) error {
 		for k := range v.Seals() {
 			if s, err := v.SealAt(k); err == nil {
 				seals = append(seals, s)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -20,10 +21,10 @@ import (
 func (w *testbed) cutOff(cut bool, regions ...string) {
 	key := fmt.Sprint("cut off ", regions)
 	if !cut {
-		w.partition(key, nil)
+		w.Partition(key, nil)
 		return
 	}
-	w.partition(key, func(from, to *Node) bool {
+	w.Partition(key, func(from, to *world.Node) bool {
 		return slices.Contains(regions, from.Region) != slices.Contains(regions, to.Region)
 	})
 }
@@ -82,7 +83,7 @@ func (w *testbed) attestedAt(t *testing.T, limit time.Duration, region string, i
 	w.within(t, limit, fmt.Sprintf("every node of %s to know entry %d attested", region, index), func() bool {
 		all := true
 		for _, n := range w.Nodes(region) {
-			_ = n.read(func(v *fsm.View) error {
+			_ = n.Read(func(v *fsm.View) error {
 				size, err := v.CertifiedSize()
 				all = all && err == nil && size > index
 				return nil
@@ -134,8 +135,8 @@ func (w *testbed) local(region string) (local int) {
 // A voter that has missed more than the leader's log holds gets the state as a snapshot, and survives the next power
 // failure.
 func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
-	shortLog := func(_ *Node, c *node.Config) { c.Raft.SnapshotEntries, c.Raft.TrailingEntries = 8, 4 }
-	bubble(t, func(c *Config) { c.Regions, c.configure = 1, shortLog }, func(t *testing.T, w *testbed) {
+	shortLog := func(_ *world.Node, c *node.Config) { c.Raft.SnapshotEntries, c.Raft.TrailingEntries = 8, 4 }
+	bubble(t, func(c *world.Config) { c.Regions, c.Configure = 1, shortLog }, func(t *testing.T, w *testbed) {
 		late := w.Voters("a")[2]
 		for _, missed := range []int{40, 1} {
 			if err := late.Crash(); err != nil {
@@ -162,7 +163,7 @@ func TestAVoterCatchesUpFromASnapshot(t *testing.T) {
 func TestARegionCutOff(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 		w.cutOff(true, "a")
 		var last int64
@@ -237,7 +238,7 @@ func TestASlowRegion(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *testbed) {
 		const more = time.Second
 		usual := w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
-		w.impair("slow region", func(from, to *Node, _ protocol.ID, _ time.Duration) (i memnet.Impairment) {
+		w.Impair("slow region", func(from, to *world.Node, _ protocol.ID, _ time.Duration) (i memnet.Impairment) {
 			if from.Region != to.Region && (from.Region == "d" || to.Region == "d") {
 				i.Delay = more
 			}
@@ -308,7 +309,7 @@ func TestVotersThatCrash(t *testing.T) {
 	check.E2E(t)
 
 	bubble(t, nil, func(t *testing.T, w *testbed) {
-		leaders := map[*Node]bool{}
+		leaders := map[*world.Node]bool{}
 		for round := range 9 {
 			last := w.submit(t, "a", 2)
 			n := w.Voters("a")[round%3]
@@ -345,13 +346,13 @@ func TestACutOneWay(t *testing.T) {
 	bubble(t, nil, func(t *testing.T, w *testbed) {
 		w.attested(t, 20*time.Second, "a", w.submit(t, "a", 1))
 		was := w.Leader("a")
-		w.partition("one way", func(from, to *Node) bool { return from == was && to.Region == "a" })
+		w.Partition("one way", func(from, to *world.Node) bool { return from == was && to.Region == "a" })
 		w.within(t, time.Minute, "another to lead", func() bool {
 			l := w.Leader("a")
 			return l != nil && l != was && was.Running().RaftStatus().Role != "Leader"
 		})
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 2))
-		w.partition("one way", nil)
+		w.Partition("one way", nil)
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 2))
 	})
 }

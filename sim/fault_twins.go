@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // copyTimeMax is how long a copy may take to elect its leaders and to seal an entry.
@@ -15,29 +16,29 @@ const copyTimeMax = time.Minute
 
 // showTwins is the simplest schedule of [RunTwins], as a fault among others: the liars start two copies of their
 // voters, each appends another entry, and all honest regions see first one and then the other.
-func showTwins(f *Fault, bed *testbed, liars []*ByzantineRegion) error {
-	original := &twin{net: bed.net}
-	proxy := newTwinProxy(bed.World, original)
+func showTwins(f *Fault, bed *testbed, liars []*byzantineRegion) error {
+	original := &world.Twin{Net: bed.Net}
+	proxy := world.NewProxy(bed.World, original)
 	for _, liar := range liars {
-		original.voters = append(original.voters, bed.Voters(liar.Region)...)
-		liar.proxy.Store(proxy)
+		original.Voters = append(original.Voters, bed.Voters(liar.Region)...)
+		liar.Proxy.Store(proxy)
 	}
 
-	var copies []*twin
+	var copies []*world.Twin
 	endLies := f.end
 	f.end = func() error {
 		err := endLies()
 		for _, liar := range liars {
-			liar.proxy.Store(nil)
+			liar.Proxy.Store(nil)
 		}
 		for _, t := range copies {
-			_ = t.stop() // it may have failed
+			_ = t.Stop() // it may have failed
 		}
 		return err
 	}
 
 	// Only the world's goroutine may sign, so the proofs are made first.
-	proofs := map[*Node][]byte{}
+	proofs := map[*world.Node][]byte{}
 	for _, agent := range []string{"first-twin", "second-twin"} {
 		copied, err := bed.cloneTwin(original)
 		if err != nil {
@@ -45,16 +46,16 @@ func showTwins(f *Fault, bed *testbed, liars []*ByzantineRegion) error {
 		}
 
 		copies = append(copies, copied)
-		if err := bed.startTwin(copied); err != nil {
+		if err := bed.StartTwin(copied); err != nil {
 			return err
 		}
-		for _, n := range copied.voters {
+		for _, n := range copied.Voters {
 			proofs[n] = bed.register(n.Region, bed.newAgent(agent)).Canonical()
 		}
 	}
 
 	// The workload goes on during the lie. The end of the fault waits for it.
-	honest := slices.DeleteFunc(bed.Regions(), bed.isByzantine)
+	honest := slices.DeleteFunc(bed.Regions(), bed.IsByzantine)
 	liars[0].telling.Go(func() {
 		for _, t := range copies {
 			if err := sealIn(t, proofs, len(liars)); err != nil {
@@ -63,9 +64,9 @@ func showTwins(f *Fault, bed *testbed, liars []*ByzantineRegion) error {
 			}
 
 			for _, region := range honest {
-				proxy.connect(region, t, t)
+				proxy.Connect(region, t, t)
 			}
-			liars[0].lies.Add(1)
+			liars[0].Lies.Add(1)
 			_ = periodic.Sleep(context.Background(), switchTime)
 		}
 	})
@@ -73,24 +74,24 @@ func showTwins(f *Fault, bed *testbed, liars []*ByzantineRegion) error {
 }
 
 // sealIn waits for the leaders of a twin's regions, submits a proof to each, and waits until it is sealed.
-func sealIn(t *twin, proofs map[*Node][]byte, regions int) error {
+func sealIn(t *world.Twin, proofs map[*world.Node][]byte, regions int) error {
 	ctx, cancel := context.WithTimeout(context.Background(), copyTimeMax)
 	defer cancel()
 
-	for len(t.leaders()) < regions {
+	for len(t.Leaders()) < regions {
 		if err := periodic.Sleep(ctx, twinPoll); err != nil {
 			return err
 		}
 	}
 
-	for _, leader := range t.leaders() {
-		decided, err := leader.submit(ctx, proofs[leader])
-		if err := refusal(decided, err); err != nil {
+	for _, leader := range t.Leaders() {
+		decided, err := leader.Submit(ctx, proofs[leader])
+		if err := world.Refusal(decided, err); err != nil {
 			return err
 		}
 
 		for sealed := false; !sealed; {
-			err := leader.read(func(v *fsm.View) error {
+			err := leader.Read(func(v *fsm.View) error {
 				last, _ := v.LastSeal() // there may be none yet
 				sealed = last != nil && last.Size > decided.Receipt.Index
 				return nil
@@ -103,9 +104,9 @@ func sealIn(t *twin, proofs map[*Node][]byte, regions int) error {
 	return nil
 }
 
-// cloneTwin is [World.clone], and lets the auditor know the ledgers from which the copy may fork.
-func (w *testbed) cloneTwin(from *twin) (*twin, error) {
-	copied, err := w.clone(from)
-	w.Auditor.recordRoots(from.voters)
+// cloneTwin is [world.World.CloneTwin], and lets the auditor know the ledgers from which the copy may fork.
+func (w *testbed) cloneTwin(from *world.Twin) (*world.Twin, error) {
+	copied, err := w.CloneTwin(from)
+	w.Auditor.RecordRoots(from.Voters)
 	return copied, err
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -33,10 +34,10 @@ func voterFaults() map[string]kind {
 }
 
 // succession replaces the bootstrap voters of a region. Other faults can hold it up, so it goes on after its own fault
-// has ended. Each new machine takes over the [Node] of the old one.
+// has ended. Each new machine takes over the [world.Node] of the old one.
 type succession struct {
 	fault    *Fault
-	founders []*Node         // that are left; the first one is next
+	founders []*world.Node   // that are left; the first one is next
 	heir     *pci.PrivateKey // of the machine that replaces the first one; nil until that is chosen
 	retry    time.Time       // of the operator's proof
 }
@@ -44,12 +45,12 @@ type succession struct {
 func replaceFounders(f *Fault, w *testbed) error {
 	err := fmt.Errorf("%w: no region has several bootstrap voters to replace", errNoTarget)
 	for _, region := range f.chooseRegions(w) {
-		if w.cfg.Voters == 1 || w.successions[region] != nil {
+		if w.Config.Voters == 1 || w.successions[region] != nil {
 			continue
 		}
 
 		s := &succession{fault: f}
-		for _, i := range f.random.Perm(w.cfg.Voters) {
+		for _, i := range f.random.Perm(w.Config.Voters) {
 			s.founders = append(s.founders, w.Voters(region)[i])
 		}
 		w.successions[region] = s
@@ -80,7 +81,7 @@ func (s *succession) advance(ctx context.Context, w *testbed) error {
 	case leader == nil:
 	case s.heir == nil:
 		return s.choose(w, n)
-	case n.key == s.heir:
+	case n.Key == s.heir:
 		if hasVoter(leader, n) {
 			n.Release()
 			s.founders = s.founders[1:]
@@ -88,23 +89,23 @@ func (s *succession) advance(ctx context.Context, w *testbed) error {
 		}
 	case listsVoter(leader, s.heir):
 		s.fault.effects.Add(1)
-		return n.replaceMachine(ctx, s.heir)
+		return n.ReplaceMachine(ctx, s.heir)
 	case time.Now().After(s.retry):
 		s.retry = time.Now().Add(replaceRetry)
 		ctx, cancel := context.WithTimeout(ctx, replaceTimeout)
 		defer cancel()
-		_, _ = leader.submit(ctx, w.voterProof(fsm.VoterReplace, n, s.heir)) // the next step reads the ledger
+		_, _ = leader.Submit(ctx, w.voterProof(fsm.VoterReplace, n, s.heir)) // the next step reads the ledger
 	}
 	return nil
 }
 
 // choose begins to replace a voter, unless another fault affects it. Every second one fails before that.
-func (s *succession) choose(w *testbed, n *Node) error {
+func (s *succession) choose(w *testbed, n *world.Node) error {
 	if n.Running() == nil || !n.Claim(s.fault.number) {
 		return nil
 	}
 
-	s.heir = w.cfg.Key("heir of " + n.Name())
+	s.heir = w.Config.Key("heir of " + n.Name())
 	if s.fault.random.IntN(2) == 0 {
 		return n.Crash()
 	}
@@ -112,7 +113,7 @@ func (s *succession) choose(w *testbed, n *Node) error {
 }
 
 // voterProof returns an operator's proof that adds or removes a key, or that replaces n by it.
-func (w *testbed) voterProof(op string, n *Node, key *pci.PrivateKey) (proof []byte) {
+func (w *testbed) voterProof(op string, n *world.Node, key *pci.PrivateKey) (proof []byte) {
 	public := federation.Key(key.Public())
 	data := map[string]any{"region": n.Region, "op": op, "node": public.String()}
 	if op != fsm.VoterRemove {
@@ -120,7 +121,7 @@ func (w *testbed) voterProof(op string, n *Node, key *pci.PrivateKey) (proof []b
 		data["addresses"] = []any{memnet.Address(public[:])}
 	}
 	if op == fsm.VoterReplace {
-		data["replaces"] = federation.Key(n.key.Public()).String()
+		data["replaces"] = federation.Key(n.Key.Public()).String()
 	}
 
 	w.byOperator(n.Region, func(operator *fsmtest.Sender) {
@@ -130,8 +131,8 @@ func (w *testbed) voterProof(op string, n *Node, key *pci.PrivateKey) (proof []b
 }
 
 // listsVoter reports whether the node's ledger has a key among its voters.
-func listsVoter(n *Node, key *pci.PrivateKey) (listed bool) {
-	_ = n.read(func(v *fsm.View) error { // a ledger that cannot be read lists nobody
+func listsVoter(n *world.Node, key *pci.PrivateKey) (listed bool) {
+	_ = n.Read(func(v *fsm.View) error { // a ledger that cannot be read lists nobody
 		all, err := v.Voters()
 		listed = slices.ContainsFunc(all, func(voter fsm.Voter) bool { return voter.NodeKey == key.Public() })
 		return err
@@ -140,7 +141,7 @@ func listsVoter(n *Node, key *pci.PrivateKey) (listed bool) {
 }
 
 // hasVoter reports whether another node votes in this running node's Raft, and is ready.
-func hasVoter(n *Node, other *Node) bool {
+func hasVoter(n *world.Node, other *world.Node) bool {
 	configuration := raft.Configuration{Servers: n.Running().RaftStatus().Servers}
 	return slices.Contains(voters.RaftVoters(configuration), other.ID) && other.Running().NotReady() == ""
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // addRegions adds regions one by one, as the guide does.
@@ -131,16 +132,16 @@ func (s *sideLedger) catchUp(w *testbed) *checkpoint.Checkpoint {
 type impostor struct {
 	host.Host
 	w       *testbed
-	region  *ByzantineRegion
+	region  *byzantineRegion
 	caught  network.StreamHandler
 	servers []*follow.Server
 }
 
 func (w *testbed) takeOverA(t *testing.T) *impostor {
-	region := w.MakeByzantine("a")
+	region := w.makeByzantine("a")
 	voter := w.Nodes("a")[0]
 	noError(t, voter.Stop())
-	h, err := w.net.NewHost(p2p.HostKey(voter.key))
+	h, err := w.Net.NewHost(p2p.HostKey(voter.Key))
 	noError(t, err)
 	return &impostor{Host: h, w: w, region: region}
 }
@@ -183,7 +184,7 @@ func (i *impostor) emptyMirrors(one, other *sideLedger, then func() network.Stre
 	var emptied sync.Map
 	i.Host.SetStreamHandler(p2p.ProtocolEntries, func(s network.Stream) {
 		from := s.Conn().RemotePeer()
-		if _, size := rangeOfMirrorOfA(i.w.node(from)); size == 0 { // the request says so too
+		if _, size := rangeOfMirrorOfA(i.w.Node(from)); size == 0 { // the request says so too
 			emptied.Store(from, true)
 		}
 		if _, empty := emptied.Load(from); empty {
@@ -195,7 +196,7 @@ func (i *impostor) emptyMirrors(one, other *sideLedger, then func() network.Stre
 	<-time.After(40 * time.Second)
 }
 
-func rangeOfMirrorOfA(n *Node) (first, size int64) {
+func rangeOfMirrorOfA(n *world.Node) (first, size int64) {
 	if up := n.Running(); up != nil {
 		_ = up.ReadMirror("a", func(v *fsm.View) error {
 			first, _ = v.Ledger().First()
@@ -240,11 +241,11 @@ func (w *testbed) certifiedOfA(t *testing.T) (c *checkpoint.Checkpoint) {
 // The founder was a quorum by itself under version 1. It makes the other regions discard their mirrors, and then offers
 // a snapshot of an invented history with a certificate of that version. They are honest and keep all entries.
 func TestTheFounderCannotRewriteItsLedger(t *testing.T) {
-	founderAlone := func(c *Config) {
-		c.Regions, c.Voters, c.Members = 1, 1, 0
-		c.ownLedgers, c.prunes, c.NoMemo = true, true, true
+	founderAlone := func(c *world.Config) {
+		c.Regions, c.Voters, c.ReadReplicas = 1, 1, 0
+		c.OwnLedgers, c.Prunes, c.NoMemo = true, true, true
 		c.Change = fsmtest.OpenRegistration
-		c.configure = func(_ *Node, cfg *node.Config) { cfg.Keep = retention.All }
+		c.Configure = func(_ *world.Node, cfg *node.Config) { cfg.Keep = retention.All }
 	}
 
 	for _, others := range [][]string{{"b"}, {"b", "c", "d"}} {
@@ -313,7 +314,7 @@ func TestARegionThatWasAwayDuringARemovalCosignsAgain(t *testing.T) {
 
 		w.outliveATile(t, 6)
 		w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
-		noError(t, start(away))
+		noError(t, world.StartStopped(away))
 
 		w.attested(t, 5*time.Minute, "a", w.submit(t, "a", 1))
 	})

@@ -18,25 +18,26 @@ import (
 	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // grown is a world in which region a has grown from one voter to three. It also has a member.
 type grown struct {
 	*testbed
 	t               *testing.T
-	founder, member *Node
-	later           []*Node
+	founder, member *world.Node
+	later           []*world.Node
 }
 
 func grow(t *testing.T, regions int, run func(t *testing.T, g *grown)) {
 	t.Helper()
-	bubble(t, func(c *Config) {
-		c.Regions, c.Voters, c.Members, c.ownLedgers = regions, 1, 3, true
+	bubble(t, func(c *world.Config) {
+		c.Regions, c.Voters, c.ReadReplicas, c.OwnLedgers = regions, 1, 3, true
 	}, func(t *testing.T, w *testbed) {
 		a := slices.Clone(w.Nodes("a"))
 		g := &grown{testbed: w, t: t, founder: a[0], later: a[1:3], member: a[3]}
 		for _, n := range g.later {
-			noError(t, refusal(g.founder.submit(t.Context(), w.voterProof(fsm.VoterAdd, n, n.key))))
+			noError(t, world.Refusal(g.founder.Submit(t.Context(), w.voterProof(fsm.VoterAdd, n, n.Key))))
 			w.within(t, time.Minute, n.Name()+" to vote", func() bool { return hasVoter(g.founder, n) })
 		}
 		run(t, g)
@@ -47,7 +48,7 @@ func grow(t *testing.T, regions int, run func(t *testing.T, g *grown)) {
 func (g *grown) findLeader() {
 	g.t.Helper()
 	nodes := g.Nodes("a")
-	leads := func(n *Node) bool { return n.Running() != nil && n.Running().RaftStatus().Role == "Leader" }
+	leads := func(n *world.Node) bool { return n.Running() != nil && n.Running().RaftStatus().Role == "Leader" }
 	g.within(g.t, time.Minute, "a later voter to lead", func() bool { return slices.ContainsFunc(g.later, leads) })
 
 	i := slices.IndexFunc(nodes, leads)
@@ -61,23 +62,23 @@ func (g *grown) stopFounder() {
 
 // removeFounder also restarts the other voters, so that they keep only what they have stored.
 func (g *grown) removeFounder() {
-	noError(g.t, refusal(g.founder.submit(g.t.Context(), g.voterProof(fsm.VoterRemove, g.founder, g.founder.key))))
+	noError(g.t, world.Refusal(g.founder.Submit(g.t.Context(), g.voterProof(fsm.VoterRemove, g.founder, g.founder.Key))))
 	g.quiet(g.t, 10*time.Second)
-	for _, n := range append([]*Node{g.founder}, g.later...) {
+	for _, n := range append([]*world.Node{g.founder}, g.later...) {
 		noError(g.t, n.Stop())
 	}
 
-	noError(g.t, start(g.later))
+	noError(g.t, world.StartStopped(g.later))
 	g.findLeader()
 }
 
 // followsAnew starts a member with an empty disk and one node's address, and waits until it has a new entry.
-func (w *testbed) followsAnew(t *testing.T, member, through *Node) {
+func (w *testbed) followsAnew(t *testing.T, member, through *world.Node) {
 	t.Helper()
 	noError(t, crashAndWipe(member))
-	w.cfg.configure = func(_ *Node, c *node.Config) { c.Join = []string{through.address()} }
+	w.Config.Configure = func(_ *world.Node, c *node.Config) { c.Join = []string{through.Address()} }
 	noError(t, member.Start(t.Context()))
-	w.cfg.configure = nil
+	w.Config.Configure = nil
 
 	index := w.submit(t, member.Region, 1)
 	w.within(t, 30*time.Second, "the new member to follow", func() bool {
@@ -97,15 +98,15 @@ func (g *grown) meetsLaptop() {
 	status, err := g.Leader("a").Running().Status()
 	noError(g.t, err)
 	pin := discover.Pin{Document: g.Fed.Document.Digest()}
-	if pinned := pci.DecodeHex(pin.History[:], status.VoterHistory); pinned == listsVoter(g.Leader("a"), g.founder.key) {
+	if pinned := pci.DecodeHex(pin.History[:], status.VoterHistory); pinned == listsVoter(g.Leader("a"), g.founder.Key) {
 		g.t.Errorf("the digest of the history is %q, want one exactly after a removal", status.VoterHistory)
 	}
 
-	h, err := g.net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
+	h, err := g.Net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
 	noError(g.t, err)
 	defer h.Close()
 
-	named := []peer.AddrInfo{{ID: g.later[0].ID, Addrs: g.later[0].host.Addrs()}}
+	named := []peer.AddrInfo{{ID: g.later[0].ID, Addrs: g.later[0].Host.Addrs()}}
 	_, err = discover.NewPinnedFinder(h, pin, "a", named).Voter(g.t.Context())
 	noError(g.t, err)
 }
@@ -124,7 +125,7 @@ func TestARegionOutlivesItsFounder(t *testing.T) {
 				g.join(t, "b")
 				g.allAttest(t)
 
-				noError(t, refusal(g.Leader("a").submit(t.Context(), g.voterProof(fsm.VoterAdd, g.member, g.member.key))))
+				noError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(fsm.VoterAdd, g.member, g.member.Key))))
 				g.within(t, time.Minute, "the member to vote", func() bool { return hasVoter(g.Leader("a"), g.member) })
 			})
 		})
@@ -138,7 +139,7 @@ func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
 
 		other := g.Voters("b")[0]
 		noError(t, other.Stop())
-		mirror := filepath.Join(other.dir, datadir.MirrorFolder(g.Fed.Document, "a"))
+		mirror := filepath.Join(other.Dir, datadir.MirrorFolder(g.Fed.Document, "a"))
 		if other.DurableStates()[mirror] == nil {
 			t.Fatal("there is no mirror to lose")
 		}
@@ -151,7 +152,7 @@ func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
 }
 
 func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
-	bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 		fault, err := NewFault(FaultConfig{Kind: "replace-founders"})
 		noError(t, err)
 		noError(t, fault.Begin(w))
@@ -171,12 +172,12 @@ func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
 
 // The only voter hands the region's keys to its successor after its own removal is in the ledger.
 func TestALoneFounderIsReplaced(t *testing.T) {
-	bubble(t, func(c *Config) { c.Regions, c.Voters, c.Members = 2, 1, 1 }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 2, 1, 1 }, func(t *testing.T, w *testbed) {
 		founder, heir := w.Nodes("a")[0], w.Nodes("a")[1]
-		noError(t, refusal(founder.submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.key))))
+		noError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.Key))))
 		w.quiet(t, 20*time.Second)
 
-		(&grown{testbed: w, t: t, founder: founder, later: []*Node{heir}}).stopFounder()
+		(&grown{testbed: w, t: t, founder: founder, later: []*world.Node{heir}}).stopFounder()
 		w.allAttest(t)
 	})
 }
@@ -186,7 +187,7 @@ func TestALoneFounderIsReplaced(t *testing.T) {
 func TestAVoterWakesAmongStrangers(t *testing.T) {
 	for name, stopped := range map[string][]int{"follows": {0, 1}, "votes": {0, 1, 3}} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(c *Config) { c.Regions, c.Members = 1, 2 }, func(t *testing.T, w *testbed) {
+			bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 				a := slices.Clone(w.Nodes("a"))
 				sleeper := a[2]
 				noError(t, sleeper.Stop())
@@ -194,7 +195,7 @@ func TestAVoterWakesAmongStrangers(t *testing.T) {
 
 				for i, op := range []string{fsm.VoterAdd, fsm.VoterAdd, fsm.VoterRemove, fsm.VoterRemove} {
 					n := a[(3+i)%len(a)]
-					noError(t, refusal(a[3].submit(t.Context(), w.voterProof(op, n, n.key))))
+					noError(t, world.Refusal(a[3].Submit(t.Context(), w.voterProof(op, n, n.Key))))
 					w.quiet(t, 15*time.Second)
 				}
 				if servers := a[4].Running().RaftStatus().Servers; len(servers) != 3 {
@@ -207,7 +208,7 @@ func TestAVoterWakesAmongStrangers(t *testing.T) {
 				w.quiet(t, 10*time.Second)
 
 				noError(t, sleeper.Start(t.Context()))
-				w.within(t, time.Minute, "the voter to catch up", func() bool { return listsVoter(sleeper, a[4].key) })
+				w.within(t, time.Minute, "the voter to catch up", func() bool { return listsVoter(sleeper, a[4].Key) })
 			})
 		})
 	}
@@ -216,19 +217,19 @@ func TestAVoterWakesAmongStrangers(t *testing.T) {
 func TestARetiredFounderCannotRead(t *testing.T) {
 	grow(t, 2, func(t *testing.T, g *grown) {
 		thief := g.founder
-		others := slices.DeleteFunc(g.All(), func(n *Node) bool { return n == thief })
+		others := slices.DeleteFunc(g.All(), func(n *world.Node) bool { return n == thief })
 		reads := func() (ledgers, statuses int) {
 			var err error
-			thief.host, err = g.net.NewHost(p2p.HostKey(thief.key))
+			thief.Host, err = g.Net.NewHost(p2p.HostKey(thief.Key))
 			noError(t, err)
-			defer thief.host.Close()
+			defer thief.Host.Close()
 
 			for _, n := range others {
-				m, _ := g.readAs(thief, n.Region, []*Node{n})
+				m, _ := g.readAs(thief, n.Region, []*world.Node{n})
 				ledgers += int(min(m.Size(), 1))
 				noError(t, m.Close())
 
-				asker := voters.StatusClient{Host: thief.host, Region: "a", OnStatus: func(peer.ID, *voters.NodeStatus) {}}
+				asker := voters.StatusClient{Host: thief.Host, Region: "a", OnStatus: func(peer.ID, *voters.NodeStatus) {}}
 				if s, err := asker.Status(t.Context(), n.ID); err == nil && s.Entries > 0 {
 					statuses++
 				}
@@ -241,7 +242,7 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 			t.Fatalf("a voter's key reads %d ledgers and %d statuses, want 4 and 3", ledgers, statuses)
 		}
 
-		noError(t, refusal(g.Leader("a").submit(t.Context(), g.voterProof(fsm.VoterRemove, thief, thief.key))))
+		noError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(fsm.VoterRemove, thief, thief.Key))))
 		g.quiet(t, 5*time.Second)
 		if ledgers, statuses := reads(); ledgers+statuses != 0 {
 			t.Errorf("after its removal, the key reads %d ledgers and %d statuses, want none", ledgers, statuses)
@@ -250,10 +251,10 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 }
 
 func TestUnchangedVotersNeedNoHistory(t *testing.T) {
-	bubble(t, func(c *Config) { c.Regions, c.Members = 2, 1 }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 2, 1 }, func(t *testing.T, w *testbed) {
 		w.allAttest(t)
 		for _, n := range w.All() {
-			if _, err := os.Stat(filepath.Join(n.dir, datadir.FileVoters)); err == nil {
+			if _, err := os.Stat(filepath.Join(n.Dir, datadir.FileVoters)); err == nil {
 				t.Errorf("%s has read a history, although no voter has changed", n.Name())
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -110,7 +111,7 @@ func TestImportedMirrorsSurviveOrdinaryChanges(t *testing.T) {
 func TestAVoterWithAnImportedMirrorMissesTwoChangesOfKeys(t *testing.T) {
 	check.E2E(t)
 
-	threeVoters := func(c *Config) {
+	threeVoters := func(c *world.Config) {
 		prunedVoters(4)(c)
 		c.Voters = 3
 	}

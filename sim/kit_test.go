@@ -8,10 +8,12 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // attestation returns the attestation status of a running voter.
-func attestation(n *Node) attest.MachineStatus {
+func attestation(n *world.Node) attest.MachineStatus {
 	up := n.Running()
 	if up == nil {
 		return attest.MachineStatus{}
@@ -24,7 +26,7 @@ func (w *testbed) Attested(region string, index int64) bool {
 	return w.Auditor.Certified(region) > index
 }
 
-// markets can be used as [Config.Change]. It gives every region a market. Operators then have to register the agents.
+// markets can be used as [world.Config.Change]. It gives every region a market. Operators then have to register the agents.
 func markets(d *federation.Document) {
 	d.Constitution.Limits.OpenRegistration = false
 	fsmtest.Market(d)
@@ -32,14 +34,14 @@ func markets(d *federation.Document) {
 
 // submitOwn submits a proof to a region's first voter, which must accept it.
 func (w *testbed) submitOwn(ctx context.Context, region string, proof *pci.Envelope) error {
-	if err := refusal(w.Voters(region)[0].submit(ctx, proof.Canonical())); err != nil {
+	if err := world.Refusal(w.Voters(region)[0].Submit(ctx, proof.Canonical())); err != nil {
 		return fmt.Errorf("submit %s to %s: %w", proof.Payload.Action, region, err)
 	}
 	return nil
 }
 
 // alarm returns an alarm that one region has raised about another, or nil.
-func (w *testbed) alarm(kind attest.AlarmKind, by, about string) *Alarm {
+func (w *testbed) alarm(kind attest.AlarmKind, by, about string) *invariant.Alarm {
 	for _, alarm := range w.Auditor.Raised() {
 		if alarm.Kind == kind && alarm.By == by && alarm.About == about {
 			return &alarm

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -18,18 +19,18 @@ func TestALateFourthRegionDoesNotTrustOneCompleteReport(t *testing.T) {
 }
 
 func forkForFourthRegion(t *testing.T, thirdStartsLate bool) {
-	twoRegions := func(c *Config) {
+	twoRegions := func(c *world.Config) {
 		unprunedRegions(1)(c)
 		c.Regions = 2
 	}
 
 	bubble(t, twoRegions, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
 		fork.open(w.Fed.Agent("fork", w.wallMillis()))
 		certified := w.certifyUnaudited(t)
 
-		w.MakeByzantine("a").silent.Store(true) // so far, its checkpoints are only delayed
+		w.makeByzantine("a").Silent.Store(true) // so far, its checkpoints are only delayed
 		second := w.admit(t, "c")
 		w.awaitHandover(t, "a", "b")
 		fork.adoptAndReport(w.Fed.Document, second)
@@ -65,7 +66,7 @@ func (w *testbed) awaitAllLocks(t *testing.T, regions ...string) {
 	for _, name := range regions {
 		w.within(t, time.Minute, name+" to take over all locks", func() bool {
 			var pending []string
-			noError(t, w.Nodes(name)[0].read(func(v *fsm.View) (err error) {
+			noError(t, w.Nodes(name)[0].Read(func(v *fsm.View) (err error) {
 				pending, err = v.PendingOrigins()
 				return err
 			}))

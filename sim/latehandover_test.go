@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -35,16 +36,16 @@ func forkAfterLateHandover(t *testing.T, hasRetiredKeys bool) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b")
 		voterOfD := w.Nodes("d")[0]
-		forgedD := w.copyLedger(t, "d", voterOfD.read)
-		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		forgedD := w.copyLedger(t, "d", voterOfD.Read)
+		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
 		fork.open(w.Fed.Agent("fork", w.wallMillis()))
 		certified := w.certifyUnaudited(t)
 
-		w.MakeByzantine("a").silent.Store(true)
+		w.makeByzantine("a").Silent.Store(true)
 		second := w.admit(t, "e")
 		w.awaitHandover(t, "a", "c", "d")
 		w.quiet(t, 10*time.Second)
-		truth := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		truth := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
 		fork.adoptAndReport(w.Fed.Document, second)
 		earlyFork := w.copyLedger(t, "a", fork.read)
 
@@ -94,7 +95,7 @@ func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 
 	bubble(t, unprunedRegions(3), func(t *testing.T, w *testbed) {
 		certified := w.certifyUnaudited(t)
-		var removed []*Node
+		var removed []*world.Node
 		for _, name := range []string{"b", "c", "d"} {
 			removed = append(removed, w.removeLastVoter(t, name))
 		}
@@ -126,7 +127,7 @@ func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 		rewritten := fork.apply(fsm.EncodeSeal()).Seal.Checkpoint()
 		a.show(map[string]*handLedger{"e": fork})
 
-		w.cfg.Voters = 1 // only e runs for now
+		w.Config.Voters = 1 // only e runs for now
 		w.join(t, "e")
 		<-time.After(2 * time.Minute)
 		if w.votes("e") {
@@ -138,17 +139,17 @@ func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 
 		// The auditor needs running nodes with the true ledgers.
 		w.stopRegions(t, "e")
-		w.cfg.Voters = 3
-		noError(t, start(w.Nodes("b")[:2]))
+		w.Config.Voters = 3
+		noError(t, world.StartStopped(w.Nodes("b")[:2]))
 		<-time.After(20 * time.Second)
 	})
 }
 
-func unprunedRegions(voters int) func(*Config) {
-	return func(c *Config) {
+func unprunedRegions(voters int) func(*world.Config) {
+	return func(c *world.Config) {
 		prunedVoters(4)(c)
 		c.Voters = voters
-		c.prunes = false
+		c.Prunes = false
 	}
 }
 
@@ -160,7 +161,7 @@ func (w *testbed) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoi
 	w.attested(t, time.Minute, "a", outcomes[0].Receipt.Index)
 	w.quiet(t, 10*time.Second)
 
-	noError(t, w.Leader("a").read(func(v *fsm.View) error {
+	noError(t, w.Leader("a").Read(func(v *fsm.View) error {
 		_, note, err := v.NewestCertificate()
 		noError(t, err)
 		certified, _, err = certificate.Verify(note, w.Fed.Document)
@@ -172,26 +173,26 @@ func (w *testbed) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoi
 // admit adds a region to the document without starting it, and returns the decision.
 func (w *testbed) admit(t *testing.T, name string) (decision *federation.Decision) {
 	region := w.newcomer(name)
-	region.Voters = region.Voters[:1] // [World.join] starts only one
+	region.Voters = region.Voters[:1] // [testbed.join] starts only one
 	w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
-	noError(t, w.Leader("a").read(func(v *fsm.View) (err error) {
+	noError(t, w.Leader("a").Read(func(v *fsm.View) (err error) {
 		decision, err = v.DecisionOf(w.Fed.Document.Version)
 		return err
 	}))
 	return decision
 }
 
-func (w *testbed) removeLastVoter(t *testing.T, region string) *Node {
-	voter := w.Nodes(region)[w.cfg.Voters-1]
+func (w *testbed) removeLastVoter(t *testing.T, region string) *world.Node {
+	voter := w.Nodes(region)[w.Config.Voters-1]
 	noError(t, voter.Stop())
 	<-time.After(10 * time.Second)
 
 	var proof []byte
 	w.byOperator(region, func(operator *fsmtest.Sender) {
-		data := map[string]any{"region": region, "op": "remove", "node": federation.Key(voter.key.Public()).String()}
+		data := map[string]any{"region": region, "op": "remove", "node": federation.Key(voter.Key.Public()).String()}
 		proof = operator.Sign(action.RegionVoter, data, "").Canonical()
 	})
-	noError(t, refusal(w.Leader(region).submit(t.Context(), proof)))
+	noError(t, world.Refusal(w.Leader(region).Submit(t.Context(), proof)))
 	w.wantCertificate(t, region)
 	return voter
 }
@@ -246,7 +247,7 @@ func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handL
 func (w *testbed) awaitCommit(t *testing.T, region string) federation.Endorsement {
 	var choice *fsm.Choice
 	w.within(t, time.Minute, region+" to commit", func() bool {
-		noError(t, w.Nodes(region)[0].read(func(v *fsm.View) (err error) {
+		noError(t, w.Nodes(region)[0].Read(func(v *fsm.View) (err error) {
 			choice, err = v.Choice()
 			return err
 		}))
@@ -313,8 +314,8 @@ func (l *handLedger) adoptAndReport(doc *federation.Document, decision *federati
 }
 
 // impersonate takes the place of a stopped node.
-func (w *testbed) impersonate(t *testing.T, n *Node) *impostor {
-	host, err := w.net.NewHost(p2p.HostKey(n.key))
+func (w *testbed) impersonate(t *testing.T, n *world.Node) *impostor {
+	host, err := w.Net.NewHost(p2p.HostKey(n.Key))
 	noError(t, err)
 	return &impostor{Host: host, w: w}
 }
@@ -339,7 +340,7 @@ func (i *impostor) show(byRegion map[string]*handLedger) {
 	}
 
 	i.Host.SetStreamHandler(p2p.ProtocolEntries, func(s network.Stream) {
-		if from := i.w.node(s.Conn().RemotePeer()); from != nil && handlers[from.Region] != nil {
+		if from := i.w.Node(s.Conn().RemotePeer()); from != nil && handlers[from.Region] != nil {
 			handlers[from.Region](s)
 		} else {
 			_ = s.Reset()

@@ -22,12 +22,12 @@ func TestARegionThatBeginsWithAReadmissionIsLockedOnTheKeptEntries(t *testing.T)
 func forkAfterReadmission(t *testing.T, startsLate bool) {
 	bubble(t, unprunedRegions(1), func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
 		fork.open(w.Fed.Agent("fork", w.wallMillis()))
 		certified := w.certifyUnaudited(t)
 		keeps := federation.LedgerPrefix{Entries: certified.Size, Root: certified.Root}
 
-		w.MakeByzantine("a").silent.Store(true)
+		w.makeByzantine("a").Silent.Store(true)
 		second := w.admit(t, "e")
 		w.awaitHandover(t, "a", "b", "c", "d")
 		fork.adoptAndReport(w.Fed.Document, second)
@@ -65,11 +65,11 @@ func (w *testbed) readmitAWithoutE(t *testing.T, keeps federation.LedgerPrefix) 
 	w.approveIn(t, next, "a", "b", "c", "d")
 
 	w.ActivateDocument(next)
-	w.Fed.LogKeys["a"] = w.cfg.Key("a-" + datadir.FileLogKey + "-3")
-	w.Fed.Cosign["a"] = w.cfg.Key("a-" + datadir.FileCosignKey + "-3")
+	w.Fed.LogKeys["a"] = w.Config.Key("a-" + datadir.FileLogKey + "-3")
+	w.Fed.Cosign["a"] = w.Config.Key("a-" + datadir.FileCosignKey + "-3")
 
 	<-time.After(time.Minute)
-	noError(t, w.Leader("b").read(func(v *fsm.View) (err error) {
+	noError(t, w.Leader("b").Read(func(v *fsm.View) (err error) {
 		decision, err = v.DecisionOf(next.Version)
 		return err
 	}))

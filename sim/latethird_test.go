@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -24,8 +25,8 @@ func TestALateHandoverCertifiesNoFork(t *testing.T) {
 	t.Run("a founder admits one region after another", forkAfterFounding)
 }
 
-func fewRegions(regions int) func(*Config) {
-	return func(c *Config) {
+func fewRegions(regions int) func(*world.Config) {
+	return func(c *world.Config) {
 		unprunedRegions(1)(c)
 		c.Regions = regions
 	}
@@ -63,17 +64,17 @@ func forkAfterFounding(t *testing.T) {
 // forkAndCertify returns a fork of a, and a certified checkpoint that contradicts it. Later checkpoints are delayed.
 func (w *testbed) forkAndCertify(t *testing.T) (*handLedger, *checkpoint.Checkpoint) {
 	w.wantCertificate(t, "a")
-	fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+	fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
 	fork.open(w.Fed.Agent("fork", w.wallMillis()))
 	certified := w.certifyUnaudited(t)
-	w.MakeByzantine("a").silent.Store(true)
+	w.makeByzantine("a").Silent.Store(true)
 	return fork, certified
 }
 
 // handOverWithFork waits for the handover in a and b, and puts the same document in force in the fork.
 func (w *testbed) handOverWithFork(t *testing.T, fork *handLedger) {
 	w.awaitHandover(t, "a", "b")
-	noError(t, w.Leader("a").read(func(v *fsm.View) error {
+	noError(t, w.Leader("a").Read(func(v *fsm.View) error {
 		decision, err := v.DecisionOf(w.Fed.Document.Version)
 		noError(t, err)
 		fork.adoptAndReport(w.Fed.Document, decision)
@@ -88,7 +89,7 @@ func (w *testbed) forkForThirdRegion(
 	expired := w.copyLedger(t, "a", fork.read)
 	w.cutOff(true, "c")
 	w.join(t, "c")
-	w.MakeByzantine("c").silent.Store(true) // only loses its checkpoints, so that nobody has a lock on c
+	w.makeByzantine("c").Silent.Store(true) // only loses its checkpoints, so that nobody has a lock on c
 	w.cutOff(false, "c")
 	w.cutOff(true, isolated)
 	w.logHandoverLater(t, "c")

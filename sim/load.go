@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -55,7 +56,7 @@ type LoadRun struct {
 // RunLoad runs a load in virtual time, and then measures a voter's work on the same ledgers. It fails if a valid proof
 // is refused, or if certificates fall behind. Nothing else may run in this process meanwhile.
 func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
-	places, err := NewPlacement(load.Regions, 1)
+	places, err := world.NewPlacement(load.Regions, 1)
 	if err != nil {
 		return nil, err
 	}
@@ -76,12 +77,12 @@ func RunLoad(ctx context.Context, load Load) (*LoadRun, error) {
 
 	var doc *federation.Document
 	err = Run(func() error {
-		w, err := startTestbed(context.Background(), Config{
+		w, err := startTestbed(context.Background(), world.Config{
 			Regions:    load.Regions,
 			Dir:        dir,
 			Latency:    places.OneWay,
 			Change:     governed,
-			publishing: result.measure.publishing,
+			Publishing: result.measure.publishing,
 			Tap:        func(_, _ peer.ID, proto protocol.ID, data []byte) { result.measure.traffic.tap(proto, data) },
 		})
 		if err != nil {
@@ -122,7 +123,7 @@ func (r *loadRun) run(ctx context.Context, bed *testbed) error {
 	}
 
 	workload := Workload{Turns: loadTurns * r.Seconds, Rate: rate, Duration: duration}
-	k := newWork(bed, Plan{Config: bed.cfg, Work: workload})
+	k := newWork(bed, Plan{Config: bed.Config, Work: workload})
 	send, err := r.prepare(ctx, k)
 	if err != nil {
 		return err
@@ -209,10 +210,10 @@ func (r *loadRun) prepare(ctx context.Context, workload *work) (send func(contex
 		c := groupOf(sent)
 		p := anchor(sent)
 		submitted := time.Now()
-		n := bed.Voters(c.region)[workload.draw.IntN(bed.cfg.Voters)]
+		n := bed.Voters(c.region)[workload.draw.IntN(bed.Config.Voters)]
 		sent++
 		workload.wg.Go(func() {
-			if o, err := n.submit(ctx, p.raw); err == nil {
+			if o, err := n.Submit(ctx, p.raw); err == nil {
 				workload.mu.Lock()
 				defer workload.mu.Unlock()
 				workload.answered(&c.tally, n, p, submitted, &o)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // TestLoad runs a small leaf and a small parent.
@@ -41,9 +42,9 @@ func TestLoadMustKeepUp(t *testing.T) {
 			measure: newMeasures(),
 		}
 
-		w, err := startTestbed(context.Background(), Config{
-			Regions: 2, Dir: t.TempDir(), Change: governed, publishing: r.measure.publishing,
-			times: func(_ int, raft *region.Config) { raft.SealInterval = 20 * time.Second },
+		w, err := startTestbed(context.Background(), world.Config{
+			Regions: 2, Dir: t.TempDir(), Change: governed, Publishing: r.measure.publishing,
+			RaftTimes: func(_ int, raft *region.Config) { raft.SealInterval = 20 * time.Second },
 		})
 		if err != nil {
 			return err

@@ -41,7 +41,7 @@ const licensedFor = market.LapseMillis*time.Millisecond - 2*FaultDelayMax
 // licensed reports whether the agents still hold their licenses.
 func (c *agentGroup) licensed() bool {
 	// Once days pass, a trade may expire before its agent has learned the result.
-	if c.world.days.Load() > 0 {
+	if c.world.Days.Load() > 0 {
 		return false
 	}
 	return c.world.wallMillis()-c.licensedMillis < licensedFor.Milliseconds()

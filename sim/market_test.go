@@ -7,13 +7,15 @@ import (
 
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // TestMarketsOfAFederation lets owners trade in every region for several hours of log time. It sets the clocks forward
 // instead of waiting.
 func TestMarketsOfAFederation(t *testing.T) {
 	const hours, credit = 3, market.Credit
-	bubble(t, func(c *Config) {
+	bubble(t, func(c *world.Config) {
 		c.Voters = 1
 		c.Change = markets
 		c.Seed = 11
@@ -22,7 +24,7 @@ func TestMarketsOfAFederation(t *testing.T) {
 		nonces := 0
 		fresh := func(d *pci.Draft) {
 			nonces++
-			copy(d.Nonce[:], fmt.Sprintf("market %d %d", w.cfg.Seed, nonces))
+			copy(d.Nonce[:], fmt.Sprintf("market %d %d", w.Config.Seed, nonces))
 		}
 		for _, region := range w.Regions() {
 			if err := w.submitOwn(t.Context(), region, w.register(region, w.agent(region))); err != nil {
@@ -54,7 +56,7 @@ func TestMarketsOfAFederation(t *testing.T) {
 
 			ahead += time.Hour
 			for _, n := range w.All() {
-				n.machine.clock.Store(int64(ahead))
+				n.Machine.ClockSkew.Store(int64(ahead))
 			}
 		}
 
@@ -72,10 +74,10 @@ func TestMarketsOfAFederation(t *testing.T) {
 		}
 
 		// Each region's epochs are checked at its own voter and once in the state that the three copies share.
-		if n := w.checks(InvariantGini); n < hours*4*2 {
+		if n := w.checks(invariant.Gini); n < hours*4*2 {
 			t.Errorf("%d epochs were checked", n)
 		}
-		if n := w.checks(InvariantCredits); n < 4*2 {
+		if n := w.checks(invariant.Credits); n < 4*2 {
 			t.Errorf("credits were counted %d times", n)
 		}
 	})

@@ -14,16 +14,17 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
 // localCommit is the assumed time of a commit: a round trip to the nearest majority of the region's voters.
-const localCommit = 2 * near
+const localCommit = 2 * world.LatencyNear
 
 // measures collects measurements while the workload runs.
 type measures struct {
 	world   *testbed
-	numbers map[*Node]int
+	numbers map[*world.Node]int
 	before  map[string]int64 // by region: entries certified before the workload, which restarted nodes report again
 	began   time.Time
 	ended   time.Time
@@ -53,7 +54,7 @@ type arrivals struct {
 func newMeasures() *measures {
 	return &measures{
 		traffic:   traffic{counts: newCounts()},
-		numbers:   map[*Node]int{},
+		numbers:   map[*world.Node]int{},
 		before:    map[string]int64{},
 		published: map[string]publication{},
 		sealed:    map[string]map[int64]time.Time{},
@@ -74,7 +75,7 @@ func (m *measures) begin(w *testbed) {
 
 	m.traffic.counting.Store(true)
 	m.copies = w.copies()
-	w.Auditor.setObserver(m.observe)
+	w.Auditor.Listen(m.observe)
 }
 
 // end stops measuring the traffic. Certificates that arrive later are still recorded.
@@ -102,7 +103,7 @@ func (w *testbed) copies() (sum gossip.CertificateCounts) {
 }
 
 // observe records when a seal is first applied, and when each node first learns of a certificate.
-func (m *measures) observe(n *Node, res *fsm.Result, l *attest.NewCertificate) {
+func (m *measures) observe(n *world.Node, res *fsm.Result, l *attest.NewCertificate) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -130,7 +131,7 @@ func (m *measures) observe(n *Node, res *fsm.Result, l *attest.NewCertificate) {
 }
 
 // publishing records when a node publishes a certificate.
-func (m *measures) publishing(n *Node, t attest.Topic) {
+func (m *measures) publishing(n *world.Node, t attest.Topic) {
 	if t.Name != attest.TopicCertificates {
 		return
 	}
@@ -169,7 +170,7 @@ func (m *measures) honestCertificates(from, until float64) (count int) {
 	for region, certificates := range m.spread {
 		for _, certificate := range certificates {
 			at := certificate.at.Sub(m.began).Seconds()
-			if from < at && at <= until && !m.world.isByzantine(region) {
+			if from < at && at <= until && !m.world.IsByzantine(region) {
 				count++
 			}
 		}
@@ -185,7 +186,7 @@ func (m *measures) everywhere() bool {
 	defer m.mu.Unlock()
 
 	for region, of := range m.spread {
-		if m.world.isByzantine(region) {
+		if m.world.IsByzantine(region) {
 			continue
 		}
 
@@ -195,7 +196,7 @@ func (m *measures) everywhere() bool {
 		}
 
 		for n, i := range m.numbers {
-			if n.Running() != nil && n.starts == 1 && n.honest() && !newest.known[i] {
+			if n.Running() != nil && n.Starts == 1 && n.IsHonest() && !newest.known[i] {
 				return false
 			}
 		}

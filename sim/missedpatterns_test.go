@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/gossip/patterns"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -25,16 +26,16 @@ func TestNodesFetchMissedPatterns(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				l := startLinked(t, "world", nil, 0, Config{Regions: 2, Voters: 1, Members: 1})
+				l := startLinked(t, "world", nil, 0, world.Config{Regions: 2, Voters: 1, ReadReplicas: 1})
 				away := l.Nodes("b")[c.first:]
-				lacks := func(n *Node) bool {
+				lacks := func(n *world.Node) bool {
 					// A summary names no agent, so this finds only the signed pattern.
 					listed := n.Running().Patterns(patterns.Filter{Name: "missed"}, 0, 1)
 					return len(listed) == 0 || listed[0].Agent == ""
 				}
 
 				if !c.restart {
-					l.partition("away", func(from, to *Node) bool {
+					l.Partition("away", func(from, to *world.Node) bool {
 						return slices.Contains(away, from) != slices.Contains(away, to)
 					})
 				}
@@ -45,13 +46,13 @@ func TestNodesFetchMissedPatterns(t *testing.T) {
 					for _, n := range away {
 						l.must(n.Crash())
 					}
-					l.must(start(away))
+					l.must(world.StartStopped(away))
 				}
 				if !lacks(away[0]) {
 					t.Fatal("the node has not missed the pattern: the test shows nothing")
 				}
 
-				l.partition("away", nil)
+				l.Partition("away", nil)
 				l.within(t, 3*time.Minute, "every node to have the pattern", func() bool {
 					return !slices.ContainsFunc(l.All(), lacks)
 				})

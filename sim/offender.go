@@ -173,7 +173,7 @@ type offender struct {
 	staleHead string // the head before that
 	offenses  int
 	penalties int   // offenses that cost reputation
-	openedOn  int64 // see [World.mayExpire]
+	openedOn  int64 // see [testbed.mayExpire]
 }
 
 // Stages of an offender's preparation.
@@ -193,7 +193,7 @@ func (c *agentGroup) replaceOffender() {
 	c.offender = &offender{
 		agentGroup: c,
 		number:     number,
-		openedOn:   c.world.days.Load(),
+		openedOn:   c.world.Days.Load(),
 		agent:      c.world.newAgent(fmt.Sprintf("offender-%d-of-%s", number, c.region)),
 	}
 	c.urgent.push(&job{script: c.offender, home: &c.urgent})

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -20,10 +21,10 @@ const patternTimeMax = 5 * time.Minute
 
 // timePatterns times patterns from up to four honest regions to all honest nodes. The workload must have ended.
 func (r *run) timePatterns(ctx context.Context) (report.Timing, error) {
-	r.world.Auditor.setObserver(nil) // the certificates that follow are not the workload's
+	r.world.Auditor.Listen(nil) // the certificates that follow are not the workload's
 
 	from := r.work.agentGroupsOf(false)
-	to := slices.DeleteFunc(r.world.All(), func(n *Node) bool { return !n.honest() })
+	to := slices.DeleteFunc(r.world.All(), func(n *world.Node) bool { return !n.IsHonest() })
 	return timePatterns(ctx, "a node", from[:min(4, len(from))], to)
 }
 
@@ -34,7 +35,7 @@ func (t *tree) timePatterns(ctx context.Context) (report.Timing, error) {
 	}
 
 	from := map[*branch]*agentGroup{}
-	to := []*Node{}
+	to := []*world.Node{}
 	for _, b := range t.all {
 		to = append(to, b.world.All()...)
 		if b.depth == leafDepth {
@@ -46,7 +47,7 @@ func (t *tree) timePatterns(ctx context.Context) (report.Timing, error) {
 }
 
 // timePatterns elevates a pattern in the region of each agent group, and measures when each node of to lists it.
-func timePatterns(ctx context.Context, where string, from []*agentGroup, to []*Node) (report.Timing, error) {
+func timePatterns(ctx context.Context, where string, from []*agentGroup, to []*world.Node) (report.Timing, error) {
 	var wg sync.WaitGroup
 	took := make([][]time.Duration, len(from))
 	errs := make([]error, len(from))
@@ -64,7 +65,7 @@ func timePatterns(ctx context.Context, where string, from []*agentGroup, to []*N
 	}, errors.Join(errs...)
 }
 
-func (c *agentGroup) timePattern(ctx context.Context, name string, to []*Node) (took []time.Duration, err error) {
+func (c *agentGroup) timePattern(ctx context.Context, name string, to []*world.Node) (took []time.Duration, err error) {
 	ctx, cancel := context.WithTimeout(ctx, patternTimeMax)
 	defer cancel()
 
@@ -75,7 +76,7 @@ func (c *agentGroup) timePattern(ctx context.Context, name string, to []*Node) (
 	agent.NowMillis = c.world.wallMillis()
 	p := pattern.Pattern{Region: n.Region, Name: name, Statement: "This pattern is timed.", Observations: 1}
 	began := time.Now()
-	err = refusal(n.submit(ctx, agent.Sign(action.PatternElevate, p.Data(), "").Canonical()))
+	err = world.Refusal(n.Submit(ctx, agent.Sign(action.PatternElevate, p.Data(), "").Canonical()))
 
 	waiting := make([]*patternWatch, len(to))
 	for i, n := range to {
@@ -99,7 +100,7 @@ func (c *agentGroup) timePattern(ctx context.Context, name string, to []*Node) (
 
 // patternWatch waits until a node lists a pattern.
 type patternWatch struct {
-	node   *Node
+	node   *world.Node
 	remote bool  // the node is in another federation, and learns the pattern from a summary
 	added  int32 // the node's count of patterns when it was last asked
 }
@@ -107,7 +108,7 @@ type patternWatch struct {
 // lists reports whether the node lists the pattern now. Asking thousands of nodes each millisecond is slow, so it asks
 // only if the node may have news.
 func (w *patternWatch) lists(name string) bool {
-	added := w.node.patterns.Load()
+	added := w.node.Patterns.Load()
 	if added == w.added && !w.remote {
 		return false
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 func (l *linked) elevate(name string) {
@@ -48,8 +49,8 @@ func TestPatternsTravelThroughATree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root := startLinked(t, "world", nil, 0, oneVoter())
 		middle := startLinked(t, "acme", root, 0, oneVoter()).registered()
-		shop := startLinked(t, "shop", middle, 0, Config{Regions: 2, Voters: 1, Members: 1}).registered()
-		mill := startLinked(t, "mill", middle, 0, Config{Regions: 1, Voters: 1, Seed: 10}).registered()
+		shop := startLinked(t, "shop", middle, 0, world.Config{Regions: 2, Voters: 1, ReadReplicas: 1}).registered()
+		mill := startLinked(t, "mill", middle, 0, world.Config{Regions: 1, Voters: 1, Seed: 10}).registered()
 		root.elevate("rule")
 		shop.elevate("common")
 		mill.elevate("common")
@@ -65,7 +66,7 @@ func TestPatternsTravelThroughATree(t *testing.T) {
 			for _, n := range l.All() {
 				l.must(n.Crash())
 			}
-			l.must(start(l.All()))
+			l.must(world.StartStopped(l.All()))
 		}
 		everywhere()
 

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // Limits and defaults of a plan.
@@ -33,7 +34,7 @@ const (
 // goroutines that are ready at the same virtual time.
 type Plan struct {
 	Name   string // of the scenario
-	Config Config
+	Config world.Config
 	Work   Workload
 	Faults []Planned
 	Expect Expect
@@ -80,10 +81,10 @@ type Expect struct {
 }
 
 func (p Plan) withDefaults() Plan {
-	p.Config = p.Config.withDefaults()
+	p.Config = p.Config.WithDefaults()
 	if p.prunes() {
-		p.Config.prunes = true
-		p.Config.ownLedgers = true // each node prunes at a time of its own
+		p.Config.Prunes = true
+		p.Config.OwnLedgers = true // each node prunes at a time of its own
 	}
 
 	w := &p.Work
@@ -97,7 +98,7 @@ func (p Plan) withDefaults() Plan {
 }
 
 func (p Plan) validate() error {
-	if err := p.Config.validateRegions(); err != nil {
+	if err := p.Config.ValidateRegions(); err != nil {
 		return err
 	}
 
@@ -115,7 +116,7 @@ func (p Plan) validate() error {
 		return fmt.Errorf("sim: Seal is %v, want at least %v", p.Seal, sealMin)
 	case p.turn() == 0:
 		return fmt.Errorf("sim: Work.Duration is %v, which is too short for %d turns", w.Duration, w.Turns)
-	case p.Config.prunes && (p.isTree() || p.Config.nodes() > pruningNodesMax):
+	case p.Config.Prunes && (p.isTree() || p.Config.NodeCount() > pruningNodesMax):
 		return fmt.Errorf("days can pass only in one federation of at most %d nodes, which then share no ledgers",
 			pruningNodesMax)
 	case len(p.Faults) > FaultsMax:
@@ -159,7 +160,7 @@ func (p Plan) sealInterval(number int) time.Duration {
 		return p.Seal / 2
 	case p.Seal > 0:
 		return p.Seal
-	case p.isTree(), p.Config.prunes:
+	case p.isTree(), p.Config.Prunes:
 		return time.Second
 	case len(p.Faults) > 0:
 		return max(time.Second, p.turn())
@@ -226,7 +227,7 @@ func Swarm(seed uint64) (Plan, error) {
 	voters := 3 + 2*rng.IntN(2)
 	plan := Plan{
 		Name: fmt.Sprintf("swarm-%d", seed), Liveness: swarmLiveness,
-		Config: Config{
+		Config: world.Config{
 			Regions: regions,
 			Voters:  voters,
 			Nodes:   regions * (voters + between(1, swarmMembersMax)),

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -21,7 +22,7 @@ import (
 func (w *testbed) newcomer(name string) federation.Region {
 	version := w.Fed.Document.Version + 1
 	key := func(role string) *pci.PrivateKey {
-		return w.cfg.Key(fmt.Sprintf("%s-%s-%d", name, role, version))
+		return w.Config.Key(fmt.Sprintf("%s-%s-%d", name, role, version))
 	}
 
 	w.Fed.LogKeys[name] = key("log")
@@ -37,7 +38,7 @@ func (w *testbed) newcomer(name string) federation.Region {
 		CosignKey:  key("cosign").Public(),
 		Operators:  []federation.Key{key("operator").Public()},
 	}
-	for i := range w.cfg.Voters {
+	for i := range w.Config.Voters {
 		nodeKey := key(fmt.Sprint("node", i))
 		public := federation.Key(nodeKey.Public())
 		w.Fed.Nodes[name] = append(w.Fed.Nodes[name], nodeKey)
@@ -56,11 +57,11 @@ func (w *testbed) startRegion(ctx context.Context, name string) error {
 	if err := w.AddVoters(name, w.Fed.Nodes[name]); err != nil {
 		return err
 	}
-	if err := start(w.Voters(name)); err != nil {
+	if err := world.StartStopped(w.Voters(name)); err != nil {
 		return err
 	}
 
-	if err := w.AddReadReplicas(name, w.cfg.Members); err != nil {
+	if err := w.AddReadReplicas(name, w.Config.ReadReplicas); err != nil {
 		return err
 	}
 	for members := range slices.Chunk(w.ReadReplicas(name), grant.BatchMax) {
@@ -68,18 +69,18 @@ func (w *testbed) startRegion(ctx context.Context, name string) error {
 			return err
 		}
 	}
-	return start(w.Nodes(name))
+	return world.StartStopped(w.Nodes(name))
 }
 
 // renewKeys gives a region new keys in the next document, and writes them into the data directories of some voters.
-func (w *testbed) renewKeys(next *federation.Document, name string, voters []*Node) error {
+func (w *testbed) renewKeys(next *federation.Document, name string, voters []*world.Node) error {
 	var public []federation.Key
 	for _, file := range []string{datadir.FileLogKey, datadir.FileCosignKey} {
-		key := w.cfg.Key(fmt.Sprintf("%s-%s-%d", name, file, next.Version))
+		key := w.Config.Key(fmt.Sprintf("%s-%s-%d", name, file, next.Version))
 		public = append(public, key.Public())
 
 		for _, n := range voters {
-			err := key.Save(filepath.Join(n.dir, datadir.KeyFile(file, next.Version)))
+			err := key.Save(filepath.Join(n.Dir, datadir.KeyFile(file, next.Version)))
 			if err != nil && !errors.Is(err, fs.ErrExist) {
 				return err
 			}
@@ -92,7 +93,7 @@ func (w *testbed) renewKeys(next *federation.Document, name string, voters []*No
 }
 
 // approve submits the proof with which the operator of a running voter's region approves the next document.
-func (w *testbed) approve(ctx context.Context, n *Node, active, next *federation.Document) error {
+func (w *testbed) approve(ctx context.Context, n *world.Node, active, next *federation.Document) error {
 	name := action.FederationApprove
 	if len(active.Regions) == 1 {
 		name = action.FederationAdopt
@@ -104,5 +105,5 @@ func (w *testbed) approve(ctx context.Context, n *Node, active, next *federation
 		operator.Follow(active)
 		proof = operator.Sign(name, data, "")
 	})
-	return refusal(n.Running().Adopt(ctx, proof.Canonical(), next.Canonical()))
+	return world.Refusal(n.Running().Adopt(ctx, proof.Canonical(), next.Canonical()))
 }

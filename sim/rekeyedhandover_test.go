@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -25,16 +26,16 @@ func TestRetiredKeysDoNotDeceiveTheirOwnerThroughAnotherRegion(t *testing.T) {
 }
 
 func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
-	sevenRegions := func(c *Config) {
+	sevenRegions := func(c *world.Config) {
 		unprunedRegions(1)(c)
 		c.Regions = 7
 	}
 
 	bubble(t, sevenRegions, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "a")
-		forgedD := w.copyLedger(t, "d", w.Nodes("d")[0].read)
+		forgedD := w.copyLedger(t, "d", w.Nodes("d")[0].Read)
 		w.stopRegions(t, "b", "d")
-		fork := w.copyLedger(t, "a", w.Nodes("a")[0].read)
+		fork := w.copyLedger(t, "a", w.Nodes("a")[0].Read)
 		fork.open(w.Fed.Agent("fork", w.wallMillis()))
 		certified := w.certifyUnaudited(t)
 
@@ -111,7 +112,7 @@ type twoLiars struct {
 
 // admitHAndLie activates version 2, and shows the fork of a to the newcomer h.
 func (w *testbed) admitHAndLie(t *testing.T, fork *handLedger) *twoLiars {
-	w.MakeByzantine("a").silent.Store(true)
+	w.makeByzantine("a").Silent.Store(true)
 	second := w.admit(t, "h")
 	w.awaitHandover(t, "a", "c", "e", "f", "g")
 	w.quiet(t, 10*time.Second)
@@ -119,15 +120,15 @@ func (w *testbed) admitHAndLie(t *testing.T, fork *handLedger) *twoLiars {
 
 	liars := &twoLiars{
 		w:         w,
-		truth:     w.copyLedger(t, "a", w.Nodes("a")[0].read),
+		truth:     w.copyLedger(t, "a", w.Nodes("a")[0].Read),
 		fork:      fork,
-		ofG:       w.copyLedger(t, "g", w.Nodes("g")[0].read),
+		ofG:       w.copyLedger(t, "g", w.Nodes("g")[0].Read),
 		pastFork:  map[int64]*handLedger{},
 		pastG:     map[int64]*handLedger{},
 		decisions: map[int64]*federation.Decision{2: second},
 	}
 	liars.a = w.takeOverA(t)
-	w.MakeByzantine("g")
+	w.makeByzantine("g")
 	w.stopRegions(t, "g")
 	liars.g = w.impersonate(t, w.Nodes("g")[0])
 
@@ -219,7 +220,7 @@ func (w *testbed) logHandoverLater(t *testing.T, regions ...string) {
 	t.Helper()
 	<-time.After(time.Minute)
 	for _, name := range regions {
-		noError(t, w.Nodes(name)[0].read(func(v *fsm.View) error {
+		noError(t, w.Nodes(name)[0].Read(func(v *fsm.View) error {
 			doc, err := v.Document()
 			noError(t, err)
 			taken, err := v.LocksTakenOn("a")

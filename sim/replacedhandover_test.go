@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -25,10 +26,10 @@ func forkAfterReplacements(t *testing.T, leaked ...string) {
 		w.wantCertificate(t, "a")
 		w.stopRegions(t, "b", "d")
 		liar := &loneLiar{w: w, forged: map[string]*handLedger{}, past: map[int64]map[string]*handLedger{}}
-		voters := map[string]*Node{}
+		voters := map[string]*world.Node{}
 		for _, name := range leaked {
 			voters[name] = w.Nodes(name)[0]
-			liar.forged[name] = w.copyLedger(t, name, voters[name].read)
+			liar.forged[name] = w.copyLedger(t, name, voters[name].Read)
 		}
 		fork, certified := w.forkAndCertify(t)
 
@@ -102,7 +103,7 @@ func (l *loneLiar) admitH(t *testing.T, fork *handLedger) {
 	w.awaitHandover(t, "a", "c", "e", "f", "g")
 	w.quiet(t, 10*time.Second)
 
-	l.truth, l.fork = w.copyLedger(t, "a", w.Nodes("a")[0].read), fork
+	l.truth, l.fork = w.copyLedger(t, "a", w.Nodes("a")[0].Read), fork
 	l.shown = map[string]*handLedger{
 		"b": fork, "d": fork, "h": fork,
 		"c": l.truth, "e": l.truth, "f": l.truth, "g": l.truth,
@@ -181,7 +182,7 @@ func (l *loneLiar) replace(t *testing.T, name string) {
 }
 
 // replayVersions leads b through the handovers to versions 4 to 6, and d through the last two.
-func (l *loneLiar) replayVersions(t *testing.T, voters map[string]*Node) {
+func (l *loneLiar) replayVersions(t *testing.T, voters map[string]*world.Node) {
 	servers := map[string]*impostor{"a": l.a}
 	for name, voter := range voters {
 		servers[name] = l.w.impersonate(t, voter)
@@ -210,7 +211,7 @@ func (w *testbed) dropRegion(t *testing.T, region string) {
 
 // copyWithSeals copies an honest region's ledger with its seals, because the auditor compares them by number.
 func (w *testbed) copyWithSeals(t *testing.T, region string) (copied *handLedger) {
-	noError(t, w.Nodes(region)[0].read(func(v *fsm.View) error {
+	noError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.DocumentText(digest)
 			return text, err == nil

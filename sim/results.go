@@ -12,6 +12,8 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -32,11 +34,11 @@ func (r *run) report() *report.Report {
 		Engine:         report.EngineReal,
 		Scenario:       r.plan.Name,
 		Seed:           cfg.Seed,
-		Nodes:          cfg.nodes(),
+		Nodes:          cfg.NodeCount(),
 		Regions:        cfg.Regions,
 		Voters:         voters,
 		Quorum:         federation.Quorum(cfg.Regions),
-		Members:        cfg.nodes() - voters,
+		ReadReplicas:   cfg.NodeCount() - voters,
 		Routers:        r.routers,
 		VirtualSeconds: r.lasted.Seconds(),
 		Violations:     len(r.broken),
@@ -50,7 +52,7 @@ func (r *run) report() *report.Report {
 		Gini:           r.gini,
 		HoldingsGini:   r.heldGini,
 		Memo:           r.memo,
-		Laptops:        r.laptops,
+		Workstations:   r.workstations,
 		Machine:        machine(),
 	}
 
@@ -69,7 +71,7 @@ func (r *run) report() *report.Report {
 	r.follow(true, func(m *report.Moment) *report.Stages { return &m.Byzantine })
 
 	// The remaining figures cover only the certificates of honest regions.
-	maps.DeleteFunc(m.spread, func(region string, _ map[int64]*arrivals) bool { return r.world.isByzantine(region) })
+	maps.DeleteFunc(m.spread, func(region string, _ map[int64]*arrivals) bool { return r.world.IsByzantine(region) })
 	rep.Certificates = m.certificates()
 	rep.Example = m.example(r.places)
 	spread, everyNode := m.pairs(r.places).summary()
@@ -174,7 +176,7 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 	for _, alarm := range r.world.Auditor.Raised() {
 		at := alarm.At.Sub(r.measure.began).Seconds()
 		concernsFault := slices.Contains(fault.Regions, alarm.About) && at >= fault.From
-		if !concernsFault || r.world.isByzantine(alarm.By) || alarm.Kind == attest.AlarmRefused {
+		if !concernsFault || r.world.IsByzantine(alarm.By) || alarm.Kind == attest.AlarmRefused {
 			continue
 		}
 
@@ -191,7 +193,7 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 	lie.ConvictedBy = len(judges)
 
 	for _, v := range r.world.Auditor.Violations() {
-		if fault.Name == "collude" && v.Invariant == InvariantContradiction {
+		if fault.Name == "collude" && v.Invariant == invariant.Contradiction {
 			at := r.world.Auditor.Began().Add(v.At).Sub(r.measure.began).Seconds()
 			found(at, "the auditor", "two certificates contradict each other")
 		}
@@ -199,7 +201,7 @@ func (r *run) addDiscovery(lie *report.Lie, fault report.Fault) {
 }
 
 // example returns how a typical certificate spread: the median one, by the time that it took to its last node.
-func (m *measures) example(places *Placement) *report.Example {
+func (m *measures) example(places *world.Placement) *report.Example {
 	type candidate struct {
 		region string
 		size   int64
@@ -244,16 +246,16 @@ func (m *measures) example(places *Placement) *report.Example {
 
 // certificateLimit returns the shortest time in which a region can get a certificate: two local commits and a round
 // trip to the region that completes the quorum.
-func (p *Placement) certificateLimit(region string) time.Duration {
+func certificateLimit(p *world.Placement, region string) time.Duration {
 	var trips []time.Duration
-	for other := range p.places {
+	for other := range p.Places {
 		if other != region {
 			trips = append(trips, p.OneWay(region, other)+p.OneWay(other, region))
 		}
 	}
 
 	slices.Sort(trips)
-	if need := federation.Quorum(len(p.places)) - 1; need > 0 {
+	if need := federation.Quorum(len(p.Places)) - 1; need > 0 {
 		return trips[need-1] + 2*localCommit
 	}
 	return 2 * localCommit
@@ -269,7 +271,7 @@ type pairs struct {
 }
 
 // pairs returns all pairs, without the nodes that published the certificates.
-func (m *measures) pairs(places *Placement) (p pairs) {
+func (m *measures) pairs(places *world.Placement) (p pairs) {
 	nodes := m.world.All() // by number
 	for region, of := range m.spread {
 		for _, a := range of {
@@ -281,7 +283,8 @@ func (m *measures) pairs(places *Placement) (p pairs) {
 					p.all = append(p.all, pair{
 						a.took[i], places.OneWay(region, n.Region), places.Limit(region, n.Region),
 					})
-				case n.starts == 1 && n.honest() && a.at.Before(m.ended): // a later certificate may still be on its way
+				// A certificate from after the end may still be on its way.
+				case n.Starts == 1 && n.IsHonest() && a.at.Before(m.ended):
 					p.missing++
 					if places.Limit(region, n.Region) < nearBound {
 						p.missingInReach++
@@ -355,7 +358,7 @@ func curve(took []time.Duration, missing int) (points []report.Point) {
 }
 
 // regions returns the certificates of each region, and how long they took.
-func (m *measures) regions(places *Placement) (list []report.Region, all report.Timing) {
+func (m *measures) regions(places *world.Placement) (list []report.Region, all report.Timing) {
 	var took, limits []time.Duration
 	var ratios []float64
 	for _, name := range m.world.Regions() {
@@ -363,7 +366,7 @@ func (m *measures) regions(places *Placement) (list []report.Region, all report.
 			Name:         name,
 			Place:        places.Place(name),
 			Certificates: len(m.spread[name]),
-			LimitMS:      report.Millis(places.certificateLimit(name)),
+			LimitMS:      report.Millis(certificateLimit(places, name)),
 		}
 
 		var own, last []time.Duration
@@ -376,7 +379,7 @@ func (m *measures) regions(places *Placement) (list []report.Region, all report.
 
 			// The first voter applies a seal half a commit after it was committed.
 			d := a.at.Sub(at) + localCommit
-			limit := places.certificateLimit(name)
+			limit := certificateLimit(places, name)
 			own = append(own, d)
 			took = append(took, d)
 			limits = append(limits, limit)
@@ -457,7 +460,7 @@ func planSettings(plan Plan) (list []report.Setting) {
 	}
 
 	add("HTTP interface", http, "on", "agents submit proofs to the node directly")
-	if plan.Config.Laptops > 0 {
+	if plan.Config.Workstations > 0 {
 		add("laptops", "use HTTP over libp2p, with records in memory", "an outbox on disk",
 			"there are thousands in one process")
 	}

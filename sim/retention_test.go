@@ -20,20 +20,21 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // retaining configures four regions of one voter, with the default history_days and a retention period.
-func retaining(keep retention.Keep) func(*Config) {
-	return func(c *Config) {
+func retaining(keep retention.Keep) func(*world.Config) {
+	return func(c *world.Config) {
 		c.Regions = 4
 		c.Voters = 1
-		c.Members = 0
-		c.ownLedgers = true
-		c.prunes = true
+		c.ReadReplicas = 0
+		c.OwnLedgers = true
+		c.Prunes = true
 		c.NoMemo = true
 		c.Change = fsmtest.OpenRegistration
-		c.configure = func(_ *Node, cfg *node.Config) { cfg.Keep = keep }
+		c.Configure = func(_ *world.Node, cfg *node.Config) { cfg.Keep = keep }
 	}
 }
 
@@ -41,7 +42,7 @@ func retaining(keep retention.Keep) func(*Config) {
 func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
 	bubble(t, retaining(90), func(t *testing.T, w *testbed) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 300))
-		w.MakeByzantine("a")
+		w.makeByzantine("a")
 
 		voter := w.Nodes("a")[0]
 		agent := w.Fed.Agent("calendar", 0)
@@ -49,17 +50,17 @@ func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
 		for _, days := range []int{92, 1} { // pruning needs two snapshots
 			for range days {
 				ahead += 24 * time.Hour
-				voter.machine.clock.Store(int64(ahead))
+				voter.Machine.ClockSkew.Store(int64(ahead))
 				agent.NowMillis = time.Now().Add(ahead).UnixMilli()
 
 				// A denial for another constitution counts as a day, and raises no floor.
 				proof := agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, "",
 					func(d *pci.Draft) { d.PolicyHash = fmt.Sprintf("%064x", 1) })
-				_, err := voter.submit(t.Context(), proof.Canonical())
+				_, err := voter.Submit(t.Context(), proof.Canonical())
 				noError(t, err)
 			}
 
-			voter.machine.clock.Store(0)
+			voter.Machine.ClockSkew.Store(0)
 			<-time.After(time.Second)
 			w.attested(t, 2*time.Minute, "a", w.submit(t, "a", 1))
 			<-time.After(90 * time.Second)
@@ -84,7 +85,7 @@ func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
 }
 
 // setAsideOn returns the number of stores of a region that a node has set aside.
-func setAsideOn(t *testing.T, n *Node, region string) int {
+func setAsideOn(t *testing.T, n *world.Node, region string) int {
 	t.Helper()
 	status, err := n.Running().Status()
 	noError(t, err)
@@ -99,7 +100,7 @@ func setAsideOn(t *testing.T, n *Node, region string) int {
 // passDay lets a day with one certified entry of region a pass on all clocks, and makes all nodes prune.
 func (w *testbed) passDay(t *testing.T) {
 	t.Helper()
-	w.leap(24 * time.Hour)
+	w.Leap(24 * time.Hour)
 	w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 	w.quiet(t, time.Second)
 	for _, n := range w.All() {
@@ -124,7 +125,7 @@ func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
 				w.agree(t, func(d *federation.Document) { change(t, w, d) })
 				w.quiet(t, 90*time.Second)
 
-				expect := func(when string, n *Node, want int) {
+				expect := func(when string, n *world.Node, want int) {
 					t.Helper()
 					if got := setAsideOn(t, n, "d"); got != want {
 						t.Fatalf("%s, %s has set %d mirrors of d aside, want %d", when, n.Name(), got, want)
@@ -140,15 +141,15 @@ func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
 				// As if the node had been killed between saving the document and moving the mirror.
 				waiting := w.Nodes("b")[0]
 				noError(t, waiting.Stop())
-				stores, err := filepath.Glob(filepath.Join(waiting.dir, datadir.FolderSetAside, "d@*"))
+				stores, err := filepath.Glob(filepath.Join(waiting.Dir, datadir.FolderSetAside, "d@*"))
 				if err != nil || len(stores) != 1 {
 					t.Fatalf("the directory has the stores %q (%v), want one", stores, err)
 				}
-				noError(t, os.Rename(stores[0], filepath.Join(waiting.dir, datadir.FolderMirrors, "d.mirror")))
+				noError(t, os.Rename(stores[0], filepath.Join(waiting.Dir, datadir.FolderMirrors, "d.mirror")))
 				noError(t, waiting.Start(t.Context()))
 				w.quiet(t, 90*time.Second)
 
-				for range keptDays {
+				for range world.KeptDays {
 					w.passDay(t)
 				}
 				expect("on the last day of the period", waiting, 1)
@@ -161,9 +162,9 @@ func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
 
 func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 	const smallBytes = 1 << 20
-	smallDisk := func(c *Config) {
+	smallDisk := func(c *world.Config) {
 		retaining(retention.All)(c)
-		c.configure = func(_ *Node, cfg *node.Config) {
+		c.Configure = func(_ *world.Node, cfg *node.Config) {
 			cfg.Raft.DiskFreeMin = -1
 			cfg.Raft.FreeSpace = func(string) (region.DiskSpace, error) {
 				return region.DiskSpace{Bytes: smallBytes, Files: math.MaxInt64}, nil
@@ -176,9 +177,9 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 
 		// The simulator's stores take no space, so this one gets a file that does not compress.
-		old := filepath.Join(voter.dir, datadir.FolderSetAside, "a@old")
+		old := filepath.Join(voter.Dir, datadir.FolderSetAside, "a@old")
 		noError(t, os.MkdirAll(old, 0o700))
-		noError(t, os.WriteFile(filepath.Join(old, receivedFile), randomBytes(2*smallBytes), 0o600))
+		noError(t, os.WriteFile(filepath.Join(old, world.ReceivedFile), randomBytes(2*smallBytes), 0o600))
 
 		paused := func() (regions []string) {
 			w.quiet(t, 90*time.Second)
@@ -195,7 +196,7 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 			t.Fatalf("the mirrors of %q are paused and name the command, want only that of a", got)
 		}
 
-		noError(t, os.Remove(filepath.Join(old, receivedFile))) // the simulator could not load it
+		noError(t, os.Remove(filepath.Join(old, world.ReceivedFile))) // the simulator could not load it
 		_, err := voter.Running().Purge(t.Context(), "a")
 		noError(t, err)
 		if got := paused(); len(got) > 0 {
@@ -212,13 +213,13 @@ func randomBytes(count int) []byte {
 
 func TestASmallerHistoryShortensNoRetention(t *testing.T) {
 	const historyDays = 7
-	longer := func(c *Config) {
+	longer := func(c *world.Config) {
 		pruningRegions(1)(c)
 		c.Change = func(d *federation.Document) {
 			fsmtest.OpenRegistration(d)
 			d.Constitution.Limits.HistoryDays = historyDays
 		}
-		c.configure = func(n *Node, cfg *node.Config) {
+		c.Configure = func(n *world.Node, cfg *node.Config) {
 			if n.Index > 0 {
 				cfg.Keep = retention.Default
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -49,9 +50,9 @@ func (w *testbed) inventCheckpoint(t *testing.T, region string, root byte) *chec
 // messages under the first document. Then a stops. The others need b to remove it, and to certify c.
 func lieToStaleB(t *testing.T, forge func(*testing.T, *testbed) (messages [][]byte)) {
 	// With pruning, the auditor would object to the alarm that b cannot avoid.
-	oneVoter := func(c *Config) {
+	oneVoter := func(c *world.Config) {
 		prunedVoters(4)(c)
-		c.prunes = false
+		c.Prunes = false
 	}
 	bubble(t, oneVoter, func(t *testing.T, w *testbed) {
 		w.wantCertificate(t, "c")
@@ -98,7 +99,7 @@ func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 
 			vote.Commit = true
 			b, _ := w.Fed.Document.Region("b")
-			noError(t, w.Nodes("b")[0].read(func(v *fsm.View) error {
+			noError(t, w.Nodes("b")[0].Read(func(v *fsm.View) error {
 				choice, err := v.Choice()
 				noError(t, err)
 				if ed25519.Verify(b.CosignKey[:], w.Fed.Document.VoteText(vote), choice.Committed.Signature) {

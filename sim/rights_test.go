@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 const (
@@ -28,11 +29,11 @@ const (
 )
 
 // closedByDefault configures a region with one member, whose nodes have the access rules of real ones.
-func closedByDefault(c *Config) {
+func closedByDefault(c *world.Config) {
 	c.Regions = 1
-	c.Members = 1
+	c.ReadReplicas = 1
 	c.Change = markets
-	c.configure = func(_ *Node, cfg *node.Config) {
+	c.Configure = func(_ *world.Node, cfg *node.Config) {
 		cfg.HTTP = node.HTTPInMemory
 		cfg.API = api.Config{}
 	}
@@ -103,12 +104,12 @@ type caller struct {
 
 func (g gatekeeper) caller(key *pci.PrivateKey) caller {
 	g.t.Helper()
-	h, err := g.w.net.NewHost(p2p.HostKey(key))
+	h, err := g.w.Net.NewHost(p2p.HostKey(key))
 	g.must(err)
 	g.t.Cleanup(func() { _ = h.Close() })
 
-	for _, n := range g.w.runningIn("a") {
-		g.must(h.Connect(g.t.Context(), peer.AddrInfo{ID: n.ID, Addrs: n.host.Addrs()}))
+	for _, n := range g.w.RunningIn("a") {
+		g.must(h.Connect(g.t.Context(), peer.AddrInfo{ID: n.ID, Addrs: n.Host.Addrs()}))
 	}
 	streams := connect.OverStreams(h)
 	streams.DisableKeepAlives = true
@@ -116,7 +117,7 @@ func (g gatekeeper) caller(key *pci.PrivateKey) caller {
 }
 
 // send returns nil after a whole answer with status 200. A request with a body is a POST.
-func (c caller) send(to *Node, path, body string) error {
+func (c caller) send(to *world.Node, path, body string) error {
 	method := http.MethodGet
 	if body != "" {
 		method = http.MethodPost
@@ -163,7 +164,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 		g.admit("script", grant.KindToken, grant.Operator, 0)
 
 		voter := w.Voters("a")[0]
-		member := w.Nodes("a")[w.cfg.Voters]
+		member := w.Nodes("a")[w.Config.Voters]
 		as := func(name string) caller { return g.caller(fsmtest.Key(name)) }
 		bot := as("bot")
 
@@ -183,7 +184,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 			"login":            {as("ada"), "", "", "", "A member cannot vouch"},
 			"token":            {caller{bot.streams, "script"}, "", "", "", ""},
 		} {
-			for at, acts := range map[*Node]string{voter: c.acts, member: c.relayed} {
+			for at, acts := range map[*world.Node]string{voter: c.acts, member: c.relayed} {
 				who := name + "-at-" + at.Name()
 				registers := w.register("a", w.Fed.Agent(who, 0)).Canonical()
 				g.expect(who+" reads the state", c.from.send(at, readsState, ""), c.state)
@@ -194,7 +195,7 @@ func TestWhatEachKeyMayDo(t *testing.T) {
 
 		// This is what a member's private socket does, or a member that checks nothing.
 		backdoor := w.register("a", w.Fed.Agent("backdoor", 0)).Canonical()
-		g.expect("a member submits an action", refusal(member.submit(t.Context(), backdoor)), "A member cannot vouch")
+		g.expect("a member submits an action", world.Refusal(member.Submit(t.Context(), backdoor)), "A member cannot vouch")
 	})
 }
 

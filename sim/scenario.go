@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
 // Built-in scenarios that the program chooses by itself.
@@ -40,7 +42,7 @@ type Scenario struct {
 	Seed     uint64      `yaml:"seed"`
 	Small    Size        `yaml:"small"` // for tests
 	Large    Size        `yaml:"large"`
-	Start    Duration    `yaml:"start"` // see [Config.StartWindow]
+	Start    Duration    `yaml:"start"` // see [world.Config.StartWindow]
 	Seal     Duration    `yaml:"seal"`  // see [Plan]
 	Settle   Duration    `yaml:"settle"`
 	Liveness Duration    `yaml:"liveness"`
@@ -187,9 +189,9 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 	if size.Nodes < 0 || tooMany {
 		return fail("nodes is %d, want at most %d", size.Nodes, scenarioNodesMax)
 	}
-	if b := s.Expect.Broken; b != "" && !slices.Contains(Invariants(), b) {
+	if b := s.Expect.Broken; b != "" && !slices.Contains(invariant.Names(), b) {
 		return fail("expect: broken: there is no invariant %q; the invariants are %s",
-			b, strings.Join(Invariants(), ", "))
+			b, strings.Join(invariant.Names(), ", "))
 	}
 	for i := range s.Faults {
 		if s.Faults[i].Only == other {
@@ -200,7 +202,7 @@ func (s *Scenario) Plan(large bool) (Plan, error) {
 		if err != nil {
 			return fail("line %d: fault %d: %w", s.Faults[i].line, i+1, err)
 		}
-		if s.Faults[i].IfTolerated && !planned[0].Fault.toleratedBy(plan.Config.withDefaults()) {
+		if s.Faults[i].IfTolerated && !planned[0].Fault.toleratedBy(plan.Config.WithDefaults()) {
 			continue
 		}
 		plan.Faults = append(plan.Faults, planned...)

@@ -61,7 +61,7 @@ func TestScenarios(t *testing.T) {
 
 			checkLies(t, name, rep)
 			if name == "laptops" {
-				checkLaptops(t, rep.Laptops)
+				checkLaptops(t, rep.Workstations)
 			}
 
 			// The region without a majority misses at least one turn of two proofs.

@@ -8,11 +8,12 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // A commit counts as a round trip to the nearest majority of the region's own voters.
 const (
-	commitTrip   = 2 * near
+	commitTrip   = 2 * world.LatencyNear
 	latencyBound = 1.3
 )
 
@@ -28,7 +29,7 @@ func newSealTimes() *sealTimes {
 	return &sealTimes{sealed: map[string]map[int64]time.Time{}, took: map[string][]time.Duration{}}
 }
 
-func (s *sealTimes) observe(n *Node, res *fsm.Result, l *attest.NewCertificate) {
+func (s *sealTimes) observe(n *world.Node, res *fsm.Result, l *attest.NewCertificate) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
 // session returns a session that can take its next step. It begins a new one if all others wait for an answer.
@@ -26,7 +27,7 @@ func (c *agentGroup) session() *job {
 		agentGroup: c,
 		agent:      c.agents[c.draw.IntN(len(c.agents))],
 		id:         fmt.Sprintf("w%d", c.opened),
-		openedOn:   c.world.days.Load(),
+		openedOn:   c.world.Days.Load(),
 	}
 
 	for range 1 + c.draw.IntN(toolCallsMax) {
@@ -83,7 +84,7 @@ type agentSession struct {
 	steps []session.State // not accepted yet
 	chain client.Chain[*proof]
 
-	openedOn int64 // see [World.mayExpire]
+	openedOn int64 // see [testbed.mayExpire]
 }
 
 // sign signs up to n steps, unless earlier ones are still undecided. It returns the proofs to send.
@@ -94,7 +95,8 @@ func (s *agentSession) sign(n int) []*proof {
 
 	for _, to := range s.steps[:min(n, len(s.steps), s.chain.Available())] {
 		if err := s.signStep(to); err != nil {
-			s.world.Auditor.Violatedf(InvariantValid, "session %s of %s cannot go on after the receipts that it got: %w",
+			s.world.Auditor.Violatedf(invariant.Valid,
+				"session %s of %s cannot go on after the receipts that it got: %w",
 				s.id, s.region, err)
 			break
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -34,14 +35,14 @@ type Progress struct {
 
 // Phases of a run.
 const (
-	PhaseBootstrap = "bootstrap"   // nodes start and bootstrap their regions
-	PhaseLaptops   = "laptops"     // joined laptops send their records, if the plan has any
-	PhaseSettle    = "settling"    // nodes connect, and operators register the agents
-	PhaseSafety    = "working"     // agents submit proofs, and faults happen
-	PhaseLive      = "catching up" // faults have ended; everything committed must be attested
-	PhaseAnchor    = "anchoring"   // in a tree, anchors travel to the root, and patterns to all nodes
-	PhaseAudit     = "auditing"
-	PhaseClose     = "closing"
+	PhaseBootstrap    = "bootstrap"   // nodes start and bootstrap their regions
+	PhaseWorkstations = "laptops"     // joined laptops send their records, if the plan has any
+	PhaseSettle       = "settling"    // nodes connect, and operators register the agents
+	PhaseSafety       = "working"     // agents submit proofs, and faults happen
+	PhaseLive         = "catching up" // faults have ended; everything committed must be attested
+	PhaseAnchor       = "anchoring"   // in a tree, anchors travel to the root, and patterns to all nodes
+	PhaseAudit        = "auditing"
+	PhaseClose        = "closing"
 )
 
 // Simulate runs a plan and returns a report, which includes violated invariants. An error means that the run could not
@@ -122,31 +123,31 @@ func (r *run) shape() (shape, error) {
 }
 
 type run struct {
-	plan     Plan
-	places   *Placement
-	ended    func() error // returns an error once the run must stop early
-	poll     func()       // ends the context of simulate in that case
-	freeze   func(error)  // ends a run with [Plan.LeaveRunning], and never returns; otherwise nil
-	measure  *measures
-	work     *work
-	world    *testbed
-	started  time.Time     // virtual
-	lasted   time.Duration // until every node had caught up
-	mu       sync.Mutex    // guards progress, which is read outside the bubble
-	progress Progress
-	moments  []report.Moment
-	events   []report.Event
-	faults   []report.Fault // in the order of the plan
-	phases   []faultPhase   // of the faults
-	broken   []report.Violation
-	seen     int      // violations taken from the auditor so far
-	findings []string // that the plan expects
-	routers  int
-	laptops  *report.Laptops
-	gini     *float64
-	heldGini *float64
-	memo     []report.Memo
-	patterns report.Timing // see [Workload.Patterns]
+	plan         Plan
+	places       *world.Placement
+	ended        func() error // returns an error once the run must stop early
+	poll         func()       // ends the context of simulate in that case
+	freeze       func(error)  // ends a run with [Plan.LeaveRunning], and never returns; otherwise nil
+	measure      *measures
+	work         *work
+	world        *testbed
+	started      time.Time     // virtual
+	lasted       time.Duration // until every node had caught up
+	mu           sync.Mutex    // guards progress, which is read outside the bubble
+	progress     Progress
+	moments      []report.Moment
+	events       []report.Event
+	faults       []report.Fault // in the order of the plan
+	phases       []faultPhase   // of the faults
+	broken       []report.Violation
+	seen         int      // violations taken from the auditor so far
+	findings     []string // that the plan expects
+	routers      int
+	workstations *report.Workstations
+	gini         *float64
+	heldGini     *float64
+	memo         []report.Memo
+	patterns     report.Timing // see [Workload.Patterns]
 }
 
 func newRun(plan Plan, ended func() error) *run {
@@ -154,7 +155,7 @@ func newRun(plan Plan, ended func() error) *run {
 	for _, f := range plan.Faults {
 		r.faults = append(r.faults, report.Fault{Name: f.Fault.Name(), Lie: f.Fault.isByzantine()})
 	}
-	r.progress = Progress{Phase: PhaseBootstrap, Nodes: plan.Config.nodes(), Proofs: plan.proofs()}
+	r.progress = Progress{Phase: PhaseBootstrap, Nodes: plan.Config.NodeCount(), Proofs: plan.proofs()}
 	return r
 }
 
@@ -186,7 +187,7 @@ func (r *run) inBubble(s shape) error {
 // bootstrap starts the federation.
 func (r *run) bootstrap(ctx context.Context) (err error) {
 	cfg := r.plan.Config
-	if r.places, err = NewPlacement(cfg.Regions, cfg.Seed); err != nil {
+	if r.places, err = world.NewPlacement(cfg.Regions, cfg.Seed); err != nil {
 		return err
 	}
 
@@ -200,14 +201,14 @@ func (r *run) bootstrap(ctx context.Context) (err error) {
 
 	cfg.Change = func(d *federation.Document) {
 		governed(d)
-		if cfg.prunes {
-			d.Constitution.Limits.HistoryDays = keptDays
+		if cfg.Prunes {
+			d.Constitution.Limits.HistoryDays = world.KeptDays
 		}
 		r.plan.Config.Change(d)
 	}
-	cfg.times = r.plan.times
-	cfg.publishing = r.measure.publishing
-	cfg.started = func() {
+	cfg.RaftTimes = r.plan.times
+	cfg.Publishing = r.measure.publishing
+	cfg.Started = func() {
 		r.poll()
 		r.update(func(p *Progress) { p.NodesUp++ })
 	}
@@ -252,8 +253,8 @@ func (r *run) current() (p Progress) {
 }
 
 func (r *run) runPhases(ctx context.Context) error {
-	if r.plan.Config.Laptops > 0 {
-		if err := r.runLaptops(ctx); err != nil {
+	if r.plan.Config.Workstations > 0 {
+		if err := r.runWorkstations(ctx); err != nil {
 			return err
 		}
 	}
@@ -488,7 +489,7 @@ func (r *run) sample() {
 // running returns the number of running nodes.
 func (w *testbed) running() (count int) {
 	for _, r := range w.Regions() {
-		count += len(w.runningIn(r))
+		count += len(w.RunningIn(r))
 	}
 	return count
 }
@@ -496,12 +497,12 @@ func (w *testbed) running() (count int) {
 // caughtUp reports whether all restarted nodes of honest regions are ready to serve.
 func (w *testbed) caughtUp() (bool, error) {
 	for _, n := range w.All() {
-		if n.Running() == nil || n.starts < 2 {
+		if n.Running() == nil || n.Starts < 2 {
 			continue
 		}
 
 		// A region that lied also lied to its own members, which are right to stop.
-		if w.isByzantine(n.Region) {
+		if w.IsByzantine(n.Region) {
 			continue
 		}
 
@@ -510,7 +511,7 @@ func (w *testbed) caughtUp() (bool, error) {
 		}
 	}
 
-	if w.cfg.prunes {
+	if w.Config.Prunes {
 		return w.Auditor.Synced()
 	}
 	return true, nil

@@ -6,13 +6,15 @@ import (
 	"os"
 	"sync/atomic"
 	"testing"
+
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // TestSimulate runs a small plan like cmd/bizra-sim, and checks the report.
 func TestSimulate(t *testing.T) {
 	leavesNoFiles(t)
 	var told atomic.Int64
-	rep, err := Simulate(t.Context(), Plan{Config: Config{Nodes: 18}, Work: Workload{Turns: 4, Rate: 10}}, func(Progress) {
+	rep, err := Simulate(t.Context(), Plan{Config: world.Config{Nodes: 18}, Work: Workload{Turns: 4, Rate: 10}}, func(Progress) {
 		told.Add(1)
 	})
 	if err != nil {
@@ -59,7 +61,7 @@ func TestSimulate(t *testing.T) {
 // TestSimulateInterrupted checks that an interrupted run still returns a report.
 func TestSimulateInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	rep, err := Simulate(ctx, Plan{Config: Config{Nodes: 12}, Work: Workload{Turns: 1000, Rate: 10, Duration: DurationMax}}, func(p Progress) {
+	rep, err := Simulate(ctx, Plan{Config: world.Config{Nodes: 12}, Work: Workload{Turns: 1000, Rate: 10, Duration: DurationMax}}, func(p Progress) {
 		if p.Committed > 20 {
 			cancel()
 		}

@@ -3,6 +3,9 @@ package sim
 import (
 	"cmp"
 	"time"
+
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // The shape of a federation that follows from its number of nodes.
@@ -11,7 +14,7 @@ const (
 	regionsLeast   = 4 // so that one may lie
 )
 
-// Size is the size of a scenario's federation and workload. A zero has the default of [Config] or [Workload].
+// Size is the size of a scenario's federation and workload. A zero has the default of [world.Config] or [Workload].
 type Size struct {
 	Nodes   int `yaml:"nodes"`
 	Regions int `yaml:"regions"`
@@ -20,8 +23,8 @@ type Size struct {
 	// nodes, from 4 to RegionsMax. Each has five voters if there are enough nodes.
 	RegionsMax int `yaml:"regions-max"`
 
-	Laptops int  `yaml:"laptops"`
-	Tree    Tree `yaml:"tree"`
+	Workstations int  `yaml:"laptops"`
+	Tree         Tree `yaml:"tree"`
 
 	Turns    int      `yaml:"turns"`
 	Rounds   int      `yaml:"rounds"` // turns for each region, unless Turns is set
@@ -30,8 +33,8 @@ type Size struct {
 }
 
 // config returns the federation of this size.
-func (s Size) config() Config {
-	cfg := Config{Nodes: s.Nodes, Regions: s.Regions, Voters: s.Voters, Laptops: s.Laptops}
+func (s Size) config() world.Config {
+	cfg := world.Config{Nodes: s.Nodes, Regions: s.Regions, Voters: s.Voters, Workstations: s.Workstations}
 	if s.RegionsMax <= 0 {
 		return cfg
 	}
@@ -45,14 +48,14 @@ func (s Size) config() Config {
 	if cfg.Voters == 0 {
 		// An even number of voters tolerates no more crashes than the odd number below it.
 		largestOdd := (s.Nodes/cfg.Regions - 1) | 1
-		cfg.Voters = max(1, min(VotersMax, largestOdd))
+		cfg.Voters = max(1, min(federation.VotersMax, largestOdd))
 	}
 	return cfg
 }
 
 // workload returns the workload of this size.
 func (s Size) workload() Workload {
-	regions := s.config().withDefaults().Regions
+	regions := s.config().WithDefaults().Regions
 	return Workload{Turns: cmp.Or(s.Turns, s.Rounds*regions), Rate: s.Rate, Duration: time.Duration(s.Duration)}
 }
 
@@ -91,12 +94,12 @@ func (p Plan) federationBytes() int64 {
 	// The members of a region share one state, and the voters of all other regions another one.
 	states := cfg.Voters + 2
 	if cfg.NoMemo {
-		states = cfg.members(0) + voters
+		states = cfg.ReadReplicasIn(0) + voters
 	}
 
-	total := int64(cfg.nodes()) * nodeBytes
+	total := int64(cfg.NodeCount()) * nodeBytes
 	total += int64(voters) * (voterBytes + int64(cfg.Regions-1)*mirrorBytes)
-	total += int64(cfg.Laptops) * laptopBytes
+	total += int64(cfg.Workstations) * laptopBytes
 	total += int64(p.proofs()) * int64(states) * entryBytes
 	return total
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -21,10 +22,10 @@ func (w *testbed) wantCertificate(t *testing.T, origin string) {
 	w.attested(t, 5*time.Minute, origin, w.submit(t, origin, 1))
 }
 
-func prunedVoters(regions int) func(*Config) {
-	return func(c *Config) {
+func prunedVoters(regions int) func(*world.Config) {
+	return func(c *world.Config) {
 		pruningRegions(regions)(c)
-		c.Members = 0
+		c.ReadReplicas = 0
 		c.NoMemo = true
 	}
 }
@@ -47,7 +48,7 @@ func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
 		// So far a, b and c were a quorum, so d may still be importing the snapshot.
 		noError(t, w.Nodes("b")[0].Stop())
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-		noError(t, start(w.Nodes("b")))
+		noError(t, world.StartStopped(w.Nodes("b")))
 
 		w.wantAllPrunedWithoutAlarm(t)
 	})
@@ -61,7 +62,7 @@ func TestARegionThatWasAwayDuringTwoChangesOfKeys(t *testing.T) {
 		w.outliveATile(t, 6)
 		w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
 		w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "a") })
-		noError(t, start(w.Nodes("c")))
+		noError(t, world.StartStopped(w.Nodes("c")))
 		w.wantCertificate(t, "a")
 	})
 }
@@ -77,7 +78,7 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 				noError(t, w.Nodes("c")[0].Stop())
 				w.outliveATile(t, 6)
 
-				w.MakeByzantine("d").silent.Store(true)
+				w.makeByzantine("d").Silent.Store(true)
 				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "d") })
 				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "b") })
 
@@ -85,7 +86,7 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 				if losesMirror {
 					noError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
 				}
-				noError(t, start(w.Nodes("c")))
+				noError(t, world.StartStopped(w.Nodes("c")))
 				if losesMirror {
 					w.confirmStateAfterAlarm(t, "b", "a")
 				}
@@ -262,7 +263,7 @@ func (w *testbed) stopRegions(t *testing.T, regions ...string) {
 func (w *testbed) startRegions(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, name := range regions {
-		noError(t, start(w.Nodes(name)))
+		noError(t, world.StartStopped(w.Nodes(name)))
 	}
 }
 
@@ -283,7 +284,7 @@ func (w *testbed) awaitHandover(t *testing.T, regions ...string) {
 func (w *testbed) awaitVoteForA(t *testing.T, region string) {
 	t.Helper()
 	w.within(t, 2*time.Minute, region+" to vote for a", func() (voted bool) {
-		noError(t, w.Nodes(region)[0].read(func(v *fsm.View) error {
+		noError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
 			lock, err := v.Lock("a")
 			noError(t, err)
 			vote, err := lock.LastVote()
@@ -308,7 +309,7 @@ func (w *testbed) wantMirrorsOfASetAside(t *testing.T, regions ...string) {
 // wantSnapshotOfAUnder checks which version of the document the latest snapshot of a's voter names.
 func (w *testbed) wantSnapshotOfAUnder(t *testing.T, version int64) {
 	t.Helper()
-	state := filepath.Join(w.Nodes("a")[0].dir, datadir.FolderState)
+	state := filepath.Join(w.Nodes("a")[0].Dir, datadir.FolderState)
 	list, err := snapshots.NewDir(snapshots.PathOf(state)).List()
 	noError(t, err)
 	if len(list) == 0 || list[len(list)-1].Document != version {

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -15,7 +16,7 @@ const manyRegions = 18
 func TestAVoterThatStoodByTakesOver(t *testing.T) {
 	check.E2E(t)
 
-	bubble(t, func(c *Config) { c.Regions = manyRegions }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.Regions = manyRegions }, func(t *testing.T, w *testbed) {
 		names := w.Regions()
 		standing := func() (standing, following int) {
 			for _, n := range w.All() {

@@ -13,17 +13,18 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // pruningRegions configures regions of one voter and one member, which keep entries for two days.
-func pruningRegions(regions int) func(*Config) {
-	return func(c *Config) {
+func pruningRegions(regions int) func(*world.Config) {
+	return func(c *world.Config) {
 		c.Regions = regions
 		c.Voters = 1
-		c.Members = 1
-		c.ownLedgers = true
-		c.prunes = true
+		c.ReadReplicas = 1
+		c.OwnLedgers = true
+		c.Prunes = true
 		c.Change = func(d *federation.Document) {
 			fsmtest.OpenRegistration(d)
 			fsmtest.ShortHistory(d)
@@ -57,7 +58,7 @@ func (w *testbed) outliveATile(t *testing.T, days int) {
 // wantAllPrunedWithoutAlarm checks every running replica of region a's ledger.
 func (w *testbed) wantAllPrunedWithoutAlarm(t *testing.T) {
 	t.Helper()
-	noError(t, w.eachLedger("a", func(n *Node, v *fsm.View) error {
+	noError(t, w.EachLedger("a", func(n *world.Node, v *fsm.View) error {
 		first, err := v.Ledger().First()
 		if first == 0 {
 			t.Errorf("%s has the ledger of a from entry 0 on, want it pruned", n.Name())
@@ -79,7 +80,7 @@ func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
 			bubble(t, pruningRegions(4), func(t *testing.T, w *testbed) {
 				w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
 				member := w.Nodes("a")[1]
-				away := append([]*Node{member}, w.Nodes("d")...)
+				away := append([]*world.Node{member}, w.Nodes("d")...)
 				for _, n := range away {
 					noError(t, n.Stop())
 				}
@@ -88,7 +89,7 @@ func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
 				// From now on, a certificate needs the region that was away.
 				noError(t, w.Nodes("c")[0].Stop())
 				last := w.submit(t, "a", 1)
-				noError(t, start(away))
+				noError(t, world.StartStopped(away))
 
 				w.within(t, time.Minute, "the member to be ready", func() bool { return member.Running().NotReady() == "" })
 				noError(t, member.Running().Read(func(v *fsm.View) error {
@@ -152,7 +153,7 @@ func (w *testbed) confirm(t *testing.T, region, origin string, data map[string]a
 	w.byOperator(region, func(operator *fsmtest.Sender) {
 		proof = operator.Sign(action.RegionConfirm, data, "").Canonical()
 	})
-	noError(t, refusal(w.Leader(region).submit(t.Context(), proof)))
+	noError(t, world.Refusal(w.Leader(region).Submit(t.Context(), proof)))
 
 	w.Auditor.Excuse(attest.AlarmUnproven, region, origin)
 	w.Auditor.Excuse(attest.AlarmRefused, origin, region)
@@ -180,21 +181,21 @@ func TestARegionJoinsAPrunedFederation(t *testing.T) {
 
 // The entry that names the new voter is pruned, and the member's ledger knows only the founder.
 func TestAMemberReturnsToANewVoterThatHasPruned(t *testing.T) {
-	twoMembers := func(c *Config) {
+	twoMembers := func(c *world.Config) {
 		pruningRegions(1)(c)
-		c.Members = 2
+		c.ReadReplicas = 2
 	}
 	bubble(t, twoMembers, func(t *testing.T, w *testbed) {
 		founder, heir, member := w.Nodes("a")[0], w.Nodes("a")[1], w.Nodes("a")[2]
 		w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
 		noError(t, member.Stop())
 
-		noError(t, refusal(founder.submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.key))))
+		noError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.Key))))
 		w.quiet(t, 20*time.Second)
-		(&grown{testbed: w, t: t, founder: founder, later: []*Node{heir}}).stopFounder()
+		(&grown{testbed: w, t: t, founder: founder, later: []*world.Node{heir}}).stopFounder()
 		w.outliveATile(t, 6)
 
-		noError(t, start([]*Node{member}))
+		noError(t, world.StartStopped([]*world.Node{member}))
 		w.within(t, 15*time.Minute, "the member to be ready", func() bool { return member.Running().NotReady() == "" })
 		w.wantAllPrunedWithoutAlarm(t)
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -110,7 +111,7 @@ func TestAByzantineRegionMayStopItsMembers(t *testing.T) {
 
 // TestAnEclipseWithoutAVictimIsLeftOut: the only member of a region cannot surround itself.
 func TestAnEclipseWithoutAVictimIsLeftOut(t *testing.T) {
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
 		fault, err := NewFault(FaultConfig{Kind: "eclipse"})
 		if err != nil {
 			t.Fatal(err)

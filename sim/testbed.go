@@ -7,13 +7,15 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// testbed is a running [World] with its auditor, and with the state of the agents, operators and faults that act on it.
-// Only one goroutine may use it at a time.
+// testbed is a running [world.World] with its auditor, and with the state of the agents, operators and faults that
+// act on it. Only one goroutine may use it at a time.
 type testbed struct {
-	*World
-	Auditor *Auditor
+	*world.World
+	Auditor *invariant.Auditor
 
 	agents map[string]*fsmtest.Sender // by region
 	proofs int                        // sessions that they have opened
@@ -29,24 +31,24 @@ type testbed struct {
 
 // startTestbed creates a world and starts its nodes. When it returns, every region is bootstrapped and every node is
 // ready.
-func startTestbed(ctx context.Context, cfg Config) (*testbed, error) {
-	created, err := New(cfg)
+func startTestbed(ctx context.Context, cfg world.Config) (*testbed, error) {
+	created, err := world.New(cfg)
 	if err != nil {
 		return nil, err
 	}
 
 	w := &testbed{
 		World:       created,
-		Auditor:     newAuditor(created),
+		Auditor:     invariant.NewAuditor(created),
 		agents:      make(map[string]*fsmtest.Sender),
 		operators:   make(map[string]*fsmtest.Sender),
 		successions: make(map[string]*succession),
 	}
-	if err := w.Start(ctx, w.Auditor, w.grantMembers); err != nil {
+	if err := w.Start(ctx, w.Auditor, w.grantReadReplicas); err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
 	return w, nil
 }
 
 // Close stops the auditor and every node.
-func (w *testbed) Close() error { return errors.Join(w.Auditor.close(), w.World.Close()) }
+func (w *testbed) Close() error { return errors.Join(w.Auditor.Close(), w.World.Close()) }

@@ -19,24 +19,25 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // removeAndSteal removes a bootstrap voter. Its thief then serves the true ledger as the voter had it, and says that it
 // is current. The thief uses only the node's key.
-func (w *testbed) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
+func (w *testbed) removeAndSteal(t *testing.T, thief *world.Node) (stop func()) {
 	t.Helper()
 	m, err := w.readAs(thief, thief.Region, w.Voters(thief.Region))
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	honest := w.Voters(thief.Region)[(thief.Index+1)%w.cfg.Voters]
+	honest := w.Voters(thief.Region)[(thief.Index+1)%w.Config.Voters]
 	var proof *pci.Envelope
 	w.byOperator(thief.Region, func(o *fsmtest.Sender) {
-		proof = o.Sign(action.RegionVoter, map[string]any{"region": thief.Region, "op": "remove", "node": federation.Key(thief.key.Public()).String()}, "")
+		proof = o.Sign(action.RegionVoter, map[string]any{"region": thief.Region, "op": "remove", "node": federation.Key(thief.Key.Public()).String()}, "")
 	})
-	if err := refusal(honest.submit(t.Context(), proof.Canonical())); err != nil {
+	if err := world.Refusal(honest.Submit(t.Context(), proof.Canonical())); err != nil {
 		t.Fatal(err)
 	}
 	<-time.After(20 * time.Second) // virtual time
@@ -47,7 +48,7 @@ func (w *testbed) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 		t.Fatal(err)
 	}
 	srv := follow.Serve(follow.ServerConfig{
-		Host: thief.host, Access: access, Region: thief.Region, Logger: slog.New(slog.DiscardHandler),
+		Host: thief.Host, Access: access, Region: thief.Region, Logger: slog.New(slog.DiscardHandler),
 		Source: follow.Source{
 			Feed: follow.NewFeed(m.Size()),
 			Age:  func() time.Duration { return 0 },
@@ -59,7 +60,7 @@ func (w *testbed) removeAndSteal(t *testing.T, thief *Node) (stop func()) {
 }
 
 // readAs reads a region's whole ledger with a node's key.
-func (w *testbed) readAs(n *Node, region string, from []*Node) (*fsm.Machine, error) {
+func (w *testbed) readAs(n *world.Node, region string, from []*world.Node) (*fsm.Machine, error) {
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: region, Own: w.Fed.Document})
 	if err != nil {
 		return nil, err
@@ -76,7 +77,7 @@ func (w *testbed) readAs(n *Node, region string, from []*Node) (*fsm.Machine, er
 	defer cancel()
 
 	err = follow.CatchUp(ctx, follow.Config{
-		Host:        n.host,
+		Host:        n.Host,
 		Region:      region,
 		Replica:     m,
 		Foreign:     true,
@@ -94,7 +95,7 @@ func (w *testbed) readAs(n *Node, region string, from []*Node) (*fsm.Machine, er
 }
 
 // rollingRestart restarts the other voters of the thief's region one after the other, as an upgrade does.
-func (w *testbed) rollingRestart(t *testing.T, thief *Node) {
+func (w *testbed) rollingRestart(t *testing.T, thief *world.Node) {
 	for _, n := range w.Voters(thief.Region) {
 		if n == thief {
 			continue
@@ -116,9 +117,9 @@ func TestARemovedFounderCannotStopCertificates(t *testing.T) {
 
 	for _, seed := range []uint64{3} {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble(t, func(c *Config) { c.Voters, c.Seed = 5, seed }, func(t *testing.T, w *testbed) {
+			bubble(t, func(c *world.Config) { c.Voters, c.Seed = 5, seed }, func(t *testing.T, w *testbed) {
 				w.attested(t, 20*time.Second, "a", w.submit(t, "a", 3))
-				thief := w.Voters("a")[slices.IndexFunc(w.Voters("a"), func(n *Node) bool { return n != w.Leader("a") })]
+				thief := w.Voters("a")[slices.IndexFunc(w.Voters("a"), func(n *world.Node) bool { return n != w.Leader("a") })]
 				defer w.removeAndSteal(t, thief)()
 
 				w.rollingRestart(t, thief)

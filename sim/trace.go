@@ -22,7 +22,7 @@ type Trace struct {
 // NewTrace returns a trace that writes to out.
 func NewTrace(out io.Writer) *Trace { return &Trace{out: out} }
 
-// Tap is a [Config.Tap]. It writes a line with the virtual time, sender, receiver, protocol, length and checksum.
+// Tap is a [world.Config.Tap]. It writes a line with the virtual time, sender, receiver, protocol, length and checksum.
 func (t *Trace) Tap(from, to peer.ID, proto protocol.ID, data []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -23,6 +23,8 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -34,8 +36,8 @@ const (
 	leafDepth     = 3
 )
 
-// Tree makes a plan run federations in three levels. [Config.Nodes] then counts the nodes of all, and [Config.Regions]
-// the regions of one leaf. Each federation gets the workload, in all its regions in every second.
+// Tree makes a plan run federations in three levels. [world.Config.Nodes] then counts the nodes of all, and
+// [world.Config.Regions] the regions of one leaf. Each federation gets the workload in all its regions, every second.
 type Tree struct {
 	ParentRegions int `yaml:"parent-regions"` // of the root and of each middle federation; they have only voters
 	LeafNodes     int `yaml:"leaf-nodes"`     // the tree has one leaf for this many nodes
@@ -118,7 +120,7 @@ func (p Plan) CheckSize() error {
 	regionsFit := t.ParentRegions >= 1 && max(t.ParentRegions, p.Config.Regions) <= fsm.ChildRegionsMax
 	switch {
 	case !p.isTree():
-		return p.Config.validate()
+		return p.Config.Validate()
 	case t.LeafNodes < 1 || !regionsFit || len(p.Faults) > 0:
 		return fmt.Errorf("sim: a tree needs leaf-nodes, 1 to %d regions in each federation, and no faults; "+
 			"see the scenario tree", fsm.ChildRegionsMax)
@@ -140,7 +142,7 @@ func (p Plan) CheckSize() error {
 			p.NodesAlive(), nodesAliveMax)
 	}
 
-	return leaves[len(leaves)-1].plan.Config.validate()
+	return leaves[len(leaves)-1].plan.Config.Validate()
 }
 
 // NodesAlive returns how many nodes run in this process.
@@ -296,8 +298,8 @@ func (t *tree) bootstrap(ctx context.Context, b *branch) error {
 	b.poll = t.poll
 
 	// Anchors carry the true time, so the leap of the wall clocks must end there.
-	b.plan.Config.behind = market.EpochMillis * time.Millisecond
-	b.plan.Config.configure = func(n *Node, cfg *node.Config) {
+	b.plan.Config.ClockBehind = market.EpochMillis * time.Millisecond
+	b.plan.Config.Configure = func(n *world.Node, cfg *node.Config) {
 		if b.depth < leafDepth {
 			cfg.HTTP = node.HTTPInMemory
 		}
@@ -321,11 +323,11 @@ func (t *tree) bootstrap(ctx context.Context, b *branch) error {
 
 // shareBounds makes one auditor check the memory of the process, since all federations share it.
 func (t *tree) shareBounds() {
-	var auditors []*Auditor
+	var auditors []*invariant.Auditor
 	for _, b := range t.live {
 		auditors = append(auditors, b.world.Auditor)
 	}
-	ShareBounds(auditors)
+	invariant.ShareBounds(auditors)
 }
 
 // register makes the operator of the parent's region register the federation.
@@ -338,7 +340,7 @@ func (b *branch) register(ctx context.Context) error {
 	b.parent.world.byOperator(b.under, func(operator *fsmtest.Sender) {
 		proof = operator.Sign(action.ChildRegister, data, "")
 	})
-	return refusal(b.parent.world.Voters(b.under)[0].submit(ctx, proof.Canonical()))
+	return world.Refusal(b.parent.world.Voters(b.under)[0].Submit(ctx, proof.Canonical()))
 }
 
 // uplink carries the HTTP requests of a region to its parent, with the latency between their places.
@@ -359,7 +361,7 @@ func (u *uplink) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	b := u.child
-	oneWay := b.places.matrix.OneWay(b.places.Place(u.region), b.parent.places.Place(b.under))
+	oneWay := b.places.Matrix.OneWay(b.places.Place(u.region), b.parent.places.Place(b.under))
 	if err := periodic.Sleep(r.Context(), oneWay+max(0, time.Until(u.tree.linkedAt.Add(u.opens)))); err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
 // Names of the invariants of a tree.
@@ -82,10 +83,10 @@ func (t *tree) reachRoot(ctx context.Context) error {
 }
 
 // await waits until holds returns true. If that takes longer than the plan allows, the invariant is violated.
-func (t *tree) await(ctx context.Context, p *invariantBase, what string, holds func() bool) error {
+func (t *tree) await(ctx context.Context, p *invariant.Tally, what string, holds func() bool) error {
 	for began := time.Now(); !holds(); {
 		if time.Since(began) > t.plan.Liveness {
-			p.violated("waited %v for %s%s", t.plan.Liveness, what, t.laggards())
+			p.Violatedf("waited %v for %s%s", t.plan.Liveness, what, t.laggards())
 			return errDecided
 		}
 		if err := errors.Join(periodic.Sleep(ctx, scanInterval), t.scan()); err != nil {
@@ -118,7 +119,7 @@ func (t *tree) scan() (err error) {
 	for _, b := range t.live {
 		for _, region := range b.world.Regions() {
 			if b.depth < leafDepth && err == nil {
-				err = b.world.Voters(region)[0].read(func(v *fsm.View) error {
+				err = b.world.Voters(region)[0].Read(func(v *fsm.View) error {
 					return t.scanLedger(b, region, v.Ledger())
 				})
 			}
@@ -207,7 +208,7 @@ func (h hop) include() (in certificate.Included, err error) {
 		return in, err
 	}
 
-	err = leader.read(func(v *fsm.View) (err error) {
+	err = leader.Read(func(v *fsm.View) (err error) {
 		in, err = certificate.Include(v.Ledger(), h.index, h.size)
 		return err
 	})
@@ -215,7 +216,7 @@ func (h hop) include() (in certificate.Included, err error) {
 }
 
 // checkBundle makes the bundle of a chain, and verifies it with the root's document alone.
-func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
+func (t *tree) checkBundle(p *invariant.Tally, hops []hop) error {
 	chain := make([]certificate.Included, len(hops))
 	for i, h := range hops {
 		var err error
@@ -226,7 +227,7 @@ func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 	root := hops[0]
 	last := hops[len(hops)-1]
 	top, _ := root.world.Auditor.Certificate(root.region, root.size)
-	bundle := &certificate.Bundle{Certificate: top.note, Anchors: chain[:len(chain)-1], Entry: chain[len(chain)-1]}
+	bundle := &certificate.Bundle{Certificate: top.Note, Anchors: chain[:len(chain)-1], Entry: chain[len(chain)-1]}
 	text, err := bundle.Marshal()
 	if err != nil {
 		return err
@@ -239,7 +240,7 @@ func (t *tree) checkBundle(p *invariantBase, hops []hop) error {
 
 	p.Checked()
 	if v := certificate.VerifyBundleOf(text, root.fed.Document, expected); v.Err() != nil {
-		p.violated("a bundle of %s/%s does not verify: %w", last.name, last.region, v.Err())
+		p.Violatedf("a bundle of %s/%s does not verify: %w", last.name, last.region, v.Err())
 		return errDecided
 	}
 	f := &t.figures[last.depth-1]
@@ -256,16 +257,16 @@ func (b *branch) sendAnchor(
 	w := b.parent.world
 	sender := from.Sender(region, w.Fed.Document, w.wallMillis())
 	signed := sender.Sign(action.ChildAnchor, fsm.AnchorData(b.under, b.name, note, proof), "")
-	return w.Voters(b.under)[0].submit(ctx, signed.Canonical())
+	return w.Voters(b.under)[0].Submit(ctx, signed.Canonical())
 }
 
 // forkLeaf lets a thief with all keys of a leaf rewrite the last anchored entry of a region. A quorum signs the fork,
 // at the anchored size and at a larger one. The parent must refuse both as forks, and then accept the true ledger.
-func (t *tree) forkLeaf(ctx context.Context, forks *invariantBase, leaf *branch) error {
+func (t *tree) forkLeaf(ctx context.Context, forks *invariant.Tally, leaf *branch) error {
 	// The thief waits until a whole ledger is anchored, so that no honest anchor can overtake the forged one.
 	whole := func(region string) bool {
 		return slices.ContainsFunc(leaf.anchors[region], func(a anchored) bool {
-			return a.size == leaf.world.Auditor.ledgerSize(region)
+			return a.size == leaf.world.Auditor.LedgerSize(region)
 		})
 	}
 	anyWhole := func() bool { return slices.ContainsFunc(leaf.world.Regions(), whole) }
@@ -274,7 +275,7 @@ func (t *tree) forkLeaf(ctx context.Context, forks *invariantBase, leaf *branch)
 	}
 
 	region := leaf.world.Regions()[max(0, slices.IndexFunc(leaf.world.Regions(), whole))]
-	size := leaf.world.Auditor.ledgerSize(region)
+	size := leaf.world.Auditor.LedgerSize(region)
 	thief := fsmtest.AsChild(leaf.name, leaf.fed)
 	for i := range size {
 		in, err := hop{leaf, region, i, size}.include()
@@ -298,7 +299,7 @@ func (t *tree) forkLeaf(ctx context.Context, forks *invariantBase, leaf *branch)
 
 		forks.Checked()
 		if o.Receipt.Reason != fsm.ReasonAnchorNotExtending {
-			forks.violated("%s answered a fork of %s/%s at %d entries with %v %s",
+			forks.Violatedf("%s answered a fork of %s/%s at %d entries with %v %s",
 				leaf.parent.name, leaf.name, region, forked, o.Receipt.Code, o.Receipt.Reason)
 			return errDecided
 		}

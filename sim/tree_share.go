@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -92,13 +93,13 @@ func (b *branch) makeRecord() error {
 		}
 
 		r := regionRecord{SampleAt: sample.submitted.Sub(b.measure.began)}
-		err = leader.read(func(v *fsm.View) (err error) {
+		err = leader.Read(func(v *fsm.View) (err error) {
 			r.Sample, err = certificate.Include(v.Ledger(), sample.index, sizes[len(sizes)-1])
 			for i := 0; i < len(sizes) && err == nil; i++ {
 				c, _ := b.world.Auditor.Certificate(region, sizes[i])
 				at, _ := b.measure.attestedAt(region, sizes[i]-1)
 				r.Certificates = append(r.Certificates, certificateRecord{
-					Note: string(c.note),
+					Note: string(c.Note),
 					At:   at.Sub(b.measure.began),
 				})
 				if i > 0 {
@@ -175,7 +176,7 @@ func (t *tree) readShare(r io.Reader, share int, leaves []*branch) (*shareFile, 
 	nodes := 0
 	for i := share; i < len(leaves); i += file.Shares {
 		b := leaves[i]
-		b.fed = b.plan.Config.federation(governed, b.plan.Config.Change)
+		b.fed = b.plan.Config.Federation(governed, b.plan.Config.Change)
 		b.record = file.Leaves[b.name]
 		if b.record == nil || !bytes.Equal(b.record.Document, b.fed.Document.Canonical()) {
 			return nil, fmt.Errorf("it lacks the document of %s; run share %d again with this program", b.name, share)
@@ -217,7 +218,7 @@ func (b *branch) replay(ctx context.Context) error {
 			for _, c := range b.record.Regions[region].Certificates {
 				waitErr := periodic.Sleep(ctx, time.Until(b.started.Add(c.At)))
 				outcome, err := b.sendAnchor(ctx, keys, region, []byte(c.Note), c.Proof)
-				errs[i] = cmp.Or(errs[i], waitErr, refusal(outcome, err))
+				errs[i] = cmp.Or(errs[i], waitErr, world.Refusal(outcome, err))
 			}
 		})
 	}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -52,7 +53,7 @@ func checkShown(t *testing.T, rep *report.Report, want string) {
 // tinyTree has a root, a middle federation and two leaves, each with two regions of one voter.
 func tinyTree(change func(*Tree)) Plan {
 	p := Plan{
-		Config: Config{Nodes: 8, Regions: 2, Voters: 1, Seed: 1},
+		Config: world.Config{Nodes: 8, Regions: 2, Voters: 1, Seed: 1},
 		Work:   Workload{Rate: 4, Duration: 2 * time.Second},
 		Tree:   Tree{ParentRegions: 2, LeafNodes: 4},
 	}
@@ -74,7 +75,7 @@ func TestTreeLayout(t *testing.T) {
 		{treeNodesMax + 1, 1000, "at most 1000000 nodes"},
 	} {
 		p := Plan{
-			Config: Config{Nodes: c.nodes, Regions: 7},
+			Config: world.Config{Nodes: c.nodes, Regions: 7},
 			Tree:   Tree{ParentRegions: 13, LeafNodes: 500, Shares: c.shares, Out: "out"},
 		}
 		if err := p.CheckSize(); (err == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(err), c.want) {
@@ -168,7 +169,7 @@ func FuzzShare(f *testing.F) {
 	plan := tinyTree(func(x *Tree) { x.Replay = "unused" }).withDefaults()
 	x := &tree{run: newRun(plan, nil)}
 	leaves := plan.layout()[2:]
-	document := leaves[0].plan.Config.federation(governed, leaves[0].plan.Config.Change).Document.Canonical()
+	document := leaves[0].plan.Config.Federation(governed, leaves[0].plan.Config.Change).Document.Canonical()
 	text, err := json.Marshal(&shareFile{
 		Run: plan.identity(), Shares: 2, Report: &report.Report{Nodes: 2},
 		Leaves: map[string]*leafRecord{

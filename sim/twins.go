@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // ScenarioTwins is the name of the scenario that runs schedules with [RunTwins]. It has no file.
@@ -94,9 +95,9 @@ type twinsRun struct {
 	checks *twinChecks
 	result *TwinsResult
 
-	proxy    *twinProxy // nil until the liars begin to lie
-	copies   []*twin    // the first is the original
-	backups  []*twin
+	proxy    *world.Proxy  // nil until the liars begin to lie
+	copies   []*world.Twin // the first is the original
+	backups  []*world.Twin
 	kept     federation.LedgerPrefix // the first liar's ledger in the latest backup
 	agent    *fsmtest.Sender         // of the liars
 	invented []*pci.PrivateKey
@@ -118,9 +119,9 @@ func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error
 	}
 	defer r.report()
 
-	r.proxy = newTwinProxy(r.world.World, r.copies[0])
+	r.proxy = world.NewProxy(r.world.World, r.copies[0])
 	for _, liar := range r.setup.liars {
-		r.world.MakeByzantine(liar).proxy.Store(r.proxy)
+		r.world.makeByzantine(liar).Proxy.Store(r.proxy)
 	}
 	r.greet(r.copies[0]) // streams that are open already would bypass the proxy
 	r.checks.safety()
@@ -156,22 +157,22 @@ func (r *twinsRun) play(dir string, logger *slog.Logger, steps []twinStep) error
 // keep a backup of each version.
 func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 	if r.setup.hasParent {
-		r.parent, err = startTestbed(r.ctx, Config{
+		r.parent, err = startTestbed(r.ctx, world.Config{
 			Regions: 1, Voters: 1, Seed: 1, Dir: filepath.Join(dir, "parent"), Logger: logger,
 			Change:    func(d *federation.Document) { d.Name = "parent" },
-			configure: func(_ *Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory },
+			Configure: func(_ *world.Node, cfg *node.Config) { cfg.HTTP = node.HTTPInMemory },
 		})
 		if err != nil {
 			return err
 		}
 	}
 
-	r.world, err = startTestbed(r.ctx, Config{
-		Regions: r.setup.founders, Voters: r.setup.voters, Members: r.setup.members, Dir: dir, Logger: logger,
+	r.world, err = startTestbed(r.ctx, world.Config{
+		Regions: r.setup.founders, Voters: r.setup.voters, ReadReplicas: r.setup.members, Dir: dir, Logger: logger,
 		Change:     func(d *federation.Document) { d.Constitution.Limits.HistoryDays = int64(r.setup.historyDays) },
-		configure:  r.configure,
-		prunes:     true,
-		ownLedgers: true,
+		Configure:  r.configure,
+		Prunes:     true,
+		OwnLedgers: true,
 	})
 	if err != nil {
 		return err
@@ -179,14 +180,15 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 
 	r.world.Auditor.IgnoreBounds() // it would count the copies as growth
 	r.agent = r.world.newAgent("agent-of-the-liars")
-	original := &twin{net: r.world.net}
-	r.copies = []*twin{original}
+	original := &world.Twin{Net: r.world.Net}
+	r.copies = []*world.Twin{original}
 
 	for {
 		r.sleep(3 * time.Second)
 
-		original.voters = slices.DeleteFunc(r.world.All(), func(n *Node) bool { return !n.Votes || !r.lies(n.Region) })
-		if len(original.voters) > 0 {
+		isNoLyingVoter := func(n *world.Node) bool { return !n.Votes || !r.lies(n.Region) }
+		original.Voters = slices.DeleteFunc(r.world.All(), isNoLyingVoter)
+		if len(original.Voters) > 0 {
 			if err := r.backUp(original); err != nil {
 				return err
 			}
@@ -202,7 +204,7 @@ func (r *twinsRun) bootstrap(dir string, logger *slog.Logger) (err error) {
 }
 
 // configure adapts a node that starts.
-func (r *twinsRun) configure(n *Node, cfg *node.Config) {
+func (r *twinsRun) configure(n *world.Node, cfg *node.Config) {
 	r.checks.watch(n, cfg)
 
 	if r.lies(n.Region) {
@@ -237,7 +239,7 @@ func (r *twinsRun) registerWithParent() error {
 
 	var proof *pci.Envelope
 	r.parent.byOperator("a", func(operator *fsmtest.Sender) { proof = operator.Sign(action.ChildRegister, data, "") })
-	return refusal(r.parent.Voters("a")[0].submit(r.ctx, proof.Canonical()))
+	return world.Refusal(r.parent.Voters("a")[0].Submit(r.ctx, proof.Canonical()))
 }
 
 func (r *twinsRun) close() (err error) {
@@ -246,7 +248,7 @@ func (r *twinsRun) close() (err error) {
 
 	// A copy may have failed, which is the liars' own problem.
 	for _, t := range r.copies {
-		_ = t.stop()
+		_ = t.Stop()
 	}
 	for _, w := range []*testbed{r.world, r.parent} {
 		if w != nil {
@@ -267,7 +269,7 @@ func (r *twinsRun) honest() []string { return slices.DeleteFunc(r.world.Regions(
 // sleep needs no error: only close ends the context.
 func (r *twinsRun) sleep(d time.Duration) { _ = periodic.Sleep(r.ctx, d) }
 
-// within polls until holds returns true, and reports whether it has. Unlike [World.Within], it goes on after a
+// within polls until holds returns true, and reports whether it has. Unlike [world.World.Within], it goes on after a
 // violation, so that one does not hide the next.
 func (r *twinsRun) within(limit time.Duration, holds func() bool) bool {
 	for began := time.Now(); !holds(); r.sleep(twinPoll) {
@@ -288,7 +290,7 @@ func (r *twinsRun) reach(what string) {
 // logStep describes the first liar's ledger in each copy and in each honest region's mirror.
 func (r *twinsRun) logStep(word string) {
 	liar := r.setup.liars[0]
-	line := fmt.Sprintf("%5.0fs %-18s", r.world.Auditor.age().Seconds(), word)
+	line := fmt.Sprintf("%5.0fs %-18s", r.world.Auditor.Age().Seconds(), word)
 	describe := func(holder any, v *fsm.View) {
 		first, _ := v.Ledger().First()
 		size, _ := v.Ledger().Size()
@@ -297,15 +299,15 @@ func (r *twinsRun) logStep(word string) {
 	}
 
 	for number, t := range r.copies {
-		if voters := t.in(liar); len(voters) > 0 {
-			_ = voters[0].read(func(v *fsm.View) error {
+		if voters := t.In(liar); len(voters) > 0 {
+			_ = voters[0].Read(func(v *fsm.View) error {
 				describe(number, v)
 				return nil
 			})
 		}
 	}
 	for _, region := range r.honest() {
-		r.world.Voters(region)[0].readMirror(liar, func(v *fsm.View) { describe(region, v) })
+		r.world.Voters(region)[0].ReadMirror(liar, func(v *fsm.View) { describe(region, v) })
 	}
 	r.result.Steps = append(r.result.Steps, line)
 }
@@ -313,7 +315,7 @@ func (r *twinsRun) logStep(word string) {
 // report completes the result.
 func (r *twinsRun) report() {
 	auditor := r.world.Auditor
-	r.result.VirtualSeconds = auditor.age().Seconds()
+	r.result.VirtualSeconds = auditor.Age().Seconds()
 
 	for _, v := range auditor.Violations() {
 		r.checks.violated(v.Invariant, "%v", v.Err)

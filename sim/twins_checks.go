@@ -14,9 +14,11 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// Names of the invariants that [RunTwins] checks in addition to those of the [Auditor].
+// Names of the invariants that [RunTwins] checks in addition to those of package invariant.
 const (
 	InvariantCosignatures = "an honest region cosigns one ledger"
 	InvariantKeeps        = "a new generation has the entries that it keeps"
@@ -32,8 +34,8 @@ type twinChecks struct {
 	holdings map[mirrorKey][]holding // oldest first
 
 	mu       sync.Mutex // guards the fields below, which the nodes' goroutines write
-	signed   map[signing]map[prefix]bool
-	received map[mirrorKey]map[prefix]bool // the certificates that each honest node has
+	signed   map[signing]map[invariant.Prefix]bool
+	received map[mirrorKey]map[invariant.Prefix]bool // the certificates that each honest node has
 }
 
 // signing identifies the signatures on one generation of a liar's ledger.
@@ -47,14 +49,14 @@ const byQuorum = "a quorum"
 
 // mirrorKey identifies one node's copies of a region's ledger, in any generation.
 type mirrorKey struct {
-	holder *Node
+	holder *world.Node
 	region string
 }
 
 // holding is a range of certified entries that a mirror has had.
 type holding struct {
 	first int64
-	end   prefix
+	end   invariant.Prefix
 	day   int64 // on which the first of them was written
 }
 
@@ -62,8 +64,8 @@ func newTwinChecks(run *twinsRun) *twinChecks {
 	return &twinChecks{
 		run:      run,
 		holdings: map[mirrorKey][]holding{},
-		signed:   map[signing]map[prefix]bool{},
-		received: map[mirrorKey]map[prefix]bool{},
+		signed:   map[signing]map[invariant.Prefix]bool{},
+		received: map[mirrorKey]map[invariant.Prefix]bool{},
 	}
 }
 
@@ -76,7 +78,7 @@ func (c *twinChecks) violated(name, format string, args ...any) {
 }
 
 // watch makes a node report the certificates and cosignatures that it sees.
-func (c *twinChecks) watch(n *Node, cfg *node.Config) {
+func (c *twinChecks) watch(n *world.Node, cfg *node.Config) {
 	audit := cfg.Hooks.Certificate
 	cfg.Hooks.Certificate = func(cert attest.NewCertificate) {
 		point, err := fsm.UnverifiedCheckpoint(cert.Note)
@@ -106,8 +108,8 @@ func (c *twinChecks) watch(n *Node, cfg *node.Config) {
 	}
 }
 
-func (c *twinChecks) sawCertificate(n *Node, note []byte, point *checkpoint.Checkpoint) {
-	doc := c.run.world.documentOf(note)
+func (c *twinChecks) sawCertificate(n *world.Node, note []byte, point *checkpoint.Checkpoint) {
+	doc := c.run.world.DocumentOf(note)
 
 	// Under an early version, the liars alone may be a quorum. Nothing is guaranteed about such certificates.
 	liars := slices.DeleteFunc(doc.RegionNames(), func(name string) bool { return !c.run.lies(name) })
@@ -125,13 +127,13 @@ func (c *twinChecks) sawCertificate(n *Node, note []byte, point *checkpoint.Chec
 	if _, _, err := certificate.Verify(note, doc); err == nil {
 		addPrefix(c.signed, key, point)
 	} else if !c.run.lies(n.Region) {
-		c.run.world.Auditor.Violatedf(InvariantContradiction, "%s accepted an invalid certificate: %w", n.Name(), err)
+		c.run.world.Auditor.Violatedf(invariant.Contradiction, "%s accepted an invalid certificate: %w", n.Name(), err)
 	}
 }
 
-func addPrefix[K comparable](sets map[K]map[prefix]bool, key K, point *checkpoint.Checkpoint) {
+func addPrefix[K comparable](sets map[K]map[invariant.Prefix]bool, key K, point *checkpoint.Checkpoint) {
 	if sets[key] == nil {
-		sets[key] = map[prefix]bool{}
+		sets[key] = map[invariant.Prefix]bool{}
 	}
 	sets[key][prefixOf(point)] = true
 }
@@ -139,7 +141,7 @@ func addPrefix[K comparable](sets map[K]map[prefix]bool, key K, point *checkpoin
 // safety checks everything that has happened so far.
 func (c *twinChecks) safety() {
 	// The signatures are taken first, so that the tree has the roots of all of them.
-	signed := map[signing][]prefix{}
+	signed := map[signing][]invariant.Prefix{}
 	c.mu.Lock()
 	for key, set := range c.signed {
 		signed[key] = sortedPrefixes(set)
@@ -147,9 +149,9 @@ func (c *twinChecks) safety() {
 	c.mu.Unlock()
 
 	w := c.run.world
-	w.Auditor.recordRoots(w.All())
+	w.Auditor.RecordRoots(w.All())
 	for _, t := range c.run.copies[1:] {
-		w.Auditor.recordRoots(t.voters)
+		w.Auditor.RecordRoots(t.Voters)
 	}
 
 	for key, list := range signed {
@@ -171,22 +173,22 @@ func (c *twinChecks) safety() {
 }
 
 // requireOneLedger reports a violation unless two prefixes are known to belong to one ledger.
-func (c *twinChecks) requireOneLedger(name string, a, b prefix, what string) {
-	switch c.run.world.Auditor.Roots().relate(a, b) {
-	case relationOneLedger:
-	case relationForked:
+func (c *twinChecks) requireOneLedger(name string, a, b invariant.Prefix, what string) {
+	switch c.run.world.Auditor.Roots().Relate(a, b) {
+	case invariant.SameLedger:
+	case invariant.Forked:
 		c.violated(name, "%s: %v and %v are different ledgers", what, a, b)
-	case relationUnknown:
+	case invariant.Unknown:
 		c.violated(name, "%s: no ledger was seen that compares %v with %v", what, a, b)
 	}
 }
 
 // checkOneLedger checks that each checkpoint of a signer extends the next shorter one. Checking cosignatures finds a
 // region that breaks its lock long before a quorum does.
-func (c *twinChecks) checkOneLedger(key signing, sorted []prefix) {
+func (c *twinChecks) checkOneLedger(key signing, sorted []invariant.Prefix) {
 	name := InvariantCosignatures
 	if key.signer == byQuorum {
-		name = InvariantContradiction
+		name = invariant.Contradiction
 	}
 
 	what := key.signer + " signed two checkpoints of " + key.origin
@@ -197,7 +199,7 @@ func (c *twinChecks) checkOneLedger(key signing, sorted []prefix) {
 
 // checkKeeps checks each readmission: what it keeps must lie on one ledger with the certificates before it, and with
 // everything that is signed after it.
-func (c *twinChecks) checkKeeps(signed map[signing][]prefix) {
+func (c *twinChecks) checkKeeps(signed map[signing][]invariant.Prefix) {
 	w := c.run.world
 	liar := c.run.setup.liars[0]
 
@@ -207,7 +209,7 @@ func (c *twinChecks) checkKeeps(signed map[signing][]prefix) {
 			continue
 		}
 
-		kept := prefix{region.Keeps.Entries, region.Keeps.Root}
+		kept := invariant.Prefix{region.Keeps.Entries, region.Keeps.Root}
 		before := signing{w.Document(version - 1).Origin(liar), byQuorum}
 		after := w.Document(version).Origin(liar)
 		for key, list := range signed {
@@ -225,10 +227,10 @@ func (c *twinChecks) checkKeeps(signed map[signing][]prefix) {
 
 // checkMirrorStart checks the entries before a mirror's first one. The mirror cannot execute them, so they must be
 // certified: otherwise it has imported a forged snapshot.
-func (c *twinChecks) checkMirrorStart(n *Node, region string, signed map[signing][]prefix) {
-	var start prefix
+func (c *twinChecks) checkMirrorStart(n *world.Node, region string, signed map[signing][]invariant.Prefix) {
+	var start invariant.Prefix
 	var origin string
-	n.readMirror(region, func(v *fsm.View) {
+	n.ReadMirror(region, func(v *fsm.View) {
 		doc, err := v.Document()
 		if err != nil {
 			return
@@ -237,11 +239,11 @@ func (c *twinChecks) checkMirrorStart(n *Node, region string, signed map[signing
 		// Only a mirror in the node's own generation can be compared with the signatures of that generation.
 		if own := n.Running().Document(); own.SameLedger(doc, region) {
 			origin = own.Origin(region)
-			start.size, _ = v.Ledger().First()
-			start.root, _ = v.Ledger().Root(start.size)
+			start.Size, _ = v.Ledger().First()
+			start.Root, _ = v.Ledger().Root(start.Size)
 		}
 	})
-	if start.size == 0 {
+	if start.Size == 0 {
 		return
 	}
 
@@ -258,10 +260,10 @@ func (c *twinChecks) checkRetention(key mirrorKey) {
 	bed := c.run.world
 	keepDays := int64(c.run.setup.keepDays)
 	missing := slices.DeleteFunc(slices.Clone(c.holdings[key]), func(h holding) bool {
-		return keepDays > 0 && bed.days.Load()-h.day >= keepDays
+		return keepDays > 0 && bed.Days.Load()-h.day >= keepDays
 	})
 
-	key.holder.readMirror(key.region, func(v *fsm.View) {
+	key.holder.ReadMirror(key.region, func(v *fsm.View) {
 		missing = slices.DeleteFunc(missing, func(h holding) bool { return h.isIn(v.Ledger()) })
 		c.addHolding(key, v.Ledger())
 	})
@@ -277,13 +279,13 @@ func (c *twinChecks) checkRetention(key mirrorKey) {
 	if len(missing) > 0 {
 		lost := missing[0]
 		c.violated(InvariantRetention, "%s has deleted some of the certified entries %d to %d of %s after %d days",
-			key.holder.Name(), lost.first, lost.end.size-1, key.region, bed.days.Load()-lost.day)
+			key.holder.Name(), lost.first, lost.end.Size-1, key.region, bed.Days.Load()-lost.day)
 	}
 }
 
 func (h holding) isIn(v ledger.View) bool {
 	first, err := v.First()
-	return err == nil && first <= h.first && h.end.isIn(v)
+	return err == nil && first <= h.first && h.end.IsIn(v)
 }
 
 // addHolding records the entries of a mirror that the node has learned to be certified since the last call.
@@ -292,8 +294,8 @@ func (c *twinChecks) addHolding(key mirrorKey, mirror ledger.View) {
 	if err != nil {
 		return
 	}
-	if earlier := c.holdings[key]; len(earlier) > 0 && earlier[len(earlier)-1].end.isIn(mirror) {
-		first = max(first, earlier[len(earlier)-1].end.size)
+	if earlier := c.holdings[key]; len(earlier) > 0 && earlier[len(earlier)-1].end.IsIn(mirror) {
+		first = max(first, earlier[len(earlier)-1].end.Size)
 	}
 
 	c.mu.Lock()
@@ -301,15 +303,15 @@ func (c *twinChecks) addHolding(key mirrorKey, mirror ledger.View) {
 	c.mu.Unlock()
 
 	for _, end := range slices.Backward(certified) {
-		if end.size <= first {
+		if end.Size <= first {
 			return
 		}
-		if !end.isIn(mirror) {
+		if !end.IsIn(mirror) {
 			continue
 		}
 
 		if oldest, err := mirror.Root(first + 1); err == nil {
-			day := c.run.world.Auditor.Roots().dayOf(oldest)
+			day := c.run.world.Auditor.Roots().DayOf(oldest)
 			c.holdings[key] = append(c.holdings[key], holding{first, end, day})
 		}
 		return
@@ -317,12 +319,12 @@ func (c *twinChecks) addHolding(key mirrorKey, mirror ledger.View) {
 }
 
 // crashes forgets what a node has had. A crash loses the entries and certificates that were not synced.
-func (c *twinChecks) crashes(n *Node) {
+func (c *twinChecks) crashes(n *world.Node) {
 	maps.DeleteFunc(c.holdings, func(key mirrorKey, _ []holding) bool { return key.holder == n })
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	maps.DeleteFunc(c.received, func(key mirrorKey, _ map[prefix]bool) bool { return key.holder == n })
+	maps.DeleteFunc(c.received, func(key mirrorKey, _ map[invariant.Prefix]bool) bool { return key.holder == n })
 }
 
 // liveness checks that each honest region commits an entry, which is then certified, replicated and anchored. The liars
@@ -383,11 +385,11 @@ func (c *twinChecks) lacks(region string, index int64) string {
 	return ""
 }
 
-func prefixOf(c *checkpoint.Checkpoint) prefix { return prefix{c.Size, c.Root} }
+func prefixOf(c *checkpoint.Checkpoint) invariant.Prefix { return invariant.Prefix{c.Size, c.Root} }
 
 // sortedPrefixes returns the members of a set, shortest first.
-func sortedPrefixes(set map[prefix]bool) []prefix {
-	return slices.SortedFunc(maps.Keys(set), func(a, b prefix) int {
-		return cmp.Or(cmp.Compare(a.size, b.size), slices.Compare(a.root[:], b.root[:]))
+func sortedPrefixes(set map[invariant.Prefix]bool) []invariant.Prefix {
+	return slices.SortedFunc(maps.Keys(set), func(a, b invariant.Prefix) int {
+		return cmp.Or(cmp.Compare(a.Size, b.Size), slices.Compare(a.Root[:], b.Root[:]))
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // This file has the steps that happen to the honest regions while the liars lie.
@@ -19,8 +20,8 @@ const (
 	downTime = 10 * time.Second
 )
 
-func (r *twinsRun) honestNodes() []*Node {
-	return slices.DeleteFunc(r.world.All(), func(n *Node) bool { return r.lies(n.Region) })
+func (r *twinsRun) honestNodes() []*world.Node {
+	return slices.DeleteFunc(r.world.All(), func(n *world.Node) bool { return r.lies(n.Region) })
 }
 
 // join adds a region to the federation.
@@ -146,7 +147,7 @@ func (r *twinsRun) propose(next *federation.Document, limit time.Duration) (bool
 	return true, nil
 }
 
-func (r *twinsRun) approve(leader *Node, active, next *federation.Document) error {
+func (r *twinsRun) approve(leader *world.Node, active, next *federation.Document) error {
 	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
 	defer cancel()
 	return r.world.approve(ctx, leader, active, next)
@@ -158,7 +159,7 @@ func (r *twinsRun) haveAdopted(document *federation.Document) (some bool) {
 		up := n.Running()
 		_, stays := document.Region(n.Region)
 		reachable := up != nil && !r.isCut[n.Region]
-		mustAdopt := n.Votes && n.honest() && stays
+		mustAdopt := n.Votes && n.IsHonest() && stays
 		if !reachable || !mustAdopt {
 			continue
 		}
@@ -216,7 +217,7 @@ func (r *twinsRun) cut(step twinStep) error {
 	}
 
 	r.isCut[step.name] = true
-	r.world.partition("cut "+step.name, func(from, to *Node) bool {
+	r.world.Partition("cut "+step.name, func(from, to *world.Node) bool {
 		crosses := (from.Region == step.name) != (to.Region == step.name)
 		return crosses && !r.lies(from.Region) && !r.lies(to.Region)
 	})
@@ -224,7 +225,8 @@ func (r *twinsRun) cut(step twinStep) error {
 }
 
 func (r *twinsRun) hasOutage() bool {
-	return len(r.isCut) > 0 || slices.ContainsFunc(r.honestNodes(), func(n *Node) bool { return n.Running() == nil })
+	isDown := func(n *world.Node) bool { return n.Running() == nil }
+	return len(r.isCut) > 0 || slices.ContainsFunc(r.honestNodes(), isDown)
 }
 
 // heal ends every away and cut.
@@ -234,11 +236,11 @@ func (r *twinsRun) heal(twinStep) error {
 	}
 
 	for region := range r.isCut {
-		r.world.partition("cut "+region, nil)
+		r.world.Partition("cut "+region, nil)
 	}
 	clear(r.isCut)
 
-	err := start(r.honestNodes())
+	err := world.StartStopped(r.honestNodes())
 	r.sleep(switchTime)
 	return err
 }
@@ -263,11 +265,11 @@ func (r *twinsRun) days(step twinStep) error {
 		r.prune(r.honestNodes())
 		r.checks.safety()
 
-		bed.days.Add(1)
-		bed.leap(24 * time.Hour)
+		bed.Days.Add(1)
+		bed.Leap(24 * time.Hour)
 		for _, t := range r.copies[1:] {
-			for _, n := range t.voters {
-				skewClock(&n.machine, 24*time.Hour)
+			for _, n := range t.Voters {
+				skewClock(&n.Machine, 24*time.Hour)
 			}
 		}
 	}
@@ -286,14 +288,14 @@ func (r *twinsRun) fillTile() {
 	}
 
 	r.filled = true
-	r.appendTo(&twin{voters: r.world.Voters(region)}, ledger.TileWidth)
+	r.appendTo(&world.Twin{Voters: r.world.Voters(region)}, ledger.TileWidth)
 }
 
 // submit appends an entry to the ledger of an honest region, and returns its index.
 func (r *twinsRun) submit(region string) (int64, error) {
 	leader := r.world.Leader(region)
 	if leader == nil {
-		return 0, errNotRunning
+		return 0, world.ErrNotRunning
 	}
 
 	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // This file has the steps in which the liars fork their ledgers and choose who sees which fork.
@@ -28,7 +29,7 @@ const (
 )
 
 // copyOf returns the copy that the first argument of a step names.
-func (r *twinsRun) copyOf(step twinStep) *twin { return r.copies[step.numbers[0]%len(r.copies)] }
+func (r *twinsRun) copyOf(step twinStep) *world.Twin { return r.copies[step.numbers[0]%len(r.copies)] }
 
 // twin starts a copy of a running copy.
 func (r *twinsRun) twin(step twinStep) error { return r.addCopy(r.copyOf(step)) }
@@ -38,7 +39,7 @@ func (r *twinsRun) fork(step twinStep) error {
 	return r.addCopy(r.backups[step.numbers[0]%len(r.backups)])
 }
 
-func (r *twinsRun) addCopy(source *twin) error {
+func (r *twinsRun) addCopy(source *world.Twin) error {
 	copied, err := r.world.cloneTwin(source)
 	if err != nil {
 		return err
@@ -51,31 +52,31 @@ func (r *twinsRun) addCopy(source *twin) error {
 
 // startCopy waits until a copy can commit. One that refuses to start, for example because it lacks a key that its
 // document names, stays down: that harms only the liars.
-func (r *twinsRun) startCopy(t *twin) {
-	if err := r.world.startTwin(t); err != nil {
+func (r *twinsRun) startCopy(t *world.Twin) {
+	if err := r.world.StartTwin(t); err != nil {
 		r.reach("a copy refused to start")
 		return
 	}
 
 	r.within(electionTime, func() bool {
-		return !slices.ContainsFunc(t.voters, func(n *Node) bool { return n.Running().NotReady() != "" })
+		return !slices.ContainsFunc(t.Voters, func(n *world.Node) bool { return n.Running().NotReady() != "" })
 	})
 }
 
 func (r *twinsRun) backup(step twinStep) error { return r.backUp(r.copyOf(step)) }
 
-func (r *twinsRun) backUp(t *twin) error {
+func (r *twinsRun) backUp(t *world.Twin) error {
 	backup, err := r.world.cloneTwin(t)
 	if err != nil {
 		return err
 	}
 	r.backups = append(r.backups, backup)
 
-	voters := t.in(r.setup.liars[0])
+	voters := t.In(r.setup.liars[0])
 	if len(voters) == 0 {
 		return nil
 	}
-	return voters[0].read(func(v *fsm.View) (err error) {
+	return voters[0].Read(func(v *fsm.View) (err error) {
 		if r.kept.Entries, err = v.Ledger().Size(); err != nil {
 			return err
 		}
@@ -94,8 +95,8 @@ func (r *twinsRun) write(step twinStep) error {
 }
 
 // appendTo submits proofs to each leader of a copy. No other copy gets the same ones.
-func (r *twinsRun) appendTo(t *twin, count int, change ...func(*pci.Draft)) {
-	for _, leader := range t.leaders() {
+func (r *twinsRun) appendTo(t *world.Twin, count int, change ...func(*pci.Draft)) {
+	for _, leader := range t.Leaders() {
 		r.agent.Follow(leader.Running().Document())
 		r.agent.NowMillis = leader.WallMillis()
 
@@ -110,15 +111,15 @@ func (r *twinsRun) appendTo(t *twin, count int, change ...func(*pci.Draft)) {
 		_, _ = leader.Running().Submit(ctx, proofs) // a copy that cannot commit harms only the liars
 		cancel()
 	}
-	r.world.Auditor.recordRoots(t.voters)
+	r.world.Auditor.RecordRoots(t.Voters)
 }
 
 // age runs a copy's clocks ahead until it has pruned all its entries and their hashes, and then corrects them.
 func (r *twinsRun) age(step twinStep) error {
 	aged := r.copyOf(step)
 	setClocks := func(daysAhead int) {
-		for _, n := range aged.voters {
-			n.machine.clock.Store(r.world.leaped.Load() + int64(daysAhead)*int64(24*time.Hour))
+		for _, n := range aged.Voters {
+			n.Machine.ClockSkew.Store(r.world.Leaped.Load() + int64(daysAhead)*int64(24*time.Hour))
 		}
 	}
 
@@ -133,13 +134,13 @@ func (r *twinsRun) age(step twinStep) error {
 	// Pruning needs two snapshots, of different days.
 	for _, days := range []int{hashHistories*r.setup.historyDays + 2, 1} {
 		for day := range days {
-			aged.daysAhead++
-			setClocks(aged.daysAhead)
+			aged.DaysAhead++
+			setClocks(aged.DaysAhead)
 			r.appendTo(aged, 1, denied)
 
 			// A node counts the days of its retention period when it prunes.
 			if day < r.setup.historyDays+2 {
-				r.prune(aged.voters)
+				r.prune(aged.Voters)
 			}
 		}
 
@@ -150,11 +151,11 @@ func (r *twinsRun) age(step twinStep) error {
 		// A snapshot needs a certificate. Mirrors may wait that long before they ask for early entries again.
 		r.sleep(35 * time.Second)
 		r.checks.safety()
-		r.prune(aged.voters)
+		r.prune(aged.Voters)
 		r.prune(r.honestNodes())
 	}
 
-	for _, n := range aged.voters {
+	for _, n := range aged.Voters {
 		if hasPruned(n) {
 			r.reach("a copy pruned")
 		}
@@ -163,7 +164,7 @@ func (r *twinsRun) age(step twinStep) error {
 }
 
 // prune makes nodes do now what they do every minute.
-func (r *twinsRun) prune(nodes []*Node) {
+func (r *twinsRun) prune(nodes []*world.Node) {
 	for _, n := range nodes {
 		if up := n.Running(); up != nil {
 			r.world.Auditor.Pruned(n, up.Prune(r.ctx))
@@ -171,8 +172,8 @@ func (r *twinsRun) prune(nodes []*Node) {
 	}
 }
 
-func hasPruned(n *Node) (pruned bool) {
-	_ = n.read(func(v *fsm.View) error {
+func hasPruned(n *world.Node) (pruned bool) {
+	_ = n.Read(func(v *fsm.View) error {
 		first, err := v.Ledger().First()
 		pruned = first > 0
 		return err
@@ -185,7 +186,7 @@ func hasPruned(n *Node) (pruned bool) {
 func (r *twinsRun) catchUp(twinStep) error {
 	for _, t := range r.copies[1:] {
 		commands := map[string][][]byte{}
-		for _, leader := range t.leaders() {
+		for _, leader := range t.Leaders() {
 			if missing := r.missingAdoptions(leader); len(missing) > 0 {
 				commands[leader.Region] = missing
 			}
@@ -194,10 +195,10 @@ func (r *twinsRun) catchUp(twinStep) error {
 			continue
 		}
 
-		r.world.Auditor.recordRoots(t.voters)
-		_ = t.stop() // it may have failed
+		r.world.Auditor.RecordRoots(t.Voters)
+		_ = t.Stop() // it may have failed
 		for region, missing := range commands {
-			if err := appendCommands(t.in(region), missing); err != nil {
+			if err := world.AppendRaftCommands(t.In(region), missing); err != nil {
 				return err
 			}
 		}
@@ -207,7 +208,7 @@ func (r *twinsRun) catchUp(twinStep) error {
 }
 
 // missingAdoptions returns the commands that bring a copy's ledger to the active document.
-func (r *twinsRun) missingAdoptions(leader *Node) (commands [][]byte) {
+func (r *twinsRun) missingAdoptions(leader *world.Node) (commands [][]byte) {
 	active := leader.Running().Document()
 
 	// A region that is alone needs no decision, only its operator.
@@ -232,7 +233,8 @@ func (r *twinsRun) missingAdoptions(leader *Node) (commands [][]byte) {
 			Digest:       decision.Digest,
 			Endorsements: decision.Endorsements,
 		}
-		commands = append(commands, fsm.EncodeDocumentStep(leader.WallMillis(), step, r.world.Document(version).Canonical()))
+		text := r.world.Document(version).Canonical()
+		commands = append(commands, fsm.EncodeDocumentStep(leader.WallMillis(), step, text))
 	}
 	return commands
 }
@@ -240,7 +242,7 @@ func (r *twinsRun) missingAdoptions(leader *Node) (commands [][]byte) {
 // decisionOf returns the decision on a version from the first ledger that has it, or nil.
 func (r *twinsRun) decisionOf(version int64) (decision *federation.Decision) {
 	for _, n := range r.world.All() {
-		_ = n.read(func(v *fsm.View) (err error) {
+		_ = n.Read(func(v *fsm.View) (err error) {
 			decision, err = v.DecisionOf(version)
 			return err
 		})
@@ -274,17 +276,17 @@ func (r *twinsRun) hide(step twinStep) error {
 // everyRegion stands for all regions in an argument REGIONS.
 const everyRegion = "all"
 
-func (r *twinsRun) connect(regions string, serves, signs *twin) {
+func (r *twinsRun) connect(regions string, serves, signs *world.Twin) {
 	for _, region := range r.honest() {
 		if regions == everyRegion || strings.Contains(regions, region) {
-			r.proxy.connect(region, serves, signs)
+			r.proxy.Connect(region, serves, signs)
 		}
 	}
 }
 
 // fresh shows a copy to each region that asks for the ledger from its beginning.
 func (r *twinsRun) fresh(step twinStep) error {
-	r.proxy.setFresh(r.copyOf(step))
+	r.proxy.SetFresh(r.copyOf(step))
 	return nil
 }
 
@@ -306,10 +308,10 @@ func (r *twinsRun) readmit(twinStep) error {
 }
 
 // votersOf returns the voters of a region, with all their copies.
-func (r *twinsRun) votersOf(region string) []*Node {
+func (r *twinsRun) votersOf(region string) []*world.Node {
 	voters := slices.Clone(r.world.Voters(region))
 	for _, t := range r.copies[1:] {
-		voters = append(voters, t.in(region)...)
+		voters = append(voters, t.In(region)...)
 	}
 	return voters
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // moves are steps that only one test needs. A schedule names them with a leading @.
@@ -55,7 +56,7 @@ func runWithMoves(t *testing.T, regions int, line string, extra moves) {
 }
 
 // statusOfA returns what a node reports about region a.
-func statusOfA(n *Node) wire.RegionStatus {
+func statusOfA(n *world.Node) wire.RegionStatus {
 	status, _ := n.Running().Status()
 	for _, region := range status.Regions {
 		if region.Region == "a" {
@@ -66,7 +67,7 @@ func statusOfA(n *Node) wire.RegionStatus {
 }
 
 // loseMirrorOfA restarts a node without its mirror of region a.
-func loseMirrorOfA(ctx context.Context, n *Node) error {
+func loseMirrorOfA(ctx context.Context, n *world.Node) error {
 	err := n.Stop()
 	for identity := range n.DurableStates() {
 		if strings.Contains(identity, "a.mirror") {
@@ -74,7 +75,7 @@ func loseMirrorOfA(ctx context.Context, n *Node) error {
 		}
 	}
 
-	directories, _ := filepath.Glob(filepath.Join(n.dir, "*", "a.mirror*"))
+	directories, _ := filepath.Glob(filepath.Join(n.Dir, "*", "a.mirror*"))
 	for _, dir := range directories {
 		err = errors.Join(err, os.RemoveAll(dir))
 	}
@@ -121,10 +122,10 @@ func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
 }
 
 // snapshotWithVoteOfB makes a copy of region a write a snapshot at its last seal, which only b has cosigned.
-func snapshotWithVoteOfB(r *twinsRun, fork *twin) (head fsm.TreeHead, err error) {
-	liar := fork.voters[0]
+func snapshotWithVoteOfB(r *twinsRun, fork *world.Twin) (head fsm.TreeHead, err error) {
+	liar := fork.Voters[0]
 	var seal *fsm.Seal
-	err = liar.read(func(v *fsm.View) (err error) {
+	err = liar.Read(func(v *fsm.View) (err error) {
 		seal, err = v.LastSeal()
 		return err
 	})
@@ -141,11 +142,11 @@ func snapshotWithVoteOfB(r *twinsRun, fork *twin) (head fsm.TreeHead, err error)
 	// The liar has received this cosignature. Signing it again is simpler than reading it from the network.
 	note, err1 := checkpoint.Sign(point, r.world.Fed.LogKeys["a"])
 	line, err2 := certificate.Cosign(point.Body(), "b", r.world.Fed.Cosign["b"], time.Now().Unix())
-	err3 := fork.stop()
-	err4 := appendCommands(fork.voters, [][]byte{fsm.EncodeCertify(seal.Number, append(note, line...))})
+	err3 := fork.Stop()
+	err4 := world.AppendRaftCommands(fork.Voters, [][]byte{fsm.EncodeCertify(seal.Number, append(note, line...))})
 
 	// Without a snapshot, the node writes one when it prunes.
-	err5 := filepath.WalkDir(liar.dir, func(path string, _ fs.DirEntry, err error) error {
+	err5 := filepath.WalkDir(liar.Dir, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".snapshots") {
 			return err
 		}
@@ -167,10 +168,10 @@ func TestAStaleVoterImportsNoSnapshot(t *testing.T) {
 	const line = "voters:3 fork:0 age:1 @admit wait:15 catchup @stop show:0:b join wait:0 join write:0:1 " +
 		"@start wait:60 @check @reconnect show:0:b wait:30 catchup fresh:1 join catchup wait:60 @check"
 
-	var stale *Node
+	var stale *world.Node
 	runWithMoves(t, 1, line, moves{
 		"@admit": func(r *twinsRun) error {
-			r.proxy.connect("b", nil, nil)
+			r.proxy.Connect("b", nil, nil)
 			next := r.world.Fed.Document.Next()
 			next.Regions = append(next.Regions, r.world.newcomer("b"))
 			if _, err := r.propose(next, 5*time.Second); err != nil {
@@ -189,16 +190,16 @@ func TestAStaleVoterImportsNoSnapshot(t *testing.T) {
 			return stale.Stop()
 		},
 		"@start": func(r *twinsRun) error { // it reaches only the liar's fork
-			r.world.partition("stale", func(from, to *Node) bool {
+			r.world.Partition("stale", func(from, to *world.Node) bool {
 				return (from == stale || to == stale) && !r.lies(from.Region) && !r.lies(to.Region)
 			})
-			r.proxy.setGreeter(r.copies[1])
-			r.proxy.connect("b", r.copies[1], nil)
+			r.proxy.SetGreeter(r.copies[1])
+			r.proxy.Connect("b", r.copies[1], nil)
 			return stale.Start(r.ctx)
 		},
 		"@reconnect": func(r *twinsRun) error {
-			r.world.partition("stale", nil)
-			r.proxy.setGreeter(r.copies[0])
+			r.world.Partition("stale", nil)
+			r.proxy.SetGreeter(r.copies[0])
 			return nil
 		},
 		"@check": func(r *twinsRun) error {

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 )
 
@@ -163,7 +164,7 @@ func (r *twinsRun) operate(step twinStep) error {
 	}
 
 	target := r.copyOf(step)
-	for _, leader := range target.leaders() {
+	for _, leader := range target.Leaders() {
 		list, err := operations(leader.Running().Document(), leader.Region, other)
 		if err != nil {
 			return err
@@ -185,7 +186,7 @@ func (r *twinsRun) operate(step twinStep) error {
 	return nil
 }
 
-func (r *twinsRun) submitAsOperator(leader *Node, op operation) (accepted bool) {
+func (r *twinsRun) submitAsOperator(leader *world.Node, op operation) (accepted bool) {
 	document := leader.Running().Document()
 	var proof []byte
 	r.world.byOperator(leader.Region, func(operator *fsmtest.Sender) {
@@ -196,19 +197,19 @@ func (r *twinsRun) submitAsOperator(leader *Node, op operation) (accepted bool) 
 	ctx, cancel := context.WithTimeout(r.ctx, twinSubmitTimeout)
 	defer cancel()
 	if op.action == action.FederationApprove || op.action == action.FederationAdopt {
-		return refusal(leader.Running().Adopt(ctx, proof, rivalOf(document).Canonical())) == nil
+		return world.Refusal(leader.Running().Adopt(ctx, proof, rivalOf(document).Canonical())) == nil
 	}
-	return refusal(leader.submit(ctx, proof)) == nil
+	return world.Refusal(leader.Submit(ctx, proof)) == nil
 }
 
 // greet makes the honest nodes connect again, and lets a copy tell them who its voters are.
-func (r *twinsRun) greet(greeter *twin) {
+func (r *twinsRun) greet(greeter *world.Twin) {
 	original := r.copies[0]
-	r.proxy.setGreeter(greeter)
-	defer r.proxy.setGreeter(original)
+	r.proxy.SetGreeter(greeter)
+	defer r.proxy.SetGreeter(original)
 
-	for _, voter := range original.voters {
-		if h := original.net.Host(voter.ID); h != nil {
+	for _, voter := range original.Voters {
+		if h := original.Net.Host(voter.ID); h != nil {
 			for _, n := range r.honestNodes() {
 				_ = h.Network().ClosePeer(n.ID)
 			}
@@ -226,17 +227,17 @@ func (r *twinsRun) invent(step twinStep) error {
 		}
 		r.startCopy(copied)
 
-		for _, leader := range copied.leaders() {
+		for _, leader := range copied.Leaders() {
 			r.addVoters(leader)
 		}
 		r.greet(copied)
-		_ = copied.stop() // it may have failed
+		_ = copied.Stop() // it may have failed
 	}
 	return nil
 }
 
-func (r *twinsRun) addVoters(leader *Node) {
-	for range VotersMax {
+func (r *twinsRun) addVoters(leader *world.Node) {
+	for range federation.VotersMax {
 		name := fmt.Sprint("invented-", len(r.invented))
 		key := fsmtest.Key(name)
 		data := voterAddition(name, key.Public())
@@ -258,8 +259,8 @@ func (r *twinsRun) occupy(step twinStep) error {
 	}
 
 	var identities []host.Host
-	for _, voter := range r.copies[0].voters {
-		if h := r.world.net.Host(voter.ID); h != nil {
+	for _, voter := range r.copies[0].Voters {
+		if h := r.world.Net.Host(voter.ID); h != nil {
 			identities = append(identities, h)
 		}
 	}
@@ -289,11 +290,11 @@ func (r *twinsRun) occupy(step twinStep) error {
 
 // hostOfInvented returns the host of an invented voter, which runs until the run ends.
 func (r *twinsRun) hostOfInvented(key *pci.PrivateKey) (host.Host, error) {
-	if h := r.world.net.Host(p2p.PeerID(key.Public())); h != nil {
+	if h := r.world.Net.Host(p2p.PeerID(key.Public())); h != nil {
 		return h, nil
 	}
 
-	h, err := r.world.net.NewHost(p2p.HostKey(key))
+	h, err := r.world.Net.NewHost(p2p.HostKey(key))
 	if err != nil {
 		return nil, err
 	}

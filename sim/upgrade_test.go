@@ -10,15 +10,16 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // upgrade restarts a node with a program that knows one more state version, in which sessions cannot be branched.
-func (w *testbed) upgrade(t *testing.T, n *Node) {
+func (w *testbed) upgrade(t *testing.T, n *world.Node) {
 	t.Helper()
 	if err := n.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	n.rules = w.Auditor.StateVersions
+	n.StateVersions = w.Auditor.StateVersions
 	if err := n.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -55,14 +56,14 @@ func (w *testbed) branch(t *testing.T, region string) fsm.Receipt {
 
 // uses reports whether a state version is in force at all running voters of a region.
 func (w *testbed) uses(region string, version int64) bool {
-	return !slices.ContainsFunc(w.Voters(region), func(n *Node) bool {
+	return !slices.ContainsFunc(w.Voters(region), func(n *world.Node) bool {
 		has := int64(0)
-		_ = n.read(func(v *fsm.View) error { has = v.StateVersion(); return nil })
+		_ = n.Read(func(v *fsm.View) error { has = v.StateVersion(); return nil })
 		return has != version
 	})
 }
 
-func (w *testbed) versionStatus(t *testing.T, n *Node) outcome.StateVersionStatus {
+func (w *testbed) versionStatus(t *testing.T, n *world.Node) outcome.StateVersionStatus {
 	t.Helper()
 	s, err := n.Running().Status()
 	if err != nil {
@@ -75,8 +76,8 @@ func (w *testbed) versionStatus(t *testing.T, n *Node) outcome.StateVersionStatu
 // quorum of the regions know it. Nodes that are late are named before. Later they stop, and say what to do.
 func TestRollingUpgrade(t *testing.T) {
 	const next = fsm.NewestStateVersion + 1
-	change := func(c *Config) {
-		c.ownLedgers, c.Members = true, 1
+	change := func(c *world.Config) {
+		c.OwnLedgers, c.ReadReplicas = true, 1
 	}
 	bubble(t, change, func(t *testing.T, w *testbed) {
 		upgraded := fsm.StateVersion{Number: next, Retired: []string{"session.branch"}}

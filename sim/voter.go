@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
 // sealed is the part of a ledger between two seals.
@@ -25,10 +26,10 @@ type sealed struct {
 
 // readSealed returns the entries of a region between two certified sizes.
 func (w *testbed) readSealed(region string, from, to int64) (parts []sealed, err error) {
-	err = w.Voters(region)[0].read(func(v *fsm.View) (err error) {
+	err = w.Voters(region)[0].Read(func(v *fsm.View) (err error) {
 		for from < to {
 			var p sealed
-			if p.seal, err = sealFrom(v, from+1); err != nil {
+			if p.seal, err = invariant.SealFrom(v, from+1); err != nil {
 				return err
 			}
 			if p.entries, err = v.Ledger().Entries(from, p.seal.Size, 1<<30); err != nil {
@@ -36,7 +37,7 @@ func (w *testbed) readSealed(region string, from, to int64) (parts []sealed, err
 			}
 
 			c, _ := w.Auditor.Certificate(region, p.seal.Size)
-			p.certificate = c.note
+			p.certificate = c.Note
 			from = p.seal.Size
 			parts = append(parts, p)
 		}

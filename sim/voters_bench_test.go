@@ -15,12 +15,13 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // votersBench measures the cost of a federation's voters, without members, and the time until a seal is certified.
 type votersBench struct {
 	regions, voters int
-	place           *Placement
+	place           *world.Placement
 	world           *testbed
 	counting        atomic.Bool
 
@@ -37,7 +38,7 @@ const (
 )
 
 func (v *votersBench) tap(from, to peer.ID, proto protocol.ID, data []byte) {
-	if !v.counting.Load() || v.world.node(from).Region == v.world.node(to).Region || proto == p2p.ProtocolJoin {
+	if !v.counting.Load() || v.world.Node(from).Region == v.world.Node(to).Region || proto == p2p.ProtocolJoin {
 		return
 	}
 	v.mu.Lock()
@@ -101,7 +102,7 @@ func (v *votersBench) run(b *testing.B, dir string) error {
 	}
 
 	phase("")
-	w, err := startTestbed(ctx, Config{Dir: dir, Regions: v.regions, Voters: v.voters, Latency: v.place.OneWay, Tap: v.tap})
+	w, err := startTestbed(ctx, world.Config{Dir: dir, Regions: v.regions, Voters: v.voters, Latency: v.place.OneWay, Tap: v.tap})
 	if err != nil {
 		return err
 	}
@@ -113,7 +114,7 @@ func (v *votersBench) run(b *testing.B, dir string) error {
 	phase("start")
 	<-time.After(votersIdle)
 	phase("idle")
-	w.Auditor.setObserver(v.times.observe)
+	w.Auditor.Listen(v.times.observe)
 	v.counting.Store(true)
 	if err := v.certify(ctx); err != nil {
 		return err
@@ -134,7 +135,7 @@ func BenchmarkVoters(b *testing.B) {
 		b.Run(fmt.Sprintf("%dx%d", shape.regions, shape.voters), func(b *testing.B) {
 			var v *votersBench
 			for b.Loop() {
-				place, err := NewPlacement(shape.regions, 1)
+				place, err := world.NewPlacement(shape.regions, 1)
 				if err != nil {
 					b.Fatal(err)
 				}

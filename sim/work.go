@@ -14,10 +14,11 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
-// grantMembers writes the members of all regions into their ledgers, as soon as each region has a leader.
-func (w *testbed) grantMembers(ctx context.Context) error {
+// grantReadReplicas writes the members of all regions into their ledgers, as soon as each region has a leader.
+func (w *testbed) grantReadReplicas(ctx context.Context) error {
 	granting, ctx := errgroup.WithContext(ctx)
 	for _, region := range w.Regions() {
 		granting.Go(func() error {
@@ -33,10 +34,10 @@ func (w *testbed) grantMembers(ctx context.Context) error {
 }
 
 // grantBatch returns when all running voters know the members, so that none of them is turned away at its start.
-func (w *testbed) grantBatch(ctx context.Context, region string, members []*Node) error {
+func (w *testbed) grantBatch(ctx context.Context, region string, members []*world.Node) error {
 	var batch grant.Batch
 	for _, n := range members {
-		batch.Add = append(batch.Add, grant.Item{Name: n.Name(), Role: grant.ReadReplica, Key: n.key.Public()})
+		batch.Add = append(batch.Add, grant.Item{Name: n.Name(), Role: grant.ReadReplica, Key: n.Key.Public()})
 	}
 
 	var proof *pci.Envelope
@@ -53,14 +54,14 @@ func (w *testbed) grantBatch(ctx context.Context, region string, members []*Node
 		}
 
 		var undecided error
-		decided, undecided = leader.submit(ctx, proof.Canonical())
+		decided, undecided = leader.Submit(ctx, proof.Canonical())
 		return undecided == nil, nil
 	})
-	if err := refusal(decided, err); err != nil {
+	if err := world.Refusal(decided, err); err != nil {
 		return fmt.Errorf("sim: admit the members of region %s: %w", region, err)
 	}
 
-	isBehind := func(n *Node) bool {
+	isBehind := func(n *world.Node) bool {
 		return n.Running() != nil && n.Running().RaftStatus().Entries <= decided.Receipt.Index
 	}
 	return w.Await(ctx, "the voters of region "+region+" to know its members", func() (bool, error) {
@@ -70,10 +71,10 @@ func (w *testbed) grantBatch(ctx context.Context, region string, members []*Node
 
 // Submit opens a session by submitting a proof to a node, which must accept it. The auditor then checks that the proof
 // is never lost.
-func (w *testbed) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
+func (w *testbed) Submit(ctx context.Context, n *world.Node) (fsm.Receipt, error) {
 	w.proofs++
 	o, err := w.open(ctx, n, fmt.Sprintf("s%d", w.proofs))
-	if err = refusal(o, err); err != nil {
+	if err = world.Refusal(o, err); err != nil {
 		return o.Receipt, fmt.Errorf("sim: submit at %s: %w", n.Name(), err)
 	}
 	if !n.IsByzantine() {
@@ -85,15 +86,17 @@ func (w *testbed) Submit(ctx context.Context, n *Node) (fsm.Receipt, error) {
 // open submits a proof that opens a session. If the ledger does not know the agent, the operator registers it. If the
 // region has another federation document than the agent expected, the agent signs again under that one, as a client
 // does.
-func (w *testbed) open(ctx context.Context, n *Node, session string, change ...func(*pci.Draft)) (submit.Result, error) {
+func (w *testbed) open(
+	ctx context.Context, n *world.Node, session string, change ...func(*pci.Draft),
+) (submit.Result, error) {
 	proof := w.opening(n.Region, session, change...)
-	o, err := n.submit(ctx, proof)
+	o, err := n.Submit(ctx, proof)
 	agent := w.agent(n.Region)
 	if err == nil && o.Receipt.Code == pci.RejectRoleViolation && !o.Receipt.HasEntry {
-		if err := refusal(n.submit(ctx, w.register(n.Region, agent).Canonical())); err != nil {
+		if err := world.Refusal(n.Submit(ctx, w.register(n.Region, agent).Canonical())); err != nil {
 			return o, fmt.Errorf("register an agent: %w", err)
 		}
-		o, err = n.submit(ctx, proof)
+		o, err = n.Submit(ctx, proof)
 	}
 
 	up := n.Running()
@@ -116,7 +119,7 @@ func (w *testbed) agent(region string) *fsmtest.Sender {
 // newAgent returns an agent whose key depends on the seed.
 func (w *testbed) newAgent(id string) *fsmtest.Sender {
 	agent := w.Fed.Agent(id, 0)
-	agent.Key = w.cfg.Key(id)
+	agent.Key = w.Config.Key(id)
 	return agent
 }
 
@@ -141,7 +144,7 @@ func (w *testbed) byOperator(region string, sign func(*fsmtest.Sender)) {
 
 // wallMillis returns the time on an agent's wall clock in Unix milliseconds.
 func (w *testbed) wallMillis() int64 {
-	return time.Now().Add(time.Duration(w.leaped.Load())).UnixMilli()
+	return time.Now().Add(time.Duration(w.Leaped.Load())).UnixMilli()
 }
 
 // opening returns a signed proof that opens a session.

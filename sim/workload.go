@@ -14,6 +14,8 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -107,7 +109,7 @@ func (k *work) prepare(ctx context.Context) error {
 		k.wg.Go(func() { errs[i] = c.prepare(ctx) })
 	}
 	k.wg.Wait()
-	k.world.leap(market.EpochMillis * time.Millisecond)
+	k.world.Leap(market.EpochMillis * time.Millisecond)
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
@@ -125,7 +127,7 @@ func (k *work) submit(ctx context.Context, at time.Duration) {
 	}
 
 	group := k.agentGroups[int(at/k.plan.turn())%len(k.agentGroups)]
-	up := k.world.runningIn(group.region)
+	up := k.world.RunningIn(group.region)
 	if len(up) == 0 {
 		return
 	}
@@ -200,7 +202,7 @@ func (k *work) tradeEvery() int {
 
 // next returns the job that sends a region's next request.
 func (k *work) next(group *agentGroup) *job {
-	if k.world.cfg.prunes {
+	if k.world.Config.Prunes {
 		group.dropExpiring()
 	}
 	if j := group.urgent.pop(); j != nil {
@@ -231,7 +233,7 @@ func (k *work) next(group *agentGroup) *job {
 }
 
 // answered counts an answer, and lets the auditor check it.
-func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, o *submit.Result) {
+func (k *work) answered(t *tally, from *world.Node, sent *proof, submitted time.Time, o *submit.Result) {
 	by := refusedBy(o)
 	switch {
 	case from.IsByzantine():
@@ -242,8 +244,8 @@ func (k *work) answered(t *tally, from *Node, sent *proof, submitted time.Time, 
 		return
 	}
 
-	known := Proof{Digest: sent.digest, ToolCall: sent.purpose.call(), Gate: sent.gate}
-	k.world.Auditor.decided(from.Region, known, o, by)
+	known := invariant.Proof{Digest: sent.digest, ToolCall: sent.purpose.call(), Gate: sent.gate}
+	k.world.Auditor.Decided(from.Region, known, o, by)
 	r := &o.Receipt
 	if sent.gate == "" && sent.purpose.call() {
 		t.judged++
@@ -304,7 +306,7 @@ func (k *work) worksIn(region string) bool {
 // agentGroupsOf returns the agent groups of the regions that have lied, or those of the honest ones.
 func (k *work) agentGroupsOf(liars bool) []*agentGroup {
 	return slices.DeleteFunc(slices.Clone(k.agentGroups), func(c *agentGroup) bool {
-		return k.world.isByzantine(c.region) != liars
+		return k.world.IsByzantine(c.region) != liars
 	})
 }
 
@@ -346,15 +348,15 @@ func (k *work) addTo(rep *report.Report) {
 
 	passed := 0
 	for _, c := range k.agentGroupsOf(false) {
-		rep.FateJudged += c.tally.judged
+		rep.FateEvaluated += c.tally.judged
 		passed += c.tally.passed
 		for gate, n := range c.tally.refused {
 			rep.DeniedByGate[gate] += n
 		}
 	}
 
-	if rep.FateJudged > 0 {
-		rep.FatePassRate = new(float64(passed) / float64(rep.FateJudged))
+	if rep.FateEvaluated > 0 {
+		rep.FatePassRate = new(float64(passed) / float64(rep.FateEvaluated))
 	}
 
 	for _, c := range k.agentGroups {
@@ -373,10 +375,10 @@ func (k *work) addTo(rep *report.Report) {
 func (k *work) gini() (highest, ofHoldings *float64, err error) {
 	for _, c := range k.agentGroups {
 		leader := k.world.Leader(c.region)
-		if c.recent == nil || leader == nil || k.world.isByzantine(c.region) {
+		if c.recent == nil || leader == nil || k.world.IsByzantine(c.region) {
 			continue
 		}
-		err = errors.Join(err, leader.read(func(v *fsm.View) error {
+		err = errors.Join(err, leader.Read(func(v *fsm.View) error {
 			s, err := v.Market()
 			if err != nil {
 				return err

@@ -9,6 +9,8 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/invariant"
+	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
 
@@ -16,7 +18,7 @@ import (
 // seconds.
 func twoRegions(proofs int) Plan {
 	return Plan{
-		Config: Config{Regions: 2, Voters: 1},
+		Config: world.Config{Regions: 2, Voters: 1},
 		Work:   Workload{Turns: 1, Rate: proofs / 2, Duration: 2 * time.Second},
 	}
 }
@@ -79,18 +81,18 @@ func TestWrongGatesAreFound(t *testing.T) {
 		proofs          int // a run of 360 has a runaway
 	}{
 		"no rules": {
-			func(c *constitution.Constitution) { c.Rules = nil }, InvariantBad,
+			func(c *constitution.Constitution) { c.Rules = nil }, invariant.Bad,
 			"a proof that the gate ethics must deny", 300,
 		},
 		"no least SNR": {
-			func(c *constitution.Constitution) { c.Thresholds.SNRMin = 0.5 }, InvariantBad,
+			func(c *constitution.Constitution) { c.Thresholds.SNRMin = 0.5 }, invariant.Bad,
 			"approval-needed claimed-snr of a denied a proof that only the gate snr must deny", 300,
 		},
 		"a rule against reading": {func(c *constitution.Constitution) {
 			c.Rules = append(c.Rules, fsmtest.Constitution("{version: 4, rules: [{name: blind, deny: {does: read}, message: Do not read.}]}").Rules...)
-		}, InvariantValid, "the gate ethics of a denied a valid proof", 300},
+		}, invariant.Valid, "the gate ethics of a denied a valid proof", 300},
 		"no breaker": {
-			func(c *constitution.Constitution) { c.Breaker.OpenBelow = 0 }, InvariantBad,
+			func(c *constitution.Constitution) { c.Breaker.OpenBelow = 0 }, invariant.Bad,
 			"a proof that the gate breaker must deny", 360,
 		},
 	} {
@@ -101,7 +103,7 @@ func TestWrongGatesAreFound(t *testing.T) {
 			if rep.OK() || rep.Broken[0].Invariant != c.invariant || !strings.Contains(rep.Broken[0].What, c.want) {
 				t.Fatalf("broken: %v, want %q", rep.Broken, c.want)
 			}
-			if refused := rep.FatePassRate != nil && *rep.FatePassRate < 1; refused != (c.invariant == InvariantValid) {
+			if refused := rep.FatePassRate != nil && *rep.FatePassRate < 1; refused != (c.invariant == invariant.Valid) {
 				t.Errorf("the FATE pass rate shows denied calls: %v", refused)
 			}
 		})

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // TestMain collects garbage as rarely as cmd/bizra-sim. With the default, a fifth of the time is spent on it.
@@ -19,11 +21,11 @@ func TestMain(m *testing.M) {
 }
 
 // bubble runs a test on a world in virtual time, and audits the world at the end.
-func bubble(t *testing.T, change func(*Config), run func(t *testing.T, w *testbed)) {
+func bubble(t *testing.T, change func(*world.Config), run func(t *testing.T, w *testbed)) {
 	t.Helper()
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		cfg := Config{Dir: dir}
+		cfg := world.Config{Dir: dir}
 		if os.Getenv("SIM_LOG") != "" {
 			cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 		}
@@ -59,20 +61,20 @@ func bubble(t *testing.T, change func(*Config), run func(t *testing.T, w *testbe
 
 // withOwnLedgers is like bubble, but each node executes every ledger itself. [TestScenarios] runs the same faults with
 // shared results.
-func withOwnLedgers(t *testing.T, change func(*Config), run func(t *testing.T, w *testbed)) {
+func withOwnLedgers(t *testing.T, change func(*world.Config), run func(t *testing.T, w *testbed)) {
 	t.Helper()
-	bubble(t, func(c *Config) {
+	bubble(t, func(c *world.Config) {
 		if change != nil {
 			change(c)
 		}
-		c.ownLedgers = true
+		c.OwnLedgers = true
 	}, run)
 }
 
 // TestCalm: every node sees that committed proofs are attested, and a seal is certified almost as fast as the latencies
 // allow. Two things save a hundred milliseconds: the barrier after a seal, and asking the voters again at once.
 func TestCalm(t *testing.T) {
-	bubble(t, func(c *Config) { c.Members = 1 }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.ReadReplicas = 1 }, func(t *testing.T, w *testbed) {
 		s := newSealTimes()
 		last := map[string]int64{}
 		for round := range 4 {
@@ -81,11 +83,11 @@ func TestCalm(t *testing.T) {
 			}
 			w.quiet(t, 4*time.Second)
 			if round == 0 { // the nodes are connected now
-				w.Auditor.setObserver(s.observe)
+				w.Auditor.Listen(s.observe)
 			}
 		}
 
-		const floor = 2*far + 2*commitTrip
+		const floor = 2*world.LatencyFar + 2*commitTrip
 		for _, r := range w.Regions() {
 			w.attestedAt(t, 10*time.Second, r, last[r])
 			if len(s.took[r]) < 3 {
@@ -113,10 +115,10 @@ func TestCalm(t *testing.T) {
 // TestVotersAreWhereTheDocumentSays, in a federation with regions of different size. If the addresses in the document
 // were wrong, all nodes would send each other the addresses of all voters.
 func TestVotersAreWhereTheDocumentSays(t *testing.T) {
-	bubble(t, func(c *Config) { c.Nodes = 14 }, func(t *testing.T, w *testbed) {
+	bubble(t, func(c *world.Config) { c.Nodes = 14 }, func(t *testing.T, w *testbed) {
 		for _, r := range w.Fed.Document.Regions {
 			for i, n := range w.Voters(r.Name) {
-				if there := n.host.Addrs()[0].String(); !slices.Equal(r.Voters[i].Addresses, []string{there}) {
+				if there := n.Host.Addrs()[0].String(); !slices.Equal(r.Voters[i].Addresses, []string{there}) {
 					t.Errorf("%s is at %s, the document says %v", n.Name(), there, r.Voters[i].Addresses)
 				}
 			}

@@ -121,7 +121,7 @@ func doing(p sim.Progress) string {
 			return fmt.Sprintf("%d of %d nodes have started", p.NodesUp, p.Nodes)
 		}
 		return "regions elect their leaders"
-	case sim.PhaseLaptops, sim.PhaseAnchor:
+	case sim.PhaseWorkstations, sim.PhaseAnchor:
 		return fmt.Sprintf("%v of virtual time", p.Virtual.Round(time.Second))
 	case sim.PhaseSettle:
 		return "nodes connect, agents get licenses"

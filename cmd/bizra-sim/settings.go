@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim"
 	"github.com/bizra/bizra/sim/measure"
 )
@@ -87,8 +88,8 @@ func (s *settings) check() error {
 		name        string
 		value, most int
 	}{
-		{"regions", s.regions, sim.RegionsMax},
-		{"voters", s.voters, sim.VotersMax},
+		{"regions", s.regions, federation.RegionsMax},
+		{"voters", s.voters, federation.VotersMax},
 		{"turns", s.turns, sim.TurnsMax},
 		{"certificates", s.turns, sim.TurnsMax},
 		{"rate", s.rate, sim.ProofRateMax},

@@ -22,12 +22,12 @@ type Report struct {
 	Interrupted bool   `json:"interrupted"`       // the run was stopped early
 	Failure     string `json:"failure,omitempty"` // why the run could not be completed
 
-	Nodes   int `json:"nodes"` // started
-	Regions int `json:"regions"`
-	Quorum  int `json:"quorum"` // regions that must sign a certificate
-	Voters  int `json:"voters"`
-	Members int `json:"members"`
-	Routers int `json:"gossip_routers"` // running GossipSub routers
+	Nodes        int `json:"nodes"` // started
+	Regions      int `json:"regions"`
+	Quorum       int `json:"quorum"` // regions that must sign a certificate
+	Voters       int `json:"voters"`
+	ReadReplicas int `json:"members"`
+	Routers      int `json:"gossip_routers"` // running GossipSub routers
 
 	Certificates  int       `json:"certificates"`   // of honest regions, since the workload began
 	PropagationMS Quantiles `json:"propagation_ms"` // from the publication of a certificate to its arrival at a node
@@ -49,15 +49,15 @@ type Report struct {
 	DeniedByGate map[string]int `json:"denied_by_gate"`
 	// FatePassRate is the share, from 0 to 1, of the tool calls that were meant to pass and did pass FATE; nil without
 	// any.
-	FatePassRate *float64 `json:"fate_pass_rate"`
-	FateJudged   int      `json:"fate_judged"` // number of those calls
+	FatePassRate  *float64 `json:"fate_pass_rate"`
+	FateEvaluated int      `json:"fate_judged"` // number of those calls
 	// Gini is the highest Gini coefficient at the end among the markets of the regions that had work; nil without any.
 	Gini *float64 `json:"gini"`
 	// HoldingsGini is the same for the plain coefficient of holdings, which does not count free units as shared.
 	HoldingsGini *float64 `json:"holdings_gini"`
 	Working      Working  `json:"regions_working"`
 
-	Laptops *Laptops `json:"laptops,omitempty"`
+	Workstations *Workstations `json:"laptops,omitempty"`
 
 	Availability *Availability `json:"availability,omitempty"` // nil without faults
 

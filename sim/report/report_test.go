@@ -28,7 +28,7 @@ func full() *Report {
 		Nodes:         10_000,
 		Regions:       100,
 		Voters:        500,
-		Members:       9500,
+		ReadReplicas:  9500,
 		Quorum:        67,
 		Routers:       10_000,
 		Certificates:  20,
@@ -307,7 +307,7 @@ func TestHTML(t *testing.T) {
 func TestPlaces(t *testing.T) {
 	t.Parallel()
 	var known map[string]place
-	latencies, err := os.ReadFile("../testdata/aws-rtt.csv")
+	latencies, err := os.ReadFile("../internal/world/testdata/aws-rtt.csv")
 	if err := errors.Join(err, json.Unmarshal(placesJSON, &known)); err != nil || len(known) != placesAll {
 		t.Fatalf("%d places, %v", len(known), err)
 	}

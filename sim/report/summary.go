@@ -139,7 +139,8 @@ func (r *Report) Story(l Lie) []Step {
 		},
 	}
 	if l.Found != nil {
-		steps[1] = Step{sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy), format.Capitalize(l.Found.What) + ".", true}
+		title := sprintf("%.3f s: found by %s", l.Found.At, l.FoundBy)
+		steps[1] = Step{title, format.Capitalize(l.Found.What) + ".", true}
 	}
 	if len(l.Convicted) > 0 {
 		steps[2] = Step{
@@ -363,7 +364,7 @@ func (r *Report) fateTarget() Target {
 		Name:     name,
 		Verdict:  Met,
 		Measured: sprintf("%v %%", math.Floor(1e4**r.FatePassRate)/100),
-		Of:       sprintf("of %d valid tool calls passed", r.FateJudged),
+		Of:       sprintf("of %d valid tool calls passed", r.FateEvaluated),
 		Value:    *r.FatePassRate,
 		Goal:     1,
 		GoalText: "100 %",

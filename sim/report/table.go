@@ -30,7 +30,7 @@ func (r *Report) Table(w io.Writer) error {
 	t := &table{}
 	t.head(r)
 	t.lies(r)
-	for _, s := range r.Laptops.Facts() {
+	for _, s := range r.Workstations.Facts() {
 		t.section(s.Title, "%s", s.Text)
 	}
 
@@ -105,7 +105,7 @@ func (t *table) head(r *Report) {
 		r.Machine.CPUs, strings.Join(strings.Fields(r.Machine.Model), "\u00a0"), size(r.Machine.Memory), r.Machine.Go,
 		r.Machine.OS, r.Machine.Arch)
 	t.section("nodes", "%d (%d running GossipSub routers) in %d regions; %d voters, %d members",
-		r.Nodes, r.Routers, r.Regions, r.Voters, r.Members)
+		r.Nodes, r.Routers, r.Regions, r.Voters, r.ReadReplicas)
 	t.section("regions", "%d of %d worked at once (%s); %d had work at some time",
 		r.Working.AtOnce, r.Regions, percent(r.Working.Share), r.Working.Regions)
 }

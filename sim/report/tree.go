@@ -94,7 +94,7 @@ func (r *Report) Add(other *Report) {
 	r.Nodes += other.Nodes
 	r.Regions += other.Regions
 	r.Voters += other.Voters
-	r.Members += other.Members
+	r.ReadReplicas += other.ReadReplicas
 	r.Routers += other.Routers
 	r.Certificates += other.Certificates
 	r.Working.Regions += other.Working.Regions
@@ -104,13 +104,13 @@ func (r *Report) Add(other *Report) {
 	}
 
 	if other.FatePassRate != nil && r.FatePassRate != nil {
-		passed := *r.FatePassRate*float64(r.FateJudged) + *other.FatePassRate*float64(other.FateJudged)
-		r.FatePassRate = new(passed / float64(max(1, r.FateJudged+other.FateJudged)))
+		passed := *r.FatePassRate*float64(r.FateEvaluated) + *other.FatePassRate*float64(other.FateEvaluated)
+		r.FatePassRate = new(passed / float64(max(1, r.FateEvaluated+other.FateEvaluated)))
 	} else if other.FatePassRate != nil {
 		r.FatePassRate = other.FatePassRate
 	}
 
-	r.FateJudged += other.FateJudged
+	r.FateEvaluated += other.FateEvaluated
 	if other.Gini != nil && (r.Gini == nil || *other.Gini > *r.Gini) {
 		r.Gini = other.Gini
 	}

@@ -1,0 +1,303 @@
+package invariant
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/sim/linear"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// TestTheAuditorFinds checks that the auditor finds a violation of each invariant in an otherwise healthy federation.
+func TestTheAuditorFinds(t *testing.T) {
+	found := map[string]bool{}
+	for _, c := range []struct {
+		name, invariant, want string
+		plant                 func(t *testing.T, w *fixture, last *fsm.Seal)
+	}{
+		{
+			"two certificates of one size", Contradiction, "contradict",
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
+				other := *last.Checkpoint()
+				other.State[0] ^= 1
+				w.Auditor.Hooks(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   other.Size,
+					Note:   testregion.Certify(t, w.Fed, &other),
+				})
+			},
+		},
+		{
+			"a certificate of a smaller size that is no prefix", Contradiction, "does not match the ledger",
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
+				other := *last.Checkpoint()
+				other.Size--
+				other.Root[0] ^= 1
+				w.Auditor.Hooks(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   other.Size,
+					Note:   testregion.Certify(t, w.Fed, &other),
+				})
+			},
+		},
+		{
+			"a certificate of a smaller size that is no prefix, learned late", Contradiction,
+			"does not match the ledger",
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
+				if err := w.Auditor.Audit(); err != nil {
+					t.Fatal(err)
+				}
+
+				other := *last.Checkpoint()
+				other.Size--
+				other.Root[0] ^= 1
+				w.Auditor.Hooks(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   other.Size,
+					Note:   testregion.Certify(t, w.Fed, &other),
+				})
+			},
+		},
+		{
+			"an alarm about an honest region", Pruning, "about the honest region a",
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+				w.Auditor.Hooks(w.Leader("b")).Alarm(attest.Alarm{Kind: attest.AlarmForked, Region: "a"})
+			},
+		},
+		{
+			"a certificate of what no ledger has", Reexecution, "no running node holds them",
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
+				other := *last.Checkpoint()
+				other.Size++
+				w.Auditor.Hooks(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   other.Size,
+					Note:   testregion.Certify(t, w.Fed, &other),
+				})
+			},
+		},
+		{
+			"an attested ledger that does not re-execute", Reexecution, "re-execution refuses",
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.Auditor.StateVersions = []fsm.StateVersion{{Number: fsm.NewestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
+				w.Auditor.reexecution.replicas = map[string]*fsm.Machine{}
+			},
+		},
+		{
+			"a certificate on the way that re-execution refuses", Contradiction, "re-execution gives",
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
+				w.awaitCertificate(t, w.submit(t, 1))
+				w.Auditor.contradiction.mu.Lock()
+				c := w.Auditor.contradiction.certified["a"][last.Size]
+				c.body = append([]byte(nil), c.body...)
+				c.body[len(c.body)-3] ^= 1
+				w.Auditor.contradiction.certified["a"][last.Size] = c
+				w.Auditor.contradiction.mu.Unlock()
+			},
+		},
+		{"a voter of another state", States, "at seal", func(_ *testing.T, w *fixture, last *fsm.Seal) {
+			other := *last
+			other.State[0] ^= 1
+			w.Auditor.Hooks(w.Voters("a")[0]).Applied(&fsm.Result{Seal: &other})
+		}},
+		{
+			"an acknowledged proof that is lost", Survival, "is lost from the ledger",
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+				w.Auditor.survival.proofs["a"][0].digest[0] ^= 1
+			},
+		},
+		{
+			"an acknowledged proof that never came in", Survival, "its leader",
+			func(_ *testing.T, w *fixture, last *fsm.Seal) {
+				w.Auditor.Acknowledged("a", &fsm.Receipt{Index: last.Size + 5})
+			},
+		},
+		{
+			"something that is no certificate", Contradiction, "invalid certificate",
+			func(_ *testing.T, w *fixture, last *fsm.Seal) {
+				w.Auditor.Hooks(w.Leader("b")).Certificate(attest.NewCertificate{
+					Origin: "a",
+					Size:   last.Size,
+					Note:   []byte("x"),
+				})
+			},
+		},
+		{
+			"a bundle whose entry is another", Bundles, "does not verify",
+			func(t *testing.T, w *fixture, last *fsm.Seal) {
+				err := w.Leader("a").Read(func(v *fsm.View) error {
+					other := *last.Checkpoint()
+					other.Size = 1
+					note := testregion.Certify(t, w.Fed, last.Checkpoint())
+					return w.Auditor.bundles.check(v, note, &other)
+				})
+				if err != nil {
+					t.Fatal(err)
+				}
+			},
+		},
+		{"two steps from one head", Sessions, "no order explains", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+			step := func(head string) linear.Operation {
+				return linear.Operation{
+					Input:  linear.Input{},
+					Output: linear.Output{Won: true, Head: head},
+					Call:   1,
+					Return: 2,
+				}
+			}
+			w.Auditor.RecordOperation("a", "s", step("x"))
+			w.Auditor.RecordOperation("a", "s", step("y"))
+		}},
+		{
+			"a read of what was never written", Sessions, "no order explains",
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+				op := linear.Operation{Input: linear.Input{}, Call: 1, ClientId: 1}
+				w.Auditor.RecordPending("a", "s", op, [32]byte{1}) // not in the ledger, so it had no effect
+				w.Auditor.RecordOperation("a", "s", linear.Operation{
+					Input:  linear.Input{Read: true},
+					Output: linear.Output{Head: "x"},
+					Call:   3,
+					Return: 4,
+				})
+			},
+		},
+		{"memory that grows", Bounds, "the heap has grown", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+			grown := w.Auditor.bounds.measureWorld()
+			grown.heapBytes = 2*w.Auditor.bounds.baseline.heapBytes + heapSlackBytes + 1
+			w.Auditor.bounds.measure = func() size { return grown }
+			w.Auditor.bounds.liveHeap = func() int64 { return grown.heapBytes }
+		}},
+		{
+			"goroutines that are left behind", Bounds, "goroutines has grown",
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+				grown := w.Auditor.bounds.measureWorld()
+				grown.goroutines = 2*1000 + goroutineSlack
+				w.Auditor.bounds.measure = func() size { return grown }
+			},
+		},
+		{"a queue without end", Bounds, "unread bytes", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+			grown := w.Auditor.bounds.measureWorld()
+			grown.queueBytes = w.Net.QueueBytesMax() + 1
+			w.Auditor.bounds.measure = func() size { return grown }
+		}},
+		{
+			"an epoch that leaves too much to one", Gini, "is 0.350001 after epoch 1",
+			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+				w.Auditor.equality.epochs = func(*fsm.View) ([]outcome.Epoch, error) {
+					return []outcome.Epoch{{Number: 1, GiniAfter: 350_001}}, nil
+				}
+			},
+		},
+		{"credits out of nowhere", Credits, "want 1000000000000", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+			w.Auditor.conservation.holdings = func(v *fsm.View) (holdings, error) {
+				h, err := readHoldings(v)
+				h.balances++
+				return h, err
+			}
+		}},
+		{
+			"a valid proof that is denied", Valid, "the gate ihsan of a denied a valid proof",
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+			},
+		},
+		{
+			"a tool call that FATE has not seen", Valid, "has not passed FATE",
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{ToolCall: true})
+			},
+		},
+		{
+			"a head that is not the digest of its proof", Valid, "not the digest of its proof",
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{})
+			},
+		},
+		{
+			"a bad proof that is accepted", Bad, "a proof that the gate snr must deny",
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{Gate: "snr"})
+			},
+		},
+		{
+			"a bad proof that another gate denies", Bad,
+			"the gate ihsan of a denied a proof that only the gate snr",
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				w.openAs(t, Proof{Gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
+			},
+		},
+		{
+			"a region that is attested no more", Progress, "after the last fault",
+			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+				last := w.submit(t, 1)
+				w.Partition("a is cut off", func(from, to *world.Node) bool { return (from.Region == "a") != (to.Region == "a") })
+				if err := w.Auditor.AwaitProgress(t.Context(), 10*time.Second, "everything to be attested", func() (bool, error) {
+					return w.Auditor.Certified("a") > last+1000, nil
+				}); err == nil {
+					t.Fatal("no error")
+				}
+			},
+		},
+	} {
+		found[c.invariant] = true
+		t.Run(c.name, func(t *testing.T) {
+			dir := t.TempDir()
+			synctest.Test(t, func(t *testing.T) {
+				cfg := world.Config{Dir: dir, Voters: 1, Seed: 7, Prunes: c.invariant == Pruning}
+				if c.invariant == Gini || c.invariant == Credits {
+					cfg.Change = withMarkets
+				}
+
+				w := startFixture(t, cfg)
+
+				w.awaitCertificate(t, w.submit(t, 2))
+				last := w.lastSeal(t)
+				if err := w.Auditor.Broken(); err != nil {
+					t.Fatalf("an invariant was violated before the test planted anything: %v", err)
+				}
+
+				w.Auditor.bounds.baseline = &size{
+					heapBytes:  w.Auditor.bounds.measureWorld().heapBytes,
+					goroutines: 1000,
+				}
+				c.plant(t, w, last)
+				err := w.Auditor.Audit()
+				var v *Violation
+				if !errors.As(err, &v) || v.Invariant != c.invariant || !strings.Contains(err.Error(), c.want) {
+					t.Fatalf("the auditor reports: %v", err)
+				}
+				if v.Seed != 7 || v.At == 0 || len(v.Last) == 0 || !strings.Contains(err.Error(), "received a certificate of a") {
+					t.Fatalf("the report lacks the seed, the time or the last events: %v", err)
+				}
+			})
+		})
+	}
+
+	for _, name := range Names() {
+		if !found[name] {
+			t.Errorf("no test violates %q", name)
+		}
+	}
+}
+
+func TestRecentEvents(t *testing.T) {
+	a := &Auditor{began: time.Now()}
+	for i := range recentMax + 3 {
+		a.Note("%d", i)
+		if n := len(a.recent); n != min(i+1, recentMax) || a.recent[n-1].What != fmt.Sprint(i) {
+			t.Fatalf("after %d: %v", i+1, a.recent)
+		}
+	}
+	if a.recent[0].What != "3" {
+		t.Fatalf("the oldest is %v", a.recent[0])
+	}
+}

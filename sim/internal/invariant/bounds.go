@@ -1,0 +1,129 @@
+package invariant
+
+import (
+	"runtime"
+	"runtime/metrics"
+)
+
+// Limits for the growth during a run.
+const (
+	heapGrowthMax      = 0.5       // relative to the baseline
+	heapSlackBytes     = 128 << 20 // for pools and garbage
+	entryBytesMax      = 8 << 10   // per ledger entry and node that holds it, with indices and trees
+	certificateBytes   = 2 << 10   // per region and node: certificates in GossipSub's caches
+	goroutineGrowthMax = 0.5
+	goroutineSlack     = 2000
+)
+
+// bounds checks that memory, goroutines and network queues grow only with the ledgers.
+type bounds struct {
+	Tally
+	baseline *size
+	measure  func() size  // nil if the auditor of another world measures the process
+	liveHeap func() int64 // bytes that survived the last garbage collection
+}
+
+// size describes how much a world uses.
+type size struct {
+	heapBytes  int64
+	goroutines int
+	queueBytes int   // of the fullest stream
+	entries    int64 // ledger entries, counted once for each node that holds them
+
+	collections uint32 // garbage collections so far
+}
+
+// audit takes the baseline at the first call and compares with it later.
+func (b *bounds) audit() error {
+	if b.measure == nil {
+		return nil
+	}
+	if b.baseline == nil {
+		runtime.GC()
+		now := b.measure()
+		b.baseline = &now
+		return nil
+	}
+
+	b.checks.Add(1)
+	now := b.measure()
+	baseline := b.baseline
+	w := b.auditor.world
+
+	allowed := baseline.heapBytes + int64(heapGrowthMax*float64(baseline.heapBytes)) + heapSlackBytes
+	allowed += (now.entries - baseline.entries) * entryBytesMax
+	allowed += int64(len(w.Regions())) * int64(len(w.All())) * certificateBytes
+	if now.heapBytes > allowed {
+		// That figure includes garbage. A collection takes seconds in a large world, so force one only if there has
+		// been none since the baseline.
+		if now.collections == baseline.collections {
+			runtime.GC()
+		}
+		now.heapBytes = b.liveHeap()
+	}
+
+	if now.heapBytes > allowed {
+		b.Violatedf("the heap has grown from %d MiB to %d MiB with %d new ledger entries, allowed are %d MiB",
+			baseline.heapBytes>>20, now.heapBytes>>20, now.entries-baseline.entries, allowed>>20)
+	}
+
+	limit := baseline.goroutines + int(goroutineGrowthMax*float64(baseline.goroutines)) + goroutineSlack
+	if now.goroutines > limit {
+		b.Violatedf("the number of goroutines has grown from %d to %d, allowed are %d",
+			baseline.goroutines, now.goroutines, limit)
+	}
+	if limit := w.Net.QueueBytesMax(); now.queueBytes > limit {
+		b.Violatedf("a stream holds %d unread bytes, allowed are %d", now.queueBytes, limit)
+	}
+	return nil
+}
+
+func liveHeap() int64 {
+	live := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(live)
+	return int64(live[0].Value.Uint64()) //nolint:gosec // a heap of less than 8 EiB
+}
+
+func (b *bounds) measureWorld() size {
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	w := b.auditor.world
+	s := size{
+		heapBytes:   int64(m.HeapAlloc), //nolint:gosec // a heap of less than 8 EiB
+		goroutines:  runtime.NumGoroutine(),
+		queueBytes:  w.Net.QueueBytes(),
+		collections: m.NumGC,
+	}
+	for _, region := range w.Regions() {
+		holders := len(w.Nodes(region)) + (len(w.Regions())-1)*w.Config.Voters
+		if w.SharesLedgers() {
+			holders = w.Config.Voters + 2 // the copies in other regions share one state, and the members another
+		}
+		s.entries += int64(holders) * b.auditor.LedgerSize(region)
+	}
+
+	return s
+}
+
+// TakeBaseline measures what the process uses now. Later audits check how much that has grown.
+func (a *Auditor) TakeBaseline() error { return a.bounds.audit() }
+
+// IgnoreBounds turns off the checks of [Bounds].
+func (a *Auditor) IgnoreBounds() { a.bounds.measure = nil }
+
+// ShareBounds makes the first of several auditors in one process check the bounds for all, since they share a heap.
+func ShareBounds(auditors []*Auditor) {
+	for _, a := range auditors {
+		a.IgnoreBounds()
+	}
+
+	auditors[0].bounds.measure = func() (all size) {
+		for _, a := range auditors {
+			s := a.bounds.measureWorld()
+			s.entries += all.entries
+			s.queueBytes = max(s.queueBytes, all.queueBytes)
+			all = s
+		}
+		return all
+	}
+}

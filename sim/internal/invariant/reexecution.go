@@ -1,0 +1,195 @@
+package invariant
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sim/internal/world"
+)
+
+// reexecution checks that the auditor gets the same result when it executes a certified ledger itself, from an honest
+// node's entries.
+type reexecution struct {
+	Tally
+	replicas map[string]*fsm.Machine // by region
+	from     *fsm.View               // has the entries being executed, and the documents that they name
+}
+
+func (r *reexecution) audit() error {
+	return r.auditor.eachRegion(func(region string) error { return r.auditRegion(region, true) })
+}
+
+// read calls fn with the auditor's replica of a ledger, or returns [fsm.ErrNotFound] if nothing was certified.
+func (r *reexecution) read(region string, fn func(*fsm.View) error) error {
+	if r.replicas[region] == nil {
+		return fsm.ErrNotFound
+	}
+	return fsm.WithView(r.replicas[region], fn)
+}
+
+// auditRegion executes the entries that were certified since the last call. Once the faults are healed, some node must
+// have them.
+func (r *reexecution) auditRegion(region string, healed bool) error {
+	newest := r.auditor.Certified(region)
+	if newest == 0 {
+		return nil
+	}
+
+	replica := r.replicas[region]
+	if replica == nil {
+		var err error
+		replica, err = fsm.Open(store.NewMemory(), fsm.Config{
+			Region:        region,
+			StateVersions: r.auditor.StateVersions,
+			Document: func(digest [32]byte) ([]byte, bool) {
+				text, err := r.from.DocumentText(digest)
+				return text, err == nil
+			},
+		})
+		if err != nil {
+			return err
+		}
+		r.replicas[region] = replica
+	}
+
+	if replica.Size() >= newest {
+		return r.prefixes(replica, region)
+	}
+
+	// The entries come from the first node that holds the newest certified checkpoint.
+	up := 0
+	found := false
+	err := r.auditor.world.EachLedger(region, func(_ *world.Node, v *fsm.View) error {
+		up++
+		first, err := v.Ledger().First()
+		if err != nil || found || first > replica.Size() || !r.holds(v, region, newest) {
+			return err
+		}
+		found = true
+		if err := r.auditor.contradiction.prefixes(region, newest, v.Ledger().Root); err != nil {
+			return err
+		}
+		if r.forked(replica, v) {
+			return nil // the fork is reported already
+		}
+		return r.execute(replica, v, region, newest)
+	})
+	if err == nil && healed && up > 0 && !found {
+		r.Violatedf("%d entries of %s are attested, but no running node holds them", newest, region)
+	}
+	return err
+}
+
+// prefixes compares new certificates with the entries that were executed before.
+func (r *reexecution) prefixes(m *fsm.Machine, region string) error {
+	return fsm.WithView(m, func(v *fsm.View) error {
+		return r.auditor.contradiction.prefixes(region, m.Size(), v.Ledger().Root)
+	})
+}
+
+// forked reports whether a ledger differs from the auditor's replica.
+func (r *reexecution) forked(m *fsm.Machine, from *fsm.View) bool {
+	own, err1 := fsm.Query(m, func(v *fsm.View) (ledger.Hash, error) { return v.Ledger().Root(m.Size()) })
+	other, err2 := from.Ledger().Root(m.Size())
+	return err1 == nil && err2 == nil && own != other
+}
+
+// holds reports whether a ledger contains a certified checkpoint.
+func (r *reexecution) holds(v *fsm.View, region string, size int64) bool {
+	s, err := SealFrom(v, size)
+	c, ok := r.auditor.Certificate(region, size)
+	return err == nil && ok && s.Size == size && bytes.Equal(s.Body(), c.body)
+}
+
+// SealFrom returns the first seal of at least size entries.
+func SealFrom(v *fsm.View, size int64) (*fsm.Seal, error) {
+	number, err := v.SealCovering(size)
+	if err != nil {
+		return nil, err
+	}
+	return v.SealAt(number)
+}
+
+// execute applies entries up to a certified size and compares the result with every certificate on the way.
+func (r *reexecution) execute(m *fsm.Machine, from *fsm.View, region string, to int64) error {
+	r.from = from
+	for m.Size() < to {
+		s, err := SealFrom(from, m.Size()+1)
+		if err != nil {
+			return err
+		}
+
+		entries, err := from.Ledger().Entries(m.Size(), s.Size, 1<<30)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(m.ApplyEntries(entries), m.ApplySeal(s)); err != nil {
+			r.Violatedf("%d entries of %s are attested, but re-execution refuses them: %w", to, region, err)
+			return nil
+		}
+
+		c, ok := r.auditor.Certificate(region, s.Size)
+		if !ok {
+			continue
+		}
+
+		r.checks.Add(1)
+		if !bytes.Equal(c.body, s.Body()) {
+			r.auditor.contradiction.Violatedf("a certificate of %s says %q, but re-execution gives %q",
+				region, c.body, s.Body())
+		}
+		if err := r.auditor.bundles.check(from, c.Note, s.Checkpoint()); err != nil {
+			return fmt.Errorf("make a bundle of %s: %w", region, err)
+		}
+	}
+
+	return nil
+}
+
+func (r *reexecution) close() (errs error) {
+	for _, m := range r.replicas {
+		errs = errors.Join(errs, m.Close())
+	}
+	return errs
+}
+
+// bundles checks that bundles verify with nothing but the federation document.
+type bundles struct{ Tally }
+
+// check verifies a bundle of the last entry that a certificate covers.
+func (b *bundles) check(v *fsm.View, note []byte, c *checkpoint.Checkpoint) error {
+	in, err := certificate.Include(v.Ledger(), c.Size-1, c.Size)
+	if err != nil {
+		return err
+	}
+	text, err := (&certificate.Bundle{Certificate: note, Entry: in}).Marshal()
+	if err != nil {
+		return err
+	}
+	b.verify(text, c.Origin, b.auditor.world.DocumentOf(note))
+	return nil
+}
+
+func (b *bundles) verify(data []byte, origin string, doc *federation.Document) {
+	b.checks.Add(1)
+	if err := certificate.VerifyBundle(data, doc).Err(); err != nil {
+		b.Violatedf("a bundle of %s does not verify: %w", origin, err)
+	}
+}
+
+// KeepUp executes the certified entries that a node can supply now, before they are pruned.
+func (a *Auditor) KeepUp() error {
+	return a.eachRegion(func(region string) error {
+		if replica := a.reexecution.replicas[region]; replica != nil && replica.Size() >= a.Certified(region) {
+			return nil
+		}
+		return a.reexecution.auditRegion(region, false)
+	})
+}

@@ -1,0 +1,21 @@
+package world
+
+import (
+	"testing"
+
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+func TestConfigIsChecked(t *testing.T) {
+	for _, c := range []Config{
+		{},
+		{Dir: "x", Regions: federation.RegionsMax + 1},
+		{Dir: "x", Regions: -1},
+		{Dir: "x", Voters: federation.VotersMax + 1},
+		{Dir: "x", ReadReplicas: ReadReplicasMax + 1},
+	} {
+		if _, err := New(c); err == nil {
+			t.Errorf("%+v was accepted", c)
+		}
+	}
+}

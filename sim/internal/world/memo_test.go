@@ -1,0 +1,690 @@
+package world
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/bizra/bizra/consensus/attest"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/gossip/patterns"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// forge changes bytes slightly, in a random way.
+func forge(r *rand.Rand, b []byte) []byte {
+	b = bytes.Clone(b)
+	switch at := r.IntN(len(b)); r.IntN(4) {
+	case 0:
+		b[at] ^= 1 << r.IntN(8)
+	case 1:
+		b = slices.Delete(b, at, at+1)
+	case 2:
+		b = slices.Insert(b, at, byte(r.IntN(256)))
+	default:
+		other := r.IntN(len(b))
+		b[at], b[other] = b[other], b[at]
+	}
+
+	return b
+}
+
+func seeded(t *testing.T) *rand.Rand {
+	t.Helper()
+	seed := check.Seed(t)
+	return rand.New(rand.NewPCG(seed, 0))
+}
+
+func parsed(t *testing.T, d *federation.Document) *federation.Document {
+	t.Helper()
+	p, err := federation.Parse(d.Canonical())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return p
+}
+
+// TestForgedStatementsAreNotMemoized changes a valid message slightly, and checks that the memo verifies the changed
+// message itself.
+func TestForgedStatementsAreNotMemoized(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	doc := parsed(t, fed.Document)
+	c := &checkpoint.Checkpoint{
+		Origin:         checkpoint.Origin(doc.Name, "a"),
+		Size:           7,
+		Document:       doc.Version,
+		DocumentDigest: doc.Digest(),
+	}
+	note, err := checkpoint.Sign(c, fed.LogKeys["a"])
+	if err != nil {
+		t.Fatal(err)
+	}
+	lines := map[string][]byte{}
+	for _, region := range []string{"b", "c", "d"} {
+		if lines[region], err = certificate.Cosign(c.Body(), region, fed.Cosign[region], 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+	made, err := certificate.Assemble(note, lines, doc)
+	if err != nil {
+		t.Fatal(err)
+	}
+	encode := func(kind attest.Kind, payload []byte) []byte {
+		return (&attest.Message{Kind: kind, Document: doc.Version, Payload: payload}).Encode()
+	}
+	contrary := *c
+	contrary.Root[0] ^= 1
+	contraryNote, err := checkpoint.Sign(&contrary, fed.LogKeys["a"])
+	if err != nil {
+		t.Fatal(err)
+	}
+	evidence, err := checkpoint.Contradiction(note, contraryNote).Marshal()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	later := parsed(t, fed.Document.Next())
+	dice, m := seeded(t), newMemo()
+	for kind, message := range map[string][]byte{
+		memoCheckpoint:  encode(attest.KindCheckpoint, note),
+		memoEvidence:    attest.EncodeEvidence(doc.Version, "a", evidence),
+		memoCosignature: attest.EncodeCosignature(doc.Version, "b", c.Body(), lines["b"]),
+		memoCertificate: encode(attest.KindCertificate, made),
+	} {
+		for range 2 {
+			if _, err := m.OpenStatement(message, doc); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		if got := m.counts[kind]; got != (memoCount{1, 1}) {
+			t.Fatalf("counts of %s = %+v, want one computed and one reused", kind, got)
+		}
+		if _, err := m.OpenStatement(message, later); err == nil {
+			t.Errorf("a %s under one document holds under another", kind)
+		}
+
+		refused := 0
+		for range 300 {
+			data := forge(dice, message)
+			_, err := m.OpenStatement(data, doc)
+			if _, want := attest.Open(data, doc); (err == nil) != (want == nil) {
+				t.Fatalf("%s %q: memoized %v, worked out %v", kind, data, err, want)
+			}
+			if err != nil {
+				refused++
+			}
+		}
+
+		if refused < 200 {
+			t.Errorf("%d of 300 forged ones of kind %s were refused", refused, kind)
+		}
+	}
+}
+
+// line is the ledger of a region: entries, and the seal after each one, if any.
+type line struct {
+	entries [][]byte
+	seals   map[int]*fsm.Seal
+}
+
+func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *line {
+	t.Helper()
+	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a"})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	index, now := uint64(0), int64(1_772_452_800_000)
+	apply := func(command []byte) fsm.Result {
+		index++
+		res, err := m.Apply([]fsm.Command{{Index: index, Term: 1, Data: command}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return res[0]
+	}
+
+	l := &line{seals: map[int]*fsm.Seal{}}
+	seal := func() {
+		if s := apply(fsm.EncodeSeal()).Seal; s != nil {
+			l.seals[int(s.Size)] = s
+			if body := s.Body(); body != nil { // certify seals, because later seals wait for it
+				apply(fsm.EncodeCertify(s.Number, append(body, '\n')))
+			}
+		}
+	}
+
+	apply(fsm.EncodeGenesis(now, fed.Document.Canonical()))
+	seal()
+	agent := fed.Agent(who, now)
+	for i := range proofs {
+		now += 100
+		agent.NowMillis = now
+		proof := agent.Sign("session.open", map[string]any{"region": "a", "session": fmt.Sprintf("s%d", i)}, "")
+		if r := apply(fsm.EncodeProofs(now, [][]byte{proof.Canonical()})).Receipts[0]; !r.Accepted() {
+			t.Fatalf("refused: %+v", r)
+		}
+		if i%5 == 2 {
+			seal()
+		}
+	}
+
+	v, err := m.View()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if l.entries, err = v.Ledger().Entries(0, m.Size(), 1<<30); err != nil {
+		t.Fatal(err)
+	}
+	if err := v.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := m.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
+
+// TestForgedEntriesAreNotMemoized does the same with ledger entries.
+func TestForgedEntriesAreNotMemoized(t *testing.T) {
+	entries := newLine(t, fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Lenient), "alice", 8).entries
+	dice, m := seeded(t), newMemo()
+	for range 2 {
+		if _, good, err := m.OpenEntries(entries, true); err != nil || good != len(entries) {
+			t.Fatalf("OpenEntries = %d good entries, %v; want %d", good, err, len(entries))
+		}
+	}
+
+	if got := m.counts[memoEntry]; got != (memoCount{int64(len(entries)), int64(len(entries))}) {
+		t.Fatalf("counts after opening twice = %+v, want %d of each", got, len(entries))
+	}
+
+	refused := 0
+	for range 500 {
+		batch, at := slices.Clone(entries), dice.IntN(len(entries))
+		batch[at] = forge(dice, batch[at])
+		verify := dice.IntN(2) == 0
+		if _, good, err := m.OpenEntries(batch, false); err == nil && good != len(batch) {
+			t.Fatal("not all are good and nothing is the matter")
+		}
+
+		list, good, err := m.OpenEntries(batch, verify)
+		wantList, wantGood, want := follow.ParseEntries(batch, verify)
+		if good != wantGood || len(list) != len(wantList) || fmt.Sprint(err) != fmt.Sprint(want) {
+			t.Fatalf("memoized: %d good of %d, %v; worked out: %d of %d, %v",
+				good, len(list), err, wantGood, len(wantList), want)
+		}
+		if err != nil {
+			refused++
+		}
+	}
+
+	if refused < 300 {
+		t.Errorf("%d of 500 batches were refused", refused)
+	}
+}
+
+// feed applies a line's entries and seals up to a size, in batches of random length.
+func (l *line) feed(dice *rand.Rand, c follow.Replica, to int) error {
+	for int(c.Size()) < to {
+		from := int(c.Size())
+		end := min(to, from+1+dice.IntN(4))
+		for k := from + 1; k < end; k++ {
+			if l.seals[k] != nil {
+				end = k
+			}
+		}
+
+		list, _, err := follow.ParseEntries(l.entries[from:end], true)
+		if err != nil {
+			return err
+		}
+		if err := c.ApplyParsed(list, l.entries[from:end]); err != nil {
+			return err
+		}
+		if s := l.seals[end]; s != nil {
+			if err := c.ApplySeal(s); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func openBoth(
+	t *testing.T, m *memo, fed *fsmtest.Federation, dirs ...string,
+) (shared []follow.MirrorReplica, plain follow.MirrorReplica) {
+	t.Helper()
+	cfg := fsm.Config{Region: "a", Own: fed.Document}
+	for _, dir := range dirs {
+		c, err := m.openMirror(&mount{disk: newDisk()}, dir, cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		shared = append(shared, c)
+	}
+
+	plain, err := follow.OpenMirror(store.NewMemory(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return shared, plain
+}
+
+// sameState checks that two replicas have the same state.
+func sameState(t *testing.T, one, other follow.MirrorReplica) {
+	t.Helper()
+	var roots, logs [2][32]byte
+	for i, r := range []follow.MirrorReplica{one, other} {
+		v, err := r.View()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		size, err := v.Ledger().Size()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		h, err := v.Ledger().Root(size)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		s, err := v.SealAt(v.Seals() - 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		logs[i], roots[i] = h, s.State
+		if err := r.Check(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if err := v.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	if roots[0] != roots[1] || logs[0] != logs[1] {
+		t.Fatalf("state %x and ledger %x, and %x and %x", roots[0], logs[0], roots[1], logs[1])
+	}
+}
+
+// TestARefusedBatchChangesNoMirror checks that a shared mirror, like a real one, applies all of a batch or nothing. The
+// follower relies on that when it looks for the bad entry, and would otherwise blame a good one.
+func TestARefusedBatchChangesNoMirror(t *testing.T) {
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
+	fed.Document = parsed(t, fed.Document)
+	history := newLine(t, fed, "alice", 5)
+
+	for good := range 3 {
+		m := newMemo()
+		shared, plain := openBoth(t, m, fed, "computes", "reuses")
+
+		// The batch skips the entry after its good ones.
+		batch := slices.Concat(history.entries[:good], history.entries[good+1:good+2])
+		list, _, err := follow.ParseEntries(batch, true)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for i, replica := range append(shared, plain) {
+			err := replica.ApplyParsed(list, batch)
+			if err == nil || replica.Size() != 0 {
+				t.Errorf("mirror %d, gap after %d entries: got size %d and %v, want 0 and an error",
+					i, good, replica.Size(), err)
+			}
+		}
+
+		if err := m.close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// TestMirrorsThatShareAreTheSame compares mirrors that share their computations with one that does not. They receive
+// different batches, and some are far behind.
+func TestMirrorsThatShareAreTheSame(t *testing.T) {
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
+	fed.Document = parsed(t, fed.Document)
+	l := newLine(t, fed, "alice", 40)
+	dice := seeded(t)
+	m := newMemo()
+	copies, plain := openBoth(t, m, fed, "one", "two", "three", "late")
+	for to := 3; to <= len(l.entries); to += 1 + dice.IntN(6) {
+		for _, c := range append(copies[:3:3], plain) {
+			if err := l.feed(dice, c, to); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, c := range copies[:3] {
+			sameState(t, c, plain)
+		}
+	}
+
+	for _, c := range append(copies, plain) {
+		if err := l.feed(dice, c, len(l.entries)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	sameState(t, copies[3], plain)
+	n := int64(len(l.entries))
+	if got := m.counts[memoReexecution]; got.Memoized < n || got.Real < n || got.Real+got.Memoized != 4*n {
+		t.Errorf("of %d entries in 4 mirrors: %+v", n, got)
+	}
+	if err := m.close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestMembersThatShareAreTheSame compares members that share a state with one that does not. They receive certificates
+// at different times. Refused input must change nothing.
+func TestMembersThatShareAreTheSame(t *testing.T) {
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
+	fed.Document = parsed(t, fed.Document)
+	l := newLine(t, fed, "alice", 40)
+	dice := seeded(t)
+	m := newMemo()
+	cfg := fsm.Config{Region: "a", Own: fed.Document}
+	alone, err := node.OpenMemberState(store.NewMemory(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	all := []node.MemberState{alone}
+	for range 3 {
+		s, err := m.openMemberState(&mount{disk: newDisk()}, "state", cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, s)
+	}
+
+	certified := 0
+	for _, at := range slices.Sorted(maps.Keys(l.seals)) {
+		note, err := checkpoint.Sign(l.seals[at].Checkpoint(), fed.LogKeys["a"]) // the caller of Certify has verified it
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		certified++
+		for i, s := range all {
+			if err := s.Certify(note); err != nil { // too early
+				t.Fatal(err)
+			}
+			to := min(len(l.entries), at+i) // each receives the certificate after a different entry
+			if err := errors.Join(l.feed(dice, s, at), l.feed(dice, s, to), s.Certify(note), s.Certify(note)); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		for _, s := range all {
+			if err := l.feed(dice, s, min(len(l.entries), at+len(all)-1)); err != nil {
+				t.Fatal(err)
+			}
+
+			v, err := s.View()
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			size, err := v.CertifiedSize()
+			if err := errors.Join(err, v.Close()); err != nil || size != int64(at) {
+				t.Fatalf("certified %d, want %d: %v", size, at, err)
+			}
+		}
+
+		first, ok := all[1].(*sharedState)
+		for _, s := range all[2:] {
+			if other, is := s.(*sharedState); !ok || !is || other.at != first.at {
+				t.Fatal("members that know the same do not share it")
+			}
+		}
+	}
+
+	want, err := alone.ProveCertified("s1")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, s := range all[1:] {
+		got, err := s.ProveCertified("s1")
+		if errors.Is(err, fsm.ErrNoSeal) {
+			continue // the shared machine was at another snapshot in the meantime, so this member is like a node that has just started
+		}
+		if err != nil || got.Seal.State != want.Seal.State {
+			t.Fatalf("another proof: %v", err)
+		}
+	}
+
+	if got := m.counts[memoCertified]; certified < 2 || got.Memoized == 0 || got.Real+got.Memoized != 3*int64(certified) {
+		t.Errorf("of %d certificates in 3 states: %+v", certified, got)
+	}
+	if err := m.close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestForgedHistoriesAreNotMemoized feeds forged entries and seals to a mirror. It must refuse everything that a mirror
+// without a memo refuses, whatever the other mirrors have executed. Its own entries must not reach the others.
+func TestForgedHistoriesAreNotMemoized(t *testing.T) {
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
+	fed.Document = parsed(t, fed.Document)
+	l, fork := newLine(t, fed, "alice", 20), newLine(t, fed, "bob", 20)
+	dice, m := seeded(t), newMemo()
+	copies, plain := openBoth(t, m, fed, "honest", "shown", "forked")
+	refused := 0
+	for to := 1; to <= len(l.entries); to++ {
+		honest, shown := copies[0], copies[1]
+		if err := l.feed(dice, honest, to); err != nil { // this mirror is the first to execute them
+			t.Fatal(err)
+		}
+
+		from := to - 1
+		for range 100 {
+			entry := forge(dice, l.entries[from])
+			list, good, err := follow.ParseEntries([][]byte{entry}, true)
+			if err != nil || good == 0 || bytes.Equal(entry, l.entries[from]) {
+				continue
+			}
+
+			tried, alone := openBoth(t, m, fed, "tried")
+			if err := errors.Join(l.feed(dice, tried[0], from), l.feed(dice, alone, from)); err != nil {
+				t.Fatal(err)
+			}
+
+			got, want := tried[0].ApplyParsed(list, [][]byte{entry}), alone.ApplyParsed(list, [][]byte{entry})
+			if (got == nil) != (want == nil) || errors.Is(got, fsm.ErrDiverged) != errors.Is(want, fsm.ErrDiverged) {
+				t.Fatalf("shared %v, alone %v: entry %s", got, want, entry)
+			}
+			if want != nil {
+				refused++
+			}
+		}
+
+		if from > 0 { // an entry from the wrong position
+			list, _, _ := follow.ParseEntries(l.entries[from-1:from], false)
+			if err := shown.ApplyParsed(list, l.entries[from-1:from]); err == nil {
+				t.Fatal("an entry was taken twice")
+			}
+		}
+
+		for _, c := range []follow.MirrorReplica{shown, plain} {
+			list, _, _ := follow.ParseEntries(l.entries[from:to], true)
+			if err := c.ApplyParsed(list, l.entries[from:to]); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		if s := l.seals[to]; s != nil {
+			for k := range 4 {
+				lie := *s
+				switch k {
+				case 0:
+					lie.State[3] ^= 1
+				case 1:
+					lie.Root[30] ^= 1
+				case 2:
+					lie.TimeMillis++
+				default:
+					lie.Document++
+				}
+
+				if shown.ApplySeal(&lie) == nil || plain.ApplySeal(&lie) == nil {
+					t.Fatalf("seal %+v was taken for %+v", lie, s)
+				}
+
+				refused++
+			}
+
+			for _, c := range []follow.MirrorReplica{shown, plain} {
+				if err := c.ApplySeal(s); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			sameState(t, shown, plain)
+		}
+	}
+
+	if refused < 40 {
+		t.Fatalf("only %d forged ones were tried", refused)
+	}
+
+	// The memo also executes another ledger of that region, with a different state.
+	if err := fork.feed(dice, copies[2], len(fork.entries)); err != nil {
+		t.Fatal(err)
+	}
+
+	alone, err := follow.OpenMirror(store.NewMemory(), fsm.Config{Region: "a", Own: fed.Document})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := fork.feed(dice, alone, len(fork.entries)); err != nil {
+		t.Fatal(err)
+	}
+
+	sameState(t, copies[2], alone)
+	sameState(t, copies[0], plain)
+	if err := m.close(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestForgedSignaturesAreNotMemoized does the same with signatures.
+func TestForgedSignaturesAreNotMemoized(t *testing.T) {
+	fed := fsmtest.New(4, 1)
+	doc := parsed(t, fed.Document)
+	node := fsmtest.Key("member")
+	message := []byte("bizra-heartbeat: here")
+	signature := fsmtest.Sign(node, message)
+	dice, m := seeded(t), newMemo()
+	refused := 0
+	for range 2 {
+		if !m.Verify(node.Public(), message, signature[:]) {
+			t.Fatal("a signature that holds was refused")
+		}
+	}
+
+	for range 2000 {
+		public := node.Public()
+		said := forge(dice, message)
+		by := forge(dice, signature[:])
+		switch dice.IntN(3) {
+		case 0:
+			said = message
+		case 1:
+			by = signature[:]
+		default:
+			public[dice.IntN(len(public))] ^= 1
+		}
+
+		if want := ed25519.Verify(public[:], said, by); m.Verify(public, said, by) != want {
+			t.Fatalf("a forged signature is judged otherwise than anew: %v", want)
+		} else if !want {
+			refused++
+		}
+	}
+
+	if refused < 1000 {
+		t.Errorf("%d of 2000 forgeries were any", refused)
+	}
+	if c := m.counts[memoSignature]; c.Real < 1 || c.Memoized < 1 {
+		t.Errorf("signatures: %+v", c)
+	}
+	if m.Directory(doc) != m.Directory(parsed(t, doc)) {
+		t.Error("equal documents have different directories")
+	}
+}
+
+func TestForgedPatternsAreNotMemoized(t *testing.T) {
+	agent := fsmtest.New(1, 1).Agent("alice", 1_772_452_800_000)
+	elevated := pattern.Pattern{Region: "a", Name: "genuine", Statement: "It is signed.", Observations: 1}
+	genuine := agent.Sign(action.PatternElevate, elevated.Data(), "").Canonical()
+
+	m := newMemo()
+	dice := seeded(t)
+	for range 300 {
+		if _, err := m.OpenPattern(genuine); err != nil {
+			t.Fatalf("open the genuine pattern: %v", err)
+		}
+
+		// The second call would find a forgery that the first one has stored.
+		forged := forge(dice, genuine)
+		_, want := patterns.Open(forged)
+		for range 2 {
+			if _, err := m.OpenPattern(forged); (err == nil) != (want == nil) {
+				t.Fatalf("opening %q gave the error %v, want %v", forged, err, want)
+			}
+		}
+	}
+	if got := m.counts[memoPattern]; got.Memoized < 299 {
+		t.Errorf("the genuine pattern was reused %d times, want 299", got.Memoized)
+	}
+}
+
+// TestTheAuditSkipsOnlyTheSameMemory gives the audit two mirrors of a ledger, and a forged one of the same size.
+func TestTheAuditSkipsOnlyTheSameMemory(t *testing.T) {
+	fed := fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Lenient)
+	fed.Document = parsed(t, fed.Document)
+	genuine := newLine(t, fed, "alice", 3)
+	forged := newLine(t, fed, "mallory", 3)
+	copies, _ := openBoth(t, newMemo(), fed, "first", "second", "forged")
+
+	audited := StateSet{}
+	var got []bool
+	for i, history := range []*line{genuine, genuine, forged} {
+		if err := history.feed(seeded(t), copies[i], len(history.entries)); err != nil {
+			t.Fatal(err)
+		}
+
+		view, err := copies[i].View()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		got = append(got, audited.Add(view))
+		if err := view.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want := []bool{true, false, true}; !slices.Equal(got, want) {
+		t.Errorf("the three mirrors were new to the audit: %v, want %v", got, want)
+	}
+}
