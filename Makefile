@@ -127,7 +127,7 @@ docs: ## Build the manual with its search, as bin/manual/index.html (needs Pytho
 # One package runs at a time, because some of them write parts of the same page.
 docs-generate: ## Update the generated references in docs: commands, configuration, rules, errors, metrics, HTTP
 	$(GO) test -vet off -p 1 -run 'Document$$|^TestDocument|^TestOpenAPI$$' \
-		./pci ./fsm ./p2p ./gossip ./node/api ./sim/scale ./cmd/bizra ./cmd/bizra-sim ./test/repo -rewrite
+		./pci ./fsm ./p2p ./gossip ./node/api ./sim/scale ./cmd/bizra ./cmd/bizra-sim/... ./test/repo -rewrite
 	$(GO) -C storage/lake test -vet off -run '^TestCLIDocument$$' ./cmd/bizra-lake -rewrite
 
 .PHONY: image

@@ -7,18 +7,12 @@
 package main
 
 import (
-	"context"
 	"os"
-	"os/signal"
-	"syscall"
+
+	"github.com/bizra/bizra/cmd/bizra-sim/internal/commands"
 )
 
-func main() { os.Exit(mainCode()) }
+// version is set by the linker.
+var version = "dev"
 
-// mainCode returns the exit code, so that deferred calls run before the process exits.
-func mainCode() int {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	context.AfterFunc(ctx, stop) // a second Ctrl-C ends the process at once
-	return run(ctx, os.Args[1:], os.Stdout, os.Stderr)
-}
+func main() { os.Exit(commands.Main(version)) }

@@ -1,4 +1,6 @@
-package main
+// Package commands is the command line of bizra-sim: the simulation itself, and the commands scale, benchmarks and
+// scenarios. It reads flags, starts child processes for repeated runs, and prints. Package sim does the work.
+package commands
 
 import (
 	"cmp"
@@ -7,7 +9,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
 	"strconv"
+	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -16,9 +21,6 @@ import (
 	"github.com/bizra/bizra/sim"
 	"github.com/bizra/bizra/sim/report"
 )
-
-// version is set by the linker.
-var version = "dev"
 
 // Exit codes.
 const (
@@ -32,9 +34,17 @@ func usagef(format string, args ...any) error { return usage.Errorf(format, args
 // errNotHeld means that the simulation was completed but an invariant was broken.
 var errNotHeld = errors.New("an invariant was broken; see the report")
 
+// Main runs the command line of this process until it is done or interrupted, and returns the exit code.
+func Main(version string) int {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second Ctrl-C ends the process at once
+	return run(ctx, version, os.Args[1:], os.Stdout, os.Stderr)
+}
+
 // run executes the command and returns the exit code.
-func run(ctx context.Context, args []string, out, errOut io.Writer) int {
-	root := newRootCommand()
+func run(ctx context.Context, version string, args []string, out, errOut io.Writer) int {
+	root := newRootCommand(version)
 	root.SetArgs(args)
 	root.SetOut(out)
 	root.SetErr(errOut)
@@ -54,7 +64,7 @@ func run(ctx context.Context, args []string, out, errOut io.Writer) int {
 	return exitFailure
 }
 
-func newRootCommand() *cobra.Command {
+func newRootCommand(version string) *cobra.Command {
 	opts := &settings{}
 	root := &cobra.Command{
 		Use:     "bizra-sim",

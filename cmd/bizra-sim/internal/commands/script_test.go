@@ -1,4 +1,4 @@
-package main
+package commands
 
 import (
 	"encoding/json"
@@ -20,7 +20,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testscript.Main(m, map[string]func(){"bizra-sim": func() { os.Exit(mainCode()) }})
+	testscript.Main(m, map[string]func(){"bizra-sim": func() { os.Exit(Main("dev")) }})
 }
 
 // TestScripts runs testdata/script: commands as a user types them, with their output. In addition to testscript's own
@@ -35,7 +35,7 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script", RequireUniqueNames: true, RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
-			runs, err := filepath.Abs(filepath.Join("..", "..", scale.File))
+			runs, err := filepath.Abs(filepath.Join("../../../..", scale.File))
 			env.Setenv("RUNS", runs)
 			return err
 		},
@@ -121,7 +121,7 @@ func TestCommands(t *testing.T) {
 		}
 	}
 
-	walk(newRootCommand())
+	walk(newRootCommand("dev"))
 }
 
 // TestFlags checks that errors about wrong flags say what is right.
@@ -157,7 +157,7 @@ func TestFlags(t *testing.T) {
 		{"benchmarks --only 7", "must be one of world, turns, minute, 100, 30000, growth"},
 	} {
 		var errOut strings.Builder
-		if code := run(t.Context(), strings.Fields(c.args), io.Discard, &errOut); code != exitUsage || !strings.Contains(errOut.String(), c.says) {
+		if code := run(t.Context(), "dev", strings.Fields(c.args), io.Discard, &errOut); code != exitUsage || !strings.Contains(errOut.String(), c.says) {
 			t.Errorf("%s: exit %d, %q, want %q", c.args, code, errOut.String(), c.says)
 		}
 	}
@@ -208,7 +208,7 @@ func TestTooLittleMemory(t *testing.T) {
 		"--memory 1 --regions 149 --voters 5": "Use fewer nodes and regions",
 	} {
 		var errOut strings.Builder
-		code := run(t.Context(), strings.Fields(args), io.Discard, &errOut)
+		code := run(t.Context(), "dev", strings.Fields(args), io.Discard, &errOut)
 		if code != exitFailure || !strings.Contains(errOut.String(), want) {
 			t.Errorf("%s ended with %d and %q, want %d and %q", args, code, errOut.String(), exitFailure, want)
 		}
