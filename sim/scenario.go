@@ -9,13 +9,13 @@ import (
 	"io"
 	"os"
 	"path"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/bizra/bizra/internal/strictyaml"
 	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
@@ -133,29 +133,23 @@ func ReadScenario(r io.Reader, name string) (*Scenario, error) {
 	return s, nil
 }
 
-func parseScenario(b []byte) (*Scenario, error) {
-	var s Scenario
-	var positions struct{ Faults []yaml.Node }
-	dec := yaml.NewDecoder(bytes.NewReader(b))
-	dec.KnownFields(true)
-	if err := cmp.Or(dec.Decode(&s), yaml.Unmarshal(b, &positions)); err != nil {
-		return nil, plain(err)
+func parseScenario(text []byte) (*Scenario, error) {
+	var s *Scenario
+	if err := strictyaml.Decode(text, &s, "docs/reference/scenarios.md"); err != nil {
+		return nil, err
 	}
-	if err := dec.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return nil, errors.New("the file must contain a single YAML document")
+	if s == nil {
+		return nil, errors.New("the file is empty")
 	}
 
+	var positions struct{ Faults []yaml.Node }
+	if err := yaml.Unmarshal(text, &positions); err != nil {
+		return nil, err
+	}
 	for i := range min(len(s.Faults), len(positions.Faults)) {
 		s.Faults[i].line = positions.Faults[i].Line
 	}
-	return &s, nil
-}
-
-// plain removes Go type names from a decoder's error.
-func plain(err error) error {
-	text := strings.TrimPrefix(err.Error(), "yaml: ")
-	text = regexp.MustCompile(` (in type|into) sim\.\w+`).ReplaceAllString(text, "")
-	return errors.New(strings.Join(strings.Fields(strings.TrimPrefix(text, "unmarshal errors:")), " "))
+	return s, nil
 }
 
 // Plan returns the plan of a run, in the large or the small size. A plan can be used once.

@@ -164,7 +164,7 @@ func TestScenarioFiles(t *testing.T) {
 			head + "faults:\n  - {kind: crash, at: 1s}\n  - {kind: crash, when: 1s}\n", "line 6: field when not found",
 		},
 		"a field twice": {head + "name: y\n", `line 4: mapping key "name" already defined at line 1`},
-		"no number":     {head + "seed: many\n", "line 4: cannot unmarshal !!str `many`"},
+		"no number":     {head + "seed: many\n", "line 4: the value is of the wrong kind"},
 		"no duration":   {head + "settle: soon\n", `line 4: "soon" is not a duration`},
 		"an unknown fault": {
 			head + "faults:\n  - {kind: crash}\n  - {kind: meteor}\n",
@@ -216,9 +216,9 @@ func TestScenarioFiles(t *testing.T) {
 		"an unknown invariant":    {head + "expect: {broken: everything}\n", `there is no invariant "everything"`},
 		"too many nodes in all":   {"small: {nodes: 100001}\n", "nodes is 100001"},
 		"too many regions in all": {"small: {regions: 150}\n", "Regions is 150"},
-		"two documents":           {head + "---\nname: y\n", "single YAML document"},
-		"no mapping":              {"- 1\n", "line 1: cannot unmarshal !!seq"},
-		"nothing":                 {"", "EOF"},
+		"two documents":           {head + "---\nname: y\n", "it has a second document"},
+		"no mapping":              {"- 1\n", "line 1: the value is of the wrong kind"},
+		"nothing":                 {"", "the file is empty"},
 		"too long":                {strings.Repeat("#", ScenarioBytesMax+1), "longer than 65536 bytes"},
 	} {
 		t.Run(name, func(t *testing.T) {
