@@ -21,7 +21,6 @@ import (
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
@@ -173,7 +172,7 @@ func TestALaptopSubmitsOverASlowLink(t *testing.T) {
 
 		region, err := client.New(client.Config{
 			URLs:       []string{"http://" + d.follower.ID.String()},
-			HTTPClient: &http.Client{Transport: connect.OverStreams(laptop)},
+			HTTPClient: &http.Client{Transport: p2p.NewHTTPTransport(laptop)},
 			RetriesMax: -1,
 		})
 		noError(t, err)

@@ -18,7 +18,6 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
-	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -111,7 +110,7 @@ func (g gatekeeper) caller(key *pci.PrivateKey) caller {
 	for _, n := range g.w.RunningIn("a") {
 		g.must(h.Connect(g.t.Context(), peer.AddrInfo{ID: n.ID, Addrs: n.Host.Addrs()}))
 	}
-	streams := connect.OverStreams(h)
+	streams := p2p.NewHTTPTransport(h)
 	streams.DisableKeepAlives = true
 	return caller{streams: streams}
 }

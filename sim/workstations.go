@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
-	"github.com/libp2p/go-libp2p/core/peer"
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/agent/outbox"
@@ -19,7 +17,6 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
@@ -145,31 +142,24 @@ func (f *fleet) laptop(ctx context.Context, agent *fsmtest.Sender, inOffice bool
 		h.SetAddress(ma.StringCast(officeAddress))
 	}
 
-	var named []peer.AddrInfo
+	profile := &connect.Profile{Key: agent.Key, Document: w.Fed.Document, Region: f.region}
 	for _, n := range w.Voters(f.region) {
-		named = append(named, peer.AddrInfo{ID: n.ID, Addrs: n.Host.Addrs()})
+		for _, address := range n.Host.Addrs() {
+			profile.Addresses = append(profile.Addresses, address.String()+"/p2p/"+n.ID.String())
+		}
 	}
 
-	voters := discover.NewFinder(h, w.Fed.Document, f.region, named, nil)
-	var finder sync.WaitGroup
-	defer finder.Wait()
-
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	finder.Go(func() { voters.Run(ctx, func([]byte) error { return nil }, w.Config.Logger) })
-	link := &http.Client{Transport: connect.NewLink(h, f.region, voters)}
-	connect := func(cfg client.Config) (*client.Client, error) {
-		cfg.URLs = []string{"http://" + f.region}
-		cfg.HTTPClient = link
-		return client.New(cfg)
-	}
-
-	l := &laptop{fleet: f, agent: agent, refresh: f.began, read: f.began}
-	if l.reader, err = connect(settings.RefreshConfig()); err != nil {
+	conn, err := profile.Connect(connect.Options{Host: h, Log: w.Config.Logger}) //nolint:contextcheck // Close ends it
+	if err != nil {
 		return err
 	}
-	if l.writer, err = connect(outbox.SubmitConfig(1)); err != nil {
+	defer conn.Close()
+
+	l := &laptop{fleet: f, agent: agent, refresh: f.began, read: f.began}
+	if l.reader, err = conn.Client(settings.RefreshConfig()); err != nil {
+		return err
+	}
+	if l.writer, err = conn.Client(outbox.SubmitConfig(1)); err != nil {
 		return err
 	}
 	if err := l.record(ctx, f.began, &f.storm); err != nil {

@@ -223,19 +223,22 @@ func ReceiverSetting(text []byte) string {
 	return fmt.Sprintf("%.200s (%s)", to.URL, homefile.ShortDigest(text))
 }
 
+// AnnotationOwnName is the annotation of the profile in [FileTeam] that has the workstation's name in its own region.
+const AnnotationOwnName = "own_name"
+
 // teamSetting identifies a team by its region, the invitation, and the document at the time of joining. The addresses
-// change without the user.
+// change without the user. data is the file of a connect.Profile.
 func teamSetting(data []byte) string {
 	var t struct {
-		Region     string
-		Invitation string
-		OwnName    string `json:"own_name"`
-		Document   json.RawMessage
+		Region      string
+		Invitation  string
+		Annotations map[string]string
+		Document    json.RawMessage
 	}
 	_ = json.Unmarshal(data, &t) // a damaged file is no team that the approver signed
 	var document bytes.Buffer
 	_ = json.Compact(&document, t.Document)
-	document.WriteString(t.Invitation + " " + t.OwnName)
+	document.WriteString(t.Invitation + " " + t.Annotations[AnnotationOwnName])
 	return fmt.Sprintf("region %.80s (%s)", t.Region, homefile.ShortDigest(document.Bytes()))
 }
 

@@ -22,7 +22,6 @@ import (
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook/agentcli"
-	"github.com/bizra/bizra/agent/invited"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/autostart"
@@ -50,8 +49,8 @@ type Governor struct {
 	fault  error     // why there is no home
 	failed time.Time // when the last attempt to join ended
 	home   *govern.Governor
-	owner  *os.File       // see [govern.Governor.OwnCalls]
-	agent  *invited.Agent // of a container
+	owner  *os.File    // see [govern.Governor.OwnCalls]
+	agent  *membership // of a container
 }
 
 // Options are the choices for [Open].
@@ -227,7 +226,7 @@ func (g *Governor) Warn(format string, args ...any) {
 // name returns the agent that signs for a program. It is never an agent CLI, whose record and quota are its own.
 func (g *Governor) name(claimed string) string {
 	if g.agent != nil {
-		return g.agent.ID
+		return g.agent.Name
 	}
 	sameID := func(cli *agentcli.CLI) bool { return g.home.AgentID(cli.Agent) == g.home.AgentID(claimed) }
 	if slices.ContainsFunc(agentcli.All(), sameID) {

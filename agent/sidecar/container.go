@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -15,7 +16,6 @@ import (
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
-	"github.com/bizra/bizra/agent/invited"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
@@ -107,21 +107,21 @@ func isPrivate(dir string) bool {
 }
 
 // join returns the container's agent and its governor. The caller must close the agent.
-func (c *container) join(ctx context.Context) (*invited.Agent, *govern.Governor, error) {
+func (c *container) join(ctx context.Context) (*membership, *govern.Governor, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 
-	agent, err := invited.Open(ctx, filepath.Join(c.dir, "agent-"+c.lineID), c.line)
+	agent, err := openMembership(ctx, filepath.Join(c.dir, "agent-"+c.lineID), c.line)
 	if err != nil {
 		return nil, nil, fmt.Errorf("join the region with %s: %w", connect.InvitationEnv, err)
 	}
 
 	home, err := govern.OpenAlone(ctx, c.dir, settings.Alone{
-		AgentID:  agent.ID,
+		AgentID:  agent.Name,
 		Key:      agent.Key,
 		CallKey:  agent.CallKey,
-		URL:      agent.URL(),
-		Client:   agent.HTTPClient(),
+		URL:      agent.url(),
+		Client:   &http.Client{Transport: agent.conn},
 		Region:   agent.Region,
 		Document: agent.Document,
 	})

@@ -10,7 +10,6 @@ import (
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
-	"github.com/bizra/bizra/agent/invited"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/protocol/action"
@@ -133,11 +132,11 @@ func TestProcessesOfAContainerShareOneLease(t *testing.T) {
 	for _, worker := range all {
 		must(t, worker.Close(t.Context()))
 	}
-	region.wantState("while one process runs", child.agent.ID, grant.Active)
+	region.wantState("while one process runs", child.agent.Name, grant.Active)
 
 	must(t, child.Close(t.Context()))
-	region.wantState("after the last process", child.agent.ID, grant.Lapsed)
-	region.awaitCalls(child.agent.ID, workers+1)
+	region.wantState("after the last process", child.agent.Name, grant.Lapsed)
+	region.awaitCalls(child.agent.Name, workers+1)
 
 	for _, path := range append(child.home.Glob("*"), child.home.Glob("*", "*")...) {
 		if text, _ := homefile.ReadBounded(path); bytes.Contains(text, []byte(line)) {
@@ -154,20 +153,27 @@ func TestAContainerRejoinsAndSendsItsOutbox(t *testing.T) {
 	must(t, first.Close(t.Context()))
 
 	region.callOffline(line)
-	region.wantState("while records wait", first.agent.ID, grant.Lapsed)
+	region.wantState("while records wait", first.agent.Name, grant.Lapsed)
 
 	must(t, openWith(t, line).Close(t.Context()))
-	region.awaitCalls(first.agent.ID, 2)
+	region.awaitCalls(first.agent.Name, 2)
 }
 
 func TestAContainerWaitsForAFreePlace(t *testing.T) {
 	region := startTeam(t)
 	line := region.invite("pods")
 
-	program, err := invited.Join(t.Context(), line)
+	inv, err := connect.ParseInvitation(line)
 	must(t, err)
+	profile, err := connect.Join(t.Context(), inv, connect.JoinOptions{})
+	must(t, err)
+	program, err := profile.Connect(connect.Options{})
+	must(t, err)
+	api, err := program.Client(client.Config{})
+	must(t, err)
+
 	open := operate.Action{Name: action.SessionOpen, Data: map[string]any{"session": "of-a-go-program"}}
-	_, err = open.Submit(t.Context(), program.Client, program.Sender())
+	_, err = open.Submit(t.Context(), api, profile.Sender())
 	must(t, err)
 
 	late := openWith(t, line)
@@ -175,7 +181,7 @@ func TestAContainerWaitsForAFreePlace(t *testing.T) {
 		t.Errorf("without a free place: %+v, want a denial that says so", got)
 	}
 
-	must(t, program.Close())
+	must(t, program.Leave())
 	run(t, late, "later")
 	must(t, late.Close(t.Context()))
 }
@@ -206,7 +212,7 @@ func TestARevokedContainerNeedsANewLine(t *testing.T) {
 	next := openWith(t, region.invite("next"))
 	run(t, next, "next")
 	must(t, next.Close(t.Context()))
-	region.awaitCalls(next.agent.ID, 2)
+	region.awaitCalls(next.agent.Name, 2)
 }
 
 func TestTheWithheldFormIsThatOfTheSDKs(t *testing.T) {

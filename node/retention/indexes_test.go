@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
@@ -221,7 +222,7 @@ func (v textVoter) joinLaptop() *connect.Enrollment {
 	v.must(err)
 
 	key := fsmtest.Key("laptop")
-	host, err := connect.NewHost(key, "test")
+	host, err := p2p.NewHost(p2p.Config{Key: key})
 	v.must(err)
 	defer host.Close()
 

@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 )
 
 // Files of a context while its region is being founded.
@@ -44,14 +45,14 @@ var (
 // Founder is the first operator of a region.
 type Founder struct {
 	Line       *connect.Invitation // that the server printed
-	Store      connect.Store
-	Begin      func(connect.Request) (*connect.Context, error) // [connect.Store.Begin], with the user's choices
-	Passphrase func() ([]byte, error)                          // of an existing operator key
+	Store      login.Store
+	Begin      func(login.Request) (*login.Context, error) // [login.Store.Begin], with the user's choices
+	Passphrase func() ([]byte, error)                      // of an existing operator key
 	NewHost    func(p2p.Config) (host.Host, error)
 	// Waiting is called once the federation has recorded the region's request. resume is a file with the line.
 	Waiting func(fingerprint, resume string)
 	// Keep is for a store that may not last. It must save the new keys, before the server gets them. It may be nil.
-	Keep func(*connect.Context) error
+	Keep func(*login.Context) error
 
 	server    peer.AddrInfo
 	serverKey federation.Key
@@ -64,7 +65,7 @@ type sent struct {
 }
 
 // RecoveryKeyFile returns where [Founder.Login] writes the region's recovery key.
-func RecoveryKeyFile(c *connect.Context) string {
+func RecoveryKeyFile(c *login.Context) string {
 	return c.Path(c.Federation + "-" + c.Region + "-recovery.key")
 }
 
@@ -72,7 +73,7 @@ func RecoveryKeyFile(c *connect.Context) string {
 // region that joins a federation, that lasts until the others have adopted it. It returns the finished context.
 //
 // After [ErrKnown] and [ErrRefused], no new key is left. After other errors, another call continues with the same keys.
-func (f *Founder) Login(ctx context.Context) (*connect.Context, error) {
+func (f *Founder) Login(ctx context.Context) (*login.Context, error) {
 	servers, err := p2p.ParseAddresses("", f.Line.Addresses)
 	if err != nil || len(servers) != 1 {
 		return nil, connect.ErrInvalidInvitation
@@ -88,7 +89,7 @@ func (f *Founder) Login(ctx context.Context) (*connect.Context, error) {
 	}
 
 	// A finished login never sends its keys again: the server may be an image from before the founding.
-	if own != nil && !own.Pending {
+	if own != nil && !own.Pending() {
 		return own, f.Store.Use(own.Name)
 	}
 
@@ -123,7 +124,7 @@ func exists(path string) bool {
 func (f *Founder) origin() string { return "founding " + f.server.ID.String() }
 
 // begun returns the context that an earlier login to this server has begun, or nil.
-func (f *Founder) begun() (own *connect.Context, err error) {
+func (f *Founder) begun() (own *login.Context, err error) {
 	contexts, err := f.Store.List()
 	if err != nil {
 		return nil, err // a damaged context may be one of this region
@@ -134,7 +135,7 @@ func (f *Founder) begun() (own *connect.Context, err error) {
 		case c.Federation != f.Line.Federation || c.Region != f.Line.Region:
 		case c.BeganWith(f.origin()):
 			return c, nil
-		case c.Pending:
+		case c.Pending():
 			err = cmp.Or(err, fmt.Errorf("%w, which you began with another server and did not finish: "+
 				"finish it with its line, or give it up with `bizra login --remove %s`", ErrKnown, c.Name))
 		default:
@@ -150,7 +151,7 @@ func (f *Founder) begun() (own *connect.Context, err error) {
 }
 
 // prepare checks the line, and only then makes the keys and stores what it will send. own may be nil.
-func (f *Founder) prepare(ctx context.Context, own *connect.Context) (*connect.Context, error) {
+func (f *Founder) prepare(ctx context.Context, own *login.Context) (*login.Context, error) {
 	invited, err := f.checkLine(ctx)
 	if err != nil {
 		return nil, err
@@ -164,7 +165,7 @@ func (f *Founder) prepare(ctx context.Context, own *connect.Context) (*connect.C
 	}
 
 	if own == nil {
-		own, err = f.Begin(connect.Request{
+		own, err = f.Begin(login.Request{
 			Federation: f.Line.Federation,
 			Region:     f.Line.Region,
 			Role:       string(grant.Operator),
@@ -220,7 +221,7 @@ func (f *Founder) checkNewFederation() error {
 }
 
 // newRequest makes the recovery key, and lets all three keys agree to this server.
-func (f *Founder) newRequest(own *connect.Context, invited federation.Key) (*request, error) {
+func (f *Founder) newRequest(own *login.Context, invited federation.Key) (*request, error) {
 	law, err := constitution.Default()
 	if err != nil {
 		return nil, err
@@ -275,7 +276,7 @@ func (f *Founder) ask(ctx context.Context, h host.Host, req request) (response, 
 }
 
 // complete sends the stored request, and finishes the context with the region's document.
-func (f *Founder) complete(ctx context.Context, own *connect.Context) error {
+func (f *Founder) complete(ctx context.Context, own *login.Context) error {
 	var stored sent
 	text, err := os.ReadFile(own.Path(fileSent))
 	if err == nil {
@@ -297,14 +298,21 @@ func (f *Founder) complete(ctx context.Context, own *connect.Context) error {
 	}
 
 	holder := outcome.OperatorID(stored.Request.Consents[grant.OperatorKey].Key)
-	if err := own.Finish(connect.Admission{Holder: holder, Document: doc, Addresses: f.Line.Addresses}); err != nil {
+	profile := &connect.Profile{
+		Document:  doc,
+		Region:    own.Region,
+		Name:      holder,
+		Role:      grant.Operator,
+		Addresses: f.Line.Addresses,
+	}
+	if err := own.Finish(profile); err != nil {
 		return err
 	}
 	return errors.Join(durable.RemoveIfExists(own.Path(fileSent)), durable.RemoveIfExists(own.Path(fileLine)))
 }
 
 // awaitDocument repeats the request until the server runs a region.
-func (f *Founder) awaitDocument(ctx context.Context, own *connect.Context, req request) (*federation.Document, error) {
+func (f *Founder) awaitDocument(ctx context.Context, own *login.Context, req request) (*federation.Document, error) {
 	key, err := own.LoginKey()
 	if err != nil {
 		return nil, err
@@ -371,7 +379,7 @@ func (f *Founder) checkDocument(doc *federation.Document, stored *sent) error {
 }
 
 // AwaitReady waits up to a minute until a new region serves its first operator. version is that of the program.
-func AwaitReady(ctx context.Context, own *connect.Context, version string) error {
+func AwaitReady(ctx context.Context, own *login.Context, version string) error {
 	const readyPoll = 200 * time.Millisecond
 
 	connection, err := own.Connect(version)

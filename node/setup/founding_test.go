@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -202,7 +203,7 @@ func TestFalseServerGetsNoSecret(t *testing.T) {
 
 	address := fmt.Sprintf("%s/p2p/%v", impostor.Addrs()[0], p2p.PeerID(newTestKey().Public()))
 	founder := Founder{Line: &connect.Invitation{Addresses: []string{address}}, NewHost: p2p.NewHost}
-	founder.Store = connect.Store(t.TempDir())
+	founder.Store = login.Store(t.TempDir())
 	if _, err := founder.Login(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot reach the server") {
 		t.Errorf("a login at a false server: %v, want that it cannot reach the true one", err)
 	}

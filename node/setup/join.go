@@ -194,15 +194,14 @@ func (a *applicant) useLine(ctx context.Context) error {
 	a.keepKey = true
 	if !admission.Accepted {
 		a.Waiting(connect.Fingerprint(a.home.NodeKey.Public()))
-		admission.AccessStatus, err = connect.AwaitAccepted(ctx, a.host, admission.Finder)
-		if err != nil {
+		if err := admission.AwaitAccepted(ctx); err != nil {
 			// A key that was turned down never counts again, so the next invitation needs a new one.
 			a.keepKey = !errors.Is(err, connect.ErrRefused)
 			return err
 		}
 	}
 
-	who := newIdentity(admission.AccessStatus, admission.Region)
+	who := newIdentity(admission.AccessStatus, a.Line.Region)
 	who.Invitation = a.invitation()
 	a.Log.Info("joined "+a.Line.Federation+"/"+a.Line.Region, "name", who.Name, "data_dir", a.home.Dir)
 
@@ -261,9 +260,10 @@ func (a *applicant) askOpenly(ctx context.Context) error {
 	}
 
 	for deadline := time.Now().Add(joinTimeout); ; {
-		answer, err := connect.Apply(ctx, a.host, joined.From, p2p.AccessRequest{Open: true})
-		if errors.Is(err, connect.ErrRefused) {
-			return fmt.Errorf("join region %s of %s: %w", joined.Region, joined.Document.Name, err)
+		answer, err := p2p.RequestAccess(ctx, a.host, joined.From, p2p.AccessRequest{Open: true})
+		if err == nil && answer.Refusal != "" {
+			refusal := &connect.RefusedError{Reason: answer.Status.Reason, Message: answer.Refusal}
+			return fmt.Errorf("join region %s of %s: %w", joined.Region, joined.Document.Name, refusal)
 		}
 
 		a.keepKey = true

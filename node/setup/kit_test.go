@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -23,12 +22,12 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sim/memnet"
 )
@@ -166,13 +165,13 @@ func (m *machine) line() *connect.Invitation {
 // admin is the machine of an operator. Its operator key has no passphrase, because that takes long to check.
 type admin struct {
 	w            *world
-	store        connect.Store
+	store        login.Store
 	keyFile      string
 	fingerprints chan string
 }
 
 func (w *world) admin() *admin {
-	a := &admin{w, connect.Store(w.t.TempDir()), filepath.Join(w.t.TempDir(), "key"), make(chan string, 16)}
+	a := &admin{w, login.Store(w.t.TempDir()), filepath.Join(w.t.TempDir(), "key"), make(chan string, 16)}
 	w.must(newTestKey().Save(a.keyFile))
 	return a
 }
@@ -183,7 +182,7 @@ func (a *admin) begin(line *connect.Invitation) job {
 		Store:   a.store,
 		NewHost: a.w.NewHost,
 		Waiting: func(fingerprint, _ string) { a.fingerprints <- fingerprint },
-		Begin: func(req connect.Request) (*connect.Context, error) {
+		Begin: func(req login.Request) (*login.Context, error) {
 			req.OperatorKey = a.keyFile
 			return a.store.Begin(req)
 		},
@@ -206,7 +205,7 @@ func (a *admin) checkEmpty() {
 	}
 }
 
-func (a *admin) current() (*connect.Context, *federation.Document) {
+func (a *admin) current() (*login.Context, *federation.Document) {
 	a.w.t.Helper()
 	own, err := a.store.Open(a.store.Current())
 	a.w.must(err)
@@ -218,20 +217,21 @@ func (a *admin) current() (*connect.Context, *federation.Document) {
 // operator connects with the login key, and waits until the region answers.
 func (a *admin) operator() *operate.Operator {
 	a.w.t.Helper()
-	own, doc := a.current()
-	loginKey, err1 := own.LoginKey()
+	own, _ := a.current()
+	profile, err1 := own.Profile()
 	key, err2 := own.OperatorKey(nil)
-	named, err3 := p2p.ParseAddresses("", own.Addresses)
-	a.w.must(cmp.Or(err1, err2, err3))
+	a.w.must(cmp.Or(err1, err2))
 
-	h := a.w.host(loginKey)
-	link := connect.NewLink(h, own.Region, discover.NewFinder(h, doc, own.Region, named, nil))
-	c, err := client.New(client.Config{URLs: []string{"http://region"}, HTTPClient: &http.Client{Transport: link}})
+	conn, err := profile.Connect(connect.Options{Host: a.w.host(profile.Key)})
+	a.w.must(err)
+	a.w.t.Cleanup(func() { a.w.must(conn.Close()) })
+
+	c, err := conn.Client(client.Config{})
 	a.w.must(err)
 	a.w.t.Cleanup(c.Close)
 
 	<-time.After(5 * time.Second)
-	_, err = c.Grant(a.w.t.Context(), own.Holder)
+	_, err = c.Grant(a.w.t.Context(), own.Holder())
 	a.w.must(err)
 	return &operate.Operator{Client: c, Key: key}
 }
@@ -241,14 +241,17 @@ func (w *world) federation(uses int64) (*operate.Operator, *connect.Invitation) 
 	first := w.admin()
 	w.must(first.login(w.machine("acme/eu", nil).start().line()))
 	own, doc := first.current()
+	profile, err := own.Profile()
+	w.must(err)
+
 	line := &connect.Invitation{
 		Role: grant.Region, Federation: "acme", Region: "eu", Secret: newSeed(),
-		Addresses: own.Addresses, Document: doc.Digest(),
+		Addresses: profile.Addresses, Document: doc.Digest(),
 	}
 
 	operator := first.operator()
 	invite := grant.Invite{Role: grant.Region, Key: line.Key().Public(), Max: uses, ValidMillis: 60_000}
-	_, err := operator.Invite(w.t.Context(), invite)
+	_, err = operator.Invite(w.t.Context(), invite)
 	w.must(err)
 	return operator, line
 }

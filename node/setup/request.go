@@ -33,7 +33,7 @@ func (s *server) checkInvitation(ctx context.Context) error {
 		return nil
 	}
 
-	if _, err := connect.Meet(ctx, s.host, s.Invitation); err != nil {
+	if _, err := s.Invitation.FetchDocument(ctx, connect.Options{Host: s.host}); err != nil {
 		return errors.Join(err, s.forget(), s.home.Discard())
 	}
 	return nil
@@ -119,8 +119,7 @@ func (s *server) ask(ctx context.Context, first *claim) error {
 	}
 
 	s.Notify(Notice{Name: s.Name, Fingerprint: Fingerprint(s.region(first))})
-	_, err = connect.AwaitAccepted(ctx, s.host, admission.Finder)
-	return err
+	return admission.AwaitAccepted(ctx)
 }
 
 // giveUp tells the login that the federation refuses, and returns the error for the server.

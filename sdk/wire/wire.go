@@ -76,6 +76,13 @@ type (
 // ErrNotFound indicates something that the region does not know.
 var ErrNotFound = errors.New("not found")
 
+// ErrAccessEnded indicates that the region refuses the key of a connection: its access was revoked, has expired or has
+// lapsed, or the region does not know the key. A [Problem] of the type [TypeAccessEnded] matches it.
+var ErrAccessEnded = errors.New("access has ended")
+
+// TypeAccessEnded is the type of the [Problem] with which a client's own connection reports [ErrAccessEnded].
+const TypeAccessEnded = "urn:bizra:problem:access-ended"
+
 // ErrPruned indicates something that was recorded, and that the node has deleted since. The region's archive may have
 // it. It does not match [ErrNotFound].
 var ErrPruned = store.ErrPruned
@@ -107,8 +114,12 @@ func (p *Problem) Error() string {
 	return text
 }
 
-// Is reports a match with [ErrNotFound] for status 404, and with [ErrPruned] for 410.
+// Is reports a match with [ErrNotFound] for status 404, with [ErrPruned] for 410, and with [ErrAccessEnded] for
+// [TypeAccessEnded].
 func (p *Problem) Is(target error) bool {
+	if p.Type == TypeAccessEnded {
+		return target == ErrAccessEnded
+	}
 	if p.Status == http.StatusGone {
 		return target == ErrPruned
 	}

@@ -195,7 +195,10 @@ func TestOfflineLaptopKeepsItsConstitution(t *testing.T) {
 	r := Bootstrap(t, Options{Voters: 1, Federation: []string{"--open-registration"}})
 	u := newUser(t)
 	u.up()
-	u.must("up", "--team", r.Voters[0].Ready.Address)
+	if _, said, code := u.run("up", "--team", r.Voters[0].Ready.Address); code != 2 {
+		t.Fatalf("bizra up --team with only an address: exit %d, want 2 even with open registration: %s", code, said)
+	}
+	u.must("up", "--team", laptopLine(r, r.Voters[0], "ada"))
 	u.call("c1", "go test ./...")
 	u.awaitRecorded(r.Voters[0].Client(), 1) // the hooks have the region's constitution now
 	r.Voters[0].Kill()

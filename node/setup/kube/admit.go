@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -35,7 +36,7 @@ type admitter struct {
 }
 
 // admitAll does all that follows the founding, and marks the setup as finished.
-func (s *Setup) admitAll(ctx context.Context, own *connect.Context) error {
+func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 	key, keyErr := pci.LoadKey(own.Path(keyOperator))
 	keyFile, fileErr := os.ReadFile(own.Path(keyOperator))
 	if err := errors.Join(keyErr, fileErr); err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 )
 
 // contextName names the setup's login, and so its folder.
@@ -45,11 +46,11 @@ func (s *Setup) attempt(ctx context.Context) error {
 	}
 
 	own, err := s.loadLogin(ctx)
-	if err != nil && !errors.Is(err, connect.ErrNotFound) {
+	if err != nil && !errors.Is(err, login.ErrNotFound) {
 		return err
 	}
 
-	if own == nil || own.Pending {
+	if own == nil || own.Pending() {
 		if region[keyDocument] != nil {
 			return fmt.Errorf("%w: the region exists, but the Secret %s-%s lacks its login: put that Secret back",
 				errFinal, s.Release, secretOperator)
@@ -65,8 +66,8 @@ func (s *Setup) attempt(ctx context.Context) error {
 	return s.admitAll(ctx, own)
 }
 
-// loadLogin replaces the local context with the stored one. It returns [connect.ErrNotFound] if there is none.
-func (s *Setup) loadLogin(ctx context.Context) (*connect.Context, error) {
+// loadLogin replaces the local context with the stored one. It returns [login.ErrNotFound] if there is none.
+func (s *Setup) loadLogin(ctx context.Context) (*login.Context, error) {
 	files, err := s.Secrets.Get(ctx, secretOperator)
 	if err != nil {
 		return nil, err
@@ -77,7 +78,7 @@ func (s *Setup) loadLogin(ctx context.Context) (*connect.Context, error) {
 		return nil, err
 	}
 	if len(files) == 0 {
-		return nil, connect.ErrNotFound
+		return nil, login.ErrNotFound
 	}
 
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -88,11 +89,11 @@ func (s *Setup) loadLogin(ctx context.Context) (*connect.Context, error) {
 			return nil, err
 		}
 	}
-	return connect.Store(s.Dir).Open(contextName)
+	return login.Store(s.Dir).Open(contextName)
 }
 
 // storeLogin gives the files of a context to a method of [Secrets].
-func storeLogin(ctx context.Context, own *connect.Context, write func(context.Context, string, Data) error) error {
+func storeLogin(ctx context.Context, own *login.Context, write func(context.Context, string, Data) error) error {
 	entries, err := os.ReadDir(own.Path("."))
 	if err != nil {
 		return err
@@ -108,7 +109,7 @@ func storeLogin(ctx context.Context, own *connect.Context, write func(context.Co
 }
 
 // found lets the first pod wait for a login, and logs in there.
-func (s *Setup) found(ctx context.Context) (*connect.Context, error) {
+func (s *Setup) found(ctx context.Context) (*login.Context, error) {
 	line, err := s.firstLine(ctx)
 	if err != nil {
 		return nil, err
@@ -116,11 +117,11 @@ func (s *Setup) found(ctx context.Context) (*connect.Context, error) {
 
 	founder := &setup.Founder{
 		Line:    line,
-		Store:   connect.Store(s.Dir),
+		Store:   login.Store(s.Dir),
 		Begin:   s.beginLogin,
 		NewHost: p2p.NewHost,
 		// Of two Jobs that run at once, only one can add its keys. The other continues with these.
-		Keep: func(own *connect.Context) error { return storeLogin(ctx, own, s.Secrets.Add) },
+		Keep: func(own *login.Context) error { return storeLogin(ctx, own, s.Secrets.Add) },
 		Waiting: func(fingerprint, _ string) {
 			s.Log.Info("waiting to be accepted by the federation", "fingerprint", fingerprint)
 		},
@@ -153,7 +154,7 @@ func (s *Setup) firstLine(ctx context.Context) (*connect.Invitation, error) {
 }
 
 // beginLogin makes a context whose operator key has no passphrase, since that would lie in the same Secret.
-func (s *Setup) beginLogin(req connect.Request) (*connect.Context, error) {
+func (s *Setup) beginLogin(req login.Request) (*login.Context, error) {
 	key, err := pci.GenerateKey()
 	if err != nil {
 		return nil, err
@@ -161,7 +162,7 @@ func (s *Setup) beginLogin(req connect.Request) (*connect.Context, error) {
 
 	req.Name = contextName
 	req.OperatorKey = filepath.Join(s.Dir, contextName, keyOperator)
-	own, err := connect.Store(s.Dir).Begin(req)
+	own, err := login.Store(s.Dir).Begin(req)
 	if err != nil {
 		return nil, err
 	}
@@ -169,7 +170,7 @@ func (s *Setup) beginLogin(req connect.Request) (*connect.Context, error) {
 }
 
 // endFounding records that the region exists, and takes back the first pod's permission.
-func (s *Setup) endFounding(ctx context.Context, own *connect.Context) error {
+func (s *Setup) endFounding(ctx context.Context, own *login.Context) error {
 	document, err := own.Document()
 	if err != nil {
 		return err

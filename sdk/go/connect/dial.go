@@ -33,17 +33,17 @@ func Dial(
 		return nil, usage.Mark(err)
 	}
 
-	h, err := NewHost(key, version)
+	h, closeHost, err := Options{Version: version}.openHost(key)
 	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
-			_ = h.Close() // the first error says more
+			_ = closeHost() // the first error says more
 		}
 	}()
 
-	cfg.HTTPClient = &http.Client{Transport: OverStreams(h)}
+	cfg.HTTPClient = &http.Client{Transport: p2p.NewHTTPTransport(h)}
 	cfg.URLs = nil
 	for _, to := range nodes {
 		h.Peerstore().AddAddrs(to.ID, to.Addrs, peerstore.PermanentAddrTTL)

@@ -1,8 +1,3 @@
-// Package connect writes and reads the one line that a newcomer pastes to join a region, in any role.
-//
-// A line has a secret key, addresses of voters, and digests with which the newcomer recognizes the region. A checksum
-// catches a line that was cut or mistyped, and no error repeats a line. The role in a line only chooses the command:
-// the ledger decides what the newcomer gets. The package opens no connection; package enroll redeems a line.
 package connect
 
 import (
@@ -72,6 +67,9 @@ type encoded struct {
 	Addresses                 [][]byte
 	Founding                  bool
 }
+
+// ID identifies the invitation, and is no secret.
+func (inv *Invitation) ID() string { return fmt.Sprintf("%.8x", inv.Key().Public()) }
 
 // Key returns the invitation's secret key.
 func (inv *Invitation) Key() *pci.PrivateKey { return pci.NewKeyFromSeed(inv.Secret) }

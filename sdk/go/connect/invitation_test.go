@@ -2,6 +2,7 @@ package connect
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -9,6 +10,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 )
@@ -103,5 +107,24 @@ func TestMaskHidesALine(t *testing.T) {
 	const want = `no command "bz1…"`
 	if got := MaskInvitations(`no command "` + example().String() + `"`); got != want {
 		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestInvitationsAreMasked(t *testing.T) {
+	for i := range 5000 {
+		key := fsmtest.Key(fmt.Sprint("line ", i))
+		line := &Invitation{
+			Role:       grant.Operator,
+			Federation: strings.Repeat("a", 1+i%63),
+			Region:     []string{"eu", "example", "test"}[i%3],
+			Secret:     key.Seed(),
+			Addresses:  []string{"/ip4/10.0.0.1/tcp/4420/p2p/" + p2p.PeerID(key.Public()).String()},
+			Bootstrap:  true,
+		}
+
+		const shownMax = 40
+		if got := secret.Mask("bizra login " + line.String()); len(got) > shownMax {
+			t.Fatalf("line %d is shown as %q, want it masked", i, got)
+		}
 	}
 }

@@ -1,12 +1,228 @@
 package connect
 
 import (
+	"context"
+	"errors"
 	"log/slog"
+	"sync/atomic"
+	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
 )
 
-// Lease returns the lease of the connection's key. Without a line, it cannot join again after a lapse.
-func (c *Connection) Lease(key pci.Signer, line *Invitation) *Lease {
-	return &Lease{Host: c.host, Key: key, Voters: c.voters, Invitation: line, Log: slog.New(slog.DiscardHandler)}
+const (
+	renewInterval  = grant.LeaseMillis * time.Millisecond / 4
+	checkInterval  = 30 * time.Second // between two looks at the wall clock, to see whether a renewal is due
+	renewTimeout   = 5 * time.Second  // for the renewal before a request
+	releaseTimeout = 3 * time.Second  // a program that stops must not wait long for a region that is down
+	quietFailures  = 2                // that are not logged: at its start, a node has no connection yet
+)
+
+// VoterSelector chooses the voter for each request of a [Lease]. A discover.Finder is one.
+type VoterSelector interface {
+	Voter(ctx context.Context) (peer.ID, error)
+	Use(voter peer.ID, active bool) (done func())
+	Failed(voter peer.ID)
+}
+
+// Lease keeps the place that a reusable invitation has given to a node. A [Conn] keeps its own.
+type Lease struct {
+	Host       host.Host
+	Key        pci.Signer // the host's
+	Voters     VoterSelector
+	Invitation *Invitation // to join again after a lapse; may be nil
+	Log        *slog.Logger
+}
+
+// Hold renews the lease until the context ends, and then releases it. It returns early if the key has no lease or was
+// revoked. The host must stay open until it returns.
+func (l *Lease) Hold(ctx context.Context) {
+	if held := newRenewer(l.renew, l.Log).run(ctx); !held {
+		return
+	}
+
+	if err := l.release(context.WithoutCancel(ctx)); err != nil {
+		l.Log.Warn("cannot release the lease, so its place stays taken for up to an hour", "error", err)
+	}
+}
+
+// renew extends the lease, or joins again if it has lapsed. For a key without a lease, it only returns the status. If
+// the region refuses, the error is a [*RefusedError].
+func (l *Lease) renew(ctx context.Context) (p2p.AccessStatus, error) {
+	return l.change(ctx, func(doc *federation.Document, now p2p.AccessResponse) ([]byte, error) {
+		if now.Status.State == grant.Lapsed && l.Invitation != nil {
+			return l.Invitation.joinProof(doc, grant.Invitee{Key: l.Key})
+		}
+
+		draft, err := grant.RenewDraft(doc, now.Region, l.Key.Public())
+		if err != nil {
+			return nil, err
+		}
+		return sign(draft, l.Key)
+	})
+}
+
+// release frees the place for another holder. It gives up after a few seconds.
+func (l *Lease) release(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	defer cancel()
+
+	_, err := l.change(ctx, func(doc *federation.Document, now p2p.AccessResponse) ([]byte, error) {
+		draft, err := grant.ReleaseDraft(doc, now.Region, l.Key.Public())
+		if err != nil {
+			return nil, err
+		}
+		return sign(draft, l.Key)
+	})
+	return err
+}
+
+// change sends a voter the proof that prove signs. The voter gives the document for it, because a holder whose lease
+// has lapsed could not follow the changes.
+func (l *Lease) change(
+	ctx context.Context, prove func(*federation.Document, p2p.AccessResponse) ([]byte, error),
+) (_ p2p.AccessStatus, err error) {
+	voter, err := l.Voters.Voter(ctx)
+	if err != nil {
+		return p2p.AccessStatus{}, err
+	}
+	defer l.Voters.Use(voter, false)()
+	defer func() {
+		if err != nil && !errors.Is(err, ErrRefused) {
+			l.Voters.Failed(voter)
+		}
+	}()
+
+	before, err := requestAccess(ctx, l.Host, voter, p2p.AccessRequest{Document: true})
+
+	// The ledger forgets a lapsed holder when another one joins.
+	if before.Status.Reason == grant.ReasonUnknown {
+		before.Status = p2p.AccessStatus{State: grant.Lapsed, Reason: grant.ReasonLapsed, Leased: true}
+		err = nil
+	}
+	if err != nil || !before.Status.Leased {
+		return before.Status, err
+	}
+
+	doc, err := federation.Parse(before.Document)
+	if err != nil {
+		return before.Status, err
+	}
+	proof, err := prove(doc, before)
+	if err != nil {
+		return before.Status, err
+	}
+
+	after, err := requestAccess(ctx, l.Host, voter, p2p.AccessRequest{Proof: proof})
+	if err != nil {
+		return before.Status, err
+	}
+	return after.Status, nil
+}
+
+// renewer decides when a lease is renewed. Its methods are safe for concurrent use.
+type renewer struct {
+	renew func(context.Context) (p2p.AccessStatus, error)
+	log   *slog.Logger
+
+	turn   chan struct{}    // held during a renewal
+	status p2p.AccessStatus // from the last successful one; under turn
+
+	// In Unix milliseconds, because only the wall clock runs while a machine is suspended or a container is frozen.
+	renewed atomic.Int64
+	failed  atomic.Int64 // when tryRenew last got no decision
+}
+
+func newRenewer(renew func(context.Context) (p2p.AccessStatus, error), log *slog.Logger) *renewer {
+	return &renewer{renew: renew, log: log, turn: make(chan struct{}, 1)}
+}
+
+func isWithin(period time.Duration, unixMillis int64) bool {
+	return time.Since(time.UnixMilli(unixMillis)).Abs() < period
+}
+
+// run renews the lease until the context ends. It returns false before that if the key has no lease or was revoked.
+func (r *renewer) run(ctx context.Context) (held bool) {
+	for failures := 0; ctx.Err() == nil; {
+		status, err := r.renewIfDue(ctx)
+		if status.State == grant.Revoked {
+			r.log.Error("the lease has ended for good", "error", err)
+			return false
+		}
+		if err == nil && !status.Leased {
+			return false
+		}
+
+		pause := checkInterval
+		if err == nil {
+			failures = 0
+		} else {
+			failures++
+			pause = periodic.Backoff(retryPause, checkInterval, failures)
+		}
+		if failures > quietFailures && ctx.Err() == nil {
+			r.log.Warn("cannot renew the lease; trying again", "error", err)
+		}
+
+		_ = periodic.Sleep(ctx, periodic.Vary(pause)) // the loop checks the context
+	}
+	return true
+}
+
+// tryRenew renews the lease if that is due, and fails only if the region refuses. A renewal needs a quorum, but a
+// request for the status must work without one. The voter that gets the request checks the access itself.
+func (r *renewer) tryRenew(ctx context.Context) error {
+	if isWithin(renewInterval, r.renewed.Load()) || isWithin(checkInterval, r.failed.Load()) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
+	defer cancel()
+
+	_, err := r.renewIfDue(ctx)
+	if err != nil && !errors.Is(err, ErrRefused) {
+		r.failed.Store(time.Now().UnixMilli())
+		return nil
+	}
+	return err
+}
+
+// renewNow renews a lease that a voter has not recognized.
+func (r *renewer) renewNow(ctx context.Context) error {
+	r.renewed.Store(0)
+	_, err := r.renewIfDue(ctx)
+	return err
+}
+
+// renewIfDue returns a [*RefusedError] if the key has no access.
+func (r *renewer) renewIfDue(ctx context.Context) (p2p.AccessStatus, error) {
+	select {
+	case r.turn <- struct{}{}:
+		defer func() { <-r.turn }()
+	case <-ctx.Done():
+		return p2p.AccessStatus{}, ctx.Err()
+	}
+
+	if isWithin(renewInterval, r.renewed.Load()) {
+		return r.status, nil
+	}
+
+	status, err := r.renew(ctx)
+	if err != nil {
+		return status, err
+	}
+	if status.State != grant.Active {
+		return status, refusedFor(status.Reason)
+	}
+
+	r.status = status
+	r.renewed.Store(time.Now().UnixMilli())
+	return status, nil
 }

@@ -61,7 +61,7 @@ regions check it.
 own. Your agents work at once, and your key for approvals waits until an operator accepts it. This machine's own ledger
 is closed until --no-team opens it again. A laptop does not vote, and keeps no copy of the team's ledger.
 
---team also takes a multiaddr: that of "bizra dev", or a new one of your team if all its servers have moved.`,
+--team also takes a new multiaddr of your team, if all its servers have moved.`,
 		Example: `  bizra up
   bizra up --observe    # deny nothing at first; "bizra log --decision observed" shows what would be denied
   bizra up --yes        # for scripts: ask nothing

@@ -13,11 +13,12 @@ import (
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 )
 
 // found logs in with the line of `bizra node --init`.
 func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) error {
-	store, err := connect.DefaultStore()
+	store, err := login.DefaultStore()
 	if err != nil {
 		return err
 	}
@@ -25,7 +26,7 @@ func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) er
 	founder := &setup.Founder{
 		Line:       line,
 		Store:      store,
-		Begin:      func(req connect.Request) (*connect.Context, error) { return opts.begin(cmd, req) },
+		Begin:      func(req login.Request) (*login.Context, error) { return opts.begin(cmd, req) },
 		Passphrase: target.OperatorPassphrase,
 		NewHost:    p2p.NewHost,
 		Waiting: func(fingerprint, resume string) {
@@ -44,7 +45,7 @@ func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) er
 	return showFounded(cmd, own)
 }
 
-func showFounded(cmd *cobra.Command, own *connect.Context) error {
+func showFounded(cmd *cobra.Command, own *login.Context) error {
 	doc, err := own.Document()
 	if err != nil {
 		return err
@@ -59,13 +60,13 @@ func showFounded(cmd *cobra.Command, own *connect.Context) error {
 		"context":      own.Name,
 		"federation":   own.Federation,
 		"region":       own.Region,
-		"holder":       own.Holder,
+		"holder":       own.Holder(),
 		"digest":       fmt.Sprintf("%x", doc.Digest()),
 		"recovery_key": recovery,
 	}
 
 	return cli.Show(cmd, result, func(w io.Writer) {
-		fmt.Fprintf(w, "Founded %s/%s with 1 voter. You are logged in as %s.\n", own.Federation, own.Region, own.Holder)
+		fmt.Fprintf(w, "Founded %s/%s with 1 voter. You are logged in as %s.\n", own.Federation, own.Region, own.Holder())
 		if recovery != "" {
 			fmt.Fprintf(w, "Move %s offline: it has no passphrase, and can replace every operator.\n",
 				format.Tilde(recovery))

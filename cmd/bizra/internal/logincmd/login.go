@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -85,7 +86,7 @@ func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 	if _, err := servicedir.FindWritable(); err != nil {
 		return err
 	}
-	store, err := connect.DefaultStore()
+	store, err := login.DefaultStore()
 	if err != nil {
 		return err
 	}
@@ -126,7 +127,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 		return opts.found(cmd, line)
 	}
 
-	mine, err := opts.begin(cmd, connect.Request{
+	mine, err := opts.begin(cmd, login.Request{
 		Federation: line.Federation,
 		Region:     line.Region,
 		Role:       string(line.Role),
@@ -141,7 +142,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 			fingerprint, terminal.Escape(name))
 	}
 	ask := func() ([]byte, error) { return target.LoginPassphrase(mine.Role) }
-	user := connect.User{Version: cli.Version(cmd), Passphrase: ask, OnPending: waits}
+	user := login.User{Version: cli.Version(cmd), Passphrase: ask, OnPending: waits}
 	if err := mine.Join(cmd.Context(), line, user); err != nil {
 		return err
 	}
@@ -149,7 +150,7 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 }
 
 // importTo logs in with the files of `bizra federation new`.
-func (opts *loginOptions) importTo(cmd *cobra.Command, store connect.Store) error {
+func (opts *loginOptions) importTo(cmd *cobra.Command, store login.Store) error {
 	if _, err := cli.OpenKey("operator-key", opts.operatorKey, "name your key, such as operators/eu.key"); err != nil {
 		return err
 	}
@@ -164,8 +165,9 @@ func (opts *loginOptions) importTo(cmd *cobra.Command, store connect.Store) erro
 	}
 
 	chosen := target.ChoiceOf(cmd)
-	to := connect.Target{Key: key, Document: document, Addresses: chosen.Nodes, Version: cli.Version(cmd)}
-	mine, err := store.Import(cmd.Context(), to, connect.Request{Name: chosen.Context, OperatorKey: opts.operatorKey})
+	profile := &connect.Profile{Key: key, Document: document, Addresses: chosen.Nodes}
+	req := login.Request{Name: chosen.Context, OperatorKey: opts.operatorKey}
+	mine, err := store.Import(cmd.Context(), profile, req, cli.Version(cmd))
 	if err != nil {
 		return err
 	}
@@ -185,7 +187,7 @@ func moveLogin(cmd *cobra.Command) error {
 	return showLogin(cmd, mine)
 }
 
-func (opts *loginOptions) removeFrom(cmd *cobra.Command, store connect.Store) error {
+func (opts *loginOptions) removeFrom(cmd *cobra.Command, store login.Store) error {
 	if store.HasOperatorKey(opts.remove) {
 		loss := "context " + opts.remove + " has an operator key, and there may be no copy of it"
 		agreed, err := cli.Agree(cmd, opts.yes, "The "+loss+". Delete it?",
@@ -213,19 +215,19 @@ type shownLogin struct {
 	Current    bool   `json:"current"`
 }
 
-func shownLoginOf(c *connect.Context, current string) shownLogin {
+func shownLoginOf(c *login.Context, current string) shownLogin {
 	return shownLogin{
 		Context:    c.Name,
 		Federation: c.Federation,
 		Region:     c.Region,
 		Role:       c.Role,
-		Name:       c.Holder,
-		Pending:    c.Pending,
+		Name:       c.Holder(),
+		Pending:    c.Pending(),
 		Current:    c.Name == current,
 	}
 }
 
-func showLogin(cmd *cobra.Command, c *connect.Context) error {
+func showLogin(cmd *cobra.Command, c *login.Context) error {
 	noteOverride(cmd)
 
 	next := ""
@@ -233,7 +235,7 @@ func showLogin(cmd *cobra.Command, c *connect.Context) error {
 		next = "`bizra ui` shows the calls that wait for you in a browser, and `bizra approve` lists them here.\n"
 	}
 	return cli.Showf(cmd, shownLoginOf(c, c.Name), "Logged in to %s/%s as %s, with the role %s.\n%s",
-		c.Federation, c.Region, terminal.Escape(c.Holder), c.Role, next)
+		c.Federation, c.Region, terminal.Escape(c.Holder()), c.Role, next)
 }
 
 // noteOverride warns of variables that outrank the current context.
@@ -245,7 +247,7 @@ func noteOverride(cmd *cobra.Command) {
 	}
 }
 
-func listLogins(cmd *cobra.Command, store connect.Store) error {
+func listLogins(cmd *cobra.Command, store login.Store) error {
 	contexts, damaged := store.List()
 	rows := []shownLogin{}
 	for _, c := range contexts {
@@ -274,8 +276,8 @@ func listLogins(cmd *cobra.Command, store connect.Store) error {
 }
 
 // begin stores the keys of a new context, or returns the context that the same invitation has begun.
-func (opts *loginOptions) begin(cmd *cobra.Command, req connect.Request) (*connect.Context, error) {
-	store, err := connect.DefaultStore()
+func (opts *loginOptions) begin(cmd *cobra.Command, req login.Request) (*login.Context, error) {
+	store, err := login.DefaultStore()
 	if err != nil {
 		return nil, err
 	}

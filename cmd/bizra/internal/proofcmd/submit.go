@@ -25,7 +25,7 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/userfile"
 )
@@ -336,7 +336,7 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 	}
 
 	// A reader can still submit envelopes that others have signed.
-	if errors.Is(err, connect.ErrNoAgent) && cmd.Name() == "submit" {
+	if errors.Is(err, login.ErrNoAgent) && cmd.Name() == "submit" {
 		return sub, nil
 	}
 	return sub, err

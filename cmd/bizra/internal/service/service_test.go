@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -143,7 +144,7 @@ func TestAPartThatFailsStopsTheService(t *testing.T) {
 func join(t *testing.T, dir userdir.Dir) {
 	t.Helper()
 	doc := fsmtest.New(1, 1).Document
-	joined := &Team{Version: 1, Region: doc.Regions[0].Name, Document: doc.Canonical()}
+	joined := &Team{Profile: connect.Profile{Region: doc.Regions[0].Name, Document: doc}}
 	if err := joined.Save(dir); err != nil {
 		t.Fatal(err)
 	}

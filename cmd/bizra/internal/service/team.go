@@ -1,117 +1,54 @@
-// Package service connects a user's machine with the region of a team. It keeps the file that names the region, and
-// forwards the user's HTTP requests to a voter over libp2p.
-//
-// It believes only nodes that the region's operators have made voters. The machine does not vote, and keeps no copy of
-// the ledger. Package install moves the records when a user joins or leaves.
 package service
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"slices"
-	"strings"
-
-	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
-	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-// fileVoters has what the service has learned about the voters of the region.
-const fileVoters = "team-voters.json"
+const teamAddressesMax = 8 // that the user has named
 
-const (
-	fileVersion  = 1
-	addressesMax = 8 // that the user has named
-)
+const annotationApprover = "approver"
 
-// Team is the region that a user has joined.
+// Team is the region that a user has joined. The user signs that choice, so that an agent cannot send the records
+// elsewhere: see [CheckTeamSigned]. [ReadTeam] leaves out the profile's key, which most callers do not need.
 type Team struct {
-	Version   int             `json:"version"`
-	Addresses []string        `json:"addresses"` // of nodes, with /p2p/ID
-	Region    string          `json:"region"`
-	Document  json.RawMessage `json:"document"` // federation document at the time of joining
+	connect.Profile
 
-	// Invitation identifies the line that was used, and is no secret. It is empty if the machine has joined a region
-	// with open registration by its address.
-	Invitation string `json:"invitation,omitempty"`
-	OwnName    string `json:"own_name,omitempty"` // of this machine in its own region
-	Approver   string `json:"approver,omitempty"` // public key that the region has been offered
-
-	Parsed *federation.Document `json:"-"`
+	OwnName  string // of this workstation in its own region
+	Approver string // public key that the region has been offered
 }
 
 // ReadTeam returns the region that a user has joined, or nil.
 func ReadTeam(dir userdir.Dir) (*Team, error) {
-	text, err := os.ReadFile(dir.Path(settings.FileTeam))
+	profile, err := connect.LoadProfile(dir.Path(settings.FileTeam))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil //nolint:nilnil // the user has joined no region
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the region that you joined: %w", err)
+		return nil, fmt.Errorf("%w: `bizra up --no-team` goes back to a region of this machine", err)
 	}
 
-	t, err := parse(text)
-	if err != nil {
-		return nil, fmt.Errorf("read %s: %w: `bizra up --no-team` goes back to a region of this machine",
-			dir.Path(settings.FileTeam), err)
-	}
-	return t, nil
+	return &Team{
+		Profile:  *profile,
+		OwnName:  profile.Annotations[settings.AnnotationOwnName],
+		Approver: profile.Annotations[annotationApprover],
+	}, nil
 }
 
-func parse(data []byte) (*Team, error) {
-	var t Team
-	if err := json.Unmarshal(data, &t); err != nil {
-		return nil, err
-	}
-	if t.Version != fileVersion {
-		return nil, fmt.Errorf("it has version %d, this program knows version %d", t.Version, fileVersion)
-	}
-
-	var err error
-	if t.Parsed, err = federation.Parse(t.Document); err != nil {
-		return nil, err
-	}
-	if _, ok := t.Parsed.Region(t.Region); !ok {
-		return nil, fmt.Errorf("the federation document has no region %.80q", t.Region)
-	}
-
-	_, err = t.nodes()
-	return &t, err
-}
-
-// Title returns the names of the region and its federation.
-func (t *Team) Title() string { return t.Region + " of " + t.Parsed.Name }
-
-// KeyName returns the name of the folder with the agents' keys for this region.
-func (t *Team) KeyName() string {
-	return strings.TrimSuffix(t.Parsed.Name+"."+t.Region+"."+t.Invitation, ".")
-}
-
-// nodes returns the addresses from joining, then those of the document's voters.
-func (t *Team) nodes() ([]peer.AddrInfo, error) {
-	addresses := slices.Clone(t.Addresses)
-	if r, ok := t.Parsed.Region(t.Region); ok {
-		for _, v := range r.Voters {
-			id := p2p.PeerID(v.NodeKey)
-			for _, a := range v.Addresses {
-				addresses = append(addresses, a+"/p2p/"+id.String())
-			}
-		}
-	}
-	return p2p.ParseAddresses("", addresses)
+// Save stores the team.
+func (t *Team) Save(dir userdir.Dir) error {
+	t.Annotations = map[string]string{settings.AnnotationOwnName: t.OwnName, annotationApprover: t.Approver}
+	return t.Profile.Save(dir.Path(settings.FileTeam))
 }
 
 // CheckTeamSigned returns an error if the user has not signed where the records go.
@@ -125,89 +62,66 @@ func CheckTeamSigned(dir userdir.Dir) error {
 	return err
 }
 
-// Save stores the team.
-func (t *Team) Save(dir userdir.Dir) error {
-	text, err := json.MarshalIndent(t, "", "  ")
+// Title returns the names of the region and its federation.
+func (t *Team) Title() string { return t.Region + " of " + t.Document.Name }
+
+// KeyName returns the name of the directory with the agents' keys for this region.
+func (t *Team) KeyName() string { return t.Document.Name + "." + t.Region + "." + t.InvitationID }
+
+// PreviewTeam returns the team to which an invitation leads, without redeeming the invitation. Call [Team.Join] before
+// you save it.
+func PreviewTeam(ctx context.Context, inv *connect.Invitation, version string) (*Team, error) {
+	document, err := inv.FetchDocument(ctx, connect.Options{Version: version})
+	if err != nil {
+		return nil, fmt.Errorf("nothing changed: %w", err)
+	}
+
+	profile := connect.Profile{Invitation: inv, InvitationID: inv.ID(), Region: inv.Region, Document: document}
+	return &Team{Profile: profile}, nil
+}
+
+// Join redeems the invitation of a [PreviewTeam], with the errors of [connect.Join]. It stores only the workstation's key,
+// with which the same invitation works again. After a refusal, it leaves no new file.
+func (t *Team) Join(ctx context.Context, dir userdir.Dir, version string) error {
+	keyFile := settings.TeamKeyFile(t.InvitationID)
+	hadKey := dir.Has(keyFile)
+	key, err := t.key(dir)
 	if err != nil {
 		return err
 	}
-	return durable.Swap(dir.Path(settings.FileTeam), append(text, '\n'), userdir.FileMode, true)
+
+	// The invitation has the digest of its document, so the profile has the very document that the user has agreed to.
+	profile, err := connect.Join(ctx, t.Invitation, connect.JoinOptions{Key: key, Version: version})
+	if err == nil {
+		t.Profile = *profile
+	}
+	if err == nil || errors.Is(err, connect.ErrUndecided) {
+		return err
+	}
+
+	if !hadKey {
+		err = errors.Join(err, os.Remove(dir.Path(keyFile)))
+	}
+	return fmt.Errorf("nothing changed: %w", err)
 }
 
-// Prefer makes an address the first of those that the user has named.
-func (t *Team) Prefer(address string) {
-	t.Addresses = append([]string{address}, slices.DeleteFunc(t.Addresses, func(a string) bool {
-		return a == address
-	})...)
-	t.Addresses = t.Addresses[:min(len(t.Addresses), addressesMax)]
+// AddAddress checks that the node at an address is a voter of the team's region, or leads to one, and makes the address
+// the first to try. Call [Team.Save] to keep it. The trusted document stays, because the user has signed it.
+func (t *Team) AddAddress(ctx context.Context, address, version string) error {
+	others := slices.DeleteFunc(t.Addresses, func(known string) bool { return known == address })
+	t.Addresses = append([]string{address}, others[:min(len(others), teamAddressesMax-1)]...)
+
+	if _, err := t.Rediscover(ctx, connect.Options{Version: version}); err != nil {
+		return fmt.Errorf("nothing changed: that address leads to no voter of region %s: %w", t.Title(), err)
+	}
+	return nil
 }
 
-// key returns the key of this machine in the team, and creates it if there is none.
+// key returns the workstation's key in the team, and creates it if there is none.
 func (t *Team) key(dir userdir.Dir) (*pci.PrivateKey, error) {
-	key, err := settings.LoadOrMakeKey(dir.Path(settings.TeamKeyFile(t.Invitation)))
+	key, err := settings.LoadOrMakeKey(dir.Path(settings.TeamKeyFile(t.InvitationID)))
 	if err != nil {
 		return nil, fmt.Errorf("get the key of this machine: %w", err)
 	}
 	return key, nil
-}
-
-// KnownVoters returns what is known about the voters. Without it, the service begins with the addresses that the user
-// has named.
-func KnownVoters(dir userdir.Dir) []byte {
-	state, _ := os.ReadFile(dir.Path(fileVoters))
-	return state
-}
-
-// SaveVoters stores the result of [Team.Meet].
-func SaveVoters(dir userdir.Dir, state []byte) error {
-	return durable.Swap(dir.Path(fileVoters), state, userdir.FileMode, true)
-}
-
-func (t *Team) finder(h host.Host, state []byte) *discover.Finder {
-	nodes, _ := t.nodes() // parse or Ask has checked the addresses
-	return discover.NewFinder(h, t.Parsed, t.Region, nodes, state)
-}
-
-// Ask reads the federation document from a node.
-func Ask(ctx context.Context, address, version string) (*Team, error) {
-	h, err := connect.NewHost(nil, version)
-	if err != nil {
-		return nil, err
-	}
-	defer h.Close()
-
-	joined, err := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: []string{address}, Once: true})
-	if err != nil {
-		return nil, fmt.Errorf("nothing changed: %w: check that the node runs and that its port is open; "+
-			"`bizra status` there shows its address", err)
-	}
-
-	return &Team{
-		Version:   fileVersion,
-		Addresses: []string{address},
-		Region:    joined.Region,
-		Document:  joined.Document.Canonical(),
-		Parsed:    joined.Document,
-	}, nil
-}
-
-// Meet checks that the node at an address is a voter of the team's region, or leads to one. It returns state with what
-// it has learned.
-func (t *Team) Meet(ctx context.Context, address string, state []byte, version string) ([]byte, error) {
-	to, err := p2p.ParseAddress(address)
-	if err != nil {
-		return nil, err
-	}
-
-	h, err := connect.NewHost(nil, version)
-	if err != nil {
-		return nil, err
-	}
-	defer h.Close()
-
-	voters := t.finder(h, state)
-	if err := voters.Meet(ctx, to); err != nil {
-		return nil, fmt.Errorf("nothing changed: that address leads to no voter of region %s: %w", t.Title(), err)
-	}
-	return voters.State(), nil
 }

@@ -1,39 +1,72 @@
 package service
 
 import (
-	"encoding/json"
+	"errors"
+	"os"
 	"testing"
 
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-// FuzzTeam reads the file that says which region a laptop joined.
-func FuzzTeam(f *testing.F) {
-	document := fsmtest.New(2, 3).Document
-	good, err := json.Marshal(Team{
-		Version:   fileVersion,
-		Addresses: []string{"/ip4/127.0.0.1/tcp/4420/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"},
-		Region:    document.Regions[0].Name,
-		Document:  document.Canonical(),
-	})
-	if err != nil {
-		f.Fatal(err)
+// Package settings reads the profile's file itself, so this test fails if the two disagree about its format.
+func TestTheChoiceOfARegionNeedsTheUsersSignature(t *testing.T) {
+	const address = "/ip4/127.0.0.1/tcp/4420/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"
+	fed := fsmtest.New(2, 1)
+	for name, c := range map[string]struct {
+		change func(*Team)
+		signed bool
+	}{
+		"region":     {func(team *Team) { team.Region = "b" }, false},
+		"document":   {func(team *Team) { team.Document = fed.Next(fsmtest.Stricter).Document }, false},
+		"invitation": {func(team *Team) { team.InvitationID = "another" }, false},
+		"own name":   {func(team *Team) { team.OwnName = "eve" }, false},
+		"addresses":  {func(team *Team) { team.Addresses = []string{address} }, true},
+		"approver":   {func(team *Team) { team.Approver = "offered" }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := signedTeam(t, &Team{
+				Profile: connect.Profile{Region: "a", Document: fed.Document, InvitationID: "first"},
+				OwnName: "ada",
+			})
+
+			team, err := ReadTeam(dir)
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.change(team)
+			if err := team.Save(dir); err != nil {
+				t.Fatal(err)
+			}
+
+			if err := CheckTeamSigned(dir); (err == nil) != c.signed {
+				t.Errorf("after the change: got %v, want the signature to hold: %t", err, c.signed)
+			}
+		})
 	}
-	if _, err := parse(good); err != nil {
-		f.Fatalf("the seed is refused: %v", err)
+}
+
+// signedTeam returns the directory of a user who has signed the choice of a team.
+func signedTeam(t *testing.T, team *Team) userdir.Dir {
+	t.Helper()
+	t.Setenv("HOME", t.TempDir())
+	dir := userdir.Dir(t.TempDir())
+	home, err := settings.Open(string(dir))
+	if err != nil {
+		t.Fatal(err)
 	}
 
-	f.Add(good)
-	f.Add([]byte(`{"version":1,"region":"a","document":null}`))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		joined, err := parse(text)
-		if err != nil {
-			return
-		}
-		// The service needs the result of these methods.
-		nodes, err := joined.nodes()
-		if err != nil || joined.KeyName() == "" {
-			t.Errorf("%d nodes (%v) of %s", len(nodes), err, joined.Title())
-		}
-	})
+	err = errors.Join(
+		os.WriteFile(home.ApproverPath(), []byte("encrypted"), 0o600),
+		team.Save(dir),
+		home.Reload(),
+		home.Sign(fsmtest.Key("approver"), nil, settings.SettingTeam),
+		CheckTeamSigned(dir),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return dir
 }

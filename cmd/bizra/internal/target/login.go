@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/grant"
-	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -85,7 +85,7 @@ func ChoiceOf(cmd *cobra.Command) (chosen Choice) {
 
 // NamedNodes returns the nodes in --node, otherwise those in $BIZRA_NODE. A login in --context outranks the variable.
 func (c *Choice) NamedNodes() []string {
-	namesLogin := c.Context != "" && c.Context != connect.None
+	namesLogin := c.Context != "" && c.Context != login.None
 	nodes := slices.Clone(c.Nodes)
 	if c.Nodes == nil && !namesLogin {
 		nodes = strings.FieldsFunc(os.Getenv(NodeEnv), func(r rune) bool { return r == ',' })
@@ -115,11 +115,11 @@ func (c *Choice) ContextName() string {
 	// A node with an HTTP address may belong to any federation, such as that of `bizra dev`.
 	nodes := c.NamedNodes()
 	isElsewhere := len(nodes) > 0 && strings.HasPrefix(nodes[0], "http")
-	if store, err := connect.DefaultStore(); err == nil && name == "" && !isElsewhere {
+	if store, err := login.DefaultStore(); err == nil && name == "" && !isElsewhere {
 		name = store.Current()
 	}
 
-	if name == connect.None {
+	if name == login.None {
 		return ""
 	}
 	return name
@@ -131,8 +131,8 @@ func (c *Choice) UsesLogin() bool { return len(c.NamedNodes()) == 0 && c.Context
 // openLogin is the context of one run of the program. Its parts are opened when they are first needed, so that a
 // command connects once and asks for the passphrase once.
 type openLogin struct {
-	context    *connect.Context
-	connection *connect.Connection
+	context    *login.Context
+	connection *login.Conn
 }
 
 type openLoginKey struct{}
@@ -154,14 +154,14 @@ func openedBy(cmd *cobra.Command) *openLogin {
 }
 
 // Login returns the context of a command, or nil if it has none.
-func Login(cmd *cobra.Command) (*connect.Context, error) {
+func Login(cmd *cobra.Command) (*login.Context, error) {
 	name := new(ChoiceOf(cmd)).ContextName()
 	if name == "" {
 		return nil, nil //nolint:nilnil // the user has not logged in
 	}
 
 	opened := openedBy(cmd)
-	store, err := connect.DefaultStore()
+	store, err := login.DefaultStore()
 	if err == nil && opened.context == nil {
 		opened.context, err = store.Open(name)
 	}
@@ -169,7 +169,7 @@ func Login(cmd *cobra.Command) (*connect.Context, error) {
 }
 
 // connectLogin returns the connection of a command that has a context.
-func connectLogin(cmd *cobra.Command) (*connect.Connection, error) {
+func connectLogin(cmd *cobra.Command) (*login.Conn, error) {
 	opened := openedBy(cmd)
 	if opened.connection != nil {
 		return opened.connection, nil
@@ -179,10 +179,9 @@ func connectLogin(cmd *cobra.Command) (*connect.Connection, error) {
 	if err != nil {
 		return nil, err
 	}
-	if opened.connection, err = mine.Connect(cli.Version(cmd)); err != nil {
-		return nil, err
-	}
-	return opened.connection, mine.KeepLease(cmd.Context(), opened.connection)
+
+	opened.connection, err = mine.Connect(cli.Version(cmd))
+	return opened.connection, err
 }
 
 // OpenOperatorKey opens the key in --operator-key, otherwise that of the context. "-" is standard input.

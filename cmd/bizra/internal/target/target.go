@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -313,16 +312,11 @@ func (opts *Options) explained(err error) error {
 		strings.Join(nodes, ", "), start, op)
 }
 
-// explainedToLogin says what to do if a login reaches no voter, or is refused.
+// explainedToLogin says what to do if a login reaches no voter.
 func explainedToLogin(name string, err error) error {
 	if down, ok := errors.AsType[*connect.NoVoterError](err); ok {
 		return fmt.Errorf("no voter of context %s answers: check that they run, and that this machine reaches their "+
 			"port. If all have moved, run `bizra login --node MULTIADDR` with a new one (%w)", name, down)
-	}
-
-	if failed, ok := errors.AsType[*url.Error](err); ok && errors.Is(err, p2p.ErrCallRefused) {
-		return fmt.Errorf("the region refuses your login %s: ask an operator for a new line from `bizra invite` (%w)",
-			name, failed.Err)
 	}
 	return err
 }

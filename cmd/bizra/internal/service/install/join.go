@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // unknownRegion replaces the name of a team whose file is damaged.
@@ -34,12 +35,10 @@ const (
 
 // teamMove is a change of the region that gets the records.
 type teamMove struct {
-	from    string              // see [service.Team.KeyName]
-	to      *service.Team       // nil for the region of this machine
-	line    *connect.Invitation // that must still be used; may be nil
-	name    string              // of this machine afterward; "" keeps it
-	ownName string              // of this machine in its own region; "" if it has that name now
-	voters  []byte
+	from    string        // see [service.Team.KeyName]
+	to      *service.Team // nil for the region of this machine
+	name    string        // of this machine afterward; "" keeps it
+	ownName string        // of this machine in its own region; "" if it has that name now
 }
 
 // planTeam finds out what [UpOptions.Team] or [UpOptions.NoTeam] would change. It writes nothing, and uses no line.
@@ -61,9 +60,9 @@ func (u *upRun) planTeam(ctx context.Context) error {
 	case u.Team == "":
 		return nil
 	case isMultiaddr(u.Team):
-		return u.planByAddress(ctx, now, move)
+		return u.planByAddress(ctx, now)
 	default:
-		return u.planByLine(ctx, now, move)
+		return u.planByInvitation(ctx, now, move)
 	}
 }
 
@@ -73,50 +72,47 @@ func isMultiaddr(text string) bool {
 	return err == nil
 }
 
-func (u *upRun) planByLine(ctx context.Context, now *service.Team, move *teamMove) (err error) {
-	if move.line, err = connect.ReadInvitation(u.Team); err == nil {
-		err = move.line.CheckRole(grant.Workstation)
+func (u *upRun) planByInvitation(ctx context.Context, now *service.Team, move *teamMove) error {
+	inv, err := connect.ReadInvitation(u.Team)
+	if err == nil {
+		err = inv.CheckRole(grant.Workstation)
 	}
 	if err != nil {
 		return usage.Errorf("--team: %w", err)
 	}
 
 	// A script may repeat its command line, also while the region is down.
-	if now != nil && now.Invitation == service.InvitationID(move.line) {
+	if now != nil && now.InvitationID == inv.ID() {
 		return nil
 	}
 
 	u.move = move
-	move.to, err = service.PreviewTeam(ctx, move.line, u.Version)
+	move.to, err = service.PreviewTeam(ctx, inv, u.Version)
 	return err
 }
 
-// planByAddress accepts a new address of the user's team, or a region with open registration.
-func (u *upRun) planByAddress(ctx context.Context, now *service.Team, move *teamMove) (err error) {
+// planByAddress accepts a new address of the user's team. An address cannot join a team, because nothing would vouch for
+// the federation document that its node sends.
+func (u *upRun) planByAddress(ctx context.Context, now *service.Team) error {
 	if _, err := p2p.ParseAddress(u.Team); err != nil {
 		return usage.Mark(err)
 	}
+	if now == nil {
+		return usage.Errorf("nothing changed: joining a team needs an invitation: " +
+			"ask an operator to run `bizra invite laptop`, and paste the line that it prints")
+	}
 
-	if now != nil {
-		u.newVoters, err = now.Meet(ctx, u.Team, service.KnownVoters(u.Dir), u.Version)
-		if errors.Is(err, discover.ErrNotVoter) {
-			return fmt.Errorf("%w\nIt belongs to another region, or has another ledger of the same name. "+
-				"To change to it, use a line from its operator, or run `bizra up --no-team` first", err)
-		}
+	err := now.AddAddress(ctx, u.Team, u.Version)
+	if errors.Is(err, discover.ErrNotVoter) {
+		return fmt.Errorf("%w\nIt belongs to another region, or has another ledger of the same name. "+
+			"To change to it, use a line from its operator", err)
+	}
+	if err != nil {
 		return err
 	}
 
-	if move.to, err = service.Ask(ctx, u.Team, u.Version); err != nil {
-		return err
-	}
-	if !move.to.Parsed.Constitution.Limits.OpenRegistration {
-		return fmt.Errorf("nothing changed: region %s admits only invited machines: "+
-			"ask an operator to run `bizra invite laptop`, and paste the line that it prints", move.to.Title())
-	}
-
-	u.move = move
-	move.voters, err = move.to.Meet(ctx, u.Team, nil, u.Version)
-	return err
+	u.readdressed = now
+	return nil
 }
 
 // agreesToMove asks the user about the records that wait for a former team, and about rules that would end. It also
@@ -154,7 +150,7 @@ func (u *upRun) agreesToRules(now *settings.Policy) (bool, error) {
 	if u.move.to == nil {
 		return true, nil
 	}
-	return u.User.AgreeToJoin(u.move.target(), now.Rules, u.move.to.Parsed.Constitution.Rules)
+	return u.User.AgreeToJoin(u.move.target(), now.Rules, u.move.to.Document.Constitution.Rules)
 }
 
 func (m *teamMove) target() string {
@@ -170,20 +166,18 @@ func (u *upRun) makeFolder(ctx context.Context) error {
 	if err := durable.MkdirAll(string(u.Dir), userdir.DirMode); err != nil {
 		return fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
 	}
-	if u.move == nil || u.move.line == nil {
+	if u.move == nil || u.move.to == nil {
 		return nil
 	}
 
-	admission, err := u.move.to.Redeem(ctx, u.Dir, u.move.line, u.Version)
-	if err != nil {
+	if err := u.move.to.Join(ctx, u.Dir, u.Version); err != nil {
 		if isNew {
 			_ = os.Remove(string(u.Dir)) // it stays if it has a key that the ledger may name
 		}
 		return err
 	}
 
-	u.move.name = admission.Name
-	u.move.voters = admission.Voters
+	u.move.name = u.move.to.Name
 	return nil
 }
 
@@ -195,7 +189,7 @@ func (u *upRun) moveToTeam(ctx context.Context) error {
 	if move.to != nil {
 		keyName = move.to.KeyName()
 		move.to.OwnName = cmp.Or(move.ownName, u.governor.Config.Name)
-		save = func() error { return errors.Join(service.SaveVoters(u.Dir, move.voters), move.to.Save(u.Dir)) }
+		save = func() error { return move.to.Save(u.Dir) }
 	}
 
 	if err := u.manager.Stop(ctx); err != nil {
@@ -223,22 +217,16 @@ func (u *upRun) moveToTeam(ctx context.Context) error {
 
 // addAddress stores another address of the region that the user has joined. The keys and the waiting records stay.
 func (u *upRun) addAddress(ctx context.Context) error {
-	now, err := service.ReadTeam(u.Dir)
-	if err != nil || now == nil {
-		return err
-	}
-
-	now.Prefer(u.Team)
 	if err := u.manager.Stop(ctx); err != nil {
 		return err
 	}
-	return errors.Join(now.Save(u.Dir), service.SaveVoters(u.Dir, u.newVoters), u.start(ctx, false))
+	return errors.Join(u.readdressed.Save(u.Dir), u.start(ctx, false))
 }
 
 // agreesToDivert asks the user before records that wait for a team go to another ledger. It does not ask if the region
 // refuses this machine, because it would never take them.
 func (h *installation) agreesToDivert(ctx context.Context, from, to string) (bool, error) {
-	if _, err := h.client.Status(ctx); service.IsShutOut(err) {
+	if _, err := h.client.Status(ctx); errors.Is(err, wire.ErrAccessEnded) {
 		return true, nil
 	}
 

@@ -29,14 +29,14 @@ func (u *upRun) membership(ctx context.Context) (*Membership, error) {
 	if err != nil || joined == nil {
 		return nil, err
 	}
-	result := &Membership{Region: joined.Region, Federation: joined.Parsed.Name, Name: u.governor.Config.Name}
+	result := &Membership{Region: joined.Region, Federation: joined.Document.Name, Name: u.governor.Config.Name}
 
 	// A voter that has not applied the join yet refuses the machine, so this client tries the others too.
 	region := u.governor.Connect(client.Config{RetriesMax: 2, AttemptTimeout: reachTimeout})
 	defer region.Close()
 
 	if _, err := region.Status(ctx); err != nil {
-		if u.Team != "" && service.IsShutOut(err) {
+		if u.Team != "" && errors.Is(err, wire.ErrAccessEnded) {
 			return nil, errors.New(problemOf(err))
 		}
 		result.Problem = problemOf(err)
@@ -53,7 +53,7 @@ func (u *upRun) membership(ctx context.Context) (*Membership, error) {
 // offerApprover sends the approver's key to the team if this run has opened it, or if the user asks for that.
 func (u *upRun) offerApprover(ctx context.Context, joined *service.Team) error {
 	public, found, err := u.Dir.Approver()
-	if !found || joined.Invitation == "" || joined.Approver == public.String() {
+	if !found || joined.Approver == public.String() {
 		return err
 	}
 	if u.approver == nil && u.Approver {
@@ -85,8 +85,6 @@ func (h *installation) whyNoApproval(ctx context.Context, joined *service.Team) 
 			format.Tilde(h.governor.ApproverPath()) + ", and run `bizra up --approver`", nil
 	case !errors.Is(err, wire.ErrNotFound):
 		return "", nil
-	case joined.Invitation == "":
-		return "only an invited machine can approve calls; join with a line from `bizra invite laptop`", nil
 	case joined.Approver != public.String():
 		return "the region does not have your key yet; run `bizra up --approver` in a terminal", nil
 	default:

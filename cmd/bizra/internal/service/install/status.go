@@ -125,7 +125,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	if joined != nil && service.CheckTeamSigned(inst.Dir) == nil {
 		status.Joined = true
 		status.Region = joined.Region
-		status.Federation = joined.Parsed.Name
+		status.Federation = joined.Document.Name
 	}
 
 	if status.Process != 0 {

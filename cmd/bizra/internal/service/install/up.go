@@ -29,7 +29,7 @@ import (
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -45,8 +45,8 @@ type UpOptions struct {
 	// Keep and Archive are the options of a node with these names. "" leaves each as it is.
 	Keep, Archive string
 
-	// Team is a laptop's invitation, or a file that has one. It can also be a multiaddr: a new one of the user's team,
-	// or one of a region with open registration. "" leaves the records where they go.
+	// Team is a laptop's invitation, or a file that has one. It can also be a multiaddr: a new one of the user's team.
+	// "" leaves the records where they go.
 	Team   string
 	NoTeam bool // send new records to the region of this machine again
 }
@@ -79,12 +79,12 @@ type UpResult struct {
 type upRun struct {
 	*installation
 	UpOptions
-	clis      []governed
-	changed   bool
-	hadRegion bool       // before this run
-	approver  pci.Signer // if the user has typed its passphrase in this run
-	move      *teamMove  // nil if the records stay in their region
-	newVoters []byte     // what a new address of the team has shown; nil without one
+	clis        []governed
+	changed     bool
+	hadRegion   bool          // before this run
+	approver    pci.Signer    // if the user has typed its passphrase in this run
+	move        *teamMove     // nil if the records stay in their region
+	readdressed *service.Team // with the new address in Team; nil without one
 }
 
 // Up puts the user's agent CLIs under governance, and starts the service. It returns nil if the user does not agree.
@@ -460,7 +460,7 @@ func (u *upRun) startService(ctx context.Context) error {
 	switch {
 	case u.move != nil:
 		return u.moveToTeam(ctx)
-	case u.newVoters != nil:
+	case u.readdressed != nil:
 		return u.addAddress(ctx)
 	default:
 		return u.start(ctx, u.changed || newRetention)
@@ -552,7 +552,7 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
 				"stop that `bizra node` first", format.Tilde(dir))
 		}
-		if name := connect.Store(cfg.Dir.Path(connect.DirName)).WithOperatorKey(); name != "" {
+		if name := login.Store(cfg.Dir.Path(login.DirName)).WithOperatorKey(); name != "" {
 			return false, fmt.Errorf("--purge would delete your operator key for %s: "+
 				"if the region can do without it, first run `bizra login --remove %[1]s`", name)
 		}

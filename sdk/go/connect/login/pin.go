@@ -1,4 +1,4 @@
-package connect
+package login
 
 import (
 	"bytes"
@@ -23,14 +23,12 @@ func fileOfVersion(version int64) string { return fmt.Sprintf("federation-%d.jso
 
 // Document returns the pinned federation document: that of the login, or its newest known successor. It needs no
 // network.
-func (c *Context) Document() (*federation.Document, error) { return c.readDocument(fileDocument) }
-
-func (c *Context) readDocument(file string) (*federation.Document, error) {
+func (c *Context) Document() (*federation.Document, error) {
 	if err := c.checkFinished(); err != nil {
 		return nil, err
 	}
 
-	text, err := os.ReadFile(c.Path(file))
+	text, err := os.ReadFile(c.Path(fileDocument))
 	if err != nil {
 		return nil, fmt.Errorf("read the document of context %s: %w", c.Name, err)
 	}
@@ -43,7 +41,7 @@ func (c *Context) pinFirst(document *federation.Document) error {
 		return err
 	}
 
-	for _, file := range []string{fileFirstDocument, fileOfVersion(document.Version), fileDocument} {
+	for _, file := range []string{fileOfVersion(document.Version), fileDocument} {
 		if err := c.write(file, document.Canonical()); err != nil {
 			return err
 		}
@@ -116,12 +114,11 @@ func (c *Context) readAdoptions() ([]byte, error) {
 
 // lightClient returns a client that has followed the stored adoptions from the document of the login.
 func (c *Context) lightClient(stored []byte) (*certificate.Client, error) {
-	first, err := c.readDocument(fileFirstDocument)
-	if err != nil {
+	if err := c.checkFinished(); err != nil {
 		return nil, err
 	}
 
-	light := certificate.NewClient(first)
+	light := certificate.NewClient(c.profile.Document)
 	for line := range bytes.Lines(stored) {
 		adoption, err := certificate.ParseAdoption(line)
 		if err == nil {

@@ -1,11 +1,11 @@
-// Package connect keeps a user's logins, and sends HTTP requests to a region over libp2p.
+// Package login keeps a person's logins, as `bizra login` makes them.
 //
-// A [Context] is one login: its keys, the federation document that it trusts, and what it has verified about the
-// voters. Its login key is its libp2p identity, so it needs neither a token nor a certificate. It believes only nodes
-// that prove to be voters. Any number of processes may use one context at the same time.
+// A [Context] is one login: a [connect.Profile], its keys, and the latest federation document that the light client has
+// verified from the profile's. A [Store] has all contexts of a user, and knows which one is current. Any number of
+// processes may use one context at the same time.
 //
 // The package does not decide what a login may do. The region's ledger does.
-package connect
+package login
 
 import (
 	"cmp"
@@ -177,7 +177,6 @@ func (s Store) Begin(req Request) (*Context, error) {
 		Region:     req.Region,
 		Role:       req.Role,
 		Origin:     origin,
-		Pending:    true,
 	}}
 	err := c.create(req)
 	if errors.Is(err, fs.ErrExist) { // another process was faster

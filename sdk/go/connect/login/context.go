@@ -1,49 +1,46 @@
-package connect
+package login
 
 import (
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
 )
 
 // The files of a context.
 const (
-	fileRecord        = "context.json"
-	fileLoginKey      = "login.key"
-	fileOperatorKey   = "operator.key"
-	fileApproverKey   = "approver.key"
-	fileDocument      = "federation.json"
-	fileVoters        = "voters.json"
-	fileFirstDocument = "federation-at-login.json"
-	fileAdoptions     = "adoptions.jsonl" // lead from fileFirstDocument to fileDocument
-	fileInvitation    = "invitation.key"  // only with a lease, to join again
-	fileLock          = "lock"
+	fileRecord      = "context.json"
+	fileProfile     = "profile.json" // missing while the context is pending
+	fileLoginKey    = "login.key"
+	fileOperatorKey = "operator.key"
+	fileApproverKey = "approver.key"
+	fileDocument    = "federation.json"
+	fileAdoptions   = "adoptions.jsonl" // lead from the profile's document to fileDocument
+	fileInvitation  = "invitation.key"  // only with a lease, to join again
+	fileLock        = "lock"
 )
 
 const recordVersion = 1
 
-// Record says what a context is a login to. It has no secrets.
+// Record says what a context is a login to. It is written with the keys, never changes, and has no secrets.
 type Record struct {
-	Version         int      `json:"version"`
-	Federation      string   `json:"federation"`
-	Region          string   `json:"region"`
-	Role            string   `json:"role"`
-	Holder          string   `json:"holder,omitempty"`            // its name in `bizra access list`
-	Addresses       []string `json:"addresses,omitempty"`         // multiaddrs with which to begin
-	OperatorKeyFile string   `json:"operator_key_file,omitempty"` // if the key is outside the context
-	Origin          string   `json:"origin"`                      // hash of the invitation
-	Pending         bool     `json:"pending,omitempty"`           // the region has not admitted it yet
-	Leased          bool     `json:"leased,omitempty"`            // its invitation is reusable
+	Version         int    `json:"version"`
+	Federation      string `json:"federation"`
+	Region          string `json:"region"`
+	Role            string `json:"role"`
+	OperatorKeyFile string `json:"operator_key_file,omitempty"` // if the key is outside the context
+	Origin          string `json:"origin"`                      // hash of the invitation
 }
 
 // Context is one login to one region.
@@ -52,10 +49,11 @@ type Context struct {
 
 	Name string
 
-	store  Store
-	dir    string
-	isNew  bool       // this process has made its keys
-	signer pci.Signer // the operator key or the approver key, once it is open
+	store   Store
+	dir     string
+	profile *connect.Profile // nil while the context is pending
+	isNew   bool             // this process has made its keys
+	signer  pci.Signer       // the operator key or the approver key, once it is open
 }
 
 // Path returns the path of a file in the context's private folder.
@@ -75,7 +73,12 @@ func (c *Context) load() error {
 	if c.Version != recordVersion {
 		return fmt.Errorf("it has version %d, but this program knows version %d", c.Version, recordVersion)
 	}
-	return nil
+
+	c.profile, err = connect.LoadProfile(c.Path(fileProfile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
 func (c *Context) save() error {
@@ -94,38 +97,58 @@ func (c *Context) write(file string, content []byte) error {
 }
 
 func (c *Context) checkFinished() error {
-	if c.Pending {
+	if c.Pending() {
 		return fmt.Errorf("the login to %s is not finished: run `bizra login` again with the same line", c.Name)
 	}
 	return nil
 }
 
-// Admission is what a login learns when its region admits it.
-type Admission struct {
-	Holder    string               // its name in the ledger
-	Document  *federation.Document // which the caller has verified; nil keeps that of a finished context
-	Addresses []string             // multiaddrs of voters
-	Voters    []byte               // the state of a finder; may be nil
+// Pending reports whether the region has yet to admit the login.
+func (c *Context) Pending() bool { return c.profile == nil }
+
+// Holder returns the login's name in `bizra access list`, or "" while it is pending.
+func (c *Context) Holder() string {
+	if c.Pending() {
+		return ""
+	}
+	return c.profile.Name
 }
 
-// Finish completes a context, and makes it the current one. It may be repeated.
-func (c *Context) Finish(admitted Admission) error {
-	if document := admitted.Document; document != nil {
-		if err := c.pinFirst(document); err != nil {
-			return err
-		}
-	}
-	if err := c.write(fileVoters, admitted.Voters); err != nil {
-		return err
+// Profile returns a copy of the login's profile, with its secrets. It fails while the context is pending.
+func (c *Context) Profile() (_ *connect.Profile, err error) {
+	if err := c.checkFinished(); err != nil {
+		return nil, err
 	}
 
-	// The record comes last, so that a context is pending until it has all its files.
-	c.Holder = admitted.Holder
-	c.Addresses = admitted.Addresses
-	c.Pending = false
-	if err := c.save(); err != nil {
+	profile := *c.profile
+	if profile.Key, err = c.LoginKey(); err != nil {
+		return nil, err
+	}
+	if profile.Leased {
+		if profile.Invitation, err = connect.ReadInvitation(c.Path(fileInvitation)); err != nil {
+			return nil, err
+		}
+	}
+	return &profile, nil
+}
+
+// Finish completes a context, and makes it the current one. It pins the profile's document, which the caller must have
+// verified. It may be repeated.
+func (c *Context) Finish(profile *connect.Profile) error {
+	// The profile comes last, so that a context is pending until it has all its files.
+	if err := c.pinFirst(profile.Document); err != nil {
 		return err
 	}
+	return c.saveProfile(profile)
+}
+
+// saveProfile stores the profile, and makes the context the current one.
+func (c *Context) saveProfile(profile *connect.Profile) error {
+	if err := profile.Save(c.Path(fileProfile)); err != nil {
+		return fmt.Errorf("save context %s: %w", c.Name, err)
+	}
+
+	c.profile = profile
 	return c.store.Use(c.Name)
 }
 

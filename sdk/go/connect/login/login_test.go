@@ -1,4 +1,4 @@
-package connect
+package login
 
 import (
 	"bytes"
@@ -15,12 +15,10 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/histories"
 )
@@ -33,7 +31,7 @@ func loggedIn(t *testing.T, document *federation.Document) *Context {
 	t.Helper()
 	c, err := Store(t.TempDir()).Begin(readerRequest())
 	if err == nil {
-		err = c.Finish(Admission{Document: document})
+		err = c.Finish(&connect.Profile{Region: "a", Document: document})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -86,23 +84,6 @@ func TestAFailedBeginLeavesNothing(t *testing.T) {
 
 	if left, err := os.ReadDir(string(store)); err != nil || len(left) > 0 {
 		t.Errorf("the store has %v (%v), want nothing", left, err)
-	}
-}
-
-func TestASlowCommandForgetsNoChange(t *testing.T) {
-	c := loggedIn(t, fsmtest.New(1, 1).Document)
-	const (
-		one   = `{"changes":[{"proofs":["AA=="]}]}`
-		two   = `{"changes":[{"proofs":["AA=="]},{"proofs":["AQ=="]}]}`
-		three = `{"changes":[{"proofs":["AA=="]},{"proofs":["AQ=="]},{"proofs":["Ag=="]}]}`
-	)
-
-	// All three commands began before anything was stored.
-	for _, step := range []struct{ saves, want string }{{two, two}, {one, two}, {three, three}} {
-		err := c.voterSaver(nil)([]byte(step.saves))
-		if got := string(c.knownVoters()); err != nil || got != step.want {
-			t.Errorf("after saving %s: got %s (%v), want %s", step.saves, got, err, step.want)
-		}
 	}
 }
 
@@ -222,25 +203,6 @@ func TestThePinFollowsARestoredRegionOnlyWithItsLatestOperators(t *testing.T) {
 		}
 		if err := mine.Confirm(t.Context(), before, lost.Document.Digest()); (err == nil) == follows {
 			t.Errorf("with a voter from before the recovery: got %v, want a refusal: %t", err, follows)
-		}
-	}
-}
-
-func TestInvitationsAreMasked(t *testing.T) {
-	for i := range 5000 {
-		key := fsmtest.Key(fmt.Sprint("line ", i))
-		line := &Invitation{
-			Role:       grant.Operator,
-			Federation: strings.Repeat("a", 1+i%63),
-			Region:     []string{"eu", "example", "test"}[i%3],
-			Secret:     key.Seed(),
-			Addresses:  []string{"/ip4/10.0.0.1/tcp/4420/p2p/" + p2p.PeerID(key.Public()).String()},
-			Bootstrap:  true,
-		}
-
-		const shownMax = 40
-		if got := secret.Mask("bizra login " + line.String()); len(got) > shownMax {
-			t.Fatalf("line %d is shown as %q, want it masked", i, got)
 		}
 	}
 }

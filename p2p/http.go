@@ -1,0 +1,27 @@
+package p2p
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+)
+
+// httpIdleMax is how long an unused stream of an HTTP client stays open.
+const httpIdleMax = time.Minute
+
+// NewHTTPTransport returns a transport over [ProtocolHTTP], for URLs whose host is a peer ID.
+func NewHTTPTransport(h host.Host) *http.Transport {
+	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
+		id, err := peer.Decode(strings.TrimSuffix(address, ":80"))
+		if err != nil {
+			return nil, err
+		}
+		return DialConn(ctx, h, id, ProtocolHTTP)
+	}
+	return &http.Transport{DialContext: dial, IdleConnTimeout: httpIdleMax, MaxIdleConnsPerHost: 2}
+}

@@ -1,0 +1,214 @@
+package connect
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"sync"
+	"sync/atomic"
+
+	"github.com/libp2p/go-libp2p/core/host"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Options are the choices for a connection. The zero value works.
+type Options struct {
+	// Version is the program's version, which the voters see.
+	Version string
+	// Log gets failures of background work. It may be nil.
+	Log *slog.Logger
+	// Host is a libp2p host to use in place of a new one. It must have the profile's key, and the caller closes it.
+	Host host.Host
+
+	// Explain words a refusal for the program's user. The default is the error's text.
+	Explain func(*RefusedError) string
+	// FailFast ends a request at once if a voter says that access was revoked. By default a client retries, because
+	// that is only one voter's word.
+	FailFast bool
+}
+
+// openHost returns o.Host, or else a host that only makes outgoing connections. If key is nil, that gets a new one.
+func (o Options) openHost(key *pci.PrivateKey) (h host.Host, closeHost func() error, err error) {
+	if o.Host != nil {
+		return o.Host, func() error { return nil }, nil
+	}
+
+	if key == nil {
+		if key, err = pci.GenerateKey(); err != nil {
+			return nil, nil, err
+		}
+	}
+	if h, err = p2p.NewHost(p2p.Config{Key: key, Version: o.Version}); err != nil {
+		return nil, nil, fmt.Errorf("start libp2p: %w", err)
+	}
+	return h, h.Close, nil
+}
+
+// Conn is an [http.RoundTripper] that sends every request to a voter of a profile's region. It keeps a network
+// connection only while it has requests, and for a short time afterward. It is safe for concurrent use.
+type Conn struct {
+	profile   Profile
+	opts      Options
+	finder    *discover.Finder
+	transport http.RoundTripper
+	lease     *Lease // nil if the profile needs none
+
+	stop      context.CancelFunc
+	running   sync.WaitGroup
+	closeHost func() error
+
+	responded atomic.Bool // a voter has responded to the last request
+	wrote     atomic.Bool // a request may have changed the region
+}
+
+// Connect returns a connection to the profile's region. It does not wait for the region. The caller must close it.
+func (p *Profile) Connect(opts Options) (*Conn, error) {
+	if p.Key == nil {
+		return nil, errors.New("the profile has no key: set Key after LoadProfile")
+	}
+	nodes, err := p.nodes()
+	if err != nil {
+		return nil, err
+	}
+	h, closeHost, err := opts.openHost(p.Key)
+	if err != nil {
+		return nil, err
+	}
+
+	known := p.knownVoters()
+	finder := discover.NewFinder(h, p.Document, p.Region, nodes, known)
+	ctx, stop := context.WithCancel(context.Background())
+	c := &Conn{
+		profile:   *p,
+		opts:      opts,
+		finder:    finder,
+		transport: newVoterTransport(h, p.Region, finder),
+		stop:      stop,
+		closeHost: closeHost,
+	}
+
+	log := cmp.Or(opts.Log, slog.New(slog.DiscardHandler))
+	saveVoters := p.voterSaver(known)
+	c.running.Go(func() { finder.Run(ctx, saveVoters, log) })
+
+	// For an agent without a lease, a renewal only checks its status, and joins again if a restore has lost it.
+	if p.Leased || p.Role == grant.Agent {
+		c.lease = &Lease{Host: h, Key: p.Key, Voters: finder, Invitation: p.Invitation, Log: log}
+		renewals := newRenewer(c.lease.renew, log)
+		c.transport = &leasedTransport{next: c.transport, renewals: renewals}
+		c.running.Go(func() {
+			// The first request renews the lease, so a program that sends none does not dial at once.
+			if periodic.Sleep(ctx, periodic.Vary(checkInterval)) == nil {
+				renewals.run(ctx)
+			}
+		})
+	}
+	return c, nil
+}
+
+// Client returns an API client that uses the connection. It sets the URLs and the HTTP client of cfg. For an agent,
+// cfg.Keys defaults to the profile's key, with which it can read its own entries.
+func (c *Conn) Client(cfg client.Config) (*client.Client, error) {
+	cfg.URLs = []string{"http://" + c.profile.Region}
+	cfg.HTTPClient = &http.Client{Transport: c}
+	if cfg.Keys == nil && c.profile.Role == grant.Agent {
+		cfg.Keys = func() []pci.Signer { return []pci.Signer{c.profile.Key} }
+	}
+	return client.New(cfg)
+}
+
+// RoundTrip sends a request to a voter, whichever host its URL names. If that voter fails, hangs or has no leader, the
+// next request goes to another. If none responds, the error is a [*NoVoterError].
+//
+// If the region refuses the key, the response is a problem that matches [wire.ErrAccessEnded]. Unlike an error, that
+// also reaches a client behind a proxy.
+func (c *Conn) RoundTrip(request *http.Request) (*http.Response, error) {
+	if request.Method != http.MethodGet {
+		c.wrote.Store(true)
+	}
+
+	response, err := c.transport.RoundTrip(request)
+	if request.Context().Err() == nil {
+		c.responded.Store(err == nil)
+	}
+
+	if refusal := refusalIn(err); refusal != nil {
+		return c.accessEnded(request, refusal), nil
+	}
+	return response, err
+}
+
+// accessEnded returns the response for a key without access. Its code makes a governor deny calls. Its status makes a
+// client try another voter first, because one that lags behind may be wrong.
+func (c *Conn) accessEnded(request *http.Request, refusal *RefusedError) *http.Response {
+	status := http.StatusServiceUnavailable
+	if c.opts.FailFast && refusal.Revoked() {
+		status = http.StatusForbidden
+	}
+
+	problem := wire.Problem{
+		Type:   wire.TypeAccessEnded,
+		Title:  http.StatusText(status),
+		Status: status,
+		Detail: refusal.Error(),
+		Code:   new(pci.RejectRoleViolation),
+	}
+	if c.opts.Explain != nil {
+		problem.Detail = c.opts.Explain(refusal)
+	}
+
+	body, _ := json.Marshal(problem) // it has only texts and numbers
+	return &http.Response{
+		StatusCode:    status,
+		Header:        http.Header{"Content-Type": {wire.MediaProblem}},
+		Body:          io.NopCloser(bytes.NewReader(body)),
+		ContentLength: int64(len(body)),
+		Request:       request,
+	}
+}
+
+// Responsive reports whether a voter has responded to the last request.
+func (c *Conn) Responsive() bool { return c.responded.Load() }
+
+// DocumentVersion returns the latest version of the federation document that the voters have shown. It is only a hint
+// that there is something for a light client to verify. If an operator has written through the connection, it first
+// asks the voters what has changed.
+func (c *Conn) DocumentVersion(ctx context.Context) int64 {
+	if c.profile.Role == grant.Operator && c.wrote.Load() {
+		c.finder.Refresh(ctx)
+	}
+	return c.finder.Document().Version
+}
+
+// Close saves the voters, and ends all requests. A lease stays, for other processes with the same key.
+func (c *Conn) Close() error {
+	c.stop()
+	c.running.Wait()
+	return c.closeHost()
+}
+
+// Leave is like [Conn.Close], but first releases the lease, so that another client can take its place. If the region
+// does not respond within a few seconds, the lease lapses within an hour.
+func (c *Conn) Leave() error {
+	// The renewals must end first, or they would join again.
+	c.stop()
+	c.running.Wait()
+
+	if c.lease != nil {
+		_ = c.lease.release(context.Background())
+	}
+	return c.closeHost()
+}

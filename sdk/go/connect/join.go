@@ -1,0 +1,255 @@
+package connect
+
+import (
+	"context"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+const (
+	joinTimeout = time.Minute // for a region that has responded but cannot decide yet, for example during an election
+	retryPause  = time.Second
+	acceptPoll  = 2 * time.Second
+)
+
+// JoinOptions are the choices for [Join].
+type JoinOptions struct {
+	// Key becomes the client's identity. Store it before you join, or a crash may spend the invitation. If it is nil,
+	// Join generates one, so that each call admits a new client.
+	Key *pci.PrivateKey
+	// Keys are further keys that the role needs, such as an operator's.
+	Keys map[grant.Purpose]pci.Signer
+	// OnPending is called if an operator must accept the client, and Join then waits for that. Operators compare the
+	// fingerprint. If OnPending is nil, Join does not wait, and the region refuses requests until it has accepted.
+	OnPending func(name, fingerprint string)
+	// Version is the program's version, which the voters see.
+	Version string
+}
+
+// Join redeems an invitation, and returns the new member's profile. It writes no file. It first verifies the region's
+// document and voters against the invitation, whose secret never leaves this process.
+//
+// With the same keys Join can be repeated, also after the invitation has expired. It has the errors of [Redeem] and
+// [Enrollment.AwaitAccepted].
+func Join(ctx context.Context, inv *Invitation, opts JoinOptions) (_ *Profile, err error) {
+	if opts.Key == nil {
+		if opts.Key, err = pci.GenerateKey(); err != nil {
+			return nil, err
+		}
+	}
+
+	h, closeHost, err := Options{Version: opts.Version}.openHost(opts.Key)
+	if err != nil {
+		return nil, err
+	}
+	defer closeHost() //nolint:errcheck // the region has decided by then
+
+	enrollment, err := Redeem(ctx, h, inv, grant.Invitee{Key: opts.Key, Keys: opts.Keys})
+	if err != nil {
+		return nil, err
+	}
+
+	if !enrollment.Accepted && opts.OnPending != nil {
+		opts.OnPending(enrollment.Name, opts.fingerprint())
+		if err := enrollment.AwaitAccepted(ctx); err != nil {
+			return nil, err
+		}
+		enrollment.Finder.Refresh(ctx)
+	}
+
+	profile := &Profile{
+		Key:          opts.Key,
+		Invitation:   inv,
+		InvitationID: inv.ID(),
+		Name:         enrollment.Name,
+		Role:         inv.Role,
+		Region:       inv.Region,
+		Document:     enrollment.Finder.Pinned(),
+		Addresses:    inv.Addresses,
+		Leased:       enrollment.Leased,
+		voters:       enrollment.Finder.State(),
+	}
+	if inv.Role == grant.Agent {
+		profile.CallKey, err = hkdf.Key(sha256.New, inv.Secret[:], nil, "bizra ids of calls", sha256.Size)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return profile, nil
+}
+
+func (o *JoinOptions) fingerprint() string {
+	keys := [][32]byte{o.Key.Public()}
+	for purpose, key := range o.Keys {
+		keys = append(keys, WithPurpose(purpose, key.Public()))
+	}
+	return Fingerprint(keys...)
+}
+
+// FetchDocument returns the federation document that the invitation names, without redeeming the invitation. The error
+// matches [ErrUnreachable] if no voter responds.
+func (inv *Invitation) FetchDocument(ctx context.Context, opts Options) (*federation.Document, error) {
+	h, closeHost, err := opts.openHost(nil)
+	if err != nil {
+		return nil, err
+	}
+	defer closeHost() //nolint:errcheck // it has only read
+
+	finder, err := inv.findVoter(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+	return finder.Pinned(), nil
+}
+
+// findVoter returns a finder that has reached a voter of the invitation's region.
+func (inv *Invitation) findVoter(ctx context.Context, h host.Host) (*discover.Finder, error) {
+	named, err := p2p.ParseAddresses(h.ID(), inv.Addresses)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrInvalidInvitation, err)
+	}
+
+	pin := discover.Pin{Document: inv.Document, History: inv.History}
+	finder := discover.NewPinnedFinder(h, pin, inv.Region, named)
+	for deadline := time.Now().Add(joinTimeout); ; {
+		_, err := finder.Voter(ctx)
+		if err == nil {
+			break
+		}
+
+		// Many pods may start at once. After other errors a person should not have to wait.
+		mayPass := errors.Is(err, p2p.ErrBusy) && time.Now().Before(deadline)
+		if !mayPass || periodic.Sleep(ctx, periodic.Vary(retryPause)) != nil {
+			return nil, fmt.Errorf("%w: check that %s/%s runs, and that this machine can reach its port: %w",
+				ErrUnreachable, inv.Federation, inv.Region, err)
+		}
+	}
+
+	if name := finder.Document().Name; name != inv.Federation {
+		return nil, fmt.Errorf("the invitation names federation %s, but leads to %s: ask an operator for a new line",
+			inv.Federation, name)
+	}
+	return finder, nil
+}
+
+// Enrollment is the result of [Redeem].
+type Enrollment struct {
+	p2p.AccessStatus // waiting or active
+
+	Finder *discover.Finder // has the verified voters and documents; it uses the host
+
+	host host.Host
+}
+
+// Redeem is the part of [Join] that a node needs, which has its own host. who.Key must be that host's key, and the
+// invitation sets who.Role. If the region is busy or cannot decide, Redeem tries for a minute.
+//
+// Errors match [ErrRefused], [ErrUnreachable] or [ErrUndecided], unless the invitation or a key is unusable.
+func Redeem(ctx context.Context, h host.Host, inv *Invitation, who grant.Invitee) (*Enrollment, error) {
+	finder, err := inv.findVoter(ctx, h)
+	if err != nil {
+		return nil, err
+	}
+
+	for deadline := time.Now().Add(joinTimeout); ; {
+		proof, err := inv.joinProof(finder.Document(), who)
+		if err != nil {
+			return nil, err
+		}
+
+		status, err := requestAtVoter(ctx, h, finder, p2p.AccessRequest{Proof: proof})
+		switch {
+		case err == nil:
+			return &Enrollment{AccessStatus: status, Finder: finder, host: h}, nil
+		case errors.Is(err, ErrRefused):
+			return nil, err
+		case time.Now().After(deadline) || periodic.Sleep(ctx, periodic.Vary(retryPause)) != nil:
+			return nil, fmt.Errorf("%w: %w", ErrUndecided, err)
+		}
+	}
+}
+
+// AwaitAccepted waits until operators accept the invitee, however long the region is down, and updates the status.
+// It returns a [*RefusedError] if the request is revoked or expires, or else the context's error.
+func (a *Enrollment) AwaitAccepted(ctx context.Context) error {
+	for {
+		status, err := askStatus(ctx, a.host, a.Finder)
+		switch {
+		case errors.Is(err, ErrRefused):
+			return err
+		case err != nil: // another voter may respond next time
+		case status.Accepted:
+			a.AccessStatus = status
+			return nil
+		case status.State != grant.Pending:
+			return refusedFor(status.Reason)
+		}
+
+		if err := periodic.Sleep(ctx, periodic.Vary(acceptPoll)); err != nil {
+			return err
+		}
+	}
+}
+
+// joinProof signs the proof of access.join.
+func (inv *Invitation) joinProof(doc *federation.Document, who grant.Invitee) ([]byte, error) {
+	who.Role = inv.Role
+	secret := inv.Key()
+	draft, err := grant.JoinDraft(doc, inv.Region, secret.Public(), who)
+	if err != nil {
+		return nil, err
+	}
+	return sign(draft, secret)
+}
+
+func sign(draft pci.Draft, key pci.Signer) ([]byte, error) {
+	proof, err := pci.Sign(draft, key)
+	if err != nil {
+		return nil, err
+	}
+	return proof.Canonical(), nil
+}
+
+// askStatus returns the status of the host's key, also if its access has ended. It needs no secret and no quorum.
+// For a key that the region does not know, it returns a [*RefusedError].
+func askStatus(ctx context.Context, h host.Host, finder *discover.Finder) (p2p.AccessStatus, error) {
+	return requestAtVoter(ctx, h, finder, p2p.AccessRequest{})
+}
+
+func requestAtVoter(
+	ctx context.Context, h host.Host, finder *discover.Finder, request p2p.AccessRequest,
+) (p2p.AccessStatus, error) {
+	voter, err := finder.Voter(ctx)
+	if err != nil {
+		return p2p.AccessStatus{}, err
+	}
+	defer finder.Use(voter, true)()
+
+	response, err := requestAccess(ctx, h, voter, request)
+	if err != nil && !errors.Is(err, ErrRefused) {
+		finder.Failed(voter)
+	}
+	return response.Status, err
+}
+
+// requestAccess sends one request to a voter. If that refuses, the error is a [*RefusedError].
+func requestAccess(ctx context.Context, h host.Host, voter peer.ID, request p2p.AccessRequest) (p2p.AccessResponse, error) {
+	response, err := p2p.RequestAccess(ctx, h, voter, request)
+	if err == nil && response.Refusal != "" {
+		err = &RefusedError{Reason: response.Status.Reason, Message: response.Refusal}
+	}
+	return response, err
+}

@@ -1,0 +1,68 @@
+package login
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/operate"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// ErrNoAgent means that a login cannot sign proofs.
+var ErrNoAgent = errors.New("signs no proofs")
+
+// Agent returns the agent that signs the proofs of this login. Its key is the login key, so that it ends with the
+// login. A reader gets [ErrNoAgent].
+func (c *Context) Agent() (key *pci.PrivateKey, id string, err error) {
+	if key, err = c.LoginKey(); err != nil {
+		return nil, "", err
+	}
+
+	switch grant.Role(c.Role) {
+	case grant.Agent:
+		return key, c.Holder(), nil
+	case grant.Operator:
+		return key, grant.NameFor("cli", key.Public()), nil
+	default:
+		return nil, "", fmt.Errorf("you are logged in to %s as %s, who %w: name an agent's key with "+
+			"--key, or log in with a line from `bizra invite agent`", c.Name, c.Role, ErrNoAgent)
+	}
+}
+
+// RegisterAgent registers an operator's [Context.Agent], unless the region has it. It reports whether it did. ask
+// returns the passphrase of the operator key.
+func (c *Context) RegisterAgent(ctx context.Context, region *client.Client, ask func() ([]byte, error)) (bool, error) {
+	key, id, err := c.Agent()
+	if err != nil || !c.IsOperator() {
+		return false, err
+	}
+	if _, err := region.Agent(ctx, id); !errors.Is(err, wire.ErrNotFound) {
+		return false, err
+	}
+
+	operator := &operate.Operator{Client: region}
+	if operator.Key, err = c.OperatorKey(ask); err != nil {
+		return false, err
+	}
+
+	agent := operate.Agent{ID: id, Type: pci.AgentPAT, Owner: client.Operator(operator.Key).AgentID, Key: key.Public()}
+	registered := false
+	err = c.locked(func() error {
+		// Another command may have been faster. A second proof would be denied, and count against the operator.
+		if _, err := region.Agent(ctx, id); !errors.Is(err, wire.ErrNotFound) {
+			return err
+		}
+
+		registered = true
+		_, err := operator.Do(ctx, operate.RegisterAgent(agent))
+		return err
+	})
+	if err != nil {
+		return false, fmt.Errorf("register agent %s for your login: %w", id, err)
+	}
+	return registered, nil
+}

@@ -1,0 +1,73 @@
+package login
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/connect"
+)
+
+// upkeepTimeout limits what a context does besides the user's command, which must also work without a quorum.
+const upkeepTimeout = 5 * time.Second
+
+// Conn is the connection of a context. Closing it also pins the region's new federation documents.
+type Conn struct {
+	*connect.Conn
+
+	login *Context
+}
+
+// Connect returns a connection to the context's region. version is that of the program. The caller must close it.
+func (c *Context) Connect(version string) (*Conn, error) {
+	profile, err := c.Profile()
+	if err != nil {
+		return nil, err
+	}
+
+	conn, err := profile.Connect(connect.Options{Version: version, Explain: c.explain, FailFast: true})
+	if err != nil {
+		return nil, err
+	}
+	return &Conn{Conn: conn, login: c}, nil
+}
+
+func (c *Context) explain(refusal *connect.RefusedError) string {
+	if refusal.Revoked() {
+		return "Context " + c.Name + " no longer works: " + refusal.Message
+	}
+	return fmt.Sprintf("the region refuses your login %s: ask an operator for a new line from `bizra invite` (%s)",
+		c.Name, refusal.Message)
+}
+
+// Close learns what has changed during a command, because the next one may be offline or find the first voter gone. It
+// never releases a lease, which other commands may be using.
+func (c *Conn) Close() (err error) {
+	if c.Responsive() {
+		ctx, cancel := context.WithTimeout(context.Background(), upkeepTimeout)
+		defer cancel()
+
+		err = c.login.followNewer(ctx, c.Conn)
+	}
+	return errors.Join(err, c.Conn.Close())
+}
+
+// followNewer follows the region's documents if its voters have shown a later one than the pinned one.
+func (c *Context) followNewer(ctx context.Context, conn *connect.Conn) error {
+	shown := conn.DocumentVersion(ctx)
+	pinned, err := c.Document()
+	if err != nil || shown <= pinned.Version {
+		return err
+	}
+
+	region, err := conn.Client(client.Config{RetriesMax: 2, Stale: true})
+	if err == nil {
+		err = c.follow(ctx, region)
+	}
+	if err != nil {
+		return fmt.Errorf("context %s cannot follow the newer federation document: %w", c.Name, err)
+	}
+	return nil
+}

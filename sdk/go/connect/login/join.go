@@ -1,0 +1,170 @@
+package login
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
+)
+
+// User is the person who logs in.
+type User struct {
+	Version    string                         // of the program
+	Passphrase func() ([]byte, error)         // of the operator key or the approver key
+	OnPending  func(name, fingerprint string) // is called if operators must accept the login first
+}
+
+// Join redeems the invitation that began the context, waits until operators have accepted the login, and finishes the
+// context. After an error, the context stays only if the region may still admit its keys. Calling Join again then
+// continues. It has the errors of [connect.Join].
+func (c *Context) Join(ctx context.Context, inv *connect.Invitation, user User) error {
+	err := c.join(ctx, inv, user)
+	if err == nil {
+		c.followSinceInvitation(ctx, user.Version)
+	}
+	if err == nil || !c.Pending() {
+		return err
+	}
+
+	unknownToRegion := c.isNew && !errors.Is(err, connect.ErrUndecided)
+	if unknownToRegion || errors.Is(err, connect.ErrRefused) {
+		return errors.Join(err, c.Remove())
+	}
+	return err
+}
+
+// followSinceInvitation pins the documents that came after the invitation's own. The login counts even if that fails:
+// the next command tries again, and reports the error.
+func (c *Context) followSinceInvitation(ctx context.Context, version string) {
+	ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
+	defer cancel()
+
+	if conn, err := c.Connect(version); err == nil { //nolint:contextcheck // closing it has its own timeout
+		_ = c.followNewer(ctx, conn.Conn)
+		_ = conn.Close()
+	}
+}
+
+func (c *Context) join(ctx context.Context, inv *connect.Invitation, user User) (err error) {
+	opts := connect.JoinOptions{Version: user.Version}
+	if opts.Key, err = c.LoginKey(); err != nil {
+		return err
+	}
+	if purpose, path := c.SecondKey(); purpose != "" {
+		second, err := c.openSigner(path, user.Passphrase)
+		if err != nil {
+			return err
+		}
+		opts.Keys = map[grant.Purpose]pci.Signer{purpose: second}
+	}
+
+	// An old invitation must not take a finished context back to what the invitation knew.
+	if !c.Pending() {
+		if _, err := connect.Join(ctx, inv, opts); err != nil {
+			return err
+		}
+		return c.store.Use(c.Name)
+	}
+
+	waited := false
+	opts.OnPending = func(name, fingerprint string) {
+		waited = true
+		user.OnPending(name, fingerprint)
+	}
+	profile, err := connect.Join(ctx, inv, opts)
+	if waited || err == nil { // the ledger names the keys now
+		c.isNew = false
+	}
+	if waited && err != nil && !errors.Is(err, connect.ErrRefused) {
+		return fmt.Errorf("the login still waits to be accepted, and the same command continues it: %w", err)
+	}
+	if err != nil {
+		return err
+	}
+
+	if profile.Leased {
+		if err := c.write(fileInvitation, []byte(inv.String())); err != nil {
+			return err
+		}
+	}
+	return c.Finish(profile)
+}
+
+// Import makes a context for an operator's login key that the region has already, as after `bizra federation new`. It
+// needs a name and the operator's key in req, and Key and Document in the profile. It stores nothing unless a voter
+// confirms the key. version is that of the program.
+func (s Store) Import(ctx context.Context, profile *connect.Profile, req Request, version string) (*Context, error) {
+	document := profile.Document
+	hasLogin := func(r federation.Region) bool {
+		return slices.ContainsFunc(r.Logins, func(l federation.Login) bool { return l.Key == profile.Key.Public() })
+	}
+	at := slices.IndexFunc(document.Regions, hasLogin)
+	if at < 0 {
+		return nil, fmt.Errorf("no region of %s has this login key: ask an operator for a line from "+
+			"`bizra invite operator`", document.Name)
+	}
+
+	profile.Region = document.Regions[at].Name
+	profile.Role = grant.Operator
+	if _, err := rediscover(ctx, profile, version); err != nil {
+		return nil, err
+	}
+
+	req.Federation = document.Name
+	req.Region = profile.Region
+	req.Role = string(profile.Role)
+	req.Invitation = federation.Key(profile.Key.Public()).String()
+	req.LoginKey = profile.Key
+	c, err := s.Begin(req)
+	if err != nil {
+		return nil, err
+	}
+	if !c.Pending() {
+		return c, s.Use(c.Name)
+	}
+	return c, c.Finish(profile)
+}
+
+// Move gives a context new addresses, after all voters that it knew have gone. The first must lead to a voter that the
+// region's operators have chosen. If the region has lost the pinned document, the context pins the one that they have
+// signed last.
+func (c *Context) Move(ctx context.Context, addresses []string, version string) error {
+	profile, err := c.Profile()
+	if err != nil {
+		return err
+	}
+
+	profile.Addresses = addresses
+	approved, err := rediscover(ctx, profile, version)
+	if err != nil {
+		return err
+	}
+
+	// Only a restore begins another generation. Otherwise the pin keeps following the signatures of the regions.
+	pinned, err := c.Document()
+	if err != nil {
+		return err
+	}
+	if approved.Origin(c.Region) == pinned.Origin(c.Region) {
+		return c.saveProfile(profile)
+	}
+
+	profile.Document = approved
+	return c.Finish(profile)
+}
+
+// rediscover is [connect.Profile.Rediscover] with advice for the user.
+func rediscover(ctx context.Context, profile *connect.Profile, version string) (*federation.Document, error) {
+	approved, err := profile.Rediscover(ctx, connect.Options{Version: version})
+	if down, ok := errors.AsType[*connect.NoVoterError](err); ok {
+		// Only the causes are wrapped, because a command adds other advice to a NoVoterError.
+		return nil, fmt.Errorf("nothing changed, because no voter of region %s answers: "+
+			"start one, and give its multiaddr with --node (%w)", profile.Region, down.Unwrap())
+	}
+	return approved, err
+}

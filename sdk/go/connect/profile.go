@@ -1,0 +1,238 @@
+package connect
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+const (
+	profileVersion  = 1
+	profileBytesMax = 4 << 20
+	fileMode        = 0o600
+)
+
+// Profile is a client's membership of one region: its key, the federation document that it trusts, the voters that it
+// has verified, and its lease.
+//
+// A profile that is saved as NAME.json keeps its voters in NAME-voters.json, which connections update. Any number of
+// processes may use these files at once. They have neither the key nor the invitation: store those as secrets, and set
+// them again after [LoadProfile].
+type Profile struct {
+	// Key is the client's identity.
+	Key *pci.PrivateKey `json:"-"`
+	// Invitation lets a connection join again after the lease has lapsed. It may be nil.
+	Invitation *Invitation `json:"-"`
+	// Document is the federation document from which the client verifies all voters and later documents.
+	Document *federation.Document `json:"-"`
+
+	Region       string     `json:"region"`
+	Name         string     `json:"name,omitempty"` // in the ledger; for an agent, its agent_id
+	Role         grant.Role `json:"role,omitempty"`
+	InvitationID string     `json:"invitation,omitempty"` // see [Invitation.ID]
+	Addresses    []string   `json:"addresses,omitempty"`  // multiaddrs to try besides those in the document
+	Leased       bool       `json:"leased,omitempty"`     // access lapses unless a connection renews it
+
+	// CallKey is a secret that all agents of one invitation share, for the IDs of their calls. It grants no access.
+	CallKey []byte `json:"call_key,omitempty"`
+	// Annotations belong to the program that owns the profile. This package only stores them.
+	Annotations map[string]string `json:"annotations,omitempty"`
+
+	path   string // of the file; "" if the profile exists only in memory
+	voters []byte // a state of discover.Finder that is not saved yet
+}
+
+// profileFile is the format of a saved profile.
+type profileFile struct {
+	Version int `json:"version"`
+	*Profile
+	Document json.RawMessage `json:"document"`
+}
+
+// LoadProfile reads the file of [Profile.Save]. The error matches [os.ErrNotExist] if there is none.
+func LoadProfile(path string) (*Profile, error) {
+	text, err := readProfile(path)
+	if err != nil {
+		return nil, err
+	}
+
+	profile, err := parseProfile(text)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+
+	profile.path = path
+	return profile, nil
+}
+
+// readProfile reads only a regular file of a plausible size, because reading a pipe would block.
+func readProfile(path string) ([]byte, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() || info.Size() > profileBytesMax {
+		return nil, fmt.Errorf("%s is not a regular file of at most %d bytes", path, profileBytesMax)
+	}
+	return os.ReadFile(path) //nolint:gosec // the caller has named it
+}
+
+func parseProfile(text []byte) (_ *Profile, err error) {
+	profile := &Profile{}
+	file := profileFile{Profile: profile}
+	if err := json.Unmarshal(text, &file); err != nil {
+		return nil, err
+	}
+	if file.Version != profileVersion {
+		return nil, fmt.Errorf("it has version %d, this program knows version %d", file.Version, profileVersion)
+	}
+
+	if profile.Document, err = federation.Parse(file.Document); err != nil {
+		return nil, err
+	}
+	if _, ok := profile.Document.Region(profile.Region); !ok {
+		return nil, fmt.Errorf("the federation document has no region %.80q", profile.Region)
+	}
+	if _, err := profile.nodes(); err != nil {
+		return nil, err
+	}
+	return profile, nil
+}
+
+// Save writes the profile atomically and durably, for its user alone. From then on, connections save the voters that
+// they learn of beside it.
+func (p *Profile) Save(path string) error {
+	text, err := json.MarshalIndent(profileFile{profileVersion, p, p.Document.Canonical()}, "", "  ")
+	if err != nil {
+		return err
+	}
+
+	// The voters come first, so that a profile exists only with them. Otherwise it could trust a removed voter.
+	if p.voters != nil {
+		if err := durable.Swap(votersPath(path), p.voters, fileMode, true); err != nil {
+			return err
+		}
+	}
+	if err := durable.Swap(path, append(text, '\n'), fileMode, true); err != nil {
+		return err
+	}
+
+	p.path = path
+	p.voters = nil
+	return nil
+}
+
+// Sender returns an agent's profile as the signer of proofs.
+func (p *Profile) Sender() client.Sender { return client.Sender{Key: p.Key, AgentID: p.Name} }
+
+// Rediscover finds the region through the profile's first address, for example after all known voters have gone. That
+// node must be a voter that the region's operators have chosen, or lead to one. The user vouches for it, so it may show
+// a new log key, as after a restore. Call [Profile.Save] to keep the voters.
+//
+// If the profile has a key, the voter must also confirm its access, and Rediscover sets Name.
+//
+// It returns the latest document that the region's operators have signed, and leaves it to the caller whether to trust
+// that. The error is a [*NoVoterError] if there is no such voter, or a [*RefusedError].
+func (p *Profile) Rediscover(ctx context.Context, opts Options) (*federation.Document, error) {
+	nodes, err := p.nodes()
+	if err != nil {
+		return nil, err
+	}
+	h, closeHost, err := opts.openHost(p.Key)
+	if err != nil {
+		return nil, err
+	}
+	defer closeHost() //nolint:errcheck // it has only read
+
+	finder := discover.NewFinder(h, p.Document, p.Region, nodes, p.knownVoters())
+	if len(p.Addresses) > 0 {
+		first, _ := p2p.ParseAddress(p.Addresses[0]) // nodes has checked it
+		err = finder.Meet(ctx, first)
+	} else {
+		_, err = finder.Voter(ctx)
+	}
+	if err != nil {
+		return nil, &NoVoterError{err}
+	}
+
+	if p.Key != nil {
+		status, err := askStatus(ctx, h, finder)
+		if err != nil {
+			return nil, err
+		}
+		if status.State != grant.Active && status.State != grant.Lapsed {
+			return nil, refusedFor(status.Reason)
+		}
+		p.Name = status.Name
+	}
+
+	p.voters = finder.State()
+	return finder.Approved(), nil
+}
+
+// nodes returns the profile's addresses, then those of the document's voters.
+func (p *Profile) nodes() ([]peer.AddrInfo, error) {
+	addresses := slices.Clone(p.Addresses)
+	if region, ok := p.Document.Region(p.Region); ok {
+		for _, voter := range region.Voters {
+			for _, address := range voter.Addresses {
+				addresses = append(addresses, address+"/p2p/"+p2p.PeerID(voter.NodeKey).String())
+			}
+		}
+	}
+	return p2p.ParseAddresses("", addresses)
+}
+
+func votersPath(profilePath string) string {
+	return strings.TrimSuffix(profilePath, ".json") + "-voters.json"
+}
+
+// knownVoters returns the state with which a finder begins. The finder verifies it again.
+func (p *Profile) knownVoters() []byte {
+	if p.voters != nil || p.path == "" {
+		return p.voters
+	}
+
+	state, _ := os.ReadFile(votersPath(p.path)) // without it, the finder begins with the addresses
+	return state
+}
+
+// voterSaver returns the function that saves the states of a finder, which began with the state loaded.
+func (p *Profile) voterSaver(loaded []byte) func(state []byte) error {
+	if p.path == "" {
+		return func([]byte) error { return nil }
+	}
+
+	path := votersPath(p.path)
+	lockPath := strings.TrimSuffix(path, ".json") + ".lock"
+	return func(state []byte) error {
+		lock, err := durable.LockAs(context.Background(), lockPath, durable.Exclusive, durable.LockPoll)
+		if err != nil {
+			return err
+		}
+		defer lock.Close()
+
+		// Another process may have saved a removal that this one has not seen.
+		stored, _ := os.ReadFile(path) //nolint:gosec // beside the profile
+		if !bytes.Equal(stored, loaded) && !discover.Covers(state, stored) {
+			return nil
+		}
+
+		loaded = state
+		return durable.Swap(path, state, fileMode, true)
+	}
+}

@@ -1,0 +1,101 @@
+package connect
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+func savedProfile(t testing.TB) (_ *Profile, path string) {
+	t.Helper()
+	profile := &Profile{
+		Key:          fsmtest.Key("agent"),
+		Invitation:   &Invitation{Secret: fsmtest.Key("invitation").Seed()},
+		Document:     fsmtest.New(2, 3).Document,
+		Region:       "a",
+		Name:         "pods-1",
+		Role:         grant.Agent,
+		InvitationID: "0123456789abcdef",
+		Addresses:    []string{"/ip4/127.0.0.1/tcp/4420/p2p/12D3KooWSGMiMRAHZ9gzhUrLy3zMUkorUDDxAuJXBtXn8iThaUKp"},
+		Leased:       true,
+		CallKey:      []byte("call key"),
+		Annotations:  map[string]string{"owner": "ada"},
+		voters:       []byte("{}"),
+	}
+
+	path = filepath.Join(t.TempDir(), "profile.json")
+	if err := profile.Save(path); err != nil {
+		t.Fatal(err)
+	}
+	return profile, path
+}
+
+func TestAProfileIsSavedWithoutItsKeyAndInvitation(t *testing.T) {
+	want, path := savedProfile(t)
+	got, err := LoadProfile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got.Document.Digest() != want.Document.Digest() || string(got.knownVoters()) != "{}" {
+		t.Errorf("loaded document %x and voters %s, want the saved ones", got.Document.Digest(), got.knownVoters())
+	}
+
+	want.Key, want.Invitation, want.Document = nil, nil, got.Document
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("loaded %+v, want %+v", got, want)
+	}
+	if _, err := got.Connect(Options{}); err == nil {
+		t.Error("a profile without its key has connected, want an error")
+	}
+}
+
+func TestASlowCommandForgetsNoChange(t *testing.T) {
+	profile, path := savedProfile(t)
+	const (
+		one   = `{"changes":[{"proofs":["AA=="]}]}`
+		two   = `{"changes":[{"proofs":["AA=="]},{"proofs":["AQ=="]}]}`
+		three = `{"changes":[{"proofs":["AA=="]},{"proofs":["AQ=="]},{"proofs":["Ag=="]}]}`
+	)
+
+	// All three commands began before anything was stored.
+	for _, step := range []struct{ saves, want string }{{two, two}, {one, two}, {three, three}} {
+		err := profile.voterSaver(nil)([]byte(step.saves))
+		if got := string(profile.knownVoters()); err != nil || got != step.want {
+			t.Errorf("after saving %s: got %s (%v), want %s", step.saves, got, err, step.want)
+		}
+	}
+
+	if err := profile.Save(path); err != nil || !bytes.Equal(profile.knownVoters(), []byte(three)) {
+		t.Errorf("after saving the profile again: got %s (%v), want %s", profile.knownVoters(), err, three)
+	}
+}
+
+func FuzzProfile(f *testing.F) {
+	_, path := savedProfile(f)
+	good, err := os.ReadFile(path)
+	if err == nil {
+		_, err = parseProfile(good)
+	}
+	if err != nil {
+		f.Fatalf("the seed is refused: %v", err)
+	}
+
+	f.Add(good)
+	f.Add([]byte(`{"version":1,"region":"a","document":null}`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		profile, err := parseProfile(text)
+		if err != nil {
+			return
+		}
+
+		// A connection needs these.
+		if nodes, err := profile.nodes(); err != nil || profile.Document.Name == "" {
+			t.Errorf("%d nodes (%v) of federation %q", len(nodes), err, profile.Document.Name)
+		}
+	})
+}

@@ -1,0 +1,120 @@
+package connect
+
+import (
+	"errors"
+	"io"
+	"net/http"
+
+	"github.com/libp2p/go-libp2p/core/host"
+
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// voterTransport sends each request to the voter that a finder chooses, and tells the finder if that one fails.
+type voterTransport struct {
+	region  string
+	finder  *discover.Finder
+	streams *http.Transport // the host of a URL is a peer ID
+}
+
+func newVoterTransport(h host.Host, region string, finder *discover.Finder) *voterTransport {
+	streams := p2p.NewHTTPTransport(h)
+	// A new stream needs no round trip, and a full voter closes the connections without streams first.
+	streams.DisableKeepAlives = true
+	return &voterTransport{region: region, finder: finder, streams: streams}
+}
+
+// RoundTrip implements [http.RoundTripper].
+func (t *voterTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	voter, err := t.finder.Voter(request.Context())
+	if err != nil {
+		closeBody(request)
+		return nil, &NoVoterError{err}
+	}
+
+	// The service reads these while its user does nothing.
+	polled := request.URL.Path == "/v1/policy" || request.URL.Path == "/v1/spending"
+	done := t.finder.Use(voter, !polled)
+
+	request = request.Clone(request.Context())
+	request.Host = t.region
+	request.URL.Host = voter.String()
+	response, err := t.streams.RoundTrip(request)
+	if err != nil || cannotServe(response) {
+		t.finder.Failed(voter)
+	}
+	if err != nil {
+		done()
+		return nil, err
+	}
+
+	response.Body = heldBody{response.Body, done}
+	return response, nil
+}
+
+// cannotServe reports whether another voter may do better. A 429 with a receipt is the decision of the whole region.
+func cannotServe(response *http.Response) bool {
+	isProblem := response.Header.Get("Content-Type") == wire.MediaProblem
+	busy := response.StatusCode == http.StatusTooManyRequests && isProblem
+	return busy || response.StatusCode == http.StatusServiceUnavailable
+}
+
+// heldBody keeps the connection open until the response has been read.
+type heldBody struct {
+	io.ReadCloser
+	done func()
+}
+
+func (b heldBody) Close() error {
+	defer b.done()
+	return b.ReadCloser.Close()
+}
+
+// leasedTransport renews a lease before a request if that is due, and after a voter has refused the key.
+type leasedTransport struct {
+	next     http.RoundTripper
+	renewals *renewer
+}
+
+// RoundTrip implements [http.RoundTripper].
+func (t *leasedTransport) RoundTrip(request *http.Request) (*http.Response, error) {
+	if err := t.renewals.tryRenew(request.Context()); err != nil {
+		closeBody(request)
+		return nil, err
+	}
+
+	response, err := t.next.RoundTrip(request)
+	if !errors.Is(err, p2p.ErrCallRefused) {
+		return response, err
+	}
+
+	// The lease may have ended early, for example because a copy of this container has released it.
+	if err := t.renewals.renewNow(request.Context()); err != nil {
+		return nil, err
+	}
+	return t.sendAgain(request)
+}
+
+func (t *leasedTransport) sendAgain(request *http.Request) (_ *http.Response, err error) {
+	if request.Body == nil || request.Body == http.NoBody {
+		return t.next.RoundTrip(request)
+	}
+	if request.GetBody == nil {
+		return nil, errors.New("the lease must be renewed: send the request again")
+	}
+
+	again := request.Clone(request.Context())
+	if again.Body, err = request.GetBody(); err != nil {
+		return nil, err
+	}
+	return t.next.RoundTrip(again)
+}
+
+// closeBody does what a transport must do also for a request that it does not send.
+func closeBody(request *http.Request) {
+	if request.Body != nil {
+		_ = request.Body.Close()
+	}
+}
