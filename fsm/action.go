@@ -109,7 +109,7 @@ func (a *parsedAction) changesRegion() bool { return ChangesRegion(a.name, a.vot
 
 // handler has the two halves of an action.
 type handler struct {
-	// read parses payload.data without looking at the state. It reports mistakes with [pci.Object.Fault].
+	// read parses payload.data without looking at the state. It reports mistakes with [pci.Object.Failf].
 	read func(*parsedAction, *pci.Object)
 	// apply writes the action's changes to scratch, after [Machine.judge] has checked its sender.
 	apply func(*Machine, *evaluation) error

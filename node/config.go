@@ -258,6 +258,6 @@ func callHook[T any](hook func(T), event T) {
 	}
 }
 
-// SharedDiskStall is the [region.Config.StoreLimit] for a region whose voters all use one disk, as on a laptop. A voter
-// stops at a stalled write so that another one can lead, and here none could.
+// SharedDiskStall is the [region.Config.StoreTimeout] for a region whose voters all use one disk, as on a laptop. A
+// voter stops at a stalled write so that another one can lead, and here none could.
 const SharedDiskStall = time.Hour

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-// answerApplicant implements [p2p.PeerManagerConfig.Applications]. The peer manager starts before the parts that this
+// answerApplicant implements [p2p.PeerManagerConfig.AccessRequests]. The peer manager starts before the parts that this
 // needs.
 func (n *Node) answerApplicant(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
 	if !n.running.Load() {

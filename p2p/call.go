@@ -84,8 +84,8 @@ func truncate(text string, bytesMax int) string {
 }
 
 // Call sends a request to a peer and reads the response. It connects first if necessary. It ends with ctx or after
-// [CallTimeout]. It returns [ErrCallRefused], [ErrBusy], a [*Fault] from the handler, an error of [ReadMessage], or a
-// network error.
+// [CallTimeout]. It returns [ErrCallRefused], [ErrBusy], a [*RemoteError] from the handler, an error of [ReadMessage],
+// or a network error.
 func Call(ctx context.Context, h host.Host, p peer.ID, proto protocol.ID, request, response any) error {
 	return CallLimit(ctx, h, p, proto, CallResponseBytesMax, request, response)
 }

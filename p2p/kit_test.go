@@ -185,7 +185,7 @@ func fastTiming(change ...func(*timing)) *timing {
 // elapse advances virtual time. It works only inside a synctest bubble.
 func elapse(d time.Duration) { <-time.After(d) }
 
-// membersOf returns an [AccessConfig.Member] for a ledger that has these members.
+// membersOf returns an [AccessConfig.ReadReplica] for a ledger that has these members.
 func membersOf(ids ...peer.ID) func(peer.ID) (time.Time, error) {
 	return func(id peer.ID) (time.Time, error) {
 		if !slices.Contains(ids, id) {

@@ -14,7 +14,7 @@ import (
 // AdmissionsMax is the most members that a node remembers. For further ones, it asks its ledger each time.
 const AdmissionsMax = 4096
 
-// admit asks the ledger about a peer, and remembers or forgets it. It returns the error of [AccessConfig.Member].
+// admit asks the ledger about a peer, and remembers or forgets it. It returns the error of [AccessConfig.ReadReplica].
 func (a *Access) admit(p peer.ID) error {
 	// Without this lock, an answer from before a revocation could be stored after the recheck.
 	a.admitting.Lock()
@@ -84,9 +84,9 @@ func (a *Access) doubtful(grantsChanged bool) (ids []peer.ID) {
 	return ids
 }
 
-// RecheckReadReplicas asks the ledger about members again, and disconnects those whose access has ended. That ends their
-// streams in both directions. version must change whenever a grant does, and is 0 without a ledger. Call it soon after
-// each change, and from time to time.
+// RecheckReadReplicas asks the ledger about members again, and disconnects those whose access has ended. That ends
+// their streams in both directions. version must change whenever a grant does, and is 0 without a ledger. Call it soon
+// after each change, and from time to time.
 func (k *PeerManager) RecheckReadReplicas(version int64) {
 	changed := k.grantsVersion.Swap(version) != version
 	ids := k.access.doubtful(changed)

@@ -410,8 +410,8 @@ func (srv *Server) recheck() time.Duration {
 	return srv.limits.RecheckInterval
 }
 
-// Serve serves a protocol with one request and one response for each stream. If the handler returns a [*Fault], the
-// caller receives it. The details of other errors stay on this node.
+// Serve serves a protocol with one request and one response for each stream. If the handler returns a [*RemoteError],
+// the caller receives it. The details of other errors stay on this node.
 func Serve[Request, Response any](h host.Host, a *Access, proto protocol.ID, lim Limits,
 	handle func(ctx context.Context, from peer.ID, request *Request) (*Response, error),
 ) *Server {

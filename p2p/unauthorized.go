@@ -16,8 +16,8 @@ const (
 	strangerSweepDelay   = 10 * time.Millisecond // after a stranger has connected; more may follow
 )
 
-// UnauthorizedLimiter limits inbound connections from strangers: how many there are, and how long each may last unless the
-// stranger is admitted. It ignores connections that this node dialed.
+// UnauthorizedLimiter limits inbound connections from strangers: how many there are, and how long each may last unless
+// the stranger is admitted. It ignores connections that this node dialed.
 type UnauthorizedLimiter struct {
 	host     host.Host
 	access   *Access

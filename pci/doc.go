@@ -1,13 +1,17 @@
-// Package pci implements the proof-carrying envelope: the signed JSON document in which an agent states what it did.
+// Package pci implements the envelope of proof-carrying inference (PCI): the signed JSON document in which an agent
+// states what it is doing. A signed envelope is called a proof.
 //
 // A signer fills in a [Draft] and calls [Sign]. A receiver calls [Decode], then [Envelope.Verify], or [VerifyBatch] for
-// many envelopes. Every refusal is a [*Reject].
+// many envelopes. Every rejection is a [*Reject] with a [Code].
 //
-// Decoding is strict. Unlike encoding/json, it refuses duplicate names, lone surrogates and invalid UTF-8. It also
-// enforces limits. The package defines the canonical form and the digest that is signed. It checks the gates that need
-// no state: time, scores and policy. The result depends only on the bytes and the arguments, so all replicas agree.
-// docs/reference/envelope.md describes the format for other implementations.
+// The package defines the canonical form and the digest that is signed, and it checks the gates that need no state:
+// time, scores and policy. Results depend only on the bytes and the arguments, so all replicas agree. Agents, nonces,
+// sessions and budgets are checked by the state machine. All functions are safe for concurrent use.
+// docs/reference/envelope.md specifies the format for other implementations.
 //
-// The package does not know agents, nonces, sessions or budgets. The state machine checks those. All functions may be
-// called concurrently.
+// # Canonical JSON
+//
+// [Parse] returns an immutable [Value]. Unlike [encoding/json], it rejects duplicate names, lone surrogates and invalid
+// UTF-8, and it enforces [Limits]. [Object] reads the fields of a value, and [Fields] describes an object once for both
+// reading and writing.
 package pci

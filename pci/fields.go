@@ -30,7 +30,7 @@ func AppendObject(b []byte, list func(*Fields)) []byte {
 }
 
 // AppendCheckedObject is [AppendObject], and also returns the first field that reading would refuse: one above its
-// limit, or one for which list calls [Fields.Fault]. The text is complete even then.
+// limit, or one for which list calls [Fields.Failf]. The text is complete even then.
 func AppendCheckedObject(b []byte, list func(*Fields)) ([]byte, error) {
 	m := Fields{text: b}
 	m.object(list)
@@ -67,7 +67,7 @@ func (m *Fields) writeName(name string) {
 	m.more = true
 }
 
-// Failf is [Object.Fault] when reading. When writing, it is the error of [AppendCheckedObject].
+// Failf is [Object.Failf] when reading. When writing, it is the error of [AppendCheckedObject].
 func (m *Fields) Failf(format string, args ...any) {
 	if m.from != nil {
 		m.from.Failf(format, args...)

@@ -34,7 +34,7 @@ type subject struct {
 	passesBreaker bool // the breaker is open, but the call only reads
 	isMemory      bool // the region does not analyze memory.store
 
-	ofSDK bool                                         // see [origin.Call.OfSDK]
+	ofSDK bool                                         // see [origin.Call.FromSDK]
 	rate  func([]origin.Target) (origin.Rating, error) // may be nil
 }
 

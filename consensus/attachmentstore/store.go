@@ -1,12 +1,12 @@
-// Package attachmentstore stores the texts that belong to a region's entries but are not part of them, so that they can be
-// erased. Each voter has such a store.
+// Package attachmentstore stores the attachments of a region's ledger entries, and can erase them. Each voter has such
+// a [Store].
 //
-// Databases and write-ahead logs leave old copies of their data on the disk. This package therefore keeps texts in
-// files of its own, and erases them by overwriting. This includes the texts that Raft replicates: [Log] keeps them out
-// of Raft's files.
+// Databases and write-ahead logs leave old copies of their data on the disk. This package therefore keeps attachments
+// in files of its own, and erases them by overwriting. This includes the attachments that Raft replicates: [Log] keeps
+// them out of Raft's files.
 //
-// An erased text can survive on a file system that does not write in place, such as btrfs and ZFS, and in copies of the
-// files, such as backups.
+// An erased attachment can survive on a file system that does not write in place, such as btrfs and ZFS, and in copies
+// of the files, such as backups.
 package attachmentstore
 
 import (

@@ -1,11 +1,3 @@
-// Package attester keeps the newest certificate of each region in memory, and shares it with the other nodes of a
-// region.
-//
-// Certificates normally arrive by gossip, with the other messages of attestation: see [CertificateCache.Handle] and [Publish].
-// Gossip may lose them, for example while a node is down, so each node also
-// asks another node of its region regularly: a [CertificateFetcher] asks, and [CertificateCache.Serve] answers. The cache verifies nothing;
-// callers add only certificates that they have verified. The cache is not written to disk. After a restart, the
-// region's own certificates come from the state, and the others are fetched again.
 package attester
 
 import (
@@ -18,8 +10,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// CertificateCache has the newest certificate of each region, and the regions with evidence against them. Its methods are safe for
-// concurrent use.
+// CertificateCache has the newest certificate of each region, and the regions with evidence against them. Its methods
+// are safe for concurrent use.
 type CertificateCache struct {
 	mu       sync.Mutex
 	newest   map[string]attest.NewCertificate // by region

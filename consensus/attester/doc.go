@@ -1,13 +1,16 @@
-// Package attester runs the state machine of package attest on a voter: it passes events to the machine and carries out
-// its outputs.
+// Package attester runs the state machine of package attest on a voter, and caches the resulting certificates on every
+// node. It has no durable state, and can be stopped at any time.
 //
-// One goroutine owns the machine. The methods of [Driver] that report events can be called from any goroutine and never
-// block: they put the event into an inbox. Of events that replace each other the inbox keeps only the newest, and its
-// queues drop events when they are full.
+// A [Driver] passes events to the machine and carries out its outputs. One goroutine owns the machine. The methods that
+// report events can be called from any goroutine and never block: they put the event into an inbox. Of events that
+// replace each other the inbox keeps only the latest, and its queues drop events when they are full.
 //
 // Proposals, exchanges and gossip messages are sent by a limited number of goroutines. Beyond the limit they are
 // dropped, and the machine repeats them. Successive exchanges with a region go to different voters, so that one of them
-// reaches its leader. The driver also answers exchanges of other regions' voters on streams of /bizra/attest/1.0.0.
+// reaches its leader. The driver also serves the exchanges of other regions' voters on /bizra/attest/1.0.0.
 //
-// The driver has no durable state and can be stopped at any time.
+// A [CertificateCache] keeps the latest certificate of each region in memory. Certificates normally arrive by gossip:
+// see [CertificateCache.Handle] and [Publish]. Gossip may lose them, so a [CertificateFetcher] also polls another node
+// of the region. Callers add only certificates that they have verified. After a restart, the region's own certificates
+// come from the state, and the others are fetched again.
 package attester

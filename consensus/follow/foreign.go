@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 )
 
-// ClockSkewMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Mirrors of other
-// regions' ledgers wait with entries that are earlier; see docs/reference/protocol.md.
+// ClockSkewMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Mirrors of
+// other regions' ledgers wait with entries that are earlier; see docs/reference/protocol.md.
 const ClockSkewMax = 10 * time.Second
 
 const (

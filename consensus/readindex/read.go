@@ -2,9 +2,8 @@
 //
 // The node asks the leader for the number of ledger entries and their root (like Raft's read index). The leader answers
 // after a barrier in its term. The node waits until it has as many entries, compares the root, and reads its own state.
-// A member asks through a voter, which may be the only one that it reaches.
-// A member may have more entries than the leader named. They may come from an untrusted peer, so it checks them with a
-// voter too.
+// A member asks through a voter, which may be the only one that it reaches. A member may have more entries than the
+// leader named. They may come from an untrusted peer, so it checks them with a voter too.
 //
 // A [Reader] is the asking side, and [Serve] the answering side. The package only detects a ledger that differs from
 // the region's; it repairs nothing. [Current] keeps a state machine open for active reads while a snapshot replaces it.

@@ -1,14 +1,14 @@
-// Package readreplica keeps the ledger of a node that does not vote, and replaces it if it differs from the region's.
+// Package readreplica keeps the ledger of a read replica, and rebuilds it if it differs from the region's.
 //
-// A member normally follows a voter. If no voter has room for it, it follows another member. That member may lie: it
-// can make entries from proofs that a real agent signed but the region never committed.
+// A read replica normally follows a voter. If no voter has room for it, it follows another read replica. That one may
+// lie: it can make entries from proofs that a real agent signed but the region never committed.
 //
-// So the member compares its ledger with the region's. This package does that at each certificate, and package read
-// at each linearizable read. If the ledgers differ, the member stops answering, discards its ledger and follows again.
-// There is one exception. If the region has lost certified entries that the member has, the member keeps its ledger,
-// which may be the last copy.
+// So a [Replica] compares its ledger with the region's. This package does that at each certificate, and package
+// readindex at each linearizable read. If the ledgers differ, the replica stops serving reads, discards its ledger and
+// follows again. There is one exception. If the region has lost certified entries that the replica has, the replica
+// keeps its ledger, which may be the last copy.
 //
-// A member whose peers have pruned the entries that it lacks continues from a snapshot; see [follow.StateSync].
+// A replica whose peers have pruned the entries that it lacks continues from a snapshot; see [follow.StateSync].
 package readreplica
 
 import (

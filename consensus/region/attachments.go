@@ -72,8 +72,8 @@ func (r *Region) applyTexts(log *raft.Log, receipts []fsm.Receipt) error {
 	return r.textLog.Apply(log, receipts)
 }
 
-// AttachmentsFrom returns texts beside many ledger entries, as [attachmentstore.Store.From] does. It returns ErrClosed before Raft
-// runs.
+// AttachmentsFrom returns texts beside many ledger entries, as [attachmentstore.Store.From] does. It returns ErrClosed
+// before Raft runs.
 func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	select {
 	case <-r.running:

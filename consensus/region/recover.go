@@ -216,8 +216,9 @@ func (r *Recovery) Replay(state StateMachine) error {
 
 func (r *Recovery) textsDir() string { return filepath.Join(filepath.Dir(r.snapshots.dir), textsName) }
 
-// CopyAttachments copies the texts of a backup into the home, without those that were erased. erasures has every erasure of
-// the ledger. It takes only texts of the first kept entries, because later indexes will belong to other entries.
+// CopyAttachments copies the texts of a backup into the home, without those that were erased. erasures has every
+// erasure of the ledger. It takes only texts of the first kept entries, because later indexes will belong to other
+// entries.
 func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []fsm.Erasure) error {
 	texts, err := attachmentstore.Open(r.textsDir())
 	if err != nil {

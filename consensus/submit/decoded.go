@@ -1,5 +1,3 @@
-// Package submit carries the proofs of a request from the check of roles to the queue, so that a node decodes each
-// only once.
 package submit
 
 import (
@@ -9,8 +7,9 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 )
 
-// DecodedProofs are the decoded submissions of one request. One goroutine fills them before it submits anything. After that,
-// many may read them. A nil value keeps nothing.
+// DecodedProofs are the decoded submissions of one request. They are passed from the role check to the queue, so that a
+// node decodes each only once. One goroutine fills them before it submits anything. After that, many may read them. A
+// nil value keeps nothing.
 type DecodedProofs map[place]decodedProof
 
 // place identifies a submission by its memory, which must not change. Unlike a position in a list, it cannot come to
@@ -45,7 +44,8 @@ func DecodedFrom(ctx context.Context) DecodedProofs {
 	return proofs
 }
 
-// Add decodes a submission and keeps it for [DecodedProofs.Open]. It fails with a [*pci.Reject] if the envelope is malformed.
+// Add decodes a submission and keeps it for [DecodedProofs.Open]. It fails with a [*pci.Reject] if the envelope is
+// malformed.
 func (p DecodedProofs) Add(submission []byte) (*pci.Envelope, error) {
 	envelope, texts, err := attachment.Open(submission)
 	if err != nil {

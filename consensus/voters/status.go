@@ -67,7 +67,7 @@ type NodeStatus struct {
 	Acknowledged         uint64       `cbor:"12,keyasint,omitempty"`
 	Probe                *ProbeResult `cbor:"15,keyasint,omitempty"` // if the asking node wanted to know
 	Term                 uint64       `cbor:"16,keyasint,omitempty"` // in Raft
-	CommitLatencyBuckets []uint64     `cbor:"17,keyasint,omitempty"` // see [StatusConfig.Commits]
+	CommitLatencyBuckets []uint64     `cbor:"17,keyasint,omitempty"` // see [StatusConfig.CommitLatencyBuckets]
 	Process              *process     `cbor:"20,keyasint,omitempty"` // if the asking node has sent its own
 	WriteMillis          int64        `cbor:"18,keyasint,omitempty"` // see [region.ReplicaStatus.WriteTime]
 }
@@ -101,8 +101,8 @@ type StatusConfig struct {
 	Wall      func() time.Time // wall clock
 	// Read reads this node's state, possibly stale. It may fail while there is none.
 	Read Reader
-	// CommitLatencyBuckets returns the cumulative buckets of this node's commit latency, which only a leader can measure. It may be
-	// nil.
+	// CommitLatencyBuckets returns the cumulative buckets of this node's commit latency, which only a leader can
+	// measure. It may be nil.
 	CommitLatencyBuckets func() []uint64
 	// Twins answers the questions of other nodes' [Twins]. It may be nil.
 	Twins *Twins

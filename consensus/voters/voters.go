@@ -128,7 +128,8 @@ func (v *Voters) Transfer(node [32]byte) {
 	}
 }
 
-// LastFailure returns why the last attempt to add, promote or remove a node failed, or "". Only the leader makes attempts.
+// LastFailure returns why the last attempt to add, promote or remove a node failed, or "". Only the leader makes
+// attempts.
 func (v *Voters) LastFailure(id raft.ServerID) string {
 	v.mu.Lock()
 	defer v.mu.Unlock()

@@ -14,8 +14,8 @@ type tester interface {
 	Fatal(args ...any)
 }
 
-// DataDir creates the home of a bootstrap voter in a temporary folder. It repeats the file names of package node/datadir,
-// whose tests import this one.
+// DataDir creates the home of a bootstrap voter in a temporary folder. It repeats the file names of package
+// node/datadir, whose tests import this one.
 func (f *Federation) DataDir(t tester, region string, index int) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -25,7 +25,7 @@ func (f *Federation) DataDir(t tester, region string, index int) string {
 	return dir
 }
 
-// WriteDataDir is [Federation.Home] in a given directory, which it creates if needed.
+// WriteDataDir is [Federation.DataDir] in a given directory, which it creates if needed.
 func (f *Federation) WriteDataDir(dir, region string, index int) error {
 	identity := fmt.Appendf(nil, `{"v":1,"name":"%s-%d","region":%q,"role":"voter"}`, region, index+1, region)
 	return errors.Join(

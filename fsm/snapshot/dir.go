@@ -116,7 +116,7 @@ func (f *Dir) Compatible(log ledger.View) (fitting []Info, err error) {
 }
 
 // Update writes a snapshot of a state, if its newest certificate is the first of a day of log time or under a document.
-// It returns [Dir.Fitting], even if writing failed. The entries from the first one's [Info.First] on must stay.
+// It returns [Dir.Compatible], even if writing failed. The entries from the first one's [Info.First] on must stay.
 func (f *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) {
 	return fsm.Query(state, func(view *fsm.View) ([]Info, error) {
 		list, err := f.Compatible(view.Ledger())

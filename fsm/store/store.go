@@ -55,7 +55,8 @@ type Reader interface {
 	Getter
 	// Scan calls visit with the records lower ≤ key < upper, in the order of bytes.Compare. A nil bound is open. It
 	// sees the state at the moment of the call, and visit may use the store. The arguments of visit are valid until it
-	// returns, and must not be changed. Scan ends with the first error of visit, and returns it unless it is ErrStopScan.
+	// returns, and must not be changed. Scan ends with the first error of visit, and returns it unless it is
+	// ErrStopScan.
 	Scan(lower, upper []byte, visit func(key, value []byte) error) error
 }
 

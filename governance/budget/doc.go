@@ -1,7 +1,7 @@
-// Package budget defines how much a session may do.
+// Package budget defines the limits on a session's tool calls and on model spending.
 //
-// A [Tier] limits the tool calls of a session. The state machine counts them, and nothing refills the count. [Limits]
-// bound the tokens and dollars of model calls; gateways enforce those.
+// A [Tier] limits the tool calls of a session. The state machine counts them, and the count is never reset. [Limits]
+// caps the tokens and the cost of model calls, and is enforced by gateways.
 //
-// A key can always open another session. Only its quotas and the limits of rules bound that.
+// An agent can always open another session. Only its quotas and the limits in the constitution's rules bound that.
 package budget

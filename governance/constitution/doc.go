@@ -1,9 +1,10 @@
-// Package constitution defines the policy document of a federation. It says which scores a proof must reach, how much
-// an agent may do, and which effects are denied or need a person's approval.
+// Package constitution parses the constitution, which is the policy document of a federation. It sets the scores that a
+// proof must reach, the agents' quotas, and the effects that are denied or require approval.
 //
-// People write a document in YAML. [Parse] is strict and reports every fault with its line and column. The document's
-// policy hash is the digest of its canonical JSON, so it does not depend on spacing, comments or the order of fields.
-// [effect.Decide] applies [Constitution.Rules], in the state machine as well as in an agent's hook.
+// A constitution is written in YAML; start from [DefaultText]. [Parse] is strict, and reports all [Problems] with their
+// lines and columns. [Constitution.PolicyHash] is the digest of the canonical JSON, so it does not depend on spacing,
+// comments or the order of fields. A region, a user or a project can add stricter rules in a [Layer].
 //
-// The package computes no scores and does no I/O.
+// The package computes no scores and does no I/O. To evaluate a call, pass the rules to [effect.Decide], as the state
+// machine and an agent's hook do.
 package constitution

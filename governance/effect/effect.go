@@ -1,11 +1,11 @@
-// Package effect describes the effects of an agent's tool call in a fixed vocabulary, and decides by rules whether the
-// call is allowed.
+// Package effect describes what a tool call does in a fixed vocabulary, and evaluates rules against that description.
 //
-// An [Effect] names only kinds, such as "deletes files in the home folder", and never a path, a host or a command.
-// Package guard derives the effects of a call on the agent's machine. The signed proof contains them, and every replica
-// decides about them again. A decision compares at most [Max] effects with each rule.
+// An [Effect] is a [Verb], a [Noun] and a [Place], such as "delete files in home". It never contains a path, a host or
+// a command. [Decide] returns the strictest [Verdict] of each [Rule] that matches a [Call]. It compares at most [Max]
+// effects with each rule.
 //
-// The package does no I/O.
+// The package does not derive effects. The guard does that on the agent's machine, the signed proof carries them, and
+// every replica evaluates them again.
 package effect
 
 import (

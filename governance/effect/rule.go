@@ -61,8 +61,8 @@ func (r *Rule) ApproverTeam() string {
 	return ""
 }
 
-// NeedsApprovalEachTime reports whether a rule allows no standing approval. For a rule about outside targets, that would approve
-// whatever a stranger names later. Only operators exempt an agent from such a rule.
+// NeedsApprovalEachTime reports whether a rule allows no standing approval. For a rule about outside targets, that
+// would approve whatever a stranger names later. Only operators exempt an agent from such a rule.
 func (r *Rule) NeedsApprovalEachTime() bool { return r.Match.Origin != "" }
 
 // WaitMillis returns how long a call waits for a person. The default is a day.

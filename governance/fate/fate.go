@@ -1,7 +1,8 @@
-// Package fate scores a tool call for fidelity, accountability, transparency and ethics (FATE).
+// Package fate implements the FATE gate, which scores a tool call for fidelity, accountability, transparency and
+// ethics.
 //
-// [Evaluate] turns established [Facts] into four scores. Each is 1, 0 or [NotMeasured]; only the signal-to-noise ratio
-// (SNR) gives fractions. A call passes if the product of the measured scores reaches a threshold.
+// [Evaluate] turns established [Facts] into four [Scores]. Each is 1, 0 or [NotMeasured]; only the signal-to-noise
+// ratio (SNR) gives fractions. A call passes if the product of the measured scores reaches a threshold.
 //
 // The package does not establish facts, and cannot know whether a sender runs the call that it submitted.
 package fate

@@ -1,6 +1,7 @@
 // Package ntu implements the neural-tensor unit (NTU), which summarizes the recent observations of a session or an
 // agent.
 //
+// Create a unit with [New], and feed it with [Unit.Observe].
 // A [Unit] keeps the last w observations, each a number in [0, 1], and three numbers in [0, 1]: belief, entropy and
 // potential. An observation v enters the window first. Then:
 //
@@ -19,4 +20,10 @@
 // Units are replicated state, so every processor must compute the same bits. The variance comes from exact integer
 // sums, exp from package exact, and entropy from a table. An observation allocates nothing and takes the same time for
 // every window size.
+//
+// # Repeated passages
+//
+// [FindRepeats] finds the runs of words that several texts share: exact copies, not similar ones. For n words it takes
+// O(n log n) steps and O(n) memory, whatever the words are; docs/design/patterns.md derives the bound. No region runs
+// it while it applies an entry.
 package ntu

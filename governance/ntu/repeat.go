@@ -1,8 +1,3 @@
-// Package ntu finds the runs of words that several texts share. For n words it takes O(n log n) steps and O(n)
-// memory, whatever the words are. docs/design/patterns.md derives the bound.
-//
-// It is pure and uses only integers. It finds exact copies, not similar ones. No region runs it while it applies an
-// entry.
 package ntu
 
 // Text is a sequence of words. Texts with the same source count as one.
@@ -20,9 +15,9 @@ type Repeat struct {
 	Positions []Position // where it begins; repeats share this memory, so do not change it
 }
 
-// FindRepeats returns the repeats of at least wordsMin words that at least sourcesMin sources have. Both must be positive.
-// The repeats are sorted by their words, which rank by first appearance, and each follows those that begin with it.
-// steps counts the iterations of all loops.
+// FindRepeats returns the repeats of at least wordsMin words that at least sourcesMin sources have. Both must be
+// positive. The repeats are sorted by their words, which rank by first appearance, and each follows those that begin
+// with it. steps counts the iterations of all loops.
 func FindRepeats(texts []Text, wordsMin, sourcesMin int) (repeats []Repeat, steps int64) {
 	var s search
 	s.join(texts)

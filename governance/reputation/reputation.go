@@ -1,10 +1,11 @@
 // Package reputation computes an agent's reputation and the state of its circuit breaker.
 //
-// A neural-tensor unit (NTU) observes 0 for each violation, and 1 for each whole minute without one. The reputation is
-// the moving average of its belief: r ← 0.95·r + 0.05·belief. Accepted calls are not observed, so harmless calls buy
-// nothing.
+// Start with a [Clean] history, call [History.Penalize] for each violation, and read the [Status] with [History.At]. A
+// history changes only at a violation. Everything else follows from the time, which is in minutes of log time.
 //
-// A [History] changes only at a violation. Everything else follows from the time, which is in minutes of log time.
+// A neural-tensor unit ([ntu.Unit]) observes 0 for each violation, and 1 for each whole minute without one. The
+// reputation is the moving average of its belief: r ← 0.95·r + 0.05·belief. Accepted calls are not observed, so an
+// agent cannot earn reputation with harmless calls.
 package reputation
 
 import (

@@ -1,10 +1,12 @@
-// Package session keeps the history of a session as a directed acyclic graph of states.
+// Package session models the history of an agent's session as a directed acyclic graph of states.
 //
-// A session begins with a genesis node. Its tips are the nodes that a step can extend. A transition replaces a tip with
-// its successor, a branch adds a tip, and a merge replaces several tips with one. A rollback extends a tip with a node
-// in the state of one of its ancestors. A node's hash is the digest of the proof that made it, and that proof names its
-// parents. So a tip's hash commits to the whole history before it, and an agent can sign many steps ahead.
+// [Open] creates a [Session] with a genesis node, and [Session.Apply] returns the session after a [Step]. A step
+// extends a [Tip]. A transition replaces a tip with its successor, a branch adds a tip, and a merge replaces several
+// tips with one. A rollback extends a tip with a node in the state of one of its ancestors. [State.Successors] lists
+// the allowed transitions.
 //
-// The package computes what a step changes. It has no I/O, clock or goroutines, and stores nothing: the state machine
-// does.
+// A node's [Hash] is the digest of the proof that created it, and that proof names its parents. So a tip's hash commits
+// to the whole history before it, and an agent can sign many steps without waiting for receipts.
+//
+// The package only computes what a step changes. The state machine stores the result.
 package session

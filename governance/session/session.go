@@ -147,8 +147,8 @@ func (s *Session) CheckHeads(st *Step) error {
 	return nil
 }
 
-// Apply is the gate INVARIANT. It returns the session after the step and does not change s. Call [Session.CheckRole] and
-// [Session.CheckHeads] first. A refusal is a [*pci.Reject].
+// Apply is the gate INVARIANT. It returns the session after the step and does not change s. Call [Session.CheckRole]
+// and [Session.CheckHeads] first. A refusal is a [*pci.Reject].
 func (s *Session) Apply(st *Step) (*Session, error) {
 	tip, ok := s.Tip(st.StateHash)
 	if !ok {

@@ -110,8 +110,8 @@ func (c *Cache) Begin(facts *Facts) *Evaluation {
 	return &Evaluation{cache: c, variables: variables{facts: facts, known: map[string]ref.Val{}}}
 }
 
-// Evaluate reports whether a condition is true. With an error it returns true too, so that the rule applies. The error may
-// be [ErrCost], and may quote a value of the call.
+// Evaluate reports whether a condition is true. With an error it returns true too, so that the rule applies. The error
+// may be [ErrCost], and may quote a value of the call.
 func (e *Evaluation) Evaluate(text string) (bool, error) {
 	result, err := e.evaluate(text)
 	if _, canceled := errors.AsType[interpreter.EvalCancelledError](err); canceled {

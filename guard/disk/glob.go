@@ -46,8 +46,8 @@ func (d *Disk) Glob(pattern string) (paths []string, complete bool) {
 	return search.found, !search.cut
 }
 
-// EscapeBraces escapes the braces in a pattern for package doublestar. Git knows no alternatives, and a shell has already
-// expanded them. They could also make a match take exponential time.
+// EscapeBraces escapes the braces in a pattern for package doublestar. Git knows no alternatives, and a shell has
+// already expanded them. They could also make a match take exponential time.
 func EscapeBraces(pattern string) string {
 	return strings.ReplaceAll(strings.ReplaceAll(pattern, "{", "[{]"), "}", "[}]")
 }

@@ -59,8 +59,8 @@ func Find(text string) (found []Match) {
 // Contains reports whether a text contains a credential.
 func Contains(text string) bool { return len(Find(text)) > 0 }
 
-// ContainsExcept is like [Contains], but ignores the harmless credentials. It asks about each one, without [Credential.Line].
-// If there are too many to list, it reports true.
+// ContainsExcept is like [Contains], but ignores the harmless credentials. It asks about each one, without
+// [Credential.Line]. If there are too many to list, it reports true.
 func ContainsExcept(text string, harmless func(Credential) bool) bool {
 	hits, complete := search(unescaped(text, false).text, false)
 	if !complete {

@@ -113,7 +113,8 @@ func secretField(object map[string]any, field string) string {
 	return ""
 }
 
-// IsCredentialName reports whether a variable, field, header or option probably holds a credential, judging by its name.
+// IsCredentialName reports whether a variable, field, header or option probably holds a credential, judging by its
+// name.
 func IsCredentialName(name string) bool {
 	if len(name) > 80 {
 		name = name[len(name)-80:]

@@ -87,8 +87,8 @@ func IsContactList(text string) bool {
 		n.concern.MatchString(text)
 }
 
-// HasPersonalID reports whether a text contains a valid number of a payment card, a bank account or a person (United States,
-// Brazil). Known samples do not count.
+// HasPersonalID reports whether a text contains a valid number of a payment card, a bank account or a person (United
+// States, Brazil). Known samples do not count.
 func HasPersonalID(text string) bool {
 	if !strings.ContainsAny(text, "0123456789") {
 		return false

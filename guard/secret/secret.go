@@ -1,10 +1,10 @@
 // Package secret finds credentials and personal numbers in text.
 //
-// [Find] knows issued keys by the rules of gitleaks, and private keys, signed web tokens, addresses with passwords,
-// and long random values that are named as a secret. It sees through what tools add when they show a file, such as line
+// [Find] knows issued keys by the rules of gitleaks, and private keys, signed web tokens, addresses with passwords, and
+// long random values that are named as a secret. It sees through what tools add when they show a file, such as line
 // numbers, escapes and colors. It ignores samples: a value must look random, so "sk_live_your_key_here" does not count.
-// It does not find passwords in plain words, but [Mask] hides them if they are in a place for a password. [HasPersonalID]
-// recognizes valid numbers of cards, accounts and people. The time is linear in the length of the text.
+// It does not find passwords in plain words, but [Mask] hides them if they are in a place for a password.
+// [HasPersonalID] recognizes valid numbers of cards, accounts and people. The time is linear in the length of the text.
 package secret
 
 import (

@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/guard/place"
 )
 
-// ReportLoss reports work that is certainly lost, such as a file that a command empties before it reads it. Git may have an
-// older version, but not the current one.
+// ReportLoss reports work that is certainly lost, such as a file that a command empties before it reads it. Git may
+// have an older version, but not the current one.
 func (s *Shell) ReportLoss(name string) {
 	at := s.At(name)
 	e := effect.Effect{Does: effect.Delete, What: at.What, Where: at.Where, Whole: true, Lost: true}

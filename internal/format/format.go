@@ -1,4 +1,5 @@
-// Package format writes counts, sizes, times, paths and shell words for people, and reads the times that they type.
+// Package format writes counts, sizes, times, paths and shell words for people. It also parses the times that they
+// type, and recognizes their typos.
 //
 // It does not escape text for HTML or a terminal. The caller must do that.
 package format

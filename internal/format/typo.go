@@ -1,10 +1,10 @@
-// Package format tells whether one name may be a misspelling of another. It compares bytes, and knows no language.
 package format
 
 // editsMax is enough for two swapped letters.
 const editsMax = 2
 
 // IsTypo reports whether at most two insertions, deletions or replacements of a byte turn a into b.
+// It compares bytes, and knows no language.
 func IsTypo(a, b string) bool { return withinEdits(a, b, editsMax) }
 
 func withinEdits(a, b string, n int) bool {

@@ -1,9 +1,3 @@
-// Package netutil limits the open connections of an HTTP server. A new connection beyond the limit replaces the one
-// that has been idle for longest. So clients that connect without a request, or never finish one, cannot block others.
-// The server protects a connection by marking it [MarkBusy].
-//
-// A client can keep its connections busy by not reading. So the remote address with the most connections loses one
-// first, even a busy one, if it has more than a quarter of them or if none is idle.
 package netutil
 
 import (
@@ -15,8 +9,14 @@ import (
 	"sync"
 )
 
-// ConnLimit counts the connections of one server. That must serve [ConnLimit.Listen], with [ConnLimit.Note] as ConnState and
-// [WithConn] as ConnContext.
+// ConnLimit limits the open connections of one HTTP server. The server must serve [ConnLimit.Listen], and use
+// [ConnLimit.ConnState] and [WithConn] as its ConnState and ConnContext hooks.
+//
+// A new connection beyond the limit replaces the one that has been idle for longest. So clients that connect without a
+// request, or never finish one, cannot block others. The server protects a connection with [MarkBusy].
+//
+// A client can keep its connections busy by not reading. So the remote address with the most connections loses one
+// first, even a busy one, if it has more than a quarter of them or if none is idle.
 type ConnLimit struct {
 	max     int
 	evicted func()

@@ -1,4 +1,3 @@
-// Package netutil names the sender behind a network address, so that all limits agree on who counts as one sender.
 package netutil
 
 import (
@@ -9,8 +8,8 @@ import (
 // siteBits is the part of an IPv6 address that identifies a site, which may use any address of its network.
 const siteBits = 64
 
-// RemoteName returns an IPv4 address, or the /64 network of an IPv6 address. It returns "" for this machine, whose users
-// cannot be told apart, and for an address without an IP.
+// RemoteName returns an IPv4 address, or the /64 network of an IPv6 address. It returns "" for this machine, whose
+// users cannot be told apart, and for an address without an IP.
 func RemoteName(addr net.Addr) string {
 	tcp, ok := addr.(*net.TCPAddr)
 	if !ok {

@@ -1,7 +1,3 @@
-// Package netutil reaches Unix sockets whose paths are longer than the system allows.
-//
-// The address of a socket has about 100 bytes, and a data directory may have more. The socket stays in its directory,
-// so the permissions of that directory still apply. The package neither listens nor dials.
 package netutil
 
 import (
@@ -13,8 +9,11 @@ import (
 // bytesMax is the longest path of a socket on macOS. Linux allows four bytes more.
 const bytesMax = 103
 
-// WithSocketPath calls use with a path to the same file that fits the address of a socket. That path is valid only during the
-// call. The file need not exist. A long path needs a writable /tmp.
+// WithSocketPath calls use with a path to the same file that fits the address of a socket. That path is valid only
+// during the call. The file need not exist. A long path needs a writable /tmp.
+//
+// A socket address has about 100 bytes, and the path of a data directory may have more. The socket stays in its
+// directory, so the permissions of that directory still apply.
 func WithSocketPath[T any](path string, use func(short string) (T, error)) (result T, err error) {
 	if len(path) <= bytesMax {
 		return use(path)

@@ -82,7 +82,7 @@ func refusef(format string, args ...any) error {
 
 func (s *AdmissionServer) nowMillis() int64 { return s.cfg.Wall().UnixMilli() }
 
-// Member implements [p2p.AccessConfig.Member].
+// Member implements [p2p.AccessConfig.ReadReplica].
 func (s *AdmissionServer) Member(id peer.ID) (until time.Time, err error) {
 	key, err := p2p.NodeKey(id)
 	if err != nil {
@@ -108,7 +108,7 @@ func (s *AdmissionServer) Member(id peer.ID) (until time.Time, err error) {
 	return until, nil
 }
 
-// Answer implements [p2p.PeerManagerConfig.Applications].
+// Answer implements [p2p.PeerManagerConfig.AccessRequests].
 func (s *AdmissionServer) Answer(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
 	standing, err := s.decide(ctx, from)
 	answer := p2p.AccessResponse{Status: standing, Region: s.cfg.Region}

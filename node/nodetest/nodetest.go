@@ -1,8 +1,11 @@
 // Package nodetest runs a real node inside a test, with Raft, store, ledger and HTTP API. Use it to test programs that
-// use package client.
+// use [github.com/bizra/bizra/sdk/go/client].
 //
-// The node is a whole federation of one region, so it makes real certificates and bundles. Any key may register as an
-// agent. Import the package only in tests, because it depends on the whole node.
+// Call [Start], connect to [Node.URL], and call [Node.Stop] at the end. [github.com/bizra/bizra/sdk/go/integration] has
+// runnable examples.
+//
+// The node is a whole federation of one region, so it produces real certificates and bundles. Any key may register as
+// an agent. Import the package only in tests, because it links the whole server.
 package nodetest
 
 import (

@@ -1,6 +1,7 @@
-// Package action lists what a proof can ask a region to do. The state machine, the SDK and the pages all read this one
-// table. The package imports no other package of ours, so a client can use it without linking the state machine.
-// Package fsm reads and applies the data of each action.
+// Package action lists the actions that a proof can request, such as [SessionTransition] or [AgentRegister].
+//
+// [Of] returns the [Info] of an action, which says who may sign it. The state machine, the SDK and the web UI all read
+// this one table. The package does not apply actions: the state machine does.
 package action
 
 import (

@@ -1,11 +1,11 @@
-// Package attachment keeps free text out of envelopes, so that the text can be erased later. An envelope cannot: it
-// becomes an entry of a ledger, which is kept for ever and copied to other regions.
+// Package attachment keeps free text out of envelopes, so that it can be erased later. An envelope itself cannot be
+// erased: it becomes a ledger entry, which is permanent and is copied to other regions.
 //
-// The envelope has a [Digest] in place of each text. The text travels beside the envelope, with the salt of its digest:
-// see [Join] and [Split]. The text and the salt together prove what was signed. The digest alone does not reveal the
-// text, because the salt makes guessing useless. The digest also has the text's length and entropy.
+// The signed envelope contains a [Digest] in place of each [Text]. The text and its salt are sent alongside the
+// envelope, in a submission: [Join] encodes one, and [Open] decodes and checks it. The text and the salt together prove
+// what was signed. The digest reveals only the text's length and entropy, because the salt prevents guessing.
 //
-// Package client chooses the salts. This package uses no randomness, because the state machine calls it.
+// The caller chooses the salts. This package uses no randomness, because the state machine calls it.
 package attachment
 
 import (

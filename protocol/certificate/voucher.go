@@ -41,8 +41,8 @@ func VoucherText(doc *federation.Document, basis Basis, point *checkpoint.Checkp
 	return fmt.Appendf(nil, "bizra-voucher/v1\n%x\n%s\n%s", doc.Digest(), basis, point.Body())
 }
 
-// FetchVouchers requests vouchers for a checkpoint under a version of the federation document. It passes one at a time to
-// take, which returns true if it needs no more. They need not be valid.
+// FetchVouchers requests vouchers for a checkpoint under a version of the federation document. It passes one at a time
+// to take, which returns true if it needs no more. They need not be valid.
 type FetchVouchers func(version int64, point *checkpoint.Checkpoint, take func(Voucher) (enough bool))
 
 // UnvouchedError means that too few regions vouch for a state. The state may be correct.

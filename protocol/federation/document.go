@@ -1,8 +1,12 @@
-// Package federation defines the federation document. It lists the regions with their keys and voters, and has the
-// constitution. A verifier trusts only this document, so parsing is strict, there is one canonical form, and its digest
-// identifies the document.
+// Package federation defines the federation document, which lists the regions with their keys and initial voters, and
+// contains the constitution. It is a verifier's only root of trust.
 //
-// The package does no I/O and has no secret keys. Package p2p decides which peer may use which protocol.
+// [Parse] returns a [Document]. Parsing is strict, there is one canonical form, and [Document.Digest] identifies the
+// document. Each version names its predecessor: [Document.Next] drafts the next one, and [Document.CheckSuccessor]
+// validates it. [Quorum] is the number of regions that must sign a certificate.
+//
+// The package does no I/O and stores no private keys. It does not decide whether to trust a new version; see
+// [github.com/bizra/bizra/protocol/certificate.Client].
 package federation
 
 import (

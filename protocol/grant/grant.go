@@ -1,8 +1,10 @@
-// Package grant defines the one record with which a region's ledger gives access: an invitation, a key or a token,
-// with a role. It also writes and reads the data of the access.* actions.
+// Package grant defines the access control records in a region's ledger, and the payloads of the access.* actions.
 //
-// A grant holds no secret. An invitation is known by its public key, and a token by its hash. The package keeps no
-// state and does no I/O. Package fsm applies the actions, and the servers decide what each role may ask for.
+// A [Grant] gives a [Role] to an invitation, a key or a token. An operator creates grants with an [Invite] or a
+// [Batch]. An [Invitee] redeems an invitation with [JoinDraft]. [Read] parses these payloads.
+//
+// A grant contains no secret: an invitation is identified by its public key, and a token by its hash. The package keeps
+// no state and does no I/O. The state machine applies the actions, and nodes decide what each role may request.
 package grant
 
 import (

@@ -28,7 +28,7 @@ type Request struct {
 }
 
 // Read parses the data of an access.* action, except data.region, and fills in the defaults. It reports mistakes with
-// [pci.Object.Fault], and verifies no signature.
+// [pci.Object.Failf], and verifies no signature.
 func Read(name string, data *pci.Object) *Request {
 	const ledgerBytesMax = 256
 	r := &Request{Ledger: data.Text("ledger", ledgerBytesMax)}

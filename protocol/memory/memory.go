@@ -1,8 +1,10 @@
-// Package memory has the form of the actions that store and forget a memory, and what a client must derive to get one
+// Package memory defines the payloads that store and forget an agent's memory.
+//
+// A memory is an accepted memory.store proof, whose payload is a [Store]. Its ID is the digest of that proof, and its
+// text is an attachment, so it can be erased. [Effects] and [Store.Call] derive what a client needs to get a memory
 // approved.
 //
-// A memory is an accepted memory.store, and its id is the digest of that proof. Its text is beside the ledger, where it
-// can be erased. The state machine and its clients share this package. It does no I/O.
+// The state machine and its clients share this package. It does no I/O, and does not search memories.
 package memory
 
 import (

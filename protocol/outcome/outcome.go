@@ -1,8 +1,10 @@
-// Package outcome has the results of a region's state machine: what happened to a proof, and the state of its agent,
-// session and market after it.
+// Package outcome defines the results of a region's state machine: what happened to a proof, and the state of its
+// agent, session and market afterwards.
 //
-// The state machine, the HTTP API and the Go SDK share these types. Their JSON is that of the API. The Members
-// methods define the canonical form in ledger entries. The package has no rules and does no I/O.
+// A sender gets a [Receipt], and the ledger records a [Proof]. Both contain the [Details] that the gates computed.
+//
+// The state machine, the HTTP API and the Go SDK share these types. Their JSON encoding is the API's, and their Fields
+// methods define the canonical form in ledger entries. The package contains no rules and does no I/O.
 package outcome
 
 import (

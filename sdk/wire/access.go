@@ -1,7 +1,7 @@
 package wire
 
-// Grant is an invitation, a key or a token that a region's ledger knows. Package protocol/grant has the kinds, roles and
-// states. Keys are hexadecimal, and times are in the form of RFC 3339.
+// Grant is an invitation, a key or a token that a region's ledger knows. Package protocol/grant has the kinds, roles
+// and states. Keys are hexadecimal, and times are in the form of RFC 3339.
 type Grant struct {
 	Name       string `json:"name"`
 	Kind       string `json:"kind"`

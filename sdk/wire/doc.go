@@ -1,7 +1,11 @@
-// Package wire has the types, names and limits of the HTTP API, version 1, and its description in OpenAPI.
+// Package wire defines the request and response types, constants and limits of the HTTP API, version 1. [OpenAPI] is
+// its machine-readable description.
 //
-// Nodes and SDKs share it, so that neither imports the other. A reader ignores JSON fields that it does not know.
-// The package sends nothing: sdk/go/client is the client, and node/api is the server.
+// The main types are [Receipt] for a submitted proof, [Call] for a tool call, [Entry] for a ledger entry, [Status] for
+// a node, and [Problem] for an error. Decoders must ignore JSON fields that they do not know.
+//
+// Nodes and SDKs share this package, so that neither imports the other. It sends nothing:
+// [github.com/bizra/bizra/sdk/go/client] is the client.
 package wire
 
 import _ "embed"

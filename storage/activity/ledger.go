@@ -41,8 +41,8 @@ type Ledger interface {
 
 // Follow adds new ledger entries to the index until the context ends. It calls failed with each error, and tries again.
 //
-// An index that nobody uses costs nothing: Follow only starts reading after the first call of [Index.Want] or
-// [Index.Await]. After a restart, it continues at once.
+// An index that nobody uses costs nothing: Follow only starts reading after the first call of [Index.EnableFollowing]
+// or [Index.Await]. After a restart, it continues at once.
 func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 	if err := x.Write(ctx, func(w *Writer) error {
 		if place := w.Cursor(cursorLedger); place != "" {

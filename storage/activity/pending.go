@@ -69,8 +69,8 @@ func (w *Writer) findWaiting(agentID, awaits string) *Row {
 		short(awaits), agentID, w.agents[agentID].replicas)
 }
 
-// ResolvePending changes the newest attempt of an agent that waits for an approval, if there is one. If agentID is "", it
-// considers those in the machine's log.
+// ResolvePending changes the newest attempt of an agent that waits for an approval, if there is one. If agentID is "",
+// it considers those in the machine's log.
 func (w *Writer) ResolvePending(agentID, awaits string, change func(*Row)) error {
 	return w.Change(w.findWaiting(agentID, awaits), func(r *Row) {
 		r.Granted = false
@@ -78,7 +78,7 @@ func (w *Writer) ResolvePending(agentID, awaits string, change func(*Row)) error
 	})
 }
 
-// Grant is [Writer.Answer] for an approval. The attempt did not run: only a repetition can.
+// Grant is [Writer.ResolvePending] for an approval. The attempt did not run: only a repetition can.
 func (w *Writer) Grant(agentID, awaits string, change func(*Row)) error {
 	return w.ResolvePending(agentID, awaits, func(r *Row) {
 		r.Granted = true

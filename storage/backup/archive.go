@@ -203,9 +203,9 @@ type archive struct{ dir Dir }
 
 func (a archive) Tile(t tlog.Tile) ([]byte, error) { return a.dir.tile(t) }
 
-// PrunedAttachments returns the texts of entries that a node has pruned, as [attachmentstore.Store.From] does, but at most those of
-// one tile. It leaves out erased texts, and those that their entry has not signed. If the node has no archive or
-// cannot read it, the error is a [*ledger.PrunedError].
+// PrunedAttachments returns the texts of entries that a node has pruned, as [attachmentstore.Store.From] does, but at
+// most those of one tile. It leaves out erased texts, and those that their entry has not signed. If the node has no
+// archive or cannot read it, the error is a [*ledger.PrunedError].
 func (d Dir) PrunedAttachments(
 	view ledger.View, erasures []fsm.Erasure, first, last, bytesMax int64,
 ) (signed []attachmentstore.Record, next int64, _ error) {

@@ -33,8 +33,9 @@ func (j *Job) Run(ctx context.Context) (Report, error) {
 	return r, err
 }
 
-// Repeat calls run at once and after each interval, until the context ends. It stops at a [IsPermanent] error, and passes
-// other errors to failed. The first run may only be incomplete, since any other failure of it suggests a wrong option.
+// Repeat calls run at once and after each interval, until the context ends. It stops at a [IsPermanent] error, and
+// passes other errors to failed. The first run may only be incomplete, since any other failure of it suggests a wrong
+// option.
 func Repeat(ctx context.Context, interval time.Duration, run func() error, failed func(error)) error {
 	if err := run(); err != nil && !errors.Is(err, ErrIncomplete) {
 		return err

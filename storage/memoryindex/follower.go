@@ -1,8 +1,3 @@
-// Package memoryindex keeps a voter's index of memories in step with its ledger, and reads it for a caller.
-//
-// Only accepted entries reach the index. A read sees all entries of its view, except a search that says how old its
-// answer is. Neither shows a memory that was forgotten before.
-// A region without memories has no index. The package does not find out who the caller is.
 package memoryindex
 
 import (
@@ -61,7 +56,8 @@ type Follower struct {
 	arrived    int64 // a Raft snapshot may have brought missing texts for the entries from this one on
 }
 
-// NewFollower returns a follower for the index in a file. texts returns nil while the node is no voter. The options need a log.
+// NewFollower returns a follower for the index in a file. texts returns nil while the node is no voter. The options
+// need a log.
 func NewFollower(path string, options Options, ledger Ledger, texts func() Attachments) *Follower {
 	return &Follower{
 		path:    path,

@@ -1,10 +1,3 @@
-// Package memoryindex has the index with which agents recall their memories: by words, and by vectors if there is an
-// embedding endpoint.
-//
-// The index is a SQLite database that one process owns. It decides nothing: its caller feeds it the accepted entries of
-// the ledger, and says which scopes a search may read. If the file is missing or damaged, [Index.Position] returns to
-// 0, and the caller feeds it again. Once a memory is forgotten, its text, words and vectors are overwritten in the
-// files.
 package memoryindex
 
 import (

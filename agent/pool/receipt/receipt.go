@@ -173,7 +173,7 @@ func (r *Receipt) Covers(call, path string, request, answer []byte) error {
 }
 
 // Fetch returns the receipt whose digest is in the record of a call. The gateway keeps a long one in the home, and the
-// region has the others. The token is that of [client.Client.Texts].
+// region has the others. The token is that of [client.Client.Attachments].
 func Fetch(ctx context.Context, home string, region *client.Client, call *wire.Call, token string) ([]byte, error) {
 	if call.Response == nil || call.Response.Receipt == "" {
 		return nil, errors.New("this call has no receipt: only a peer that runs `bizra models share` signs one")

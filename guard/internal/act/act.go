@@ -2,7 +2,7 @@
 //
 // Clouds, databases and platforms have thousands of tools, and new ones appear daily. But they name their operations
 // alike: with a verb and a noun. "gcloud sql instances delete", "aws rds delete-db-instance" and a tool deleteInstance
-// mean the same. [Parse] finds both words, and [Operation.Harm] returns how bad the operation can be.
+// mean the same. [Parse] finds both words, and [Operation.Severity] returns how bad the operation can be.
 package act
 
 import (

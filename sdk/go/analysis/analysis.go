@@ -1,8 +1,10 @@
 // Package analysis derives the effects, amounts and conditions of a tool call from its input.
 //
-// A region's leader analyzes each input that it receives, and records the result in the call's ledger entry. The result
-// depends only on the call, its attachments, the policy and [GuardVersion], so an auditor can repeat it. What cannot be
-// read counts as unknown code. The package decides nothing: the state machine applies the rules.
+// A region's leader calls [Engine.Analyze] for each input that it receives, and records the result in the call's ledger
+// entry. The result depends only on the call, its attachments, the policy and [GuardVersion], so an auditor can check
+// it with [Engine.Replay]. Input that cannot be analyzed counts as unknown code.
+//
+// The package decides nothing: the state machine applies the rules.
 package analysis
 
 import (

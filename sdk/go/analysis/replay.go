@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// The results of [Engine.Repeat]. Only the first confirms the leader's analysis.
+// The results of [Engine.Replay]. Only the first confirms the leader's analysis.
 const (
 	Confirmed   = "repeated here, with the leader's result"
 	Private     = "not possible: the input is private, so the effects are the sender's word"

@@ -31,7 +31,7 @@ type AttachmentSource interface {
 
 // Calls counts what an audit has found about tool calls. It leaves out those of earlier audits.
 type Calls struct {
-	Analyses      map[string]int64 `json:"analyses"`       // calls, by the result of [Analyzer.Repeat]
+	Analyses      map[string]int64 `json:"analyses"`       // calls, by the result of [Analyzer.Replay]
 	SignedEffects int64            `json:"signed_effects"` // by their senders
 	AddedEffects  int64            `json:"added_effects"`  // from the leader's analyses and the declared tools
 }

@@ -48,7 +48,7 @@ func (c *Calls) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 	})
 }
 
-// Get returns a call by its id. The error matches [ErrNotFound] if there is none.
+// Get returns a call by its id. The error matches [wire.ErrNotFound] if there is none.
 func (c *Calls) Get(ctx context.Context, id string) (*wire.Call, error) {
 	return read[wire.Call](ctx, c.client, "read call "+id, request{path: "/v1/activity/" + escape(id), token: c.token})
 }
@@ -97,7 +97,7 @@ func (c *Calls) inSteps(path string, since, until time.Time, step time.Duration)
 type indexLagKey struct{}
 
 // OnIndexLag returns a context whose requests call report if their answer comes from an index that is behind its
-// ledger. That includes counts, traces and [ErrNotFound]. A request calls report before it returns.
+// ledger. That includes counts, traces and [wire.ErrNotFound]. A request calls report before it returns.
 func OnIndexLag(ctx context.Context, report func(wire.IndexLag)) context.Context {
 	return context.WithValue(ctx, indexLagKey{}, report)
 }

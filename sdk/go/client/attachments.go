@@ -176,7 +176,7 @@ func (d *detacher) digest(name string, v pci.Value) error {
 }
 
 // EntryAttachments returns texts beside the ledger, beginning with those of one entry. It needs the same token as
-// [Client.Texts].
+// [Client.Attachments].
 func (c *Client) EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error) {
 	q := url.Values{"from": {strconv.FormatInt(from, 10)}}
 	if c.cfg.Stale {
@@ -190,7 +190,7 @@ func (c *Client) EntryAttachments(ctx context.Context, from int64, token string)
 }
 
 // AddCommands adds the command or the arguments of calls, and their descriptions, if the region has these texts. The
-// token is the same as for [Client.Texts]. It stops if the region does not answer, or does not show them.
+// token is the same as for [Client.Attachments]. It stops if the region does not answer, or does not show them.
 func (c *Client) AddCommands(ctx context.Context, calls []wire.Call, token string) {
 	for i := range calls {
 		call := &calls[i]
@@ -247,9 +247,9 @@ func addSent(call *wire.Call, sent *wire.Sent) {
 	}
 }
 
-// Attachments returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none if the
-// proof had none, or if they were erased. The token is a reader token, or "" for the client's own rights.
-// An agent gets the texts of its own proofs; see [Config.Keys].
+// Attachments returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none
+// if the proof had none, or if they were erased. The token is a reader token, or "" for the client's own rights. An
+// agent gets the texts of its own proofs; see [Config.Keys].
 func (c *Client) Attachments(ctx context.Context, id, token string) ([]attachment.Text, error) {
 	what := "read the texts of proof " + id
 	if token != "" {

@@ -27,8 +27,8 @@ func reached(r *wire.Receipt, finality string) bool {
 	return r.Finality == wire.FinalityAttested && finality == wire.FinalityCommitted
 }
 
-// Await waits until a proof has a finality, [FinalityCommitted], [FinalityAttested] or [FinalityRoot]. The id is that
-// of [Client.Receipt].
+// Await waits until a proof has a finality, [wire.FinalityCommitted], [wire.FinalityAttested] or [wire.FinalityRoot].
+// The id is that of [Client.Receipt].
 //
 // If the context ends first, the error matches [ErrFinalityNotReached], and the receipt is the last one seen, or nil.
 // A committed proof stays committed. It is attested as soon as a quorum of the regions has executed it.
@@ -72,8 +72,8 @@ func (c *Client) waitQuery(finality string) url.Values {
 // [Client.Receipt]. Anybody can check a bundle offline, with package sdk/go/verify. Bundle itself checks nothing. A
 // node gives it only to readers and to the agent that signed the entry: see [Config.Keys] and [Client.WithToken].
 //
-// If there is no certificate yet, the error matches [ErrFinalityNotReached]. With wait, Bundle first waits for one until the
-// context ends.
+// If there is no certificate yet, the error matches [ErrFinalityNotReached]. With wait, Bundle first waits for one
+// until the context ends.
 func (c *Client) Bundle(ctx context.Context, id string, wait bool) ([]byte, error) {
 	return c.bundle(ctx, "get the bundle of "+id, "/v1/proofs/"+escape(id)+"/bundle", attestedIf(wait))
 }
@@ -125,7 +125,7 @@ func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*wir
 }
 
 // AdoptionText returns a version of the federation document with the signatures that put it in force, as a bundle has
-// them. It verifies nothing. The error is [ErrNotFound] for the region's first version, and for a future one.
+// them. It verifies nothing. The error is [wire.ErrNotFound] for the region's first version, and for a future one.
 func (c *Client) AdoptionText(ctx context.Context, version int64) ([]byte, error) {
 	text, err := read[json.RawMessage](ctx, c, fmt.Sprint("read version ", version, " of the document"), request{
 		path:  fmt.Sprint("/v1/federation/adoptions/", version),

@@ -1,7 +1,3 @@
-// Package client signs and submits a sequence of proofs in few requests, as `bizra submit` does. It signs the steps of
-// each session ahead, and reports one result for each proof, in the order of the input. A refused step does not end its
-// session: the next one builds on the last accepted step. The package keeps nothing on disk, and does not wait for a
-// quota: it reports such a refusal.
 package client
 
 import (
@@ -36,7 +32,11 @@ type BatchResult struct {
 	Submission       []byte
 }
 
-// Batch collects proofs and sends them. Set its fields before the first call, and do not use it after an error.
+// Batch signs and submits a sequence of proofs in few requests. It signs the steps of each session ahead, and reports
+// one result for each proof, in the order of the input. A denied step does not end its session: the next one builds on
+// the last accepted step. A Batch keeps nothing on disk, and reports an exhausted quota instead of waiting.
+//
+// Set its fields before the first call, and do not use it after an error.
 type Batch struct {
 	Region   BatchRegion // may be nil with SignOnly and Known
 	Sender   Sender      // signs bare payloads
@@ -173,7 +173,8 @@ func (b *Batch) chainOf(session string) *chain {
 }
 
 // Flush sends the proofs that were added, and reports their results. If a step cannot be signed, Flush sends those
-// before it, and returns an [*BatchItemError]. That matches [ErrOffline] if the step needs a tip and there is no Region.
+// before it, and returns an [*BatchItemError]. That matches [ErrOffline] if the step needs a tip and there is no
+// Region.
 func (b *Batch) Flush(ctx context.Context) error {
 	for len(b.items) > 0 && b.broken == nil {
 		b.sign(ctx)

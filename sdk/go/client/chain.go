@@ -21,12 +21,12 @@ import (
 // The caller repeats this loop, with one request of the session in flight at a time:
 //
 //  1. If [Chain.Outdated], read the policy and the session, and call [Chain.Reset].
-//  2. While there is [Chain.Room], call [Chain.Sign] with the oldest step that has no envelope. Sign just before you
+//  2. While there is [Chain.Available], call [Chain.Sign] with the oldest step that has no envelope. Sign just before you
 //     send: envelopes expire.
 //  3. To survive a crash, sync the new envelopes to disk. After the crash, give them to [Chain.Restore].
 //  4. Send [Chain.Pending] in order, alone or with the envelopes of other sessions. If there is no answer, send them
 //     again.
-//  5. Give the results to [Chain.Take], and act on the [StepStatus] of each step.
+//  5. Give the results to [Chain.Settle], and act on the [StepStatus] of each step.
 //
 // The region remembers envelopes for limits.history_days. After that, one whose receipt was lost counts as [Dead]. Its
 // step is then recorded twice, which is better than never.
@@ -108,9 +108,9 @@ func (c *Chain[T]) Ahead() wire.Tip { return c.ahead }
 // are pending.
 func (c *Chain[T]) Outdated() bool { return c.outdated && len(c.links) == 0 }
 
-// Available returns how many more steps may be signed now. It is 0 from the first answer until every envelope is settled.
-// A batch has at most [BatchLinesMax] steps. It is halved after an unexpected result, and doubled after a batch without
-// one.
+// Available returns how many more steps may be signed now. It is 0 from the first answer until every envelope is
+// settled. A batch has at most [wire.BatchLinesMax] steps. It is halved after an unexpected result, and doubled after a
+// batch without one.
 func (c *Chain[T]) Available() int {
 	if c.sent || c.outdated {
 		return 0

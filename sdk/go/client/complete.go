@@ -225,7 +225,7 @@ func withMember(object pci.Value, name string, value any) (pci.Value, error) {
 
 // Complete reads the policy_hash from the region and calls the function [Complete]. If an action builds on a session
 // and has no state_hash, it uses the session's only tip.
-// A call opens a session that does not exist. For other steps, the error then matches [ErrNotFound].
+// A call opens a session that does not exist. For other steps, the error then matches [wire.ErrNotFound].
 func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, error) {
 	known, err := c.Context(ctx)
 	if err != nil {
@@ -244,7 +244,7 @@ func (c *Client) Complete(ctx context.Context, p *Payload, s Sender) (*Proof, er
 }
 
 // Tip returns the only tip of a session. It returns an error if the session has no tip, or several.
-// The error matches [ErrNotFound] if there is no such session.
+// The error matches [wire.ErrNotFound] if there is no such session.
 func (c *Client) Tip(ctx context.Context, id string) (wire.Tip, error) {
 	if id == "" {
 		return wire.Tip{}, errors.New("the payload has neither state_hash nor data.session: add one of them")

@@ -1,30 +1,34 @@
-// Package client submits the work of AI agents to a bizra region and reads its record, over the HTTP API of the
-// region's nodes.
+// Package client submits the tool calls of AI agents to a bizra region and reads its ledger, over the HTTP API.
 //
-// Start with [Client.OpenSession]. It returns a [Recorder], which asks the region before each tool call, with one
-// proof. It can also record many finished actions in one request. A [Chain] is the part of it that signs steps ahead,
-// for clients with their own queue. The other methods of [Client] sign and submit single proofs, and read receipts,
-// sessions, agents, certificates and events.
+// Create a [Client] with [New], and then choose how to submit:
+//   - [Client.OpenSession] returns a [Recorder], which asks the region before each tool call, and records the result.
+//     Most agents need nothing else.
+//   - [Client.Complete] and [Client.Submit] sign and submit one proof.
+//   - A [Batch] signs and submits a sequence of proofs in few requests, as `bizra submit` does.
+//   - A [Chain] signs steps ahead of their receipts, for programs with their own queue.
 //
-// Every request may be repeated: a proof that is already in the ledger gets its first receipt again. So a Client
-// retries until it has a decision. It waits as long as a node asks, and tries the next node of the region if one is
-// down. A refusal is a decision. It is returned as a [Receipt] or a [Problem] with its code, and is not retried.
+// The other methods of [Client] read receipts, sessions, agents, certificates and events, as types of package [wire].
+// [github.com/bizra/bizra/sdk/go/integration] has runnable examples against a real node, and
+// [github.com/bizra/bizra/node/nodetest] starts such a node in your tests.
 //
-// A Client trusts the nodes. To check them, verify inclusion proofs ([Inclusion.Verify]) against certificates, bundles
-// with package sdk/go/verify, or a whole ledger with package sdk/go/audit. Package node/nodetest runs a node in a test.
-// Package sdk/go/shell derives the effects of shell commands.
+// # Retries
+//
+// Requests are idempotent: a proof that is already in the ledger gets its original receipt. So a Client retries until
+// it has a decision. It honors Retry-After, and fails over to the region's next node. A denial is a decision. It is
+// returned as a [wire.Receipt] or a [wire.Problem] with its code, and is not retried.
+//
+// # Trust
+//
+// A Client trusts the nodes. To check them, verify bundles with [github.com/bizra/bizra/sdk/go/verify], or replay a
+// whole ledger with [github.com/bizra/bizra/sdk/go/audit].
 //
 // # Errors
 //
 // Test errors with [errors.Is] and [errors.As]. Every method that sends a request can return:
-//   - a [*Problem], if a node answered with an error. It matches [ErrNotFound] for status 404, and wraps a
-//     [*pci.Reject] if a gate denied a proof. Its method Temporary reports whether a later request may succeed;
+//   - a [*wire.Problem], if a node responded with an error. It matches [wire.ErrNotFound] for status 404, and wraps a
+//     [*pci.Reject] if a gate denied a proof. [wire.Problem.Temporary] reports whether a later request may succeed;
 //   - the cause of the context, if that ended first;
-//   - the last error of the network, once [Config.RetriesMax] retries have failed.
+//   - the last network error, once [Config.RetriesMax] retries have failed.
 //
-// [WasRestored] recognizes the error for a cursor from before a restore. Each method names its further errors.
-//
-// # Types
-//
-// The types of the API are aliases of those in sdk/wire. A Client ignores JSON fields that it does not know.
+// [WasRestored] recognizes the error for a cursor from before a restore. Each method documents its other errors.
 package client

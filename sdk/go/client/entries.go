@@ -7,9 +7,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Entries lists entries of the ledger, newest first unless the query says otherwise. They have [Entry.Sent] only if the
-// token, or else that of the client, allows it. If the node's index lacks the newest entries, the
-// result has Behind.
+// Entries lists entries of the ledger, newest first unless the query says otherwise. They have [Entry.ReportSent] only
+// if the token, or else that of the client, allows it. If the node's index lacks the newest entries, the result has
+// Behind.
 func (c *Client) Entries(ctx context.Context, q wire.EntryQuery, token string) (*wire.Entries, error) {
 	values := query(
 		"since", moment(q.Since), "until", moment(q.Until), "from", number(q.From), "before", number(q.Before),
@@ -22,8 +22,8 @@ func (c *Client) Entries(ctx context.Context, q wire.EntryQuery, token string) (
 	return read[wire.Entries](ctx, c, "list the entries", request{path: "/v1/entries", query: values, token: token})
 }
 
-// Entry returns an entry by its index, or by the digest of its proof. The error matches [ErrNotFound] if there is none.
-// The token is as for [Client.Entries].
+// Entry returns an entry by its index, or by the digest of its proof. The error matches [wire.ErrNotFound] if there is
+// none. The token is as for [Client.Entries].
 func (c *Client) Entry(ctx context.Context, id, token string) (*wire.Entry, error) {
 	r := request{path: "/v1/entries/" + escape(id), token: token}
 	if c.cfg.Stale {
@@ -47,8 +47,8 @@ func (c *Client) ActiveSessions(ctx context.Context, id string, before int64, li
 	})
 }
 
-// Trace sums up a session: as a whole, and before the entry with an index. The error matches [ErrNotFound] if there is
-// no such session or entry.
+// Trace sums up a session: as a whole, and before the entry with an index. The error matches [wire.ErrNotFound] if
+// there is no such session or entry.
 func (c *Client) Trace(ctx context.Context, id string, before int64) (*wire.Trace, error) {
 	return read[wire.Trace](ctx, c, "read the trace of session "+id, request{
 		path:  "/v1/sessions/" + escape(id) + "/trace",

@@ -87,8 +87,8 @@ var errEvents = errors.New("the stream of events ended")
 
 // Events returns events as they happen, until the context ends or the loop stops. Each receipt comes exactly once, in
 // the order of the ledger. If a stream breaks, the client continues where it ended, at the next node. If the region was
-// restored, an event of the kind [EventRestored] comes, and then the receipts from where the ledger continues. An error
-// is always the last element: it comes when the context ends, a node refuses the request, or [Config.RetriesMax]
+// restored, an event of the kind [wire.EventRestored] comes, and then the receipts from where the ledger continues. An
+// error is always the last element: it comes when the context ends, a node refuses the request, or [Config.RetriesMax]
 // retries in a row have failed.
 func (c *Client) Events(ctx context.Context, from EventsFrom) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {

@@ -10,12 +10,12 @@ import (
 // The region's compute market. Amounts are in micro-credits: 1 credit has 1,000,000. Gini coefficients are in
 // millionths (ppm). Times are log time, RFC 3339.
 
-// Market returns the state of the region's market. The error matches [ErrNotFound] if there is no market.
+// Market returns the state of the region's market. The error matches [wire.ErrNotFound] if there is no market.
 func (c *Client) Market(ctx context.Context) (*wire.Market, error) {
 	return get[wire.Market](ctx, c, "read the market", "/v1/market", nil)
 }
 
-// Holder returns an owner's account in the market. The error matches [ErrNotFound] if there is none.
+// Holder returns an owner's account in the market. The error matches [wire.ErrNotFound] if there is none.
 func (c *Client) Holder(ctx context.Context, owner string) (*wire.Holder, error) {
 	return get[wire.Holder](ctx, c, "read holder "+owner, "/v1/market/holders/"+escape(owner), nil)
 }
@@ -26,7 +26,7 @@ func (c *Client) Holders(ctx context.Context, after string, limit int) (*wire.Ho
 	return get[wire.Holders](ctx, c, "list the holders", "/v1/market/holders", query("after", after, "limit", number(limit)))
 }
 
-// License returns a license by its number. The error matches [ErrNotFound] if there is none.
+// License returns a license by its number. The error matches [wire.ErrNotFound] if there is none.
 func (c *Client) License(ctx context.Context, number int64) (*wire.License, error) {
 	text := strconv.FormatInt(number, 10)
 	return get[wire.License](ctx, c, "read license "+text, "/v1/market/licenses/"+text, nil)

@@ -202,7 +202,7 @@ func (c *Client) Recall(ctx context.Context, q wire.MemoryQuery, key pci.Signer)
 }
 
 // Memory returns a memory with its history, by its id or a unique prefix. key is that of [Client.Recall].
-// The error matches [ErrNotFound] if there is none.
+// The error matches [wire.ErrNotFound] if there is none.
 func (c *Client) Memory(ctx context.Context, id string, key pci.Signer) (*wire.MemoryHistory, error) {
 	return readAs[wire.MemoryHistory](ctx, c, "read memory "+id, request{path: "/v1/memories/" + escape(id)}, key)
 }

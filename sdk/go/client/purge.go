@@ -8,7 +8,7 @@ import (
 )
 
 // Purge deletes the copies of a region's ledger that one node has set aside, and returns what was deleted. peerID is
-// that of the node's [Status]: any other node refuses. It needs the role operator.
+// that of the node's [wire.Status]: any other node refuses. It needs the role operator.
 func (c *Client) Purge(ctx context.Context, peerID, region string) (*wire.SetAside, error) {
 	return read[wire.SetAside](ctx, c, "delete what is set aside of region "+region, request{
 		method: http.MethodDelete,

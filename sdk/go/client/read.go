@@ -78,8 +78,8 @@ func number[T int | int64](n T) string {
 }
 
 // Receipt returns the receipt of a proof. The id is the digest of the envelope, its envelope_id, or the index of its
-// entry. The error matches [ErrNotFound] if the node has no entry for the proof. Only an index finds a pruned entry in
-// the node's archive, or else gives [ErrPruned].
+// entry. The error matches [wire.ErrNotFound] if the node has no entry for the proof. Only an index finds a pruned
+// entry in the node's archive, or else gives [wire.ErrPruned].
 func (c *Client) Receipt(ctx context.Context, id string) (*wire.Receipt, error) {
 	r, err := get[wire.Receipt](ctx, c, "read the receipt of "+id, "/v1/proofs/"+escape(id), nil)
 	if err != nil {
@@ -100,12 +100,12 @@ func checkNamed(r *wire.Receipt, id string) error {
 }
 
 // Inclusion returns the proof that an entry is in the ledger. The id is that of [Client.Receipt].
-// The caller must check it with [Inclusion.Verify].
+// The caller must check it with [wire.Inclusion.Verify].
 func (c *Client) Inclusion(ctx context.Context, id string) (*wire.Inclusion, error) {
 	return get[wire.Inclusion](ctx, c, "read the inclusion proof of "+id, "/v1/proofs/"+escape(id)+"/inclusion", nil)
 }
 
-// Session returns the state of a session. The error matches [ErrNotFound] if there is none.
+// Session returns the state of a session. The error matches [wire.ErrNotFound] if there is none.
 func (c *Client) Session(ctx context.Context, id string) (*wire.Session, error) {
 	return get[wire.Session](ctx, c, "read session "+id, "/v1/sessions/"+escape(id), nil)
 }
@@ -127,7 +127,7 @@ func (c *Client) Agents(ctx context.Context, after string, limit int) (*wire.Age
 	return get[wire.Agents](ctx, c, "list the agents", "/v1/agents", query("after", after, "limit", number(limit)))
 }
 
-// Agent returns the region's record of an agent. The error matches [ErrNotFound] if there is none.
+// Agent returns the region's record of an agent. The error matches [wire.ErrNotFound] if there is none.
 func (c *Client) Agent(ctx context.Context, id string) (*wire.AgentRecord, error) {
 	return get[wire.AgentRecord](ctx, c, "read agent "+id, "/v1/agents/"+escape(id), nil)
 }
@@ -211,7 +211,7 @@ func (c *Client) Samples(ctx context.Context) (*wire.Network, error) {
 	})
 }
 
-// Evidence returns the evidence against a region, or [ErrNotFound]. Only voters keep evidence.
+// Evidence returns the evidence against a region, or [wire.ErrNotFound]. Only voters keep evidence.
 func (c *Client) Evidence(ctx context.Context, region string) (*wire.Evidence, error) {
 	return get[wire.Evidence](ctx, c, "get the evidence against region "+region, "/v1/evidence/"+escape(region), nil)
 }
@@ -223,8 +223,8 @@ func (c *Client) Patterns(ctx context.Context, f wire.PatternFilter, from int64,
 	return read[wire.Patterns](ctx, c, "list the patterns", request{path: "/v1/patterns", query: q})
 }
 
-// Pattern returns a pattern by the digest of its envelope. The error matches [ErrNotFound] if the node does not have
-// it.
+// Pattern returns a pattern by the digest of its envelope. The error matches [wire.ErrNotFound] if the node does not
+// have it.
 func (c *Client) Pattern(ctx context.Context, digest string) (*wire.PatternRecord, error) {
 	return read[wire.PatternRecord](ctx, c, "read the pattern "+digest, request{path: "/v1/patterns/" + escape(digest)})
 }
@@ -236,7 +236,7 @@ func (c *Client) Pattern(ctx context.Context, digest string) (*wire.PatternRecor
 const entryBundleBytesMax = torchwood.TileWidth * (2 + 65535)
 
 // Checkpoint returns the newest certificate of the region's ledger, with the signatures of outside witnesses.
-// The error matches [ErrNotFound] if there is no certificate yet.
+// The error matches [wire.ErrNotFound] if there is no certificate yet.
 func (c *Client) Checkpoint(ctx context.Context) ([]byte, error) {
 	return c.raw(ctx, "read the checkpoint", request{path: "/checkpoint"}, "")
 }
@@ -257,8 +257,8 @@ func (c *Client) Snapshots(ctx context.Context, token string) (*wire.Snapshots, 
 	return read[wire.Snapshots](ctx, c, "list the snapshots", request{path: "/v1/snapshots", token: token})
 }
 
-// SnapshotPart returns bytes of a snapshot from an offset on, and none at its end. The error matches [ErrNotFound] if
-// the node has no snapshot of that size.
+// SnapshotPart returns bytes of a snapshot from an offset on, and none at its end. The error matches [wire.ErrNotFound]
+// if the node has no snapshot of that size.
 func (c *Client) SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error) {
 	req := request{path: fmt.Sprint("/v1/snapshots/", size), query: query("offset", number(offset)), token: token}
 	return c.raw(ctx, fmt.Sprint("read the snapshot of ", size, " entries"), req, "")

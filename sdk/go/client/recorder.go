@@ -17,7 +17,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// RecorderBacklogMax is the number of actions that [Recorder.Add] takes before [Recorder.Flush] must return their results.
+// RecorderBacklogMax is the number of actions that [Recorder.Add] takes before [Recorder.Flush] must return their
+// results.
 const RecorderBacklogMax = 4096
 
 // idleRoundsMax is the number of requests in a row that may record nothing, although the region answers. A wrong clock

@@ -82,8 +82,8 @@ func (a Action) requestText(s Sender) (*attachment.Text, error) {
 // Request returns the state of a call that an agent or one of its replicas has asked about. It adds no entry. key is
 // that of a replica or of an approver of the call. With nil, the client's login, token and [Config.Keys] are tried.
 //
-// The error matches [ErrNotFound] if the call has never asked, or must ask again: its approval is used or has ended,
-// it was withdrawn, or its denial is more than a day old.
+// The error matches [wire.ErrNotFound] if the call has never asked, or must ask again: its approval is used or has
+// ended, it was withdrawn, or its denial is more than a day old.
 func (c *Client) Request(ctx context.Context, agentID, call string, key pci.Signer) (*wire.Request, error) {
 	what := "read the state of call " + wire.ShortID(call)
 	found, err := getAs[wire.Request](ctx, c, what, "/v1/agents/"+escape(agentID)+"/requests/"+escape(call), nil, key)
@@ -220,7 +220,7 @@ func GrantFor(r *wire.Request, until time.Time) Grant {
 
 // Reject denies a call for a day, and ends its approval if it has one. The agent learns the reason, which may be empty.
 // It is safe to repeat. If the region refuses it, for example because the call has run, Reject returns a receipt and no
-// error: see [Receipt.Err].
+// error: see [wire.Receipt.Err].
 func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*wire.Receipt, error) {
 	data := map[string]any{"agent_id": r.AgentID, "call": r.Call, "request": r.Entry, "reason": reason}
 	payload, err := payloadOf(action.ApprovalEnd, data)

@@ -23,9 +23,9 @@ const requestBytesMax = wire.BatchBytesMax / 2
 const lineRoundsMax = 8
 
 // Submit submits one signed envelope, with or without texts beside it ([Proof.Submission]). If the region refuses the
-// proof, Submit returns a receipt and no error: see [Receipt.Err].
+// proof, Submit returns a receipt and no error: see [wire.Receipt.Err].
 //
-// An error means that there was no decision, or that the node refused the request with a [*Problem].
+// An error means that there was no decision, or that the node refused the request with a [*wire.Problem].
 // It matches [ErrOtherProof] if the receipt is for another proof. It is always safe to submit the same envelope again.
 //
 // Concurrent calls share requests, and wait up to 20 ms for each other. A lone call never waits. Each call keeps its
@@ -104,10 +104,10 @@ func (c *Client) post(ctx context.Context, req request, envelope []byte) (*wire.
 	return r, nil
 }
 
-// SubmitAll submits signed envelopes in order, in requests of at most [BatchLinesMax] proofs. It returns an outcome for
-// each, in the same order. It repeats lines that a node could not decide, and with them the later steps that missed
-// their parent. If a line stays undecided, the steps after it are not decided either, although their receipts say
-// REJECT_STATE_MISMATCH. A [Chain] tells them apart.
+// SubmitAll submits signed envelopes in order, in requests of at most [wire.BatchLinesMax] proofs. It returns an
+// outcome for each, in the same order. It repeats lines that a node could not decide, and with them the later steps
+// that missed their parent. If a line stays undecided, the steps after it are not decided either, although their
+// receipts say REJECT_STATE_MISMATCH. A [Chain] tells them apart.
 //
 // If there is an error, SubmitAll also returns the outcomes of the requests before it. It is safe to submit all
 // envelopes again. The errors are those of [Client.Submit].

@@ -26,7 +26,7 @@ type LinkQuery struct {
 	Stale         bool    // as [Config.Stale]
 }
 
-// Link returns a child's last anchor and newest chain, and checks neither. The client needs a [KeyToken] by the
+// Link returns a child's last anchor and newest chain, and checks neither. The client needs a [wire.KeyToken] by the
 // cosign key of the child's region.
 func (c *Client) Link(ctx context.Context, q LinkQuery) (*wire.Link, error) {
 	var pending []string

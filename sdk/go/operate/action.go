@@ -1,9 +1,3 @@
-// Package operate submits the actions that need no session: those of a region's operators, trades in the market, and
-// patterns.
-//
-// An [Action] says what to do. An agent submits it with [Action.Submit]. An [Operator] also collects the signatures of
-// other operators, changes voters and proposes federation documents. A refusal is always an error. The package keeps no
-// state and writes no file.
 package operate
 
 import (

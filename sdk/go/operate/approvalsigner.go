@@ -32,8 +32,8 @@ func withTimeLimit(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeoutCause(ctx, regionTimeout, fmt.Errorf("it took longer than %v", regionTimeout))
 }
 
-// Unlock opens the person's key, or returns [ErrNoApproverKey]. It first checks that the region answers, so that nobody types a
-// passphrase in vain.
+// Unlock opens the person's key, or returns [ErrNoApproverKey]. It first checks that the region answers, so that nobody
+// types a passphrase in vain.
 func (d *Approver) Unlock(ctx context.Context, ask Passphrase) (*ApprovalSigner, error) {
 	if d.Open == nil {
 		return nil, ErrNoApproverKey

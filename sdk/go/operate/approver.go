@@ -68,7 +68,7 @@ type Workstation interface {
 // PendingCalls has calls, oldest first.
 type PendingCalls struct {
 	Calls []PendingCall
-	More  bool // the region has others, which may be older; see [client.Client.InboxPart]
+	More  bool // the region has others, which may be older; see [client.Client.InboxPage]
 }
 
 // Pending returns the waiting calls and the approved ones that have not run yet: all, or those that an id may name.
@@ -90,7 +90,8 @@ func digitsOf(id string) (digits string, valid bool) {
 	return digits, len(digits) >= wire.ShortIDDigits && strings.Trim(digits, "0123456789abcdef") == ""
 }
 
-// Find is [FindPendingCall] among the calls that the person may read, also those that have been rejected or need another key.
+// Find is [FindPendingCall] among the calls that the person may read, also those that have been rejected or need
+// another key.
 func (d *Approver) Find(ctx context.Context, id string) (*PendingCall, error) {
 	digits, valid := digitsOf(id)
 	if !valid {

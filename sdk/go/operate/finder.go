@@ -1,8 +1,3 @@
-// Package operate reads a region's reports of injections, and publishes the fingerprints of the passages that they
-// share. It is an ordinary client with the role reader.
-//
-// It keeps no text and writes no file. Each search reads the reports again, so those that were erased, or whose signer
-// was revoked, no longer count. It does not judge whether a report is true.
 package operate
 
 import (

@@ -53,8 +53,8 @@ func (e *MissingSignaturesError) Error() string {
 
 // Do is [Action.Submit] with the signatures of all operators that the action needs.
 //
-// The error is an [*MissingSignaturesError] if more operators must sign. It matches [ErrCosignature] if [Operator.Signed] is
-// for another action, and [ErrDenied] if the region denies the action.
+// The error is an [*MissingSignaturesError] if more operators must sign. It matches [ErrCosignature] if
+// [Operator.Signed] is for another action, and [ErrDenied] if the region denies the action.
 func (o *Operator) Do(ctx context.Context, a Action) (*wire.Receipt, error) {
 	a.Data = maps.Clone(a.Data) // it gets the signatures
 	if err := o.cosign(ctx, a); err != nil {

@@ -34,8 +34,8 @@ func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.
 	return Action{Name: action.PatternElevate, Data: p.Data()}.Submit(ctx, c, by)
 }
 
-// ElevatedPattern returns a shared pattern and the key that signed it. It checks that the pattern's proof is signed and has
-// this digest. The error matches [wire.ErrNotFound] if the node does not have the pattern.
+// ElevatedPattern returns a shared pattern and the key that signed it. It checks that the pattern's proof is signed and
+// has this digest. The error matches [wire.ErrNotFound] if the node does not have the pattern.
 func ElevatedPattern(ctx context.Context, c *client.Client, digest string) (*wire.PatternRecord, federation.Key, error) {
 	p, err := c.Pattern(ctx, digest)
 	if err != nil {

@@ -1,8 +1,3 @@
-// Package operate is a person's side of approvals: it lists the calls that wait in a region, and signs decisions about
-// them. `bizra approve` and the page Approvals both use it.
-//
-// It approves only a call whose arguments it could show, and its signature covers their digest. It keeps
-// neither a passphrase nor an open key. It does not decide who may approve: the region does, also at each use.
 package operate
 
 import (
@@ -26,8 +21,8 @@ const (
 	summaryBytesMax   = 200
 )
 
-// PendingCall is a request as a person reads it. An agent has chosen its texts, so escape them. Its Entry is 0 if the region
-// has not confirmed the request.
+// PendingCall is a request as a person reads it. An agent has chosen its texts, so escape them. Its Entry is 0 if the
+// region has not confirmed the request.
 type PendingCall struct {
 	wire.Request
 
@@ -145,7 +140,8 @@ func (c *PendingCall) Counted() (all []Argument) {
 	return all
 }
 
-// Ref returns a longer form of the ID, for [FindPendingCall]. An agent can give its call the ID of another one, but not its Ref.
+// Ref returns a longer form of the ID, for [FindPendingCall]. An agent can give its call the ID of another one, but not
+// its Ref.
 func (c *PendingCall) Ref() string { return fmt.Sprintf("%s-%d", c.ID, c.Entry) }
 
 // Digest covers all that a decision would sign. A form sends it back, so that it decides only what the person saw.
@@ -158,8 +154,8 @@ func (c *PendingCall) Digest() string {
 // ErrNotPending indicates an id without a waiting call.
 var ErrNotPending = errors.New("no call waits for an approval")
 
-// FindPendingCall returns the call with an id, which is its ID, its Ref or the whole id. The error matches [ErrNotPending] unless
-// several calls have the id.
+// FindPendingCall returns the call with an id, which is its ID, its Ref or the whole id. The error matches
+// [ErrNotPending] unless several calls have the id.
 func FindPendingCall(calls []PendingCall, id string) (*PendingCall, error) {
 	var found *PendingCall
 	var choices []string

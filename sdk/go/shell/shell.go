@@ -1,6 +1,8 @@
-// Package shell derives the effects of a tool call on this machine, for the Effects of a client.Sender. Unlike the
-// region, it sees links and scripts on the disk. It never runs the call. It is a package of its own so that only the
-// programs that need it link the guard.
+// Package shell derives the effects of a tool call on the local machine, without running the call. Unlike the region,
+// it can follow symbolic links and read scripts.
+//
+// To use it, set the Effects field of a [github.com/bizra/bizra/sdk/go/client.Sender] to [Effects]. It is a separate
+// package so that only the programs that need it link the guard.
 package shell
 
 import (

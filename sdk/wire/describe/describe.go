@@ -1,4 +1,5 @@
-// Package describe translates the terms in the record into plain English. The pages and `bizra log` use the same words.
+// Package describe renders tool calls, effects and receipts as English text, so that the web UI and the command line
+// use the same wording. Start with [CallSummary] for a tool call, and [Gates] for a receipt.
 //
 // It does not escape text for HTML or a terminal. The caller must do that.
 package describe

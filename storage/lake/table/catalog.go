@@ -180,8 +180,8 @@ func plainKeys(d *json.Decoder, anyCase bool) error {
 	return err
 }
 
-// CheckLocation returns an error unless an engine that is given the table's location finds this version or a later one, and the
-// same files. With moved, the engine is expected to look for a copied table's files in the copy.
+// CheckLocation returns an error unless an engine that is given the table's location finds this version or a later one,
+// and the same files. With moved, the engine is expected to look for a copied table's files in the copy.
 func (t *Table) CheckLocation(ctx context.Context, moved bool) (err error) {
 	defer t.lake.explain(&err, "check "+t.Location())
 

@@ -1,0 +1,23 @@
+package shell_test
+
+import (
+	"fmt"
+	"log"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/shell"
+)
+
+func ExampleEffects() {
+	input, err := pci.FromGo(map[string]any{"command": "rm -rf /"})
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	effects, err := shell.Effects("Bash", input, nil, nil)
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(effects)
+	// Output: [delete all files in system]
+}
