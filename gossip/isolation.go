@@ -98,7 +98,8 @@ func (r *Router) LocalOnly() LocalStatus {
 	regions := slices.AppendSeq(slices.Collect(maps.Keys(i.links)), maps.Keys(i.seen))
 	slices.Sort(regions)
 	for _, region := range slices.Compact(regions) {
-		st.Regions = append(st.Regions, RegionContact{Region: region, Heard: i.seen[region], Connected: i.links[region]})
+		contact := RegionContact{Region: region, Heard: i.seen[region], Connected: i.links[region]}
+		st.Regions = append(st.Regions, contact)
 	}
 	return st
 }

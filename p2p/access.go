@@ -33,7 +33,9 @@ func Roles() []Role { return []Role{Unauthorized, Client, Foreign, ReadReplica, 
 
 // String returns the name used in logs, by `bizra region nodes` and in docs/reference/network.md.
 func (r Role) String() string {
-	return [...]string{Unauthorized: "stranger", Client: "client", Foreign: "foreign", ReadReplica: "member", Voter: "voter"}[r]
+	return [...]string{
+		Unauthorized: "stranger", Client: "client", Foreign: "foreign", ReadReplica: "member", Voter: "voter",
+	}[r]
 }
 
 // Reasons why a peer may not use a protocol. [Access.Allow] wraps them in [ErrRefused].

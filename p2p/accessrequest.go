@@ -73,7 +73,8 @@ func (j *joinServer) answer(ctx context.Context, caller peer.ID, asked AccessReq
 	conns := j.host.Network().ConnsToPeer(caller)
 	remote := slices.ContainsFunc(conns, func(c network.Conn) bool { return !manet.IsIPLoopback(c.RemoteMultiaddr()) })
 
-	answer, err := j.applications(ctx, AccessRequester{AccessRequest: asked, ID: caller, Loopback: len(conns) > 0 && !remote})
+	requester := AccessRequester{AccessRequest: asked, ID: caller, Loopback: len(conns) > 0 && !remote}
+	answer, err := j.applications(ctx, requester)
 	return &joinResponse{Answer: &answer}, err
 }
 

@@ -79,7 +79,8 @@ func (s *Store) indexEntries(first, last int64) error {
 			rest, err := readAt(file, start, max(0, min(end, size)-start))
 			frames(rest, func(at int, f *frame) {
 				//nolint:gosec // a segment is far below 4 GiB
-				s.index.add(f.entry, Location{Segment: number, Offset: uint32(start) + uint32(at), Length: uint32(f.size)})
+				offset := uint32(start) + uint32(at)
+				s.index.add(f.entry, Location{Segment: number, Offset: offset, Length: uint32(f.size)})
 			})
 			return err
 		})
@@ -120,7 +121,9 @@ func (s *Store) visitPlaces(places []Location, visit func(f *frame)) error {
 		longestFirst := cmp.Compare(b.Length, a.Length)
 		return cmp.Or(cmp.Compare(a.Segment, b.Segment), cmp.Compare(a.Offset, b.Offset), longestFirst)
 	})
-	places = slices.CompactFunc(places, func(a, b Location) bool { return a.Segment == b.Segment && a.Offset == b.Offset })
+	places = slices.CompactFunc(places, func(a, b Location) bool {
+		return a.Segment == b.Segment && a.Offset == b.Offset
+	})
 
 	for len(places) > 0 {
 		number := places[0].Segment

@@ -55,7 +55,13 @@ func OpenLog(log raft.LogStore, dir string, snapshot uint64) (*Log, error) {
 		return nil, err
 	}
 
-	return &Log{LogStore: log, Attachments: texts, staged: staged, released: snapshot, applied: map[uint64]entryRange{}}, nil
+	return &Log{
+		LogStore:    log,
+		Attachments: texts,
+		staged:      staged,
+		released:    snapshot,
+		applied:     map[uint64]entryRange{},
+	}, nil
 }
 
 // Close syncs and closes the attachments, but not the underlying log.

@@ -21,7 +21,9 @@ const (
 
 // Handle verifies the gossip messages of attestation with open, and passes the valid ones to deliver. It ignores
 // messages under another document or from a newer program without blaming the sender.
-func (c *CertificateCache) Handle(r *gossip.Router, open func([]byte) (*attest.Statement, error), deliver func([]byte)) {
+func (c *CertificateCache) Handle(
+	r *gossip.Router, open func([]byte) (*attest.Statement, error), deliver func([]byte),
+) {
 	handle := func(topic gossip.Kind, kinds ...attest.Kind) {
 		validate := func(_ context.Context, t gossip.Topic, payload []byte) gossip.Validation {
 			st, err := open(payload)

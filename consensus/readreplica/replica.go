@@ -99,7 +99,9 @@ func (r *replica) compareLocked(cert attest.NewCertificate) error {
 		return err
 	}
 
-	here, err := fsm.Query(r.State, func(v *fsm.View) (readindex.Prefix, error) { return readindex.PrefixOf(v, c.Size) })
+	here, err := fsm.Query(r.State, func(v *fsm.View) (readindex.Prefix, error) {
+		return readindex.PrefixOf(v, c.Size)
+	})
 	if errors.Is(err, fsm.ErrPruned) {
 		return nil // the ledger has a later certificate
 	}

@@ -59,7 +59,8 @@ func (s *Store) Serve(h host.Host, access *p2p.Access) *p2p.Server {
 
 func (s *Store) answer(_ context.Context, _ peer.ID, req *request) (*response, error) {
 	if len(req.Wanted) > wantedMax {
-		return nil, &p2p.RemoteError{Code: "malformed", Detail: fmt.Sprintf("ask for at most %d patterns at once", wantedMax)}
+		detail := fmt.Sprintf("ask for at most %d patterns at once", wantedMax)
+		return nil, &p2p.RemoteError{Code: "malformed", Detail: detail}
 	}
 
 	res := &response{}

@@ -52,8 +52,8 @@ func (s *Shell) Configures(name, text string) {
 	}
 }
 
-// SevereFindings returns only the most severe effects of a command: deletions in a home or the system, and running code from
-// strangers.
+// SevereFindings returns only the most severe effects of a command: deletions in a home or the system, and running
+// untrusted code.
 func (s *Shell) SevereFindings(command string) []Finding {
 	return slices.DeleteFunc(s.Subshell(command), func(f Finding) bool {
 		deletesOutside := f.Does == effect.Delete && (f.Where == effect.InHome || f.Where == effect.InSystem)

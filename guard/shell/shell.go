@@ -164,7 +164,7 @@ type Shell struct {
 	Aliases      map[string]string
 	Mounts       map[string]string // in a new container: host paths by container path
 	Remote       bool              // on another machine, or in a running container
-	Near         bool              // with Remote: the container runs on this machine, or the host is only for development
+	Near         bool              // with Remote: a container on this machine, or a development host
 	Each         bool              // runs once for each item of an unknown list
 	Many         bool              // runs once for each of several items, known or not
 	DirUncertain bool              // the last cd may have failed, so commands may run in another folder

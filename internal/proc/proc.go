@@ -204,7 +204,8 @@ func (n *Node) Stop(ctx context.Context) error {
 	}
 
 	if n.wait != nil {
-		return fmt.Errorf("the node of %s did not end well (%w); its log says:\n%s", n.cfg.DataDir, n.wait, n.LogTail(20))
+		return fmt.Errorf("the node of %s did not end well (%w); its log says:\n%s",
+			n.cfg.DataDir, n.wait, n.LogTail(20))
 	}
 	return nil
 }

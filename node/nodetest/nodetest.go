@@ -79,7 +79,8 @@ func StartWith(ctx context.Context, opts Options, change ...func(*federation.Doc
 		return nil, err
 	}
 
-	fed := fsmtest.New(1, 1, append([]func(*federation.Document){fsmtest.DefaultRules, fsmtest.OpenRegistration}, change...)...)
+	defaults := []func(*federation.Document){fsmtest.DefaultRules, fsmtest.OpenRegistration}
+	fed := fsmtest.New(1, 1, append(defaults, change...)...)
 	n := &Node{dir: dir, http: "127.0.0.1:0", fed: fed, Document: fed.Document, Operator: fed.Operators["a"]}
 	n.Configure = opts.Configure
 	n.Clock = &Clock{Env: node.OSEnv()}

@@ -49,7 +49,7 @@ type Gap string
 const (
 	GapPrivate     Gap = "private" // an attachment of the input or of the folders was not sent
 	GapDirectories Gap = "folders" // a file tool was called without data.folders
-	GapDisk        Gap = "disk"    // a database client runs unseen statements, so changes of data and services are assumed
+	GapDisk        Gap = "disk"    // a database client runs unseen statements; data and service changes are assumed
 
 	GapUnreadable Gap = "unreadable" // the input is empty, or is not JSON with a single meaning
 )

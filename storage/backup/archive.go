@@ -40,7 +40,9 @@ type AttachmentReader func(first, last, bytesMax int64) (records []attachmentsto
 // for a node that has none.
 //
 // No view is open while it reads the archive, because a slow one would keep the node from closing its state.
-func (d Dir) Covers(ctx context.Context, state fsm.ViewOpener, texts AttachmentReader, from, to int64) (reached int64, why error) {
+func (d Dir) Covers(
+	ctx context.Context, state fsm.ViewOpener, texts AttachmentReader, from, to int64,
+) (reached int64, why error) {
 	from = ledger.TileStart(from)
 	to = ledger.TileStart(to)
 	if from >= to {

@@ -52,7 +52,11 @@ func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (*wire.En
 	}
 	for _, record := range records {
 		salt := hex.EncodeToString(record.Text.Salt[:])
-		page.Attachments = append(page.Attachments, wire.EntryAttachment{Index: record.Entry, Salt: salt, Text: record.Text.Text})
+		page.Attachments = append(page.Attachments, wire.EntryAttachment{
+			Index: record.Entry,
+			Salt:  salt,
+			Text:  record.Text.Text,
+		})
 	}
 	return page, nil
 }

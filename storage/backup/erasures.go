@@ -25,7 +25,8 @@ type storedMemory struct {
 
 // mayErase reports whether [erasures.add] needs an entry. Parsing all entries would be slow.
 func mayErase(entry []byte) bool {
-	return bytes.Contains(entry, []byte(action.AttachmentErase)) || bytes.Contains(entry, []byte(`"`+action.MemoryFamily))
+	return bytes.Contains(entry, []byte(action.AttachmentErase)) ||
+		bytes.Contains(entry, []byte(`"`+action.MemoryFamily))
 }
 
 func (x *erasures) add(e *fsm.Entry) {

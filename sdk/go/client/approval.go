@@ -71,7 +71,7 @@ func membersOf(effects []effect.Effect) []any {
 }
 
 // Approve signs and submits an approval. If the region refuses it, Approve returns a receipt and no error: see
-// [wire.Receipt.Err].
+// the Err method of [wire.Receipt].
 func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*wire.Receipt, error) {
 	p, err := g.Payload()
 	if err != nil {

@@ -182,7 +182,9 @@ func (c *Client) EntryAttachments(ctx context.Context, from int64, token string)
 	if c.cfg.Stale {
 		q.Set("consistency", "stale")
 	}
-	return read[wire.EntryAttachments](ctx, c, fmt.Sprintf("read the texts beside the entries from %d on", from), request{
+
+	what := fmt.Sprintf("read the texts beside the entries from %d on", from)
+	return read[wire.EntryAttachments](ctx, c, what, request{
 		path:  "/v1/texts",
 		query: q,
 		token: token,

@@ -57,7 +57,8 @@ func (c *Client) Await(ctx context.Context, id, finality string) (*wire.Receipt,
 
 		// Pause, because a node that is shutting down answers early.
 		if err := periodic.Sleep(ctx, c.cfg.BackoffMin); err != nil {
-			return last, fmt.Errorf("wait until %s is %s: %w: %w", id, finality, ErrFinalityNotReached, context.Cause(ctx))
+			return last, fmt.Errorf("wait until %s is %s: %w: %w",
+				id, finality, ErrFinalityNotReached, context.Cause(ctx))
 		}
 	}
 }

@@ -21,8 +21,8 @@ import (
 // The caller repeats this loop, with one request of the session in flight at a time:
 //
 //  1. If [Chain.Outdated], read the policy and the session, and call [Chain.Reset].
-//  2. While there is [Chain.Available], call [Chain.Sign] with the oldest step that has no envelope. Sign just before you
-//     send: envelopes expire.
+//  2. While [Chain.Available] is positive, call [Chain.Sign] with the oldest step that has no envelope. Sign just
+//     before you send: envelopes expire.
 //  3. To survive a crash, sync the new envelopes to disk. After the crash, give them to [Chain.Restore].
 //  4. Send [Chain.Pending] in order, alone or with the envelopes of other sessions. If there is no answer, send them
 //     again.

@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Entries lists entries of the ledger, newest first unless the query says otherwise. They have [Entry.ReportSent] only
+// Entries lists entries of the ledger, newest first unless the query says otherwise. They have [wire.Entry.Sent] only
 // if the token, or else that of the client, allows it. If the node's index lacks the newest entries, the result has
 // Behind.
 func (c *Client) Entries(ctx context.Context, q wire.EntryQuery, token string) (*wire.Entries, error) {
@@ -35,7 +35,8 @@ func (c *Client) Entry(ctx context.Context, id, token string) (*wire.Entry, erro
 // GateCounts counts the proofs between two times by the gate that refused them. The step is 5 minutes or a multiple of
 // that.
 func (c *Client) GateCounts(ctx context.Context, since, until time.Time, step time.Duration) (*wire.GateCounts, error) {
-	return read[wire.GateCounts](ctx, c, "count the proofs", c.Calls("").inSteps("/v1/entries/counts", since, until, step))
+	req := c.Calls("").inSteps("/v1/entries/counts", since, until, step)
+	return read[wire.GateCounts](ctx, c, "count the proofs", req)
 }
 
 // ActiveSessions lists the sessions whose newest entry has an index below before, the most recent first. With before 0,

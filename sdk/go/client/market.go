@@ -23,7 +23,8 @@ func (c *Client) Holder(ctx context.Context, owner string) (*wire.Holder, error)
 // Holders returns at most limit accounts, beginning with the first owner after the given one. A limit of 0 means the
 // node's default.
 func (c *Client) Holders(ctx context.Context, after string, limit int) (*wire.Holders, error) {
-	return get[wire.Holders](ctx, c, "list the holders", "/v1/market/holders", query("after", after, "limit", number(limit)))
+	page := query("after", after, "limit", number(limit))
+	return get[wire.Holders](ctx, c, "list the holders", "/v1/market/holders", page)
 }
 
 // License returns a license by its number. The error matches [wire.ErrNotFound] if there is none.

@@ -113,7 +113,8 @@ func (c *Client) Session(ctx context.Context, id string) (*wire.Session, error) 
 // Sessions returns at most limit sessions, beginning with the first id after the given one. A limit of 0 means the
 // node's default.
 func (c *Client) Sessions(ctx context.Context, after string, limit int) (*wire.Sessions, error) {
-	return get[wire.Sessions](ctx, c, "list the sessions", "/v1/sessions", query("after", after, "limit", number(limit)))
+	page := query("after", after, "limit", number(limit))
+	return get[wire.Sessions](ctx, c, "list the sessions", "/v1/sessions", page)
 }
 
 // History returns at most limit steps of a session, beginning with a number, in the order in which they were made.

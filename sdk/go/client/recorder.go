@@ -168,7 +168,8 @@ func (r *Recorder) Add(finished FinishedAction) error {
 		return fmt.Errorf("add %q: only the region knows whether an approval is still valid: "+
 			"ask it with Do before the action runs", finished.Tool)
 	case len(r.added) >= RecorderBacklogMax:
-		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush", finished.Tool, RecorderBacklogMax)
+		return fmt.Errorf("add %q: the recorder holds %d actions already: call Flush",
+			finished.Tool, RecorderBacklogMax)
 	}
 
 	p, err := finished.Transition(r.id, session.Computing)

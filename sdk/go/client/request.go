@@ -122,7 +122,9 @@ func (c *Client) Inbox(ctx context.Context, wanted InboxQuery) ([]wire.Request, 
 // InboxPage lists at most countMax requests, sorted by age. One agent with its replicas gets at most a fifth of the
 // places, so its flood hides no other agent. more is true if some are left out, and these may be older. It fails if a
 // text does not match the id of its call.
-func (c *Client) InboxPage(ctx context.Context, wanted InboxQuery, countMax int) (_ []wire.Request, more bool, _ error) {
+func (c *Client) InboxPage(
+	ctx context.Context, wanted InboxQuery, countMax int,
+) (_ []wire.Request, more bool, _ error) {
 	const what = "list the calls that ask for approval"
 	query := wanted.query()
 	part := inboxPart{countMax: countMax, seen: map[[2]string]int{}}
@@ -220,7 +222,7 @@ func GrantFor(r *wire.Request, until time.Time) Grant {
 
 // Reject denies a call for a day, and ends its approval if it has one. The agent learns the reason, which may be empty.
 // It is safe to repeat. If the region refuses it, for example because the call has run, Reject returns a receipt and no
-// error: see [wire.Receipt.Err].
+// error: see the Err method of [wire.Receipt].
 func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*wire.Receipt, error) {
 	data := map[string]any{"agent_id": r.AgentID, "call": r.Call, "request": r.Entry, "reason": reason}
 	payload, err := payloadOf(action.ApprovalEnd, data)

@@ -23,7 +23,7 @@ const requestBytesMax = wire.BatchBytesMax / 2
 const lineRoundsMax = 8
 
 // Submit submits one signed envelope, with or without texts beside it ([Proof.Submission]). If the region refuses the
-// proof, Submit returns a receipt and no error: see [wire.Receipt.Err].
+// proof, Submit returns a receipt and no error: see the Err method of [wire.Receipt].
 //
 // An error means that there was no decision, or that the node refused the request with a [*wire.Problem].
 // It matches [ErrOtherProof] if the receipt is for another proof. It is always safe to submit the same envelope again.
@@ -171,7 +171,9 @@ func (c *Client) submitLines(ctx context.Context, envelopes [][]byte) ([]wire.Pr
 }
 
 // submitRound sends the lines with the indexes in open, and stores their outcomes. It returns the indexes to repeat.
-func (c *Client) submitRound(ctx context.Context, lines [][]byte, open []int, outcomes []wire.ProofResult) ([]int, error) {
+func (c *Client) submitRound(
+	ctx context.Context, lines [][]byte, open []int, outcomes []wire.ProofResult,
+) ([]int, error) {
 	sent := make([][]byte, len(open)+1) // one more, so that the last line ends with a break too
 	for k, i := range open {
 		sent[k] = lines[i]

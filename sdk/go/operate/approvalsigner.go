@@ -19,8 +19,9 @@ const (
 )
 
 // ErrNoApproverKey means that a desk can only list.
-var ErrNoApproverKey = errors.New("a login or a token alone decides nothing, and you have no approver key for this region: " +
-	"ask an operator for a line from `bizra invite approver`, or name your key with --key")
+var ErrNoApproverKey = errors.New(
+	"a login or a token alone decides nothing, and you have no approver key for this region: " +
+		"ask an operator for a line from `bizra invite approver`, or name your key with --key")
 
 // ApprovalSigner is an open key, with the id under which the region knows it.
 type ApprovalSigner struct {

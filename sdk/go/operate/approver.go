@@ -232,7 +232,7 @@ const (
 	DenyCall      Choice = "deny"   // reject it for a day
 	ReportCall    Choice = "report" // reject it, and report its [PendingCall.Excerpt] as an injection
 	EndApproval   Choice = "end"    // end the request or the approval of a local call; the agent may ask again
-	RevealCall    Choice = "reveal" // read the arguments that the region hides from a laptop's key, which agents can use
+	RevealCall    Choice = "reveal" // read the arguments that are hidden from a workstation's key, which agents can use
 )
 
 func (s Choice) rejects() bool { return s == DenyCall || s == ReportCall }

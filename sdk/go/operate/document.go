@@ -93,7 +93,8 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 
 	// A region adopts a document by itself if it is alone, or if its recovery key removes a newcomer.
 	isAlone := len(was.Regions) == 1
-	removesNewcomer := !isAlone && len(next.Regions) == 1 && was.MayRemoveNewRegion(next.Regions[0].Name, o.Key.Public())
+	removesNewcomer := !isAlone && len(next.Regions) == 1 &&
+		was.MayRemoveNewRegion(next.Regions[0].Name, o.Key.Public())
 	if isAlone || removesNewcomer {
 		r, err := send(action.FederationAdopt)
 		if err == nil || isAlone || pci.CodeOf(err) != pci.RejectQuorumFailed {

@@ -36,7 +36,9 @@ func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.
 
 // ElevatedPattern returns a shared pattern and the key that signed it. It checks that the pattern's proof is signed and
 // has this digest. The error matches [wire.ErrNotFound] if the node does not have the pattern.
-func ElevatedPattern(ctx context.Context, c *client.Client, digest string) (*wire.PatternRecord, federation.Key, error) {
+func ElevatedPattern(
+	ctx context.Context, c *client.Client, digest string,
+) (*wire.PatternRecord, federation.Key, error) {
 	p, err := c.Pattern(ctx, digest)
 	if err != nil {
 		return nil, federation.Key{}, err
