@@ -29,11 +29,13 @@ const (
 
 // Limits of payload.data.
 const (
-	agentIDBytesMax    = 256
-	ownerBytesMax      = 256
-	wordsBytesMax      = 1024
-	aboutBytesMax      = 4 << 10 // of a description or a rationale
-	metaMembersMax     = 64
+	// agentIDBytesMax is the most bytes in an agent id.
+	agentIDBytesMax = 256
+	ownerBytesMax   = 256
+	wordsBytesMax   = 1024
+	aboutBytesMax   = 4 << 10 // of a description or a rationale
+	metaMembersMax  = 64
+	// regionNameBytesMax is the most bytes in the name of a region.
 	regionNameBytesMax = 63
 	voterNameBytes     = 80
 )
@@ -55,13 +57,13 @@ type parsedAction struct {
 	confirm  confirmation
 	grant    approvalGrant
 	voter    voterChange
-	adopt    adoption
+	adopt    DocumentAction
 	cosigned *federation.Cosigners // signatures of further operators; nil if there are none
 	erase    Erasure
 	memory   memory.Store
 	forget   string         // id of a memory
 	access   *grant.Request // nil for other actions
-	child    childAction
+	child    ChildAction
 	elevated pattern.Pattern
 	trade    market.Action // nil for other actions
 	needs    resource      // that a transition uses
@@ -167,7 +169,7 @@ func handlerOf(name string) handler { //nolint:funlen // one row for each action
 	case action.RegionConfirm:
 		return handler{(*parsedAction).readConfirm, (*Machine).confirmCheckpoint}
 	case action.RegionRecover:
-		return handler{(*parsedAction).readRecover, (*Machine).recoverRegion}
+		return handler{(*parsedAction).readAdopt, (*Machine).recoverRegion}
 	case action.FederationAdopt:
 		return handler{(*parsedAction).readAdopt, (*Machine).adoptDocument}
 	case action.FederationApprove:
@@ -210,12 +212,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	a.step.Agent = env.Sender.AgentID
 
 	if !info.BuildsOnHead {
-		checkRegion(data, region)
-
-		// The state_hash of session.open names the federation document: see [Machine.openSession].
-		if env.Payload.StateHash != "" && a.name != action.SessionOpen {
-			data.Failf("payload.state_hash must be empty for %s", a.name)
-		}
+		CheckStandalone(data, env, region)
 		return data.Done()
 	}
 
@@ -301,6 +298,7 @@ func (m *Machine) applySessionStep(eval *evaluation) error {
 	return m.applySession(eval)
 }
 
+// sessionID reads and checks data.session.
 func sessionID(o *pci.Object) string {
 	id := o.Text("session", session.IDBytesMax)
 	if !isSessionID(id) {
@@ -309,6 +307,7 @@ func sessionID(o *pci.Object) string {
 	return id
 }
 
+// isSessionID reports whether a text has the form of a session id.
 func isSessionID(id string) bool {
 	for i := range len(id) {
 		switch c := id[i]; {
@@ -320,6 +319,7 @@ func isSessionID(id string) bool {
 	return id != "" && len(id) <= session.IDBytesMax
 }
 
+// agentID reads data.agent_id, and checks it with [CheckAgentID].
 func agentID(o *pci.Object) string {
 	id := o.Text("agent_id", agentIDBytesMax)
 	if err := CheckAgentID(id); err != nil {
@@ -589,4 +589,29 @@ func (a *parsedAction) readVoter(data *pci.Object) {
 	}
 
 	a.voter = wanted
+}
+
+// CheckStandalone checks a proof whose action does not build on a session's tip. It reports a fault unless data.region
+// names the region, and payload.state_hash is empty.
+func CheckStandalone(data *pci.Object, env *pci.Envelope, region string) {
+	checkRegion(data, region)
+
+	// The state_hash of session.open names the federation document.
+	if env.Payload.StateHash != "" && env.Payload.Action != action.SessionOpen {
+		data.Failf("payload.state_hash must be empty for %s", env.Payload.Action)
+	}
+}
+
+// readStandalone reads payload.data of a proof for a region. It makes the same checks as the state machine, in the same
+// order. The action must not build on a session's tip, and must not be region.voter.
+func readStandalone[T any](env *pci.Envelope, region string, read func(name string, data *pci.Object) T) (T, error) {
+	name := env.Payload.Action
+	data := pci.ReadObject(env.Payload.Data)
+	parsed := read(name, data)
+	if ChangesRegion(name, "") {
+		federation.ReadCosigners(data)
+	}
+
+	CheckStandalone(data, env, region)
+	return parsed, data.Done()
 }

@@ -27,8 +27,11 @@ type Erasure struct {
 	Index int64 `cbor:"-"`
 }
 
-func (a *parsedAction) readErase(data *pci.Object) {
-	e := &a.erase
+func (a *parsedAction) readErase(data *pci.Object) { a.erase = ReadErasure(data) }
+
+// ReadErasure reads payload.data of text.erase. It reports mistakes with [pci.Object.Failf].
+func ReadErasure(data *pci.Object) Erasure {
+	var e Erasure
 	named := 0
 	if data.Has("texts") {
 		named++
@@ -55,8 +58,10 @@ func (a *parsedAction) readErase(data *pci.Object) {
 		data.Failf("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
 	}
 	readReason(data)
+	return e
 }
 
+// accepted reports whether the entry has an accepted proof of an action.
 func (e *Entry) accepted(action string) bool {
 	return e.Kind == EntryProof && e.Envelope.Payload.Action == action && e.Outcome.Code == pci.Success
 }
@@ -67,10 +72,10 @@ func (e *Entry) Erasure() (erased Erasure, ok bool) {
 	if !e.accepted(action.AttachmentErase) {
 		return erased, false
 	}
-	var a parsedAction
-	a.readErase(pci.ReadObject(e.Envelope.Payload.Data)) // an accepted proof has no fault
-	a.erase.Index = e.Index
-	return a.erase, true
+
+	erased = ReadErasure(pci.ReadObject(e.Envelope.Payload.Data)) // an accepted proof has no fault
+	erased.Index = e.Index
+	return erased, true
 }
 
 // eraseTexts records which texts to erase. It denies an unknown agent, which may be a typing error. A session can have

@@ -27,7 +27,9 @@ type MemoryText struct {
 	Text   [32]byte
 }
 
-func (t *MemoryText) key() []byte { return stateKeyOf(stateMemoryText, string(t.Text[:])+t.Author) }
+func memoryTextKey(t MemoryText) []byte {
+	return stateKeyOf(stateMemoryText, string(t.Text[:])+t.Author)
+}
 
 func (a *parsedAction) readMemory(o *pci.Object) {
 	a.memory = memory.ReadStore(o)
@@ -97,7 +99,7 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 	}
 
 	// If two memories shared a text, forgetting one would erase both.
-	used, err := load(m.enc, m.scratch, rec.key(), new(string))
+	used, err := load(m.enc, m.scratch, memoryTextKey(rec.MemoryText), new(string))
 	if err != nil {
 		return err
 	}
@@ -117,7 +119,7 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 	if err := m.judgeMemory(eval); err != nil {
 		return err
 	}
-	if err := save(m.enc, m.scratch, rec.key(), id); err != nil {
+	if err := save(m.enc, m.scratch, memoryTextKey(rec.MemoryText), id); err != nil {
 		return err
 	}
 	return save(m.enc, m.scratch, stateKeyOf(stateMemory, id), &rec)
@@ -211,7 +213,7 @@ func (m *Machine) forgetMemory(eval *evaluation) error {
 			rec.Forgotten = m.log.Size()
 			eval.out.Record = id
 			erased.Memories = append(erased.Memories, rec.MemoryText)
-			m.scratch.Delete(rec.key())
+			m.scratch.Delete(memoryTextKey(rec.MemoryText))
 			if err := save(m.enc, m.scratch, stateKeyOf(stateMemory, id), &rec); err != nil {
 				return err
 			}

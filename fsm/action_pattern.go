@@ -95,8 +95,8 @@ func (m *Machine) reportPatterns(eval *evaluation) error {
 		}
 	}
 
-	o := offer{Child: eval.act.child.name, TimeMillis: eval.at.log}
-	for _, x := range eval.act.child.patterns {
+	o := offer{Child: eval.act.child.Name, TimeMillis: eval.at.log}
+	for _, x := range eval.act.child.Patterns {
 		o.Patterns = append(o.Patterns, offered{ID: pattern.ID(x.Name, x.Statement), Index: m.log.Size()})
 	}
 	return save(m.enc, m.scratch, key, &o)
@@ -149,7 +149,7 @@ func (v *View) Patterns(elsewhere map[string]int64) (list []outcome.ListedPatter
 
 		// The entry is either a child's report or an agent's pattern. The other part is empty and matches no ID.
 		elevated := outcome.ListedPattern{Name: a.elevated.Name, Statement: a.elevated.Statement}
-		for _, x := range append(a.child.patterns, elevated) {
+		for _, x := range append(a.child.Patterns, elevated) {
 			x.Children = c.children
 			if pattern.ID(x.Name, x.Statement) == c.ID {
 				list = append(list, x)

@@ -17,19 +17,15 @@ import (
 // document with these keys. Otherwise the regions choose that document together, and this region signs nothing until
 // then.
 
-// abandonment has the fields of payload.data that only region.recover has.
-type abandonment struct {
-	survivor federation.Key // the only voter from now on
-	entries  int64          // size of the ledger with which the region continues
-	root     [32]byte       // of that ledger
-	kept     int64          // of these entries, those that are from before the recovery
+// RecoverAction has the fields of payload.data that only region.recover has.
+type RecoverAction struct {
+	Survivor federation.Key // the only voter from now on
+	Entries  int64          // size of the ledger with which the region continues
+	Root     [32]byte       // of that ledger
+	Kept     int64          // of these entries, those that are from before the recovery
 }
 
-func (a *parsedAction) readRecover(o *pci.Object) {
-	if o.Has("digest") {
-		a.readAdopt(o)
-	}
-
+func readRecoverAction(o *pci.Object) *RecoverAction {
 	survivor, err := federation.ParseKey(o.Text("survivor", 64))
 	if err != nil {
 		o.Failf("data.survivor: %v", err)
@@ -50,20 +46,20 @@ func (a *parsedAction) readRecover(o *pci.Object) {
 		}
 	}
 
-	a.adopt.abandons = &abandonment{survivor: survivor, entries: entries, root: root, kept: kept}
+	return &RecoverAction{Survivor: survivor, Entries: entries, Root: root, Kept: kept}
 }
 
 // checkAbandoned denies a recovery from a ledger other than the one that the operator has seen. The denial makes no
 // entry, because an entry would change that ledger.
-func (m *Machine) checkAbandoned(a *abandonment) error {
+func (m *Machine) checkAbandoned(a *RecoverAction) error {
 	root, err := m.log.Root()
 	if err != nil {
 		return err
 	}
-	if a.entries != m.log.Size() || a.root != root {
+	if a.Entries != m.log.Size() || a.Root != root {
 		return unrecorded{
 			pci.Rejectf(pci.RejectSchema, "the ledger has %d entries with root %x, but the proof names %d with root %x",
-				m.log.Size(), root[:], a.entries, a.root[:]),
+				m.log.Size(), root[:], a.Entries, a.Root[:]),
 		}
 	}
 
@@ -77,14 +73,14 @@ func (m *Machine) recoverRegion(eval *evaluation) error {
 	}
 
 	a := &eval.act.adopt
-	if a.version != 0 {
+	if a.Version != 0 {
 		return unrecorded{
 			pci.Rejectf(pci.RejectQuorumFailed,
 				"the regions of this federation choose the next document together: recover the region without one"),
 		}
 	}
 
-	if err := m.checkAbandoned(a.abandons); err != nil {
+	if err := m.checkAbandoned(a.Recovery); err != nil {
 		return err
 	}
 	return m.keepOnlyVoter(eval)
@@ -93,7 +89,7 @@ func (m *Machine) recoverRegion(eval *evaluation) error {
 // keepOnlyVoter makes the survivor the only voter. The other voters are removed, so their keys can never vote again.
 // It also closes all invitations.
 func (m *Machine) keepOnlyVoter(eval *evaluation) error {
-	survivor := eval.act.adopt.abandons.survivor
+	survivor := eval.act.adopt.Recovery.Survivor
 	vs, err := votersOf(m.enc, m.scratch)
 	if err != nil {
 		return err
@@ -117,7 +113,7 @@ func (m *Machine) keepOnlyVoter(eval *evaluation) error {
 	}
 
 	signedMillis := eval.env.TimestampMicros() / 1000
-	r.Began = append(r.Began, Recovery{Kept: eval.act.adopt.abandons.kept, SignedMillis: signedMillis})
+	r.Began = append(r.Began, Recovery{Kept: eval.act.adopt.Recovery.Kept, SignedMillis: signedMillis})
 	r.NeedsKeys = len(m.doc.Regions) > 1
 	return errors.Join(
 		m.closeInvitations(),

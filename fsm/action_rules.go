@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"encoding/hex"
 	"fmt"
 
 	"github.com/bizra/bizra/governance/constitution"
@@ -33,17 +34,20 @@ func ParseRegionRules(proof []byte, region string) (*RegionRules, error) {
 	return regionRulesIn(env, region)
 }
 
+// regionRulesIn is [ParseRegionRules] for a decoded proof. It verifies no signature.
 func regionRulesIn(env *pci.Envelope, region string) (*RegionRules, error) {
 	if env.Payload.Action != action.RegionRules {
 		return nil, fmt.Errorf("the proof is one of %s, not of %s", clip(env.Payload.Action), action.RegionRules)
 	}
 
-	var act parsedAction
-	if err := act.read(env, region, false); err != nil {
+	read := func(_ string, data *pci.Object) *RegionRules { return ReadRegionRules(data) }
+	rules, err := readStandalone(env, region, read)
+	if err != nil {
 		return nil, err
 	}
-	act.rules.Proof = env
-	return act.rules, nil
+
+	rules.Proof = env
+	return rules, nil
 }
 
 // ID returns the digest of the proof in hexadecimal, or "" for nil. The next change names it in data.previous.
@@ -52,21 +56,7 @@ func (r *RegionRules) ID() string {
 		return ""
 	}
 	digest := r.Proof.Digest()
-	return hexOf(digest[:])
-}
-
-func (a *parsedAction) readRegionRules(data *pci.Object) {
-	a.rules = &RegionRules{Previous: data.Text("previous", 64)}
-	if !pci.DecodeHex(a.rules.Document[:], data.Text("document", 64)) {
-		data.Failf("data.document must be the digest of the federation document in force")
-	}
-
-	value, _ := data.Any("layer")
-	layer, err := constitution.ParseCanonicalLayer(value, effect.RegionLayer)
-	if err != nil {
-		data.Failf("data.layer: %.400v", err)
-	}
-	a.rules.Layer = layer
+	return hex.EncodeToString(digest[:])
 }
 
 // replaceRegionRules applies region.rules. The layer counts from the next entry on.
@@ -127,3 +117,22 @@ func (v *View) RegionRules() *RegionRules {
 	}
 	return v.doc.region
 }
+
+// ReadRegionRules reads payload.data of region.rules, and leaves Proof nil. It reports mistakes with
+// [pci.Object.Failf].
+func ReadRegionRules(data *pci.Object) *RegionRules {
+	rules := &RegionRules{Previous: data.Text("previous", 64)}
+	if !pci.DecodeHex(rules.Document[:], data.Text("document", 64)) {
+		data.Failf("data.document must be the digest of the federation document in force")
+	}
+
+	value, _ := data.Any("layer")
+	layer, err := constitution.ParseCanonicalLayer(value, effect.RegionLayer)
+	if err != nil {
+		data.Failf("data.layer: %.400v", err)
+	}
+	rules.Layer = layer
+	return rules
+}
+
+func (a *parsedAction) readRegionRules(data *pci.Object) { a.rules = ReadRegionRules(data) }

@@ -84,29 +84,29 @@ type Anchor struct {
 // of teams. Use [View.IsChildKey] to check who asks.
 func ChildAgent(child, region string) string { return childAgentPrefix + child + "/" + region }
 
-// childAction is the data of the actions about children. Documents are parsed only after the sender's limit was
-// checked.
-type childAction struct {
-	name        string
-	adoption    Adoption // child.register has only a document
-	certificate []byte
-	proof       []ledger.Hash
-	patterns    []outcome.ListedPattern
+// ChildAction is payload.data of the child.* actions. Its documents are not parsed yet, so that a region can check the
+// sender's limit first.
+type ChildAction struct {
+	Name        string                  // under which the child is registered
+	Adoption    Adoption                // of child.adopt; child.register has only a document
+	Certificate []byte                  // of child.anchor
+	Proof       []ledger.Hash           // of child.anchor: the consistency proof from the last anchor
+	Patterns    []outcome.ListedPattern // of child.report
 }
 
-// RegisterChildData returns payload.data of child.register.
+// RegisterChildData returns payload.data of child.register, or [ErrChildTooLarge].
 func RegisterChildData(region, child string, d *federation.Document) (map[string]any, error) {
 	if !FitsParent(d) {
-		return nil, errors.New(sentence(reasonChildTooLarge))
+		return nil, ErrChildTooLarge
 	}
 	document, err := pci.Parse(d.Canonical(), pci.Limits{})
 	return map[string]any{"region": region, "child": child, "document": document}, err
 }
 
-// AdoptChildData returns payload.data of child.adopt.
+// AdoptChildData returns payload.data of child.adopt, or [ErrChildTooLarge].
 func AdoptChildData(region, child string, a *Adoption) (map[string]any, error) {
 	if len(a.Document) > ChildDocumentBytesMax {
-		return nil, errors.New(sentence(reasonChildTooLarge))
+		return nil, ErrChildTooLarge
 	}
 	adoption, err := pci.Parse(a.AppendCanonical(nil), pci.Limits{})
 	return map[string]any{"region": region, "child": child, "adoption": adoption}, err
@@ -128,43 +128,46 @@ func ReadAnchor(e *Entry) (child string, certificate []byte, ok bool) {
 		return "", nil, false
 	}
 
-	var a parsedAction
-	if err := a.read(e.Envelope, e.Region, false); err != nil {
+	anchor, err := readStandalone(e.Envelope, e.Region, ReadChildAction)
+	if err != nil {
 		return "", nil, false
 	}
-	return a.child.name, a.child.certificate, true
+	return anchor.Name, anchor.Certificate, true
 }
 
-// readChild reads an action about a child.
-func (a *parsedAction) readChild(o *pci.Object) {
-	c := &a.child
-	c.name = o.Text("child", 63)
-	if !federation.IsName(c.name) {
+func (a *parsedAction) readChild(o *pci.Object) { a.child = ReadChildAction(a.name, o) }
+
+// ReadChildAction reads payload.data of the action with a name. It reports mistakes with [pci.Object.Failf].
+func ReadChildAction(name string, o *pci.Object) ChildAction {
+	var c ChildAction
+	c.Name = o.Text("child", 63)
+	if !federation.IsName(c.Name) {
 		o.Failf("data.child must match [a-z0-9.-]{1,63}")
 	}
 
-	switch a.name {
+	switch name {
 	case action.ChildRegister:
-		c.adoption.readDocument(o)
+		c.Adoption.readDocument(o)
 	case action.ChildAdopt:
-		c.adoption = ReadAdoption(o.Object("adoption"))
+		c.Adoption = ReadAdoption(o.Object("adoption"))
 	case action.ChildReport:
-		c.patterns = pattern.ReadList(o, "patterns")
+		c.Patterns = pattern.ReadList(o, "patterns")
 	case action.ChildAnchor:
-		c.certificate = []byte(o.Text("certificate", childNoteBytesMax))
+		c.Certificate = []byte(o.Text("certificate", childNoteBytesMax))
 		for _, text := range o.Texts("proof", childProofHashesMax, 44) {
 			h, ok := pci.DecodeBase64(text)
 			if !ok || len(h) != len(ledger.Hash{}) {
 				o.Failf("data.proof must have hashes of 32 bytes in base64")
-				return
+				return c
 			}
-			c.proof = append(c.proof, ledger.Hash(h))
+			c.Proof = append(c.Proof, ledger.Hash(h))
 		}
 	}
+	return c
 }
 
 func (m *Machine) registerChild(eval *evaluation) error {
-	c := &childRecord{Name: eval.act.child.name}
+	c := &childRecord{Name: eval.act.child.Name}
 	taken, err := has(m.scratch, stateKeyOf(stateChild, c.Name))
 	if err != nil {
 		return err
@@ -173,7 +176,7 @@ func (m *Machine) registerChild(eval *evaluation) error {
 		return refuse(pci.RejectInvariantFailed, reasonChildExists)
 	}
 
-	doc, err := eval.act.child.adoption.Parse()
+	doc, err := eval.act.child.Adoption.Parse()
 	if err != nil {
 		return unrecorded{pci.Rejectf(pci.RejectSchema, "data.document: %.400s", err)}
 	}
@@ -222,7 +225,7 @@ func (m *Machine) child(name string) (*childRecord, error) {
 }
 
 func (m *Machine) removeChild(eval *evaluation) error {
-	c, err := m.child(eval.act.child.name)
+	c, err := m.child(eval.act.child.Name)
 	if err != nil {
 		return err
 	}
@@ -237,10 +240,10 @@ func (m *Machine) removeChild(eval *evaluation) error {
 // adoptChild follows a child to its next document.
 func (m *Machine) adoptChild(eval *evaluation) error {
 	child := eval.sender.child.record
-	a := &eval.act.child.adoption
+	a := &eval.act.child.Adoption
 
 	// Anybody can send this proof, so it is refused before any document is parsed.
-	if eval.sender.child.unlisted && !a.signedByOneOf(child.Adopters) {
+	if eval.sender.child.unlisted && !signedByOneOf(a, child.Adopters) {
 		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
 	}
 
@@ -265,7 +268,7 @@ func (m *Machine) adoptChild(eval *evaluation) error {
 
 // signedByOneOf reports whether one of the keys has signed the document's digest. [Adoption.CheckStep] finds
 // that out too, but only after it has parsed the document, and a stranger can make that slow.
-func (a *Adoption) signedByOneOf(keys []federation.Key) bool {
+func signedByOneOf(a *Adoption, keys []federation.Key) bool {
 	if a.Proof == nil {
 		return false
 	}
@@ -368,7 +371,7 @@ func (m *Machine) anchorChild(eval *evaluation) error {
 	a := &eval.act.child
 	last := &from.ledger.Last
 	signers := from.record.signers()
-	next, err := UnverifiedCheckpoint(a.certificate)
+	next, err := UnverifiedCheckpoint(a.Certificate)
 	switch {
 	case err != nil:
 		return refuse(pci.RejectQuorumFailed, reasonAnchorCertificate)
@@ -380,11 +383,11 @@ func (m *Machine) anchorChild(eval *evaluation) error {
 		return refuse(pci.RejectInvariantFailed, ReasonAnchorDocument)
 	case next.Size < last.Size, next.Size == last.Size && next.Root == last.Root:
 		return refuse(pci.RejectInvariantFailed, ReasonAnchorNotNewer)
-	case !last.isExtendedBy(next, a.proof):
+	case !last.isExtendedBy(next, a.Proof):
 		return refuse(pci.RejectInvariantFailed, ReasonAnchorNotExtending)
 	}
 
-	if _, err := next.CheckQuorum(a.certificate, signers); err != nil {
+	if _, err := next.CheckQuorum(a.Certificate, signers); err != nil {
 		return refuse(pci.RejectQuorumFailed, reasonAnchorCertificate)
 	}
 
@@ -405,6 +408,7 @@ func childLedgerKey(child, region string) []byte {
 	return stateKeyOf(stateChildLedger, child+"/"+region)
 }
 
+// isChildAgent reports whether an agent id is reserved for the regions of children.
 func isChildAgent(id string) bool { return strings.HasPrefix(id, childAgentPrefix) }
 
 // Child is a federation that is or was registered in this region.
@@ -469,3 +473,10 @@ func (v *View) IsChildKey(child, region string, key [32]byte) bool {
 	a, err := v.Agent(ChildAgent(child, region))
 	return err == nil && a.PublicKey == key && a.RevokedMillis == 0
 }
+
+// ErrChildTooLarge means that a document does not fit a parent: see [FitsParent].
+//
+//nolint:staticcheck,revive // the text is also the sentence of a receipt
+var ErrChildTooLarge = fmt.Errorf(
+	"The document of a child has at most %d regions and %d bytes; make it smaller, and register it anew.",
+	ChildRegionsMax, ChildDocumentBytesMax)

@@ -18,19 +18,30 @@ import (
 // is not a version of the node's own one.
 var ErrDocument = errors.New("federation document of the ledger")
 
-// adoption is payload.data of federation.adopt, federation.approve and region.recover.
-type adoption struct {
-	version  int64
-	digest   [32]byte
-	abandons *abandonment // only of region.recover
-	decided  bool         // a quorum of the regions has chosen the document
+// DocumentAction is payload.data of federation.adopt, federation.approve and region.recover.
+type DocumentAction struct {
+	Version  int64 // of the document; 0 if a recovery names none
+	Digest   [32]byte
+	Recovery *RecoverAction // nil unless the action is region.recover
 }
 
-func (a *parsedAction) readAdopt(o *pci.Object) {
-	a.adopt.version = o.Int("version")
-	if !pci.DecodeHex(a.adopt.digest[:], o.Text("digest", 64)) {
-		o.Failf("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
+func (a *parsedAction) readAdopt(o *pci.Object) { a.adopt = ReadDocumentAction(a.name, o) }
+
+// ReadDocumentAction reads payload.data of the action with a name. It reports mistakes with [pci.Object.Failf].
+func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
+	var a DocumentAction
+	recovers := name == action.RegionRecover
+	if !recovers || o.Has("digest") {
+		a.Version = o.Int("version")
+		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
+			o.Failf("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
+		}
 	}
+
+	if recovers {
+		a.Recovery = readRecoverAction(o)
+	}
+	return a
 }
 
 // unrecorded is a refusal that makes no ledger entry. With an entry, everybody who re-executes the ledger would need
@@ -59,20 +70,20 @@ func (m *Machine) adoptDocument(eval *evaluation) error {
 	if err := m.checkLineage(next); err != nil {
 		return err
 	}
-	if a.abandons != nil {
+	if a.Recovery != nil {
 		if err := m.keepOnlyVoter(eval); err != nil {
 			return err
 		}
 	}
 
-	m.scratch.Set(documentKey(a.digest), m.attached)
+	m.scratch.Set(documentKey(a.Digest), m.attached)
 	m.adopting = next
 	return nil
 }
 
 // signedDocument returns the document that came with a proof, if the signers of the proof may adopt it.
 func (m *Machine) signedDocument(eval *evaluation) (*federation.Document, error) {
-	next, err := m.nextDocument(&eval.act.adopt)
+	next, err := m.nextDocument(&eval.act.adopt, false)
 	if err != nil {
 		return nil, err
 	}
@@ -83,22 +94,22 @@ func (m *Machine) signedDocument(eval *evaluation) (*federation.Document, error)
 }
 
 // nextDocument checks the document that came with a proof or a step. A refusal that depends on it makes no entry.
-func (m *Machine) nextDocument(a *adoption) (*federation.Document, error) {
-	if a.version != m.head.Document+1 {
+func (m *Machine) nextDocument(a *DocumentAction, decided bool) (*federation.Document, error) {
+	if a.Version != m.head.Document+1 {
 		return nil, refuse(pci.RejectInvariantFailed, reasonVersionNotNext)
 	}
-	if m.attached == nil || federation.DigestOf(m.attached) != a.digest {
+	if m.attached == nil || federation.DigestOf(m.attached) != a.Digest {
 		return nil, unrecorded{pci.Rejectf(pci.RejectSchema,
 			"the federation document with digest %x was not sent with the proof: "+
-				"submit both together, with `bizra federation propose` or POST /v1/federation/adoptions", a.digest)}
+				"submit both together, with `bizra federation propose` or POST /v1/federation/adoptions", a.Digest)}
 	}
 
-	next, err := m.successor(m.attached, a)
-	if err == nil && !a.decided {
+	next, err := m.successor(m.attached, a, decided)
+	if err == nil && !decided {
 		err = m.checkSupply(next)
 	}
-	if err == nil && a.abandons != nil {
-		err = m.checkAbandoned(a.abandons)
+	if err == nil && a.Recovery != nil {
+		err = m.checkAbandoned(a.Recovery)
 	}
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
 		return nil, unrecorded{rej}
@@ -129,7 +140,7 @@ func (m *Machine) documentAtHand(digest [32]byte) ([]byte, bool) {
 
 // successor parses a document and checks that it may follow the one in force. For region.recover, it checks that the
 // document may begin the region's next generation. It refuses a faulty document with a [*pci.Reject].
-func (m *Machine) successor(data []byte, a *adoption) (*federation.Document, error) {
+func (m *Machine) successor(data []byte, a *DocumentAction, decided bool) (*federation.Document, error) {
 	next, err := federation.Parse(data)
 	if err != nil {
 		return nil, pci.Rejectf(pci.RejectSchema, "the document to adopt cannot be read: %.400s", err)
@@ -139,13 +150,13 @@ func (m *Machine) successor(data []byte, a *adoption) (*federation.Document, err
 	}
 
 	check := m.doc.CheckSuccessor
-	if a.abandons != nil {
+	if a.Recovery != nil {
 		check = m.doc.CheckRecovery
 	}
 	if err := check(next); err != nil {
 		return nil, pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: %.400s", err)
 	}
-	if a.decided {
+	if decided {
 		return next, nil // this region's registry can't stop what a quorum has decided
 	}
 	return next, m.checkNewKeys(next)

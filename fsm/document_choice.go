@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -160,13 +161,13 @@ func (m *Machine) approveDocument(eval *evaluation) error {
 
 	newest := choice.approve(DocumentApproval{
 		Operator: eval.env.Sender.PublicKey,
-		Digest:   named.digest,
+		Digest:   named.Digest,
 		AtMillis: eval.env.TimestampMicros() / 1000,
 	})
 	if cosigned := eval.act.cosigned; cosigned != nil {
 		for _, operator := range m.doc.Cosigned(m.cfg.Region, eval.act.name, eval.env.Payload.Data, cosigned) {
 			if operator != eval.env.Sender.PublicKey {
-				cosignature := DocumentApproval{Operator: operator, Digest: named.digest, AtMillis: cosigned.AtMillis}
+				cosignature := DocumentApproval{Operator: operator, Digest: named.Digest, AtMillis: cosigned.AtMillis}
 				alsoNewest := choice.approve(cosignature)
 				newest = newest && alsoNewest
 			}
@@ -174,7 +175,7 @@ func (m *Machine) approveDocument(eval *evaluation) error {
 	}
 
 	// An outdated signature does no harm if enough other operators approve the document.
-	if !newest && !slices.Contains(choice.Approved(m.region), named.digest) {
+	if !newest && !slices.Contains(choice.Approved(m.region), named.Digest) {
 		return unrecorded{
 			pci.Rejectf(pci.RejectRoleViolation,
 				"an operator who signed this has approved another document since: sign again, or approve that one"),
@@ -185,12 +186,12 @@ func (m *Machine) approveDocument(eval *evaluation) error {
 		return unrecorded{
 			pci.Rejectf(pci.RejectRoleViolation,
 				"this operator has sent %d approvals for version %d today: "+
-					"try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, named.version),
+					"try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, named.Version),
 		}
 	}
 
-	m.scratch.Set(documentKey(named.digest), next.Canonical())
-	m.scratch.Set(numbered(keyNamed, m.log.Size()), namingRecord(named.digest, false))
+	m.scratch.Set(documentKey(named.Digest), next.Canonical())
+	m.scratch.Set(numbered(keyNamed, m.log.Size()), namingRecord(named.Digest, false))
 	return save(m.enc, m.scratch, stateKeyOf(stateChoice, ""), choice)
 }
 
@@ -305,7 +306,7 @@ func (m *Machine) adoptDecided(s *DocumentStep, logTime int64) (taken bool, err 
 		return false, nil //nolint:nilerr // every replica refuses it
 	}
 
-	next, err := m.nextDocument(&adoption{version: s.Version, digest: s.Digest, decided: true})
+	next, err := m.nextDocument(&DocumentAction{Version: s.Version, Digest: s.Digest}, true)
 	if _, refused := errors.AsType[unrecorded](err); refused {
 		return false, nil // by every replica
 	}
@@ -441,10 +442,12 @@ func (m *Machine) addSignature(b *Ballot, s *DocumentStep) bool {
 	return true
 }
 
+// vote returns the vote for the step's document in a round: a prepare, or a commit.
 func (s *DocumentStep) vote(round int64, commit bool) federation.Vote {
 	return federation.Vote{Version: s.Version, Round: round, Commit: commit, Digest: s.Digest}
 }
 
+// decision returns the decision that a [StepAdopt] claims. It verifies nothing.
 func (s *DocumentStep) decision() *federation.Decision {
 	return &federation.Decision{Version: s.Version, Round: s.Round, Digest: s.Digest, Endorsements: s.Endorsements}
 }
@@ -542,7 +545,7 @@ func (s *DocumentStep) fields(m *pci.Fields) {
 	// This function both writes and reads the field, which is empty in steps without a report.
 	report := ""
 	if s.Step == StepReport {
-		report = hexOf(s.Report[:])
+		report = hex.EncodeToString(s.Report[:])
 	}
 
 	m.Text("report", &report, 64)

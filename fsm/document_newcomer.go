@@ -66,8 +66,8 @@ func (m *Machine) checkNewcomer(eval *evaluation) error {
 }
 
 // checkScope refuses a document that only a quorum of regions, or a recovery, can put in force.
-func (a *adoption) checkScope(region string, was, next *federation.Document) error {
-	if a.abandons == nil && !was.SameLedger(next, region) {
+func (a *DocumentAction) checkScope(region string, was, next *federation.Document) error {
+	if a.Recovery == nil && !was.SameLedger(next, region) {
 		return fmt.Errorf("region %s would leave, or begin a new ledger", region)
 	}
 	if len(was.Regions) > 1 && len(next.Regions) > 1 {
@@ -89,13 +89,13 @@ func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) err
 	}
 
 	region := proof.Payload.Data.At("region").String()
-	var act parsedAction
-	if err := act.read(proof, region, false); err != nil {
+	named, err := readStandalone(proof, region, ReadDocumentAction)
+	if err != nil {
 		return fmt.Errorf("its proof: %w", err)
 	}
-	if act.adopt.version != next.Version || act.adopt.digest != next.Digest() {
+	if named.Version != next.Version || named.Digest != next.Digest() {
 		return fmt.Errorf("no operator has signed it: its proof names version %d with digest %x",
-			act.adopt.version, act.adopt.digest)
+			named.Version, named.Digest)
 	}
 	if len(was.Regions) > 1 && !was.MayRemoveNewRegion(region, proof.Sender.PublicKey) {
 		return errors.New("the regions have not signed it")
@@ -106,7 +106,7 @@ func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) err
 	if err := was.CheckOperators(region, proof, next); err != nil {
 		return err
 	}
-	if err := act.adopt.checkScope(region, was, next); err != nil {
+	if err := named.checkScope(region, was, next); err != nil {
 		return err
 	}
 	return proof.Verify()

@@ -150,8 +150,8 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 	return &e, nil
 }
 
-// receipt returns the receipt of the entry's proof. inForce may be nil.
-func (e *Entry) receipt(inForce *documentInForce) Receipt {
+// receiptOf returns the receipt of the entry's proof. inForce may be nil.
+func receiptOf(e *Entry, inForce *documentInForce) Receipt {
 	out := &e.Outcome
 	rec := Receipt{
 		Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: out.Code, Reason: out.Reason,

@@ -87,7 +87,7 @@ func TestTheLargestOutcomeFitsInAnEntry(t *testing.T) {
 		}
 
 		text, err := entry.appendChecked(nil)
-		size := len(text) - len(null) + pci.EnvelopeBytesMax
+		size := len(text) - len("null") + pci.EnvelopeBytesMax
 		if out.Fate != nil {
 			size += len(`"input_analysis":,`) + analysisRoomBytes
 		}

@@ -38,12 +38,12 @@ func (a *parsedAction) byChild() bool {
 func (m *Machine) findChild(eval *evaluation) (sender, error) {
 	id := eval.env.Sender.AgentID
 	key := eval.env.Sender.PublicKey
-	region, named := strings.CutPrefix(id, ChildAgent(eval.act.child.name, ""))
+	region, named := strings.CutPrefix(id, ChildAgent(eval.act.child.Name, ""))
 	if !named || !eval.act.byChild() {
 		return sender{}, refuse(pci.RejectRoleViolation, reasonChildrenOnly)
 	}
 
-	child, err := m.child(eval.act.child.name)
+	child, err := m.child(eval.act.child.Name)
 	if err != nil {
 		return sender{}, err
 	}
@@ -72,7 +72,7 @@ func (m *Machine) findChild(eval *evaluation) (sender, error) {
 	}
 
 	switch {
-	case adopts && eval.act.child.adoption.Version != child.Document+1:
+	case adopts && eval.act.child.Adoption.Version != child.Document+1:
 		return sender{}, refuse(pci.RejectInvariantFailed, ReasonChildVersion)
 	case adopts && child.Adoptions >= ChildAdoptionsPerDay:
 		return sender{}, refuse(pci.RejectInvariantFailed, reasonChildAdoptions)

@@ -68,8 +68,8 @@ func indexedKey(name string, index int64) []byte {
 
 func keptKey(index int64) []byte { return indexedKey(stateKept, index) }
 
-// lasting reports whether bundles, new voters, laptops or the index of memories need the entry, however old it is.
-func (e *Entry) lasting() bool {
+// isLasting reports whether bundles, new voters, laptops or the index of memories need the entry, however old it is.
+func isLasting(e *Entry) bool {
 	_, namesDocument := e.NeedsDocument()
 	_, _, forgets := e.ForgottenMemory()
 	actions := []string{

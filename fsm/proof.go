@@ -70,7 +70,7 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 	if !eval.unseen {
 		e, err := m.entryOf(rec.Digest)
 		if err == nil {
-			first := e.receipt(m.policy)
+			first := receiptOf(e, m.policy)
 			first.Repeated = true
 			return first, nil
 		}
@@ -228,6 +228,7 @@ func clip(action string) string {
 	return strings.ToValidUTF8(action[:min(len(action), actionShownMax)], "")
 }
 
+// actionShownMax is the most bytes that [clip] returns.
 const actionShownMax = 64
 
 // reportVoters adds to the result what an accepted action changed about the region's voters.
@@ -561,7 +562,7 @@ func (m *Machine) append(entry *Entry, c *change) (Receipt, error) {
 	if _, err := m.log.Append(m.txn, m.written); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
 	}
-	if entry.lasting() {
+	if isLasting(entry) {
 		m.txn.Set(keptKey(entry.Index), m.written)
 	}
 
@@ -579,5 +580,5 @@ func (m *Machine) append(entry *Entry, c *change) (Receipt, error) {
 	}
 
 	m.nonces.add(r.nonce, entry.Index, entry.TimeMillis, before, m.constitution.Thresholds.NonceWindowMillis)
-	return entry.receipt(m.policy), nil
+	return receiptOf(entry, m.policy), nil
 }

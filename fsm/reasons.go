@@ -207,9 +207,7 @@ var sentences = map[string]string{
 		"register it anew under another name with `bizra federation child add`.",
 	reasonChildrenFull: fmt.Sprintf(
 		"A region has at most %d children; remove one, or register this one in another region.", ChildrenMax),
-	reasonChildTooLarge: fmt.Sprintf(
-		"The document of a child has at most %d regions and %d bytes; make it smaller, and register it anew.",
-		ChildRegionsMax, ChildDocumentBytesMax),
+	reasonChildTooLarge: ErrChildTooLarge.Error(),
 	reasonChildIsParent: "The child is this federation, and a federation cannot be its own parent; " +
 		"use the document of another one.",
 	reasonChildrenOnly: "Only the agents of the child in data.child may send its actions, " +

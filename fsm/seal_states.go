@@ -2,10 +2,13 @@ package fsm
 
 import (
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/fxamacker/cbor/v2"
 
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -239,7 +242,7 @@ func (m *Machine) prove(sessionID string, match func(*Seal) bool) (p *SessionPro
 // Verify checks the proof against the state commitment of a ledger with size entries, and returns the session. The
 // caller must have verified that e is the entry at Index of that ledger.
 func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Session, error) {
-	if hash := sha256.Sum256(p.Record); e.Outcome.Record != hexOf(hash[:]) {
+	if hash := sha256.Sum256(p.Record); e.Outcome.Record != hex.EncodeToString(hash[:]) {
 		return nil, errors.New("the session's record does not match the hash in the entry")
 	}
 	if p.Index < 0 || p.Index >= size || !bitOf(&p.Chunk, p.Index) {
@@ -265,13 +268,19 @@ func (m *Machine) Close() error {
 	return m.sealed.close()
 }
 
+// parseSession decodes a [SessionRecord] as strictly as the state machine does.
 func parseSession(record []byte) (*session.Session, error) {
-	enc, err := newEncoding()
+	decoder, err := cbor.DecOptions{
+		DupMapKey: cbor.DupMapKeyEnforcedAPF, IndefLength: cbor.IndefLengthForbidden,
+		TagsMd: cbor.TagsForbidden, MaxNestedLevels: 8, MaxArrayElements: 1 << 16, MaxMapPairs: 1 << 10,
+		ExtraReturnErrors: cbor.ExtraDecErrorUnknownField, UTF8: cbor.UTF8RejectInvalid,
+	}.DecMode()
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("set up CBOR decoding: %w", err)
 	}
-	var r sessionRecord
-	if err := enc.dec.Unmarshal(record, &r); err != nil {
+
+	var r SessionRecord
+	if err := decoder.Unmarshal(record, &r); err != nil {
 		return nil, fmt.Errorf("decode a session's record: %w", err)
 	}
 	return &r.Session, nil

@@ -15,6 +15,7 @@ import (
 // ChunkBytes is the size of a chunk of the activity map. A chunk has the bits of 2,048 entries.
 const ChunkBytes = 256
 
+// chunkEntries is the number of entries in a chunk of the activity map.
 const chunkEntries = 8 * ChunkBytes
 
 // activity is the activity map. It has a bit for each entry of the ledger, which is set if the entry is the last that
@@ -92,6 +93,7 @@ func (a *activity) active(index int64) bool {
 	return at >= 0 && at < len(a.chunks) && bitOf(&a.chunks[at].bits, index)
 }
 
+// bitOf returns the bit of the entry at an index, in its chunk of the activity map.
 func bitOf(chunk *[ChunkBytes]byte, index int64) bool {
 	return chunk[index%chunkEntries/8]>>(index%8)&1 == 1
 }

@@ -126,8 +126,8 @@ func (m *Machine) writeChange(c *change, index int64, r *row) {
 	}
 }
 
-// node computes the session node that an entry made.
-func (e *Entry) node() (*session.Node, error) {
+// nodeOf computes the session node that an entry made.
+func nodeOf(e *Entry) (*session.Node, error) {
 	if e.Envelope == nil || e.Outcome.Head == "" {
 		return nil, fmt.Errorf("%w: entry %d did not change a session", ErrDiverged, e.Index)
 	}
@@ -137,7 +137,7 @@ func (e *Entry) node() (*session.Node, error) {
 		return nil, fmt.Errorf("entry %d: %w", e.Index, err)
 	}
 
-	state, err := e.sessionState()
+	state, err := sessionStateOf(e)
 	if err != nil {
 		return nil, err
 	}
@@ -161,8 +161,8 @@ func (e *Entry) node() (*session.Node, error) {
 	return n, nil
 }
 
-// sessionState returns the state of the session after an entry.
-func (e *Entry) sessionState() (session.State, error) {
+// sessionStateOf returns the state of the session after an entry.
+func sessionStateOf(e *Entry) (session.State, error) {
 	state, ok := session.ParseState(e.Outcome.State)
 	if !ok {
 		return 0, fmt.Errorf("%w: entry %d has an unknown session state", ErrDiverged, e.Index)
@@ -203,7 +203,7 @@ func (m *Machine) ancestor(eval *evaluation) (session.State, error) {
 				return 0, err
 			}
 			if named != nil {
-				return named.sessionState()
+				return sessionStateOf(named)
 			}
 
 			parents[r.parent] = true
@@ -242,7 +242,7 @@ func (es entries) visitAncestor(index int64, r *row, wanted session.Hash, merged
 }
 
 func addParents(merged map[shortHead]bool, merge *Entry) error {
-	n, err := merge.node()
+	n, err := nodeOf(merge)
 	if err != nil {
 		return err
 	}
@@ -407,7 +407,7 @@ func (es entries) step(number, index int64) (st Step, err error) {
 	if err != nil {
 		return st, err
 	}
-	n, err := e.node()
+	n, err := nodeOf(e)
 	if err != nil {
 		return st, err
 	}

@@ -196,7 +196,7 @@ func (v *View) Receipt(digest [32]byte) (Receipt, error) {
 	if err != nil {
 		return Receipt{}, err
 	}
-	return e.receipt(v.doc), nil
+	return receiptOf(e, v.doc), nil
 }
 
 // EntryOf returns the entry of the proof with a digest, or [ErrNotFound].
@@ -253,7 +253,7 @@ func (v *View) EntryByEnvelopeID(id string) (*Entry, error) {
 }
 
 // ReceiptOf returns the receipt of the proof in an entry. The entry must have one.
-func (v *View) ReceiptOf(e *Entry) Receipt { return e.receipt(v.doc) }
+func (v *View) ReceiptOf(e *Entry) Receipt { return receiptOf(e, v.doc) }
 
 // Entry returns the entry at an index. See also [View.EntryText].
 func (v *View) Entry(index int64) (*Entry, error) {

@@ -67,7 +67,7 @@ func (n *Node) startMirrors() {
 		OnExecuted:  n.onMirrorSealed,
 		OnRefused:   n.onMirrorRefused,
 		OnOpened:    func(region string) { n.onMirrorSealed(region, nil) },
-		OnVoters:    n.keeper.Expect,
+		OnVoters:    func(region string, voters []fsm.Voter) { n.keeper.Expect(region, listedVoters(voters)) },
 		Standby:     n.isStandby(),
 		LocalVoters: n.roster.LeaderFirst,
 		Certificate: n.newestCertificate,

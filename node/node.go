@@ -159,7 +159,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	}
 
 	n.state = &state{node: n}
-	n.source = &discover.Source{Read: n.Read, LogKey: n.logKey}
+	n.source = &discover.Source{Read: n.readVoterHistory, LogKey: n.logKey}
 	n.roster = &voters.Roster{
 		Self:     p2p.PeerID(opened.NodeKey.Public()),
 		Region:   opened.Identity.Region,

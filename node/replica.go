@@ -346,7 +346,7 @@ func (n *Node) refreshPeers() time.Duration {
 	n.status.LogWaiting()
 
 	changed := n.newVoters.Swap(false)
-	n.keeper.Expect(n.home.Identity.Region, n.roster.Refresh())
+	n.keeper.Expect(n.home.Identity.Region, listedVoters(n.roster.Refresh()))
 	n.peers.DisconnectRetired()
 	n.recheckMembers()
 	if changed {

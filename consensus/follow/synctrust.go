@@ -19,7 +19,7 @@ func (a *syncAttempt) lightClient(ctx context.Context) (*certificate.Client, err
 	client := certificate.NewClient(a.Machine().Own)
 
 	// A document that the client refuses proves nothing, so it does not count as known.
-	err := fsm.WithView(cfg.Replica, client.FollowLedger)
+	err := fsm.WithView(cfg.Replica, followWith(client))
 	if err != nil && !errors.Is(err, certificate.ErrAdoption) {
 		return nil, err
 	}
@@ -32,13 +32,13 @@ func (a *syncAttempt) lightClient(ctx context.Context) (*certificate.Client, err
 // inform tells the light client of a mirror about the documents in all ledgers, and lets it ask for vouchers.
 func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
 	cfg := &c.set.cfg
-	if err := fsm.WithView(cfg.Own, client.FollowLedger); err != nil {
+	if err := fsm.WithView(cfg.Own, followWith(client)); err != nil {
 		return err
 	}
 
 	for _, region := range cfg.Regions {
 		// A mirror that is closed, damaged or forged must not stop the others. It only has nothing to add.
-		_ = c.set.Of(region).Read(client.FollowLedger)
+		_ = c.set.Of(region).Read(followWith(client))
 	}
 
 	return c.allowVouchers(ctx, client)
@@ -136,4 +136,9 @@ func (f *Follower) blameSnapshots() error {
 	refused.Detail = cut(f.untrusted.Error())
 	f.metrics.refused.WithLabelValues(refused.Code).Inc()
 	return f.cfg.OnRefused(refused)
+}
+
+// followWith returns a function that lets a light client follow the documents in a view.
+func followWith(client *certificate.Client) func(*fsm.View) error {
+	return func(v *fsm.View) error { return client.FollowLedger(v) }
 }

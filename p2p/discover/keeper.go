@@ -17,7 +17,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/progress"
@@ -72,9 +71,9 @@ type Keeper struct {
 	verifying sync.Mutex // held for one page, so that all histories together take one processor
 
 	mu       sync.Mutex
-	rolls    map[string]roll        // by region; replaced, never changed
-	expected map[string][]fsm.Voter // by a ledger that differs from the roll; each has a worker
-	taken    map[string]string      // identifies the head that was last merged for a region
+	rolls    map[string]roll               // by region; replaced, never changed
+	expected map[string][]federation.Voter // by a ledger that differs from the roll; each has a worker
+	taken    map[string]string             // identifies the head that was last merged for a region
 
 	strangers, members, voters questions
 }
@@ -119,7 +118,7 @@ func OpenKeeper(cfg KeeperConfig) (*Keeper, error) {
 
 	k := &Keeper{
 		cfg:       cfg,
-		expected:  map[string][]fsm.Voter{},
+		expected:  map[string][]federation.Voter{},
 		taken:     map[string]string{},
 		strangers: sharedQuestions(),
 		members:   sharedQuestions(),
@@ -231,7 +230,7 @@ func (k *Keeper) pause(failures int) bool {
 
 // Expect tells the keeper which voters this node's copy of a ledger lists. If it knows other ones, it asks these for
 // their history until both agree. The copy itself retires nobody, because it may be forged.
-func (k *Keeper) Expect(region string, voters []fsm.Voter) {
+func (k *Keeper) Expect(region string, voters []federation.Voter) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 
@@ -247,7 +246,7 @@ func (k *Keeper) Expect(region string, voters []fsm.Voter) {
 }
 
 // agrees reports whether the voters in a ledger are no news. The caller holds mu.
-func (k *Keeper) agrees(region string, voters []fsm.Voter) bool {
+func (k *Keeper) agrees(region string, voters []federation.Voter) bool {
 	r, listed := k.cfg.Access.Document().Region(region)
 	if !listed || len(voters) == 0 {
 		return true
@@ -255,16 +254,16 @@ func (k *Keeper) agrees(region string, voters []fsm.Voter) bool {
 
 	known, changed := k.rolls[region]
 	if !changed {
-		same := func(v fsm.Voter, founder federation.Voter) bool { return v.NodeKey == founder.NodeKey }
+		same := func(v, founder federation.Voter) bool { return v.NodeKey == founder.NodeKey }
 		return slices.EqualFunc(voters, r.Voters, same)
 	}
 
-	isNew := func(v fsm.Voter) bool { return !known.votes(federation.Key(v.NodeKey).String()) }
+	isNew := func(v federation.Voter) bool { return !known.votes(v.NodeKey.String()) }
 	return known.KeysSince == r.KeysSince() && len(known.Voters) == len(voters) && !slices.ContainsFunc(voters, isNew)
 }
 
 // awaited returns the voters that are expected for a region. If there are none, the caller's work has ended.
-func (k *Keeper) awaited(region string) []fsm.Voter {
+func (k *Keeper) awaited(region string) []federation.Voter {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.agrees(region, k.expected[region]) {
@@ -290,7 +289,7 @@ func (k *Keeper) catchUp(region string) {
 }
 
 // askAny asks voters in a random order, until one has a valid history. A voter reads its own ledger instead.
-func (k *Keeper) askAny(region string, voters []fsm.Voter) (errs error) {
+func (k *Keeper) askAny(region string, voters []federation.Voter) (errs error) {
 	if region == k.cfg.Access.Region() && k.cfg.Votes() {
 		return k.takeOwn()
 	}
@@ -389,7 +388,7 @@ func (k *Keeper) download(id peer.ID, base *history, named *head) (*history, err
 	continuesOwn := base.region == k.cfg.Access.Region() && k.cfg.Votes()
 	if continuesOwn {
 		if own == nil {
-			return nil, fsm.ErrNoState
+			return nil, ErrNoLedger
 		}
 		base = own.verified()
 	}

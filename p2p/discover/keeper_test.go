@@ -40,7 +40,7 @@ func onStage(t *testing.T, trusted *fsmtest.Federation, run func(t *testing.T, s
 		s.served = map[peer.ID]*atomic.Pointer[func(int64) ([]byte, error)]{}
 		s.Keeper = &Keeper{cfg: KeeperConfig{
 			Host:     s.hosts.NewHost(t, fsmtest.Key("watcher")),
-			Source:   &Source{Read: func(func(*fsm.View) error) error { return fsm.ErrNoState }},
+			Source:   &Source{Read: func(func(Ledger) error) error { return ErrNoLedger }},
 			Path:     filepath.Join(t.TempDir(), "voters.json"),
 			Votes:    func() bool { return true },
 			OnChange: func() {},

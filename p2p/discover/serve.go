@@ -16,11 +16,34 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
+// ErrNoLedger means that a node has no ledger to read at the moment.
+var ErrNoLedger = errors.New("the node has no ledger at the moment")
+
+// Ledger is a node's ledger at one moment, as far as a [Source] reads it.
+type Ledger interface {
+	// Region returns the name of the ledger's region.
+	Region() string
+	// Document returns the active federation document.
+	Document() (*federation.Document, error)
+	// GenerationID returns an id that changes with each recovery of the region.
+	GenerationID() (string, error)
+	// Voters returns the current voters, or none if the ledger is empty.
+	Voters() ([]federation.Voter, error)
+	// VoterChanges returns the indexes of the entries that added the current voters or removed former ones.
+	VoterChanges() ([]int64, error)
+	// Entry returns the entry at an index.
+	Entry(index int64) (*fsm.Entry, error)
+	// NextDocument finds the first entry, at index from or later, that names a document.
+	NextDocument(from int64) (index int64, digest [32]byte, found bool, err error)
+	// DocumentText returns the canonical form of a document that an entry names.
+	DocumentText(digest [32]byte) ([]byte, error)
+}
+
 // Source serves the history in a node's ledger. It reads and signs it once for each change, however often it is asked.
 // It is safe for concurrent use.
 type Source struct {
-	// Read calls a function with the node's state.
-	Read func(func(*fsm.View) error) error
+	// Read calls a function with the node's ledger, or returns [ErrNoLedger].
+	Read func(func(Ledger) error) error
 	// LogKey returns the region's log key. It must fail on a member, whose ledger may come from a liar.
 	LogKey func() (pci.Signer, error)
 
@@ -33,7 +56,7 @@ type committed struct {
 	state    string // differs if the changes do
 	region   string
 	document *federation.Document // in force
-	voters   []fsm.Voter
+	voters   []federation.Voter
 	changes  []change
 	head     head // under Source.mu
 
@@ -120,7 +143,7 @@ func (s *Source) current() (*committed, error) {
 	defer s.mu.Unlock()
 
 	err := s.Read(s.update)
-	if errors.Is(err, fsm.ErrNoState) {
+	if errors.Is(err, ErrNoLedger) {
 		return nil, nil
 	}
 	if err != nil {
@@ -129,7 +152,7 @@ func (s *Source) current() (*committed, error) {
 	return s.last, nil
 }
 
-func (s *Source) update(v *fsm.View) error {
+func (s *Source) update(v Ledger) error {
 	voters, err := v.Voters()
 	if err != nil || len(voters) == 0 {
 		s.last = nil
@@ -138,12 +161,12 @@ func (s *Source) update(v *fsm.View) error {
 
 	document, err1 := v.Document()
 	indexes, err2 := v.VoterChanges()
-	generations, err3 := v.Generations()
+	generation, err3 := v.GenerationID()
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 
-	state := fmt.Sprint(document.Digest(), indexes, generations.ID())
+	state := fmt.Sprint(document.Digest(), indexes, generation)
 	if s.last != nil && s.last.state == state {
 		return nil
 	}
@@ -167,7 +190,7 @@ func (s *Source) update(v *fsm.View) error {
 }
 
 // changesIn returns the documents of a ledger and its proofs at some indexes, in the ledger's order.
-func changesIn(v *fsm.View, indexes []int64) (changes []change, err error) {
+func changesIn(v Ledger, indexes []int64) (changes []change, err error) {
 	byIndex, err := documentsIn(v)
 	if err != nil {
 		return nil, err
@@ -193,7 +216,7 @@ func changesIn(v *fsm.View, indexes []int64) (changes []change, err error) {
 }
 
 // documentsIn returns the documents that came in force, by index, with the operators' proofs that name them.
-func documentsIn(v *fsm.View) (map[int64]change, error) {
+func documentsIn(v Ledger) (map[int64]change, error) {
 	changes := map[int64]change{}
 	proofs := map[[32]byte][][]byte{}
 	for next := int64(0); ; {

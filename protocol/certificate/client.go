@@ -161,10 +161,16 @@ func (c *Client) Follow(ctx context.Context, source Source, version int64) error
 	return nil
 }
 
+// Ledger is a local copy of a ledger. It may be forged.
+type Ledger interface {
+	// Adoptions visits the adoptions of all documents but the first, latest first, until visit returns false.
+	Adoptions(visit func(*fsm.Adoption) bool) error
+}
+
 // FollowLedger is like [Client.Follow] for all later documents that a ledger has put in force.
-func (c *Client) FollowLedger(v *fsm.View) error {
+func (c *Client) FollowLedger(ledger Ledger) error {
 	var newestFirst []*fsm.Adoption
-	err := v.Adoptions(func(a *fsm.Adoption) bool {
+	err := ledger.Adoptions(func(a *fsm.Adoption) bool {
 		isLater := a.Version > c.last.Version
 		if isLater {
 			newestFirst = append(newestFirst, a)

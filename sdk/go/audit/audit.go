@@ -465,7 +465,7 @@ func (a *audit) trusted() error {
 	}
 
 	light := certificate.NewClient(d)
-	err := fsm.WithView(a.machine, light.FollowLedger)
+	err := fsm.WithView(a.machine, func(v *fsm.View) error { return light.FollowLedger(v) })
 	if errors.Is(err, certificate.ErrAdoption) {
 		return notValid("%w", err)
 	}

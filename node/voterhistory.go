@@ -1,0 +1,40 @@
+package node
+
+import (
+	"errors"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// historyLedger adapts a view to [discover.Ledger].
+type historyLedger struct{ *fsm.View }
+
+// readVoterHistory is [discover.Source.Read] for the node's own ledger.
+func (n *Node) readVoterHistory(read func(discover.Ledger) error) error {
+	err := n.Read(func(v *fsm.View) error { return read(historyLedger{v}) })
+	if errors.Is(err, fsm.ErrNoState) {
+		return discover.ErrNoLedger
+	}
+	return err
+}
+
+func (l historyLedger) GenerationID() (string, error) {
+	generations, err := l.Generations()
+	return generations.ID(), err
+}
+
+func (l historyLedger) Voters() ([]federation.Voter, error) {
+	voters, err := l.View.Voters()
+	return listedVoters(voters), err
+}
+
+// listedVoters returns the voters of a ledger as a federation document would list them.
+func listedVoters(voters []fsm.Voter) []federation.Voter {
+	listed := make([]federation.Voter, len(voters))
+	for i, v := range voters {
+		listed[i] = federation.Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses}
+	}
+	return listed
+}
