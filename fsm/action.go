@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 
@@ -12,6 +11,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/memory"
@@ -19,25 +19,13 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-// Values of data.op of region.voter.
-const (
-	VoterAdd      = "add"
-	VoterRemove   = "remove"
-	VoterReplace  = "replace"
-	VoterTransfer = "transfer" // transfers Raft leadership to the node, and changes no state
-)
-
 // Limits of payload.data.
 const (
-	// agentIDBytesMax is the most bytes in an agent id.
-	agentIDBytesMax = 256
-	ownerBytesMax   = 256
-	wordsBytesMax   = 1024
-	aboutBytesMax   = 4 << 10 // of a description or a rationale
-	metaMembersMax  = 64
-	// regionNameBytesMax is the most bytes in the name of a region.
-	regionNameBytesMax = 63
-	voterNameBytes     = 80
+	ownerBytesMax  = 256
+	wordsBytesMax  = 1024
+	aboutBytesMax  = 4 << 10 // of a description or a rationale
+	metaMembersMax = 64
+	voterNameBytes = 80
 )
 
 // parsedAction is the parsed payload.data of a proof. Only the fields for its name are set.
@@ -53,17 +41,17 @@ type parsedAction struct {
 	inRegion bool         // a transition has data.region
 	subject  string       // agent_id, of agent.revoke and agent.reset
 	teams    teamChange
-	rules    *RegionRules
+	rules    *entry.RegionRules
 	confirm  confirmation
 	grant    approvalGrant
 	voter    voterChange
-	adopt    DocumentAction
+	adopt    entry.DocumentAction
 	cosigned *federation.Cosigners // signatures of further operators; nil if there are none
-	erase    Erasure
+	erase    entry.Erasure
 	memory   memory.Store
 	forget   string         // id of a memory
 	access   *grant.Request // nil for other actions
-	child    ChildAction
+	child    entry.ChildAction
 	elevated pattern.Pattern
 	trade    market.Action // nil for other actions
 	needs    resource      // that a transition uses
@@ -100,14 +88,7 @@ type voterChange struct {
 	replaces federation.Key
 }
 
-// ChangesRegion reports whether an action changes the federation document, or a region's voters, rules or children.
-// Such actions may need the signatures of several operators. op is data.op of region.voter.
-func ChangesRegion(name, op string) bool {
-	onlyMovesLeader := name == action.RegionVoter && op == VoterTransfer
-	return action.Of(name).ChangesRegion && !onlyMovesLeader
-}
-
-func (a *parsedAction) changesRegion() bool { return ChangesRegion(a.name, a.voter.op) }
+func (a *parsedAction) changesRegion() bool { return action.ChangesRegion(a.name, a.voter.op) }
 
 // handler has the two halves of an action.
 type handler struct {
@@ -198,7 +179,7 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	readData := handlerOf(info.Name).read
 	if readData == nil {
 		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known here; a tool call is %s",
-			clip(a.name), action.SessionTransition)
+			action.Clip(a.name), action.SessionTransition)
 	}
 	if !hasMarket && action.MarketFamily.Has(a.name) {
 		return pci.Rejectf(pci.RejectSchema, "payload.action %s: %s", a.name, noMarket(region))
@@ -212,14 +193,14 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	a.step.Agent = env.Sender.AgentID
 
 	if !info.BuildsOnHead {
-		CheckStandalone(data, env, region)
+		entry.CheckStandalone(data, env, region)
 		return data.Done()
 	}
 
 	// Only a first transition needs the region: see [Machine.checkTip].
 	a.inRegion = a.name == action.SessionTransition && data.Has("region")
 	if a.inRegion {
-		checkRegion(data, region)
+		entry.CheckRegion(data, region)
 	}
 	if err := data.Done(); err != nil {
 		return err
@@ -235,20 +216,13 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	return nil
 }
 
-// checkRegion reports a fault unless data.region names this region.
-func checkRegion(data *pci.Object, region string) {
-	if named := data.Text("region", regionNameBytesMax); named != region {
-		data.Failf("data.region is %q: this proof was sent to region %q", named, region)
-	}
-}
-
 func (a *parsedAction) readPattern(o *pci.Object) { a.elevated = pattern.Read(o) }
 
 func (a *parsedAction) readForget(o *pci.Object) { a.forget = memory.ReadID(o, "memory") }
 
 func (a *parsedAction) readSubject(o *pci.Object) {
 	a.subject = managedAgentID(o)
-	readReason(o)
+	entry.ReadReason(o)
 }
 
 func (m *Machine) applyRegister(eval *evaluation) error {
@@ -298,75 +272,30 @@ func (m *Machine) applySessionStep(eval *evaluation) error {
 	return m.applySession(eval)
 }
 
-// sessionID reads and checks data.session.
-func sessionID(o *pci.Object) string {
-	id := o.Text("session", session.IDBytesMax)
-	if !isSessionID(id) {
-		o.Failf("data.session %q must have 1 to %d letters, digits, '.', '_' and '-' of ASCII", id, session.IDBytesMax)
-	}
-	return id
-}
-
-// isSessionID reports whether a text has the form of a session id.
-func isSessionID(id string) bool {
-	for i := range len(id) {
-		switch c := id[i]; {
-		case 'A' <= c && c <= 'Z', 'a' <= c && c <= 'z', '0' <= c && c <= '9', c == '.', c == '_', c == '-':
-		default:
-			return false
-		}
-	}
-	return id != "" && len(id) <= session.IDBytesMax
-}
-
-// agentID reads data.agent_id, and checks it with [CheckAgentID].
-func agentID(o *pci.Object) string {
-	id := o.Text("agent_id", agentIDBytesMax)
-	if err := CheckAgentID(id); err != nil {
-		o.Failf("data.agent_id: %v", err)
-	}
-	return id
-}
-
-// managedAgentID is agentID for an agent that operators register and revoke one by one.
+// managedAgentID is ReadAgentID for an agent that operators register and revoke one by one.
 func managedAgentID(o *pci.Object) string {
-	id := agentID(o)
-	if isChildAgent(id) {
+	id := entry.ReadAgentID(o)
+	if entry.IsChildAgent(id) {
 		o.Failf("data.agent_id: an id that begins with %s belongs to a child federation; "+
-			"use `bizra federation child add` or `bizra federation child remove`", childAgentPrefix)
+			"use `bizra federation child add` or `bizra federation child remove`", entry.ChildAgentPrefix)
 	}
 	return id
-}
-
-// CheckAgentID checks an agent's id. It must have 1 to 256 bytes, without control characters and ':'.
-func CheckAgentID(id string) error {
-	if id == "" || len(id) > agentIDBytesMax {
-		return fmt.Errorf("an agent id has 1 to %d bytes, not %d", agentIDBytesMax, len(id))
-	}
-	for _, r := range id {
-		isC0Control := r < 0x20
-		isDeleteOrC1Control := r >= 0x7f && r < 0xa0
-		if isC0Control || isDeleteOrC1Control || r == ':' {
-			return fmt.Errorf("an agent id has no control characters and no ':'")
-		}
-	}
-	return nil
 }
 
 func (a *parsedAction) readOpen(o *pci.Object) {
 	a.step.Type = session.Genesis
-	a.step.Session = sessionID(o)
-	a.step.Reason = readReason(o)
+	a.step.Session = entry.ReadSessionID(o)
+	a.step.Reason = entry.ReadReason(o)
 	a.tier = readTier(o)
 	if !o.Has("agents") {
 		return
 	}
 
-	agents := o.Texts("agents", session.AgentsMax, agentIDBytesMax)
+	agents := o.Texts("agents", session.AgentsMax, entry.AgentIDBytesMax)
 	size := 0
 	for _, id := range agents {
 		size += len(id)
-		if err := CheckAgentID(id); err != nil {
+		if err := entry.CheckAgentID(id); err != nil {
 			o.Failf("data.agents: %v", err)
 		}
 	}
@@ -382,7 +311,7 @@ func (a *parsedAction) readOpen(o *pci.Object) {
 }
 
 func (a *parsedAction) readStep(data *pci.Object) {
-	a.step.Session = sessionID(data)
+	a.step.Session = entry.ReadSessionID(data)
 	switch a.name {
 	case action.SessionTransition:
 		a.readTransition(data)
@@ -391,14 +320,14 @@ func (a *parsedAction) readStep(data *pci.Object) {
 		if data.Text("name", session.NameBytesMax) == "" {
 			data.Failf("data.name of a branch must not be empty")
 		}
-		a.step.Reason = readReason(data)
+		a.step.Reason = entry.ReadReason(data)
 	case action.SessionMerge:
 		a.step.Type = session.Merge
 		a.step.Heads = hashes(data, "heads", session.TipsMax)
 		if len(a.step.Heads) < 2 {
 			data.Failf("data.heads must name two or more distinct tips")
 		}
-		a.step.Reason = readReason(data)
+		a.step.Reason = entry.ReadReason(data)
 	case action.SessionRollback:
 		a.step.Type = session.Rollback
 		h, err := session.ParseHash(data.Text("ancestor", 64))
@@ -406,7 +335,7 @@ func (a *parsedAction) readStep(data *pci.Object) {
 			data.Failf("data.ancestor: %v", err)
 		}
 		a.step.Ancestor = h
-		a.step.Reason = readReason(data)
+		a.step.Reason = entry.ReadReason(data)
 		if a.step.Reason == "" {
 			data.Failf("data.reason of a rollback must not be empty")
 		}
@@ -469,7 +398,7 @@ func (a *parsedAction) readTransition(data *pci.Object) {
 		data.Failf("data.type %q of a transition must be standard or recovery", typ)
 	}
 
-	a.step.Reason = readReason(data)
+	a.step.Reason = entry.ReadReason(data)
 	a.tier = readTier(data)
 	a.work.read(data)
 	a.readNeeds(data)
@@ -553,7 +482,7 @@ func (a *parsedAction) readRegister(o *pci.Object) {
 	if t := a.register.Type; t != "PAT" && t != "SAT" {
 		o.Failf("data.agent_type must be PAT or SAT")
 	}
-	if err := CheckAgentID(a.register.Owner); err != nil {
+	if err := entry.CheckAgentID(a.register.Owner); err != nil {
 		o.Failf("data.owner: %v", err)
 	}
 }
@@ -567,9 +496,9 @@ func (a *parsedAction) readVoter(data *pci.Object) {
 
 	wanted.voter = Voter{NodeKey: key}
 	switch wanted.op {
-	case VoterAdd, VoterReplace:
+	case action.VoterAdd, action.VoterReplace:
 		wanted.voter.Name = data.Text("name", voterNameBytes)
-		if err := CheckAgentID(wanted.voter.Name); err != nil {
+		if err := entry.CheckAgentID(wanted.voter.Name); err != nil {
 			data.Failf("data.name: %v", err)
 		}
 		if data.Has("addresses") {
@@ -578,40 +507,15 @@ func (a *parsedAction) readVoter(data *pci.Object) {
 		if err := federation.CheckAddresses(wanted.voter.Addresses); err != nil {
 			data.Failf("data.addresses: %v", err)
 		}
-		if wanted.op == VoterReplace {
+		if wanted.op == action.VoterReplace {
 			if wanted.replaces, err = federation.ParseKey(data.Text("replaces", 64)); err != nil {
 				data.Failf("data.replaces: %v", err)
 			}
 		}
-	case VoterRemove, VoterTransfer:
+	case action.VoterRemove, action.VoterTransfer:
 	default:
 		data.Failf("data.op %q must be add, remove, replace or transfer", wanted.op)
 	}
 
 	a.voter = wanted
-}
-
-// CheckStandalone checks a proof whose action does not build on a session's tip. It reports a fault unless data.region
-// names the region, and payload.state_hash is empty.
-func CheckStandalone(data *pci.Object, env *pci.Envelope, region string) {
-	checkRegion(data, region)
-
-	// The state_hash of session.open names the federation document.
-	if env.Payload.StateHash != "" && env.Payload.Action != action.SessionOpen {
-		data.Failf("payload.state_hash must be empty for %s", env.Payload.Action)
-	}
-}
-
-// readStandalone reads payload.data of a proof for a region. It makes the same checks as the state machine, in the same
-// order. The action must not build on a session's tip, and must not be region.voter.
-func readStandalone[T any](env *pci.Envelope, region string, read func(name string, data *pci.Object) T) (T, error) {
-	name := env.Payload.Action
-	data := pci.ReadObject(env.Payload.Data)
-	parsed := read(name, data)
-	if ChangesRegion(name, "") {
-		federation.ReadCosigners(data)
-	}
-
-	CheckStandalone(data, env, region)
-	return parsed, data.Done()
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -22,7 +23,7 @@ func (a *parsedAction) readAccess(data *pci.Object) {
 	}
 
 	checkID := func(member, id string) {
-		if err := CheckAgentID(id); id != "" && err != nil {
+		if err := entry.CheckAgentID(id); id != "" && err != nil {
 			data.Failf("%s: %v", member, err)
 		}
 	}

@@ -43,7 +43,7 @@ func (h *gatehouse) revokes(name string, signers ...string) *pci.Envelope {
 
 func (h *gatehouse) changesVoter(op, label string, signers ...string) *pci.Envelope {
 	data := inMarket("op", op, "node", hexKey(label))
-	if op == fsm.VoterAdd {
+	if op == action.VoterAdd {
 		data["name"] = label
 	}
 	return h.operates(action.RegionVoter, data, signers...)
@@ -166,17 +166,17 @@ func TestAVotersGrantFollowsItsVote(t *testing.T) {
 	h.admit(grant.Voter, "refused")
 	h.admit(grant.Voter, "server")
 	h.accepted(h.invites(pods(grant.ReadReplica, 1)), h.joins("pods", grant.ReadReplica, "pod"), h.revokes("refused"))
-	h.denied(h.changesVoter(fsm.VoterAdd, "refused"), grant.ReasonRevoked)
-	h.denied(h.changesVoter(fsm.VoterAdd, "reader"), "key-taken")
-	h.denied(h.changesVoter(fsm.VoterAdd, "line-pods"), "key-taken")
+	h.denied(h.changesVoter(action.VoterAdd, "refused"), grant.ReasonRevoked)
+	h.denied(h.changesVoter(action.VoterAdd, "reader"), "key-taken")
+	h.denied(h.changesVoter(action.VoterAdd, "line-pods"), "key-taken")
 
-	h.accepted(h.changesVoter(fsm.VoterAdd, "server"), h.changesVoter(fsm.VoterAdd, "pod"), h.revokes("pods"))
+	h.accepted(h.changesVoter(action.VoterAdd, "server"), h.changesVoter(action.VoterAdd, "pod"), h.revokes("pods"))
 	h.denied(h.revokes("server"), grant.ReasonVotes)
 	h.setOperators(firstOperator, "successor")
 	h.now += grant.LeaseMillis
 	h.wantRole(grant.Voter, "server", "pod")
 
-	h.accepted(h.changesVoter(fsm.VoterRemove, "server", "successor"))
+	h.accepted(h.changesVoter(action.VoterRemove, "server", "successor"))
 	h.wantRole("", "server")
 }
 

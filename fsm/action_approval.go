@@ -12,7 +12,9 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -71,14 +73,14 @@ func (as *approvals) find(call [32]byte) *approval {
 }
 
 func (a *parsedAction) readApprovedCall(o *pci.Object) {
-	a.grant.agent = agentID(o)
+	a.grant.agent = entry.ReadAgentID(o)
 	a.grant.approval.Call = readCallID(o, "call", o.Text("call", 64))
 	a.grant.approval.Request = o.OptionalInt("request", 0)
 }
 
 func (a *parsedAction) readEnd(o *pci.Object) {
 	a.readApprovedCall(o)
-	readReason(o)
+	entry.ReadReason(o)
 }
 
 func (a *parsedAction) readGrant(o *pci.Object) {
@@ -567,7 +569,7 @@ func (v *View) Approvals(agentID string) ([]Approval, error) {
 		e, err := v.proofEntry(p.Granted)
 		if err == nil {
 			shown.Effects = effect.ReadUnion(pci.ReadObject(e.Envelope.Payload.Data))
-		} else if !errors.Is(err, store.ErrPruned) {
+		} else if !errors.Is(err, merkle.ErrPruned) {
 			return nil, fmt.Errorf("approval %x of agent %q: %w", p.Call, agentID, err)
 		}
 		list = append(list, shown)

@@ -193,7 +193,7 @@ func TestAnInvitationAloneNeverGivesAVote(t *testing.T) {
 	h.accepted(h.accepts("new-voter"))
 	h.wantRole(grant.ReadReplica, "new-voter")
 	for _, label := range []string{"line-new-voter", "new-voter", "new-operator", "new-operator-operator"} {
-		h.turnedAway(h.changesVoter(fsm.VoterAdd, "new-voter", label), "does not belong to an operator")
+		h.turnedAway(h.changesVoter(action.VoterAdd, "new-voter", label), "does not belong to an operator")
 	}
 	if voters, err := h.view().Voters(); err != nil || len(voters) != 3 {
 		t.Errorf("the voters after all joins: %+v, %v; want the 3 founders", voters, err)

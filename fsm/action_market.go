@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -52,7 +53,7 @@ func (a *parsedAction) readTrade(o *pci.Object) {
 		a.trade = market.Release{License: readLicense(o)}
 	default:
 		to := o.Text("to", ownerBytesMax)
-		if err := CheckAgentID(to); err != nil { // owners' names have the form of agent ids
+		if err := entry.CheckAgentID(to); err != nil { // owners' names have the form of agent ids
 			o.Failf("data.to: %v", err)
 		}
 		a.trade = market.Pay{To: to, Amount: o.Int("amount_micro")}
@@ -282,11 +283,11 @@ func (m *Machine) settle(mk *market.Market, logTime int64) error {
 	head := mk.Head()
 	index := uint64(m.log.Size()) //nolint:gosec // a size is never negative
 	m.txn.Set(epochKey(head.Epoch), binary.BigEndian.AppendUint64(nil, index))
-	return m.appendOwn(EntryEpoch, logTime, Outcome{Epoch: epochOf(&head, &settled)})
+	return m.appendOwn(entry.KindEpoch, logTime, entry.Outcome{Epoch: epochOf(&head, &settled)})
 }
 
 // reexecuteEpoch re-executes the entry of an epoch, which must be due at that log time.
-func (m *Machine) reexecuteEpoch(e *Entry) error {
+func (m *Machine) reexecuteEpoch(e *entry.Entry) error {
 	if m.region == nil {
 		return fmt.Errorf("%w: the entry settles an epoch before genesis", ErrDiverged)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/check"
@@ -465,7 +466,7 @@ func TestForgedEpochsAreRefused(t *testing.T) {
 	}
 
 	at := len(entries) - 2
-	if e, err := fsm.ParseEntry(entries[at]); err != nil || e.Kind != fsm.EntryEpoch {
+	if e, err := entry.Parse(entries[at]); err != nil || e.Kind != entry.KindEpoch {
 		t.Fatalf("the entry before the last is no epoch: %s", entries[at])
 	}
 

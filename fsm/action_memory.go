@@ -4,14 +4,14 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/memory"
 )
 
 // Memory is the state's record of a memory. The entry that stored it has the rest: see [Entry.StoredMemory].
 type Memory struct {
 	_ struct{} `cbor:",toarray"`
-	MemoryText
+	entry.MemoryText
 	Owner      string // [Agent.Payer] of the author then, so an agent that registered itself cannot choose it
 	Scope      string
 	Replaces   string // id of a memory, or ""
@@ -20,14 +20,7 @@ type Memory struct {
 	Forgotten  int64 // index of the entry that erased it; 0 if none did
 }
 
-// MemoryText names the text of a memory. Anybody can copy a digest, so it names only texts that the author sent outside
-// of sessions. Those include its attempts that waited for an approval.
-type MemoryText struct {
-	Author string
-	Text   [32]byte
-}
-
-func memoryTextKey(t MemoryText) []byte {
+func memoryTextKey(t entry.MemoryText) []byte {
 	return stateKeyOf(stateMemoryText, string(t.Text[:])+t.Author)
 }
 
@@ -38,24 +31,6 @@ func (a *parsedAction) readMemory(o *pci.Object) {
 	a.work.cleared = readCleared(o)
 	a.work.approval = readClaimedApproval(o)
 	a.work.request = new(readCallID(o, "text", a.memory.Call()))
-}
-
-// StoredMemory returns the memory that the entry stored. ok is false if it stored none. The memory's id is the digest
-// of the envelope, its author is the sender, and [View.Memory] has its owner.
-func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
-	if !e.accepted(action.MemoryStore) {
-		return s, false
-	}
-	return memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data)), true
-}
-
-// ForgottenMemory returns the ids of the newest and the oldest memory that the entry erased. It also erased the
-// versions between them. ok is false if it erased none.
-func (e *Entry) ForgottenMemory() (newest, oldest string, ok bool) {
-	if !e.accepted(action.MemoryForget) || e.Outcome.Record == "" {
-		return "", "", false
-	}
-	return memory.ReadID(pci.ReadObject(e.Envelope.Payload.Data), "memory"), e.Outcome.Record, true
 }
 
 // Memory returns the record of the memory with an id, or [ErrNotFound].
@@ -85,7 +60,7 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 	digest := eval.env.Digest()
 	id := hexOf(digest[:])
 	rec := Memory{
-		MemoryText: MemoryText{agent.ID, sent.Text},
+		MemoryText: entry.MemoryText{agent.ID, sent.Text},
 		Owner:      agent.Payer(),
 		Scope:      sent.Scope,
 		Replaces:   sent.Replaces,
@@ -196,7 +171,7 @@ func (s *sender) mayForget(rec *Memory) bool {
 // forgetMemory erases a memory and those that it replaced, back to the first one that the sender may not forget.
 // The outcome's record names the oldest, so that a backup can tell from the entries alone which texts to erase.
 func (m *Machine) forgetMemory(eval *evaluation) error {
-	var erased Erasure
+	var erased entry.Erasure
 	for id := eval.act.forget; id != ""; {
 		rec, err := m.memory(id)
 		if err != nil {

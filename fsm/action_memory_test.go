@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -77,7 +78,7 @@ func (r *rig) refuses(env *pci.Envelope, reason string) fsm.Receipt {
 func (r *rig) forgets(a *fsmtest.Sender, id string, texts ...string) {
 	r.t.Helper()
 	list, err := r.m.Erasures(r.want(pci.Success, forget(a, id)).Index)
-	var got, want []fsm.MemoryText
+	var got, want []entry.MemoryText
 	for _, e := range list {
 		got = append(got, e.Memories...)
 		if e.Texts != nil || e.Agent != "" || e.Session != "" {
@@ -87,7 +88,7 @@ func (r *rig) forgets(a *fsmtest.Sender, id string, texts ...string) {
 
 	for _, one := range texts {
 		author, text, _ := strings.Cut(one, ":")
-		want = append(want, fsm.MemoryText{Author: author, Text: textSum(text)})
+		want = append(want, entry.MemoryText{Author: author, Text: textSum(text)})
 	}
 
 	if err != nil || !slices.Equal(got, want) {

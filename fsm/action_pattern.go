@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
 )
@@ -106,7 +107,7 @@ func (m *Machine) reportPatterns(eval *evaluation) error {
 // does not count, so the child repeats it.
 func (v *View) Reported(child, region string) (ids []string, err error) {
 	var o offer
-	_, err = load(v.enc, v.snap, stateKeyOf(stateOffer, ChildAgent(child, region)), &o)
+	_, err = load(v.enc, v.snap, stateKeyOf(stateOffer, entry.ChildAgent(child, region)), &o)
 	for _, x := range o.Patterns {
 		if x.Index >= v.Horizon() {
 			ids = append(ids, x.ID)

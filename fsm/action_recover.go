@@ -3,10 +3,12 @@ package fsm
 import (
 	"errors"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // If a region has lost most of its disks, it continues from the disk of one surviving voter. An entry makes the
@@ -17,41 +19,9 @@ import (
 // document with these keys. Otherwise the regions choose that document together, and this region signs nothing until
 // then.
 
-// RecoverAction has the fields of payload.data that only region.recover has.
-type RecoverAction struct {
-	Survivor federation.Key // the only voter from now on
-	Entries  int64          // size of the ledger with which the region continues
-	Root     [32]byte       // of that ledger
-	Kept     int64          // of these entries, those that are from before the recovery
-}
-
-func readRecoverAction(o *pci.Object) *RecoverAction {
-	survivor, err := federation.ParseKey(o.Text("survivor", 64))
-	if err != nil {
-		o.Failf("data.survivor: %v", err)
-	}
-
-	var root [32]byte
-	if !pci.DecodeHex(root[:], o.Text("root", 64)) {
-		o.Failf("data.root must be the root of the entries with which the region continues, " +
-			"in 64 lower-case hexadecimal digits")
-	}
-
-	entries := o.Int("entries")
-	kept := entries
-	if o.Has("kept") {
-		kept = o.Int("kept")
-		if kept < 1 || kept > entries {
-			o.Failf("data.kept must be from 1 to data.entries")
-		}
-	}
-
-	return &RecoverAction{Survivor: survivor, Entries: entries, Root: root, Kept: kept}
-}
-
 // checkAbandoned denies a recovery from a ledger other than the one that the operator has seen. The denial makes no
 // entry, because an entry would change that ledger.
-func (m *Machine) checkAbandoned(a *RecoverAction) error {
+func (m *Machine) checkAbandoned(a *entry.RecoverAction) error {
 	root, err := m.log.Root()
 	if err != nil {
 		return err
@@ -172,8 +142,8 @@ func (v *View) Continues(next *federation.Document) (bool, error) {
 		return false, nil
 	}
 
-	err = v.Contains(KeptHead(readmitted.Keeps))
-	if errors.Is(err, ErrOtherRoot) || errors.Is(err, ledger.ErrOutOfRange) {
+	err = v.Contains(checkpoint.KeptHead(readmitted.Keeps))
+	if errors.Is(err, ErrOtherRoot) || errors.Is(err, merkle.ErrOutOfRange) {
 		return false, nil
 	}
 	return err == nil, err

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -134,8 +135,8 @@ func nextOf(f, was *fsmtest.Federation) *fsmtest.Federation {
 func (r *rig) decided(next *fsmtest.Federation) (adopted bool) {
 	r.t.Helper()
 	v := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
-	step := fsm.DocumentStep{
-		Step:         fsm.StepAdopt,
+	step := entry.DocumentStep{
+		Step:         entry.StepAdopt,
 		Version:      v.Version,
 		Round:        1,
 		Digest:       v.Digest,

@@ -261,12 +261,12 @@ func (m *Machine) changeVoters(c *voterChange) error {
 	}
 
 	switch c.op {
-	case VoterTransfer:
+	case action.VoterTransfer:
 		_, err = vs.find(c.voter.NodeKey)
 		return err
-	case VoterAdd:
+	case action.VoterAdd:
 		err = m.addVoter(vs, c.voter)
-	case VoterReplace:
+	case action.VoterReplace:
 		err = m.removeVoter(vs, c.replaces)
 		if err == nil {
 			err = m.addVoter(vs, c.voter)

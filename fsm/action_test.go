@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/pattern"
 )
@@ -34,7 +34,7 @@ func validData() []actionData {
 		},
 	}
 
-	child, _ := fsm.RegisterChildData("a", "c", fsmtest.NewChild("c", 1).Document)
+	child, _ := entry.RegisterChildData("a", "c", fsmtest.NewChild("c", 1).Document)
 	doc := fsmtest.New(1, 3).Document
 	access := func(name string, optional members) actionData {
 		return actionData{name, accessData(doc, name, "node", grant.ReadReplica), optional}

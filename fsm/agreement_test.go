@@ -6,8 +6,8 @@ import (
 	"reflect"
 	"testing"
 
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/gate"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -24,14 +24,14 @@ func TestGateAgreesWithTheRegion(t *testing.T) {
 	reasons := map[string]int{}
 
 	for i := range 2000 {
-		claims := gate.Claims{Ihsan: 1, SNR: []float64{1, 0.95, 0.9, 0.8}[random.IntN(4)], Attended: i%2 == 0}
+		claims := fsm.Claims{Ihsan: 1, SNR: []float64{1, 0.95, 0.9, 0.8}[random.IntN(4)], Attended: i%2 == 0}
 		agent := agents[claims.Attended]
 		r.now += 1000
 		agent.NowMillis = r.now
 
 		env := agent.Sign(action.SessionTransition, randomCall(random, fmt.Sprint("s", i)), agent.Document, snr(claims.SNR))
 		analysis := []*outcome.Analysis{nil, finds(randomEffects(random)...)}[random.IntN(2)]
-		predicted, err := gate.Predict(law, nil, env.Payload.Action, env.Payload.Data, claims, analysis)
+		predicted, err := fsm.Predict(law, nil, env.Payload.Action, env.Payload.Data, claims, analysis)
 		if err != nil {
 			t.Fatalf("call %d: %v", i, err)
 		}
@@ -84,13 +84,13 @@ func asMembers(effects []effect.Effect) []any {
 	return list
 }
 
-func codeOf(d gate.DecidedBy) pci.Code {
+func codeOf(d fsm.Gate) pci.Code {
 	switch d {
-	case gate.ByNone:
+	case fsm.GateNone:
 		return pci.Success
-	case gate.BySNR:
+	case fsm.GateSNR:
 		return pci.RejectSNRBelowMin
-	case gate.ByFate:
+	case fsm.GateFate:
 		return pci.RejectFateViolation
 	default:
 		return pci.RejectInternalError

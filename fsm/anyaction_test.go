@@ -7,13 +7,13 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // actions draws the actions of one run: each known one, an unknown one, and more of those that build on each other.
@@ -104,18 +104,18 @@ func (c *chooser) childData(actionName string) (data map[string]any) {
 		if rapid.Bool().Draw(c.rt, "its own parent") {
 			document = c.r.fed.Document
 		}
-		data, err = fsm.RegisterChildData("a", name, document)
+		data, err = entry.RegisterChildData("a", name, document)
 	case action.ChildAdopt:
 		_, adoption := c.child.adoption(unchanged)
 		if rapid.Bool().Draw(c.rt, "unsigned") {
-			adoption = &fsm.Adoption{Document: adoption.Document}
+			adoption = &entry.Adoption{Document: adoption.Document}
 		}
-		data, err = fsm.AdoptChildData("a", name, adoption)
+		data, err = entry.AdoptChildData("a", name, adoption)
 	case action.ChildAnchor:
 		size := rapid.SampledFrom([]int64{1, 1000, 1 << 40}).Draw(c.rt, "size")
 		certificate := c.child.Certificate("a", size, c.child.Ledger.Root(size), c.r.now)
 		hashes := rapid.SampledFrom([]int{0, 0, 1, 64}).Draw(c.rt, "hashes")
-		data = fsm.AnchorData("a", name, certificate, make([]ledger.Hash, hashes))
+		data = entry.AnchorData("a", name, certificate, make([]merkle.Hash, hashes))
 	case action.ChildReport:
 		pattern := map[string]any{"name": c.text(128), "statement": c.text(2048), "children": c.count()}
 		data = inMarket("child", name, "patterns", []any{pattern})

@@ -1,16 +1,13 @@
 package fsm
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"slices"
-
-	"golang.org/x/mod/sumdb/note"
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
@@ -144,7 +141,7 @@ func (m *Machine) vote(cmd *voteCommand, res *Attested) (RefusalReason, error) {
 	if next.Size == last.Size {
 		return RefusedOther, nil
 	}
-	if refusal := lock.extend(HeadOf(next), cmd.Proof); refusal != "" {
+	if refusal := lock.extend(checkpoint.HeadOf(next), cmd.Proof); refusal != "" {
 		return refusal, nil
 	}
 	if next.TimeMillis < last.TimeMillis {
@@ -202,7 +199,7 @@ func (m *Machine) certify(cmd *certifyCommand, res *Attested) (RefusalReason, er
 	if err != nil {
 		return "", err
 	}
-	if body, err := CertificateBody(cmd.Note); err != nil || string(body) != string(s.Body()) {
+	if body, err := checkpoint.UnverifiedBody(cmd.Note); err != nil || string(body) != string(s.Body()) {
 		return RefusedSeal, nil //nolint:nilerr // a note that is none is a refusal, not a fault of this replica
 	}
 
@@ -217,37 +214,6 @@ func (m *Machine) certify(cmd *certifyCommand, res *Attested) (RefusalReason, er
 	return "", saveVersioned(m.enc, m.txn, []byte{keyAttest}, &attestRecord{Next: cmd.Number + 1})
 }
 
-// CertificateBody returns the text that a certificate signs. It verifies no signature.
-func CertificateBody(signed []byte) ([]byte, error) {
-	if len(signed) > CertificateBytesMax {
-		return nil, fmt.Errorf("certificate of %d bytes, at most %d", len(signed), CertificateBytesMax)
-	}
-
-	// Without verifiers, Open always fails. Its error has the note if that is well formed.
-	_, err := note.Open(signed, note.VerifierList())
-	var unverified *note.UnverifiedNoteError
-	if !errors.As(err, &unverified) {
-		return nil, fmt.Errorf("read a certificate: %w", err)
-	}
-	return []byte(unverified.Note.Text), nil
-}
-
-// CertifiedNote returns the checkpoint note in a certificate: its body and its first signature, which is the origin's.
-func CertifiedNote(certificate []byte) []byte {
-	body, lines, _ := bytes.Cut(certificate, []byte("\n\n"))
-	line, _, _ := bytes.Cut(lines, []byte("\n"))
-	return slices.Concat(body, []byte("\n\n"), line, []byte("\n"))
-}
-
-// UnverifiedCheckpoint returns the checkpoint in a signed note or certificate. It verifies no signature.
-func UnverifiedCheckpoint(signed []byte) (*checkpoint.Checkpoint, error) {
-	body, err := CertificateBody(signed)
-	if err != nil {
-		return nil, err
-	}
-	return checkpoint.ParseBody(body)
-}
-
 // ApplyCertificate records a certificate on a replica that follows the ledger without Raft. The caller must have
 // verified the certificate. The result is [RefusedSeal] if this replica does not have that seal. Call it from the same
 // goroutine as [Machine.ApplySeal].
@@ -257,13 +223,13 @@ func (m *Machine) ApplyCertificate(signed []byte) (*Attested, error) {
 	}
 
 	res := &Attested{Statement: StatedCertificate, Origin: m.cfg.Region, Refusal: RefusedSeal}
-	c, err := UnverifiedCheckpoint(signed)
+	c, err := checkpoint.ParseUnverified(signed)
 	if err != nil {
 		return res, nil //nolint:nilerr // as in certify
 	}
 
 	number, err := sealFrom(m.enc, m.txn, m.meta.Seals, 0, c.Size)
-	if errors.Is(err, ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		return res, nil
 	}
 	if err == nil {

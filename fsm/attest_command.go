@@ -8,9 +8,6 @@ import (
 
 // Limits of the commands of attestation.
 const (
-	// CertificateBytesMax is the most bytes of a certificate. It has up to 100 signature lines of at most 250 bytes.
-	CertificateBytesMax = 32 << 10
-
 	attestVersion = 1 // of the payload of the commands below
 )
 

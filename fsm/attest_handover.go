@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -31,7 +32,7 @@ type LockReport struct {
 	// Complete is false if the region missed the previous handover. It may then lack older locks of other regions.
 	Complete bool
 	// Locks has a tree head for each origin. For the region itself, it is the latest that the region had sealed.
-	Locks   map[string]TreeHead
+	Locks   map[string]checkpoint.TreeHead
 	Pending []string // origins for which the previous handover did not finish
 }
 
@@ -72,9 +73,9 @@ func (m *Machine) noteSealed() error {
 		return err
 	}
 
-	sealed := HeadOf(seal.Checkpoint())
+	sealed := checkpoint.HeadOf(seal.Checkpoint())
 	if seal.Origin != m.doc.Origin(m.cfg.Region) {
-		sealed = KeptHead(m.region.Keeps) // the region has not sealed in this generation
+		sealed = checkpoint.KeptHead(m.region.Keeps) // the region has not sealed in this generation
 	}
 	return saveVersioned(m.enc, m.txn, sealedKey(), &sealed)
 }
@@ -171,9 +172,9 @@ func parseReport(version int64, text []byte) (LockReport, error) {
 			len(parsed.Locks), len(parsed.Pending))
 	}
 
-	locks := make(map[string]TreeHead, len(parsed.Locks))
+	locks := make(map[string]checkpoint.TreeHead, len(parsed.Locks))
 	for _, origin := range slices.Sorted(maps.Keys(parsed.Locks)) {
-		head, err := ParseTreeHead(parsed.Locks[origin])
+		head, err := checkpoint.ParseTreeHead(parsed.Locks[origin])
 		if err != nil {
 			return LockReport{}, err
 		}

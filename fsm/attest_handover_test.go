@@ -6,6 +6,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -66,8 +67,8 @@ func TestCommitWaitsForTheHandover(t *testing.T) {
 	vote := federation.Vote{Version: 3, Round: 1, Digest: [32]byte{1}}
 	commits := func() bool {
 		size := r.size()
-		r.apply(fsm.EncodeDocumentStep(r.now, &fsm.DocumentStep{
-			Step: fsm.StepCommit, Version: 3, Round: 1, Digest: vote.Digest,
+		r.apply(fsm.EncodeDocumentStep(r.now, &entry.DocumentStep{
+			Step: entry.StepCommit, Version: 3, Round: 1, Digest: vote.Digest,
 			Endorsements: endorse(r.fed, vote, "b", "c", "d"),
 		}, nil))
 		return r.size() > size

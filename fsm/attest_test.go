@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -69,13 +70,13 @@ func (o *origin) sign(c *checkpoint.Checkpoint, key string) []byte {
 	return n
 }
 
-func (o *origin) head(size int64) fsm.TreeHead {
+func (o *origin) head(size int64) checkpoint.TreeHead {
 	o.t.Helper()
 	root, err := o.log.Root(size)
 	if err != nil {
 		o.t.Fatal(err)
 	}
-	return fsm.TreeHead{Size: size, Root: root}
+	return checkpoint.TreeHead{Size: size, Root: root}
 }
 
 // move moves a lock on region b along this ledger.
@@ -295,13 +296,13 @@ func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
 }
 
 // seal makes an entry and seals it. It returns nil if the region may not seal.
-func (r *rig) seal(id string) *fsm.Seal {
+func (r *rig) seal(id string) *entry.Seal {
 	r.t.Helper()
 	r.registered(id)
 	return r.apply(fsm.EncodeSeal()).Seal
 }
 
-func (r *rig) certificate(s *fsm.Seal) []byte {
+func (r *rig) certificate(s *entry.Seal) []byte {
 	r.t.Helper()
 	b, err := checkpoint.Sign(s.Checkpoint(), r.fed.LogKeys["a"])
 	if err != nil {
@@ -312,7 +313,7 @@ func (r *rig) certificate(s *fsm.Seal) []byte {
 
 func TestAtMostFourSealsAreUncertified(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 3))
-	var seals []*fsm.Seal
+	var seals []*entry.Seal
 	for i := range fsm.UncertifiedSealsMax {
 		seals = append(seals, r.seal(fmt.Sprint("agent", i)))
 	}
@@ -343,7 +344,7 @@ func TestAtMostFourSealsAreUncertified(t *testing.T) {
 // TestWithheldSealsSayWhatTheStateIs: while no more seals may be made, replicas still compute the content of one.
 func TestWithheldSealsSayWhatTheStateIs(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 3))
-	var last *fsm.Seal
+	var last *entry.Seal
 	for i := range fsm.UncertifiedSealsMax {
 		last = r.seal(fmt.Sprint("agent", i))
 	}
@@ -391,7 +392,7 @@ func covering(v *fsm.View, index int64) (number int64, signed []byte, err error)
 
 func TestCertifyCoversAllBefore(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 3))
-	var seals []*fsm.Seal
+	var seals []*entry.Seal
 	for i := range 4 {
 		seals = append(seals, r.seal(fmt.Sprint("agent", i)))
 	}
@@ -400,7 +401,7 @@ func TestCertifyCoversAllBefore(t *testing.T) {
 	r.attest(fsm.EncodeCertify(-1, r.certificate(seals[0])), fsm.RefusedSeal)
 	r.attest(fsm.EncodeCertify(1, r.certificate(seals[0])), fsm.RefusedSeal)
 	r.attest(fsm.EncodeCertify(1, seals[1].Body()), fsm.RefusedSeal)
-	r.attest(fsm.EncodeCertify(1, append(r.certificate(seals[1]), make([]byte, fsm.CertificateBytesMax)...)), fsm.RefusedSeal)
+	r.attest(fsm.EncodeCertify(1, append(r.certificate(seals[1]), make([]byte, checkpoint.CertificateBytesMax)...)), fsm.RefusedSeal)
 	if res := r.attest(fsm.EncodeCertify(1, r.certificate(seals[1])), ""); res.Repeated || res.Size != seals[1].Size || res.Number != 1 {
 		t.Fatalf("certifying seal 1 gave %+v, want a new certificate of %d entries", res, seals[1].Size)
 	}
@@ -613,7 +614,7 @@ func TestSealsOfAnEarlierDocumentDoNotWait(t *testing.T) {
 	}
 
 	r.adopt(r.fed.Next(fsmtest.Stricter))
-	var seals []*fsm.Seal
+	var seals []*entry.Seal
 	for i := range fsm.UncertifiedSealsMax {
 		s := r.seal(fmt.Sprint("later", i))
 		if s == nil || s.Document != 2 {

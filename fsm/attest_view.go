@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -33,7 +34,7 @@ func (v *View) CertifiedSize() (int64, error) {
 }
 
 // NewestCertificate returns the newest certificate of the region's ledger and its seal, or a nil seal if there is none.
-func (v *View) NewestCertificate() (*Seal, []byte, error) {
+func (v *View) NewestCertificate() (*entry.Seal, []byte, error) {
 	next, err := v.Certified()
 	if err != nil || next == 0 {
 		return nil, nil, err
@@ -136,7 +137,7 @@ func (m *Machine) checkCertificates(ctx context.Context, v *View) error {
 		if err != nil {
 			return err
 		}
-		if body, err := CertificateBody(signed); err != nil || string(body) != string(s.Body()) {
+		if body, err := checkpoint.UnverifiedBody(signed); err != nil || string(body) != string(s.Body()) {
 			return errors.Join(
 				fmt.Errorf("%w: the certificate of seal %d has another text than the seal", ErrDiverged, number),
 				err,

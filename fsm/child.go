@@ -1,19 +1,15 @@
 package fsm
 
 import (
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/protocol/pattern"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // A child is another federation that anchors its certificates in this region's ledger. The region checks that a quorum
@@ -21,13 +17,8 @@ import (
 
 // Limits of children. gate_child.go has those in log time.
 const (
-	ChildrenMax           = 1024     // of a region, without removed ones
-	ChildRegionsMax       = 32       // in a child's document
-	ChildRegionsEverMax   = 64       // in all its documents together; later ones cannot anchor
-	ChildDocumentBytesMax = 40 << 10 // the rest of an envelope has room for the signatures that adopt it
-	childNoteBytesMax     = 8 << 10  // enough for a quorum of ChildRegionsMax with the longest names
-	childProofHashesMax   = 64
-	childAgentPrefix      = "child/"
+	ChildrenMax         = 1024 // of a region, without removed ones
+	ChildRegionsEverMax = 64   // in all its documents together; later ones cannot anchor
 )
 
 // childRecord is the state's record of a child. It stays after a removal, so that the name is never used again.
@@ -79,92 +70,7 @@ type Anchor struct {
 	TimeMillis int64 // log time of that entry
 }
 
-// ChildAgent returns the id of the agent, of type SAT, as which a child's region signs its proofs with its cosign key.
-// [View.AgentByKey] does not find it, so its tokens cannot read what the region's own agents can, such as the memories
-// of teams. Use [View.IsChildKey] to check who asks.
-func ChildAgent(child, region string) string { return childAgentPrefix + child + "/" + region }
-
-// ChildAction is payload.data of the child.* actions. Its documents are not parsed yet, so that a region can check the
-// sender's limit first.
-type ChildAction struct {
-	Name        string                  // under which the child is registered
-	Adoption    Adoption                // of child.adopt; child.register has only a document
-	Certificate []byte                  // of child.anchor
-	Proof       []ledger.Hash           // of child.anchor: the consistency proof from the last anchor
-	Patterns    []outcome.ListedPattern // of child.report
-}
-
-// RegisterChildData returns payload.data of child.register, or [ErrChildTooLarge].
-func RegisterChildData(region, child string, d *federation.Document) (map[string]any, error) {
-	if !FitsParent(d) {
-		return nil, ErrChildTooLarge
-	}
-	document, err := pci.Parse(d.Canonical(), pci.Limits{})
-	return map[string]any{"region": region, "child": child, "document": document}, err
-}
-
-// AdoptChildData returns payload.data of child.adopt, or [ErrChildTooLarge].
-func AdoptChildData(region, child string, a *Adoption) (map[string]any, error) {
-	if len(a.Document) > ChildDocumentBytesMax {
-		return nil, ErrChildTooLarge
-	}
-	adoption, err := pci.Parse(a.AppendCanonical(nil), pci.Limits{})
-	return map[string]any{"region": region, "child": child, "adoption": adoption}, err
-}
-
-// AnchorData returns payload.data of child.anchor. proof is the consistency proof from the last anchor, and empty for
-// the first.
-func AnchorData(region, child string, certificate []byte, proof []ledger.Hash) map[string]any {
-	hashes := make([]string, len(proof))
-	for i, h := range proof {
-		hashes[i] = base64.StdEncoding.EncodeToString(h[:])
-	}
-	return map[string]any{"region": region, "child": child, "certificate": string(certificate), "proof": hashes}
-}
-
-// ReadAnchor returns the child's name and its certificate, if the entry is an accepted anchor.
-func ReadAnchor(e *Entry) (child string, certificate []byte, ok bool) {
-	if !e.accepted(action.ChildAnchor) {
-		return "", nil, false
-	}
-
-	anchor, err := readStandalone(e.Envelope, e.Region, ReadChildAction)
-	if err != nil {
-		return "", nil, false
-	}
-	return anchor.Name, anchor.Certificate, true
-}
-
-func (a *parsedAction) readChild(o *pci.Object) { a.child = ReadChildAction(a.name, o) }
-
-// ReadChildAction reads payload.data of the action with a name. It reports mistakes with [pci.Object.Failf].
-func ReadChildAction(name string, o *pci.Object) ChildAction {
-	var c ChildAction
-	c.Name = o.Text("child", 63)
-	if !federation.IsName(c.Name) {
-		o.Failf("data.child must match [a-z0-9.-]{1,63}")
-	}
-
-	switch name {
-	case action.ChildRegister:
-		c.Adoption.readDocument(o)
-	case action.ChildAdopt:
-		c.Adoption = ReadAdoption(o.Object("adoption"))
-	case action.ChildReport:
-		c.Patterns = pattern.ReadList(o, "patterns")
-	case action.ChildAnchor:
-		c.Certificate = []byte(o.Text("certificate", childNoteBytesMax))
-		for _, text := range o.Texts("proof", childProofHashesMax, 44) {
-			h, ok := pci.DecodeBase64(text)
-			if !ok || len(h) != len(ledger.Hash{}) {
-				o.Failf("data.proof must have hashes of 32 bytes in base64")
-				return c
-			}
-			c.Proof = append(c.Proof, ledger.Hash(h))
-		}
-	}
-	return c
-}
+func (a *parsedAction) readChild(o *pci.Object) { a.child = entry.ReadChildAction(a.name, o) }
 
 func (m *Machine) registerChild(eval *evaluation) error {
 	c := &childRecord{Name: eval.act.child.Name}
@@ -268,7 +174,7 @@ func (m *Machine) adoptChild(eval *evaluation) error {
 
 // signedByOneOf reports whether one of the keys has signed the document's digest. [Adoption.CheckStep] finds
 // that out too, but only after it has parsed the document, and a stranger can make that slow.
-func signedByOneOf(a *Adoption, keys []federation.Key) bool {
+func signedByOneOf(a *entry.Adoption, keys []federation.Key) bool {
 	if a.Proof == nil {
 		return false
 	}
@@ -292,16 +198,10 @@ func adoptersOf(doc *federation.Document) []federation.Key {
 	return keys
 }
 
-// FitsParent reports whether a document is small enough for a child. A parent cannot get past a larger version, so a
-// federation with a parent must not choose one.
-func FitsParent(d *federation.Document) bool {
-	return len(d.Canonical()) <= ChildDocumentBytesMax && len(d.Regions) <= ChildRegionsMax
-}
-
 // putChild puts a child's document in force. The parent takes versions only in order, so a refusal would end the
 // anchors of all regions. Therefore it refuses nothing that [FitsParent].
 func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime int64) error {
-	if !FitsParent(doc) {
+	if !entry.FitsParent(doc) {
 		return refuse(pci.RejectInvariantFailed, reasonChildTooLarge)
 	}
 
@@ -340,8 +240,8 @@ func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime
 func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int64) error {
 	for _, k := range child.Keys {
 		if !slices.Contains(keys, k) && slices.Contains(child.Regions, k.Region) {
-			m.scratch.Delete(stateKeyOf(stateOffer, ChildAgent(child.Name, k.Region)))
-			if err := m.revokeAgent(ChildAgent(child.Name, k.Region), logTime); err != nil {
+			m.scratch.Delete(stateKeyOf(stateOffer, entry.ChildAgent(child.Name, k.Region)))
+			if err := m.revokeAgent(entry.ChildAgent(child.Name, k.Region), logTime); err != nil {
 				return err
 			}
 		}
@@ -352,7 +252,7 @@ func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int
 			continue
 		}
 
-		id := ChildAgent(child.Name, k.Region)
+		id := entry.ChildAgent(child.Name, k.Region)
 		a := &Agent{ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: logTime}
 		m.agents.registry++
 		if err := save(m.enc, m.scratch, stateKeyOf(stateAgent, id), a); err != nil {
@@ -371,7 +271,7 @@ func (m *Machine) anchorChild(eval *evaluation) error {
 	a := &eval.act.child
 	last := &from.ledger.Last
 	signers := from.record.signers()
-	next, err := UnverifiedCheckpoint(a.Certificate)
+	next, err := checkpoint.ParseUnverified(a.Certificate)
 	switch {
 	case err != nil:
 		return refuse(pci.RejectQuorumFailed, reasonAnchorCertificate)
@@ -397,19 +297,16 @@ func (m *Machine) anchorChild(eval *evaluation) error {
 }
 
 // isExtendedBy reports whether a consistency proof leads from the anchor to a checkpoint. The first anchor has none.
-func (a *Anchor) isExtendedBy(next *checkpoint.Checkpoint, proof []ledger.Hash) bool {
+func (a *Anchor) isExtendedBy(next *checkpoint.Checkpoint, proof []merkle.Hash) bool {
 	if a.Size == 0 {
 		return len(proof) == 0
 	}
-	return ledger.CheckConsistency(proof, next.Size, next.Root, a.Size, a.Root) == nil
+	return merkle.CheckConsistency(proof, next.Size, next.Root, a.Size, a.Root) == nil
 }
 
 func childLedgerKey(child, region string) []byte {
 	return stateKeyOf(stateChildLedger, child+"/"+region)
 }
-
-// isChildAgent reports whether an agent id is reserved for the regions of children.
-func isChildAgent(id string) bool { return strings.HasPrefix(id, childAgentPrefix) }
 
 // Child is a federation that is or was registered in this region.
 type Child struct {
@@ -470,13 +367,6 @@ func (v *View) childOf(r *childRecord) (Child, error) {
 
 // IsChildKey reports whether a key is the cosign key of a child's region now.
 func (v *View) IsChildKey(child, region string, key [32]byte) bool {
-	a, err := v.Agent(ChildAgent(child, region))
+	a, err := v.Agent(entry.ChildAgent(child, region))
 	return err == nil && a.PublicKey == key && a.RevokedMillis == 0
 }
-
-// ErrChildTooLarge means that a document does not fit a parent: see [FitsParent].
-//
-//nolint:staticcheck,revive // the text is also the sentence of a receipt
-var ErrChildTooLarge = fmt.Errorf(
-	"The document of a child has at most %d regions and %d bytes; make it smaller, and register it anew.",
-	ChildRegionsMax, ChildDocumentBytesMax)

@@ -10,10 +10,11 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // child is a generated federation with the region in which it is registered.
@@ -29,7 +30,7 @@ func (r *rig) byOperator(action string, data map[string]any) *pci.Envelope {
 	})
 }
 
-// registration does not check the size of the document, unlike [fsm.RegisterChildData].
+// registration does not check the size of the document, unlike [entry.RegisterChildData].
 func (r *rig) registration(name string, d *federation.Document) *pci.Envelope {
 	r.t.Helper()
 	document, err := pci.Parse(d.Canonical(), pci.Limits{})
@@ -70,8 +71,8 @@ func (c child) next(region string) *pci.Envelope {
 	return c.Anchor(region, c.r.fed.Document, "a", c.r.now)
 }
 
-func (c child) anchors(region string, certificate []byte, proof []ledger.Hash) *pci.Envelope {
-	return c.as(region).Sign(action.ChildAnchor, fsm.AnchorData("a", c.Name, certificate, proof), "")
+func (c child) anchors(region string, certificate []byte, proof []merkle.Hash) *pci.Envelope {
+	return c.as(region).Sign(action.ChildAnchor, entry.AnchorData("a", c.Name, certificate, proof), "")
 }
 
 func (c child) last(region string) fsm.Anchor {
@@ -84,9 +85,9 @@ func (c child) last(region string) fsm.Anchor {
 }
 
 // adoption returns the next document, with the signatures of the fewest regions, or of the operator of the only one.
-func (c child) adoption(change func(*federation.Document)) (*fsmtest.Federation, *fsm.Adoption) {
+func (c child) adoption(change func(*federation.Document)) (*fsmtest.Federation, *entry.Adoption) {
 	next := c.Next(change)
-	a := &fsm.Adoption{Version: next.Document.Version, Document: next.Document.Canonical()}
+	a := &entry.Adoption{Version: next.Document.Version, Document: next.Document.Canonical()}
 	if n := len(c.Document.Regions); n > 1 {
 		v := federation.Vote{Version: a.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
 		a.Decision = &federation.Decision{
@@ -102,9 +103,9 @@ func (c child) adoption(change func(*federation.Document)) (*fsmtest.Federation,
 	return next, a
 }
 
-func (c child) brings(region string, a *fsm.Adoption) *pci.Envelope {
+func (c child) brings(region string, a *entry.Adoption) *pci.Envelope {
 	c.r.t.Helper()
-	data, err := fsm.AdoptChildData("a", c.Name, a)
+	data, err := entry.AdoptChildData("a", c.Name, a)
 	if err != nil {
 		c.r.t.Fatal(err)
 	}
@@ -187,7 +188,7 @@ func TestAnchorsAreRecorded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		name, note, ok := fsm.ReadAnchor(e)
+		name, note, ok := entry.ReadAnchor(e)
 		if ok != (index > rec.Index-3 && index < refused.Index) || index == rec.Index && (name != "leaf" || !bytes.Equal(note, c.Certificate("b", size, c.Ledger.Root(size), r.now))) {
 			t.Errorf("ReadAnchor of entry %d: %q, %q, %t", index, name, note, ok)
 		}
@@ -223,7 +224,7 @@ func TestAnchoredLedgersOnlyGrow(t *testing.T) {
 	for _, tc := range []struct {
 		name, reason string
 		certificate  []byte
-		proof        []ledger.Hash
+		proof        []merkle.Hash
 	}{
 		{"the same again", "anchor-not-newer", of(c.Federation, "a", c.Ledger, size), nil},
 		{"shorter", "anchor-not-newer", of(c.Federation, "a", c.Ledger, size-1), nil},
@@ -253,7 +254,7 @@ func TestAnchoredLedgersOnlyGrow(t *testing.T) {
 		r.refusedAs(tc.reason, withEntry, c.anchors("a", tc.certificate, tc.proof))
 	}
 
-	data := fsm.AnchorData("a", "leaf", good, proof)
+	data := entry.AnchorData("a", "leaf", good, proof)
 	r.refusedAs("anchor-of-another-ledger", withEntry, c.as("b").Sign(action.ChildAnchor, data, ""))
 	for _, s := range []*fsmtest.Sender{other.as("a"), r.registered("alice"), r.operator().Sender} {
 		r.refusedAs("children-only", withoutEntry, s.Sign(action.ChildAnchor, data, ""))
@@ -261,7 +262,7 @@ func TestAnchoredLedgersOnlyGrow(t *testing.T) {
 
 	for _, s := range []*fsmtest.Sender{other.as("a"), c.as("b")} {
 		r.refusedAs("child-key-differs", withoutEntry, s.Sign(action.ChildAnchor, data, "", func(d *pci.Draft) {
-			d.AgentID = fsm.ChildAgent("leaf", "a")
+			d.AgentID = entry.ChildAgent("leaf", "a")
 		}))
 	}
 
@@ -282,7 +283,7 @@ func TestChildChangesItsKeys(t *testing.T) {
 	few.Decision = &federation.Decision{Round: 1, Endorsements: a.Decision.Endorsements[1:]}
 	swapped.Document = c.Next(rekeyed("c")).Document.Canonical()
 	signed.Decision, signed.Proof = nil, c.Operator("a", r.now).Sign(action.FederationAdopt, c.Next(rekeyed("b")).Adopts(), "")
-	for _, bad := range []*fsm.Adoption{&few, &swapped, &signed, {Document: a.Document}} {
+	for _, bad := range []*entry.Adoption{&few, &swapped, &signed, {Document: a.Document}} {
 		r.refusedAs("child-adoption-invalid", withEntry, c.brings("a", bad))
 	}
 
@@ -299,7 +300,7 @@ func TestChildChangesItsKeys(t *testing.T) {
 	if v := r.view(); v.IsChildKey("leaf", "b", thief.Cosign["b"].Public()) || !v.IsChildKey("leaf", "b", c.Cosign["b"].Public()) {
 		t.Error("IsChildKey does not follow the adoption")
 	}
-	r.refusedAs("anchor-not-extending", withEntry, c.anchors("b", c.Certificate("b", size+1, ledger.Hash{1}, r.now), nil))
+	r.refusedAs("anchor-not-extending", withEntry, c.anchors("b", c.Certificate("b", size+1, merkle.Hash{1}, r.now), nil))
 	r.want(pci.Success, c.next("b"))
 	r.checked()
 }
@@ -340,7 +341,7 @@ func TestOneRegionCannotTakeOverAChild(t *testing.T) {
 	takeOver := func(c child) *pci.Envelope {
 		next := c.Next(dropped("b"))
 		proof := c.Keyholder(fsmtest.Key("a-recovery"), r.now).Sign(action.FederationAdopt, next.Adopts(), "")
-		return c.brings("a", &fsm.Adoption{Document: next.Document.Canonical(), Proof: proof})
+		return c.brings("a", &entry.Adoption{Document: next.Document.Canonical(), Proof: proof})
 	}
 	r.refusedAs("child-adoption-invalid", withEntry, takeOver(r.child("pair", 1, withRecoveryKeyOfA, fsmtest.Later(2), begun("b"))))
 	c := r.child("alone", 1, withRecoveryKeyOfA)
@@ -461,7 +462,7 @@ func TestChildGetsNothingOfAgents(t *testing.T) {
 		c := r.child("leaf", 4)
 		sibling := r.child("sibling", 4)
 		alice := r.registered("alice")
-		id := fsm.ChildAgent("leaf", "a")
+		id := entry.ChildAgent("leaf", "a")
 		r.want(pci.Success, alice.Sign("session.open", open("s", id), ""))
 		for _, d := range validData() {
 			if strings.HasPrefix(d.action, "child.") && !action.NeedsOperator(d.action) ||
@@ -477,8 +478,8 @@ func TestChildGetsNothingOfAgents(t *testing.T) {
 		}
 
 		// Nobody else gets or revokes the id of a child's agent.
-		r.refusedAs("children-only", withoutEntry, fed.Agent(fsm.ChildAgent("later", "a"), r.now).Sign("session.open", open("t"), ""))
-		r.want(pci.RejectSchema, r.byOperator("agent.register", register(fsm.ChildAgent("later", "a"), hexKey("k"), "o")))
+		r.refusedAs("children-only", withoutEntry, fed.Agent(entry.ChildAgent("later", "a"), r.now).Sign("session.open", open("t"), ""))
+		r.want(pci.RejectSchema, r.byOperator("agent.register", register(entry.ChildAgent("later", "a"), hexKey("k"), "o")))
 		r.want(pci.RejectSchema, r.byOperator("agent.revoke", map[string]any{"region": "a", "agent_id": id}))
 
 		// A child does not take the key of an agent by listing it, and it does not reserve the keys that it lists.
@@ -550,7 +551,7 @@ func TestAStrangerDoesNotMakeAParentParseTheChildsDocument(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 1))
 	c := r.child("leaf", 1, fsmtest.DefaultRules)
 	c.Cosign["a"] = fsmtest.Key("stranger")
-	proof := c.brings("a", &fsm.Adoption{Document: []byte(`{"version":2}`)})
+	proof := c.brings("a", &entry.Adoption{Document: []byte(`{"version":2}`)})
 	document := c.Document.Canonical()
 
 	parsing := testing.AllocsPerRun(1, func() { _, _ = federation.Parse(document) })

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	agentwork "github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -127,11 +128,11 @@ func TestMirrorComparesEveryByte(t *testing.T) {
 	}
 
 	execute := func(data []byte) error {
-		parsed, err := fsm.ParseToExecute(data)
+		parsed, err := entry.ParseForReplay(data)
 		if err != nil {
 			return err
 		}
-		return replica.ApplyParsed([]*fsm.Entry{parsed}, [][]byte{data})
+		return replica.ApplyParsed([]*entry.Entry{parsed}, [][]byte{data})
 	}
 
 	// The signature protects the envelope, and the time is the leader's choice.

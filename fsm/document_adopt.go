@@ -10,7 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -18,31 +18,7 @@ import (
 // is not a version of the node's own one.
 var ErrDocument = errors.New("federation document of the ledger")
 
-// DocumentAction is payload.data of federation.adopt, federation.approve and region.recover.
-type DocumentAction struct {
-	Version  int64 // of the document; 0 if a recovery names none
-	Digest   [32]byte
-	Recovery *RecoverAction // nil unless the action is region.recover
-}
-
-func (a *parsedAction) readAdopt(o *pci.Object) { a.adopt = ReadDocumentAction(a.name, o) }
-
-// ReadDocumentAction reads payload.data of the action with a name. It reports mistakes with [pci.Object.Failf].
-func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
-	var a DocumentAction
-	recovers := name == action.RegionRecover
-	if !recovers || o.Has("digest") {
-		a.Version = o.Int("version")
-		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
-			o.Failf("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
-		}
-	}
-
-	if recovers {
-		a.Recovery = readRecoverAction(o)
-	}
-	return a
-}
+func (a *parsedAction) readAdopt(o *pci.Object) { a.adopt = entry.ReadDocumentAction(a.name, o) }
 
 // unrecorded is a refusal that makes no ledger entry. With an entry, everybody who re-executes the ledger would need
 // the refused document. It is not a [*pci.Reject], because those make an entry.
@@ -64,7 +40,7 @@ func (m *Machine) adoptDocument(eval *evaluation) error {
 	if err != nil {
 		return err
 	}
-	if err := a.checkScope(m.cfg.Region, m.doc, next); err != nil {
+	if err := a.CheckScope(m.cfg.Region, m.doc, next); err != nil {
 		return unrecorded{pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: %v", err)}
 	}
 	if err := m.checkLineage(next); err != nil {
@@ -94,7 +70,7 @@ func (m *Machine) signedDocument(eval *evaluation) (*federation.Document, error)
 }
 
 // nextDocument checks the document that came with a proof or a step. A refusal that depends on it makes no entry.
-func (m *Machine) nextDocument(a *DocumentAction, decided bool) (*federation.Document, error) {
+func (m *Machine) nextDocument(a *entry.DocumentAction, decided bool) (*federation.Document, error) {
 	if a.Version != m.head.Document+1 {
 		return nil, refuse(pci.RejectInvariantFailed, reasonVersionNotNext)
 	}
@@ -140,7 +116,7 @@ func (m *Machine) documentAtHand(digest [32]byte) ([]byte, bool) {
 
 // successor parses a document and checks that it may follow the one in force. For region.recover, it checks that the
 // document may begin the region's next generation. It refuses a faulty document with a [*pci.Reject].
-func (m *Machine) successor(data []byte, a *DocumentAction, decided bool) (*federation.Document, error) {
+func (m *Machine) successor(data []byte, a *entry.DocumentAction, decided bool) (*federation.Document, error) {
 	next, err := federation.Parse(data)
 	if err != nil {
 		return nil, pci.Rejectf(pci.RejectSchema, "the document to adopt cannot be read: %.400s", err)
@@ -349,58 +325,9 @@ func (v *View) DocumentAt(index int64) (*federation.Document, error) {
 	return federation.Parse(text)
 }
 
-// namesDocument reports whether the entry has an accepted proof that names a federation document.
-func (e *Entry) namesDocument() bool {
-	if e.Kind != EntryProof || e.Outcome.Code != pci.Success {
-		return false
-	}
-
-	switch e.Envelope.Payload.Action {
-	case action.FederationAdopt, action.FederationApprove:
-		return true
-	case action.RegionRecover: // names none if there are other regions
-		_, names := e.Envelope.Payload.Data.Get("digest")
-		return names
-	}
-
-	return false
-}
-
-// NeedsDocument returns the digest of the document or lock report that is needed to re-execute the entry, if one is.
-func (e *Entry) NeedsDocument() (digest [32]byte, ok bool) {
-	if e.Kind == EntryDocument && e.Outcome.Step.Step == StepReport {
-		return e.Outcome.Step.Report, true
-	}
-	if e.namesDocument() {
-		return e.named(), true
-	}
-	return e.PutsInForce()
-}
-
-// PutsInForce returns the digest of the federation document that the entry puts in force, if there is one.
-func (e *Entry) PutsInForce() (digest [32]byte, ok bool) {
-	switch {
-	case e.Kind == EntryGenesis:
-		ok = pci.DecodeHex(digest[:], e.Outcome.DocumentDigest)
-		return digest, ok
-	case e.Kind == EntryDocument:
-		return e.Outcome.Step.Digest, e.Outcome.Step.Step == StepAdopt
-	case e.namesDocument():
-		return e.named(), e.Envelope.Payload.Action != action.FederationApprove
-	}
-	return digest, false
-}
-
-// named returns the digest of the document that a proof names.
-func (e *Entry) named() (digest [32]byte) {
-	// If the digest is malformed, re-execution rejects the proof.
-	pci.DecodeHex(digest[:], e.Envelope.Payload.Data.At("digest").String())
-	return digest
-}
-
 // reexecuteNaming re-executes an entry whose proof names a document.
-func (m *Machine) reexecuteNaming(e *Entry) error {
-	digest := e.named()
+func (m *Machine) reexecuteNaming(e *entry.Entry) error {
+	digest := e.NamedDocument()
 	var ok bool
 	m.attached, ok = m.documentAtHand(digest)
 	if !ok {

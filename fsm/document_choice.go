@@ -1,32 +1,22 @@
 package fsm
 
 import (
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // In a federation of several regions, a quorum of them chooses the next federation document. Operators approve a
 // document with a proof. Then the regions agree on one in numbered rounds. Each step is an entry of the region's
 // ledger, which the other regions follow. docs/reference/protocol.md has the rules and explains why they are safe.
 // Package consensus/amend decides when to take which step.
-
-// Steps of a region toward the next federation document.
-const (
-	StepPrepare     = "prepare" // it votes for a document, once in a round
-	StepSignPrepare = "sign-prepare"
-	StepCommit      = "commit" // a quorum has prepared the document: the region binds itself to it
-	StepSignCommit  = "sign-commit"
-	StepAdopt       = "adopt"  // a quorum has committed to the document: it is in force from the next entry on
-	StepReport      = "report" // the region has adopted the document, and publishes its locks on checkpoints
-)
 
 // preparedMax is the number of votes that are kept, so that other regions see whether a quorum prepared a document.
 const preparedMax = 16
@@ -35,23 +25,6 @@ const preparedMax = 16
 // can add a document of 1 MiB to the store of every node, for ever. Each key has its own count, so a thief cannot use
 // up the approvals of the other operators or of the recovery key.
 const ApprovalsPerDayMax = 16
-
-// DocumentStep is the outcome of an entry of kind document.
-type DocumentStep struct {
-	_       struct{} `cbor:",toarray"`
-	Step    string
-	Version int64 // of the document that is chosen: the one after that in force
-	Round   int64 // from 1
-	Digest  [32]byte
-	// Seen is an earlier round in which a quorum prepared this document, or 0. Only a prepare has it.
-	Seen int64
-	// Endorsements has the region's own signature in the steps that sign, and in a report. In a commit, or if Seen is
-	// set, it has the signatures of a quorum that prepared the document. In an adoption, it has those of a quorum that
-	// committed to it.
-	Endorsements []federation.Endorsement
-	// Report is the digest of the region's lock report in [StepReport], and zero in other steps. See [View.LockReport].
-	Report [32]byte
-}
 
 // Choice is a region's part in choosing the next federation document. It is empty after each adoption.
 type Choice struct {
@@ -205,7 +178,7 @@ func (m *Machine) choice() (*Choice, error) {
 // documentCommand is the payload of kindDocument.
 type documentCommand struct {
 	_        struct{} `cbor:",toarray"`
-	Step     DocumentStep
+	Step     entry.DocumentStep
 	Document []byte
 	Proof    tlog.TreeProof
 }
@@ -215,7 +188,7 @@ type documentCommand struct {
 //
 // document is the canonical form of the document, for [StepAdopt] and for a [StepPrepare] without Seen. If such a
 // prepare readmits another region, proof is the consistency proof between the kept entries and the lock on that region.
-func EncodeDocumentStep(stampMillis int64, s *DocumentStep, document []byte, proof ...ledger.Hash) []byte {
+func EncodeDocumentStep(stampMillis int64, s *entry.DocumentStep, document []byte, proof ...merkle.Hash) []byte {
 	return mustEncode(command{
 		Kind:        kindDocument,
 		StampMillis: stampMillis,
@@ -231,14 +204,14 @@ func (m *Machine) stepDocument(payload []byte) error {
 	}
 
 	switch c.Step.Step {
-	case StepAdopt:
+	case entry.StepAdopt:
 		m.attached = c.Document
 		defer func() { m.attached = nil }()
-	case StepPrepare:
+	case entry.StepPrepare:
 		if allowed, err := m.mayPrepare(&c); err != nil || !allowed {
 			return err
 		}
-	case StepCommit:
+	case entry.StepCommit:
 		// A region first finishes the last handover of locks, so that its next report is complete. Re-execution cannot
 		// check this, because locks are not in the ledger.
 		if taken, err := m.locksTaken(); err != nil || !taken {
@@ -279,13 +252,13 @@ func (m *Machine) mayPrepare(c *documentCommand) (bool, error) {
 }
 
 // takeDocumentStep appends the entry of a step, if it follows from the steps before.
-func (m *Machine) takeDocumentStep(s *DocumentStep, logTime int64) error {
+func (m *Machine) takeDocumentStep(s *entry.DocumentStep, logTime int64) error {
 	due := m.head.Document + 1
 	take := m.voteForDocument
 	switch s.Step {
-	case StepAdopt:
+	case entry.StepAdopt:
 		take = m.adoptDecided
-	case StepReport:
+	case entry.StepReport:
 		due = m.head.Document
 		take = m.report
 	}
@@ -297,16 +270,16 @@ func (m *Machine) takeDocumentStep(s *DocumentStep, logTime int64) error {
 		return err
 	}
 
-	return m.appendOwn(EntryDocument, logTime, Outcome{Step: s})
+	return m.appendOwn(entry.KindDocument, logTime, entry.Outcome{Step: s})
 }
 
 // adoptDecided puts the document in force that a quorum of the regions has chosen.
-func (m *Machine) adoptDecided(s *DocumentStep, logTime int64) (taken bool, err error) {
-	if m.doc.CheckDecision(s.decision()) != nil {
+func (m *Machine) adoptDecided(s *entry.DocumentStep, logTime int64) (taken bool, err error) {
+	if m.doc.CheckDecision(s.Decision()) != nil {
 		return false, nil //nolint:nilerr // every replica refuses it
 	}
 
-	next, err := m.nextDocument(&DocumentAction{Version: s.Version, Digest: s.Digest}, true)
+	next, err := m.nextDocument(&entry.DocumentAction{Version: s.Version, Digest: s.Digest}, true)
 	if _, refused := errors.AsType[unrecorded](err); refused {
 		return false, nil // by every replica
 	}
@@ -344,7 +317,7 @@ func (m *Machine) continuesUnder(next *federation.Document) bool {
 
 // report records the region's lock report, once under each document. The step must have the report's digest and the
 // region's signature. Other regions act on a report before a checkpoint covers it, and may get it from a former voter.
-func (m *Machine) report(s *DocumentStep, _ int64) (taken bool, err error) {
+func (m *Machine) report(s *entry.DocumentStep, _ int64) (taken bool, err error) {
 	var last reportRecord
 	if _, err := load(m.enc, m.txn, stateKeyOf(stateReport, ""), &last); err != nil || last.Version >= s.Version {
 		return false, err
@@ -368,7 +341,7 @@ func (m *Machine) report(s *DocumentStep, _ int64) (taken bool, err error) {
 }
 
 // voteForDocument records a vote or its signature.
-func (m *Machine) voteForDocument(s *DocumentStep, _ int64) (taken bool, err error) {
+func (m *Machine) voteForDocument(s *entry.DocumentStep, _ int64) (taken bool, err error) {
 	if needs, err := m.needsKeys(); err != nil || needs {
 		return false, err
 	}
@@ -385,9 +358,9 @@ func (m *Machine) voteForDocument(s *DocumentStep, _ int64) (taken bool, err err
 
 // applyStep applies a step to c. If the step breaks a rule of docs/reference/protocol.md, it returns false, and c is
 // not valid.
-func (m *Machine) applyStep(c *Choice, s *DocumentStep) bool {
+func (m *Machine) applyStep(c *Choice, s *entry.DocumentStep) bool {
 	switch s.Step {
-	case StepPrepare:
+	case entry.StepPrepare:
 		if s.Round <= c.Round() {
 			return false
 		}
@@ -398,7 +371,7 @@ func (m *Machine) applyStep(c *Choice, s *DocumentStep) bool {
 		c.Prepared = append(c.Prepared, Ballot{Round: s.Round, Digest: s.Digest})
 		c.Prepared = c.Prepared[max(0, len(c.Prepared)-preparedMax):]
 		return true
-	case StepCommit:
+	case entry.StepCommit:
 		outdated := s.Round < max(1, c.Round()) || s.Round <= c.Committed.Round
 		if outdated || !m.quorumPrepared(s, s.Round) {
 			return false
@@ -406,9 +379,9 @@ func (m *Machine) applyStep(c *Choice, s *DocumentStep) bool {
 		c.Committed = Ballot{Round: s.Round, Digest: s.Digest}
 		c.Proof = s.Endorsements
 		return true
-	case StepSignPrepare:
+	case entry.StepSignPrepare:
 		return len(c.Prepared) > 0 && m.addSignature(&c.Prepared[len(c.Prepared)-1], s)
-	case StepSignCommit:
+	case entry.StepSignCommit:
 		return m.addSignature(&c.Committed, s)
 	default:
 		return false
@@ -417,24 +390,24 @@ func (m *Machine) applyStep(c *Choice, s *DocumentStep) bool {
 
 // mayLeave reports whether a region may prepare a document although it is bound to another one. It may if a quorum has
 // prepared the document since.
-func (m *Machine) mayLeave(c *Choice, s *DocumentStep) bool {
+func (m *Machine) mayLeave(c *Choice, s *entry.DocumentStep) bool {
 	return s.Seen > c.Committed.Round && s.Seen < s.Round && m.quorumPrepared(s, s.Seen)
 }
 
 // quorumPrepared reports whether a step's endorsements show that a quorum prepared its document in a round.
-func (m *Machine) quorumPrepared(s *DocumentStep, round int64) bool {
-	return m.doc.CheckQuorum(s.vote(round, false), s.Endorsements) == nil
+func (m *Machine) quorumPrepared(s *entry.DocumentStep, round int64) bool {
+	return m.doc.CheckQuorum(s.Vote(round, false), s.Endorsements) == nil
 }
 
 // addSignature adds the region's signature to its newest vote.
-func (m *Machine) addSignature(b *Ballot, s *DocumentStep) bool {
+func (m *Machine) addSignature(b *Ballot, s *entry.DocumentStep) bool {
 	awaitsSignature := b.Round == s.Round && b.Digest == s.Digest && len(b.Signature) == 0
 	byThisRegion := len(s.Endorsements) == 1 && s.Endorsements[0].Region == m.cfg.Region
 	if !awaitsSignature || !byThisRegion {
 		return false
 	}
 
-	vote := s.vote(s.Round, s.Step == StepSignCommit)
+	vote := s.Vote(s.Round, s.Step == entry.StepSignCommit)
 	if m.doc.CheckEndorsement(vote, &s.Endorsements[0]) != nil {
 		return false
 	}
@@ -442,18 +415,8 @@ func (m *Machine) addSignature(b *Ballot, s *DocumentStep) bool {
 	return true
 }
 
-// vote returns the vote for the step's document in a round: a prepare, or a commit.
-func (s *DocumentStep) vote(round int64, commit bool) federation.Vote {
-	return federation.Vote{Version: s.Version, Round: round, Commit: commit, Digest: s.Digest}
-}
-
-// decision returns the decision that a [StepAdopt] claims. It verifies nothing.
-func (s *DocumentStep) decision() *federation.Decision {
-	return &federation.Decision{Version: s.Version, Round: s.Round, Digest: s.Digest, Endorsements: s.Endorsements}
-}
-
 // reexecuteStep re-executes an entry of kind document.
-func (m *Machine) reexecuteStep(e *Entry) error {
+func (m *Machine) reexecuteStep(e *entry.Entry) error {
 	s := e.Outcome.Step
 	if named, ok := e.NeedsDocument(); ok {
 		m.attached, ok = m.documentAtHand(named)
@@ -472,16 +435,8 @@ func (v *View) Choice() (*Choice, error) {
 	return c, err
 }
 
-// Adoption says how a federation document came in force.
-type Adoption struct {
-	Version  int64
-	Document []byte               // canonical form
-	Decision *federation.Decision // decision of the regions; nil if an operator adopted the document
-	Proof    *pci.Envelope        // proof of the operator who adopted the document; nil if the regions decided
-}
-
 // Adoptions visits the adoptions of all documents but the first, newest first, until visit returns false.
-func (v *View) Adoptions(visit func(*Adoption) bool) error {
+func (v *View) Adoptions(visit func(*entry.Adoption) bool) error {
 	var indices []int64
 	err := v.snap.Scan(numbered(keyNamed, 1), []byte{keyNamed + 1}, func(key, value []byte) error {
 		index, _, inForce, err := readNamed(key, value)
@@ -500,7 +455,7 @@ func (v *View) Adoptions(visit func(*Adoption) bool) error {
 			return err
 		}
 
-		digest, _ := e.PutsInForce()
+		digest, _ := e.Activates()
 		text, err := v.DocumentText(digest)
 		if err != nil {
 			return err
@@ -513,20 +468,11 @@ func (v *View) Adoptions(visit func(*Adoption) bool) error {
 	return nil
 }
 
-// Adoption returns how the entry put a document in force: see [Entry.PutsInForce]. It must not be the first entry.
-func (e *Entry) Adoption(document []byte) *Adoption {
-	if e.Kind == EntryDocument {
-		return &Adoption{Version: e.Outcome.Step.Version, Document: document, Decision: e.Outcome.Step.decision()}
-	}
-	n, _ := e.Envelope.Payload.Data.At("version").Int64()
-	return &Adoption{Version: n, Document: document, Proof: e.Envelope}
-}
-
 // DecisionOf returns the decision by which a version of the federation document came in force, or [ErrNotFound] if the
 // ledger has none.
 func (v *View) DecisionOf(version int64) (*federation.Decision, error) {
 	var found *federation.Decision
-	err := v.Adoptions(func(a *Adoption) bool {
+	err := v.Adoptions(func(a *entry.Adoption) bool {
 		if a.Version == version {
 			found = a.Decision
 		}
@@ -536,25 +482,4 @@ func (v *View) DecisionOf(version int64) (*federation.Decision, error) {
 		err = fmt.Errorf("decision about version %d of the federation document: %w", version, ErrNotFound)
 	}
 	return found, err
-}
-
-func (s *DocumentStep) fields(m *pci.Fields) {
-	m.Hex("digest", s.Digest[:])
-	pci.List(m, "endorsements", &s.Endorsements, federation.RegionsMax, (*federation.Endorsement).Fields)
-
-	// This function both writes and reads the field, which is empty in steps without a report.
-	report := ""
-	if s.Step == StepReport {
-		report = hex.EncodeToString(s.Report[:])
-	}
-
-	m.Text("report", &report, 64)
-	if report != "" && !pci.DecodeHex(s.Report[:], report) {
-		m.Failf("outcome.report must be empty or 64 lower-case hexadecimal digits")
-	}
-
-	m.Int("round", &s.Round)
-	m.Int("seen", &s.Seen)
-	m.Text("step", &s.Step, 16)
-	m.Int("version", &s.Version)
 }

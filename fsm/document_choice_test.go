@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -51,22 +52,22 @@ func TestStepsTowardADocument(t *testing.T) {
 	}
 	for _, c := range []struct {
 		what  string
-		step  fsm.DocumentStep
+		step  entry.DocumentStep
 		taken bool
 	}{
-		{"a commit without proof", fsm.DocumentStep{Step: fsm.StepCommit, Version: 2, Round: 1, Digest: digest}, false},
-		{"another version", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 3, Round: 1, Digest: digest}, false},
-		{"round 0", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Digest: digest}, false},
-		{"the first vote", fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1, Digest: digest}, true},
+		{"a commit without proof", entry.DocumentStep{Step: entry.StepCommit, Version: 2, Round: 1, Digest: digest}, false},
+		{"another version", entry.DocumentStep{Step: entry.StepPrepare, Version: 3, Round: 1, Digest: digest}, false},
+		{"round 0", entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Digest: digest}, false},
+		{"the first vote", entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 1, Digest: digest}, true},
 		{
 			"another vote in the same round",
-			fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1, Digest: second},
+			entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 1, Digest: second},
 			false,
 		},
 		{
 			"a signature of another region",
-			fsm.DocumentStep{
-				Step:         fsm.StepSignPrepare,
+			entry.DocumentStep{
+				Step:         entry.StepSignPrepare,
 				Version:      2,
 				Round:        1,
 				Digest:       digest,
@@ -76,8 +77,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"a signature under another vote",
-			fsm.DocumentStep{
-				Step:         fsm.StepSignPrepare,
+			entry.DocumentStep{
+				Step:         entry.StepSignPrepare,
 				Version:      2,
 				Round:        1,
 				Digest:       digest,
@@ -87,8 +88,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"the signature",
-			fsm.DocumentStep{
-				Step:         fsm.StepSignPrepare,
+			entry.DocumentStep{
+				Step:         entry.StepSignPrepare,
 				Version:      2,
 				Round:        1,
 				Digest:       digest,
@@ -98,8 +99,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"the signature again",
-			fsm.DocumentStep{
-				Step:         fsm.StepSignPrepare,
+			entry.DocumentStep{
+				Step:         entry.StepSignPrepare,
 				Version:      2,
 				Round:        1,
 				Digest:       digest,
@@ -109,8 +110,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"a commit with two signatures",
-			fsm.DocumentStep{
-				Step:         fsm.StepCommit,
+			entry.DocumentStep{
+				Step:         entry.StepCommit,
 				Version:      2,
 				Round:        1,
 				Digest:       digest,
@@ -120,8 +121,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"a commit with one signature twice",
-			fsm.DocumentStep{
-				Step:         fsm.StepCommit,
+			entry.DocumentStep{
+				Step:         entry.StepCommit,
 				Version:      2,
 				Round:        1,
 				Digest:       digest,
@@ -131,8 +132,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"a commit",
-			fsm.DocumentStep{
-				Step:         fsm.StepCommit,
+			entry.DocumentStep{
+				Step:         entry.StepCommit,
 				Version:      2,
 				Round:        1,
 				Digest:       digest,
@@ -142,13 +143,13 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"another document, without proof",
-			fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 3, Digest: second},
+			entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 3, Digest: second},
 			false,
 		},
 		{
 			"another document, with a proof from the same round",
-			fsm.DocumentStep{
-				Step:         fsm.StepPrepare,
+			entry.DocumentStep{
+				Step:         entry.StepPrepare,
 				Version:      2,
 				Round:        3,
 				Seen:         1,
@@ -159,8 +160,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"another document, with a proof from a later round",
-			fsm.DocumentStep{
-				Step:         fsm.StepPrepare,
+			entry.DocumentStep{
+				Step:         entry.StepPrepare,
 				Version:      2,
 				Round:        3,
 				Seen:         2,
@@ -171,8 +172,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"a commit in an earlier round",
-			fsm.DocumentStep{
-				Step:         fsm.StepCommit,
+			entry.DocumentStep{
+				Step:         entry.StepCommit,
 				Version:      2,
 				Round:        2,
 				Digest:       second,
@@ -182,8 +183,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"a commit in this round",
-			fsm.DocumentStep{
-				Step:         fsm.StepCommit,
+			entry.DocumentStep{
+				Step:         entry.StepCommit,
 				Version:      2,
 				Round:        3,
 				Digest:       second,
@@ -193,8 +194,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"the signature under it",
-			fsm.DocumentStep{
-				Step:         fsm.StepSignCommit,
+			entry.DocumentStep{
+				Step:         entry.StepSignCommit,
 				Version:      2,
 				Round:        3,
 				Digest:       second,
@@ -204,8 +205,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"an adoption with signatures under the first step",
-			fsm.DocumentStep{
-				Step:         fsm.StepAdopt,
+			entry.DocumentStep{
+				Step:         entry.StepAdopt,
 				Version:      2,
 				Round:        3,
 				Digest:       second,
@@ -215,8 +216,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"an adoption",
-			fsm.DocumentStep{
-				Step:         fsm.StepAdopt,
+			entry.DocumentStep{
+				Step:         entry.StepAdopt,
 				Version:      2,
 				Round:        3,
 				Digest:       second,
@@ -226,8 +227,8 @@ func TestStepsTowardADocument(t *testing.T) {
 		},
 		{
 			"the adoption again",
-			fsm.DocumentStep{
-				Step:         fsm.StepAdopt,
+			entry.DocumentStep{
+				Step:         entry.StepAdopt,
 				Version:      2,
 				Round:        3,
 				Digest:       second,

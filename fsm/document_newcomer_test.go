@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -73,7 +74,7 @@ func TestOnlyASilentNewcomerIsRemoved(t *testing.T) {
 	certify := func(r *testregion.Region) { r.Apply(r.Fed.Certify(r.Seal())) }
 	commit := func(r *testregion.Region) {
 		r.Apply(fsm.EncodeTakeLocks(2, nil))
-		s := &fsm.DocumentStep{Step: fsm.StepCommit, Version: 3, Round: 1, Digest: [32]byte{1}}
+		s := &entry.DocumentStep{Step: entry.StepCommit, Version: 3, Round: 1, Digest: [32]byte{1}}
 		for _, name := range []string{"a", "b"} {
 			text := r.Document().VoteText(federation.Vote{Version: 3, Round: 1, Digest: s.Digest})
 			s.Endorsements = append(s.Endorsements, federation.Endorsement{

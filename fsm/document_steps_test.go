@@ -13,19 +13,20 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
 // endorsedStep returns a step toward a document, with the signatures of regions.
-func (r *rig) endorsedStep(kind string, round int64, doc *federation.Document, regions ...string) *fsm.DocumentStep {
-	vote := federation.Vote{Version: doc.Version, Round: round, Commit: kind == fsm.StepAdopt, Digest: doc.Digest()}
-	return &fsm.DocumentStep{
+func (r *rig) endorsedStep(kind string, round int64, doc *federation.Document, regions ...string) *entry.DocumentStep {
+	vote := federation.Vote{Version: doc.Version, Round: round, Commit: kind == entry.StepAdopt, Digest: doc.Digest()}
+	return &entry.DocumentStep{
 		Step: kind, Version: vote.Version, Round: round, Digest: vote.Digest, Endorsements: endorse(r.fed, vote, regions...),
 	}
 }
 
 // wantStep applies a step, and checks whether it becomes an entry.
-func (r *rig) wantStep(what string, step *fsm.DocumentStep, doc *federation.Document, want bool) {
+func (r *rig) wantStep(what string, step *entry.DocumentStep, doc *federation.Document, want bool) {
 	r.t.Helper()
 	size := r.size()
 	r.apply(fsm.EncodeDocumentStep(r.now, step, doc.Canonical()))
@@ -46,17 +47,17 @@ func TestValidSignaturesDoNotExcuseAWrongStep(t *testing.T) {
 		signers    string
 		taken      bool
 	}{
-		{fsm.StepSignPrepare, "before any vote", 1, next, "a", false},
-		{fsm.StepPrepare, "not a successor", 1, stray, "", false},
-		{fsm.StepPrepare, "valid", 1, next, "", true},
-		{fsm.StepSignPrepare, "another round", 2, next, "a", false},
-		{fsm.StepSignPrepare, "another document", 1, stray, "a", false},
-		{fsm.StepSignPrepare, "two signatures", 1, next, "a b", false},
-		{fsm.StepSignPrepare, "valid", 1, next, "a", true},
-		{fsm.StepCommit, "valid", 1, next, "a b c", true},
-		{fsm.StepCommit, "another document in the same round", 1, stray, "a b c", false},
-		{fsm.StepAdopt, "not a successor", 1, stray, "a b c", false},
-		{fsm.StepAdopt, "valid", 1, next, "a b c", true},
+		{entry.StepSignPrepare, "before any vote", 1, next, "a", false},
+		{entry.StepPrepare, "not a successor", 1, stray, "", false},
+		{entry.StepPrepare, "valid", 1, next, "", true},
+		{entry.StepSignPrepare, "another round", 2, next, "a", false},
+		{entry.StepSignPrepare, "another document", 1, stray, "a", false},
+		{entry.StepSignPrepare, "two signatures", 1, next, "a b", false},
+		{entry.StepSignPrepare, "valid", 1, next, "a", true},
+		{entry.StepCommit, "valid", 1, next, "a b c", true},
+		{entry.StepCommit, "another document in the same round", 1, stray, "a b c", false},
+		{entry.StepAdopt, "not a successor", 1, stray, "a b c", false},
+		{entry.StepAdopt, "valid", 1, next, "a b c", true},
 	} {
 		r.wantStep(c.what, r.endorsedStep(c.kind, c.round, c.doc, strings.Fields(c.signers)...), c.doc, c.taken)
 	}
@@ -73,8 +74,8 @@ func TestStepsNeedAFederationOfSeveralRegions(t *testing.T) {
 	next := alone.fed.Next(fsmtest.Stricter).Document
 
 	for what, r := range map[string]*rig{"in the only region": alone, "before the genesis": empty} {
-		r.wantStep(what, r.endorsedStep(fsm.StepPrepare, 1, next), next, false)
-		r.wantStep(what, r.endorsedStep(fsm.StepAdopt, 1, next, "a"), next, false)
+		r.wantStep(what, r.endorsedStep(entry.StepPrepare, 1, next), next, false)
+		r.wantStep(what, r.endorsedStep(entry.StepAdopt, 1, next, "a"), next, false)
 	}
 	empty.attest(fsm.EncodeTakeLocks(0, nil), fsm.RefusedDocument)
 }
@@ -83,9 +84,9 @@ func TestReplayRefusesAnUnjustifiedChangeOfVote(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1))
 	first := r.fed.Next(fsmtest.Stricter).Document
 	second := r.fed.Next(fsmtest.OpenRegistration).Document
-	r.wantStep("valid", r.endorsedStep(fsm.StepCommit, 1, first, "a", "b", "c"), first, true)
+	r.wantStep("valid", r.endorsedStep(entry.StepCommit, 1, first, "a", "b", "c"), first, true)
 
-	leave := r.endorsedStep(fsm.StepPrepare, 2, second, "b", "c", "d")
+	leave := r.endorsedStep(entry.StepPrepare, 2, second, "b", "c", "d")
 	leave.Round, leave.Seen = 4, 2
 	r.wantStep("after a later quorum", leave, second, true)
 
@@ -106,9 +107,9 @@ func TestRegionReportsItsTrueLocksOnce(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1))
 	r.decided(r.fed.Next(fsmtest.Stricter))
 	doc := r.fed.Document
-	report := func(digest [32]byte) *fsm.DocumentStep {
+	report := func(digest [32]byte) *entry.DocumentStep {
 		signed := []federation.Endorsement{{Region: "a", Signature: fsmtest.Sign(r.fed.Cosign["a"], doc.ReportText(digest))}}
-		return &fsm.DocumentStep{Step: fsm.StepReport, Version: 2, Report: digest, Endorsements: signed}
+		return &entry.DocumentStep{Step: entry.StepReport, Version: 2, Report: digest, Endorsements: signed}
 	}
 	due, err := r.view().DueReport(2)
 	if err != nil {
@@ -121,7 +122,7 @@ func TestRegionReportsItsTrueLocksOnce(t *testing.T) {
 
 	robbed := newRig(t, fsmtest.New(4, 1))
 	robbed.decided(r.fed)
-	note := func(root byte) []byte { return fsm.CertifiedNote(r.fed.Certificate("a", 1, [32]byte{root}, r.now)) }
+	note := func(root byte) []byte { return checkpoint.OriginNote(r.fed.Certificate("a", 1, [32]byte{root}, r.now)) }
 	evidence, err := checkpoint.Contradiction(note(1), note(2)).Marshal()
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +137,7 @@ func TestMalformedReportDigestIsNamed(t *testing.T) {
 	_, entries := r.emptyMirror()
 
 	malformed := bytes.Replace(entries[1], []byte(`"report":""`), []byte(`"report":"xyz"`), 1)
-	if _, err := fsm.ParseEntry(malformed); err == nil || !strings.Contains(err.Error(), "outcome.report must be") {
+	if _, err := entry.Parse(malformed); err == nil || !strings.Contains(err.Error(), "outcome.report must be") {
 		t.Errorf("ParseEntry(%s): %v, want an error about outcome.report", malformed, err)
 	}
 }
@@ -156,7 +157,7 @@ func TestDecisionCoversOnlyTheTextOfItsDocument(t *testing.T) {
 		{"another successor", fed.Next(fsmtest.OpenRegistration).Document.Canonical(), false},
 		{"another spelling", bytes.Replace(next.Canonical(), []byte("{"), []byte("{ "), 1), false},
 	} {
-		adoption := fsm.Adoption{Version: 2, Document: c.text, Decision: decision}
+		adoption := entry.Adoption{Version: 2, Document: c.text, Decision: decision}
 		if _, err := adoption.CheckStep(fed.Document, false); (err == nil) != c.valid {
 			t.Errorf("CheckStep with %s: %v, want valid: %t", c.name, err, c.valid)
 		}

@@ -1,157 +1,19 @@
 package fsm
 
 import (
-	"bytes"
 	"encoding/hex"
-	"fmt"
-	"slices"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/memory"
-	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // hexOf is [hex.EncodeToString] with one allocation instead of two for a hash.
 func hexOf(b []byte) string { return string(hex.AppendEncode(make([]byte, 0, 64), b)) }
 
-// Kinds of entries. Whatever changes the state is an entry. Seals, votes and certificates are not.
-const (
-	EntryProof   = "proof"   // a proof and its outcome
-	EntryGenesis = "genesis" // the first entry, with the federation document and the state version in force
-	EntryEpoch   = "epoch"   // settles one or more epochs of the market
-	EntryVersion = "version" // the next state version is in force after this entry
-	// EntryDocument is a step of the region toward the next federation document, see [DocumentStep].
-	EntryDocument = "document"
-)
-
-const entryVersion = 1
-
-// Entry is a leaf of the ledger.
-type Entry struct {
-	Kind       string
-	Region     string
-	Index      int64
-	TimeMillis int64 // log time
-	// AheadMillis is how far log time was ahead of the leader's clock. It is 0 unless that clock was behind an earlier
-	// one.
-	AheadMillis int64
-	Envelope    *pci.Envelope     // only of [EntryProof], else nil
-	Analysis    *outcome.Analysis // only of a tool call whose input the leader received, else nil
-	Outcome     Outcome
-}
-
-// ClockMillis returns the time of the leader's clock when it made the entry, in Unix milliseconds.
-func (e *Entry) ClockMillis() int64 { return e.TimeMillis - e.AheadMillis }
-
-// OpensSession reports whether the entry made the first node of a session, by session.open or by a first transition.
-func (e *Entry) OpensSession() bool { return e.Outcome.Head != "" && e.Outcome.From == "" }
-
-// AppendCanonical appends the entry's canonical JSON, which is the data of the leaf.
-func (e *Entry) AppendCanonical(b []byte) []byte {
-	b, _ = e.appendChecked(b) // the text is complete anyway
-	return b
-}
-
-// appendChecked is [Entry.AppendCanonical], and also returns an error if [ParseEntry] would refuse one of the fields.
-func (e *Entry) appendChecked(b []byte) ([]byte, error) {
-	envelope := []byte(null)
-	if e.Envelope != nil {
-		envelope = e.Envelope.Canonical()
-	}
-	return pci.AppendCheckedObject(b, func(m *pci.Fields) { e.fields(m, &envelope, true) })
-}
-
-func (e *Entry) fields(m *pci.Fields, envelope *[]byte, withOutcome bool) {
-	if e.AheadMillis != 0 || m.Has("ahead") {
-		m.Int("ahead", &e.AheadMillis)
-	}
-
-	m.Raw("envelope", envelope)
-	m.Int("index", &e.Index)
-	pci.Optional(m, "input_analysis", &e.Analysis, (*outcome.Analysis).Fields)
-	m.Text("kind", &e.Kind, 16)
-	if withOutcome {
-		m.Object("outcome", func(m *pci.Fields) { e.Outcome.fields(m, e.Kind) })
-	}
-
-	m.Text("region", &e.Region, 63)
-	m.Int("time", &e.TimeMillis)
-	version := int64(entryVersion)
-	m.Int("v", &version)
-}
-
-const null = "null"
-
-// ParseEntry parses the data of a leaf. It accepts only the canonical form, and only known versions and kinds.
-func ParseEntry(data []byte) (*Entry, error) { return parseEntry(data, true) }
-
-// ParseToExecute is [ParseEntry] for [Machine.ApplyParsed]. For a transition, it leaves the outcome empty and does not
-// check the canonical form. The machine computes the whole entry again, and compares every byte of it with data.
-func ParseToExecute(data []byte) (*Entry, error) { return parseEntry(data, false) }
-
-// cutEnvelope decodes the envelope of an entry, and returns the entry with null in its place. So the envelope's text is
-// read only once. If there is no valid envelope, it returns nil and the whole entry.
-func cutEnvelope(data []byte) (envelope *pci.Envelope, rest []byte) {
-	const name = `"envelope":`
-	before, value, _ := bytes.Cut(data, []byte(name)) // in a valid entry, only a number can precede it
-
-	envelope, after := pci.CutEnvelope(value)
-	if envelope == nil || len(data) > ledger.EntryBytesMax {
-		return nil, data
-	}
-	return envelope, slices.Concat(before, []byte(name+null), after)
-}
-
-func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
-	decoded, rest := cutEnvelope(data)
-	v, err := pci.Parse(rest, pci.Limits{BytesMax: ledger.EntryBytesMax, DepthMax: pci.DepthMax + 1})
-	if err != nil {
-		return nil, fmt.Errorf("decode entry: %w", err)
-	}
-	o := pci.ReadObject(v)
-	if ver := o.Int("v"); ver != entryVersion {
-		o.Failf("entry version %d is not known to this program, which knows version %d: a newer bizra may read it",
-			ver, entryVersion)
-	}
-
-	isTransition := decoded != nil && decoded.Payload.Action == action.SessionTransition
-	withOutcome := needsOutcome || !isTransition
-	if !withOutcome {
-		o.Any("outcome") // marks it as known
-	}
-
-	e := Entry{Envelope: decoded}
-	var envelope []byte
-	o.Read(func(m *pci.Fields) { e.fields(m, &envelope, withOutcome) })
-	switch e.Kind {
-	case EntryProof:
-	case EntryGenesis, EntryVersion, EntryEpoch, EntryDocument:
-		if decoded != nil || string(envelope) != null {
-			o.Failf("an entry of kind %s has no envelope", e.Kind)
-		}
-	default:
-		o.Failf("entry kind %q is not known to this program: a newer bizra may read it", e.Kind)
-	}
-	if err := o.Done(); err != nil {
-		return nil, fmt.Errorf("decode entry: %w", err)
-	}
-
-	// cutEnvelope gives no reason when it fails. Decoding the envelope alone tells what is wrong with it.
-	if e.Kind == EntryProof && decoded == nil {
-		if e.Envelope, err = pci.DecodeCanonical(envelope); err != nil {
-			return nil, fmt.Errorf("decode entry: envelope: %w", err)
-		}
-	}
-	if withOutcome && !bytes.Equal(e.AppendCanonical(make([]byte, 0, len(data))), data) {
-		return nil, fmt.Errorf("decode entry: not in canonical form")
-	}
-	return &e, nil
-}
-
 // receiptOf returns the receipt of the entry's proof. inForce may be nil.
-func receiptOf(e *Entry, inForce *documentInForce) Receipt {
+func receiptOf(e *entry.Entry, inForce *documentInForce) Receipt {
 	out := &e.Outcome
 	rec := Receipt{
 		Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: out.Code, Reason: out.Reason,

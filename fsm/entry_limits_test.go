@@ -16,6 +16,8 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -81,20 +83,20 @@ func TestTheLargestOutcomeFitsInAnEntry(t *testing.T) {
 	trade.Market.Revoked = trade.Market.Lapsed
 
 	for name, out := range map[string]outcome.Proof{"transition": largestOutcome(t), "trade": trade} {
-		entry := Entry{
-			Kind: EntryProof, Region: strings.Repeat("r", regionNameBytesMax), Outcome: Outcome{Proof: out},
+		entry := entry.Entry{
+			Kind: entry.KindProof, Region: strings.Repeat("r", entry.RegionNameBytesMax), Outcome: entry.Outcome{Proof: out},
 			Index: math.MaxInt64, TimeMillis: math.MaxInt64, AheadMillis: math.MaxInt64,
 		}
 
-		text, err := entry.appendChecked(nil)
+		text, err := entry.AppendChecked(nil)
 		size := len(text) - len("null") + pci.EnvelopeBytesMax
 		if out.Fate != nil {
 			size += len(`"input_analysis":,`) + analysisRoomBytes
 		}
 
 		t.Logf("the entry of a %s has at most %d bytes", name, size)
-		if err != nil || size > ledger.EntryBytesMax {
-			t.Errorf("the entry of a %s has %d bytes (%v), want at most %d", name, size, err, ledger.EntryBytesMax)
+		if err != nil || size > merkle.EntryBytesMax {
+			t.Errorf("the entry of a %s has %d bytes (%v), want at most %d", name, size, err, merkle.EntryBytesMax)
 		}
 	}
 }
@@ -115,7 +117,7 @@ func TestAppendRefusesWhatCannotBeParsed(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		entry := m.nextEntry(EntryProof, 0, Outcome{Proof: out})
+		entry := m.nextEntry(entry.KindProof, 0, entry.Outcome{Proof: out})
 		_, err = m.append(&entry, nil)
 		refused := pci.CodeOf(err) == pci.RejectSchema || errors.Is(err, ledger.ErrEntryTooLarge)
 		if !refused || m.Size() != 0 {

@@ -8,9 +8,10 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // Progress receives the progress of a check: done of total steps of a stage.
@@ -88,7 +89,7 @@ func (m *Machine) check(ctx context.Context, view *View, progress Progress) erro
 // checkEntry compares an entry's row with the entry, and with the rows of its parent and of the session's previous
 // entry.
 func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
-	entry, err := ParseEntry(data)
+	entry, err := entry.Parse(data)
 	if err != nil {
 		return err
 	}
@@ -116,7 +117,7 @@ func (m *Machine) checkEntry(es entries, index int64, data []byte) error {
 }
 
 // checkLinks checks that the row of a step leads to the session's previous entry, and to the step's parent.
-func (m *Machine) checkLinks(es entries, entry *Entry, r *row) error {
+func (m *Machine) checkLinks(es entries, entry *entry.Entry, r *row) error {
 	// Execution follows no link across the horizon, and a snapshot does not give those.
 	linkedFrom := m.head.History.Horizon
 
@@ -168,7 +169,7 @@ func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	if err := errors.Join(err, m.reload()); err != nil {
 		return err
 	}
-	if state != StateHash(m.activity.root(), built) {
+	if state != entry.StateHash(m.activity.root(), built) {
 		return fmt.Errorf("%w: the state commitment does not match the state, whose prefix tree has root %x",
 			ErrDiverged, built)
 	}
@@ -266,7 +267,7 @@ func (m *Machine) checkSeals(_ context.Context, v *View) error {
 	if err != nil {
 		return err
 	}
-	if root != ledger.Hash(s.Root) {
+	if root != merkle.Hash(s.Root) {
 		return fmt.Errorf("%w: seal %d has root %x at size %d, but the ledger gives %v",
 			ErrDiverged, s.Number, s.Root, s.Size, root)
 	}

@@ -167,13 +167,6 @@ func (w *work) replaceConditions(analysis *outcome.Analysis) {
 	slices.Sort(w.cleared)
 }
 
-// Effects returns the effects that the rules evaluated for the entry's call: the signed ones, and those that the region
-// added. The entry must have an envelope.
-func (e *Entry) Effects() []effect.Effect {
-	signed := effect.ReadList(pci.ReadObject(e.Envelope.Payload.Data))
-	return effect.Union(signed, e.Outcome.Added)
-}
-
 // Policy returns the active policy, or nil before genesis. Any goroutine may call it.
 func (m *Machine) Policy() *constitution.Policy {
 	if active := m.inForce.Load(); active != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -175,14 +176,14 @@ func TestAMirrorRefusesAForgedEvaluation(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for name, forge := range map[string]func(*fsm.Entry){
-		"no analysis":    func(e *fsm.Entry) { e.Analysis = nil },
-		"another policy": func(e *fsm.Entry) { e.Analysis.Policy = "old" },
-		"nothing added":  func(e *fsm.Entry) { e.Outcome.Added = nil },
-		"a check mark":   func(e *fsm.Entry) { e.Outcome.Fate.Scores.Transparency.Value = 1 },
-		"no penalty":     func(e *fsm.Entry) { e.Outcome.Agent.Reputation = cleanReputation },
+	for name, forge := range map[string]func(*entry.Entry){
+		"no analysis":    func(e *entry.Entry) { e.Analysis = nil },
+		"another policy": func(e *entry.Entry) { e.Analysis.Policy = "old" },
+		"nothing added":  func(e *entry.Entry) { e.Outcome.Added = nil },
+		"a check mark":   func(e *entry.Entry) { e.Outcome.Fate.Scores.Transparency.Value = 1 },
+		"no penalty":     func(e *entry.Entry) { e.Outcome.Agent.Reputation = cleanReputation },
 	} {
-		entry, parseErr := fsm.ParseEntry(entries[index])
+		entry, parseErr := entry.Parse(entries[index])
 		mirror, err := fsm.Open(store.NewMemory(), fsm.Config{
 			Region:   "a",
 			Document: func([32]byte) ([]byte, bool) { return c.fed.Document.Canonical(), true },

@@ -5,6 +5,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -17,7 +18,7 @@ const (
 
 	// adoptionSignatures is the price of an adoption: at most 33 signatures, and as much again for parsing two
 	// documents.
-	adoptionSignatures = 2 * ChildRegionsMax
+	adoptionSignatures = 2 * entry.ChildRegionsMax
 )
 
 // childSender is the region of a child that has sent a proof.
@@ -38,7 +39,7 @@ func (a *parsedAction) byChild() bool {
 func (m *Machine) findChild(eval *evaluation) (sender, error) {
 	id := eval.env.Sender.AgentID
 	key := eval.env.Sender.PublicKey
-	region, named := strings.CutPrefix(id, ChildAgent(eval.act.child.Name, ""))
+	region, named := strings.CutPrefix(id, entry.ChildAgent(eval.act.child.Name, ""))
 	if !named || !eval.act.byChild() {
 		return sender{}, refuse(pci.RejectRoleViolation, reasonChildrenOnly)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -25,13 +26,15 @@ func TestOneChildCannotUseUpItsParent(t *testing.T) {
 		"accepted anchors": {quorum + 1, func(c child) *pci.Envelope { return c.next("r000") }},
 		"refused anchors":  {quorum + 1, func(c child) *pci.Envelope { return c.anchors("r000", nil, nil) }},
 		"refused claims": {quorum + 1, func(c child) *pci.Envelope {
-			return c.as("r000").Sign(action.ChildAnchor, fsm.AnchorData("a", "leaf", nil, nil), "", func(d *pci.Draft) {
+			return c.as("r000").Sign(action.ChildAnchor, entry.AnchorData("a", "leaf", nil, nil), "", func(d *pci.Draft) {
 				d.PolicyHash = ""
 			})
 		}},
 		"refused adoptions": {
 			65,
-			func(c child) *pci.Envelope { return c.brings("r000", &fsm.Adoption{Document: []byte(`{"version":2}`)}) },
+			func(c child) *pci.Envelope {
+				return c.brings("r000", &entry.Adoption{Document: []byte(`{"version":2}`)})
+			},
 		},
 		"large refusals": {
 			1, func(c child) *pci.Envelope { return c.anchors("r000", []byte(strings.Repeat("\x01", 7000)), nil) },
@@ -94,7 +97,7 @@ func TestAdoptionsOfAChildAreLimited(t *testing.T) {
 	c := r.child("leaf", 2)
 	for range fsm.ChildAdoptionsPerDay {
 		r.now += 10_000
-		r.refusedAs("child-adoption-invalid", withEntry, c.brings("b", &fsm.Adoption{Document: c.Document.Next().Canonical()})) // does not count
+		r.refusedAs("child-adoption-invalid", withEntry, c.brings("b", &entry.Adoption{Document: c.Document.Next().Canonical()})) // does not count
 		c.adopt(unchanged)
 	}
 
@@ -108,7 +111,7 @@ func TestAdoptionsOfAChildAreLimited(t *testing.T) {
 
 func TestRegionsOfAChildAreLimited(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
-	r.refusedAs("child-too-large", withEntry, r.registration("large", fsmtest.NewChild("large", fsm.ChildRegionsMax+1).Document))
+	r.refusedAs("child-too-large", withEntry, r.registration("large", fsmtest.NewChild("large", entry.ChildRegionsMax+1).Document))
 	c := r.child("leaf", 2)
 	for i := 2; i < fsm.ChildRegionsEverMax; i++ {
 		r.now += hour
@@ -133,18 +136,18 @@ func TestRegionsOfAChildAreLimited(t *testing.T) {
 func TestLargestChildFitsInEnvelopes(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	long := strings.Repeat("x", 59)
-	c := child{fsmtest.NewChild(long+"leaf", fsm.ChildRegionsMax, fsmtest.Later(1<<52)), r}
+	c := child{fsmtest.NewChild(long+"leaf", entry.ChildRegionsMax, fsmtest.Later(1<<52)), r}
 	for i := range c.Document.Regions {
 		region := &c.Document.Regions[i]
 		c.LogKeys[long+region.Name], c.Cosign[long+region.Name] = c.LogKeys[region.Name], c.Cosign[region.Name]
 		region.Name, region.Generation = long+region.Name, 1<<52
 	}
-	for i := 0; len(c.Document.Canonical()) < fsm.ChildDocumentBytesMax-70; i++ {
-		region := &c.Document.Regions[i%fsm.ChildRegionsMax]
+	for i := 0; len(c.Document.Canonical()) < entry.ChildDocumentBytesMax-70; i++ {
+		region := &c.Document.Regions[i%entry.ChildRegionsMax]
 		region.Operators = append(region.Operators, fsmtest.Key(fmt.Sprint(i)).Public())
 		slices.SortFunc(region.Operators, federation.Key.Compare)
 	}
-	c.Document.Regions[1].Voters[0].Name += strings.Repeat("x", fsm.ChildDocumentBytesMax-len(c.Document.Canonical()))
+	c.Document.Regions[1].Voters[0].Name += strings.Repeat("x", entry.ChildDocumentBytesMax-len(c.Document.Canonical()))
 	r.want(pci.Success, c.Register(r.operator().Sender, "a"))
 	r.want(pci.Success, c.next(long+"r000"))
 	r.want(pci.Success, c.next(long+"r000"))
@@ -153,7 +156,7 @@ func TestLargestChildFitsInEnvelopes(t *testing.T) {
 
 	c.Document.Regions[2].Voters[0].Name += "x"
 	r.refusedAs("child-too-large", withEntry, r.registration("large", c.Document))
-	if _, err := fsm.RegisterChildData("a", "large", c.Document); err == nil {
+	if _, err := entry.RegisterChildData("a", "large", c.Document); err == nil {
 		t.Error("RegisterChildData accepts a document that is too large")
 	}
 }
@@ -174,7 +177,7 @@ func TestChildrenOfARegionAreLimited(t *testing.T) {
 func TestNewKeysAreNeverOnlyRateLimited(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Lenient))
 	c := r.child("leaf", 1)
-	bad := &fsm.Adoption{Document: []byte(`{"version":2}`)}
+	bad := &entry.Adoption{Document: []byte(`{"version":2}`)}
 	for r.submit(c.brings("a", bad))[0].HasEntry {
 		continue
 	}
@@ -208,7 +211,7 @@ func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 		"no proof": nil, "the proof of another document": genuine.Proof, "a false signature": forged,
 		"the stranger's proof": c.Keyholder(fsmtest.Key("stranger"), r.now).Sign(action.FederationAdopt, adopts, ""),
 	} {
-		env := c.brings("a", &fsm.Adoption{Document: document, Proof: proof})
+		env := c.brings("a", &entry.Adoption{Document: document, Proof: proof})
 		if n := testing.AllocsPerRun(1, func() { r.refusedAs(fsm.ReasonChildAdoption, withoutEntry, env) }); n > faults {
 			t.Errorf("with %s, the refusal took %.0f allocations: the document was parsed", name, n)
 		}
@@ -217,7 +220,7 @@ func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 
 func TestOneOperatorOfSeveralCannotChangeChildren(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.TwoOperators))
-	register, err := fsm.RegisterChildData("a", "leaf", fsmtest.NewChild("leaf", 1).Document)
+	register, err := entry.RegisterChildData("a", "leaf", fsmtest.NewChild("leaf", 1).Document)
 	if err != nil {
 		t.Fatal(err)
 	}

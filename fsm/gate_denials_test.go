@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -109,7 +110,7 @@ func TestParseRegionRulesAcceptsOnlyTheRegionsSignedRules(t *testing.T) {
 		"another region": {signed, "b", false},
 		"another action": {h.operates(action.AgentRevoke, inMarket("agent_id", "x")).Canonical(), "a", false},
 	} {
-		if _, err := fsm.ParseRegionRules(c.proof, c.region); (err == nil) != c.valid {
+		if _, err := entry.ParseRegionRules(c.proof, c.region); (err == nil) != c.valid {
 			t.Errorf("%s: got the error %v, want valid: %t", name, err, c.valid)
 		}
 	}

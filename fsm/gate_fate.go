@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -168,7 +169,7 @@ func JudgeStep(call CallContext, data pci.Value) (StepDecision, error) {
 	fields := pci.ReadObject(data)
 	act := parsedAction{name: action.SessionTransition}
 	act.readStep(fields)
-	fields.OptionalText("region", regionNameBytesMax) // only a region can check it
+	fields.OptionalText("region", entry.RegionNameBytesMax) // only a region can check it
 	if err := fields.Done(); err != nil {
 		return StepDecision{}, err
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -69,20 +70,20 @@ func indexedKey(name string, index int64) []byte {
 func keptKey(index int64) []byte { return indexedKey(stateKept, index) }
 
 // isLasting reports whether bundles, new voters, laptops or the index of memories need the entry, however old it is.
-func isLasting(e *Entry) bool {
+func isLasting(e *entry.Entry) bool {
 	_, namesDocument := e.NeedsDocument()
 	_, _, forgets := e.ForgottenMemory()
 	actions := []string{
 		action.RegionVoter, action.RegionRecover, action.AgentRevoke, action.AttachmentErase, action.MemoryStore,
 	}
-	return namesDocument || forgets || slices.ContainsFunc(actions, e.accepted)
+	return namesDocument || forgets || slices.ContainsFunc(actions, e.Accepted)
 }
 
 // age is the last thing that a proof with an entry does. The first one of a day moves the horizon.
 //
 // Other entries must not do that. Those of epochs are appended in the middle of a proof, which has read
 // its session by then, while re-execution applies them before the proof.
-func (m *Machine) age(e *Entry) error {
+func (m *Machine) age(e *entry.Entry) error {
 	h := &m.head.History
 	today := e.TimeMillis / dayMillis
 	if h.Today != 0 && h.Today != today {
@@ -258,18 +259,18 @@ func (v *View) EntryText(index int64) ([]byte, error) {
 
 // KeptEntries visits the entries that the state keeps for ever, oldest first: those that name a document, change the
 // voters, revoke an agent, erase texts, or store or forget a memory. visit may end it with store.ErrStopScan.
-func (v *View) KeptEntries(visit func(*Entry) error) error {
+func (v *View) KeptEntries(visit func(*entry.Entry) error) error {
 	return v.KeptBetween(0, math.MaxInt64, visit)
 }
 
 // KeptBetween is [View.KeptEntries] for the indexes from one on, and before another.
-func (v *View) KeptBetween(from, to int64, visit func(*Entry) error) error {
+func (v *View) KeptBetween(from, to int64, visit func(*entry.Entry) error) error {
 	if from >= to {
 		return nil
 	}
 
 	return v.snap.Scan(keptKey(from), keptKey(to), func(key, text []byte) error {
-		entry, err := ParseEntry(slices.Clone(text))
+		entry, err := entry.Parse(slices.Clone(text))
 		if err != nil {
 			return fmt.Errorf("state %q: %w", key, err)
 		}

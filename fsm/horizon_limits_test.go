@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -176,7 +177,7 @@ func TestEveryEntryCanBeParsed(t *testing.T) {
 
 	text, err := h.view().EntryText(got.Index)
 	if err == nil {
-		_, err = fsm.ParseEntry(text)
+		_, err = entry.Parse(text)
 	}
 	if err != nil || len(text) <= pci.EnvelopeBytesMax+8<<10 {
 		t.Errorf("an entry of %d bytes gives %v, want a valid one with an outcome of more than 8 KiB", len(text), err)

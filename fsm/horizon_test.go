@@ -13,7 +13,9 @@ import (
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -242,12 +244,12 @@ func TestHorizonLeavesCurrentRecordsReadable(t *testing.T) {
 	if list, err := v.Patterns(nil); err != nil || len(list) != 0 {
 		t.Errorf("the patterns are %+v (%v), want none", list, err)
 	}
-	if _, err := v.Entry(memoryEntry + 1); !errors.Is(err, fsm.ErrPruned) {
+	if _, err := v.Entry(memoryEntry + 1); !errors.Is(err, merkle.ErrPruned) {
 		t.Errorf("the entry of the pattern gives %v, want it pruned", err)
 	}
 
 	var kept []int64
-	err := v.KeptEntries(func(e *fsm.Entry) error {
+	err := v.KeptEntries(func(e *entry.Entry) error {
 		kept = append(kept, e.Index)
 		_, err := v.Entry(e.Index)
 		return err

@@ -8,7 +8,9 @@ import (
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -27,7 +29,7 @@ const LockVotesMax = 8
 // that extend Head. The zero value binds it to nothing.
 type Lock struct {
 	_    struct{} `cbor:",toarray"`
-	Head TreeHead
+	Head checkpoint.TreeHead
 	// Votes has the signed checkpoints that the region voted for last, oldest first. Head extends all of them.
 	Votes [][]byte
 	// FrozenUnder is the version of the federation document under which the region prepared to readmit the origin, or
@@ -55,17 +57,17 @@ func (l *Lock) LastVote() (*checkpoint.Checkpoint, error) {
 	if len(l.Votes) == 0 {
 		return &checkpoint.Checkpoint{}, nil
 	}
-	return UnverifiedCheckpoint(l.Votes[len(l.Votes)-1])
+	return checkpoint.ParseUnverified(l.Votes[len(l.Votes)-1])
 }
 
 // extend moves the lock to next, if proof shows that next extends it. Otherwise it returns why not.
-func (l *Lock) extend(next TreeHead, proof tlog.TreeProof) RefusalReason {
+func (l *Lock) extend(next checkpoint.TreeHead, proof tlog.TreeProof) RefusalReason {
 	switch {
 	case next.Size < l.Head.Size:
 		return RefusedSmaller
 	case next.Size == l.Head.Size && next != l.Head:
 		return RefusedOther
-	case !next.extends(l.Head, proof):
+	case !next.Extends(l.Head, proof):
 		return RefusedConsistency
 	}
 
@@ -75,7 +77,7 @@ func (l *Lock) extend(next TreeHead, proof tlog.TreeProof) RefusalReason {
 
 // restartLock replaces the lock on an origin without a proof, and ends the handover for that origin. The earlier votes
 // are dropped, because nothing shows that the new head extends them.
-func (m *Machine) restartLock(origin string, head TreeHead, frozenUnder int64) error {
+func (m *Machine) restartLock(origin string, head checkpoint.TreeHead, frozenUnder int64) error {
 	if err := m.clearPending(origin); err != nil {
 		return err
 	}
@@ -91,7 +93,7 @@ func (m *Machine) restartLock(origin string, head TreeHead, frozenUnder int64) e
 type LockMove struct {
 	_      struct{} `cbor:",toarray"`
 	Origin string
-	To     TreeHead
+	To     checkpoint.TreeHead
 	Proof  tlog.TreeProof // from the lock's head to To
 }
 
@@ -163,7 +165,7 @@ func (m *Machine) freezeForReadmission(origin *federation.Region, proof tlog.Tre
 	if err != nil {
 		return false, err
 	}
-	if !Consistent(lock.Head, KeptHead(origin.Keeps), proof) {
+	if !checkpoint.Consistent(lock.Head, checkpoint.KeptHead(origin.Keeps), proof) {
 		return false, nil
 	}
 
@@ -189,9 +191,9 @@ func (m *Machine) adoptLocks(next *federation.Document) error {
 
 		// A region that is restored from replayed entries gets its locks in the next handover. A lock from an old
 		// readmission could be older than all hashes by then.
-		var kept TreeHead
+		var kept checkpoint.TreeHead
 		if stays && was.Name != m.cfg.Region && !m.replaying {
-			kept = KeptHead(now.Keeps)
+			kept = checkpoint.KeptHead(now.Keeps)
 		}
 		if err := m.restartLock(was.Name, kept, 0); err != nil {
 			return err
@@ -204,9 +206,9 @@ func (m *Machine) adoptLocks(next *federation.Document) error {
 type confirmation struct {
 	document   [32]byte // digest of the active federation document
 	origin     string
-	checkpoint TreeHead
-	replaces   TreeHead // the lock that the operators have seen
-	state      StateID
+	checkpoint checkpoint.TreeHead
+	replaces   checkpoint.TreeHead // the lock that the operators have seen
+	state      checkpoint.StateID
 }
 
 func (a *parsedAction) readConfirm(data *pci.Object) {
@@ -214,17 +216,17 @@ func (a *parsedAction) readConfirm(data *pci.Object) {
 		data.Failf("data.document must be the digest of the active federation document")
 	}
 
-	a.confirm.origin = data.Text("origin", regionNameBytesMax)
+	a.confirm.origin = data.Text("origin", entry.RegionNameBytesMax)
 	if data.Has("state") {
 		var err error
-		if a.confirm.state, err = ParseStateID(data.Text("state", stateIDBytesMax)); err != nil {
+		if a.confirm.state, err = checkpoint.ParseStateID(data.Text("state", checkpoint.StateIDBytesMax)); err != nil {
 			data.Failf("data.state: %v", err)
 		}
 		return
 	}
 
-	readHead := func(field string) TreeHead {
-		head, err := ParseTreeHead(data.Text(field, treeHeadBytesMax))
+	readHead := func(field string) checkpoint.TreeHead {
+		head, err := checkpoint.ParseTreeHead(data.Text(field, checkpoint.TreeHeadBytesMax))
 		if err != nil {
 			data.Failf("data.%s: %v", field, err)
 		}
@@ -253,9 +255,9 @@ func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 
 	origin, refusal := m.originUnder(m.head.Document, confirm.origin)
 	if refusal != "" {
-		return deny("%q is not another region of this federation", clip(confirm.origin))
+		return deny("%q is not another region of this federation", action.Clip(confirm.origin))
 	}
-	if confirm.state != (StateID{}) {
+	if confirm.state != (checkpoint.StateID{}) {
 		return saveVersioned(m.enc, m.txn, confirmedKey(origin.Name), &confirm.state) // no later gate can deny it
 	}
 	if confirm.checkpoint.Size < origin.Keeps.Entries {
@@ -303,7 +305,7 @@ func (m *Machine) checkLock(v *View, name string) error {
 	if err != nil {
 		return err
 	}
-	behindVote := lock.Head.Size <= last.Size && lock.Head != HeadOf(last)
+	behindVote := lock.Head.Size <= last.Size && lock.Head != checkpoint.HeadOf(last)
 	if behindVote {
 		return fmt.Errorf("%w: the lock on region %q does not extend the last vote for it", ErrDiverged, name)
 	}
@@ -315,7 +317,7 @@ func (m *Machine) checkVotes(name string, votes [][]byte) error {
 	origin, _ := m.doc.Region(name)
 	previous := &checkpoint.Checkpoint{}
 	for _, signed := range votes {
-		vote, err := UnverifiedCheckpoint(signed)
+		vote, err := checkpoint.ParseUnverified(signed)
 		if err == nil {
 			// The origin may have changed its keys since the vote.
 			_, err = checkpoint.Open(signed, m.doc.Origin(name), origin.LogKeyAt(vote.Document))

@@ -58,9 +58,9 @@ func TestCheckFindsImpossibleLocks(t *testing.T) {
 
 func TestConsistencyProofNeedsBothHeadsInTheLedger(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1))
-	ours := fsm.HeadOf(r.seal("s").Checkpoint())
-	forked := fsm.TreeHead{Size: 1, Root: [32]byte{1}}
-	for _, heads := range [][2]fsm.TreeHead{{ours, forked}, {forked, ours}} {
+	ours := checkpoint.HeadOf(r.seal("s").Checkpoint())
+	forked := checkpoint.TreeHead{Size: 1, Root: [32]byte{1}}
+	for _, heads := range [][2]checkpoint.TreeHead{{ours, forked}, {forked, ours}} {
 		if _, err := r.view().ProveConsistent(heads[0], heads[1]); !errors.Is(err, fsm.ErrOtherRoot) {
 			t.Errorf("ProveConsistent(%v): %v, want ErrOtherRoot", heads, err)
 		}
@@ -95,7 +95,7 @@ func TestReportHasTheLocksAndTheOwnSeal(t *testing.T) {
 	r, ours, _ := lockedAt20(t)
 	seal := r.seal("s")
 	r.decided(r.fed.Next(fsmtest.Stricter))
-	wantDueLocks(t, r.m, fmt.Sprintf(`"a":%q,"b":%q`, fsm.HeadOf(seal.Checkpoint()), ours.head(20)))
+	wantDueLocks(t, r.m, fmt.Sprintf(`"a":%q,"b":%q`, checkpoint.HeadOf(seal.Checkpoint()), ours.head(20)))
 
 	if _, err := r.view().DueReport(1); err == nil {
 		t.Error("DueReport(1) succeeds under version 2, want an error")
@@ -104,7 +104,7 @@ func TestReportHasTheLocksAndTheOwnSeal(t *testing.T) {
 
 func TestReadmittedRegionReportsItsKeptEntriesUntilItSeals(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 1))
-	kept := fsm.HeadOf(r.seal("kept").Checkpoint())
+	kept := checkpoint.HeadOf(r.seal("kept").Checkpoint())
 	r.seal("later")
 	cosign := fsmtest.Key("new cosign key")
 	next := r.fed.Next(func(d *federation.Document) {

@@ -10,11 +10,13 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
 // wantLock checks the lock on region b, and that the store passes its check and replay.
-func (r *rig) wantLock(want fsm.TreeHead) {
+func (r *rig) wantLock(want checkpoint.TreeHead) {
 	r.t.Helper()
 	if got := r.lock("b").Head; got != want {
 		r.t.Fatalf("the lock on region b is %v, want %v", got, want)
@@ -25,8 +27,8 @@ func (r *rig) wantLock(want fsm.TreeHead) {
 // prepares reports whether the region prepares the next document in a round.
 func (r *rig) prepares(next *fsmtest.Federation, round int64, proof tlog.TreeProof) bool {
 	r.t.Helper()
-	step := &fsm.DocumentStep{
-		Step: fsm.StepPrepare, Version: next.Document.Version, Round: round, Digest: next.Document.Digest(),
+	step := &entry.DocumentStep{
+		Step: entry.StepPrepare, Version: next.Document.Version, Round: round, Digest: next.Document.Digest(),
 	}
 
 	size := r.size()
@@ -35,7 +37,7 @@ func (r *rig) prepares(next *fsmtest.Federation, round int64, proof tlog.TreePro
 }
 
 // readmission returns the next document, with which region b begins a generation and keeps a prefix.
-func (r *rig) readmission(keeps fsm.TreeHead) *fsmtest.Federation {
+func (r *rig) readmission(keeps checkpoint.TreeHead) *fsmtest.Federation {
 	version := r.fed.Document.Version + 1
 	log, cosign := fsmtest.Key(fmt.Sprint("b signs in ", version)), fsmtest.Key(fmt.Sprint("b votes in ", version))
 	return r.fed.Next(func(d *federation.Document) {
@@ -78,7 +80,7 @@ func TestReadmissionNeedsAProof(t *testing.T) {
 	_, ours, fork := lockedAt20(t)
 	for _, c := range []struct {
 		name  string
-		keeps fsm.TreeHead
+		keeps checkpoint.TreeHead
 		proof tlog.TreeProof
 		want  bool
 	}{
@@ -111,7 +113,7 @@ func TestReadmissionNeedsAProof(t *testing.T) {
 func TestPrepareNeedsItsDocument(t *testing.T) {
 	r, _, fork := lockedAt20(t)
 	forged := r.readmission(fork.head(20)).Document
-	step := &fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1, Digest: forged.Digest()}
+	step := &entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 1, Digest: forged.Digest()}
 
 	size := r.size()
 	for _, attached := range [][]byte{nil, r.fed.Next(fsmtest.Stricter).Document.Canonical()} {
@@ -166,8 +168,8 @@ func TestRegionOnAForkFollowsAQuorum(t *testing.T) {
 	digest := r.readmission(fork.head(20)).Document.Digest()
 	follows := func(seen int64, signers ...string) bool {
 		signatures := endorse(r.fed, federation.Vote{Version: 2, Round: seen, Digest: digest}, signers...)
-		step := &fsm.DocumentStep{
-			Step: fsm.StepPrepare, Version: 2, Round: 2, Digest: digest, Seen: seen, Endorsements: signatures,
+		step := &entry.DocumentStep{
+			Step: entry.StepPrepare, Version: 2, Round: 2, Digest: digest, Seen: seen, Endorsements: signatures,
 		}
 
 		size := r.size()
@@ -211,7 +213,7 @@ func TestKeptEntriesBecomeTheLock(t *testing.T) {
 }
 
 // confirms returns an operator's proof of region.confirm for region b.
-func (r *rig) confirms(replaces, checkpoint fsm.TreeHead, change ...func(data map[string]any)) *pci.Envelope {
+func (r *rig) confirms(replaces, checkpoint checkpoint.TreeHead, change ...func(data map[string]any)) *pci.Envelope {
 	data := map[string]any{
 		"region": "a", "document": fmt.Sprintf("%x", r.fed.Document.Digest()), "origin": "b",
 		"replaces": replaces.String(), "checkpoint": checkpoint.String(),
@@ -234,9 +236,9 @@ func TestOperatorsConfirmACheckpoint(t *testing.T) {
 	r.want(pci.RejectStateMismatch, r.confirms(ours.head(19), fork.head(30)))
 	r.want(pci.RejectStateMismatch, r.confirms(fork.head(20), fork.head(30)))
 	r.want(pci.RejectStateMismatch, r.confirms(ours.head(20), fork.head(30), set("document", fmt.Sprintf("%064d", 1))))
-	r.want(pci.RejectStateMismatch, r.confirms(fsm.TreeHead{}, fork.head(30), set("origin", "a")))
-	r.want(pci.RejectStateMismatch, r.confirms(fsm.TreeHead{}, fork.head(30), set("origin", "unknown")))
-	r.want(pci.RejectSchema, r.confirms(ours.head(20), fsm.TreeHead{}))
+	r.want(pci.RejectStateMismatch, r.confirms(checkpoint.TreeHead{}, fork.head(30), set("origin", "a")))
+	r.want(pci.RejectStateMismatch, r.confirms(checkpoint.TreeHead{}, fork.head(30), set("origin", "unknown")))
+	r.want(pci.RejectSchema, r.confirms(ours.head(20), checkpoint.TreeHead{}))
 	if r.size() != size {
 		t.Errorf("the denials made %d entries, which a replay without locks cannot repeat", r.size()-size)
 	}
@@ -253,7 +255,7 @@ func TestOperatorsConfirmACheckpoint(t *testing.T) {
 
 func TestOperatorsConfirmAState(t *testing.T) {
 	r, ours, _ := lockedAt20(t)
-	state := fsm.StateID{Head: ours.head(10), State: [32]byte{1}}
+	state := checkpoint.StateID{Head: ours.head(10), State: [32]byte{1}}
 	confirms := func(text string, without ...string) *pci.Envelope {
 		return r.confirms(ours.head(20), ours.head(30), func(data map[string]any) {
 			data["state"] = text
@@ -271,7 +273,7 @@ func TestOperatorsConfirmAState(t *testing.T) {
 	r.want(pci.Success, confirms(state.String(), "replaces", "checkpoint"))
 	r.wantLock(ours.head(20))
 
-	got, err := fsm.Query(r.m, func(v *fsm.View) (fsm.StateID, error) { return v.ConfirmedState("b") })
+	got, err := fsm.Query(r.m, func(v *fsm.View) (checkpoint.StateID, error) { return v.ConfirmedState("b") })
 	if err != nil || got != state {
 		t.Errorf("the confirmed state is %q (%v), want %q", got, err, state)
 	}

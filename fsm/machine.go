@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"math"
@@ -14,6 +13,7 @@ import (
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -263,7 +263,7 @@ type documentInForce struct {
 	digest     [32]byte
 	doc        *federation.Document
 	policyHash string
-	region     *RegionRules         // may be nil
+	region     *entry.RegionRules   // may be nil
 	applied    *constitution.Policy // the constitution with the region's layer
 }
 
@@ -310,15 +310,15 @@ func (m *Machine) Size() int64 { return m.log.Size() }
 
 // Result is the result of one command.
 type Result struct {
-	Skipped       bool      // the command had been applied before
-	Size          int64     // of the ledger after the command, in entries
-	Receipts      []Receipt // one for each proof, in order
-	Seal          *Seal     // made by this command; nil if the ledger has not grown since the last one
-	Withheld      *Seal     // made instead of Seal, see [View.WithheldAt]
-	Sealed        int64     // of a seal command: entries under the newest seal; below Size if this one was withheld
-	VotersChanged bool      // an operator changed the voters
-	Transfer      *[32]byte // node key of the voter to which an operator transfers leadership
-	Attested      *Attested // result of a command of attestation
+	Skipped       bool        // the command had been applied before
+	Size          int64       // of the ledger after the command, in entries
+	Receipts      []Receipt   // one for each proof, in order
+	Seal          *entry.Seal // made by this command; nil if the ledger has not grown since the last one
+	Withheld      *entry.Seal // made instead of Seal, see [View.WithheldAt]
+	Sealed        int64       // of a seal command: entries under the newest seal; below Size if this one was withheld
+	VotersChanged bool        // an operator changed the voters
+	Transfer      *[32]byte   // node key of the voter to which an operator transfers leadership
+	Attested      *Attested   // result of a command of attestation
 }
 
 // Apply applies Raft commands in order and skips those that it applied before. Each command is committed atomically,
@@ -542,11 +542,5 @@ func (m *Machine) updateCommitment() ([32]byte, error) {
 	}
 
 	clear(m.pending)
-	return StateHash(m.activity.root(), rest), nil
-}
-
-// StateHash computes the state commitment from the root of the activity map, which covers the sessions, and the root of
-// the prefix tree over the rest of the state.
-func StateHash(activity, rest [32]byte) [32]byte {
-	return sha256.Sum256(slices.Concat([]byte("bizra-state-v4:"), activity[:], rest[:]))
+	return entry.StateHash(m.activity.root(), rest), nil
 }

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -34,12 +33,12 @@ func TestSeveralOperators(t *testing.T) {
 	recovery := fsmtest.Key("a-recovery")
 	remove := map[string]any{
 		"region": "a",
-		"op":     fsm.VoterRemove,
+		"op":     action.VoterRemove,
 		"node":   federation.Key(r.fed.Nodes["a"][2].Public()).String(),
 	}
 	other := map[string]any{
 		"region": "a",
-		"op":     fsm.VoterRemove,
+		"op":     action.VoterRemove,
 		"node":   federation.Key(r.fed.Nodes["a"][1].Public()).String(),
 	}
 	signers := map[*pci.PrivateKey]*fsmtest.Sender{}
@@ -90,7 +89,7 @@ func TestSeveralOperators(t *testing.T) {
 	r.want(pci.Success, by(bob).Register("a", agent))
 	transfer := map[string]any{
 		"region": "a",
-		"op":     fsm.VoterTransfer,
+		"op":     action.VoterTransfer,
 		"node":   federation.Key(r.fed.Nodes["a"][0].Public()).String(),
 	}
 	r.want(pci.Success, by(bob).Sign(action.RegionVoter, transfer, ""))
@@ -188,7 +187,7 @@ func TestCosignersAfterWrongClocks(t *testing.T) {
 	bob.NowMillis = r.now
 	remove := map[string]any{
 		"region": "a",
-		"op":     fsm.VoterRemove,
+		"op":     action.VoterRemove,
 		"node":   federation.Key(r.fed.Nodes["a"][2].Public()).String(),
 	}
 

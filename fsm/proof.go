@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -49,7 +50,7 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 		Digest:     env.Digest(),
 		EnvelopeID: env.EnvelopeID,
 		Region:     m.cfg.Region,
-		Action:     clip(env.Payload.Action),
+		Action:     action.Clip(env.Payload.Action),
 		AgentID:    env.Sender.AgentID,
 	}
 	if m.doc == nil {
@@ -114,7 +115,7 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 		return rec, nil
 	}
 
-	entry := m.nextEntry(EntryProof, eval.at.log, Outcome{Proof: eval.out})
+	entry := m.nextEntry(entry.KindProof, eval.at.log, entry.Outcome{Proof: eval.out})
 	entry.Envelope = env
 	entry.Analysis = analysis
 	rec, err = m.append(&entry, eval.change)
@@ -222,15 +223,6 @@ func (eval *evaluation) onRecord() bool {
 	return eval.sender.isAgent() && (!eval.sender.newcomer || eval.out.Code == pci.Success)
 }
 
-// clip shortens the name of an action for a receipt. It removes a character that was cut in half, because nodes reject
-// a message with invalid UTF-8.
-func clip(action string) string {
-	return strings.ToValidUTF8(action[:min(len(action), actionShownMax)], "")
-}
-
-// actionShownMax is the most bytes that [clip] returns.
-const actionShownMax = 64
-
 // reportVoters adds to the result what an accepted action changed about the region's voters.
 func (m *Machine) reportVoters(act *parsedAction, res *Result) {
 	if act.name == action.RegionRecover {
@@ -239,7 +231,7 @@ func (m *Machine) reportVoters(act *parsedAction, res *Result) {
 	if act.name != action.RegionVoter {
 		return
 	}
-	if act.voter.op == VoterTransfer {
+	if act.voter.op == action.VoterTransfer {
 		key := act.voter.voter.NodeKey
 		res.Transfer = &key
 		return
@@ -339,7 +331,7 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 		signer, err := m.grants().signer(env, act.senders)
 		return sender{grant: signer}, err
 	}
-	if act.byChild() || isChildAgent(env.Sender.AgentID) {
+	if act.byChild() || entry.IsChildAgent(env.Sender.AgentID) {
 		return m.findChild(eval)
 	}
 
@@ -537,26 +529,26 @@ func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, logTime int64) (li
 }
 
 // nextEntry returns an entry for the next index of the ledger.
-func (m *Machine) nextEntry(kind string, logTime int64, out Outcome) Entry {
-	return Entry{Kind: kind, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: logTime, Outcome: out}
+func (m *Machine) nextEntry(kind string, logTime int64, out entry.Outcome) entry.Entry {
+	return entry.Entry{Kind: kind, Region: m.cfg.Region, Index: m.log.Size(), TimeMillis: logTime, Outcome: out}
 }
 
 // appendOwn appends an entry that the region writes itself, without a proof.
-func (m *Machine) appendOwn(kind string, logTime int64, out Outcome) error {
+func (m *Machine) appendOwn(kind string, logTime int64, out entry.Outcome) error {
 	entry := m.nextEntry(kind, logTime, out)
 	_, err := m.append(&entry, nil)
 	return err
 }
 
 // append appends an entry to the ledger, with its row and its change of a session. It also advances log time.
-func (m *Machine) append(entry *Entry, c *change) (Receipt, error) {
+func (m *Machine) append(entry *entry.Entry, c *change) (Receipt, error) {
 	defer m.leave(m.enter(LayerLedger))
 
 	entry.AheadMillis = entry.TimeMillis - m.clock
 
-	// No mirror could get past an entry that [ParseEntry] refuses. The ledger checks the size, with the same limit.
+	// No mirror could get past an entry that [Parse] refuses. The ledger checks the size, with the same limit.
 	var err error
-	if m.written, err = entry.appendChecked(m.written[:0]); err != nil {
+	if m.written, err = entry.AppendChecked(m.written[:0]); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
 	}
 	if _, err := m.log.Append(m.txn, m.written); err != nil {

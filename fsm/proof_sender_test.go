@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -14,7 +15,7 @@ func TestTheOnlyRegionOfAChildAnnouncesNewKeysWithoutTheOldOnes(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	c := r.child("alone", 1)
 	next, adoption := c.adoption(rekeyed("a"))
-	data, err := fsm.AdoptChildData("a", c.Name, adoption)
+	data, err := entry.AdoptChildData("a", c.Name, adoption)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +33,7 @@ func TestTheRecoveryKeyIsToldWhatItMaySign(t *testing.T) {
 }
 
 func TestALeadershipTransferIsNotReportedAsAChangeOfVoters(t *testing.T) {
-	for op, transfers := range map[string]bool{fsm.VoterTransfer: true, fsm.VoterRemove: false} {
+	for op, transfers := range map[string]bool{action.VoterTransfer: true, action.VoterRemove: false} {
 		r := newRig(t, fsmtest.New(1, 3))
 		target := federation.Key(r.fed.Nodes["a"][2].Public())
 		proof := r.byOperator(action.RegionVoter, map[string]any{"region": "a", "op": op, "node": target.String()})

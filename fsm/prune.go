@@ -11,10 +11,6 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// ErrPruned matches the error for an entry, a hash or a seal that this replica has deleted or never fetched. It does
-// not match [ErrNotFound], and is no sign of a fork or of damage. The error is mostly a [*ledger.PrunedError].
-var ErrPruned = ledger.ErrPruned
-
 // pruneBatch is the most seals or index records that pruning handles while a command waits.
 const pruneBatch = 512
 

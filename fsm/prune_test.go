@@ -14,6 +14,8 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -22,7 +24,7 @@ const expiredSessions = 3*ledger.TileWidth + 10
 
 // expiredRegion returns a region in which all but the last few entries are before the horizon, and its first seal.
 // The first 600 entries have a seal each.
-func expiredRegion(t *testing.T) (*testregion.Region, *fsm.Seal) {
+func expiredRegion(t *testing.T) (*testregion.Region, *entry.Seal) {
 	t.Helper()
 	r := testregion.NewShortHistory(t, "a")
 	oldest := r.CertifiedDay(1)
@@ -114,7 +116,7 @@ func TestPrunedSealIsNotTakenForAnother(t *testing.T) {
 	for size := range r.Machine.Size() + 2 {
 		want, _ := before.SealFrom(size)
 		got, err := v.SealFrom(size)
-		if gone := size < 600; gone != errors.Is(err, fsm.ErrPruned) || !gone && got != want {
+		if gone := size < 600; gone != errors.Is(err, merkle.ErrPruned) || !gone && got != want {
 			t.Fatalf("the seal from %d entries is %d, %v; it was %d", size, got, err, want)
 		}
 	}
@@ -123,7 +125,7 @@ func TestPrunedSealIsNotTakenForAnother(t *testing.T) {
 	_, certificateErr := v.Certificate(oldest.Number)
 	_, entryErr := v.Entry(1)
 	for _, err := range []error{sealErr, certificateErr, entryErr} {
-		if !errors.Is(err, fsm.ErrPruned) || errors.Is(err, fsm.ErrNotFound) {
+		if !errors.Is(err, merkle.ErrPruned) || errors.Is(err, fsm.ErrNotFound) {
 			t.Errorf("reading what was pruned: %v, want only ErrPruned", err)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -207,7 +208,7 @@ var sentences = map[string]string{
 		"register it anew under another name with `bizra federation child add`.",
 	reasonChildrenFull: fmt.Sprintf(
 		"A region has at most %d children; remove one, or register this one in another region.", ChildrenMax),
-	reasonChildTooLarge: ErrChildTooLarge.Error(),
+	reasonChildTooLarge: entry.ErrChildTooLarge.Error(),
 	reasonChildIsParent: "The child is this federation, and a federation cannot be its own parent; " +
 		"use the document of another one.",
 	reasonChildrenOnly: "Only the agents of the child in data.child may send its actions, " +

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/governance/ntu"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -170,22 +171,22 @@ func TestVoters(t *testing.T) {
 
 func FuzzParseEntry(f *testing.F) {
 	fed := fsmtest.New(1, 1)
-	e := fsm.Entry{
-		Kind:    fsm.EntryGenesis,
+	e := entry.Entry{
+		Kind:    entry.KindGenesis,
 		Region:  "a",
-		Outcome: fsm.Outcome{Document: 1, DocumentDigest: strings.Repeat("0", 64), StateVersion: 1},
+		Outcome: entry.Outcome{Document: 1, DocumentDigest: strings.Repeat("0", 64), StateVersion: 1},
 	}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{
-		Kind:       fsm.EntryVersion,
+	e = entry.Entry{
+		Kind:       entry.KindVersion,
 		Region:     "a",
 		Index:      6,
 		TimeMillis: start,
-		Outcome:    fsm.Outcome{Program: "1.0.0 \"é\"", StateVersion: 5},
+		Outcome:    entry.Outcome{Program: "1.0.0 \"é\"", StateVersion: 5},
 	}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{
-		Kind:       fsm.EntryProof,
+	e = entry.Entry{
+		Kind:       entry.KindProof,
 		Region:     "a",
 		Index:      7,
 		TimeMillis: start,
@@ -212,20 +213,20 @@ func FuzzParseEntry(f *testing.F) {
 		Amounts: []outcome.Amount{{Argument: "😀", Millionths: -1}}, Cleared: []string{"a"}, Held: []string{"b"},
 	}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{
-		Kind:       fsm.EntryEpoch,
+	e = entry.Entry{
+		Kind:       entry.KindEpoch,
 		Region:     "a",
 		Index:      9,
 		TimeMillis: start,
-		Outcome:    fsm.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, GiniAfter: 350_000, Freed: 5}},
+		Outcome:    entry.Outcome{Epoch: &outcome.Epoch{Number: 3, Epochs: 2, GiniAfter: 350_000, Freed: 5}},
 	}
 	f.Add(e.AppendCanonical(nil))
-	e = fsm.Entry{Kind: fsm.EntryProof, Region: "a", AheadMillis: 1}
+	e = entry.Entry{Kind: entry.KindProof, Region: "a", AheadMillis: 1}
 	e.Envelope = fed.Agent("x", start).Sign(action.SessionTransition, map[string]any{"envelope": nil}, "")
 	f.Add(e.AppendCanonical(nil))
 	license := int64(4)
-	e = fsm.Entry{
-		Kind:       fsm.EntryProof,
+	e = entry.Entry{
+		Kind:       entry.KindProof,
 		Region:     "a",
 		Index:      10,
 		TimeMillis: start,
@@ -249,12 +250,12 @@ func FuzzParseEntry(f *testing.F) {
 		f.Add(e.AppendCanonical(nil))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		e, err := fsm.ParseEntry(b)
+		e, err := entry.Parse(b)
 		if err == nil && string(e.AppendCanonical(nil)) != string(b) {
 			t.Fatalf("accepted %q, which is not the canonical form", b)
 		}
 
-		short, shortErr := fsm.ParseToExecute(b)
+		short, shortErr := entry.ParseForReplay(b)
 		if err != nil {
 			return
 		}
@@ -282,7 +283,7 @@ func FuzzApply(f *testing.F) {
 	f.Add(fsm.EncodeRaise(start, fsm.NewestStateVersion+1, "1.0.0"))
 	next := fed.Next(fsmtest.Stricter)
 	f.Add(fsm.EncodeAdopt(start, fed.Operator("a", start).Sign(action.FederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))
-	f.Add(fsm.EncodeDocumentStep(start, &fsm.DocumentStep{Step: fsm.StepPrepare, Version: 2, Round: 1}, nil))
+	f.Add(fsm.EncodeDocumentStep(start, &entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 1}, nil))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r := newRig(t, fed)
 		if _, err := r.m.Apply([]fsm.Command{{Index: 2, Term: 1, Data: data}}); err != nil && !errors.Is(err, fsm.ErrStop) {

@@ -5,14 +5,15 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // TestLimitsOfAReport: the longest honest report can be sent like a document, and is accepted. A report with more parts
 // is rejected.
 func TestLimitsOfAReport(t *testing.T) {
-	longest := TreeHead{Size: ledger.SizeMax}.String()
+	longest := checkpoint.TreeHead{Size: merkle.SizeMax}.String()
 	for _, c := range []struct {
 		name           string
 		locks, pending int
@@ -42,13 +43,13 @@ func TestLimitsOfAReport(t *testing.T) {
 
 // FuzzParseTreeHead: a tree head has one spelling.
 func FuzzParseTreeHead(f *testing.F) {
-	valid := TreeHead{Size: 7, Root: [32]byte{0xab}}.String()
+	valid := checkpoint.TreeHead{Size: 7, Root: [32]byte{0xab}}.String()
 	for _, seed := range []string{"", valid, "0" + valid, "+" + valid, "0" + valid[1:], valid + "0", "7", ":"} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		head, err := ParseTreeHead(text)
-		if err == nil && (head.String() != text || head.Size < 0 || len(text) > treeHeadBytesMax) {
+		head, err := checkpoint.ParseTreeHead(text)
+		if err == nil && (head.String() != text || head.Size < 0 || len(text) > checkpoint.TreeHeadBytesMax) {
 			t.Errorf("%q is read as %+v, which is written as %q", text, head, head)
 		}
 	})

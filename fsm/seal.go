@@ -6,7 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // genesis appends the first entry of the ledger, which names the federation document and the state version. The
@@ -57,34 +57,10 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 		return err
 	}
 
-	return m.appendOwn(EntryGenesis, m.head.TimeMillis, Outcome{
+	return m.appendOwn(entry.KindGenesis, m.head.TimeMillis, entry.Outcome{
 		Document: doc.Version, DocumentDigest: hexOf(m.head.DocumentDigest[:]), StateVersion: version,
 	})
 }
-
-// Seal is a replicated decision to make a checkpoint, with its content. Every replica computes the same one.
-type Seal struct {
-	_              struct{} `cbor:",toarray"`
-	Number         int64    // from 0
-	Origin         string   // the origin line: <federation>/<region>
-	Size           int64    // number of entries
-	Root           [32]byte // RFC 6962 root of these entries
-	State          [32]byte // state commitment after these entries
-	TimeMillis     int64    // log time
-	Document       int64    // version of the federation document in force
-	DocumentDigest [32]byte
-}
-
-// Checkpoint returns the checkpoint that the region signs for this seal.
-func (s *Seal) Checkpoint() *checkpoint.Checkpoint {
-	return &checkpoint.Checkpoint{
-		Origin: s.Origin, Size: s.Size, Root: s.Root, State: s.State, TimeMillis: s.TimeMillis,
-		Document: s.Document, DocumentDigest: s.DocumentDigest,
-	}
-}
-
-// Body returns the text of that checkpoint, which is signed.
-func (s *Seal) Body() []byte { return s.Checkpoint().Body() }
 
 func sealKey(number int64) []byte { return numbered(keySeal, number) }
 
@@ -154,7 +130,7 @@ func (m *Machine) seal(res *Result) error {
 	return m.putSeal(s)
 }
 
-func (m *Machine) sealNow() (*Seal, error) {
+func (m *Machine) sealNow() (*entry.Seal, error) {
 	state, err := m.updateCommitment()
 	if err != nil {
 		return nil, err
@@ -165,18 +141,18 @@ func (m *Machine) sealNow() (*Seal, error) {
 		return nil, fmt.Errorf("seal: %w", err)
 	}
 
-	return &Seal{
+	return &entry.Seal{
 		Number: m.meta.Seals, Origin: m.doc.Origin(m.cfg.Region), Size: m.log.Size(), Root: root, State: state,
 		TimeMillis: m.head.TimeMillis, Document: m.head.Document, DocumentDigest: m.head.DocumentDigest,
 	}, nil
 }
 
-func (m *Machine) putSeal(s *Seal) error {
+func (m *Machine) putSeal(s *entry.Seal) error {
 	m.meta.Seals = s.Number + 1
 	return save(m.enc, m.txn, sealKey(s.Number), s)
 }
 
-func sealAt(e encoding, g store.Getter, number int64) (*Seal, error) {
+func sealAt(e encoding, g store.Getter, number int64) (*entry.Seal, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("seal %d: %w", number, ErrNotFound)
 	}
@@ -185,26 +161,26 @@ func sealAt(e encoding, g store.Getter, number int64) (*Seal, error) {
 	return s, orPruned(g, number, err)
 }
 
-func sealUnder(e encoding, g store.Getter, key []byte) (*Seal, error) {
-	return record[Seal](e, g, key, fmt.Sprintf("seal %q", key))
+func sealUnder(e encoding, g store.Getter, key []byte) (*entry.Seal, error) {
+	return record[entry.Seal](e, g, key, fmt.Sprintf("seal %q", key))
 }
 
 // ApplyEntries re-executes entries of this region's ledger, in order, and commits them together. If an entry does not
 // give exactly the recorded result, it returns [ErrDiverged] and changes nothing. It does not verify signatures.
 func (m *Machine) ApplyEntries(entries [][]byte) error {
-	parsed := make([]*Entry, len(entries))
+	parsed := make([]*entry.Entry, len(entries))
 	for i, data := range entries {
 		var err error
-		if parsed[i], err = ParseEntry(data); err != nil {
+		if parsed[i], err = entry.Parse(data); err != nil {
 			return err
 		}
 	}
 	return m.ApplyParsed(parsed, entries)
 }
 
-// ApplyParsed is [Machine.ApplyEntries] for parsed entries: parsed[i] is the result of [ParseEntry] or
-// [ParseToExecute] for entries[i].
-func (m *Machine) ApplyParsed(parsed []*Entry, entries [][]byte) error {
+// ApplyParsed is [Machine.ApplyEntries] for parsed entries: parsed[i] is the result of [Parse] or
+// [ParseForReplay] for entries[i].
+func (m *Machine) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	if m.stopped != nil {
 		return m.stopped
 	}
@@ -229,39 +205,39 @@ func (m *Machine) undo() error {
 }
 
 // reexecute executes an entry again. That must append exactly one entry, with the same bytes as data.
-func (m *Machine) reexecute(entry *Entry, data []byte) (err error) {
+func (m *Machine) reexecute(e *entry.Entry, data []byte) (err error) {
 	index := m.log.Size()
-	if entry.Index != index || entry.Region != m.cfg.Region {
+	if e.Index != index || e.Region != m.cfg.Region {
 		return fmt.Errorf("%w: got entry %d of region %q instead of entry %d of region %q",
-			ErrDiverged, entry.Index, entry.Region, index, m.cfg.Region)
+			ErrDiverged, e.Index, e.Region, index, m.cfg.Region)
 	}
-	if entry.TimeMillis < m.head.TimeMillis {
+	if e.TimeMillis < m.head.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time goes back from %d to %d",
-			ErrDiverged, index, m.head.TimeMillis, entry.TimeMillis)
+			ErrDiverged, index, m.head.TimeMillis, e.TimeMillis)
 	}
 
-	m.clock = entry.ClockMillis()
-	if t := m.head.at(m.clock).log; t != entry.TimeMillis {
+	m.clock = e.ClockMillis()
+	if t := m.head.at(m.clock).log; t != e.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock, %d, gives %d",
-			ErrDiverged, index, entry.TimeMillis, m.clock, t)
+			ErrDiverged, index, e.TimeMillis, m.clock, t)
 	}
 
 	m.replaying = true
 	defer func() { m.replaying = false }()
 
 	switch {
-	case entry.Kind == EntryGenesis:
-		err = m.reexecuteGenesis(entry)
-	case entry.Kind == EntryVersion:
-		err = m.reexecuteVersion(entry)
-	case entry.Kind == EntryEpoch:
-		err = m.reexecuteEpoch(entry)
-	case entry.Kind == EntryDocument:
-		err = m.reexecuteStep(entry)
-	case entry.namesDocument():
-		err = m.reexecuteNaming(entry)
+	case e.Kind == entry.KindGenesis:
+		err = m.reexecuteGenesis(e)
+	case e.Kind == entry.KindVersion:
+		err = m.reexecuteVersion(e)
+	case e.Kind == entry.KindEpoch:
+		err = m.reexecuteEpoch(e)
+	case e.Kind == entry.KindDocument:
+		err = m.reexecuteStep(e)
+	case e.NamesDocument():
+		err = m.reexecuteNaming(e)
 	default:
-		_, err = m.proof(entry.Envelope, entry.Analysis, &Result{})
+		_, err = m.proof(e.Envelope, e.Analysis, &Result{})
 	}
 
 	if err != nil {
@@ -273,7 +249,7 @@ func (m *Machine) reexecute(entry *Entry, data []byte) (err error) {
 	return nil
 }
 
-func (m *Machine) reexecuteGenesis(e *Entry) error {
+func (m *Machine) reexecuteGenesis(e *entry.Entry) error {
 	var digest [32]byte
 	if !pci.DecodeHex(digest[:], e.Outcome.DocumentDigest) {
 		return fmt.Errorf("document digest %.80q has not 64 lower-case hexadecimal digits", e.Outcome.DocumentDigest)
@@ -292,7 +268,7 @@ func (m *Machine) reexecuteGenesis(e *Entry) error {
 
 // ApplySeal records a seal of the region. The machine must have applied exactly the entries that the seal covers. It
 // returns [ErrDiverged] if it computes another seal.
-func (m *Machine) ApplySeal(s *Seal) error {
+func (m *Machine) ApplySeal(s *entry.Seal) error {
 	if m.stopped != nil {
 		return m.stopped
 	}

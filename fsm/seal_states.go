@@ -1,19 +1,14 @@
 package fsm
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
 
-	"github.com/fxamacker/cbor/v2"
-
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // sealedViewsMax is the number of sealed states that are kept: the newest certified one, and all later ones.
@@ -30,14 +25,14 @@ type sealed struct {
 
 // sealedView is a view with a count of its uses. It is closed after the last one.
 type sealedView struct {
-	seal     *Seal
+	seal     *entry.Seal
 	view     *View
 	uses     int                       // 1 while sealed keeps the view, and 1 for each reader; protected by sealed.mu
 	activity func() (*activity, error) // loads the activity map and its tree, once
 }
 
 // keep adds the view of a seal.
-func (s *sealed) keep(v *View, seal *Seal) error {
+func (s *sealed) keep(v *View, seal *entry.Seal) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -99,7 +94,7 @@ func (s *sealed) release(v *sealedView) error {
 }
 
 // borrow returns the newest view whose seal matches, or [ErrNoSeal]. The reader must call done.
-func (s *sealed) borrow(match func(*Seal) bool) (v *sealedView, done func() error, err error) {
+func (s *sealed) borrow(match func(*entry.Seal) bool) (v *sealedView, done func() error, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -133,7 +128,7 @@ func (s *sealed) close() error {
 }
 
 // keepSealed keeps a view of the state at a seal, which was just committed.
-func (m *Machine) keepSealed(seal *Seal) error {
+func (m *Machine) keepSealed(seal *entry.Seal) error {
 	v, err := m.View()
 	if err != nil {
 		return err
@@ -175,19 +170,6 @@ func (m *Machine) resumeSealed() error {
 	return m.keepSealed(last)
 }
 
-// SessionProof proves the state of a session at a seal. The entry that changed the session last has the hash of the
-// session's record. The activity map proves that no later entry changed the session. The entry itself is not part of
-// the proof: see [SessionProof.Verify].
-type SessionProof struct {
-	Seal   Seal
-	Index  int64 // of the entry that changed the session last
-	Record []byte
-	Chunk  [ChunkBytes]byte // of the activity map, with the entry's bit
-	Path   []ledger.Hash    // RFC 6962 audit path of the chunk
-	Root   ledger.Hash      // of the activity map
-	Rest   [32]byte         // root of the prefix tree over the rest of the state
-}
-
 // ErrNoSeal is returned if this replica does not have the state at the newest seal, or at the newest certified one. A
 // replica that has just started can lack it until the next seal.
 var ErrNoSeal = errors.New("no seal was made, or certified, since this node started, " +
@@ -195,25 +177,25 @@ var ErrNoSeal = errors.New("no seal was made, or certified, since this node star
 
 // ProveSealed proves the state of a session at the newest seal. It returns [ErrNotFound] if there was no such session,
 // and [ErrNoSeal] if this replica does not have that state. Any goroutine may call it.
-func (m *Machine) ProveSealed(sessionID string) (*SessionProof, error) {
-	return m.prove(sessionID, func(*Seal) bool { return true })
+func (m *Machine) ProveSealed(sessionID string) (*entry.SessionProof, error) {
+	return m.prove(sessionID, func(*entry.Seal) bool { return true })
 }
 
 // ProveCertified is [Machine.ProveSealed] at the newest certified seal, whose certificate [View.Certificate] returns.
-func (m *Machine) ProveCertified(sessionID string) (*SessionProof, error) {
+func (m *Machine) ProveCertified(sessionID string) (*entry.SessionProof, error) {
 	// A certificate covers earlier entries too, but it certifies only the state at its own seal.
-	return m.prove(sessionID, func(s *Seal) bool { return s.Number == m.sealed.certified-1 })
+	return m.prove(sessionID, func(s *entry.Seal) bool { return s.Number == m.sealed.certified-1 })
 }
 
 // prove proves the state of a session at the newest matching seal. It calls match with the mutex of sealed held.
-func (m *Machine) prove(sessionID string, match func(*Seal) bool) (p *SessionProof, err error) {
+func (m *Machine) prove(sessionID string, match func(*entry.Seal) bool) (p *entry.SessionProof, err error) {
 	at, done, err := m.sealed.borrow(match)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, done()) }()
 
-	p = &SessionProof{Seal: *at.seal}
+	p = &entry.SessionProof{Seal: *at.seal}
 	if _, p.Index, err = at.view.session(sessionID); err != nil {
 		return nil, err
 	}
@@ -239,27 +221,6 @@ func (m *Machine) prove(sessionID string, match func(*Seal) bool) (p *SessionPro
 	return p, nil
 }
 
-// Verify checks the proof against the state commitment of a ledger with size entries, and returns the session. The
-// caller must have verified that e is the entry at Index of that ledger.
-func (p *SessionProof) Verify(state [32]byte, size int64, e *Entry) (*session.Session, error) {
-	if hash := sha256.Sum256(p.Record); e.Outcome.Record != hex.EncodeToString(hash[:]) {
-		return nil, errors.New("the session's record does not match the hash in the entry")
-	}
-	if p.Index < 0 || p.Index >= size || !bitOf(&p.Chunk, p.Index) {
-		return nil, fmt.Errorf("entry %d of %d is not the last that changed its session", p.Index, size)
-	}
-
-	chunks := (size + chunkEntries - 1) / chunkEntries
-	leaf := ledger.LeafHash(p.Chunk[:])
-	if err := ledger.CheckInclusion(p.Path, chunks, p.Root, p.Index/chunkEntries, leaf); err != nil {
-		return nil, fmt.Errorf("the activity map: %w", err)
-	}
-	if StateHash(p.Root, p.Rest) != state {
-		return nil, errors.New("the activity map and the rest of the state do not match the state commitment")
-	}
-	return parseSession(p.Record)
-}
-
 // Close closes all views that the machine keeps, after waiting for their readers. It does not close the store. The
 // machine must not be used afterward.
 func (m *Machine) Close() error {
@@ -268,27 +229,9 @@ func (m *Machine) Close() error {
 	return m.sealed.close()
 }
 
-// parseSession decodes a [SessionRecord] as strictly as the state machine does.
-func parseSession(record []byte) (*session.Session, error) {
-	decoder, err := cbor.DecOptions{
-		DupMapKey: cbor.DupMapKeyEnforcedAPF, IndefLength: cbor.IndefLengthForbidden,
-		TagsMd: cbor.TagsForbidden, MaxNestedLevels: 8, MaxArrayElements: 1 << 16, MaxMapPairs: 1 << 10,
-		ExtraReturnErrors: cbor.ExtraDecErrorUnknownField, UTF8: cbor.UTF8RejectInvalid,
-	}.DecMode()
-	if err != nil {
-		return nil, fmt.Errorf("set up CBOR decoding: %w", err)
-	}
-
-	var r SessionRecord
-	if err := decoder.Unmarshal(record, &r); err != nil {
-		return nil, fmt.Errorf("decode a session's record: %w", err)
-	}
-	return &r.Session, nil
-}
-
 // SealCertificate is a seal with its own certificate.
 type SealCertificate struct {
-	Seal Seal
+	Seal entry.Seal
 	Note []byte
 }
 

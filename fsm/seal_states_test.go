@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 func TestStateProofOfATip(t *testing.T) {
@@ -41,7 +42,7 @@ func TestStateProofOfATip(t *testing.T) {
 }
 
 // proven verifies a session's proof, and returns the session.
-func (r *rig) proven(p *fsm.SessionProof, err error) *session.Session {
+func (r *rig) proven(p *entry.SessionProof, err error) *session.Session {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
@@ -82,14 +83,14 @@ func (s *countedSnapshot) Close() error {
 }
 
 // step advances session s and seals. It returns the seal and the sealed head.
-func (r *rig) step(a *fsmtest.Sender, head string, state string) (*fsm.Seal, string) {
+func (r *rig) step(a *fsmtest.Sender, head string, state string) (*entry.Seal, string) {
 	r.t.Helper()
 	head = r.want(pci.Success, a.Sign("session.transition", to("s", state), head)).Head
 	return r.apply(fsm.EncodeSeal()).Seal, head
 }
 
 // wantTip checks that the certified state can be proven, and that it belongs to a seal.
-func (r *rig) wantTip(seal *fsm.Seal, head string) {
+func (r *rig) wantTip(seal *entry.Seal, head string) {
 	r.t.Helper()
 	p, err := r.m.ProveCertified("s")
 	if s := r.proven(p, err); p.Seal != *seal || s.Tips[0].Hash.String() != head {
@@ -104,7 +105,7 @@ func TestCertifiedStateIsProvable(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	var seals []*fsm.Seal
+	var seals []*entry.Seal
 	var heads []string
 	for _, state := range []string{"active", "computing", "validated", "committed"} {
 		seal, next := r.step(a, head, state)
@@ -165,7 +166,7 @@ func TestCertifiedStateAfterARestart(t *testing.T) {
 }
 
 // sealedHead is the head of session s that the last entry below a seal made.
-func (r *rig) sealedHead(s *fsm.Seal) string {
+func (r *rig) sealedHead(s *entry.Seal) string {
 	r.t.Helper()
 	e, err := r.view().Entry(s.Size - 1)
 	if err != nil {
@@ -186,7 +187,7 @@ func TestSealedStatesAreBounded(t *testing.T) {
 	}
 
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
-	next := func(action string, data map[string]any) *fsm.Seal {
+	next := func(action string, data map[string]any) *entry.Seal {
 		t.Helper()
 		head = r.want(pci.Success, a.Sign(action, data, head)).Head
 		seal := r.apply(fsm.EncodeSeal()).Seal
@@ -201,7 +202,7 @@ func TestSealedStatesAreBounded(t *testing.T) {
 		return seal
 	}
 
-	var seal *fsm.Seal
+	var seal *entry.Seal
 	for n := range 4 * fsm.UncertifiedSealsMax {
 		seal = next("session.branch", map[string]any{"session": "s", "name": "b"})
 		if want := int64(min(n+1, fsm.UncertifiedSealsMax+1)); counted.open.Load() != want {
@@ -291,7 +292,7 @@ func TestProofsWhileSealing(t *testing.T) {
 }
 
 // entry reads an entry on any goroutine.
-func (r *rig) entry(index int64) (*fsm.Entry, error) {
+func (r *rig) entry(index int64) (*entry.Entry, error) {
 	v, err := r.m.View()
 	if err != nil {
 		return nil, err
@@ -345,7 +346,7 @@ func TestCertifiedStateWhenASealFollowsAtOnce(t *testing.T) {
 	head := r.want(pci.Success, a.Sign("session.open", open("s"), "")).Head
 	seal, head := r.step(a, head, "active")
 	r.apply(r.fed.Certify(seal))
-	var seals []*fsm.Seal
+	var seals []*entry.Seal
 	var heads []string
 	for _, state := range []string{"suspended", "resumed", "active", "suspended"} {
 		seal, next := r.step(a, head, state)

@@ -8,6 +8,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // A snapshot is the state at a certified seal. With it and the entries since its horizon, a replica can continue
@@ -19,13 +21,13 @@ type SnapshotRecord struct{ Key, Value []byte }
 
 // AtCertified calls read with the machine's newest certified seal and a view of the state at that seal, which it must
 // not close. It returns [ErrNoSeal] if the machine no longer has that state, or if v does not know that certificate.
-func (v *View) AtCertified(read func(at *View, seal *Seal) error) error {
+func (v *View) AtCertified(read func(at *View, seal *entry.Seal) error) error {
 	certified, err := v.Certified()
 	if err != nil {
 		return err
 	}
 
-	at, done, err := v.sealed.borrow(func(s *Seal) bool { return s.Number == certified-1 })
+	at, done, err := v.sealed.borrow(func(s *entry.Seal) bool { return s.Number == certified-1 })
 	if err != nil {
 		return err
 	}
@@ -74,10 +76,10 @@ type Want struct {
 type Batch struct {
 	_       struct{} `cbor:",toarray"`
 	From    int64
-	Edge    []ledger.Hash // of the tree before From; only if it was wanted
-	Hashes  []ledger.Hash
+	Edge    []merkle.Hash // of the tree before From; only if it was wanted
+	Hashes  []merkle.Hash
 	Entries [][]byte
-	Proof   []ledger.Hash // that the certified tree begins with the one that ends with this batch
+	Proof   []merkle.Hash // that the certified tree begins with the one that ends with this batch
 }
 
 // BatchSource is a ledger from which an import can be fed, such as a [ledger.View].
@@ -89,14 +91,14 @@ type BatchSource interface {
 }
 
 // ReadBatch answers an untrusted [Want] with about bytesMax bytes. It returns [ErrPruned] if the ledger no longer has
-// that part, and [ledger.ErrOutOfRange] if it does not have it yet or if the want makes no sense.
+// that part, and [merkle.ErrOutOfRange] if it does not have it yet or if the want makes no sense.
 func ReadBatch(source BatchSource, want Want, bytesMax int) (*Batch, error) {
 	size, err := source.Size()
 	if err != nil {
 		return nil, err
 	}
 	if want.From < 0 || max(want.From, want.First) >= want.Size || want.Size > size {
-		return nil, fmt.Errorf("leaves from %d to %d, of %d: %w", want.From, want.Size, size, ledger.ErrOutOfRange)
+		return nil, fmt.Errorf("leaves from %d to %d, of %d: %w", want.From, want.Size, size, merkle.ErrOutOfRange)
 	}
 
 	batch := &Batch{From: want.From}

@@ -11,7 +11,9 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // Errors of an import.
@@ -50,7 +52,7 @@ func recordNoteKey(index int64) []byte {
 // importPosition is the progress of an import. It is saved with every commit, so that a crash loses little work.
 type importPosition struct {
 	_           struct{} `cbor:",toarray"`
-	Seal        Seal
+	Seal        entry.Seal
 	Certificate []byte
 	Verified    bool  // the store has all records of the snapshot, and they give the certified state
 	First       int64 // the first entry
@@ -82,7 +84,7 @@ func BeginImport(
 	ctx context.Context, st store.Store, cfg Config,
 	certificate []byte, sealNumber int64, records iter.Seq2[SnapshotRecord, error],
 ) (*Import, error) {
-	point, err := UnverifiedCheckpoint(certificate)
+	point, err := checkpoint.ParseUnverified(certificate)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
@@ -106,7 +108,7 @@ func BeginImport(
 		sealNumber = max(sealNumber, 1)
 	}
 	imp.at.Certificate = certificate
-	imp.at.Seal = Seal{
+	imp.at.Seal = entry.Seal{
 		Number: sealNumber, Origin: point.Origin, Size: point.Size, Root: point.Root, State: point.State,
 		TimeMillis: point.TimeMillis, Document: point.Document, DocumentDigest: point.DocumentDigest,
 	}
@@ -244,7 +246,7 @@ func (l *stateLoader) addState(r SnapshotRecord) error {
 
 // noteDocument derives the record of a kept entry that names a document.
 func (l *stateLoader) noteDocument(kept SnapshotRecord) error {
-	entry, err := ParseEntry(kept.Value)
+	entry, err := entry.Parse(kept.Value)
 	if err != nil {
 		return err
 	}
@@ -255,7 +257,7 @@ func (l *stateLoader) noteDocument(kept SnapshotRecord) error {
 	}
 
 	if digest, names := entry.NeedsDocument(); names {
-		_, inForce := entry.PutsInForce()
+		_, inForce := entry.Activates()
 		l.txn.Set(numbered(keyNamed, entry.Index), namingRecord(digest, inForce))
 		l.needed[digest] = true
 	}
@@ -273,7 +275,7 @@ func (l *stateLoader) endState() error {
 		return fmt.Errorf("its horizon is entry %d of %d", horizon, l.at.Seal.Size)
 	}
 
-	l.activity = &activity{first: int(horizon / chunkEntries)}
+	l.activity = &activity{first: int(horizon / entry.ChunkEntries)}
 	l.activity.set(l.at.Seal.Size-1, false)
 	return nil
 }
@@ -315,7 +317,7 @@ func (l *stateLoader) verify(cfg Config) error {
 	if err != nil {
 		return err
 	}
-	if StateHash(l.activity.root(), rest) != l.at.Seal.State {
+	if entry.StateHash(l.activity.root(), rest) != l.at.Seal.State {
 		return fmt.Errorf("%w: its records do not give the certified state", ErrSnapshot)
 	}
 	if len(l.needed) > 0 {
@@ -409,7 +411,7 @@ func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
 	if err != nil {
 		return err
 	}
-	return ledger.CheckConsistency(batch.Proof, imp.at.Seal.Size, imp.at.Seal.Root, log.Size(), root)
+	return merkle.CheckConsistency(batch.Proof, imp.at.Seal.Size, imp.at.Seal.Root, log.Size(), root)
 }
 
 // logBefore returns the ledger to which a batch is appended. The first batch begins it, in the transaction.

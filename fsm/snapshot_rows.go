@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // Rows decide rollbacks and replays, but no checkpoint covers them, so an import derives them from the entries. It
@@ -36,7 +37,7 @@ func indexBytes(index int64) []byte { return numbered(0, index)[1:] }
 // survey is the first pass over a certified entry. It counts the steps of its session, and notes a parent that the
 // second pass must remember.
 func (imp *Import) survey(index int64, data []byte) error {
-	entry, err := ParseEntry(data)
+	entry, err := entry.Parse(data)
 	if err != nil {
 		return fmt.Errorf("import entry %d: %w", index, err)
 	}
@@ -66,7 +67,7 @@ func (imp *Import) survey(index int64, data []byte) error {
 }
 
 // verifyRecord compares the snapshot's record of a session with the entry, if that is the session's last one.
-func (imp *Import) verifyRecord(index int64, entry *Entry, note *sessionNote) error {
+func (imp *Import) verifyRecord(index int64, entry *entry.Entry, note *sessionNote) error {
 	record, err := imp.txn.Get(recordNoteKey(index))
 	if errors.Is(err, ErrNotFound) {
 		return nil
@@ -134,18 +135,18 @@ func (imp *Import) deriveSome() error {
 
 // derive writes the records that follow from an entry.
 func (imp *Import) derive(index int64, data []byte) error {
-	entry, err := ParseEntry(data)
+	e, err := entry.Parse(data)
 	if err != nil {
 		return err
 	}
-	if entry.Kind == EntryEpoch {
-		imp.txn.Set(epochKey(entry.Outcome.Epoch.Number), indexBytes(index))
+	if e.Kind == entry.KindEpoch {
+		imp.txn.Set(epochKey(e.Outcome.Epoch.Number), indexBytes(index))
 	}
 
 	var record []byte
-	r := rowOf(entry)
+	r := rowOf(e)
 	if r.moved {
-		if err := imp.link(index, entry, &r); err != nil {
+		if err := imp.link(index, e, &r); err != nil {
 			return err
 		}
 		if record, err = imp.txn.Get(recordNoteKey(index)); err != nil && !errors.Is(err, ErrNotFound) {
@@ -159,7 +160,7 @@ func (imp *Import) derive(index int64, data []byte) error {
 }
 
 // link completes the row of a step, as [Machine.writeChange] does.
-func (imp *Import) link(index int64, entry *Entry, step *row) (err error) {
+func (imp *Import) link(index int64, entry *entry.Entry, step *row) (err error) {
 	var note sessionNote
 	key := noteKey(noteSession, entry.Outcome.Session)
 	if _, err := load(imp.enc, imp.txn, key, &note); err != nil {

@@ -2,12 +2,9 @@ package fsm
 
 import (
 	"errors"
-	"fmt"
 	"math"
-	"strings"
 
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -94,45 +91,10 @@ func (m *Machine) RecordVerification(verification Verification) error {
 	return m.st.Sync()
 }
 
-// StateID identifies a ledger's entries and the state that they lead to. The zero value identifies nothing.
-type StateID struct {
-	_     struct{} `cbor:",toarray"`
-	Head  TreeHead
-	State [32]byte // the state commitment
-}
-
-// stateIDBytesMax is the length of the longest [StateID.String].
-const stateIDBytesMax = treeHeadBytesMax + 1 + 64
-
-// StateIDOf returns the state that a checkpoint names.
-func StateIDOf(c *checkpoint.Checkpoint) StateID { return StateID{Head: HeadOf(c), State: c.State} }
-
-// String returns "SIZE:ROOT:STATE" with both hashes in hexadecimal, or "" for the zero value.
-func (id StateID) String() string {
-	if id.Head.Size == 0 {
-		return ""
-	}
-	return fmt.Sprintf("%s:%x", id.Head, id.State)
-}
-
-// ParseStateID reads a non-empty result of [StateID.String]. It accepts no other spelling.
-func ParseStateID(text string) (StateID, error) {
-	var id StateID
-	colon := strings.LastIndexByte(text, ':')
-	id.Head, _ = ParseTreeHead(text[:max(colon, 0)]) // the size is 0 after an error
-
-	if id.Head.Size == 0 || !pci.DecodeHex(id.State[:], text[colon+1:]) {
-		return StateID{}, fmt.Errorf(
-			"%.160q is not SIZE:ROOT:STATE, a number of entries and two hashes of 64 lowercase hexadecimal digits",
-			text)
-	}
-	return id, nil
-}
-
 func confirmedKey(origin string) []byte { return append([]byte{keyConfirmed}, origin...) }
 
 // ConfirmedState returns the state of an origin that this region's operators confirmed last, or the zero value.
-func (v *View) ConfirmedState(origin string) (id StateID, err error) {
+func (v *View) ConfirmedState(origin string) (id checkpoint.StateID, err error) {
 	_, err = loadVersioned(v.enc, v.snap, confirmedKey(origin), &id)
 	return id, err
 }

@@ -8,15 +8,10 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
-
-// ChunkBytes is the size of a chunk of the activity map. A chunk has the bits of 2,048 entries.
-const ChunkBytes = 256
-
-// chunkEntries is the number of entries in a chunk of the activity map.
-const chunkEntries = 8 * ChunkBytes
 
 // activity is the activity map. It has a bit for each entry of the ledger, which is set if the entry is the last that
 // changed its session. The entry has the hash of the session's record, so the map and the ledger together commit to the
@@ -25,32 +20,32 @@ const chunkEntries = 8 * ChunkBytes
 type activity struct {
 	first   int // number of chunks[0]; earlier ones are not stored. hashes[level] begins at first>>level
 	chunks  []activityChunk
-	hashes  [][]ledger.Hash // levels of the tree, leaves first; a node without a sibling is repeated on the next level
+	hashes  [][]merkle.Hash // levels of the tree, leaves first; a node without a sibling is repeated on the next level
 	stale   []int           // chunks that changed since hashes were computed
 	unsaved []int           // chunks that changed since they were written
 }
 
 type activityChunk struct {
-	bits           [ChunkBytes]byte
+	bits           [entry.ChunkBytes]byte
 	stale, unsaved bool
 }
 
 func loadActivity(r store.Reader, horizon int64) (*activity, error) {
-	a := &activity{first: int(horizon / chunkEntries)}
+	a := &activity{first: int(horizon / entry.ChunkEntries)}
 	err := r.Scan([]byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {
 		number := int64(a.first + len(a.chunks))
-		if !bytes.Equal(key, numbered(keyActivity, number)) || len(value) != ChunkBytes {
+		if !bytes.Equal(key, numbered(keyActivity, number)) || len(value) != entry.ChunkBytes {
 			return fmt.Errorf("%w: chunk %d of the activity map is missing or malformed", ErrDiverged, number)
 		}
 		a.stale = append(a.stale, len(a.chunks))
-		a.chunks = append(a.chunks, activityChunk{bits: [ChunkBytes]byte(value), stale: true})
+		a.chunks = append(a.chunks, activityChunk{bits: [entry.ChunkBytes]byte(value), stale: true})
 		return nil
 	})
 	return a, err
 }
 
 // chunkOf returns the place in chunks of an entry's bit. It is negative if that chunk is no longer stored.
-func (a *activity) chunkOf(index int64) int { return int(index/chunkEntries) - a.first }
+func (a *activity) chunkOf(index int64) int { return int(index/entry.ChunkEntries) - a.first }
 
 // forget clears all bits before the horizon, and drops the chunks before its own.
 func (a *activity) forget(t *store.Txn, horizon int64) {
@@ -67,7 +62,7 @@ func (a *activity) forget(t *store.Txn, horizon int64) {
 		}
 	}
 
-	for index := horizon - horizon%chunkEntries; index < horizon; index++ {
+	for index := horizon - horizon%entry.ChunkEntries; index < horizon; index++ {
 		a.set(index, false)
 	}
 }
@@ -81,7 +76,7 @@ func (a *activity) set(index int64, active bool) {
 
 	a.touch(at)
 	bit := byte(1) << (index % 8)
-	if b := &a.chunks[at].bits[index%chunkEntries/8]; active {
+	if b := &a.chunks[at].bits[index%entry.ChunkEntries/8]; active {
 		*b |= bit
 	} else {
 		*b &^= bit
@@ -90,12 +85,7 @@ func (a *activity) set(index int64, active bool) {
 
 func (a *activity) active(index int64) bool {
 	at := a.chunkOf(index)
-	return at >= 0 && at < len(a.chunks) && bitOf(&a.chunks[at].bits, index)
-}
-
-// bitOf returns the bit of the entry at an index, in its chunk of the activity map.
-func bitOf(chunk *[ChunkBytes]byte, index int64) bool {
-	return chunk[index%chunkEntries/8]>>(index%8)&1 == 1
+	return at >= 0 && at < len(a.chunks) && entry.ChunkBit(&a.chunks[at].bits, index)
 }
 
 // touch marks a chunk as changed. It adds the chunk if it is the next one.
@@ -125,10 +115,10 @@ func (a *activity) save(t *store.Txn) {
 }
 
 // root brings the tree up to date and returns its root.
-func (a *activity) root() ledger.Hash {
+func (a *activity) root() merkle.Hash {
 	switch {
 	case len(a.chunks) == 0:
-		return ledger.EmptyRoot()
+		return merkle.EmptyRoot()
 	case len(a.stale) == 0:
 		return a.hashes[len(a.hashes)-1][0]
 	}
@@ -147,7 +137,7 @@ func (a *activity) root() ledger.Hash {
 		}
 
 		missing := width - a.width(level)
-		a.hashes[level] = append(a.hashes[level], make([]ledger.Hash, missing)...)
+		a.hashes[level] = append(a.hashes[level], make([]merkle.Hash, missing)...)
 		for _, i := range changed {
 			a.hashes[level][i-(a.first>>level)] = a.hashAt(level, i)
 		}
@@ -169,7 +159,7 @@ func (a *activity) root() ledger.Hash {
 }
 
 // hashAt computes a node of the tree from the level below.
-func (a *activity) hashAt(level, i int) ledger.Hash {
+func (a *activity) hashAt(level, i int) merkle.Hash {
 	if level == 0 {
 		chunk := &a.chunks[i-a.first]
 		chunk.stale = false
@@ -187,12 +177,12 @@ func (a *activity) hashAt(level, i int) ledger.Hash {
 func (a *activity) width(level int) int { return (a.first >> level) + len(a.hashes[level]) }
 
 // node returns a node of the tree. Those that are not stored cover only zeros.
-func (a *activity) node(level, i int) ledger.Hash {
+func (a *activity) node(level, i int) merkle.Hash {
 	if at := i - (a.first >> level); at >= 0 {
 		return a.hashes[level][at]
 	}
 
-	zeros := tlog.RecordHash(make([]byte, ChunkBytes))
+	zeros := tlog.RecordHash(make([]byte, entry.ChunkBytes))
 	for range level {
 		zeros = tlog.NodeHash(zeros, zeros)
 	}
@@ -200,8 +190,8 @@ func (a *activity) node(level, i int) ledger.Hash {
 }
 
 // path returns the RFC 6962 audit path of the chunk with an entry's bit. Call root first: it updates the tree.
-func (a *activity) path(index int64) (path []ledger.Hash) {
-	i := int(index / chunkEntries)
+func (a *activity) path(index int64) (path []merkle.Hash) {
+	i := int(index / entry.ChunkEntries)
 	for level := range len(a.hashes) - 1 {
 		if sibling := i ^ 1; sibling < a.width(level) {
 			path = append(path, a.node(level, sibling))

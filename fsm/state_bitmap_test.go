@@ -7,12 +7,13 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // plainRoot computes the RFC 6962 root of chunks from scratch.
-func plainRoot(chunks [][]byte) ledger.Hash {
+func plainRoot(chunks [][]byte) merkle.Hash {
 	if len(chunks) == 1 {
 		return sha256.Sum256(append([]byte{0}, chunks[0]...))
 	}
@@ -38,8 +39,8 @@ func TestActivity(t *testing.T) {
 					index = size
 				}
 
-				for int64(len(plain)) <= index/chunkEntries*ChunkBytes {
-					plain = append(plain, make([]byte, ChunkBytes)...)
+				for int64(len(plain)) <= index/entry.ChunkEntries*entry.ChunkBytes {
+					plain = append(plain, make([]byte, entry.ChunkBytes)...)
 				}
 
 				active := rapid.Bool().Draw(t, "active")
@@ -62,8 +63,8 @@ func TestActivity(t *testing.T) {
 			}
 
 			var chunks [][]byte
-			for b := plain; len(b) > 0; b = b[ChunkBytes:] {
-				chunks = append(chunks, b[:ChunkBytes])
+			for b := plain; len(b) > 0; b = b[entry.ChunkBytes:] {
+				chunks = append(chunks, b[:entry.ChunkBytes])
 			}
 
 			most = max(most, len(chunks))
@@ -73,7 +74,7 @@ func TestActivity(t *testing.T) {
 			}
 
 			at := rapid.IntRange(a.first, len(chunks)-1).Draw(t, "chunk")
-			if err := ledger.CheckInclusion(a.path(int64(at)*chunkEntries), int64(len(chunks)), root, int64(at), ledger.LeafHash(chunks[at])); err != nil {
+			if err := merkle.CheckInclusion(a.path(int64(at)*entry.ChunkEntries), int64(len(chunks)), root, int64(at), merkle.LeafHash(chunks[at])); err != nil {
 				t.Fatal(err)
 			}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // For each session, the store has the index of the entry that changed it last, and the session's record under that
@@ -127,7 +128,7 @@ func (m *Machine) writeChange(c *change, index int64, r *row) {
 }
 
 // nodeOf computes the session node that an entry made.
-func nodeOf(e *Entry) (*session.Node, error) {
+func nodeOf(e *entry.Entry) (*session.Node, error) {
 	if e.Envelope == nil || e.Outcome.Head == "" {
 		return nil, fmt.Errorf("%w: entry %d did not change a session", ErrDiverged, e.Index)
 	}
@@ -162,7 +163,7 @@ func nodeOf(e *Entry) (*session.Node, error) {
 }
 
 // sessionStateOf returns the state of the session after an entry.
-func sessionStateOf(e *Entry) (session.State, error) {
+func sessionStateOf(e *entry.Entry) (session.State, error) {
 	state, ok := session.ParseState(e.Outcome.State)
 	if !ok {
 		return 0, fmt.Errorf("%w: entry %d has an unknown session state", ErrDiverged, e.Index)
@@ -223,7 +224,7 @@ func (m *Machine) ancestor(eval *evaluation) (session.State, error) {
 
 // visitAncestor returns the entry at index if it made the wanted node, or else nil. If it made another node by a merge,
 // the parents of that node are added to merged. r is the entry's row, which mostly saves reading the entry.
-func (es entries) visitAncestor(index int64, r *row, wanted session.Hash, merged map[shortHead]bool) (*Entry, error) {
+func (es entries) visitAncestor(index int64, r *row, wanted session.Hash, merged map[shortHead]bool) (*entry.Entry, error) {
 	if !r.merge && r.head() != shorten(wanted) {
 		return nil, nil //nolint:nilnil // most ancestors are not the wanted one
 	}
@@ -241,7 +242,7 @@ func (es entries) visitAncestor(index int64, r *row, wanted session.Hash, merged
 	return nil, err
 }
 
-func addParents(merged map[shortHead]bool, merge *Entry) error {
+func addParents(merged map[shortHead]bool, merge *entry.Entry) error {
 	n, err := nodeOf(merge)
 	if err != nil {
 		return err

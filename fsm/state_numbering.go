@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -50,7 +51,7 @@ func readSerial(o *pci.Object) serial {
 	}
 	_ = members.Done() // o has the fault
 
-	if !isSessionID(s.machine) || !isSessionID(s.series) {
+	if !entry.IsSessionID(s.machine) || !entry.IsSessionID(s.series) {
 		o.Failf("data.serial.machine and .series must have 1 to %d letters, digits, '.', '_' and '-'", serialIDBytesMax)
 	}
 	if s.number < 1 || s.number > serialNumberMax {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // proofIndex finds the entry of a proof by the proof's digest or envelope id. An index on disk would cost a random
@@ -239,7 +240,7 @@ func (b *filterBlock) candidates(
 }
 
 // find returns the newest entry that has a key and that confirm accepts, or [ErrNotFound].
-func (es entries) find(key proofKey, confirm func(*Entry) bool) (*Entry, error) {
+func (es entries) find(key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	tail, err := es.tail()
 	if err != nil {
 		return nil, err
@@ -264,7 +265,7 @@ func (es entries) tail() (tailRows, error) {
 }
 
 // findWithTail is find, given the rows that are not indexed.
-func (es entries) findWithTail(tail tailRows, key proofKey, confirm func(*Entry) bool) (*Entry, error) {
+func (es entries) findWithTail(tail tailRows, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	for i := range slices.Backward(tail.rows) {
 		index := tail.first + int64(i)
 		if !key.matches(&tail.rows[i]) || index < es.first {
@@ -279,7 +280,7 @@ func (es entries) findWithTail(tail tailRows, key proofKey, confirm func(*Entry)
 }
 
 // findIndexed is find for the first size entries, which must be indexed.
-func (es entries) findIndexed(size int64, key proofKey, confirm func(*Entry) bool) (*Entry, error) {
+func (es entries) findIndexed(size int64, key proofKey, confirm func(*entry.Entry) bool) (*entry.Entry, error) {
 	for index := range es.proofIndex.candidates(key, size) {
 		if index < es.first {
 			break
@@ -301,7 +302,7 @@ func (es entries) findIndexed(size int64, key proofKey, confirm func(*Entry) boo
 
 // entryOf returns the entry that records the proof with a digest, or [ErrNotFound]. Unlike [entries.find], it also
 // finds entries that are not committed yet.
-func (m *Machine) entryOf(digest [32]byte) (*Entry, error) {
+func (m *Machine) entryOf(digest [32]byte) (*entry.Entry, error) {
 	tail := tailRows{m.proofIndex.size.Load(), m.recent}
 	return m.entries().findWithTail(tail, proofKey{byDigest, fingerprint(digest[:])}, hasDigest(digest))
 }
@@ -332,6 +333,6 @@ func (m *Machine) loadRecent() error {
 	})
 }
 
-func hasDigest(digest [32]byte) func(*Entry) bool {
-	return func(e *Entry) bool { return e.Envelope != nil && e.Envelope.Digest() == digest }
+func hasDigest(digest [32]byte) func(*entry.Entry) bool {
+	return func(e *entry.Entry) bool { return e.Envelope != nil && e.Envelope.Digest() == digest }
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // row has the facts about an entry that lookups need, so that they do not read the entry itself. All rows have the same
@@ -57,7 +58,7 @@ func shorten(h session.Hash) shortHead { return shortHead{fingerprint(h[:]), fin
 func (r *row) head() shortHead { return shortHead{r.digest, r.digestMore} }
 
 // rowOf returns the row of an entry without previous, number and parent, which depend on earlier entries.
-func rowOf(e *Entry) (r row) {
+func rowOf(e *entry.Entry) (r row) {
 	r.timeMillis = e.TimeMillis
 	if e.Envelope == nil {
 		return r
@@ -169,10 +170,10 @@ func scanRows(r store.Reader, from, to int64, visit func(index int64, r *row)) e
 	})
 }
 
-func (es entries) entry(index int64) (*Entry, error) {
+func (es entries) entry(index int64) (*entry.Entry, error) {
 	data, err := ledger.ReadEntry(es, index)
 	if err != nil {
 		return nil, err
 	}
-	return ParseEntry(data)
+	return entry.Parse(data)
 }

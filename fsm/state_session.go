@@ -4,23 +4,13 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/protocol/entry"
 )
-
-// SessionRecord is the state's record of a session, in CBOR. The entry that changed the session last has its hash.
-type SessionRecord struct {
-	_       struct{} `cbor:",toarray"`
-	Session session.Session
-	Unit    []byte // NTU over the reported results; empty before the first one
-	Failed  int64  // number of reported failures
-	Tier    budget.Tier
-	Calls   int64 // number of accepted tool calls
-}
 
 // sessionRecord adds the machine's methods to the record. [sessionRecord.appendTo] encodes it, and the CBOR library
 // decodes it.
-type sessionRecord SessionRecord
+type sessionRecord entry.SessionRecord
 
 // appendTo appends the record in CBOR's core deterministic encoding (RFC 8949, section 4.2.1). Each struct is an array
 // of its fields. The CBOR library gives the same bytes, but its reflection took 5 % of the time of Apply.

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // StateVersion says how one version of the state machine differs from the others. The machine's code reads the
@@ -21,10 +23,10 @@ type StateVersion struct {
 func KnownStateVersions() []StateVersion { return []StateVersion{{Number: NewestStateVersion}} }
 
 // check refuses an action that this version no longer has.
-func (v *StateVersion) check(action string) error {
-	if slices.Contains(v.Retired, action) {
+func (v *StateVersion) check(name string) error {
+	if slices.Contains(v.Retired, name) {
 		return pci.Rejectf(pci.RejectSchema, "payload.action %q is not known to state version %d",
-			clip(action), v.Number)
+			action.Clip(name), v.Number)
 	}
 	return nil
 }
@@ -114,7 +116,7 @@ func (m *Machine) raise(payload []byte) error {
 	if m.doc == nil || c.Version != m.head.StateVersion+1 {
 		return nil
 	}
-	return m.raiseTo(c.Version, clip(c.Program), m.head.at(m.clock).log)
+	return m.raiseTo(c.Version, action.Clip(c.Program), m.head.at(m.clock).log)
 }
 
 // raiseTo appends the entry that puts the next version in force. The entry itself follows the old rules.
@@ -123,7 +125,7 @@ func (m *Machine) raiseTo(version int64, program string, logTime int64) error {
 	if err != nil {
 		return err
 	}
-	if err := m.appendOwn(EntryVersion, logTime, Outcome{Program: program, StateVersion: version}); err != nil {
+	if err := m.appendOwn(entry.KindVersion, logTime, entry.Outcome{Program: program, StateVersion: version}); err != nil {
 		return err
 	}
 
@@ -133,7 +135,7 @@ func (m *Machine) raiseTo(version int64, program string, logTime int64) error {
 }
 
 // reexecuteVersion re-executes an entry of kind version.
-func (m *Machine) reexecuteVersion(e *Entry) error {
+func (m *Machine) reexecuteVersion(e *entry.Entry) error {
 	if m.doc == nil || e.Outcome.StateVersion != m.head.StateVersion+1 {
 		return fmt.Errorf("%w: state version %d follows version %d",
 			ErrDiverged, e.Outcome.StateVersion, m.head.StateVersion)

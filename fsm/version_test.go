@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // nextVersions are the rules of a program that knows one more version. That version forbids branches.
@@ -70,7 +71,7 @@ func TestStateVersionIsRaised(t *testing.T) {
 		t.Fatalf("the version was raised to %d twice", next)
 	}
 	e, err := r.view().Entry(size)
-	if err != nil || e.Kind != fsm.EntryVersion || e.Outcome.StateVersion != next || e.Outcome.Program != "9.1.0" {
+	if err != nil || e.Kind != entry.KindVersion || e.Outcome.StateVersion != next || e.Outcome.Program != "9.1.0" {
 		t.Fatalf("entry %+v, %v", e, err)
 	}
 	if rec := r.want(pci.RejectSchema, late); rec.HasEntry || !strings.Contains(rec.Reason, "not known to state version") {

@@ -11,7 +11,9 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // PageMax is the most items that a method returns in one list.
@@ -159,8 +161,8 @@ func (v *View) DocumentByVersion(version int64) (*federation.Document, error) {
 	}
 
 	// The ledger's first document has no adoption, but its successor has its digest.
-	var successor *Adoption
-	err := v.Adoptions(func(a *Adoption) bool {
+	var successor *entry.Adoption
+	err := v.Adoptions(func(a *entry.Adoption) bool {
 		successor = a
 		return a.Version-1 > version
 	})
@@ -200,7 +202,7 @@ func (v *View) Receipt(digest [32]byte) (Receipt, error) {
 }
 
 // EntryOf returns the entry of the proof with a digest, or [ErrNotFound].
-func (v *View) EntryOf(digest [32]byte) (*Entry, error) {
+func (v *View) EntryOf(digest [32]byte) (*entry.Entry, error) {
 	es, err := v.entries()
 	if err != nil {
 		return nil, err
@@ -237,13 +239,13 @@ func (v *View) HasProofs(proofs []*pci.Envelope) ([]bool, error) {
 }
 
 // EntryByEnvelopeID returns the newest entry whose envelope has an id, or [ErrNotFound].
-func (v *View) EntryByEnvelopeID(id string) (*Entry, error) {
+func (v *View) EntryByEnvelopeID(id string) (*entry.Entry, error) {
 	es, err := v.entries()
 	if err != nil {
 		return nil, err
 	}
 
-	e, err := es.find(proofKey{byEnvelopeID, hashedFingerprint([]byte(id))}, func(e *Entry) bool {
+	e, err := es.find(proofKey{byEnvelopeID, hashedFingerprint([]byte(id))}, func(e *entry.Entry) bool {
 		return e.Envelope != nil && e.Envelope.EnvelopeID == id
 	})
 	if err != nil {
@@ -253,15 +255,15 @@ func (v *View) EntryByEnvelopeID(id string) (*Entry, error) {
 }
 
 // ReceiptOf returns the receipt of the proof in an entry. The entry must have one.
-func (v *View) ReceiptOf(e *Entry) Receipt { return receiptOf(e, v.doc) }
+func (v *View) ReceiptOf(e *entry.Entry) Receipt { return receiptOf(e, v.doc) }
 
 // Entry returns the entry at an index. See also [View.EntryText].
-func (v *View) Entry(index int64) (*Entry, error) {
+func (v *View) Entry(index int64) (*entry.Entry, error) {
 	b, err := v.EntryText(index)
 	if err != nil {
 		return nil, err
 	}
-	return ParseEntry(b)
+	return entry.Parse(b)
 }
 
 // Agents lists agents whose ids come after the given one, sorted by id. It returns at most countMax and [PageMax].
@@ -314,7 +316,7 @@ func (v *View) VoterChanges() (indexes []int64, err error) {
 func (v *View) Seals() int64 { return v.meta.Seals }
 
 // SealAt returns the seal with a number, [ErrNotFound] or [ErrPruned].
-func (v *View) SealAt(number int64) (*Seal, error) { return sealAt(v.enc, v.snap, number) }
+func (v *View) SealAt(number int64) (*entry.Seal, error) { return sealAt(v.enc, v.snap, number) }
 
 // Withheld returns the number of seals that this replica has withheld.
 func (v *View) Withheld() int64 { return v.meta.Withheld }
@@ -322,7 +324,7 @@ func (v *View) Withheld() int64 { return v.meta.Withheld }
 // WithheldAt returns the withheld seal with a number. A seal is withheld if too many others wait for their
 // certificates, or if the region needs new keys. Nobody signs it, but the region's voters compare it. Only the newest
 // [WithheldKept] are kept; for others, the error is [ErrNotFound].
-func (v *View) WithheldAt(number int64) (*Seal, error) {
+func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
 	return sealUnder(v.enc, v.snap, withheldKey(number))
 }
 
@@ -360,7 +362,7 @@ func searchSeals(e encoding, g store.Getter, seals, document, size int64) (numbe
 	found := sort.Search(int(seals), func(i int) bool {
 		s, err := sealAt(e, g, int64(i))
 		switch {
-		case errors.Is(err, ErrPruned):
+		case errors.Is(err, merkle.ErrPruned):
 			followsPruned = true
 			return false
 		case err != nil:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -119,7 +120,7 @@ func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 
 		for i := len(records) - 1; i >= 0 && len(all) < countMax; i-- {
 			e, err := v.epochAt(records[i])
-			if errors.Is(err, ErrPruned) {
+			if errors.Is(err, merkle.ErrPruned) {
 				return all, nil // this record and the older ones are about to be deleted
 			}
 			if err != nil {

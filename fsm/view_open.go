@@ -1,6 +1,10 @@
 package fsm
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/bizra/bizra/protocol/entry"
+)
 
 // ErrNoState is returned by a [ViewOpener] that has no state at the moment, for example while a snapshot is installed.
 var ErrNoState = errors.New("the state is being replaced or is closed")
@@ -32,7 +36,7 @@ func Query[T any](state ViewOpener, read func(*View) (T, error)) (value T, err e
 }
 
 // LastSeal returns the newest seal, or nil if there is none.
-func (v *View) LastSeal() (*Seal, error) {
+func (v *View) LastSeal() (*entry.Seal, error) {
 	if v.Seals() == 0 {
 		return nil, nil //nolint:nilnil // a ledger without a seal is normal
 	}

@@ -9,7 +9,9 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -166,7 +168,7 @@ func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
 		shown.AskedMillis = entry.ClockMillis()
 		shown.Session = entry.Outcome.Session
 		shown.readTerms(entry, asked.Memory)
-	} else if !errors.Is(err, store.ErrPruned) {
+	} else if !errors.Is(err, merkle.ErrPruned) {
 		return nil, err
 	}
 
@@ -193,7 +195,7 @@ func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
 	return shown, nil
 }
 
-func (r *Request) readTerms(entry *Entry, isMemory bool) {
+func (r *Request) readTerms(entry *entry.Entry, isMemory bool) {
 	data := pci.ReadObject(entry.Envelope.Payload.Data)
 	if isMemory {
 		r.Memory = new(memory.ReadStore(data))
@@ -221,7 +223,7 @@ func (r *Request) readTerms(entry *Entry, isMemory bool) {
 	}
 }
 
-func (r *Request) readRejection(entry *Entry) {
+func (r *Request) readRejection(entry *entry.Entry) {
 	r.Approver = entry.Envelope.Sender.AgentID
 	r.Decided = entry.Index
 
@@ -234,7 +236,7 @@ func (r *Request) readRejection(entry *Entry) {
 }
 
 // proofEntry returns an entry that the state names as that of a proof.
-func (v *View) proofEntry(index int64) (*Entry, error) {
+func (v *View) proofEntry(index int64) (*entry.Entry, error) {
 	entry, err := v.Entry(index)
 	if err == nil && entry.Envelope == nil {
 		err = fmt.Errorf("%w: entry %d holds no proof", ErrDiverged, index)

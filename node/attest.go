@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -82,7 +83,7 @@ func (n *Node) onSealAgreed(number int64) {
 }
 
 // onMirrorSealed is called when the mirror of a region's ledger has one more seal, or has been opened.
-func (n *Node) onMirrorSealed(origin string, _ *fsm.Seal) {
+func (n *Node) onMirrorSealed(origin string, _ *entry.Seal) {
 	if d := n.attest.Load(); d != nil {
 		d.Executed(origin)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -166,7 +167,7 @@ func (b backend) Texts(first, last, bytesMax int64) ([]attachmentstore.Record, i
 
 func (b backend) Snapshots() *snapshot.Dir { return b.n.snapshots() }
 
-func (b backend) ProveSession(id string) (*fsm.SessionProof, error) {
+func (b backend) ProveSession(id string) (*entry.SessionProof, error) {
 	m, release, err := b.n.state.Acquire()
 	if err != nil {
 		return nil, apiError(err)

@@ -33,6 +33,7 @@ import (
 	"github.com/bizra/bizra/node/webhook"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/storage/memoryindex"
@@ -204,7 +205,7 @@ type MemberState interface {
 	readreplica.State
 	// InForce is [fsm.Machine.InForce], ProveCertified [fsm.Machine.ProveCertified].
 	InForce() *federation.Document
-	ProveCertified(sessionID string) (*fsm.SessionProof, error)
+	ProveCertified(sessionID string) (*entry.SessionProof, error)
 }
 
 // OSEnv returns the environment of a real node: the operating system's disk, network and clock.

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -117,7 +118,7 @@ func (n *Node) allVoters() map[peer.ID][]string {
 	return voters
 }
 
-func (n *Node) fetchProof(ctx context.Context, origin string, a, b fsm.TreeHead) (tlog.TreeProof, bool) {
+func (n *Node) fetchProof(ctx context.Context, origin string, a, b checkpoint.TreeHead) (tlog.TreeProof, bool) {
 	return n.mirrorQueries().Proof(ctx, origin, a, b)
 }
 

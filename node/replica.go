@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -386,7 +387,7 @@ func (n *Node) startMember() error {
 			Peers:       n.peers.Region,
 			Voters:      n.roster.OtherVoters,
 			OnAdvance:   n.onAdvance,
-			OnExecuted:  func(*fsm.Seal) {},
+			OnExecuted:  func(*entry.Seal) {},
 			OpenEntries: n.cfg.Memo.OpenEntries,
 			Frames:      n.cfg.Memo.Frames,
 			Metrics:     n.registry,

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/analysis"
@@ -203,10 +204,10 @@ func (n *Node) checkFitsParent(document []byte) *pci.Reject {
 	}
 
 	// The sender is not verified yet, so the size comes first. The state machine reports a malformed document.
-	fits := len(document) <= fsm.ChildDocumentBytesMax
+	fits := len(document) <= entry.ChildDocumentBytesMax
 	if fits {
 		next, err := federation.Parse(document)
-		fits = err != nil || fsm.FitsParent(next)
+		fits = err != nil || entry.FitsParent(next)
 	}
 	if fits {
 		return nil
@@ -215,7 +216,7 @@ func (n *Node) checkFitsParent(document []byte) *pci.Reject {
 	return &pci.Reject{Code: pci.RejectSchema, Detail: fmt.Sprintf(
 		"the document would end the anchors of all regions, because a parent follows only documents of at most "+
 			"%d regions and %d bytes: make it smaller, or start this node without --parent",
-		fsm.ChildRegionsMax, fsm.ChildDocumentBytesMax)}
+		entry.ChildRegionsMax, entry.ChildDocumentBytesMax)}
 }
 
 // proposer returns this node's Raft, or nil on a member.

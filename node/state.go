@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/storage/memoryindex"
@@ -37,7 +38,7 @@ type sharedMachine struct {
 type readableMachine interface {
 	readindex.Machine
 	InForce() *federation.Document
-	ProveCertified(sessionID string) (*fsm.SessionProof, error)
+	ProveCertified(sessionID string) (*entry.SessionProof, error)
 }
 
 // open opens a voter's state and makes it the current one.
@@ -135,7 +136,7 @@ func (o *sharedMachine) Close() error             { return o.close() }
 func (s *state) Changed() <-chan struct{} { return s.node.feed.Changed() }
 
 // Erasures lists the erasures of the entries from an index on. It fails on a node that is no voter.
-func (s *state) Erasures(from int64) ([]fsm.Erasure, error) {
+func (s *state) Erasures(from int64) ([]entry.Erasure, error) {
 	machine, release, err := s.Acquire()
 	if err != nil {
 		return nil, err
@@ -185,7 +186,7 @@ type sharedMember struct {
 func (m sharedMember) View() (*fsm.View, error) { return m.shared.View() }
 func (m sharedMember) Close() error             { return m.shared.Close() }
 
-func (m sharedMember) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
+func (m sharedMember) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	if err := m.MemberState.ApplyParsed(parsed, entries); err != nil {
 		return err
 	}

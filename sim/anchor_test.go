@@ -30,6 +30,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -135,7 +136,7 @@ func (l *linked) operate(action string, data map[string]any) {
 
 func (l *linked) registered() *linked {
 	l.t.Helper()
-	data, err := fsm.RegisterChildData("a", l.name, l.Fed.Document)
+	data, err := entry.RegisterChildData("a", l.name, l.Fed.Document)
 	l.must(err)
 	l.parent.operate(action.ChildRegister, data)
 	return l
@@ -217,7 +218,7 @@ func (l *linked) fromChildren(action string) (accepted, refused int) {
 	l.must(l.leader("a").Running().Read(func(v *fsm.View) error {
 		size, err := v.Ledger().Size()
 		for i := int64(0); i < size && err == nil; i++ {
-			var e *fsm.Entry
+			var e *entry.Entry
 			switch e, err = v.Entry(i); {
 			case err != nil || e.Envelope == nil || e.Envelope.Payload.Action != action:
 			case e.Outcome.Code == pci.Success:

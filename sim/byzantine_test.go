@@ -12,13 +12,14 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // seals returns the seals in a region's ledger, as its leader has them.
-func (w *testbed) seals(t *testing.T, region string) (seals []*fsm.Seal) {
+func (w *testbed) seals(t *testing.T, region string) (seals []*entry.Seal) {
 	t.Helper()
 	err := w.Leader(region).Read(func(v *fsm.View) error {
 		for n := range v.Seals() {

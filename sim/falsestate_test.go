@@ -236,10 +236,10 @@ func (a *stateForger) deceiveB(t *testing.T, later [][]byte) {
 
 // voucherRequest and voucherResponse are the messages of package mirrorquery.
 type voucherRequest struct {
-	Checkpoint []byte          `cbor:"1,keyasint,omitempty"`
-	Origin     string          `cbor:"2,keyasint,omitempty"`
-	Heads      [2]fsm.TreeHead `cbor:"3,keyasint"`
-	Version    int64           `cbor:"4,keyasint,omitempty"`
+	Checkpoint []byte                 `cbor:"1,keyasint,omitempty"`
+	Origin     string                 `cbor:"2,keyasint,omitempty"`
+	Heads      [2]checkpoint.TreeHead `cbor:"3,keyasint"`
+	Version    int64                  `cbor:"4,keyasint,omitempty"`
 }
 
 type voucherResponse struct {

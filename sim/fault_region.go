@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/memnet"
 )
@@ -99,7 +100,7 @@ func (w *testbed) leader(region string) (n *world.Node, err error) {
 }
 
 // lastSeal returns the newest seal of a region. It waits for the first one, which is late after a long election.
-func (w *testbed) lastSeal(region string) (seal *fsm.Seal, err error) {
+func (w *testbed) lastSeal(region string) (seal *entry.Seal, err error) {
 	err = w.Within(context.Background(), time.Minute, region+" to have a leader and a seal", func() (bool, error) {
 		leader := w.Leader(region)
 		if leader == nil {
@@ -246,7 +247,7 @@ func replay(w *testbed, x *byzantineRegion) error {
 }
 
 // statementOn returns the region's checkpoint if the seal is its own, and otherwise its cosignature.
-func (l *byzantineRegion) statementOn(seal *fsm.Seal) ([]byte, error) {
+func (l *byzantineRegion) statementOn(seal *entry.Seal) ([]byte, error) {
 	if c := seal.Checkpoint(); c.Region() == l.Region {
 		return l.Checkpoint(c)
 	}
@@ -255,7 +256,7 @@ func (l *byzantineRegion) statementOn(seal *fsm.Seal) ([]byte, error) {
 }
 
 // sealsOf returns all seals of a region, or none if it has no leader.
-func (w *testbed) sealsOf(region string) (seals []*fsm.Seal) {
+func (w *testbed) sealsOf(region string) (seals []*entry.Seal) {
 	n := w.Leader(region)
 	if n == nil {
 		return nil

@@ -94,7 +94,7 @@ func (s *succession) advance(ctx context.Context, w *testbed) error {
 		s.retry = time.Now().Add(replaceRetry)
 		ctx, cancel := context.WithTimeout(ctx, replaceTimeout)
 		defer cancel()
-		_, _ = leader.Submit(ctx, w.voterProof(fsm.VoterReplace, n, s.heir)) // the next step reads the ledger
+		_, _ = leader.Submit(ctx, w.voterProof(action.VoterReplace, n, s.heir)) // the next step reads the ledger
 	}
 	return nil
 }
@@ -116,11 +116,11 @@ func (s *succession) choose(w *testbed, n *world.Node) error {
 func (w *testbed) voterProof(op string, n *world.Node, key *pci.PrivateKey) (proof []byte) {
 	public := federation.Key(key.Public())
 	data := map[string]any{"region": n.Region, "op": op, "node": public.String()}
-	if op != fsm.VoterRemove {
+	if op != action.VoterRemove {
 		data["name"] = n.Name()
 		data["addresses"] = []any{memnet.Address(public[:])}
 	}
-	if op == fsm.VoterReplace {
+	if op == action.VoterReplace {
 		data["replaces"] = federation.Key(n.Key.Public()).String()
 	}
 

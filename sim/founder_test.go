@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -120,7 +121,7 @@ func (s *sideLedger) catchUp(w *testbed) *checkpoint.Checkpoint {
 		noError(s.t, w.Nodes("b")[0].Running().Read(func(v *fsm.View) error {
 			d, err := v.DecisionOf(version)
 			noError(s.t, err)
-			step := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: version, Round: d.Round, Digest: d.Digest, Endorsements: d.Endorsements}
+			step := &entry.DocumentStep{Step: entry.StepAdopt, Version: version, Round: d.Round, Digest: d.Digest, Endorsements: d.Endorsements}
 			s.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, w.Document(version).Canonical()))
 			return nil
 		}))

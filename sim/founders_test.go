@@ -10,13 +10,13 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/voters"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -37,7 +37,7 @@ func grow(t *testing.T, regions int, run func(t *testing.T, g *grown)) {
 		a := slices.Clone(w.Nodes("a"))
 		g := &grown{testbed: w, t: t, founder: a[0], later: a[1:3], member: a[3]}
 		for _, n := range g.later {
-			noError(t, world.Refusal(g.founder.Submit(t.Context(), w.voterProof(fsm.VoterAdd, n, n.Key))))
+			noError(t, world.Refusal(g.founder.Submit(t.Context(), w.voterProof(action.VoterAdd, n, n.Key))))
 			w.within(t, time.Minute, n.Name()+" to vote", func() bool { return hasVoter(g.founder, n) })
 		}
 		run(t, g)
@@ -62,7 +62,7 @@ func (g *grown) stopFounder() {
 
 // removeFounder also restarts the other voters, so that they keep only what they have stored.
 func (g *grown) removeFounder() {
-	noError(g.t, world.Refusal(g.founder.Submit(g.t.Context(), g.voterProof(fsm.VoterRemove, g.founder, g.founder.Key))))
+	noError(g.t, world.Refusal(g.founder.Submit(g.t.Context(), g.voterProof(action.VoterRemove, g.founder, g.founder.Key))))
 	g.quiet(g.t, 10*time.Second)
 	for _, n := range append([]*world.Node{g.founder}, g.later...) {
 		noError(g.t, n.Stop())
@@ -125,7 +125,7 @@ func TestARegionOutlivesItsFounder(t *testing.T) {
 				g.join(t, "b")
 				g.allAttest(t)
 
-				noError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(fsm.VoterAdd, g.member, g.member.Key))))
+				noError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterAdd, g.member, g.member.Key))))
 				g.within(t, time.Minute, "the member to vote", func() bool { return hasVoter(g.Leader("a"), g.member) })
 			})
 		})
@@ -174,7 +174,7 @@ func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
 func TestALoneFounderIsReplaced(t *testing.T) {
 	bubble(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 2, 1, 1 }, func(t *testing.T, w *testbed) {
 		founder, heir := w.Nodes("a")[0], w.Nodes("a")[1]
-		noError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.Key))))
+		noError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(action.VoterReplace, founder, heir.Key))))
 		w.quiet(t, 20*time.Second)
 
 		(&grown{testbed: w, t: t, founder: founder, later: []*world.Node{heir}}).stopFounder()
@@ -193,7 +193,7 @@ func TestAVoterWakesAmongStrangers(t *testing.T) {
 				noError(t, sleeper.Stop())
 				w.quiet(t, 10*time.Second)
 
-				for i, op := range []string{fsm.VoterAdd, fsm.VoterAdd, fsm.VoterRemove, fsm.VoterRemove} {
+				for i, op := range []string{action.VoterAdd, action.VoterAdd, action.VoterRemove, action.VoterRemove} {
 					n := a[(3+i)%len(a)]
 					noError(t, world.Refusal(a[3].Submit(t.Context(), w.voterProof(op, n, n.Key))))
 					w.quiet(t, 15*time.Second)
@@ -242,7 +242,7 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 			t.Fatalf("a voter's key reads %d ledgers and %d statuses, want 4 and 3", ledgers, statuses)
 		}
 
-		noError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(fsm.VoterRemove, thief, thief.Key))))
+		noError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterRemove, thief, thief.Key))))
 		g.quiet(t, 5*time.Second)
 		if ledgers, statuses := reads(); ledgers+statuses != 0 {
 			t.Errorf("after its removal, the key reads %d ledgers and %d statuses, want none", ledgers, statuses)

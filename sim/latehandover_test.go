@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
@@ -213,9 +214,9 @@ func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handL
 
 	for _, side := range ledgersOfA {
 		side.apply(fsm.EncodeAdopt(w.wallMillis(), approval("a"), next.Canonical()))
-		step := &fsm.DocumentStep{Step: fsm.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
+		step := &entry.DocumentStep{Step: entry.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 		side.step(step, next.Canonical())
-		step.Step = fsm.StepSignPrepare
+		step.Step = entry.StepSignPrepare
 		step.Endorsements = side.endorse(active.VoteText(vote))
 		side.step(step, nil)
 	}
@@ -290,7 +291,7 @@ func (l *handLedger) endorse(text []byte) []federation.Endorsement {
 	return []federation.Endorsement{{Region: l.region, Signature: fsmtest.Sign(l.w.Fed.Cosign[l.region], text)}}
 }
 
-func (l *handLedger) step(step *fsm.DocumentStep, document []byte) {
+func (l *handLedger) step(step *entry.DocumentStep, document []byte) {
 	before := l.m.Size()
 	l.apply(fsm.EncodeDocumentStep(l.w.wallMillis(), step, document))
 	if l.m.Size() == before {
@@ -301,15 +302,15 @@ func (l *handLedger) step(step *fsm.DocumentStep, document []byte) {
 // adoptAndReport adopts a true document, and publishes a complete report without locks.
 func (l *handLedger) adoptAndReport(doc *federation.Document, decision *federation.Decision) {
 	l.apply(fsm.EncodeTakeLocks(doc.Version-1, nil))
-	l.step(&fsm.DocumentStep{
-		Step: fsm.StepAdopt, Version: doc.Version, Digest: doc.Digest(),
+	l.step(&entry.DocumentStep{
+		Step: entry.StepAdopt, Version: doc.Version, Digest: doc.Digest(),
 		Round: decision.Round, Endorsements: decision.Endorsements,
 	}, doc.Canonical())
 
 	report, err := fsm.Query(l.m, func(v *fsm.View) ([32]byte, error) { return v.DueReport(doc.Version) })
 	noError(l.t, err)
-	l.step(&fsm.DocumentStep{
-		Step: fsm.StepReport, Version: doc.Version, Report: report, Endorsements: l.endorse(doc.ReportText(report)),
+	l.step(&entry.DocumentStep{
+		Step: entry.StepReport, Version: doc.Version, Report: report, Endorsements: l.endorse(doc.ReportText(report)),
 	}, nil)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
@@ -160,9 +161,9 @@ func (l *twoLiars) decide(t *testing.T, next *federation.Document, honest ...str
 	sides := []*handLedger{l.truth, l.fork, l.ofG}
 	for _, side := range sides {
 		side.apply(fsm.EncodeAdopt(w.wallMillis(), w.approvalOf(next, side.region), next.Canonical()))
-		step := &fsm.DocumentStep{Step: fsm.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
+		step := &entry.DocumentStep{Step: entry.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 		side.step(step, next.Canonical())
-		step.Step = fsm.StepSignPrepare
+		step.Step = entry.StepSignPrepare
 		step.Endorsements = side.endorse(active.VoteText(vote))
 		side.step(step, nil)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
@@ -140,9 +141,9 @@ func (l *loneLiar) decide(t *testing.T, next *federation.Document, honest ...str
 	vote := federation.Vote{Version: next.Version, Round: 1, Digest: next.Digest()}
 	for _, side := range []*handLedger{l.truth, l.fork} {
 		side.apply(fsm.EncodeAdopt(w.wallMillis(), w.approvalOf(next, "a"), next.Canonical()))
-		step := &fsm.DocumentStep{Step: fsm.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
+		step := &entry.DocumentStep{Step: entry.StepPrepare, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 		side.step(step, next.Canonical())
-		step.Step = fsm.StepSignPrepare
+		step.Step = entry.StepSignPrepare
 		step.Endorsements = side.endorse(active.VoteText(vote))
 		side.step(step, nil)
 	}

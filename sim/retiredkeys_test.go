@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
@@ -93,7 +94,7 @@ func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 			vote := federation.Vote{Version: next.Version, Round: int64(i + 1), Digest: next.Digest()}
 
 			a.endStreams()
-			side.apply(fsm.EncodeDocumentStep(w.wallMillis(), w.stepWithRetiredKeys(fsm.StepCommit, forged, vote), nil))
+			side.apply(fsm.EncodeDocumentStep(w.wallMillis(), w.stepWithRetiredKeys(entry.StepCommit, forged, vote), nil))
 			a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(side))
 			<-time.After(time.Minute)
 
@@ -128,7 +129,7 @@ func withForgedChainInB(t *testing.T, run func(*testing.T, *testbed, *impostor, 
 			next := active.Next()
 			next.Constitution.Thresholds.IhsanMin += 0.001
 			commit := federation.Vote{Version: next.Version, Round: 1, Commit: true, Digest: next.Digest()}
-			step := w.stepWithRetiredKeys(fsm.StepAdopt, active, commit)
+			step := w.stepWithRetiredKeys(entry.StepAdopt, active, commit)
 			side.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, next.Canonical()))
 		}
 
@@ -151,8 +152,8 @@ func withForgedChainInB(t *testing.T, run func(*testing.T, *testbed, *impostor, 
 }
 
 // stepWithRetiredKeys returns a step with a vote that a, c and d have signed with their first keys.
-func (w *testbed) stepWithRetiredKeys(name string, active *federation.Document, vote federation.Vote) *fsm.DocumentStep {
-	step := &fsm.DocumentStep{Step: name, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
+func (w *testbed) stepWithRetiredKeys(name string, active *federation.Document, vote federation.Vote) *entry.DocumentStep {
+	step := &entry.DocumentStep{Step: name, Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 	for _, region := range []string{"a", "c", "d"} {
 		signature := fsmtest.Sign(w.Fed.Cosign[region], active.VoteText(vote))
 		step.Endorsements = append(step.Endorsements, federation.Endorsement{Region: region, Signature: signature})

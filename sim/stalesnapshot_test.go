@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	snapshots "github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -112,7 +113,7 @@ func (w *testbed) confirmStateAfterAlarm(t *testing.T, region, origin string) {
 		t.Fatalf("got the status %+v, want an unverified state and no divergence", status)
 	}
 
-	state, err := fsm.ParseStateID(status.Unverified)
+	state, err := checkpoint.ParseStateID(status.Unverified)
 	noError(t, err)
 	w.confirm(t, region, origin, operate.ConfirmState(&client.Policy{}, origin, state).Data)
 }

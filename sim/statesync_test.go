@@ -190,7 +190,7 @@ func TestAMemberReturnsToANewVoterThatHasPruned(t *testing.T) {
 		w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
 		noError(t, member.Stop())
 
-		noError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(fsm.VoterReplace, founder, heir.Key))))
+		noError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(action.VoterReplace, founder, heir.Key))))
 		w.quiet(t, 20*time.Second)
 		(&grown{testbed: w, t: t, founder: founder, later: []*world.Node{heir}}).stopFounder()
 		w.outliveATile(t, 6)

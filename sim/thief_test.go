@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
@@ -83,7 +84,7 @@ func (w *testbed) readAs(n *world.Node, region string, from []*world.Node) (*fsm
 		Foreign:     true,
 		Peers:       func() []peer.ID { return peers },
 		OnAdvance:   func(int64, bool) {},
-		OnExecuted:  func(*fsm.Seal) {},
+		OnExecuted:  func(*entry.Seal) {},
 		OnRefused:   func(*follow.Refusal) error { return nil },
 		OpenEntries: follow.ParseEntries,
 		Wall:        time.Now,

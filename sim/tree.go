@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/periodic"
@@ -22,6 +21,7 @@ import (
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/invariant"
 	"github.com/bizra/bizra/sim/internal/world"
@@ -117,13 +117,13 @@ func (p Plan) CheckSize() error {
 	p = p.withDefaults()
 	p.Config.Dir = "set later"
 	t := p.Tree
-	regionsFit := t.ParentRegions >= 1 && max(t.ParentRegions, p.Config.Regions) <= fsm.ChildRegionsMax
+	regionsFit := t.ParentRegions >= 1 && max(t.ParentRegions, p.Config.Regions) <= entry.ChildRegionsMax
 	switch {
 	case !p.isTree():
 		return p.Config.Validate()
 	case t.LeafNodes < 1 || !regionsFit || len(p.Faults) > 0:
 		return fmt.Errorf("sim: a tree needs leaf-nodes, 1 to %d regions in each federation, and no faults; "+
-			"see the scenario tree", fsm.ChildRegionsMax)
+			"see the scenario tree", entry.ChildRegionsMax)
 	case p.Config.Nodes > treeNodesMax || p.Config.Nodes/t.LeafNodes > leavesMax:
 		return fmt.Errorf("sim: a tree has at most %d nodes and %d leaves", treeNodesMax, leavesMax)
 	case t.Out != "" && (t.Share < 0 || t.Share >= t.Shares):
@@ -332,7 +332,7 @@ func (t *tree) shareBounds() {
 
 // register makes the operator of the parent's region register the federation.
 func (b *branch) register(ctx context.Context) error {
-	data, err := fsm.RegisterChildData(b.under, b.name, b.fed.Document)
+	data, err := entry.RegisterChildData(b.under, b.name, b.fed.Document)
 	if err != nil {
 		return err
 	}

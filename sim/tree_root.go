@@ -15,6 +15,9 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sim/internal/invariant"
 )
 
@@ -137,12 +140,12 @@ func (t *tree) scanLedger(b *branch, region string, v ledger.View) error {
 
 	for ; b.scanned[region] < size; b.scanned[region]++ {
 		data, unread := v.Entry(b.scanned[region])
-		e, malformed := fsm.ParseEntry(data)
+		e, malformed := entry.Parse(data)
 		if err := cmp.Or(unread, malformed); err != nil {
 			return err
 		}
-		if name, note, ok := fsm.ReadAnchor(e); ok {
-			c, _ := fsm.UnverifiedCheckpoint(note) // the parent has accepted it
+		if name, note, ok := entry.ReadAnchor(e); ok {
+			c, _ := checkpoint.ParseUnverified(note) // the parent has accepted it
 			child := t.all[slices.IndexFunc(t.all, func(x *branch) bool { return x.name == name })]
 			child.anchors[c.Region()] = append(child.anchors[c.Region()], anchored{c.Size, e.Index})
 			t.figures[child.depth-1].anchors++
@@ -209,7 +212,7 @@ func (h hop) include() (in certificate.Included, err error) {
 	}
 
 	err = leader.Read(func(v *fsm.View) (err error) {
-		in, err = certificate.Include(v.Ledger(), h.index, h.size)
+		in, err = v.Include(h.index, h.size)
 		return err
 	})
 	return in, err
@@ -252,11 +255,11 @@ func (t *tree) checkBundle(p *invariant.Tally, hops []hop) error {
 
 // sendAnchor submits an anchor with the cosign key of a region, past the region's nodes.
 func (b *branch) sendAnchor(
-	ctx context.Context, from *fsmtest.Child, region string, note []byte, proof []ledger.Hash,
+	ctx context.Context, from *fsmtest.Child, region string, note []byte, proof []merkle.Hash,
 ) (submit.Result, error) {
 	w := b.parent.world
 	sender := from.Sender(region, w.Fed.Document, w.wallMillis())
-	signed := sender.Sign(action.ChildAnchor, fsm.AnchorData(b.under, b.name, note, proof), "")
+	signed := sender.Sign(action.ChildAnchor, entry.AnchorData(b.under, b.name, note, proof), "")
 	return w.Voters(b.under)[0].Submit(ctx, signed.Canonical())
 }
 

@@ -17,10 +17,10 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
@@ -62,7 +62,7 @@ func (r regionRecord) inRange(end time.Duration) bool {
 
 type certificateRecord struct {
 	Note  string        `json:"note"`
-	Proof []ledger.Hash `json:"proof"` // of consistency with the one before
+	Proof []merkle.Hash `json:"proof"` // of consistency with the one before
 	At    time.Duration `json:"at_ns"`
 }
 
@@ -94,7 +94,7 @@ func (b *branch) makeRecord() error {
 
 		r := regionRecord{SampleAt: sample.submitted.Sub(b.measure.began)}
 		err = leader.Read(func(v *fsm.View) (err error) {
-			r.Sample, err = certificate.Include(v.Ledger(), sample.index, sizes[len(sizes)-1])
+			r.Sample, err = v.Include(sample.index, sizes[len(sizes)-1])
 			for i := 0; i < len(sizes) && err == nil; i++ {
 				c, _ := b.world.Auditor.Certificate(region, sizes[i])
 				at, _ := b.measure.attestedAt(region, sizes[i]-1)

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -232,7 +233,7 @@ func (r *twinsRun) registerWithParent() error {
 	}
 
 	document := r.world.Fed.Document
-	data, err := fsm.RegisterChildData("a", document.Name, document)
+	data, err := entry.RegisterChildData("a", document.Name, document)
 	if err != nil {
 		return err
 	}

@@ -81,7 +81,7 @@ func (c *twinChecks) violated(name, format string, args ...any) {
 func (c *twinChecks) watch(n *world.Node, cfg *node.Config) {
 	audit := cfg.Hooks.Certificate
 	cfg.Hooks.Certificate = func(cert attest.NewCertificate) {
-		point, err := fsm.UnverifiedCheckpoint(cert.Note)
+		point, err := checkpoint.ParseUnverified(cert.Note)
 		if err == nil && !c.run.lies(n.Region) {
 			c.mu.Lock()
 			addPrefix(c.received, mirrorKey{n, cert.Origin}, point)

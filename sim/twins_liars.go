@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -226,8 +227,8 @@ func (r *twinsRun) missingAdoptions(leader *world.Node) (commands [][]byte) {
 			break
 		}
 
-		step := &fsm.DocumentStep{
-			Step:         fsm.StepAdopt,
+		step := &entry.DocumentStep{
+			Step:         entry.StepAdopt,
 			Version:      version,
 			Round:        decision.Round,
 			Digest:       decision.Digest,

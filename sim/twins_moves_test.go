@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -90,7 +91,7 @@ func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
 		"b": "rekey:c @lose catchup serve:1:b",
 	} {
 		t.Run(victim, func(t *testing.T) {
-			var fork fsm.TreeHead
+			var fork checkpoint.TreeHead
 			line := "founders:4 age:0 twin:0 cut:b show:1:b write:0:2 write:1:4 hide:all heal @forge " + change +
 				" wait:60 @check"
 
@@ -122,9 +123,9 @@ func TestAVoteIsNeverReportedAsACertificate(t *testing.T) {
 }
 
 // snapshotWithVoteOfB makes a copy of region a write a snapshot at its last seal, which only b has cosigned.
-func snapshotWithVoteOfB(r *twinsRun, fork *world.Twin) (head fsm.TreeHead, err error) {
+func snapshotWithVoteOfB(r *twinsRun, fork *world.Twin) (head checkpoint.TreeHead, err error) {
 	liar := fork.Voters[0]
-	var seal *fsm.Seal
+	var seal *entry.Seal
 	err = liar.Read(func(v *fsm.View) (err error) {
 		seal, err = v.LastSeal()
 		return err
@@ -134,7 +135,7 @@ func snapshotWithVoteOfB(r *twinsRun, fork *world.Twin) (head fsm.TreeHead, err 
 	}
 
 	point := seal.Checkpoint()
-	head = fsm.HeadOf(point)
+	head = checkpoint.HeadOf(point)
 	if statusOfA(r.world.Leader("b")).Lock != head.String() {
 		return head, errors.New("b has not voted for the fork")
 	}

@@ -11,12 +11,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sim/internal/world"
@@ -99,7 +99,7 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 	rival := fmt.Sprintf("%x", rivalOf(own).Digest())
 	ownDigest := fmt.Sprintf("%x", own.Digest())
 
-	child, err := fsm.RegisterChildData(region, other.document.Name, other.document)
+	child, err := entry.RegisterChildData(region, other.document.Name, other.document)
 	if err != nil {
 		return nil, err
 	}
@@ -116,7 +116,7 @@ func operations(own *federation.Document, region string, other seen) ([]operatio
 
 	list := []operation{
 		{action.RegionVoter, voterAddition(name, other.key)},
-		{action.RegionVoter, map[string]any{"op": fsm.VoterRemove, "node": key}},
+		{action.RegionVoter, map[string]any{"op": action.VoterRemove, "node": key}},
 		{action.AgentRegister, registration(key)},
 		{action.AgentRegister, registration(ownKey)},
 		{action.AgentTeams, map[string]any{"agent_id": agent, "teams": []any{other.region.Name}}},
@@ -149,7 +149,7 @@ func rivalOf(own *federation.Document) *federation.Document {
 
 func voterAddition(name string, key federation.Key) map[string]any {
 	return map[string]any{
-		"op":        fsm.VoterAdd,
+		"op":        action.VoterAdd,
 		"node":      key.String(),
 		"name":      name,
 		"addresses": []any{memnet.Address(key[:])},

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/invariant"
 )
@@ -20,7 +21,7 @@ import (
 // sealed is the part of a ledger between two seals.
 type sealed struct {
 	entries     [][]byte
-	seal        *fsm.Seal
+	seal        *entry.Seal
 	certificate []byte // nil if the seal has none
 }
 

@@ -20,9 +20,9 @@ import (
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -252,7 +252,7 @@ func ledgerFrom(t testing.TB, n *nodetest.Node, first int64) (all []recordedProo
 // proofsOf returns the proof in an entry, if it has one. It leaves out those that only register an agent.
 func proofsOf(t testing.TB, text []byte) []recordedProof {
 	t.Helper()
-	e, err := fsm.ParseEntry(text)
+	e, err := entry.Parse(text)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,9 +9,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -51,7 +51,7 @@ func unproven(format string, args ...any) error {
 type chain struct {
 	region string
 	light  *certificate.Client // its given document is the origin's
-	layer  *fsm.RegionRules    // may be nil
+	layer  *entry.RegionRules  // may be nil
 	texts  map[string][]byte   // the evidence, by the names of its files
 	policy *Policy
 }
@@ -124,7 +124,7 @@ func (c *chain) extend(ctx context.Context, to head, from evidence) error {
 		next := c.light.Clone()
 		err := next.Follow(ctx, from, c.last().Version+1)
 		switch {
-		case errors.Is(err, fsm.ErrRemoval):
+		case errors.Is(err, entry.ErrRemoval):
 			return unproven("%w. If the removal is genuine, ask an operator for a new invitation, "+
 				"and run `bizra up --team INVITATION`", err)
 		case errors.Is(err, certificate.ErrAdoption), errors.Is(err, wire.ErrNotFound):
@@ -188,7 +188,7 @@ func (c *chain) takeLayer(ctx context.Context, proof []byte, known certificate.D
 		return nil
 	}
 
-	layer, err := fsm.ParseRegionRules(proof, c.region)
+	layer, err := entry.ParseRegionRules(proof, c.region)
 	switch {
 	case err != nil:
 		return unproven("the region's rules: %w", err)
@@ -210,7 +210,7 @@ func (c *chain) takeLayer(ctx context.Context, proof []byte, known certificate.D
 }
 
 // isLater orders two layers as the region does: by their documents, and then by their times.
-func (c *chain) isLater(layer, than *fsm.RegionRules) bool {
+func (c *chain) isLater(layer, than *entry.RegionRules) bool {
 	byDocument := cmp.Compare(c.index(hexOf(layer.Document)), c.index(hexOf(than.Document)))
 	byTime := cmp.Compare(layer.Proof.TimestampMicros(), than.Proof.TimestampMicros())
 	return cmp.Or(byDocument, byTime) > 0
@@ -218,7 +218,7 @@ func (c *chain) isLater(layer, than *fsm.RegionRules) bool {
 
 // operatorsFor returns the document whose operators must have signed a layer.
 func (c *chain) operatorsFor(
-	ctx context.Context, layer *fsm.RegionRules, known certificate.Document, from evidence,
+	ctx context.Context, layer *entry.RegionRules, known certificate.Document, from evidence,
 ) (*federation.Document, error) {
 	named := c.index(hexOf(layer.Document))
 

@@ -14,12 +14,12 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/homefile"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -85,7 +85,7 @@ func (v voter) recovered(by string) voter {
 
 func (v voter) adopted(next *fsmtest.Federation, proof *pci.Envelope) voter {
 	was := v.federation.Document
-	adoption := fsm.Adoption{Document: next.Document.Canonical(), Proof: proof}
+	adoption := entry.Adoption{Document: next.Document.Canonical(), Proof: proof}
 
 	v.texts = maps.Clone(v.texts)
 	v.texts["/v1/documents/"+hexOf(was.Digest())] = was.Canonical()

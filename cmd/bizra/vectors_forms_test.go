@@ -12,15 +12,15 @@ import (
 	"github.com/zeebo/blake3"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -46,7 +46,7 @@ func (f *forger) opened() (*fsmtest.Federation, certificate.Bundle, *pci.Private
 func (f *forger) rewrite(
 	fed *fsmtest.Federation, b certificate.Bundle, key *pci.PrivateKey, edits ...string,
 ) *certificate.Bundle {
-	was := must(fsm.ParseEntry(b.Entry.Data)).Envelope
+	was := must(entry.Parse(b.Entry.Data)).Envelope
 	text := canonical(f.edit(string(b.Entry.Data), edits...))
 	envelope, _ := must(pci.Parse(text, pci.Limits{DepthMax: pci.DepthMax + 1})).Get("envelope")
 	digest := blake3.Sum256(regexp.MustCompile(`"signature":(null|{[^}]*}),`).ReplaceAll(envelope.AppendCanonical([]byte("bizra-pci-v1:")), nil))
@@ -55,8 +55,8 @@ func (f *forger) rewrite(
 		b.Entry.Data = bytes.Replace(b.Entry.Data, fmt.Appendf(nil, "%x", was.Signature.Value), fmt.Appendf(nil, "%x", fsmtest.Sign(key, digest[:])), 1)
 	}
 
-	c := must(fsm.UnverifiedCheckpoint(b.Certificate))
-	c.Root = tlog.NodeHash(b.Entry.Path[0], ledger.LeafHash(b.Entry.Data))
+	c := must(checkpoint.ParseUnverified(b.Certificate))
+	c.Root = tlog.NodeHash(b.Entry.Path[0], merkle.LeafHash(b.Entry.Data))
 	b.Certificate = testregion.Certify(f.t, fed, c)
 	return &b
 }
@@ -193,7 +193,7 @@ func (f *forger) sign(fed *fsmtest.Federation, d *federation.Document, c *checkp
 func (f *forger) envelopes() {
 	fed, b, key := f.opened()
 	b.State = nil
-	e := must(fsm.ParseEntry(b.Entry.Data)).Envelope
+	e := must(entry.Parse(b.Entry.Data)).Envelope
 	const data = `"data":{`
 	signature, nonce := fmt.Sprintf("%x", e.Signature.Value), fmt.Sprintf("%x", e.Nonce)
 	for _, c := range [][]string{
@@ -344,12 +344,12 @@ func (f *forger) records() {
 
 	// Entry 4,105 is the last one. Its path has the trees of 1, 8 and 4,096 entries. Its bit is in the third chunk.
 	large, sibling := f.rewrite(fed, b, key, `"index":1`, `"index":4105`), b.Entry.Path[0]
-	c := must(fsm.UnverifiedCheckpoint(large.Certificate))
-	sound.Chunk, sound.Path = [fsm.ChunkBytes]byte{1: 2}, []ledger.Hash{sibling}
-	sound.Root = tlog.NodeHash(sibling, ledger.LeafHash(sound.Chunk[:]))
-	c.Size, c.Root, c.State = 4106, tlog.NodeHash(sibling, tlog.NodeHash(sibling, c.Root)), fsm.StateHash(sound.Root, sound.Rest)
+	c := must(checkpoint.ParseUnverified(large.Certificate))
+	sound.Chunk, sound.Path = [entry.ChunkBytes]byte{1: 2}, []merkle.Hash{sibling}
+	sound.Root = tlog.NodeHash(sibling, merkle.LeafHash(sound.Chunk[:]))
+	c.Size, c.Root, c.State = 4106, tlog.NodeHash(sibling, tlog.NodeHash(sibling, c.Root)), entry.StateHash(sound.Root, sound.Rest)
 	large.Certificate, large.State = testregion.Certify(f.t, fed, c), &sound
-	large.Entry.Index, large.Entry.Path = 4105, []ledger.Hash{sibling, sibling, sibling}
+	large.Entry.Index, large.Entry.Path = 4105, []merkle.Hash{sibling, sibling, sibling}
 	f.add("a state in a ledger of 4,106 entries", "", fed, large)
 }
 
@@ -366,7 +366,7 @@ func (f *forger) chosen(
 		change(next, &next.Regions[3])
 	}
 
-	a := fsm.Adoption{
+	a := entry.Adoption{
 		Document: canonical(f.edit(string(next.Canonical()), edits...)),
 		Decision: &federation.Decision{Round: 1},
 	}
@@ -379,7 +379,7 @@ func (f *forger) chosen(
 	}
 
 	b := f.step(first, firstDocument(was), a)
-	c := must(fsm.UnverifiedCheckpoint(b.Certificate))
+	c := must(checkpoint.ParseUnverified(b.Certificate))
 	c.Origin = next.Origin("a")
 	c.Document = next.Version
 	c.DocumentDigest = vote.Digest
@@ -502,7 +502,7 @@ func (f *forger) adoptionForms() {
 	const adopt = action.FederationAdopt
 	first := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
-	with := func(a fsm.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
+	with := func(a entry.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
 	sound := with(adoptedBy(second, "a-operator", adopt, second.Adopts()))
 	f.add("adopted by the only operator", "", first, sound)
 	f.add("an adoption that is no envelope", "form", first, sound, `"1.0.0"`, `"1"`)
@@ -510,7 +510,7 @@ func (f *forger) adoptionForms() {
 	f.add("a lone region endorses a document", "document", first, with(chosenBy(first, second, 1, true, "a")))
 	data := second.Adopts()
 	named := second.Keyholder(fsmtest.Key("a-operator"), testregion.Start).Sign(adopt, data, strings.Repeat("1", 64))
-	f.add("an adoption with a state hash", "document", first, with(fsm.Adoption{
+	f.add("an adoption with a state hash", "document", first, with(entry.Adoption{
 		Document: second.Document.Canonical(),
 		Proof:    named,
 	}))

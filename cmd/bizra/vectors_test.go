@@ -17,12 +17,14 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
 	"github.com/bizra/bizra/test/kit/vectors"
@@ -163,7 +165,7 @@ func (f *forger) edit(text string, edits ...string) string {
 }
 
 // step returns the bundle of an agent's step under the federation's document.
-func (f *forger) step(fed *fsmtest.Federation, documents ...fsm.Adoption) *certificate.Bundle {
+func (f *forger) step(fed *fsmtest.Federation, documents ...entry.Adoption) *certificate.Bundle {
 	r := testregion.New(f.t, fed, "a")
 	opened := r.Accept(fed.Agent("alice", r.Now).Sign("session.open", map[string]any{"region": "a", "session": "s1"}, ""))
 	b := r.Bundle(r.Seal(), opened.Index, "")
@@ -215,7 +217,7 @@ func (f *forger) certificates() {
 	head := bytes.Join(lines[:len(lines)-3], nil)
 	second := lines[len(lines)-3]
 	third := lines[len(lines)-2]
-	extra := testregion.Cosign(f.t, four, must(fsm.UnverifiedCheckpoint(b.Certificate)))["d"]
+	extra := testregion.Cosign(f.t, four, must(checkpoint.ParseUnverified(b.Certificate)))["d"]
 	for _, c := range []struct {
 		name string
 		note []byte
@@ -253,13 +255,13 @@ func (f *forger) entries() {
 		b := f.step(fed)
 		b.Entry.Data = bytes.Replace(b.Entry.Data, []byte(c[2]), []byte(c[3]), 1)
 		if c[1] == "signature" { // the forger also corrects the head
-			e := must(fsm.ParseEntry(b.Entry.Data))
+			e := must(entry.Parse(b.Entry.Data))
 			e.Outcome.Head = fmt.Sprintf("%x", e.Envelope.Digest())
 			b.Entry.Data = e.AppendCanonical(nil)
 		}
 
-		checkpoint := must(fsm.UnverifiedCheckpoint(b.Certificate))
-		checkpoint.Root = tlog.NodeHash(b.Entry.Path[0], ledger.LeafHash(b.Entry.Data))
+		checkpoint := must(checkpoint.ParseUnverified(b.Certificate))
+		checkpoint.Root = tlog.NodeHash(b.Entry.Path[0], merkle.LeafHash(b.Entry.Data))
 		b.Certificate = testregion.Certify(f.t, fed, checkpoint)
 		f.add(c[0], c[1], fed, b)
 	}
@@ -309,13 +311,13 @@ func (f *forger) statesAndTexts() {
 	f.add("the state at an earlier checkpoint", "state", fed, b)
 }
 
-func firstDocument(fed *fsmtest.Federation) fsm.Adoption {
-	return fsm.Adoption{Document: fed.Document.Canonical()}
+func firstDocument(fed *fsmtest.Federation) entry.Adoption {
+	return entry.Adoption{Document: fed.Document.Canonical()}
 }
 
-func chosenBy(was, next *fsmtest.Federation, round int64, commit bool, regions ...string) fsm.Adoption {
+func chosenBy(was, next *fsmtest.Federation, round int64, commit bool, regions ...string) entry.Adoption {
 	v := federation.Vote{Version: next.Document.Version, Round: round, Commit: commit, Digest: next.Document.Digest()}
-	a := fsm.Adoption{Document: next.Document.Canonical(), Decision: &federation.Decision{Round: round}}
+	a := entry.Adoption{Document: next.Document.Canonical(), Decision: &federation.Decision{Round: round}}
 	for _, name := range regions {
 		a.Decision.Endorsements = append(a.Decision.Endorsements,
 			federation.Endorsement{
@@ -329,7 +331,7 @@ func chosenBy(was, next *fsmtest.Federation, round int64, commit bool, regions .
 func (f *forger) chosenDocuments() {
 	first := fsmtest.New(4, 1, fsmtest.OpenRegistration)
 	second := first.Next(fsmtest.Stricter)
-	with := func(a fsm.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
+	with := func(a entry.Adoption) *certificate.Bundle { return f.step(second, firstDocument(first), a) }
 	sound := with(chosenBy(first, second, 1, true, "a", "b", "d"))
 	f.add("a chosen document, with the one before", "", first, sound)
 	f.add("a chosen document, with itself", "", second, sound)
@@ -356,7 +358,7 @@ func (f *forger) savedBundles(first, second *fsmtest.Federation, saved *certific
 	f.add("saved with its documents", "", third, saved)
 
 	other := *saved
-	other.Documents = []fsm.Adoption{firstDocument(first.Next(fsmtest.Unlimited))}
+	other.Documents = []entry.Adoption{firstDocument(first.Next(fsmtest.Unlimited))}
 	f.add("saved with other documents than its own", "document", third, &other)
 
 	imitator := fsmtest.NewChild("twin", 4, fsmtest.OpenRegistration, func(d *federation.Document) { d.Name = "test" })
@@ -378,15 +380,15 @@ func (f *forger) savedBundles(first, second *fsmtest.Federation, saved *certific
 	// The thief of a replaced key can name any version.
 	replaced := second.Next(func(d *federation.Document) { d.SetKeys(&d.Regions[1], keyOf("log"), keyOf("cosign")) })
 	forged := f.step(first)
-	point := must(fsm.UnverifiedCheckpoint(forged.Certificate))
+	point := must(checkpoint.ParseUnverified(forged.Certificate))
 	point.Document = replaced.Document.Version
 	point.DocumentDigest = replaced.Document.Digest()
 	forged.Certificate = f.sign(first, first.Document, point)
 	f.add("a replaced key names a version after its own", "certificate", replaced.Next(fsmtest.Unlimited), forged)
 }
 
-func adoptedBy(next *fsmtest.Federation, key, action string, data map[string]any) fsm.Adoption {
-	return fsm.Adoption{
+func adoptedBy(next *fsmtest.Federation, key, action string, data map[string]any) entry.Adoption {
+	return entry.Adoption{
 		Document: next.Document.Canonical(),
 		Proof:    next.Keyholder(fsmtest.Key(key), testregion.Start).Sign(action, data, ""),
 	}
@@ -460,7 +462,7 @@ func (f *forger) changedRegions() {
 		d.Regions[1].Generation = d.Version
 	})
 	left := joined.Next(func(d *federation.Document) { d.Regions = d.Regions[:1] })
-	removed := func(a fsm.Adoption) *certificate.Bundle {
+	removed := func(a entry.Adoption) *certificate.Bundle {
 		return f.step(left, firstDocument(first), adoptedBy(joined, "a-operator", adopt, joined.Adopts()), a)
 	}
 	b := removed(adoptedBy(left, "a-recovery", adopt, left.Adopts()))

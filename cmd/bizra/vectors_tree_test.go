@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/root"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 	"github.com/bizra/bizra/test/kit/vectors"
@@ -71,7 +71,7 @@ func (f *forger) trees() {
 
 	next := world.Next(fsmtest.Stricter)
 	later := testregion.Anchor(f.t, next, europe, lower)
-	later.Documents = []fsm.Adoption{firstDocument(world), chosenBy(world, next, 1, true, "a", "b", "c")}
+	later.Documents = []entry.Adoption{firstDocument(world), chosenBy(world, next, 1, true, "a", "b", "c")}
 	f.addTree("three levels, with an earlier document of the root", world, later, path, 0, true)
 	f.addTree("the root's documents, with the document of the leaf", acme.Federation, later, "acme/a", 2, true)
 }

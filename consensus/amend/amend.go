@@ -18,6 +18,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -41,14 +42,14 @@ type Federation struct {
 }
 
 // AdoptStep returns the step that adopts the next document, or nil if this node knows of no decision.
-func (f *Federation) AdoptStep() *fsm.DocumentStep {
+func (f *Federation) AdoptStep() *entry.DocumentStep {
 	if d := f.Decided; d != nil {
-		return f.newStep(fsm.StepAdopt, d.Round, d.Digest, d.Endorsements)
+		return f.newStep(entry.StepAdopt, d.Round, d.Digest, d.Endorsements)
 	}
 
 	committed := func(c *fsm.Choice) []fsm.Ballot { return []fsm.Ballot{c.Committed} }
 	if q := f.newestQuorum(committed); q.round > 0 {
-		return f.newStep(fsm.StepAdopt, q.round, q.digest, q.signatures)
+		return f.newStep(entry.StepAdopt, q.round, q.digest, q.signatures)
 	}
 	return nil
 }
@@ -58,21 +59,21 @@ func (f *Federation) AdoptStep() *fsm.DocumentStep {
 //
 // Each vote takes two steps. The first records it, and the second adds the signature. So the region signs only what its
 // Raft has committed.
-func (f *Federation) VoteStep() *fsm.DocumentStep {
+func (f *Federation) VoteStep() *entry.DocumentStep {
 	own := f.Choices[f.Region]
 
 	// Sign a vote that is recorded.
 	if b := own.Committed; b.Round > 0 && len(b.Signature) == 0 {
-		return f.newStep(fsm.StepSignCommit, b.Round, b.Digest, nil)
+		return f.newStep(entry.StepSignCommit, b.Round, b.Digest, nil)
 	}
 	if n := len(own.Prepared); n > 0 && len(own.Prepared[n-1].Signature) == 0 {
-		return f.newStep(fsm.StepSignPrepare, own.Prepared[n-1].Round, own.Prepared[n-1].Digest, nil)
+		return f.newStep(entry.StepSignPrepare, own.Prepared[n-1].Round, own.Prepared[n-1].Digest, nil)
 	}
 
 	// Commit to the document that a quorum prepared last, unless the region has voted in a later round.
 	prepared := f.newestPrepareQuorum()
 	if prepared.round >= own.Round() && prepared.round > own.Committed.Round {
-		return f.newStep(fsm.StepCommit, prepared.round, prepared.digest, prepared.signatures)
+		return f.newStep(entry.StepCommit, prepared.round, prepared.digest, prepared.signatures)
 	}
 
 	// Prepare a document in a new round.
@@ -88,15 +89,15 @@ func (f *Federation) VoteStep() *fsm.DocumentStep {
 
 	// An earlier quorum for the document releases the region from another one that it has committed to. It also
 	// replaces the region's own check of a readmission.
-	s := f.newStep(fsm.StepPrepare, round, digest, prepared.signatures)
+	s := f.newStep(entry.StepPrepare, round, digest, prepared.signatures)
 	s.Seen = prepared.round
 	return s
 }
 
 // Attachments returns the document and the proof that [fsm.EncodeDocumentStep] needs for a step of
 // [Federation.VoteStep].
-func (f *Federation) Attachments(s *fsm.DocumentStep) (document []byte, proof tlog.TreeProof, err error) {
-	if s.Step != fsm.StepPrepare || s.Seen > 0 {
+func (f *Federation) Attachments(s *entry.DocumentStep) (document []byte, proof tlog.TreeProof, err error) {
+	if s.Step != entry.StepPrepare || s.Seen > 0 {
 		return nil, nil, nil
 	}
 
@@ -112,8 +113,8 @@ func (f *Federation) Attachments(s *fsm.DocumentStep) (document []byte, proof tl
 
 func (f *Federation) newStep(
 	name string, round int64, digest [32]byte, list []federation.Endorsement,
-) *fsm.DocumentStep {
-	return &fsm.DocumentStep{
+) *entry.DocumentStep {
+	return &entry.DocumentStep{
 		Step:         name,
 		Version:      f.Document.Version + 1,
 		Round:        round,
@@ -124,8 +125,8 @@ func (f *Federation) newStep(
 
 // Sign adds the region's signature to a step that signs. It calls cosignKey only for such a step, because a region
 // without its keys can still adopt the document that gives it new ones.
-func (f *Federation) Sign(s *fsm.DocumentStep, cosignKey func() (pci.Signer, error)) error {
-	if s.Step != fsm.StepSignPrepare && s.Step != fsm.StepSignCommit {
+func (f *Federation) Sign(s *entry.DocumentStep, cosignKey func() (pci.Signer, error)) error {
+	if s.Step != entry.StepSignPrepare && s.Step != entry.StepSignCommit {
 		return nil
 	}
 
@@ -137,7 +138,7 @@ func (f *Federation) Sign(s *fsm.DocumentStep, cosignKey func() (pci.Signer, err
 	signature, err := key.Sign(f.Document.VoteText(federation.Vote{
 		Version: s.Version,
 		Round:   s.Round,
-		Commit:  s.Step == fsm.StepSignCommit,
+		Commit:  s.Step == entry.StepSignCommit,
 		Digest:  s.Digest,
 	}))
 

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -196,7 +197,7 @@ func (w *world) step(name string, late, stale bool) {
 
 	var document []byte
 	f.Sign(s, func() (pci.Signer, error) { return w.fed.Cosign[name], nil })
-	if s.Step == fsm.StepAdopt || s.Step == fsm.StepPrepare {
+	if s.Step == entry.StepAdopt || s.Step == entry.StepPrepare {
 		document = w.text(s.Digest)
 	}
 

@@ -11,9 +11,11 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
@@ -28,7 +30,7 @@ const (
 // Raft commits commands to the region's log. A *region.Region implements it.
 type Raft interface {
 	IsLeader() bool
-	StepDocument(s *fsm.DocumentStep, document []byte, proof ...ledger.Hash) error
+	StepDocument(s *entry.DocumentStep, document []byte, proof ...merkle.Hash) error
 	Attest(ctx context.Context, command []byte) (*fsm.Attested, error)
 }
 
@@ -37,7 +39,7 @@ type Raft interface {
 type Driver struct {
 	Ledgers Ledgers
 	// FetchProof returns a consistency proof between two tree heads of an origin, from the mirror of another voter.
-	FetchProof func(ctx context.Context, origin string, a, b fsm.TreeHead) (proof tlog.TreeProof, found bool)
+	FetchProof func(ctx context.Context, origin string, a, b checkpoint.TreeHead) (proof tlog.TreeProof, found bool)
 	CosignKey  func() (pci.Signer, error)
 	Log        *slog.Logger
 
@@ -128,7 +130,7 @@ func (d *Driver) timedOut(round int64) bool {
 
 // adopt proposes the step that adopts a decided document, and returns the delay until the next poll. If the document
 // removes or replaces this region, adopt proposes nothing and sets removed.
-func (d *Driver) adopt(raft Raft, f *Federation, s *fsm.DocumentStep) (delay time.Duration, removed bool) {
+func (d *Driver) adopt(raft Raft, f *Federation, s *entry.DocumentStep) (delay time.Duration, removed bool) {
 	text := f.Text(s.Digest)
 	if text == nil {
 		return busyInterval, false // this node will soon get it from a region that has the document
@@ -158,7 +160,7 @@ func (d *Driver) adopt(raft Raft, f *Federation, s *fsm.DocumentStep) (delay tim
 }
 
 // vote proposes a step of [Federation.VoteStep], and returns the delay until the next poll.
-func (d *Driver) vote(raft Raft, f *Federation, s *fsm.DocumentStep) time.Duration {
+func (d *Driver) vote(raft Raft, f *Federation, s *entry.DocumentStep) time.Duration {
 	document, proof, err := f.Attachments(s)
 	if err != nil {
 		d.Log.Debug("cannot check the next federation document", "error", err)
@@ -170,7 +172,7 @@ func (d *Driver) vote(raft Raft, f *Federation, s *fsm.DocumentStep) time.Durati
 // propose signs a step if it needs that, and commits it to the region's log; see [fsm.EncodeDocumentStep]. It returns
 // the delay until the next poll.
 func (d *Driver) propose(
-	raft Raft, f *Federation, s *fsm.DocumentStep, document []byte, proof ...ledger.Hash,
+	raft Raft, f *Federation, s *entry.DocumentStep, document []byte, proof ...merkle.Hash,
 ) time.Duration {
 	if d.repeatsLast(s) {
 		d.Log.Warn("this region cannot take the next step toward a new federation document: "+
@@ -193,13 +195,13 @@ func (d *Driver) propose(
 }
 
 // stepName identifies a step. The state machine never accepts two steps with the same name in a row.
-func stepName(s *fsm.DocumentStep) string {
+func stepName(s *entry.DocumentStep) string {
 	return fmt.Sprintf("%s of version %d, round %d, %x", s.Step, s.Version, s.Round, s.Digest)
 }
 
 // repeatsLast reports whether the same step was just committed without effect. The next call returns false, to allow
 // another attempt.
-func (d *Driver) repeatsLast(s *fsm.DocumentStep) bool {
+func (d *Driver) repeatsLast(s *entry.DocumentStep) bool {
 	if d.lastStep != stepName(s) {
 		return false
 	}

@@ -13,10 +13,12 @@ import (
 	"github.com/bizra/bizra/consensus/amend"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -40,8 +42,8 @@ type leader struct {
 
 func (*leader) IsLeader() bool { return true }
 
-func (l *leader) StepDocument(s *fsm.DocumentStep, document []byte, proof ...ledger.Hash) error {
-	if l.adoptsUpTo > 0 && s.Step == fsm.StepAdopt && s.Version > l.adoptsUpTo {
+func (l *leader) StepDocument(s *entry.DocumentStep, document []byte, proof ...merkle.Hash) error {
+	if l.adoptsUpTo > 0 && s.Step == entry.StepAdopt && s.Version > l.adoptsUpTo {
 		return errors.New("leadership lost")
 	}
 	l.commands++
@@ -83,7 +85,7 @@ func newCluster(t *testing.T, regions int, changes ...func(*federation.Document)
 }
 
 // fetchProof asks a voter that has the whole ledger of an origin.
-func (c *cluster) fetchProof(_ context.Context, origin string, a, b fsm.TreeHead) (tlog.TreeProof, bool) {
+func (c *cluster) fetchProof(_ context.Context, origin string, a, b checkpoint.TreeHead) (tlog.TreeProof, bool) {
 	proof, err := c.regions[origin].View().ProveConsistent(a, b)
 	return proof, err == nil
 }
@@ -238,7 +240,7 @@ func TestByzantineRegionShowsTheDecisionOnlyToTheLeaver(t *testing.T) {
 // showDecision makes the Byzantine region d adopt version 2 with the commits of a, b and c, and one of its own that is
 // not in its ledger.
 func (c *cluster) showDecision(liar *leader, next *fsmtest.Federation) {
-	adopt := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
+	adopt := &entry.DocumentStep{Step: entry.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
 	text := c.fed.Document.VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: adopt.Digest})
 	for _, name := range []string{"a", "b", "c", "d"} {
 		adopt.Endorsements = append(adopt.Endorsements, federation.Endorsement{

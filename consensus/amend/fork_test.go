@@ -206,7 +206,7 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 func TestOriginHandsOverItsOwnSeal(t *testing.T) {
 	c := newCluster(t, 4)
 	c.grow(10)
-	sealed := fsm.HeadOf(c.regions["b"].Seal().Checkpoint())
+	sealed := checkpoint.HeadOf(c.regions["b"].Seal().Checkpoint())
 
 	c.regions["d"].offline = true // so that a needs the report of b
 	c.changeThreshold(0.96)

@@ -14,7 +14,7 @@ import (
 func TestHandoverEndsAlthoughAllOriginsArePending(t *testing.T) {
 	c := newCluster(t, 4)
 	for name, region := range c.regions {
-		ownFork := fsm.TreeHead{Size: 1, Root: [32]byte{name[0]}}
+		ownFork := checkpoint.TreeHead{Size: 1, Root: [32]byte{name[0]}}
 		for origin := range c.regions {
 			region.Apply(fsm.EncodeAdvanceLock(1, fsm.LockMove{Origin: origin, To: ownFork}))
 		}
@@ -46,7 +46,7 @@ func TestTheOnlyLedgerThatContinuesNeedsNoReports(t *testing.T) {
 func TestRegionWithStolenKeysProposesNoReport(t *testing.T) {
 	a := newCluster(t, 4).regions["a"]
 	a.Adopt(fsmtest.Stricter)
-	note := func(root byte) []byte { return fsm.CertifiedNote(a.Fed.Certificate("a", 1, [32]byte{root}, a.Now)) }
+	note := func(root byte) []byte { return checkpoint.OriginNote(a.Fed.Certificate("a", 1, [32]byte{root}, a.Now)) }
 	evidence, err := checkpoint.Contradiction(note(1), note(2)).Marshal()
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -149,10 +150,10 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 }
 
 // lockOn returns this region's lock on an origin.
-func (l Ledgers) lockOn(origin string) (fsm.TreeHead, error) {
+func (l Ledgers) lockOn(origin string) (checkpoint.TreeHead, error) {
 	lock, err := query(l, l.Region, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock(origin) })
 	if err != nil {
-		return fsm.TreeHead{}, err
+		return checkpoint.TreeHead{}, err
 	}
 	return lock.Head, nil
 }
@@ -161,7 +162,7 @@ func (l Ledgers) lockOn(origin string) (fsm.TreeHead, error) {
 // origin keeps. Another node's mirror may have one.
 type unprovenError struct {
 	origin     string
-	lock, kept fsm.TreeHead
+	lock, kept checkpoint.TreeHead
 	cause      error
 }
 
@@ -187,7 +188,7 @@ func (l Ledgers) ProveKept(origin string, keeps federation.LedgerPrefix) (tlog.T
 			"see the runbook \"A region is pending\"", origin)
 	}
 
-	kept := fsm.KeptHead(keeps)
+	kept := checkpoint.KeptHead(keeps)
 	if kept == lock {
 		return nil, nil
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -129,8 +131,8 @@ func (d *Driver) report(raft Raft, doc *federation.Document) error {
 		return err
 	}
 
-	return raft.StepDocument(&fsm.DocumentStep{
-		Step: fsm.StepReport, Version: doc.Version, Report: digest,
+	return raft.StepDocument(&entry.DocumentStep{
+		Step: entry.StepReport, Version: doc.Version, Report: digest,
 		Endorsements: []federation.Endorsement{{Region: d.Ledgers.Region, Signature: signature}},
 	}, nil)
 }
@@ -292,7 +294,7 @@ func (l Ledgers) selectLocks(h *handover, origins []string) (moves []fsm.LockMov
 		// kept entries, but a region whose ledger begins with the document has never adopted it.
 		if !h.before.SameLedger(h.doc, origin) {
 			if region, _ := h.doc.Region(origin); lock.Size == 0 && region.Keeps.Entries > 0 {
-				moves = append(moves, fsm.LockMove{Origin: origin, To: fsm.KeptHead(region.Keeps)})
+				moves = append(moves, fsm.LockMove{Origin: origin, To: checkpoint.KeptHead(region.Keeps)})
 			}
 			continue
 		}
@@ -310,7 +312,7 @@ func (l Ledgers) selectLocks(h *handover, origins []string) (moves []fsm.LockMov
 
 // selectLock returns the move after which the lock on an origin extends those in enough reports. ok is false if this
 // node cannot prove that for any move.
-func (l Ledgers) selectLock(h *handover, origin string, lock fsm.TreeHead) (move fsm.LockMove, ok bool) {
+func (l Ledgers) selectLock(h *handover, origin string, lock checkpoint.TreeHead) (move fsm.LockMove, ok bool) {
 	move.Origin = origin
 
 	// All comparisons use one view, because a mirror can be rebuilt from another fork at any time.
@@ -323,7 +325,7 @@ func (l Ledgers) selectLock(h *handover, origin string, lock fsm.TreeHead) (move
 			return err
 		}
 
-		move.To, ok = h.largestLock(origin, lock, func(reported fsm.TreeHead) bool {
+		move.To, ok = h.largestLock(origin, lock, func(reported checkpoint.TreeHead) bool {
 			// An origin stops sealing while its seals wait for certificates. So a false report of later entries
 			// would move the lock beyond all checkpoints that this region could ever vote for.
 			return reported.Size <= max(sealed, lock.Size) && mirror.Contains(reported) == nil
@@ -333,7 +335,7 @@ func (l Ledgers) selectLock(h *handover, origin string, lock fsm.TreeHead) (move
 	})
 	if err != nil {
 		// Without a mirror that contains the lock, only reports of the same lock or of none count.
-		move.To, ok = h.largestLock(origin, lock, func(fsm.TreeHead) bool { return false })
+		move.To, ok = h.largestLock(origin, lock, func(checkpoint.TreeHead) bool { return false })
 	}
 	return move, ok
 }
@@ -354,8 +356,8 @@ func sealedSize(mirror *fsm.View, originLine string) (int64, error) {
 // An honest origin has only one ledger. So once the mirror has caught up, all honest reports count, whatever the others
 // contain.
 func (h *handover) largestLock(
-	origin string, lock fsm.TreeHead, onLedger func(fsm.TreeHead) bool,
-) (largest fsm.TreeHead, ok bool) {
+	origin string, lock checkpoint.TreeHead, onLedger func(checkpoint.TreeHead) bool,
+) (largest checkpoint.TreeHead, ok bool) {
 	largest = lock
 	reports := 0
 	complete := 0

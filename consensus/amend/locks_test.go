@@ -10,26 +10,29 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // headOn returns a tree head whose root says which fork it belongs to.
-func headOn(fork byte, size int64) fsm.TreeHead {
+func headOn(fork byte, size int64) checkpoint.TreeHead {
 	if size == 0 {
-		return fsm.TreeHead{}
+		return checkpoint.TreeHead{}
 	}
-	return fsm.TreeHead{Size: size, Root: [32]byte{fork}}
+	return checkpoint.TreeHead{Size: size, Root: [32]byte{fork}}
 }
 
 // mirrorOf returns the function onLedger for a mirror that has the first size entries of a fork.
-func mirrorOf(fork byte, size int64) func(fsm.TreeHead) bool {
-	return func(h fsm.TreeHead) bool { return h.Root[0] == fork && h.Size <= size }
+func mirrorOf(fork byte, size int64) func(checkpoint.TreeHead) bool {
+	return func(h checkpoint.TreeHead) bool { return h.Root[0] == fork && h.Size <= size }
 }
 
 // reportOf returns a complete report with a lock on region b.
-func reportOf(lock fsm.TreeHead) fsm.LockReport {
-	return fsm.LockReport{Complete: true, Locks: map[string]fsm.TreeHead{"b": lock}}
+func reportOf(lock checkpoint.TreeHead) fsm.LockReport {
+	return fsm.LockReport{Complete: true, Locks: map[string]checkpoint.TreeHead{"b": lock}}
 }
 
 func handoverWith(fed *fsmtest.Federation, reports ...fsm.LockReport) *handover {
@@ -92,7 +95,7 @@ func TestRetiredKeysNeedMoreCompleteReports(t *testing.T) {
 
 		for i := range h.reports {
 			h.reports[i] = fsm.LockReport{Region: h.reporters[i], Complete: true}
-			if _, ok := h.largestLock("b", fsm.TreeHead{}, nil); ok != (i+1 >= c.needed) {
+			if _, ok := h.largestLock("b", checkpoint.TreeHead{}, nil); ok != (i+1 >= c.needed) {
 				t.Errorf("%s, %d complete reports: finished: %t, want that from %d on", c.name, i+1, ok, c.needed)
 			}
 		}
@@ -107,7 +110,7 @@ func TestAFourthRegionNeedsTwoCompleteReports(t *testing.T) {
 	h := newHandover(three, four)
 	for _, both := range []bool{false, true} {
 		h.reports = []fsm.LockReport{{Complete: true}, {Complete: both}}
-		if _, ok := h.largestLock("b", fsm.TreeHead{}, nil); ok != both {
+		if _, ok := h.largestLock("b", checkpoint.TreeHead{}, nil); ok != both {
 			t.Errorf("both reports are complete: %t, but the handover has finished: %t", both, ok)
 		}
 	}
@@ -125,7 +128,7 @@ func TestOnlyAnEmptyReportProvesHowALedgerBegan(t *testing.T) {
 
 		digest, err := r.View().DueReport(2)
 		signed := federation.Endorsement{Region: "a", Signature: fsmtest.Sign(r.Fed.Cosign["a"], r.Document().ReportText(digest))}
-		step := &fsm.DocumentStep{Step: fsm.StepReport, Version: 2, Report: digest, Endorsements: []federation.Endorsement{signed}}
+		step := &entry.DocumentStep{Step: entry.StepReport, Version: 2, Report: digest, Endorsements: []federation.Endorsement{signed}}
 		r.Apply(fsm.EncodeDocumentStep(r.Now, step, nil))
 
 		if got := provesToBegin(r.View(), 2); err != nil || got == locked {
@@ -152,7 +155,7 @@ func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 
 		known := rapid.Permutation(reports).Draw(rt, "order")[:rapid.IntRange(7, regions).Draw(rt, "known")]
 		mirror := mirrorOf(anyFork.Draw(rt, "mirrored fork"), rapid.Int64Range(5, 9).Draw(rt, "mirrored"))
-		lock, ok := handoverWith(fed, known...).largestLock("b", fsm.TreeHead{}, mirror)
+		lock, ok := handoverWith(fed, known...).largestLock("b", checkpoint.TreeHead{}, mirror)
 		outcomes[ok]++
 		if covered := lock.Root[0] == 1 && lock.Size >= certified; ok && !covered {
 			rt.Fatalf("took over %v, want a lock that extends %d entries of fork 1", lock, certified)
@@ -206,12 +209,12 @@ func TestQuorumOfReports(t *testing.T) {
 
 // TestStepInVain: a refused step is not proposed again at once, because it may contain a document of a megabyte.
 func TestStepInVain(t *testing.T) {
-	c, adopt := &Driver{}, &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1}
+	c, adopt := &Driver{}, &entry.DocumentStep{Step: entry.StepAdopt, Version: 2, Round: 1}
 	if c.repeatsLast(adopt) {
 		t.Error("the first attempt counts as one in vain")
 	}
 	c.lastStep = stepName(adopt)
-	if c.repeatsLast(&fsm.DocumentStep{Step: fsm.StepAdopt, Version: 3, Round: 1}) || !c.repeatsLast(adopt) || c.repeatsLast(adopt) {
+	if c.repeatsLast(&entry.DocumentStep{Step: entry.StepAdopt, Version: 3, Round: 1}) || !c.repeatsLast(adopt) || c.repeatsLast(adopt) {
 		t.Error("want one pause before the same step, and none before another")
 	}
 }
@@ -219,8 +222,8 @@ func TestStepInVain(t *testing.T) {
 // TestReportsThatAMirrorCannotProve: such a report neither counts nor stops the origin.
 func TestReportsThatAMirrorCannotProve(t *testing.T) {
 	mirror := testregion.NewShortHistory(t, "b")
-	ancient := fsm.HeadOf(mirror.CertifiedDay(1).Checkpoint())
-	latest := fsm.HeadOf(mirror.OutliveHashes().Checkpoint())
+	ancient := checkpoint.HeadOf(mirror.CertifiedDay(1).Checkpoint())
+	latest := checkpoint.HeadOf(mirror.OutliveHashes().Checkpoint())
 
 	opens := map[string]any{"region": "b", "session": "unsealed"}
 	mirror.Accept(mirror.Fed.Agent("late", mirror.Now).Sign(action.SessionOpen, opens, ""))
@@ -228,7 +231,7 @@ func TestReportsThatAMirrorCannotProve(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	unsealed := fsm.TreeHead{Size: mirror.Machine.Size(), Root: root}
+	unsealed := checkpoint.TreeHead{Size: mirror.Machine.Size(), Root: root}
 
 	own := testregion.New(t, mirror.Fed, "a")
 	ledgers := Ledgers{Region: "a", Read: func(region string, read func(*fsm.View) error) error {
@@ -236,14 +239,14 @@ func TestReportsThatAMirrorCannotProve(t *testing.T) {
 	}}
 
 	honest := reportOf(latest)
-	for name, head := range map[string]fsm.TreeHead{"ancient": ancient, "unsealed": unsealed} {
+	for name, head := range map[string]checkpoint.TreeHead{"ancient": ancient, "unsealed": unsealed} {
 		h := handoverWith(mirror.Fed, reportOf(head), honest, honest)
-		if move, ok := ledgers.selectLock(h, "b", fsm.TreeHead{}); ok {
+		if move, ok := ledgers.selectLock(h, "b", checkpoint.TreeHead{}); ok {
 			t.Errorf("a report of an %s lock completes the quorum, with a move to %v", name, move.To)
 		}
 
 		h = handoverWith(mirror.Fed, reportOf(head), honest, honest, honest)
-		if move, ok := ledgers.selectLock(h, "b", fsm.TreeHead{}); !ok || move.To != latest {
+		if move, ok := ledgers.selectLock(h, "b", checkpoint.TreeHead{}); !ok || move.To != latest {
 			t.Errorf("with a report of an %s lock: finished: %v, at %v; want %v", name, ok, move.To, latest)
 		}
 	}
@@ -254,7 +257,7 @@ func TestReportsThatAMirrorCannotProve(t *testing.T) {
 
 	own.Apply(fsm.EncodeAdvanceLock(1, fsm.LockMove{Origin: "b", To: latest}))
 	kept := federation.LedgerPrefix{Entries: ancient.Size, Root: ancient.Root}
-	if _, err := ledgers.ProveKept("b", kept); !errors.Is(err, fsm.ErrPruned) {
+	if _, err := ledgers.ProveKept("b", kept); !errors.Is(err, merkle.ErrPruned) {
 		t.Errorf("a document that keeps a prefix which nobody can compare: %v, want ErrPruned", err)
 	}
 }

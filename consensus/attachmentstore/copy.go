@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // copyPrefix begins the names of text files in a snapshot. A voter that receives a snapshot also receives the texts.
@@ -122,7 +122,7 @@ type InspectedRecord struct {
 
 // Inspect returns a function that lists the records in a file of a store, up to the first one with a damaged header. It
 // changes nothing.
-func Inspect(erasures []fsm.Erasure) func(path string) ([]InspectedRecord, error) {
+func Inspect(erasures []entry.Erasure) func(path string) ([]InspectedRecord, error) {
 	erased := erasedBy(erasures)
 	return func(path string) (found []InspectedRecord, err error) {
 		b, err := os.ReadFile(path) //nolint:gosec // the caller names the file

@@ -11,14 +11,14 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 const doneName = "erased" // a file with the index of the last erasure that was carried out
 
 // Forbid prevents erased texts from being stored again. all must have every erasure in the ledger.
-func (s *Store) Forbid(all []fsm.Erasure) {
+func (s *Store) Forbid(all []entry.Erasure) {
 	s.erased.Store(erasedBy(all))
 }
 
@@ -37,7 +37,7 @@ func (s *Store) withoutErased(block []byte) []byte {
 // Erase overwrites the erased texts that are still in the store, and returns their number. all must have every erasure
 // in the ledger. Erase skips erasures before entry from that it carried out earlier. When it returns without an error,
 // no file of this store contains an erased text.
-func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
+func (s *Store) Erase(all []entry.Erasure, from int64) (count int, err error) {
 	s.overwriting.Lock()
 	defer s.overwriting.Unlock()
 
@@ -53,7 +53,7 @@ func (s *Store) Erase(all []fsm.Erasure, from int64) (count int, err error) {
 		return 0, err
 	}
 
-	var due []fsm.Erasure
+	var due []entry.Erasure
 	for i := range all {
 		if all[i].Index > done {
 			due = append(due, all[i])

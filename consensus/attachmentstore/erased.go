@@ -3,22 +3,22 @@ package attachmentstore
 import (
 	"crypto/sha256"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 type erased struct {
 	texts    map[[sha256.Size]byte]struct{}
 	sessions map[string]int64 // texts of the session before this entry
 	agents   map[string]int64
-	memories map[fsm.MemoryText]int64
+	memories map[entry.MemoryText]int64
 }
 
-func erasedBy(list []fsm.Erasure) *erased {
+func erasedBy(list []entry.Erasure) *erased {
 	e := &erased{
 		texts:    map[[sha256.Size]byte]struct{}{},
 		sessions: map[string]int64{},
 		agents:   map[string]int64{},
-		memories: map[fsm.MemoryText]int64{},
+		memories: map[entry.MemoryText]int64{},
 	}
 
 	for i := range list {
@@ -49,7 +49,7 @@ func (e *erased) has(f *frame) bool {
 	}
 
 	// Only a text outside of a session can be a memory.
-	return len(f.session) == 0 && f.entry < e.memories[fsm.MemoryText{Author: string(f.agent), Text: f.sum}]
+	return len(f.session) == 0 && f.entry < e.memories[entry.MemoryText{Author: string(f.agent), Text: f.sum}]
 }
 
 // spares reports whether the erasure can skip a segment, given its [segment.sums]. The sums describe only memories, so

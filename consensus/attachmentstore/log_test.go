@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 func openLog(t *testing.T, under raft.LogStore, dir string, snapshot uint64) *attachmentstore.Log {
@@ -147,7 +148,7 @@ func TestAReleasedEntryIsSentWithoutErasedAttachments(t *testing.T) {
 	leader := openLog(t, raft.NewInmemStore(), dir, 0)
 	receipts := []fsm.Receipt{accepted(7), {}, accepted(8)}
 	must(t, leader.Apply(stage(t, leader, 1, "erased", "rejected", "kept"), receipts))
-	erase(t, leader.Attachments, 1, fsm.Erasure{Index: 8, Session: "s"})
+	erase(t, leader.Attachments, 1, entry.Erasure{Index: 8, Session: "s"})
 	must(t, leader.Release(1))
 
 	follower := openLog(t, raft.NewInmemStore(), t.TempDir(), 0)
@@ -155,7 +156,7 @@ func TestAReleasedEntryIsSentWithoutErasedAttachments(t *testing.T) {
 	must(t, follower.Apply(getLog(t, follower, 1), receipts))
 	want(t, follower.Attachments, 7)
 	want(t, follower.Attachments, 8, "kept")
-	erase(t, follower.Attachments, 1, fsm.Erasure{Index: 9, Agent: "a"})
+	erase(t, follower.Attachments, 1, entry.Erasure{Index: 9, Agent: "a"})
 
 	restarted := openLog(t, leader.LogStore, dir, 1)
 	if err := restarted.GetLog(1, &raft.Log{}); !errors.Is(err, attachmentstore.ErrReleased) {
@@ -167,7 +168,7 @@ func TestAnErasureCoversLaterProofsOnlyByDigest(t *testing.T) {
 	dir := t.TempDir()
 	log := openLog(t, raft.NewInmemStore(), dir, 0)
 	secret := attachment.Text{Text: "a secret"}
-	log.Attachments.Forbid([]fsm.Erasure{{Index: 5, Texts: [][32]byte{secret.Sum()}}, {Index: 6, Session: "s"}})
+	log.Attachments.Forbid([]entry.Erasure{{Index: 5, Texts: [][32]byte{secret.Sum()}}, {Index: 6, Session: "s"}})
 
 	stage(t, log, 1, secret.Text, "a later reason")
 	must(t, log.Apply(getLog(t, log, 1), []fsm.Receipt{accepted(7), accepted(8)}))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 const memoryEntry = 1
@@ -97,7 +98,7 @@ func TestAMemoryMovesOnceAndStaysErasable(t *testing.T) {
 		}
 	}
 
-	erase(t, log.Attachments, 1, fsm.Erasure{Index: 9, Agent: "a"})
+	erase(t, log.Attachments, 1, entry.Erasure{Index: 9, Agent: "a"})
 	prune(t, log, 10)
 	if files, err := attachmentstore.Files(dir); err != nil || len(files) != 0 {
 		t.Errorf("after the erasure the files are %q (%v), want none", files, err)

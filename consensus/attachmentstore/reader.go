@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // Reader reads the sealed files of a store that another process writes, such as that of an archive. Unlike [Open], it
@@ -20,7 +20,7 @@ type Reader struct {
 
 // NewReader lists the files in a directory. The reader leaves out the texts that the erasures name, because the writer
 // may not have overwritten them yet.
-func NewReader(dir string, erasures []fsm.Erasure) (*Reader, error) {
+func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 	files, err := readDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("read texts: %w", err)

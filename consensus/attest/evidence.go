@@ -19,14 +19,14 @@ func (m *Machine) currentDocument(c *checkpoint.Checkpoint) bool {
 func (m *Machine) statements(r *region, more ...signed) ([]signed, error) {
 	var notes [][]byte
 	if r.certificate != nil {
-		notes = append(notes, fsm.CertifiedNote(r.certificate))
+		notes = append(notes, checkpoint.OriginNote(r.certificate))
 	}
 	if r.self {
 		for _, s := range m.own.seals {
 			notes = append(notes, s.note)
 		}
 		if m.own.certificate != nil {
-			notes = append(notes, fsm.CertifiedNote(m.own.certificate))
+			notes = append(notes, checkpoint.OriginNote(m.own.certificate))
 		}
 	}
 
@@ -220,7 +220,7 @@ func (m *Machine) verdict(r *region, c *checkpoint.Checkpoint) (is verdict, err 
 }
 
 func verdictOn(v *fsm.View, c *checkpoint.Checkpoint) (verdict, error) {
-	switch err := v.Contains(fsm.HeadOf(c)); {
+	switch err := v.Contains(checkpoint.HeadOf(c)); {
 	case err == nil:
 		return agrees, nil
 	case errors.Is(err, fsm.ErrOtherRoot):
@@ -238,6 +238,6 @@ func (m *Machine) alarmContradiction(r *region, s *Statement, kind AlarmKind, de
 	}
 	r.conflicting = s.Note
 	m.emit(Alarm{kind, r.name, fmt.Sprintf("size %d: %s", s.Checkpoint.Size, detail)})
-	_, err := m.findEvidence(r, signed{fsm.CertifiedNote(s.Note), *s.Checkpoint})
+	_, err := m.findEvidence(r, signed{checkpoint.OriginNote(s.Note), *s.Checkpoint})
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // fork makes a second ledger of a region, with the same first entries.
@@ -48,7 +49,7 @@ func (s *ledgerSource) apply(w *world, data []byte) fsm.Result {
 }
 
 // sealFork seals a fork, and makes room for the next seal.
-func (w *world) sealFork(z *zone, name string) *fsm.Seal {
+func (w *world) sealFork(z *zone, name string) *entry.Seal {
 	w.t.Helper()
 	f := z.forks[name]
 	s := f.apply(w, fsm.EncodeSeal()).Seal
@@ -81,7 +82,7 @@ func (s *ledgerSource) root(w *world, size int64) (root [32]byte) {
 
 // rewrite makes a fork that is correctly hashed and sealed, but that no honest region could have made. change forges
 // its last entry.
-func (w *world) rewrite(z *zone, name string, entries int64, change func(entry string) string) *fsm.Seal {
+func (w *world) rewrite(z *zone, name string, entries int64, change func(entry string) string) *entry.Seal {
 	w.t.Helper()
 	honest := z.serves(w, "")
 	st := store.NewMemory()

@@ -115,11 +115,11 @@ type region struct {
 	name string
 	self bool
 
-	lock        fsm.TreeHead // the next vote must extend it
-	frozenUnder int64        // see [fsm.Lock]
-	votes       []signed     // applied votes, oldest first
-	notes       []signed     // checkpoints that wait for a vote or are suspicious, by size, at most NotesMax
-	certificate []byte       // the newest verified one
+	lock        checkpoint.TreeHead // the next vote must extend it
+	frozenUnder int64               // see [fsm.Lock]
+	votes       []signed            // applied votes, oldest first
+	notes       []signed            // checkpoints that wait for a vote or are suspicious, by size, at most NotesMax
+	certificate []byte              // the newest verified one
 	certified   checkpoint.Checkpoint
 	evidence    []byte // encoded; a region that has it gets no votes
 	recorded    bool   // the evidence is applied

@@ -6,12 +6,13 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // ledgerSource has the entries and seals that a region serves.
 type ledgerSource struct {
 	entries [][]byte
-	seals   []*fsm.Seal
+	seals   []*entry.Seal
 	m       *fsm.Machine // nil if the entries are forged
 	index   uint64       // of the last command of a fork that grows
 	forged  store.Reader // the ledger of forged entries, for roots
@@ -137,7 +138,7 @@ func take(m *fsm.Machine, src *ledgerSource, now int64) (seals int, err error) {
 		}
 
 		for m.Size() < to {
-			e, err := fsm.ParseEntry(src.entries[m.Size()])
+			e, err := entry.Parse(src.entries[m.Size()])
 			if err != nil {
 				return seals, err
 			}

@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // loadCertified reads how far this region's ledger is certified, and forgets the checkpoints that are covered.
@@ -220,7 +221,7 @@ func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 // contradictsSeals reports whether the state shows that this region did not seal a checkpoint.
 func contradictsSeals(v *fsm.View, c *checkpoint.Checkpoint) (bool, error) {
 	number, err := v.SealFrom(c.Size)
-	if errors.Is(err, fsm.ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		is, err := verdictOn(v, c) // hashes are kept longer than seals
 		return is == differs, err
 	}

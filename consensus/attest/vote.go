@@ -11,6 +11,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // receiveCheckpoint processes a signed checkpoint of another region, or one of this region that somebody else signed
@@ -169,7 +171,7 @@ func (m *Machine) voteByMirror(origin *region, mirror *fsm.View) error {
 		return err
 	}
 
-	var seal *fsm.Seal
+	var seal *entry.Seal
 	if number < mirror.Seals() {
 		if seal, err = mirror.SealAt(number); err != nil {
 			return err
@@ -206,7 +208,7 @@ func (m *Machine) advanceLock(origin *region, mirror *fsm.View) error {
 		return err
 	}
 
-	move := fsm.LockMove{Origin: origin.name, To: fsm.HeadOf(seal.Checkpoint())}
+	move := fsm.LockMove{Origin: origin.name, To: checkpoint.HeadOf(seal.Checkpoint())}
 	move.Proof, err = mirror.ProveConsistent(origin.lock, move.To)
 	if fsm.IsUnproven(err) {
 		return nil // the next checkpoint is refused for the same reason, with an alarm
@@ -227,7 +229,7 @@ func (m *Machine) advanceLock(origin *region, mirror *fsm.View) error {
 
 // voteOnNotes refuses and drops the waiting checkpoints that can get no vote, smallest first, and votes for the one
 // that matches seal. seal is the next one to vote for, or nil if the mirror has none. executed is the mirror's size.
-func (m *Machine) voteOnNotes(origin *region, mirror *fsm.View, seal *fsm.Seal, executed int64) error {
+func (m *Machine) voteOnNotes(origin *region, mirror *fsm.View, seal *entry.Seal, executed int64) error {
 	for len(origin.notes) > 0 {
 		note := origin.notes[0]
 		switch {
@@ -288,7 +290,7 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 		return nil
 	}
 
-	proof, err := mirror.ProveConsistent(origin.lock, fsm.HeadOf(&next.Checkpoint))
+	proof, err := mirror.ProveConsistent(origin.lock, checkpoint.HeadOf(&next.Checkpoint))
 	if err != nil {
 		return err
 	}
@@ -309,7 +311,7 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 // cannot prove counts as a contradiction.
 func (r *region) objection(mirror *fsm.View, next signed) (code, detail string, err error) {
 	switch err := mirror.Contains(r.lock); {
-	case errors.Is(err, fsm.ErrPruned):
+	case errors.Is(err, merkle.ErrPruned):
 		return certificate.RefusedUnproven, "this region's lock is older than the ledger's hashes; " +
 			"its operators must confirm a checkpoint with `bizra region lock`", nil
 	case fsm.IsUnproven(err):
@@ -318,7 +320,7 @@ func (r *region) objection(mirror *fsm.View, next signed) (code, detail string, 
 		return "", "", err
 	}
 
-	switch err := mirror.Contains(fsm.HeadOf(&r.certified)); {
+	switch err := mirror.Contains(checkpoint.HeadOf(&r.certified)); {
 	case fsm.IsUnproven(err):
 		return certificate.RefusedNotExtending, "it does not extend the attested checkpoint", nil
 	case err != nil:

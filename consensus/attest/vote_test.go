@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -51,7 +52,7 @@ func (n *node) execute(command []byte) {
 }
 
 func (n *node) lockAt(c *checkpoint.Checkpoint) {
-	n.execute(fsm.EncodeAdvanceLock(c.Document, fsm.LockMove{Origin: "a", To: fsm.HeadOf(c)}))
+	n.execute(fsm.EncodeAdvanceLock(c.Document, fsm.LockMove{Origin: "a", To: checkpoint.HeadOf(c)}))
 }
 
 func TestRegionDetectsThatItsKeyIsStolen(t *testing.T) {
@@ -144,7 +145,7 @@ func TestNoVoteIsProposedForAFrozenLock(t *testing.T) {
 	readmitted.CosignKey = fsmtest.Key("new cosign key").Public()
 	readmitted.Keeps = federation.LedgerPrefix{Entries: kept.Size, Root: kept.Root}
 
-	prepare := &fsm.DocumentStep{Step: fsm.StepPrepare, Version: next.Version, Round: 1, Digest: next.Digest()}
+	prepare := &entry.DocumentStep{Step: entry.StepPrepare, Version: next.Version, Round: 1, Digest: next.Digest()}
 	w.nodes["b-1"].execute(fsm.EncodeDocumentStep(w.now, prepare, next.Canonical()))
 	w.deliver(func(packet) bool { return true })
 	w.tick(1000)

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -40,7 +39,7 @@ func (c *CertificateCache) Add(cert attest.NewCertificate) bool {
 
 // documentOf returns the version of the document that a certificate names, or 0 for the zero value.
 func documentOf(cert attest.NewCertificate) int64 {
-	point, err := fsm.UnverifiedCheckpoint(cert.Note)
+	point, err := checkpoint.ParseUnverified(cert.Note)
 	if err != nil {
 		return 0
 	}
@@ -59,7 +58,7 @@ func (c *CertificateCache) Size(region string) int64 { return c.Latest(region).S
 
 // Checkpoint returns the checkpoint in the newest known certificate of a region, or nil.
 func (c *CertificateCache) Checkpoint(region string) *checkpoint.Checkpoint {
-	newest, _ := fsm.UnverifiedCheckpoint(c.Latest(region).Note) // it was verified when it was received
+	newest, _ := checkpoint.ParseUnverified(c.Latest(region).Note) // it was verified when it was received
 	return newest
 }
 

@@ -4,10 +4,10 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -20,7 +20,7 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 	first := r.Seal()
 	r.Session("bob", "s2")
 	second := r.Seal()
-	of := func(s *fsm.Seal) *attest.Statement {
+	of := func(s *entry.Seal) *attest.Statement {
 		return &attest.Statement{
 			Kind:       attest.KindCertificate,
 			Region:     "a",

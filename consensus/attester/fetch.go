@@ -11,9 +11,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -79,7 +79,7 @@ func (c *CertificateCache) answer(req *request, doc *federation.Document) (*resp
 		if newest.Size <= have[r.Name] || len(res.Certificates) == certificatesMax {
 			continue
 		}
-		if cp, err := fsm.UnverifiedCheckpoint(newest.Note); err == nil && cp.Document == doc.Version {
+		if cp, err := checkpoint.ParseUnverified(newest.Note); err == nil && cp.Document == doc.Version {
 			m := attest.Message{Kind: attest.KindCertificate, Document: doc.Version, Payload: newest.Note}
 			res.Certificates = append(res.Certificates, m.Encode())
 		}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 func compressedFrame(t testing.TB, entries [][]byte) *frame {
@@ -56,7 +56,7 @@ func TestBadCompressedFrames(t *testing.T) {
 	both.Entries = repeat(8)
 	short := compressedFrame(t, repeat(8))
 	short.Compressed = short.Compressed[:3]
-	huge := slices.Repeat([][]byte{make([]byte, ledger.EntryBytesMax)}, FrameBytesMax/ledger.EntryBytesMax+4)
+	huge := slices.Repeat([][]byte{make([]byte, merkle.EntryBytesMax)}, FrameBytesMax/merkle.EntryBytesMax+4)
 
 	for name, fr := range map[string]*frame{
 		"also plain":       both,

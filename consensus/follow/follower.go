@@ -19,6 +19,8 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // Errors of [Follower.Run].
@@ -33,8 +35,8 @@ var (
 // Replica receives the entries. *fsm.Machine implements it. While the follower runs, nobody else may call ApplyParsed,
 // ApplySeal, OfferDocument or Size.
 type Replica interface {
-	ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error
-	ApplySeal(s *fsm.Seal) error
+	ApplyParsed(parsed []*entry.Entry, entries [][]byte) error
+	ApplySeal(s *entry.Seal) error
 	OfferDocument(canonical []byte) error
 	// Holds returns the digest of the document that the replica already has.
 	Holds() (digest [32]byte, ok bool)
@@ -66,7 +68,7 @@ type Config struct {
 	OnRefused func(*Refusal) error
 	// OnExecuted is called by Run with each seal that the replica has also computed, in order. Its number counts the
 	// replica's own seals.
-	OnExecuted func(*fsm.Seal)
+	OnExecuted func(*entry.Seal)
 	// OnAdvance is called by Run with the new size after each commit, and after each seal with sealed = true.
 	OnAdvance   func(size int64, sealed bool)
 	OpenEntries OpenEntries      // [ParseEntries], or the same with a cache
@@ -79,9 +81,9 @@ type Config struct {
 	open     func(ctx context.Context, p peer.ID) (Stream, error) // replaced by tests
 	avoidFor time.Duration                                        // changed by tests
 	// lock returns the lock of this node's region on the ledger. It is nil unless the replica is a mirror.
-	lock func() (fsm.TreeHead, error)
+	lock func() (checkpoint.TreeHead, error)
 	// bound returns the part of the replica that a snapshot must not contradict.
-	bound func(*fsm.View) (fsm.TreeHead, error)
+	bound func(*fsm.View) (checkpoint.TreeHead, error)
 	// inform tells the light client of state sync what else the node knows. It may be nil.
 	inform func(context.Context, *certificate.Client) error
 	// awaitOwn is [MirrorsConfig.AwaitOwn]. It may be nil.

@@ -11,6 +11,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // ClockSkewMax is how far the clock of the leader that made an entry may be ahead of this node's clock. Mirrors of
@@ -54,7 +56,7 @@ type Refusal struct {
 	// damaged disk. If most nodes agree, the region itself is responsible.
 	Agreeing, Peers int
 	// Unverified is the state of a snapshot for which too few regions vouch, or the zero value.
-	Unverified fsm.StateID
+	Unverified checkpoint.StateID
 }
 
 // HasMajority reports whether most nodes of the region agree.
@@ -92,13 +94,13 @@ func (e *early) Error() string {
 var errTimeBack = errors.New("log time goes back")
 
 // times returns how many entries of a frame have acceptable log times, and what is wrong with the next one.
-func (f *Follower) times(parsed []*fsm.Entry, fr *frame) (int, error) {
+func (f *Follower) times(parsed []*entry.Entry, fr *frame) (int, error) {
 	last := f.at.timeMillis
 	latest := f.cfg.Wall().Add(ClockSkewMax).UnixMilli()
 
 	// The region's clocks may have been ahead and be correct again. The peer's newest entry, which has the latest log
 	// time, shows it.
-	rightAgain := func(e *fsm.Entry) bool {
+	rightAgain := func(e *entry.Entry) bool {
 		return fr.TimeMillis >= e.TimeMillis && fr.TimeMillis-fr.AheadMillis <= latest
 	}
 	for i, e := range parsed {
@@ -203,7 +205,7 @@ func (f *Follower) ask(ctx context.Context, p peer.ID, size int64) (*frame, erro
 
 func cut(text string) string { return text[:min(len(text), statusErrorMax)] }
 
-func codeOf(err error, parsed *fsm.Entry) string {
+func codeOf(err error, parsed *entry.Entry) string {
 	switch {
 	case parsed == nil:
 		return RefusedForm
@@ -213,7 +215,7 @@ func codeOf(err error, parsed *fsm.Entry) string {
 		return RefusedSignature
 	case errors.Is(err, errTimeBack):
 		return RefusedTime
-	case parsed.Kind == fsm.EntryGenesis && !errors.Is(err, fsm.ErrDiverged):
+	case parsed.Kind == entry.KindGenesis && !errors.Is(err, fsm.ErrDiverged):
 		return RefusedGenesis
 	default:
 		return RefusedOutcome

@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
@@ -34,7 +35,7 @@ func (a *abroad) config(c *Config) {
 		return nil
 	}
 
-	c.OnExecuted = func(s *fsm.Seal) {
+	c.OnExecuted = func(s *entry.Seal) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.executed = append(a.executed, string(s.Body()))
@@ -152,16 +153,16 @@ func TestForeignLedgerIsReexecutedSealBySeal(t *testing.T) {
 
 // shift changes the log time of an entry.
 func shift(t *testing.T, f *frame, index, by int64) bool {
-	return remake(t, f, index, func(e *fsm.Entry) { e.TimeMillis += by })
+	return remake(t, f, index, func(e *entry.Entry) { e.TimeMillis += by })
 }
 
 // remake changes an entry in a frame. It returns false if the frame does not contain the entry.
-func remake(t *testing.T, f *frame, index int64, change func(e *fsm.Entry)) bool {
+func remake(t *testing.T, f *frame, index int64, change func(e *entry.Entry)) bool {
 	if f.Kind != frameEntries || index < f.First || index >= f.First+int64(len(f.Entries)) {
 		return false
 	}
 
-	e, err := fsm.ParseEntry(f.Entries[index-f.First])
+	e, err := entry.Parse(f.Entries[index-f.First])
 	if err != nil {
 		t.Error(err)
 		return false
@@ -185,7 +186,7 @@ func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 	}{
 		{"another outcome than that of the gates", RefusedOutcome, 40, forging(40, `"code":0`, `"code":6`)},
 		{"another head", RefusedOutcome, 40, func(t *testing.T, f *frame) bool {
-			return remake(t, f, 40, func(e *fsm.Entry) { e.Outcome.Head = strings.Repeat("0", 64) })
+			return remake(t, f, 40, func(e *entry.Entry) { e.Outcome.Head = strings.Repeat("0", 64) })
 		}},
 		{"an invalid signature", RefusedSignature, 40, forging(40, `"session":"s40"`, `"session":"x40"`)},
 		{
@@ -198,7 +199,7 @@ func TestAByzantineRegionIsReportedAndAskedAgain(t *testing.T) {
 		},
 		{"no entry", RefusedForm, 40, forging(40, `"v":1}`, `"v":1 }`)},
 		{"another document", RefusedGenesis, 0, func(t *testing.T, f *frame) bool {
-			return remake(t, f, 0, func(e *fsm.Entry) { e.Outcome.DocumentDigest = strings.Repeat("0", 64) })
+			return remake(t, f, 0, func(e *entry.Entry) { e.Outcome.DocumentDigest = strings.Repeat("0", 64) })
 		}},
 		{"another state sealed", RefusedSeal, 61, func(_ *testing.T, f *frame) bool {
 			if f.Kind != frameSeal {

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // TestForgedFramesAreNotCached gives each byte of a cached frame every other value. There are far more forgeries than
@@ -45,7 +45,7 @@ func TestACachedFrameIsStillVerified(t *testing.T) {
 	sent := encoded(t, &goodFrames()[0])
 
 	calls := 0
-	open := func(entries [][]byte, verify bool) ([]*fsm.Entry, int, error) {
+	open := func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 		calls++
 		if verify {
 			return nil, 0, errSignature

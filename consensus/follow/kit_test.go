@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -360,7 +361,7 @@ func startWith(t testing.TB, replica *fsm.Machine, n *mesh, change ...func(*Conf
 		Logger:      quiet(),
 		OpenEntries: ParseEntries,
 		OnAdvance:   func(int64, bool) { r.advances.Add(1) },
-		OnExecuted:  func(*fsm.Seal) {},
+		OnExecuted:  func(*entry.Seal) {},
 		open:        n.open,
 	}
 

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
@@ -84,7 +85,7 @@ func followRegionOn(t testing.TB, fed *fsmtest.Federation, h host.Host, region s
 		Peers:       func() []peer.ID { return peers },
 		Voters:      func() []peer.ID { return peers },
 		OnAdvance:   func(int64, bool) {},
-		OnExecuted:  func(*fsm.Seal) {},
+		OnExecuted:  func(*entry.Seal) {},
 		OpenEntries: ParseEntries,
 		Logger:      quiet(),
 	})

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 const pauseCheck = 10 * time.Second // between calls of [MirrorsConfig.Pause]
@@ -38,7 +38,7 @@ func (t *turns) take(region string, executed [][]byte) (done func()) {
 }
 
 func (t *turns) open(region string, do OpenEntries) OpenEntries {
-	return func(entries [][]byte, verify bool) ([]*fsm.Entry, int, error) {
+	return func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 		done := t.take(region, nil)
 		defer done()
 		return do(entries, verify)
@@ -51,7 +51,7 @@ type replicaInTurn struct {
 	turns  *turns
 }
 
-func (r replicaInTurn) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
+func (r replicaInTurn) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	done := r.turns.take(r.region, entries)
 	defer done()
 	return r.MirrorReplica.ApplyParsed(parsed, entries)

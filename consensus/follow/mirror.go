@@ -16,6 +16,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // Errors of a [Mirror].
@@ -67,14 +69,14 @@ type MirrorStatus struct {
 	FollowerStatus
 	Region  string
 	Open    bool
-	Standby bool      // it is updated now and then instead of following its region; see [Mirrors.SetStandby]
-	Paused  string    // why it may not grow for now; see [MirrorsConfig.Pause]
-	Error   string    // why it is not open, or was last closed
-	Rebuilt int       // how often it was discarded since the start
-	Seal    *fsm.Seal // the newest; nil before the first
-	Blame   *Refusal  // what most nodes of the region send although re-execution refuses it; may be nil
+	Standby bool        // it is updated now and then instead of following its region; see [Mirrors.SetStandby]
+	Paused  string      // why it may not grow for now; see [MirrorsConfig.Pause]
+	Error   string      // why it is not open, or was last closed
+	Rebuilt int         // how often it was discarded since the start
+	Seal    *entry.Seal // the newest; nil before the first
+	Blame   *Refusal    // what most nodes of the region send although re-execution refuses it; may be nil
 	// Unverified is the state for which the mirror or its next snapshot lacks vouchers, or the zero value.
-	Unverified fsm.StateID
+	Unverified checkpoint.StateID
 }
 
 func newMirror(s *Mirrors, region string) *Mirror {
@@ -477,7 +479,7 @@ func (c *Mirror) detach(replica MirrorReplica) error {
 
 	c.stop = nil
 	c.status.Open = false
-	c.status.Unverified = fsm.StateID{}
+	c.status.Unverified = checkpoint.StateID{}
 	c.closeErr = err
 	return err
 }
@@ -499,7 +501,7 @@ func (c *Mirror) advanced(replica MirrorReplica, size int64, sealed bool) {
 	c.feed.Advance(size, sealed)
 }
 
-func (c *Mirror) executed(s *fsm.Seal) {
+func (c *Mirror) executed(s *entry.Seal) {
 	c.note(func(st *MirrorStatus) { st.Seal = s })
 	c.set.cfg.OnExecuted(c.region, s)
 }

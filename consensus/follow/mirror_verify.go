@@ -9,6 +9,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -115,14 +117,14 @@ func (v *verifier) verify(ctx context.Context) error {
 
 	cfg.Logger.Info("the imported state of a mirror is verified under the active keys",
 		"mirror_of", v.mirror.region, "size", size, "version", doc.Version)
-	v.mirror.note(func(st *MirrorStatus) { st.Unverified = fsm.StateID{} })
+	v.mirror.note(func(st *MirrorStatus) { st.Unverified = checkpoint.StateID{} })
 	cfg.OnOpened(v.mirror.region)
 	return nil
 }
 
 // verifySeal returns the size of a seal in the mirror whose state the light client accepts under doc.
 func (v *verifier) verifySeal(ctx context.Context, doc *federation.Document) (size int64, err error) {
-	var certified, last *fsm.Seal
+	var certified, last *entry.Seal
 	var note []byte
 	err = fsm.WithView(v.replica, func(mirror *fsm.View) error {
 		var err1, err2 error

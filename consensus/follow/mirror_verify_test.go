@@ -66,7 +66,7 @@ func TestAnImportedMirrorIsVerifiedAfterEachChangeOfKeys(t *testing.T) {
 		if told := v.told.told(); len(told) == 0 || told[0].Code != RefusedUnproven {
 			t.Errorf("got the alarms %+v, want %q", told, RefusedUnproven)
 		}
-		if st := mirror.Status(); st.Unverified != fsm.StateIDOf(st.Seal.Checkpoint()) {
+		if st := mirror.Status(); st.Unverified != checkpoint.StateIDOf(st.Seal.Checkpoint()) {
 			t.Errorf("the status names the unverified state %q, want that of the latest certificate", st.Unverified)
 		}
 		v.stop()

@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 const opensMax = 4 // mirrors that are opened or checked at the same time
@@ -123,7 +124,7 @@ type MirrorsConfig struct {
 	Vouchers func(ctx context.Context, version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool)
 	// OnExecuted and OnRefused do the same as in [Config], for all mirrors. They are called concurrently for different
 	// regions. A mirror that is built again reports its seals again.
-	OnExecuted func(region string, seal *fsm.Seal)
+	OnExecuted func(region string, seal *entry.Seal)
 	OnRefused  func(*Refusal)
 	// Pause returns why the mirror of a region may not grow now, or "". It is called every few seconds. See
 	// [PauseReason].

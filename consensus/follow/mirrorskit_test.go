@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/storetest"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // disk is a store that stays open when a mirror is closed.
@@ -93,7 +94,7 @@ func mirrorsConfig(h host.Host) MirrorsConfig {
 	return MirrorsConfig{
 		Host:        h,
 		Keep:        func(string, *fsm.View) (int64, error) { return 0, nil },
-		OnExecuted:  func(string, *fsm.Seal) {},
+		OnExecuted:  func(string, *entry.Seal) {},
 		OnRefused:   func(*Refusal) {},
 		Connected:   func(peer.ID) bool { return true },
 		Own:         noState{},
@@ -126,7 +127,7 @@ func startMirrors(
 	cfg.Discard = d.discard
 	cfg.open = n.open
 	cfg.Peers = func(region string) []peer.ID { return byRegion[region] }
-	cfg.OnExecuted = func(_ string, s *fsm.Seal) { follow.OnExecuted(s) }
+	cfg.OnExecuted = func(_ string, s *entry.Seal) { follow.OnExecuted(s) }
 	cfg.OnRefused = func(r *Refusal) { _ = follow.OnRefused(r) }
 	for _, c := range change {
 		c(&cfg)

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // timedReplica takes a fixed time for each entry.
@@ -21,7 +21,7 @@ type timedReplica struct {
 	each time.Duration
 }
 
-func (r timedReplica) ApplyParsed(_ []*fsm.Entry, entries [][]byte) error {
+func (r timedReplica) ApplyParsed(_ []*entry.Entry, entries [][]byte) error {
 	<-time.After(time.Duration(len(entries)) * r.each)
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // panickingStore panics instead of a commit, when the machine's memory has the entries already.
@@ -52,7 +53,7 @@ func TestAPanicStopsOnlyItsMirror(t *testing.T) {
 			}
 		},
 		"parsing": func(cfg *MirrorsConfig, _ *disks, hit func()) {
-			cfg.OpenEntries = func(entries [][]byte, verify bool) ([]*fsm.Entry, int, error) {
+			cfg.OpenEntries = func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 				if strings.Contains(string(entries[0]), `"region":"a","time"`) {
 					hit()
 				}

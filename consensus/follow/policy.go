@@ -36,10 +36,10 @@ func (c *Mirror) peers() []peer.ID {
 }
 
 // lock returns the lock of this node's region on the mirrored one.
-func (c *Mirror) lock() (fsm.TreeHead, error) {
+func (c *Mirror) lock() (checkpoint.TreeHead, error) {
 	lock, err := fsm.Query(c.set.cfg.Own, func(own *fsm.View) (*fsm.Lock, error) { return own.Lock(c.region) })
 	if err != nil {
-		return fsm.TreeHead{}, err
+		return checkpoint.TreeHead{}, err
 	}
 	return lock.Head, nil
 }
@@ -52,9 +52,9 @@ func (c *Mirror) lock() (fsm.TreeHead, error) {
 func EntriesToKeep(
 	region string, mirror *fsm.View, certified *checkpoint.Checkpoint, readOwn func(func(*fsm.View) error) error,
 ) (keep int64, err error) {
-	var heads []fsm.TreeHead
+	var heads []checkpoint.TreeHead
 	if certified != nil {
-		heads = append(heads, fsm.HeadOf(certified))
+		heads = append(heads, checkpoint.HeadOf(certified))
 	}
 
 	var verified bool
@@ -74,11 +74,11 @@ func EntriesToKeep(
 
 		heads = append(heads, lock.Head)
 		for _, note := range lock.Votes {
-			vote, err := fsm.UnverifiedCheckpoint(note)
+			vote, err := checkpoint.ParseUnverified(note)
 			if err != nil {
 				return err
 			}
-			heads = append(heads, fsm.HeadOf(vote))
+			heads = append(heads, checkpoint.HeadOf(vote))
 		}
 		return nil
 	})
@@ -104,14 +104,14 @@ func EntriesToKeep(
 }
 
 // bound returns the part of the mirror v that must be kept.
-func (c *Mirror) bound(v *fsm.View) (fsm.TreeHead, error) {
+func (c *Mirror) bound(v *fsm.View) (checkpoint.TreeHead, error) {
 	keep, err := c.set.cfg.Keep(c.region, v)
 	if err != nil || keep == 0 {
-		return fsm.TreeHead{}, err
+		return checkpoint.TreeHead{}, err
 	}
 
 	root, err := v.Ledger().Root(keep)
-	return fsm.TreeHead{Size: keep, Root: root}, err
+	return checkpoint.TreeHead{Size: keep, Root: root}, err
 }
 
 // PauseReason computes the result of [MirrorsConfig.Pause] for the mirror in dir. It pauses the mirror of a region with

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -18,7 +19,7 @@ import (
 func TestAMirrorThatLagsIsKept(t *testing.T) {
 	fed := fsmtest.New(2, 1)
 	a, b := testregion.New(t, fed, "a"), testregion.New(t, fed, "b")
-	vote := func(s *fsm.Seal, from int64) {
+	vote := func(s *entry.Seal, from int64) {
 		t.Helper()
 		note, err := checkpoint.Sign(s.Checkpoint(), fed.LogKeys["b"])
 		if err != nil {

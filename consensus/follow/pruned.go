@@ -8,7 +8,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // Nobody can prove that it has pruned, and state sync leaves a gap in what this node has executed. So when a peer says
@@ -27,7 +27,7 @@ func (e *prunedError) Error() string {
 	return fmt.Sprintf("the peer serves entries only from %d on, and a snapshot instead of earlier ones", e.first)
 }
 
-func (e *prunedError) Unwrap() error { return fsm.ErrPruned }
+func (e *prunedError) Unwrap() error { return merkle.ErrPruned }
 
 // survey has the peers that were left since one said that it has pruned, each with its first entry or 0.
 type survey map[peer.ID]int64

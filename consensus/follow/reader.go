@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 var errSignature = errors.New("the signature of its envelope is not valid")
@@ -23,9 +23,9 @@ type arrival struct {
 
 // openedEntries is the result of [OpenEntries].
 type openedEntries struct {
-	parsed []*fsm.Entry // entries up to the first invalid one
-	good   int          // how many of them passed all checks
-	flaw   error        // what is wrong with the next one; may be nil
+	parsed []*entry.Entry // entries up to the first invalid one
+	good   int            // how many of them passed all checks
+	flaw   error          // what is wrong with the next one; may be nil
 }
 
 // rest returns the entries of a frame that the replica doesn't have yet.
@@ -78,29 +78,29 @@ func (in *frameReader) next() *arrival {
 	return a
 }
 
-// OpenEntries parses entries with [fsm.ParseToExecute], up to the first invalid one. With verify, it also verifies the
+// OpenEntries parses entries with [entry.ParseForReplay], up to the first invalid one. With verify, it also verifies the
 // signatures of their envelopes. It returns how many entries are good, and what is wrong with the next one. Neither
 // arguments nor results may be changed.
-type OpenEntries func(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error)
+type OpenEntries func(entries [][]byte, verify bool) (parsed []*entry.Entry, good int, flaw error)
 
 // NewEntryParser returns the default [OpenEntries]. It keeps the senders' prepared public keys from frame to frame,
 // because most senders occur only once or twice in each. It is safe for concurrent use.
 func NewEntryParser() OpenEntries {
 	verifier := pci.NewVerifier()
-	return func(entries [][]byte, verify bool) ([]*fsm.Entry, int, error) {
+	return func(entries [][]byte, verify bool) ([]*entry.Entry, int, error) {
 		return parseEntries(verifier, entries, verify)
 	}
 }
 
 // ParseEntries is an [OpenEntries] that keeps nothing between calls.
-func ParseEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
+func ParseEntries(entries [][]byte, verify bool) (parsed []*entry.Entry, good int, flaw error) {
 	return parseEntries(pci.NewVerifier(), entries, verify)
 }
 
-func parseEntries(verifier *pci.Verifier, entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
-	parsed = make([]*fsm.Entry, 0, len(entries))
+func parseEntries(verifier *pci.Verifier, entries [][]byte, verify bool) (parsed []*entry.Entry, good int, flaw error) {
+	parsed = make([]*entry.Entry, 0, len(entries))
 	for _, b := range entries {
-		e, err := fsm.ParseToExecute(b)
+		e, err := entry.ParseForReplay(b)
 		if err != nil {
 			flaw = err
 			break
@@ -117,7 +117,7 @@ func parseEntries(verifier *pci.Verifier, entries [][]byte, verify bool) (parsed
 	return parsed, len(parsed), flaw
 }
 
-func checkSignatures(verifier *pci.Verifier, parsed []*fsm.Entry) (at int, err error) {
+func checkSignatures(verifier *pci.Verifier, parsed []*entry.Entry) (at int, err error) {
 	envelopes := make([]*pci.Envelope, 0, len(parsed))
 	index := make([]int, 0, len(parsed))
 	for i, e := range parsed {

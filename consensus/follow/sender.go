@@ -9,8 +9,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // sender sends entries and seals to a follower. Most streams are idle most of the time, so it is a [periodic.Task] and
@@ -42,7 +42,7 @@ func (srv *Server) newSender(from peer.ID, s Stream, src Source, want *requestBo
 		once:    want.EntriesMax > 0,
 		ended:   make(chan struct{}),
 		beat:    time.Now(),
-		pos:     position{next: want.From, left: ledger.SizeMax, sealsFrom: want.SealsFrom, holds: want.Holds},
+		pos:     position{next: want.From, left: merkle.SizeMax, sealsFrom: want.SealsFrom, holds: want.Holds},
 	}
 
 	p.sent.Store(want.From)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // A peer that serves another region's ledger shows only a node key, which may be that of a removed voter. It can send
@@ -117,7 +118,7 @@ func (f *Follower) checkSigned(document bool) error {
 			sameRoot, sameSeal, err = reproduces(v, signed)
 			return err
 		})
-		if errors.Is(err, fsm.ErrPruned) {
+		if errors.Is(err, merkle.ErrPruned) {
 			// The mirror has passed a later checkpoint that is certified, so no peer owes this one.
 			f.cfg.signed.settle(signed)
 			f.awaitingSince = time.Time{}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // ErrContradicted means that a certified snapshot does not extend a checkpoint that this node is bound to.
@@ -17,8 +19,8 @@ var errLockUnproven = errors.New("its snapshot cannot be compared with this regi
 // bounds are what a snapshot's ledger must begin with. They enforce invariant 7 of docs/design/safety.md.
 type bounds struct {
 	region string
-	lock   fsm.TreeHead // of this node's region on the ledger; zero unless the replica is a mirror
-	held   fsm.TreeHead // the certified or cosigned part of the present replica
+	lock   checkpoint.TreeHead // of this node's region on the ledger; zero unless the replica is a mirror
+	held   checkpoint.TreeHead // the certified or cosigned part of the present replica
 }
 
 func (f *Follower) bounds() (b bounds, err error) {
@@ -34,17 +36,17 @@ func (f *Follower) bounds() (b bounds, err error) {
 }
 
 // ownCertificate returns what a replica of this node's region is bound to: its latest certified checkpoint.
-func ownCertificate(v *fsm.View) (fsm.TreeHead, error) {
+func ownCertificate(v *fsm.View) (checkpoint.TreeHead, error) {
 	seal, _, err := v.NewestCertificate()
 	if err != nil || seal == nil {
-		return fsm.TreeHead{}, err
+		return checkpoint.TreeHead{}, err
 	}
-	return fsm.HeadOf(seal.Checkpoint()), nil
+	return checkpoint.HeadOf(seal.Checkpoint()), nil
 }
 
 // firstHash returns the index from which an import needs hashes to be compared with the bounds, at most wanted.
 func (b bounds) firstHash(wanted int64) int64 {
-	for _, head := range []fsm.TreeHead{b.lock, b.held} {
+	for _, head := range []checkpoint.TreeHead{b.lock, b.held} {
 		if head.Size > 0 {
 			wanted = min(wanted, head.Size-1)
 		}
@@ -69,7 +71,7 @@ func (b bounds) unproven() error {
 // proof from the lock, and so waits until the mirror has reached it.
 func (b bounds) check(imported *fsm.View) error {
 	lockErr := imported.Contains(b.lock)
-	if errors.Is(lockErr, fsm.ErrPruned) {
+	if errors.Is(lockErr, merkle.ErrPruned) {
 		return b.unproven()
 	}
 

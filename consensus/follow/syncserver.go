@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // snapshots lists the snapshots of a ledger, oldest first. A folder that cannot be read has none to offer.
@@ -80,7 +81,7 @@ func (srv *Server) sendBatches(stream Stream, src *Source, want fsm.Want) error 
 			batch, err = fsm.ReadBatch(v.Ledger().Local(), want, frameEntriesBytes)
 			return err
 		})
-		if errors.Is(err, fsm.ErrPruned) {
+		if errors.Is(err, merkle.ErrPruned) {
 			return &refusal{refusedPruned, "this node has pruned entries that this snapshot needs; take a newer one"}
 		}
 		if err != nil {

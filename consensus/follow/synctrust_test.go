@@ -21,7 +21,7 @@ import (
 
 func TestAnImportAsksForTheHashesOfItsBounds(t *testing.T) {
 	for _, c := range []struct{ lock, held, want int64 }{{0, 0, 512}, {10, 0, 9}, {0, 20, 19}, {30, 20, 19}, {900, 900, 512}} {
-		b := bounds{lock: fsm.TreeHead{Size: c.lock}, held: fsm.TreeHead{Size: c.held}}
+		b := bounds{lock: checkpoint.TreeHead{Size: c.lock}, held: checkpoint.TreeHead{Size: c.held}}
 		if got := b.firstHash(512); got != c.want {
 			t.Errorf("%+v: firstHash(512) returns %d", c, got)
 		}
@@ -53,9 +53,9 @@ func (s unreadableSnapshot) Get(key []byte) ([]byte, error) {
 
 func TestAnImportMustBeComparableWithTheLock(t *testing.T) {
 	r := testregion.NewShortHistory(t, "a")
-	pruned := fsm.HeadOf(r.CertifiedDay(1).Checkpoint())
-	latest := fsm.HeadOf(r.OutliveHashes().Checkpoint())
-	fork := fsm.TreeHead{Size: latest.Size}
+	pruned := checkpoint.HeadOf(r.CertifiedDay(1).Checkpoint())
+	latest := checkpoint.HeadOf(r.OutliveHashes().Checkpoint())
+	fork := checkpoint.TreeHead{Size: latest.Size}
 
 	st := &unreadableStore{Store: r.Store}
 	imported, err := fsm.Open(st, fsm.Config{Region: "a"})
@@ -66,7 +66,7 @@ func TestAnImportMustBeComparableWithTheLock(t *testing.T) {
 		fault, want error
 	}{
 		"the same ledger":             {bounds{lock: latest, held: latest}, nil, nil},
-		"a later lock":                {bounds{lock: fsm.TreeHead{Size: latest.Size + 1}}, nil, nil},
+		"a later lock":                {bounds{lock: checkpoint.TreeHead{Size: latest.Size + 1}}, nil, nil},
 		"a lock before its hashes":    {bounds{lock: pruned}, nil, errLockUnproven},
 		"a replica before its hashes": {bounds{held: pruned}, nil, nil},
 		"a lock on a fork":            {bounds{lock: fork}, nil, ErrContradicted},

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // filePosition is a place in the file of a snapshot.
@@ -19,7 +19,7 @@ type filePosition struct {
 }
 
 func (p *filePosition) check() error {
-	if !between(p.Size, 0, ledger.SizeMax) || !between(p.Offset, 0, snapshot.BytesMax) {
+	if !between(p.Size, 0, merkle.SizeMax) || !between(p.Offset, 0, snapshot.BytesMax) {
 		return fmt.Errorf("%w: byte %d of a snapshot of %d entries", ErrMalformed, p.Offset, p.Size)
 	}
 	return nil
@@ -84,7 +84,7 @@ func (b *wireBatch) check() error {
 	return nil
 }
 
-func joinHashes(hashes []ledger.Hash) []byte {
+func joinHashes(hashes []merkle.Hash) []byte {
 	joined := make([]byte, 0, len(hashes)*tlog.HashSize)
 	for i := range hashes {
 		joined = append(joined, hashes[i][:]...)
@@ -92,9 +92,9 @@ func joinHashes(hashes []ledger.Hash) []byte {
 	return joined
 }
 
-func splitHashes(joined []byte) (hashes []ledger.Hash) {
+func splitHashes(joined []byte) (hashes []merkle.Hash) {
 	for h := range slices.Chunk(joined, tlog.HashSize) {
-		hashes = append(hashes, ledger.Hash(h))
+		hashes = append(hashes, merkle.Hash(h))
 	}
 	return hashes
 }

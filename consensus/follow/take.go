@@ -13,9 +13,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 func (f *Follower) follow(ctx context.Context, p peer.ID) error {
@@ -73,7 +74,7 @@ func (f *Follower) request() *requestBody {
 		b.Holds = digest[:]
 	}
 	if f.cfg.once {
-		b.EntriesMax = ledger.SizeMax // the stream ends when there is no more
+		b.EntriesMax = merkle.SizeMax // the stream ends when there is no more
 	}
 	return b
 }
@@ -313,7 +314,7 @@ func (f *Follower) judge(a *arrival) (good int, why error) {
 }
 
 // applyBatch applies entries together. If one is refused, it applies those before it.
-func (f *Follower) applyBatch(parsed []*fsm.Entry, entries [][]byte) (advanced bool, err error) {
+func (f *Follower) applyBatch(parsed []*entry.Entry, entries [][]byte) (advanced bool, err error) {
 	err = f.cfg.Replica.ApplyParsed(parsed, entries)
 	if err == nil {
 		return true, f.moved(entries)
@@ -340,14 +341,14 @@ func (f *Follower) applyBatch(parsed []*fsm.Entry, entries [][]byte) (advanced b
 }
 
 // refuse returns the error for a refused entry: the peer's fault, or [ErrReplica] if the replica's store failed.
-func (f *Follower) refuse(index int64, entry []byte, err error) error {
-	e, parseErr := fsm.ParseEntry(entry)
-	if parseErr == nil && e.Kind != fsm.EntryGenesis && !causedByEntry(err) {
+func (f *Follower) refuse(index int64, data []byte, err error) error {
+	e, parseErr := entry.Parse(data)
+	if parseErr == nil && e.Kind != entry.KindGenesis && !causedByEntry(err) {
 		return fmt.Errorf("%w: entry %d: %w", ErrReplica, index, err)
 	}
 	return &fault{
 		reason: leftEntry, err: fmt.Errorf("entry %d is refused: %w", index, err), code: codeOf(err, e),
-		claim: newClaim("entry "+strconv.FormatInt(index, 10), entry),
+		claim: newClaim("entry "+strconv.FormatInt(index, 10), data),
 	}
 }
 

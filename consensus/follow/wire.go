@@ -9,8 +9,9 @@ import (
 	"github.com/fxamacker/cbor/v2"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // Limits of the protocol.
@@ -69,7 +70,7 @@ func (r *requestBody) check() error {
 	}
 
 	for _, n := range []int64{r.From, r.EntriesMax, r.SealsFrom} {
-		if n < 0 || n > ledger.SizeMax {
+		if n < 0 || n > merkle.SizeMax {
 			return fmt.Errorf("%w: %d is neither an index nor a count", ErrMalformed, n)
 		}
 	}
@@ -166,7 +167,7 @@ type wireSeal struct {
 	DocumentDigest []byte
 }
 
-func newWireSeal(s *fsm.Seal) *wireSeal {
+func newWireSeal(s *entry.Seal) *wireSeal {
 	return &wireSeal{
 		Number: s.Number, Origin: s.Origin, Size: s.Size, Root: s.Root[:], State: s.State[:],
 		TimeMillis: s.TimeMillis, Document: s.Document, DocumentDigest: s.DocumentDigest[:],
@@ -174,8 +175,8 @@ func newWireSeal(s *fsm.Seal) *wireSeal {
 }
 
 // seal may be called after check.
-func (w *wireSeal) seal() *fsm.Seal {
-	return &fsm.Seal{
+func (w *wireSeal) seal() *entry.Seal {
+	return &entry.Seal{
 		Number: w.Number, Origin: w.Origin, Size: w.Size, Root: [32]byte(w.Root), State: [32]byte(w.State),
 		TimeMillis: w.TimeMillis, Document: w.Document, DocumentDigest: [32]byte(w.DocumentDigest),
 	}
@@ -183,8 +184,8 @@ func (w *wireSeal) seal() *fsm.Seal {
 
 func (w *wireSeal) check() error {
 	switch {
-	case !between(w.Number, 0, ledger.SizeMax-1),
-		!between(w.Size, 1, ledger.SizeMax),
+	case !between(w.Number, 0, merkle.SizeMax-1),
+		!between(w.Size, 1, merkle.SizeMax),
 		!between(w.TimeMillis, 0, logTimeMillisMax),
 		!between(w.Document, 0, documentVersionMax):
 		return fmt.Errorf("%w: seal number %d of size %d, time %d, document %d",
@@ -203,7 +204,7 @@ func between(n, least, most int64) bool { return least <= n && n <= most }
 func (f *frame) check() error {
 	mayHaveRoot := f.Kind != frameRefusal || f.Code == refusedPruned
 	switch {
-	case !between(f.Size, 0, ledger.SizeMax),
+	case !between(f.Size, 0, merkle.SizeMax),
 		!between(f.Seals, 0, f.Size),
 		!between(f.TimeMillis, 0, logTimeMillisMax),
 		!between(f.AheadMillis, 0, f.TimeMillis),
@@ -282,9 +283,9 @@ func (f *frame) checkEntries() error {
 	}
 
 	for i, e := range f.Entries {
-		if len(e) == 0 || len(e) > ledger.EntryBytesMax {
+		if len(e) == 0 || len(e) > merkle.EntryBytesMax {
 			return fmt.Errorf("%w: entry %d has %d bytes, it must have 1 to %d",
-				ErrMalformed, f.First+int64(i), len(e), ledger.EntryBytesMax)
+				ErrMalformed, f.First+int64(i), len(e), merkle.EntryBytesMax)
 		}
 	}
 

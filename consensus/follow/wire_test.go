@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 func encoded(t testing.TB, message any) []byte {
@@ -56,12 +56,12 @@ func goodFrames() []frame {
 		{Kind: frameDocument, Size: 9, Document: []byte("ab"), DocumentFrom: 3, DocumentSize: 5},
 		{Kind: frameRefusal, Size: 900, Code: refusedPruned, First: 256, Root: make([]byte, 32)},
 		{Kind: frameSnapshot, Part: &filePart{At: filePosition{Size: 9, Offset: 3}, Total: 5, Data: []byte("ab")}},
-		*batchFrame(&fsm.Batch{From: 256, Edge: []ledger.Hash{{1}}, Hashes: []ledger.Hash{{2}}, Proof: []ledger.Hash{{3}}}),
+		*batchFrame(&fsm.Batch{From: 256, Edge: []merkle.Hash{{1}}, Hashes: []merkle.Hash{{2}}, Proof: []merkle.Hash{{3}}}),
 	}
 }
 
 func TestFramesArriveAsTheyWereSent(t *testing.T) {
-	for _, f := range append(goodFrames(), frame{Kind: frameEntries, Size: 1, Entries: [][]byte{bytes.Repeat([]byte{1}, ledger.EntryBytesMax)}}) {
+	for _, f := range append(goodFrames(), frame{Kind: frameEntries, Size: 1, Entries: [][]byte{bytes.Repeat([]byte{1}, merkle.EntryBytesMax)}}) {
 		sent := encoded(t, &f)
 		got, err := readFrame(bytes.NewReader(sent))
 		if err != nil || !reflect.DeepEqual(*got, f) {
@@ -80,7 +80,7 @@ func TestFramesArriveAsTheyWereSent(t *testing.T) {
 }
 
 func TestFramesAtTheLimits(t *testing.T) {
-	longest := bytes.Repeat([]byte{'x'}, ledger.EntryBytesMax)
+	longest := bytes.Repeat([]byte{'x'}, merkle.EntryBytesMax)
 	for _, c := range []struct {
 		name string
 		f    frame
@@ -96,12 +96,12 @@ func TestFramesAtTheLimits(t *testing.T) {
 		},
 		{
 			"last possible entry",
-			frame{Kind: frameEntries, Size: ledger.SizeMax, First: ledger.SizeMax - 1, Entries: repeat(1)},
+			frame{Kind: frameEntries, Size: merkle.SizeMax, First: merkle.SizeMax - 1, Entries: repeat(1)},
 			true,
 		},
 		{
 			"beyond it",
-			frame{Kind: frameEntries, Size: ledger.SizeMax + 1, First: ledger.SizeMax, Entries: repeat(1)},
+			frame{Kind: frameEntries, Size: merkle.SizeMax + 1, First: merkle.SizeMax, Entries: repeat(1)},
 			false,
 		},
 		{"negative first", frame{Kind: frameEntries, Size: 1, First: -1, Entries: repeat(1)}, false},
@@ -186,7 +186,7 @@ func TestSealsAtTheLimits(t *testing.T) {
 	for name, change := range map[string]func(*wireSeal){
 		"number":      func(w *wireSeal) { w.Number = -1 },
 		"size":        func(w *wireSeal) { w.Size = 0 },
-		"large size":  func(w *wireSeal) { w.Size = ledger.SizeMax + 1 },
+		"large size":  func(w *wireSeal) { w.Size = merkle.SizeMax + 1 },
 		"time":        func(w *wireSeal) { w.TimeMillis = -1 },
 		"document":    func(w *wireSeal) { w.Document = -1 },
 		"root":        func(w *wireSeal) { w.Root = nil },

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -34,10 +35,10 @@ const (
 
 // request has either a checkpoint's body with a version of the document, or an origin with two tree heads.
 type request struct {
-	Checkpoint []byte          `cbor:"1,keyasint,omitempty"`
-	Origin     string          `cbor:"2,keyasint,omitempty"`
-	Heads      [2]fsm.TreeHead `cbor:"3,keyasint"`
-	Version    int64           `cbor:"4,keyasint,omitempty"`
+	Checkpoint []byte                 `cbor:"1,keyasint,omitempty"`
+	Origin     string                 `cbor:"2,keyasint,omitempty"`
+	Heads      [2]checkpoint.TreeHead `cbor:"3,keyasint"`
+	Version    int64                  `cbor:"4,keyasint,omitempty"`
 }
 
 type response struct {
@@ -93,9 +94,9 @@ func (s *Service) answer(ctx context.Context, req *request) (*response, error) {
 }
 
 // Proof returns a verified consistency proof between two tree heads of an origin, from any voter that has both.
-func (s *Service) Proof(ctx context.Context, origin string, a, b fsm.TreeHead) (proof tlog.TreeProof, found bool) {
-	s.askAll(ctx, &request{Origin: origin, Heads: [2]fsm.TreeHead{a, b}}, func(_ []string, res *response) bool {
-		if !found && fsm.Consistent(a, b, res.Proof) {
+func (s *Service) Proof(ctx context.Context, origin string, a, b checkpoint.TreeHead) (proof tlog.TreeProof, found bool) {
+	s.askAll(ctx, &request{Origin: origin, Heads: [2]checkpoint.TreeHead{a, b}}, func(_ []string, res *response) bool {
+		if !found && checkpoint.Consistent(a, b, res.Proof) {
 			proof = res.Proof
 			found = true
 		}

@@ -89,8 +89,8 @@ func TestLiarsAndSilentVotersHideNoProof(t *testing.T) {
 			return map[peer.ID][]string{nodes[1].ID(): {"b"}, nodes[2].ID(): {"c"}, nodes[3].ID(): {"d"}}
 		}
 
-		first, last := fsm.HeadOf(seals[0]), fsm.HeadOf(seals[2])
-		if proof, found := asker.Proof(t.Context(), "b", last, first); !found || !fsm.Consistent(first, last, proof) {
+		first, last := checkpoint.HeadOf(seals[0]), checkpoint.HeadOf(seals[2])
+		if proof, found := asker.Proof(t.Context(), "b", last, first); !found || !checkpoint.Consistent(first, last, proof) {
 			t.Errorf("got the proof %v, found: %t; want that of the honest voter", proof, found)
 		}
 
@@ -121,7 +121,7 @@ func FuzzAnswer(f *testing.F) {
 	f.Add([]byte{}, int64(-1), int64(1<<62))
 
 	f.Fuzz(func(t *testing.T, body []byte, from, to int64) {
-		heads := [2]fsm.TreeHead{{Size: from, Root: seals[0].Root}, {Size: to, Root: seals[1].Root}}
+		heads := [2]checkpoint.TreeHead{{Size: from, Root: seals[0].Root}, {Size: to, Root: seals[1].Root}}
 		res, err := service.answer(t.Context(), &request{Version: 1, Checkpoint: body, Origin: "b", Heads: heads})
 
 		isSealed := func(c *checkpoint.Checkpoint) bool { return string(c.Body()) == string(body) }

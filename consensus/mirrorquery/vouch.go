@@ -130,7 +130,7 @@ func (s *Service) verifiedInRaft(own *fsm.View, point *checkpoint.Checkpoint) (v
 	if err != nil {
 		return 0, err
 	}
-	if point.Size > 0 && confirmed == fsm.StateIDOf(point) {
+	if point.Size > 0 && confirmed == checkpoint.StateIDOf(point) {
 		return fsm.AnyVersion, nil
 	}
 
@@ -141,7 +141,7 @@ func (s *Service) verifiedInRaft(own *fsm.View, point *checkpoint.Checkpoint) (v
 
 	// A region votes only for states that it has verified under the keys that are active at the time.
 	for _, signed := range lock.Votes {
-		if vote, err := fsm.UnverifiedCheckpoint(signed); err == nil && *vote == *point {
+		if vote, err := checkpoint.ParseUnverified(signed); err == nil && *vote == *point {
 			return vote.Document, nil
 		}
 	}

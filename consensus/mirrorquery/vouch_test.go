@@ -58,7 +58,7 @@ func TestAVoterVouchesOnlyForStatesOfItsRegion(t *testing.T) {
 	v.mirror = nil
 	v.own.Accept(v.own.Fed.Operator("c", v.own.Now).Sign(action.RegionConfirm, map[string]any{
 		"region": "c", "document": fmt.Sprintf("%x", v.own.Document().Digest()), "origin": "b",
-		"state": fsm.StateIDOf(v.seals[1]).String(),
+		"state": checkpoint.StateIDOf(v.seals[1]).String(),
 	}, ""))
 	v.wantVoucher(t, "a confirmed state", v.seals[1], certificate.ActiveKeys)
 	v.wantVoucher(t, "another state than the confirmed one", withOtherState(v.seals[1]), noVoucher)

@@ -24,9 +24,9 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
@@ -71,7 +71,7 @@ type Reader struct {
 type Prefix struct {
 	Total int64 // entries of the whole ledger
 	Size  int64
-	Root  ledger.Hash // of the first Size entries
+	Root  merkle.Hash // of the first Size entries
 }
 
 // PrefixOf returns a prefix of a view's ledger. at is the size of the prefix. If it is 0 or too large, the prefix is
@@ -124,7 +124,7 @@ func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) erro
 }
 
 // Confirm checks that the region has all entries of a view. It returns [ErrLedgerDiffers] if not, and [ErrNoLeader] or
-// [fsm.ErrPruned] if it cannot find out.
+// [merkle.ErrPruned] if it cannot find out.
 func (r *Reader) Confirm(ctx context.Context, v *fsm.View) error {
 	here, err := PrefixOf(v, 0)
 	if err != nil {
@@ -150,7 +150,7 @@ func (r *Reader) ledgerDiffers(here, want Prefix) error {
 }
 
 // RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It asks
-// the nearest voter first, and the leader if that voter is behind or does not answer. It returns [fsm.ErrPruned] if
+// the nearest voter first, and the leader if that voter is behind or does not answer. It returns [merkle.ErrPruned] if
 // the leader no longer has the root of that size.
 func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
 	if near := r.firstChoice(); near != "" {
@@ -187,7 +187,7 @@ func (r *Reader) readIndex(ctx context.Context, at int64) (want Prefix, err erro
 	asked := map[peer.ID]int{}
 	for {
 		want, hint, err = r.tryReadIndex(ctx, hint, asked, req)
-		if err == nil || errors.Is(err, fsm.ErrPruned) {
+		if err == nil || errors.Is(err, merkle.ErrPruned) {
 			return want, err
 		}
 		if periodic.Sleep(ctx, retryInterval) != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/testhosts"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -115,7 +116,7 @@ func TestPrunedPrefixIsNeitherADifferenceNorALostLeader(t *testing.T) {
 
 		r := memberOf(t, voters.Machine, voters.Machine)
 		r.OnDiffers = func(err error) { t.Errorf("reported a difference: %v", err) }
-		if err := r.Confirm(t.Context(), old); !errors.Is(err, fsm.ErrPruned) || errors.Is(err, ErrNoLeader) {
+		if err := r.Confirm(t.Context(), old); !errors.Is(err, merkle.ErrPruned) || errors.Is(err, ErrNoLeader) {
 			t.Errorf("confirming a ledger that is older than the voters' hashes: %v, want only ErrPruned", err)
 		}
 	})

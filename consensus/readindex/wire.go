@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
@@ -90,7 +91,7 @@ func answer(ctx context.Context, raft Raft, req *request) (*response, error) {
 	}
 
 	p, err := ownPrefix(ctx, raft, req)
-	if errors.Is(err, fsm.ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		return &response{Answered: true, Pruned: true}, nil
 	}
 	if err != nil {
@@ -137,7 +138,7 @@ func (r *Reader) askPrefix(ctx context.Context, to peer.ID, req *request) (p Pre
 		return p, res.Leader, fmt.Errorf("%v is not the leader", to)
 	}
 	if res.Pruned && req.Size > 0 {
-		return p, "", fmt.Errorf("%v cannot compare a ledger of only %d entries: %w", to, req.Size, fsm.ErrPruned)
+		return p, "", fmt.Errorf("%v cannot compare a ledger of only %d entries: %w", to, req.Size, merkle.ErrPruned)
 	}
 
 	p = Prefix{Total: res.Total, Size: res.Size}

@@ -26,6 +26,7 @@ import (
 	"github.com/bizra/bizra/consensus/readindex"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
@@ -231,7 +232,7 @@ func (m *Replica) discard(ctx context.Context, r *replica) (lastCopy bool, err e
 		if err == nil && there.Root == here.Root {
 			break
 		}
-		if errors.Is(err, fsm.ErrPruned) {
+		if errors.Is(err, merkle.ErrPruned) {
 			return true, nil // the region cannot compare so old a ledger, and state sync will set it aside
 		}
 		if err == nil {

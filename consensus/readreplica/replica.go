@@ -10,6 +10,9 @@ import (
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/readindex"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // replica is an open state and its follower. The follower adds entries and seals, and gossip adds certificates. A
@@ -43,7 +46,7 @@ func (r *replica) OfferDocument(canonical []byte) error {
 }
 
 // ApplySeal implements [follow.Replica]. The seal's certificate may have arrived earlier.
-func (r *replica) ApplySeal(s *fsm.Seal) error {
+func (r *replica) ApplySeal(s *entry.Seal) error {
 	r.applying.Lock()
 	defer r.applying.Unlock()
 	if err := r.State.ApplySeal(s); err != nil {
@@ -52,7 +55,7 @@ func (r *replica) ApplySeal(s *fsm.Seal) error {
 	return r.recordCertificateLocked()
 }
 
-func (r *replica) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) error {
+func (r *replica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	r.applying.Lock()
 	defer r.applying.Unlock()
 	err := r.State.ApplyParsed(parsed, entries)
@@ -94,7 +97,7 @@ func (r *replica) compareLocked(cert attest.NewCertificate) error {
 		return nil
 	}
 
-	c, err := fsm.UnverifiedCheckpoint(cert.Note)
+	c, err := checkpoint.ParseUnverified(cert.Note)
 	if err != nil {
 		return err
 	}
@@ -102,7 +105,7 @@ func (r *replica) compareLocked(cert attest.NewCertificate) error {
 	here, err := fsm.Query(r.State, func(v *fsm.View) (readindex.Prefix, error) {
 		return readindex.PrefixOf(v, c.Size)
 	})
-	if errors.Is(err, fsm.ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		return nil // the ledger has a later certificate
 	}
 	if err != nil {

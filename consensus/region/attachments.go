@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // textLog is Raft's store with attachments. They travel in the Raft entry of their proofs, but the state machine never
@@ -139,7 +140,7 @@ func (r *Region) keptEntries() (map[int64]bool, error) {
 			return err
 		}
 
-		err = view.KeptEntries(func(e *fsm.Entry) error {
+		err = view.KeptEntries(func(e *entry.Entry) error {
 			kept[e.Index] = true
 			return nil
 		})

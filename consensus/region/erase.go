@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // releaseInterval is the longest time between snapshots while attachments are staged. It bounds how long those of
@@ -103,7 +104,7 @@ func (r *Region) eraseStored(from int64) error {
 
 // durableErasures returns all erasures of the ledger. It syncs the state, because a start without them would restore
 // erased attachments from their staged copies.
-func (r *Region) durableErasures() (all []fsm.Erasure, err error) {
+func (r *Region) durableErasures() (all []entry.Erasure, err error) {
 	err = r.replica.use(func(state StateMachine) error {
 		all, err = state.Erasures(0)
 		if err != nil || len(all) == 0 {

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
-
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // fakeState is a minimal state machine. Its ledger has the proofs' bytes. Like the real one, it writes to the disk only
@@ -132,7 +132,7 @@ func (f *fakeState) Apply(cmds []fsm.Command) ([]fsm.Result, error) {
 		case 3:
 			if size := int64(len(f.s.Entries)); size != f.s.Sealed && !f.full {
 				f.s.Sealed = size
-				results[i].Seal = &fsm.Seal{Size: size}
+				results[i].Seal = &entry.Seal{Size: size}
 			}
 			results[i].Sealed = f.s.Sealed
 		default:
@@ -214,7 +214,7 @@ func (f *fakeState) Close() error { return nil }
 
 func (*fakeState) View() (*fsm.View, error) { return nil, errors.New("a fake state has no views") }
 
-func (f *fakeState) Erasures(int64) ([]fsm.Erasure, error) { return nil, nil }
+func (f *fakeState) Erasures(int64) ([]entry.Erasure, error) { return nil, nil }
 
 // fakeLog is a Raft log in memory that survives its Region, like a file. It can be slow, hang, fail or lose power.
 type fakeLog struct {

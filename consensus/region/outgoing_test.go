@@ -17,6 +17,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // TestSnapshotOutlivesPackingAndPruning sends a store with packed and cut files. While the snapshot is on its way, the
@@ -73,7 +74,7 @@ func TestSnapshotOutlivesPackingAndPruning(t *testing.T) {
 	must(err)
 	for n := range uint64(1000) {
 		got, err := receiver.Get(series.AppendKey(nil, n))
-		if pruned := errors.Is(err, store.ErrPruned); pruned != (n < 300) || (!pruned && !bytes.Equal(got, value(n))) {
+		if pruned := errors.Is(err, merkle.ErrPruned); pruned != (n < 300) || (!pruned && !bytes.Equal(got, value(n))) {
 			t.Fatalf("record %d arrived as %.20q, %v; want all from 300 on", n, got, err)
 		}
 	}

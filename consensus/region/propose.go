@@ -10,9 +10,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // Stamp returns the leader's time for the next command, in Unix milliseconds. It waits while this node becomes the
@@ -237,7 +238,7 @@ func (r *Region) RaiseVersion(version int64, program string) error {
 }
 
 // StepDocument commits the region's next step toward the next federation document; see [fsm.EncodeDocumentStep].
-func (r *Region) StepDocument(s *fsm.DocumentStep, document []byte, proof ...ledger.Hash) error {
+func (r *Region) StepDocument(s *entry.DocumentStep, document []byte, proof ...merkle.Hash) error {
 	return r.commitStamped(func(stamp int64) []byte { return fsm.EncodeDocumentStep(stamp, s, document, proof...) })
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -361,7 +362,7 @@ func TestRealRegionAttests(t *testing.T) {
 	c := newReal(t)
 	l := c.leader()
 	c.submit(l, c.fed.Agent("agent-1", time.Now().UnixMilli()), "s-first")
-	var seal *fsm.Seal
+	var seal *entry.Seal
 	var err error
 	check.Eventually(t, check.Patience, "a seal", func() bool {
 		l.view(t, func(v *fsm.View) { seal, err = v.SealAt(0) })

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // A region that has lost most of its disks can continue with one of them. The surviving voter creates a snapshot of
@@ -219,7 +220,7 @@ func (r *Recovery) textsDir() string { return filepath.Join(filepath.Dir(r.snaps
 // CopyAttachments copies the texts of a backup into the home, without those that were erased. erasures has every
 // erasure of the ledger. It takes only texts of the first kept entries, because later indexes will belong to other
 // entries.
-func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []fsm.Erasure) error {
+func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []entry.Erasure) error {
 	texts, err := attachmentstore.Open(r.textsDir())
 	if err != nil {
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -185,8 +186,8 @@ type unsyncableState struct{ StateMachine }
 
 func (unsyncableState) Sync() error { return errCrash }
 
-func (unsyncableState) Erasures(int64) ([]fsm.Erasure, error) {
-	return []fsm.Erasure{{Index: 7, Session: "s"}}, nil
+func (unsyncableState) Erasures(int64) ([]entry.Erasure, error) {
+	return []entry.Erasure{{Index: 7, Session: "s"}}, nil
 }
 
 // If a crash lost the erasure but not the record that it is done, the restored attachments would stay.

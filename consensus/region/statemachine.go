@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // StateMachine is a state machine with its store, such as [fsm.Stored].
@@ -29,7 +30,7 @@ type StateMachine interface {
 	// Checkpoint writes a durable copy of the state into a new directory, without subdirectories.
 	Checkpoint(dir string) error
 	// Erasures lists what operators erased with the ledger entries from an index on.
-	Erasures(from int64) ([]fsm.Erasure, error)
+	Erasures(from int64) ([]entry.Erasure, error)
 	// View opens a consistent view of the state.
 	View() (*fsm.View, error)
 	Close() error

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -124,19 +125,19 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	refused := func(format string, args ...any) error {
 		return fmt.Errorf("%w: ledger entry %d: %w", ErrKeysRefused, index, fmt.Errorf(format, args...))
 	}
-	entry, err := v.Entry(index)
+	e, err := v.Entry(index)
 	if err != nil {
 		return fmt.Errorf("read ledger entry %d: %w", index, err)
 	}
-	isProof := entry.Kind == fsm.EntryProof && entry.Envelope != nil
-	if !isProof || entry.Outcome.Code != pci.Success || entry.Region != regionName {
+	isProof := e.Kind == entry.KindProof && e.Envelope != nil
+	if !isProof || e.Outcome.Code != pci.Success || e.Region != regionName {
 		return refused("it is not an accepted proof of region %q", regionName)
 	}
 
-	text := func(name string) string { return entry.Envelope.Payload.Data.At(name).String() }
+	text := func(name string) string { return e.Envelope.Payload.Data.At(name).String() }
 	op := text("op")
-	adds := op == fsm.VoterAdd || op == fsm.VoterReplace
-	if entry.Envelope.Payload.Action != action.RegionVoter || !adds {
+	adds := op == action.VoterAdd || op == action.VoterReplace
+	if e.Envelope.Payload.Action != action.RegionVoter || !adds {
 		return refused("it does not add a voter")
 	}
 	if text("node") != node.String() {
@@ -148,10 +149,10 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	if err != nil {
 		return fmt.Errorf("read the federation document: %w", err)
 	}
-	if err := doc.CheckOperators(regionName, entry.Envelope, nil); err != nil {
+	if err := doc.CheckOperators(regionName, e.Envelope, nil); err != nil {
 		return refused("%w", err)
 	}
-	if err := entry.Envelope.Verify(); err != nil {
+	if err := e.Envelope.Verify(); err != nil {
 		return refused("%w", err)
 	}
 	return nil

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testhosts"
@@ -102,7 +103,7 @@ func newKeyCast(t testing.TB) *keyCast {
 	t.Helper()
 	k := &keyCast{fed: fsmtest.New(2, 1, fsmtest.OpenRegistration), node: fsmtest.Key("new-node")}
 	k.state, k.op = newMachine(t, k.fed), k.fed.Operator("a", startMillis)
-	k.entry = k.state.submit(t, k.op.Sign(action.RegionVoter, voterChange(fsm.VoterAdd, k.node.Public(), "a-2"), ""))
+	k.entry = k.state.submit(t, k.op.Sign(action.RegionVoter, voterChange(action.VoterAdd, k.node.Public(), "a-2"), ""))
 	id := p2p.PeerID(k.fed.Nodes["a"][0].Public())
 	k.sender = id
 	k.access = p2p.NewAccess(p2p.AccessConfig{Region: "a"})
@@ -145,7 +146,7 @@ func (k *keyCast) taker(home RaftHistory) *keyTaker {
 func TestKeysReceiverRefuses(t *testing.T) {
 	k := newKeyCast(t)
 	other := k.state.submit(t, k.op.Sign(action.RegionVoter,
-		voterChange(fsm.VoterAdd, fsmtest.Key("somebody else").Public(), "a-3"), ""))
+		voterChange(action.VoterAdd, fsmtest.Key("somebody else").Public(), "a-3"), ""))
 	session := k.state.submit(t, k.fed.Agent("x", startMillis).Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, ""))
 	for name, test := range map[string]struct {
 		change func(r *keysRequest)
@@ -330,7 +331,7 @@ func TestKeysSenderRefuses(t *testing.T) {
 	_, err = checked(RegionKeys{k.fed.LogKeys["b"], k.fed.Cosign["b"]}, k.node.Public())
 	check.ErrorIs(t, err, ErrKeysRefused)
 
-	k.state.submit(t, k.op.Sign(action.RegionVoter, voterChange(fsm.VoterRemove, k.node.Public(), ""), ""))
+	k.state.submit(t, k.op.Sign(action.RegionVoter, voterChange(action.VoterRemove, k.node.Public(), ""), ""))
 	_, err = checked(k.keys(), k.node.Public())
 	check.ErrorIs(t, err, ErrKeysRefused) // the voter was removed again
 }
@@ -338,16 +339,16 @@ func TestKeysSenderRefuses(t *testing.T) {
 // forgedView returns an entry that no state machine would make.
 type forgedView struct {
 	StateView
-	entry *fsm.Entry
+	entry *entry.Entry
 }
 
-func (f forgedView) Entry(int64) (*fsm.Entry, error) { return f.entry, nil }
+func (f forgedView) Entry(int64) (*entry.Entry, error) { return f.entry, nil }
 
 func TestNamedByChecksTheSigner(t *testing.T) {
 	k := newKeyCast(t)
-	data := voterChange(fsm.VoterAdd, k.node.Public(), "a-2")
-	entry := func(e *pci.Envelope, change ...func(*fsm.Entry)) *fsm.Entry {
-		en := &fsm.Entry{Kind: fsm.EntryProof, Region: "a", Index: 1, Envelope: e}
+	data := voterChange(action.VoterAdd, k.node.Public(), "a-2")
+	entryOf := func(e *pci.Envelope, change ...func(*entry.Entry)) *entry.Entry {
+		en := &entry.Entry{Kind: entry.KindProof, Region: "a", Index: 1, Envelope: e}
 		for _, c := range change {
 			c(en)
 		}
@@ -362,29 +363,29 @@ func TestNamedByChecksTheSigner(t *testing.T) {
 	}
 
 	for name, test := range map[string]struct {
-		entry *fsm.Entry
+		entry *entry.Entry
 		ok    bool
 	}{
-		"operator": {entry(good), true},
+		"operator": {entryOf(good), true},
 		"replace": {
-			entry(operator.Sign(action.RegionVoter, voterChange(fsm.VoterReplace, k.node.Public(), "a-2"), "")),
+			entryOf(operator.Sign(action.RegionVoter, voterChange(action.VoterReplace, k.node.Public(), "a-2"), "")),
 			true,
 		},
 		"agent": {
-			entry(k.fed.Agent("x", startMillis).Sign(action.RegionVoter, data, "")), false,
+			entryOf(k.fed.Agent("x", startMillis).Sign(action.RegionVoter, data, "")), false,
 		},
 		"operator of another region": {
-			entry(k.fed.Operator("b", startMillis).Sign(action.RegionVoter, data, "")), false,
+			entryOf(k.fed.Operator("b", startMillis).Sign(action.RegionVoter, data, "")), false,
 		},
-		"bad signature": {entry(badly), false},
+		"bad signature": {entryOf(badly), false},
 		"refused": {
-			entry(good, func(e *fsm.Entry) { e.Outcome.Code = pci.RejectRoleViolation }), false,
+			entryOf(good, func(e *entry.Entry) { e.Outcome.Code = pci.RejectRoleViolation }), false,
 		},
-		"of another region": {entry(good, func(e *fsm.Entry) { e.Region = "b" }), false},
+		"of another region": {entryOf(good, func(e *entry.Entry) { e.Region = "b" }), false},
 		"remove": {
-			entry(operator.Sign(action.RegionVoter, voterChange(fsm.VoterRemove, k.node.Public(), ""), "")), false,
+			entryOf(operator.Sign(action.RegionVoter, voterChange(action.VoterRemove, k.node.Public(), ""), "")), false,
 		},
-		"another action": {entry(operator.Sign(action.AgentRegister, data, "")), false},
+		"another action": {entryOf(operator.Sign(action.AgentRegister, data, "")), false},
 	} {
 		err := k.state.read(t.Context(), func(v StateView) error {
 			return namedBy(forgedView{v, test.entry}, "a", k.node.Public(), 1)
@@ -404,7 +405,7 @@ func TestKeysOverTheNetwork(t *testing.T) {
 	voter := net.Nodes[0]
 	added := net.Nodes[1]
 	other := net.Nodes[2]
-	state.submit(t, net.Fed.Operator("a", startMillis).Sign(action.RegionVoter, voterChange(fsm.VoterAdd, added.Key.Public(), "a-2"), ""))
+	state.submit(t, net.Fed.Operator("a", startMillis).Sign(action.RegionVoter, voterChange(action.VoterAdd, added.Key.Public(), "a-2"), ""))
 	var logs bytes.Buffer
 	var starts, stores atomic.Int32
 	home := RaftNone
@@ -511,7 +512,7 @@ func TestKeysAreHandedOverAfterTheOperatorsChanged(t *testing.T) {
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	m, node := newMachine(t, fed), fsmtest.Key("new-node")
 	op := fed.Operator("a", startMillis)
-	index := m.submit(t, op.Sign(action.RegionVoter, voterChange(fsm.VoterAdd, node.Public(), "a-2"), ""))
+	index := m.submit(t, op.Sign(action.RegionVoter, voterChange(action.VoterAdd, node.Public(), "a-2"), ""))
 	next := fed.Next(func(d *federation.Document) {
 		d.Regions[0].Operators = []federation.Key{fsmtest.Key("fresh").Public()}
 	})

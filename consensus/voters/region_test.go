@@ -391,7 +391,7 @@ func TestRegionWithEverything(t *testing.T) {
 		nodes[2].close() // it never returns
 		operator.NowMillis = time.Now().UnixMilli()
 		nodes[0].submit("replace", operator.Sign(action.RegionVoter,
-			voterChange(fsm.VoterReplace, nodes[3].Key.Public(), "a-4", "replaces", fmt.Sprintf("%x", nodes[2].Key.Public())), "").Canonical())
+			voterChange(action.VoterReplace, nodes[3].Key.Public(), "a-4", "replaces", fmt.Sprintf("%x", nodes[2].Key.Public())), "").Canonical())
 		voting := func() string {
 			var names []string
 			for _, id := range RaftVoters(nodes[0].region.Configuration()) {
@@ -410,7 +410,7 @@ func TestRegionWithEverything(t *testing.T) {
 		nodes[3].submit("through the new voter", open())
 		operator.NowMillis = time.Now().UnixMilli()
 		target := nodes[3].Key.Public()
-		nodes[1].submit("transfer", operator.Sign(action.RegionVoter, voterChange(fsm.VoterTransfer, target, ""), "").Canonical())
+		nodes[1].submit("transfer", operator.Sign(action.RegionVoter, voterChange(action.VoterTransfer, target, ""), "").Canonical())
 		check.Eventually(t, check.Patience, "the new voter leads", nodes[3].region.IsLeader)
 		nodes[1].submit("after the transfer", open())
 		if got := RaftVoters(nodes[3].region.Configuration()); len(got) != 3 {

@@ -14,8 +14,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
@@ -168,7 +168,7 @@ func (s *Seals) refresh() error {
 		newest := v.Seals() - 1
 		for n := max(s.newest+1, newest-sealsKept+1, 0); n <= newest; n++ {
 			seal, err := v.SealAt(n)
-			if errors.Is(err, fsm.ErrPruned) {
+			if errors.Is(err, merkle.ErrPruned) {
 				continue
 			}
 			if err != nil {

@@ -19,7 +19,9 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
@@ -30,7 +32,7 @@ type replica struct {
 	region  *replicas
 	seals   *Seals
 	mu      sync.Mutex
-	made    []*fsm.Seal
+	made    []*entry.Seal
 	down    bool
 	stopped *Divergence
 	asked   int
@@ -85,7 +87,7 @@ func (r *replicas) close() {
 func (x *replica) seal(what string) {
 	x.mu.Lock()
 	number := int64(len(x.made))
-	x.made = append(x.made, &fsm.Seal{
+	x.made = append(x.made, &entry.Seal{
 		Number: number,
 		Origin: "test/a",
 		Size:   10 * (number + 1),
@@ -115,20 +117,20 @@ func (x *replica) Seals() int64 {
 	return int64(len(x.made))
 }
 
-func (x *replica) SealAt(n int64) (*fsm.Seal, error) {
+func (x *replica) SealAt(n int64) (*entry.Seal, error) {
 	if n < 0 || n >= int64(len(x.made)) {
 		return nil, fsm.ErrNotFound
 	}
 	if n < x.firstSeal {
-		return nil, fsm.ErrPruned
+		return nil, merkle.ErrPruned
 	}
 	return x.made[n], nil
 }
 
 func (*replica) Withheld() int64                         { return 0 }
-func (*replica) WithheldAt(int64) (*fsm.Seal, error)     { return nil, fsm.ErrNotFound }
+func (*replica) WithheldAt(int64) (*entry.Seal, error)   { return nil, fsm.ErrNotFound }
 func (*replica) Voters() ([]fsm.Voter, error)            { return nil, fsm.ErrNotFound }
-func (*replica) Entry(int64) (*fsm.Entry, error)         { return nil, fsm.ErrNotFound }
+func (*replica) Entry(int64) (*entry.Entry, error)       { return nil, fsm.ErrNotFound }
 func (*replica) Document() (*federation.Document, error) { return nil, fsm.ErrNotFound }
 func (*replica) DocumentAt(int64) (*federation.Document, error) {
 	return nil, fsm.ErrNotFound

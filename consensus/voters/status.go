@@ -17,6 +17,8 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // Limits of the messages of [p2p.ProtocolStatus].
@@ -39,10 +41,10 @@ type SealDigest struct {
 	_      struct{} `cbor:",toarray"`
 	Number int64
 	Size   int64    // ledger entries that it covers
-	Body   [32]byte // SHA-256 of [fsm.Seal.Body]
+	Body   [32]byte // SHA-256 of [entry.Seal.Body]
 }
 
-func sumOf(number int64, s *fsm.Seal) SealDigest {
+func sumOf(number int64, s *entry.Seal) SealDigest {
 	return SealDigest{Number: number, Size: s.Size, Body: sha256.Sum256(s.Body())}
 }
 
@@ -216,7 +218,7 @@ func sums(v StateView, asked []int64) ([]SealDigest, error) {
 	var sums []SealDigest
 	for _, n := range slices.Compact(numbers) {
 		seal, err := v.SealAt(n)
-		if errors.Is(err, fsm.ErrNotFound) || errors.Is(err, fsm.ErrPruned) {
+		if errors.Is(err, fsm.ErrNotFound) || errors.Is(err, merkle.ErrPruned) {
 			continue
 		}
 		if err != nil {

@@ -8,17 +8,18 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
 // StateView is a consistent view of the replicated state, such as [fsm.View].
 type StateView interface {
 	Seals() int64
-	SealAt(number int64) (*fsm.Seal, error)
+	SealAt(number int64) (*entry.Seal, error)
 	Withheld() int64
-	WithheldAt(number int64) (*fsm.Seal, error)
+	WithheldAt(number int64) (*entry.Seal, error)
 	Voters() ([]fsm.Voter, error)
-	Entry(index int64) (*fsm.Entry, error)
+	Entry(index int64) (*entry.Entry, error)
 	Document() (*federation.Document, error)
 	DocumentAt(index int64) (*federation.Document, error)
 }
@@ -26,8 +27,8 @@ type StateView interface {
 // withheldView shows the withheld seals instead of the published ones.
 type withheldView struct{ StateView }
 
-func (v withheldView) Seals() int64                      { return v.Withheld() }
-func (v withheldView) SealAt(n int64) (*fsm.Seal, error) { return v.WithheldAt(n) }
+func (v withheldView) Seals() int64                        { return v.Withheld() }
+func (v withheldView) SealAt(n int64) (*entry.Seal, error) { return v.WithheldAt(n) }
 
 // WithheldReader makes [Seals] compare withheld seals, which are not published because too many wait for certificates.
 func WithheldReader(read Reader) Reader {

@@ -29,6 +29,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
@@ -200,7 +201,7 @@ func (w *Client) newest(view *fsm.View, to *witness) (req *request, err error) {
 	}
 
 	req.proof, err = view.Ledger().ConsistencyProof(to.known, req.c.Size)
-	if errors.Is(err, fsm.ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		err = fmt.Errorf("it last cosigned %d entries, and only a node with --archive can prove that the ledger "+
 			"extends them: %w", to.known, err)
 		to.known = 0 // ask again, because another node may bring it up to date

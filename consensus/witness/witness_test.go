@@ -25,6 +25,8 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -121,7 +123,7 @@ func watched(t *testing.T) (*testregion.Region, *fakeWitness, *Client) {
 }
 
 // certified makes the region certify one more seal.
-func certified(t *testing.T, r *testregion.Region) *fsm.Seal {
+func certified(t *testing.T, r *testregion.Region) *entry.Seal {
 	t.Helper()
 	seal := r.Seal()
 	if res := r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal))); !res.Attested.Accepted() {
@@ -322,7 +324,7 @@ func TestWitnessBehindTheHashes(t *testing.T) {
 	}
 
 	seal := r.OutliveHashes()
-	if err := w.ask(t.Context(), w.all[0]); !errors.Is(err, fsm.ErrPruned) {
+	if err := w.ask(t.Context(), w.all[0]); !errors.Is(err, merkle.ErrPruned) {
 		t.Fatalf("asking a witness at a pruned size: %v, want ErrPruned", err)
 	}
 

@@ -7,13 +7,13 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // Child is a federation without nodes that makes valid anchors. All its regions have the same ledger, of any size.
@@ -45,7 +45,7 @@ func AsChild(name string, f *Federation) *Child {
 
 // Register returns the proof with which an operator of the parent's region registers the child.
 func (c *Child) Register(operator *Sender, parentRegion string) *pci.Envelope {
-	data, err := fsm.RegisterChildData(parentRegion, c.Name, c.Document)
+	data, err := entry.RegisterChildData(parentRegion, c.Name, c.Document)
 	must(err)
 	return operator.Sign(action.ChildRegister, data, "")
 }
@@ -60,7 +60,7 @@ func (c *Child) Sender(region string, parent *federation.Document, nowMillis int
 	}
 
 	s.Key = c.Cosign[region]
-	s.AgentID = fsm.ChildAgent(c.Name, region)
+	s.AgentID = entry.ChildAgent(c.Name, region)
 	s.NowMillis = nowMillis
 	return s
 }
@@ -73,12 +73,12 @@ func (c *Child) Anchor(region string, parent *federation.Document, parentRegion 
 	c.Anchored[region] = size
 
 	cert := c.Certificate(region, size, c.Ledger.Root(size), nowMillis)
-	data := fsm.AnchorData(parentRegion, c.Name, cert, c.Ledger.Consistency(last, size))
+	data := entry.AnchorData(parentRegion, c.Name, cert, c.Ledger.Consistency(last, size))
 	return c.Sender(region, parent, nowMillis).Sign(action.ChildAnchor, data, "")
 }
 
 // Certificate returns a certificate for a region's ledger, signed by a quorum.
-func (f *Federation) Certificate(region string, size int64, root ledger.Hash, nowMillis int64) []byte {
+func (f *Federation) Certificate(region string, size int64, root merkle.Hash, nowMillis int64) []byte {
 	d := f.Document
 	c := &checkpoint.Checkpoint{
 		Origin:         d.Origin(region),
@@ -107,11 +107,11 @@ func (f *Federation) Certificate(region string, size int64, root ledger.Hash, no
 type Sparse map[int64][]byte
 
 // ReadHashes implements [tlog.HashReader].
-func (s Sparse) ReadHashes(indexes []int64) (hashes []ledger.Hash, _ error) {
+func (s Sparse) ReadHashes(indexes []int64) (hashes []merkle.Hash, _ error) {
 	set := slices.Sorted(maps.Keys(s))
-	empty := []ledger.Hash{ledger.LeafHash(nil)}
-	var hash func(level int, n int64) ledger.Hash
-	hash = func(level int, n int64) ledger.Hash {
+	empty := []merkle.Hash{merkle.LeafHash(nil)}
+	var hash func(level int, n int64) merkle.Hash
+	hash = func(level int, n int64) merkle.Hash {
 		// Subtree n of a level covers the entries whose index>>level is n.
 		first, _ := slices.BinarySearch(set, n<<level)
 		isEmpty := first == len(set) || set[first]>>level != n
@@ -122,7 +122,7 @@ func (s Sparse) ReadHashes(indexes []int64) (hashes []ledger.Hash, _ error) {
 			return empty[level]
 		}
 		if level == 0 {
-			return ledger.LeafHash(s[n])
+			return merkle.LeafHash(s[n])
 		}
 		return tlog.NodeHash(hash(level-1, 2*n), hash(level-1, 2*n+1))
 	}
@@ -134,21 +134,21 @@ func (s Sparse) ReadHashes(indexes []int64) (hashes []ledger.Hash, _ error) {
 }
 
 // Root returns the root of the first entries.
-func (s Sparse) Root(size int64) ledger.Hash {
+func (s Sparse) Root(size int64) merkle.Hash {
 	root, err := tlog.TreeHash(size, s)
 	must(err)
 	return root
 }
 
 // Inclusion returns the audit path of an entry.
-func (s Sparse) Inclusion(index, size int64) []ledger.Hash {
+func (s Sparse) Inclusion(index, size int64) []merkle.Hash {
 	path, err := tlog.ProveRecord(size, index, s)
 	must(err)
 	return path
 }
 
 // Consistency returns the proof that the ledger grew from one size to another. It is empty if from is 0.
-func (s Sparse) Consistency(from, to int64) []ledger.Hash {
+func (s Sparse) Consistency(from, to int64) []merkle.Hash {
 	if from == 0 {
 		return nil
 	}

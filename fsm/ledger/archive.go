@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // Archive has the tiles of a ledger outside of its store. A [View] does not trust it: whatever it gives is verified
@@ -21,39 +23,39 @@ func (v View) Local() View { return View{Reader: v.Reader} }
 type prunedReader struct {
 	start
 	view  View
-	tiles map[tlog.Tile][]Hash // verified
+	tiles map[tlog.Tile][]merkle.Hash // verified
 }
 
 func (v View) newPrunedReader() (*prunedReader, error) {
 	s, err := readStart(v.Reader)
-	return &prunedReader{start: s, view: v, tiles: map[tlog.Tile][]Hash{}}, err
+	return &prunedReader{start: s, view: v, tiles: map[tlog.Tile][]merkle.Hash{}}, err
 }
 
 // hash returns a stored hash that the store has cut.
-func (r *prunedReader) hash(index int64) (Hash, error) {
+func (r *prunedReader) hash(index int64) (merkle.Hash, error) {
 	level, n := tlog.SplitStoredHashIndex(index)
 	if writer(level, n) >= r.firstHash {
-		return Hash{}, badHash(writer(level, n), index, "missing")
+		return merkle.Hash{}, badHash(writer(level, n), index, "missing")
 	}
 
 	lowest := n << (level % TileHeight)
 	hashes, err := r.hashTile(level/TileHeight, lowest/TileWidth)
 	if err != nil {
-		return Hash{}, err
+		return merkle.Hash{}, err
 	}
 	return hashInTile(hashes, level, n), nil
 }
 
 // hashInTile returns hash n of a level of the tree. Its tile has only the lowest of its levels, so the hash is the root
 // over some neighbors there.
-func hashInTile(tile []Hash, level int, n int64) Hash {
+func hashInTile(tile []merkle.Hash, level int, n int64) merkle.Hash {
 	height := level % TileHeight
 	lowest := n << height
 	return subtreeHash(tile[lowest%TileWidth:][:1<<height])
 }
 
 // hashTile returns a verified tile of the tree of the first firstHash entries.
-func (r *prunedReader) hashTile(level int, number int64) ([]Hash, error) {
+func (r *prunedReader) hashTile(level int, number int64) ([]merkle.Hash, error) {
 	levelAbove := (level + 1) * TileHeight
 	if fullTiles := r.firstHash >> levelAbove; number == fullTiles {
 		return r.partialTile(level), nil
@@ -95,7 +97,7 @@ func (r *prunedReader) entryTile(number int64) ([][]byte, error) {
 	}
 
 	entries := make([][]byte, TileWidth)
-	leaves := make([]Hash, TileWidth)
+	leaves := make([]merkle.Hash, TileWidth)
 	for i := range entries {
 		if len(data) < lengthBytes {
 			return nil, r.mismatch(tile)
@@ -106,7 +108,7 @@ func (r *prunedReader) entryTile(number int64) ([][]byte, error) {
 		}
 
 		entries[i] = data[lengthBytes:end]
-		leaves[i] = LeafHash(entries[i])
+		leaves[i] = merkle.LeafHash(entries[i])
 		data = data[end:]
 	}
 
@@ -137,7 +139,7 @@ func (r *prunedReader) mismatch(tile tlog.Tile) error {
 }
 
 // subtreeHash returns the root over hashes, whose number is a power of two.
-func subtreeHash(hashes []Hash) Hash {
+func subtreeHash(hashes []merkle.Hash) merkle.Hash {
 	if len(hashes) == 1 {
 		return hashes[0]
 	}

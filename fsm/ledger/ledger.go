@@ -17,15 +17,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm/store"
-)
-
-const (
-	// EntryBytesMax is the most bytes in an entry. The length prefix in a tile has two bytes (c2sp.org/tlog-tiles).
-	EntryBytesMax = 65535
-	// SizeMax is the most entries in a ledger. tlog's arithmetic loops forever for sizes above 2⁶², so sizes from
-	// outside must be checked against SizeMax first. The functions of this package do that.
-	SizeMax     = int64(1) << sizeMaxLog2
-	sizeMaxLog2 = 40
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 var (
@@ -33,12 +25,7 @@ var (
 	ErrEntryTooLarge = errors.New("entry exceeds 65535 bytes")
 	// ErrFull is returned by Append at SizeMax entries.
 	ErrFull = errors.New("ledger is full")
-	// ErrOutOfRange is returned for an index or a size beyond the ledger's.
-	ErrOutOfRange = errors.New("outside the ledger")
 )
-
-// Hash is a leaf, node or root hash of the tree.
-type Hash = tlog.Hash
 
 // KV receives what Append writes. *store.Txn implements it.
 type KV interface {
@@ -49,24 +36,24 @@ type KV interface {
 // is not safe for concurrent use.
 type Log struct {
 	edge   edge
-	first  int64  // entries before it are appended as leaf hashes; see [Begin]
-	key    []byte // scratch
-	hashes []Hash // scratch
+	first  int64         // entries before it are appended as leaf hashes; see [Begin]
+	key    []byte        // scratch
+	hashes []merkle.Hash // scratch
 }
 
 // edge holds the hashes of the complete subtrees that form a tree of the given size. If bit i of size is set, hash[i]
 // is the hash of subtree number size>>i − 1 of level i.
 type edge struct {
 	size int64
-	hash [sizeMaxLog2 + 1]Hash
+	hash [merkle.HeightMax + 1]merkle.Hash
 }
 
 // ReadHashes implements tlog.HashReader for the hashes that tlog needs to append an entry and to compute the root.
-func (e *edge) ReadHashes(indexes []int64) ([]Hash, error) {
-	hashes := make([]Hash, len(indexes))
+func (e *edge) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
+	hashes := make([]merkle.Hash, len(indexes))
 	for i, index := range indexes {
 		level, n := tlog.SplitStoredHashIndex(index)
-		if level > sizeMaxLog2 || e.size>>uint(level)&1 == 0 || n != e.size>>uint(level)-1 {
+		if level > merkle.HeightMax || e.size>>uint(level)&1 == 0 || n != e.size>>uint(level)-1 {
 			return nil, fmt.Errorf("hash %d of level %d is not on the right edge of %d entries", n, level, e.size)
 		}
 		hashes[i] = e.hash[level]
@@ -75,7 +62,7 @@ func (e *edge) ReadHashes(indexes []int64) ([]Hash, error) {
 }
 
 // push adds an entry's stored hashes. The last one is the hash of the largest subtree that the entry completed.
-func (e *edge) push(stored []Hash) {
+func (e *edge) push(stored []merkle.Hash) {
 	level := len(stored) - 1
 	e.hash[level] = stored[level]
 	e.size++
@@ -148,10 +135,10 @@ func (l *Log) load(view View, size int64) (err error) {
 func (l *Log) Size() int64 { return l.edge.size }
 
 // Root returns the RFC 6962 root of all entries. The root of an empty ledger is the hash of the empty string.
-func (l *Log) Root() (Hash, error) {
+func (l *Log) Root() (merkle.Hash, error) {
 	root, err := tlog.TreeHash(l.edge.size, &l.edge)
 	if err != nil {
-		return Hash{}, fmt.Errorf("root of %d entries: %w", l.edge.size, err)
+		return merkle.Hash{}, fmt.Errorf("root of %d entries: %w", l.edge.size, err)
 	}
 	return root, nil
 }
@@ -161,31 +148,31 @@ func (l *Log) Root() (Hash, error) {
 func (l *Log) Append(kv KV, entry []byte) (int64, error) {
 	index := l.edge.size
 	switch {
-	case len(entry) > EntryBytesMax:
+	case len(entry) > merkle.EntryBytesMax:
 		return 0, fmt.Errorf("appending %d bytes: %w", len(entry), ErrEntryTooLarge)
-	case index >= SizeMax:
+	case index >= merkle.SizeMax:
 		return 0, fmt.Errorf("appending to %d entries: %w", index, ErrFull)
 	case index < l.first:
-		return 0, fmt.Errorf("appending entry %d before the first one, %d: %w", index, l.first, ErrOutOfRange)
+		return 0, fmt.Errorf("appending entry %d before the first one, %d: %w", index, l.first, merkle.ErrOutOfRange)
 	}
 
 	l.key = appendNumberKey(l.key[:0], prefixEntry, index)
 	kv.Set(l.key, entry)
-	l.appendHashes(kv, LeafHash(entry))
+	l.appendHashes(kv, merkle.LeafHash(entry))
 	return index, nil
 }
 
 // AppendLeaf is [Log.Append] for the leaf hash of an entry before the first one; see [Begin]. From the first entry on,
 // it returns ErrOutOfRange.
-func (l *Log) AppendLeaf(kv KV, leaf Hash) error {
+func (l *Log) AppendLeaf(kv KV, leaf merkle.Hash) error {
 	if l.edge.size >= l.first {
-		return fmt.Errorf("appending only the hash of entry %d: %w", l.edge.size, ErrOutOfRange)
+		return fmt.Errorf("appending only the hash of entry %d: %w", l.edge.size, merkle.ErrOutOfRange)
 	}
 	l.appendHashes(kv, leaf)
 	return nil
 }
 
-func (l *Log) appendHashes(kv KV, leaf Hash) {
+func (l *Log) appendHashes(kv KV, leaf merkle.Hash) {
 	// Like tlog.StoredHashes, but without allocations: the leaf, then each subtree that it completes.
 	index := l.edge.size
 	l.hashes = append(l.hashes[:0], leaf)
@@ -203,45 +190,4 @@ func (l *Log) appendHashes(kv KV, leaf Hash) {
 	l.key = appendNumberKey(l.key[:0], prefixSize, l.edge.size)
 	// The prefix alone is the key of the size, and the number after it is the value.
 	kv.Set(l.key[:1], l.key[1:])
-}
-
-// EmptyRoot returns the root of an empty tree, SHA-256 of the empty string (RFC 6962 §2.1).
-func EmptyRoot() Hash {
-	root, _ := tlog.TreeHash(0, nil) // reads nothing for size 0 and cannot fail
-	return root
-}
-
-// LeafHash returns the hash of an entry as a leaf of the tree (RFC 6962 §2.1).
-func LeafHash(entry []byte) Hash { return tlog.RecordHash(entry) }
-
-// CheckInclusion returns nil if proof shows that leaf is at index in the tree with the given size and root. It accepts
-// untrusted input.
-func CheckInclusion(proof tlog.RecordProof, size int64, root Hash, index int64, leaf Hash) error {
-	if size < 0 || size > SizeMax || index < 0 || index >= size {
-		return fmt.Errorf("inclusion of entry %d in %d: %w", index, size, ErrOutOfRange)
-	}
-	if err := tlog.CheckRecord(proof, size, root, index, leaf); err != nil {
-		return fmt.Errorf("inclusion of entry %d in %d: %w", index, size, err)
-	}
-	return nil
-}
-
-// CheckConsistency returns nil if proof shows that the tree of oldSize entries with oldRoot is a prefix of the tree of
-// size entries with root. For an empty old tree, the proof must be empty. It accepts untrusted input.
-func CheckConsistency(proof tlog.TreeProof, size int64, root Hash, oldSize int64, oldRoot Hash) error {
-	if size < 0 || size > SizeMax || oldSize < 0 || oldSize > size {
-		return fmt.Errorf("consistency of %d with %d entries: %w", oldSize, size, ErrOutOfRange)
-	}
-	if oldSize == 0 {
-		changedWhileEmpty := size == 0 && root != oldRoot
-		if len(proof) != 0 || oldRoot != EmptyRoot() || changedWhileEmpty {
-			return fmt.Errorf("consistency of 0 with %d entries: wrong root or a proof that is not empty", size)
-		}
-		return nil
-	}
-
-	if err := tlog.CheckTree(proof, size, root, oldSize, oldRoot); err != nil {
-		return fmt.Errorf("consistency of %d with %d entries: %w", oldSize, size, err)
-	}
-	return nil
 }

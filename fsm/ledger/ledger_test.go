@@ -13,10 +13,11 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // mth, path, proof and subproof implement RFC 6962 §2.1 literally.
-func mth(d [][]byte) ledger.Hash {
+func mth(d [][]byte) merkle.Hash {
 	switch len(d) {
 	case 0:
 		return sha256.Sum256(nil)
@@ -37,7 +38,7 @@ func split(n int) int {
 	return k
 }
 
-func path(m int, d [][]byte) []ledger.Hash {
+func path(m int, d [][]byte) []merkle.Hash {
 	if len(d) == 1 {
 		return nil
 	}
@@ -48,14 +49,14 @@ func path(m int, d [][]byte) []ledger.Hash {
 	return append(path(m-k, d[k:]), mth(d[:k]))
 }
 
-func proof(m int, d [][]byte) []ledger.Hash { return subproof(m, d, true) }
+func proof(m int, d [][]byte) []merkle.Hash { return subproof(m, d, true) }
 
-func subproof(m int, d [][]byte, complete bool) []ledger.Hash {
+func subproof(m int, d [][]byte, complete bool) []merkle.Hash {
 	switch n := len(d); {
 	case m == n && complete:
 		return nil
 	case m == n:
-		return []ledger.Hash{mth(d)}
+		return []merkle.Hash{mth(d)}
 	}
 
 	k := split(len(d))
@@ -122,7 +123,7 @@ func TestCertificateTransparencyVectors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := ledger.EmptyRoot(); hex.EncodeToString(got[:]) != roots[0] {
+	if got := merkle.EmptyRoot(); hex.EncodeToString(got[:]) != roots[0] {
 		t.Errorf("EmptyRoot is %x", got)
 	}
 
@@ -158,20 +159,20 @@ func TestInclusionOfAll(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if want := path(int(index), d[:size]); fmt.Sprint([]ledger.Hash(got)) != fmt.Sprint(want) {
+			if want := path(int(index), d[:size]); fmt.Sprint([]merkle.Hash(got)) != fmt.Sprint(want) {
 				t.Fatalf("proof of %d in %d is %v, want %v", index, size, got, want)
 			}
 
 			leaf, err := view.LeafHash(index)
-			if err != nil || leaf != ledger.LeafHash(d[index]) {
+			if err != nil || leaf != merkle.LeafHash(d[index]) {
 				t.Fatalf("leaf hash of %d is %v, %v", index, leaf, err)
 			}
-			if err := ledger.CheckInclusion(got, size, root, index, leaf); err != nil {
+			if err := merkle.CheckInclusion(got, size, root, index, leaf); err != nil {
 				t.Fatal(err)
 			}
 
 			leaf[0] ^= 1
-			if err := ledger.CheckInclusion(got, size, root, index, leaf); err == nil {
+			if err := merkle.CheckInclusion(got, size, root, index, leaf); err == nil {
 				t.Fatalf("the proof of %d in %d holds for another leaf", index, size)
 			}
 		}
@@ -188,51 +189,24 @@ func TestConsistencyOfAll(t *testing.T) {
 				t.Fatal(err)
 			}
 			if old > 0 {
-				if want := proof(int(old), d[:size]); fmt.Sprint([]ledger.Hash(got)) != fmt.Sprint(want) {
+				if want := proof(int(old), d[:size]); fmt.Sprint([]merkle.Hash(got)) != fmt.Sprint(want) {
 					t.Fatalf("proof of %d with %d is %v, want %v", old, size, got, want)
 				}
 			}
 
 			root, oldRoot := mth(d[:size]), mth(d[:old])
-			if err := ledger.CheckConsistency(got, size, root, old, oldRoot); err != nil {
+			if err := merkle.CheckConsistency(got, size, root, old, oldRoot); err != nil {
 				t.Fatal(err)
 			}
 
 			oldRoot[31] ^= 1
-			if err := ledger.CheckConsistency(got, size, root, old, oldRoot); err == nil {
+			if err := merkle.CheckConsistency(got, size, root, old, oldRoot); err == nil {
 				t.Fatalf("the proof of %d with %d holds for another old root", old, size)
 			}
-			if err := ledger.CheckConsistency(append(got, ledger.Hash{}), size, root, old, mth(d[:old])); err == nil {
+			if err := merkle.CheckConsistency(append(got, merkle.Hash{}), size, root, old, mth(d[:old])); err == nil {
 				t.Fatalf("the proof of %d with %d holds with one hash too many", old, size)
 			}
 		}
-	}
-}
-
-func TestChecksRefuseWhatIsOutside(t *testing.T) {
-	for _, n := range [][2]int64{
-		{-1, 1},
-		{1, 1},
-		{5, 1},
-		{0, 0},
-		{0, -1},
-		{0, ledger.SizeMax + 1},
-		{1 << 62, 1<<63 - 1},
-		{0, 1<<63 - 1},
-	} {
-		if err := ledger.CheckInclusion(nil, n[1], ledger.Hash{}, n[0], ledger.Hash{}); !errors.Is(err, ledger.ErrOutOfRange) {
-			t.Errorf("inclusion of %d in %d: %v", n[0], n[1], err)
-		}
-	}
-
-	for _, n := range [][2]int64{{-1, 1}, {2, 1}, {0, -1}, {1, ledger.SizeMax + 1}, {1<<62 + 1, 1<<63 - 1}} {
-		if err := ledger.CheckConsistency(nil, n[1], ledger.Hash{}, n[0], ledger.Hash{}); !errors.Is(err, ledger.ErrOutOfRange) {
-			t.Errorf("consistency of %d with %d: %v", n[0], n[1], err)
-		}
-	}
-
-	if err := ledger.CheckConsistency(nil, 0, ledger.Hash{}, 0, ledger.EmptyRoot()); err == nil {
-		t.Error("an empty tree may have another root")
 	}
 }
 
@@ -242,8 +216,8 @@ func TestAppendRefuses(t *testing.T) {
 		entry []byte
 		want  error
 	}{
-		{"largest", make([]byte, ledger.EntryBytesMax), nil},
-		{"too large", make([]byte, ledger.EntryBytesMax+1), ledger.ErrEntryTooLarge},
+		{"largest", make([]byte, merkle.EntryBytesMax), nil},
+		{"too large", make([]byte, merkle.EntryBytesMax+1), ledger.ErrEntryTooLarge},
 		{"empty", nil, nil},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -367,7 +341,7 @@ func TestLogModel(t *testing.T) {
 func TestBigIndex(t *testing.T) {
 	// Set up the right edge for a large size without the entries before it. All hashes are the same, which is enough to
 	// test large indexes.
-	const size = ledger.SizeMax - 3
+	const size = merkle.SizeMax - 3
 	st := store.NewMemory()
 	var writes []store.Write
 	put := func(prefix byte, n int64, value []byte) {
@@ -394,7 +368,7 @@ func TestBigIndex(t *testing.T) {
 	}
 
 	txn := store.NewTxn(st)
-	for i := size; i < ledger.SizeMax; i++ {
+	for i := size; i < merkle.SizeMax; i++ {
 		if index, err := log.Append(txn, entryOf(i)); err != nil || index != i {
 			t.Fatalf("index %d, %v, want %d", index, err, i)
 		}
@@ -413,10 +387,10 @@ func TestBigIndex(t *testing.T) {
 	}
 
 	view := ledger.View{Reader: st}
-	if again, err := view.Root(ledger.SizeMax); err != nil || again != root {
+	if again, err := view.Root(merkle.SizeMax); err != nil || again != root {
 		t.Fatalf("the stored root is %v, %v, want %v", again, err, root)
 	}
-	if log, err = ledger.Open(st); err != nil || log.Size() != ledger.SizeMax {
+	if log, err = ledger.Open(st); err != nil || log.Size() != merkle.SizeMax {
 		t.Fatalf("opening a full ledger: %v", err)
 	}
 }

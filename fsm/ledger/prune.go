@@ -8,6 +8,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // A pruned ledger has three parts. Both borders are multiples of [TileWidth].
@@ -16,10 +17,6 @@ import (
 //
 // The edge stands for the first part in every later root and proof. The second part proves to somebody who was away
 // that the ledger extends the one that they saw.
-
-// ErrPruned matches the error for a part of the ledger that this replica has deleted or never fetched. It says nothing
-// about the content of that part.
-var ErrPruned = store.ErrPruned
 
 // PrunedError is an [ErrPruned] that says where the replica's ledger begins.
 type PrunedError struct {
@@ -38,21 +35,21 @@ func (e *PrunedError) Error() string {
 }
 
 // Unwrap returns [ErrPruned].
-func (*PrunedError) Unwrap() error { return ErrPruned }
+func (*PrunedError) Unwrap() error { return merkle.ErrPruned }
 
 // start says where a stored ledger begins. It is zero if nothing was pruned.
 type start struct {
 	first     int64
 	firstHash int64
-	edge      []Hash // of the first firstHash entries
+	edge      []merkle.Hash // of the first firstHash entries
 }
 
 func (s *start) check() error {
-	ordered := 0 <= s.firstHash && s.firstHash <= s.first && s.first <= SizeMax
+	ordered := 0 <= s.firstHash && s.firstHash <= s.first && s.first <= merkle.SizeMax
 	wholeTiles := s.first%TileWidth == 0 && s.firstHash%TileWidth == 0
 	if !ordered || !wholeTiles || len(s.edge) != edgeLength(s.firstHash) {
 		return fmt.Errorf("entries from %d and hashes from %d on, after an edge of %d hashes: %w",
-			s.first, s.firstHash, len(s.edge), ErrOutOfRange)
+			s.first, s.firstHash, len(s.edge), merkle.ErrOutOfRange)
 	}
 	return nil
 }
@@ -98,9 +95,9 @@ func (s *start) write(txn *store.Txn) error {
 }
 
 // splitHashes splits data, whose length is a multiple of that of a hash.
-func splitHashes(data []byte) (hashes []Hash) {
+func splitHashes(data []byte) (hashes []merkle.Hash) {
 	for hash := range slices.Chunk(data, tlog.HashSize) {
-		hashes = append(hashes, Hash(hash))
+		hashes = append(hashes, merkle.Hash(hash))
 	}
 	return hashes
 }
@@ -129,7 +126,7 @@ func (v View) FirstHash() (int64, error) {
 
 // Edge returns the right edge of the tree of the first size entries: the hashes of its partial tiles, lowest level
 // first. Roots would need fewer hashes, but a client that follows the ledger by tiles needs all of these.
-func (v View) Edge(size int64) ([]Hash, error) {
+func (v View) Edge(size int64) ([]merkle.Hash, error) {
 	if err := v.has(size); err != nil {
 		return nil, fmt.Errorf("edge: %w", err)
 	}
@@ -137,7 +134,7 @@ func (v View) Edge(size int64) ([]Hash, error) {
 }
 
 // ReadEdge is [View.Edge] for any source of stored hashes.
-func ReadEdge(r tlog.HashReader, size int64) ([]Hash, error) {
+func ReadEdge(r tlog.HashReader, size int64) ([]merkle.Hash, error) {
 	var indexes []int64
 	for level := 0; size>>level > 0; level += TileHeight {
 		count := size >> level
@@ -157,7 +154,7 @@ func edgeLength(size int64) (length int) {
 }
 
 // partialTile returns the hashes of the edge on one level of tiles.
-func (s *start) partialTile(level int) []Hash {
+func (s *start) partialTile(level int) []merkle.Hash {
 	count := s.firstHash >> (level * TileHeight)
 	fromLevel := s.edge[len(s.edge)-edgeLength(count):]
 	return fromLevel[:count%TileWidth]
@@ -165,7 +162,7 @@ func (s *start) partialTile(level int) []Hash {
 
 // tree returns the tree of the first firstHash entries.
 func (s *start) tree() edge {
-	var roots []Hash
+	var roots []merkle.Hash
 	for _, index := range subtreeIndexes(s.firstHash) {
 		level, n := tlog.SplitStoredHashIndex(index)
 		roots = append(roots, hashInTile(s.partialTile(level/TileHeight), level, n))
@@ -175,7 +172,7 @@ func (s *start) tree() edge {
 
 // subtreeIndexes returns the stored hash indexes of the complete subtrees that form a tree, smallest first.
 func subtreeIndexes(size int64) (indexes []int64) {
-	for level := range sizeMaxLog2 + 1 {
+	for level := range merkle.HeightMax + 1 {
 		if size>>level&1 == 1 {
 			indexes = append(indexes, tlog.StoredHashIndex(level, size>>level-1))
 		}
@@ -184,7 +181,7 @@ func subtreeIndexes(size int64) (indexes []int64) {
 }
 
 // newEdge arranges the hashes of [subtreeIndexes] by level.
-func newEdge(size int64, hashes []Hash) edge {
+func newEdge(size int64, hashes []merkle.Hash) edge {
 	e := edge{size: size}
 	for i, index := range subtreeIndexes(size) {
 		level, _ := tlog.SplitStoredHashIndex(index)
@@ -196,7 +193,7 @@ func newEdge(size int64, hashes []Hash) edge {
 // Begin starts a pruned ledger in an empty store, from the [View.Edge] of firstHash entries. The caller goes on with
 // [Log.AppendLeaf] up to the entry first, and then with [Log.Append]. The arguments may be untrusted: a later root
 // covers the edge and all leaves. If they do not fit each other, the error is ErrOutOfRange.
-func Begin(txn *store.Txn, firstHash int64, edge []Hash, first int64) (*Log, error) {
+func Begin(txn *store.Txn, firstHash int64, edge []merkle.Hash, first int64) (*Log, error) {
 	s := start{first: first, firstHash: firstHash, edge: edge}
 	if err := s.write(txn); err != nil {
 		return nil, fmt.Errorf("beginning a ledger: %w", err)

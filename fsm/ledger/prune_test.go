@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const tile = ledger.TileWidth
@@ -40,7 +41,7 @@ func joined(tb testing.TB, full ledger.View, firstHash, first int64) *store.Memo
 		}
 
 		// Exactly one of the two is right at each index.
-		leafErr := log.AppendLeaf(txn, ledger.LeafHash(entryOf(i)))
+		leafErr := log.AppendLeaf(txn, merkle.LeafHash(entryOf(i)))
 		if (leafErr == nil) != (i < first) {
 			tb.Fatalf("appending only hash %d, with entries from %d on: %v", i, first, leafErr)
 		}
@@ -127,11 +128,11 @@ func TestPrunedLedgerAnswersTheSameOrSaysSo(t *testing.T) {
 func TestPruneRefusesWrongBorders(t *testing.T) {
 	st := joined(t, ledger.View{Reader: build(t, 3*tile)}, 0, 0)
 	for _, borders := range [][2]int64{{0, 3 * tile}, {0, 100}, {100, tile}, {2 * tile, tile}} {
-		if err := prune(st, borders[0], borders[1]); !errors.Is(err, ledger.ErrOutOfRange) {
+		if err := prune(st, borders[0], borders[1]); !errors.Is(err, merkle.ErrOutOfRange) {
 			t.Errorf("pruning hashes and entries before %d: %v, want ErrOutOfRange", borders, err)
 		}
 	}
-	if _, err := ledger.Begin(store.NewTxn(st), tile, nil, tile); !errors.Is(err, ledger.ErrOutOfRange) {
+	if _, err := ledger.Begin(store.NewTxn(st), tile, nil, tile); !errors.Is(err, merkle.ErrOutOfRange) {
 		t.Errorf("beginning without an edge: %v, want ErrOutOfRange", err)
 	}
 }
@@ -188,7 +189,7 @@ func FuzzArchive(f *testing.F) {
 			return hashes, nil
 		})
 		got, err := ledger.View{Reader: st, Archive: archive}.Entry(5)
-		if !errors.Is(err, ledger.ErrPruned) && !bytes.Equal(got, entryOf(5)) {
+		if !errors.Is(err, merkle.ErrPruned) && !bytes.Equal(got, entryOf(5)) {
 			t.Fatalf("entry 5 is %q, %v; want the true one, or ErrPruned", got, err)
 		}
 	})

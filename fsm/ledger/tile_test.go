@@ -17,6 +17,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // served serves a ledger of generated entries as tiles. change may alter the served data.
@@ -58,7 +59,7 @@ func served(
 // tileEntry returns an entry whose length depends on its index. Some entries are empty, and one has the maximum length.
 func tileEntry(i int64) []byte {
 	if i == 300 {
-		return bytes.Repeat([]byte("x"), ledger.EntryBytesMax)
+		return bytes.Repeat([]byte("x"), merkle.EntryBytesMax)
 	}
 	return []byte(strings.Repeat(fmt.Sprint(i), int(i%7)))
 }
@@ -84,7 +85,7 @@ func TestTorchwoodReadsLedger(t *testing.T) {
 		for range 10 {
 			i := rand.Int64N(size)
 			entry, proof, err := client.Entry(t.Context(), tree, i)
-			if err != nil || !bytes.Equal(entry, tileEntry(i)) || ledger.CheckInclusion(proof, size, tree.Hash, i, ledger.LeafHash(entry)) != nil {
+			if err != nil || !bytes.Equal(entry, tileEntry(i)) || merkle.CheckInclusion(proof, size, tree.Hash, i, merkle.LeafHash(entry)) != nil {
 				t.Errorf("entry %d of %d: %q: %v", i, size, entry, err)
 			}
 		}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 
 	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // verifyStep is the number of entries between two progress reports of Verify. It checks its context as often.
@@ -121,11 +123,11 @@ func (v View) each(prefix byte, part Part, first, count int64, visit func(n int6
 
 // checkNext compares the stored hashes that the entry after an edge completes, and adds the entry to the edge.
 func (v View) checkNext(e *edge, entry []byte) error {
-	if len(entry) > EntryBytesMax {
-		return &Corruption{PartEntry, e.size, fmt.Sprintf("%d bytes, at most %d", len(entry), EntryBytesMax)}
+	if len(entry) > merkle.EntryBytesMax {
+		return &Corruption{PartEntry, e.size, fmt.Sprintf("%d bytes, at most %d", len(entry), merkle.EntryBytesMax)}
 	}
 
-	return v.checkLeaf(e, LeafHash(entry))
+	return v.checkLeaf(e, merkle.LeafHash(entry))
 }
 
 // checkLeaves is [View.checkLeaf] for the stored leaf hashes, until the edge has the given size.
@@ -147,7 +149,7 @@ func (v View) checkLeaves(ctx context.Context, e *edge, size int64) error {
 }
 
 // checkLeaf is [View.checkNext] for the leaf hash of an entry.
-func (v View) checkLeaf(e *edge, leaf Hash) error {
+func (v View) checkLeaf(e *edge, leaf merkle.Hash) error {
 	stored, err := tlog.StoredHashesForRecordHash(e.size, leaf, e)
 	if err != nil {
 		return fmt.Errorf("hashing entry %d: %w", e.size, err)

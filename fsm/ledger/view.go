@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // View reads the ledger from a store or, if several reads must agree, from a snapshot. An index or a size beyond the
@@ -35,8 +36,8 @@ func readSize(g store.Getter) (int64, error) {
 	if err != nil {
 		return 0, &Corruption{PartSize, 0, err.Error()}
 	}
-	if size > SizeMax {
-		return 0, &Corruption{PartSize, 0, fmt.Sprintf("%d entries, at most %d", size, SizeMax)}
+	if size > merkle.SizeMax {
+		return 0, &Corruption{PartSize, 0, fmt.Sprintf("%d entries, at most %d", size, merkle.SizeMax)}
 	}
 	return size, nil
 }
@@ -48,7 +49,7 @@ func (v View) has(size int64) error {
 		return err
 	}
 	if size < 0 || size > have {
-		return fmt.Errorf("%d of %d entries: %w", size, have, ErrOutOfRange)
+		return fmt.Errorf("%d of %d entries: %w", size, have, merkle.ErrOutOfRange)
 	}
 	return nil
 }
@@ -56,7 +57,7 @@ func (v View) has(size int64) error {
 // Entry returns entry index.
 func (v View) Entry(index int64) ([]byte, error) {
 	entry, err := ReadEntry(v.Reader, index)
-	if v.Archive == nil || !errors.Is(err, ErrPruned) {
+	if v.Archive == nil || !errors.Is(err, merkle.ErrPruned) {
 		return entry, err
 	}
 
@@ -73,14 +74,14 @@ func (v View) Entry(index int64) ([]byte, error) {
 // ReadEntry returns entry index from g. A *store.Txn also has the entries that were appended through it.
 func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 	if index < 0 {
-		return nil, fmt.Errorf("entry %d: %w", index, ErrOutOfRange)
+		return nil, fmt.Errorf("entry %d: %w", index, merkle.ErrOutOfRange)
 	}
 
 	entry, err := g.Get(appendNumberKey(nil, prefixEntry, index))
 	if err == nil {
 		return entry, nil
 	}
-	if errors.Is(err, ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		err = Pruned(g)
 	}
 	if !errors.Is(err, store.ErrNotFound) {
@@ -94,7 +95,7 @@ func ReadEntry(g store.Getter, index int64) ([]byte, error) {
 	if index < size {
 		return nil, missingEntry(index)
 	}
-	return nil, fmt.Errorf("entry %d of %d: %w", index, size, ErrOutOfRange)
+	return nil, fmt.Errorf("entry %d of %d: %w", index, size, merkle.ErrOutOfRange)
 }
 
 // Entries returns the entries with from ≤ index < to, up to the end of the ledger. It stops before the total exceeds
@@ -105,7 +106,7 @@ func (v View) Entries(from, to int64, bytesMax int) (entries [][]byte, err error
 		return nil, err
 	}
 	if from < 0 || from > size {
-		return nil, fmt.Errorf("entries from %d of %d: %w", from, size, ErrOutOfRange)
+		return nil, fmt.Errorf("entries from %d of %d: %w", from, size, merkle.ErrOutOfRange)
 	}
 
 	to = min(to, size)
@@ -175,24 +176,24 @@ func (v View) visitStored(from, to int64, visit func(entry []byte) bool) error {
 }
 
 // LeafHash returns the stored leaf hash of entry index.
-func (v View) LeafHash(index int64) (Hash, error) {
-	if index < 0 || index >= SizeMax {
-		return Hash{}, fmt.Errorf("entry %d: %w", index, ErrOutOfRange)
+func (v View) LeafHash(index int64) (merkle.Hash, error) {
+	if index < 0 || index >= merkle.SizeMax {
+		return merkle.Hash{}, fmt.Errorf("entry %d: %w", index, merkle.ErrOutOfRange)
 	}
 	if err := v.has(index + 1); err != nil {
-		return Hash{}, err
+		return merkle.Hash{}, err
 	}
 	return v.storedHash(tlog.StoredHashIndex(0, index))
 }
 
 // Root returns the RFC 6962 root of the first size entries.
-func (v View) Root(size int64) (Hash, error) {
+func (v View) Root(size int64) (merkle.Hash, error) {
 	if err := v.has(size); err != nil {
-		return Hash{}, fmt.Errorf("root: %w", err)
+		return merkle.Hash{}, fmt.Errorf("root: %w", err)
 	}
 	root, err := tlog.TreeHash(size, v)
 	if err != nil {
-		return Hash{}, fmt.Errorf("root of %d entries: %w", size, err)
+		return merkle.Hash{}, fmt.Errorf("root of %d entries: %w", size, err)
 	}
 	return root, nil
 }
@@ -203,7 +204,7 @@ func (v View) InclusionProof(index, size int64) (tlog.RecordProof, error) {
 		return nil, fmt.Errorf("inclusion proof: %w", err)
 	}
 	if index < 0 || index >= size {
-		return nil, fmt.Errorf("inclusion proof of entry %d in %d: %w", index, size, ErrOutOfRange)
+		return nil, fmt.Errorf("inclusion proof of entry %d in %d: %w", index, size, merkle.ErrOutOfRange)
 	}
 
 	proof, err := tlog.ProveRecord(size, index, v)
@@ -220,7 +221,7 @@ func (v View) ConsistencyProof(oldSize, size int64) (tlog.TreeProof, error) {
 		return nil, fmt.Errorf("consistency proof: %w", err)
 	}
 	if oldSize < 0 || oldSize > size {
-		return nil, fmt.Errorf("consistency proof of %d with %d: %w", oldSize, size, ErrOutOfRange)
+		return nil, fmt.Errorf("consistency proof of %d with %d: %w", oldSize, size, merkle.ErrOutOfRange)
 	}
 	if oldSize == 0 {
 		return tlog.TreeProof{}, nil
@@ -251,7 +252,7 @@ const lengthBytes = 2
 func (v View) Tile(t tlog.Tile) ([]byte, error) {
 	level := max(t.L, 0)
 	if !isValidTile(t) {
-		return nil, fmt.Errorf("tile H=%d L=%d N=%d W=%d: %w", t.H, t.L, t.N, t.W, ErrOutOfRange)
+		return nil, fmt.Errorf("tile H=%d L=%d N=%d W=%d: %w", t.H, t.L, t.N, t.W, merkle.ErrOutOfRange)
 	}
 
 	size, err := v.Size()
@@ -261,7 +262,7 @@ func (v View) Tile(t tlog.Tile) ([]byte, error) {
 
 	first := t.N << uint(t.H)
 	if first+int64(t.W) > size>>uint(t.H*level) {
-		return nil, fmt.Errorf("tile %s of %d entries: %w", t.Path(), size, ErrOutOfRange)
+		return nil, fmt.Errorf("tile %s of %d entries: %w", t.Path(), size, merkle.ErrOutOfRange)
 	}
 	if t.L == -1 {
 		return v.entryBundle(first, first+int64(t.W))
@@ -283,9 +284,9 @@ func isValidTile(t tlog.Tile) bool {
 		return false
 	}
 
-	validLevel := t.L >= -1 && t.L <= sizeMaxLog2/t.H // a product could overflow
+	validLevel := t.L >= -1 && t.L <= merkle.HeightMax/t.H // a product could overflow
 	validWidth := t.W >= 1 && t.W <= 1<<uint(t.H)
-	validNumber := t.N >= 0 && t.N <= SizeMax>>uint(t.H)
+	validNumber := t.N >= 0 && t.N <= merkle.SizeMax>>uint(t.H)
 	return validLevel && validWidth && validNumber
 }
 
@@ -302,8 +303,8 @@ func (v View) entryBundle(from, to int64) ([]byte, error) {
 
 	b := make([]byte, 0, bytesTotal)
 	for i, e := range entries {
-		if len(e) > EntryBytesMax {
-			detail := fmt.Sprintf("%d bytes, at most %d", len(e), EntryBytesMax)
+		if len(e) > merkle.EntryBytesMax {
+			detail := fmt.Sprintf("%d bytes, at most %d", len(e), merkle.EntryBytesMax)
 			return nil, &Corruption{Part: PartEntry, Index: from + int64(i), Detail: detail}
 		}
 		b = append(binary.BigEndian.AppendUint16(b, uint16(len(e))), e...) // #nosec G115 -- checked above
@@ -313,12 +314,12 @@ func (v View) entryBundle(from, to int64) ([]byte, error) {
 }
 
 // ReadHashes implements tlog.HashReader over the stored hashes.
-func (v View) ReadHashes(indexes []int64) ([]Hash, error) {
+func (v View) ReadHashes(indexes []int64) ([]merkle.Hash, error) {
 	var pruned *prunedReader
-	hashes := make([]Hash, len(indexes))
+	hashes := make([]merkle.Hash, len(indexes))
 	for i, index := range indexes {
 		hash, err := v.uncutHash(index)
-		if errors.Is(err, ErrPruned) {
+		if errors.Is(err, merkle.ErrPruned) {
 			// A store that is no snapshot can be cut further between two reads.
 			if pruned == nil || index >= tlog.StoredHashCount(pruned.firstHash) {
 				if pruned, err = v.newPrunedReader(); err != nil {
@@ -336,25 +337,25 @@ func (v View) ReadHashes(indexes []int64) ([]Hash, error) {
 }
 
 // storedHash reads a hash that must exist at the ledger's size.
-func (v View) storedHash(index int64) (Hash, error) {
+func (v View) storedHash(index int64) (merkle.Hash, error) {
 	hashes, err := v.ReadHashes([]int64{index})
 	if err != nil {
-		return Hash{}, err
+		return merkle.Hash{}, err
 	}
 	return hashes[0], nil
 }
 
 // uncutHash is [View.storedHash] without the edge and the archive.
-func (v View) uncutHash(index int64) (Hash, error) {
+func (v View) uncutHash(index int64) (merkle.Hash, error) {
 	b, err := v.Get(appendNumberKey(nil, prefixHash, index))
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
-		return Hash{}, fmt.Errorf("reading stored hash %d: %w", index, err)
+		return merkle.Hash{}, fmt.Errorf("reading stored hash %d: %w", index, err)
 	}
 	if err != nil || len(b) != tlog.HashSize {
 		level, n := tlog.SplitStoredHashIndex(index)
-		return Hash{}, badHash(writer(level, n), index, fmt.Sprintf("%d bytes, want %d", len(b), tlog.HashSize))
+		return merkle.Hash{}, badHash(writer(level, n), index, fmt.Sprintf("%d bytes, want %d", len(b), tlog.HashSize))
 	}
-	return Hash(b), nil
+	return merkle.Hash(b), nil
 }
 
 // writer returns the index of the entry whose append stored hash n of a level: the last entry below that hash.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 func numberKey(prefix byte, n int64) []byte {
@@ -63,8 +64,8 @@ func TestViewRefusesWhatIsOutside(t *testing.T) {
 		"tile of height 0":        err1(view.Tile(tlog.Tile{H: 0, L: 0, N: 0, W: 1})),
 		"tile of height 30":       err1(view.Tile(tlog.Tile{H: 30, L: 0, N: 0, W: 1})),
 	} {
-		if !errors.Is(err, ledger.ErrOutOfRange) {
-			t.Errorf("%s: %v, want %v", name, err, ledger.ErrOutOfRange)
+		if !errors.Is(err, merkle.ErrOutOfRange) {
+			t.Errorf("%s: %v, want %v", name, err, merkle.ErrOutOfRange)
 		}
 	}
 }
@@ -126,7 +127,7 @@ func TestReadsThroughTxn(t *testing.T) {
 		}
 	}
 
-	if _, err := ledger.ReadEntry(st, 10); !errors.Is(err, ledger.ErrOutOfRange) {
+	if _, err := ledger.ReadEntry(st, 10); !errors.Is(err, merkle.ErrOutOfRange) {
 		t.Fatalf("the store has the entry before the commit: %v", err)
 	}
 }
@@ -144,7 +145,7 @@ func TestTiles(t *testing.T) {
 	hashes := tlog.TileHashReader(tlog.Tree{N: size, Hash: root}, reader)
 	for i := range int64(size) {
 		got, err := hashes.ReadHashes([]int64{tlog.StoredHashIndex(0, i)})
-		if err != nil || got[0] != ledger.LeafHash(entryOf(i)) {
+		if err != nil || got[0] != merkle.LeafHash(entryOf(i)) {
 			t.Fatalf("leaf %d by tiles is %v, %v", i, got, err)
 		}
 	}
@@ -200,7 +201,7 @@ func TestCorruption(t *testing.T) {
 		{"first entry missing", drop(numberKey('E', 0)), ledger.PartEntry, 0, false},
 		{"last entry missing", drop(numberKey('E', size-1)), ledger.PartEntry, size - 1, true},
 		{"last entry changed", set(numberKey('E', size-1), nil), ledger.PartHash, size - 1, true},
-		{"entry too large", set(numberKey('E', 20), make([]byte, ledger.EntryBytesMax+1)), ledger.PartEntry, 20, false},
+		{"entry too large", set(numberKey('E', 20), make([]byte, merkle.EntryBytesMax+1)), ledger.PartEntry, 20, false},
 		{"entry too much", set(numberKey('E', size+5), nil), ledger.PartEntry, size, false},
 		{"stray key among entries", set(append(numberKey('E', 20), 0), nil), ledger.PartEntry, 21, false},
 		{"leaf hash changed", set(hash(0, 20), make([]byte, 32)), ledger.PartHash, 20, false},
@@ -307,30 +308,30 @@ func FuzzChecks(f *testing.F) {
 	f.Add(int64(13), int64(size), flat(proof(13, d)))
 	f.Add(int64(0), int64(0), []byte{})
 	f.Add(int64(1)<<62, int64(1<<63-1), make([]byte, 64*32))
-	f.Add(int64(1), ledger.SizeMax, make([]byte, 40*32))
+	f.Add(int64(1), merkle.SizeMax, make([]byte, 40*32))
 	f.Fuzz(func(t *testing.T, n, total int64, b []byte) {
-		hashes := make([]ledger.Hash, len(b)/32)
+		hashes := make([]merkle.Hash, len(b)/32)
 		for i := range hashes {
 			copy(hashes[i][:], b[i*32:])
 		}
 
-		leaf, oldRoot := ledger.Hash{}, ledger.Hash{}
+		leaf, oldRoot := merkle.Hash{}, merkle.Hash{}
 		inside := n >= 0 && n < size
 		if inside {
-			leaf, oldRoot = ledger.LeafHash(d[n]), mth(d[:n])
+			leaf, oldRoot = merkle.LeafHash(d[n]), mth(d[:n])
 		}
-		if ledger.CheckInclusion(hashes, total, root, n, leaf) == nil &&
+		if merkle.CheckInclusion(hashes, total, root, n, leaf) == nil &&
 			(!inside || !bytes.Equal(flat(hashes), flat(path(int(n), d)))) {
 			t.Fatalf("a proof of %d in %d holds that is not the one", n, total)
 		}
-		if ledger.CheckConsistency(hashes, total, root, n, oldRoot) == nil && total == size &&
+		if merkle.CheckConsistency(hashes, total, root, n, oldRoot) == nil && total == size &&
 			(n > 0 && n < size && !bytes.Equal(flat(hashes), flat(proof(int(n), d)))) {
 			t.Fatalf("a proof of %d with %d holds that is not the one", n, total)
 		}
 	})
 }
 
-func flat(hashes []ledger.Hash) (b []byte) {
+func flat(hashes []merkle.Hash) (b []byte) {
 	for _, h := range hashes {
 		b = append(b, h[:]...)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 const (
@@ -140,7 +141,7 @@ func (f *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) 
 	})
 }
 
-func isDue(list []Info, certified *fsm.Seal) bool {
+func isDue(list []Info, certified *entry.Seal) bool {
 	if len(list) == 0 {
 		return true
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // BytesMax is the most bytes of a file. A session takes about 400, and an agent 700.
@@ -60,7 +61,7 @@ func (i Info) First() int64 { return i.Horizon >> ledger.TileHeight << ledger.Ti
 // Write writes the snapshot at the newest certified seal of a view. It returns [fsm.ErrNoSeal] if the machine does not
 // have that state, which the next certificate mends.
 func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
-	return view.AtCertified(func(at *fsm.View, seal *fsm.Seal) error {
+	return view.AtCertified(func(at *fsm.View, seal *entry.Seal) error {
 		certificate, err := view.Certificate(seal.Number)
 		if err != nil {
 			return err
@@ -111,7 +112,7 @@ func (w *writer) frame(kind byte, key, value []byte) error {
 
 func (w *writer) adoptions(at *fsm.View) error {
 	var newestFirst [][]byte
-	if err := at.Adoptions(func(a *fsm.Adoption) bool {
+	if err := at.Adoptions(func(a *entry.Adoption) bool {
 		newestFirst = append(newestFirst, a.AppendCanonical(nil))
 		return true
 	}); err != nil {
@@ -218,7 +219,7 @@ func (r *reader) header() (Info, error) {
 		return Info{}, fmt.Errorf("%w: it does not have the format %q; a newer bizra may read it", ErrInvalid, format)
 	}
 
-	point, err := fsm.UnverifiedCheckpoint(r.value)
+	point, err := checkpoint.ParseUnverified(r.value)
 	if err != nil {
 		return Info{}, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}

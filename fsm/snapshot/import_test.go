@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 func TestAnImportedReplicaContinues(t *testing.T) {
@@ -124,10 +125,10 @@ func TestForgedBatchesChangeNothing(t *testing.T) {
 	forgeries := map[string]func(*fsm.Batch){
 		"another index": func(b *fsm.Batch) { b.From++ },
 		"empty":         func(b *fsm.Batch) { *b = fsm.Batch{From: b.From} },
-		"another proof": func(b *fsm.Batch) { b.Proof = append(b.Proof, ledger.Hash{}) },
-		"a hash more":   func(b *fsm.Batch) { b.Hashes = append(b.Hashes, ledger.Hash{}) },
+		"another proof": func(b *fsm.Batch) { b.Proof = append(b.Proof, merkle.Hash{}) },
+		"a hash more":   func(b *fsm.Batch) { b.Hashes = append(b.Hashes, merkle.Hash{}) },
 		"an entry more": func(b *fsm.Batch) { b.Entries = append(b.Entries, []byte("{}")) },
-		"another edge":  func(b *fsm.Batch) { *b = fsm.Batch{From: 256, Edge: make([]ledger.Hash, 1), Entries: b.Entries} },
+		"another edge":  func(b *fsm.Batch) { *b = fsm.Batch{From: 256, Edge: make([]merkle.Hash, 1), Entries: b.Entries} },
 		"another leaf": func(b *fsm.Batch) {
 			if len(b.Hashes) > 0 {
 				b.Hashes[0][0] ^= 1
@@ -156,7 +157,7 @@ func TestForgedBatchesChangeNothing(t *testing.T) {
 	o.requireEqual(st)
 
 	for _, want := range []fsm.Want{{}, {From: -1, Size: 9}, {From: 9, Size: 9}, {First: 9, Size: 9}, {Size: 1 << 62}} {
-		if _, err := fsm.ReadBatch(o.log(), want, 1); !errors.Is(err, ledger.ErrOutOfRange) {
+		if _, err := fsm.ReadBatch(o.log(), want, 1); !errors.Is(err, merkle.ErrOutOfRange) {
 			t.Errorf("asked for %+v: got %v, want ErrOutOfRange", want, err)
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // rawImport has the arguments of [fsm.BeginImport], which leaves signatures to its caller.
@@ -27,7 +28,7 @@ type rawImport struct {
 
 func (o *origin) rawImport() *rawImport {
 	frames := framesOf(o.t, o.file())
-	point, err := fsm.UnverifiedCheckpoint(frames[0].value)
+	point, err := checkpoint.ParseUnverified(frames[0].value)
 	must(o.t, err)
 	return &rawImport{point: *point, records: slices.DeleteFunc(frames, func(f frame) bool { return f.kind != frameRecord })}
 }
@@ -186,7 +187,7 @@ func TestAnImportChecksItsArguments(t *testing.T) {
 	imp, err := fsm.ResumeImport(st, o.cfg)
 	must(t, err)
 	for name, batch := range map[string]*fsm.Batch{
-		"before entry 0":        {From: -ledger.TileWidth, Hashes: make([]ledger.Hash, 1)},
+		"before entry 0":        {From: -ledger.TileWidth, Hashes: make([]merkle.Hash, 1)},
 		"after the first entry": {From: ledger.TileWidth, Entries: make([][]byte, 1)},
 		"above the limit":       {Entries: make([][]byte, fsm.BatchItemsMax+1)},
 	} {

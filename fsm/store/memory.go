@@ -13,6 +13,8 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 	"github.com/tidwall/btree"
+
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // memoryDegree is the fan-out of the tree. Wide nodes make reads faster, but a node that is shared with a snapshot is
@@ -63,7 +65,7 @@ func memoryGet(tree *btree.BTreeG[memoryItem], series []Series, spans []Span, ke
 
 	if at := FindSeries(series, key); at >= 0 {
 		if n, ok := series[at].Number(key); ok && n < spans[at].First {
-			return nil, ErrPruned
+			return nil, merkle.ErrPruned
 		}
 	}
 	return nil, ErrNotFound

@@ -29,9 +29,6 @@ const (
 var (
 	// ErrNotFound is returned by Get if there is no such key.
 	ErrNotFound = errors.New("key not found")
-	// ErrPruned is returned by Get for a record before the first one of its series. The record existed, and nothing is
-	// damaged.
-	ErrPruned = errors.New("pruned")
 	// ErrClosed is returned by every method of a store after its Close, and of a snapshot after its own.
 	ErrClosed = errors.New("store is closed")
 	// ErrInUse is returned by Close while snapshots are open or scans run. The store stays open.

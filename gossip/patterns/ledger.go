@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/pattern"
 )
@@ -54,7 +55,7 @@ func (s *Store) ShareResult(ctx context.Context, res *fsm.Result) {
 }
 
 // ShareEntries shares the patterns that a member has just applied. It does not block.
-func (s *Store) ShareEntries(ctx context.Context, entries []*fsm.Entry) {
+func (s *Store) ShareEntries(ctx context.Context, entries []*entry.Entry) {
 	for _, e := range entries {
 		if e.Envelope != nil && e.Envelope.Payload.Action == action.PatternElevate && e.Outcome.Code == pci.Success {
 			s.shareLater(ctx, e.Index)
@@ -80,7 +81,7 @@ func (s *Store) shareLater(ctx context.Context, index int64) {
 // shareEntry sends a committed pattern of this region to all nodes if this node leads. On other nodes it only stores
 // it.
 func (s *Store) shareEntry(index int64) error {
-	e, err := fsm.Query(s.cfg.State, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(index) })
+	e, err := fsm.Query(s.cfg.State, func(v *fsm.View) (*entry.Entry, error) { return v.Entry(index) })
 	if err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/gossip"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/test/kit/testnet"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -61,7 +62,7 @@ func TestCommittedPatternsAreShared(t *testing.T) {
 	receipt := a.Accept(env)
 	repeated, refused := receipt, receipt
 	repeated.Repeated, refused.Code = true, pci.Success+1
-	entry, err := a.View().Entry(receipt.Index)
+	entryOf, err := a.View().Entry(receipt.Index)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,12 +70,12 @@ func TestCommittedPatternsAreShared(t *testing.T) {
 	for name, c := range map[string]struct {
 		leading           bool
 		receipts          []fsm.Receipt
-		entries           []*fsm.Entry
+		entries           []*entry.Entry
 		stored, announced int
 	}{
 		"the leader":     {leading: true, receipts: []fsm.Receipt{receipt}, stored: 1, announced: 1},
 		"another voter":  {receipts: []fsm.Receipt{receipt}, stored: 1},
-		"a member":       {entries: []*fsm.Entry{entry}, stored: 1},
+		"a member":       {entries: []*entry.Entry{entryOf}, stored: 1},
 		"no new pattern": {leading: true, receipts: []fsm.Receipt{opened, repeated, refused}},
 	} {
 		g := &counting{}

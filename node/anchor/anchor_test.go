@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -42,7 +42,7 @@ func TestPrunedAnchorIsNoFork(t *testing.T) {
 	last := &wire.Anchor{Origin: seal.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root)}
 	r.OutliveHashes()
 
-	if err := checkLast(r.View(), seal.Origin, last); !errors.Is(err, fsm.ErrPruned) || errors.Is(err, errRefused) {
+	if err := checkLast(r.View(), seal.Origin, last); !errors.Is(err, merkle.ErrPruned) || errors.Is(err, errRefused) {
 		t.Errorf("comparing with a pruned anchor: %v, want ErrPruned, and that another node is asked", err)
 	}
 }

@@ -14,7 +14,9 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -58,7 +60,7 @@ func (c *Conn) Submit(ctx context.Context, action string, data map[string]any) (
 	}
 
 	proof, err := client.Complete(&client.Payload{Action: action, Data: value},
-		client.Sender{Key: c.key, AgentID: fsm.ChildAgent(c.Name, c.Region), AgentType: pci.AgentSAT}, client.Context{
+		client.Sender{Key: c.key, AgentID: entry.ChildAgent(c.Name, c.Region), AgentType: pci.AgentSAT}, client.Context{
 			PolicyHash: c.policy.PolicyHash,
 		})
 	if err != nil {
@@ -175,7 +177,7 @@ func checkLast(v *fsm.View, origin string, last *wire.Anchor) error {
 	}
 
 	root, err := v.Ledger().Root(last.Size)
-	if errors.Is(err, fsm.ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		// This is no refusal, because that node of the parent may be behind, or may lie.
 		return fmt.Errorf("the parent's last anchor has %d entries, and only a node with --archive can prove that "+
 			"the ledger extends them: %w", last.Size, err)
@@ -252,10 +254,10 @@ func (r *Relay) keep(chain []byte) (err error) {
 
 // adopt sends the documents after a version, oldest first.
 func (r *Relay) adopt(ctx context.Context, after int64) error {
-	var list []fsm.Adoption
+	var list []entry.Adoption
 	var known []byte // the document that the parent has
 	err := fsm.WithView(r.cfg.State, func(v *fsm.View) error {
-		err := v.Adoptions(func(a *fsm.Adoption) bool {
+		err := v.Adoptions(func(a *entry.Adoption) bool {
 			list = append(list, *a)
 			return a.Version > after+1
 		})
@@ -280,7 +282,7 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 
 	for _, a := range slices.Backward(list) {
 		was, err1 := federation.Parse(known)
-		data, err2 := fsm.AdoptChildData("", "", &a)
+		data, err2 := entry.AdoptChildData("", "", &a)
 		if err := errors.Join(err1, err2); err != nil {
 			return fmt.Errorf("%w: version %d of the federation document: %w", errRefused, a.Version, err)
 		}
@@ -313,7 +315,7 @@ func (r *Relay) anchor(ctx context.Context) error {
 			return err
 		}
 		proof, err := v.Ledger().ConsistencyProof(c.last.Size, seal.Size)
-		data = fsm.AnchorData("", "", note, proof)
+		data = entry.AnchorData("", "", note, proof)
 		next = wire.Anchor{Origin: c.last.Origin, Size: seal.Size, Root: fmt.Sprintf("%x", seal.Root[:])}
 		return err
 	})

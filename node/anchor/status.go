@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -48,14 +49,14 @@ func (s *Status) Size(v *fsm.View) (int64, error) {
 // Bundle returns the bundle of an entry under the root's certificate. The index must be below [Standing.Size].
 func (s *Status) Bundle(v *fsm.View, index int64) (*certificate.Bundle, error) {
 	if s.Parent != nil {
-		entry, err := certificate.Include(v.Ledger(), index, s.Parent.RootSize)
+		entry, err := v.Include(index, s.Parent.RootSize)
 		return s.chain.Bundle(entry), err
 	}
 	seal, _, err := v.NewestCertificate()
 	if err != nil {
 		return nil, err
 	}
-	return certificate.NewBundle(v, seal, index)
+	return v.Bundle(seal, index)
 }
 
 // ParentStatus returns what the node knows without asking another one, or nil if it has no parent's URL.
@@ -92,7 +93,7 @@ func (r *Relay) accept(status *Status, data []byte) error {
 	err = fsm.WithView(r.cfg.State, func(v *fsm.View) error {
 		doc, err1 := v.Document()
 		root, err2 := v.Ledger().Root(own.Checkpoint.Size)
-		if errors.Is(err2, fsm.ErrPruned) {
+		if errors.Is(err2, merkle.ErrPruned) {
 			return fmt.Errorf("the chain is too old to compare with this ledger: %w", err2)
 		}
 

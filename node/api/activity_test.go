@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -90,7 +91,7 @@ func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer stuck.Close()
-		first, err := fsm.Query(r.Machine, func(v *fsm.View) (*fsm.Entry, error) { return v.Entry(0) })
+		first, err := fsm.Query(r.Machine, func(v *fsm.View) (*entry.Entry, error) { return v.Entry(0) })
 		if err != nil {
 			t.Fatal(err)
 		}

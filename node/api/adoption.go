@@ -5,13 +5,13 @@ import (
 	"net/http"
 	"strconv"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // adoption returns a version of the document in the form that it has in a bundle. Logins follow these.
 func adoption(v view, a args) (text json.RawMessage, err error) {
 	version, _ := strconv.ParseInt(a["id"], 10, 64) // no document has a version that is out of range
-	err = v.Adoptions(func(adopted *fsm.Adoption) bool {
+	err = v.Adoptions(func(adopted *entry.Adoption) bool {
 		if adopted.Version == version {
 			text = adopted.AppendCanonical(nil)
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -37,7 +38,7 @@ const (
 //   - [*Unavailable]: nothing was decided; the client may try again.
 //   - [*Overloaded]: the same, because of too many requests.
 //   - [fsm.ErrNotFound]: the requested object does not exist yet.
-//   - [fsm.ErrPruned]: the node has deleted it.
+//   - [merkle.ErrPruned]: the node has deleted it.
 //   - A context's error: the outcome is unknown.
 //   - Any other error is a fault of the node. Its text is not sent to the client.
 type Backend interface {
@@ -59,7 +60,7 @@ type Backend interface {
 	// Snapshots returns the folder with the snapshots of the region's own ledger.
 	Snapshots() *snapshot.Dir
 	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.
-	ProveSession(id string) (*fsm.SessionProof, error)
+	ProveSession(id string) (*entry.SessionProof, error)
 	// Document returns a federation document that the ledger of any region names, or [fsm.ErrNotFound].
 	Document(digest [32]byte) ([]byte, error)
 	// Witnessed returns the signature lines of outside witnesses for the text of a checkpoint.

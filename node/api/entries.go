@@ -20,6 +20,8 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
@@ -73,7 +75,7 @@ func (s *Server) entryRoutes() []route {
 }
 
 // named returns the entry with an index or a digest, or [fsm.ErrNotFound].
-func (v view) named(id string) (*fsm.Entry, error) {
+func (v view) named(id string) (*entry.Entry, error) {
 	var digest [32]byte
 	if pci.DecodeHex(digest[:], id) {
 		entry, err := v.EntryOf(digest)
@@ -124,7 +126,7 @@ func (v view) entryQuery(given args) (wire.EntryQuery, error) {
 		first = max(first, e.Index)
 		end = min(end, e.Index+1)
 		query.Session = given["session"]
-	case errors.Is(err, fsm.ErrPruned):
+	case errors.Is(err, merkle.ErrPruned):
 		// The list has no pruned entries, but the number may name a session.
 	case !errors.Is(err, fsm.ErrNotFound):
 		return query, err
@@ -200,7 +202,7 @@ const (
 
 // addShortDescription adds the beginning of a call's description. The texts of an entry are read together, so it
 // adds only the digest if they may be long.
-func (s *Server) addShortDescription(entry *fsm.Entry, shown *wire.Entry) {
+func (s *Server) addShortDescription(entry *entry.Entry, shown *wire.Entry) {
 	if shown.Sent == nil || shown.To != "computing" {
 		return
 	}
@@ -219,7 +221,7 @@ func (s *Server) addShortDescription(entry *fsm.Entry, shown *wire.Entry) {
 }
 
 // addAllTexts adds the texts that a list leaves out.
-func (s *Server) addAllTexts(entry *fsm.Entry, sent *wire.Sent) {
+func (s *Server) addAllTexts(entry *entry.Entry, sent *wire.Sent) {
 	data := entry.Envelope.Payload.Data
 	if input, has := data.Get("input"); has {
 		sent.Input = input.Canonical()
@@ -274,7 +276,7 @@ func textOf(v pci.Value) string {
 
 // entryOf returns an entry as the sender of a request may see it.
 // Only those who may read the entry get the texts that the agent sent.
-func (v view) entryOf(r *http.Request, entry *fsm.Entry, attested int64) wire.Entry {
+func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.Entry {
 	shown := activity.Keys(entry)
 	shown.Finality = (&fsm.Receipt{HasEntry: true, Index: entry.Index}).Finality(attested)
 	if entry.Envelope == nil {
@@ -327,7 +329,7 @@ func (v view) entryOf(r *http.Request, entry *fsm.Entry, attested int64) wire.En
 }
 
 // summaryOf says what happened in an entry without a proof.
-func summaryOf(o *fsm.Outcome) string {
+func summaryOf(o *entry.Outcome) string {
 	switch {
 	case o.Epoch != nil:
 		return fmt.Sprintf("The market settled epoch %d.", o.Epoch.Number)
@@ -405,7 +407,7 @@ func (s *Server) addState(ctx context.Context, v view, shown *wire.ActiveSession
 }
 
 // opening returns the entry that opened a session, or nil if the node does not keep it.
-func (s *Server) opening(ctx context.Context, v view, session string) (*fsm.Entry, error) {
+func (s *Server) opening(ctx context.Context, v view, session string) (*entry.Entry, error) {
 	index, err := s.cfg.Activity.Opening(ctx, session)
 	if err != nil || index < max(v.first, 1) || index >= v.size {
 		return nil, err
@@ -414,7 +416,7 @@ func (s *Server) opening(ctx context.Context, v view, session string) (*fsm.Entr
 }
 
 // newestStep returns the newest accepted step of a session, or nil if the node keeps none.
-func (s *Server) newestStep(ctx context.Context, v view, session string) (*fsm.Entry, error) {
+func (s *Server) newestStep(ctx context.Context, v view, session string) (*entry.Entry, error) {
 	found, err := s.cfg.Activity.Entries(ctx, wire.EntryQuery{
 		Session: session, Outcome: wire.OutcomeAccepted, From: v.first, Before: v.size, Limit: 1,
 	})

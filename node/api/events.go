@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -270,7 +270,7 @@ func (st *stream) receipts(ctx context.Context) (more bool, err error) {
 
 // receipt writes the receipt of an entry, if it has a proof.
 func (st *stream) receipt(v view, text []byte) error {
-	entry, err := fsm.ParseEntry(text)
+	entry, err := entry.Parse(text)
 	if err != nil || entry.Envelope == nil {
 		return err
 	}

@@ -31,6 +31,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -204,7 +205,7 @@ func (f *fake) Texts(first, last, _ int64) ([]attachmentstore.Record, int64, err
 
 func (*fake) Snapshots() *snapshot.Dir { return snapshot.NewDir("testdata/no-snapshots") }
 
-func (f *fake) ProveSession(id string) (*fsm.SessionProof, error) {
+func (f *fake) ProveSession(id string) (*entry.SessionProof, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.started {
@@ -334,7 +335,7 @@ func issue(agent *fsmtest.Sender) *pci.Envelope {
 }
 
 // certify seals the ledger and records the certificate.
-func certify(r *testregion.Region) *fsm.Seal {
+func certify(r *testregion.Region) *entry.Seal {
 	seal := r.Seal()
 	r.Apply(fsm.EncodeCertify(seal.Number, r.Certify(seal)))
 	return seal

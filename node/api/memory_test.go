@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -39,7 +40,7 @@ type memories struct {
 func (m *memories) View() (*fsm.View, error) { return m.region.Machine.View() }
 func (m *memories) Changed() <-chan struct{} { return nil }
 
-func (m *memories) Erasures(from int64) ([]fsm.Erasure, error) {
+func (m *memories) Erasures(from int64) ([]entry.Erasure, error) {
 	return m.region.Machine.Erasures(from)
 }
 

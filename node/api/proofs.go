@@ -9,13 +9,13 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/attachment"
-	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // entry returns the entry of the proof whose digest, index or envelope_id is in the path. If several entries have that
 // id, the newest one counts.
-func (v view) entry(a args) (*fsm.Entry, error) {
+func (v view) entry(a args) (*entry.Entry, error) {
 	if !entryPattern.MatchString(a[idParam]) {
 		entry, err := v.EntryByEnvelopeID(a[idParam])
 		return entry, v.explainSearch(err)
@@ -29,7 +29,7 @@ func (v view) entry(a args) (*fsm.Entry, error) {
 }
 
 // receipt returns the receipt of an entry that has a proof, as a viewer may see it.
-func (v view) receipt(e *fsm.Entry, who viewer) (*wire.Receipt, error) {
+func (v view) receipt(e *entry.Entry, who viewer) (*wire.Receipt, error) {
 	size, err := v.AttestedSize()
 	receipt := new(v.ReceiptOf(e)).Public(size)
 
@@ -133,7 +133,7 @@ func (v view) expiredBundle(r *http.Request, w *waitFor, session string) (json.R
 }
 
 // bundle returns the bundle of an entry. With a state, it is the bundle of a session.
-func (v view) bundle(r *http.Request, seal *fsm.Seal, index int64, state *fsm.SessionProof) (json.RawMessage, error) {
+func (v view) bundle(r *http.Request, seal *entry.Seal, index int64, state *entry.SessionProof) (json.RawMessage, error) {
 	if err := v.mayShow(r, index); err != nil {
 		return nil, err
 	}
@@ -143,7 +143,7 @@ func (v view) bundle(r *http.Request, seal *fsm.Seal, index int64, state *fsm.Se
 		return nil, cmp.Or(err, errNotAttested)
 	}
 
-	b, err := certificate.NewBundle(v.View, seal, index)
+	b, err := v.View.Bundle(seal, index)
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +173,7 @@ func (s *Server) sessionBundle(r *http.Request, given args) (*reply, error) {
 			last = session.Last.Index
 		}
 		if w.below != nil {
-			text, err := v.rootBundle(r, w.below, last, func() (*fsm.SessionProof, error) {
+			text, err := v.rootBundle(r, w.below, last, func() (*entry.SessionProof, error) {
 				return s.backend.ProveSession(given[idParam])
 			})
 			return text, true, err

@@ -1,22 +1,17 @@
 package api
 
-// What the API says about the part of the ledger that a node has pruned:
-//
-//   - An index finds an entry in the node's archive. Without one, the status is 410.
-//   - A search, by digest for example, covers only what the node keeps, and its 404 says so.
-//   - A list begins at the first entry, and says so.
-
 import (
 	"errors"
 	"net/http"
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// explainPruned replaces an error that matches [fsm.ErrPruned] by the answer for the client.
+// explainPruned replaces an error that matches [merkle.ErrPruned] by the answer for the client.
 func (v view) explainPruned(err error) error {
-	if _, explained := errors.AsType[*failure](err); explained || !errors.Is(err, fsm.ErrPruned) {
+	if _, explained := errors.AsType[*failure](err); explained || !errors.Is(err, merkle.ErrPruned) {
 		return err
 	}
 

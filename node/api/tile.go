@@ -10,9 +10,9 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 )
@@ -138,7 +138,7 @@ func parseTile(path string) (tlog.Tile, error) {
 
 func tileReply(r *http.Request, v view, t tlog.Tile, cache string) (*reply, error) {
 	data, err := v.Ledger().Tile(t)
-	if errors.Is(err, ledger.ErrOutOfRange) {
+	if errors.Is(err, merkle.ErrOutOfRange) {
 		return nil, failf(http.StatusNotFound,
 			"The ledger on this node has %d entries, which are too few for this tile.",
 			v.size)

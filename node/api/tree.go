@@ -17,6 +17,9 @@ import (
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -195,15 +198,15 @@ func (v view) chainOf(
 	}
 
 	e, err := v.Entry(newest)
-	if errors.Is(err, fsm.ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		return nil, nil // the child was idle for long; an error would stop its next anchor
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	name, note, ok := fsm.ReadAnchor(e)
-	c, err := fsm.UnverifiedCheckpoint(note)
+	name, note, ok := entry.ReadAnchor(e)
+	c, err := checkpoint.ParseUnverified(note)
 	anchorsChild := ok && err == nil && name == child
 
 	// A child that has named a wrong index gets nothing. That is no fault of this node.
@@ -212,7 +215,7 @@ func (v view) chainOf(
 	}
 
 	b, err := standing.Bundle(v.View, newest)
-	if errors.Is(err, fsm.ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		return nil, nil
 	}
 	if err != nil {
@@ -236,7 +239,7 @@ func (v view) chainOf(
 // rootBundle returns the bundle of an entry under the root's certificate. If prove is not nil and returns the anchored
 // state of a session, the bundle has that too.
 func (v view) rootBundle(
-	r *http.Request, standing *anchor.Status, index int64, prove func() (*fsm.SessionProof, error),
+	r *http.Request, standing *anchor.Status, index int64, prove func() (*entry.SessionProof, error),
 ) (json.RawMessage, error) {
 	covered, err := standing.Size(v.View)
 	err = cmp.Or(err, v.mayShow(r, index))

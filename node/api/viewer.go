@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -123,7 +124,7 @@ func (who viewer) refusal(rule string) error {
 
 // textFilter says which texts beside a proof a request may see. The agent that signed it gets only a provider's
 // receipt, for an audit. One key serves many conversations and projects, and must not open their records and memories.
-func (v view) textFilter(r *http.Request, proof *fsm.Entry) (shows func(*attachment.Text) bool, _ error) {
+func (v view) textFilter(r *http.Request, proof *entry.Entry) (shows func(*attachment.Text) bool, _ error) {
 	who, _ := r.Context().Value(viewerKey{}).(viewer)
 	if who.reader {
 		return func(*attachment.Text) bool { return true }, nil

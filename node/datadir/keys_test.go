@@ -9,9 +9,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/amend"
 	"github.com/bizra/bizra/consensus/voters"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // TestLostRegionKeys: a region whose keys are lost still adopts the document that gives it new ones. A wrong key file
@@ -35,10 +35,10 @@ func TestLostRegionKeys(t *testing.T) {
 		return keys.Cosign, err
 	}
 	f := &amend.Federation{Region: "a", Document: fed.Document}
-	if err := f.Sign(&fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2}, cosignKey); err != nil {
+	if err := f.Sign(&entry.DocumentStep{Step: entry.StepAdopt, Version: 2}, cosignKey); err != nil {
 		t.Errorf("adopt a document without keys: %v", err)
 	}
-	if err := f.Sign(&fsm.DocumentStep{Step: fsm.StepSignCommit, Version: 2, Round: 1}, cosignKey); !errors.Is(err, os.ErrNotExist) {
+	if err := f.Sign(&entry.DocumentStep{Step: entry.StepSignCommit, Version: 2, Round: 1}, cosignKey); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("vote without keys: %v", err)
 	}
 	if err := fsmtest.Key("wrong").Save(path); err != nil {

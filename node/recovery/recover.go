@@ -29,6 +29,7 @@ import (
 	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -373,7 +374,7 @@ func (r *Recovery) fetchFrom(ctx context.Context, nodes ...peer.ID) error {
 		// No node is trusted as a voter, so all signatures are verified.
 		Voters:      func() []peer.ID { return nil },
 		OnAdvance:   func(int64, bool) {},
-		OnExecuted:  func(*fsm.Seal) {},
+		OnExecuted:  func(*entry.Seal) {},
 		OpenEntries: follow.ParseEntries,
 		Logger:      r.log,
 	})
@@ -539,7 +540,7 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key, operator client.Sen
 	}
 
 	proof, err := r.sign(operator, action.RegionVoter, map[string]any{
-		"region": r.home.Identity.Region, "op": fsm.VoterReplace, "node": survivor.String(),
+		"region": r.home.Identity.Region, "op": action.VoterReplace, "node": survivor.String(),
 		"name": r.home.Identity.Name, "replaces": r.replaces.String(),
 	})
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 )
@@ -103,7 +104,7 @@ func openTiles(ctx context.Context, backup audit.Source, info *snapshot.Info) (*
 	}
 
 	// The audit that follows the import verifies this certificate.
-	newest, err := fsm.UnverifiedCheckpoint(note)
+	newest, err := checkpoint.ParseUnverified(note)
 	if err != nil {
 		return nil, fmt.Errorf("%w: the backup's checkpoint: %w", audit.ErrInvalid, err)
 	}

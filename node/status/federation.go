@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -187,7 +188,7 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 }
 
 func setCertificate(region *wire.RegionStatus, certified *checkpoint.Checkpoint) {
-	region.Certificate = fsm.HeadOf(certified).String()
+	region.Certificate = checkpoint.HeadOf(certified).String()
 	region.CertificateVersion = certified.Document
 }
 
@@ -437,7 +438,7 @@ func (rp *Reporter) Network(onlySamples bool) *wire.Network {
 // timeOf returns the log time of a certificate, but none after now. A region can advance its log time beyond the years
 // that clients can read.
 func timeOf(note []byte, now time.Time) outcome.Time {
-	c, err := fsm.UnverifiedCheckpoint(note)
+	c, err := checkpoint.ParseUnverified(note)
 	if err != nil {
 		return 0
 	}
@@ -572,7 +573,7 @@ func (rp *Reporter) addMirrorCertificate(status *wire.RegionStatus, mirror *foll
 // of another region.
 const printableMillisMax = 253_402_300_799_999
 
-func sealStatus(s *fsm.Seal) *wire.SealStatus {
+func sealStatus(s *entry.Seal) *wire.SealStatus {
 	return &wire.SealStatus{
 		Number: s.Number,
 		Size:   s.Size,

@@ -36,6 +36,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -388,7 +389,7 @@ func (rp *Reporter) AddVitals(ctx context.Context, s *wire.Status) {
 
 // ageOfEntry returns how many milliseconds ago an entry was made, or 0 if this node does not have it.
 func (rp *Reporter) ageOfEntry(index int64) int64 {
-	entry, err := fsm.Query(rp.State, func(v *fsm.View) (*fsm.Entry, error) {
+	entry, err := fsm.Query(rp.State, func(v *fsm.View) (*entry.Entry, error) {
 		// A pruned entry is at least as old as the first one.
 		first, err := v.Ledger().First()
 		if err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -20,7 +21,7 @@ func treeOf283(r *http.Request) any {
 		refusal := func(index int64, child, reason string) wire.Entry {
 			return wire.Entry{
 				Index:   index,
-				AgentID: fsm.ChildAgent(child, "us"),
+				AgentID: entry.ChildAgent(child, "us"),
 				Receipt: &wire.Receipt{Reason: reason, Message: "It has <forked>."},
 			}
 		}

@@ -12,7 +12,6 @@ import (
 	"github.com/fxamacker/cbor/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -73,7 +72,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 	}
 
 	rotated, two := withOperators(f, 0, other), withOperators(f, 2, operator, other)
-	add, forged := voterChange(operator, fsm.VoterAdd, node), voterChange(operator, fsm.VoterAdd, founder)
+	add, forged := voterChange(operator, action.VoterAdd, node), voterChange(operator, action.VoterAdd, founder)
 	forged.Proofs[0] = []byte(strings.Replace(string(forged.Proofs[0]), founder.String(), node.String(), 1))
 	recovery := func(survivor federation.Key) change {
 		return signedBy(later, action.RegionRecover, map[string]any{"region": "a", "survivor": survivor.String()})
@@ -85,14 +84,14 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 	}{
 		"no change":         {f, nil, true, false},
 		"added":             {f, []change{add}, true, true},
-		"added by an agent": {f, []change{voterChange(other, fsm.VoterAdd, node)}, true, false},
+		"added by an agent": {f, []change{voterChange(other, action.VoterAdd, node)}, true, false},
 		"a changed proof":   {f, []change{forged}, true, false},
 		"added to another region": {
 			f,
 			[]change{
 				signedBy(operator, action.RegionVoter, map[string]any{
 					"region": "b",
-					"op":     fsm.VoterAdd,
+					"op":     action.VoterAdd,
 					"node":   node.String(),
 				}),
 			},
@@ -103,28 +102,28 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 			[]change{
 				signedBy(operator, action.RegionVoter, map[string]any{
 					"region":   "a",
-					"op":       fsm.VoterReplace,
+					"op":       action.VoterReplace,
 					"node":     node.String(),
 					"replaces": founder.String(),
 				}),
 			},
 			false, true,
 		},
-		"an old proof of a removed": {f, []change{voterChange(operator, fsm.VoterRemove, node), add}, true, false},
+		"an old proof of a removed": {f, []change{voterChange(operator, action.VoterRemove, node), add}, true, false},
 		"recovered":                 {f, []change{add, recovery(node)}, false, true},
 		"lost in a recovery":        {f, []change{recovery(founder), add}, true, false},
 		"a new operator": {
-			f, []change{adoption(rotated, operator), voterChange(other, fsm.VoterAdd, node)}, true, true,
+			f, []change{adoption(rotated, operator), voterChange(other, action.VoterAdd, node)}, true, true,
 		},
 		"a former operator": {f, []change{adoption(rotated, operator), adoption(f), add}, true, false},
 		"a self-made operator": {
-			f, []change{adoption(rotated, other), voterChange(other, fsm.VoterAdd, node)}, true, false,
+			f, []change{adoption(rotated, other), voterChange(other, action.VoterAdd, node)}, true, false,
 		},
 		"approval of another one": {
 			f,
 			[]change{
 				{adoption(two, operator).Proofs, rotated.Document.Canonical()},
-				voterChange(other, fsm.VoterAdd, node),
+				voterChange(other, action.VoterAdd, node),
 			},
 			true, false,
 		},
@@ -133,14 +132,14 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 			two,
 			[]change{
 				adoption(f), adoption(two), adoption(withOperators(two, 0, third), operator, other),
-				voterChange(third, fsm.VoterAdd, node),
+				voterChange(third, action.VoterAdd, node),
 			},
 			true, true,
 		},
 		"added before joining": {rotated, []change{adoption(f), add, adoption(rotated)}, true, true},
 		"a made-up past": {
 			rotated,
-			[]change{adoption(withOperators(f, 0, third)), voterChange(third, fsm.VoterAdd, node), adoption(rotated)},
+			[]change{adoption(withOperators(f, 0, third)), voterChange(third, action.VoterAdd, node), adoption(rotated)},
 			false, false,
 		},
 	} {
@@ -160,8 +159,8 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 		honest := r.Nodes[1]
 		member := r.Nodes[3]
 		operator, thief := r.Fed.Operator("a", hour), r.Fed.Agent("thief", hour)
-		removal := voterChange(operator, fsm.VoterRemove, removed.Key.Public())
-		refused := voterChange(operator, fsm.VoterRemove, honest.Key.Public()) // the ledger has refused proofs too
+		removal := voterChange(operator, action.VoterRemove, removed.Key.Public())
+		refused := voterChange(operator, action.VoterRemove, honest.Key.Public()) // the ledger has refused proofs too
 		answer := func(n *testhosts.Node, res response, voters ...*testhosts.Node) {
 			for _, v := range voters {
 				key := v.Key.Public()
@@ -181,7 +180,7 @@ func TestByzantineNodesAreNotUsed(t *testing.T) {
 		}
 		answer(removed, response{}, removed)
 		answer(honest, response{Changes: []change{removal}}, honest)
-		answer(member, response{Changes: []change{voterChange(thief, fsm.VoterAdd, member.Key.Public()), refused}}, member, removed, honest)
+		answer(member, response{Changes: []change{voterChange(thief, action.VoterAdd, member.Key.Public()), refused}}, member, removed, honest)
 		at := func(n *testhosts.Node) peer.AddrInfo { return peer.AddrInfo{ID: n.ID(), Addrs: n.Host.Addrs()} }
 
 		f := NewFinder(r.NewHost(t, fsmtest.Key("laptop")), r.Fed.Document, "a", []peer.AddrInfo{at(member), at(r.Nodes[2])}, nil)
@@ -211,7 +210,7 @@ func FuzzChanges(f *testing.F) {
 	node := federation.Key(fsmtest.Key("node").Public())
 	res := response{
 		Changes: []change{
-			adoption(fed.Next(fsmtest.Stricter)), voterChange(fed.Agent("thief", hour), fsm.VoterAdd, node),
+			adoption(fed.Next(fsmtest.Stricter)), voterChange(fed.Agent("thief", hour), action.VoterAdd, node),
 		},
 		Voters: []hint{{node[:], []string{"/ip4/192.0.2.1/tcp/1"}}},
 	}

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
@@ -286,14 +285,14 @@ func (h *history) changeVoters(p *pci.Envelope) {
 		h.recovered = at
 		h.countRemoval(p)
 	case p.Payload.Action != action.RegionVoter:
-	case op == fsm.VoterRemove:
+	case op == action.VoterRemove:
 		h.votes[key("node")] = false
 		h.countRemoval(p)
-	case op == fsm.VoterReplace:
+	case op == action.VoterReplace:
 		h.votes[key("replaces")] = false
 		h.countRemoval(p)
 		fallthrough
-	case op == fsm.VoterAdd:
+	case op == action.VoterAdd:
 		if _, known := h.votes[key("node")]; !known { // a removed voter never returns
 			h.votes[key("node")] = true
 		}

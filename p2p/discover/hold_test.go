@@ -12,9 +12,9 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
@@ -40,7 +40,7 @@ func newLaptop(t *testing.T) *laptop {
 				l.asks.Add(1)
 				var res response
 				if liar := l.byzantine.Load(); liar != nil && liar != n {
-					res.Changes = []change{voterChange(r.Fed.Operator("a", hour), fsm.VoterRemove, liar.Key.Public())}
+					res.Changes = []change{voterChange(r.Fed.Operator("a", hour), action.VoterRemove, liar.Key.Public())}
 				}
 				return answerWith(res, r.Fed.LogKeys["a"], from)
 			},

@@ -16,7 +16,6 @@ import (
 	"github.com/fxamacker/cbor/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -121,7 +120,7 @@ func TestAHistoryNeedsBothSignatures(t *testing.T) {
 	f := fsmtest.New(2, 1)
 	node, oldKey, newKey := fsmtest.Key("node"), f.LogKeys["a"], fsmtest.Key("new log key")
 	operator := f.Operator("a", hour)
-	add := voterChange(operator, fsm.VoterAdd, node.Public())
+	add := voterChange(operator, action.VoterAdd, node.Public())
 	rotated := withLogKey(f, newKey)
 	rotation := []change{adoption(f), add, adoption(rotated, operator)}
 	replaced := f.Next(func(d *federation.Document) { d.Regions[0].Generation, d.Regions[0].LogKey = 2, newKey.Public() })
@@ -138,7 +137,7 @@ func TestAHistoryNeedsBothSignatures(t *testing.T) {
 		"another region's log key": {f, f.LogKeys["b"], []change{add}, false},
 		"a self-made log key":      {f, newKey, rotation, false},
 		"only the log key": {
-			f, oldKey, []change{voterChange(f.Agent("thief", hour), fsm.VoterAdd, node.Public())}, false,
+			f, oldKey, []change{voterChange(f.Agent("thief", hour), action.VoterAdd, node.Public())}, false,
 		},
 		"the new log key":                {rotated, newKey, rotation, true},
 		"a former log key":               {rotated, oldKey, rotation, false},
@@ -167,9 +166,9 @@ func TestARemovalIsNeverForgotten(t *testing.T) {
 	operator := f.Operator("a", hour)
 	changes := []change{
 		adoption(f),
-		voterChange(operator, fsm.VoterAdd, second.Public()),
-		voterChange(operator, fsm.VoterRemove, founder.Public()),
-		voterChange(operator, fsm.VoterAdd, third.Public()),
+		voterChange(operator, action.VoterAdd, second.Public()),
+		voterChange(operator, action.VoterRemove, founder.Public()),
+		voterChange(operator, action.VoterAdd, third.Public()),
 	}
 
 	onStage(t, f.Next(fsmtest.Stricter), func(_ *testing.T, s *stage) {
@@ -179,7 +178,7 @@ func TestARemovalIsNeverForgotten(t *testing.T) {
 		s.wantVoters("after a restart", second, third)
 		s.show(second, logKey, changes[:2]...)
 		s.wantVoters("after an old head", second, third)
-		s.show(founder, logKey, voterChange(operator, fsm.VoterRemove, second.Public()))
+		s.show(founder, logKey, voterChange(operator, action.VoterRemove, second.Public()))
 		s.wantVoters("after a refused proof from the removed voter", second, third)
 
 		data := map[string]any{"region": "a", "survivor": federation.Key(second.Public()).String()}
@@ -189,7 +188,7 @@ func TestARemovalIsNeverForgotten(t *testing.T) {
 		s.wantVoters("after a recovery, and a head from before it", second)
 
 		thief := fsmtest.Key("thief")
-		s.show(thief, logKey, append(recovered, voterChange(operator, fsm.VoterAdd, thief.Public()))...)
+		s.show(thief, logKey, append(recovered, voterChange(operator, action.VoterAdd, thief.Public()))...)
 		s.wantVoters("after the theft of both keys", second, thief)
 
 		newKey := fsmtest.Key("new log key")
@@ -202,8 +201,8 @@ func TestARemovalIsNeverForgotten(t *testing.T) {
 func TestAnInvitationPinsTheRemovals(t *testing.T) {
 	f := fsmtest.New(2, 3)
 	removed, honest, logKey := f.Nodes["a"][0], f.Nodes["a"][1], f.LogKeys["a"]
-	removal := voterChange(f.Operator("a", hour), fsm.VoterRemove, removed.Public())
-	later := voterChange(f.Operator("a", hour), fsm.VoterRemove, f.Nodes["a"][2].Public())
+	removal := voterChange(f.Operator("a", hour), action.VoterRemove, removed.Public())
+	later := voterChange(f.Operator("a", hour), action.VoterRemove, f.Nodes["a"][2].Public())
 	pin := Pin{f.Document.Digest(), newHistory(f.Document, "a").with([]change{removal}).removals}
 
 	onStage(t, f, func(t *testing.T, s *stage) {
@@ -287,7 +286,7 @@ func FuzzStoredVoters(f *testing.F) {
 func TestAVoterRemovedAfterAnInvitationPlantsNoDocument(t *testing.T) {
 	f := fsmtest.New(2, 3)
 	removed, honest, logKey := f.Nodes["a"][0], f.Nodes["a"][1], f.LogKeys["a"]
-	removal := voterChange(f.Operator("a", hour), fsm.VoterRemove, removed.Public())
+	removal := voterChange(f.Operator("a", hour), action.VoterRemove, removed.Public())
 
 	onStage(t, f, func(t *testing.T, s *stage) {
 		liar := s.show(removed, logKey, adoption(f), adoption(withLogKey(f, fsmtest.Key("forged"))))
@@ -310,7 +309,7 @@ func TestAHistoryHasAtMostFiveVoters(t *testing.T) {
 	adding := func(label string, count int) (keys []*pci.PrivateKey, changes []change) {
 		for i := range count {
 			keys = append(keys, fsmtest.Key(fmt.Sprint(label, i)))
-			changes = append(changes, voterChange(operator, fsm.VoterAdd, keys[i].Public()))
+			changes = append(changes, voterChange(operator, action.VoterAdd, keys[i].Public()))
 		}
 		return keys, changes
 	}
@@ -323,7 +322,7 @@ func TestAHistoryHasAtMostFiveVoters(t *testing.T) {
 		s.wantVoters("after a history with five", append(forged[:4], founder)...)
 
 		later, changes := adding("later", 3)
-		s.show(later[0], logKey, append(changes, voterChange(operator, fsm.VoterRemove, founder.Public()))...)
+		s.show(later[0], logKey, append(changes, voterChange(operator, action.VoterRemove, founder.Public()))...)
 		s.wantVoters("after two histories that add up to seven", later...)
 	})
 }
@@ -334,8 +333,8 @@ func TestOneRegionDoesNotDelayTheHistoryOfAnother(t *testing.T) {
 	added, logKey := fsmtest.Key("added"), f.LogKeys["a"]
 	operator := f.Operator("a", hour)
 	history := response{Changes: []change{
-		voterChange(operator, fsm.VoterRemove, f.Nodes["a"][0].Public()),
-		voterChange(operator, fsm.VoterAdd, added.Public()),
+		voterChange(operator, action.VoterRemove, f.Nodes["a"][0].Public()),
+		voterChange(operator, action.VoterAdd, added.Public()),
 	}}
 
 	onStage(t, f, func(t *testing.T, s *stage) {

@@ -10,9 +10,9 @@ import (
 	"github.com/fxamacker/cbor/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -32,7 +32,7 @@ type Ledger interface {
 	// VoterChanges returns the indexes of the entries that added the current voters or removed former ones.
 	VoterChanges() ([]int64, error)
 	// Entry returns the entry at an index.
-	Entry(index int64) (*fsm.Entry, error)
+	Entry(index int64) (*entry.Entry, error)
 	// NextDocument finds the first entry, at index from or later, that names a document.
 	NextDocument(from int64) (index int64, digest [32]byte, found bool, err error)
 	// DocumentText returns the canonical form of a document that an entry names.
@@ -233,7 +233,7 @@ func documentsIn(v Ledger) (map[int64]change, error) {
 		if e.Envelope != nil && len(proofs[digest]) < federation.OperatorsMax {
 			proofs[digest] = append(proofs[digest], e.Envelope.Canonical())
 		}
-		if _, inForce := e.PutsInForce(); inForce {
+		if _, inForce := e.Activates(); inForce {
 			text, err := v.DocumentText(digest)
 			if err != nil {
 				return nil, err

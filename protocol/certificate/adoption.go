@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -18,7 +18,7 @@ func hasSameKeys(c *checkpoint.Checkpoint, doc *federation.Document) bool {
 // the checkpoint names. Each must follow the one before it, also those that are older than the trusted one: no part of
 // a bundle can be changed unnoticed.
 func follow(
-	trusted *federation.Document, point *checkpoint.Checkpoint, documents []fsm.Adoption,
+	trusted *federation.Document, point *checkpoint.Checkpoint, documents []entry.Adoption,
 ) (*federation.Document, error) {
 	if len(documents) == 0 {
 		return trusted, nil
@@ -50,7 +50,7 @@ func follow(
 
 // beginBundle begins with the first document of a bundle. It comes without signatures, because it only serves to check
 // the second.
-func (c *Client) beginBundle(a *fsm.Adoption) error {
+func (c *Client) beginBundle(a *entry.Adoption) error {
 	if a.Decision != nil || a.Proof != nil {
 		return errors.New("the first document must have no signatures")
 	}

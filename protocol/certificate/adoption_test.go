@@ -5,18 +5,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // decided returns how the regions of a federation chose its next document, signed by some of them.
-func decided(fed, next *fsmtest.Federation, regions ...string) fsm.Adoption {
+func decided(fed, next *fsmtest.Federation, regions ...string) entry.Adoption {
 	v := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
-	a := fsm.Adoption{
+	a := entry.Adoption{
 		Version:  v.Version,
 		Document: next.Document.Canonical(),
 		Decision: &federation.Decision{Version: v.Version, Round: 1, Digest: v.Digest},
@@ -41,28 +41,28 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 	r := testregion.New(t, third, "a")
 	r.Session("alice", "s1")
 	b := r.Bundle(r.Seal(), 1, "")
-	base := func(fed *fsmtest.Federation) fsm.Adoption {
-		return fsm.Adoption{Version: fed.Document.Version, Document: fed.Document.Canonical()}
+	base := func(fed *fsmtest.Federation) entry.Adoption {
+		return entry.Adoption{Version: fed.Document.Version, Document: fed.Document.Canonical()}
 	}
-	chosen := []fsm.Adoption{base(first), decided(first, second, "a", "b", "c"), decided(second, third, "a", "c", "d")}
+	chosen := []entry.Adoption{base(first), decided(first, second, "a", "b", "c"), decided(second, third, "a", "c", "d")}
 	for _, c := range []struct {
 		what      string
-		documents []fsm.Adoption
+		documents []entry.Adoption
 		first     string // what a verifier with the first document says; "": valid
 		third     string
 	}{
 		{"both changes", chosen, "", ""},
 		{"no documents", nil, "another federation document", ""},
-		{"the second change alone", []fsm.Adoption{base(second), chosen[2]}, "another federation document", ""},
-		{"the document in force alone", []fsm.Adoption{base(third)}, "another federation document", ""},
+		{"the second change alone", []entry.Adoption{base(second), chosen[2]}, "another federation document", ""},
+		{"the document in force alone", []entry.Adoption{base(third)}, "another federation document", ""},
 		{
 			"too few signatures",
-			[]fsm.Adoption{base(first), decided(first, second, "a", "b"), chosen[2]},
+			[]entry.Adoption{base(first), decided(first, second, "a", "b"), chosen[2]},
 			"3 of 4 must", "3 of 4 must",
 		},
-		{"no signatures", []fsm.Adoption{base(first), base(second), chosen[2]}, "have not signed", "have not signed"},
+		{"no signatures", []entry.Adoption{base(first), base(second), chosen[2]}, "have not signed", "have not signed"},
 		{"signatures that nothing can verify", chosen[1:], "no signatures", "no signatures"},
-		{"a change left out", []fsm.Adoption{base(first), chosen[2]}, "cannot come after", "cannot come after"},
+		{"a change left out", []entry.Adoption{base(first), chosen[2]}, "cannot come after", "cannot come after"},
 		{"too few documents", chosen[:2], "end with version 2", "end with version 2"},
 	} {
 		b.Documents = c.documents
@@ -110,7 +110,7 @@ func TestBundleUnderALaterDocument(t *testing.T) {
 
 		signer := one.Operator("a", testregion.Start)
 		signer.Key = fsmtest.Key(c.sender)
-		b.Documents = []fsm.Adoption{
+		b.Documents = []entry.Adoption{
 			{Version: 1, Document: one.Document.Canonical()},
 			{Version: 2, Document: next.Document.Canonical(), Proof: signer.Sign(action.FederationAdopt, data, "")},
 		}
@@ -132,7 +132,7 @@ func TestChangedBundle(t *testing.T) {
 	r := testregion.New(t, second, "a")
 	_, active := r.Session("alice", "s1")
 	b := r.Bundle(r.Seal(), active.Index, "s1")
-	b.Documents = []fsm.Adoption{
+	b.Documents = []entry.Adoption{
 		{Version: 1, Document: first.Document.Canonical()},
 		decided(first, second, "a", "b", "c"),
 	}

@@ -6,9 +6,9 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // LevelsMax limits the federations on a path, including the root. A chain has one anchor less.
@@ -17,9 +17,9 @@ const LevelsMax = 8
 // AnchorChain is the upper part of a bundle. It leads from a certificate of the root to a certificate of a federation
 // below it. A parent serves it to a child. Without anchors, it is the chain of the root itself.
 type AnchorChain struct {
-	Certificate []byte         // the root's
-	Documents   []fsm.Adoption // the root's, see [Bundle]
-	Anchors     []Included     // from the root down. Each contains the certificate under which the next one is included
+	Certificate []byte           // the root's
+	Documents   []entry.Adoption // the root's, see [Bundle]
+	Anchors     []Included       // from the root down. Each contains the certificate under which the next one is included
 }
 
 // Level is one ledger on the path from the root to an entry.
@@ -141,7 +141,7 @@ func readAnchor(in Included, above *checkpoint.Checkpoint) (Level, error) {
 		return Level{}, err
 	}
 
-	child, certificate, ok := fsm.ReadAnchor(e)
+	child, certificate, ok := entry.ReadAnchor(e)
 	if !ok {
 		return Level{}, errors.New("the entry is not an accepted anchor")
 	}
@@ -156,7 +156,7 @@ var cosignerLine = regexp.MustCompile(`^— ([a-z0-9.-]+)/([a-z0-9.-]{1,63})(?:/
 
 // readLevel reads a certificate without its document. It checks the names of the signers, but not their signatures.
 func readLevel(child string, certificate []byte) (Level, error) {
-	c, err := fsm.UnverifiedCheckpoint(certificate)
+	c, err := checkpoint.ParseUnverified(certificate)
 	if err != nil {
 		return Level{}, fmt.Errorf("%w: %w", ErrCertificate, err)
 	}

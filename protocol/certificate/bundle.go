@@ -7,16 +7,16 @@ import (
 	"fmt"
 	"strconv"
 
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // Limits of a bundle.
 const (
 	BundleBytesMax = 512 << 10
-	PathHashesMax  = 64       // per path; ledger.SizeMax entries need fewer
+	PathHashesMax  = 64       // per path; merkle.SizeMax entries need fewer
 	RecordBytesMax = 64 << 10 // a session's record with 64 tips and 64 agents
 	bundleFormat   = 2
 	bundleDepthMax = pci.DepthMax + 2 // an envelope in an entry in a bundle
@@ -34,11 +34,11 @@ var ErrBundle = errors.New("not a bundle")
 type Bundle struct {
 	Certificate []byte
 	Entry       Included
-	State       *fsm.SessionProof // or nil
-	Texts       []attachment.Text // detached texts of the entry's envelope, those that the bundle's maker discloses
+	State       *entry.SessionProof // or nil
+	Texts       []attachment.Text   // detached texts of the entry's envelope, those that the bundle's maker discloses
 	// Documents leads from an earlier federation document to the one that the certificate names. The first has no
 	// signatures. It is empty if the certificate names version 1.
-	Documents []fsm.Adoption
+	Documents []entry.Adoption
 	// Anchors leads from the certificate down to the federation of the entry, see [AnchorChain]. It is empty if the
 	// entry is of the federation that signed the certificate.
 	Anchors []Included
@@ -48,17 +48,7 @@ type Bundle struct {
 type Included struct {
 	Data  []byte // canonical JSON, as in the ledger
 	Index int64
-	Path  []ledger.Hash // RFC 6962 audit path in the tree of the certified size
-}
-
-// Include returns an entry with its proof in the tree of the given size. The view may be newer.
-func Include(v ledger.View, index, size int64) (in Included, err error) {
-	in.Index = index
-	if in.Data, err = v.Entry(index); err != nil {
-		return in, err
-	}
-	in.Path, err = v.InclusionProof(index, size)
-	return in, err
+	Path  []merkle.Hash // RFC 6962 audit path in the tree of the certified size
 }
 
 // Marshal returns the bundle as a line of canonical JSON. It fails if [ParseBundle] would refuse the result.
@@ -118,7 +108,7 @@ func (in Included) appendInclusion(data []byte) []byte {
 	return append(appendPath(data, in.Path), '}')
 }
 
-func appendPath(data []byte, path []ledger.Hash) []byte {
+func appendPath(data []byte, path []merkle.Hash) []byte {
 	data = append(data, `,"path":[`...)
 	for i, h := range path {
 		if i > 0 {
@@ -163,7 +153,7 @@ func ParseBundle(data []byte) (*Bundle, error) {
 func readChain(o *pci.Object) *AnchorChain {
 	c := &AnchorChain{Certificate: []byte(o.Text("certificate", NoteBytesMax))}
 	for _, e := range o.Array("documents", documentsMax) {
-		c.Documents = append(c.Documents, fsm.ReadAdoption(o.Element("documents", e)))
+		c.Documents = append(c.Documents, entry.ReadAdoption(o.Element("documents", e)))
 		refuseMinusZero(o, e, "round")
 	}
 
@@ -201,17 +191,17 @@ func readIncluded(root *pci.Object) Included {
 	refuseMinusZero(root, inclusion, "index")
 	o := root.Object("inclusion")
 	in := Included{Data: entry.AppendCanonical(nil), Index: o.Int("index"), Path: readPath(o, "inclusion")}
-	if len(in.Data) > ledger.EntryBytesMax {
-		o.Failf("the entry has %d bytes, at most %d", len(in.Data), ledger.EntryBytesMax)
+	if len(in.Data) > merkle.EntryBytesMax {
+		o.Failf("the entry has %d bytes, at most %d", len(in.Data), merkle.EntryBytesMax)
 	}
 
 	_ = o.Done()
 	return in
 }
 
-func readPath(o *pci.Object, of string) (path []ledger.Hash) {
+func readPath(o *pci.Object, of string) (path []merkle.Hash) {
 	for i, text := range o.Texts("path", PathHashesMax, hex.EncodedLen(32)) {
-		var h ledger.Hash
+		var h merkle.Hash
 		if !pci.DecodeHex(h[:], text) {
 			o.Failf("field %s.path: element %d must be 64 lower-case hexadecimal digits", of, i)
 			break
@@ -221,11 +211,11 @@ func readPath(o *pci.Object, of string) (path []ledger.Hash) {
 	return path
 }
 
-func readState(o *pci.Object, index int64) *fsm.SessionProof {
-	p := &fsm.SessionProof{Index: index, Path: readPath(o, "state")}
-	chunk, ok := pci.DecodeBase64(o.Text("chunk", base64.StdEncoding.EncodedLen(fsm.ChunkBytes)))
-	if !ok || len(chunk) != fsm.ChunkBytes {
-		o.Failf("field state.chunk must be base64 of %d bytes", fsm.ChunkBytes)
+func readState(o *pci.Object, index int64) *entry.SessionProof {
+	p := &entry.SessionProof{Index: index, Path: readPath(o, "state")}
+	chunk, ok := pci.DecodeBase64(o.Text("chunk", base64.StdEncoding.EncodedLen(entry.ChunkBytes)))
+	if !ok || len(chunk) != entry.ChunkBytes {
+		o.Failf("field state.chunk must be base64 of %d bytes", entry.ChunkBytes)
 	}
 
 	copy(p.Chunk[:], chunk)

@@ -11,17 +11,18 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // kept is a region with two sessions. It has a bundle with an entry and the state of one session.
 type kept struct {
 	*testregion.Region
-	seal   *fsm.Seal
+	seal   *entry.Seal
 	last   fsm.Receipt // receipt of the entry in the bundle
 	bundle *certificate.Bundle
 }
@@ -39,7 +40,7 @@ func (k *kept) text(t testing.TB, change func(*certificate.Bundle)) []byte {
 	t.Helper()
 	b, state := *k.bundle, *k.bundle.State
 	b.State = &state
-	b.Entry.Path = append([]ledger.Hash{}, b.Entry.Path...)
+	b.Entry.Path = append([]merkle.Hash{}, b.Entry.Path...)
 	if change != nil {
 		change(&b)
 	}
@@ -84,7 +85,7 @@ func TestBundleForms(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	genesis := must[certificate.Included](t)(certificate.Include(k.View().Ledger(), 0, k.seal.Size))
+	genesis := must[certificate.Included](t)(k.View().Include(0, k.seal.Size))
 	for name, tt := range map[string]struct {
 		text []byte
 		want string // result of the last step
@@ -128,17 +129,17 @@ func TestBundleRefused(t *testing.T) {
 	otherSeal := other.Seal()
 
 	// The origin certifies forged entries and states.
-	forged := func(data []byte, change func(*fsm.Seal)) *certificate.Bundle {
+	forged := func(data []byte, change func(*entry.Seal)) *certificate.Bundle {
 		s := *k.seal
-		s.Size, s.Root = 1, ledger.LeafHash(data)
+		s.Size, s.Root = 1, merkle.LeafHash(data)
 		if change != nil {
 			change(&s)
 		}
 		return &certificate.Bundle{Certificate: k.Certify(&s), Entry: certificate.Included{Data: data, Index: 0}}
 	}
 
-	entry := func(change func(*fsm.Entry)) []byte {
-		e := must[*fsm.Entry](t)(fsm.ParseEntry(k.bundle.Entry.Data))
+	edited := func(change func(*entry.Entry)) []byte {
+		e := must[*entry.Entry](t)(entry.Parse(k.bundle.Entry.Data))
 		e.Index = 0
 		change(e)
 		return e.AppendCanonical(nil)
@@ -181,7 +182,7 @@ func TestBundleRefused(t *testing.T) {
 			k.text(t, func(b *certificate.Bundle) { b.Entry.Path[0][0]++ }), "inclusion",
 		},
 		"a path with an additional hash": {
-			k.text(t, func(b *certificate.Bundle) { b.Entry.Path = append(b.Entry.Path, ledger.Hash{}) }), "inclusion",
+			k.text(t, func(b *certificate.Bundle) { b.Entry.Path = append(b.Entry.Path, merkle.Hash{}) }), "inclusion",
 		},
 		"another region's certified": {
 			k.text(t, func(b *certificate.Bundle) { b.Certificate = other.Certify(otherSeal) }), "inclusion",
@@ -192,10 +193,10 @@ func TestBundleRefused(t *testing.T) {
 		"certified, but no entry":  {must[[]byte](t)(forged([]byte(`{"a":1}`), nil).Marshal()), "entry"},
 		"certified, another index": {must[[]byte](t)(forged(k.bundle.Entry.Data, nil).Marshal()), "entry"},
 		"certified, another region": {
-			must[[]byte](t)(forged(entry(func(e *fsm.Entry) { e.Region = "b" }), nil).Marshal()), "entry",
+			must[[]byte](t)(forged(edited(func(e *entry.Entry) { e.Region = "b" }), nil).Marshal()), "entry",
 		},
 		"certified before it was": {
-			must[[]byte](t)(forged(entry(func(*fsm.Entry) {}), func(s *fsm.Seal) { s.TimeMillis-- }).Marshal()),
+			must[[]byte](t)(forged(edited(func(*entry.Entry) {}), func(s *entry.Seal) { s.TimeMillis-- }).Marshal()),
 			"entry",
 		},
 		"certified, nobody signed it": {must[[]byte](t)(forged(unsigned, nil).Marshal()), "signature"},
@@ -203,13 +204,13 @@ func TestBundleRefused(t *testing.T) {
 			k.text(t, func(b *certificate.Bundle) { b.State.Record = append(bytes.Clone(b.State.Record), 0) }), "state",
 		},
 		"another session's record": {k.text(t, func(b *certificate.Bundle) {
-			b.State = must[*fsm.SessionProof](t)(k.Machine.ProveSealed("s2"))
+			b.State = must[*entry.SessionProof](t)(k.Machine.ProveSealed("s2"))
 		}), "state"},
 		"another state's proof": {k.text(t, func(b *certificate.Bundle) {
-			b.State = must[*fsm.SessionProof](t)(other.Machine.ProveSealed("s1"))
+			b.State = must[*entry.SessionProof](t)(other.Machine.ProveSealed("s1"))
 		}), "state"},
 		"the session's entry before": {k.text(t, func(b *certificate.Bundle) {
-			b.Entry = must[certificate.Included](t)(certificate.Include(k.View().Ledger(), k.last.Index-1, k.seal.Size))
+			b.Entry = must[certificate.Included](t)(k.View().Include(k.last.Index-1, k.seal.Size))
 		}), "state"},
 	} {
 		v := certificate.VerifyBundle(tt.text, k.Document())
@@ -236,7 +237,7 @@ func TestBundleRefused(t *testing.T) {
 	if v := certificate.VerifyBundle(k.text(t, nil), raised(k.Document())); !v.Valid() {
 		t.Errorf("under the next document, which has the same keys: %s, want a valid bundle", names(v))
 	}
-	if v := certificate.VerifyBundle(must[[]byte](t)(forged(entry(func(*fsm.Entry) {}), nil).Marshal()), k.Document()); !v.Valid() {
+	if v := certificate.VerifyBundle(must[[]byte](t)(forged(edited(func(*entry.Entry) {}), nil).Marshal()), k.Document()); !v.Valid() {
 		t.Errorf("the forgeries prove nothing, since what is not forged does not hold: %v", v.Err())
 	}
 }
@@ -245,7 +246,7 @@ func TestBundleRefused(t *testing.T) {
 func TestEveryBitOfAStateCounts(t *testing.T) {
 	k := newKept(t)
 	tried := 0
-	flip := func(name string, part func(*fsm.SessionProof) []byte) {
+	flip := func(name string, part func(*entry.SessionProof) []byte) {
 		for bit := range 8 * len(part(k.bundle.State)) {
 			text := k.text(t, func(b *certificate.Bundle) {
 				b.State.Record = bytes.Clone(b.State.Record)
@@ -258,11 +259,11 @@ func TestEveryBitOfAStateCounts(t *testing.T) {
 		}
 	}
 
-	flip("the record", func(p *fsm.SessionProof) []byte { return p.Record })
-	flip("the chunk", func(p *fsm.SessionProof) []byte { return p.Chunk[:] })
-	flip("the root", func(p *fsm.SessionProof) []byte { return p.Root[:] })
-	flip("the rest", func(p *fsm.SessionProof) []byte { return p.Rest[:] })
-	if tried < 8*(100+fsm.ChunkBytes+64) {
+	flip("the record", func(p *entry.SessionProof) []byte { return p.Record })
+	flip("the chunk", func(p *entry.SessionProof) []byte { return p.Chunk[:] })
+	flip("the root", func(p *entry.SessionProof) []byte { return p.Root[:] })
+	flip("the rest", func(p *entry.SessionProof) []byte { return p.Rest[:] })
+	if tried < 8*(100+entry.ChunkBytes+64) {
 		t.Errorf("%d bits were tried", tried)
 	}
 }
@@ -315,7 +316,7 @@ func TestParseBundleRefuses(t *testing.T) {
 	}
 
 	long := *k.bundle
-	long.Entry = certificate.Included{Data: []byte(`{"a":"` + strings.Repeat("x", ledger.EntryBytesMax) + `"}`)}
+	long.Entry = certificate.Included{Data: []byte(`{"a":"` + strings.Repeat("x", merkle.EntryBytesMax) + `"}`)}
 	if _, err := long.Marshal(); !errors.Is(err, certificate.ErrBundle) {
 		t.Errorf("an entry beyond the ledger's limit: error %v", err)
 	}

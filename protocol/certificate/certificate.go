@@ -7,7 +7,6 @@ import (
 
 	"filippo.io/torchwood"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -121,7 +120,7 @@ func Assemble(checkpointNote []byte, lines map[string][]byte, doc *federation.Do
 
 // readBody returns the checkpoint of a signed note and its text, without checking signatures.
 func readBody(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, []byte, error) {
-	c, err := fsm.UnverifiedCheckpoint(text)
+	c, err := checkpoint.ParseUnverified(text)
 	if err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrCertificate, err)
 	}

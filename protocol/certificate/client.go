@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -26,7 +26,7 @@ type refusedAdoption struct{ error }
 
 func (r refusedAdoption) Unwrap() []error { return []error{ErrAdoption, r.error} }
 
-// Source serves the adoptions of federation documents, in the form of [fsm.Adoption.AppendCanonical]. It may lie.
+// Source serves the adoptions of federation documents, in the form of [entry.Adoption.AppendCanonical]. It may lie.
 type Source interface {
 	AdoptionText(ctx context.Context, version int64) ([]byte, error)
 }
@@ -39,14 +39,14 @@ type document = federation.Document
 type Document struct {
 	*document
 
-	adoption *fsm.Adoption
+	adoption *entry.Adoption
 }
 
 // Federation returns the document itself.
 func (d Document) Federation() *federation.Document { return d.document }
 
 // Adoption returns the signatures that put the document in force, or nil if the client was given the document.
-func (d Document) Adoption() *fsm.Adoption { return d.adoption }
+func (d Document) Adoption() *entry.Adoption { return d.adoption }
 
 // Client is the light client, which alone decides which federation document and which certificates to trust. It
 // enforces two invariants:
@@ -63,7 +63,7 @@ type Client struct {
 	// last is the document that the next adoption must follow. It is the latest trusted one, unless Begin has started
 	// a history that has not reached the given document.
 	last *federation.Document
-	// wasAlone is true if the client trusted a single region before the last change. See [fsm.Adoption.CheckStep].
+	// wasAlone is true if the client trusted a single region before the last change. See [entry.Adoption.CheckStep].
 	wasAlone bool
 
 	voter votingRegion
@@ -105,8 +105,8 @@ func (c *Client) Begin(first *federation.Document) error {
 func (c *Client) Reached() bool { return len(c.trusted) > 0 && c.last == c.Latest().document }
 
 // Adopt verifies the next version of the history. An error matches [ErrAdoption], and leaves the client unchanged. It
-// also matches [fsm.ErrRemoval] if the change may be honest, but cannot be verified.
-func (c *Client) Adopt(a *fsm.Adoption) error {
+// also matches [entry.ErrRemoval] if the change may be honest, but cannot be verified.
+func (c *Client) Adopt(a *entry.Adoption) error {
 	// The given document vouches for each version up to its own, because it has their digests.
 	vouched := c.last.Version < c.trusted[0].Version
 	wasAlone := len(c.last.Regions) == 1 && !vouched
@@ -124,7 +124,7 @@ func (c *Client) Adopt(a *fsm.Adoption) error {
 }
 
 // advance makes next the last document of the history. It is trusted if its adoption follows a trusted document.
-func (c *Client) advance(next *federation.Document, adoption *fsm.Adoption) error {
+func (c *Client) advance(next *federation.Document, adoption *entry.Adoption) error {
 	given := c.trusted[0].document
 	switch {
 	case next.Version == given.Version && next.Digest() != given.Digest():
@@ -164,13 +164,13 @@ func (c *Client) Follow(ctx context.Context, source Source, version int64) error
 // Ledger is a local copy of a ledger. It may be forged.
 type Ledger interface {
 	// Adoptions visits the adoptions of all documents but the first, latest first, until visit returns false.
-	Adoptions(visit func(*fsm.Adoption) bool) error
+	Adoptions(visit func(*entry.Adoption) bool) error
 }
 
 // FollowLedger is like [Client.Follow] for all later documents that a ledger has put in force.
 func (c *Client) FollowLedger(ledger Ledger) error {
-	var newestFirst []*fsm.Adoption
-	err := ledger.Adoptions(func(a *fsm.Adoption) bool {
+	var newestFirst []*entry.Adoption
+	err := ledger.Adoptions(func(a *entry.Adoption) bool {
 		isLater := a.Version > c.last.Version
 		if isLater {
 			newestFirst = append(newestFirst, a)
@@ -228,16 +228,16 @@ func (c *Client) lastRecovery() *pci.Envelope {
 	return nil
 }
 
-// ParseAdoption parses the result of [fsm.Adoption.AppendCanonical]. It verifies nothing. An error matches
+// ParseAdoption parses the result of [entry.Adoption.AppendCanonical]. It verifies nothing. An error matches
 // [ErrAdoption].
-func ParseAdoption(text []byte) (*fsm.Adoption, error) {
+func ParseAdoption(text []byte) (*entry.Adoption, error) {
 	value, err := pci.Parse(text, pci.Limits{BytesMax: adoptionBytesMax, DepthMax: adoptionDepthMax})
 	if err != nil {
 		return nil, refusedAdoption{err}
 	}
 
 	object := pci.ReadObject(value)
-	adoption := fsm.ReadAdoption(object)
+	adoption := entry.ReadAdoption(object)
 	if err := object.Done(); err != nil {
 		return nil, refusedAdoption{err}
 	}

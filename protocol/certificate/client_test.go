@@ -5,10 +5,10 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -51,7 +51,7 @@ func FuzzAdopt(f *testing.F) {
 	was := fsmtest.New(1, 1)
 	next := was.Next(fsmtest.Stricter)
 	proof := was.Operator("a", testregion.Start).Sign(action.FederationAdopt, next.Adopts(), "")
-	f.Add((&fsm.Adoption{Document: next.Document.Canonical(), Proof: proof}).AppendCanonical(nil))
+	f.Add((&entry.Adoption{Document: next.Document.Canonical(), Proof: proof}).AppendCanonical(nil))
 	f.Add(fmt.Appendf(nil, `{"document":%s}`, next.Document.Canonical()))
 	f.Add([]byte(`[]`))
 

@@ -8,12 +8,12 @@ import (
 
 	"github.com/zeebo/blake3"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -34,8 +34,8 @@ func (s *spy) Sign(message []byte) ([64]byte, error) {
 func TestCosignKeySignsDistinctMessages(t *testing.T) {
 	c := fsmtest.NewChild("leaf", 4)
 	key := &spy{Signer: c.Cosign["b"]}
-	data := must[pci.Value](t)(pci.FromGo(fsm.AnchorData("a", "leaf", nil, nil)))
-	env := must[*pci.Envelope](t)(pci.Sign(pci.Draft{AgentType: pci.AgentSAT, AgentID: fsm.ChildAgent("leaf", "b"), Action: action.ChildAnchor, Data: data}, key))
+	data := must[pci.Value](t)(pci.FromGo(entry.AnchorData("a", "leaf", nil, nil)))
+	env := must[*pci.Envelope](t)(pci.Sign(pci.Draft{AgentType: pci.AgentSAT, AgentID: entry.ChildAgent("leaf", "b"), Action: action.ChildAnchor, Data: data}, key))
 	before, rest, _ := bytes.Cut(env.Canonical(), []byte(`,"signature":{`))
 	_, after, _ := bytes.Cut(rest, []byte("}"))
 	if digest := blake3.Sum256(fmt.Appendf(nil, "bizra-pci-v1:%s%s", before, after)); !bytes.Equal(key.message, digest[:]) {

@@ -10,10 +10,10 @@ import (
 
 	"filippo.io/torchwood"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -22,7 +22,7 @@ func TestABundleIsValidOnlyForTheExpectedLedger(t *testing.T) {
 	own, child := newTree(t, 1)
 	anchored, parent := newTree(t, 1, 1)
 	withDocuments := *anchored
-	withDocuments.Documents = []fsm.Adoption{{Version: 1, Document: parent.Canonical()}}
+	withDocuments.Documents = []entry.Adoption{{Version: 1, Document: parent.Canonical()}}
 
 	for name, c := range map[string]struct {
 		bundle            *certificate.Bundle

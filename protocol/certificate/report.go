@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -50,7 +50,7 @@ type BundleReport struct {
 	// Checkpoint is that of the last level. A child can choose any origin line, so only Path names the ledger.
 	Checkpoint *checkpoint.Checkpoint
 	Cosigners  []string // regions, without the origin
-	Entry      *fsm.Entry
+	Entry      *entry.Entry
 	Session    *session.Session  // nil if the bundle does not prove one
 	Texts      []attachment.Text // of the entry's proof, as far as the bundle discloses them
 }
@@ -143,9 +143,9 @@ type audit struct {
 	doc       *federation.Document
 	expected  string // see [VerifyBundleOf]
 	bundle    *Bundle
-	top       []byte         // the certificate of the trusted federation
-	documents []fsm.Adoption // those that lead to it
-	below     Path           // the levels below it
+	top       []byte           // the certificate of the trusted federation
+	documents []entry.Adoption // those that lead to it
+	below     Path             // the levels below it
 	report    *BundleReport
 	failed    bool
 }
@@ -218,7 +218,7 @@ func (a *audit) path() (string, error) {
 
 // document advances a.doc from the trusted document to the version that the certificate names.
 func (a *audit) document() (string, error) {
-	point, err := fsm.UnverifiedCheckpoint(a.top)
+	point, err := checkpoint.ParseUnverified(a.top)
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
@@ -254,7 +254,7 @@ func (a *audit) document() (string, error) {
 }
 
 func (a *audit) certificate() (string, error) {
-	c, err := fsm.UnverifiedCheckpoint(a.top)
+	c, err := checkpoint.ParseUnverified(a.top)
 	if err != nil {
 		return "", fmt.Errorf("%w: %w", ErrCertificate, err)
 	}
@@ -283,17 +283,17 @@ func (a *audit) inclusion() (string, error) {
 	if err := in.check(c); err != nil {
 		return "", err
 	}
-	leaf := ledger.LeafHash(in.Data)
+	leaf := merkle.LeafHash(in.Data)
 	return fmt.Sprintf("leaf %x is entry %d of %d under root %x", leaf[:], in.Index, c.Size, c.Root), nil
 }
 
 func (in Included) check(c *checkpoint.Checkpoint) error {
-	return ledger.CheckInclusion(in.Path, c.Size, c.Root, in.Index, ledger.LeafHash(in.Data))
+	return merkle.CheckInclusion(in.Path, c.Size, c.Root, in.Index, merkle.LeafHash(in.Data))
 }
 
 // entry parses the entry, and checks that it fits its position and the checkpoint.
-func (in Included) entry(c *checkpoint.Checkpoint) (*fsm.Entry, error) {
-	e, err := fsm.ParseEntry(in.Data)
+func (in Included) entry(c *checkpoint.Checkpoint) (*entry.Entry, error) {
+	e, err := entry.Parse(in.Data)
 	switch {
 	case err != nil:
 		return nil, err

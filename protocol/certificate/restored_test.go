@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -28,7 +28,7 @@ func TestAClientWithoutADocumentTrustsTheFirstOne(t *testing.T) {
 }
 
 // adoptionList is a [certificate.Source] that begins with version 2.
-type adoptionList []fsm.Adoption
+type adoptionList []entry.Adoption
 
 func (l adoptionList) AdoptionText(_ context.Context, version int64) ([]byte, error) {
 	return l[version-2].AppendCanonical(nil), nil
@@ -37,9 +37,9 @@ func (l adoptionList) AdoptionText(_ context.Context, version int64) ([]byte, er
 func (l adoptionList) latest() int64 { return int64(len(l)) + 1 }
 
 // signedByOperator returns the adoption of next by the operator of region a.
-func signedByOperator(was, next *fsmtest.Federation) fsm.Adoption {
+func signedByOperator(was, next *fsmtest.Federation) entry.Adoption {
 	proof := was.Operator("a", testregion.Start).Sign(action.FederationAdopt, next.Adopts(), "")
-	return fsm.Adoption{Document: next.Document.Canonical(), Proof: proof}
+	return entry.Adoption{Document: next.Document.Canonical(), Proof: proof}
 }
 
 func recoveredAt(was *fsmtest.Federation, nowMillis int64) adoptionList {
@@ -95,7 +95,7 @@ func TestARecoveryKeyCannotRemoveARegionOfTheGivenDocument(t *testing.T) {
 	removal := pair.Keyholder(key, testregion.Start).Sign(action.FederationAdopt, aloneAgain.Adopts(), "")
 	history := adoptionList{signedByOperator(first, pair), {Document: aloneAgain.Document.Canonical(), Proof: removal}}
 
-	for given, want := range map[*fsmtest.Federation]error{first: nil, pair: fsm.ErrRemoval, aloneAgain: nil} {
+	for given, want := range map[*fsmtest.Federation]error{first: nil, pair: entry.ErrRemoval, aloneAgain: nil} {
 		client := certificate.NewClient(given.Document)
 		err := errors.Join(client.Begin(first.Document), client.Follow(t.Context(), history, history.latest()))
 		if !errors.Is(err, want) {

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -33,7 +32,7 @@ func (v Verified) Cosigners() []string { return v.cosigners }
 // that document, or an earlier version with the same regions and keys. The lines of outside witnesses are ignored. An
 // error wraps [ErrCertificate] or [ErrOtherDocument], and may also wrap [ErrRetired].
 func (c *Client) Verify(served []byte) (Verified, error) {
-	point, err := fsm.UnverifiedCheckpoint(served)
+	point, err := checkpoint.ParseUnverified(served)
 	if err != nil {
 		return Verified{}, fmt.Errorf("%w: %w", ErrCertificate, err)
 	}

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -47,7 +46,7 @@ type FetchVouchers func(version int64, point *checkpoint.Checkpoint, take func(V
 
 // UnvouchedError means that too few regions vouch for a state. The state may be correct.
 type UnvouchedError struct {
-	State   fsm.StateID
+	State   checkpoint.StateID
 	Regions []string // those that do
 }
 
@@ -92,7 +91,7 @@ func (c *Client) VerifyState(point *checkpoint.Checkpoint) error {
 	})
 
 	if !c.voter.hasEnough(vouched, point, doc) {
-		return &UnvouchedError{State: fsm.StateIDOf(point), Regions: slices.Sorted(maps.Keys(vouched))}
+		return &UnvouchedError{State: checkpoint.StateIDOf(point), Regions: slices.Sorted(maps.Keys(vouched))}
 	}
 	return nil
 }

@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
@@ -28,7 +28,7 @@ var ErrBody = errors.New("malformed checkpoint")
 // Checkpoint is a region's statement about its ledger at one size.
 type Checkpoint struct {
 	Origin         string   // the origin line: <federation>/<region>
-	Size           int64    // entries, from 1 to ledger.SizeMax
+	Size           int64    // entries, from 1 to merkle.SizeMax
 	Root           [32]byte // RFC 6962 root over them
 	State          [32]byte // state commitment after the last entry
 	TimeMillis     int64    // log time of the last entry, Unix milliseconds
@@ -87,7 +87,7 @@ func ParseBody(body []byte) (*Checkpoint, error) {
 	r := reader{}
 	c := &Checkpoint{
 		Origin: r.origin(lines[0]),
-		Size:   r.number("size", lines[1], 1, ledger.SizeMax),
+		Size:   r.number("size", lines[1], 1, merkle.SizeMax),
 		Root:   r.hash("root", lines[2]),
 	}
 

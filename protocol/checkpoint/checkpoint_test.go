@@ -13,8 +13,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 func example() *checkpoint.Checkpoint {
@@ -42,7 +42,7 @@ func TestBodyRoundTrip(t *testing.T) {
 		hash := func() [32]byte { return [32]byte(rapid.SliceOfN(rapid.Byte(), 32, 32).Draw(t, "hash")) }
 		c := checkpoint.Checkpoint{
 			Origin:         name.Draw(t, "federation") + "/" + name.Draw(t, "region"),
-			Size:           rapid.Int64Range(1, ledger.SizeMax).Draw(t, "size"),
+			Size:           rapid.Int64Range(1, merkle.SizeMax).Draw(t, "size"),
 			Root:           hash(),
 			State:          hash(),
 			TimeMillis:     rapid.Int64Range(0, 1<<53).Draw(t, "time"),
@@ -67,7 +67,7 @@ func TestBodyLimits(t *testing.T) {
 		{"as it is", func(*checkpoint.Checkpoint) {}, true},
 		{"longest of everything", func(c *checkpoint.Checkpoint) {
 			c.Origin = long + "/" + long
-			c.Size = ledger.SizeMax
+			c.Size = merkle.SizeMax
 			c.TimeMillis = 1 << 53
 			c.Document = 1 << 53
 		}, true},
@@ -85,7 +85,7 @@ func TestBodyLimits(t *testing.T) {
 		{"a name with a space", func(c *checkpoint.Checkpoint) { c.Origin = "te st/a" }, false},
 		{"no entries", func(c *checkpoint.Checkpoint) { c.Size = 0 }, false},
 		{"one entry", func(c *checkpoint.Checkpoint) { c.Size = 1 }, true},
-		{"one entry too many", func(c *checkpoint.Checkpoint) { c.Size = ledger.SizeMax + 1 }, false},
+		{"one entry too many", func(c *checkpoint.Checkpoint) { c.Size = merkle.SizeMax + 1 }, false},
 		{"before 1970", func(c *checkpoint.Checkpoint) { c.TimeMillis = -1 }, false},
 		{"in 1970", func(c *checkpoint.Checkpoint) { c.TimeMillis = 0 }, true},
 		{"a time too late", func(c *checkpoint.Checkpoint) { c.TimeMillis = 1<<53 + 1 }, false},
@@ -170,7 +170,7 @@ func TestNoteLimit(t *testing.T) {
 	long := strings.Repeat("n", 63)
 	c := example()
 	c.Origin = long + "/" + long
-	c.Size = ledger.SizeMax
+	c.Size = merkle.SizeMax
 	c.TimeMillis = 1 << 53
 	c.Document = 1 << 53
 	key := fsmtest.Key("a-log")

@@ -8,13 +8,13 @@ import (
 	"github.com/fxamacker/cbor/v2"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
 	// EvidenceBytesMax is the most bytes in encoded evidence: two notes, a root and a proof.
 	EvidenceBytesMax = 2*NoteBytesMax + 34*(ProofHashesMax+1) + 64
-	// ProofHashesMax is more than a consistency proof can have for sizes up to ledger.SizeMax.
+	// ProofHashesMax is more than a consistency proof can have for sizes up to merkle.SizeMax.
 	ProofHashesMax  = 64
 	evidenceVersion = 1
 )
@@ -135,7 +135,7 @@ func (e *Evidence) Check(origin string, logKey [32]byte) error {
 		return fmt.Errorf("%w: the second checkpoint extends the first, so they do not contradict each other",
 			ErrEvidence)
 	}
-	if err := ledger.CheckConsistency(e.Proof, second.Size, second.Root, first.Size, e.Root); err != nil {
+	if err := merkle.CheckConsistency(e.Proof, second.Size, second.Root, first.Size, e.Root); err != nil {
 		return fmt.Errorf("%w: %w", ErrEvidence, err)
 	}
 	return nil

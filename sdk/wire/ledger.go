@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -82,7 +82,7 @@ func (p *Inclusion) Verify() error {
 	}
 
 	var err error
-	parse := func(name, text string) (h ledger.Hash) {
+	parse := func(name, text string) (h merkle.Hash) {
 		if !pci.DecodeHex(h[:], text) && err == nil {
 			err = fmt.Errorf("inclusion proof: %s is %.80q: a hash has %d lower-case hexadecimal digits",
 				name, text, 2*len(h))
@@ -92,7 +92,7 @@ func (p *Inclusion) Verify() error {
 
 	root := parse("root", p.Root)
 	leaf := parse("leaf_hash", p.LeafHash)
-	path := make([]ledger.Hash, len(p.Path))
+	path := make([]merkle.Hash, len(p.Path))
 	for i, text := range p.Path {
 		path[i] = parse(fmt.Sprintf("path[%d]", i), text)
 	}
@@ -100,7 +100,7 @@ func (p *Inclusion) Verify() error {
 	if err != nil {
 		return err
 	}
-	if err := ledger.CheckInclusion(path, p.Size, root, p.Index, leaf); err != nil {
+	if err := merkle.CheckInclusion(path, p.Size, root, p.Index, leaf); err != nil {
 		return fmt.Errorf("inclusion proof: leaf %d of %d: %w", p.Index, p.Size, err)
 	}
 	return nil

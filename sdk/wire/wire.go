@@ -10,12 +10,12 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/ntu"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -83,10 +83,6 @@ var ErrAccessEnded = errors.New("access has ended")
 // TypeAccessEnded is the type of the [Problem] with which a client's own connection reports [ErrAccessEnded].
 const TypeAccessEnded = "urn:bizra:problem:access-ended"
 
-// ErrPruned indicates something that was recorded, and that the node has deleted since. The region's archive may have
-// it. It does not match [ErrNotFound].
-var ErrPruned = store.ErrPruned
-
 // Problem is an error of the HTTP API: a problem document (RFC 9457).
 type Problem struct {
 	Type     string    `json:"type"`
@@ -121,7 +117,7 @@ func (p *Problem) Is(target error) bool {
 		return target == ErrAccessEnded
 	}
 	if p.Status == http.StatusGone {
-		return target == ErrPruned
+		return target == merkle.ErrPruned
 	}
 	return target == ErrNotFound && p.Status == http.StatusNotFound
 }

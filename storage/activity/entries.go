@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -44,7 +44,7 @@ CREATE TABLE sessions (newest INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE,
 const runEntriesMax = 32
 
 // Keys returns an entry with only the fields that the index needs.
-func Keys(entry *fsm.Entry) wire.Entry { return parseEntry(entry).keys }
+func Keys(entry *entry.Entry) wire.Entry { return parseEntry(entry).keys }
 
 func keysOf(entry *parsedEntry) wire.Entry {
 	keys := wire.Entry{Index: entry.Index, Time: outcome.Time(entry.TimeMillis), Action: entry.Kind}

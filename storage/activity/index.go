@@ -23,7 +23,7 @@ import (
 	"modernc.org/sqlite" // also the driver
 	sqlite3 "modernc.org/sqlite/lib"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -128,7 +128,7 @@ func openSource(ctx context.Context, path, source string) (*Index, error) {
 	x := &Index{path: path, wanted: make(chan struct{}), awaited: make(chan struct{}, 1), changed: make(chan struct{})}
 	x.db = db
 	x.packer = newPacker()
-	x.offers.byIndex = map[int64]*fsm.Entry{}
+	x.offers.byIndex = map[int64]*entry.Entry{}
 	x.want = sync.OnceFunc(func() { close(x.wanted) })
 
 	x.writing.Lock()

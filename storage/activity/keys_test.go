@@ -3,15 +3,15 @@ package activity
 import (
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestAHeldStepIsListedUnderFATE(t *testing.T) {
-	held := &fsm.Entry{Envelope: &pci.Envelope{}}
+	held := &entry.Entry{Envelope: &pci.Envelope{}}
 	held.Outcome.Code = pci.RejectFateViolation
 	held.Outcome.Reason = outcome.ReasonApprovalNeeded
 	held.Outcome.Fate = &fate.Decision{}

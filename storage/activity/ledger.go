@@ -16,7 +16,9 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -71,7 +73,7 @@ func (x *Index) Follow(ctx context.Context, l Ledger, failed func(error)) {
 		next, more, err = x.readOn(ctx, l, next)
 		if x.missed > 0 && x.unsent.Load() {
 			failed(fmt.Errorf("the receiver of logs misses the calls of %d entries, which this node has skipped: "+
-				"they are in the archive: %w", x.missed, fsm.ErrPruned))
+				"they are in the archive: %w", x.missed, merkle.ErrPruned))
 		}
 		x.missed = 0
 
@@ -148,7 +150,7 @@ func (x *Index) Generation() string {
 }
 
 // generationOf returns the value of [wire.Call.Generation] for an entry.
-func (w *Writer) generationOf(e *fsm.Entry) string {
+func (w *Writer) generationOf(e *entry.Entry) string {
 	if id := w.generations.Of(e.Index); id != fsm.FirstGeneration {
 		return id
 	}
@@ -259,14 +261,14 @@ func sumOf(v *fsm.View, index int64) (string, error) {
 }
 
 // readBatch returns the entries for one transaction, from an index on.
-func (x *Index) readBatch(v *fsm.View, from, size int64) ([]*fsm.Entry, error) {
-	var batch []*fsm.Entry
+func (x *Index) readBatch(v *fsm.View, from, size int64) ([]*entry.Entry, error) {
+	var batch []*entry.Entry
 	var decodeErr error
 	bytes := 0
 
 	end := min(size, from+entriesAtATime)
 	err := v.Ledger().VisitEntries(from, end, func(raw []byte) bool {
-		var entry *fsm.Entry
+		var entry *entry.Entry
 		entry, decodeErr = x.offers.decode(from+int64(len(batch)), raw)
 		if decodeErr != nil {
 			return false
@@ -287,7 +289,7 @@ func (x *Index) readBatch(v *fsm.View, from, size int64) ([]*fsm.Entry, error) {
 const hasLoggedCalls = `SELECT EXISTS (SELECT 1 FROM calls WHERE record IS NOT NULL)`
 
 // entries adds consecutive entries of the ledger.
-func (w *Writer) entries(v *fsm.View, entries []*fsm.Entry) error {
+func (w *Writer) entries(v *fsm.View, entries []*entry.Entry) error {
 	batch := make([]*parsedEntry, len(entries))
 	for i, e := range entries {
 		batch[i] = parseEntry(e)
@@ -342,47 +344,47 @@ func onlyEnvelopeRefused(e *parsedEntry) bool {
 	return e.Outcome.Code == pci.RejectPolicyMismatch || isStandIn || onlyTried(e.Entry, &e.meta)
 }
 
-func (w *Writer) entry(view *fsm.View, entry *parsedEntry) error {
-	if s := entry.Outcome.Step; s != nil && s.Step == fsm.StepAdopt {
-		return w.newRules(entry.Entry, "the regions", s.Version)
+func (w *Writer) entry(view *fsm.View, parsed *parsedEntry) error {
+	if s := parsed.Outcome.Step; s != nil && s.Step == entry.StepAdopt {
+		return w.newRules(parsed.Entry, "the regions", s.Version)
 	}
-	if entry.Envelope == nil {
+	if parsed.Envelope == nil {
 		return nil
 	}
 
-	data := entry.Envelope.Payload.Data
-	to, _ := session.ParseState(entry.keys.To) // the state machine has checked this
-	switch actionName := entry.Envelope.Payload.Action; {
-	case onlyEnvelopeRefused(entry):
-	case entry.recordsCall():
-		return w.call(view, entry, to)
-	case actionName == action.MemoryStore && (entry.Outcome.Ruling != nil || len(entry.Outcome.Trials) > 0):
+	data := parsed.Envelope.Payload.Data
+	to, _ := session.ParseState(parsed.keys.To) // the state machine has checked this
+	switch actionName := parsed.Envelope.Payload.Action; {
+	case onlyEnvelopeRefused(parsed):
+	case parsed.recordsCall():
+		return w.call(view, parsed, to)
+	case actionName == action.MemoryStore && (parsed.Outcome.Ruling != nil || len(parsed.Outcome.Trials) > 0):
 		// Memories have a list of their own, but what a rule decides is counted here.
-		return w.call(view, entry, session.Computing)
-	case entry.Outcome.Code != pci.Success:
+		return w.call(view, parsed, session.Computing)
+	case parsed.Outcome.Code != pci.Success:
 	case actionName == action.FederationAdopt:
-		return w.newRules(entry.Entry, entry.Envelope.Sender.AgentID, number(data, "version"))
+		return w.newRules(parsed.Entry, parsed.Envelope.Sender.AgentID, number(data, "version"))
 	case actionName == action.RegionRules:
-		return w.regionCall(entry.Entry, entry.Envelope.Sender.AgentID, "replaced the region's own rules")
+		return w.regionCall(parsed.Entry, parsed.Envelope.Sender.AgentID, "replaced the region's own rules")
 	case actionName == action.RegionRecover:
-		return w.regionCall(entry.Entry, entry.Envelope.Sender.AgentID,
+		return w.regionCall(parsed.Entry, parsed.Envelope.Sender.AgentID,
 			fmt.Sprintf("restored the region; earlier entries from %d on may be lost",
-				cmp.Or(number(data, "kept"), entry.Index)))
+				cmp.Or(number(data, "kept"), parsed.Index)))
 	case actionName == action.ApprovalEnd, actionName == action.ApprovalGrant:
-		return w.answer(view, entry.Entry)
+		return w.answer(view, parsed.Entry)
 	}
 
 	return nil
 }
 
 // newRules adds the adoption of a federation document, because later calls may be judged by other rules.
-func (w *Writer) newRules(e *fsm.Entry, by string, version int64) error {
+func (w *Writer) newRules(e *entry.Entry, by string, version int64) error {
 	return w.regionCall(e, by, fmt.Sprintf("put version %d of the federation document in force, with its constitution",
 		version))
 }
 
 // regionCall adds an entry that concerns the whole region.
-func (w *Writer) regionCall(e *fsm.Entry, by, command string) error {
+func (w *Writer) regionCall(e *entry.Entry, by, command string) error {
 	r := &Row{Call: wire.Call{
 		Entry:      &e.Index,
 		AgentID:    by,
@@ -407,7 +409,7 @@ const (
 // setTimes sets the times of a call, and returns the one under which it is listed. That is the claimed time only if it
 // is plausible, so that an agent cannot put a call where nobody looks. The entry counts with the leader's clock,
 // because log time can be ahead.
-func (r *Row) setTimes(e *fsm.Entry, claim string) time.Time {
+func (r *Row) setTimes(e *entry.Entry, claim string) time.Time {
 	at := time.UnixMilli(e.ClockMillis())
 	r.RecordedAt = timeText(at)
 	switch claimed, err := time.Parse(time.RFC3339, claim); {

@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -22,7 +23,7 @@ func (x *Index) Offer(proof *pci.Envelope, analysis *outcome.Analysis, r *fsm.Re
 		return
 	}
 
-	e := &fsm.Entry{Kind: fsm.EntryProof, Region: r.Region, Index: r.Index, TimeMillis: r.TimeMillis, Envelope: proof}
+	e := &entry.Entry{Kind: entry.KindProof, Region: r.Region, Index: r.Index, TimeMillis: r.TimeMillis, Envelope: proof}
 	e.Analysis = analysis
 	e.AheadMillis = r.AheadMillis
 	e.Outcome.Code = r.Code
@@ -38,14 +39,14 @@ func (x *Index) Offer(proof *pci.Envelope, analysis *outcome.Analysis, r *fsm.Re
 // offers has the entries from [Index.Offer].
 type offers struct {
 	mu      sync.Mutex
-	byIndex map[int64]*fsm.Entry
+	byIndex map[int64]*entry.Entry
 	bytes   int
 
 	encoded []byte // buffer of decode, which runs only in a transaction
 }
 
 // add keeps an entry if there is room. It returns the number of entries that are kept.
-func (o *offers) add(e *fsm.Entry) int {
+func (o *offers) add(e *entry.Entry) int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
@@ -58,7 +59,7 @@ func (o *offers) add(e *fsm.Entry) int {
 }
 
 // decode returns the entry that has these bytes in the ledger.
-func (o *offers) decode(index int64, raw []byte) (*fsm.Entry, error) {
+func (o *offers) decode(index int64, raw []byte) (*entry.Entry, error) {
 	o.mu.Lock()
 	offered := o.byIndex[index]
 	o.mu.Unlock()
@@ -69,7 +70,7 @@ func (o *offers) decode(index int64, raw []byte) (*fsm.Entry, error) {
 			return offered, nil
 		}
 	}
-	return fsm.ParseEntry(raw)
+	return entry.Parse(raw)
 }
 
 // dropBefore forgets the entries before an index.

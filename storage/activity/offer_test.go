@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/wire"
@@ -118,7 +119,7 @@ func TestOffersAreUsedAndLimited(t *testing.T) {
 		t.Errorf("%d offers are kept, want %d", len(x.offers.byIndex), fitting)
 	}
 
-	batch, err := fsm.Query(l, func(v *fsm.View) ([]*fsm.Entry, error) {
+	batch, err := fsm.Query(l, func(v *fsm.View) ([]*entry.Entry, error) {
 		return x.readBatch(v, l.receipts[0].Index, l.Size())
 	})
 	if err != nil || batch[0].Envelope != proof {

@@ -3,23 +3,23 @@ package activity
 import (
 	"slices"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // parsedEntry is an entry whose payload.data was split into its fields. [pci.Value.Get] would scan the text again for
 // each field.
 type parsedEntry struct {
-	*fsm.Entry
+	*entry.Entry
 	data []pci.Field
 	meta wire.CallMeta
 	keys wire.Entry // see [Keys]
 }
 
-func parseEntry(entry *fsm.Entry) *parsedEntry {
+func parseEntry(entry *entry.Entry) *parsedEntry {
 	const usualFields = 12
 
 	parsed := &parsedEntry{Entry: entry}
@@ -93,7 +93,7 @@ type Report struct {
 }
 
 // ReportOf reads the report in an entry's meta, as the index does.
-func ReportOf(entry *fsm.Entry) Report {
+func ReportOf(entry *entry.Entry) Report {
 	parsed := parseEntry(entry)
 	report := Report{TookMillis: parsed.tookMillis(), Model: parsed.meta.Inference}
 	if parsed.recordsCall() {

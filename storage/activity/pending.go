@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -34,7 +35,7 @@ func (r *Row) deadline() time.Time {
 }
 
 // addWait notes what a waiting attempt waits for. claimed is meta.awaits.
-func (r *Row) addWait(entry *fsm.Entry, claimed string) {
+func (r *Row) addWait(entry *entry.Entry, claimed string) {
 	data := entry.Envelope.Payload.Data
 	if entry.Envelope.Payload.Action == action.MemoryStore {
 		stored := memory.ReadStore(pci.ReadObject(data))
@@ -87,7 +88,7 @@ func (w *Writer) Grant(agentID, awaits string, change func(*Row)) error {
 }
 
 // answer adds an approval, a rejection or a withdrawal to the attempt that waits for it.
-func (w *Writer) answer(view *fsm.View, entry *fsm.Entry) error {
+func (w *Writer) answer(view *fsm.View, entry *entry.Entry) error {
 	data := entry.Envelope.Payload.Data
 	agentID := text(data, "agent_id")
 	signer := entry.Envelope.Sender.AgentID
@@ -189,7 +190,7 @@ func (x *Index) expireDue(ctx context.Context) {
 
 // onlyTried reports whether a machine has sent a step before its call, and learned that a person must decide. Its
 // request follows, and stands for the call.
-func onlyTried(entry *fsm.Entry, meta *wire.CallMeta) bool {
+func onlyTried(entry *entry.Entry, meta *wire.CallMeta) bool {
 	data := entry.Envelope.Payload.Data
 	_, asks := data.Get("request")
 	beforeCall := meta.EvaluatedBy != "" && meta.Verdict == "" && meta.Result == ""

@@ -13,10 +13,10 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -144,7 +144,7 @@ func TestAPrunedIndexAnswersLikeARebuiltOne(t *testing.T) {
 		if trace.Before.Entries != 1 || trace.Total.Entries != l.Size()-cut {
 			t.Errorf("the trace is %+v, want it to count the %d entries that are left", trace, l.Size()-cut)
 		}
-		if _, err := x.Trace(t.Context(), "short", &fsm.Entry{}); !errors.Is(err, ErrNotFound) {
+		if _, err := x.Trace(t.Context(), "short", &entry.Entry{}); !errors.Is(err, ErrNotFound) {
 			t.Errorf("the trace of a pruned session: %v, want ErrNotFound", err)
 		}
 
@@ -247,7 +247,7 @@ func addDay(w *Writer, day, calls int64) error {
 		}
 
 		for step := range int64(2) {
-			keys := Keys(&fsm.Entry{Index: index + step, TimeMillis: at.UnixMilli()})
+			keys := Keys(&entry.Entry{Index: index + step, TimeMillis: at.UnixMilli()})
 			keys.Action, keys.AgentID, keys.Session = action.SessionTransition, call.AgentID, call.Session
 			entries = append(entries, keys)
 		}

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -90,7 +90,7 @@ func TestResultsOfCalls(t *testing.T) {
 					t.Errorf("the calls are %q, want %q", got, c.want)
 				}
 
-				trace, err := x.Trace(t.Context(), "s", &fsm.Entry{})
+				trace, err := x.Trace(t.Context(), "s", &entry.Entry{})
 				if err != nil || trace.Total.Calls != c.calls || trace.Total.Wasted != c.wasted {
 					t.Errorf("the trace is %+v (%v), want %d calls and %d wasted", trace, err, c.calls, c.wasted)
 				}

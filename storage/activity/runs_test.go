@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -77,7 +77,7 @@ func TestACurveHasTheLatestPointOfEachSample(t *testing.T) {
 	const entries = 5000
 	x := wantedIndex(t)
 	succeeds(t, x.Write(t.Context(), func(w *Writer) error {
-		session := w.progressOf("s", &fsm.Entry{})
+		session := w.progressOf("s", &entry.Entry{})
 		for range entries {
 			session.latest.Index++
 			session.latest.Time++

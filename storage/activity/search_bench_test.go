@@ -6,21 +6,21 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 // largeIndex returns an index of 200,000 calls, and an entry from its middle. Each of 250 sessions repeats one call,
 // because a real ledger of that size takes minutes to make. Only one of doneEvery calls gets a result.
-func largeIndex(b *testing.B, doneEvery int) (x *Index, middle *fsm.Entry) {
+func largeIndex(b *testing.B, doneEvery int) (x *Index, middle *entry.Entry) {
 	const sessions, rounds, roundsPerWrite = 250, 800, 4
 
 	r := testregion.New(b, fsmtest.New(1, 1, fsmtest.Lenient, fsmtest.Unlimited), "a")
 	r.Session("idle", "short")
-	var steps [sessions][]*fsm.Entry // a call and its result
+	var steps [sessions][]*entry.Entry // a call and its result
 	for i := range steps {
 		id := fmt.Sprint("s", i)
 		agent, last := r.Session(fmt.Sprint("agent", i), id)
@@ -42,8 +42,8 @@ func largeIndex(b *testing.B, doneEvery int) (x *Index, middle *fsm.Entry) {
 
 	view := r.View()
 	next := r.Machine.Size()
-	var batch []*fsm.Entry
-	repeat := func(step fsm.Entry) {
+	var batch []*entry.Entry
+	repeat := func(step entry.Entry) {
 		step.Index = next
 		step.TimeMillis += next
 		batch = append(batch, &step)

@@ -6,13 +6,13 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestOnlyPlausibleTimesCount(t *testing.T) {
 	now := time.Date(2026, 12, 7, 9, 0, 0, 0, time.UTC)
-	entry := &fsm.Entry{TimeMillis: now.Add(time.Hour).UnixMilli(), AheadMillis: time.Hour.Milliseconds()}
+	entry := &entry.Entry{TimeMillis: now.Add(time.Hour).UnixMilli(), AheadMillis: time.Hour.Milliseconds()}
 	for by, plausible := range map[time.Duration]bool{
 		-lateMax:                    true,
 		-lateMax - time.Millisecond: false,
@@ -48,7 +48,7 @@ func TestLateCalls(t *testing.T) {
 		{"future", "9999-01-01T00:00:00Z"},
 	} {
 		r := &Row{Record: c[0], Call: wire.Call{AgentID: "ada", Decision: wire.CallAllowed}}
-		at := r.setTimes(&fsm.Entry{TimeMillis: monday.Add(time.Duration(i) * time.Second).UnixMilli()}, c[1])
+		at := r.setTimes(&entry.Entry{TimeMillis: monday.Add(time.Duration(i) * time.Second).UnixMilli()}, c[1])
 		if err := x.Write(t.Context(), func(w *Writer) error { return w.Add(at, r) }); err != nil {
 			t.Fatal(err)
 		}

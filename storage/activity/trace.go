@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -65,7 +66,7 @@ func (w *Writer) endRun(session *sessionProgress) {
 }
 
 // progressOf returns a session's sums before its next entry, and keeps them for the transaction.
-func (w *Writer) progressOf(id string, next *fsm.Entry) *sessionProgress {
+func (w *Writer) progressOf(id string, next *entry.Entry) *sessionProgress {
 	if session := w.progress[id]; session != nil {
 		return session
 	}
@@ -161,7 +162,7 @@ func (e *parsedEntry) isWasted() bool {
 
 // restartProgress begins the sums again if an entry has opened the id of an expired session. Only the entries are
 // counted on, because a list by that id has those of both sessions.
-func (w *Writer) restartProgress(progress *wire.Progress, scope int64, opening *fsm.Entry) {
+func (w *Writer) restartProgress(progress *wire.Progress, scope int64, opening *entry.Entry) {
 	hasTip := slices.ContainsFunc(progress.Lanes, func(head string) bool { return head != "" })
 	hasSums := progress.Belief != nil || progress.Calls+progress.Tokens+progress.Rollbacks > 0
 	if !hasTip && !hasSums {
@@ -225,7 +226,7 @@ func (x *Index) sumsBefore(ctx context.Context, scope, timeMillis, index int64) 
 
 // Trace sums up the newest session with an id: as a whole, and before an entry. [wire.Progress.Entries] counts what
 // [Index.Entries] lists for that id. The error matches [ErrNotFound] if that is nothing.
-func (x *Index) Trace(ctx context.Context, session string, before *fsm.Entry) (*wire.Trace, error) {
+func (x *Index) Trace(ctx context.Context, session string, before *entry.Entry) (*wire.Trace, error) {
 	scope := scopeOf("", session)
 	start, err := x.startOf(ctx, scope)
 	if err != nil {

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -202,7 +202,7 @@ func answersOf(t *testing.T, x *Index, l *variedLedger, stride int64) (lines []s
 	return lines
 }
 
-func allEntries(r *testregion.Region, from int64) (entries []*fsm.Entry) {
+func allEntries(r *testregion.Region, from int64) (entries []*entry.Entry) {
 	view := r.View()
 	for index := from; index < r.Machine.Size(); index++ {
 		entries = append(entries, valueOf(view.Entry(index)))

@@ -19,7 +19,9 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -93,7 +95,7 @@ func (d Dir) Mounted(ctx context.Context) (*checkpoint.Checkpoint, error) {
 
 // checkSameLedger checks that the backup's certificate is valid, and that its root is one of the node's ledger.
 func (d Dir) checkSameLedger(ctx context.Context, state fsm.ViewOpener, certified *checkpoint.Checkpoint) error {
-	root, err := fsm.Query(state, func(v *fsm.View) (ledger.Hash, error) {
+	root, err := fsm.Query(state, func(v *fsm.View) (merkle.Hash, error) {
 		return v.Ledger().Local().Root(certified.Size)
 	})
 	if err != nil {
@@ -147,7 +149,7 @@ func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) e
 	if err != nil {
 		return err
 	}
-	digest, named := entry.PutsInForce()
+	digest, named := entry.Activates()
 	if !named {
 		digest, named = entry.NeedsDocument()
 	}
@@ -209,7 +211,7 @@ func (a archive) Tile(t tlog.Tile) ([]byte, error) { return a.dir.tile(t) }
 // most those of one tile. It leaves out erased texts, and those that their entry has not signed. If the node has no
 // archive or cannot read it, the error is a [*ledger.PrunedError].
 func (d Dir) PrunedAttachments(
-	view ledger.View, erasures []fsm.Erasure, first, last, bytesMax int64,
+	view ledger.View, erasures []entry.Erasure, first, last, bytesMax int64,
 ) (signed []attachmentstore.Record, next int64, _ error) {
 	// The entries come first, so that an archive that is not mounted does not look like one without texts.
 	end := min(last+1, ledger.TileStart(first)+torchwood.TileWidth)
@@ -228,7 +230,7 @@ func (d Dir) PrunedAttachments(
 	}
 
 	for _, record := range records {
-		entry, err := fsm.ParseEntry(entries[record.Entry-first])
+		entry, err := entry.Parse(entries[record.Entry-first])
 		if err != nil {
 			return nil, 0, err
 		}
@@ -240,7 +242,7 @@ func (d Dir) PrunedAttachments(
 }
 
 // signs reports whether the proof of an entry has the digest of a text.
-func signs(entry *fsm.Entry, text *attachment.Text) bool {
+func signs(entry *entry.Entry, text *attachment.Text) bool {
 	sum := text.Sum()
 	isOfText := func(d attachment.Digest) bool { return d.SHA256 == sum }
 	return entry.Envelope != nil && slices.ContainsFunc(attachment.DigestsIn(entry.Envelope.Payload.Data), isOfText)

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
@@ -275,7 +276,7 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 	_, begun := backup.Run(t.Context(), backup.Config{Source: r, Dir: backup.Dir(t.TempDir())})
 	for name, err := range map[string]error{"an audit": audited, "an old backup": continued, "a new backup": begun} {
 		mistaken := errors.Is(err, audit.ErrInvalid) || errors.Is(err, wire.ErrNotFound)
-		if !errors.Is(err, wire.ErrPruned) || mistaken || !backup.IsPermanent(err) {
+		if !errors.Is(err, merkle.ErrPruned) || mistaken || !backup.IsPermanent(err) {
 			t.Errorf("%s ends with %v, want only ErrPruned, for good", name, err)
 		}
 	}

@@ -13,9 +13,10 @@ import (
 	"filippo.io/torchwood"
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -121,7 +122,7 @@ func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryAttachments
 	}
 
 	page, err := r.Source.EntryAttachments(ctx, from, r.Token)
-	if copiedAndPruned && errors.Is(err, wire.ErrPruned) {
+	if copiedAndPruned && errors.Is(err, merkle.ErrPruned) {
 		return skipped, nil
 	}
 	return page, err
@@ -198,7 +199,7 @@ func (r *run) textsFrom() (int64, error) {
 	return 0, nil
 }
 
-func (r *run) entry(index int64) (*fsm.Entry, error) {
+func (r *run) entry(index int64) (*entry.Entry, error) {
 	_, entries, err := r.readEntries(index / torchwood.TileWidth)
 	if err != nil {
 		return nil, err
@@ -208,7 +209,7 @@ func (r *run) entry(index int64) (*fsm.Entry, error) {
 
 // erasures returns the erasures in the entries from an index on, and maybe earlier ones. If one forgets a memory, it
 // reads ever further back until it has the entry that stored it. Reading a whole archive each time would take hours.
-func (r *run) erasures(from int64) ([]fsm.Erasure, error) {
+func (r *run) erasures(from int64) ([]entry.Erasure, error) {
 	for back := int64(0); ; back = 2*back + torchwood.TileWidth {
 		start := max(from-back, 0)
 		found, err := r.readErasures(start)

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
@@ -83,7 +83,7 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 			}
 		}
 
-		if digest, ok := e.PutsInForce(); ok {
+		if digest, ok := e.Activates(); ok {
 			text, err := d.read(documentsName, documentFile(digest))
 			if err != nil || federation.DigestOf(text) != digest {
 				contents.Faults = append(contents.Faults,
@@ -106,7 +106,7 @@ type textKey struct {
 
 // checkTexts adds to contents how many texts of the first size entries are present, damaged and missing. A text that no
 // proof has signed counts as damaged.
-func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool, erasures []fsm.Erasure) error {
+func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool, erasures []entry.Erasure) error {
 	counts, err := d.textCounts()
 	if err != nil {
 		contents.Faults = append(contents.Faults, fmt.Sprintf("missing texts cannot be counted: %v", err))

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -137,7 +138,7 @@ func TestLessThanATileNeedsNoArchive(t *testing.T) {
 }
 
 func TestAnEntryWithoutAProofSignsNoAttachment(t *testing.T) {
-	if signs(&fsm.Entry{Kind: fsm.EntryGenesis}, &attachment.Text{Text: "planted"}) {
+	if signs(&entry.Entry{Kind: entry.KindGenesis}, &attachment.Text{Text: "planted"}) {
 		t.Error("the genesis entry signs a planted attachment, want it left out")
 	}
 }

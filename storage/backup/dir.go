@@ -16,11 +16,11 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
@@ -77,7 +77,7 @@ func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 		return nil, err
 	}
 
-	c, err := fsm.UnverifiedCheckpoint(note)
+	c, err := checkpoint.ParseUnverified(note)
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w: delete it and run the backup again. If the region is lost, "+
 			"see \"A backup is damaged\" in docs/guides/backup.md",
@@ -327,7 +327,7 @@ func (d Dir) addCertificate(c wire.Certificate) error {
 func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 	index, err := strconv.ParseInt(id, 10, 64)
 	if err != nil || len(id) == 2*sha256.Size {
-		return d.searchBundle(ctx, "proof "+id, func(e *fsm.Entry) bool {
+		return d.searchBundle(ctx, "proof "+id, func(e *entry.Entry) bool {
 			return e.Envelope.EnvelopeID == id || fmt.Sprintf("%x", e.Envelope.Digest()) == id
 		})
 	}
@@ -350,13 +350,13 @@ func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 
 // SessionBundle is [Dir.Bundle] for the last step of a session. The bundle does not prove that no step followed.
 func (d Dir) SessionBundle(ctx context.Context, id string) ([]byte, error) {
-	return d.searchBundle(ctx, "a step of session "+id, func(e *fsm.Entry) bool {
+	return d.searchBundle(ctx, "a step of session "+id, func(e *entry.Entry) bool {
 		return e.Outcome.Code == pci.Success && e.Outcome.Session == id && e.Outcome.Head != ""
 	})
 }
 
 // searchBundle returns the bundle of the newest proof that matches. what names it in the error.
-func (d Dir) searchBundle(ctx context.Context, what string, match func(*fsm.Entry) bool) ([]byte, error) {
+func (d Dir) searchBundle(ctx context.Context, what string, match func(*entry.Entry) bool) ([]byte, error) {
 	c, err := d.newest(ctx)
 	if err != nil {
 		return nil, err

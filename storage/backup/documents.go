@@ -6,10 +6,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
@@ -89,12 +89,12 @@ func (d *documents) text(digest [32]byte) ([]byte, error) {
 
 // take reads a certified entry, and fetches the document or the report that it names. Without that, nobody can execute
 // the entry again. Parsing is slow, so take skips entries whose text cannot name a document.
-func (d *documents) take(index int64, entry []byte) error {
-	if !mayNameDocument(index, entry) {
+func (d *documents) take(index int64, data []byte) error {
+	if !mayNameDocument(index, data) {
 		return nil
 	}
 
-	e, err := fsm.ParseEntry(entry)
+	e, err := entry.Parse(data)
 	if err != nil {
 		return fmt.Errorf("%w: entry %d: %w", audit.ErrInvalid, index, err)
 	}
@@ -107,7 +107,7 @@ func (d *documents) take(index int64, entry []byte) error {
 	if err != nil {
 		return err
 	}
-	if _, adopts := e.PutsInForce(); adopts {
+	if _, adopts := e.Activates(); adopts {
 		d.inForce[digest] = text
 		return nil
 	}
@@ -122,5 +122,5 @@ func mayNameDocument(index int64, data []byte) bool {
 	return bytes.Contains(data, []byte(action.FederationAdopt)) ||
 		bytes.Contains(data, []byte(action.FederationApprove)) ||
 		bytes.Contains(data, []byte(action.RegionRecover)) ||
-		bytes.Contains(data, []byte(`"kind":"`+fsm.EntryDocument))
+		bytes.Contains(data, []byte(`"kind":"`+entry.KindDocument))
 }

@@ -4,21 +4,21 @@ import (
 	"bytes"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // erasures collects what the entries of a ledger have erased. An entry that forgets memories names only their ids, so
 // it must be given the entries that stored them first.
 type erasures struct {
-	list     []fsm.Erasure
+	list     []entry.Erasure
 	memories map[string]*storedMemory // by id
 	// lastIncomplete is the index of the newest entry that forgot a memory whose entry was not given, or 0.
 	lastIncomplete int64
 }
 
 type storedMemory struct {
-	text      fsm.MemoryText
+	text      entry.MemoryText
 	replaces  string
 	forgotten bool
 }
@@ -29,12 +29,12 @@ func mayErase(entry []byte) bool {
 		bytes.Contains(entry, []byte(`"`+action.MemoryFamily))
 }
 
-func (x *erasures) add(e *fsm.Entry) {
+func (x *erasures) add(e *entry.Entry) {
 	if erased, ok := e.Erasure(); ok {
 		x.list = append(x.list, erased)
 	} else if s, ok := e.StoredMemory(); ok {
 		x.memories[fmt.Sprintf("%x", e.Envelope.Digest())] = &storedMemory{
-			text:     fsm.MemoryText{Author: e.Envelope.Sender.AgentID, Text: s.Text},
+			text:     entry.MemoryText{Author: e.Envelope.Sender.AgentID, Text: s.Text},
 			replaces: s.Replaces,
 		}
 	} else if id, oldest, ok := e.ForgottenMemory(); ok {

@@ -10,11 +10,11 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -43,7 +43,7 @@ func (k keyless) Status(ctx context.Context) (*wire.Status, error) {
 func (r *rig) extended(action string, data map[string]any, change func(*checkpoint.Checkpoint)) keyless {
 	note, err := r.dir.Checkpoint(r.t.Context())
 	r.must(err)
-	point, err := fsm.UnverifiedCheckpoint(note)
+	point, err := checkpoint.ParseUnverified(note)
 	r.must(err)
 
 	st := store.NewMemory()
@@ -61,8 +61,8 @@ func (r *rig) extended(action string, data map[string]any, change func(*checkpoi
 	}
 
 	stranger := fsmtest.New(1, 1).Agent("stranger", point.TimeMillis)
-	invented := fsm.Entry{
-		Kind: fsm.EntryProof, Region: "a", Index: point.Size, TimeMillis: point.TimeMillis, Envelope: stranger.Sign(action, data, ""),
+	invented := entry.Entry{
+		Kind: entry.KindProof, Region: "a", Index: point.Size, TimeMillis: point.TimeMillis, Envelope: stranger.Sign(action, data, ""),
 	}
 	_, err = log.Append(txn, invented.AppendCanonical(nil))
 	r.must(err)

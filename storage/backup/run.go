@@ -16,12 +16,12 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -59,7 +59,7 @@ func IsPermanent(err error) bool {
 
 	lasting := []error{
 		audit.ErrInvalid, ErrOlder, ErrNotBackup, ErrDamaged, errOtherRegion, fs.ErrPermission, syscall.EROFS,
-		wire.ErrPruned,
+		merkle.ErrPruned,
 	}
 	return slices.ContainsFunc(lasting, func(e error) bool { return errors.Is(err, e) })
 }
@@ -158,7 +158,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if err == nil {
 		err = r.update(ctx, verified)
 	}
-	if errors.Is(err, wire.ErrPruned) {
+	if errors.Is(err, merkle.ErrPruned) {
 		err = fmt.Errorf("a backup has all entries from the first, but the node has pruned some that %s lacks: "+
 			"choose a voter with an archive, or continue a copy of the archive (%w)", cfg.Dir, err)
 	}
@@ -263,7 +263,7 @@ func (r *run) awaitCertificate(ctx context.Context) (claimed *checkpoint.Checkpo
 	for until := time.Now().Add(certificateWait); ; {
 		r.served, err = r.Source.Checkpoint(ctx)
 		if err == nil {
-			if claimed, err = fsm.UnverifiedCheckpoint(r.served); err != nil {
+			if claimed, err = checkpoint.ParseUnverified(r.served); err != nil {
 				return nil, fmt.Errorf("%w: the node's checkpoint: %w", audit.ErrInvalid, err)
 			}
 			r.report.Missing = max(0, status.Ledger.Size-claimed.Size)
@@ -428,7 +428,7 @@ func (r *run) repairCertificates() error {
 func (r *run) certificatesVerify() bool {
 	list, err := r.Dir.Certificates(r.documents.ctx, 0, math.MaxInt)
 	return err == nil && !slices.ContainsFunc(list.Certificates, func(listed wire.Certificate) bool {
-		c, err := fsm.UnverifiedCheckpoint([]byte(listed.Note))
+		c, err := checkpoint.ParseUnverified([]byte(listed.Note))
 		if err != nil || c.Size != listed.Size {
 			return true
 		}

@@ -13,13 +13,13 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // tileBytesMax is the size of a tile with the longest entries, each after its length.
-const tileBytesMax = torchwood.TileWidth * (2 + ledger.EntryBytesMax)
+const tileBytesMax = torchwood.TileWidth * (2 + merkle.EntryBytesMax)
 
 // Tile returns a tile without compression, and without checking it against a root. No token is needed. The error
 // matches [wire.ErrNotFound] for a missing file, and [audit.ErrInvalid] for one that cannot be decoded.

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
@@ -44,7 +44,7 @@ type signed struct {
 }
 
 func parseSigned(note []byte) (signed, error) {
-	c, err := fsm.UnverifiedCheckpoint(note)
+	c, err := checkpoint.ParseUnverified(note)
 	if err != nil {
 		return signed{}, fmt.Errorf("%w: a certificate: %w", audit.ErrInvalid, err)
 	}
@@ -146,7 +146,7 @@ func readProperties(
 	return has, c, nil
 }
 
-func (c *chain) add(a *fsm.Adoption) error {
+func (c *chain) add(a *entry.Adoption) error {
 	next, err := a.Parse()
 	switch {
 	case err != nil:
@@ -165,8 +165,8 @@ func (c *chain) add(a *fsm.Adoption) error {
 }
 
 // take adds the document that an entry puts in force.
-func (c *chain) take(ctx context.Context, source audit.Source, e *fsm.Entry) error {
-	digest, _ := e.PutsInForce()
+func (c *chain) take(ctx context.Context, source audit.Source, e *entry.Entry) error {
+	digest, _ := e.Activates()
 	text, err := source.DocumentText(ctx, fmt.Sprintf("%x", digest))
 	if err != nil {
 		return fmt.Errorf("get the federation document that entry %d names: %w", e.Index, err)
@@ -175,8 +175,8 @@ func (c *chain) take(ctx context.Context, source audit.Source, e *fsm.Entry) err
 	switch {
 	case federation.DigestOf(text) != digest:
 		err = errors.New("the text of its federation document has another digest")
-	case e.Kind == fsm.EntryGenesis:
-		err = c.add(&fsm.Adoption{Document: text})
+	case e.Kind == entry.KindGenesis:
+		err = c.add(&entry.Adoption{Document: text})
 	default:
 		err = c.add(e.Adoption(text))
 	}

@@ -8,11 +8,11 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 	"github.com/apache/arrow-go/v18/arrow/array"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -48,7 +48,7 @@ type row map[string]any
 
 // rowOf derives a row from its entry alone, so that rows can be verified in any order. A change here makes existing
 // tables fail verification.
-func rowOf(e *fsm.Entry, text string) row {
+func rowOf(e *entry.Entry, text string) row {
 	r := make(row, 32)
 	r["idx"] = e.Index
 	r["action"] = e.Kind
@@ -62,7 +62,7 @@ func rowOf(e *fsm.Entry, text string) row {
 	return r
 }
 
-func (r row) addProof(e *fsm.Entry) {
+func (r row) addProof(e *entry.Entry) {
 	result := &e.Outcome
 	actionName := e.Envelope.Payload.Action
 	data := e.Envelope.Payload.Data
@@ -105,7 +105,7 @@ func (r row) addProof(e *fsm.Entry) {
 	}
 }
 
-func (r row) addTransition(e *fsm.Entry, accepted bool) {
+func (r row) addTransition(e *entry.Entry, accepted bool) {
 	data := e.Envelope.Payload.Data
 	meta := wire.ReadCallMeta(data)
 	tool := data.At("tool").String()

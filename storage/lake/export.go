@@ -23,10 +23,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/storage/backup"
@@ -296,8 +296,8 @@ func (c *Config) progress(done, total int64) {
 // A bundle has the rows of consecutive entries.
 type bundle struct {
 	rows     arrow.RecordBatch
-	end      int64        // index after the last row
-	adopting []*fsm.Entry // entries that put a document in force
+	end      int64          // index after the last row
+	adopting []*entry.Entry // entries that put a document in force
 }
 
 // bundles fetches the entries that the table lacks, up to a size. Its jobs turn them into rows.
@@ -328,14 +328,14 @@ func newBundle(from int64, texts [][]byte) (bundle, error) {
 
 	rows.Reserve(len(texts))
 	for _, text := range texts {
-		e, err := fsm.ParseEntry(text)
+		e, err := entry.Parse(text)
 		if err == nil && e.Index != built.end {
 			err = fmt.Errorf("it has the index %d", e.Index)
 		}
 		if err != nil {
 			return bundle{}, fmt.Errorf("%w: entry %d: %w", audit.ErrInvalid, built.end, err)
 		}
-		if _, adopts := e.PutsInForce(); adopts {
+		if _, adopts := e.Activates(); adopts {
 			built.adopting = append(built.adopting, e)
 		}
 

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -152,7 +153,7 @@ func TestDocumentThatRegionsChose(t *testing.T) {
 	s := newSource(t, fsmtest.New(4, 1, fsmtest.OpenRegistration)).grow(3)
 	cfg, next := s.config(), s.Fed.Next(fsmtest.Stricter)
 	wantExport(t, cfg, 4, 4)
-	step := &fsm.DocumentStep{Step: fsm.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
+	step := &entry.DocumentStep{Step: entry.StepAdopt, Version: 2, Round: 1, Digest: next.Document.Digest()}
 	vote := s.Document().VoteText(federation.Vote{Version: 2, Round: 1, Commit: true, Digest: step.Digest})
 	for _, region := range []string{"a", "b", "c"} {
 		step.Endorsements = append(step.Endorsements, federation.Endorsement{
@@ -334,7 +335,7 @@ func TestColumns(t *testing.T) {
 	}
 	wantValid(t, cfg, s.name(), int64(len(rows)))
 
-	refused := must(fsm.ParseEntry([]byte(rows[6]["entry"].(string))))
+	refused := must(entry.Parse([]byte(rows[6]["entry"].(string))))
 	refused.Outcome.Code = 10
 	if r := rowOf(refused, ""); r["cost"] != nil || r["model"] != "small" {
 		t.Errorf("a denied answer has the model %v and the cost %v, want a model without a cost",
@@ -382,10 +383,10 @@ func TestMetaDoesNotRelabelACall(t *testing.T) {
 
 func TestEntriesWithoutProofAndTimesFarAway(t *testing.T) {
 	var rows []row
-	for _, e := range []*fsm.Entry{
-		{Kind: fsm.EntryVersion, TimeMillis: millisMax},
-		{Kind: fsm.EntryEpoch, TimeMillis: 1 << 62, Outcome: fsm.Outcome{Epoch: &outcome.Epoch{}}},
-		{Kind: fsm.EntryVersion, TimeMillis: 5, AheadMillis: 6},
+	for _, e := range []*entry.Entry{
+		{Kind: entry.KindVersion, TimeMillis: millisMax},
+		{Kind: entry.KindEpoch, TimeMillis: 1 << 62, Outcome: entry.Outcome{Epoch: &outcome.Epoch{}}},
+		{Kind: entry.KindVersion, TimeMillis: 5, AheadMillis: 6},
 	} {
 		rows = append(rows, rowOf(e, "text"))
 		rows[len(rows)-1]["idx"] = int64(len(rows) - 1)

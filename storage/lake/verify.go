@@ -16,7 +16,7 @@ import (
 	"github.com/apache/arrow-go/v18/arrow"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/storage/lake/table"
 )
@@ -149,7 +149,7 @@ func (v *verifier) note(f finding) {
 }
 
 // scan checks each row by itself, on several processors, and calls found with the results, one at a time.
-func (v *verifier) scan(ctx context.Context, check func(*fsm.Entry, row) string, found func(finding) error) error {
+func (v *verifier) scan(ctx context.Context, check func(*entry.Entry, row) string, found func(finding) error) error {
 	var done int64
 	startChecks := func(ctx context.Context, start func(func() ([]finding, error)) bool) error {
 		for batch, err := range v.table.Scan(ctx) {
@@ -178,7 +178,7 @@ func (v *verifier) scan(ctx context.Context, check func(*fsm.Entry, row) string,
 	return nil
 }
 
-func checkBatch(batch arrow.RecordBatch, check func(*fsm.Entry, row) string) []finding {
+func checkBatch(batch arrow.RecordBatch, check func(*entry.Entry, row) string) []finding {
 	defer batch.Release()
 
 	findings := make([]finding, batch.NumRows())
@@ -192,7 +192,7 @@ func checkBatch(batch arrow.RecordBatch, check func(*fsm.Entry, row) string) []f
 		text, _ := stored["entry"].(string)
 		f.index, _ = stored["idx"].(int64)
 		f.leaf = tlog.RecordHash([]byte(text))
-		if e, err := fsm.ParseEntry([]byte(text)); err != nil {
+		if e, err := entry.Parse([]byte(text)); err != nil {
 			f.fault = fmt.Sprintf("has a changed entry: %.200q", err)
 		} else if e.Index != f.index {
 			f.fault = fmt.Sprintf("was renumbered: its entry has the index %d", e.Index)
@@ -204,7 +204,7 @@ func checkBatch(batch arrow.RecordBatch, check func(*fsm.Entry, row) string) []f
 	return findings
 }
 
-func checkColumns(e *fsm.Entry, stored row) string {
+func checkColumns(e *entry.Entry, stored row) string {
 	text, _ := stored["entry"].(string)
 	derived := rowOf(e, text)
 	var faults []string
@@ -221,7 +221,7 @@ func checkColumns(e *fsm.Entry, stored row) string {
 	return slices.Min(faults)
 }
 
-func checkSignature(e *fsm.Entry, _ row) string {
+func checkSignature(e *entry.Entry, _ row) string {
 	if e.Envelope != nil && e.Envelope.Verify() != nil {
 		return "has a changed entry: the signature of its proof is not valid"
 	}

@@ -10,9 +10,9 @@ import (
 
 	"github.com/apache/arrow-go/v18/arrow"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/storage/lake/table"
 )
@@ -76,7 +76,7 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 	f := newForgery(t, s, s.Document())
 	edit := func(rows []row, index int, old, with string) []row { // the columns match the changed entry
 		text := strings.Replace(rows[index]["entry"].(string), old, with, 1)
-		rows[index] = rowOf(must(fsm.ParseEntry([]byte(text))), text)
+		rows[index] = rowOf(must(entry.Parse([]byte(text))), text)
 		return rows
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // A batch applies entries to the index in one transaction.
@@ -41,8 +42,8 @@ func (b *batch) apply(from, to int64) error {
 	}
 
 	// The state keeps every entry that concerns memories, so pruning changes nothing here.
-	var kept []*fsm.Entry
-	err = b.view.KeptBetween(from, to, func(e *fsm.Entry) error {
+	var kept []*entry.Entry
+	err = b.view.KeptBetween(from, to, func(e *entry.Entry) error {
 		kept = append(kept, e)
 		return nil
 	})
@@ -75,7 +76,7 @@ func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, erro
 	return rec, b.texts[textKey{index, rec.Text}], nil
 }
 
-func (b *batch) entry(e *fsm.Entry) error {
+func (b *batch) entry(e *entry.Entry) error {
 	if e.Envelope == nil || e.Outcome.Code != pci.Success {
 		return nil
 	}
@@ -94,7 +95,7 @@ func (b *batch) entry(e *fsm.Entry) error {
 	return nil
 }
 
-func (b *batch) add(e *fsm.Entry, m Memory) error {
+func (b *batch) add(e *entry.Entry, m Memory) error {
 	m.ID = fmt.Sprintf("%x", e.Envelope.Digest())
 	m.Index = e.Index
 	m.Time = e.ClockMillis()
@@ -130,7 +131,7 @@ func (b *batch) forget(id string, entry int64) error {
 }
 
 // erase carries out a text.erase.
-func (b *batch) erase(e fsm.Erasure) error {
+func (b *batch) erase(e entry.Erasure) error {
 	ids, err := b.tx.IDs()
 	for i := 0; err == nil && i < len(ids); i++ {
 		var rec *fsm.Memory
@@ -143,6 +144,6 @@ func (b *batch) erase(e fsm.Erasure) error {
 }
 
 // erases reports whether a text.erase covers a memory that was stored before it.
-func erases(e fsm.Erasure, rec *fsm.Memory) bool {
+func erases(e entry.Erasure, rec *fsm.Memory) bool {
 	return rec.Author == e.Agent || slices.Contains(e.Texts, rec.Text)
 }

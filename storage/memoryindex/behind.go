@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -82,7 +83,7 @@ func (f *Follower) withoutWithdrawn(view *fsm.View, found []Memory) (kept []Memo
 			return nil, err
 		}
 
-		erased := slices.ContainsFunc(erasures, func(e fsm.Erasure) bool {
+		erased := slices.ContainsFunc(erasures, func(e entry.Erasure) bool {
 			return e.Index > m.Index && erases(e, record)
 		})
 		if !erased && record.Forgotten == 0 && author.RevokedMillis == 0 {

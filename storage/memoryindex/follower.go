@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 const (
@@ -30,7 +31,7 @@ var ErrNoVoter = errors.New(
 // Ledger is a node's state.
 type Ledger interface {
 	View() (*fsm.View, error)
-	Erasures(from int64) ([]fsm.Erasure, error)
+	Erasures(from int64) ([]entry.Erasure, error)
 	Changed() <-chan struct{}
 }
 
@@ -183,7 +184,7 @@ func (f *Follower) step(ctx context.Context) (to int64, more bool, err error) {
 // not count through all the years of a ledger.
 func skipExpired(view *fsm.View, from int64) (int64, error) {
 	next := max(from, view.Horizon())
-	err := view.KeptBetween(from, next, func(e *fsm.Entry) error {
+	err := view.KeptBetween(from, next, func(e *entry.Entry) error {
 		next = e.Index
 		return store.ErrStopScan
 	})

@@ -14,6 +14,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/program"
@@ -85,7 +87,7 @@ func bootstrapRegion(t *testing.T, flags ...string) *Region {
 // disk is the content of the ledger in a home.
 type disk struct {
 	size    int64
-	root    ledger.Hash
+	root    merkle.Hash
 	digests map[[32]byte]int // number of entries by digest of the proof
 }
 
@@ -113,7 +115,7 @@ func readDisk(t *testing.T, home string) disk {
 			t.Fatal(err)
 		}
 
-		e, err := fsm.ParseEntry(raw)
+		e, err := entry.Parse(raw)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -89,7 +89,7 @@ func anchorsOf(t *testing.T, n *Node, child, region string) (count int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if e.Action == action.ChildAnchor && e.AgentID == fsm.ChildAgent(child, region) && e.Receipt.Accepted() {
+		if e.Action == action.ChildAnchor && e.AgentID == entry.ChildAgent(child, region) && e.Receipt.Accepted() {
 			count++
 		}
 	}

@@ -26,6 +26,7 @@ import (
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -212,7 +213,7 @@ func findAll(log ledger.View, acked []Acked) error {
 	}
 
 	for _, one := range acked {
-		entry, err := fsm.ParseEntry(entries[one.Index])
+		entry, err := entry.Parse(entries[one.Index])
 		if err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // retentionScenarios creates the homes of a voter that is about to prune, and of two members that need a state sync.
@@ -63,7 +64,7 @@ func (w *week) checkFindsALoss(voter Aged) {
 	voter.Archive = w.path("damaged")
 	must(w.t, os.Remove(filepath.Join(voter.Archive, "tile", "entries", "001")))
 
-	if err := voter.Check(w.t.Context(), w.path("loser"), w.dir, w.acked()); !errors.Is(err, ledger.ErrPruned) {
-		w.t.Fatalf("check a node whose archive lacks a pruned tile: got %v, want %v", err, ledger.ErrPruned)
+	if err := voter.Check(w.t.Context(), w.path("loser"), w.dir, w.acked()); !errors.Is(err, merkle.ErrPruned) {
+		w.t.Fatalf("check a node whose archive lacks a pruned tile: got %v, want %v", err, merkle.ErrPruned)
 	}
 }

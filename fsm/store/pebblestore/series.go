@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const (
@@ -129,7 +130,7 @@ func (a *allSeries) get(at int, key []byte, e extent) ([]byte, error) {
 		return nil, store.ErrNotFound
 	}
 	if n < e.First {
-		return nil, store.ErrPruned
+		return nil, merkle.ErrPruned
 	}
 	return a.each[at].read(a.each[at].direct(), nil, e.position(n))
 }

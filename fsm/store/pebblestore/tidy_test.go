@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/fsm/store/storetest"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // windowOrigin is the first record of a window, as after a state sync.
@@ -87,7 +88,7 @@ func readWindow(r store.Reader) (span store.Span, err error) {
 		if err != nil || n != span.End {
 			return span, errors.Join(fmt.Errorf("series %d ends at %d, want %d", i, n, span.End), err)
 		}
-		if _, err := r.Get(s.AppendKey(nil, span.First-1)); !errors.Is(err, store.ErrPruned) {
+		if _, err := r.Get(s.AppendKey(nil, span.First-1)); !errors.Is(err, merkle.ErrPruned) {
 			return span, errors.Join(errors.New("the record before the first is not pruned"), err)
 		}
 	}
@@ -252,7 +253,7 @@ func TestCutFreesAnIdleDisk(t *testing.T) {
 		}
 
 		_, err = lasting.Get(storetest.Series()[0].AppendKey(nil, windowOrigin))
-		if got := len(storetest.Records(t, lasting, nil, nil)); got != 1+2*300 || !errors.Is(err, store.ErrPruned) {
+		if got := len(storetest.Records(t, lasting, nil, nil)); got != 1+2*300 || !errors.Is(err, merkle.ErrPruned) {
 			t.Fatalf("a snapshot that allows cuts has %d records, want 601; reading a cut one: %v", got, err)
 		}
 		noErrors(t, lasting.Close())
@@ -294,7 +295,7 @@ func TestReadersBesidePackingAndCutting(t *testing.T) {
 		_, err = readWindow(snap)
 		noErrors(t, err, snap.Close())
 		for n := first; round > 0 && n < first+80; n++ {
-			if _, err := w.Get(storetest.Series()[0].AppendKey(nil, n)); !errors.Is(err, store.ErrPruned) {
+			if _, err := w.Get(storetest.Series()[0].AppendKey(nil, n)); !errors.Is(err, merkle.ErrPruned) {
 				noErrors(t, err)
 			}
 		}

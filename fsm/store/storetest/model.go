@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 const snapshotsMax = 4
@@ -153,7 +154,7 @@ func (m *model) cut(t *rapid.T) {
 func (m *model) absent(key string) error {
 	for at, series := range Series() {
 		if n, ok := series.Number([]byte(key)); ok && n < m.counts[at] {
-			return store.ErrPruned
+			return merkle.ErrPruned
 		}
 	}
 	return store.ErrNotFound

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -153,7 +154,7 @@ func (a *audit) newest(ctx context.Context) (err error) {
 		return err
 	}
 
-	c, err := fsm.UnverifiedCheckpoint(a.served)
+	c, err := checkpoint.ParseUnverified(a.served)
 	if err != nil {
 		return notValid("the node's checkpoint: %w", err)
 	}
@@ -392,7 +393,7 @@ func (a *audit) certified(served []byte, size int64) error {
 		return err
 	}
 
-	err = a.machine.ApplySeal(&fsm.Seal{
+	err = a.machine.ApplySeal(&entry.Seal{
 		Number:         number,
 		Origin:         claimed.Origin,
 		Size:           claimed.Size,

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
@@ -133,7 +134,7 @@ func (s *served) grow(t *testing.T, label string, sessions int) {
 	s.ledger = s.region.View().Ledger()
 }
 
-func (s *served) certify(t *testing.T, seal *fsm.Seal) {
+func (s *served) certify(t *testing.T, seal *entry.Seal) {
 	t.Helper()
 	note := s.region.Certify(seal)
 	if res := s.region.Apply(fsm.EncodeCertify(seal.Number, note)); !res.Attested.Accepted() {
@@ -255,7 +256,7 @@ func TestAuditEndsWithItsContext(t *testing.T) {
 // resign makes all regions sign a changed checkpoint, which no single region could do.
 func (s *served) resign(t *testing.T, number int, change func(*checkpoint.Checkpoint)) {
 	t.Helper()
-	body, err := fsm.CertificateBody([]byte(s.certs[number].Note))
+	body, err := checkpoint.UnverifiedBody([]byte(s.certs[number].Note))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -570,7 +571,7 @@ func TestAuditOfWitnessedCertificates(t *testing.T) {
 
 func bodyOf(t *testing.T, note []byte) []byte {
 	t.Helper()
-	body, err := fsm.CertificateBody(note)
+	body, err := checkpoint.UnverifiedBody(note)
 	if err != nil {
 		t.Fatal(err)
 	}

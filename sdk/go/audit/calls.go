@@ -7,12 +7,13 @@ import (
 	"math"
 	"net/http"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -38,7 +39,7 @@ type Calls struct {
 
 // repeatAnalyses checks the calls among the next entries, and returns how many entries it has covered. It runs before
 // they are applied, so that a later audit does not resume after a false analysis.
-func (a *audit) repeatAnalyses(ctx context.Context, entries []*fsm.Entry) (covered int, err error) {
+func (a *audit) repeatAnalyses(ctx context.Context, entries []*entry.Entry) (covered int, err error) {
 	policy := a.machine.Policy()
 	for i, entry := range entries {
 		if a.cfg.Analyzer == nil || !isCall(entry) {
@@ -71,7 +72,7 @@ func (a *audit) repeatAnalyses(ctx context.Context, entries []*fsm.Entry) (cover
 	return len(entries), nil
 }
 
-func isCall(entry *fsm.Entry) bool {
+func isCall(entry *entry.Entry) bool {
 	if entry.Envelope == nil || entry.Envelope.Payload.Action != action.SessionTransition {
 		return false
 	}
@@ -82,7 +83,7 @@ func isCall(entry *fsm.Entry) bool {
 
 // textsOf returns the attachments that the source has for an entry. Entries must be asked for in order. The source
 // need not be trusted, because the analysis finds an attachment by its digest.
-func (a *audit) textsOf(ctx context.Context, entry *fsm.Entry) (texts []attachment.Text, err error) {
+func (a *audit) textsOf(ctx context.Context, entry *entry.Entry) (texts []attachment.Text, err error) {
 	source, hasTexts := a.cfg.Source.(AttachmentSource)
 	if !hasTexts || len(attachment.DigestsIn(entry.Envelope.Payload.Data)) == 0 {
 		return nil, nil
@@ -116,7 +117,7 @@ func (a *audit) readTexts(ctx context.Context, source AttachmentSource, from int
 	page, err := source.EntryAttachments(ctx, from, a.cfg.Token)
 	problem, responded := errors.AsType[*wire.Problem](err)
 	switch {
-	case errors.Is(err, wire.ErrPruned):
+	case errors.Is(err, merkle.ErrPruned):
 		a.textsEnd = from + prunedSkip
 		return nil
 	case responded && problem.Status < http.StatusInternalServerError && !problem.Temporary():

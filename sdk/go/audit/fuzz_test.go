@@ -4,15 +4,16 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // FuzzBundle checks that a bundle from a node is refused, or has exactly the expected number of entries.
 func FuzzBundle(f *testing.F) {
-	genesis := fsm.Entry{
-		Kind:    fsm.EntryGenesis,
+	genesis := entry.Entry{
+		Kind:    entry.KindGenesis,
 		Region:  "a",
-		Outcome: fsm.Outcome{Document: 1, StateVersion: fsm.NewestStateVersion},
+		Outcome: entry.Outcome{Document: 1, StateVersion: fsm.NewestStateVersion},
 	}
 
 	text := genesis.AppendCanonical(nil)
@@ -30,7 +31,7 @@ func FuzzBundle(f *testing.F) {
 		bytes := 0
 		for _, e := range entries {
 			bytes += 2 + len(e)
-			if len(e) > ledger.EntryBytesMax {
+			if len(e) > merkle.EntryBytesMax {
 				t.Fatalf("an entry of %d bytes", len(e))
 			}
 		}

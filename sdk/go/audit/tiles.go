@@ -12,9 +12,9 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 )
 
 // bundlesAhead is the number of bundles that are read and verified ahead of execution.
@@ -25,7 +25,7 @@ const bundlesAhead = 2
 type bundle struct {
 	first   int64
 	entries [][]byte
-	parsed  []*fsm.Entry
+	parsed  []*entry.Entry
 	err     error // why there are no more entries
 }
 
@@ -113,7 +113,7 @@ func (t *Tiles) Entries(number int64) (data []byte, entries [][]byte, err error)
 
 	base := number * torchwood.TileWidth
 	for i, entry := range entries {
-		if ledger.LeafHash(entry) != hashes[i] {
+		if merkle.LeafHash(entry) != hashes[i] {
 			return nil, nil, notValid("entry %d: its hash is not the one in the attested tree of %d entries",
 				base+int64(i), t.tree.N)
 		}
@@ -142,7 +142,7 @@ func (t *Tiles) ReadHashes(indexes []int64) (hashes []tlog.Hash, err error) {
 
 // Entry is an entry of the ledger with its text.
 type Entry struct {
-	*fsm.Entry
+	*entry.Entry
 	Text []byte
 }
 
@@ -167,9 +167,9 @@ func (t *Tiles) Backward() iter.Seq2[Entry, error] {
 	}
 }
 
-// ParseEntry is [fsm.ParseEntry] with an error that wraps [ErrInvalid].
-func ParseEntry(data []byte) (*fsm.Entry, error) {
-	e, err := fsm.ParseEntry(data)
+// ParseEntry is [entry.Parse] with an error that wraps [ErrInvalid].
+func ParseEntry(data []byte) (*entry.Entry, error) {
+	e, err := entry.Parse(data)
 	if err != nil {
 		return nil, notValid("%w", err)
 	}
@@ -177,7 +177,7 @@ func ParseEntry(data []byte) (*fsm.Entry, error) {
 }
 
 // Include returns the inclusion path of an entry.
-func (t *Tiles) Include(index int64) (path []ledger.Hash, err error) {
+func (t *Tiles) Include(index int64) (path []merkle.Hash, err error) {
 	err = t.reading(func(r tlog.HashReader) error {
 		path, err = tlog.ProveRecord(t.tree.N, index, r)
 		return err
@@ -195,7 +195,7 @@ func (t *Tiles) CheckExtends(earlier tlog.Tree) error {
 		return err
 	}
 
-	if err := ledger.CheckConsistency(proof, t.tree.N, t.tree.Hash, earlier.N, earlier.Hash); err != nil {
+	if err := merkle.CheckConsistency(proof, t.tree.N, t.tree.Hash, earlier.N, earlier.Hash); err != nil {
 		return notValid("the ledger of %d entries does not begin with the %d entries that it had before: "+
 			"the region has two ledgers (%w)", t.tree.N, earlier.N, err)
 	}
@@ -227,10 +227,10 @@ func cut(data []byte, count int) ([][]byte, error) {
 func (b *bundle) parse() {
 	envelopes := make([]*pci.Envelope, 0, len(b.entries))
 	at := make([]int64, 0, len(b.entries))
-	b.parsed = make([]*fsm.Entry, len(b.entries))
+	b.parsed = make([]*entry.Entry, len(b.entries))
 	for i, text := range b.entries {
 		index := b.first + int64(i)
-		e, err := fsm.ParseEntry(text)
+		e, err := entry.Parse(text)
 		if err != nil {
 			b.err = notValid("entry %d: %w", index, err)
 			return

@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -213,7 +213,7 @@ func TestInclusion(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		leaf := ledger.LeafHash([]byte(fmt.Sprint("entry ", i)))
+		leaf := merkle.LeafHash([]byte(fmt.Sprint("entry ", i)))
 		p := wire.Inclusion{
 			Index:    i,
 			Size:     size,

@@ -79,7 +79,7 @@ func number[T int | int64](n T) string {
 
 // Receipt returns the receipt of a proof. The id is the digest of the envelope, its envelope_id, or the index of its
 // entry. The error matches [wire.ErrNotFound] if the node has no entry for the proof. Only an index finds a pruned
-// entry in the node's archive, or else gives [wire.ErrPruned].
+// entry in the node's archive, or else gives [merkle.ErrPruned].
 func (c *Client) Receipt(ctx context.Context, id string) (*wire.Receipt, error) {
 	r, err := get[wire.Receipt](ctx, c, "read the receipt of "+id, "/v1/proofs/"+escape(id), nil)
 	if err != nil {

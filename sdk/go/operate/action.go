@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -63,9 +62,9 @@ func (a Action) Revokes() bool {
 // leaves returns the key of the voter that an action removes or replaces, or "".
 func (a Action) leaves() (key string) {
 	switch a.Data["op"] {
-	case fsm.VoterRemove:
+	case action.VoterRemove:
 		key, _ = a.Data["node"].(string)
-	case fsm.VoterReplace:
+	case action.VoterReplace:
 		key, _ = a.Data["replaces"].(string)
 	}
 	return key

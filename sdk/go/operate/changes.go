@@ -10,9 +10,9 @@ import (
 
 	"github.com/rogpeppe/go-internal/diff"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 )
@@ -68,7 +68,7 @@ func Mirrors(ctx context.Context, c *client.Client) map[string]Mirror {
 
 	for i := range status.Regions {
 		region := &status.Regions[i]
-		certificate, _ := fsm.ParseTreeHead(region.Certificate) // without one, no entry counts as certified
+		certificate, _ := checkpoint.ParseTreeHead(region.Certificate) // without one, no entry counts as certified
 		mirrors[region.Region] = Mirror{Entries: region.Size, Certified: certificate.Size}
 	}
 	return mirrors

@@ -1,8 +1,8 @@
 package operate
 
 import (
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -11,7 +11,7 @@ import (
 // operators vouch that the checkpoint extends every certificate of that region. origin is a voter's status of it.
 //
 // The region denies the action if its lock or the federation document has changed since origin and policy were read.
-func ConfirmCheckpoint(policy *client.Policy, origin *wire.RegionStatus, checkpoint fsm.TreeHead) Action {
+func ConfirmCheckpoint(policy *client.Policy, origin *wire.RegionStatus, checkpoint checkpoint.TreeHead) Action {
 	return Action{Name: action.RegionConfirm, Data: map[string]any{
 		"document":   policy.DocumentDigest,
 		"origin":     origin.Region,
@@ -24,7 +24,7 @@ func ConfirmCheckpoint(policy *client.Policy, origin *wire.RegionStatus, checkpo
 // replaces their last such confirmation, and does not move the lock.
 //
 // The region denies the action if the federation document has changed since policy was read.
-func ConfirmState(policy *client.Policy, origin string, state fsm.StateID) Action {
+func ConfirmState(policy *client.Policy, origin string, state checkpoint.StateID) Action {
 	return Action{Name: action.RegionConfirm, Data: map[string]any{
 		"document": policy.DocumentDigest,
 		"origin":   origin,

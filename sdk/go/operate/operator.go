@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -78,7 +78,7 @@ func (o *Operator) continues() bool { return o.Signed != nil && len(o.Signed.Sig
 
 // cosign adds the signatures of further operators to an action's data.
 func (o *Operator) cosign(ctx context.Context, act Action) error {
-	if op, _ := act.Data["op"].(string); !act.cosigned && !fsm.ChangesRegion(act.Name, op) {
+	if op, _ := act.Data["op"].(string); !act.cosigned && !action.ChangesRegion(act.Name, op) {
 		return nil
 	}
 

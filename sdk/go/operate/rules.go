@@ -3,10 +3,10 @@ package operate
 import (
 	"fmt"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -24,7 +24,7 @@ func Layers(policy *client.Policy) (*constitution.Constitution, *constitution.La
 		return shared, &constitution.Layer{}, err
 	}
 
-	own, err := fsm.ParseRegionRules(policy.RegionRules, policy.Region)
+	own, err := entry.ParseRegionRules(policy.RegionRules, policy.Region)
 	if err != nil {
 		return nil, nil, fmt.Errorf("read the region's rules: %w", err)
 	}
@@ -43,9 +43,9 @@ func ReplaceRegionRules(inForce *client.Policy, layer *constitution.Layer) (Acti
 			"shorten messages, or use teams and names with *", len(canonical), regionLayerBytesMax)
 	}
 
-	var previous *fsm.RegionRules
+	var previous *entry.RegionRules
 	if len(inForce.RegionRules) > 0 {
-		if previous, err = fsm.ParseRegionRules(inForce.RegionRules, inForce.Region); err != nil {
+		if previous, err = entry.ParseRegionRules(inForce.RegionRules, inForce.Region); err != nil {
 			return Action{}, fmt.Errorf("read the region's rules: %w", err)
 		}
 	}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/action"
@@ -59,18 +58,18 @@ func (v VoterChange) Action() Action {
 	var data map[string]any
 	switch {
 	case v.Leads != "":
-		data = map[string]any{"op": fsm.VoterTransfer, "node": v.Leads}
+		data = map[string]any{"op": action.VoterTransfer, "node": v.Leads}
 	case v.Joins == nil:
-		data = map[string]any{"op": fsm.VoterRemove, "node": v.Leaves}
+		data = map[string]any{"op": action.VoterRemove, "node": v.Leaves}
 	default:
 		data = map[string]any{
-			"op":        fsm.VoterAdd,
+			"op":        action.VoterAdd,
 			"node":      v.Joins.Key.String(),
 			"name":      v.Joins.Name,
 			"addresses": append([]string{}, v.Joins.Addresses...),
 		}
 		if v.Leaves != "" {
-			data["op"] = fsm.VoterReplace
+			data["op"] = action.VoterReplace
 			data["replaces"] = v.Leaves
 		}
 	}

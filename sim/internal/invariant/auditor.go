@@ -10,9 +10,9 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
 )
@@ -59,7 +59,7 @@ func NewAuditor(w *world.World) *Auditor {
 	auditor := &Auditor{
 		world:  w,
 		began:  time.Now(),
-		roots:  RootTree{links: map[ledger.Hash]rootLink{}},
+		roots:  RootTree{links: map[merkle.Hash]rootLink{}},
 		alarms: map[attest.AlarmKind]map[string]int{},
 		raised: map[accusation]Alarm{},
 		sizes:  map[string]int64{},

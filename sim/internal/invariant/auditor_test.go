@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/linear"
@@ -22,11 +23,11 @@ func TestTheAuditorFinds(t *testing.T) {
 	found := map[string]bool{}
 	for _, c := range []struct {
 		name, invariant, want string
-		plant                 func(t *testing.T, w *fixture, last *fsm.Seal)
+		plant                 func(t *testing.T, w *fixture, last *entry.Seal)
 	}{
 		{
 			"two certificates of one size", Contradiction, "contradict",
-			func(t *testing.T, w *fixture, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *entry.Seal) {
 				other := *last.Checkpoint()
 				other.State[0] ^= 1
 				w.Auditor.Hooks(w.Leader("b")).Certificate(attest.NewCertificate{
@@ -38,7 +39,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		},
 		{
 			"a certificate of a smaller size that is no prefix", Contradiction, "does not match the ledger",
-			func(t *testing.T, w *fixture, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *entry.Seal) {
 				other := *last.Checkpoint()
 				other.Size--
 				other.Root[0] ^= 1
@@ -52,7 +53,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		{
 			"a certificate of a smaller size that is no prefix, learned late", Contradiction,
 			"does not match the ledger",
-			func(t *testing.T, w *fixture, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *entry.Seal) {
 				if err := w.Auditor.Audit(); err != nil {
 					t.Fatal(err)
 				}
@@ -69,13 +70,13 @@ func TestTheAuditorFinds(t *testing.T) {
 		},
 		{
 			"an alarm about an honest region", Pruning, "about the honest region a",
-			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *entry.Seal) {
 				w.Auditor.Hooks(w.Leader("b")).Alarm(attest.Alarm{Kind: attest.AlarmForked, Region: "a"})
 			},
 		},
 		{
 			"a certificate of what no ledger has", Reexecution, "no running node holds them",
-			func(t *testing.T, w *fixture, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *entry.Seal) {
 				other := *last.Checkpoint()
 				other.Size++
 				w.Auditor.Hooks(w.Leader("b")).Certificate(attest.NewCertificate{
@@ -87,14 +88,14 @@ func TestTheAuditorFinds(t *testing.T) {
 		},
 		{
 			"an attested ledger that does not re-execute", Reexecution, "re-execution refuses",
-			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.Auditor.StateVersions = []fsm.StateVersion{{Number: fsm.NewestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
 				w.Auditor.reexecution.replicas = map[string]*fsm.Machine{}
 			},
 		},
 		{
 			"a certificate on the way that re-execution refuses", Contradiction, "re-execution gives",
-			func(t *testing.T, w *fixture, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *entry.Seal) {
 				w.awaitCertificate(t, w.submit(t, 1))
 				w.Auditor.contradiction.mu.Lock()
 				c := w.Auditor.contradiction.certified["a"][last.Size]
@@ -104,26 +105,26 @@ func TestTheAuditorFinds(t *testing.T) {
 				w.Auditor.contradiction.mu.Unlock()
 			},
 		},
-		{"a voter of another state", States, "at seal", func(_ *testing.T, w *fixture, last *fsm.Seal) {
+		{"a voter of another state", States, "at seal", func(_ *testing.T, w *fixture, last *entry.Seal) {
 			other := *last
 			other.State[0] ^= 1
 			w.Auditor.Hooks(w.Voters("a")[0]).Applied(&fsm.Result{Seal: &other})
 		}},
 		{
 			"an acknowledged proof that is lost", Survival, "is lost from the ledger",
-			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *entry.Seal) {
 				w.Auditor.survival.proofs["a"][0].digest[0] ^= 1
 			},
 		},
 		{
 			"an acknowledged proof that never came in", Survival, "its leader",
-			func(_ *testing.T, w *fixture, last *fsm.Seal) {
+			func(_ *testing.T, w *fixture, last *entry.Seal) {
 				w.Auditor.Acknowledged("a", &fsm.Receipt{Index: last.Size + 5})
 			},
 		},
 		{
 			"something that is no certificate", Contradiction, "invalid certificate",
-			func(_ *testing.T, w *fixture, last *fsm.Seal) {
+			func(_ *testing.T, w *fixture, last *entry.Seal) {
 				w.Auditor.Hooks(w.Leader("b")).Certificate(attest.NewCertificate{
 					Origin: "a",
 					Size:   last.Size,
@@ -133,7 +134,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		},
 		{
 			"a bundle whose entry is another", Bundles, "does not verify",
-			func(t *testing.T, w *fixture, last *fsm.Seal) {
+			func(t *testing.T, w *fixture, last *entry.Seal) {
 				err := w.Leader("a").Read(func(v *fsm.View) error {
 					other := *last.Checkpoint()
 					other.Size = 1
@@ -145,7 +146,7 @@ func TestTheAuditorFinds(t *testing.T) {
 				}
 			},
 		},
-		{"two steps from one head", Sessions, "no order explains", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+		{"two steps from one head", Sessions, "no order explains", func(_ *testing.T, w *fixture, _ *entry.Seal) {
 			step := func(head string) linear.Operation {
 				return linear.Operation{
 					Input:  linear.Input{},
@@ -159,7 +160,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		}},
 		{
 			"a read of what was never written", Sessions, "no order explains",
-			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *entry.Seal) {
 				op := linear.Operation{Input: linear.Input{}, Call: 1, ClientId: 1}
 				w.Auditor.RecordPending("a", "s", op, [32]byte{1}) // not in the ledger, so it had no effect
 				w.Auditor.RecordOperation("a", "s", linear.Operation{
@@ -170,7 +171,7 @@ func TestTheAuditorFinds(t *testing.T) {
 				})
 			},
 		},
-		{"memory that grows", Bounds, "the heap has grown", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+		{"memory that grows", Bounds, "the heap has grown", func(_ *testing.T, w *fixture, _ *entry.Seal) {
 			grown := w.Auditor.bounds.measureWorld()
 			grown.heapBytes = 2*w.Auditor.bounds.baseline.heapBytes + heapSlackBytes + 1
 			w.Auditor.bounds.measure = func() size { return grown }
@@ -178,26 +179,26 @@ func TestTheAuditorFinds(t *testing.T) {
 		}},
 		{
 			"goroutines that are left behind", Bounds, "goroutines has grown",
-			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *entry.Seal) {
 				grown := w.Auditor.bounds.measureWorld()
 				grown.goroutines = 2*1000 + goroutineSlack
 				w.Auditor.bounds.measure = func() size { return grown }
 			},
 		},
-		{"a queue without end", Bounds, "unread bytes", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+		{"a queue without end", Bounds, "unread bytes", func(_ *testing.T, w *fixture, _ *entry.Seal) {
 			grown := w.Auditor.bounds.measureWorld()
 			grown.queueBytes = w.Net.QueueBytesMax() + 1
 			w.Auditor.bounds.measure = func() size { return grown }
 		}},
 		{
 			"an epoch that leaves too much to one", Gini, "is 0.350001 after epoch 1",
-			func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+			func(_ *testing.T, w *fixture, _ *entry.Seal) {
 				w.Auditor.equality.epochs = func(*fsm.View) ([]outcome.Epoch, error) {
 					return []outcome.Epoch{{Number: 1, GiniAfter: 350_001}}, nil
 				}
 			},
 		},
-		{"credits out of nowhere", Credits, "want 1000000000000", func(_ *testing.T, w *fixture, _ *fsm.Seal) {
+		{"credits out of nowhere", Credits, "want 1000000000000", func(_ *testing.T, w *fixture, _ *entry.Seal) {
 			w.Auditor.conservation.holdings = func(v *fsm.View) (holdings, error) {
 				h, err := readHoldings(v)
 				h.balances++
@@ -206,38 +207,38 @@ func TestTheAuditorFinds(t *testing.T) {
 		}},
 		{
 			"a valid proof that is denied", Valid, "the gate ihsan of a denied a valid proof",
-			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.openAs(t, Proof{}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},
 		},
 		{
 			"a tool call that FATE has not seen", Valid, "has not passed FATE",
-			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.openAs(t, Proof{ToolCall: true})
 			},
 		},
 		{
 			"a head that is not the digest of its proof", Valid, "not the digest of its proof",
-			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.openAs(t, Proof{})
 			},
 		},
 		{
 			"a bad proof that is accepted", Bad, "a proof that the gate snr must deny",
-			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.openAs(t, Proof{Gate: "snr"})
 			},
 		},
 		{
 			"a bad proof that another gate denies", Bad,
 			"the gate ihsan of a denied a proof that only the gate snr",
-			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				w.openAs(t, Proof{Gate: "snr"}, func(d *pci.Draft) { d.IhsanScore = 0.5 })
 			},
 		},
 		{
 			"a region that is attested no more", Progress, "after the last fault",
-			func(t *testing.T, w *fixture, _ *fsm.Seal) {
+			func(t *testing.T, w *fixture, _ *entry.Seal) {
 				last := w.submit(t, 1)
 				w.Partition("a is cut off", func(from, to *world.Node) bool { return (from.Region == "a") != (to.Region == "a") })
 				if err := w.Auditor.AwaitProgress(t.Context(), 10*time.Second, "everything to be attested", func() (bool, error) {

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/consensus/attest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -31,7 +31,7 @@ type contradiction struct {
 type Certificate struct {
 	Note []byte // with its signatures
 	body []byte
-	root ledger.Hash
+	root merkle.Hash
 }
 
 // learned checks a certificate that a node reports.
@@ -100,7 +100,7 @@ func (c *contradiction) audit() error {
 }
 
 // prefixes compares all certificates of a region up to a size with a certified ledger of that size or more.
-func (c *contradiction) prefixes(region string, size int64, root func(size int64) (ledger.Hash, error)) error {
+func (c *contradiction) prefixes(region string, size int64, root func(size int64) (merkle.Hash, error)) error {
 	c.mu.Lock()
 	list := maps.Clone(c.certified[region])
 	c.mu.Unlock()
@@ -110,7 +110,7 @@ func (c *contradiction) prefixes(region string, size int64, root func(size int64
 		}
 
 		is, err := root(at)
-		if errors.Is(err, ledger.ErrPruned) {
+		if errors.Is(err, merkle.ErrPruned) {
 			continue // audit compares it in the tree of roots
 		}
 		if err != nil {

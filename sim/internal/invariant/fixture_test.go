@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
@@ -89,7 +90,7 @@ func (w *fixture) awaitCertificate(t *testing.T, index int64) {
 	}))
 }
 
-func (w *fixture) lastSeal(t *testing.T) (seal *fsm.Seal) {
+func (w *fixture) lastSeal(t *testing.T) (seal *entry.Seal) {
 	t.Helper()
 	check.NoError(t, w.Leader("a").Read(func(v *fsm.View) (err error) {
 		seal, err = v.LastSeal()

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -168,7 +169,7 @@ type states struct {
 }
 
 // seal compares a node's seal with that of the first node.
-func (s *states) seal(n *world.Node, region string, seal *fsm.Seal) {
+func (s *states) seal(n *world.Node, region string, seal *entry.Seal) {
 	if n.IsByzantine() {
 		return
 	}

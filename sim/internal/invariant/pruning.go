@@ -3,7 +3,7 @@ package invariant
 import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
 )
@@ -64,7 +64,7 @@ func (a *Auditor) Synced() (all bool, err error) {
 		}
 
 		horizon := int64(0)
-		shortest := ledger.SizeMax
+		shortest := merkle.SizeMax
 		err := a.world.EachLedger(region, func(_ *world.Node, v *fsm.View) error {
 			size, err := v.Ledger().Size()
 			shortest = min(shortest, size)

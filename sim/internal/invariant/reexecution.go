@@ -6,11 +6,12 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
@@ -96,7 +97,7 @@ func (r *reexecution) prefixes(m *fsm.Machine, region string) error {
 
 // forked reports whether a ledger differs from the auditor's replica.
 func (r *reexecution) forked(m *fsm.Machine, from *fsm.View) bool {
-	own, err1 := fsm.Query(m, func(v *fsm.View) (ledger.Hash, error) { return v.Ledger().Root(m.Size()) })
+	own, err1 := fsm.Query(m, func(v *fsm.View) (merkle.Hash, error) { return v.Ledger().Root(m.Size()) })
 	other, err2 := from.Ledger().Root(m.Size())
 	return err1 == nil && err2 == nil && own != other
 }
@@ -109,7 +110,7 @@ func (r *reexecution) holds(v *fsm.View, region string, size int64) bool {
 }
 
 // SealFrom returns the first seal of at least size entries.
-func SealFrom(v *fsm.View, size int64) (*fsm.Seal, error) {
+func SealFrom(v *fsm.View, size int64) (*entry.Seal, error) {
 	number, err := v.SealCovering(size)
 	if err != nil {
 		return nil, err
@@ -165,7 +166,7 @@ type bundles struct{ Tally }
 
 // check verifies a bundle of the last entry that a certificate covers.
 func (b *bundles) check(v *fsm.View, note []byte, c *checkpoint.Checkpoint) error {
-	in, err := certificate.Include(v.Ledger(), c.Size-1, c.Size)
+	in, err := v.Include(c.Size-1, c.Size)
 	if err != nil {
 		return err
 	}

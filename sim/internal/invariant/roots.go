@@ -6,13 +6,14 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sim/internal/world"
 )
 
 // Prefix identifies the first entries of a ledger.
 type Prefix struct {
 	Size int64
-	Root ledger.Hash
+	Root merkle.Hash
 }
 
 // String returns the size and the start of the root.
@@ -22,11 +23,11 @@ func (p Prefix) String() string { return fmt.Sprintf("%d entries with root %x", 
 // checkpoints after every node has pruned their hashes. It is safe for concurrent use.
 type RootTree struct {
 	mu    sync.Mutex
-	links map[ledger.Hash]rootLink
+	links map[merkle.Hash]rootLink
 }
 
 type rootLink struct {
-	parent ledger.Hash
+	parent merkle.Hash
 	day    int64 // of the world, when the root was first seen
 }
 
@@ -94,7 +95,7 @@ func (t *RootTree) Relate(a, b Prefix) Relation {
 }
 
 // DayOf returns the day on which a root was first seen.
-func (t *RootTree) DayOf(root ledger.Hash) int64 {
+func (t *RootTree) DayOf(root merkle.Hash) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.links[root].day

@@ -5,12 +5,13 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestRootTreeComparesForks(t *testing.T) {
 	trunk, branch, unseen := fsmtest.Fork(9, 9, ""), fsmtest.Fork(7, 4, "branch"), fsmtest.Fork(8, 2, "unseen")
-	tree := RootTree{links: map[ledger.Hash]rootLink{}}
+	tree := RootTree{links: map[merkle.Hash]rootLink{}}
 	tree.record(trunk, 0)
 	tree.record(branch, 0)
 

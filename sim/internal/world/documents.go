@@ -1,7 +1,7 @@
 package world
 
 import (
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -17,7 +17,7 @@ func (w *World) Document(version int64) *federation.Document {
 func (w *World) DocumentOf(note []byte) *federation.Document {
 	w.documentsMu.Lock()
 	defer w.documentsMu.Unlock()
-	if c, err := fsm.UnverifiedCheckpoint(note); err == nil && w.documents[c.Document] != nil {
+	if c, err := checkpoint.ParseUnverified(note); err == nil && w.documents[c.Document] != nil {
 		return w.documents[c.Document]
 	}
 	return w.Fed.Document

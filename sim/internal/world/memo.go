@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/report"
 )
@@ -49,7 +50,7 @@ type memo struct {
 	patterns    *lru.Cache[fingerprint, *pci.Envelope]
 	statements  *lru.Cache[statementKey, *attest.Statement]
 	shared      *lru.Cache[sharedKey, *attest.Statement] // like statements, for data that Share has returned
-	entries     *lru.Cache[entryKey, *fsm.Entry]
+	entries     *lru.Cache[entryKey, *entry.Entry]
 	signatures  *lru.Cache[signatureKey, bool]
 	messages    *lru.Cache[string, []byte]                    // gossip messages of at least sharedBytesMin, by ID
 	directories *lru.Cache[[sha256.Size]byte, *p2p.Directory] // by digest of the document
@@ -106,7 +107,7 @@ func newMemo() *memo {
 		patterns:    newCache[fingerprint, *pci.Envelope](),
 		statements:  newCache[statementKey, *attest.Statement](),
 		shared:      newCache[sharedKey, *attest.Statement](),
-		entries:     newCache[entryKey, *fsm.Entry](),
+		entries:     newCache[entryKey, *entry.Entry](),
 		signatures:  newCache[signatureKey, bool](),
 		messages:    newCache[string, []byte](),
 		directories: newCache[[sha256.Size]byte, *p2p.Directory](),
@@ -227,7 +228,7 @@ func (m *memo) OpenPattern(payload []byte) (*pci.Envelope, error) {
 }
 
 // OpenEntries does the same as [follow.ParseEntries].
-func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, good int, flaw error) {
+func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*entry.Entry, good int, flaw error) {
 	// Known entries are reused up to the first unknown one. The rest is parsed, and its good part is stored.
 	key := func(entry []byte) entryKey { return entryKey{m.fingerprint(entry), verify} }
 	for _, entry := range entries {
@@ -240,7 +241,7 @@ func (m *memo) OpenEntries(entries [][]byte, verify bool) (parsed []*fsm.Entry, 
 
 	known := len(parsed)
 	if known < len(entries) {
-		var rest []*fsm.Entry
+		var rest []*entry.Entry
 		rest, good, flaw = follow.ParseEntries(entries[known:], verify)
 		parsed = append(parsed, rest...)
 	}

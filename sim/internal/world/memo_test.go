@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/test/kit/check"
@@ -139,7 +140,7 @@ func TestForgedStatementsAreNotMemoized(t *testing.T) {
 // line is the ledger of a region: entries, and the seal after each one, if any.
 type line struct {
 	entries [][]byte
-	seals   map[int]*fsm.Seal
+	seals   map[int]*entry.Seal
 }
 
 func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *line {
@@ -159,7 +160,7 @@ func newLine(t *testing.T, fed *fsmtest.Federation, who string, proofs int) *lin
 		return res[0]
 	}
 
-	l := &line{seals: map[int]*fsm.Seal{}}
+	l := &line{seals: map[int]*entry.Seal{}}
 	seal := func() {
 		if s := apply(fsm.EncodeSeal()).Seal; s != nil {
 			l.seals[int(s.Size)] = s

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -212,7 +213,7 @@ type mirrorPosition struct {
 	at     *snapshot
 }
 
-func (c *sharedMirror) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err error) {
+func (c *sharedMirror) ApplyParsed(parsed []*entry.Entry, entries [][]byte) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
@@ -238,7 +239,7 @@ func (c *sharedMirror) ApplyParsed(parsed []*fsm.Entry, entries [][]byte) (err e
 }
 
 // apply moves the mirror to the snapshot after the entries and the offered document. The caller holds mu.
-func (c *sharedMirror) apply(parsed []*fsm.Entry, entries [][]byte) (err error) {
+func (c *sharedMirror) apply(parsed []*entry.Entry, entries [][]byte) (err error) {
 	key := c.at.key.fed
 	if c.offered != nil {
 		key = c.ledger.memo.extend(key, "document", c.offered)
@@ -263,7 +264,7 @@ func (c *sharedMirror) apply(parsed []*fsm.Entry, entries [][]byte) (err error) 
 	return err
 }
 
-func (c *sharedMirror) ApplySeal(seal *fsm.Seal) (err error) {
+func (c *sharedMirror) ApplySeal(seal *entry.Seal) (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err := c.mount.check(); err != nil {
@@ -387,7 +388,7 @@ func (s *sharedState) InForce() *federation.Document {
 	return s.at.document
 }
 
-func (s *sharedState) ProveCertified(sessionID string) (*fsm.SessionProof, error) {
+func (s *sharedState) ProveCertified(sessionID string) (*entry.SessionProof, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.ledger

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -57,7 +57,7 @@ func Table(t testing.TB) []Case {
 	removal := record(t, one, two, alone)
 
 	// No state machine accepts these adoptions, so the forged ledger begins with the forged document.
-	claim := func(was, next *fsmtest.Federation, adoption fsm.Adoption) *Node {
+	claim := func(was, next *fsmtest.Federation, adoption entry.Adoption) *Node {
 		return record(t, next).claiming(was.Document, adoption)
 	}
 
@@ -131,7 +131,7 @@ func withNewKeys(fed *fsmtest.Federation, label string) *fsmtest.Federation {
 }
 
 // decided returns an adoption with the votes of some regions of was.
-func decided(was, next *fsmtest.Federation, regions ...string) fsm.Adoption {
+func decided(was, next *fsmtest.Federation, regions ...string) entry.Adoption {
 	vote := federation.Vote{Version: next.Document.Version, Round: 1, Commit: true, Digest: next.Document.Digest()}
 	decision := &federation.Decision{Version: vote.Version, Round: vote.Round, Digest: vote.Digest}
 	for _, name := range regions {
@@ -139,13 +139,13 @@ func decided(was, next *fsmtest.Federation, regions ...string) fsm.Adoption {
 		endorsement := federation.Endorsement{Region: name, Signature: signature}
 		decision.Endorsements = append(decision.Endorsements, endorsement)
 	}
-	return fsm.Adoption{Version: vote.Version, Document: next.Document.Canonical(), Decision: decision}
+	return entry.Adoption{Version: vote.Version, Document: next.Document.Canonical(), Decision: decision}
 }
 
 // signed returns an adoption with the proof of one key.
-func signed(was, next *fsmtest.Federation, key string) fsm.Adoption {
+func signed(was, next *fsmtest.Federation, key string) entry.Adoption {
 	sender := was.Operator("a", testregion.Start)
 	sender.Key = fsmtest.Key(key)
 	proof := sender.Sign(action.FederationAdopt, next.Adopts(), "")
-	return fsm.Adoption{Version: next.Document.Version, Document: next.Document.Canonical(), Proof: proof}
+	return entry.Adoption{Version: next.Document.Version, Document: next.Document.Canonical(), Proof: proof}
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -26,16 +28,16 @@ type Node struct {
 	View *fsm.View
 
 	t         testing.TB
-	seal      *fsm.Seal
+	seal      *entry.Seal
 	note      []byte
-	documents []fsm.Adoption // as in a bundle
+	documents []entry.Adoption // as in a bundle
 }
 
 // record returns a node whose ledger has put these versions in force. A quorum of the last one has certified it.
 func record(t testing.TB, versions ...*fsmtest.Federation) *Node {
 	t.Helper()
 	region := testregion.New(t, versions[0], "a")
-	node := &Node{t: t, documents: []fsm.Adoption{unsigned(versions[0].Document)}}
+	node := &Node{t: t, documents: []entry.Adoption{unsigned(versions[0].Document)}}
 	for _, next := range versions[1:] {
 		node.documents = append(node.documents, adopt(region, next))
 	}
@@ -52,20 +54,20 @@ func record(t testing.TB, versions ...*fsmtest.Federation) *Node {
 	return node
 }
 
-func unsigned(doc *federation.Document) fsm.Adoption {
-	return fsm.Adoption{Version: doc.Version, Document: doc.Canonical()}
+func unsigned(doc *federation.Document) entry.Adoption {
+	return entry.Adoption{Version: doc.Version, Document: doc.Canonical()}
 }
 
 // adopt puts the next version in force, with the signatures that the state machine needs.
-func adopt(region *testregion.Region, next *fsmtest.Federation) fsm.Adoption {
+func adopt(region *testregion.Region, next *fsmtest.Federation) entry.Adoption {
 	was := region.Fed
 	region.Fed = next
 
 	if len(was.Document.Regions) > 1 && len(next.Document.Regions) > 1 {
 		adoption := decided(was, next, was.Document.RegionNames()...)
 		decision := adoption.Decision
-		region.Apply(fsm.EncodeDocumentStep(region.Now, &fsm.DocumentStep{
-			Step: fsm.StepAdopt, Version: decision.Version, Round: decision.Round,
+		region.Apply(fsm.EncodeDocumentStep(region.Now, &entry.DocumentStep{
+			Step: entry.StepAdopt, Version: decision.Version, Round: decision.Round,
 			Digest: decision.Digest, Endorsements: decision.Endorsements,
 		}, adoption.Document))
 		return adoption
@@ -81,16 +83,16 @@ func adopt(region *testregion.Region, next *fsmtest.Federation) fsm.Adoption {
 }
 
 // claiming returns a node that says that its first document came after another one.
-func (n *Node) claiming(was *federation.Document, adoption fsm.Adoption) *Node {
+func (n *Node) claiming(was *federation.Document, adoption entry.Adoption) *Node {
 	forged := *n
-	forged.documents = []fsm.Adoption{unsigned(was), adoption}
+	forged.documents = []entry.Adoption{unsigned(was), adoption}
 	return &forged
 }
 
 // signedBy returns a node whose certificate has only the first signatures, made with the keys of a federation.
 func (n *Node) signedBy(keys *fsmtest.Federation, signatures int) *Node {
 	forged := *n
-	forged.note = fsm.CertifiedNote(n.note)
+	forged.note = checkpoint.OriginNote(n.note)
 
 	lines := testregion.Cosign(n.t, keys, n.seal.Checkpoint())
 	for _, name := range keys.Document.RegionNames()[1:signatures] {
@@ -108,7 +110,7 @@ func (n *Node) must(err error) {
 
 // Bundle returns the bundle of the last entry.
 func (n *Node) Bundle() []byte {
-	entry, err := certificate.Include(n.View.Ledger(), n.seal.Size-1, n.seal.Size)
+	entry, err := n.View.Include(n.seal.Size-1, n.seal.Size)
 	n.must(err)
 
 	text, err := (&certificate.Bundle{Certificate: n.note, Entry: entry, Documents: n.documents}).Marshal()

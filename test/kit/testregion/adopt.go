@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -13,8 +14,8 @@ import (
 func (r *Region) Adopt(change func(*federation.Document)) {
 	r.t.Helper()
 	next := r.Fed.Next(change)
-	step := &fsm.DocumentStep{
-		Step:    fsm.StepAdopt,
+	step := &entry.DocumentStep{
+		Step:    entry.StepAdopt,
 		Version: next.Document.Version,
 		Round:   1,
 		Digest:  next.Document.Digest(),

@@ -8,6 +8,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 )
 
 // HashDays is a number of days after which hashes have expired under [fsmtest.ShortHistory].
@@ -20,7 +21,7 @@ func NewShortHistory(t testing.TB, name string) *Region {
 }
 
 // CertifiedDay leaps to the next day, opens sessions, and certifies them. The region is one of [NewShortHistory].
-func (r *Region) CertifiedDay(sessions int) *fsm.Seal {
+func (r *Region) CertifiedDay(sessions int) *entry.Seal {
 	r.t.Helper()
 	r.Now += fsmtest.DayMillis
 	agent := r.Fed.Agent("daily", r.Now)
@@ -35,7 +36,7 @@ func (r *Region) CertifiedDay(sessions int) *fsm.Seal {
 }
 
 // OutliveHashes lets days pass, and prunes even the hashes of all present entries. It returns the newest seal.
-func (r *Region) OutliveHashes() (newest *fsm.Seal) {
+func (r *Region) OutliveHashes() (newest *entry.Seal) {
 	r.t.Helper()
 	size := r.Machine.Size()
 	r.CertifiedDay(ledger.TileWidth)

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/analysis"
@@ -101,7 +102,7 @@ func (r *Region) Session(agent, id string) (*fsmtest.Sender, fsm.Receipt) {
 }
 
 // Seal seals the ledger. The test fails if nothing was appended since the last seal.
-func (r *Region) Seal() *fsm.Seal {
+func (r *Region) Seal() *entry.Seal {
 	r.t.Helper()
 	seal := r.Apply(fsm.EncodeSeal()).Seal
 	if seal == nil {
@@ -120,7 +121,7 @@ func (r *Region) View() *fsm.View {
 }
 
 // Certify returns the certificate of a seal.
-func (r *Region) Certify(seal *fsm.Seal) []byte {
+func (r *Region) Certify(seal *entry.Seal) []byte {
 	r.t.Helper()
 	return Certify(r.t, r.Fed, seal.Checkpoint())
 }
@@ -156,7 +157,7 @@ func Cosign(t testing.TB, fed *fsmtest.Federation, c *checkpoint.Checkpoint) map
 
 // Bundle returns the bundle of an entry. With a session, it returns the bundle of the last sealed entry that changed
 // the session, with the session's state.
-func (r *Region) Bundle(seal *fsm.Seal, index int64, session string) *certificate.Bundle {
+func (r *Region) Bundle(seal *entry.Seal, index int64, session string) *certificate.Bundle {
 	r.t.Helper()
 	b := &certificate.Bundle{Certificate: r.Certify(seal)}
 	var err error
@@ -166,7 +167,7 @@ func (r *Region) Bundle(seal *fsm.Seal, index int64, session string) *certificat
 		index = b.State.Index
 	}
 
-	b.Entry, err = certificate.Include(r.View().Ledger(), index, seal.Size)
+	b.Entry, err = r.View().Include(index, seal.Size)
 	must(r.t, err)
 	return b
 }
@@ -179,7 +180,7 @@ func Anchor(t testing.TB, parent *fsmtest.Federation, child *fsmtest.Child, b *c
 	r.Accept(child.Register(r.operator, r.Name))
 	sender := child.Sender("a", parent.Document, r.Now)
 	sender.Follow(parent.Document)
-	anchored := r.Accept(sender.Sign(action.ChildAnchor, fsm.AnchorData(r.Name, child.Name, b.Certificate, nil), ""))
+	anchored := r.Accept(sender.Sign(action.ChildAnchor, entry.AnchorData(r.Name, child.Name, b.Certificate, nil), ""))
 	above := r.Bundle(r.Seal(), anchored.Index, "")
 	through := *b
 	through.Certificate = above.Certificate

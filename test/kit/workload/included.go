@@ -9,9 +9,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -19,16 +19,16 @@ import (
 
 // Leaf returns the hash of the ledger entry that a receipt describes. A node with this leaf in its ledger has the
 // envelope and the outcome. analysis is nil unless the leader analyzed a tool call.
-func Leaf(env *pci.Envelope, r *wire.Receipt, analysis *outcome.Analysis) (ledger.Hash, error) {
+func Leaf(env *pci.Envelope, r *wire.Receipt, analysis *outcome.Analysis) (merkle.Hash, error) {
 	if r.Index == nil {
-		return ledger.Hash{}, fmt.Errorf("the receipt of %s names no entry", r.Digest)
+		return merkle.Hash{}, fmt.Errorf("the receipt of %s names no entry", r.Digest)
 	}
-	e := fsm.Entry{
-		Kind: fsm.EntryProof, Region: r.Region, Index: *r.Index, TimeMillis: int64(r.Time), Envelope: env,
+	e := entry.Entry{
+		Kind: entry.KindProof, Region: r.Region, Index: *r.Index, TimeMillis: int64(r.Time), Envelope: env,
 		Analysis: analysis,
-		Outcome:  fsm.Outcome{Proof: outcome.Proof{Code: r.Code, Reason: r.Reason, Details: r.Details}},
+		Outcome:  entry.Outcome{Proof: outcome.Proof{Code: r.Code, Reason: r.Reason, Details: r.Details}},
 	}
-	return ledger.LeafHash(e.AppendCanonical(nil)), nil
+	return merkle.LeafHash(e.AppendCanonical(nil)), nil
 }
 
 // Included is the result of [CheckIncluded].

@@ -15,10 +15,10 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
@@ -74,7 +74,7 @@ func (opts *modelsShareOptions) checkTariff() error {
 		return nil
 	}
 
-	if fsm.CheckAgentID(opts.payTo) != nil { // owners' names have the form of agent ids
+	if entry.CheckAgentID(opts.payTo) != nil { // owners' names have the form of agent ids
 		return usage.Errorf("--pay-to must name the owner that gets the credits, such as acme")
 	}
 	if err := models.CheckCredits(opts.prices); err != nil {

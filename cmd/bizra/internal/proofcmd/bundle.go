@@ -20,11 +20,11 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -194,7 +194,7 @@ func (opts *bundleOptions) checkCommands(cmd *cobra.Command, path string) (comma
 }
 
 func (opts *bundleOptions) withTexts(cmd *cobra.Command, b *certificate.Bundle) ([]byte, error) {
-	e, err := fsm.ParseEntry(b.Entry.Data)
+	e, err := entry.Parse(b.Entry.Data)
 	if err != nil {
 		return nil, fmt.Errorf("read the entry in the bundle: %w", err)
 	}
@@ -281,7 +281,7 @@ func (opts *bundleOptions) earlierCall(cmd *cobra.Command, region *client.Client
 	if err != nil || opts.state {
 		return 0, false
 	}
-	last, err := fsm.ParseEntry(bundle.Entry.Data)
+	last, err := entry.Parse(bundle.Entry.Data)
 	if err != nil || last.Outcome.Fate != nil {
 		return 0, false
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -61,15 +61,15 @@ If the output has the line "unverified", too few regions vouch for the state in 
 }
 
 func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
-	checkpoint, err := fsm.ParseTreeHead(opts.checkpoint)
+	head, err := checkpoint.ParseTreeHead(opts.checkpoint)
 	if err != nil {
 		return usage.Errorf("--confirm: %w", err)
 	}
-	if cmd.Flags().Changed("confirm") && checkpoint.Size == 0 {
+	if cmd.Flags().Changed("confirm") && head.Size == 0 {
 		return usage.Errorf("--confirm is empty: give SIZE:ROOT of a certificate")
 	}
 
-	state, err := fsm.ParseStateID(opts.state)
+	state, err := checkpoint.ParseStateID(opts.state)
 	confirmsState := cmd.Flags().Changed("confirm-state")
 	if confirmsState && err != nil {
 		return usage.Errorf("--confirm-state: %w", err)
@@ -96,8 +96,8 @@ func (opts *regionLockOptions) run(cmd *cobra.Command, args []string) error {
 
 	origin := &status.Regions[i]
 	switch {
-	case checkpoint.Size > 0:
-		return opts.confirmCheckpoint(cmd, region, origin, checkpoint)
+	case head.Size > 0:
+		return opts.confirmCheckpoint(cmd, region, origin, head)
 	case confirmsState:
 		return opts.confirmState(cmd, region, origin, state)
 	default:
@@ -126,7 +126,7 @@ func showLock(cmd *cobra.Command, origin *wire.RegionStatus) error {
 
 // confirmState asks the user, and then submits region.confirm with a state.
 func (opts *regionLockOptions) confirmState(
-	cmd *cobra.Command, region *client.Client, origin *wire.RegionStatus, state fsm.StateID,
+	cmd *cobra.Command, region *client.Client, origin *wire.RegionStatus, state checkpoint.StateID,
 ) error {
 	// The region vouches for whatever is confirmed, so a typo must not get that far.
 	if state.String() != origin.Unverified {
@@ -151,20 +151,20 @@ func (opts *regionLockOptions) confirmState(
 
 // confirmCheckpoint asks the user, and then submits region.confirm.
 func (opts *regionLockOptions) confirmCheckpoint(
-	cmd *cobra.Command, region *client.Client, origin *wire.RegionStatus, checkpoint fsm.TreeHead,
+	cmd *cobra.Command, region *client.Client, origin *wire.RegionStatus, head checkpoint.TreeHead,
 ) error {
-	lock, err := fsm.ParseTreeHead(origin.Lock)
+	lock, err := checkpoint.ParseTreeHead(origin.Lock)
 	if err != nil {
 		return fmt.Errorf("read the lock: %w", err)
 	}
 
 	// A confirmation also ends a handover, so a pending region needs one even if its lock stays the same.
-	if lock == checkpoint && !origin.Pending {
+	if lock == head && !origin.Pending {
 		return cli.Showf(cmd, origin, "the lock on region %s is already %s\n", origin.Region, lock)
 	}
 
-	certified, _ := fsm.ParseTreeHead(origin.Certificate) // the zero value contradicts nothing
-	if certified.Size == checkpoint.Size && certified != checkpoint {
+	certified, _ := checkpoint.ParseTreeHead(origin.Certificate) // the zero value contradicts nothing
+	if certified.Size == head.Size && certified != head {
 		return fmt.Errorf("nothing changed, because this node has a certificate with another root: %s", certified)
 	}
 
@@ -176,13 +176,13 @@ func (opts *regionLockOptions) confirmCheckpoint(
 		cli.Note(cmd, "WARNING: this node reports no problem with region %s that a confirmation would solve.",
 			origin.Region)
 	}
-	if checkpoint.Size <= lock.Size && checkpoint != lock {
+	if head.Size <= lock.Size && head != lock {
 		cli.Note(cmd, "WARNING: the checkpoint does not extend the present lock on %d entries. "+
 			"Continue only if no region has a certificate for that lock.", lock.Size)
 	}
 
 	question := fmt.Sprintf("Have the operators of other regions told you that %d entries of region %s are "+
-		"certified with this root?", checkpoint.Size, origin.Region)
+		"certified with this root?", head.Size, origin.Region)
 	unattended := usage.Errorf("nothing changed: run this in a terminal, or add --yes")
 	if agreed, err := cli.Agree(cmd, opts.yes, question, unattended); !agreed {
 		return err
@@ -192,6 +192,6 @@ func (opts *regionLockOptions) confirmCheckpoint(
 	if err != nil {
 		return err
 	}
-	return opts.AsOperator(cmd, region, operate.ConfirmCheckpoint(policy, origin, checkpoint),
-		"the lock on region %s is now at %d entries", origin.Region, checkpoint.Size)
+	return opts.AsOperator(cmd, region, operate.ConfirmCheckpoint(policy, origin, head),
+		"the lock on region %s is now at %d entries", origin.Region, head.Size)
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/gate"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -34,13 +33,13 @@ import (
 // shownDecision is the verdict in the output of --json.
 type shownDecision struct {
 	Passed     bool               `json:"passed"`
-	DecidedBy  gate.DecidedBy     `json:"decided_by"`
+	DecidedBy  fsm.Gate           `json:"decided_by"`
 	Reason     string             `json:"reason,omitempty"` // why the rules refuse it
 	Ruling     *wire.RuleDecision `json:"ruling,omitempty"`
 	PolicyHash string             `json:"policy_hash"`
 	HashOK     bool               `json:"policy_hash_fits"`
-	Ihsan      gate.Threshold     `json:"ihsan_score"`
-	SNR        gate.Threshold     `json:"snr_score"`
+	Ihsan      fsm.Threshold      `json:"ihsan_score"`
+	SNR        fsm.Threshold      `json:"snr_score"`
 	Fate       *fate.Decision     `json:"fate,omitempty"`
 	Added      []effect.Effect    `json:"added,omitempty"` // effects that the region would add
 	ToPass     []string           `json:"to_pass"`
@@ -95,7 +94,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 	chosen := rules.Constitution
 	payload := &proof.Payload
 	found := analysis.New(chosen.Policy(rules.Region)).Analyze(payload.Data, proof.Texts)
-	decision, err := gate.Predict(chosen, rules.Region, payload.Action, payload.Data, claims, found)
+	decision, err := fsm.Predict(chosen, rules.Region, payload.Action, payload.Data, claims, found)
 	if err != nil {
 		return fmt.Errorf("%s would be %w before the constitution applies: %w", opts.proof, cli.ErrDenied, err)
 	}
@@ -127,8 +126,8 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 }
 
 // readProof reads a signed envelope with its attachments, or completes a payload as `bizra submit` does.
-func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*client.Proof, gate.Claims, error) {
-	claims := gate.Claims{Ihsan: opts.Ihsan, SNR: opts.SNR}
+func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*client.Proof, fsm.Claims, error) {
+	claims := fsm.Claims{Ihsan: opts.Ihsan, SNR: opts.SNR}
 	text, err := cli.ReadInput(cmd, opts.proof, attachment.SubmissionBytesMax, "proof",
 		"name a file with a signed envelope or a bare payload, or - for standard input")
 	if err == nil {
@@ -146,7 +145,7 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*c
 	}
 
 	proof := &client.Proof{Envelope: &pci.Envelope{}}
-	proof.Payload.Action, proof.Payload.Data, claims, err = gate.ParseProof(text, claims)
+	proof.Payload.Action, proof.Payload.Data, claims, err = fsm.ParseProof(text, claims)
 	if err == nil {
 		_, proof.Texts, _ = attachment.Split(text) // ParseProof has split it too
 		err = attachment.Check(proof.Payload.Data, proof.Texts)
@@ -157,9 +156,9 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*c
 	return proof, claims, nil
 }
 
-func decider(v *gate.Decision) string {
+func decider(v *fsm.Prediction) string {
 	switch {
-	case v.DecidedBy != gate.ByFate:
+	case v.DecidedBy != fsm.GateFate:
 		return string(v.DecidedBy)
 	case v.Step.Ruling == nil:
 		return "FATE"
@@ -170,8 +169,8 @@ func decider(v *gate.Decision) string {
 	}
 }
 
-func writeDecision(w io.Writer, decision *gate.Decision, claims gate.Claims, limits budget.Limits) {
-	writeClaim := func(name string, claim gate.Threshold) {
+func writeDecision(w io.Writer, decision *fsm.Prediction, claims fsm.Claims, limits budget.Limits) {
+	writeClaim := func(name string, claim fsm.Threshold) {
 		if !claim.Passed {
 			fmt.Fprintf(w, "%-12s denied: the sender claims %v, below %v\n", name, claim.Claimed, claim.Least)
 		}

@@ -13,9 +13,9 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
@@ -90,7 +90,7 @@ func TestAFailedBeginLeavesNothing(t *testing.T) {
 // adoptionBy returns the adoption of a document with the signature of one sender.
 func adoptionBy(sender *fsmtest.Sender, next *fsmtest.Federation) []byte {
 	proof := sender.Sign(action.FederationAdopt, next.Adopts(), "")
-	return (&fsm.Adoption{Document: next.Document.Canonical(), Proof: proof}).AppendCanonical(nil)
+	return (&entry.Adoption{Document: next.Document.Canonical(), Proof: proof}).AppendCanonical(nil)
 }
 
 const someMillis = 1_800_000_000_000
@@ -183,7 +183,7 @@ func TestThePinFollowsARestoredRegionOnlyWithItsLatestOperators(t *testing.T) {
 	data["entries"] = 1
 	data["root"] = strings.Repeat("1", 64)
 	afterward := first.Operator("a", someMillis+fsmtest.DayMillis)
-	recovery := fsm.Adoption{Document: restored.Document.Canonical(), Proof: afterward.Sign(action.RegionRecover, data, "")}
+	recovery := entry.Adoption{Document: restored.Document.Canonical(), Proof: afterward.Sign(action.RegionRecover, data, "")}
 
 	for follows, lost := range map[bool]*fsmtest.Federation{
 		true: first.Next(fsmtest.Stricter),

@@ -9,8 +9,8 @@ import (
 	"math"
 	"os"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -97,7 +97,7 @@ func (c *Context) follow(ctx context.Context, region certificate.Source) error {
 		}
 	}
 
-	if errors.Is(followErr, fsm.ErrRemoval) {
+	if errors.Is(followErr, entry.ErrRemoval) {
 		followErr = fmt.Errorf("%w. If the removal is genuine, log in again with a new invitation", followErr)
 	}
 	return errors.Join(followErr, c.locked(func() error { return c.advance(stored, light) }))

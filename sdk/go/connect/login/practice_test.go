@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -28,7 +28,7 @@ func TestAPracticedRestoreRevivesNoOperator(t *testing.T) {
 	data["survivor"] = first.Document.Regions[0].Voters[0].NodeKey.String()
 	data["entries"] = 1
 	data["root"] = strings.Repeat("1", 64)
-	recovery := fsm.Adoption{
+	recovery := entry.Adoption{
 		Document: practiced.Document.Canonical(),
 		Proof:    first.Operator("a", someMillis).Sign(action.RegionRecover, data, ""),
 	}

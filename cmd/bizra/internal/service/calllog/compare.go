@@ -12,8 +12,8 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/agent/govern"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -71,7 +71,7 @@ func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[gov
 		tree := tlog.Tree{N: s.Ledger.Size}
 		pci.DecodeHex(tree.Hash[:], s.Ledger.Root) // with an invalid root, no tile matches
 		for e, err := range audit.NewTiles(ctx, c, token, tree).Backward() {
-			if errors.Is(err, fsm.ErrPruned) {
+			if errors.Is(err, merkle.ErrPruned) {
 				return // as with an earlier ledger, the older calls count neither as proven nor as changed
 			}
 			if err != nil {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -128,7 +128,7 @@ func isPruned(ctx context.Context, region *client.Client, call *wire.Call) bool 
 }
 
 // compare checks the log of this machine against the proof in a verified entry.
-func (d *Details) compare(entry *fsm.Entry, now *federation.Document) {
+func (d *Details) compare(entry *entry.Entry, now *federation.Document) {
 	d.RecordedAt = outcome.Time(entry.ClockMillis()).String() // a laptop of a team has no other source
 	hash := entry.Envelope.Payload.PolicyHash
 	d.Rules = constitutionName(hash) + ", in force now"

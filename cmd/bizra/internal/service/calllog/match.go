@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -90,7 +91,7 @@ func fetchArchived(
 ) (*pci.Envelope, error) {
 	envelope, err := fetchEnvelope(ctx, region, doc, strconv.FormatInt(entry, 10), false)
 	switch {
-	case errors.Is(err, wire.ErrPruned):
+	case errors.Is(err, merkle.ErrPruned):
 		return nil, fmt.Errorf("%w: ask a node that has --archive", errPruned)
 	case err != nil:
 		return nil, err

@@ -1,7 +1,8 @@
-package fsm
+package entry
 
 import (
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -20,16 +21,16 @@ type Outcome struct {
 
 func (o *Outcome) fields(m *pci.Fields, kind string) {
 	switch kind {
-	case EntryGenesis:
+	case KindGenesis:
 		m.Int("document", &o.Document)
 		m.Text("document_digest", &o.DocumentDigest, 64)
 		m.Int("state_version", &o.StateVersion)
-	case EntryVersion:
-		m.Text("program", &o.Program, actionShownMax)
+	case KindVersion:
+		m.Text("program", &o.Program, action.ClipBytes)
 		m.Int("state_version", &o.StateVersion)
-	case EntryEpoch:
+	case KindEpoch:
 		made(&o.Epoch).Fields(m)
-	case EntryDocument:
+	case KindDocument:
 		made(&o.Step).fields(m)
 	default:
 		o.Proof.Fields(m)

@@ -1,4 +1,4 @@
-// Package gate predicts whether a proof passes the constitution: the sender's claims, the rules about effects, and the
+// Package fsm predicts whether a proof passes the constitution: the sender's claims, the rules about effects, and the
 // four scores.
 //
 // It helps people who write a constitution, and callers who want to check a proof before they send it. It reports every
@@ -6,10 +6,9 @@
 //
 // It does not read the ledger. The state machine may therefore refuse a proof that passes here, because of its time, a
 // replay, the agent's role, the session's state, the breaker, an approval or the budget.
-package gate
+package fsm
 
 import (
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -33,46 +32,46 @@ type Threshold struct {
 	Passed  bool    `json:"passed"`
 }
 
-// DecidedBy names the first gate that refuses a proof.
-type DecidedBy string
+// Gate names the first gate that refuses a proof.
+type Gate string
 
 // The decisions, in the order of the gates.
 const (
-	ByIhsan      DecidedBy = "ihsan_score"
-	BySNR        DecidedBy = "snr_score"
-	ByPolicyHash DecidedBy = "policy_hash"
-	ByFate       DecidedBy = "fate" // the four scores, which include the rules
-	ByNone       DecidedBy = "none" // no gate refuses it
+	GateIhsan      Gate = "ihsan_score"
+	GateSNR        Gate = "snr_score"
+	GatePolicyHash Gate = "policy_hash"
+	GateFate       Gate = "fate" // the four scores, which include the rules
+	GateNone       Gate = "none" // no gate refuses it
 )
 
-// Decision is the result of [Predict].
-type Decision struct {
-	DecidedBy   DecidedBy
+// Prediction is the result of [Predict].
+type Prediction struct {
+	DecidedBy   Gate
 	Ihsan, SNR  Threshold
 	PolicyHash  string // of the constitution
 	HashDiffers bool   // the proof names another one
 	// Step is nil for actions other than transitions. Rules and scores apply only to transitions.
-	Step *fsm.StepDecision
+	Step *StepDecision
 }
 
 // Passed reports whether no gate refuses the proof.
-func (v *Decision) Passed() bool { return v.DecidedBy == ByNone }
+func (v *Prediction) Passed() bool { return v.DecidedBy == GateNone }
 
 // Predict says whether a proof would pass. The error is a [*pci.Reject] for a transition with malformed data.
 // layer is the region's own, and analysis is what its leader would find in the input. Both may be nil.
 func Predict(
 	policy *constitution.Constitution, layer *constitution.Layer,
 	actionName string, data pci.Value, claims Claims, analysis *outcome.Analysis,
-) (Decision, error) {
+) (Prediction, error) {
 	t := policy.Thresholds
-	decision := Decision{
+	decision := Prediction{
 		PolicyHash: policy.PolicyHash(),
 		Ihsan:      Threshold{Claimed: claims.Ihsan, Least: t.IhsanMin, Passed: claims.Ihsan >= t.IhsanMin},
 		SNR:        Threshold{Claimed: claims.SNR, Least: t.SNRMin, Passed: claims.SNR >= t.SNRMin},
 	}
 	decision.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != decision.PolicyHash
 	if actionName == action.SessionTransition {
-		step, err := fsm.JudgeStep(fsm.CallContext{
+		step, err := JudgeStep(CallContext{
 			Policy:     policy.Policy(layer),
 			Analysis:   analysis,
 			Who:        claims.Who,
@@ -87,15 +86,15 @@ func Predict(
 
 	switch {
 	case !decision.Ihsan.Passed:
-		decision.DecidedBy = ByIhsan
+		decision.DecidedBy = GateIhsan
 	case !decision.SNR.Passed:
-		decision.DecidedBy = BySNR
+		decision.DecidedBy = GateSNR
 	case decision.HashDiffers:
-		decision.DecidedBy = ByPolicyHash
+		decision.DecidedBy = GatePolicyHash
 	case decision.Step != nil && decision.Step.Reason != "":
-		decision.DecidedBy = ByFate
+		decision.DecidedBy = GateFate
 	default:
-		decision.DecidedBy = ByNone
+		decision.DecidedBy = GateNone
 	}
 
 	return decision, nil
@@ -103,7 +102,7 @@ func Predict(
 
 // ToPass lists the changes with which the proof would pass, as sentences for people, in the order of the gates. It is
 // empty if the proof passes.
-func (v *Decision) ToPass() []string {
+func (v *Prediction) ToPass() []string {
 	steps := []string{}
 	if !v.Ihsan.Passed || !v.SNR.Passed {
 		steps = append(steps, "redo the work: its own sender rates it below the constitution's minimum")

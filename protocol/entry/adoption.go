@@ -1,9 +1,11 @@
-package fsm
+package entry
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -103,4 +105,48 @@ func (a *Adoption) readDocument(o *pci.Object) {
 	if v, ok := document.Get("version"); ok {
 		a.Version, _ = v.Int64()
 	}
+}
+
+// Adoption says how a federation document came in force.
+type Adoption struct {
+	Version  int64
+	Document []byte               // canonical form
+	Decision *federation.Decision // decision of the regions; nil if an operator adopted the document
+	Proof    *pci.Envelope        // proof of the operator who adopted the document; nil if the regions decided
+}
+
+// checkAdoptionProof checks that a proof puts next in force after was, by the rules that the region applies. It leaves
+// out the rules that depend on the region's state or clock, such as that a removed region has never voted.
+func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) error {
+	check := was.CheckSuccessor
+	switch proof.Payload.Action {
+	case action.FederationAdopt:
+	case action.RegionRecover:
+		check = was.CheckRecovery
+	default:
+		return fmt.Errorf("its proof has the action %q, which adopts no document", action.Clip(proof.Payload.Action))
+	}
+
+	region := proof.Payload.Data.At("region").String()
+	named, err := readStandalone(proof, region, ReadDocumentAction)
+	if err != nil {
+		return fmt.Errorf("its proof: %w", err)
+	}
+	if named.Version != next.Version || named.Digest != next.Digest() {
+		return fmt.Errorf("no operator has signed it: its proof names version %d with digest %x",
+			named.Version, named.Digest)
+	}
+	if len(was.Regions) > 1 && !was.MayRemoveNewRegion(region, proof.Sender.PublicKey) {
+		return errors.New("the regions have not signed it")
+	}
+	if err := check(next); err != nil {
+		return err
+	}
+	if err := was.CheckOperators(region, proof, next); err != nil {
+		return err
+	}
+	if err := named.CheckScope(region, was, next); err != nil {
+		return err
+	}
+	return proof.Verify()
 }

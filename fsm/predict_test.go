@@ -1,10 +1,10 @@
-package gate_test
+package fsm_test
 
 import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm/gate"
+	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 )
@@ -30,53 +30,53 @@ func TestPredict(t *testing.T) {
 
 	const effects = `"does":"run","what":"code","where":"project"`
 	removal, discard := with(effects, home), with(effects, edits)
-	good := gate.Claims{Ihsan: 0.99, SNR: 0.95, PolicyHash: law.PolicyHash(), Attended: true}
+	good := fsm.Claims{Ihsan: 0.99, SNR: 0.95, PolicyHash: law.PolicyHash(), Attended: true}
 	call := `"approval":"` + strings.Repeat("0a", 32) + `","meta"`
 	for _, c := range []struct {
 		name, data string
-		claims     gate.Claims
-		want       gate.DecidedBy
+		claims     fsm.Claims
+		want       fsm.Gate
 		says       string
 	}{
-		{"all well", building, good, gate.ByNone, ""},
-		{"not signed yet", building, gate.Claims{Ihsan: 0.99, SNR: 0.95}, gate.ByNone, ""},
+		{"all well", building, good, fsm.GateNone, ""},
+		{"not signed yet", building, fsm.Claims{Ihsan: 0.99, SNR: 0.95}, fsm.GateNone, ""},
 		{
 			"ihsan before all", removal,
-			gate.Claims{Ihsan: 0.9, SNR: 0.5, PolicyHash: "x"},
-			gate.ByIhsan,
+			fsm.Claims{Ihsan: 0.9, SNR: 0.5, PolicyHash: "x"},
+			fsm.GateIhsan,
 			"redo the work",
 		},
 		{
 			"snr before the hash", removal,
-			gate.Claims{Ihsan: 0.99, SNR: 0.5, PolicyHash: "x"},
-			gate.BySNR,
+			fsm.Claims{Ihsan: 0.99, SNR: 0.5, PolicyHash: "x"},
+			fsm.GateSNR,
 			"redo the work",
 		},
 		{
 			"the hash before rules", removal,
-			gate.Claims{Ihsan: 0.99, SNR: 0.95, PolicyHash: "x"},
-			gate.ByPolicyHash,
+			fsm.Claims{Ihsan: 0.99, SNR: 0.95, PolicyHash: "x"},
+			fsm.GatePolicyHash,
 			"sign again with policy_hash",
 		},
 		{
-			"a rule that denies", removal, good, gate.ByFate,
+			"a rule that denies", removal, good, fsm.GateFate,
 			`rule "home-or-system" denies this call, because it would delete all files in home.`,
 		},
-		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), good, gate.ByFate, "denies"},
-		{"a rule that asks", discard, good, gate.ByFate, "has signed approval.grant"},
-		{"a click", strings.Replace(discard, `"meta"`, `"approval":"click","meta"`, 1), good, gate.ByNone, ""},
-		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), good, gate.ByFate, "approval"},
+		{"no approval helps against it", strings.Replace(removal, `"meta"`, call, 1), good, fsm.GateFate, "denies"},
+		{"a rule that asks", discard, good, fsm.GateFate, "has signed approval.grant"},
+		{"a click", strings.Replace(discard, `"meta"`, `"approval":"click","meta"`, 1), good, fsm.GateNone, ""},
+		{"a signed approval", strings.Replace(discard, `"meta"`, call, 1), good, fsm.GateFate, "approval"},
 		{
 			"a click by an unattended agent", with(`"meta"`, `"approval":"click","meta"`),
-			gate.Claims{Ihsan: 1, SNR: 1},
-			gate.ByFate, "registered as attended",
+			fsm.Claims{Ihsan: 1, SNR: 1},
+			fsm.GateFate, "registered as attended",
 		},
-		{"no effects", with(`,"effects":[{`+effects+`}]`, ""), good, gate.ByNone, ""},
-		{"a region", with(`"meta"`, `"region":"a","meta"`), good, gate.ByNone, ""},
-		{"an SNR between the two minimums", building, gate.Claims{Ihsan: 0.99, SNR: 0.9}, gate.ByFate, "fate/snr"},
-		{"a private payment", with(effects, `"does":"send","what":"money","where":"remote"`), good, gate.ByFate, "disclose"},
+		{"no effects", with(`,"effects":[{`+effects+`}]`, ""), good, fsm.GateNone, ""},
+		{"a region", with(`"meta"`, `"region":"a","meta"`), good, fsm.GateNone, ""},
+		{"an SNR between the two minimums", building, fsm.Claims{Ihsan: 0.99, SNR: 0.9}, fsm.GateFate, "fate/snr"},
+		{"a private payment", with(effects, `"does":"send","what":"money","where":"remote"`), good, fsm.GateFate, "disclose"},
 	} {
-		v, err := gate.Predict(law, nil, "session.transition", parse(t, c.data), c.claims, nil)
+		v, err := fsm.Predict(law, nil, "session.transition", parse(t, c.data), c.claims, nil)
 		if err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
@@ -87,10 +87,10 @@ func TestPredict(t *testing.T) {
 		}
 	}
 
-	if v, err := gate.Predict(law, nil, "session.open", parse(t, removal), good, nil); err != nil || v.Step != nil || !v.Passed() {
+	if v, err := fsm.Predict(law, nil, "session.open", parse(t, removal), good, nil); err != nil || v.Step != nil || !v.Passed() {
 		t.Errorf("an action that is no transition was judged as one: %+v, %v", v, err)
 	}
-	if _, err := gate.Predict(law, nil, "session.transition", parse(t, `{"session":"s"}`), good, nil); pci.CodeOf(err) != pci.RejectSchema {
+	if _, err := fsm.Predict(law, nil, "session.transition", parse(t, `{"session":"s"}`), good, nil); pci.CodeOf(err) != pci.RejectSchema {
 		t.Errorf("data that is no transition's: %v", err)
 	}
 }

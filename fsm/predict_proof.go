@@ -1,4 +1,4 @@
-package gate
+package fsm
 
 import (
 	"github.com/bizra/bizra/pci"

@@ -1,0 +1,86 @@
+package fsm
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Bundle returns the bundle of an entry under the certificate of a seal, which must cover the entry.
+func (v *View) Bundle(seal *entry.Seal, index int64) (*certificate.Bundle, error) {
+	c, err := v.AnchorChain(seal)
+	if err != nil {
+		return nil, err
+	}
+	entry, err := v.Include(index, seal.Size)
+	return c.Bundle(entry), err
+}
+
+// AnchorChain returns the chain of a root: the certificate of a seal with its documents, and no anchors.
+func (v *View) AnchorChain(seal *entry.Seal) (c *certificate.AnchorChain, err error) {
+	c = new(certificate.AnchorChain)
+	c.Certificate, err = v.Certificate(seal.Number)
+	if err == nil {
+		c.Documents, err = documentsFor(v, seal.Document)
+	}
+	return c, err
+}
+
+// documentsFor returns the documents of a bundle whose certificate names a version. If they do not fit, it leaves out
+// the oldest ones.
+func documentsFor(view *View, version int64) (list []entry.Adoption, err error) {
+	size := 0
+	add := func(a *entry.Adoption) bool {
+		size += len(a.Document)
+		if size > certificate.DocumentsBytesMax {
+			return false
+		}
+		list = append(list, *a)
+		return true
+	}
+
+	// The adoptions come newest first.
+	err = view.Adoptions(func(a *entry.Adoption) bool {
+		if a.Version > version {
+			return true
+		}
+		return add(a)
+	})
+	if err != nil || len(list) == 0 {
+		return nil, err
+	}
+
+	oldest, err := federation.Parse(list[len(list)-1].Document)
+	if err != nil {
+		return nil, err
+	}
+
+	before, err := view.DocumentText(oldest.Previous)
+	if err != nil {
+		return nil, err
+	}
+
+	// The document before the oldest adoption has the keys that signed it. Without that document, nothing in the
+	// bundle can verify the signatures, so they are left out.
+	fits := add(&entry.Adoption{Version: oldest.Version - 1, Document: before})
+	if !fits {
+		first := &list[len(list)-1]
+		first.Decision = nil
+		first.Proof = nil
+	}
+
+	slices.Reverse(list)
+	return list, nil
+}
+
+// Include returns an entry with its proof in the tree of the given size. The view may be newer.
+func (v *View) Include(index, size int64) (in certificate.Included, err error) {
+	in.Index = index
+	if in.Data, err = v.Ledger().Entry(index); err != nil {
+		return in, err
+	}
+	in.Path, err = v.Ledger().InclusionProof(index, size)
+	return in, err
+}

@@ -1,0 +1,108 @@
+package entry
+
+import (
+	"fmt"
+
+	"github.com/bizra/bizra/governance/session"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// AgentIDBytesMax is the most bytes in an agent id.
+const AgentIDBytesMax = 256
+
+// RegionNameBytesMax is the most bytes in the name of a region.
+const RegionNameBytesMax = 63
+
+// CheckRegion reports a fault unless data.region names this region.
+func CheckRegion(data *pci.Object, region string) {
+	if named := data.Text("region", RegionNameBytesMax); named != region {
+		data.Failf("data.region is %q: this proof was sent to region %q", named, region)
+	}
+}
+
+// ReadSessionID reads and checks data.session.
+func ReadSessionID(o *pci.Object) string {
+	id := o.Text("session", session.IDBytesMax)
+	if !IsSessionID(id) {
+		o.Failf("data.session %q must have 1 to %d letters, digits, '.', '_' and '-' of ASCII", id, session.IDBytesMax)
+	}
+	return id
+}
+
+// IsSessionID reports whether a text has the form of a session id.
+func IsSessionID(id string) bool {
+	for i := range len(id) {
+		switch c := id[i]; {
+		case 'A' <= c && c <= 'Z', 'a' <= c && c <= 'z', '0' <= c && c <= '9', c == '.', c == '_', c == '-':
+		default:
+			return false
+		}
+	}
+	return id != "" && len(id) <= session.IDBytesMax
+}
+
+// ReadAgentID reads data.agent_id, and checks it with [CheckAgentID].
+func ReadAgentID(o *pci.Object) string {
+	id := o.Text("agent_id", AgentIDBytesMax)
+	if err := CheckAgentID(id); err != nil {
+		o.Failf("data.agent_id: %v", err)
+	}
+	return id
+}
+
+// CheckAgentID checks an agent's id. It must have 1 to 256 bytes, without control characters and ':'.
+func CheckAgentID(id string) error {
+	if id == "" || len(id) > AgentIDBytesMax {
+		return fmt.Errorf("an agent id has 1 to %d bytes, not %d", AgentIDBytesMax, len(id))
+	}
+	for _, r := range id {
+		isC0Control := r < 0x20
+		isDeleteOrC1Control := r >= 0x7f && r < 0xa0
+		if isC0Control || isDeleteOrC1Control || r == ':' {
+			return fmt.Errorf("an agent id has no control characters and no ':'")
+		}
+	}
+	return nil
+}
+
+// CheckStandalone checks a proof whose action does not build on a session's tip. It reports a fault unless data.region
+// names the region, and payload.state_hash is empty.
+func CheckStandalone(data *pci.Object, env *pci.Envelope, region string) {
+	CheckRegion(data, region)
+
+	// The state_hash of session.open names the federation document.
+	if env.Payload.StateHash != "" && env.Payload.Action != action.SessionOpen {
+		data.Failf("payload.state_hash must be empty for %s", env.Payload.Action)
+	}
+}
+
+// readStandalone reads payload.data of a proof for a region. It makes the same checks as the state machine, in the same
+// order. The action must not build on a session's tip, and must not be region.voter.
+func readStandalone[T any](env *pci.Envelope, region string, read func(name string, data *pci.Object) T) (T, error) {
+	name := env.Payload.Action
+	data := pci.ReadObject(env.Payload.Data)
+	parsed := read(name, data)
+	if action.ChangesRegion(name, "") {
+		federation.ReadCosigners(data)
+	}
+
+	CheckStandalone(data, env, region)
+	return parsed, data.Done()
+}
+
+// ReadReason reads data.reason, which is a text or the digest of one ([attachment.Digest]). It returns the text, or the
+// digest in text form. The text is empty if the field is missing.
+func ReadReason(o *pci.Object) string {
+	const name = "reason"
+	if v, _ := o.Any(name); v.Kind() == pci.ObjectKind {
+		d, ok := attachment.ParseDigest(v)
+		if !ok {
+			o.Failf("data.%s must be a text, or the digest of one with the fields sha256, length and entropy", name)
+		}
+		return d.String()
+	}
+	return o.OptionalText(name, session.ReasonBytesMax)
+}

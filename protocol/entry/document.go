@@ -1,0 +1,196 @@
+package entry
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// RecoverAction has the fields of payload.data that only region.recover has.
+type RecoverAction struct {
+	Survivor federation.Key // the only voter from now on
+	Entries  int64          // size of the ledger with which the region continues
+	Root     [32]byte       // of that ledger
+	Kept     int64          // of these entries, those that are from before the recovery
+}
+
+func readRecoverAction(o *pci.Object) *RecoverAction {
+	survivor, err := federation.ParseKey(o.Text("survivor", 64))
+	if err != nil {
+		o.Failf("data.survivor: %v", err)
+	}
+
+	var root [32]byte
+	if !pci.DecodeHex(root[:], o.Text("root", 64)) {
+		o.Failf("data.root must be the root of the entries with which the region continues, " +
+			"in 64 lower-case hexadecimal digits")
+	}
+
+	entries := o.Int("entries")
+	kept := entries
+	if o.Has("kept") {
+		kept = o.Int("kept")
+		if kept < 1 || kept > entries {
+			o.Failf("data.kept must be from 1 to data.entries")
+		}
+	}
+
+	return &RecoverAction{Survivor: survivor, Entries: entries, Root: root, Kept: kept}
+}
+
+// DocumentAction is payload.data of federation.adopt, federation.approve and region.recover.
+type DocumentAction struct {
+	Version  int64 // of the document; 0 if a recovery names none
+	Digest   [32]byte
+	Recovery *RecoverAction // nil unless the action is region.recover
+}
+
+// ReadDocumentAction reads payload.data of the action with a name. It reports mistakes with [pci.Object.Failf].
+func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
+	var a DocumentAction
+	recovers := name == action.RegionRecover
+	if !recovers || o.Has("digest") {
+		a.Version = o.Int("version")
+		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
+			o.Failf("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
+		}
+	}
+
+	if recovers {
+		a.Recovery = readRecoverAction(o)
+	}
+	return a
+}
+
+const StepPrepare = "prepare" // it votes for a document, once in a round
+
+const StepSignPrepare = "sign-prepare"
+
+const StepCommit = "commit" // a quorum has prepared the document: the region binds itself to it
+
+const StepSignCommit = "sign-commit"
+
+const StepAdopt = "adopt" // a quorum has committed to the document: it is in force from the next entry on
+
+const StepReport = "report" // the region has adopted the document, and publishes its locks on checkpoints
+
+// DocumentStep is the outcome of an entry of kind document.
+type DocumentStep struct {
+	_       struct{} `cbor:",toarray"`
+	Step    string
+	Version int64 // of the document that is chosen: the one after that in force
+	Round   int64 // from 1
+	Digest  [32]byte
+	// Seen is an earlier round in which a quorum prepared this document, or 0. Only a prepare has it.
+	Seen int64
+	// Endorsements has the region's own signature in the steps that sign, and in a report. In a commit, or if Seen is
+	// set, it has the signatures of a quorum that prepared the document. In an adoption, it has those of a quorum that
+	// committed to it.
+	Endorsements []federation.Endorsement
+	// Report is the digest of the region's lock report in [StepReport], and zero in other steps. See [View.LockReport].
+	Report [32]byte
+}
+
+// Vote returns the vote for the step's document in a round: a prepare, or a commit.
+func (s *DocumentStep) Vote(round int64, commit bool) federation.Vote {
+	return federation.Vote{Version: s.Version, Round: round, Commit: commit, Digest: s.Digest}
+}
+
+// Decision returns the decision that a [StepAdopt] claims. It verifies nothing.
+func (s *DocumentStep) Decision() *federation.Decision {
+	return &federation.Decision{Version: s.Version, Round: s.Round, Digest: s.Digest, Endorsements: s.Endorsements}
+}
+
+func (s *DocumentStep) fields(m *pci.Fields) {
+	m.Hex("digest", s.Digest[:])
+	pci.List(m, "endorsements", &s.Endorsements, federation.RegionsMax, (*federation.Endorsement).Fields)
+
+	// This function both writes and reads the field, which is empty in steps without a report.
+	report := ""
+	if s.Step == StepReport {
+		report = hex.EncodeToString(s.Report[:])
+	}
+
+	m.Text("report", &report, 64)
+	if report != "" && !pci.DecodeHex(s.Report[:], report) {
+		m.Failf("outcome.report must be empty or 64 lower-case hexadecimal digits")
+	}
+
+	m.Int("round", &s.Round)
+	m.Int("seen", &s.Seen)
+	m.Text("step", &s.Step, 16)
+	m.Int("version", &s.Version)
+}
+
+// CheckScope refuses a document that only a quorum of regions, or a recovery, can put in force.
+func (a *DocumentAction) CheckScope(region string, was, next *federation.Document) error {
+	if a.Recovery == nil && !was.SameLedger(next, region) {
+		return fmt.Errorf("region %s would leave, or begin a new ledger", region)
+	}
+	if len(was.Regions) > 1 && len(next.Regions) > 1 {
+		return errors.New("while there are two regions, the recovery key alone can only remove the one that was added")
+	}
+	return nil
+}
+
+// NamesDocument reports whether the entry has an accepted proof that names a federation document.
+func (e *Entry) NamesDocument() bool {
+	if e.Kind != KindProof || e.Outcome.Code != pci.Success {
+		return false
+	}
+
+	switch e.Envelope.Payload.Action {
+	case action.FederationAdopt, action.FederationApprove:
+		return true
+	case action.RegionRecover: // names none if there are other regions
+		_, names := e.Envelope.Payload.Data.Get("digest")
+		return names
+	}
+
+	return false
+}
+
+// NamedDocument returns the digest of the document that a proof names.
+func (e *Entry) NamedDocument() (digest [32]byte) {
+	// If the digest is malformed, re-execution rejects the proof.
+	pci.DecodeHex(digest[:], e.Envelope.Payload.Data.At("digest").String())
+	return digest
+}
+
+// NeedsDocument returns the digest of the document or lock report that is needed to re-execute the entry, if one is.
+func (e *Entry) NeedsDocument() (digest [32]byte, ok bool) {
+	if e.Kind == KindDocument && e.Outcome.Step.Step == StepReport {
+		return e.Outcome.Step.Report, true
+	}
+	if e.NamesDocument() {
+		return e.NamedDocument(), true
+	}
+	return e.Activates()
+}
+
+// Activates returns the digest of the federation document that the entry puts in force, if there is one.
+func (e *Entry) Activates() (digest [32]byte, ok bool) {
+	switch {
+	case e.Kind == KindGenesis:
+		ok = pci.DecodeHex(digest[:], e.Outcome.DocumentDigest)
+		return digest, ok
+	case e.Kind == KindDocument:
+		return e.Outcome.Step.Digest, e.Outcome.Step.Step == StepAdopt
+	case e.NamesDocument():
+		return e.NamedDocument(), e.Envelope.Payload.Action != action.FederationApprove
+	}
+	return digest, false
+}
+
+// Adoption returns how the entry put a document in force: see [Entry.Activates]. It must not be the first entry.
+func (e *Entry) Adoption(document []byte) *Adoption {
+	if e.Kind == KindDocument {
+		return &Adoption{Version: e.Outcome.Step.Version, Document: document, Decision: e.Outcome.Step.Decision()}
+	}
+	n, _ := e.Envelope.Payload.Data.At("version").Int64()
+	return &Adoption{Version: n, Document: document, Proof: e.Envelope}
+}

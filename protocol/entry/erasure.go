@@ -1,0 +1,72 @@
+package entry
+
+import (
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+)
+
+// ErasedTextsMax is the most texts that one entry can name.
+const ErasedTextsMax = 256
+
+// Erasure names the texts that an entry erased: those with the given digests, those of memories, or all texts of a
+// session or of an agent.
+type Erasure struct {
+	_        struct{} `cbor:",toarray"`
+	Texts    [][32]byte
+	Session  string
+	Agent    string
+	Memories []MemoryText
+	// Index is that of the entry. It erases the texts of a memory, a session or an agent only from earlier proofs.
+	Index int64 `cbor:"-"`
+}
+
+// ReadErasure reads payload.data of text.erase. It reports mistakes with [pci.Object.Failf].
+func ReadErasure(data *pci.Object) Erasure {
+	var e Erasure
+	named := 0
+	if data.Has("texts") {
+		named++
+		for _, text := range data.Texts("texts", ErasedTextsMax, 64) {
+			var sum [32]byte
+			if !pci.DecodeHex(sum[:], text) {
+				data.Failf("data.texts must hold the sha256 of texts, 64 lower-case hexadecimal digits each")
+			}
+			e.Texts = append(e.Texts, sum)
+		}
+	}
+
+	if data.Has("session") {
+		named++
+		e.Session = ReadSessionID(data)
+	}
+	if data.Has("agent_id") {
+		named++
+		e.Agent = ReadAgentID(data)
+	}
+
+	emptyList := data.Has("texts") && len(e.Texts) == 0
+	if named != 1 || emptyList {
+		data.Failf("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
+	}
+	ReadReason(data)
+	return e
+}
+
+// MemoryText names the text of a memory. Anybody can copy a digest, so it names only texts that the author sent outside
+// of sessions. Those include its attempts that waited for an approval.
+type MemoryText struct {
+	Author string
+	Text   [32]byte
+}
+
+// Erasure returns the texts that the entry erased with text.erase. ok is false for other entries; see also
+// [Entry.ForgottenMemory].
+func (e *Entry) Erasure() (erased Erasure, ok bool) {
+	if !e.Accepted(action.AttachmentErase) {
+		return erased, false
+	}
+
+	erased = ReadErasure(pci.ReadObject(e.Envelope.Payload.Data)) // an accepted proof has no fault
+	erased.Index = e.Index
+	return erased, true
+}

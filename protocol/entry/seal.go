@@ -1,0 +1,27 @@
+package entry
+
+import "github.com/bizra/bizra/protocol/checkpoint"
+
+// Seal is a replicated decision to make a checkpoint, with its content. Every replica computes the same one.
+type Seal struct {
+	_              struct{} `cbor:",toarray"`
+	Number         int64    // from 0
+	Origin         string   // the origin line: <federation>/<region>
+	Size           int64    // number of entries
+	Root           [32]byte // RFC 6962 root of these entries
+	State          [32]byte // state commitment after these entries
+	TimeMillis     int64    // log time
+	Document       int64    // version of the federation document in force
+	DocumentDigest [32]byte
+}
+
+// Checkpoint returns the checkpoint that the region signs for this seal.
+func (s *Seal) Checkpoint() *checkpoint.Checkpoint {
+	return &checkpoint.Checkpoint{
+		Origin: s.Origin, Size: s.Size, Root: s.Root, State: s.State, TimeMillis: s.TimeMillis,
+		Document: s.Document, DocumentDigest: s.DocumentDigest,
+	}
+}
+
+// Body returns the text of that checkpoint, which is signed.
+func (s *Seal) Body() []byte { return s.Checkpoint().Body() }
