@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/outbox"
@@ -30,8 +31,8 @@ type Manager struct {
 }
 
 // NewManager returns the manager of a home. It keeps nothing in memory.
-func NewManager(inForce *settings.Settings, log *store.Store, sender *outbox.Outbox) *Manager {
-	return &Manager{settings: inForce, store: log, outbox: sender}
+func NewManager(home *homedir.Home) *Manager {
+	return &Manager{settings: home.Settings, store: home.Store, outbox: home.Outbox()}
 }
 
 // Request is a call that needs a person's approval before it runs.

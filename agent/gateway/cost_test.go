@@ -77,7 +77,7 @@ func TestARequestReservesWhatItCanCost(t *testing.T) {
 	policy := settings.DefaultPolicy()
 	policy.Region = "eu"
 	policy.Budget.Session.Cost = 100_000
-	noError(t, homefile.WriteJSON(h.governor.Path(settings.FilePolicy), policy, false))
+	noError(t, homefile.WriteJSON(h.home.Path(settings.FilePolicy), policy, false))
 
 	ask := func(status int, session, members, part string) {
 		t.Helper()

@@ -104,7 +104,7 @@ func TestForbiddenTargetLeadsToTheNext(t *testing.T) {
 			t.Errorf("%s: without another target, the client gets %s with %v", path, text, header)
 		}
 
-		for r, err := range h.governor.Store.Records() {
+		for r, err := range h.home.Store.Records() {
 			if err != nil || r.ID != header.Get(HeaderProof) || r.Rule != "secret-leaves" {
 				t.Errorf("%s: the refusal has %v, want the id of the newest record, %+v (%v)", path, header, r, err)
 			}

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/pool"
@@ -56,6 +57,7 @@ const (
 const pathModels = "/v1/models"
 
 type gateway struct {
+	home     *homedir.Home
 	governor *govern.Governor
 	registry *models.Registry
 	peers    *pool.Peers
@@ -77,13 +79,18 @@ func newQuota(requests, bytes int64) quota {
 	return quota{semaphore.NewWeighted(requests), semaphore.NewWeighted(bytes)}
 }
 
-func newGateway(g *govern.Governor) *gateway {
+func newGateway(home *homedir.Home, governor *govern.Governor) *gateway {
 	peers := &pool.Peers{}
 	learned, _ := lru.New[textKey, struct{}](learnedMax) // fails only if the size is not positive
 	return &gateway{
-		governor: g, peers: peers, wallet: newWallet(g), quota: newQuota(requestsMax, bodiesBytesMax),
-		sessions: newSessions(), learned: learned,
-		registry: models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: peers.To}),
+		home:     home,
+		governor: governor,
+		peers:    peers,
+		wallet:   newWallet(home),
+		quota:    newQuota(requestsMax, bodiesBytesMax),
+		sessions: newSessions(),
+		learned:  learned,
+		registry: models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: peers.To}),
 	}
 }
 
@@ -134,7 +141,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		presented = strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer ")
 	}
 
-	ex := &exchange{w: timedWriter{w}, r: r, operation: asked, token: readToken(g.governor.Dir, digestOf(presented))}
+	ex := &exchange{w: timedWriter{w}, r: r, operation: asked, token: readToken(g.home.Dir, digestOf(presented))}
 
 	// net/http clears this deadline at the end of the body.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(uploadTimeout))

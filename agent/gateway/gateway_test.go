@@ -85,7 +85,7 @@ func TestGatewayRefusesStrangersAndUnknownPaths(t *testing.T) {
 
 func TestTokensAreDigestsAndCanBeRevoked(t *testing.T) {
 	h, _ := oneBackend(t, answers(http.StatusOK, chatAnswer))
-	home := h.governor.Dir
+	home := h.home.Dir
 	first, other := Tokens(home)[0], h.newToken("")
 	_, header := h.expect(200, pathChat, question("m", ""))
 	if r := h.recorded(header.Get(HeaderProof)); r.Agent != "shop" || r.Folder != first.Folder || r.Model.Tier != "edge" || r.Answer.InputTokens != 70 || r.Answer.OutputTokens != 3 {
@@ -99,14 +99,14 @@ func TestTokensAreDigestsAndCanBeRevoked(t *testing.T) {
 	}
 	h.expectNotStored(h.secret, other)
 
-	if _, err := AddToken(h.governor, &Token{Agent: "shop", Folder: filepath.Join(home, "missing")}); err == nil {
+	if _, err := AddToken(h.home, &Token{Agent: "shop", Folder: filepath.Join(home, "missing")}); err == nil {
 		t.Error("a token was made for a folder that does not exist")
 	}
 	for i := range tokensMax - 2 {
 		noError(t, os.WriteFile(filepath.Join(home, dirTokens, fmt.Sprint(i)), []byte("{}"), 0o600))
 	}
 	h.newToken("")
-	if _, err := AddToken(h.governor, &Token{Agent: "shop", Folder: home}); err == nil {
+	if _, err := AddToken(h.home, &Token{Agent: "shop", Folder: home}); err == nil {
 		t.Errorf("more than %d tokens were made", tokensMax)
 	}
 }
@@ -225,7 +225,7 @@ func TestSessionsAreNamedAndEnded(t *testing.T) {
 		"codex":  {"session-id", "codex"},
 		"older":  {"session_id", "older"},
 
-		Tokens(h.governor.Dir)[0].ID + "-": nil,
+		Tokens(h.home.Dir)[0].ID + "-": nil,
 	} {
 		_, got := h.expect(200, pathChat, question("m", ""), header...)
 		if r := h.recorded(got.Get(HeaderProof)); !strings.HasPrefix(r.Session, want) {
@@ -239,10 +239,10 @@ func TestSessionsAreNamedAndEnded(t *testing.T) {
 			s.open[key] = sessionUse{map[string]int{"claude": 1}[key.id], idle}
 		}
 	}
-	before, err := h.governor.Status()
+	before, err := h.home.Status()
 	noError(t, err)
 	s.end(t.Context(), h.governor, sessionIdle)
-	if after, err := h.governor.Status(); err != nil || len(s.open) != 4 || len(after.Unsent) != len(before.Unsent)+1 {
+	if after, err := h.home.Status(); err != nil || len(s.open) != 4 || len(after.Unsent) != len(before.Unsent)+1 {
 		t.Errorf("%d sessions are open, and the outbox went from %+v to %+v (%v); want the end of the idle one only",
 			len(s.open), before, after, err)
 	}

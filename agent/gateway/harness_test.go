@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/test/kit/check"
@@ -104,10 +105,10 @@ type harness struct {
 }
 
 // newHome returns a home with a models.yaml. It replaces KEY with a file that contains backendKey.
-func newHome(t *testing.T, config string) *govern.Governor {
+func newHome(t *testing.T, config string) *homedir.Home {
 	t.Helper()
 	dir, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
-	g, err := govern.Open(dir)
+	g, err := homedir.Open(dir)
 	noError(t, err)
 	noError(t, g.Configure(func(c *settings.Config) { c.Nodes = []string{"unix:///nonexistent"} }))
 	noError(t, os.WriteFile(key, []byte(backendKey), 0o600))
@@ -119,8 +120,9 @@ func newHarness(t *testing.T, config string, args ...any) *harness {
 	t.Helper()
 	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	noError(t, err)
+	home := newHome(t, fmt.Sprintf(config, args...))
 	h := &harness{
-		gateway: newGateway(newHome(t, fmt.Sprintf(config, args...))),
+		gateway: newGateway(home, govern.New(home)),
 		t:       t,
 		url:     "http://" + l.Addr().String(),
 	}
@@ -139,7 +141,7 @@ func newHarness(t *testing.T, config string, args ...any) *harness {
 // allowStorage replaces the client's token by one with [Token.SharedStorage].
 func (h *harness) allowStorage() {
 	h.t.Helper()
-	secret, err := AddToken(h.governor, &Token{Agent: "storer", Folder: h.t.TempDir(), SharedStorage: true})
+	secret, err := AddToken(h.home, &Token{Agent: "storer", Folder: h.t.TempDir(), SharedStorage: true})
 	noError(h.t, err)
 	h.secret = secret
 }
@@ -163,7 +165,7 @@ func noError(t *testing.T, err error) {
 
 func (h *harness) newToken(passthrough string) string {
 	h.t.Helper()
-	secret, err := AddToken(h.governor, &Token{Agent: "shop", Folder: h.t.TempDir(), Passthrough: passthrough})
+	secret, err := AddToken(h.home, &Token{Agent: "shop", Folder: h.t.TempDir(), Passthrough: passthrough})
 	noError(h.t, err)
 	return secret
 }
@@ -200,7 +202,7 @@ func (h *harness) expect(status int, path, body string, header ...string) (strin
 func (h *harness) recorded(id string) (found *store.LogLine) {
 	h.t.Helper()
 	check.Eventually(h.t, check.Patience, "the log has the result of "+id, func() bool {
-		for r, err := range h.governor.Store.Records() {
+		for r, err := range h.home.Store.Records() {
 			if err == nil && (r.ID == id || id == "") {
 				found = r
 				return r.Result != ""
@@ -216,7 +218,7 @@ func (h *harness) recorded(id string) (found *store.LogLine) {
 func (h *harness) expectNotStored(texts ...string) {
 	h.t.Helper()
 	h.stop()
-	noError(h.t, filepath.WalkDir(h.governor.Dir, func(path string, d os.DirEntry, err error) error {
+	noError(h.t, filepath.WalkDir(h.home.Dir, func(path string, d os.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return nil //nolint:nilerr // the submitter has deleted a temporary file
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/settings"
 )
@@ -18,10 +19,10 @@ func TestAKeyInAStreamIsNotRecorded(t *testing.T) {
 	h := twoInARow(t, a, a)
 
 	// The gateway's own governor is in use, so the change comes from another one, as that of a command does.
-	command, err := govern.Open(h.governor.Dir)
+	command, err := homedir.Open(h.home.Dir)
 	noError(t, err)
 	noError(t, command.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }))
-	if current, err := h.governor.Current(); err != nil || current.Config.Record != settings.RecordFull {
+	if current, err := h.home.Current(); err != nil || current.Config.Record != settings.RecordFull {
 		t.Fatalf("the gateway does not record in full: %v", err)
 	}
 
@@ -78,7 +79,7 @@ func TestAClientThatHangsUpKeepsNothingOutOfTheRecord(t *testing.T) {
 			w:         httptest.NewRecorder(),
 			r:         r,
 			operation: operation{api: dialect.Chat},
-			token:     Tokens(h.governor.Dir)[0],
+			token:     Tokens(h.home.Dir)[0],
 			session:   "s",
 			request:   request,
 		}
@@ -88,7 +89,7 @@ func TestAClientThatHangsUpKeepsNothingOutOfTheRecord(t *testing.T) {
 	}
 
 	const want = 2*attempts + 1 // the secret also waits for a person, once
-	if s, err := h.governor.Status(); err != nil || len(s.Unsent) != want {
+	if s, err := h.home.Status(); err != nil || len(s.Unsent) != want {
 		t.Errorf("the outbox has %d of %d denials (%v)", len(s.Unsent), want, err)
 	}
 }
@@ -98,7 +99,7 @@ func TestArgumentsOfAnAnswerAreLimited(t *testing.T) {
 	x := &exchange{
 		learn:   func() error { return nil },
 		r:       httptest.NewRequestWithContext(t.Context(), http.MethodPost, pathChat, nil),
-		token:   Tokens(h.governor.Dir)[0],
+		token:   Tokens(h.home.Dir)[0],
 		session: "s",
 	}
 

@@ -128,7 +128,7 @@ func TestTheRecordOfADownloadHasItsID(t *testing.T) {
 	const path = "/v1/files/file_011CNha8iCJcU1wXNR6q4V8w/content"
 	_, header := h.expect(200, path, "")
 	digest := h.recorded(header.Get(HeaderProof)).Answer.Request
-	if _, err := h.governor.OpenDigest(digest.Ref, digest.Digest, []byte("GET "+path)); err != nil {
+	if _, err := h.home.OpenDigest(digest.Ref, digest.Digest, []byte("GET "+path)); err != nil {
 		t.Errorf("the record does not match GET %s: %v", path, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/pool"
@@ -25,8 +26,8 @@ const (
 	receiptsMax = 100
 )
 
-func newWallet(governor *govern.Governor) *pool.Wallet {
-	return pool.NewWallet(governor.Dir, func() pool.Bank { return governor.Connect(client.Config{RetriesMax: 3}) })
+func newWallet(home *homedir.Home) *pool.Wallet {
+	return pool.NewWallet(home.Dir, func() pool.Bank { return home.Connect(client.Config{RetriesMax: 3}) })
 }
 
 // contextFor returns the context of a request to a target. A peer is called with the agent's own key.
@@ -34,12 +35,12 @@ func (g *gateway) contextFor(x *exchange, t *models.Target) (context.Context, er
 	if t.Backend.Peer == "" {
 		return x.r.Context(), nil
 	}
-	id := g.governor.AgentID(x.token.Agent)
-	key, err := g.governor.Key(id)
+	id := g.home.AgentID(x.token.Agent)
+	key, err := g.home.Key(id)
 	return pool.WithCall(x.r.Context(), &pool.Call{
 		AgentID: id,
 		Key:     key,
-		KeyFile: g.governor.KeyPath(id),
+		KeyFile: g.home.KeyPath(id),
 		Terms:   pool.TermsOf(t),
 		Wallet:  g.wallet,
 	}), err
@@ -68,7 +69,7 @@ func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *govern.Mo
 
 	if len(text) > attachment.TextBytesMax {
 		// The record is true without the file, and an audit says that it is gone.
-		_ = keepReceipt(filepath.Join(g.governor.Dir, dirReceipts), text)
+		_ = keepReceipt(filepath.Join(g.home.Dir, dirReceipts), text)
 	}
 }
 

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
@@ -38,14 +39,14 @@ const (
 
 // Run serves the clients of a home until the context ends. The port is open only while there is a token, and follows
 // models.yaml. If it is in use, Run keeps trying, and [Check] says so. When Run returns, every answer is recorded.
-func Run(ctx context.Context, governor *govern.Governor, log *slog.Logger) {
-	gw := newGateway(governor)
-	state := filepath.Join(governor.Dir, fileState)
+func Run(ctx context.Context, home *homedir.Home, governor *govern.Governor, log *slog.Logger) {
+	gw := newGateway(home, governor)
+	state := filepath.Join(home.Dir, fileState)
 	var running sync.WaitGroup
 	running.Go(func() { gw.registry.Run(ctx) })
 
 	wake := make(chan struct{}, 1)
-	if stopListening, err := homefile.Listen(filepath.Join(governor.Dir, fileWakeup), wake); err != nil {
+	if stopListening, err := homefile.Listen(filepath.Join(home.Dir, fileWakeup), wake); err != nil {
 		log.Warn("the gateway notices its first token late", "error", err)
 	} else {
 		defer stopListening()
@@ -121,14 +122,14 @@ func reportState(file, reported, address, problem string) string {
 }
 
 func (g *gateway) hasTokens() bool {
-	files, _ := os.ReadDir(filepath.Join(g.governor.Dir, dirTokens)) // there is no folder before the first token
+	files, _ := os.ReadDir(filepath.Join(g.home.Dir, dirTokens)) // there is no folder before the first token
 	return len(files) > 0
 }
 
 // address returns where the gateway must listen, or "". If models.yaml has a fault, `bizra models list` shows it.
 func (g *gateway) address() string {
 	if g.hasTokens() {
-		if c, err := g.governor.Models(); err == nil {
+		if c, err := g.home.Models(); err == nil {
 			return c.Address()
 		}
 	}

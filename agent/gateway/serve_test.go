@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/test/kit/check"
@@ -28,7 +29,7 @@ func TestPortIsOpenOnlyWhileThereIsAToken(t *testing.T) {
 	g := newHome(t, "port: "+port)
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
-	running.Go(func() { Run(t.Context(), g, slog.New(slog.DiscardHandler)) })
+	running.Go(func() { Run(t.Context(), g, govern.New(g), slog.New(slog.DiscardHandler)) })
 	await := func(want string, open bool) {
 		t.Helper()
 		check.Eventually(t, check.Patience, "the gateway's state is "+want, func() bool {
@@ -92,7 +93,7 @@ func inVirtualTime(t *testing.T, peer slowModel) (*harness, pipes) {
 	g := newHome(t, "backends: {far: {tier: pool, peer: /p2p/far, models: {m: {}}}}")
 	l := pipes{conns: make(chan net.Conn)}
 	h := &harness{
-		gateway: newGateway(g),
+		gateway: newGateway(g, govern.New(g)),
 		t:       t,
 		url:     "http://localhost",
 		client:  &http.Client{Transport: &http.Transport{DialContext: l.dial, DisableKeepAlives: true}},

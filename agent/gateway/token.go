@@ -12,7 +12,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/durable"
 )
@@ -48,20 +48,20 @@ func digestOf(secret string) string {
 
 // AddToken stores a token for the agent and the folder of t, completes t, and returns the secret. Only its digest is
 // stored.
-func AddToken(gov *govern.Governor, t *Token) (secret string, err error) {
+func AddToken(home *homedir.Home, t *Token) (secret string, err error) {
 	if t.Folder, err = filepath.Abs(t.Folder); err != nil {
 		return "", err
 	}
 	if info, err := os.Stat(t.Folder); err != nil || !info.IsDir() {
 		return "", fmt.Errorf("%s is not a folder: name the one in which the agent works", t.Folder)
 	}
-	if len(Tokens(gov.Dir)) >= tokensMax {
+	if len(Tokens(home.Dir)) >= tokensMax {
 		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra access revoke`",
 			tokensMax)
 	}
 
-	agentErr := gov.AddAgent(t.Agent)
-	dirErr := durable.MkdirAll(filepath.Join(gov.Dir, dirTokens), userdir.DirMode)
+	agentErr := home.AddAgent(t.Agent)
+	dirErr := durable.MkdirAll(filepath.Join(home.Dir, dirTokens), userdir.DirMode)
 	if err := errors.Join(agentErr, dirErr); err != nil {
 		return "", err
 	}
@@ -74,8 +74,8 @@ func AddToken(gov *govern.Governor, t *Token) (secret string, err error) {
 		return "", err
 	}
 
-	defer wakeGateway(gov.Dir)
-	return secret, durable.Swap(filepath.Join(gov.Dir, dirTokens, digestOf(secret)), text, userdir.FileMode, true)
+	defer wakeGateway(home.Dir)
+	return secret, durable.Swap(filepath.Join(home.Dir, dirTokens, digestOf(secret)), text, userdir.FileMode, true)
 }
 
 // readToken returns the token with a digest, or nil.

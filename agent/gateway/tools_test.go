@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/settings"
@@ -41,7 +42,7 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 			t.Errorf("%s: denied must be %v in %s", block, denied, answer)
 		}
 	}
-	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, "`bizra approve "+h.governor.Approvals().WaitingCalls()[0].ID+"`") {
+	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, "`bizra approve "+approval.NewManager(h.home).WaitingCalls()[0].ID+"`") {
 		t.Errorf("the denials are %s", answer)
 	}
 
@@ -51,7 +52,7 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 			"c0", false, "c1", true, "c4", true, "never made", false))
 	}
 	var got []string
-	for r, err := range h.governor.Store.Records() {
+	for r, err := range h.home.Store.Records() {
 		noError(t, err)
 		if r.Tool != "model" {
 			got = append(got, fmt.Sprintf("%s %s %s unknown=%v",
@@ -85,7 +86,7 @@ func TestTheGuardUnderstandsTheToolsOfResponses(t *testing.T) {
 func TestContextReachesConditionsAndNoBackend(t *testing.T) {
 	const call = `{"type":"tool_use","id":"c","name":"get_orders","input":{"customer":"1"}}`
 	h, b := oneBackend(t, answers(http.StatusOK, `{"type":"message","content":[`+call+`]}`))
-	noError(t, os.WriteFile(h.governor.Path(settings.FileRules), []byte(`rules:
+	noError(t, os.WriteFile(h.home.Path(settings.FileRules), []byte(`rules:
   - {name: own, deny: {tool: get_orders}, when: args.customer != context.user}
   - {name: known, deny: {tool: model}, when: '!has(context.user)'}`), 0o600))
 
@@ -112,7 +113,7 @@ func TestOnlyANamedSessionHasItsOwnApprovals(t *testing.T) {
 			h.expect(http.StatusOK, pathMessages, question("m", ""), header, session)
 		}
 
-		if got := len(h.governor.Approvals().WaitingCalls()); got != want {
+		if got := len(approval.NewManager(h.home).WaitingCalls()); got != want {
 			t.Errorf("with two values of %s, %d calls wait, want %d", header, got, want)
 		}
 	}

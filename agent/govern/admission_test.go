@@ -33,8 +33,8 @@ func quietHome(t *testing.T, node string) *Governor {
 	t.Helper()
 	h := newHome(t, node)
 	succeed(t, h.Configure(func(c *settings.Config) { c.Name = "laptop-" + store.NewID() }))
-	h.outbox.Served.Store(true)
-	h.outbox.AdmissionTimeout = check.Patience
+	h.Outbox().Served.Store(true)
+	h.Outbox().AdmissionTimeout = check.Patience
 
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
@@ -202,7 +202,7 @@ func TestARevokedAgentIsDenied(t *testing.T) {
 
 			succeed(t, n.Down())
 			retryAfterPause(t, h)
-			restarted, err := Open(h.Dir)
+			restarted, err := open(h.Dir)
 			succeed(t, err)
 			wantDenial(t, restarted, "offline and after a restart", "is revoked")
 			succeed(t, n.Up(t.Context()))
@@ -424,7 +424,7 @@ func TestEachAllowedCallHasARecord(t *testing.T) {
 		h := quietHome(t, n.URL)
 		other := reopen(t, h)
 		other.owner = "another process"
-		other.outbox.Served.Store(true)
+		other.Outbox().Served.Store(true)
 
 		for event := range strings.SplitSeq(test.events+", end, flush", ", ") {
 			event, asker, _ := strings.Cut(event, " ")

@@ -296,7 +296,7 @@ func TestCheck(t *testing.T) {
 }
 
 func TestWaitingCallsAreBounded(t *testing.T) {
-	h, err := Open(t.TempDir() + "/[a pattern]")
+	h, err := open(t.TempDir() + "/[a pattern]")
 	succeed(t, err)
 
 	for i := range approval.WaitingMax + 2 {

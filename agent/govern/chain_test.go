@@ -37,8 +37,8 @@ import (
 // queueCalls puts calls of a session into the outbox, and submits nothing. The id of a call is its index.
 func queueCalls(t *testing.T, h *Governor, session string, commands ...string) {
 	t.Helper()
-	h.outbox.Served.Store(true)
-	defer h.outbox.Served.Store(false)
+	h.Outbox().Served.Store(true)
+	defer h.Outbox().Served.Store(false)
 	for n, command := range commands {
 		c := eventFor(t, bashBefore(session, fmt.Sprint(n), command))
 		if h.Before(t.Context(), c).Verdict == effect.Allow {

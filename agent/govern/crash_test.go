@@ -44,7 +44,7 @@ func crashing() int {
 		}
 	}
 	if os.Getenv(crashService) != "" {
-		g, err := Open(os.Getenv(crashHome))
+		g, err := open(os.Getenv(crashHome))
 		if err == nil {
 			g.Store.Reached = reached
 			_, err = g.Flush(context.Background()) // it submits and scrubs as the service does, and then ends

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 )
@@ -47,13 +48,14 @@ func Example_door() {
 			panic(err)
 		}
 	}
-	home, err := os.MkdirTemp("", "bizra")
+	dir, err := os.MkdirTemp("", "bizra")
 	must(err)
-	defer os.RemoveAll(home)
-	g, err := govern.Open(home)
+	defer os.RemoveAll(dir)
+	home, err := homedir.Open(dir)
 	must(err)
-	must(g.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} })) // no region, so the records wait
+	must(home.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} })) // no region, so the records wait
 
+	g := govern.New(home)
 	ctx := context.Background()
 	for _, line := range []string{
 		`1 Bash {"command": "go test ./..."}`,
@@ -66,7 +68,7 @@ func Example_door() {
 		fmt.Println(answer)
 	}
 	must(g.End(ctx, govern.Session{Agent: "line-agent", ID: "run-1"}))
-	for r, err := range g.Store.Records() {
+	for r, err := range home.Store.Records() {
 		must(err)
 		fmt.Printf("log: %s, %s: %s\n", r.Agent, r.Decision, r.Command)
 	}

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/periodic"
@@ -25,8 +25,7 @@ import (
 // The methods that judge or record a call are safe for concurrent use, also beside Drain, and always apply the newest
 // settings and rules. The others use the settings that the Home read last.
 type Governor struct {
-	*settings.Home
-	Store *store.Store
+	*homedir.Home
 
 	rules *Judge // for the settings of Home; only in a result of [Governor.Current]
 	*processState
@@ -34,7 +33,6 @@ type Governor struct {
 
 // processState is what a process remembers between calls, whatever the settings are.
 type processState struct {
-	outbox *outbox.Outbox
 	owner  string                   // see [Governor.OwnCalls]
 	newest atomic.Pointer[Governor] // the last result of [Governor.Current]
 
@@ -48,77 +46,17 @@ type processState struct {
 	recallTimeout time.Duration // the constant, except in tests
 }
 
-// Open opens a home. If there is none, it creates one with the default configuration.
-func Open(dir string) (*Governor, error) {
-	home, err := settings.Open(dir)
-	if err != nil {
-		return nil, err
-	}
-	return newGovernor(home), nil
-}
-
-// lockAlone is held while a process gives a home to an agent.
-const lockAlone = "alone.lock"
-
-// OpenAlone opens a home for one agent; see [settings.OpenAlone]. If the home had another agent, as before a container
-// got a new invitation, the records that wait pass to the new one.
-func OpenAlone(ctx context.Context, dir string, agent settings.Alone) (*Governor, error) {
-	home, err := settings.OpenAlone(dir, agent)
-	if err != nil {
-		return nil, err
-	}
-	lock, err := durable.Lock(ctx, home.Path(lockAlone), durable.LockPoll)
-	if err != nil {
-		return nil, err
-	}
-	defer lock.Close()
-
-	if err := home.Reload(); err != nil { // another process may have held the lock
-		return nil, err
-	}
-
-	governor := newGovernor(home)
-	give := func() error { return home.GiveTo(agent) }
-	if home.IsAlone() && !home.BelongsTo(agent) {
-		_, err = governor.Outbox().Move(ctx, agent.AgentID, true, give)
-	} else {
-		err = give()
-	}
-	if err != nil {
-		return nil, err
-	}
-	return governor, nil
-}
-
-func newGovernor(home *settings.Home) *Governor {
-	records := store.New(home.Dir)
-	return &Governor{Home: home, Store: records, processState: &processState{
-		outbox:        outbox.New(home.Settings, records),
+// New returns the governor of a home.
+func New(home *homedir.Home) *Governor {
+	return &Governor{Home: home, processState: &processState{
 		reservations:  reservations{open: map[string]reservation{}},
 		recallTimeout: recallTimeout,
 	}}
 }
 
-// Repair creates what a home lacks. It renames damaged files, and returns a sentence about each loss.
-func Repair(dir string) (losses []string, err error) {
-	losses, err = settings.Repair(dir)
-	if err != nil {
-		return losses, err
-	}
-
-	loss, err := store.Repair(dir)
-	if loss != "" {
-		losses = append(losses, loss)
-	}
-	return losses, err
-}
-
-// Outbox returns the outbox of the home.
-func (g *Governor) Outbox() *outbox.Outbox { return g.outbox.With(g.Settings) }
-
 // Approvals returns the requests and approvals of the home.
 func (g *Governor) Approvals() *approval.Manager {
-	return approval.NewManager(g.Settings, g.Store, g.Outbox())
+	return approval.NewManager(g.Home)
 }
 
 // Current returns a Governor of the same home with the settings and rules that are in force now. A service runs for
@@ -132,7 +70,7 @@ func (g *Governor) Current() (*Governor, error) {
 		return newest, nil
 	}
 
-	current := &Governor{Home: &settings.Home{Settings: inForce}, Store: g.Store, processState: g.processState}
+	current := &Governor{Home: g.With(inForce), processState: g.processState}
 	if policy, err := inForce.Policy(); err == nil { // otherwise [Governor.liveJudge] reports the error
 		current.rules = NewJudge(policy)
 		if last := g.newest.Load(); last != nil {
@@ -230,36 +168,4 @@ func (g *Governor) sweep() {
 			}
 		}
 	}
-}
-
-// Move makes the hooks send their records to another region, and changes the configuration. It returns the number of
-// records that the old region did not get before the context ended; see [outbox.Outbox.Move].
-//
-// Agents have different keys in each region. Move stores those of the old region under the name from, and restores
-// those of the new region from the name to, if there are any. If both names are equal, the keys stay.
-func (g *Governor) Move(ctx context.Context, from, to string, change func(*settings.Config)) (unsent int, err error) {
-	next := g.Config
-	change(&next)
-
-	newKeys := from != to
-	return g.Outbox().Move(ctx, next.Name, newKeys, func() error {
-		if newKeys {
-			if err := g.ChangeKeys(from, to); err != nil {
-				return err
-			}
-		}
-		return g.Configure(change)
-	})
-}
-
-// OpenDefault opens the governor of this user's agents. If there is none, it returns [ErrNotSetUp].
-func OpenDefault() (*Governor, error) {
-	d, err := userdir.Find()
-	if err != nil {
-		return nil, err
-	}
-	if !d.Has(settings.FileConfig) {
-		return nil, userdir.ErrNotSetUp
-	}
-	return Open(string(d))
 }

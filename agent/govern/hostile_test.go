@@ -184,7 +184,7 @@ func FuzzHome(f *testing.F) {
 	f.Add(`[{"to":"computing","data":{}}]`)
 	f.Add("null")
 	h := newHome(f)
-	h.outbox.SubmitTimeout = 0
+	h.Outbox().SubmitTimeout = 0
 	call := eventFor(f, bashBefore("s", "c", "ls"))
 
 	f.Fuzz(func(t *testing.T, text string) {

@@ -15,6 +15,7 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/relay"
@@ -31,7 +32,7 @@ import (
 // newHome makes a home whose node does not run, unless a URL is given.
 func newHome(t testing.TB, urls ...string) *Governor {
 	t.Helper()
-	h, err := Open(t.TempDir() + "/home")
+	h, err := open(t.TempDir() + "/home")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -334,12 +335,12 @@ func Run(ctx context.Context, o Options) int {
 	if o.Reached == nil {
 		return integration.Run(ctx, nil, o)
 	}
-	g, err := Open(o.Dir)
+	g, err := open(o.Dir)
 	if err != nil {
 		return agentcli.Block(o.Err, err.Error())
 	}
 	g.Store.Reached = o.Reached
-	g.outbox.SubmitTimeout = recordTimeout // a slow machine must reach all points too
+	g.Outbox().SubmitTimeout = recordTimeout // a slow machine must reach all points too
 	g.recallTimeout = recordTimeout
 	return integration.Run(ctx, g, o)
 }
@@ -353,15 +354,20 @@ func eventFor(t testing.TB, text string) *Call {
 	return integration.CallOf(e)
 }
 
-// homeAt only names a folder, and creates nothing.
-func homeAt(dir string) *Governor {
-	return newGovernor(&settings.Home{Settings: &settings.Settings{Dir: dir}})
+func open(dir string) (*Governor, error) {
+	home, err := homedir.Open(dir)
+	return New(home), err
+}
+
+func openAlone(ctx context.Context, dir string, agent settings.Alone) (*Governor, error) {
+	home, err := homedir.OpenAlone(ctx, dir, agent)
+	return New(home), err
 }
 
 // reopen returns what another process knows of a home.
 func reopen(t testing.TB, h *Governor) *Governor {
 	t.Helper()
-	other, err := Open(h.Dir)
+	other, err := open(h.Dir)
 	succeed(t, err)
 	t.Cleanup(other.Store.Close)
 	return other
@@ -401,4 +407,9 @@ func countPoints(h *Governor, point string) *int {
 		}
 	}
 	return count
+}
+
+// homeAt only names a folder, and creates nothing.
+func homeAt(dir string) *Governor {
+	return New(&homedir.Home{Home: &settings.Home{Settings: &settings.Settings{Dir: dir}}})
 }

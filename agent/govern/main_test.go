@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook"
 )
 
@@ -15,7 +16,12 @@ func TestMain(m *testing.M) {
 		CallOf:      hook.CallOf,
 		FindRefusal: hook.FindRefusal,
 		Run: func(ctx context.Context, g *govern.Governor, o govern.Options) int {
+			var home *homedir.Home
+			if g != nil {
+				home = g.Home
+			}
 			return hook.Run(ctx, hook.Options{
+				Home:     home,
 				Dir:      o.Dir,
 				Governor: g,
 				Caller:   o.Caller,

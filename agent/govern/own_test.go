@@ -18,7 +18,7 @@ import (
 func TestSecurityTheGuardGuardsItself(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv("HOME", home)
-	if _, err := Open(filepath.Join(home, ".bizra")); err != nil {
+	if _, err := open(filepath.Join(home, ".bizra")); err != nil {
 		t.Fatal(err)
 	}
 
@@ -93,7 +93,7 @@ func TestSecurityTheGuardKeepsAgentsFromAllMemories(t *testing.T) {
 func TestSecurityAnotherHomeIsGuarded(t *testing.T) {
 	user := t.TempDir()
 	t.Setenv("HOME", user)
-	h, err := Open(filepath.Join(user, ".config", "bizra"))
+	h, err := open(filepath.Join(user, ".config", "bizra"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,7 @@ func TestFirstUse(t *testing.T) {
 	got := make([]string, 8)
 	for i := range got {
 		wg.Go(func() {
-			h, err := Open(dir)
+			h, err := open(dir)
 			if err != nil {
 				t.Error(err)
 				return
@@ -45,7 +45,7 @@ func TestFirstUse(t *testing.T) {
 		}
 	}
 
-	h, err := Open(dir)
+	h, err := open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,7 +18,7 @@ const excerptTriesMax = 4
 const reportHint = "If that text is an injection, a person can report it with `bizra pattern report`."
 
 // Excerpts returns the texts of held calls that a person can report.
-func (g *Governor) Excerpts() injection.Folder { return injection.Folder{Home: g.Settings} }
+func (g *Governor) Excerpts() injection.Excerpts { return injection.ExcerptsOf(g.Home) }
 
 // keepProse remembers an outside result for an excerpt. A container has no person who could report it.
 func (g *Governor) keepProse(call *Call, lesson *origin.Observation) {

@@ -11,7 +11,7 @@ import (
 
 func TestANewOwnerIsNotTakenForAnAbandonedOne(t *testing.T) {
 	h := newHome(t)
-	other, err := Open(h.Dir)
+	other, err := open(h.Dir)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -61,7 +61,7 @@ func TestNoIntegrationKeepsTheWordsOfAMemory(t *testing.T) {
 	} {
 		for _, event := range []string{"PreToolUse", EventMCP, EventGateway} {
 			h := newHome(t, "unix:///nowhere")
-			h.outbox.SubmitTimeout = 0
+			h.Outbox().SubmitTimeout = 0
 			input, err := ParseInput([]byte(c.input))
 			if err != nil || h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }) != nil {
 				t.Fatal(err)
@@ -191,56 +191,6 @@ func TestAWaitingMemory(t *testing.T) {
 	h.sweep()
 	if len(filesWith(t, h.Dir, "quokka")) > 0 {
 		t.Error("an expired request keeps its text")
-	}
-}
-
-func TestProjectName(t *testing.T) {
-	h, root := newHome(t), t.TempDir()
-	for path, text := range map[string]string{
-		"job/app/.git/worktrees/fix/gitdir": root + "/fix/.git\n",
-		"fix/.git":                          "gitdir: " + root + "/job/app/.git/worktrees/fix\n",
-		"job/app/sub/x":                     "",
-		"fix/sub/x":                         "",
-		"private/app/.git/HEAD":             "",
-		"a-b/x":                             "",
-		"a_b/x":                             "",
-		"a.b/x":                             "",
-		"项目/x":                              "",
-		"工程/x":                              "",
-		"claims/.git":                       "gitdir: ../job/app/.git/worktrees/fix",
-		"whole/.git":                        "gitdir: ../job/app/.git",
-		"forged/.git":                       "gitdir: worktrees/w",
-		"forged/worktrees/w/gitdir":         "../../.git",
-		"forged/worktrees/w/commondir":      root + "/job/app/.git",
-		"linked/x":                          "",
-	} {
-		path = filepath.Join(root, path)
-		if os.MkdirAll(filepath.Dir(path), homefile.DirMode) != nil || os.WriteFile(path, []byte(text), homefile.FileMode) != nil {
-			t.Fatal("cannot write", path)
-		}
-	}
-
-	if os.Symlink(root+"/job/app/.git", root+"/linked/.git") != nil || os.Symlink(root+"/job/app", root+"/short") != nil {
-		t.Fatal("cannot make the links")
-	}
-
-	seen := map[string]string{newHome(t).ProjectName(root + "/job/app"): "another home"}
-	for _, same := range []string{
-		"job/app job/app/sub fix fix/sub short", "private/app", "a-b", "a_b", "a.b", "项目", "工程", "claims", "whole",
-		"forged", "linked",
-	} {
-		folders := strings.Fields(same)
-		name := h.ProjectName(filepath.Join(root, folders[0]))
-		if seen[name] != "" {
-			t.Errorf("%s has the name of %s", same, seen[name])
-		}
-
-		seen[name] = same
-		for _, folder := range folders {
-			if h.ProjectName(filepath.Join(root, folder)) != name {
-				t.Errorf("%s does not have the name of %s", folder, folders[0])
-			}
-		}
 	}
 }
 

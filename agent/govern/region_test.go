@@ -129,14 +129,14 @@ func TestOnlyAnAttendedAgentClaimsAClick(t *testing.T) {
 	h := quietHome(t, n.URL)
 	call := command(t, askedCommand)
 	call.CanAsk = true
-	h.outbox.Served.Store(false)
+	h.Outbox().Served.Store(false)
 	if got := h.Before(t.Context(), call); got.Verdict != effect.Deny || got.Approval == "" {
 		t.Errorf("an unattended agent gets %+v, want that it waits for a signature", got)
 	}
 	flush(t, h)
 
 	attend(t, h, n, bot)
-	h.outbox.Served.Store(true)
+	h.Outbox().Served.Store(true)
 	if got := h.Before(t.Context(), call); got.Verdict != effect.Ask {
 		t.Fatalf("an attended agent gets %+v, want a question", got)
 	}

@@ -1,16 +1,11 @@
 package govern
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
@@ -102,56 +97,6 @@ func (m *MemoryAttempt) Wait(ctx context.Context) (id string, err error) {
 func (m *MemoryAttempt) Done(ctx context.Context) error {
 	approvals := m.governor.Approvals()
 	return errors.Join(approvals.DropCopy(m.att.request), approvals.SetMemoryWaits(ctx, m.att.request, false))
-}
-
-// ProjectName returns a name for the project that a folder is in. A git worktree belongs to the project of its
-// repository. The name is a keyed digest of the path, so no file in a project can claim the name of another one.
-func (g *Governor) ProjectName(folder string) string {
-	return g.nameOfRepository(repositoryOf(folder))
-}
-
-func (g *Governor) nameOfRepository(path string) string { return g.Keyed("project", path)[:32] }
-
-// KeepProject stores the folder of a project on this machine, for [Governor.ProjectFolder].
-func (g *Governor) KeepProject(folder string) error {
-	path := g.Path(dirMemory, homefile.KeyOf(g.ProjectName(folder))+".folder")
-	return homefile.WriteOnce(path, []byte(strings.TrimSuffix(repositoryOf(folder), "/.git")))
-}
-
-// ProjectFolder returns the folder of the project with a [Governor.ProjectName], or "" if this machine has not kept it.
-func (g *Governor) ProjectFolder(name string) string {
-	folder, _ := os.ReadFile(g.Path(dirMemory, homefile.KeyOf(name)+".folder"))
-	return string(folder)
-}
-
-// repositoryOf returns the path of the .git of a folder's project. It need not exist.
-func repositoryOf(folder string) string {
-	git := filepath.Join(cmp.Or(settings.RealProject(folder), folder), ".git")
-
-	// In a worktree, .git points to REPOSITORY/worktrees/NAME. Any folder could claim that, so it must point back.
-	target := pointsTo(git)
-	worktrees := filepath.Dir(target)
-	if filepath.Base(worktrees) == "worktrees" && pointsTo(filepath.Join(target, "gitdir")) == git {
-		return filepath.Dir(worktrees)
-	}
-	return git
-}
-
-// pointsTo returns the path in one of git's files, after following links, or "".
-func pointsTo(file string) string {
-	const bytesMax = 4096
-	if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() || info.Size() > bytesMax {
-		return ""
-	}
-
-	text, _ := os.ReadFile(file) //nolint:gosec // it is only compared
-	path := strings.TrimSpace(strings.TrimPrefix(string(text), "gitdir:"))
-	if !filepath.IsAbs(path) {
-		path = filepath.Join(filepath.Dir(file), path)
-	}
-
-	path, _ = filepath.EvalSymlinks(path) // "" after an error
-	return path
 }
 
 // judgeMemory decides about storing a note. To the rules, that is the tool memory with the arguments scope and text.

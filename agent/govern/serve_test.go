@@ -134,7 +134,7 @@ func TestAgentsDoNotWaitForEachOther(t *testing.T) {
 	setPause(t, h, store.Pause{})
 	setPause(t, h, store.Pause{Agent: h.AgentID("claude-code"), Until: time.Now().Add(outbox.PauseMax), Problem: "not registered"})
 	h.Config.Nodes = []string{region(t).URL}
-	h.outbox.SubmitTimeout = check.Patience
+	h.Outbox().SubmitTimeout = check.Patience
 	succeed(t, h.Outbox().SubmitNow(t.Context()))
 	if left := waiting(t, h); left != 2 {
 		t.Errorf("%d records wait, want the 2 of the paused agent", left)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
@@ -33,7 +34,7 @@ func signedHome(t *testing.T, mode string) (*Governor, pci.Signer) {
 	t.Helper()
 	user := t.TempDir()
 	t.Setenv("HOME", user)
-	h, err1 := Open(filepath.Join(user, ".bizra"))
+	h, err1 := open(filepath.Join(user, ".bizra"))
 	key, err2 := pci.GenerateKey()
 	succeed(t, err1, err2)
 	succeed(t, plant(h, settings.FileApprover, "encrypted"), h.Configure(func(c *settings.Config) {
@@ -54,7 +55,7 @@ func denies(t *testing.T, h *Governor) bool {
 // unsignedIn returns the settings that a new process reports as unsigned.
 func unsignedIn(t *testing.T, h *Governor) (names []string) {
 	t.Helper()
-	again, err := Open(h.Dir)
+	again, err := open(h.Dir)
 	succeed(t, err)
 	s, err := again.Status()
 	succeed(t, err)
@@ -217,9 +218,9 @@ func TestRepair(t *testing.T) {
 			succeed(t, err)
 
 			succeed(t, spoil(h.Path(file)))
-			losses, err := Repair(h.Dir)
+			losses, err := homedir.Repair(h.Dir)
 			succeed(t, err)
-			h, err = Open(h.Dir)
+			h, err = open(h.Dir)
 			succeed(t, err)
 			_, err = h.Key("ada-laptop.claude-code")
 			succeed(t, err, h.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }))

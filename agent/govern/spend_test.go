@@ -34,7 +34,7 @@ func setLimits(t *testing.T, h *Governor, limits budget.Limits) *Governor {
 	p := settings.DefaultPolicy()
 	p.Region, p.Budget.Limits = "eu", limits
 	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
-	h.outbox.Served.Store(true)
+	h.Outbox().Served.Store(true)
 	return h
 }
 

@@ -41,7 +41,7 @@ func containerOf(t *testing.T, n *nodetest.Node) *Governor {
 		Region:   reported.Region,
 		Document: fsmtest.New(1, 1, fsmtest.Rules, open).Document,
 	}
-	home, err := OpenAlone(t.Context(), t.TempDir()+"/volume", agent)
+	home, err := openAlone(t.Context(), t.TempDir()+"/volume", agent)
 	succeed(t, err)
 	return home
 }

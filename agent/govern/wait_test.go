@@ -72,7 +72,7 @@ func (d *desk) laptop() *Governor {
 
 // replica returns a container with its own folder. Package attach tests replicas with their own keys.
 func (d *desk) replica() *Governor {
-	home, err := OpenAlone(d.t.Context(), d.t.TempDir()+"/volume", settings.Alone{
+	home, err := openAlone(d.t.Context(), d.t.TempDir()+"/volume", settings.Alone{
 		AgentID:  "bot",
 		Key:      fsmtest.Key("bot"),
 		CallKey:  []byte("of the invitation"),

@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/store"
@@ -26,8 +27,10 @@ import (
 
 // Options are the inputs of [Run].
 type Options struct {
-	Dir      string           // the home; default: [userhome.ForHook]
-	Governor *govern.Governor // of that home; if it is nil, Run opens one
+	Dir string // the home; default: [userhome.ForHook]
+	// Home and Governor are those of Dir, if the process has them open. If they are nil, Run opens them.
+	Home     *homedir.Home
+	Governor *govern.Governor
 	// Caller is the hook's process. If it does not name the CLI, Run recognizes the CLI by the event.
 	Caller relay.Caller
 	In     io.Reader // the event
@@ -46,11 +49,11 @@ func Run(ctx context.Context, o Options) int {
 }
 
 // Answer answers the events that bizra-hook forwards to a service, until the context ends.
-func Answer(ctx context.Context, g *govern.Governor, l net.Listener) {
+func Answer(ctx context.Context, home *homedir.Home, governor *govern.Governor, l net.Listener) {
 	versions := &agentcli.Versions{}
 	relay.Serve(ctx, l, func(ctx context.Context, c relay.Caller, event []byte) relay.Answer {
 		var out, errOut bytes.Buffer
-		o := Options{Dir: g.Dir, Governor: g, Caller: c, Out: &out, Err: &errOut}
+		o := Options{Dir: home.Dir, Home: home, Governor: governor, Caller: c, Out: &out, Err: &errOut}
 		code := o.handle(ctx, event, versions)
 		return relay.Answer{Code: code, Out: out.Bytes(), Err: errOut.Bytes()}
 	})
@@ -85,7 +88,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 	if o.Governor == nil || probe != nil {
 		err = o.open()
 		if err == nil {
-			defer o.Governor.Store.Close()
+			defer o.Home.Close()
 		}
 	}
 
@@ -132,8 +135,12 @@ func (o *Options) open() (err error) {
 			return err
 		}
 	}
-	o.Governor, err = govern.Open(o.Dir)
-	return err
+	if o.Home, err = homedir.Open(o.Dir); err != nil {
+		return err
+	}
+
+	o.Governor = govern.New(o.Home)
+	return nil
 }
 
 // CallOf returns the tool call in an event, without the version of the CLI.

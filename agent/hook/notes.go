@@ -16,7 +16,7 @@ const noteTextBytesMax = 400
 func memoriesFor(c *govern.Call) func(context.Context, *govern.Governor) []govern.Note {
 	return func(ctx context.Context, g *govern.Governor) (notes []govern.Note) {
 		// A laptop is often offline, and the session starts all the same.
-		memories := memory.New(g, c.Agent, c.Folder)
+		memories := memory.New(g.Home, c.Agent, c.Folder)
 		all, _ := memories.Recall(ctx, "", govern.NotesMax, memory.ScopeProject, memory.ScopePerson)
 		for i := range all {
 			all[i].Text = format.Truncate(all[i].Text, noteTextBytesMax)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -25,7 +26,7 @@ func TestNewSessionGetsMemories(t *testing.T) {
 	n, err := nodetest.Start(t.Context(), fsmtest.Lenient)
 	must(err)
 	defer func() { must(n.Stop()) }()
-	g, err := govern.Open(t.TempDir() + "/home")
+	g, err := homedir.Open(t.TempDir() + "/home")
 	must(err)
 	must(g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
 	shop, other := t.TempDir(), t.TempDir()
@@ -43,7 +44,7 @@ func TestNewSessionGetsMemories(t *testing.T) {
 
 	check := func(has, lacks []string) {
 		t.Helper()
-		notes := memoriesFor(&govern.Call{Agent: "claude-code", Folder: shop})(t.Context(), g)
+		notes := memoriesFor(&govern.Call{Agent: "claude-code", Folder: shop})(t.Context(), govern.New(g))
 		text := fmt.Sprint(notes)
 		for i, part := range append(has, lacks...) {
 			if len(notes) != govern.NotesMax || strings.Contains(text, part) != (i < len(has)) {

@@ -90,7 +90,7 @@ func TestRecentIsBoundedAndKeepsConversationsApart(t *testing.T) {
 	}
 }
 
-func keep(t *testing.T, folder Folder, id, conversation, text string) *Excerpt {
+func keep(t *testing.T, folder Excerpts, id, conversation, text string) *Excerpt {
 	t.Helper()
 	excerpt := &Excerpt{ID: id, At: time.Now(), Conversation: conversation, Text: text}
 	if err := folder.Keep(excerpt); err != nil {
@@ -101,7 +101,7 @@ func keep(t *testing.T, folder Folder, id, conversation, text string) *Excerpt {
 
 func TestExcerptsAreLimitedAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		folder := Folder{Home: &settings.Settings{Dir: t.TempDir()}}
+		folder := Excerpts{settings: &settings.Settings{Dir: t.TempDir()}}
 		for i := range ExcerptsMax + 1 {
 			keep(t, folder, fmt.Sprint(i), "chat", "text")
 			<-time.After(time.Second)
@@ -115,7 +115,7 @@ func TestExcerptsAreLimitedAndExpire(t *testing.T) {
 		check.ErrorIs(t, err, ErrNoExcerpt)
 
 		folder.ForgetExpired()
-		if left := folder.Home.Glob(dirHeld, "*"); len(left) > 0 {
+		if left := folder.settings.Glob(dirHeld, "*"); len(left) > 0 {
 			t.Errorf("after a day, %d files are left, want none", len(left))
 		}
 	})
@@ -123,15 +123,15 @@ func TestExcerptsAreLimitedAndExpire(t *testing.T) {
 
 func TestOwnReportsOfFourConversationsMatchForAWeek(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		folder := Folder{Home: &settings.Settings{Dir: t.TempDir()}}
-		if err := os.WriteFile(folder.Home.Path(settings.FilePassages), []byte("[{damaged"), 0o600); err != nil {
+		folder := Excerpts{settings: &settings.Settings{Dir: t.TempDir()}}
+		if err := os.WriteFile(folder.settings.Path(settings.FilePassages), []byte("[{damaged"), 0o600); err != nil {
 			t.Fatal(err)
 		}
 
 		var matcher Matcher
 		var asked []bool
 		look := func() {
-			passage, _ := matcher.Match(folder.Home, numbered(5, 20))
+			passage, _ := matcher.Match(folder.settings, numbered(5, 20))
 			asked = append(asked, passage.Asks)
 			if own := folder.Own(); (len(own) > 0) != passage.Asks {
 				t.Errorf("look %d lists %d own passages, want one only while it asks", len(asked), len(own))
@@ -153,7 +153,7 @@ func TestOwnReportsOfFourConversationsMatchForAWeek(t *testing.T) {
 
 		<-time.After(time.Second)
 		folder.ForgetExpired()
-		if left := folder.Home.Glob(dirReported, "*.json"); len(left) > 0 {
+		if left := folder.settings.Glob(dirReported, "*.json"); len(left) > 0 {
 			t.Errorf("after a week, %d reports are left, want none", len(left))
 		}
 	})

@@ -7,7 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/nodetest"
@@ -28,10 +30,10 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 	n, err := nodetest.Start(t.Context(), fsmtest.Lenient)
 	noError(t, err)
 	t.Cleanup(func() { noError(t, n.Stop()) })
-	g, err := govern.Open(t.TempDir() + "/home")
+	g, err := homedir.Open(t.TempDir() + "/home")
 	noError(t, err)
 	noError(t, g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
-	s = start(t, g, nil, bases...)
+	s = start(t, govern.New(g), nil, bases...)
 	results = func() (all string) {
 		noError(t, s.end())
 		for r, err := range g.Store.Records() {
@@ -42,9 +44,9 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 	}
 
 	return s, results, func(answer string) {
-		w, err := g.Approvals().WaitingCall(regexp.MustCompile(`bizra approve (\w+)`).FindStringSubmatch(answer)[1])
+		w, err := approval.NewManager(g).WaitingCall(regexp.MustCompile(`bizra approve (\w+)`).FindStringSubmatch(answer)[1])
 		noError(t, err)
-		_, err = g.Flush(t.Context()) // registers the agent
+		_, err = govern.New(g).Flush(t.Context()) // registers the agent
 		noError(t, err)
 		c, err := client.New(client.Config{URLs: []string{n.URL}})
 		noError(t, err)

@@ -16,7 +16,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
@@ -41,16 +43,16 @@ const answerTimeout = 30 * time.Second
 
 // Store is the memory of one agent in one project.
 type Store struct {
-	governor      *govern.Governor
+	home          *homedir.Home
 	agent, folder string
 	person        bool
 }
 
 // New returns the memory of an agent that works in a folder. agent is a [govern.Call.Agent], such as "claude-code".
-func New(g *govern.Governor, agent, folder string) *Store { return &Store{g, agent, folder, false} }
+func New(home *homedir.Home, agent, folder string) *Store { return &Store{home, agent, folder, false} }
 
 // OfPerson returns the memory of the [Person].
-func OfPerson(g *govern.Governor, folder string) *Store { return &Store{g, Person, folder, true} }
+func OfPerson(home *homedir.Home, folder string) *Store { return &Store{home, Person, folder, true} }
 
 // Note is a text to remember.
 type Note struct {
@@ -82,7 +84,7 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 			return nil, err
 		}
 		if strings.HasPrefix(note.Scope, memory.ProjectPrefix) {
-			_ = s.governor.KeepProject(s.folder) // without it, the person sees the project's digest
+			_ = s.keepProject(s.folder) // without it, the person sees the project's digest
 		}
 
 		s.showFolders(r.Similar)
@@ -115,7 +117,7 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 	if err := s.checkMember(ctx, c, me.AgentID, note.Scope); err != nil {
 		return nil, err
 	}
-	attempt, err := s.governor.BeforeMemory(ctx, s.agent, s.folder, &note)
+	attempt, err := govern.New(s.home).BeforeMemory(ctx, s.agent, s.folder, &note)
 	if err != nil {
 		return nil, err
 	}
@@ -165,8 +167,8 @@ func (s *Store) checkMember(ctx context.Context, region *client.Client, agentID,
 	command := "bizra agent teams " + agentID + " " + strings.Join(append(agent.Teams, team), " ")
 
 	// The operator of a machine's own region is its user.
-	if s.governor.TeamInvitation() == "" && s.governor.Protected() {
-		command += " --operator-key " + format.Shell(s.governor.ApproverPath())
+	if s.home.TeamInvitation() == "" && s.home.Protected() {
+		command += " --operator-key " + format.Shell(s.home.ApproverPath())
 	}
 	return fmt.Errorf("only members of the team %s can store its memories: an operator of the region can run `%s`",
 		team, command)
@@ -265,7 +267,7 @@ func (s *Store) showFolders(list []wire.Memory) {
 
 func (s *Store) showFolder(m *wire.Memory) {
 	if name, ok := strings.CutPrefix(m.Scope, memory.ProjectPrefix); ok && s.person {
-		m.Scope = memory.ProjectPrefix + cmp.Or(format.Tilde(s.governor.ProjectFolder(name)), name)
+		m.Scope = memory.ProjectPrefix + cmp.Or(format.Tilde(s.projectFolder(name)), name)
 	}
 }
 
@@ -299,7 +301,7 @@ func (s *Store) erase(ctx context.Context, region *client.Client, me client.Send
 	if err := region.Forget(ctx, m.ID, me); err != nil {
 		return err
 	}
-	return s.governor.Approvals().DropMemoryRequests(m.Text)
+	return approval.NewManager(s.home).DropMemoryRequests(m.Text)
 }
 
 // readHere returns a memory, unless it belongs to another project.
@@ -331,22 +333,22 @@ func inRegion[T any](
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 
-	g := s.governor
-	me := client.Sender{AgentID: g.AgentID(s.agent), Mask: func(masked string) string { return masked }}
-	if !s.person && me.AgentID == g.AgentID(Person) {
+	home := s.home
+	me := client.Sender{AgentID: home.AgentID(s.agent), Mask: func(masked string) string { return masked }}
+	if !s.person && me.AgentID == home.AgentID(Person) {
 		return result, fmt.Errorf("the name %q is that of the user: name the agent after its program", s.agent)
 	}
-	if err := g.AddAgent(s.agent); err != nil {
+	if err := home.AddAgent(s.agent); err != nil {
 		return result, err
 	}
-	if me.Key, err = g.Key(me.AgentID); err != nil {
+	if me.Key, err = home.Key(me.AgentID); err != nil {
 		return result, err
 	}
 
-	c := g.Connect(client.Config{RetriesMax: len(g.Config.Nodes)})
+	c := home.Connect(client.Config{RetriesMax: len(home.Config.Nodes)})
 	defer c.Close()
 
-	if err = g.Outbox().Introduce(ctx, me.AgentID); err != nil {
+	if err = home.Outbox().Introduce(ctx, me.AgentID); err != nil {
 		err = fmt.Errorf("look up the agent %s in the region (`bizra status` shows what it needs): %w", me.AgentID, err)
 	} else {
 		result, err = do(ctx, c, me)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -18,14 +19,14 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func start(t *testing.T) (*nodetest.Node, *govern.Governor) {
+func start(t *testing.T) (*nodetest.Node, *homedir.Home) {
 	t.Helper()
 	n, err := nodetest.Start(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = n.Stop() })
-	g, err := govern.Open(t.TempDir())
+	g, err := homedir.Open(t.TempDir())
 	if err == nil {
 		err = g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} })
 	}
@@ -81,7 +82,7 @@ func TestProjectsStayApart(t *testing.T) {
 
 	recalls(t, work, "port 81", "tabs")
 	recalls(t, private, "tabs")
-	_, recalled := private.Recall(t.Context(), "port", 0, "project:"+g.ProjectName(work.folder))
+	_, recalled := private.Recall(t.Context(), "port", 0, "project:"+OfPerson(g, "").projectName(work.folder))
 	_, replaced := private.Remember(t.Context(), Note{Text: "x", Replaces: next.ID})
 	if forgot := private.Forget(t.Context(), next.ID); recalled == nil || replaced == nil || forgot == nil {
 		t.Errorf("from another project: recall %v, replace %v, forget %v; want three errors",
@@ -196,7 +197,7 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 
 	request := func(note Note) *wire.Request {
 		id := remember(t, s, note).Waiting
-		_, flushErr := g.Flush(t.Context())
+		_, flushErr := govern.New(g).Flush(t.Context())
 		found, err := region.Inbox(t.Context(), client.InboxQuery{Call: id})
 		if err != nil || id == "" || len(found) != 1 {
 			t.Fatalf("the inbox has %+v under %q (%v, %v), want the memory", found, id, err, flushErr)

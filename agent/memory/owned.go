@@ -141,7 +141,7 @@ func (s *Store) Import(
 			return count, fmt.Errorf("nothing was imported: %w", err)
 		}
 		if folder, ok := s.folderIn(name); ok {
-			_ = s.governor.KeepProject(folder) // without it, the person sees the project's digest
+			_ = s.keepProject(folder) // without it, the person sees the project's digest
 		}
 		live[i].Scope = scopes[0]
 	}

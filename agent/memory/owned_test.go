@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -22,7 +22,7 @@ func TestOnlyThePersonLinksProjects(t *testing.T) {
 	check.E2E(t)
 
 	node, laptop := start(t)
-	desktop, err := govern.Open(t.TempDir())
+	desktop, err := homedir.Open(t.TempDir())
 	must(t, err)
 	must(t, desktop.Configure(func(c *settings.Config) { c.Nodes = []string{node.URL} }))
 

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
@@ -29,8 +28,8 @@ func (s *Store) ProjectScopes() ([]string, error) {
 		return nil, errNoFolder
 	}
 
-	own := s.governor.ProjectName(s.folder)
-	link, err := s.governor.ProjectLink(own)
+	own := s.projectName(s.folder)
+	link, err := s.linkOf(own)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +49,7 @@ func (s *Store) resolve(name string) ([]string, error) {
 		return s.ProjectScopes()
 	}
 	if folder, ok := s.folderIn(name); ok && s.person {
-		return []string{memory.ProjectPrefix + s.governor.ProjectAt(folder)}, nil
+		return []string{memory.ProjectPrefix + s.projectAt(folder)}, nil
 	}
 
 	namesProject := s.person && strings.HasPrefix(name, memory.ProjectPrefix)
@@ -97,12 +96,12 @@ func (s *Store) Link(ctx context.Context, target string) error {
 		return errNoFolder
 	}
 
-	own := s.governor.ProjectName(s.folder)
+	own := s.projectName(s.folder)
 	if target == "" {
-		return s.governor.SetProjectLink(own, govern.ProjectLink{})
+		return s.setLink(own, projectLink{})
 	}
 
-	link, err := s.governor.ProjectLink(own)
+	link, err := s.linkOf(own)
 	if err != nil {
 		return err
 	}
@@ -120,29 +119,29 @@ func (s *Store) Link(ctx context.Context, target string) error {
 
 	link.Project = cmp.Or(added.Project, link.Project)
 	link.Team = cmp.Or(added.Team, link.Team)
-	return s.governor.SetProjectLink(own, link)
+	return s.setLink(own, link)
 }
 
 // linkTo returns the link to a target. A folder passes on its own link.
-func (s *Store) linkTo(target string) (link govern.ProjectLink, err error) {
+func (s *Store) linkTo(target string) (link projectLink, err error) {
 	if memory.IsTeam(target) {
 		_, err := s.resolve(target)
-		return govern.ProjectLink{Team: target}, err
+		return projectLink{Team: target}, err
 	}
 
 	scope := memory.ProjectPrefix + strings.TrimPrefix(target, memory.ProjectPrefix)
 	folder, isFolder := s.folderIn(scope)
 	if !isFolder {
 		_, err := s.resolve(scope)
-		return govern.ProjectLink{Project: scope}, err
+		return projectLink{Project: scope}, err
 	}
 
-	project := s.governor.ProjectAt(folder)
-	if link, err = s.governor.ProjectLink(project); err != nil {
+	project := s.projectAt(folder)
+	if link, err = s.linkOf(project); err != nil {
 		return link, err
 	}
 
-	neverSeen := link == govern.ProjectLink{} && s.governor.ProjectFolder(project) == ""
+	neverSeen := link == projectLink{} && s.projectFolder(project) == ""
 	if neverSeen && homefile.Missing(folder) {
 		return link, fmt.Errorf("no project is or was in %s: `bizra memory search --all` shows your projects", folder)
 	}

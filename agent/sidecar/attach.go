@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
@@ -45,12 +46,13 @@ type Governor struct {
 	hasRules   atomic.Bool  // of a container
 
 	// The fields below do not change after fault has become nil.
-	mu     sync.Mutex
-	fault  error     // why there is no home
-	failed time.Time // when the last attempt to join ended
-	home   *govern.Governor
-	owner  *os.File    // see [govern.Governor.OwnCalls]
-	agent  *membership // of a container
+	mu       sync.Mutex
+	fault    error     // why there is no home
+	failed   time.Time // when the last attempt to join ended
+	home     *homedir.Home
+	governor *govern.Governor
+	owner    *os.File    // see [govern.Governor.OwnCalls]
+	agent    *membership // of a container
 }
 
 // Options are the choices for [Open].
@@ -124,12 +126,12 @@ func (g *Governor) open(ctx context.Context, lineOrFile string, opts Options) (e
 
 // openInstalled opens the first home that is set up, or returns nil. A local home does not count, because one program's
 // choice must not let the calls of others run.
-func openInstalled(places []string) (*govern.Governor, error) {
+func openInstalled(places []string) (*homedir.Home, error) {
 	for _, dir := range places {
 		if !exists(dir, settings.FileConfig) {
 			continue
 		}
-		if home, err := govern.Open(dir); err != nil || !home.IsLocal() {
+		if home, err := homedir.Open(dir); err != nil || !home.IsLocal() {
 			return home, err
 		}
 	}
@@ -153,8 +155,10 @@ func (g *Governor) prepareToJoin(ctx context.Context, lineOrFile, userHome strin
 
 // begin starts to work with the home.
 func (g *Governor) begin(ctx context.Context) {
+	g.governor = govern.New(g.home)
+
 	var err error
-	if g.owner, err = g.home.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
+	if g.owner, err = g.governor.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
 		g.Warn("if this process is killed, its running calls are not recorded: %s", govern.Explain(err))
 	}
 
@@ -205,7 +209,7 @@ func (g *Governor) submit(ctx context.Context) {
 		}
 		failing = err != nil
 	}
-	report(g.home.Drain(ctx, report))
+	report(g.governor.Drain(ctx, report))
 }
 
 // plain shortens an error of the network in a container. Its text has a made-up URL, which would mislead the reader.
@@ -250,7 +254,7 @@ func (g *Governor) Before(ctx context.Context, c *govern.Call) govern.Decision {
 		}
 	}
 
-	return g.home.Before(ctx, &own)
+	return g.governor.Before(ctx, &own)
 }
 
 // ready returns an error unless there is a key and room for the agent, and there are rules.
@@ -274,7 +278,7 @@ func (g *Governor) After(ctx context.Context, c *govern.Call, r govern.Result) e
 	}
 	own := *c
 	own.Agent = g.name(c.Agent)
-	return g.home.After(context.WithoutCancel(ctx), &own, r)
+	return g.governor.After(context.WithoutCancel(ctx), &own, r)
 }
 
 // Prompt is [govern.Governor.Prompt] for a message with the role "user"; see [agentcli.Typed].
@@ -286,7 +290,7 @@ func (g *Governor) Prompt(ctx context.Context, s govern.Session, message string)
 	if err := g.awaitHome(); err != nil {
 		return err
 	}
-	return g.home.Prompt(ctx, s, typed)
+	return g.governor.Prompt(ctx, s, typed)
 }
 
 // Read is [govern.Governor.Read].
@@ -296,7 +300,7 @@ func (g *Governor) Read(ctx context.Context, c *govern.Call, output []byte) erro
 	}
 	own := *c
 	own.Agent = g.name(c.Agent)
-	return g.home.Read(ctx, &own, output)
+	return g.governor.Read(ctx, &own, output)
 }
 
 // End is [govern.Governor.End]. It records the end even if the context has ended.
@@ -308,7 +312,7 @@ func (g *Governor) End(ctx context.Context, s govern.Session) error {
 	if g.home.AddAgent(s.Agent) != nil {
 		s.Agent = "" // the limit on names holds here too
 	}
-	return g.home.End(context.WithoutCancel(ctx), s)
+	return g.governor.End(context.WithoutCancel(ctx), s)
 }
 
 // Close submits the outbox, unless a service does, even if the context has ended. Call it after the last End.
@@ -333,7 +337,7 @@ func (g *Governor) Close(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 
-	_, err := g.home.Flush(ctx)
+	_, err := g.governor.Flush(ctx)
 	if errors.Is(g.plain(err), errNoAnswer) {
 		left, _ := g.home.Outbox().Len() // Flush has just counted them
 		err = fmt.Errorf("%d records are not submitted: %w", left, errNoAnswer)

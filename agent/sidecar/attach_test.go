@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/grant"
@@ -50,9 +51,9 @@ func inContainer(t *testing.T) string {
 }
 
 // install makes the home of a user whose service is stopped.
-func install(t *testing.T, user string) *govern.Governor {
+func install(t *testing.T, user string) *homedir.Home {
 	t.Helper()
-	home, err := govern.Open(filepath.Join(user, ".bizra"))
+	home, err := homedir.Open(filepath.Join(user, ".bizra"))
 	must(t, err)
 	must(t, home.Configure(func(c *settings.Config) { c.Name, c.Nodes = "ada", []string{nowhere} }))
 	must(t, os.WriteFile(filepath.Join(home.Dir, settings.FileServiceLock), nil, 0o600))

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/protocol/grant"
@@ -107,7 +107,7 @@ func isPrivate(dir string) bool {
 }
 
 // join returns the container's agent and its governor. The caller must close the agent.
-func (c *container) join(ctx context.Context) (*membership, *govern.Governor, error) {
+func (c *container) join(ctx context.Context) (*membership, *homedir.Home, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 
@@ -116,7 +116,7 @@ func (c *container) join(ctx context.Context) (*membership, *govern.Governor, er
 		return nil, nil, fmt.Errorf("join the region with %s: %w", connect.InvitationEnv, err)
 	}
 
-	home, err := govern.OpenAlone(ctx, c.dir, settings.Alone{
+	home, err := homedir.OpenAlone(ctx, c.dir, settings.Alone{
 		AgentID:  agent.Name,
 		Key:      agent.Key,
 		CallKey:  agent.CallKey,

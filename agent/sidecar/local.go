@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"os"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/sdk/go/connect"
@@ -13,7 +13,7 @@ import (
 
 // openLocal opens a local home in the first of the places for a user's home. It fails if other rules may be meant,
 // because those could be stricter than the default ones.
-func openLocal(places []string) (*govern.Governor, error) {
+func openLocal(places []string) (*homedir.Home, error) {
 	// A deployment whose secret is missing often has the variable with an empty value.
 	for _, name := range []string{connect.InvitationEnv, envOutbox} {
 		if _, isSet := os.LookupEnv(name); isSet {
@@ -40,5 +40,5 @@ func openLocal(places []string) (*govern.Governor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start the local record: %w: set %s to a folder that you can write", err, userhome.Env)
 	}
-	return govern.Open(places[0])
+	return homedir.Open(places[0])
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/settings"
@@ -75,7 +76,7 @@ func TestLocalMode(t *testing.T) {
 	wantDenial(t, local, "npm publish", "run `bizra up` and `bizra approve ")
 	wantDenial(t, Options{}, "ls", "local=True") // the choice of other programs does not count
 
-	home, err := govern.Open(filepath.Join(user, ".bizra"))
+	home, err := homedir.Open(filepath.Join(user, ".bizra"))
 	must(t, err)
 	if waiting, err := home.Outbox().Len(); waiting != programs+2 {
 		t.Errorf("%d records wait (%v), want %d", waiting, err, programs+2)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/relay"
@@ -52,7 +53,7 @@ func runHook(t testing.TB, program, event string, args ...string) (out, errOut s
 // serveHooks answers the hooks of a home in this process, as the service does.
 func serveHooks(t testing.TB, home string) {
 	t.Helper()
-	h, err := govern.Open(home)
+	h, err := homedir.Open(home)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +67,7 @@ func serveHooks(t testing.TB, home string) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		hook.Answer(ctx, h, l)
+		hook.Answer(ctx, h, govern.New(h), l)
 	}()
 	t.Cleanup(func() {
 		stop()

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/cmd/bizra/internal/root"
@@ -71,7 +72,7 @@ func TestOneGuard(t *testing.T) {
 			return fmt.Sprintf(`{"session_id":"s","hook_event_name":"PreToolUse","transcript_path":%q,"cwd":%q,"permission_mode":"default","tool_name":"Bash","tool_input":{"command":%q}}`,
 				home+"/.claude/s.jsonl", home+"/shop", c.command)
 		}
-		g, err := govern.Open(filepath.Join(home, "governor"))
+		g, err := homedir.Open(filepath.Join(home, "governor"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -80,7 +81,7 @@ func TestOneGuard(t *testing.T) {
 		}
 
 		var answer strings.Builder
-		if code := hook.Run(t.Context(), hook.Options{Governor: g, In: strings.NewReader(event(home)), Out: &answer, Err: &answer}); code != 0 && c.want == "allow" {
+		if code := hook.Run(t.Context(), hook.Options{Home: g, Governor: govern.New(g), In: strings.NewReader(event(home)), Out: &answer, Err: &answer}); code != 0 && c.want == "allow" {
 			t.Fatalf("the hook ended with %d: %s", code, &answer)
 		}
 

@@ -22,7 +22,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
@@ -166,7 +166,7 @@ func hookNode(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 2 {
 		ts.Fatalf("usage: hooknode HOME URL")
 	}
-	home, err := govern.Open(ts.MkAbs(args[0]))
+	home, err := homedir.Open(ts.MkAbs(args[0]))
 	ts.Check(err)
 	ts.Check(home.Configure(func(c *settings.Config) { c.Nodes = args[1:] }))
 }

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/root"
 	"github.com/bizra/bizra/cmd/bizra/internal/suggest"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
@@ -58,7 +58,7 @@ func TestSuggestionsExist(t *testing.T) {
 func TestNodeVariable(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("BIZRA_HOME", dir)
-	must(govern.Open(dir))
+	must(homedir.Open(dir))
 	key := filepath.Join(dir, "a.key")
 	if err := must(pci.GenerateKey()).Save(key); err != nil {
 		t.Fatal(err)

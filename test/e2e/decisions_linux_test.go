@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/node/nodetest"
@@ -135,7 +135,7 @@ func newCaller(t *testing.T, node, name string) (*caller, []tableCall) {
 	c.key, err = pci.LoadKey(c.keyFile)
 	failOn(t, err)
 
-	machine, err := govern.Open(filepath.Join(c.home, ".bizra"))
+	machine, err := homedir.Open(filepath.Join(c.home, ".bizra"))
 	failOn(t, err)
 	failOn(t, machine.Configure(func(config *settings.Config) {
 		config.Name = name + "-machine"

@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/store"
 )
 
@@ -89,7 +89,7 @@ func (g *guardChild) exit(want int) {
 // recordedResults returns the results of a home's calls for which the region has accepted all proofs, sorted.
 func recordedResults(t *testing.T, dir string) (all []string) {
 	t.Helper()
-	home, err := govern.Open(dir)
+	home, err := homedir.Open(dir)
 	if err != nil {
 		t.Fatal(err)
 	}

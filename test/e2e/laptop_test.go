@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -31,7 +32,7 @@ func laptopLine(r *Region, at *Node, name string, flags ...string) string {
 // sdkCall makes a call of an agent that is not an agent CLI. It returns the reason if the call may not run.
 func (u *user) sdkCall(agent, tool string) string {
 	u.t.Helper()
-	g, err := govern.Open(filepath.Join(u.home, ".bizra"))
+	home, err := homedir.Open(filepath.Join(u.home, ".bizra"))
 	if err != nil {
 		u.t.Fatal(err)
 	}
@@ -42,6 +43,7 @@ func (u *user) sdkCall(agent, tool string) string {
 	}
 
 	call := &govern.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Input: input, Folder: u.home}
+	g := govern.New(home)
 	if d := g.Before(u.t.Context(), call); d.Message() != "" {
 		return d.Message()
 	}

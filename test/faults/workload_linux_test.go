@@ -9,6 +9,8 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/governance/effect"
@@ -225,11 +227,12 @@ func (w workload) restore() {
 
 // governCalls puts a result and a denial into the outbox of a new workstation.
 func (w workload) governCalls() {
-	governor, err := govern.Open(w.path("workstation"))
+	home, err := homedir.Open(w.path("workstation"))
 	must(w.t, err)
-	defer governor.Store.Close()
+	defer home.Store.Close()
 	markDurable("setting up a workstation", "workstation")
 
+	governor := govern.New(home)
 	ask := func(command string, want effect.Verdict) *govern.Call {
 		input, err := pci.FromGo(map[string]any{"command": command})
 		must(w.t, err)
@@ -248,6 +251,6 @@ func (w workload) governCalls() {
 	ask("rm -rf /", effect.Deny)
 	markDurable("a denial", "workstation")
 
-	must(w.t, governor.SetProjectLink("project", govern.ProjectLink{}))
+	must(w.t, memory.OfPerson(home, w.path("project")).Link(w.t.Context(), ""))
 	markDurable("changing a setting", "workstation")
 }

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -77,10 +77,10 @@ func FindAgent(agents []wire.Agent, name string) *effect.Who {
 
 // LocalAgent returns the first agent of this machine that the region has told it about, or else one without a name.
 // The agents of a laptop have the same owner and teams, unless an operator has changed one of them.
-func LocalAgent(gov *govern.Governor) *effect.Who {
-	keys, _ := os.ReadDir(gov.Path(settings.DirKeys)) // without the folder, there is no agent
+func LocalAgent(home *homedir.Home) *effect.Who {
+	keys, _ := os.ReadDir(home.Path(settings.DirKeys)) // without the folder, there is no agent
 	for _, key := range keys {
-		if who := gov.Outbox().Who(strings.TrimSuffix(key.Name(), ".key")); who != nil {
+		if who := home.Outbox().Who(strings.TrimSuffix(key.Name(), ".key")); who != nil {
 			return who
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/gateway"
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
@@ -78,12 +78,12 @@ func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
 		return err
 	}
 
-	gov, err := govern.OpenDefault()
+	home, err := homedir.OpenDefault()
 	if err != nil {
 		return err
 	}
 
-	config, err := gov.Models()
+	config, err := home.Models()
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
 			t.Passthrough)
 	}
 
-	secret, err := gateway.AddToken(gov, t)
+	secret, err := gateway.AddToken(home, t)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
 	err = gateway.Check(cmd.Context(), dir, config.Address())
 	if errors.Is(err, gateway.ErrPortTaken) {
 		// The agent would send its token to whichever program has the port.
-		revokeErr := gateway.RevokeToken(gov.Dir, t.ID)
+		revokeErr := gateway.RevokeToken(home.Dir, t.ID)
 		return errors.Join(err, revokeErr)
 	}
 	if err != nil {

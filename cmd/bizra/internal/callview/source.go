@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
@@ -64,7 +64,7 @@ func (opts *SourceOptions) WithCalls(
 // RegionOf returns a client for the region that has the proofs of the calls. It does not retry.
 func (opts *SourceOptions) RegionOf(cmd *cobra.Command, from Source) (*client.Client, error) {
 	if l, ok := from.(*calllog.Log); ok && !opts.WantsRegion() {
-		return l.Governor.Connect(client.Config{
+		return l.Home.Connect(client.Config{
 			RetriesMax:     target.NoRetries,
 			AttemptTimeout: target.AttemptTimeout,
 			UserAgent:      cli.UserAgent(cmd),
@@ -76,16 +76,16 @@ func (opts *SourceOptions) RegionOf(cmd *cobra.Command, from Source) (*client.Cl
 
 // OpenLocal returns the calls of this machine's agents.
 func OpenLocal(cmd *cobra.Command) (*calllog.Log, error) {
-	gov, err := govern.OpenDefault()
+	home, err := homedir.OpenDefault()
 	if err != nil {
 		return nil, err
 	}
-	return LocalLog(cmd, gov), nil
+	return LocalLog(cmd, home), nil
 }
 
-// LocalLog returns the call log of a governor.
-func LocalLog(cmd *cobra.Command, gov *govern.Governor) *calllog.Log {
-	return &calllog.Log{Governor: gov, UserAgent: cli.UserAgent(cmd), ReaderToken: os.Getenv(target.TokenEnv)}
+// LocalLog returns the call log of a home.
+func LocalLog(cmd *cobra.Command, home *homedir.Home) *calllog.Log {
+	return &calllog.Log{Home: home, UserAgent: cli.UserAgent(cmd), ReaderToken: os.Getenv(target.TokenEnv)}
 }
 
 // nodeCalls are the calls of a region's agents.
@@ -136,7 +136,7 @@ func (opts *SourceOptions) NamedCall(
 	// A login or $BIZRA_NODE may name another ledger than the call's, so the command goes on with this machine's nodes.
 	isImplied := opts.Nodes == nil && opts.WantsRegion()
 	if isImplied {
-		opts.Nodes = append([]string{}, local.Governor.Nodes()...)
+		opts.Nodes = append([]string{}, local.Home.Nodes()...)
 	}
 	return local, call, nil
 }

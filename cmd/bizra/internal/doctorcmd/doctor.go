@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/probe"
 	"github.com/bizra/bizra/agent/settings"
@@ -175,7 +175,7 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 		return findings, nil
 	}
 
-	g, err := govern.Open(string(dir))
+	g, err := homedir.Open(string(dir))
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/internal/format"
@@ -20,9 +21,9 @@ import (
 const differencesShown = 5
 
 // checkLog compares the log of this machine with the proofs in the ledger.
-func checkLog(ctx context.Context, cmd *cobra.Command, gov *govern.Governor) finding {
-	result := finding{Where: gov.Dir, Check: "log", State: stateWarning}
-	same, differ, err := callview.LocalLog(cmd, gov).Compare(ctx)
+func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) finding {
+	result := finding{Where: home.Dir, Check: "log", State: stateWarning}
+	same, differ, err := callview.LocalLog(cmd, home).Compare(ctx)
 	p, ok := errors.AsType[*wire.Problem](err)
 	forbidden := ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)
 	if forbidden {
@@ -57,10 +58,10 @@ func checkLog(ctx context.Context, cmd *cobra.Command, gov *govern.Governor) fin
 
 	result.Text = format.Count(len(differ), "call is", "calls are") + " not as in the ledger: " +
 		strings.Join(list, ", ")
-	result.Do = "find out who changed " + format.Tilde(gov.Dir) + "/" + store.File
+	result.Do = "find out who changed " + format.Tilde(home.Dir) + "/" + store.File
 	if result.State == stateWarning {
 		result.Do = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, " +
-			"somebody added them to " + format.Tilde(gov.Dir) + "/" + store.File
+			"somebody added them to " + format.Tilde(home.Dir) + "/" + store.File
 	}
 	return result
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
@@ -49,7 +50,7 @@ func newCmdHookMode() *cobra.Command {
 		Args: cli.OptionalArg("enforce or observe"),
 		Example: `  bizra hook mode observe
   bizra log --decision observed`,
-		RunE: target.WithGovernor(func(cmd *cobra.Command, h *govern.Governor, args []string) error {
+		RunE: target.WithHome(func(cmd *cobra.Command, h *homedir.Home, args []string) error {
 			if len(args) == 1 {
 				cfg := workstation.InstallConfig(cmd, userdir.Dir(h.Dir), workstation.MustAsk)
 				if err := install.SetMode(cfg, h, args[0]); err != nil {
@@ -77,17 +78,17 @@ func newCmdHookFlush() *cobra.Command {
 		Short:   "Submit the waiting records",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra hook flush --timeout 1m",
-		RunE:    target.WithGovernor(opts.run),
+		RunE:    target.WithHome(opts.run),
 	}
 
 	cmd.Flags().DurationVar(&opts.timeout, "timeout", time.Minute, "how long to wait")
 	return cmd
 }
 
-func (opts *hookFlushOptions) run(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+func (opts *hookFlushOptions) run(cmd *cobra.Command, home *homedir.Home, _ []string) error {
 	ctx, cancel := cli.WithTimeout(cmd, opts.timeout)
 	defer cancel()
-	n, err := gov.Flush(ctx)
+	n, err := govern.New(home).Flush(ctx)
 	if err != nil {
 		return err
 	}

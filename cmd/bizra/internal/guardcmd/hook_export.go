@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
@@ -40,7 +40,7 @@ otlp.key in ~/.bizra.`,
 		Example: `  bizra hook export https://collector.example:4318
   OTEL_EXPORTER_OTLP_HEADERS="authorization=Bearer%20$TOKEN" bizra hook export https://siem.example/otlp/v1/logs
   bizra hook export off`,
-		RunE: target.WithGovernor(opts.run),
+		RunE: target.WithHome(opts.run),
 	}
 
 	cmd.Flags().BoolVar(&opts.withoutCommands, "without-commands", false,
@@ -54,7 +54,7 @@ type exportStatus struct {
 	Waiting int64  `json:"waiting"` // number of calls to send
 }
 
-func (opts *hookExportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+func (opts *hookExportOptions) run(cmd *cobra.Command, home *homedir.Home, args []string) error {
 	dir, err := servicedir.FindWritable()
 	if err != nil {
 		return err
@@ -65,18 +65,18 @@ func (opts *hookExportOptions) run(cmd *cobra.Command, gov *govern.Governor, arg
 	case args[0] == "": // the environment must not choose the receiver
 		err = usage.Errorf("name the receiver by its URL")
 	case args[0] == "off":
-		err = install.SetReceiver(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk), gov, nil)
+		err = install.SetReceiver(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk), home, nil)
 	default:
 		to := otlp.ReceiverOf(otlp.Logs, args[0], os.Getenv)
 		to.WithoutCommands = opts.withoutCommands
-		err = install.SetReceiver(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk), gov, &to)
+		err = install.SetReceiver(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk), home, &to)
 	}
 
 	if err != nil {
 		return err
 	}
 
-	to, err := calllog.Receiver(gov)
+	to, err := calllog.Receiver(home)
 	if err != nil {
 		return err
 	}
@@ -85,7 +85,7 @@ func (opts *hookExportOptions) run(cmd *cobra.Command, gov *govern.Governor, arg
 	if s.URL == "" {
 		return cli.Showf(cmd, s, "off: calls stay on this machine and in the ledger\n")
 	}
-	if s.Waiting, err = callview.LocalLog(cmd, gov).Unsent(cmd.Context()); err != nil {
+	if s.Waiting, err = callview.LocalLog(cmd, home).Unsent(cmd.Context()); err != nil {
 		return err
 	}
 	return cli.Showf(cmd, s, "calls are sent to %s; %d wait\n", s.URL, s.Waiting)

@@ -3,7 +3,7 @@ package guardcmd
 import (
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
@@ -22,13 +22,13 @@ force. Use it after you have edited hook.json, rules.yaml or models.yaml or chan
 a team need no signature of yours: this machine verifies those of its operators.
 
 Do not sign a change that you did not expect: an agent may have made it.`,
-		RunE: target.WithGovernor(runHookSign),
+		RunE: target.WithHome(runHookSign),
 	}
 }
 
-func runHookSign(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
+func runHookSign(cmd *cobra.Command, home *homedir.Home, _ []string) error {
 	signed, err := install.Sign(cmd.Context(),
-		workstation.InstallConfig(cmd, userdir.Dir(gov.Dir), workstation.MustAsk), gov)
+		workstation.InstallConfig(cmd, userdir.Dir(home.Dir), workstation.MustAsk), home)
 	if err != nil {
 		return err
 	}

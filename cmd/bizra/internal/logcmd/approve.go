@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/approval"
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
@@ -58,8 +58,8 @@ func listWaiting(cmd *cobra.Command, desks operate.Approvers) error {
 	})
 }
 
-func listStandingApprovals(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
-	all, err := gov.Approvals().StandingApprovals(cmd.Context())
+func listStandingApprovals(cmd *cobra.Command, home *homedir.Home, _ []string) error {
+	all, err := approval.NewManager(home).StandingApprovals(cmd.Context())
 	if err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 	case len(args) == 0 && needsID:
 		return usage.Errorf("the ID is missing: `bizra approve` lists the calls that wait")
 	case len(args) == 0 && opts.always:
-		return target.WithGovernor(listStandingApprovals)(cmd, args)
+		return target.WithHome(listStandingApprovals)(cmd, args)
 	}
 
 	desks, err := opts.desks(cmd)
@@ -182,9 +182,9 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 	case err == nil:
 		return opts.decide(cmd, desk, call)
 	case opts.end:
-		return target.WithGovernor(endStanding)(cmd, args)
+		return target.WithHome(endStanding)(cmd, args)
 	case opts.always && errors.Is(err, operate.ErrNotPending):
-		return target.WithGovernor(opts.approveRule)(cmd, args)
+		return target.WithHome(opts.approveRule)(cmd, args)
 	default:
 		return withAdviceOnID(err, args)
 	}
@@ -192,11 +192,11 @@ func (opts *approveOptions) run(cmd *cobra.Command, args []string) error {
 
 // pendingID is [calllog.PendingID], if this machine has a log.
 func pendingID(id string) string {
-	gov, err := govern.OpenDefault()
+	home, err := homedir.OpenDefault()
 	if err != nil {
 		return id
 	}
-	return calllog.PendingID(gov, id)
+	return calllog.PendingID(home, id)
 }
 
 // withAdviceOnID says where else to look for an id under which no call waits.
@@ -278,27 +278,27 @@ func showDecided(cmd *cobra.Command, call *operate.PendingCall, decision operate
 	}
 }
 
-func endStanding(cmd *cobra.Command, gov *govern.Governor, args []string) error {
-	if err := gov.Approvals().EndStanding(cmd.Context(), args[0]); err != nil {
+func endStanding(cmd *cobra.Command, home *homedir.Home, args []string) error {
+	if err := approval.NewManager(home).EndStanding(cmd.Context(), args[0]); err != nil {
 		return err
 	}
 	return cli.Showf(cmd, map[string]string{"ended": args[0]}, "ended: the rule asks again\n")
 }
 
 // approveRule signs a standing approval for the project of the working directory.
-func (opts *approveOptions) approveRule(cmd *cobra.Command, gov *govern.Governor, args []string) error {
-	standing, err := gov.Approvals().NewStanding(args[0], settings.WorkingProject(), "")
+func (opts *approveOptions) approveRule(cmd *cobra.Command, home *homedir.Home, args []string) error {
+	standing, err := approval.NewManager(home).NewStanding(args[0], settings.WorkingProject(), "")
 	if err != nil {
 		return err
 	}
 	callview.WriteStanding(cmd.ErrOrStderr(), standing.Project, standing.Rule, standing.Message)
 
-	desk := opts.homeDesk(cmd, gov)
+	desk := opts.homeDesk(cmd, home)
 	signer, err := desk.Unlock(cmd.Context(), opts.passphraseFor(desk))
 	if err != nil {
 		return err
 	}
-	if err := localapi.ApproveStanding(cmd.Context(), gov, standing, signer); err != nil {
+	if err := localapi.ApproveStanding(cmd.Context(), home, standing, signer); err != nil {
 		return err
 	}
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
@@ -38,9 +38,9 @@ func (opts *deskOptions) addDeskFlags(cmd *cobra.Command) {
 func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ error) {
 	wantsRegion := opts.WantsRegion()
 	if opts.FlagText() == "" || !wantsRegion {
-		switch gov, err := govern.OpenDefault(); {
+		switch home, err := homedir.OpenDefault(); {
 		case err == nil:
-			desks = append(desks, opts.homeDesk(cmd, gov))
+			desks = append(desks, opts.homeDesk(cmd, home))
 		case !wantsRegion || !errors.Is(err, userdir.ErrNotSetUp):
 			return nil, err
 		}
@@ -57,9 +57,9 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 	return append(desks, desk), err
 }
 
-func (opts *deskOptions) homeDesk(cmd *cobra.Command, gov *govern.Governor) *operate.Approver {
-	opts.homeKey = cmp.Or(opts.keyFile, gov.ApproverPath())
-	return localapi.HomeDesk(gov, opts.homeKey, cli.UserAgent(cmd))
+func (opts *deskOptions) homeDesk(cmd *cobra.Command, home *homedir.Home) *operate.Approver {
+	opts.homeKey = cmp.Or(opts.keyFile, home.ApproverPath())
+	return localapi.HomeDesk(home, opts.homeKey, cli.UserAgent(cmd))
 }
 
 // regionDesk returns the desk for a login or a node. Without a key, it only lists.

@@ -64,8 +64,8 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	if local {
 		calls, err := callview.OpenLocal(cmd)
 		if err == nil {
-			cfg := localapi.LocalPages(calls, pageClient(cmd, calls.Governor.Nodes()))
-			cfg.Approvals = opts.homeDesk(cmd, calls.Governor)
+			cfg := localapi.LocalPages(calls, pageClient(cmd, calls.Home.Nodes()))
+			cfg.Approvals = opts.homeDesk(cmd, calls.Home)
 			cfg.NoPassphrase = strings.HasSuffix(opts.keyFile, ".pub")
 			return opts.servePages(cmd, cfg)
 		}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
@@ -88,9 +88,9 @@ words, it lists the newest. With a login or --node, it searches all that your to
 }
 
 // personsMemory returns the memory of the person who works in this folder.
-func personsMemory(gov *govern.Governor) *memory.Store {
+func personsMemory(home *homedir.Home) *memory.Store {
 	folder, _ := os.Getwd() // it fails only in a deleted folder, which is no project
-	return memory.OfPerson(gov, folder)
+	return memory.OfPerson(home, folder)
 }
 
 // readMemory reads with this machine's key, or from the node that the user named.
@@ -99,11 +99,11 @@ func readMemory[T any](
 	node *target.Options, here func(*memory.Store) (T, error), there func(*client.Client) (T, error),
 ) (none T, err error) {
 	if _, local := node.WantsWorkstation(); local {
-		gov, err := govern.OpenDefault()
+		home, err := homedir.OpenDefault()
 		if err != nil {
 			return none, err
 		}
-		return here(personsMemory(gov))
+		return here(personsMemory(home))
 	}
 
 	c, err := node.Dial(cmd, target.ReadRetriesMax)
@@ -185,7 +185,7 @@ readers and operators can read every scope.`,
 		Example: `  bizra memory add "The tests need Postgres."
   bizra memory add "The tests need Postgres 17." --replaces 7564d2a1
   bizra memory add --scope team:shop --until 2027-03-01 < freeze.txt`,
-		RunE: target.WithGovernor(opts.run),
+		RunE: target.WithHome(opts.run),
 	}
 
 	cmd.Flags().StringVar(&opts.scope, "scope", memory.ScopeProject, "who reads it: "+scopeHelp)
@@ -226,14 +226,14 @@ func (opts *memoryAddOptions) memoryNote(cmd *cobra.Command, args []string) (n m
 	return n, err
 }
 
-func (opts *memoryAddOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+func (opts *memoryAddOptions) run(cmd *cobra.Command, home *homedir.Home, args []string) error {
 	n, err := opts.memoryNote(cmd, args)
 	if err != nil {
 		return err
 	}
 
-	approve := func(call string) error { return approveMemory(cmd, gov, call) }
-	stored, err := personsMemory(gov).RememberApproved(cmd.Context(), n, approve)
+	approve := func(call string) error { return approveMemory(cmd, home, call) }
+	stored, err := personsMemory(home).RememberApproved(cmd.Context(), n, approve)
 	if err != nil {
 		return err
 	}
@@ -262,8 +262,8 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, gov *govern.Governor, args
 }
 
 // approveMemory lets the person approve their own memory, as `bizra approve` would.
-func approveMemory(cmd *cobra.Command, gov *govern.Governor, id string) error {
-	desk := localapi.HomeDesk(gov, gov.ApproverPath(), cli.UserAgent(cmd))
+func approveMemory(cmd *cobra.Command, home *homedir.Home, id string) error {
+	desk := localapi.HomeDesk(home, home.ApproverPath(), cli.UserAgent(cmd))
 	call, err := desk.Find(cmd.Context(), id)
 	if err != nil {
 		return err
@@ -272,7 +272,7 @@ func approveMemory(cmd *cobra.Command, gov *govern.Governor, id string) error {
 		return err
 	}
 	return desk.Decide(cmd.Context(), call, operate.Decision{Choice: operate.ApproveOnce},
-		cli.PassphraseOf(gov.ApproverPath()))
+		cli.PassphraseOf(home.ApproverPath()))
 }
 
 func newCmdShow() *cobra.Command {
@@ -366,15 +366,15 @@ func (opts *memoryForgetOptions) run(cmd *cobra.Command, args []string) error {
 		return usage.Errorf("--scope and --all erase your own memories in this machine's region: " +
 			"an operator erases all of an agent with `bizra ledger erase`")
 	case many:
-		return target.WithGovernor(opts.forgetMany)(cmd, args)
+		return target.WithHome(opts.forgetMany)(cmd, args)
 	case opts.WantsRegion() || option.Given(cmd, "operator-key"):
 		return opts.OnNode(opts.forgetAsOperator)(cmd, args)
 	}
-	return target.WithGovernor(forgetOwn)(cmd, args)
+	return target.WithHome(forgetOwn)(cmd, args)
 }
 
-func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
-	store := personsMemory(gov)
+func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, home *homedir.Home, _ []string) error {
+	store := personsMemory(home)
 	owned, err := store.Owned(cmd.Context(), opts.scope...)
 	if err != nil {
 		return err
@@ -404,8 +404,8 @@ func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, gov *govern.Gove
 	return cli.Showf(cmd, result, "forgot %s\n%s\n", countMemories(len(owned)), whatForgetLeaves)
 }
 
-func forgetOwn(cmd *cobra.Command, gov *govern.Governor, args []string) error {
-	if err := personsMemory(gov).Forget(cmd.Context(), args[0]); err != nil {
+func forgetOwn(cmd *cobra.Command, home *homedir.Home, args []string) error {
+	if err := personsMemory(home).Forget(cmd.Context(), args[0]); err != nil {
 		return err
 	}
 	result := map[string]string{"forgotten": args[0]}

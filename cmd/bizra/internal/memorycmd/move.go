@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
@@ -44,7 +44,7 @@ stay where they are, and this folder still reads them.`,
 		Example: `  bizra memory link ~/shop
   bizra memory link
   bizra memory link team:shop --move`,
-		RunE: target.WithGovernor(opts.run),
+		RunE: target.WithHome(opts.run),
 	}
 
 	cmd.Flags().BoolVar(&opts.move, "move", false,
@@ -54,9 +54,9 @@ stay where they are, and this folder still reads them.`,
 	return cmd
 }
 
-func (opts *memoryLinkOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args []string) error {
 	ctx := cmd.Context()
-	store := personsMemory(gov)
+	store := personsMemory(home)
 	target := strings.Join(args, "")
 	if opts.none && target != "" {
 		return usage.Errorf("--none takes no argument")
@@ -73,7 +73,7 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, gov *govern.Governor, arg
 	}
 	earlier, err := store.LeftBehind(ctx)
 	if err == nil && opts.move {
-		err = store.Move(ctx, earlier, approveMemories(cmd, gov))
+		err = store.Move(ctx, earlier, approveMemories(cmd, home))
 	}
 	if err != nil {
 		return err
@@ -93,10 +93,10 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, gov *govern.Governor, arg
 }
 
 // approveMemories shows all remaining memories when the first one waits. One passphrase then approves them.
-func approveMemories(cmd *cobra.Command, gov *govern.Governor) memory.Approve {
+func approveMemories(cmd *cobra.Command, home *homedir.Home) memory.Approve {
 	var key pci.Signer
 	return func(id string, rest []wire.Memory) error {
-		desk := localapi.HomeDesk(gov, gov.ApproverPath(), cli.UserAgent(cmd))
+		desk := localapi.HomeDesk(home, home.ApproverPath(), cli.UserAgent(cmd))
 		call, err := desk.Find(cmd.Context(), id)
 		if err != nil {
 			return err
@@ -116,7 +116,7 @@ func approveMemories(cmd *cobra.Command, gov *govern.Governor) memory.Approve {
 		if key == nil {
 			writeMemories(cmd, cmd.ErrOrStderr(), rest...)
 			cli.Note(cmd, "Your passphrase approves %s, as listed above.", countMemories(len(rest)))
-			if key, err = desk.Open(cli.PassphraseOf(gov.ApproverPath())); err != nil {
+			if key, err = desk.Open(cli.PassphraseOf(home.ApproverPath())); err != nil {
 				return err
 			}
 		}
@@ -139,15 +139,15 @@ func newCmdExport() *cobra.Command {
 		Long: `export prints all that you and your agents have stored and not forgotten, oldest first. That includes
 replaced and expired memories, but not those of teammates. Agents can read the file, and "forget" cannot erase it.`,
 		Example: "  bizra memory export > memories.jsonl\n  bizra memory export --scope project > shop.jsonl",
-		RunE:    target.WithGovernor(opts.run),
+		RunE:    target.WithHome(opts.run),
 	}
 
 	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "export only this scope: "+scopeHelp+"; may be repeated")
 	return cmd
 }
 
-func (opts *memoryExportOptions) run(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
-	owned, err := personsMemory(gov).Owned(cmd.Context(), opts.scope...)
+func (opts *memoryExportOptions) run(cmd *cobra.Command, home *homedir.Home, _ []string) error {
+	owned, err := personsMemory(home).Owned(cmd.Context(), opts.scope...)
 	if err != nil {
 		return err
 	}
@@ -183,14 +183,14 @@ func newCmdImport() *cobra.Command {
 		Long: `import stores each memory anew, in your name and with today's date, so read a file from somebody else
 first. It skips replaced and expired memories, and is safe to repeat. A line needs no more than {"text": "…"}.`,
 		Example: "  bizra memory import memories.jsonl\n  bizra memory import shop.jsonl --scope project",
-		RunE:    target.WithGovernor(opts.run),
+		RunE:    target.WithHome(opts.run),
 	}
 
 	cmd.Flags().StringVar(&opts.scope, "scope", "", "store all in this scope instead of their own: "+scopeHelp)
 	return cmd
 }
 
-func (opts *memoryImportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+func (opts *memoryImportOptions) run(cmd *cobra.Command, home *homedir.Home, args []string) error {
 	file, err := cli.ReadInput(cmd, args[0], importBytesMax, "an export of memories", "")
 	if err != nil {
 		return err
@@ -200,7 +200,7 @@ func (opts *memoryImportOptions) run(cmd *cobra.Command, gov *govern.Governor, a
 		return err
 	}
 
-	count, err := personsMemory(gov).Import(cmd.Context(), memories, opts.scope, approveMemories(cmd, gov))
+	count, err := personsMemory(home).Import(cmd.Context(), memories, opts.scope, approveMemories(cmd, home))
 	if err != nil {
 		return err
 	}

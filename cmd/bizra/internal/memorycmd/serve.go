@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/mcp"
 	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
@@ -44,8 +44,8 @@ func (opts *memoryServeOptions) run(cmd *cobra.Command, _ []string) error {
 	}
 
 	openStore := func() (*memory.Store, error) {
-		gov, err := govern.OpenDefault()
-		return memory.New(gov, opts.agent, folder), err
+		home, err := homedir.OpenDefault()
+		return memory.New(home, opts.agent, folder), err
 	}
 
 	err = mcp.ServeMemory(cmd.Context(), cli.Version(cmd), openStore)

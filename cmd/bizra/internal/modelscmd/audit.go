@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/pool/receipt"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
@@ -69,17 +70,17 @@ func (opts *modelsAuditOptions) readModelReceipt(cmd *cobra.Command, home, name 
 	return receipt.Fetch(cmd.Context(), home, region, call, opts.Token)
 }
 
-func findAuditor(cmd *cobra.Command, gov *govern.Governor, backend, weights string) (*receipt.Server, error) {
-	return receipt.Find(cmd.Context(), backendsOf(gov), backend, weights)
+func findAuditor(cmd *cobra.Command, home *homedir.Home, backend, weights string) (*receipt.Server, error) {
+	return receipt.Find(cmd.Context(), backendsOf(home), backend, weights)
 }
 
 func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
-	gov, err := govern.OpenDefault()
+	home, err := homedir.OpenDefault()
 	if err != nil {
 		return err
 	}
 
-	data, err := opts.readModelReceipt(cmd, gov.Dir, args[0])
+	data, err := opts.readModelReceipt(cmd, home.Dir, args[0])
 	if err != nil {
 		return err
 	}
@@ -99,10 +100,10 @@ func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
 		calibration *receipt.Calibration
 	)
 	if len(parsed.Tokens) > 0 && parsed.Weights != "" {
-		if auditor, err = findAuditor(cmd, gov, opts.backend, parsed.Weights); err != nil {
+		if auditor, err = findAuditor(cmd, home, opts.backend, parsed.Weights); err != nil {
 			return err
 		}
-		calibration = auditor.Stored(gov.Dir)
+		calibration = auditor.Stored(home.Dir)
 	}
 
 	bar := terminal.NewProgress(cmd.ErrOrStderr(), "positions", terminal.SizeUnknown, false)
@@ -112,7 +113,7 @@ func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	id, unrecorded := gov.RecordAudit(cmd.Context(), "auditor", &got.Audit)
+	id, unrecorded := govern.New(home).RecordAudit(cmd.Context(), "auditor", &got.Audit)
 	if err := showModelAudit(cmd, got, len(parsed.Tokens), id); err != nil {
 		return err
 	}
@@ -159,17 +160,17 @@ processor or build, or the flag -fa off.`,
 }
 
 func runModelsCalibrate(cmd *cobra.Command, args []string) error {
-	gov, err := govern.OpenDefault()
+	home, err := homedir.OpenDefault()
 	if err != nil {
 		return err
 	}
 
-	s, err := findAuditor(cmd, gov, args[0], "")
+	s, err := findAuditor(cmd, home, args[0], "")
 	if err != nil {
 		return err
 	}
 
-	other, err := findAuditor(cmd, gov, args[1], s.Weights)
+	other, err := findAuditor(cmd, home, args[1], s.Weights)
 	if err != nil {
 		return err
 	}
@@ -187,7 +188,7 @@ func runModelsCalibrate(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := s.Store(gov.Dir, c); err != nil {
+	if err := s.Store(home.Dir, c); err != nil {
 		return err
 	}
 

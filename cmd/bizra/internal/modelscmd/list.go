@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/gateway"
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/pool"
 	"github.com/bizra/bizra/agent/settings"
@@ -41,9 +41,9 @@ type shownModels struct {
 	Spending *wire.Spending    `json:"spending,omitempty"` // nil if the region does not answer
 }
 
-func backendsOf(gov *govern.Governor) *models.Registry {
+func backendsOf(home *homedir.Home) *models.Registry {
 	// A check of health keeps no connection.
-	return models.New(models.Options{Dir: gov.Dir, Config: gov.Models, Peer: new(pool.Peers).To})
+	return models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: new(pool.Peers).To})
 }
 
 func newCmdList() *cobra.Command {
@@ -52,12 +52,12 @@ func newCmdList() *cobra.Command {
 		Short:   "List the backends and their models, and find a llama.cpp or Ollama that runs here",
 		Args:    cli.ExactArgs(),
 		Example: "  bizra models list",
-		RunE:    target.WithGovernor(runModels),
+		RunE:    target.WithHome(runModels),
 	}
 }
 
-func runModels(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
-	l, err := backendsOf(gov).ListHashed(cmd.Context(), func() {
+func runModels(cmd *cobra.Command, home *homedir.Home, _ []string) error {
+	l, err := backendsOf(home).ListHashed(cmd.Context(), func() {
 		cli.Note(cmd, "computing the digest of new weights…")
 	})
 	if err != nil {
@@ -66,21 +66,21 @@ func runModels(cmd *cobra.Command, gov *govern.Governor, _ []string) error {
 
 	s := &shownModels{
 		Listing: l,
-		Unsigned: slices.DeleteFunc(gov.Unsigned(nil), func(c settings.Change) bool {
+		Unsigned: slices.DeleteFunc(home.Unsigned(nil), func(c settings.Change) bool {
 			return c.Setting != settings.SettingModels
 		}),
 	}
-	if err := gateway.Check(cmd.Context(), userdir.Dir(gov.Dir), strings.TrimPrefix(l.Gateway, "http://")); err != nil {
+	if err := gateway.Check(cmd.Context(), userdir.Dir(home.Dir), strings.TrimPrefix(l.Gateway, "http://")); err != nil {
 		s.Closed = err.Error()
 	}
 
 	ctx, cancel := context.WithTimeout(cmd.Context(), 2*time.Second)
 	defer cancel()
 
-	region := gov.Connect(client.Config{UserAgent: cli.UserAgent(cmd)})
+	region := home.Connect(client.Config{UserAgent: cli.UserAgent(cmd)})
 	defer region.Close()
 
-	if spent, err := region.Spending(ctx, gov.Config.Name+".", "", 0); err == nil {
+	if spent, err := region.Spending(ctx, home.Config.Name+".", "", 0); err == nil {
 		s.Spending = spent
 	}
 	return cli.Show(cmd, s, s.writeTo)
@@ -183,7 +183,7 @@ tunnel to another one.
 
 For a backend with a key or with prices, edit the file and run "bizra hook sign".`,
 		Example: "  bizra models add\n  bizra models add http://gpu.internal:8000 --tier local --name team",
-		RunE:    target.WithGovernor(opts.run),
+		RunE:    target.WithHome(opts.run),
 	}
 
 	cmd.Flags().StringVar(&opts.tier, "tier", models.Edge, "edge for this machine, or local for your team's server")
@@ -192,8 +192,8 @@ For a backend with a key or with prices, edit the file and run "bizra hook sign"
 	return cmd
 }
 
-func (opts *modelsAddOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
-	registry := backendsOf(gov)
+func (opts *modelsAddOptions) run(cmd *cobra.Command, home *homedir.Home, args []string) error {
+	registry := backendsOf(home)
 	var servers []models.Status
 	if len(args) == 1 {
 		servers = append(servers, registry.Check(cmd.Context(), models.Backend{Tier: opts.tier, URL: args[0]}))
@@ -225,7 +225,7 @@ func (opts *modelsAddOptions) run(cmd *cobra.Command, gov *govern.Governor, args
 		}
 
 		name := cmp.Or(opts.name, s.Name)
-		err = install.AddBackend(workstation.InstallConfig(cmd, userdir.Dir(gov.Dir), opts.yes), gov, name, opts.tier,
+		err = install.AddBackend(workstation.InstallConfig(cmd, userdir.Dir(home.Dir), opts.yes), home, name, opts.tier,
 			s.Address)
 		if err != nil {
 			return err
@@ -249,12 +249,12 @@ func newCmdExplain() *cobra.Command {
 Bizra-Proof. With the name of a model or an alias, it lists the backends in the order in which the gateway would try
 them. The rules may still deny each of them.`,
 		Example: "  bizra models explain\n  bizra models explain m3xk7q2a\n  bizra models explain fast",
-		RunE:    target.WithGovernor(runExplain),
+		RunE:    target.WithHome(runExplain),
 	}
 }
 
-func runExplain(cmd *cobra.Command, gov *govern.Governor, args []string) error {
-	r, err := calllog.Find(gov, func(r *store.LogLine) bool {
+func runExplain(cmd *cobra.Command, home *homedir.Home, args []string) error {
+	r, err := calllog.Find(home, func(r *store.LogLine) bool {
 		return r.Model != nil && (len(args) == 0 || r.ID == args[0])
 	})
 	switch {
@@ -275,7 +275,7 @@ func runExplain(cmd *cobra.Command, gov *govern.Governor, args []string) error {
 		return errors.New("the log has no request to a model: give the name of a model to see where it would go")
 	}
 
-	targets, err := backendsOf(gov).Route(cmd.Context(), "", args[0])
+	targets, err := backendsOf(home).Route(cmd.Context(), "", args[0])
 	if err != nil {
 		return fmt.Errorf("the log has no such request: %w", err)
 	}

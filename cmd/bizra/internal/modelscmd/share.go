@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/pool"
 	"github.com/bizra/bizra/agent/userdir"
@@ -84,12 +84,12 @@ func (opts *modelsShareOptions) checkTariff() error {
 }
 
 func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
-	gov, err := govern.OpenDefault()
+	home, err := homedir.OpenDefault()
 	if err != nil {
 		return err
 	}
 
-	region := gov.Connect(client.Config{RetriesMax: 3, UserAgent: cli.UserAgent(cmd)})
+	region := home.Connect(client.Config{RetriesMax: 3, UserAgent: cli.UserAgent(cmd)})
 	if _, err := region.Market(cmd.Context()); err != nil {
 		return target.IfNotFound(err,
 			"your region has no market, so nobody can get a license: join one that has, "+
@@ -97,21 +97,21 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 	}
 
 	// The market pays any name, so a typing error would send all earnings to nobody.
-	if own, err := region.Agent(cmd.Context(), gov.Config.Name); err == nil {
+	if own, err := region.Agent(cmd.Context(), home.Config.Name); err == nil {
 		if paysAnother := opts.payTo != "" && opts.payTo != own.Owner; paysAnother {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: callers will pay %q, but this machine's owner is %q. "+
 				"Check --pay-to, because payments are final.\n", opts.payTo, own.Owner)
 		}
 	}
 
-	offer, err := pool.NewOffer(cmd.Context(), backendsOf(gov), args[0])
+	offer, err := pool.NewOffer(cmd.Context(), backendsOf(home), args[0])
 	if err != nil {
 		return err
 	}
 
 	offer.TokensMax = int64(opts.maxTokens)
 	offer.Timeout = opts.maxTime
-	key, err := pool.OpenKey(userdir.Dir(gov.Dir).Path(pool.FileKey))
+	key, err := pool.OpenKey(userdir.Dir(home.Dir).Path(pool.FileKey))
 	if err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 	tariff := pool.NewTariff(opts.payTo, opts.prices, offer.TokensMax)
 	p, err := pool.Share(pool.Config{
 		Tariff: tariff,
-		Dir:    gov.Dir,
+		Dir:    home.Dir,
 		Offer:  offer,
 		Region: region,
 		Log:    slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil)),
@@ -134,7 +134,7 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	printOffer(cmd.OutOrStdout(), gov.Config.Name, offer, tariff, p.Addresses())
+	printOffer(cmd.OutOrStdout(), home.Config.Name, offer, tariff, p.Addresses())
 	<-cmd.Context().Done()
 	return p.Close()
 }
@@ -170,12 +170,12 @@ Free answers are not counted. docs/guides/pool.md is the guide.`,
 }
 
 func runModelsEarnings(cmd *cobra.Command, _ []string) error {
-	gov, err := govern.OpenDefault()
+	home, err := homedir.OpenDefault()
 	if err != nil {
 		return err
 	}
 
-	owners, err := pool.Earnings(gov.Dir)
+	owners, err := pool.Earnings(home.Dir)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/finality"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
@@ -88,8 +89,8 @@ func (opts *listOptions) read(cmd *cobra.Command, region *client.Client, _ []str
 	})
 
 	// No node knows these passages, but a question may have named one. A broken home must not hide the node's list.
-	if home, _ := target.GovernorIfSetUp(); home != nil && f == (wire.PatternFilter{}) {
-		opts.own = home.Excerpts().Own()
+	if home, _ := target.HomeIfSetUp(); home != nil && f == (wire.PatternFilter{}) {
+		opts.own = injection.ExcerptsOf(home).Own()
 	}
 
 	// The constitution needs a leader, which a list of other patterns does not.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
@@ -32,19 +32,19 @@ With an ID from that list, "bizra approve" or "bizra log", it shows the text, wi
 signs the text with your approver key, and sends it to this machine's region. That decides nothing about the call.`,
 		Example: `  bizra pattern report
   bizra pattern report 5c1e90ab77d4`,
-		RunE: target.WithGovernor(opts.run),
+		RunE: target.WithHome(opts.run),
 	}
 
 	cmd.Flags().StringVar(&opts.keyFile, "key", "", "`file` of the approver's key (default: that of this machine)")
 	return cmd
 }
 
-func (opts *reportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []string) error {
+func (opts *reportOptions) run(cmd *cobra.Command, home *homedir.Home, args []string) error {
 	if len(args) == 0 {
-		return listExcerpts(cmd, gov.Excerpts())
+		return listExcerpts(cmd, injection.ExcerptsOf(home))
 	}
 
-	excerpt, err := gov.Excerpts().Excerpt(calllog.PendingID(gov, args[0]))
+	excerpt, err := injection.ExcerptsOf(home).Excerpt(calllog.PendingID(home, args[0]))
 	if err != nil {
 		return fmt.Errorf("%w: `bizra pattern report` lists the calls that have one", err)
 	}
@@ -52,12 +52,12 @@ func (opts *reportOptions) run(cmd *cobra.Command, gov *govern.Governor, args []
 		return err
 	}
 
-	keyFile := cmp.Or(opts.keyFile, gov.ApproverPath())
-	signer, err := localapi.HomeDesk(gov, keyFile, cli.UserAgent(cmd)).Unlock(cmd.Context(), cli.PassphraseOf(keyFile))
+	keyFile := cmp.Or(opts.keyFile, home.ApproverPath())
+	signer, err := localapi.HomeDesk(home, keyFile, cli.UserAgent(cmd)).Unlock(cmd.Context(), cli.PassphraseOf(keyFile))
 	if err != nil {
 		return err
 	}
-	sent, err := localapi.Report(cmd.Context(), gov, excerpt, signer)
+	sent, err := localapi.Report(cmd.Context(), home, excerpt, signer)
 	if err != nil {
 		return err
 	}
@@ -93,7 +93,7 @@ func confirmReport(cmd *cobra.Command, excerpt *injection.Excerpt) error {
 	return err
 }
 
-func listExcerpts(cmd *cobra.Command, folder injection.Folder) error {
+func listExcerpts(cmd *cobra.Command, folder injection.Excerpts) error {
 	held := folder.Held()
 	if len(held) == 0 {
 		return cli.Showf(cmd, held, "no call of the last day has a text to report\n")

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
@@ -85,7 +85,7 @@ type ruleChange struct {
 }
 
 func (opts *constitutionApplyOptions) applyInRegion(cmd *cobra.Command, path string, file *lint.File) error {
-	home, err := target.GovernorIfSetUp()
+	home, err := target.HomeIfSetUp()
 	if err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ func (opts *constitutionApplyOptions) agreesToReplace(
 }
 
 func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path string, file *lint.File) error {
-	home, err := govern.OpenDefault()
+	home, err := homedir.OpenDefault()
 	if err != nil {
 		return err
 	}

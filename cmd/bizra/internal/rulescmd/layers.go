@@ -44,14 +44,14 @@ func (opts *layerOptions) isLocal() bool {
 
 // hasRegion reports whether the user has named a node, has a login, or has run `bizra up`.
 func (opts *layerOptions) hasRegion() bool {
-	gov, _ := target.GovernorIfSetUp() // a broken home names no region
-	return gov != nil || opts.WantsRegion()
+	home, _ := target.HomeIfSetUp() // a broken home names no region
+	return home != nil || opts.WantsRegion()
 }
 
 // dialRegion connects to the region that the user named, or else to that of this machine's agents.
 func (opts *layerOptions) dialRegion(cmd *cobra.Command) (*client.Client, error) {
-	if gov, _ := target.GovernorIfSetUp(); gov != nil && !opts.WantsRegion() {
-		return gov.Connect(client.Config{
+	if home, _ := target.HomeIfSetUp(); home != nil && !opts.WantsRegion() {
+		return home.Connect(client.Config{
 			RetriesMax: target.ReadRetriesMax,
 			UserAgent:  cli.UserAgent(cmd),
 			Token:      cmp.Or(opts.Token, os.Getenv(target.TokenEnv)),
@@ -70,11 +70,11 @@ func (opts *layerOptions) fetchRules(cmd *cobra.Command) (*lint.InForce, error) 
 
 // policyHere returns the policy for this user's agents. If bizra is not set up, it is the built-in one.
 func policyHere() (*settings.Policy, error) {
-	gov, err := target.GovernorIfSetUp()
-	if gov == nil {
+	home, err := target.HomeIfSetUp()
+	if home == nil {
 		return settings.DefaultPolicy(), err
 	}
-	return gov.Policy()
+	return home.Policy()
 }
 
 // layersBelow returns the rules to which a file of the chosen layer adds.
@@ -150,9 +150,9 @@ func (opts *judgeOptions) policy(cmd *cobra.Command) (*settings.Policy, error) {
 	}
 
 	asksAboutOthers := opts.describesAgent() || len(opts.NamedNodes()) > 0
-	if gov, _ := target.GovernorIfSetUp(); gov != nil && !asksAboutOthers {
+	if home, _ := target.HomeIfSetUp(); home != nil && !asksAboutOthers {
 		cli.Note(cmd, "These are the rules of this machine. For an agent in your region, add --agent NAME.")
-		return gov.Policy()
+		return home.Policy()
 	}
 
 	rules, err := opts.fetchRules(cmd)
@@ -169,8 +169,8 @@ func (opts *judgeOptions) describesAgent() bool {
 // agent returns the agent that the flags describe, or else one of this machine. It asks the region only for a name
 // without an owner and teams, and only if a rule depends on them.
 func (opts *judgeOptions) agent(cmd *cobra.Command, policy *settings.Policy) (*effect.Who, error) {
-	if gov, _ := target.GovernorIfSetUp(); gov != nil && !opts.describesAgent() {
-		return lint.LocalAgent(gov), nil
+	if home, _ := target.HomeIfSetUp(); home != nil && !opts.describesAgent() {
+		return lint.LocalAgent(home), nil
 	}
 
 	onlyName := opts.who.Agent != "" && opts.who.Owner == "" && len(opts.who.Teams) == 0

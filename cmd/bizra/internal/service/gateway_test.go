@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/gateway"
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/fakemodel"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
@@ -38,7 +38,7 @@ func TestServiceRecordsTheAnswerOfAModel(t *testing.T) {
 	_, port, _ := net.SplitHostPort(other.Addr().String())
 	must(os.WriteFile(dir.Path(settings.FileModels), fmt.Appendf(nil, "port: %s\nbackends: {b: {tier: pool, url: %q, models: {m: {}}}}", port, model.URL), userdir.FileMode))
 	startIn(t, dir)
-	g, err := govern.Open(string(dir))
+	g, err := homedir.Open(string(dir))
 	must(err)
 	token, err := gateway.AddToken(g, &gateway.Token{Agent: "shop", Folder: t.TempDir()})
 	must(err)

@@ -161,7 +161,7 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 	check.Eventually(t, check.Patience, "the voter runs again", func() bool { return dir.Has(userdir.NodeSocket) })
 	certifyCall(t, dir, "usr")
 
-	log := &calllog.Log{Governor: s.governor}
+	log := &calllog.Log{Home: s.home}
 	page, err := log.List(t.Context(), wire.ActivityQuery{Limit: wire.PageItemsMax})
 	succeed(t, err)
 	logged := map[string]string{}

@@ -15,9 +15,9 @@ const trimInterval = time.Hour
 
 // keep returns how long this machine keeps records. A setting that cannot be used deletes nothing.
 func (s *Service) keep() retention.Keep {
-	keep, err := retention.ParseKeep(s.governor.Config.Keep)
+	keep, err := retention.ParseKeep(s.home.Config.Keep)
 	if err == nil {
-		err = keep.CheckArchive(s.governor.Config.Archive)
+		err = keep.CheckArchive(s.home.Config.Archive)
 	}
 	if err != nil {
 		s.cfg.Log.Warn("all records are kept: correct the setting with `bizra up --keep`", "error", err)

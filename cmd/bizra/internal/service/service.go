@@ -22,6 +22,7 @@ import (
 
 	"github.com/bizra/bizra/agent/gateway"
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/userdir"
@@ -49,7 +50,8 @@ type Config struct {
 // Service is a running service.
 type Service struct {
 	cfg       Config
-	governor  *govern.Governor
+	home      *homedir.Home
+	governor  *govern.Governor // set before recording is
 	index     *activity.Index
 	voter     *node.Node  // owned by keepVoter while that runs; nil with a team
 	region    string      // name of the region that gets the records
@@ -108,13 +110,13 @@ func (s *Service) noteStart(context.Context) error {
 }
 
 func (s *Service) openHome(context.Context) (err error) {
-	s.governor, err = govern.Open(string(s.cfg.Dir))
+	s.home, err = homedir.Open(string(s.cfg.Dir))
 	if err != nil {
 		return err
 	}
 
 	s.closers.Add(func() error {
-		s.governor.Store.Close()
+		s.home.Close()
 		return nil
 	})
 	return nil
@@ -132,7 +134,7 @@ func (s *Service) openIndex(ctx context.Context) error {
 	s.closers.Add(release)
 
 	// Pruning may begin before the export does, and must know that calls wait for it.
-	if to, err := calllog.Receiver(s.governor); err != nil || to.URL != "" {
+	if to, err := calllog.Receiver(s.home); err != nil || to.URL != "" {
 		if err := x.TrackUnsent(ctx); err != nil {
 			return err
 		}
@@ -146,15 +148,15 @@ func (s *Service) openIndex(ctx context.Context) error {
 }
 
 func (s *Service) search(ctx context.Context, q *calllog.Query) (calllog.Answer, error) {
-	g, err := s.governor.Current()
+	current, err := s.home.Current()
 	if err != nil {
 		return calllog.Answer{}, err
 	}
 	if s.recording.Load() {
 		// Without this, the log shows refused calls as waiting until the end of the turn.
-		_ = g.ResolveRefused(ctx, hook.FindRefusal)
+		_ = s.governor.ResolveRefused(ctx, hook.FindRefusal)
 	}
-	return calllog.Search(ctx, s.index, g, q)
+	return calllog.Search(ctx, s.index, current, q)
 }
 
 // startLedger makes the user's socket lead to the ledger: to the region that the user has joined, or to the voter of
@@ -192,7 +194,7 @@ func (s *Service) startVoter(ctx context.Context) error {
 		Home:    s.cfg.Dir.Path(userdir.Region),
 		Alone:   true,
 		Keep:    s.keep(),
-		Archive: s.governor.Config.Archive,
+		Archive: s.home.Config.Archive,
 		HTTP:    s.cfg.Dir.URL(),
 		Version: s.cfg.Version,
 		Log:     s.cfg.Log,
@@ -265,7 +267,7 @@ func (s *Service) closeVoter() error {
 
 // embeddings returns the endpoint that the signed models.yaml names for memories, or nil.
 func (s *Service) embeddings() (*memoryindex.Endpoint, error) {
-	c, err := s.governor.Models()
+	c, err := s.home.Models()
 	if err != nil || c.Embeddings == "" {
 		return nil, err
 	}
@@ -288,11 +290,13 @@ func (s *Service) embeddings() (*memoryindex.Endpoint, error) {
 // startGovernor answers hooks and the clients of models, submits their records, and exports their calls.
 func (s *Service) startGovernor(ctx context.Context) error {
 	log := s.cfg.Log
-	governor, err := s.governor.Current()
+	home, err := s.home.Current()
 	if err != nil {
 		return err
 	}
-	if err := governor.RecoverModelCalls(ctx); err != nil {
+
+	s.governor = govern.New(home)
+	if err := s.governor.RecoverModelCalls(ctx); err != nil {
 		log.Warn("the next start tries again", "error", err)
 	}
 
@@ -302,7 +306,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	}
 
 	s.run(func(ctx context.Context) error {
-		return governor.Drain(ctx, func(err error) {
+		return s.governor.Drain(ctx, func(err error) {
 			if err == nil {
 				log.Info("records are submitted again")
 				return
@@ -312,17 +316,17 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	})
 
 	s.run(func(ctx context.Context) error {
-		hook.Answer(ctx, governor, hooks)
+		hook.Answer(ctx, home, s.governor, hooks)
 		return nil
 	})
 	s.run(func(ctx context.Context) error {
-		gateway.Run(ctx, governor, log)
+		gateway.Run(ctx, home, s.governor, log)
 		return nil
 	})
 	s.recording.Store(true)
 
 	s.run(func(ctx context.Context) error {
-		err := calllog.Export(ctx, s.index, governor, otlp.Config{Region: s.region, Version: s.cfg.Version, Log: log})
+		err := calllog.Export(ctx, s.index, home, otlp.Config{Region: s.region, Version: s.cfg.Version, Log: log})
 		if err != nil && ctx.Err() == nil {
 			log.Warn("cannot send calls to the receiver of logs", "error", err)
 		}

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
@@ -36,7 +36,7 @@ func newDir(t *testing.T) userdir.Dir {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(path) })
 	dir := userdir.Dir(path)
-	g, err := govern.Open(path)
+	g, err := homedir.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,11 +162,11 @@ func TestTheLogAsksTheService(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			dir := newDir(t)
 			prepare(t, dir)
-			g, err := govern.Open(string(dir))
+			g, err := homedir.Open(string(dir))
 			if err != nil {
 				t.Fatal(err)
 			}
-			log := &calllog.Log{Governor: g}
+			log := &calllog.Log{Home: g}
 			expect := func(when, result string) {
 				t.Helper()
 				c, err := log.Named(t.Context(), "1")

@@ -205,7 +205,7 @@ func sameCommand(cmd *cobra.Command, leaves string) string {
 // DefaultToApprover chooses the key that approves calls, unless the user has another key or a login. After `bizra up`
 // without a team, that key is the region's operator.
 func (opts *OperatorOptions) DefaultToApprover(login string) error {
-	home, err := target.GovernorIfSetUp()
+	home, err := target.HomeIfSetUp()
 	if opts.OperatorKey == "" && home != nil && login == "" {
 		opts.OperatorKey = home.ApproverPath()
 	}

@@ -11,15 +11,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
 )
 
 // runHookStatus prints the hooks' configuration, their decisions and the waiting records.
-func runHookStatus(cmd *cobra.Command, gov *govern.Governor) error {
-	s, err := gov.Status()
+func runHookStatus(cmd *cobra.Command, home *homedir.Home) error {
+	s, err := home.Status()
 	if err != nil {
 		return err
 	}
@@ -28,7 +28,7 @@ func runHookStatus(cmd *cobra.Command, gov *govern.Governor) error {
 
 const unsentShown = 10
 
-func writeHookStatus(w io.Writer, status *govern.HomeStatus) {
+func writeHookStatus(w io.Writer, status *homedir.Status) {
 	fmt.Fprintf(w, "home\t%s\n", status.Dir)
 	fmt.Fprintf(w, "mode\t%s\n", status.Mode)
 	line := func(name, format string, args ...any) { fmt.Fprintf(w, "%s\t%s\n", name, fmt.Sprintf(format, args...)) }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
@@ -42,8 +42,8 @@ newest calls. With a login or --node, or if you never ran "bizra up", it shows a
 		RunE: func(cmd *cobra.Command, args []string) error {
 			home, ok := opts.WantsWorkstation()
 			if ok && cli.Must(cmd.Flags().GetBool("verbose")) {
-				if gov, err := govern.OpenDefault(); err == nil {
-					return runHookStatus(cmd, gov)
+				if home, err := homedir.OpenDefault(); err == nil {
+					return runHookStatus(cmd, home)
 				}
 			}
 			if ok && servicedir.HasRegion(home) {
@@ -70,7 +70,7 @@ func whyNothingRuns(home userdir.Dir) error {
 			format.Tilde(servicedir.DefaultDataDir(home)))
 	}
 
-	if gov, _ := target.GovernorIfSetUp(); gov != nil && gov.IsLocal() {
+	if home, _ := target.HomeIfSetUp(); home != nil && home.IsLocal() {
 		return fmt.Errorf("%w, which takes over the record of local mode; `bizra log` shows it", userdir.ErrNotSetUp)
 	}
 	return userdir.ErrNotSetUp

@@ -18,7 +18,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
@@ -236,16 +236,16 @@ func (opts *Options) ownKeys(cmd *cobra.Command, nodes []string) []pci.Signer {
 		}
 	}
 
-	gov, err := govern.OpenDefault()
+	home, err := homedir.OpenDefault()
 	if err != nil {
 		return nil
 	}
 
-	isForeign := func(n string) bool { return !slices.Contains(gov.Config.Nodes, n) }
+	isForeign := func(n string) bool { return !slices.Contains(home.Config.Nodes, n) }
 	if slices.ContainsFunc(nodes, isForeign) {
 		return nil
 	}
-	return gov.Keys()
+	return home.Keys()
 }
 
 // DialChecked returns a client for submitting, which waits until an election is over. It fails soon if the address is
@@ -348,7 +348,7 @@ func (opts *Options) NoteSource(cmd *cobra.Command) {
 	if !opts.WantsRegion() || opts.FlagText() != "" || cli.WantsJSON(cmd) || !terminal.IsTerminal(cmd.InOrStdin()) {
 		return
 	}
-	if _, err := govern.OpenDefault(); err != nil {
+	if _, err := homedir.OpenDefault(); err != nil {
 		return
 	}
 

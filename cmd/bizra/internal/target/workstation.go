@@ -6,21 +6,21 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/userhome"
 )
 
-// WithGovernor returns the RunE of a command that uses this machine's governor instead of a node.
-func WithGovernor(
-	run func(cmd *cobra.Command, gov *govern.Governor, args []string) error,
+// WithHome returns the RunE of a command that uses this machine's home instead of a node.
+func WithHome(
+	run func(cmd *cobra.Command, home *homedir.Home, args []string) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
-		gov, err := govern.OpenDefault()
+		home, err := homedir.OpenDefault()
 		if err != nil {
 			return err
 		}
-		return run(cmd, gov, args)
+		return run(cmd, home, args)
 	}
 }
 
@@ -33,11 +33,11 @@ func UseDataDir(home string) (folder string, err error) {
 	return folder, os.Setenv(userhome.Env, home)
 }
 
-// GovernorIfSetUp opens this machine's governor. It returns nil without an error if the user has not run `bizra up`.
-func GovernorIfSetUp() (*govern.Governor, error) {
-	gov, err := govern.OpenDefault()
+// HomeIfSetUp opens this machine's home. It returns nil without an error if the user has not run `bizra up`.
+func HomeIfSetUp() (*homedir.Home, error) {
+	home, err := homedir.OpenDefault()
 	if errors.Is(err, userdir.ErrNotSetUp) {
 		err = nil
 	}
-	return gov, err
+	return home, err
 }

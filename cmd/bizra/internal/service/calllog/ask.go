@@ -75,16 +75,16 @@ var ErrNoAnswer = errors.New("the service does not answer")
 // ask asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or
 // busy.
 func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
-	dir := userdir.Dir(l.Governor.Dir)
+	dir := userdir.Dir(l.Home.Dir)
 	for within := time.Now().Add(askTimeout); ; {
 		x, release, err := open(ctx, dir, durable.Shared)
 		if err == nil {
-			a, err := Search(ctx, x, l.Governor, q)
-			l.Governor.Store.Close() // so that reading leaves no files of SQLite behind
+			a, err := Search(ctx, x, l.Home, q)
+			l.Home.Store.Close() // so that reading leaves no files of SQLite behind
 			return a, errors.Join(err, release())
 		}
 		if activity.IsDiskError(err) {
-			return searchInMemory(ctx, l.Governor, q)
+			return searchInMemory(ctx, l.Home, q)
 		}
 		if !errors.Is(err, errLocked) {
 			return Answer{}, err

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/durable"
@@ -17,8 +17,8 @@ import (
 // While a service owns the index, a Log never falls back to writing it, even if the service does not answer.
 func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
 	dir := userdir.Dir(t.TempDir())
-	l := &Log{Governor: must(govern.Open(string(dir)))}
-	l.Governor.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Command: "ls", Decision: "allow"})
+	l := &Log{Home: must(homedir.Open(string(dir)))}
+	l.Home.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Command: "ls", Decision: "allow"})
 	synctest.Test(t, func(t *testing.T) {
 		x, release, err := Own(t.Context(), dir)
 		if err != nil {
@@ -66,18 +66,18 @@ func TestTheLogIsReadOnAFullDisk(t *testing.T) {
 	}
 
 	dir := userdir.Dir(t.TempDir())
-	log := &Log{Governor: must(govern.Open(string(dir)))}
+	log := &Log{Home: must(homedir.Open(string(dir)))}
 	index, release, err := Own(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	log.Governor.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Decision: "deny"})
-	log.Governor.Store.Close()
+	log.Home.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Decision: "deny"})
+	log.Home.Store.Close()
 
 	makeRoom := check.LimitFiles(t, 0)
 	defer makeRoom()
 
-	answer, err := Search(t.Context(), index, log.Governor, &Query{Kind: kindList})
+	answer, err := Search(t.Context(), index, log.Home, &Query{Kind: kindList})
 	if err != nil || len(answer.Page.Calls) != 1 {
 		t.Errorf("the service lists %+v (%v), want the call", answer.Page, err)
 	}

@@ -12,7 +12,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
@@ -27,11 +27,11 @@ const (
 )
 
 // Read adds the new lines in the log of a home to the index.
-func Read(ctx context.Context, index *activity.Index, g *govern.Governor) error {
+func Read(ctx context.Context, index *activity.Index, home *homedir.Home) error {
 	for {
 		lines := 0
 		err := index.Write(ctx, func(writer *activity.Writer) (err error) {
-			lines, err = readSome(writer, g)
+			lines, err = readSome(writer, home)
 			return err
 		})
 		if err != nil || lines < linesAtATime {
@@ -41,18 +41,18 @@ func Read(ctx context.Context, index *activity.Index, g *govern.Governor) error 
 }
 
 // readSome adds the lines after the index's cursor, at most [linesAtATime], and returns their number.
-func readSome(writer *activity.Writer, g *govern.Governor) (lines int, err error) {
+func readSome(writer *activity.Writer, home *homedir.Home) (lines int, err error) {
 	host, _ := os.Hostname() // without a host name, the person's name is enough
 	cursor := writer.Cursor(cursorLog)
 
 	var added []string
-	next, err := g.Store.ReadLog(cursor, linesAtATime, func(line *store.LogLine) error {
+	next, err := home.Store.ReadLog(cursor, linesAtATime, func(line *store.LogLine) error {
 		lines++
 		if line.At == "" {
 			return addLaterLine(writer, line)
 		}
 		added = append(added, line.ID)
-		return addFirstLine(writer, &g.Config, host, line)
+		return addFirstLine(writer, &home.Config, host, line)
 	})
 	if err != nil || next == cursor {
 		return lines, err
@@ -198,7 +198,7 @@ func decision(call *wire.Call, line *store.LogLine) string {
 }
 
 // Find returns the newest record of the log that matches, or nil. The log does not keep records for ever.
-func Find(h *govern.Governor, matches func(*store.LogLine) bool) (*store.LogLine, error) {
+func Find(h *homedir.Home, matches func(*store.LogLine) bool) (*store.LogLine, error) {
 	for r, err := range h.Store.Records() {
 		if err != nil || matches(r) {
 			return r, err

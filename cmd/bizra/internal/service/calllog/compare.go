@@ -23,14 +23,14 @@ const reachTimeout = 5 * time.Second
 
 // Compare compares the calls with the given ids with their proofs, or all calls.
 func (l *Log) Compare(ctx context.Context, only ...string) (same int, differ []govern.Difference, err error) {
-	c := l.Governor.Connect(client.Config{
+	c := l.Home.Connect(client.Config{
 		RetriesMax:     -1,
 		AttemptTimeout: reachTimeout,
 		Stale:          true,
 		UserAgent:      l.UserAgent,
 	})
 	defer c.Close()
-	return l.Governor.CompareLog(proofsOf(ctx, c, l.ReaderToken), only...)
+	return govern.New(l.Home).CompareLog(proofsOf(ctx, c, l.ReaderToken), only...)
 }
 
 // MarkChanged marks the calls whose proofs say something else than the log. It marks none if the region does not show

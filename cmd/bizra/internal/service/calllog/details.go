@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
@@ -39,7 +40,7 @@ type Details struct {
 	Lost     bool                 `json:"-"` // its proof does not wait to be submitted
 	Document *federation.Document `json:"-"` // nil if the region did not answer
 
-	governor *govern.Governor // nil if Record is
+	home *homedir.Home // nil if Record is
 }
 
 // ProofOf returns the digest of the proof that says most about a call, or "" if the ledger does not have it yet.
@@ -55,14 +56,14 @@ func ProofOf(c *wire.Call) string {
 
 // AddRecord adds what the log of this machine says about the call.
 func (d *Details) AddRecord(l *Log) error {
-	found, err := Find(l.Governor, func(r *store.LogLine) bool { return r.ID == d.ID })
+	found, err := Find(l.Home, func(r *store.LogLine) bool { return r.ID == d.ID })
 	if found == nil || err != nil {
 		return err
 	}
 
-	waiting, err := l.Governor.Unproven()
+	waiting, err := govern.New(l.Home).Unproven()
 	d.Input = found.Input
-	d.governor = l.Governor
+	d.home = l.Home
 	d.Record = found
 	d.Lost = !waiting[d.ID] && found.Error == ""
 	d.Why = found.Why
@@ -80,7 +81,7 @@ func (d *Details) AskRegion(ctx context.Context, region *client.Client) {
 	if d.Digest == "" {
 		return
 	}
-	if d.governor != nil {
+	if d.home != nil {
 		d.Log = "not checked: the region does not answer, or has not signed the entry yet"
 	}
 
@@ -138,12 +139,12 @@ func (d *Details) compare(entry *entry.Entry, now *federation.Document) {
 	if old := wire.ReadCallMeta(entry.Envelope.Payload.Data).EvaluatedBy; old != "" && old != hash {
 		d.Rules = constitutionName(old) + " on the agent's machine; the region checked the record by " + d.Rules
 	}
-	if d.governor == nil {
+	if d.home == nil {
 		return
 	}
 
 	d.Log = "checked: the signed proof in the ledger says the same"
-	if what := d.governor.Compare(d.Record, govern.LoggedIn(entry.Envelope.Payload.Data)); what != "" {
+	if what := govern.New(d.home).Compare(d.Record, govern.LoggedIn(entry.Envelope.Payload.Data)); what != "" {
 		d.Log = "CHANGED: the signed proof in the ledger has another " + what
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"os"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/storage/activity"
@@ -16,9 +16,9 @@ import (
 )
 
 // Receiver returns the receiver of calls. It has no URL if calls are not sent.
-func Receiver(g *govern.Governor) (to otlp.Receiver, err error) {
-	text, err := os.ReadFile(userdir.Dir(g.Dir).Path(settings.FileReceiver))
-	if err == nil && !g.Accepts(settings.SettingReceiver, settings.ReceiverSetting(text)) {
+func Receiver(home *homedir.Home) (to otlp.Receiver, err error) {
+	text, err := os.ReadFile(userdir.Dir(home.Dir).Path(settings.FileReceiver))
+	if err == nil && !home.Accepts(settings.SettingReceiver, settings.ReceiverSetting(text)) {
 		return to, nil // `bizra status` shows the unsigned change
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -42,12 +42,12 @@ func parseReceiver(data []byte) (to otlp.Receiver, err error) {
 
 // Export sends the calls of this machine's agents until the context ends. It does nothing if there is no receiver.
 // It sets cfg.Receiver and cfg.Update.
-func Export(ctx context.Context, x *activity.Index, g *govern.Governor, cfg otlp.Config) (err error) {
-	cfg.Receiver, err = Receiver(g)
+func Export(ctx context.Context, x *activity.Index, home *homedir.Home, cfg otlp.Config) (err error) {
+	cfg.Receiver, err = Receiver(home)
 	if err != nil || cfg.Receiver.URL == "" {
 		return err
 	}
-	cfg.Update = func(ctx context.Context) error { return Read(ctx, x, g) }
+	cfg.Update = func(ctx context.Context) error { return Read(ctx, x, home) }
 	e, err := otlp.New(ctx, x, cfg)
 	if err == nil {
 		e.Run(ctx)

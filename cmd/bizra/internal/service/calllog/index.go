@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
 )
@@ -43,9 +43,9 @@ type Answer struct {
 
 // Search adds the new lines of the log to the index, and then answers a query. If the index is damaged, it tries once
 // more with a new one.
-func Search(ctx context.Context, index *activity.Index, g *govern.Governor, query *Query) (answer Answer, err error) {
+func Search(ctx context.Context, index *activity.Index, home *homedir.Home, query *Query) (answer Answer, err error) {
 	for range 2 {
-		err = Read(ctx, index, g)
+		err = Read(ctx, index, home)
 		if err == nil {
 			answer, err = search(ctx, index, query)
 		}
@@ -56,14 +56,14 @@ func Search(ctx context.Context, index *activity.Index, g *govern.Governor, quer
 	}
 
 	if activity.IsDiskError(err) {
-		return searchInMemory(ctx, g, query)
+		return searchInMemory(ctx, home, query)
 	}
 	return answer, err
 }
 
 // searchInMemory answers a query while the disk is full. It reads the whole log each time, and does not know what only
 // the ledger says about a call.
-func searchInMemory(ctx context.Context, g *govern.Governor, q *Query) (Answer, error) {
+func searchInMemory(ctx context.Context, home *homedir.Home, q *Query) (Answer, error) {
 	if q.Kind == kindUnsent {
 		return Answer{}, errors.New("the index of calls cannot be written: free some space on its disk")
 	}
@@ -74,7 +74,7 @@ func searchInMemory(ctx context.Context, g *govern.Governor, q *Query) (Answer, 
 	}
 	defer index.Close()
 
-	if err := Read(ctx, index, g); err != nil {
+	if err := Read(ctx, index, home); err != nil {
 		return Answer{}, err
 	}
 	return search(ctx, index, q)

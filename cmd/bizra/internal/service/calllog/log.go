@@ -9,14 +9,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Log reads the calls of this machine's agents, with their folders and commands.
 type Log struct {
-	Governor    *govern.Governor
+	Home        *homedir.Home
 	UserAgent   string // for requests to the region
 	ReaderToken string // for a region that shows its ledger only to readers
 }
@@ -68,7 +68,7 @@ func (l *Log) Named(ctx context.Context, name string) (*wire.Call, error) {
 	c, err := l.Get(ctx, name)
 	if errors.Is(err, wire.ErrNotFound) {
 		// A log that cannot be read may have the call, so that error comes first.
-		_, unreadable := Find(l.Governor, func(r *store.LogLine) bool { return r.ID == name })
+		_, unreadable := Find(l.Home, func(r *store.LogLine) bool { return r.ID == name })
 		return nil, cmp.Or(unreadable, fmt.Errorf("the log has no call %q: `bizra log` lists the newest", name))
 	}
 	return c, err

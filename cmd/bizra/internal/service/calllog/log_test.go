@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/activity"
@@ -22,7 +22,7 @@ func must[T any](value T, err error) T {
 // TestIDsOfEntries checks that `bizra log show` finds calls that only the ledger has by the id that `bizra log` lists.
 func TestIDsOfEntries(t *testing.T) {
 	dir := t.TempDir()
-	l := &Log{Governor: must(govern.Open(dir))}
+	l := &Log{Home: must(homedir.Open(dir))}
 	x := must(activity.Open(t.Context(), filepath.Join(dir, datadir.FileActivity)))
 	defer x.Close()
 

@@ -106,7 +106,7 @@ func (l *Log) openWithin(value any, text []byte) *settings.Opened {
 	object, _ := value.(map[string]any)
 	ref, _ := object["ref"].(string)
 	if digest, _ := object["digest"].(string); digest != "" {
-		if opened, err := l.Governor.OpenDigest(ref, digest, text); err == nil {
+		if opened, err := l.Home.OpenDigest(ref, digest, text); err == nil {
 			return opened
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/node/nodetest"
@@ -20,14 +21,14 @@ func TestModelCallsAreListed(t *testing.T) {
 	check.E2E(t)
 
 	ctx := t.Context()
-	n, g := must(nodetest.Start(ctx)), must(govern.Open(t.TempDir()))
+	n, g := must(nodetest.Start(ctx)), must(homedir.Open(t.TempDir()))
 	defer n.Stop()
 	if err := g.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }); err != nil {
 		t.Fatal(err)
 	}
-	l, region := &Log{Governor: g}, g.Connect(client.Config{})
+	l, region := &Log{Home: g}, g.Connect(client.Config{})
 	defer region.Close()
-	ticket, _ := g.BeforeModel(ctx, &govern.ModelCall{
+	ticket, _ := govern.New(g).BeforeModel(ctx, &govern.ModelCall{
 		Session: "s",
 		Model:   "smol",
 		Backend: "llama",
@@ -37,9 +38,9 @@ func TestModelCallsAreListed(t *testing.T) {
 	if got := ProofOf(must(l.Named(ctx, ticket.ID))); got != "" {
 		t.Errorf("a request without an answer has the proof %s", got)
 	}
-	failed := g.AfterModel(ctx, ticket, govern.ModelAnswer{InputTokens: 12, OutputTokens: 5, Interrupted: true})
-	audit := must(g.RecordAudit(ctx, "auditor", &wire.Audit{Model: "smol", Verdict: "differs", Difference: 0.4}))
-	if _, err := g.Flush(ctx); failed != nil || err != nil {
+	failed := govern.New(g).AfterModel(ctx, ticket, govern.ModelAnswer{InputTokens: 12, OutputTokens: 5, Interrupted: true})
+	audit := must(govern.New(g).RecordAudit(ctx, "auditor", &wire.Audit{Model: "smol", Verdict: "differs", Difference: 0.4}))
+	if _, err := govern.New(g).Flush(ctx); failed != nil || err != nil {
 		t.Fatalf("recording the calls of a model failed: %v, %v", failed, err)
 	}
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
@@ -66,14 +66,14 @@ func TestMatchOfAPrunedCall(t *testing.T) {
 	region := must(client.New(client.Config{URLs: []string{voter.URL}}))
 	defer region.Close()
 
-	l := &Log{Governor: must(govern.Open(t.TempDir()))}
+	l := &Log{Home: must(homedir.Open(t.TempDir()))}
 	text := []byte("make test")
 	record := func(session string) *wire.Receipt {
 		agent := voter.Agent()
 		open := agent.Sign("session.open", map[string]any{"region": "a", "session": session}, "")
 		head := must(region.Submit(ctx, open.Canonical())).Head
 
-		sealed := l.Governor.SaltedDigest(text)
+		sealed := l.Home.SaltedDigest(text)
 		input := map[string]any{"digest": sealed.Digest, "ref": sealed.Ref}
 		step := agent.Sign("session.transition", map[string]any{"session": session, "to": "active", "input": input}, head)
 		return must(region.Submit(ctx, step.Canonical()))

@@ -39,11 +39,11 @@ func (u *upRun) registerAgents(ctx context.Context) error {
 	if joined, err := service.ReadTeam(u.Dir); err != nil || joined != nil {
 		return err
 	}
-	if err := u.governor.Reload(); err != nil {
+	if err := u.home.Reload(); err != nil {
 		return err
 	}
 
-	region := u.governor.Outbox().Connect()
+	region := u.home.Outbox().Connect()
 	defer region.Close()
 
 	agents, err := u.unregisteredAgents(ctx, region)
@@ -70,12 +70,12 @@ func (u *upRun) unregisteredAgents(ctx context.Context, region *client.Client) (
 			continue
 		}
 
-		id := u.governor.AgentID(cli.Agent)
-		key, err := u.governor.Key(id)
+		id := u.home.AgentID(cli.Agent)
+		key, err := u.home.Key(id)
 		if err != nil {
 			return nil, err
 		}
-		agent := operate.Agent{ID: id, Type: "PAT", Owner: u.governor.Config.Name, Key: key.Public(), Attended: true}
+		agent := operate.Agent{ID: id, Type: "PAT", Owner: u.home.Config.Name, Key: key.Public(), Attended: true}
 
 		known, err := region.Agent(ctx, id)
 		isNew := errors.Is(err, wire.ErrNotFound)
@@ -98,7 +98,7 @@ func (u *upRun) register(
 		}
 
 		// The response is stored, so that a hook knows it while the service is down.
-		u.governor.Outbox().Attended(ctx, agent.ID)
+		u.home.Outbox().Attended(ctx, agent.ID)
 	}
 	return nil
 }
@@ -114,8 +114,8 @@ func (u *upRun) operatorKey() (pci.Signer, error) {
 	switch {
 	case u.approver != nil:
 		return u.approver, nil
-	case u.Terminal && u.governor.Protected():
-		return u.settingsKey(u.governor)
+	case u.Terminal && u.home.Protected():
+		return u.settingsKey(u.home)
 	default:
 		return nil, errors.New("run `bizra up --approver` in a terminal")
 	}

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/probe"
 	"github.com/bizra/bizra/internal/usage"
@@ -37,7 +37,7 @@ func CheckFolders(
 	// The home must open, because the hook opens it when a CLI runs it. But opening would create a missing one, and
 	// other commands would then believe that bizra is set up.
 	if cfg.Dir.Has() {
-		if _, err := govern.Open(string(cfg.Dir)); err != nil {
+		if _, err := homedir.Open(string(cfg.Dir)); err != nil {
 			return nil, err
 		}
 	}

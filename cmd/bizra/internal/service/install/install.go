@@ -14,7 +14,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
@@ -51,16 +51,16 @@ type User interface {
 // installation is what [Up] sets up for a user: the folder, the hooks and the service.
 type installation struct {
 	Config
-	governor *govern.Governor
-	manager  autostart.Manager
-	client   *client.Client // for the service; it does not retry
+	home    *homedir.Home
+	manager autostart.Manager
+	client  *client.Client // for the service; it does not retry
 }
 
 const reachTimeout = 5 * time.Second
 
 // open opens the installation. It creates the files of the hooks if they are missing.
 func (h Config) open(ctx context.Context) (*installation, error) {
-	g, err1 := govern.Open(string(h.Dir))
+	g, err1 := homedir.Open(string(h.Dir))
 	manager, err2 := autostart.Find(ctx, h.Dir.Service())
 	c, err3 := client.New(client.Config{URLs: []string{h.Dir.URL()}, RetriesMax: -1, AttemptTimeout: reachTimeout})
 	return &installation{h, g, manager, c}, errors.Join(err1, err2, err3)

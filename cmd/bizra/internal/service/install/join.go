@@ -10,6 +10,7 @@ import (
 
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
@@ -134,7 +135,7 @@ func (u *upRun) agreesToMove(ctx context.Context) (agreed bool, err error) {
 		}
 	}
 
-	rules, err := u.governor.Policy()
+	rules, err := u.home.Policy()
 	if err != nil {
 		return false, err
 	}
@@ -142,7 +143,7 @@ func (u *upRun) agreesToMove(ctx context.Context) (agreed bool, err error) {
 		return false, err
 	}
 
-	u.approver, err = u.settingsKey(u.governor)
+	u.approver, err = u.settingsKey(u.home)
 	return err == nil, err
 }
 
@@ -188,7 +189,7 @@ func (u *upRun) moveToTeam(ctx context.Context) error {
 	save := func() error { return os.Remove(u.Dir.Path(settings.FileTeam)) }
 	if move.to != nil {
 		keyName = move.to.KeyName()
-		move.to.OwnName = cmp.Or(move.ownName, u.governor.Config.Name)
+		move.to.OwnName = cmp.Or(move.ownName, u.home.Config.Name)
 		save = func() error { return move.to.Save(u.Dir) }
 	}
 
@@ -233,8 +234,8 @@ func (h *installation) agreesToDivert(ctx context.Context, from, to string) (boo
 	ctx, cancel := within(ctx, lastFlushTimeout)
 	defer cancel()
 
-	_, _ = h.governor.Flush(ctx) // the status says what is left
-	s, err := h.governor.Status()
+	_, _ = govern.New(h.home).Flush(ctx) // the status says what is left
+	s, err := h.home.Status()
 	if err != nil || len(s.Unsent) == 0 {
 		return err == nil, err
 	}
@@ -260,7 +261,7 @@ func (h *installation) moveRecords(
 	move := func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 		defer cancel()
-		unsent, err = h.governor.Move(ctx, from, to, func(c *settings.Config) { c.Name = cmp.Or(name, c.Name) })
+		unsent, err = h.home.Move(ctx, from, to, func(c *settings.Config) { c.Name = cmp.Or(name, c.Name) })
 		return err
 	}
 	if from == unknownRegion { // no ledger can be reached

@@ -29,10 +29,10 @@ func (u *upRun) membership(ctx context.Context) (*Membership, error) {
 	if err != nil || joined == nil {
 		return nil, err
 	}
-	result := &Membership{Region: joined.Region, Federation: joined.Document.Name, Name: u.governor.Config.Name}
+	result := &Membership{Region: joined.Region, Federation: joined.Document.Name, Name: u.home.Config.Name}
 
 	// A voter that has not applied the join yet refuses the machine, so this client tries the others too.
-	region := u.governor.Connect(client.Config{RetriesMax: 2, AttemptTimeout: reachTimeout})
+	region := u.home.Connect(client.Config{RetriesMax: 2, AttemptTimeout: reachTimeout})
 	defer region.Close()
 
 	if _, err := region.Status(ctx); err != nil {
@@ -57,13 +57,13 @@ func (u *upRun) offerApprover(ctx context.Context, joined *service.Team) error {
 		return err
 	}
 	if u.approver == nil && u.Approver {
-		u.approver, err = u.settingsKey(u.governor)
+		u.approver, err = u.settingsKey(u.home)
 	}
 	if u.approver == nil {
 		return err
 	}
 
-	if err := u.governor.Outbox().OfferApprover(ctx, u.approver); err != nil {
+	if err := u.home.Outbox().OfferApprover(ctx, u.approver); err != nil {
 		return err
 	}
 	joined.Approver = public.String()
@@ -82,13 +82,13 @@ func (h *installation) whyNoApproval(ctx context.Context, joined *service.Team) 
 	switch {
 	case err == nil && known.Revoked != 0:
 		return "the region has revoked your key for good; to make a new one, run `bizra down`, delete " +
-			format.Tilde(h.governor.ApproverPath()) + ", and run `bizra up --approver`", nil
+			format.Tilde(h.home.ApproverPath()) + ", and run `bizra up --approver`", nil
 	case !errors.Is(err, wire.ErrNotFound):
 		return "", nil
 	case joined.Approver != public.String():
 		return "the region does not have your key yet; run `bizra up --approver` in a terminal", nil
 	default:
 		return fmt.Sprintf("your key %s waits until an operator runs `bizra access accept %s`",
-			connect.Fingerprint(public), grant.ApproverName(h.governor.Config.Name)), nil
+			connect.Fingerprint(public), grant.ApproverName(h.home.Config.Name)), nil
 	}
 }

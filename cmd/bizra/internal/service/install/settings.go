@@ -9,7 +9,7 @@ import (
 	"os"
 	"slices"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
@@ -25,45 +25,45 @@ const Unprotected = "NOT protected: without a passphrase, any program of yours c
 	"run `bizra up --approver` in a terminal"
 
 // Sign signs the changes of the settings that the user has made by hand, and returns their names.
-func Sign(ctx context.Context, cfg Config, g *govern.Governor) ([]string, error) {
-	if !g.Protected() {
+func Sign(ctx context.Context, cfg Config, home *homedir.Home) ([]string, error) {
+	if !home.Protected() {
 		return nil, errors.New("your settings are " + Unprotected)
 	}
 
-	rules, err := g.Policy()
+	rules, err := home.Policy()
 	if err != nil {
 		return nil, err
 	}
 
-	changes := g.ToSign(rules)
-	if err := g.CheckDocuments(changedNames(changes)...); err != nil {
+	changes := home.ToSign(rules)
+	if err := home.CheckDocuments(changedNames(changes)...); err != nil {
 		return nil, err
 	}
 
 	cfg.User.NoteChanges("to sign", changes)
-	key, err := cfg.settingsKey(g)
+	key, err := cfg.settingsKey(home)
 	if err != nil {
 		return nil, err
 	}
-	if err := g.Sign(key, rules, changedNames(changes)...); err != nil {
+	if err := home.Sign(key, rules, changedNames(changes)...); err != nil {
 		return nil, err
 	}
 	return changedNames(changes), cfg.restartIfRunning(ctx)
 }
 
 // SetMode sets [settings.Config.Mode]. The mode observe needs the user's signature.
-func SetMode(cfg Config, g *govern.Governor, mode string) error {
+func SetMode(cfg Config, home *homedir.Home, mode string) error {
 	if mode != settings.Enforce && mode != settings.Observe {
 		return usage.Errorf("%q is not a mode: it must be %s or %s", mode, settings.Enforce, settings.Observe)
 	}
 
-	change := func() error { return g.Configure(func(c *settings.Config) { c.Mode = mode }) }
+	change := func() error { return home.Configure(func(c *settings.Config) { c.Mode = mode }) }
 	if mode == settings.Enforce {
 		return change()
 	}
 
-	err := cfg.changeSigned(g, change, settings.SettingMode)
-	if err == nil && g.Config.Mode != mode {
+	err := cfg.changeSigned(home, change, settings.SettingMode)
+	if err == nil && home.Config.Mode != mode {
 		cfg.User.Note("Other changes lack your signature, so the mode stays enforce. `bizra status` lists them.")
 	}
 	return err
@@ -71,17 +71,17 @@ func SetMode(cfg Config, g *govern.Governor, mode string) error {
 
 // SetReceiver makes the service send calls to a receiver of logs, which needs the user's signature. With nil, it sends
 // none.
-func SetReceiver(ctx context.Context, cfg Config, g *govern.Governor, to *otlp.Receiver) (err error) {
+func SetReceiver(ctx context.Context, cfg Config, home *homedir.Home, to *otlp.Receiver) (err error) {
 	path := cfg.Dir.Path(settings.FileReceiver)
 	if to == nil {
-		err = errors.Join(durable.RemoveIfExists(path), g.Withdraw(settings.SettingReceiver))
+		err = errors.Join(durable.RemoveIfExists(path), home.Withdraw(settings.SettingReceiver))
 	} else if err = usage.Mark(to.Validate()); err == nil {
-		err = cfg.changeSigned(g, func() error {
+		err = cfg.changeSigned(home, func() error {
 			text, err := json.Marshal(to)
 			if err != nil {
 				return err
 			}
-			return errors.Join(durable.Replace(path, append(text, '\n')), g.Reload())
+			return errors.Join(durable.Replace(path, append(text, '\n')), home.Reload())
 		}, settings.SettingReceiver)
 	}
 
@@ -93,21 +93,21 @@ func SetReceiver(ctx context.Context, cfg Config, g *govern.Governor, to *otlp.R
 
 // settingsKey asks for the passphrase of the key that signs the settings. It returns nil if the user has never chosen
 // one.
-func (h Config) settingsKey(g *govern.Governor) (pci.Signer, error) {
-	if !g.Protected() {
+func (h Config) settingsKey(home *homedir.Home) (pci.Signer, error) {
+	if !home.Protected() {
 		return nil, nil //nolint:nilnil // there is nothing to sign with
 	}
 	if !h.Dir.Has(settings.FileApprover) {
 		return nil, settings.ErrOtherApprover
 	}
 
-	key, err := localapi.OpenApprover(g.ApproverPath(), func() ([]byte, error) {
-		return h.User.Passphrase("passphrase of " + format.Tilde(g.ApproverPath()) + ": ")
+	key, err := localapi.OpenApprover(home.ApproverPath(), func() ([]byte, error) {
+		return h.User.Passphrase("passphrase of " + format.Tilde(home.ApproverPath()) + ": ")
 	})
 	if err != nil {
 		return nil, fmt.Errorf("this change needs your signature: %w", err)
 	}
-	if !g.IsApprover(key.Public()) {
+	if !home.IsApprover(key.Public()) {
 		return nil, settings.ErrOtherApprover
 	}
 	return key, nil
@@ -115,15 +115,15 @@ func (h Config) settingsKey(g *govern.Governor) (pci.Signer, error) {
 
 // changeSigned makes a change of the named settings and signs it. It asks for the passphrase before it changes
 // anything.
-func (h Config) changeSigned(g *govern.Governor, change func() error, names ...string) error {
-	key, err := h.settingsKey(g)
+func (h Config) changeSigned(home *homedir.Home, change func() error, names ...string) error {
+	key, err := h.settingsKey(home)
 	if err != nil {
 		return err
 	}
 	if err := change(); err != nil || key == nil {
 		return err
 	}
-	return g.Sign(key, nil, names...)
+	return home.Sign(key, nil, names...)
 }
 
 func changedNames(changes []settings.Change) []string {
@@ -136,22 +136,22 @@ func changedNames(changes []settings.Change) []string {
 
 // signTeam signs the name of this machine. If the team has changed, it also signs the team and its document.
 func (h *installation) signTeam(key pci.Signer) error {
-	if err := h.governor.Reload(); err != nil || key == nil {
+	if err := h.home.Reload(); err != nil || key == nil {
 		return err
 	}
-	if !slices.Contains(changedNames(h.governor.Unsigned(nil)), settings.SettingTeam) {
-		return h.governor.Sign(key, nil, settings.SettingName)
+	if !slices.Contains(changedNames(h.home.Unsigned(nil)), settings.SettingTeam) {
+		return h.home.Sign(key, nil, settings.SettingName)
 	}
 
 	// These rules count only without a team. An agent may have changed the idle region of this machine.
 	rules := settings.DefaultPolicy()
-	return h.governor.Sign(key, rules, settings.SettingName, settings.SettingTeam)
+	return h.home.Sign(key, rules, settings.SettingName, settings.SettingTeam)
 }
 
 // AddBackend adds a backend to the user's models.yaml, and signs the file. It refuses a file with other changes, which
 // an agent may have made.
-func AddBackend(cfg Config, g *govern.Governor, name, tier, address string) error {
-	if slices.Contains(changedNames(g.Unsigned(nil)), settings.SettingModels) {
+func AddBackend(cfg Config, home *homedir.Home, name, tier, address string) error {
+	if slices.Contains(changedNames(home.Unsigned(nil)), settings.SettingModels) {
 		return errors.New(settings.FileModels + " has changes without your signature: " +
 			"check and sign them with `bizra hook sign`, or undo them")
 	}
@@ -164,14 +164,14 @@ func AddBackend(cfg Config, g *govern.Governor, name, tier, address string) erro
 	if text, err = models.Add(text, name, tier, address); err != nil {
 		return fmt.Errorf("add the backend to %s: %w", format.Tilde(path), err)
 	}
-	save := func() error { return errors.Join(durable.Replace(path, text), g.Reload()) }
-	return cfg.changeSigned(g, save, settings.SettingModels)
+	save := func() error { return errors.Join(durable.Replace(path, text), home.Reload()) }
+	return cfg.changeSigned(home, save, settings.SettingModels)
 }
 
 // SetOwnRules replaces the person's layer of rules with a valid text. The user signs it, so that no agent can remove
 // a rule.
-func SetOwnRules(cfg Config, g *govern.Governor, text []byte) error {
-	return cfg.changeSigned(g, func() error {
-		return errors.Join(durable.Replace(g.Path(settings.FileRules), text), g.Reload())
+func SetOwnRules(cfg Config, home *homedir.Home, text []byte) error {
+	return cfg.changeSigned(home, func() error {
+		return errors.Join(durable.Replace(home.Path(settings.FileRules), text), home.Reload())
 	}, settings.SettingOwnRules)
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
 )
@@ -29,7 +29,7 @@ func TestFaultyFileIsRefusedBeforeThePassphrase(t *testing.T) {
 	for _, file := range []string{settings.FileRules, settings.FileModels} {
 		cfg := Config{Dir: userdir.Dir(t.TempDir()), User: unaskedUser{t: t}}
 		err := errors.Join(os.WriteFile(cfg.Dir.Path(settings.FileApprover), nil, 0o600), os.WriteFile(cfg.Dir.Path(file), []byte("a: b"), 0o600))
-		g, errOpen := govern.Open(string(cfg.Dir))
+		g, errOpen := homedir.Open(string(cfg.Dir))
 		if err != nil || errOpen != nil {
 			t.Fatal(err, errOpen)
 		}

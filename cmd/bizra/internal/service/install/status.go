@@ -7,7 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/settings"
@@ -137,7 +138,7 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		}
 	}
 
-	err = status.readRecords(ctx, inst.governor)
+	err = status.readRecords(ctx, inst.home)
 	return status, err
 }
 
@@ -174,9 +175,9 @@ func problemOf(err error) string {
 	return err.Error()
 }
 
-// readRecords adds what the governor knows: its mode, the unsent records, the waiting calls, and the latest calls.
-func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) error {
-	of, err := governor.Status()
+// readRecords adds what the home has: its mode, the unsent records, the waiting calls, and the latest calls.
+func (s *Status) readRecords(ctx context.Context, home *homedir.Home) error {
+	of, err := home.Status()
 	if err != nil {
 		return err
 	}
@@ -185,12 +186,12 @@ func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) err
 	s.Unsent = len(of.Unsent)
 	s.Refused = of.Rejected
 	s.Denied = of.Denied
-	s.OpenBreakers = governor.Outbox().OpenBreakers(ctx)
+	s.OpenBreakers = home.Outbox().OpenBreakers(ctx)
 	s.Protected = of.Protected
 	s.Unsigned = of.Unsigned
 	s.Unproven = of.Unproven
 
-	to, err := calllog.Receiver(governor)
+	to, err := calllog.Receiver(home)
 	s.Receiver = to.URL
 	if err != nil {
 		s.Faults = append(s.Faults, err.Error())
@@ -199,7 +200,7 @@ func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) err
 		s.Oldest = &of.Unsent[0]
 	}
 
-	s.Waiting = governor.Approvals().CountWaiting(ctx)
+	s.Waiting = approval.NewManager(home).CountWaiting(ctx)
 
 	if s.Process != 0 {
 		var cancel context.CancelFunc
@@ -207,7 +208,7 @@ func (s *Status) readRecords(ctx context.Context, governor *govern.Governor) err
 		defer cancel()
 	}
 
-	calls, err := (&calllog.Log{Governor: governor}).List(ctx, wire.ActivityQuery{Limit: callsShown})
+	calls, err := (&calllog.Log{Home: home}).List(ctx, wire.ActivityQuery{Limit: callsShown})
 	// The status of a service that hangs matters more than its calls.
 	if errors.Is(err, calllog.ErrNoAnswer) {
 		return nil

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/userdir"
@@ -160,7 +160,7 @@ func (u *upRun) changeSettings(ctx context.Context, cfg Config, toWrap []*agentc
 
 // repairAndOpen opens the installation, unless this run has done that.
 func (u *upRun) repairAndOpen(ctx context.Context) (err error) {
-	if u.governor != nil {
+	if u.home != nil {
 		return nil
 	}
 	if err := u.repair(); err != nil {
@@ -183,7 +183,7 @@ func (u *upRun) repair() error {
 		}
 	}
 
-	losses, err := govern.Repair(string(u.Dir))
+	losses, err := homedir.Repair(string(u.Dir))
 	for _, loss := range losses {
 		u.User.Note("%s", loss)
 	}
@@ -221,7 +221,7 @@ func (u *upRun) ask() (bool, error) {
 func (u *upRun) prepareRegion(ctx context.Context) error {
 	offered := !u.Yes && !u.hadRegion
 	if !u.Dir.Has(settings.FileApprover) && u.Terminal && (u.Approver || offered) {
-		if u.governor.Protected() {
+		if u.home.Protected() {
 			return settings.ErrOtherApprover
 		}
 		if agreed, err := u.agreeToNewLedger(); err != nil || !agreed {
@@ -289,16 +289,16 @@ func (u *upRun) makeApprover(path string) error {
 
 // signFirst signs the settings with a new key, and shows those that differ from the defaults.
 func (u *upRun) signFirst(key pci.Signer) error {
-	rules, err := u.governor.Policy()
+	rules, err := u.home.Policy()
 	if err != nil {
 		return err
 	}
-	if err := u.governor.Configure(u.configure); err != nil {
+	if err := u.home.Configure(u.configure); err != nil {
 		return err
 	}
-	changes := u.governor.Unsigned(nil)
+	changes := u.home.Unsigned(nil)
 	u.User.NoteChanges("signed", changes)
-	return u.governor.Sign(key, rules, changedNames(changes)...)
+	return u.home.Sign(key, rules, changedNames(changes)...)
 }
 
 // configure makes the changes of the hooks' configuration that `bizra up` needs.
@@ -311,23 +311,23 @@ func (u *upRun) configure(c *settings.Config) {
 
 // configureHooks points the hooks to the service. It undoes unsigned changes of their configuration.
 func (u *upRun) configureHooks() error {
-	if err := u.governor.Reload(); err != nil {
+	if err := u.home.Reload(); err != nil {
 		return err
 	}
 
-	was := u.governor.Config
-	next := u.governor.Config
-	unsigned := u.governor.Unsigned(nil)
+	was := u.home.Config
+	next := u.home.Config
+	unsigned := u.home.Unsigned(nil)
 	u.configure(&next)
 	if slices.Equal(was.Nodes, next.Nodes) && was.Mode == next.Mode && !was.Local && len(unsigned) == 0 {
 		return nil
 	}
 
-	change := func() error { return u.governor.Configure(u.configure) }
-	nodesSigned := u.governor.Accepts(settings.SettingNodes, u.Dir.URL())
-	modeSigned := next.Mode != settings.Observe || u.governor.Accepts(settings.SettingMode, settings.Observe)
+	change := func() error { return u.home.Configure(u.configure) }
+	nodesSigned := u.home.Accepts(settings.SettingNodes, u.Dir.URL())
+	modeSigned := next.Mode != settings.Observe || u.home.Accepts(settings.SettingMode, settings.Observe)
 	if !nodesSigned || !modeSigned {
-		return u.changeSigned(u.governor, change, settings.SettingNodes, settings.SettingMode)
+		return u.changeSigned(u.home, change, settings.SettingNodes, settings.SettingMode)
 	}
 
 	u.User.NoteChanges("not signed, so not in force", unsigned)
@@ -349,7 +349,7 @@ func (u *upRun) checkRetention() error {
 
 // setRetention saves --keep and --archive. They need the approver's signature, or an agent could delete its record.
 func (u *upRun) setRetention() (changed bool, err error) {
-	was := u.governor.Config
+	was := u.home.Config
 	keep := cmp.Or(u.Keep, was.Keep)
 	archive := cmp.Or(u.Archive, was.Archive)
 	if keep == was.Keep && archive == was.Archive {
@@ -357,12 +357,12 @@ func (u *upRun) setRetention() (changed bool, err error) {
 	}
 
 	change := func() error {
-		return u.governor.Configure(func(c *settings.Config) {
+		return u.home.Configure(func(c *settings.Config) {
 			c.Keep = keep
 			c.Archive = archive
 		})
 	}
-	return true, u.changeSigned(u.governor, change, settings.SettingKeep, settings.SettingArchive)
+	return true, u.changeSigned(u.home, change, settings.SettingKeep, settings.SettingArchive)
 }
 
 // bootstrapRegion creates the home of a region with this machine as the only voter. The approver is its operator.
@@ -396,7 +396,7 @@ func (h Config) bootstrapRegion() error {
 // the operators. If there was no approver then, nobody has a key that could change the list.
 func (u *upRun) replaceOperator(ctx context.Context) error {
 	public, chosen, err := u.Dir.Approver()
-	if err != nil || (chosen && !u.governor.IsApprover(public)) {
+	if err != nil || (chosen && !u.home.IsApprover(public)) {
 		return errors.Join(err, settings.ErrOtherApprover)
 	}
 	if !chosen {
@@ -472,15 +472,15 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 		Home:      string(u.Dir),
 		Service:   u.manager.Name(),
 		Guarded:   []string{},
-		Mode:      u.governor.Config.Mode,
+		Mode:      u.home.Config.Mode,
 		Approver:  u.Dir.Has(settings.FileApprover),
 		Advice:    []string{},
-		Protected: u.governor.Protected(),
+		Protected: u.home.Protected(),
 		Changed:   u.changed,
 		Memory:    u.Memory,
-		Sends:     sentInputs(u.governor),
-		Keep:      u.governor.Config.Keep,
-		Archive:   u.governor.Config.Archive,
+		Sends:     sentInputs(u.home),
+		Keep:      u.home.Config.Keep,
+		Archive:   u.home.Config.Archive,
 	}
 
 	for _, c := range u.clis {
@@ -515,8 +515,8 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 }
 
 // sentInputs says in a few words which inputs of calls the region gets.
-func sentInputs(governor *govern.Governor) string {
-	policy, _ := governor.PolicyOrDefault() // `bizra status` reports the error
+func sentInputs(home *homedir.Home) string {
+	policy, _ := home.PolicyOrDefault() // `bizra status` reports the error
 	switch {
 	case policy.SendsInput:
 		return "all calls"

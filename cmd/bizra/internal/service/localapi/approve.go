@@ -11,7 +11,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/approval"
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
@@ -43,7 +44,7 @@ func RegionDesk(region *client.Client, keyPath string) *operate.Approver {
 }
 
 // HomeDesk is [RegionDesk] for the region of this machine's agents. It shows their calls with unmasked arguments.
-func HomeDesk(home *govern.Governor, keyPath, userAgent string) *operate.Approver {
+func HomeDesk(home *homedir.Home, keyPath, userAgent string) *operate.Approver {
 	quick := client.Config{RetriesMax: len(home.Nodes()), AttemptTimeout: reachTimeout, UserAgent: userAgent}
 	desk := RegionDesk(home.Connect(quick), keyPath)
 	desk.Sender = home.Connect(client.Config{RetriesMax: submitRetriesMax, UserAgent: userAgent})
@@ -63,9 +64,9 @@ func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 
 // ApproveStanding signs a standing approval for each agent that this machine has used.
 func ApproveStanding(
-	ctx context.Context, home *govern.Governor, standing *approval.StandingApproval, signer *operate.ApprovalSigner,
+	ctx context.Context, home *homedir.Home, standing *approval.StandingApproval, signer *operate.ApprovalSigner,
 ) error {
-	return home.Approvals().ApproveStanding(standing, func(grant client.Grant) (string, error) {
+	return approval.NewManager(home).ApproveStanding(standing, func(grant client.Grant) (string, error) {
 		if err := home.Outbox().Introduce(ctx, grant.AgentID); err != nil {
 			return "", fmt.Errorf("look up the agent in the region: %w", err)
 		}
@@ -74,7 +75,7 @@ func ApproveStanding(
 }
 
 // machine has the copies that a home keeps of its waiting calls. They give arguments, but never a state.
-type machine struct{ home *govern.Governor }
+type machine struct{ home *homedir.Home }
 
 // Complete implements [operate.Workstation].
 func (m machine) Complete(ctx context.Context, calls []operate.PendingCall, digits string, addMax int) []operate.PendingCall {
@@ -82,12 +83,12 @@ func (m machine) Complete(ctx context.Context, calls []operate.PendingCall, digi
 	defer cancel()
 
 	for i := range calls {
-		if _, err := m.home.Approvals().WaitingCall(calls[i].Call); errors.Is(err, approval.ErrChanged) {
+		if _, err := approval.NewManager(m.home).WaitingCall(calls[i].Call); errors.Is(err, approval.ErrChanged) {
 			calls[i].Warning = err.Error()
 		}
 	}
 
-	for _, kept := range m.home.Approvals().WaitingCalls() {
+	for _, kept := range approval.NewManager(m.home).WaitingCalls() {
 		if !strings.HasPrefix(kept.Call, digits) {
 			continue
 		}
@@ -114,8 +115,8 @@ func (m machine) Complete(ctx context.Context, calls []operate.PendingCall, digi
 
 // unlistedRequest returns the request of a call that is not in the person's inbox. It is empty if the call is over.
 func (m machine) unlistedRequest(ctx context.Context, kept *approval.Request) wire.Request {
-	request, err := m.home.Approvals().State(ctx, kept)
-	isOnItsWay := request.State == "" && m.home.Approvals().Note(kept).Queued
+	request, err := approval.NewManager(m.home).State(ctx, kept)
+	isOnItsWay := request.State == "" && approval.NewManager(m.home).Note(kept).Queued
 	if err == nil && !isOnItsWay {
 		return request
 	}
@@ -154,7 +155,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 		call.Folder = format.Tilde(cmp.Or(dir, kept.Folder))
 	}
 
-	if excerpt, err := m.home.Excerpts().Excerpt(kept.ID); err == nil {
+	if excerpt, err := injection.ExcerptsOf(m.home).Excerpt(kept.ID); err == nil {
 		call.Excerpt = excerpt.Text
 	}
 
@@ -167,7 +168,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 		return call
 	}
 
-	if _, err := m.home.Approvals().NewStanding(call.Rules[0], kept.RealProject, kept.ToolVersion); err == nil {
+	if _, err := approval.NewManager(m.home).NewStanding(call.Rules[0], kept.RealProject, kept.ToolVersion); err == nil {
 		call.Project = kept.RealProject
 	}
 	return call
@@ -175,12 +176,12 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 
 // Decided implements [operate.Workstation].
 func (m machine) Decided(call *operate.PendingCall, signer string, approved bool) {
-	m.home.Approvals().Decided(namedBy(call), signer, approved)
+	approval.NewManager(m.home).Decided(namedBy(call), signer, approved)
 }
 
 // Withdraw implements [operate.Workstation].
 func (m machine) Withdraw(ctx context.Context, call *operate.PendingCall) error {
-	return m.home.Approvals().Withdraw(ctx, namedBy(call))
+	return approval.NewManager(m.home).Withdraw(ctx, namedBy(call))
 }
 
 // namedBy returns the ids of a call. Its copy may be gone, because a fast agent has used the approval already.
@@ -190,12 +191,12 @@ func namedBy(call *operate.PendingCall) *approval.Request {
 
 // ApproveAlways implements [operate.Workstation].
 func (m machine) ApproveAlways(ctx context.Context, call *operate.PendingCall, signer *operate.ApprovalSigner) error {
-	kept, err := m.home.Approvals().WaitingCall(call.Call)
+	kept, err := approval.NewManager(m.home).WaitingCall(call.Call)
 	if err != nil {
 		return err
 	}
 
-	standing, err := m.home.Approvals().NewStanding(call.Rules[0], call.Project, kept.ToolVersion)
+	standing, err := approval.NewManager(m.home).NewStanding(call.Rules[0], call.Project, kept.ToolVersion)
 	if err != nil {
 		return err
 	}

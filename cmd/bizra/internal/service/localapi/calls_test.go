@@ -13,7 +13,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/test/kit/check"
@@ -79,7 +79,7 @@ func TestLimitsOfQueries(t *testing.T) {
 // FuzzCalls sends queries to an empty index.
 func FuzzCalls(f *testing.F) {
 	dir := userdir.Dir(f.TempDir())
-	g, err := govern.Open(string(dir))
+	g, err := homedir.Open(string(dir))
 	if err != nil {
 		f.Fatal(err)
 	}

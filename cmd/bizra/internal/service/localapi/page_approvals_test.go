@@ -13,7 +13,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/relay"
@@ -33,7 +35,7 @@ const deskPassphrase = "correct horse battery"
 // approvalDesk is a home with an approver, its region, and the pages of `bizra ui`.
 type approvalDesk struct {
 	t     *testing.T
-	home  *govern.Governor
+	home  *homedir.Home
 	node  *nodetest.Node
 	pages http.Handler
 	calls int
@@ -41,7 +43,7 @@ type approvalDesk struct {
 
 func newApprovalDesk(t *testing.T) *approvalDesk {
 	t.Helper()
-	h, err := govern.Open(filepath.Join(t.TempDir(), "home"))
+	h, err := homedir.Open(filepath.Join(t.TempDir(), "home"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +161,7 @@ func TestALocalApprovalBindsTheCopy(t *testing.T) {
 	}
 
 	d.call(tool, input)
-	kept, err := d.home.Approvals().WaitingCall(id)
+	kept, err := approval.NewManager(d.home).WaitingCall(id)
 	if err != nil || !kept.Sent.Attached {
 		t.Fatalf("the copy is %+v (%v), want that of a disclosed call", kept, err)
 	}

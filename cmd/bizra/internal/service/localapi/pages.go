@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/memory"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/pool"
@@ -28,14 +28,14 @@ const healthValid = 15 * time.Second
 // LocalPages returns the configuration of the pages about this machine's agents. region configures their client for the
 // region.
 func LocalPages(calls *calllog.Log, region client.Config) ui.Config {
-	g := calls.Governor
-	dir := userdir.Dir(calls.Governor.Dir)
+	home := calls.Home
+	dir := userdir.Dir(calls.Home.Dir)
 	cfg := ui.Config{
-		Region:      g.Connect(region),
+		Region:      home.Connect(region),
 		Calls:       checkedCalls{calls},
-		OwnRules:    func() []effect.Rule { return personRules(g) },
-		Backends:    backendsOf(g),
-		Memories:    memory.OfPerson(g, ""),
+		OwnRules:    func() []effect.Rule { return personRules(home) },
+		Backends:    backendsOf(home),
+		Memories:    memory.OfPerson(home, ""),
 		Unreachable: "Run `bizra up`, or `bizra status` to see why.",
 	}
 	if dir.Has(userdir.Region, datadir.FileDocument) && !dir.Has(settings.FileTeam) {
@@ -45,8 +45,8 @@ func LocalPages(calls *calllog.Log, region client.Config) ui.Config {
 }
 
 // personRules returns the person's layer as it is now. `bizra doctor` reports why it cannot be read.
-func personRules(g *govern.Governor) []effect.Rule {
-	current, err := g.Current()
+func personRules(home *homedir.Home) []effect.Rule {
+	current, err := home.Current()
 	if err != nil {
 		return nil
 	}
@@ -60,8 +60,8 @@ func personRules(g *govern.Governor) []effect.Rule {
 
 // backendsOf returns a value for [ui.Config.Backends]. An open page is made again and again, so it reuses the result
 // for a while.
-func backendsOf(g *govern.Governor) func(context.Context) ([]ui.Backend, error) {
-	registry := models.New(models.Options{Dir: g.Dir, Config: g.Models, Peer: new(pool.Peers).To})
+func backendsOf(home *homedir.Home) func(context.Context) ([]ui.Backend, error) {
+	registry := models.New(models.Options{Dir: home.Dir, Config: home.Models, Peer: new(pool.Peers).To})
 	var mu sync.Mutex
 	var list []ui.Backend
 	var asked time.Time

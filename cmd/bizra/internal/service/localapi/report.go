@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/injection"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -21,14 +21,14 @@ type SentReport struct {
 // Report signs an excerpt that the person has read, and sends it to the region. Nothing else takes an excerpt off this
 // machine. A repeat counts once.
 func Report(
-	ctx context.Context, home *govern.Governor, excerpt *injection.Excerpt, signer *operate.ApprovalSigner,
+	ctx context.Context, home *homedir.Home, excerpt *injection.Excerpt, signer *operate.ApprovalSigner,
 ) (*SentReport, error) {
 	receipt, err := signer.Report(ctx, excerpt.Conversation, excerpt.Text)
 	if err != nil {
 		return nil, err
 	}
 
-	own, err := home.Excerpts().Reported(excerpt)
+	own, err := injection.ExcerptsOf(home).Reported(excerpt)
 	if err != nil {
 		return nil, fmt.Errorf("the region has the report, but this machine could not keep it: %w", err)
 	}
@@ -37,7 +37,7 @@ func Report(
 
 // Report implements [operate.Workstation].
 func (m machine) Report(ctx context.Context, call *operate.PendingCall, signer *operate.ApprovalSigner) error {
-	excerpt, err := m.home.Excerpts().Excerpt(call.ID)
+	excerpt, err := injection.ExcerptsOf(m.home).Excerpt(call.ID)
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -29,7 +30,7 @@ func TestAlwaysOnThePage(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		return d.home.Before(t.Context(), &govern.Call{
+		return govern.New(d.home).Before(t.Context(), &govern.Call{
 			Agent:   "claude-code",
 			Session: "s",
 			Tool:    "Bash",
@@ -55,7 +56,7 @@ func TestAlwaysOnThePage(t *testing.T) {
 		}
 	}
 
-	if left := d.home.Approvals().WaitingCalls(); len(left) > 0 {
+	if left := approval.NewManager(d.home).WaitingCalls(); len(left) > 0 {
 		t.Errorf("%+v is left over", left[0])
 	}
 }

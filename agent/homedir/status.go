@@ -1,4 +1,4 @@
-package govern
+package homedir
 
 import (
 	"slices"
@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 )
 
-// HomeStatus describes a home.
-type HomeStatus struct {
+// Status describes a home.
+type Status struct {
 	Dir       string            `json:"dir"`
 	Mode      string            `json:"mode"`
 	Protected bool              `json:"protected"`          // settings need the approver's signature
@@ -27,40 +27,40 @@ type HomeStatus struct {
 }
 
 // Status returns the status of the home.
-func (g *Governor) Status() (*HomeStatus, error) {
-	policy, err := g.Policy()
+func (h *Home) Status() (*Status, error) {
+	policy, err := h.Policy()
 	if err != nil {
 		return nil, err
 	}
-	unsent, denied, err := g.Outbox().Status()
+	unsent, denied, err := h.Outbox().Status()
 	if err != nil {
 		return nil, err
 	}
 
-	status := &HomeStatus{
-		Dir:       g.Dir,
-		Mode:      g.Config.Mode,
-		Protected: g.Protected(),
-		Unsigned:  g.Unsigned(policy),
-		Nodes:     g.Config.Nodes,
-		Record:    g.Config.Record,
+	status := &Status{
+		Dir:       h.Dir,
+		Mode:      h.Config.Mode,
+		Protected: h.Protected(),
+		Unsigned:  h.Unsigned(policy),
+		Nodes:     h.Config.Nodes,
+		Record:    h.Config.Record,
 		Region:    policy.Region,
 		Unproven:  policy.Unproven,
 		Unsent:    unsent,
-		Rejected:  len(g.Glob(outbox.DirRejected, "*")),
+		Rejected:  len(h.Glob(outbox.DirRejected, "*")),
 		Denied:    denied,
 		Decisions: map[string]int{},
 	}
-	err = status.count(g)
+	err = status.count(h)
 	return status, err
 }
 
 // callsCounted is the number of calls in the statistics of a status.
 const callsCounted = 1000
 
-func (s *HomeStatus) count(g *Governor) error {
+func (s *Status) count(h *Home) error {
 	var took []int64
-	for record, err := range g.Store.Records() {
+	for record, err := range h.Store.Records() {
 		if err != nil {
 			return err
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/protocol/pattern"
@@ -39,21 +40,24 @@ type Excerpt struct {
 	Text         string    `json:"text"`
 }
 
-// Folder has the excerpts of a home. Several processes may use it at once.
-type Folder struct{ Home *settings.Settings }
+// Excerpts has the excerpts of a home. Several processes may use them at once.
+type Excerpts struct{ settings *settings.Settings }
+
+// ExcerptsOf returns the excerpts of a home.
+func ExcerptsOf(home *homedir.Home) Excerpts { return Excerpts{settings: home.Settings} }
 
 // Keep stores the excerpt of a held call. It replaces one with the same id.
-func (f Folder) Keep(excerpt *Excerpt) error {
-	_ = os.Mkdir(f.Home.Path(dirWaiting), homefile.DirMode) // it may exist; the write reports other faults
-	if len(f.Home.Glob(dirHeld, "*.json")) >= ExcerptsMax {
-		f.prune(dirHeld, KeepFor, ExcerptsMax-1)
+func (e Excerpts) Keep(excerpt *Excerpt) error {
+	_ = os.Mkdir(e.settings.Path(dirWaiting), homefile.DirMode) // it may exist; the write reports other faults
+	if len(e.settings.Glob(dirHeld, "*.json")) >= ExcerptsMax {
+		e.prune(dirHeld, KeepFor, ExcerptsMax-1)
 	}
-	return homefile.WriteJSON(f.path(dirHeld, excerpt.ID), excerpt, false)
+	return homefile.WriteJSON(e.path(dirHeld, excerpt.ID), excerpt, false)
 }
 
 // Excerpt returns the excerpt of a held call. The error matches [ErrNoExcerpt].
-func (f Folder) Excerpt(id string) (*Excerpt, error) {
-	excerpt := readExcerpt(f.path(dirHeld, id), KeepFor)
+func (e Excerpts) Excerpt(id string) (*Excerpt, error) {
+	excerpt := readExcerpt(e.path(dirHeld, id), KeepFor)
 	if excerpt == nil || excerpt.ID != id {
 		return nil, fmt.Errorf("%w for the call %.70q", ErrNoExcerpt, id)
 	}
@@ -61,20 +65,20 @@ func (f Folder) Excerpt(id string) (*Excerpt, error) {
 }
 
 // Held returns the excerpts that can be reported, oldest first.
-func (f Folder) Held() []*Excerpt { return f.all(dirHeld, KeepFor) }
+func (e Excerpts) Held() []*Excerpt { return e.all(dirHeld, KeepFor) }
 
 // Reported notes that a person has reported an excerpt. It returns the passages that the reports of this machine now
 // share. From then on, a [Matcher] knows them. It is safe to repeat.
-func (f Folder) Reported(excerpt *Excerpt) ([]pattern.Known, error) {
+func (e Excerpts) Reported(excerpt *Excerpt) ([]pattern.Known, error) {
 	sent := *excerpt
 	sent.At = time.Now()
-	f.prune(dirReported, pattern.Lifetime, ExcerptsMax-1)
-	if err := homefile.WriteJSON(f.path(dirReported, sent.Conversation+sent.Text), &sent, true); err != nil {
+	e.prune(dirReported, pattern.Lifetime, ExcerptsMax-1)
+	if err := homefile.WriteJSON(e.path(dirReported, sent.Conversation+sent.Text), &sent, true); err != nil {
 		return nil, err
 	}
 
 	var reports []pattern.Report
-	for _, each := range f.all(dirReported, pattern.Lifetime) {
+	for _, each := range e.all(dirReported, pattern.Lifetime) {
 		report := pattern.Report{Session: each.Conversation, Text: each.Text, TimeMillis: each.At.UnixMilli()}
 		reports = append(reports, report)
 	}
@@ -84,13 +88,13 @@ func (f Folder) Reported(excerpt *Excerpt) ([]pattern.Known, error) {
 	for _, passage := range pattern.Find(reports, ownersMin, sent.At.UnixMilli()) {
 		own = append(own, passage.Known(sent.At.UnixMilli()))
 	}
-	return own, homefile.WriteJSON(f.Home.Path(fileOwn), own, true)
+	return own, homefile.WriteJSON(e.settings.Path(fileOwn), own, true)
 }
 
 // Own returns the passages that the reports of this machine share, and that still cause questions.
-func (f Folder) Own() []pattern.Known {
+func (e Excerpts) Own() []pattern.Known {
 	var own []pattern.Known
-	if found, _ := homefile.ReadIfWhole(f.Home.Path(fileOwn), &own); !found {
+	if found, _ := homefile.ReadIfWhole(e.settings.Path(fileOwn), &own); !found {
 		return nil // a Matcher ignores a damaged file too
 	}
 
@@ -99,21 +103,23 @@ func (f Folder) Own() []pattern.Known {
 }
 
 // IsReported reports whether a person has reported an excerpt.
-func (f Folder) IsReported(excerpt *Excerpt) bool {
-	return !homefile.Missing(f.path(dirReported, excerpt.Conversation+excerpt.Text))
+func (e Excerpts) IsReported(excerpt *Excerpt) bool {
+	return !homefile.Missing(e.path(dirReported, excerpt.Conversation+excerpt.Text))
 }
 
 // ForgetExpired deletes old excerpts. It ignores errors.
-func (f Folder) ForgetExpired() {
-	f.prune(dirHeld, KeepFor, ExcerptsMax)
-	f.prune(dirReported, pattern.Lifetime, ExcerptsMax)
+func (e Excerpts) ForgetExpired() {
+	e.prune(dirHeld, KeepFor, ExcerptsMax)
+	e.prune(dirReported, pattern.Lifetime, ExcerptsMax)
 }
 
-func (f Folder) path(dir, name string) string { return f.Home.Path(dir, homefile.KeyOf(name)+".json") }
+func (e Excerpts) path(dir, name string) string {
+	return e.settings.Path(dir, homefile.KeyOf(name)+".json")
+}
 
-func (f Folder) all(dir string, ageMax time.Duration) []*Excerpt {
+func (e Excerpts) all(dir string, ageMax time.Duration) []*Excerpt {
 	all := []*Excerpt{}
-	for _, path := range f.Home.Glob(dir, "*.json") {
+	for _, path := range e.settings.Glob(dir, "*.json") {
 		if excerpt := readExcerpt(path, ageMax); excerpt != nil {
 			all = append(all, excerpt)
 		}
@@ -124,8 +130,8 @@ func (f Folder) all(dir string, ageMax time.Duration) []*Excerpt {
 }
 
 // prune deletes the damaged and the expired excerpts of a folder, and all but the newest keep.
-func (f Folder) prune(dir string, ageMax time.Duration, keep int) {
-	paths := f.Home.Glob(dir, "*.json")
+func (e Excerpts) prune(dir string, ageMax time.Duration, keep int) {
+	paths := e.settings.Glob(dir, "*.json")
 	times := map[string]time.Time{}
 	for _, path := range paths {
 		if excerpt := readExcerpt(path, ageMax); excerpt != nil {

@@ -1,0 +1,140 @@
+// Package homedir opens the home, in which the agents of a workstation or a container keep their state: the settings,
+// the store of calls and the outbox.
+//
+// Several processes may have one home open at the same time. A [Home] has the settings that it read last, and
+// [Home.Current] returns the active ones. The package evaluates and records no call; package govern does that with a
+// Home.
+package homedir
+
+import (
+	"context"
+
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/internal/durable"
+)
+
+// Home is an open home directory. It is safe for concurrent use, except for the methods that change or reload its
+// settings.
+type Home struct {
+	*settings.Home
+	Store *store.Store
+
+	outbox *outbox.Outbox
+}
+
+// Open opens a home. If there is none, it creates one with the default configuration.
+func Open(dir string) (*Home, error) {
+	loaded, err := settings.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	return newHome(loaded), nil
+}
+
+func newHome(loaded *settings.Home) *Home {
+	records := store.New(loaded.Dir)
+	return &Home{Home: loaded, Store: records, outbox: outbox.New(loaded.Settings, records)}
+}
+
+// OpenDefault opens the home of this user's agents. If there is none, it returns [ErrNotSetUp].
+func OpenDefault() (*Home, error) {
+	d, err := userdir.Find()
+	if err != nil {
+		return nil, err
+	}
+	if !d.Has(settings.FileConfig) {
+		return nil, userdir.ErrNotSetUp
+	}
+	return Open(string(d))
+}
+
+// lockAlone is held while a process gives a home to an agent.
+const lockAlone = "alone.lock"
+
+// OpenAlone opens a home for one agent; see [settings.OpenAlone]. If the home had another agent, as before a container
+// got a new invitation, the records that wait pass to the new one.
+func OpenAlone(ctx context.Context, dir string, agent settings.Alone) (*Home, error) {
+	loaded, err := settings.OpenAlone(dir, agent)
+	if err != nil {
+		return nil, err
+	}
+	lock, err := durable.Lock(ctx, loaded.Path(lockAlone), durable.LockPoll)
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Close()
+
+	if err := loaded.Reload(); err != nil { // another process may have held the lock
+		return nil, err
+	}
+
+	home := newHome(loaded)
+	give := func() error { return home.GiveTo(agent) }
+	if home.IsAlone() && !home.BelongsTo(agent) {
+		_, err = home.Outbox().Move(ctx, agent.AgentID, true, give)
+	} else {
+		err = give()
+	}
+	if err != nil {
+		return nil, err
+	}
+	return home, nil
+}
+
+// Repair creates what a home lacks. It renames damaged files, and returns a sentence about each loss.
+func Repair(dir string) (losses []string, err error) {
+	losses, err = settings.Repair(dir)
+	if err != nil {
+		return losses, err
+	}
+
+	loss, err := store.Repair(dir)
+	if loss != "" {
+		losses = append(losses, loss)
+	}
+	return losses, err
+}
+
+// Close closes the store. A later transaction opens it again.
+func (h *Home) Close() { h.Store.Close() }
+
+// Outbox returns the outbox, under the settings of h.
+func (h *Home) Outbox() *outbox.Outbox { return h.outbox.With(h.Settings) }
+
+// With returns the same home under other settings.
+func (h *Home) With(active *settings.Settings) *Home {
+	return &Home{Home: &settings.Home{Settings: active}, Store: h.Store, outbox: h.outbox}
+}
+
+// Current returns the same home under the settings that are active now. A service runs for days, but a change must
+// apply to its next call.
+func (h *Home) Current() (*Home, error) {
+	active, err := h.Settings.Current()
+	if err != nil {
+		return nil, err
+	}
+	return h.With(active), nil
+}
+
+// Move makes the hooks send their records to another region, and changes the configuration. It returns the number of
+// records that the old region did not get before the context ended; see [outbox.Outbox.Move].
+//
+// Agents have different keys in each region. Move stores those of the old region under the name from, and restores
+// those of the new region from the name to, if there are any. If both names are equal, the keys stay.
+func (h *Home) Move(ctx context.Context, from, to string, change func(*settings.Config)) (unsent int, err error) {
+	next := h.Config
+	change(&next)
+
+	newKeys := from != to
+	return h.Outbox().Move(ctx, next.Name, newKeys, func() error {
+		if newKeys {
+			if err := h.ChangeKeys(from, to); err != nil {
+				return err
+			}
+		}
+		return h.Configure(change)
+	})
+}

@@ -1,0 +1,104 @@
+package memory
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/settings"
+)
+
+// dirMemory has the links and directories of projects, and the ids of the notes that the user has seen.
+const dirMemory = "memory"
+
+// projectName returns a name for the project that a folder is in. A git worktree belongs to the project of its
+// repository. The name is a keyed digest of the path, so no file in a project can claim the name of another one.
+func (s *Store) projectName(folder string) string {
+	return s.nameOfRepository(repositoryOf(folder))
+}
+
+func (s *Store) nameOfRepository(path string) string { return s.home.Keyed("project", path)[:32] }
+
+// keepProject stores the folder of a project on this machine, for [Store.projectFolder].
+func (s *Store) keepProject(folder string) error {
+	path := s.home.Path(dirMemory, homefile.KeyOf(s.projectName(folder))+".folder")
+	return homefile.WriteOnce(path, []byte(strings.TrimSuffix(repositoryOf(folder), "/.git")))
+}
+
+// projectFolder returns the folder of the project with a [Store.projectName], or "" if this machine has not kept it.
+func (s *Store) projectFolder(name string) string {
+	folder, _ := os.ReadFile(s.home.Path(dirMemory, homefile.KeyOf(name)+".folder"))
+	return string(folder)
+}
+
+// repositoryOf returns the path of the .git of a folder's project. It need not exist.
+func repositoryOf(folder string) string {
+	git := filepath.Join(cmp.Or(settings.RealProject(folder), folder), ".git")
+
+	// In a worktree, .git points to REPOSITORY/worktrees/NAME. Any folder could claim that, so it must point back.
+	target := pointsTo(git)
+	worktrees := filepath.Dir(target)
+	if filepath.Base(worktrees) == "worktrees" && pointsTo(filepath.Join(target, "gitdir")) == git {
+		return filepath.Dir(worktrees)
+	}
+	return git
+}
+
+// pointsTo returns the path in one of git's files, after following links, or "".
+func pointsTo(file string) string {
+	const bytesMax = 4096
+	if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() || info.Size() > bytesMax {
+		return ""
+	}
+
+	text, _ := os.ReadFile(file) //nolint:gosec // it is only compared
+	path := strings.TrimSpace(strings.TrimPrefix(string(text), "gitdir:"))
+	if !filepath.IsAbs(path) {
+		path = filepath.Join(filepath.Dir(file), path)
+	}
+
+	path, _ = filepath.EvalSymlinks(path) // "" after an error
+	return path
+}
+
+// projectLink has the scopes of memories to which the user has tied a project. It is kept in the home, so that no file
+// in a clone can set it.
+type projectLink struct {
+	Project string `json:"project,omitempty"` // project:NAME
+	Team    string `json:"team,omitempty"`    // team:NAME
+}
+
+func (s *Store) linkPath(project string) string {
+	return s.home.Path(dirMemory, homefile.KeyOf(project)+".link.json")
+}
+
+// linkOf returns the link of the project with a [Store.projectName]. It is empty if there is none.
+func (s *Store) linkOf(project string) (link projectLink, err error) {
+	if _, err := homefile.ReadJSON(s.linkPath(project), &link); err != nil {
+		return link, fmt.Errorf("%w: run `bizra memory link --none`, and link the project again", err)
+	}
+	return link, nil
+}
+
+// setLink replaces the link of the project with a [Store.projectName].
+func (s *Store) setLink(project string, link projectLink) error {
+	return homefile.WriteJSON(s.linkPath(project), link, true)
+}
+
+// projectAt is [Store.projectName], but prefers a project that [Store.keepProject] has seen in this very folder.
+// That project may have moved away.
+func (s *Store) projectAt(folder string) string {
+	parent, _ := filepath.EvalSymlinks(filepath.Dir(folder)) // "" if it is gone too
+	kept := filepath.Join(cmp.Or(parent, filepath.Dir(folder)), filepath.Base(folder))
+
+	// A bare repository has no .git.
+	for _, repository := range []string{filepath.Join(kept, ".git"), kept} {
+		if name := s.nameOfRepository(repository); s.projectFolder(name) != "" {
+			return name
+		}
+	}
+	return s.projectName(folder)
+}

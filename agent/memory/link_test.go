@@ -1,0 +1,71 @@
+package memory
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/homefile"
+)
+
+// newStore returns the person's memory in a new home, which has no region.
+func newStore(t *testing.T) *Store {
+	t.Helper()
+	home, err := homedir.Open(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return OfPerson(home, t.TempDir())
+}
+
+func TestProjectName(t *testing.T) {
+	h, root := newStore(t), t.TempDir()
+	for path, text := range map[string]string{
+		"job/app/.git/worktrees/fix/gitdir": root + "/fix/.git\n",
+		"fix/.git":                          "gitdir: " + root + "/job/app/.git/worktrees/fix\n",
+		"job/app/sub/x":                     "",
+		"fix/sub/x":                         "",
+		"private/app/.git/HEAD":             "",
+		"a-b/x":                             "",
+		"a_b/x":                             "",
+		"a.b/x":                             "",
+		"项目/x":                              "",
+		"工程/x":                              "",
+		"claims/.git":                       "gitdir: ../job/app/.git/worktrees/fix",
+		"whole/.git":                        "gitdir: ../job/app/.git",
+		"forged/.git":                       "gitdir: worktrees/w",
+		"forged/worktrees/w/gitdir":         "../../.git",
+		"forged/worktrees/w/commondir":      root + "/job/app/.git",
+		"linked/x":                          "",
+	} {
+		path = filepath.Join(root, path)
+		if os.MkdirAll(filepath.Dir(path), homefile.DirMode) != nil || os.WriteFile(path, []byte(text), homefile.FileMode) != nil {
+			t.Fatal("cannot write", path)
+		}
+	}
+
+	if os.Symlink(root+"/job/app/.git", root+"/linked/.git") != nil || os.Symlink(root+"/job/app", root+"/short") != nil {
+		t.Fatal("cannot make the links")
+	}
+
+	seen := map[string]string{newStore(t).projectName(root + "/job/app"): "another home"}
+	for _, same := range []string{
+		"job/app job/app/sub fix fix/sub short", "private/app", "a-b", "a_b", "a.b", "项目", "工程", "claims", "whole",
+		"forged", "linked",
+	} {
+		folders := strings.Fields(same)
+		name := h.projectName(filepath.Join(root, folders[0]))
+		if seen[name] != "" {
+			t.Errorf("%s has the name of %s", same, seen[name])
+		}
+
+		seen[name] = same
+		for _, folder := range folders {
+			if h.projectName(filepath.Join(root, folder)) != name {
+				t.Errorf("%s does not have the name of %s", folder, folders[0])
+			}
+		}
+	}
+}
