@@ -367,7 +367,7 @@ func (s *itemSigner) complete(payload *client.Payload, texts []attachment.Text) 
 		return nil, err
 	}
 
-	proof.Texts = texts
+	proof.Attachments = texts
 	return proof, nil
 }
 

@@ -126,7 +126,7 @@ func (t *tier) fill(used []wire.ModelUse, here []Backend) {
 }
 
 func addUse(sum, u *wire.ModelUse) {
-	sum.Answers += u.Answers
+	sum.Responses += u.Responses
 	sum.Failed += u.Failed
 	sum.Unpriced += u.Unpriced
 	sum.Tokens += u.Tokens

@@ -103,7 +103,7 @@ func (s *shop) call(tool string, more map[string]any, texts ...attachment.Text) 
 	proof, err := s.region.Complete(s.t.Context(), &client.Payload{Action: action.SessionTransition, Data: data}, s.bot)
 	s.must(err)
 
-	proof.Texts = append(proof.Texts, texts...)
+	proof.Attachments = append(proof.Attachments, texts...)
 	receipt, err := s.region.Submit(s.t.Context(), proof.Submission())
 	s.must(err)
 	if receipt.Index == nil {

@@ -46,7 +46,7 @@ func waitingCall(id, agent string, asked time.Time, effects ...effect.Effect) op
 func newApprovals(now time.Time) *fakeApprovals {
 	update := waitingCall("m3xk", "copilot-cli", now.Add(-18*time.Hour),
 		effect.Effect{Does: "write", What: "data", Where: "remote", Labels: "production"})
-	update.Folder = "~/shop/orders-db"
+	update.Dir = "~/shop/orders-db"
 	update.Rules = []string{"production-change"}
 	update.Message = "Changes data of production. A person must agree."
 	update.Input = []operate.Argument{
@@ -60,7 +60,7 @@ func newApprovals(now time.Time) *fakeApprovals {
 	reset := waitingCall("k7f2", "claude-code", now.Add(-8*time.Minute),
 		effect.Effect{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true},
 		effect.Effect{Does: "read", What: "code", Where: "remote"})
-	reset.Folder = "~/shop/checkout"
+	reset.Dir = "~/shop/checkout"
 	reset.Rules = []string{"uncommitted-work"}
 	reset.Message = "Discards work that is not committed. Commit or stash it first."
 	reset.Input = []operate.Argument{

@@ -18,13 +18,13 @@ type ModelUse struct {
 	Backend string `json:"backend"`
 	Model   string `json:"model"`
 	Weights string `json:"weights,omitempty"` // digest, if it is known
-	Newest  int64  `json:"newest"`            // index of the newest answer's entry
+	Latest  int64  `json:"newest"`            // index of the newest answer's entry
 
-	Answers  int64 `json:"answers"`
-	Failed   int64 `json:"failed"`   // those that are missing or were interrupted
-	Unpriced int64 `json:"unpriced"` // those without a known price
-	Tokens   int64 `json:"tokens"`
-	Cost     int64 `json:"cost"` // in millionths of a US dollar
+	Responses int64 `json:"answers"`
+	Failed    int64 `json:"failed"`   // those that are missing or were interrupted
+	Unpriced  int64 `json:"unpriced"` // those without a known price
+	Tokens    int64 `json:"tokens"`
+	Cost      int64 `json:"cost"` // in millionths of a US dollar
 
 	// Times of the answers that did not fail; nil if there is none.
 	FirstTokenP50Millis *int64 `json:"first_token_p50_ms,omitempty"`

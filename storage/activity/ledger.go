@@ -467,7 +467,7 @@ func (w *Writer) call(view *fsm.View, entry *parsedEntry, to session.State) erro
 	row.decide(&receipt, entry, to)
 	row.addInference(entry)
 	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
-	row.Replicas = w.registrationOf(view, row.AgentID).replicas
+	row.Instances = w.registrationOf(view, row.AgentID).replicas
 	row.ApprovedBy = w.registrationOf(view, row.Approver).owner
 	row.Generation = w.generationOf(entry.Entry)
 

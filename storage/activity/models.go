@@ -81,7 +81,7 @@ const modelUses = `SELECT tier, backend, model, weights,
 func (x *Index) Models(ctx context.Context) (*wire.Models, error) {
 	used, err := search(ctx, x, modelUses, []any{usesMax}, func(u *wire.ModelUse) []any {
 		return []any{
-			&u.Tier, &u.Backend, &u.Model, &u.Weights, &u.Newest, &u.Answers, &u.Failed, &u.Unpriced, &u.Tokens,
+			&u.Tier, &u.Backend, &u.Model, &u.Weights, &u.Latest, &u.Responses, &u.Failed, &u.Unpriced, &u.Tokens,
 			&u.Cost,
 			&u.FirstTokenP50Millis, &u.FirstTokenP95Millis, &u.TookP50Millis,
 		}

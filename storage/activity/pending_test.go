@@ -44,7 +44,7 @@ func (x waitingIndex) do(change func(*Writer) error) {
 
 // attemptOf returns an attempt that waits for an hour.
 func attemptOf(w *Writer, agent string) *Row {
-	return &Row{Awaits: waitingCall, Replicas: w.agents[agent].replicas, Call: wire.Call{
+	return &Row{Awaits: waitingCall, Instances: w.agents[agent].replicas, Call: wire.Call{
 		AgentID: agent, Decision: wire.CallPending, Request: waitingCall, Expires: timeText(time.Now().Add(time.Hour)),
 	}}
 }

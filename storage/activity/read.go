@@ -57,7 +57,7 @@ func appendFacets(text []byte, call *Row) []byte {
 		}
 	}
 
-	sharedName := call.Replicas[strings.LastIndex(call.Replicas, " ")+1:]
+	sharedName := call.Instances[strings.LastIndex(call.Instances, " ")+1:]
 	add(facetAgent, call.AgentID, call.Agent, sharedName)
 	add(facetPerson, call.Person)
 	add(facetApprover, call.Approver, call.ApprovedBy)

@@ -30,8 +30,8 @@ type Row struct {
 	Head string `json:"head,omitempty"`
 	// Awaits is the call id that an approval would have; empty unless the call is open or has expired.
 	Awaits string `json:"awaits,omitempty"`
-	// Replicas is the owner and the name that the agent shares with its replicas, with a space between them.
-	Replicas string `json:"replicas,omitempty"`
+	// Instances is the owner and the name that the agent shares with its replicas, with a space between them.
+	Instances string `json:"replicas,omitempty"`
 
 	Granted bool   `json:"granted,omitempty"` // approved, but not repeated yet
 	Used    string `json:"used,omitempty"`    // call id of the signed approval that this attempt used
@@ -316,7 +316,7 @@ func (w *Writer) save(row *Row, statement string) error {
 
 	w.exec(statement,
 		row.Ran, row.Number, row.AgentID, row.Decision, packed, row.Entry, row.Record, row.Line,
-		short(row.Head), short(row.Awaits), ends, row.Replicas, wire.ShortID(cmp.Or(row.Request, row.Used)))
+		short(row.Head), short(row.Awaits), ends, row.Instances, wire.ShortID(cmp.Or(row.Request, row.Used)))
 	w.count(row, 1)
 	return w.err
 }

@@ -83,7 +83,7 @@ func (r *rig) must(err error) {
 
 func (r *rig) accept(envelope *pci.Envelope, texts ...attachment.Text) *wire.Receipt {
 	r.t.Helper()
-	proof := client.Proof{Envelope: envelope, Texts: texts}
+	proof := client.Proof{Envelope: envelope, Attachments: texts}
 	receipt, err := r.Submit(r.t.Context(), proof.Submission())
 	r.must(err)
 	r.must(receipt.Err())

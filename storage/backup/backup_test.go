@@ -555,7 +555,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		proof.Texts = []attachment.Text{text}
+		proof.Attachments = []attachment.Text{text}
 		receipt, err := r.Submit(t.Context(), proof.Submission())
 		if err != nil || !receipt.Accepted() {
 			t.Fatalf("submit %s: %+v, %v; want it accepted", action, receipt, err)

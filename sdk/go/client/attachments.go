@@ -32,11 +32,11 @@ const (
 // Proof is a signed envelope with the texts that belong to it.
 type Proof struct {
 	*pci.Envelope
-	Texts []attachment.Text
+	Attachments []attachment.Text
 }
 
 // Submission returns the envelope and its texts as one message for [Client.Submit].
-func (p *Proof) Submission() []byte { return attachment.Join(p.Canonical(), p.Texts) }
+func (p *Proof) Submission() []byte { return attachment.Join(p.Canonical(), p.Attachments) }
 
 // Binding returns what an approval of the call must name, if the region receives its input.
 func (p *Proof) Binding() [32]byte { return attachment.Binding(p.Payload.Data) }

@@ -30,8 +30,8 @@ func TestSigningTexts(t *testing.T) {
 		proof := sign(payload, client.Sender{Texts: mode}, client.Context{})
 		data := string(proof.Payload.Data.AppendCanonical(nil))
 		plain := strings.Contains(data, "private") && strings.Contains(data, "secret") && strings.Contains(data, `"input":{"a":1}`)
-		if plain != (mode == client.TextsPlain) || len(proof.Texts) != texts || !strings.Contains(data, `"tool":"move"`) || !strings.Contains(data, "T-1") {
-			t.Errorf("%q: %d texts beside %s", mode, len(proof.Texts), data)
+		if plain != (mode == client.TextsPlain) || len(proof.Attachments) != texts || !strings.Contains(data, `"tool":"move"`) || !strings.Contains(data, "T-1") {
+			t.Errorf("%q: %d texts beside %s", mode, len(proof.Attachments), data)
 		}
 	}
 

@@ -162,7 +162,7 @@ func (c *Client) submitWithTexts(
 	if err != nil {
 		return nil, err
 	}
-	proof.Texts = texts
+	proof.Attachments = texts
 	return c.Submit(ctx, proof.Submission())
 }
 

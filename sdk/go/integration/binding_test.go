@@ -84,7 +84,7 @@ func TestLongInputsDoNotBreakTheInbox(t *testing.T) {
 		}))
 
 		proof := must(region.Complete(ctx, payload, sender))
-		proof.Texts = append(proof.Texts, text, input, folders)
+		proof.Attachments = append(proof.Attachments, text, input, folders)
 		must(region.Submit(ctx, proof.Submission()))
 	}
 

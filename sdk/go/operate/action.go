@@ -115,18 +115,18 @@ func ResetAgent(id, reason string) Action {
 
 // Erasure names texts in one of three ways.
 type Erasure struct {
-	Texts   []string // by their SHA-256
-	Session string
-	AgentID string
-	Reason  string // may be ""
+	Attachments []string // by their SHA-256
+	Session     string
+	AgentID     string
+	Reason      string // may be ""
 }
 
 // Erase makes every voter erase texts.
 func Erase(e Erasure) Action {
 	a := Action{Name: action.AttachmentErase, Data: map[string]any{}}
 	a = a.with("session", e.Session).with("agent_id", e.AgentID).with("reason", e.Reason)
-	if len(e.Texts) > 0 {
-		a.Data["texts"] = e.Texts
+	if len(e.Attachments) > 0 {
+		a.Data["texts"] = e.Attachments
 	}
 	return a
 }

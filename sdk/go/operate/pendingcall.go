@@ -27,7 +27,7 @@ type PendingCall struct {
 	wire.Request
 
 	ID      string `json:"id"` // see [wire.ShortID]
-	Folder  string `json:"folder,omitempty"`
+	Dir     string `json:"folder,omitempty"`
 	Summary string `json:"summary"` // in one line, without secrets
 
 	// Input is complete, because the end of a command can matter more than its beginning. That of a local call may
@@ -91,7 +91,7 @@ func (c *PendingCall) readText() error {
 	}
 
 	c.Tool = details.Tool
-	c.Folder = details.Dir
+	c.Dir = details.Dir
 	c.Input = Arguments(input)
 	c.Context = Arguments(facts)
 	if details.Resource != "" {

@@ -63,7 +63,7 @@ func WritePending(out io.Writer, call *operate.PendingCall) error {
 		}
 	}
 
-	row("agent", strings.TrimSuffix(call.AgentID+" in "+call.Folder, " in "))
+	row("agent", strings.TrimSuffix(call.AgentID+" in "+call.Dir, " in "))
 	if !call.Local {
 		row("owner", call.Owner)
 	}

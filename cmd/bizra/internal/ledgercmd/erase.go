@@ -51,7 +51,7 @@ of a node's home, are not erased.`,
 }
 
 func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
-	e := operate.Erasure{Texts: args, Session: opts.session, AgentID: opts.agent}
+	e := operate.Erasure{Attachments: args, Session: opts.session, AgentID: opts.agent}
 	// The action has a field for each way of naming texts that the user has used.
 	if len(operate.Erase(e).Data) != 1 {
 		return usage.Errorf("name either texts by their SHA-256, or a session with --session, or an agent with --agent")

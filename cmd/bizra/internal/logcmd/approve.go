@@ -50,7 +50,7 @@ func listWaiting(cmd *cobra.Command, desks operate.Approvers) error {
 		t.Add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
 		for i := range calls {
 			call := &calls[i]
-			t.Add(call.ID, call.Agent(), cmp.Or(callview.ShortFolder(call.Folder), "-"), call.Summary,
+			t.Add(call.ID, call.Agent(), cmp.Or(callview.ShortFolder(call.Dir), "-"), call.Summary,
 				cmp.Or(strings.Join(call.Rules, ","), "-"), ageOf(call), callview.ApprovalState(call))
 		}
 		t.Fit(terminal.Width(cmd.OutOrStdout()))
@@ -256,8 +256,8 @@ func (opts *approveOptions) decide(cmd *cobra.Command, desk *operate.Approver, c
 
 func showDecided(cmd *cobra.Command, call *operate.PendingCall, decision operate.Decision) error {
 	what := call.Summary
-	if call.Local && call.Folder != "" {
-		what += " in " + call.Folder
+	if call.Local && call.Dir != "" {
+		what += " in " + call.Dir
 	}
 	what = terminal.Escape(what)
 

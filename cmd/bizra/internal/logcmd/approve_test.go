@@ -51,7 +51,7 @@ func TestApprovalShowsTheWholeCall(t *testing.T) {
 		}
 
 		var out strings.Builder
-		w := &operate.PendingCall{Local: true, Folder: "/srv/\x1b[8mshop", Input: operate.Arguments(input), Request: wire.Request{
+		w := &operate.PendingCall{Local: true, Dir: "/srv/\x1b[8mshop", Input: operate.Arguments(input), Request: wire.Request{
 			State:   "waiting",
 			AgentID: "ada-laptop.codex",
 			Tool:    "shell",

@@ -67,7 +67,7 @@ func (p *receiptPrinter) write(o wire.ProofResult, submission []byte) error {
 	case r == nil:
 		line("denied  ", o.Err().Error())
 	default:
-		p.writeReceipt(r, &client.Proof{Envelope: env, Texts: texts}, line)
+		p.writeReceipt(r, &client.Proof{Envelope: env, Attachments: texts}, line)
 	}
 
 	_, err = io.WriteString(p.out, b.String())
@@ -126,11 +126,11 @@ func callText(proof *client.Proof) string {
 	tool := cmp.Or(proof.Payload.Data.At("tool").String(), "a call without a tool")
 	input := proof.Payload.Data.At("input")
 	if digest, isDetached := attachment.ParseDigest(input); isDetached {
-		at := slices.IndexFunc(proof.Texts, func(t attachment.Text) bool { return t.Sum() == digest.SHA256 })
+		at := slices.IndexFunc(proof.Attachments, func(t attachment.Text) bool { return t.Sum() == digest.SHA256 })
 		if at < 0 {
 			return tool
 		}
-		input, _ = pci.Parse([]byte(proof.Texts[at].Text), pci.Limits{}) // null if it is not JSON
+		input, _ = pci.Parse([]byte(proof.Attachments[at].Text), pci.Limits{}) // null if it is not JSON
 	}
 
 	if command := wire.CommandOf(tool, input); command != "" {

@@ -321,7 +321,7 @@ func (s *submission) grant(ctx context.Context, id string, call client.Action) (
 	}
 
 	data := proof.Payload.Data
-	found := analyzer.Leader.Analyze(data, proof.Texts)
+	found := analyzer.Leader.Analyze(data, proof.Attachments)
 	predicted, err := fsm.JudgeStep(fsm.CallContext{Policy: analyzer.Policy, Analysis: found}, data)
 	if err != nil {
 		return client.Grant{}, err

@@ -93,7 +93,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 
 	chosen := rules.Constitution
 	payload := &proof.Payload
-	found := analysis.New(chosen.Policy(rules.Region)).Analyze(payload.Data, proof.Texts)
+	found := analysis.New(chosen.Policy(rules.Region)).Analyze(payload.Data, proof.Attachments)
 	decision, err := fsm.Predict(chosen, rules.Region, payload.Action, payload.Data, claims, found)
 	if err != nil {
 		return fmt.Errorf("%s would be %w before the constitution applies: %w", opts.proof, cli.ErrDenied, err)
@@ -147,8 +147,8 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*c
 	proof := &client.Proof{Envelope: &pci.Envelope{}}
 	proof.Payload.Action, proof.Payload.Data, claims, err = fsm.ParseProof(text, claims)
 	if err == nil {
-		_, proof.Texts, _ = attachment.Split(text) // ParseProof has split it too
-		err = attachment.Check(proof.Payload.Data, proof.Texts)
+		_, proof.Attachments, _ = attachment.Split(text) // ParseProof has split it too
+		err = attachment.Check(proof.Payload.Data, proof.Attachments)
 	}
 	if err != nil {
 		return nil, claims, fmt.Errorf("%s: %w", opts.proof, err)

@@ -137,7 +137,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 	call := operate.PendingCall{
 		Request: *request,
 		ID:      kept.ID,
-		Folder:  format.Tilde(kept.Folder),
+		Dir:     format.Tilde(kept.Folder),
 		Summary: kept.Command(),
 		Input:   operate.Arguments(kept.Input),
 		Context: operate.Arguments(facts),
@@ -152,7 +152,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 	if call.Disclosed {
 		var dir string
 		call.Bound, dir = kept.Bound()
-		call.Folder = format.Tilde(cmp.Or(dir, kept.Folder))
+		call.Dir = format.Tilde(cmp.Or(dir, kept.Folder))
 	}
 
 	if excerpt, err := injection.ExcerptsOf(m.home).Excerpt(kept.ID); err == nil {
