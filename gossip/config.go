@@ -48,11 +48,11 @@ const (
 	outboxEntriesMax     = 1024
 	outboxBytesMax       = 8 << 20
 	voterHeartbeat       = time.Second
-	memberHeartbeat      = 5 * time.Second // saves traffic; a member asks later for what its voter did not relay
+	memberHeartbeat      = 5 * time.Second // saves traffic; a read replica asks later for what its voter did not relay
 	aloneInterval        = time.Minute     // between heartbeats and between samples; see Config.Alone
 	historyTime          = 5 * time.Second // how long messages can be requested after they were offered
 	voterMeshDegree      = peersMax        // a voter relays to every peer that may be in its mesh
-	memberMeshDegree     = 2               // neighbors that a member adds to its mesh if that is empty
+	memberMeshDegree     = 2               // neighbors that a read replica adds to its mesh if that is empty
 	silenceMin           = 90 * time.Second
 	silenceWithLinkTimes = 3 // a node with a connection to another region waits this many times longer
 )

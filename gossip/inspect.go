@@ -48,7 +48,7 @@ func (r *Router) inspect(from peer.ID, rpc *pubsub.RPC) error {
 	return nil
 }
 
-// isVoterLink reports whether this node and the peer are a voter and a member of one region, in either order.
+// isVoterLink reports whether this node and the peer are a voter and a read replica of one region, in either order.
 func (r *Router) isVoterLink(other affiliation) bool {
 	return other.Role >= p2p.ReadReplica && other.voter != r.affiliation(r.host.ID()).voter
 }
@@ -57,7 +57,7 @@ func (r *Router) isVoterLink(other affiliation) bool {
 // peer's rights and score.
 //
 // By itself, GossipSub adds peers only at a heartbeat and only to a mesh that is too small, whatever their roles. The
-// size is fixed at the start, so a member that has become a voter would not add its own members.
+// size is fixed at the start, so a read replica that has become a voter would not add its own read replicas.
 func graftSubscriptions(rpc *pubsub.RPC) {
 	if rpc.Control == nil {
 		rpc.Control = &pb.ControlMessage{}
@@ -72,7 +72,7 @@ func graftSubscriptions(rpc *pubsub.RPC) {
 
 // messageBucket returns the rate limit that a message counts against.
 func messageBucket(kind Kind, sender affiliation) int {
-	// A voter relays the heartbeats of a whole region. At that rate, one member could displace all others.
+	// A voter relays the heartbeats of a whole region. At that rate, one read replica could displace all others.
 	if kind == Members && !sender.voter {
 		return ownHeartbeatBucket
 	}

@@ -101,7 +101,7 @@ func (c *Config) meshParams() pubsub.GossipSubParams {
 	params := pubsub.DefaultGossipSubParams()
 
 	// No mesh is ever too large, because package p2p limits the connections. GossipSub would shrink a mesh at
-	// random, and so could part a member from its voter for a minute.
+	// random, and so could part a read replica from its voter for a minute.
 	params.Dhi = peersMax + 1
 	params.Dout = 0
 	params.GossipFactor = 0

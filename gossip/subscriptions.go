@@ -18,9 +18,9 @@ const writeTimeout = 30 * time.Second
 // repeatSubscriptions sends this node's subscriptions to a peer that has opened a new stream.
 //
 // Two peers have one stream in each direction. When the stream on which it sends ends, GossipSub forgets the peer's
-// subscriptions, and the peer does not repeat them while its own stream stays open. A voter ends a member's first
-// stream if it is too busy to admit the member in time. That member would never again send to the voter, or add it to a
-// mesh.
+// subscriptions, and the peer does not repeat them while its own stream stays open. A voter ends a read replica's first
+// stream if it is too busy to admit the read replica in time. That read replica would never again send to the voter, or
+// add it to a mesh.
 func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
 	stream := r.outbound.of(to)
 	if stream == nil {
@@ -57,7 +57,7 @@ func (r *Router) repeatSubscriptions(ctx context.Context, to peer.ID) {
 	}
 }
 
-// outboundStreams holds the newest stream to each peer.
+// outboundStreams holds the latest stream to each peer.
 type outboundStreams struct {
 	mu   sync.Mutex
 	open map[peer.ID]*outboundStream

@@ -162,7 +162,7 @@ type affiliation struct {
 func (r *Router) affiliation(p peer.ID) affiliation {
 	at := r.access.Place(p)
 	if p == r.host.ID() {
-		at.Regions = []string{r.access.Region()} // a new member's ledger does not show it yet
+		at.Regions = []string{r.access.Region()} // a new read replica's ledger does not show it yet
 	}
 	// The only nodes of other regions that this node knows are voters in the federation document.
 	return affiliation{at, at.Role == p2p.Voter || at.Role == p2p.Foreign}

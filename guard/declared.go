@@ -88,8 +88,8 @@ const destructiveAdvice = "The server marks this tool as destructive. " +
 	"A person must agree, or declare in the constitution what the tool does."
 
 // changesNamedFile reports whether a call writes, edits or moves a file that it names. Servers mark these tools as
-// destructive because they can overwrite, and the guard judges that by the path. The tool's name must say so, because
-// an agent can add a path to any call.
+// destructive because they can overwrite, and the guard evaluates that by the path. The tool's name must say so,
+// because an agent can add a path to any call.
 func changesNamedFile(call Call) bool {
 	in := input(call.Input)
 	switch _, name := split(call.Tool); strings.ToLower(strings.ReplaceAll(name, "_", "")) {

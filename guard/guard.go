@@ -5,7 +5,7 @@
 // operand to a place. It runs nothing and changes nothing. It does not decide: the rules of a
 // constitution do that ([effect.Decide]).
 //
-// The guard judges what a call says. A program that hides what it does can get past it.
+// The guard evaluates what a call says. A program that hides what it does can get past it.
 package guard
 
 import (
@@ -29,11 +29,11 @@ type Call struct {
 	Tool    string         // as the agent names it, such as "Bash", "apply_patch" or "mcp__db__query"
 	Input   map[string]any // the tool's arguments, as encoding/json decodes an object
 	Dir     string         // absolute path of the working directory
-	Bases   []string       // other folders from which the tool may resolve a relative path
-	Granted []string       // folders that the user gave to the tool; a write there counts as one in the project
+	Bases   []string       // other directories from which the tool may resolve a relative path
+	Granted []string       // directories that the user gave to the tool; a write there counts as one in the project
 	Home    string         // absolute path of the user's home directory
 	Project string         // absolute path of the project's root; "" means Dir
-	Own     string         // absolute path of the folder with bizra's files, if it is not ~/.bizra
+	Own     string         // absolute path of the directory with bizra's files, if it is not ~/.bizra
 	View    disk.View      // for a recorded call; see [Config.ReadFiles]
 
 	Declared *effect.Declaration // may be nil
@@ -230,8 +230,8 @@ func (g *Guard) distinct(all []shell.Finding) (found []Finding) {
 	return found
 }
 
-// Visit calls f with each folder in which a command of the call runs, and with each path that the call may name. A path
-// need not exist. It returns the effects that may happen outside the project, in places that f has not seen.
+// Visit calls f with each directory in which a command of the call runs, and with each path that the call may name. A
+// path need not exist. It returns the effects that may happen outside the project, in places that f has not seen.
 func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect.Effect) {
 	visiting := *g
 	visiting.visit = f

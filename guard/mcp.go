@@ -213,8 +213,8 @@ func (t *tool) discloses(key string, values []string) {
 	}
 }
 
-// sendsAccounts judges the account numbers in a call by their purpose. A payment needs them, and has a rule of its own.
-// Another tool may need one, so a person decides. In an argument that is not for accounts, it is personal data.
+// sendsAccounts evaluates the account numbers in a call by their purpose. A payment needs them, and has a rule of its
+// own. Another tool may need one, so a person decides. In an argument that is not for accounts, it is personal data.
 func (t *tool) sendsAccounts(declared string) {
 	pays := declared == "pays" ||
 		slices.ContainsFunc(t.Findings, func(f shell.Finding) bool { return f.What == effect.Money })

@@ -47,7 +47,7 @@ func followMemory(sh *shell.Shell, tool string, in input) bool {
 		report(sh, effect.Send, effect.Personal, effect.Remote, true, MemoryServer)
 	}
 
-	// The place is local even for a team's memory, which is judged when the server stores it.
+	// The place is local even for a team's memory, which is evaluated when the server stores it.
 	switch {
 	case strings.HasSuffix(tool, "remember"):
 		report(sh, effect.Write, effect.Memory, effect.Local, false, "")

@@ -21,7 +21,7 @@ const (
 
 var folderNames = []string{"workdir", "directory", "dir_path", "cwd"}
 
-// folderOf has the folder argument of tools that certainly use it, by their exact names.
+// folderOf has the directory argument of tools that certainly use it, by their exact names.
 var folderOf = map[string]string{
 	"shell":         "workdir",
 	"shell_command": "workdir",
@@ -102,7 +102,7 @@ func (in input) withOtherSynonyms(tool string, names []string) (others []input) 
 		others = append(others, in.without(given[:i]))
 	}
 
-	// A tool may have no argument for a folder at all.
+	// A tool may have no argument for a directory at all.
 	namesFolder := len(given) > 0 && names[0] == folderNames[0]
 	if namesFolder && !slices.Contains(given, folderOf[tool]) {
 		others = append(others, in.without(given))

@@ -462,7 +462,7 @@ func writeEffect(sh *shell.Shell, at place.Place, file, text string) effect.Effe
 	return eff
 }
 
-// writeTrigger reports a hook of git that now does nothing, and a task that runs when somebody opens the folder.
+// writeTrigger reports a hook of git that now does nothing, and a task that runs when somebody opens the directory.
 func writeTrigger(s *shell.Shell, file, text string) {
 	if strings.Contains(file, ".husky/") {
 		script := strings.ReplaceAll(strings.TrimSpace(text), " ", "")
@@ -539,7 +539,7 @@ func program(s *shell.Shell, file, text string) {
 	}
 }
 
-// deletesIrreplaceable reports whether a finding deletes personal files, keys, the home or a top-level folder.
+// deletesIrreplaceable reports whether a finding deletes personal files, keys, the home or a top-level directory.
 func deletesIrreplaceable(s *shell.Shell, f shell.Finding) bool {
 	outsideProject := f.Where == effect.InHome || f.Where == effect.InSystem
 	if f.Does != effect.Delete || !f.Whole || !outsideProject {

@@ -145,7 +145,8 @@ type AccessConfig struct {
 	// change. Nil: none.
 	Foreign func() map[peer.ID]ForeignVoter
 	// ReadReplica returns when a peer's membership ends by the ledger; zero means never. The error is [ErrUnauthorized]
-	// if the ledger has no such member, and otherwise says why it has ended. It must not block. Nil: there are none.
+	// if the ledger has no such read replica, and otherwise says why it has ended. It must not block. Nil: there are
+	// none.
 	ReadReplica func(p peer.ID) (until time.Time, err error)
 	// Directory is [NewDirectory], or a version that shares directories between nodes in one process.
 	Directory func(d *federation.Document) *Directory
@@ -188,10 +189,10 @@ type Access struct {
 	home   []string                  // this region
 	listed atomic.Pointer[Directory] // nil before the first document
 
-	admitting sync.Mutex // held from reading the ledger until storing the answer; before mu
+	admitting sync.Mutex // held from reading the ledger until storing the result; before mu
 
 	mu         sync.Mutex
-	admitted   map[peer.ID]time.Time // remembered members, with their ends; at most AdmissionsMax
+	admitted   map[peer.ID]time.Time // remembered read replicas, with their ends; at most AdmissionsMax
 	admissions uint64                // counts the changes of admitted
 	own        *ownRegion            // cache; nil before the first use
 
@@ -200,7 +201,7 @@ type Access struct {
 }
 
 // NewAccess returns an Access without a document. Until [Access.SetDocument], all peers except those in the Raft
-// configuration are strangers.
+// configuration are unauthorized peers.
 func NewAccess(cfg AccessConfig) *Access {
 	return &Access{
 		cfg:      cfg.withDefaults(),
@@ -253,9 +254,9 @@ func (a *Access) Role(id peer.ID) Role {
 		return Foreign
 	}
 	if _, err := a.cfg.ReadReplica(id); err == nil {
-		// A voter checks the heartbeats of all members, also of those that are connected to other voters.
+		// A voter checks the heartbeats of all read replicas, also of those that are connected to other voters.
 		if !a.cfg.NoRaft() {
-			_ = a.admit(id) // it has just been a member
+			_ = a.admit(id) // it has just been a read replica
 		}
 		return ReadReplica
 	}
@@ -269,7 +270,8 @@ func (a *Access) Role(id peer.ID) Role {
 type Place struct {
 	Role Role
 
-	// Regions are those that claim the peer as a node: none for clients and strangers. The caller must not change them.
+	// Regions are those that claim the peer as a node: none for clients and unauthorized peers. The caller must not
+	// change them.
 	Regions []string
 }
 

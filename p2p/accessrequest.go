@@ -17,7 +17,7 @@ import (
 // AccessRequest is a request about the caller's own access. An empty one only asks for the caller's [AccessStatus].
 type AccessRequest struct {
 	Proof    []byte `cbor:"1,keyasint,omitempty"` // of access.join, access.renew or access.release
-	Open     bool   `cbor:"2,keyasint,omitempty"` // the caller wants to be a member without an invitation
+	Open     bool   `cbor:"2,keyasint,omitempty"` // the caller wants to be a read replica without an invitation
 	Document bool   `cbor:"3,keyasint,omitempty"` // the caller wants the federation document too
 }
 
@@ -33,7 +33,7 @@ type AccessStatus struct {
 	Accepted      bool        `cbor:"8,keyasint,omitempty"` // it is active, or a waiting voter that may follow
 }
 
-// AccessResponse is a node's answer to an [AccessRequest].
+// AccessResponse is a node's response to an [AccessRequest].
 type AccessResponse struct {
 	Status   AccessStatus `cbor:"1,keyasint"`
 	Refusal  string       `cbor:"2,keyasint,omitempty"` // a sentence for people; Standing then has only the reason
@@ -41,7 +41,7 @@ type AccessResponse struct {
 	Document []byte       `cbor:"4,keyasint,omitempty"` // canonical JSON
 }
 
-// RequestAccess sends an application to a peer. A refusal is an answer. After an error, the caller may ask again.
+// RequestAccess sends an access request to a peer. A refusal is a response. After an error, the caller may ask again.
 func RequestAccess(ctx context.Context, h host.Host, p peer.ID, asked AccessRequest) (AccessResponse, error) {
 	var response joinResponse
 	request := &joinRequest{Application: &asked}
@@ -59,7 +59,7 @@ func RequestAccess(ctx context.Context, h host.Host, p peer.ID, asked AccessRequ
 	return answer, nil
 }
 
-// AccessRequester is a peer with its application.
+// AccessRequester is a peer with its access request.
 type AccessRequester struct {
 	AccessRequest
 
@@ -67,7 +67,7 @@ type AccessRequester struct {
 	Loopback bool // it is connected only through this machine's loopback interface
 }
 
-// answer passes an application on to the node.
+// answer passes an access request on to the node.
 func (j *joinServer) answer(ctx context.Context, caller peer.ID, asked AccessRequest) (*joinResponse, error) {
 	// A peer can also use a connection that this node has dialed, so listening on loopback is not enough.
 	conns := j.host.Network().ConnsToPeer(caller)

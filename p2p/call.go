@@ -224,7 +224,7 @@ func Connect(ctx context.Context, h host.Host, to peer.AddrInfo) error {
 	return nil
 }
 
-// unreachable is libp2p's error for a peer that does not answer, with a text for people.
+// unreachable is libp2p's error for a peer that does not respond, with a text for people.
 type unreachable struct {
 	peer peer.ID
 	err  error

@@ -23,7 +23,7 @@ const (
 )
 
 // ClientLimiter lets any number of clients share the connections that nodes leave free. If there are too many, in total
-// or from one address, it closes idle ones, then those that have had their turn, then the newest. It never closes the
+// or from one address, it closes idle ones, then those that have had their turn, then the latest. It never closes the
 // connection of a node.
 type ClientLimiter struct {
 	host   host.Host
@@ -107,7 +107,7 @@ func (l *ClientLimiter) sweep() time.Duration {
 
 		perSite[c.site]--
 
-		// With open registration, a member is a client until the ledger shows it. After that, it only leaves
+		// With open registration, a read replica is a client until the ledger shows it. After that, it only leaves
 		// the list.
 		if l.access.Role(c.RemotePeer()) <= Client {
 			excess--

@@ -60,7 +60,7 @@ func (c *Conn) Close() error {
 }
 
 // Abort closes the connection and makes the other side stop sending. The reset comes first: after Done, the stream's
-// handler closes the stream in the ordinary way, and a peer that is still sending would then wait for ever.
+// handler closes the stream in the ordinary way, and a peer that is still sending would then wait forever.
 func (c *Conn) Abort() {
 	_ = c.ResetWithError(network.StreamShutdown)
 	c.end()

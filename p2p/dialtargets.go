@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	membersRemembered = 12 // members that a member remembers; it also remembers those that are connected
+	membersRemembered = 12 // read replicas that a read replica remembers; it also remembers those that are connected
 
 	// A voter connects to two voters of each other region. Above manyRegions regions it connects to one.
 	foreignPerRegion  = 2
@@ -20,12 +20,12 @@ const (
 	foreignIfMany     = 1
 	standbyRegionsMax = 4 // other regions that a standby voter connects to, with one connection each
 
-	// neighborTTL limits how long a node stays connected to a member after it learns of a nearer one. The minimum is
-	// half of it.
+	// neighborTTL limits how long a node stays connected to a read replica after it learns of a nearer one. The minimum
+	// is half of it.
 	neighborTTL = 4 * time.Minute
 
-	// surplusTTL is how long a member keeps an unused connection to a second voter. It is longer than startupTime, so
-	// the first voter serves by then.
+	// surplusTTL is how long a read replica keeps an unused connection to a second voter. It is longer than
+	// startupTime, so the first voter serves by then.
 	surplusTTL = 30 * time.Second
 
 	targetsTTL = 5 * time.Second
@@ -34,9 +34,9 @@ const (
 // dialTargets lists the peers that a node may want connections to, whether connected or not.
 //
 //   - A voter connects to all voters of its region, and to a few of each other region.
-//   - A member connects to one voter.
-//   - Every node connects to the member that follows it in ID order. The members form a ring, so they find each other
-//     even if no voter is reachable.
+//   - A read replica connects to one voter.
+//   - Every node connects to the read replica that follows it in ID order. The read replicas form a ring, so they find
+//     each other even if no voter is reachable.
 type dialTargets struct {
 	computed time.Time
 	voter    bool        // this node is a voter
@@ -45,7 +45,7 @@ type dialTargets struct {
 	members  []peer.ID   // the neighbor, or empty
 	foreign  [][]peer.ID // the voters of each other region, in dial order
 
-	// Set if this node remembers as many members as it may: the last one of those that follow it in ID order,
+	// Set if this node remembers as many read replicas as it may: the last one of those that follow it in ID order,
 	// and the highest weight of the others.
 	full         bool
 	lastFollower peer.ID
@@ -83,7 +83,7 @@ func (k *PeerManager) currentTargets(now time.Time) *dialTargets {
 	}
 
 	for _, id := range targets.voters {
-		// A member is connected to one voter only, but calls whichever leads.
+		// A read replica is connected to one voter only, but calls whichever leads.
 		k.network.addTempAddresses(id, func() []ma.Multiaddr { return k.addresses(id) })
 	}
 
@@ -94,9 +94,9 @@ func (k *PeerManager) currentTargets(now time.Time) *dialTargets {
 // ownVoters returns the voters of this region, sorted. The caller must not change them.
 func (k *PeerManager) ownVoters() []peer.ID { return k.access.ownRegion().voters }
 
-// rememberedMembers returns the other members of this region that have an address, sorted. Voters remember all of them.
-// A region may be large, so a member remembers only those that follow it in ID order and a few random others. It
-// forgets the rest.
+// rememberedMembers returns the other read replicas of this region that have an address, sorted. Voters remember all of
+// them. A region may be large, so a read replica remembers only those that follow it in ID order and a few random
+// others. It forgets the rest.
 func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 	self := k.network.self()
 	var members []peer.ID
@@ -115,7 +115,7 @@ func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 	others := rendezvousOrder(self, rotated[memberNeighbors:])
 	const keep = membersRemembered - memberNeighbors
 
-	// With these bounds, wouldForget can turn down a new member before the ledger is asked.
+	// With these bounds, wouldForget can turn down a new read replica before the ledger is asked.
 	t.full = true
 	t.lastFollower = rotated[memberNeighbors-1]
 	t.weightMax = weight(self, others[keep-1])
@@ -131,7 +131,7 @@ func (k *PeerManager) rememberedMembers(t *dialTargets) []peer.ID {
 	return members
 }
 
-// wouldForget reports whether rememberedMembers would forget this member again.
+// wouldForget reports whether rememberedMembers would forget this read replica again.
 func (k *PeerManager) wouldForget(id peer.ID) bool {
 	k.mu.Lock()
 	t := k.targets
@@ -148,8 +148,8 @@ func (k *PeerManager) wouldForget(id peer.ID) bool {
 	return !follows && weight(self, id) > t.weightMax
 }
 
-// neighbor returns the member that follows this node in ID order. A node of a new region learns of nearer members every
-// few seconds, so it keeps a working neighbor for some minutes. The caller holds mu.
+// neighbor returns the read replica that follows this node in ID order. A node of a new region learns of nearer read
+// replicas every few seconds, so it keeps a working neighbor for some minutes. The caller holds mu.
 func (k *PeerManager) neighbor(members []peer.ID, now time.Time) []peer.ID {
 	if len(members) == 0 {
 		return nil
@@ -262,8 +262,8 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 		k.choose(wanted, ids, t.foreignWanted(), now)
 	}
 
-	// A member connects to the first voter that is not waiting after a failed dial. The order differs between members,
-	// so they spread over the voters.
+	// A read replica connects to the first voter that is not waiting after a failed dial. The order differs between
+	// read replicas, so they spread over the voters.
 	first := slices.IndexFunc(t.voters, func(id peer.ID) bool {
 		s := k.peers[id]
 		return s == nil || s.busy || !now.Before(s.nextDial) || k.network.connected(id)
@@ -281,7 +281,7 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 
 	spare := k.spareVoters()
 	for id := range k.bootstrap {
-		// All members of a region may have joined through the same voter.
+		// All read replicas of a region may have joined through the same voter.
 		if !slices.Contains(spare, id) {
 			wanted[id] = true
 		}
@@ -294,8 +294,8 @@ func (k *PeerManager) wanted(now time.Time) map[peer.ID]bool {
 	return wanted
 }
 
-// spareVoters returns the voters that a member does not need, because one that it prefers has answered its handshake.
-// The caller holds mu.
+// spareVoters returns the voters that a read replica does not need, because one that it prefers has answered its
+// handshake. The caller holds mu.
 func (k *PeerManager) spareVoters() []peer.ID {
 	if k.targets.voter {
 		return nil
@@ -310,8 +310,8 @@ func (k *PeerManager) spareVoters() []peer.ID {
 	return nil
 }
 
-// closeSurplus closes a member's unused connections to spare voters. Otherwise each voter would in time be connected
-// to all members, and send every message to each. The caller holds mu.
+// closeSurplus closes a read replica's unused connections to spare voters. Otherwise each voter would in time be
+// connected to all read replicas, and send every message to each. The caller holds mu.
 func (k *PeerManager) closeSurplus(now time.Time) {
 	spare := k.spareVoters()
 	for _, id := range k.targets.voters {

@@ -26,7 +26,7 @@ const (
 
 // dnsResolver resolves the names in multiaddrs for libp2p.
 //
-// libp2p resolves all names of a peer before it dials any of its addresses. If a DNS server doesn't answer, a node
+// libp2p resolves all names of a peer before it dials any of its addresses. If a DNS server doesn't respond, a node
 // could not even reach peers whose IP addresses it knows. So lookups have a short timeout, and a name that failed is
 // not looked up again for some time.
 type dnsResolver struct {

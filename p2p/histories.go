@@ -125,7 +125,7 @@ func (l *Directory) laterVoters() map[peer.ID]ForeignVoter {
 	return l.later
 }
 
-// Removed reports whether a peer is a stranger because this node's region has removed it from its voters.
+// Removed reports whether a peer is an unauthorized peer because this node's region has removed it from its voters.
 func (a *Access) Removed(p peer.ID) bool {
 	return a.listed.Load().retiredBy(p, a.cfg.Region) && a.Role(p) == Unauthorized
 }

@@ -31,8 +31,8 @@ const (
 	dialTimeout    = 5 * time.Second // for one address
 	connGrace      = 30 * time.Second
 	ipv6SiteBits   = 56 // of an IPv6 address, which count as one address
-	// connsPerAddressPerSec is enough for 14,000 laptops behind one NAT that each connect to one of three voters every
-	// minute.
+	// connsPerAddressPerSec is enough for 14,000 workstations behind one NAT that each connect to one of three voters
+	// every minute.
 	connsPerAddressPerSec = 128
 )
 
@@ -48,7 +48,7 @@ type hostLimits struct {
 }
 
 func defaultHostLimits() *hostLimits {
-	// A voter has room for more than 1,000 members, because it takes over those of voters that fail. Each has two
+	// A voter has room for more than 1,000 read replicas, because it takes over those of voters that fail. Each has two
 	// streams for gossip, and libp2p reserves 256 KiB for a stream over TCP.
 	const conns = 2048
 	return &hostLimits{

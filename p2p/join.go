@@ -29,7 +29,7 @@ var (
 
 const (
 	joinTryTimeout = 5 * time.Second        // for one peer
-	joinStagger    = 500 * time.Millisecond // before the next peer is tried, while the others have not answered
+	joinStagger    = 500 * time.Millisecond // before the next peer is tried, while the others have not responded
 	joinRetryMin   = 500 * time.Millisecond // after the first round; doubled after each round
 	joinRetryMax   = 15 * time.Second
 )
@@ -106,7 +106,7 @@ func join(
 	}
 }
 
-// mayPass reports whether the peer may give another answer next time.
+// mayPass reports whether the peer may give another result next time.
 func mayPass(err error) bool {
 	return !errors.Is(err, ErrPin) && !errors.Is(err, ErrDocument)
 }
@@ -188,8 +188,8 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 	}, nil
 }
 
-// VoterSource encodes the history of a region's voters from a position on, or its head for -1. addresses returns
-// those that the node knows of a peer. Every caller gets the result, because a laptop must check the voters before an
+// VoterSource encodes the history of a region's voters from a position on, or its head for -1. addresses returns those
+// that the node knows of a peer. Every caller gets the result, because a workstation must check the voters before an
 // operator registers it.
 type VoterSource func(from int64, addresses func(peer.ID) []string) ([]byte, error)
 

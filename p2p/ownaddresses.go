@@ -58,7 +58,7 @@ const routesMax = 16
 
 // workingFirst moves the addresses to the front through which this machine is connected to others. route is [routeTo].
 func workingFirst(addrs []ma.Multiaddr, conns []network.Conn, route func(net.IP) net.IP) []ma.Multiaddr {
-	// Connections that this node dialed come first, so that strangers cannot use up the lookups.
+	// Connections that this node dialed come first, so that unauthorized peers cannot use up the lookups.
 	slices.SortStableFunc(conns, func(a, b network.Conn) int {
 		return int(b.Stat().Direction) - int(a.Stat().Direction)
 	})

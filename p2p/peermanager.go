@@ -43,7 +43,7 @@ type PeerManagerConfig struct {
 	Alone bool
 
 	BookPath  string   // file of the address book; "" keeps it in memory
-	Bootstrap []string // addresses with /p2p/ID to stay connected to, as of --join; a member leaves spare voters
+	Bootstrap []string // addresses with /p2p/ID to stay connected to, as of --join; a read replica leaves spare voters
 	// AccessRequests answers peers that ask about their own access. It may be nil.
 	AccessRequests func(context.Context, AccessRequester) (AccessResponse, error)
 	// Voters tells clients who votes. It may be nil.
@@ -88,9 +88,9 @@ func (t *timing) redial(failures int) time.Duration {
 	return periodic.Vary(periodic.Backoff(t.redialMin, t.redialMax, failures))
 }
 
-// PeerManager keeps a node connected: to its region's voters, to a few members, and on a voter to a few voters of each
-// other region. It exchanges addresses with connected peers, stores them in an address book, closes dead connections,
-// and serves the join protocol.
+// PeerManager keeps a node connected: to its region's voters, to a few read replicas, and on a voter to a few voters of
+// each other region. It exchanges addresses with connected peers, stores them in an address book, closes dead
+// connections, and serves the join protocol.
 //
 // Its first exchange on a connection is the handshake. It is repeated while a peer of this region refuses this node,
 // because that peer's ledger may be behind.
@@ -365,7 +365,7 @@ func (k *PeerManager) startDue() time.Duration {
 		switch {
 		case !want && !state.busy && !k.targets.candidate(id):
 			delete(k.peers, id)
-			// Another node is now the neighbor of this member and holds the connection.
+			// Another node is now the neighbor of this read replica and holds the connection.
 			if state.dialed && k.access.Role(id) == ReadReplica && k.network.connected(id) {
 				k.wg.Go(func() { k.network.disconnect(id) })
 			}
@@ -517,8 +517,8 @@ func (k *PeerManager) exchange(id peer.ID) error {
 		k.setRefusal(refusal)
 	}
 
-	// A member that is still catching up knows no other member. A peer that has just been shown a history needs
-	// a moment to verify it.
+	// A read replica that is still catching up knows no other read replica. A peer that has just been shown a history
+	// needs a moment to verify it.
 	if response.Role == Unauthorized.String() && role != ReadReplica && request.History == nil {
 		k.cfg.Logger.Warn("a peer does not recognize this node", "peer", id,
 			"reason", cmp.Or(refusal, "it belongs to another federation, or has another federation document"))
@@ -568,7 +568,7 @@ func (k *PeerManager) ping(p peer.ID) func(*peerState) {
 	err := k.network.ping(ctx, p)
 	return func(s *peerState) {
 		if !errors.Is(err, context.DeadlineExceeded) {
-			s.pingFailures = 0 // any answer shows that the peer is alive, even "protocol not supported"
+			s.pingFailures = 0 // any response shows that the peer is alive, even "protocol not supported"
 			return
 		}
 		s.pingFailures++

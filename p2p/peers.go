@@ -11,7 +11,7 @@ import (
 // PeerStatus is what this node knows about its connection to another one.
 type PeerStatus struct {
 	ID            string
-	Region        string // "" for strangers
+	Region        string // "" for unauthorized peers
 	Role          string // name of a [Role]
 	Connected     bool
 	Addresses     []string // known addresses, best first
@@ -45,7 +45,7 @@ func (k *PeerManager) Peers() (list []PeerStatus) {
 const startupTime = 10 * time.Second
 
 // Region returns the nodes of this region that this node can send requests to: connected voters, then other voters,
-// then connected members. Each group is in an order that differs between nodes.
+// then connected read replicas. Each group is in an order that differs between nodes.
 //
 // It leaves out connected nodes before their first handshake, because they may not have started to serve yet. It
 // leaves out voters without a connection while no handshake is done, and while a connected voter may still be starting.
@@ -97,11 +97,12 @@ func (k *PeerManager) Region() []peer.ID {
 	return slices.Concat(rendezvousOrder(self, up), rendezvousOrder(self, down), rendezvousOrder(self, members))
 }
 
-// sourceMembersMax limits the members among the sources. The many members of a voter lack what the voter lacks, so they
-// must not take the turns of the other voters.
+// sourceMembersMax limits the read replicas among the sources. The many read replicas of a voter lack what the voter
+// lacks, so they must not take the turns of the other voters.
 const sourceMembersMax = 2
 
-// Sources returns the connected nodes of this region to ask for what gossip has lost: voters first, then a few members.
+// Sources returns the connected nodes of this region to ask for what gossip has lost: voters first, then a few read
+// replicas.
 func (k *PeerManager) Sources() []peer.ID {
 	var voters, members []peer.ID
 	for _, id := range k.Region() {

@@ -8,15 +8,16 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 )
 
-// The ledger says who is a member. A node remembers the answer for the members that it deals with, because it checks
-// a role for every stream and every message. These are also the members that it dials and tells others of.
+// The ledger says who is a read replica. A node remembers the result for the read replicas that it deals with,
+// because it checks a role for every stream and every message. These are also the read replicas that it dials and tells
+// others of.
 
-// AdmissionsMax is the most members that a node remembers. For further ones, it asks its ledger each time.
+// AdmissionsMax is the most read replicas that a node remembers. For further ones, it asks its ledger each time.
 const AdmissionsMax = 4096
 
 // admit asks the ledger about a peer, and remembers or forgets it. It returns the error of [AccessConfig.ReadReplica].
 func (a *Access) admit(p peer.ID) error {
-	// Without this lock, an answer from before a revocation could be stored after the recheck.
+	// Without this lock, a result from before a revocation could be stored after the recheck.
 	a.admitting.Lock()
 	defer a.admitting.Unlock()
 
@@ -47,7 +48,7 @@ func (a *Access) meet(p peer.ID) error {
 	return a.admit(p)
 }
 
-// dismiss forgets a member, which keeps its role.
+// dismiss forgets a read replica, which keeps its role.
 func (a *Access) dismiss(p peer.ID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -58,7 +59,7 @@ func (a *Access) dismiss(p peer.ID) {
 	}
 }
 
-// remembers reports whether the peer is a remembered member whose time is not over.
+// remembers reports whether the peer is a remembered read replica whose time is not over.
 func (a *Access) remembers(p peer.ID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -69,7 +70,7 @@ func (a *Access) remembers(p peer.ID) bool {
 
 func isOver(until time.Time) bool { return !until.IsZero() && !time.Now().Before(until) }
 
-// doubtful returns the remembered members whose time is over, or all of them if the ledger's grants have changed.
+// doubtful returns the remembered read replicas whose time is over, or all of them if the ledger's grants have changed.
 func (a *Access) doubtful(grantsChanged bool) (ids []peer.ID) {
 	a.admitting.Lock()
 	defer a.admitting.Unlock()
@@ -84,9 +85,9 @@ func (a *Access) doubtful(grantsChanged bool) (ids []peer.ID) {
 	return ids
 }
 
-// RecheckReadReplicas asks the ledger about members again, and disconnects those whose access has ended. That ends
-// their streams in both directions. version must change whenever a grant does, and is 0 without a ledger. Call it soon
-// after each change, and from time to time.
+// RecheckReadReplicas asks the ledger about read replicas again, and disconnects those whose access has ended. That
+// ends their streams in both directions. version must change whenever a grant does, and is 0 without a ledger. Call it
+// soon after each change, and from time to time.
 func (k *PeerManager) RecheckReadReplicas(version int64) {
 	changed := k.grantsVersion.Swap(version) != version
 	ids := k.access.doubtful(changed)
@@ -109,8 +110,8 @@ func (k *PeerManager) RecheckReadReplicas(version int64) {
 	}
 }
 
-// keepForLater stores the addresses of members that a voter has named, and that this node's ledger does not show yet.
-// They get no role until it does.
+// keepForLater stores the addresses of read replicas that a voter has named, and that this node's ledger does not show
+// yet. They get no role until it does.
 func (k *PeerManager) keepForLater(records []PeerRecord) {
 	for _, r := range records[:min(len(records), JoinPeersMax)] {
 		id, err := peer.IDFromBytes(r.ID)

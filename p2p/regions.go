@@ -60,7 +60,7 @@ func (l *Directory) retiredBy(p peer.ID, region string) bool {
 	return l != nil && slices.Contains(l.retired[p], region)
 }
 
-// retired reports whether a peer is a stranger because its key is retired.
+// retired reports whether a peer is an unauthorized peer because its key is retired.
 func (a *Access) retired(p peer.ID) bool {
 	l := a.listed.Load()
 	return l != nil && len(l.retired[p]) > 0 && a.Role(p) == Unauthorized
@@ -133,7 +133,7 @@ func (o *ownRegion) valid(a *Access, listed *Directory, raft RaftPeers, known bo
 }
 
 // OwnRegion returns the nodes of this region, sorted: Raft's voters and non-voters, the voters in the document, and
-// admitted members. The caller must not change the result.
+// admitted read replicas. The caller must not change the result.
 func (a *Access) OwnRegion() []peer.ID { return a.ownRegion().all }
 
 // ownRegion returns the nodes of this region by role. It computes them again only if an input has changed.

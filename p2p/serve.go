@@ -34,7 +34,7 @@ type Limits struct {
 	PerPeerPerSecond      float64       // rate of new streams from one peer; 0: unlimited
 	PerPeerBurst          int           // burst for PerPeerPerSecond; 10
 	ClientFactor          int           // multiplies the limits of one peer for a client; 1
-	UnauthorizedPerSecond float64       // rate of new streams from all strangers together; 4
+	UnauthorizedPerSecond float64       // rate of new streams from all unauthorized peers together; 4
 	UnauthorizedBurst     int           // burst for UnauthorizedPerSecond; 16
 	RecheckInterval       time.Duration // interval between checks whether open streams are still allowed; 5 s
 }
@@ -231,7 +231,7 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 		from.address = netutil.RemoteName(remoteAddr(stream.Conn()))
 	}
 
-	// A member need not shake hands. It must be remembered anyway, so that its revocation closes the connection.
+	// A read replica need not shake hands. It must be remembered anyway, so that its revocation closes the connection.
 	if from.role == ReadReplica {
 		_ = srv.access.meet(id) // a Raft non-voter has no grant
 	}
@@ -280,8 +280,8 @@ func (srv *Server) hasRoom(from opener) bool {
 		return false
 	}
 
-	// A client may have many keys, so its address must leave room too. The share is large, because all laptops of an
-	// office may have one address.
+	// A client may have many keys, so its address must leave room too. The share is large, because all workstations of
+	// an office may have one address.
 	if from.address != "" && srv.clientsAt[from.address] >= max(1, srv.capacity(Client)*3/4) {
 		return false
 	}

@@ -13,11 +13,11 @@ import (
 const (
 	strangerConnsMax     = 64
 	strangerAdmitTimeout = 30 * time.Second
-	strangerSweepDelay   = 10 * time.Millisecond // after a stranger has connected; more may follow
+	strangerSweepDelay   = 10 * time.Millisecond // after an unauthorized peer has connected; more may follow
 )
 
-// UnauthorizedLimiter limits inbound connections from strangers: how many there are, and how long each may last unless
-// the stranger is admitted. It ignores connections that this node dialed.
+// UnauthorizedLimiter limits inbound connections from unauthorized peers: how many there are, and how long each may
+// last unless the unauthorized peer is admitted. It ignores connections that this node dialed.
 type UnauthorizedLimiter struct {
 	host     host.Host
 	access   *Access
@@ -55,7 +55,7 @@ func (l *UnauthorizedLimiter) isStranger(c network.Conn) bool {
 	return c.Stat().Direction == network.DirInbound && l.access.Role(c.RemotePeer()) == Unauthorized
 }
 
-// strangers returns the open connections from strangers, oldest first.
+// strangers returns the open connections from unauthorized peers, oldest first.
 func (l *UnauthorizedLimiter) strangers() []network.Conn {
 	conns := slices.DeleteFunc(l.host.Network().Conns(), func(c network.Conn) bool { return !l.isStranger(c) })
 	slices.SortFunc(conns, func(a, b network.Conn) int { return a.Stat().Opened.Compare(b.Stat().Opened) })
@@ -63,7 +63,7 @@ func (l *UnauthorizedLimiter) strangers() []network.Conn {
 }
 
 // sweep closes connections that are too old or too many, and returns the time until the next one may be too old. A peer
-// can also become a stranger after it connected, for example because its access has ended.
+// can also become an unauthorized peer after it connected, for example because its access has ended.
 func (l *UnauthorizedLimiter) sweep() time.Duration {
 	next := l.timeout
 	for i, c := range l.strangers() {

@@ -153,7 +153,7 @@ func (c Code) Explain() string {
 	return "The outcome has a code that this version does not know; update it."
 }
 
-// HTTPStatus returns the HTTP status of the answer to a single proof with this outcome.
+// HTTPStatus returns the HTTP status of the response to a single proof with this outcome.
 func (c Code) HTTPStatus() int {
 	// Use numbers, because importing net/http would make every program with this library larger.
 	switch c {

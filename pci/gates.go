@@ -6,15 +6,15 @@ import (
 	"time"
 )
 
-// Thresholds are the values with which the gates compare an envelope. They come from the constitution in force.
+// Thresholds are the values with which the gates compare an envelope. They come from the active constitution.
 type Thresholds struct {
 	IhsanMin        float64       // lowest ihsan_score that passes
 	SNRMin          float64       // lowest snr_score that passes
 	TimestampWindow time.Duration // largest difference between the timestamp and the region's clock that passes
-	PolicyHash      string        // hash of the constitution in force
+	PolicyHash      string        // hash of the active constitution
 }
 
-// CheckTime is the gate TIMESTAMP. The timestamp may differ from the region's clock by at most the window. nowMillis is
+// CheckTime is the TIMESTAMP gate. The timestamp may differ from the region's clock by at most the window. nowMillis is
 // that clock, in milliseconds since 1970. The error is a [*Reject] with [RejectTimestampStale] or
 // [RejectTimestampFuture].
 func (e *Envelope) CheckTime(nowMillis int64, t Thresholds) error {
@@ -45,7 +45,7 @@ func micros(n int64) time.Duration {
 	return time.Duration(min(n, math.MaxInt64/1000)) * time.Microsecond
 }
 
-// CheckScores is the gate IHSAN and then the gate SNR. The error is a [*Reject] with [RejectIhsanBelowMin] or
+// CheckScores is the IHSAN gate and then the SNR gate. The error is a [*Reject] with [RejectIhsanBelowMin] or
 // [RejectSNRBelowMin].
 func (e *Envelope) CheckScores(t Thresholds) error {
 	// These conditions also refuse NaN.
@@ -60,7 +60,7 @@ func (e *Envelope) CheckScores(t Thresholds) error {
 	return nil
 }
 
-// CheckPolicy is the gate POLICY. policy_hash must be the hash of the constitution, and must not be empty. The error is
+// CheckPolicy is the POLICY gate. policy_hash must be the hash of the constitution, and must not be empty. The error is
 // a [*Reject] with [RejectPolicyMismatch].
 func (e *Envelope) CheckPolicy(t Thresholds) error {
 	if e.Payload.PolicyHash == "" {

@@ -25,11 +25,11 @@ import (
 // Federation is what a region's leader knows about the votes on the next document.
 type Federation struct {
 	Region   string               // the leader's own
-	Document *federation.Document // in force in that region
-	// Choices has the votes that this node knows, by region. It has only regions with the same document in force as
+	Document *federation.Document // active in that region
+	// Choices has the votes that this node knows, by region. It has only regions with the same document active as
 	// this one.
 	Choices map[string]*fsm.Choice
-	// Versions has the version of the document in force in each region whose ledger this node can read.
+	// Versions has the version of the active document in each region whose ledger this node can read.
 	Versions map[string]int64
 	// Decided is the decision that another region has adopted already, or nil.
 	Decided *federation.Decision
@@ -37,7 +37,7 @@ type Federation struct {
 	ProveKept func(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error)
 	// Text returns the canonical form of a proposed document, or nil if it is not known here.
 	Text func(digest [32]byte) []byte
-	// TimedOut is true if the region's newest round has taken too long.
+	// TimedOut is true if the region's latest round has taken too long.
 	TimedOut bool
 }
 

@@ -43,7 +43,7 @@ type Driver struct {
 	CosignKey  func() (pci.Signer, error)
 	Log        *slog.Logger
 
-	round      int64     // newest round of this region
+	round      int64     // latest round of this region
 	roundSince time.Time // when this node first saw that round
 	lastStep   string    // the step that this node committed last
 	endedBy    atomic.Int64
@@ -118,7 +118,7 @@ func (d *Driver) proveKept(ctx context.Context, origin string, keeps federation.
 	return nil, err
 }
 
-// timedOut reports whether the region's newest round has taken too long. The timer starts when this node first sees the
+// timedOut reports whether the region's latest round has taken too long. The timer starts when this node first sees the
 // round.
 func (d *Driver) timedOut(round int64) bool {
 	if round != d.round {

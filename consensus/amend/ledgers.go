@@ -14,7 +14,7 @@ import (
 // Ledgers is what a node can read: the state of its own region, and its mirrors of the other regions' ledgers.
 type Ledgers struct {
 	Region   string                      // the node's own
-	Document func() *federation.Document // the newest that the node knows
+	Document func() *federation.Document // the latest that the node knows
 	// Read calls read with the state of a region. It fails if the node has no mirror of that region's ledger. Such a
 	// region counts as silent.
 	Read func(region string, read func(*fsm.View) error) error

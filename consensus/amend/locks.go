@@ -23,7 +23,7 @@ import (
 // This file enforces invariant 6 of docs/design/safety.md, because the state machine cannot read the other regions'
 // reports.
 
-// progress says how far a region is with the handover to the document in force.
+// progress says how far a region is with the handover to the active document.
 type progress struct {
 	needsKeys bool     // the region takes no part until a document gives it new keys
 	taken     bool     // it has done step 2 at least once
@@ -230,7 +230,7 @@ func (l Ledgers) readReports(h *handover) error {
 	return nil
 }
 
-// add adds a report if it is for this handover. An earlier report lacks the newest votes. A later one may lack the
+// add adds a report if it is for this handover. An earlier report lacks the latest votes. A later one may lack the
 // locks on an origin that has left since. Skipping it does no harm, because this region adopts the later document next.
 func (h *handover) add(r fsm.LockReport) {
 	if r.Version == h.doc.Version {

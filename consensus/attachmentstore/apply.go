@@ -17,7 +17,8 @@ import (
 // That is beyond every ledger, so no earlier erasure of a session or an agent covers them.
 const firstProposed = 1 << 62
 
-// EncodeExtensions returns the extensions of a Raft entry. texts[i] has the attachments of the command's i-th proof.
+// EncodeExtensions returns the extensions of a Raft entry. texts[i] has the attachments of the command's i-th
+// proof.
 func EncodeExtensions(texts [][]attachment.Text) []byte {
 	size := 0
 	for _, attachments := range texts {

@@ -12,10 +12,12 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 )
 
-// copyPrefix begins the names of text files in a snapshot. A voter that receives a snapshot also receives the texts.
+// copyPrefix begins the names of text files in a snapshot. A voter that receives a snapshot also receives the
+// attachments.
 const copyPrefix = "texts-"
 
-// LinkTo adds the texts to a copy of the state. It uses hard links, so erasing a text also erases it in the copy.
+// LinkTo adds the attachments to a copy of the state. It uses hard links, so erasing an attachment also erases it in
+// the copy.
 func (s *Store) LinkTo(dir string) error {
 	s.moving.RLock()
 	defer s.moving.RUnlock()
@@ -45,8 +47,8 @@ func copies(dir string) (paths []string, err error) {
 	return paths, err
 }
 
-// MoveFrom moves the texts of a received copy into this store, except those that the store already has and those that
-// were erased. Call [Store.Forbid] first. After a crash, the next call moves the remaining texts.
+// MoveFrom moves the attachments of a received copy into this store, except those that the store already has and those
+// that were erased. Call [Store.Forbid] first. After a crash, the next call moves the remaining attachments.
 func (s *Store) MoveFrom(dir string) error {
 	paths, err := copies(dir)
 	if err != nil {
@@ -74,8 +76,8 @@ func (s *Store) addFile(path string) error {
 	return s.Add(b)
 }
 
-// CopyBefore adds the texts of the entries before an index from the store in another directory, like [Store.Add]. It
-// does not change that store.
+// CopyBefore adds the attachments of the entries before an index from the store in another directory, like [Store.Add].
+// It does not change that store.
 func (s *Store) CopyBefore(dir string, index int64) error {
 	names, err := Files(dir)
 	for _, name := range names {
@@ -116,7 +118,7 @@ func Files(dir string) (names []string, err error) {
 type InspectedRecord struct {
 	Entry  int64
 	Sum    [sha256.Size]byte
-	Intact bool // the text is neither overwritten nor damaged
+	Intact bool // the attachment is neither overwritten nor damaged
 	Erased bool // one of the erasures names it
 }
 
@@ -144,8 +146,8 @@ func (s *Store) Add(b []byte) error {
 	return err
 }
 
-// Discard removes the texts from a copy of the state that is no longer needed. The copy may have been made here or
-// received. own is the directory of this node's texts.
+// Discard removes the attachments from a copy of the state that is no longer needed. The copy may have been made here
+// or received. own is the directory of this node's attachments.
 func Discard(own, dir string) error {
 	paths, err := copies(dir)
 	for _, path := range paths {
@@ -177,8 +179,8 @@ func discard(own, path string) error {
 	return os.Remove(path)
 }
 
-// owns reports whether the store in dir has a link to the file. If it cannot tell, it returns true, so that no text of
-// the store is overwritten.
+// owns reports whether the store in dir has a link to the file. If it cannot tell, it returns true, so that no
+// attachment of the store is overwritten.
 func owns(dir string, file fs.FileInfo) (bool, error) {
 	files, err := readDir(dir)
 	if err != nil {

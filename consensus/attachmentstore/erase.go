@@ -17,7 +17,7 @@ import (
 
 const doneName = "erased" // a file with the index of the last erasure that was carried out
 
-// Forbid prevents erased texts from being stored again. all must have every erasure in the ledger.
+// Forbid prevents erased attachments from being stored again. all must have every erasure in the ledger.
 func (s *Store) Forbid(all []entry.Erasure) {
 	s.erased.Store(erasedBy(all))
 }
@@ -34,9 +34,9 @@ func (s *Store) withoutErased(block []byte) []byte {
 	return kept
 }
 
-// Erase overwrites the erased texts that are still in the store, and returns their number. all must have every erasure
-// in the ledger. Erase skips erasures before entry from that it carried out earlier. When it returns without an error,
-// no file of this store contains an erased text.
+// Erase overwrites the erased attachments that are still in the store, and returns their number. all must have every
+// erasure in the ledger. Erase skips erasures before entry from that it carried out earlier. When it returns without an
+// error, no file of this store contains an erased attachment.
 func (s *Store) Erase(all []entry.Erasure, from int64) (count int, err error) {
 	s.overwriting.Lock()
 	defer s.overwriting.Unlock()
@@ -82,7 +82,7 @@ func (s *Store) Erase(all []entry.Erasure, from int64) (count int, err error) {
 	return count, s.setDone(newest)
 }
 
-// eraseIn overwrites the matching texts of a segment. It returns their number, and the segment's [segment.sums].
+// eraseIn overwrites the matching attachments of a segment. It returns their number, and the segment's [segment.sums].
 func (s *Store) eraseIn(number uint32, match *erased) (count int, sums map[[4]byte]bool, err error) {
 	sums = map[[4]byte]bool{}
 	noteAndMatch := func(f *frame) bool {

@@ -8,7 +8,7 @@ import (
 
 type erased struct {
 	texts    map[[sha256.Size]byte]struct{}
-	sessions map[string]int64 // texts of the session before this entry
+	sessions map[string]int64 // attachments of the session before this entry
 	agents   map[string]int64
 	memories map[entry.MemoryText]int64
 }
@@ -48,7 +48,7 @@ func (e *erased) has(f *frame) bool {
 		return true
 	}
 
-	// Only a text outside of a session can be a memory.
+	// Only an attachment outside of a session can be a memory.
 	return len(f.session) == 0 && f.entry < e.memories[entry.MemoryText{Author: string(f.agent), Text: f.sum}]
 }
 

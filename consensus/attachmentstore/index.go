@@ -16,8 +16,8 @@ const (
 	spanBytesMax = 8 << 10 // of a span with several records
 )
 
-// index finds the records of an entry. The names of the segments are not enough for that, because pruning
-// moves the texts of memories, and a snapshot can bring old ones. Any number of segments can then cover one entry.
+// index finds the records of an entry. The names of the segments are not enough for that, because pruning moves the
+// attachments of memories, and a snapshot can bring old ones. Any number of segments can then cover one entry.
 //
 // The index is in memory. It reads each part of a segment once, when a lookup first needs it.
 type index struct {
@@ -29,7 +29,7 @@ type index struct {
 const wholeSegment = math.MaxInt64
 
 // span is a run of records in a segment whose entries are in one group. A span for each record would take too much
-// memory, because most texts are short.
+// memory, because most attachments are short.
 type span struct {
 	Location
 	entries uint64 // see entryBit

@@ -11,11 +11,11 @@ import (
 	"syscall"
 )
 
-// PruneBefore deletes the texts of the entries before first, in whole segments. The texts of the lasting entries, such
-// as memories, move to the newest segment. lasting is called only if a segment is due.
+// PruneBefore deletes the attachments of the entries before first, in whole segments. The attachments of the lasting
+// entries, such as memories, move to the latest segment. lasting is called only if a segment is due.
 //
-// A segment stays while Raft's log or a Raft snapshot has it, because another voter may still need its texts. A later
-// call deletes it. Call PruneBefore from one goroutine at a time.
+// A segment stays while Raft's log or a Raft snapshot has it, because another voter may still need its attachments. A
+// later call deletes it. Call PruneBefore from one goroutine at a time.
 func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[int64]bool, error)) error {
 	due, err := l.Attachments.segmentsBefore(first)
 	if err != nil {
@@ -33,7 +33,7 @@ func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[
 		return err
 	}
 
-	// On a full disk no text can move, but other segments can go and make room.
+	// On a full disk no attachment can move, but other segments can go and make room.
 	var failure error
 	for _, one := range due {
 		if ctx.Err() != nil {
@@ -46,7 +46,7 @@ func (l *Log) PruneBefore(ctx context.Context, first int64, lasting func() (map[
 	return errors.Join(failure, ctx.Err())
 }
 
-// oldestApplied returns the lowest ledger entry whose texts [Log.GetLog] may need, or [math.MaxInt64].
+// oldestApplied returns the lowest ledger entry whose attachments [Log.GetLog] may need, or [math.MaxInt64].
 func (l *Log) oldestApplied() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -79,7 +79,7 @@ func (s *Store) segmentsBefore(first int64) (due []*segment, err error) {
 	return due, nil
 }
 
-// prune moves the lasting texts out of a sealed segment, and removes it.
+// prune moves the lasting attachments out of a sealed segment, and removes it.
 func (s *Store) prune(one *segment, first int64, keep map[int64]bool) error {
 	s.overwriting.Lock()
 	defer s.overwriting.Unlock()
@@ -109,7 +109,7 @@ func (s *Store) prune(one *segment, first int64, keep map[int64]bool) error {
 		return nil
 	}
 
-	// After a crash, the texts may have moved already.
+	// After a crash, the attachments may have moved already.
 	lasting, err = s.missingBeside(one.number, lasting)
 	if err != nil {
 		return err

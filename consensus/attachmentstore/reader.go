@@ -18,8 +18,8 @@ type Reader struct {
 	erased   *erased
 }
 
-// NewReader lists the files in a directory. The reader leaves out the texts that the erasures name, because the writer
-// may not have overwritten them yet.
+// NewReader lists the files in a directory. The reader leaves out the attachments that the erasures name, because the
+// writer may not have overwritten them yet.
 func NewReader(dir string, erasures []entry.Erasure) (*Reader, error) {
 	files, err := readDir(dir)
 	if err != nil {
@@ -72,7 +72,7 @@ func firstBytes(records []Record, end, bytesMax int64) (_ []Record, next int64) 
 	return records, end
 }
 
-// FirstEntry returns the lowest entry with a text in a sealed file of a store, by the file's name.
+// FirstEntry returns the lowest entry with an attachment in a sealed file of a store, by the file's name.
 func FirstEntry(name string) int64 {
 	one, _ := parseName(name)
 	return one.first

@@ -25,9 +25,9 @@ const (
 	bodyBytesMax  = attachment.SaltBytes + attachment.TextBytesMax
 )
 
-// Record is a text that belongs to an entry of the ledger.
+// Record is an attachment that belongs to an entry of the ledger.
 type Record struct {
-	Entry   int64  // index of the entry whose envelope has the text's digest
+	Entry   int64  // index of the entry whose envelope has the attachment's digest
 	Session string // session of the proof; "" if there is none
 	Agent   string // agent that signed the proof
 	Text    attachment.Text
@@ -108,7 +108,7 @@ func frames(b []byte, visit func(at int, f *frame)) {
 	}
 }
 
-// textKey identifies a text of an entry.
+// textKey identifies an attachment of an entry.
 type textKey struct {
 	entry int64
 	sum   [sha256.Size]byte
@@ -116,7 +116,7 @@ type textKey struct {
 
 func (f *frame) key() textKey { return textKey{f.entry, f.sum} }
 
-// there reports whether the text is neither erased nor damaged.
+// there reports whether the attachment is neither erased nor damaged.
 func (f *frame) there() bool { return sha256.Sum256(f.body) == f.sum }
 
 func (f *frame) record() Record {

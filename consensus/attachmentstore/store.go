@@ -31,7 +31,7 @@ const (
 	fileMode        = 0o600
 )
 
-// Store stores texts in a directory. It is safe for concurrent use.
+// Store stores attachments in a directory. It is safe for concurrent use.
 type Store struct {
 	dir    string
 	index  index
@@ -39,7 +39,7 @@ type Store struct {
 
 	// Pruning a segment takes both of these, in this order and before all other locks.
 	overwriting sync.Mutex   // held during an erasure
-	moving      sync.RWMutex // read-locked by a caller that must not miss a text while it moves to another segment
+	moving      sync.RWMutex // read-locked by a caller that must not miss an attachment that changes segments
 
 	mu       sync.Mutex // guards the fields below
 	segments []*segment // by number; the last one may be open for appending
@@ -55,9 +55,9 @@ type segment struct {
 	number      uint32
 	first, last int64 // entries
 	sealed      bool
-	keptAt      int64 // the last cut at which it had only lasting texts
-	// sums has the first bytes of the digests of its texts outside of sessions. It is nil until an erasure has read
-	// the sealed segment.
+	keptAt      int64 // the last cut at which it had only lasting attachments
+	// sums has the first bytes of the digests of its attachments outside of sessions. It is nil until an erasure has
+	// read the sealed segment.
 	sums map[[4]byte]bool
 }
 
@@ -76,7 +76,7 @@ func parseName(name string) (s *segment, ok bool) {
 	return s, s.name() == name
 }
 
-// Open opens the texts in a directory. The first append makes the directory if it does not exist.
+// Open opens the attachments in a directory. The first append makes the directory if it does not exist.
 func Open(dir string) (*Store, error) {
 	store := &Store{dir: dir}
 	store.Forbid(nil)
@@ -164,7 +164,7 @@ type Location struct {
 	Segment, Offset, Length uint32
 }
 
-// Append stores a block of records durably and returns its place. It omits erased texts.
+// Append stores a block of records durably and returns its place. It omits erased attachments.
 func (s *Store) Append(block []byte) (Location, error) {
 	place, err := s.appendUnsynced(block)
 	if err != nil {
@@ -236,8 +236,8 @@ func (s *Store) write(block []byte) (Location, error) {
 	return p, nil
 }
 
-// Arrived returns the first entry that has got a text since the last call, or [math.MaxInt64]. The first call returns
-// 0.
+// Arrived returns the first entry that has got an attachment since the last call, or [math.MaxInt64]. The first call
+// returns 0.
 func (s *Store) Arrived() (entry int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -319,8 +319,8 @@ func (s *Store) Read(p Location) ([]byte, error) {
 	return there, nil
 }
 
-// From returns the texts of the entries from first to last, sorted by entry. After at least bytesMax bytes, it stops at
-// the end of an entry. next is the first entry that it has not returned.
+// From returns the attachments of the entries from first to last, sorted by entry. After at least bytesMax bytes, it
+// stops at the end of an entry. next is the first entry that it has not returned.
 func (s *Store) From(first, last, bytesMax int64) (records []Record, next int64, err error) {
 	s.moving.RLock()
 	defer s.moving.RUnlock()

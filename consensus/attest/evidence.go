@@ -148,7 +148,7 @@ func rewriting(v *fsm.View, first, second *signed) (*checkpoint.Evidence, error)
 	return &checkpoint.Evidence{First: first.note, Second: second.note, Root: root, Proof: proof}, nil
 }
 
-// receiveCertificate keeps the newest certificate of another region. A quorum confirms it, even if this region
+// receiveCertificate keeps the latest certificate of another region. A quorum confirms it, even if this region
 // received, voted for or executed something else.
 func (m *Machine) receiveCertificate(stmt *Statement) (bool, error) {
 	if stmt.Origin == m.cfg.Region {

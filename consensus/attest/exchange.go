@@ -71,7 +71,7 @@ func (m *Machine) exchanged(name string, x *Exchange) error {
 	return nil
 }
 
-// isCertified reports whether a note is a checkpoint of the region that its newest known certificate covers.
+// isCertified reports whether a note is a checkpoint of the region that its latest known certificate covers.
 func (r *region) isCertified(note []byte) bool {
 	c, err := bodyOf(note)
 	return err == nil && c.Region() == r.name && c.Size <= r.certified.Size
@@ -179,7 +179,7 @@ type RegionStatus struct {
 	Region    string
 	Evidence  bool   // it provably lied
 	Voted     int64  // its entries that this region voted for
-	Certified int64  // its entries that the newest known certificate covers
+	Certified int64  // its entries that the latest known certificate covers
 	Waiting   int    // its checkpoints that wait for a vote
 	Missing   int    // checkpoints of this region that it has not cosigned
 	Refuses   string // why it refused a checkpoint of this region, or ""

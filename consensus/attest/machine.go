@@ -19,7 +19,7 @@ const (
 	// RetryMillis is the time after which a proposal without result is repeated.
 	RetryMillis = 5_000
 	// An exchange is opened if gossip has not delivered within offerMillisMin. offerMillisMax is the longest pause
-	// between exchanges with a region that does not answer.
+	// between exchanges with a region that does not respond.
 	offerMillisMin = 1_000
 	offerMillisMax = 8_000
 	// RefuseMillis is the minimum time between two refusals of a region's checkpoints.
@@ -81,9 +81,9 @@ type Counts struct {
 type own struct {
 	agreed      int64 // seals below this number may be signed
 	certified   int64 // seals below this number are certified, or covered by a certificate
-	size        int64 // entries covered by the newest applied certificate
+	size        int64 // entries covered by the latest applied certificate
 	certificate []byte
-	received    int64     // entries covered by the newest certificate that was received but not yet applied
+	received    int64     // entries covered by the latest certificate that was received but not yet applied
 	seals       []*sealed // signed but not certified, oldest first, at most fsm.UncertifiedSealsMax
 	proposed    proposal  // of a certificate
 	needsKeys   bool      // the region gives no votes, see [fsm.View.NeedsKeys]
@@ -119,7 +119,7 @@ type region struct {
 	frozenUnder int64               // see [fsm.Lock]
 	votes       []signed            // applied votes, oldest first
 	notes       []signed            // checkpoints that wait for a vote or are suspicious, by size, at most NotesMax
-	certificate []byte              // the newest verified one
+	certificate []byte              // the latest verified one
 	certified   checkpoint.Checkpoint
 	evidence    []byte // encoded; a region that has it gets no votes
 	recorded    bool   // the evidence is applied
@@ -129,7 +129,7 @@ type region struct {
 	votedUntil  int64    // for the rate limit, see [VoteMillis]
 	awaitsLocks bool     // the last vote was refused with [fsm.RefusedLocks]
 	diverged    *Diverged
-	refusal     []byte // newest refusal message of this region about its checkpoints
+	refusal     []byte // latest refusal message of this region about its checkpoints
 	refused     refusedCheckpoint
 	refusedAt   int64
 	lines       map[checkpoint.Checkpoint][]byte // cosignature messages; repeated unchanged
@@ -138,7 +138,7 @@ type region struct {
 	refuses       refusedCheckpoint // checkpoint of this region that it refused last
 	refusesDetail string
 	conflicting   []byte   // certificate about which an alarm was raised
-	knowsSize     int64    // entries covered by this region's newest certificate that it has
+	knowsSize     int64    // entries covered by this region's latest certificate that it has
 	knowsEvidence []string // regions against which it has evidence
 	lacks         bool     // it lacks a certificate of its own: it still sends a checkpoint that is covered
 	offerAt       int64    // time of the next exchange; 0: not scheduled
@@ -200,7 +200,7 @@ func (m *Machine) reset() {
 	}
 }
 
-// load reads the applied votes, evidence and certificates. If another document is in force, it first forgets what it
+// load reads the applied votes, evidence and certificates. If another document is active, it first forgets what it
 // knew about the regions.
 func (m *Machine) load(v *fsm.View) error {
 	doc, err := v.Document()

@@ -128,7 +128,7 @@ func (m *Machine) receiveCosignature(s *Statement) (bool, error) {
 	return false, nil
 }
 
-// certify makes a certificate of the newest checkpoint that has a quorum. It covers the earlier ones.
+// certify makes a certificate of the latest checkpoint that has a quorum. It covers the earlier ones.
 func (m *Machine) certify() error {
 	if !m.leading {
 		return nil

@@ -265,7 +265,7 @@ type Exchange struct {
 	Version   uint8
 	Region    string   // of the sender
 	Document  int64    // version of the sender's federation document
-	Certified int64    // size of the newest certificate of the receiver's region that the sender has, or 0
+	Certified int64    // size of the latest certificate of the receiver's region that the sender has, or 0
 	Evidence  []string // regions against which the sender has evidence, sorted
 	Messages  [][]byte // encoded
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// CertificateCache has the newest certificate of each region, and the regions with evidence against them. Its methods
+// CertificateCache has the latest certificate of each region, and the regions with evidence against them. Its methods
 // are safe for concurrent use.
 type CertificateCache struct {
 	mu       sync.Mutex
@@ -46,17 +46,17 @@ func documentOf(cert attest.NewCertificate) int64 {
 	return point.Document
 }
 
-// Latest returns the newest known certificate of a region. Its size is 0 if there is none.
+// Latest returns the latest known certificate of a region. Its size is 0 if there is none.
 func (c *CertificateCache) Latest(region string) attest.NewCertificate {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.newest[region]
 }
 
-// Size returns the number of entries that the newest known certificate of a region covers.
+// Size returns the number of entries that the latest known certificate of a region covers.
 func (c *CertificateCache) Size(region string) int64 { return c.Latest(region).Size }
 
-// Checkpoint returns the checkpoint in the newest known certificate of a region, or nil.
+// Checkpoint returns the checkpoint in the latest known certificate of a region, or nil.
 func (c *CertificateCache) Checkpoint(region string) *checkpoint.Checkpoint {
 	newest, _ := checkpoint.ParseUnverified(c.Latest(region).Note) // it was verified when it was received
 	return newest

@@ -32,7 +32,7 @@ const (
 )
 
 // leaderCheckInterval returns how often the driver checks whether this node leads. With one voter the leader rarely
-// changes, and fewer wake-ups save a laptop's battery.
+// changes, and fewer wake-ups save a workstation's battery.
 func leaderCheckInterval(cfg *attest.Config) time.Duration {
 	if r, ok := cfg.Document.Region(cfg.Region); ok && len(r.Voters) == 1 {
 		return time.Second
@@ -90,7 +90,7 @@ type Driver struct {
 
 	// The goroutine of run owns the fields below.
 	leading   bool
-	agreed    int64               // newest seal of this region that a majority agrees on, or -1
+	agreed    int64               // latest seal of this region that a majority agrees on, or -1
 	sealed    map[int64]time.Time // when the majority agreed, by seal without certificate
 	exchanges map[string]bool     // regions with which an exchange is running
 	turns     map[string]int      // exchanges so far by region, to choose the next voter

@@ -32,7 +32,7 @@ type request struct {
 	Have    []regionSize `cbor:"2,keyasint,omitempty"` // at most [federation.RegionsMax]
 }
 
-// regionSize is the number of entries of a region that the caller's newest certificate covers.
+// regionSize is the number of entries of a region that the caller's latest certificate covers.
 type regionSize struct {
 	_      struct{} `cbor:",toarray"`
 	Region string
@@ -45,7 +45,7 @@ type response struct {
 	Certificates [][]byte `cbor:"1,keyasint,omitempty"`
 }
 
-// Serve answers the requests of other nodes. document returns the federation document in force.
+// Serve answers the requests of other nodes. document returns the active federation document.
 func (c *CertificateCache) Serve(h host.Host, a *p2p.Access, document func() *federation.Document) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax: requestBytesMax, ResponseBytesMax: responseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
@@ -92,7 +92,7 @@ func (c *CertificateCache) answer(req *request, doc *federation.Document) (*resp
 type CertificateFetcher struct {
 	Cache    *CertificateCache
 	Host     host.Host
-	Document func() *federation.Document                                   // in force
+	Document func() *federation.Document                                   // active
 	Open     func([]byte, *federation.Document) (*attest.Statement, error) // [attest.Open], or the same with a cache
 	// OnCertificate is called with each verified certificate and its message. It must add the certificate to Cache,
 	// because the next request lists what Cache has.
@@ -146,7 +146,7 @@ func (f *CertificateFetcher) newRequest() *request {
 	req := &request{Version: version}
 	doc := f.Document()
 	for _, r := range doc.Regions {
-		// Any certificate under the document in force replaces one under an earlier document.
+		// Any certificate under the active document replaces one under an earlier document.
 		if newest := f.Cache.Latest(r.Name); documentOf(newest) >= doc.Version {
 			req.Have = append(req.Have, regionSize{Region: r.Name, Size: newest.Size})
 		}

@@ -50,7 +50,7 @@ func (c *CertificateCache) Handle(
 // of their own, because any holder of a cosign key can create variants of them and so use up the region's limit.
 const olderCertificates = "older certificates"
 
-// validate tells gossip what to do with a verified statement. A second certificate for the newest known checkpoint is
+// validate tells gossip what to do with a verified statement. A second certificate for the latest known checkpoint is
 // ignored.
 func (c *CertificateCache) validate(st *attest.Statement) gossip.Validation {
 	v := gossip.Validation{Result: gossip.Accept, Origin: st.Region}

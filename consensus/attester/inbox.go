@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 )
 
-// inbox contains the events for the goroutine that owns the machine. Its size is limited: it keeps the newest event of
+// inbox contains the events for the goroutine that owns the machine. Its size is limited: it keeps the latest event of
 // a kind, and its queues drop events.
 type inbox struct {
 	wake      chan struct{}
@@ -25,7 +25,7 @@ type inbox struct {
 // waiting is the part of the inbox that the owner takes at once.
 type waiting struct {
 	applied  []attest.Event // results of Raft
-	agreed   int64          // newest seal of this region that a majority agrees on, or -1
+	agreed   int64          // latest seal of this region that a majority agrees on, or -1
 	mirrors  []attest.Event // at most one Executed and one Diverged per region
 	answers  []attest.Event // responses to this node's exchanges
 	ended    []string       // regions with which an exchange has ended

@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// NewSigner returns the signer of a region. It uses the keys of the node's newest federation document, and returns
+// NewSigner returns the signer of a region. It uses the keys of the node's latest federation document, and returns
 // [attest.ErrUnsigned] while the region may not sign.
 func NewSigner(
 	region string, document func() *federation.Document, state fsm.ViewOpener, keys func() (voters.RegionKeys, error),

@@ -1,7 +1,7 @@
 // Package follow copies ledgers between nodes, over streams of /bizra/entries/1.0.0.
 //
 // [Serve] sends a region's ledger to followers: first the entries that they lack, then each new entry and seal. Every
-// node of a region can serve it. A [Follower] receives a ledger from one peer at a time and executes each entry again
+// node of a region can serve it. A [Follower] receives a ledger from one peer at a time and replays each entry
 // with its own replica. If the peer fails, falls silent, stays behind or lies, it continues with another one. [Mirrors]
 // keeps a mirror of each other region's ledger on a voter.
 //
@@ -18,7 +18,7 @@
 //   - A mirror leaves a peer whose entries do not reproduce a checkpoint that the region signed, or not within 30 s:
 //     see signed.go.
 //   - [FollowerStatus.Age] limits how old the replica is, through any chain of peers and without comparing clocks. If
-//     two members are cut off together and follow each other, both see their age grow.
+//     two read replicas are cut off together and follow each other, both see their age grow.
 //   - If the peers have pruned what a replica lacks, state sync builds a new store from a certified snapshot, and
 //     trusts no peer: see sync.go. One peer's "pruned" makes nobody give up anything: see pruned.go.
 //   - A panic while a mirror executes entries or imports a snapshot stops only that mirror: see panic.go.
@@ -38,7 +38,7 @@
 // and how old its knowledge of the region is:
 //
 //   - entries: consecutive, and never beyond the size of a seal that was not sent yet; compressed from four on
-//   - document: a part of the federation document that the next entry puts in force, unless the client has it; all
+//   - document: a part of the federation document that the next entry activates, unless the client has it; all
 //     parts come before the entry
 //   - seal: directly after the entry that completes its size
 //   - heartbeat: when everything was sent, and every 5 s from then on

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// An entry that puts a federation document in force contains only its digest, so the document is sent before the entry.
+// An entry that activates a federation document contains only its digest, so the document is sent before the entry.
 // It is sent in parts, because it can be four times as long as other frames.
 
 const documentPartBytes = 64 << 10

@@ -262,7 +262,7 @@ func (f *Follower) leaveOrSync(ctx context.Context, p peer.ID, why error) error 
 	// A peer that was asked for a snapshot may still have the entries.
 	hasNoChoice := !f.prefersSnapshot()
 
-	// A member with a contradicted ledger keeps running, so that others can copy what its region has lost.
+	// A read replica with a contradicted ledger keeps running, so that others can copy what its region has lost.
 	err := f.sync(ctx)
 	rewritten := f.cfg.Foreign && errors.Is(err, ErrContradicted)
 	if errors.Is(err, ErrSynced) || errors.Is(err, errLockUnproven) || rewritten || isPanic(err) {

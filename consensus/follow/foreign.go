@@ -98,7 +98,7 @@ func (f *Follower) times(parsed []*entry.Entry, fr *frame) (int, error) {
 	last := f.at.timeMillis
 	latest := f.cfg.Wall().Add(ClockSkewMax).UnixMilli()
 
-	// The region's clocks may have been ahead and be correct again. The peer's newest entry, which has the latest log
+	// The region's clocks may have been ahead and be correct again. The peer's latest entry, which has the latest log
 	// time, shows it.
 	rightAgain := func(e *entry.Entry) bool {
 		return fr.TimeMillis >= e.TimeMillis && fr.TimeMillis-fr.AheadMillis <= latest

@@ -29,7 +29,7 @@ var (
 	errKept   = errors.New("this mirror is kept, because this region voted for its entries")
 )
 
-// Mirror is a replica of another region's ledger and state, computed by executing all entries again. Its methods are
+// Mirror is a replica of another region's ledger and state, computed by replaying all entries. Its methods are
 // safe for concurrent use.
 type Mirror struct {
 	region  string
@@ -73,7 +73,7 @@ type MirrorStatus struct {
 	Paused  string      // why it may not grow for now; see [MirrorsConfig.Pause]
 	Error   string      // why it is not open, or was last closed
 	Rebuilt int         // how often it was discarded since the start
-	Seal    *entry.Seal // the newest; nil before the first
+	Seal    *entry.Seal // the latest; nil before the first
 	Blame   *Refusal    // what most nodes of the region send although re-execution refuses it; may be nil
 	// Unverified is the state for which the mirror or its next snapshot lacks vouchers, or the zero value.
 	Unverified checkpoint.StateID
@@ -305,7 +305,7 @@ func (c *Mirror) certifier(replica MirrorReplica) func(sealedSize int64) error {
 	var size, recorded int64
 	var note []byte
 	return func(sealedSize int64) error {
-		// Hold on to a certificate until its seal comes, because a mirror that lags would never reach the newest.
+		// Hold on to a certificate until its seal comes, because a mirror that lags would never reach the latest.
 		if size <= recorded {
 			size, note = c.set.cfg.Certificate(c.region)
 		}

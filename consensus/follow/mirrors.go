@@ -137,7 +137,7 @@ type MirrorsConfig struct {
 	Standby bool
 	// LocalVoters lists the other voters of this node's region, the leader first. Standbys are updated from them.
 	LocalVoters func() []peer.ID
-	// Certificate returns the newest verified certificate of a region, or size 0. It must not block, and may be nil.
+	// Certificate returns the latest verified certificate of a region, or size 0. It must not block, and may be nil.
 	Certificate func(region string) (size int64, note []byte)
 	// Certified returns the number of a region's entries that are known to be certified. A standby with
 	// fewer entries is updated. It must not block.
@@ -162,7 +162,7 @@ const (
 	standbyInterval = 2 * time.Minute        // between updates of one standby when nothing new is certified
 )
 
-// Mirrors keeps a mirror of the ledger and the state of each other region, by executing every entry again. A failure in
+// Mirrors keeps a mirror of the ledger and the state of each other region, by replaying every entry. A failure in
 // one region affects neither the others nor this node. A mirror that is damaged or forked is discarded and built again.
 type Mirrors struct {
 	cfg         MirrorsConfig

@@ -168,7 +168,7 @@ func isConvicted(own *fsm.View, region string) (bool, error) {
 	return accused <= max(1, federation.FaultsTolerated(len(doc.Regions))), nil
 }
 
-// folderBytes returns the size of the files in a folder. It ignores files that are removed meanwhile.
+// folderBytes returns the size of the files in a directory. It ignores files that are removed meanwhile.
 func folderBytes(dir string) (total int64) {
 	_ = filepath.WalkDir(dir, func(_ string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

@@ -20,7 +20,7 @@ const surveyMax = 16
 // secondPeerWait is long enough for other peers to restart.
 const secondPeerWait = 10 * time.Minute
 
-// prunedError is the answer of a peer whose entries begin after the replica's end.
+// prunedError is the response of a peer whose entries begin after the replica's end.
 type prunedError struct{ first int64 }
 
 func (e *prunedError) Error() string {
@@ -82,7 +82,7 @@ func (f *Follower) needsSync(left peer.ID, why error) bool {
 }
 
 // waitedForSecondPeer reports whether one peer has said "pruned" for so long that no other may exist. That happens to
-// a member whose region was recovered while it was away. If the peer lies, the old store is still set aside.
+// a read replica whose region was recovered while it was away. If the peer lies, the old store is still set aside.
 func (f *Follower) waitedForSecondPeer(first peer.ID) bool {
 	if f.unconfirmed.size != f.at.size {
 		f.unconfirmed = lack{since: time.Now(), size: f.at.size}

@@ -54,7 +54,7 @@ type Source struct {
 	Read func(fn func(*fsm.View) error) error // calls fn with a view of the current state, for each frame
 	Feed *Feed                                // advanced after each commit and each seal
 	// Age returns how old this node's knowledge of the region is: 0 for a voter with a leader, [FollowerStatus.Age] for
-	// a member.
+	// a read replica.
 	Age func() time.Duration
 	// Snapshots returns the ledger's snapshots, for state sync. It may be nil.
 	Snapshots func() *snapshot.Dir

@@ -35,7 +35,7 @@ const (
 // safe for concurrent use.
 type expectation struct {
 	mu sync.Mutex
-	// The time runs for the oldest checkpoint, so that newer ones do not extend it. The newest one is next. Both may be
+	// The time runs for the oldest checkpoint, so that newer ones do not extend it. The latest one is next. Both may be
 	// nil.
 	oldest, newest *checkpoint.Checkpoint
 	missed         []miss // the latest last; kept for suspectFor

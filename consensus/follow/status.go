@@ -12,7 +12,7 @@ const statusErrorMax = 512
 type FollowerStatus struct {
 	Peer       peer.ID // the current peer, or ""
 	Votes      bool    // it is a voter of this region, so its entries' signatures are not verified
-	Following  bool    // it has answered
+	Following  bool    // it has responded
 	CaughtUp   bool    // since New, the replica has had all entries of a peer at least once
 	Size       int64   // entries of the replica
 	Seals      int64

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// snapshots lists the snapshots of a ledger, oldest first. A folder that cannot be read has none to offer.
+// snapshots lists the snapshots of a ledger, oldest first. A directory that cannot be read has none to offer.
 func (src *Source) snapshots() []snapshot.Info {
 	if src.Snapshots == nil {
 		return nil
@@ -28,7 +28,7 @@ func (src *Source) snapshots() []snapshot.Info {
 	return list
 }
 
-// snapshotFirst returns the first entry that a replica needs with the newest snapshot, or 0 if there is no snapshot.
+// snapshotFirst returns the first entry that a replica needs with the latest snapshot, or 0 if there is no snapshot.
 func (src *Source) snapshotFirst() int64 {
 	list := src.snapshots()
 	if len(list) == 0 {
@@ -37,7 +37,7 @@ func (src *Source) snapshotFirst() int64 {
 	return list[len(list)-1].First()
 }
 
-// sendSnapshot sends the rest of a snapshot's file, or all of the newest one if that file is gone. The file stays open,
+// sendSnapshot sends the rest of a snapshot's file, or all of the latest one if that file is gone. The file stays open,
 // so the transfer finishes even if the node removes it meanwhile.
 func (srv *Server) sendSnapshot(stream Stream, src *Source, at filePosition) error {
 	list := src.snapshots()

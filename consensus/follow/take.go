@@ -233,7 +233,7 @@ func (f *Follower) heartbeat(fr *frame) error {
 
 	most := staleAfter
 	if f.at.size == 0 {
-		// If members start together while their voters are busy, they may follow each other in a circle.
+		// If read replicas start together while their voters are busy, they may follow each other in a circle.
 		most = min(most, emptyAfter)
 	}
 

@@ -19,7 +19,7 @@ import (
 
 const (
 	// seekFirst is the time until the follower tries the nearest voter while it follows another node. The time doubles
-	// after each attempt, because a region may have many more members than its voters can serve.
+	// after each attempt, because a region may have many more read replicas than its voters can serve.
 	seekFirst = 5 * time.Second
 	seekMax   = 2 * time.Minute
 )

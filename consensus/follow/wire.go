@@ -55,7 +55,7 @@ type requestBody struct {
 	SealsFrom int64 `cbor:"5,keyasint,omitempty"`
 	// Holds is the digest of the federation document that the follower has.
 	Holds []byte `cbor:"6,keyasint,omitempty"`
-	// PrefersSnapshot asks the server to answer as if it had pruned all that its newest snapshot replaces.
+	// PrefersSnapshot asks the server to answer as if it had pruned all that its latest snapshot replaces.
 	PrefersSnapshot bool `cbor:"7,keyasint,omitempty"`
 
 	// State sync asks for one of these instead of entries and seals.

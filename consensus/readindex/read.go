@@ -2,8 +2,8 @@
 //
 // The node asks the leader for the number of ledger entries and their root (like Raft's read index). The leader answers
 // after a barrier in its term. The node waits until it has as many entries, compares the root, and reads its own state.
-// A member asks through a voter, which may be the only one that it reaches. A member may have more entries than the
-// leader named. They may come from an untrusted peer, so it checks them with a voter too.
+// A read replica asks through a voter, which may be the only one that it reaches. A read replica may have more entries
+// than the leader named. They may come from an untrusted peer, so it checks them with a voter too.
 //
 // A [Reader] is the asking side, and [Serve] the answering side. The package only detects a ledger that differs from
 // the region's; it repairs nothing. [Current] keeps a state machine open for active reads while a snapshot replaces it.
@@ -55,7 +55,7 @@ type Reader struct {
 	State fsm.ViewOpener
 	Feed  *follow.Feed // announces the size of State's ledger
 
-	Raft         func() Raft      // nil while the node is a member
+	Raft         func() Raft      // nil while the node is a read replica
 	Leader       func() peer.ID   // the leader according to this node's Raft, or ""
 	Voters       func() []peer.ID // the other voters
 	NearestVoter func() peer.ID   // "" if none is known
@@ -120,7 +120,7 @@ func (r *Reader) checkPrefix(ctx context.Context, v *fsm.View, want Prefix) erro
 		return nil
 	}
 
-	return r.Confirm(ctx, v) // a member may have newer entries from an untrusted peer
+	return r.Confirm(ctx, v) // a read replica may have newer entries from an untrusted peer
 }
 
 // Confirm checks that the region has all entries of a view. It returns [ErrLedgerDiffers] if not, and [ErrNoLeader] or
@@ -150,7 +150,7 @@ func (r *Reader) ledgerDiffers(here, want Prefix) error {
 }
 
 // RegionPrefix returns the region's prefix of the given size, or a shorter one if the region has fewer entries. It asks
-// the nearest voter first, and the leader if that voter is behind or does not answer. It returns [merkle.ErrPruned] if
+// the nearest voter first, and the leader if that voter is behind or does not respond. It returns [merkle.ErrPruned] if
 // the leader no longer has the root of that size.
 func (r *Reader) RegionPrefix(ctx context.Context, size int64) (want Prefix, err error) {
 	if near := r.firstChoice(); near != "" {

@@ -19,8 +19,8 @@ import (
 const (
 	version      = 1
 	callTimeout  = 3 * time.Second
-	relayTimeout = 2 * time.Second // so that the member still learns who leads
-	dialTimeout  = time.Second     // for a voter that a member is not connected to, and may never reach
+	relayTimeout = 2 * time.Second // so that the read replica still learns who leads
+	dialTimeout  = time.Second     // for a voter that a read replica is not connected to, and may never reach
 )
 
 type request struct {
@@ -28,9 +28,9 @@ type request struct {
 	// Size is the size of the prefix whose root is wanted; 0 means all entries.
 	Size int64 `cbor:"2,keyasint,omitempty"`
 	// Applied lets a voter answer even if it does not lead. It answers from the entries that it has applied, so the
-	// newest committed ones may be missing.
+	// latest committed ones may be missing.
 	Applied bool `cbor:"3,keyasint,omitempty"`
-	// Relay lets a voter that does not lead ask the leader. A member may reach only that voter.
+	// Relay lets a voter that does not lead ask the leader. A read replica may reach only that voter.
 	Relay bool `cbor:"4,keyasint,omitempty"`
 }
 
@@ -40,10 +40,10 @@ type response struct {
 	Leader   string `cbor:"3,keyasint,omitempty"` // peer ID of the leader, if known
 	Size     int64  `cbor:"4,keyasint,omitempty"`
 	Root     []byte `cbor:"5,keyasint,omitempty"` // of the first Size entries
-	Pruned   bool   `cbor:"6,keyasint,omitempty"` // the answer is that the root of the requested size is gone
+	Pruned   bool   `cbor:"6,keyasint,omitempty"` // the response is that the root of the requested size is gone
 }
 
-// Serve answers the requests of other nodes. raft returns this node's Raft, or nil while the node is a member.
+// Serve answers the requests of other nodes. raft returns this node's Raft, or nil while the node is a read replica.
 func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax:  1 << 10,
@@ -62,8 +62,8 @@ func Serve(h host.Host, a *p2p.Access, raft func() Raft) *p2p.Server {
 	return p2p.Serve(h, a, p2p.ProtocolRead, limits, handle)
 }
 
-// relay returns the leader's answer to a request, or this voter's own if there is none. The leader is asked after the
-// member's read has begun, so the read stays linearizable.
+// relay returns the leader's response to a request, or this voter's own if there is none. The leader is asked after the
+// read replica's read has begun, so the read stays linearizable.
 func relay(ctx context.Context, h host.Host, req *request, own *response) *response {
 	leader, err := peer.Decode(own.Leader)
 	if err != nil || leader == h.ID() {

@@ -35,7 +35,7 @@ const (
 	regionRetry     = time.Second // between attempts to reach the region
 )
 
-// State is a member's state machine. Only one goroutine at a time may change it; any may read it.
+// State is a read replica's state machine. Only one goroutine at a time may change it; any may read it.
 type State interface {
 	follow.Replica
 	// Certify records a verified certificate of the region if the state has its seal.
@@ -47,9 +47,9 @@ type State interface {
 type Config struct {
 	Open   func() (State, error) // opens the state, or creates an empty one
 	Remove func() error          // sets the state aside after it was closed
-	// Follow configures the follower. The member sets Replica and Suspects, and uses OnAdvance and Logger too.
+	// Follow configures the follower. The read replica sets Replica and Suspects, and uses OnAdvance and Logger too.
 	Follow follow.Config
-	// LatestCertificate returns the newest verified certificate of the region. Its size is 0 if there is none.
+	// LatestCertificate returns the latest verified certificate of the region. Its size is 0 if there is none.
 	LatestCertificate func() attest.NewCertificate
 	// RegionPrefix is [readindex.Reader.RegionPrefix].
 	RegionPrefix func(ctx context.Context, size int64) (readindex.Prefix, error)
@@ -115,7 +115,7 @@ func (m *Replica) Status() (_ follow.FollowerStatus, open bool) {
 }
 
 // Age is [follow.FollowerStatus.Age], or the largest duration while no state is open. With a lower age, starting
-// members could follow each other in a circle that contains no voter.
+// read replicas could follow each other in a circle that contains no voter.
 func (m *Replica) Age() time.Duration {
 	if s, open := m.Status(); open {
 		return s.Age
@@ -130,7 +130,7 @@ func (m *Replica) Expect(size int64) {
 	}
 }
 
-// RecordCertificate compares the newest certificate with the ledger, and records it if the state has its seal.
+// RecordCertificate compares the latest certificate with the ledger, and records it if the state has its seal.
 func (m *Replica) RecordCertificate() error {
 	if r := m.current.Load(); r != nil {
 		return r.recordCertificate()

@@ -65,7 +65,7 @@ func (r *replica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	return err
 }
 
-// recordCertificate records the newest certificate if the state has its seal.
+// recordCertificate records the latest certificate if the state has its seal.
 func (r *replica) recordCertificate() error {
 	r.applying.Lock()
 	defer r.applying.Unlock()

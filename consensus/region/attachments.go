@@ -73,8 +73,8 @@ func (r *Region) applyTexts(log *raft.Log, receipts []fsm.Receipt) error {
 	return r.textLog.Apply(log, receipts)
 }
 
-// AttachmentsFrom returns texts beside many ledger entries, as [attachmentstore.Store.From] does. It returns ErrClosed
-// before Raft runs.
+// AttachmentsFrom returns attachments of many ledger entries, as [attachmentstore.Store.From] does. It returns
+// ErrClosed before Raft runs.
 func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	select {
 	case <-r.running:
@@ -98,7 +98,8 @@ func (r *Region) AttachmentsArrived() int64 {
 	}
 }
 
-// onStateOpened takes the texts that came with a received state, and repeats erasures that may have been interrupted.
+// onStateOpened takes the attachments that came with a received state, and repeats erasures that may have been
+// interrupted.
 func (r *Region) onStateOpened(state StateMachine) error {
 	erasures, err := state.Erasures(0)
 	if err != nil {
@@ -112,7 +113,7 @@ func (r *Region) onStateOpened(state StateMachine) error {
 	return nil
 }
 
-// removeCopy removes a copy of the state. It first overwrites the texts in it.
+// removeCopy removes a copy of the state. It first overwrites the attachments in it.
 func (s *snapshots) removeCopy(path string) (err error) {
 	if info, serr := os.Lstat(path); serr == nil && info.IsDir() {
 		err = attachmentstore.Discard(filepath.Join(filepath.Dir(s.stateDir), textsName), path)
@@ -120,8 +121,8 @@ func (s *snapshots) removeCopy(path string) (err error) {
 	return errors.Join(err, s.disk.remove(path))
 }
 
-// PruneAttachments deletes the texts of the entries before first, except those of kept entries, such as memories. See
-// [attachmentstore.Log.PruneBefore]. It does nothing before Raft runs.
+// PruneAttachments deletes the attachments of the entries before first, except those of kept entries, such as memories.
+// See [attachmentstore.Log.PruneBefore]. It does nothing before Raft runs.
 func (r *Region) PruneAttachments(ctx context.Context, first int64) error {
 	select {
 	case <-r.running:

@@ -16,16 +16,17 @@ import (
 // A voter without its Raft store has forgotten its votes and its log. Under its old ID, it could help to elect a
 // leader that lacks acknowledged proofs (docs/design/decisions/0007). Marker files distinguish that case from a first
 // start:
-//   - bootstrap is created with the home. When all initial voters are running, and none has commands in its log, each
-//     writes the first entry of its log and deletes the file. Only after that may it vote.
+//   - bootstrap is created with the data directory. When all initial voters are running, and none has commands in its
+//     log, each writes the first entry of its log and deletes the file. Only after that may it vote.
 //   - added is created by StartAsAdded, for a node with a new ID that joins a running region. It is deleted as soon
 //     as the log or the state has content, which is before the node can vote.
 //   - senders says who may send the log to an added node, until a configuration lists it.
 //
-// A home with neither a store nor one of the first two does not start. The first command is proposed only after every
-// initial voter has deleted its file, so a home with an old bootstrap file, such as a restored one, does not start.
+// A data directory with neither a store nor one of the first two does not start. The first command is proposed only
+// after every initial voter has deleted its file, so a data directory with an old bootstrap file, such as a restored
+// one, does not start.
 
-// Names of the marker files in a home.
+// Names of the marker files in a data directory.
 const (
 	BootstrapName = "bootstrap"
 	addedName     = "added"
@@ -53,7 +54,7 @@ type logState struct {
 	commands          bool // there is a command or a snapshot
 }
 
-// readLogState summarizes a Raft store. newest is the home's snapshot, or nil.
+// readLogState summarizes a Raft store. newest is the data directory's snapshot, or nil.
 func readLogState(log interface {
 	raft.LogStore
 	raft.StableStore
@@ -176,8 +177,8 @@ func (r *Region) noStore(why string) error {
 		errNoStore, r.cfg.DataDir, why)
 }
 
-// StartAsAdded starts a node that joins a running region with an ID that has never voted. Its home must not have a
-// Raft store. senders are the current voters. Only they may send entries until the node knows the configuration.
+// StartAsAdded starts a node that joins a running region with an ID that has never voted. Its data directory must not
+// have a Raft store. senders are the current voters. Only they may send entries until the node knows the configuration.
 func (r *Region) StartAsAdded(ctx context.Context, senders []raft.ServerID) error {
 	if len(senders) == 0 {
 		return errors.New("start as added: the region's voters are missing")

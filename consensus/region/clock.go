@@ -17,7 +17,7 @@ const ClockOffMax = 2 * time.Second
 
 const (
 	clockInterval         = 5 * time.Second // between comparisons
-	clockTimeout          = time.Second     // for one request; a slower answer is too imprecise
+	clockTimeout          = time.Second     // for one request; a slower response is too imprecise
 	clockSoftTimeout      = 200 * time.Millisecond
 	clockJumpMax          = ClockOffMax // between the wall clock and the monotonic clock since the last comparison
 	clockTransferInterval = 10 * time.Second
@@ -56,7 +56,7 @@ type clock struct {
 	ahead time.Duration
 }
 
-// askClocks requests the time of the other voters. It returns when all have answered, or after clockSoftTimeout when
+// askClocks requests the time of the other voters. It returns when all have responded, or after clockSoftTimeout when
 // it has the clocks of a majority, this node included. It ignores answers after clockTimeout.
 func (r *Region) askClocks(ctx context.Context) []clock {
 	ctx, cancel := context.WithTimeout(ctx, clockTimeout)

@@ -37,8 +37,8 @@ type Config struct {
 	// behind may not know the current leader yet, and could never learn of it if it refused its entries. Such a peer
 	// may send entries and snapshots, and request votes. KnownVoter must not block.
 	KnownVoter func(id raft.ServerID) bool
-	// MayVote is called before Raft starts if the home already has a log. last is the index of its last entry. An
-	// error prevents the start; it says why this voter must not vote again.
+	// MayVote is called before Raft starts if the data directory already has a log. last is the index of its last
+	// entry. An error prevents the start; it says why this voter must not vote again.
 	MayVote func(ctx context.Context, last uint64) error
 
 	// Alone says that the region never gets another voter. Timers that watch other voters then rest.
@@ -62,7 +62,7 @@ type Config struct {
 	TrailingBytes   uint64 // limit of their size, rounded to a mebibyte; 256 MiB
 
 	SealInterval  time.Duration // between seals while the ledger grows; 1 s
-	PhaseInterval time.Duration // between requests to initial voters that have not answered; 500 ms
+	PhaseInterval time.Duration // between requests to initial voters that have not responded; 500 ms
 
 	Logger *slog.Logger
 	// PeerText describes a voter in log messages, for example with its name and address. Raft's goroutines do not
@@ -140,7 +140,7 @@ func (c Config) raft(id raft.ServerID) *raft.Config {
 	r.CommitTimeout = c.CommitTimeout
 	r.MaxAppendEntries = maxAppendEntries
 	r.BatchApplyCh = true      // several Raft entries share a disk write
-	r.ShutdownOnRemove = false // a removed voter may continue as a member
+	r.ShutdownOnRemove = false // a removed voter may continue as a read replica
 	r.TrailingLogs = 1         // logStore.cut decides how many entries to keep
 
 	// Region.maintain takes the snapshots. Raft only takes one if that fails for long.

@@ -13,7 +13,7 @@
 //
 // The files about the log, the transport and snapshots handle only Raft entries, and often call them just entries.
 //
-// A home has these parts: raft/ with the votes (bolt) and the log (a write-ahead log), state/ with the state
+// A data directory has these parts: raft/ with the votes (bolt) and the log (a write-ahead log), state/ with the state
 // machine's store, snapshots/ with the snapshot pointer and snapshots that are being sent or received, and at most
 // one of the marker files that bootstrap.go describes.
 //

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logSizes knows the size of the newest Raft entries. The log is limited by its bytes as well as by its entries,
+// logSizes knows the size of the latest Raft entries. The log is limited by its bytes as well as by its entries,
 // because an entry may have one proof or half a megabyte of them. Entries from before the start of this node count as
 // 0 bytes.
 type logSizes struct {
@@ -61,7 +61,7 @@ func (w *logSizes) stored() uint64 {
 	return w.total
 }
 
-// firstWithin returns the index of the first of the newest Raft entries that together have at most bytesMax bytes,
+// firstWithin returns the index of the first of the latest Raft entries that together have at most bytesMax bytes,
 // rounded to marks. It returns 0 if all known entries fit.
 func (w *logSizes) firstWithin(bytesMax uint64) uint64 {
 	w.mu.Lock()

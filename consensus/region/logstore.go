@@ -14,7 +14,7 @@ import (
 const (
 	bootstrapScanMax   = 64 // a log with more entries has commands, whatever they are
 	bootstrapIndexTerm = 1  // index and term of the first Raft entry
-	// The newest logCacheEntries stay in memory for followers and this node's state machine. Few are longer than 512
+	// The latest logCacheEntries stay in memory for followers and this node's state machine. Few are longer than 512
 	// KiB.
 	logCacheEntries = 64
 )
@@ -95,8 +95,8 @@ func (w *watchedStore) GetUint64(key []byte) (uint64, error) {
 }
 
 // logStore is the log that Raft uses. It adds three things to the watched store: a cache, writes that overlap with
-// sending, and the last entry of the newest snapshot as a boundary entry, which has only a term. If a follower's log
-// differed from a received snapshot, Raft asks for that term. With a wrong answer, the leader would send the snapshot
+// sending, and the last entry of the latest snapshot as a boundary entry, which has only a term. If a follower's log
+// differed from a received snapshot, Raft asks for that term. With a wrong response, the leader would send the snapshot
 // again and again (hashicorp/raft #697).
 //
 // Raft removes all entries after it has installed a snapshot, because raft-wal allows no gaps, but still believes that

@@ -66,7 +66,7 @@ func (r *Region) submit(log raft.Log) (wait func() (*fsm.Result, error)) {
 }
 
 // begin must be called before each request to Raft. Unless it fails, the caller must call inFlight.Done after the
-// answer. Raft never answers requests that are pending when it shuts down, so the shutdown waits for them.
+// response. Raft never answers requests that are pending when it shuts down, so the shutdown waits for them.
 func (r *Region) begin() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -152,7 +152,7 @@ type writesRefused struct {
 	since time.Time
 }
 
-// onWriteRefused stops the replica if a leadership transfer does not end, because Raft would refuse writes for ever
+// onWriteRefused stops the replica if a leadership transfer does not end, because Raft would refuse writes forever
 // (hashicorp/raft #696).
 func (r *Region) onWriteRefused() {
 	term := r.raft.Load().CurrentTerm()

@@ -21,12 +21,12 @@ import (
 
 const (
 	raftName        = "raft"
-	newRaftName     = "raft.new" // while a member is made the only voter
+	newRaftName     = "raft.new" // while a read replica is made the only voter
 	votesName       = "raft.db"  // in raft/, like the following files
 	walName         = "wal"
 	newWALName      = "wal.new"       // a log that is being created
 	walSegmentBytes = 16 << 20        // size of a new segment; larger than the largest entry
-	votesLockWait   = 5 * time.Second // if another process has the home open
+	votesLockWait   = 5 * time.Second // if another process has the data directory open
 	votesMmapBytes  = 64 << 10        // the votes need a page or two
 	currentTermKey  = "CurrentTerm"   // Raft's name for its term
 )
@@ -48,8 +48,9 @@ type raftLog struct {
 
 func (l *raftLog) Close() error { return errors.Join(l.walLog.Close(), l.closeVotes()) }
 
-// openLog opens the Raft log in dir, a home's raft/, or creates it in a new home. It returns errNoStore if the entries
-// or the votes are missing while the other part exists, because such a voter could vote twice in one term.
+// openLog opens the Raft log in dir, a data directory's raft/, or creates it in a new data directory. It returns
+// errNoStore if the entries or the votes are missing while the other part exists, because such a voter could vote twice
+// in one term.
 func openLog(files *disk, dir string, logger *slog.Logger) (log LogBacking, err error) {
 	// bolt and raft-wal panic if pages are missing or zero, which can happen after a power failure.
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
@@ -103,8 +104,8 @@ func openVotes(dir string) (*raftboltdb.BoltStore, error) {
 }
 
 // openEntries opens the write-ahead log that belongs to the votes. Raft writes its term before its first entry. So a
-// home with a term must have a log, and one without a term has no entries. A voter that lost only one of them could
-// vote twice in a term.
+// data directory with a term must have a log, and one without a term has no entries. A voter that lost only one of them
+// could vote twice in a term.
 func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logger) (*walLog, error) {
 	path := filepath.Join(dir, walName)
 	made, err := exists(filepath.Join(path, metadb.FileName))

@@ -25,7 +25,7 @@ func newRaftLogger(l *slog.Logger) hclog.Logger {
 }
 
 // isNoise reports whether a message of Raft is only logged as debug. While a voter is down, Raft writes most of them
-// several times a second. [silentVoters] logs once that a voter does not answer.
+// several times a second. [silentVoters] logs once that a voter does not respond.
 func isNoise(msg string) bool {
 	switch msg {
 	case // On a leader:

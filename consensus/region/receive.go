@@ -37,7 +37,7 @@ type snapshotReceiver struct {
 const receiveLogInterval = 10 * time.Second
 
 // receive stores and verifies a snapshot. It returns the name that Raft gets as the body. release must be called when
-// Raft has answered.
+// Raft has responded.
 func (s *snapshots) receive(
 	ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader,
 ) (name string, release func(), err error) {

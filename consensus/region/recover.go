@@ -22,19 +22,20 @@ var errNothingToRecover = errors.New("this voter is the only one of its region, 
 	"If this is its current disk, start its node. If it is an older copy, do not start it, because it would sign a " +
 	"second ledger: use `bizra ledger restore` with a backup instead")
 
-// Recovery turns the home of a stopped voter into that of its region's only voter.
+// Recovery turns the data directory of a stopped voter into that of its region's only voter.
 type Recovery struct {
 	id        raft.ServerID
 	snapshots *snapshots
 	log       LogBacking
 	stored    logState
-	made      string // new Raft store of a member, which gets its name at the end; "" on a voter
+	made      string // new Raft store of a read replica, which gets its name at the end; "" on a voter
 
 	Dir         string // of the new state
 	Index, Term uint64 // of the next command
 }
 
-// OpenRecovery opens the Raft store of a home. copyState must copy the home's state durably into a directory.
+// OpenRecovery opens the Raft store of a data directory. copyState must copy the data directory's state durably into a
+// directory.
 func OpenRecovery(
 	home string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
@@ -95,9 +96,9 @@ func openRecovery(
 	return r, copyState(store.stateDir, r.Dir)
 }
 
-// OpenReadReplicaRecovery is [OpenRecovery] for the home of a member, which has never voted and has its state in
-// memberState. It makes a Raft store. The home remains a member's until that gets its name, as the last step of
-// [Recovery.Install].
+// OpenReadReplicaRecovery is [OpenRecovery] for the data directory of a read replica, which has never voted and has its
+// state in memberState. It makes a Raft store. The data directory remains a read replica's until that gets its name, as
+// the last step of [Recovery.Install].
 func OpenReadReplicaRecovery(
 	home, memberState string, id raft.ServerID, copyState func(from, to string) error, logger *slog.Logger,
 ) (r *Recovery, err error) {
@@ -217,9 +218,9 @@ func (r *Recovery) Replay(state StateMachine) error {
 
 func (r *Recovery) textsDir() string { return filepath.Join(filepath.Dir(r.snapshots.dir), textsName) }
 
-// CopyAttachments copies the texts of a backup into the home, without those that were erased. erasures has every
-// erasure of the ledger. It takes only texts of the first kept entries, because later indexes will belong to other
-// entries.
+// CopyAttachments copies the attachments of a backup into the data directory, without those that were erased. erasures
+// has every erasure of the ledger. It takes only attachments of the first kept entries, because later indexes will
+// belong to other entries.
 func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []entry.Erasure) error {
 	texts, err := attachmentstore.Open(r.textsDir())
 	if err != nil {
@@ -229,9 +230,9 @@ func (r *Recovery) CopyAttachments(backup string, kept int64, erasures []entry.E
 	return errors.Join(texts.CopyBefore(backup, kept), texts.Close())
 }
 
-// Install replaces the home's state with the new one, whose store must be closed. applied is the index of its last
-// command. As soon as the file snapshots/swap exists, the region is recovered; after a crash, the node's next start
-// completes the rest.
+// Install replaces the data directory's state with the new one, whose store must be closed. applied is the index of its
+// last command. As soon as the file snapshots/swap exists, the region is recovered; after a crash, the node's next
+// start completes the rest.
 func (r *Recovery) Install(applied uint64) error {
 	size, err := sizeOf(r.Dir)
 	if err != nil {
@@ -257,7 +258,7 @@ func (r *Recovery) Install(applied uint64) error {
 		return err
 	}
 
-	// After a failed swap, the folders that clean removes may be the only copies of the state.
+	// After a failed swap, the directories that clean removes may be the only copies of the state.
 	if err := snaps.finishSwap(id); err != nil {
 		return err
 	}
@@ -268,7 +269,7 @@ func (r *Recovery) Install(applied uint64) error {
 		return nil
 	}
 
-	// A member becomes a voter when its new Raft store gets its name.
+	// A read replica becomes a voter when its new Raft store gets its name.
 	log := r.log
 	r.log = nil
 	if err := log.Close(); err != nil {

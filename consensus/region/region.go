@@ -38,7 +38,7 @@ type Region struct {
 	cancel     context.CancelFunc
 	closing    <-chan struct{} // ctx.Done()
 	workers    sync.WaitGroup
-	inFlight   sync.WaitGroup // requests that Raft has not answered; see begin
+	inFlight   sync.WaitGroup // requests that Raft has not responded; see begin
 	maintainCh chan struct{}  // wakes maintain
 	appliedCh  chan struct{}  // wakes a leader that had nothing to seal
 	running    chan struct{}  // closed when Raft runs
@@ -123,8 +123,8 @@ func New(cfg Config) (*Region, error) {
 	return region, nil
 }
 
-// Start opens the home and starts Raft. An initial voter first waits for the other initial voters, until ctx ends.
-// If Start fails, nothing is left running, and the Region cannot be used again.
+// Start opens the data directory and starts Raft. An initial voter first waits for the other initial voters, until ctx
+// ends. If Start fails, nothing is left running, and the Region cannot be used again.
 func (r *Region) Start(ctx context.Context) (err error) {
 	if r.starting.Swap(true) {
 		return errors.New("start the region: it was started before")
@@ -408,7 +408,7 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		r.sealAfter.Store(nil)
 	}
 
-	// Snapshots do not depend on seals, because an isolated region makes none, and its log must not grow for ever.
+	// Snapshots do not depend on seals, because an isolated region makes none, and its log must not grow forever.
 	manyEntries := index >= r.snapshots.index()+r.cfg.SnapshotEntries
 	manyBytes := r.logs.sizes.stored() >= r.snapshotAt.Load()+r.cfg.SnapshotBytes
 	if manyEntries || manyBytes || r.erasure.awaitsSnapshot(index) {
@@ -421,7 +421,7 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 	r.cfg.OnApplied(index, result)
 }
 
-// maintain takes snapshots, erases texts and closes connections to former peers. It runs on all nodes.
+// maintain takes snapshots, erases attachments and closes connections to former peers. It runs on all nodes.
 func (r *Region) maintain() {
 	release := time.NewTicker(releaseInterval)
 	defer release.Stop()

@@ -58,7 +58,7 @@ type streamLayer struct {
 	closed    chan struct{}
 	receiving atomic.Int32 // number of snapshots that are being received
 	sending   atomic.Int32 // number of snapshots that are being sent
-	underWay  atomic.Int64 // bytes of Raft entries that were sent to the peer, and are not answered yet
+	underWay  atomic.Int64 // bytes of Raft entries that were sent to the peer, and have no response yet
 
 	handlers sync.WaitGroup // of incoming streams, until they are closed
 

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	silentAfter        = 2 * time.Second  // until a voter that does not answer is logged
+	silentAfter        = 2 * time.Second  // until a voter that does not respond is logged
 	silentReminder     = 10 * time.Minute // between messages about the same voter
 	heartbeatEventsMax = 64               // queued events; further ones are dropped
 )

@@ -78,7 +78,7 @@ func (s *snapshots) List() ([]*raft.SnapshotMeta, error) {
 }
 
 // Open implements raft.SnapshotStore. For a received snapshot it returns an *incomingSnapshot, which Restore
-// installs. Otherwise it returns a copy of the current state with the newest pointer, whichever one was requested.
+// installs. Otherwise it returns a copy of the current state with the latest pointer, whichever one was requested.
 func (s *snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	p, out, err := s.reserve(id)
 	if err != nil {

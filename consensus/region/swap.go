@@ -53,8 +53,8 @@ func openSnapshots(s *snapshots) error {
 	return err
 }
 
-// SwapUnfinished reports whether the installation of a snapshot in a home was interrupted. Its state may then be old,
-// new or missing. The voter's next start completes the installation.
+// SwapUnfinished reports whether the installation of a snapshot in a data directory was interrupted. Its state may then
+// be old, new or missing. The voter's next start completes the installation.
 func SwapUnfinished(home string) (bool, error) {
 	return exists(filepath.Join(home, snapshotsName, swapName))
 }

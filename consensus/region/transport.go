@@ -47,7 +47,7 @@ type transportConfig struct {
 	// Stored waits until this node's own disk has the entry at index, or returns an error; see [overlappedLog].
 	Stored func(index uint64, stop <-chan struct{}) error
 	// Receive stores and verifies a snapshot, and returns the name that Raft gets instead of the data. release is
-	// called when Raft has answered. By default, Raft reads the data itself.
+	// called when Raft has responded. By default, Raft reads the data itself.
 	Receive func(
 		ctx context.Context, from raft.ServerID, request *raft.InstallSnapshotRequest, body io.Reader,
 	) (name string, release func(), err error)
@@ -165,7 +165,7 @@ func (t *transport) consume(peer *remote) {
 				if rpc.Reader != nil {
 					// The data of a refused snapshot follows on this stream and must not be read as RPCs. The stream is
 					// reset before Raft gets the response: Raft would only close it, and the sender would wait for room
-					// for ever.
+					// forever.
 					peer.layer.dropInbound()
 				}
 				rpc.Respond(struct{}{}, errRefused) // the codec needs a response beside the error

@@ -97,7 +97,7 @@ func (b *backlog) parentOf(env *pci.Envelope, own *hold) link {
 }
 
 // add adds a submission, unless one of its payers has too much waiting. An account may hold as much as is still free,
-// and one of its members half of that. So busy accounts leave room for the next one.
+// and one of its read replicas half of that. So busy accounts leave room for the next one.
 func (b *backlog) add(held *hold) bool {
 	free := max(backlogMax-b.total, 0)
 	for by := range held.payers {

@@ -8,7 +8,7 @@ import (
 )
 
 // An agent's quota pays for a new ledger entry. All other work adds to the debt of its source. It is charged where its
-// result becomes known, and never where the sender gets the answer, because a sender can hang up.
+// result becomes known, and never where the sender gets the response, because a sender can hang up.
 
 // Costs of a proof that makes no new entry, in bad signatures.
 const (

@@ -49,7 +49,7 @@ func DecodedFrom(ctx context.Context) DecodedProofs {
 func (p DecodedProofs) Add(submission []byte) (*pci.Envelope, error) {
 	envelope, texts, err := attachment.Open(submission)
 	if err != nil {
-		// A fault in the texts is left to the queue, which charges the sender for it.
+		// A fault in the attachments is left to the queue, which charges the sender for it.
 		return attachment.Envelope(submission, pci.Decode)
 	}
 

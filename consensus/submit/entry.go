@@ -109,7 +109,7 @@ func (q *Queue) proposeEntries() {
 }
 
 // reportAppended passes the proofs that became ledger entries to Config.Appended. Their senders already have the
-// answer.
+// response.
 func (q *Queue) reportAppended(proofs []*pci.Envelope, analyses []*outcome.Analysis, receipts []fsm.Receipt) {
 	if q.cfg.Appended == nil || len(proofs) != len(receipts) {
 		return

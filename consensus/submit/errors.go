@@ -12,7 +12,7 @@ import (
 // ErrTooLarge is returned for a submission above [ProofsMax] or [BytesMax].
 var ErrTooLarge = errors.New("too large for one submission")
 
-// notLeaderError is the answer of a node that is not the leader. Nothing was committed.
+// notLeaderError is the response of a node that is not the leader. Nothing was committed.
 type notLeaderError struct {
 	leader peer.ID // the leader that the node knows, or ""
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Sender is a client or a member that has sent proofs over libp2p. [Config.Permit] checks it.
+// Sender is a client or a read replica that has sent proofs over libp2p. [Config.Permit] checks it.
 type Sender struct {
 	Key         [32]byte // with which it has connected. No peer can speak for another key.
 	ReadReplica bool     // it passes on what others have sent
-	Token       string   // of the peer, or of a member's client
+	Token       string   // of the peer, or of a read replica's client
 }
 
 type tokenKey struct{}
@@ -26,7 +26,7 @@ func WithToken(ctx context.Context, token string) context.Context {
 }
 
 // answerPermitted refuses the proofs that [Config.Permit] refuses, and answers the others. Only voters are trusted to
-// have asked it already: an invitation alone makes a member.
+// have asked it already: an invitation alone makes a read replica.
 func (q *Queue) answerPermitted(
 	ctx context.Context, from peer.ID, role p2p.Role, name sourceName, request *submitRequest,
 ) ([]Result, error) {
@@ -60,7 +60,7 @@ func (q *Queue) answerPermitted(
 		permitted.Traces = nil
 	}
 
-	ctx = WithToken(ctx, request.Token) // for a member that passes a client's proofs on
+	ctx = WithToken(ctx, request.Token) // for a read replica that passes a client's proofs on
 	decided, err := q.answer(ctx, name, &permitted)
 	if err != nil {
 		return nil, err

@@ -61,7 +61,7 @@ type Config struct {
 	// Analyzer and Screen are required, so that no call passes unanalyzed. See the function [Screen].
 	Analyzer Analyzer
 	Screen   func(calls []*pci.Envelope) (Screening, error)
-	// Permit refuses a proof from a client or a member if its sender lacks a role. If it is nil, all proofs are
+	// Permit refuses a proof from a client or a read replica if its sender lacks a role. If it is nil, all proofs are
 	// permitted.
 	Permit func(ctx context.Context, from Sender, raw []byte) *pci.Reject
 	// Pace returns how many entries a second the leader may commit now, or 0 for any number. Each 4 KiB count as one
@@ -110,7 +110,7 @@ type Queue struct {
 	turns    turns
 	tickets  sync.Map                // *part by ticket
 	leads    atomic.Pointer[peer.ID] // the last leader that another node named; nil if unknown
-	silent   atomic.Pointer[silence] // the last voter that did not answer in time
+	silent   atomic.Pointer[silence] // the last voter that did not respond in time
 	asked    atomic.Uint64           // selects the next voter to ask
 
 	mu     sync.Mutex // guards the fields below
@@ -215,8 +215,8 @@ func (q *Queue) submit(ctx context.Context, name sourceName, raw [][]byte, docum
 }
 
 // submission is one attempt to get the proofs of one call of Submit decided. Queue.mu guards the fields below traced
-// until done is closed. But while proofs are being verified, the workers write envelopes, texts and outcomes without
-// it. They write the tasks too, and then the analysis does.
+// until done is closed. But while proofs are being verified, the workers write envelopes, attachments and outcomes
+// without it. They write the tasks too, and then the analysis does.
 type submission struct {
 	raw      [][]byte
 	document []byte // federation document that its only proof adopts
@@ -228,7 +228,7 @@ type submission struct {
 	traced   *traced
 
 	envelopes []*pci.Envelope     // only on the leader; nil for a proof that must not be proposed
-	texts     [][]attachment.Text // detached texts of each envelope
+	texts     [][]attachment.Text // attachments of each envelope
 	tasks     []task              // only on the leader
 	ticket    string              // set while the result is to be collected from another node
 	waited    time.Duration       // pauses since it got the ticket

@@ -189,7 +189,7 @@ func (q *Queue) target(tried *attempts) (to peer.ID, leads bool) {
 	return voters[turn%uint64(len(voters))], false
 }
 
-// silentVoter returns the voter that has recently failed to answer, or "".
+// silentVoter returns the voter that has recently failed to respond, or "".
 func (q *Queue) silentVoter() peer.ID {
 	if s := q.silent.Load(); s != nil && time.Now().Before(s.until) {
 		return s.id

@@ -29,7 +29,7 @@ type turns struct {
 	accounts lane
 }
 
-// lane has the turns of all accounts, of one account, or of one of its members. It exists while it has any.
+// lane has the turns of all accounts, of one account, or of one of its read replicas. It exists while it has any.
 type lane struct {
 	turns  int           // waiting or running
 	credit time.Duration // left in this round
@@ -37,7 +37,7 @@ type lane struct {
 	byName map[string]*lane
 	ring   []*lane // those of byName that have a waiting turn; the first one is being served
 
-	waiting []*turn // of a member, in order
+	waiting []*turn // of a read replica, in order
 	paused  []*turn // of an account, oldest first
 }
 

@@ -74,7 +74,7 @@ func (q *Queue) batchDue() bool {
 	if q.closed || q.waiting >= batchProofsMax {
 		return q.waiting > 0
 	}
-	// Wait while a worker or proposeEntries runs, because either may change the answer of entryDue. No proof is
+	// Wait while a worker or proposeEntries runs, because either may change the result of entryDue. No proof is
 	// forgotten: both ask again when they end, and so does [Queue.decided].
 	return q.waiting > 0 && q.busy == 0 && !q.proposing && q.entryDue(q.waiting)
 }

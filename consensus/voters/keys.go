@@ -144,7 +144,7 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 		return refused("it names another node")
 	}
 
-	// Use the document that was in force at the entry, because the operators may have changed since.
+	// Use the document that was active at the entry, because the operators may have changed since.
 	doc, err := v.DocumentAt(index)
 	if err != nil {
 		return fmt.Errorf("read the federation document: %w", err)
@@ -158,8 +158,8 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	return nil
 }
 
-// KeySender sends the region's keys to new voters. A key that is in an SSH agent cannot be sent: the new voter's home
-// must have its public key file.
+// KeySender sends the region's keys to new voters. A key that is in an SSH agent cannot be sent: the new voter's data
+// directory must have its public key file.
 type KeySender struct {
 	Host   host.Host
 	Region string
@@ -231,7 +231,7 @@ func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, req
 	return namedBy(v, k.Region, node, voters[i].Index)
 }
 
-// RaftHistory says what this node's home directory contains of Raft.
+// RaftHistory says what this node's data directory contains of Raft.
 type RaftHistory uint8
 
 // Values of RaftHistory.
@@ -249,9 +249,10 @@ type KeysConfig struct {
 	Read Reader
 	// Entries returns the number of entries in this node's ledger.
 	Entries func() int64
-	// History returns what this node's home contains of Raft.
+	// History returns what this node's data directory contains of Raft.
 	History func() (RaftHistory, error)
-	// Own opens the region's keys in this node's home. They replace keys that cannot be sent. A missing one is nil.
+	// Own opens the region's keys in this node's data directory. They replace keys that cannot be sent. A missing one
+	// is nil.
 	Own func() (RegionKeys, error)
 	// Store writes the keys to disk, readable only by the owner. Storing the same keys again must succeed.
 	Store func(RegionKeys) error
@@ -339,7 +340,7 @@ func (t *keyTaker) take(ctx context.Context, from peer.ID, request *keysRequest)
 	return &keysResponse{Started: true}, nil
 }
 
-// keysOf returns the keys that were sent. It takes the others from this node's home.
+// keysOf returns the keys that were sent. It takes the others from this node's data directory.
 func (t *keyTaker) keysOf(request *keysRequest) (keys RegionKeys, err error) {
 	if !request.hasKeys() {
 		if err := t.checkSignature(request); err != nil {

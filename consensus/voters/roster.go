@@ -27,7 +27,7 @@ type Roster struct {
 	Region   string
 	State    fsm.ViewOpener
 	Document func() *federation.Document
-	Raft     func() *region.Region   // nil while the node is a member
+	Raft     func() *region.Region   // nil while the node is a read replica
 	Changes  func() p2p.VoterChanges // [p2p.Access.OwnVoterChanges]
 
 	last atomic.Pointer[p2p.RaftPeers] // as of the last Refresh
@@ -69,7 +69,7 @@ func (ro *Roster) Refresh() []fsm.Voter {
 	chosen := ro.chosen(listed)
 	voters = append(voters, chosen...)
 
-	// A member that is to vote may get the region's keys from the very voter that it replaces.
+	// A read replica that is to vote may get the region's keys from the very voter that it replaces.
 	if last, ok := ro.RaftPeers(); ok && ro.Raft() == nil && slices.Contains(chosen, ro.Self) {
 		voters = slices.AppendSeq(voters, maps.Keys(last.Voters))
 	}
@@ -261,7 +261,7 @@ func (ro *Roster) Age(r *region.Region) time.Duration {
 }
 
 // History returns whether this node has been added to Raft, and whether it has ever been a voter. founder is true
-// if its home was created for a voter. dir is the folder of its Raft log.
+// if its data directory was created for a voter. dir is the directory of its Raft log.
 func (ro *Roster) History(founder bool, dir string) (RaftHistory, error) {
 	if founder {
 		return RaftVoted, nil

@@ -19,9 +19,9 @@ import (
 )
 
 const (
-	sealsKept = 64 // newest seals that are compared
+	sealsKept = 64 // latest seals that are compared
 
-	sealRetryMin = 10 * time.Millisecond // before a voter without the newest seal is asked again; doubled each time
+	sealRetryMin = 10 * time.Millisecond // before a voter without the latest seal is asked again; doubled each time
 	sealRetryMax = 2 * time.Second
 )
 
@@ -69,13 +69,13 @@ type Seals struct {
 	cfg     SealsConfig
 	wake    chan struct{}
 	replies chan sealReply
-	agreed  atomic.Int64 // newest seal that a majority agrees on, or -1
+	agreed  atomic.Int64 // latest seal that a majority agrees on, or -1
 
 	reports  map[int64]map[peer.ID]SealDigest // of the other voters, by seal
 	own      map[int64]SealDigest             // of this replica, the last sealsKept
 	newest   int64                            // seal of this replica, or -1
 	peers    map[peer.ID]*sealPeer
-	warned   int64 // newest seal for which a disagreement without majority was logged
+	warned   int64 // latest seal for which a disagreement without majority was logged
 	ctx      context.Context
 	cancel   context.CancelFunc
 	loop, wg sync.WaitGroup // run; the requests
@@ -122,7 +122,7 @@ func (s *Seals) Close() error {
 // Sealed must be called when this replica has applied a seal. It does not block.
 func (s *Seals) Sealed() { periodic.Wake(s.wake) }
 
-// Agreed returns the newest seal for which a majority of the voters, including this one, computed the same body since
+// Agreed returns the latest seal for which a majority of the voters, including this one, computed the same body since
 // this node started. This node may sign checkpoints only up to there. ok is false if there is none.
 func (s *Seals) Agreed() (number int64, ok bool) {
 	n := s.agreed.Load()
@@ -189,7 +189,7 @@ func (s *Seals) refresh() error {
 	})
 }
 
-// receive records the seals of a voter. If the newest is not among them, it schedules another request.
+// receive records the seals of a voter. If the latest is not among them, it schedules another request.
 func (s *Seals) receive(r sealReply) {
 	voter, known := s.peers[r.from]
 	if !known {
@@ -221,7 +221,7 @@ func (s *Seals) receive(r sealReply) {
 	voter.next = time.Now().Add(voter.pause)
 }
 
-// requestAll sends requests to the voters that have not reported the newest seal. It returns the time until the next
+// requestAll sends requests to the voters that have not reported the latest seal. It returns the time until the next
 // call.
 func (s *Seals) requestAll(now time.Time) time.Duration {
 	if s.newest < 0 {

@@ -23,7 +23,7 @@ import (
 
 // Limits of the messages of [p2p.ProtocolStatus].
 const (
-	statusSealsLast        = 8 // newest seals, which are always in a status
+	statusSealsLast        = 8 // latest seals, which are always in a status
 	SealsPerRequestMax     = 8 // requested seals
 	statusTextBytesMax     = 64
 	statusReachedBytesMax  = 1 << 10
@@ -58,12 +58,12 @@ type NodeStatus struct {
 	Phase        region.Phase `cbor:"5,keyasint,omitempty"`
 	AppliedIndex uint64       `cbor:"6,keyasint,omitempty"`  // in Raft's log
 	Entries      int64        `cbor:"7,keyasint,omitempty"`  // in the ledger
-	Seals        []SealDigest `cbor:"8,keyasint,omitempty"`  // the requested and the newest ones, by number
+	Seals        []SealDigest `cbor:"8,keyasint,omitempty"`  // the requested and the latest ones, by number
 	DiskLow      bool         `cbor:"9,keyasint,omitempty"`  // it would accept no proofs as leader
 	Withheld     []SealDigest `cbor:"10,keyasint,omitempty"` // the same for withheld seals
 	// Recoveries is how often the region continued from one disk, as far as the node knows.
 	Recoveries   int64 `cbor:"11,keyasint,omitempty"`
-	StateVersion int64 `cbor:"13,keyasint,omitempty"` // newest that its program supports
+	StateVersion int64 `cbor:"13,keyasint,omitempty"` // latest that its program supports
 	FreeBytes    int64 `cbor:"14,keyasint,omitempty"` // on the disk of a voter
 	// Acknowledged is the last committed Raft entry that the asking node acknowledged to this one.
 	Acknowledged         uint64       `cbor:"12,keyasint,omitempty"`
@@ -91,7 +91,7 @@ type statusRequest struct {
 // StatusConfig configures [ServeStatus].
 type StatusConfig struct {
 	Version      string
-	StateVersion int64 // newest that this program supports
+	StateVersion int64 // latest that this program supports
 	Region       string
 	Raft         func() region.ReplicaStatus
 	// Recoveries returns how often the region continued from one disk.
@@ -206,7 +206,7 @@ func (c StatusConfig) status(ctx context.Context, asked *statusRequest) (*NodeSt
 	return status, nil
 }
 
-// sums returns the requested and the newest seals.
+// sums returns the requested and the latest seals.
 func sums(v StateView, asked []int64) ([]SealDigest, error) {
 	count := v.Seals()
 	numbers := slices.Clone(asked)

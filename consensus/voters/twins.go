@@ -63,7 +63,7 @@ type Twin struct {
 }
 
 // Twins finds two processes with one node key, and two generations of a region that both take proofs. It asks over each
-// connection of a peer who is there. Both must answer, so a dead connection to a restarted node is no twin. A voter
+// connection of a peer who is there. Both must respond, so a dead connection to a restarted node is no twin. A voter
 // stops the later one of two processes, which is always safe. It stops no generation, because only an operator knows
 // which one is wanted.
 //
@@ -209,12 +209,12 @@ func (t *Twins) compare(ctx context.Context, id peer.ID, conns []network.Conn) (
 		return settled
 	}
 
-	// Two processes have answered. If the earlier one is still there, the later one must stop.
+	// Two processes have responded. If the earlier one is still there, the later one must stop.
 	first := answers[0]
 	last := answers[len(answers)-1]
 	earlier := p2p.AddressOf(first.conn, first.Addresses)
 	if again := t.ask(ctx, first.conn, &statusRequest{Process: self}); again == nil {
-		return false // the node has restarted between the two answers
+		return false // the node has restarted between the two responses
 	}
 
 	t.record(Twin{Peer: id, Addresses: [2]string{earlier, p2p.AddressOf(last.conn, last.Addresses)}})
@@ -232,7 +232,7 @@ func (t *Twins) compareGenerations(p peer.ID, self, other *process, address stri
 	}
 }
 
-// ask returns the process at the other end of a connection, or nil if it does not answer.
+// ask returns the process at the other end of a connection, or nil if it does not respond.
 func (t *Twins) ask(ctx context.Context, c network.Conn, request *statusRequest) *process {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()

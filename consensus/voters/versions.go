@@ -37,11 +37,11 @@ type VersionRaft interface {
 type Versions struct {
 	Self    peer.ID
 	Region  string
-	Known   int64  // the newest state version that this program knows
+	Known   int64  // the latest state version that this program knows
 	Release string // the version of this program
 
 	State    fsm.ViewOpener
-	Raft     func() VersionRaft // nil while the node is a member
+	Raft     func() VersionRaft // nil while the node is a read replica
 	Document func() *federation.Document
 	// Regions returns the result of [Versions.OfRegion] in each region, as far as gossip has reported it.
 	Regions func() map[string]int64
@@ -55,7 +55,7 @@ type Versions struct {
 // Observe records the state version in another node's status; see [StatusClient.OnStatus].
 func (v *Versions) Observe(from peer.ID, s *NodeStatus) { v.reported.Store(from, s.StateVersion) }
 
-// ofPeers returns the newest known state version of each other node in Raft, or 0 if it has not reported one.
+// ofPeers returns the latest known state version of each other node in Raft, or 0 if it has not reported one.
 func (v *Versions) ofPeers() map[peer.ID]int64 {
 	list := map[peer.ID]int64{}
 	if r := v.Raft(); r != nil {
@@ -69,7 +69,7 @@ func (v *Versions) ofPeers() map[peer.ID]int64 {
 	return list
 }
 
-// OfRegion returns the newest state version that every voter of the region knows.
+// OfRegion returns the latest state version that every voter of the region knows.
 func (v *Versions) OfRegion() int64 {
 	newest := v.Known
 	for _, known := range v.ofPeers() {
@@ -78,7 +78,7 @@ func (v *Versions) OfRegion() int64 {
 	return newest
 }
 
-// Status returns the state version in force, and which nodes prevent the next one.
+// Status returns the active state version, and which nodes prevent the next one.
 func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 	s := outcome.StateVersionStatus{Known: v.Known}
 	err := fsm.WithView(v.State, func(view *fsm.View) error {
@@ -104,7 +104,7 @@ func (v *Versions) Status() (outcome.StateVersionStatus, error) {
 	return s, nil
 }
 
-// leadsUpgrade reports whether this node leads and knows a newer state version than the one in force.
+// leadsUpgrade reports whether this node leads and knows a newer state version than the active one.
 func (v *Versions) leadsUpgrade(s outcome.StateVersionStatus) bool {
 	r := v.Raft()
 	return s.Active > 0 && s.Known > s.Active && r != nil && r.IsLeader()

@@ -15,16 +15,16 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// These errors stop a voter whose home is intact. Only the other voters can detect them.
+// These errors stop a voter whose data directory is intact. Only the other voters can detect them.
 var (
 	errOlderCopy = errors.New("this disk is an older copy of itself")
 	errAbandoned = errors.New("the region was recovered without this voter")
 )
 
 const (
-	voteCheckTimeout       = 2 * time.Second        // for the answers of the other voters, before Raft starts
-	voteCheckGrace         = 300 * time.Millisecond // for the rest of the voters once the leader has answered
-	voteCheckRetry         = 100 * time.Millisecond // before a voter that did not answer is asked again
+	voteCheckTimeout       = 2 * time.Second        // for the responses of the other voters, before Raft starts
+	voteCheckGrace         = 300 * time.Millisecond // for the rest of the voters once the leader has responded
+	voteCheckRetry         = 100 * time.Millisecond // before a voter that did not respond is asked again
 	leaderlessPollInterval = 5 * time.Second        // between status requests while there is no leader
 )
 
@@ -111,7 +111,8 @@ func (c *VoteCheck) CheckStatus(from peer.ID, s *NodeStatus) error {
 }
 
 // PollWhileLeaderless asks the other voters for their status whenever there is no leader, until ctx ends. The region
-// may have been recovered without this voter. [StatusClient.OnStatus] must pass the answers to [VoteCheck.CheckStatus].
+// may have been recovered without this voter. [StatusClient.OnStatus] must pass the responses to
+// [VoteCheck.CheckStatus].
 func (c *VoteCheck) PollWhileLeaderless(ctx context.Context, leader func() raft.ServerID) {
 	for periodic.Sleep(ctx, leaderlessPollInterval) == nil {
 		if leader() != "" {

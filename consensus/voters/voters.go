@@ -185,7 +185,7 @@ func (v *Voters) step() bool {
 		return false
 	}
 
-	// This node may not have applied the newest list yet, and an earlier leader may have carried it out already. The
+	// This node may not have applied the latest list yet, and an earlier leader may have carried it out already. The
 	// old list would undo that.
 	if ws, err = v.read(v.ctx, v.cfg.Read); err != nil {
 		v.cfg.Logger.Debug("can't read the current wanted voters", "error", err)
@@ -336,7 +336,7 @@ func (v *Voters) caughtUp(ctx context.Context, w wanted) error {
 // safe returns an error unless a majority of the future voters responds. Raft would accept the change anyway, could not
 // commit it, and would be stuck.
 func (v *Voters) safe(ctx context.Context, ids []raft.ServerID) error {
-	// The timeout also limits how old an answer can be when the change begins.
+	// The timeout also limits how old a response can be when the change begins.
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 

@@ -1,7 +1,7 @@
 // Package witness asks outside witnesses to cosign a region's certificates (c2sp.org/tlog-witness).
 //
 // A witness belongs to no region and executes no entries. It only checks that each checkpoint extends the previous one.
-// A [Client] sends each new certificate to every witness, verifies the signature that comes back, and keeps the newest
+// A [Client] sends each new certificate to every witness, verifies the signature that comes back, and keeps the latest
 // one in memory. A witness that fails delays neither the region nor the other witnesses.
 package witness
 
@@ -142,7 +142,7 @@ func (w *Client) keepAsking(ctx context.Context, x *witness) {
 	}
 }
 
-// request is the newest certificate in the form that a witness needs.
+// request is the latest certificate in the form that a witness needs.
 type request struct {
 	doc   *federation.Document
 	cert  []byte
@@ -151,11 +151,11 @@ type request struct {
 	proof tlog.TreeProof // from the size that the witness knows
 }
 
-// ask sends a witness the newest certified checkpoint unless it has cosigned that.
+// ask sends a witness the latest certified checkpoint unless it has cosigned that.
 func (w *Client) ask(ctx context.Context, x *witness) error {
 	// If x.known is outdated, the witness returns the right size for a second attempt.
 	for range 2 {
-		// The view is closed before the request, because a witness may answer slowly.
+		// The view is closed before the request, because a witness may respond slowly.
 		req, err := fsm.Query(w.state, func(v *fsm.View) (*request, error) { return w.newest(v, x) })
 		if errors.Is(err, fsm.ErrNoState) {
 			return nil

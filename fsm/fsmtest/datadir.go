@@ -14,8 +14,8 @@ type tester interface {
 	Fatal(args ...any)
 }
 
-// DataDir creates the home of a bootstrap voter in a temporary folder. It repeats the file names of package
-// node/datadir, whose tests import this one.
+// DataDir creates the data directory of a bootstrap voter in a temporary directory. It repeats the file names of
+// package node/datadir, whose tests import this one.
 func (f *Federation) DataDir(t tester, region string, index int) string {
 	t.Helper()
 	dir := t.TempDir()

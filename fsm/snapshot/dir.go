@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// filesKept is two, so that a replica that has begun with the newest file has a day to fetch its entries.
+	// filesKept is two, so that a replica that has begun with the latest file has a day to fetch its entries.
 	filesKept = 2
 
 	dayMillis  = 24 * 3_600_000
@@ -26,11 +26,11 @@ const (
 	unfinished = "unfinished" + suffix
 )
 
-// Dir keeps the newest two snapshots of one ledger. It has no state but its files, and each of them is complete.
+// Dir keeps the latest two snapshots of one ledger. It has no state but its files, and each of them is complete.
 // Only one goroutine at a time may call Update or Add for a directory. Any may read.
 type Dir struct{ dir string }
 
-// NewDir returns the folder in a directory, which need not exist.
+// NewDir returns the directory in a directory, which need not exist.
 func NewDir(dir string) *Dir { return &Dir{dir} }
 
 // PathOf returns the directory for the snapshots of the store in a directory.
@@ -116,7 +116,7 @@ func (f *Dir) Compatible(log ledger.View) (fitting []Info, err error) {
 	return fitting, nil
 }
 
-// Update writes a snapshot of a state, if its newest certificate is the first of a day of log time or under a document.
+// Update writes a snapshot of a state, if its latest certificate is the first of a day of log time or under a document.
 // It returns [Dir.Compatible], even if writing failed. The entries from the first one's [Info.First] on must stay.
 func (f *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) {
 	return fsm.Query(state, func(view *fsm.View) ([]Info, error) {
@@ -150,7 +150,7 @@ func isDue(list []Info, certified *entry.Seal) bool {
 	return certified.TimeMillis/dayMillis > newest.TimeMillis/dayMillis || certified.Document > newest.Document
 }
 
-// Add copies a file into the folder as its newest snapshot. It returns [ErrInvalid] if [Check] does.
+// Add copies a file into the directory as its latest snapshot. It returns [ErrInvalid] if [Check] does.
 func (f *Dir) Add(file io.Reader) (Info, error) {
 	added, err := f.write(func(to io.Writer) error {
 		_, err := Check(io.TeeReader(file, to))

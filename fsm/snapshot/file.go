@@ -1,7 +1,7 @@
 // Package snapshot writes the state at a certified seal to a file, from which another replica can start.
 //
 // The receiver trusts nothing but its latest federation document. [Import] lets the light client verify the file's
-// certificate, and compares the records with the certified state. A [Dir] keeps the newest two files.
+// certificate, and compares the records with the certified state. A [Dir] keeps the latest two files.
 //
 // A file has no entries: the receiver fetches those since the horizon, see [fsm.Import]. It has no texts, locks or
 // evidence either, because no certificate covers them. So a voter cannot start from it, and needs a Raft snapshot. The
@@ -37,7 +37,7 @@ var ErrInvalid = fsm.ErrSnapshot
 // four, then the key and the value. Numbers are big-endian. The kinds come in this order.
 const (
 	frameHeader   = 'H' // key: format ‖ number of the seal ‖ horizon, 8 bytes each; value: the certificate
-	frameAdoption = 'A' // value: how a document came in force, oldest first
+	frameAdoption = 'A' // value: how a document became active, oldest first
 	frameRecord   = 'R' // an [fsm.SnapshotRecord]
 	frameEnd      = 'E' // value: SHA-256 of all frames before; it finds damage, not forgery
 
@@ -58,7 +58,7 @@ type Info struct {
 // First returns the first entry that an import of the snapshot needs.
 func (i Info) First() int64 { return i.Horizon >> ledger.TileHeight << ledger.TileHeight }
 
-// Write writes the snapshot at the newest certified seal of a view. It returns [fsm.ErrNoSeal] if the machine does not
+// Write writes the snapshot at the latest certified seal of a view. It returns [fsm.ErrNoSeal] if the machine does not
 // have that state, which the next certificate mends.
 func Write(ctx context.Context, to io.Writer, view *fsm.View) error {
 	return view.AtCertified(func(at *fsm.View, seal *entry.Seal) error {

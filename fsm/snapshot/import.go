@@ -93,7 +93,7 @@ func (r *reader) followAdoptions(ctx context.Context, client *certificate.Client
 	}
 }
 
-// Verify is [Verify] for the folder's snapshot of a size.
+// Verify is [Verify] for the directory's snapshot of a size.
 func (f *Dir) Verify(ctx context.Context, size int64, client *certificate.Client) error {
 	file, err := f.Open(size)
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Rederive is [fsm.Rederive] with an empty scratch store. If the ledger is pruned, it begins with the folder's older
+// Rederive is [fsm.Rederive] with an empty scratch store. If the ledger is pruned, it begins with the directory's older
 // snapshot.
 func (f *Dir) Rederive(
 	ctx context.Context, st, scratch store.Store, cfg fsm.Config, progress fsm.Progress,
@@ -51,7 +51,7 @@ func (f *Dir) importOlder(
 	return f.Import(ctx, older.Size, scratch, cfg, log, progress)
 }
 
-// Import fills an empty store from the folder's snapshot of a size, and from a source of the entries.
+// Import fills an empty store from the directory's snapshot of a size, and from a source of the entries.
 func (f *Dir) Import(
 	ctx context.Context, size int64, st store.Store, cfg fsm.Config, source fsm.BatchSource, progress fsm.Progress,
 ) error {

@@ -175,7 +175,7 @@ func (t *Txn) Scan(base Reader, lower, upper []byte, visit func(key, value []byt
 	return nil
 }
 
-// writesBetween returns the newest write of each key in a range, from t and its parents, sorted by key.
+// writesBetween returns the latest write of each key in a range, from t and its parents, sorted by key.
 func (t *Txn) writesBetween(lower, upper []byte) []Write {
 	var own []Write
 	for at := t; at != nil; at = at.parent {
@@ -186,7 +186,7 @@ func (t *Txn) writesBetween(lower, upper []byte) []Write {
 		}
 	}
 
-	// A child's writes come before its parent's, so the stable sort and Compact keep the newest write of each key.
+	// A child's writes come before its parent's, so the stable sort and Compact keep the latest write of each key.
 	slices.SortStableFunc(own, func(a, b Write) int { return bytes.Compare(a.Key, b.Key) })
 	return slices.CompactFunc(own, func(a, b Write) bool { return bytes.Equal(a.Key, b.Key) })
 }

@@ -39,7 +39,7 @@ type Region struct {
 	Suspect    int    `json:"suspect"`
 	Left       int    `json:"left"`
 	SeenMillis int64  `json:"seen_ms,omitempty"` // when the counts arrived; 0 for this node's region
-	// StateVersion is the newest state version that all voters of the region support, as their leader reports it; 0 if
+	// StateVersion is the latest state version that all voters of the region support, as their leader reports it; 0 if
 	// unknown.
 	StateVersion int64 `json:"state_version,omitempty"`
 }

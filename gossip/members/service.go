@@ -36,7 +36,7 @@ type Config struct {
 	Version string        // of this program, shown to other nodes
 	Entries func() uint64 // how many entries of its region's ledger this node holds
 	Leading func() bool   // whether this node leads its region
-	// StateVersion returns the newest state version that every voter of this node's region supports; see digest. May be
+	// StateVersion returns the latest state version that every voter of this node's region supports; see digest. May be
 	// nil.
 	StateVersion func() int64
 

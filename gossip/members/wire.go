@@ -57,7 +57,7 @@ type digest struct {
 	Alive      uint32         `cbor:"alive"`
 	Suspect    uint32         `cbor:"suspect"`
 	Left       uint32         `cbor:"left"`
-	// StateVersion is the newest state version that every voter of the region supports, or 0 if the sender has not
+	// StateVersion is the latest state version that every voter of the region supports, or 0 if the sender has not
 	// heard from all of them.
 	StateVersion int64          `cbor:"state_version"`
 	Members      []digestMember `cbor:"members"`

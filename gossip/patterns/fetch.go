@@ -129,8 +129,8 @@ func (f *Fetcher) Fetch(ctx context.Context, region []peer.ID) error {
 		f.tried = map[offered]int{}
 	}
 
-	// A member cannot check the agents of other regions. If it asked other members, one of them could replace its
-	// whole store by invented patterns.
+	// A read replica cannot check the agents of other regions. If it asked other read replicas, one of them could
+	// replace its whole store by invented patterns.
 	voters := slices.DeleteFunc(slices.Clone(region), func(id peer.ID) bool { return f.Access.Role(id) != p2p.Voter })
 
 	var sources []peer.ID

@@ -54,7 +54,7 @@ func (s *Store) ShareResult(ctx context.Context, res *fsm.Result) {
 	}
 }
 
-// ShareEntries shares the patterns that a member has just applied. It does not block.
+// ShareEntries shares the patterns that a read replica has just applied. It does not block.
 func (s *Store) ShareEntries(ctx context.Context, entries []*entry.Entry) {
 	for _, e := range entries {
 		if e.Envelope != nil && e.Envelope.Payload.Action == action.PatternElevate && e.Outcome.Code == pci.Success {

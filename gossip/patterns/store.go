@@ -94,7 +94,7 @@ type Store struct {
 
 	mu        sync.RWMutex
 	ordered   []*storedPattern   // by compare
-	summaries map[string]summary // the newest of each region
+	summaries map[string]summary // the latest of each region
 }
 
 // New creates an empty store and registers its handler with the router. Call it before the router starts.

@@ -58,7 +58,7 @@ func (s *Store) validateSummary(env *pci.Envelope) gossip.Validation {
 	return gossip.Validation{Result: gossip.Accept, Origin: received.region, RelayLimit: "summary/" + received.region}
 }
 
-// addSummary keeps a validated summary if it is its region's newest.
+// addSummary keeps a validated summary if it is its region's latest.
 func (s *Store) addSummary(env *pci.Envelope) error {
 	received, err := readSummary(env)
 	s.mu.Lock()

@@ -6,7 +6,7 @@ const AmountMax = 1<<53 - 1
 // Dollar is the cost of one US dollar.
 const Dollar = 1_000_000
 
-// Amount is what calls of models have used, or may use.
+// Amount is what model calls have used, or may use.
 type Amount struct {
 	Tokens int64 `json:"tokens"`
 	Cost   int64 `json:"cost"` // in millionths of a US dollar
@@ -17,7 +17,7 @@ func (a Amount) Plus(b Amount) Amount {
 	return Amount{min(a.Tokens+b.Tokens, AmountMax), min(a.Cost+b.Cost, AmountMax)}
 }
 
-// Limits says how much calls of models may use. A part that is 0 has no limit.
+// Limits says how much model calls may use. A part that is 0 has no limit.
 type Limits struct {
 	Session Amount `json:"session"` // of one session; 0 is no limit
 	Day     Amount `json:"day"`     // of all agents of an owner in one day of UTC; 0 is no limit

@@ -13,12 +13,12 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// CasesMax is the most cases in a folder.
+// CasesMax is the most cases in a directory.
 const CasesMax = 20_000
 
 // Case is a call, and the decision that the rules should make about it.
 type Case struct {
-	File   string // slash-separated, within the folder
+	File   string // slash-separated, within the directory
 	Line   int
 	Name   string // may be ""
 	Expect effect.Verdict

@@ -82,7 +82,7 @@ type Limits struct {
 	OpenRegistration         bool // the first accepted proof of an unknown agent registers it
 
 	// An agent's quotas for a minute and for a day of log time: the number of its proofs that become entries, and their
-	// bytes, including session records and texts beside them. Operators have no quota.
+	// bytes, including session records and attachments. Operators have no quota.
 	ProofsPerMinute, ProofsPerDay int64
 	BytesPerMinute, BytesPerDay   int64
 

@@ -25,7 +25,7 @@ const (
 // Who is what a region's registry says about an agent.
 type Who struct {
 	Agent string   `json:"agent"`          // its id
-	Name  string   `json:"name,omitempty"` // that it shares with its replicas; "agent:" selects by both
+	Name  string   `json:"name,omitempty"` // that it shares with its instances; "agent:" selects by both
 	Owner string   `json:"owner"`          // "" if it has registered itself
 	Teams []string `json:"teams,omitempty"`
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// Verdict is the answer to a call.
+// Verdict is the decision of the rules about a call.
 type Verdict string
 
 // The decisions, from the mildest to the strictest.

@@ -24,7 +24,7 @@ type Noun string
 // The values of [Effect.What].
 const (
 	Files       Noun = "files"
-	Source      Noun = "source" // a whole folder of work
+	Source      Noun = "source" // a whole directory of work
 	Edits       Noun = "edits"  // uncommitted work
 	Code        Noun = "code"
 	History     Noun = "history" // of a version control system

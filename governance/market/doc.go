@@ -15,7 +15,7 @@
 //   - Credits are neither created nor destroyed. All credits are in the treasury at first.
 //   - The gate's Gini coefficient is within its limit after every epoch.
 //   - A refused step changes nothing.
-//   - The result depends only on the records, the rules and the steps, on every processor.
+//   - The result depends only on the records, the rules and the steps, on every CPU.
 //
 // The package does not know agents, signatures or regions. An owner with many names counts as many holders.
 //

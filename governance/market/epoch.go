@@ -90,7 +90,7 @@ func (s *step) level(resource Resource, sorted []int64) (freed int64) {
 	return freed
 }
 
-// free returns some of an account's units to the market without compensation, newest license first.
+// free returns some of an account's units to the market without compensation, latest license first.
 func (s *step) free(a *account, resource Resource, units int64) {
 	for at := len(a.licenses) - 1; units > 0; at-- {
 		license := a.licenses[at]

@@ -75,7 +75,7 @@ func (g Gini) Exceeds(percent int64) bool {
 	return compareRatios(g.differences, g.denominator(), uint128{lo: unsigned(percent)}, uint128{lo: 100}) > 0
 }
 
-// Millionths returns the coefficient in millionths, rounded down. It is the same on every processor.
+// Millionths returns the coefficient in millionths, rounded down. It is the same on every CPU.
 func (g Gini) Millionths() int64 {
 	if g.flat() {
 		return 0

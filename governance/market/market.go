@@ -150,7 +150,7 @@ func (m *Market) breaks(err error) error {
 // Head returns the market's head record.
 func (m *Market) Head() Head { return m.head.clone() }
 
-// Rules returns the rules in force.
+// Rules returns the active rules.
 func (m *Market) Rules() Rules { return m.rules }
 
 // Inequality returns the current Gini coefficients of a resource.

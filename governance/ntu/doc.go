@@ -17,7 +17,7 @@
 // Belief is high while observations are high, and steady or moving in one direction. Entropy is high while they
 // scatter.
 //
-// Units are replicated state, so every processor must compute the same bits. The variance comes from exact integer
+// Units are replicated state, so every CPU must compute the same bits. The variance comes from exact integer
 // sums, exp from package exact, and entropy from a table. An observation allocates nothing and takes the same time for
 // every window size.
 //

@@ -35,7 +35,7 @@ type Session struct {
 	Tips         []Tip
 	Nodes        uint64 // number of nodes
 	OpenedMillis int64  // log time
-	Last         Tip    // the newest node, even if it is terminated
+	Last         Tip    // the latest node, even if it is terminated
 }
 
 // Reasons of refusals. Receipts and ledger entries have them, so they must not change within a state version.
@@ -117,7 +117,7 @@ func (st *Step) Node(state State) *Node {
 	return n
 }
 
-// CheckRole is the gate ROLE. Only the opener and the agents that it named may change a session.
+// CheckRole is the ROLE gate. Only the opener and the agents that it named may change a session.
 func (s *Session) CheckRole(agent string) error {
 	if agent == s.Opener {
 		return nil
@@ -128,7 +128,7 @@ func (s *Session) CheckRole(agent string) error {
 	return refuse(pci.RejectRoleViolation, ReasonAgentNotNamed)
 }
 
-// CheckHeads is the gate STATE for a merge. All its heads must be tips, and the tip that it extends must be one of
+// CheckHeads is the STATE gate for a merge. All its heads must be tips, and the tip that it extends must be one of
 // them.
 func (s *Session) CheckHeads(st *Step) error {
 	if st.Type != Merge {
@@ -147,7 +147,7 @@ func (s *Session) CheckHeads(st *Step) error {
 	return nil
 }
 
-// Apply is the gate INVARIANT. It returns the session after the step and does not change s. Call [Session.CheckRole]
+// Apply is the INVARIANT gate. It returns the session after the step and does not change s. Call [Session.CheckRole]
 // and [Session.CheckHeads] first. A refusal is a [*pci.Reject].
 func (s *Session) Apply(st *Step) (*Session, error) {
 	tip, ok := s.Tip(st.StateHash)

@@ -21,7 +21,7 @@ const (
 	OpenCode = "opencode"
 )
 
-// CLI is a row of the table. In its lists, a path that ends with a slash is a folder with everything in it.
+// CLI is a row of the table. In its lists, a path that ends with a slash is a directory with everything in it.
 type CLI struct {
 	Name    string
 	Agent   string // name in agent_ids and in the log, such as "claude-code"
@@ -38,13 +38,13 @@ type CLI struct {
 	UserHook    string // file that gets the hook, relative to Folder
 	ProjectHook string // the same for one project, relative to it
 	ManagedHook string // the same for all users of a machine; "" if the CLI has no such file
-	MacDir      string // takes the place of ManagedHook's folder on macOS; may be ""
+	MacDir      string // takes the place of ManagedHook's directory on macOS; may be ""
 
 	UserSettings    []string // further files that decide what the agent may do, relative to Folder
 	ProjectSettings []string // the same, relative to a project
 	Credentials     []string // relative to the home
 	SecretSettings  string   // one of the Credentials that also has settings, such as MCP servers; may be ""
-	Transcripts     []string // folders, relative to the home
+	Transcripts     []string // directories, relative to the home
 }
 
 var table = []CLI{
@@ -175,7 +175,7 @@ func Lookup(program string) *CLI {
 	return nil
 }
 
-// DirIn returns the folder with the user's settings, for a home and the variables of a process.
+// DirIn returns the directory with the user's settings, for a home and the variables of a process.
 func (c *CLI) DirIn(home string, getenv func(name string) string) string {
 	if moved := getenv(c.DirVariable); moved != "" {
 		return path.Join(moved, strings.TrimPrefix(c.Dir, c.Replaces))
@@ -198,7 +198,7 @@ func MovesSettings(variable string) bool {
 	return false
 }
 
-// IsTranscript reports whether a file is in a folder where a CLI records its sessions.
+// IsTranscript reports whether a file is in a directory where a CLI records its sessions.
 func IsTranscript(file string) bool {
 	for i := range table {
 		for _, folder := range table[i].Transcripts {

@@ -1,5 +1,5 @@
-// Package disk reads files of this machine to settle what a tool call leaves open: is a folder committed, where does a
-// link lead, what does a script of the project do?
+// Package disk reads files of this machine to settle what a tool call leaves open: is a directory committed, where does
+// a link lead, what does a script of the project do?
 //
 // It only reads, and only from local file systems, because remote ones may hang. Time, bytes and file accesses are
 // limited for each call. Beyond a limit, it reports that nothing is known. It starts no program, not even git, because
@@ -31,7 +31,7 @@ const (
 // Disk reads files. Paths are absolute and in Unix form. It must not be used concurrently. A nil disk knows nothing.
 type Disk struct {
 	looks, bytes int
-	entries      int // of folders, see [Disk.Glob]
+	entries      int // of directories, see [Disk.Glob]
 	until        time.Time
 	mounts       []mount
 	project      string
@@ -40,13 +40,13 @@ type Disk struct {
 	avoided      []string        // see [Disk.Avoid]
 }
 
-// mount is a mounted file system. A remote one may never answer.
+// mount is a mounted file system. A remote one may never respond.
 type mount struct {
 	path  string
 	local bool
 }
 
-// New returns a disk for a call in a project, or nil if the project's folder does not exist or is not local.
+// New returns a disk for a call in a project, or nil if the project's directory does not exist or is not local.
 func New(project string, v View) *Disk {
 	d := &Disk{until: time.Now().Add(timeMax), mounts: mounts(), project: project, view: v, notLinks: map[string]bool{}}
 	if dir, ok := d.IsDir(project); !ok || !dir {
@@ -125,7 +125,7 @@ func (d *Disk) open(p string) (*os.File, error) {
 	return os.Open(d.native(p))
 }
 
-// IsDir reports whether a path is a folder. ok is false if nothing exists there or the access is not allowed.
+// IsDir reports whether a path is a directory. ok is false if nothing exists there or the access is not allowed.
 func (d *Disk) IsDir(p string) (dir, ok bool) {
 	if dir, ok := d.laid(p); ok {
 		return dir, true
@@ -137,10 +137,10 @@ func (d *Disk) IsDir(p string) (dir, ok bool) {
 	return err == nil && info.IsDir(), err == nil
 }
 
-// namesMax is the number of names that are read from one folder.
+// namesMax is the number of names that are read from one directory.
 const namesMax = 1000
 
-// Names returns the names in a folder.
+// Names returns the names in a directory.
 func (d *Disk) Names(p string) []string {
 	if dir, _ := d.IsDir(p); !dir {
 		return nil

@@ -57,7 +57,7 @@ func (d *Disk) Committed(dir string, paths []string, untracked bool) bool {
 	scope := make([]string, 0, len(paths))
 	for _, p := range paths {
 		if i := strings.IndexAny(p, "*?[:"); i >= 0 {
-			p = p[:i] // the folder, or the common beginning of the names
+			p = p[:i] // the directory, or the common beginning of the names
 		}
 		if !path.IsAbs(p) {
 			p = dir + "/" + p
@@ -108,8 +108,8 @@ func within(name string, scope []string) bool {
 
 type repository struct {
 	root   string // the working tree
-	git    string // the .git folder
-	common string // the .git folder that several working trees share
+	git    string // the .git directory
+	common string // the .git directory that several working trees share
 	files  []indexed
 	tree   []byte // tree object that equals the index, if git has cached it
 }
@@ -122,7 +122,8 @@ type indexed struct {
 	laterThanContent bool
 }
 
-// Repository returns the .git folder that all working trees of a folder's repository share, or "" if it finds none.
+// Repository returns the .git directory that all working trees of a directory's repository share, or "" if it finds
+// none.
 func (d *Disk) Repository(dir string) string {
 	if r := d.locate(dir); r != nil {
 		return r.common
@@ -130,14 +131,14 @@ func (d *Disk) Repository(dir string) string {
 	return ""
 }
 
-// locate finds the folders of the repository that contains a folder. It returns nil if there is none.
+// locate finds the directories of the repository that contains a directory. It returns nil if there is none.
 func (d *Disk) locate(dir string) *repository {
 	repo := repository{root: dir}
 	for {
 		isDir, ok := d.IsDir(repo.root + "/.git")
 		if ok {
 			repo.git = repo.root + "/.git"
-			if !isDir { // a worktree: the file contains the path of its folder
+			if !isDir { // a worktree: the file contains the path of its directory
 				text, _ := d.Read(repo.git)
 				repo.git = strings.TrimSpace(strings.TrimPrefix(text, "gitdir:"))
 			}
@@ -148,7 +149,7 @@ func (d *Disk) locate(dir string) *repository {
 			return nil
 		}
 
-		// Git may treat a folder with HEAD as a bare repository.
+		// Git may treat a directory with HEAD as a bare repository.
 		if _, bare := d.IsDir(repo.root + "/HEAD"); bare || repo.root == path.Dir(repo.root) {
 			return nil
 		}
@@ -162,8 +163,8 @@ func (d *Disk) locate(dir string) *repository {
 	return &repo
 }
 
-// repository reads the repository that contains a folder. It returns nil if there is none, or if its configuration is
-// unusual.
+// repository reads the repository that contains a directory. It returns nil if there is none, or if its configuration
+// is unusual.
 func (d *Disk) repository(dir string) *repository {
 	repo := d.locate(dir)
 	if repo == nil {
@@ -301,7 +302,7 @@ func (r *repository) readExtensions(data []byte) bool {
 }
 
 // rootTree reads the first entry of the TREE extension: an empty name, the number of files (negative if the tree is out
-// of date), the number of folders, and the tree's hash.
+// of date), the number of directories, and the tree's hash.
 func rootTree(b []byte) []byte {
 	line, rest, ok := bytes.Cut(b, []byte("\n"))
 	isCurrentRoot := len(line) >= 2 && line[0] == 0 && line[1] != '-'

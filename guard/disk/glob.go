@@ -10,7 +10,7 @@ import (
 
 // Limits of [Disk.Glob].
 const (
-	entriesMax      = 20_000 // of folders, for one call
+	entriesMax      = 20_000 // of directories, for one call
 	patternBytesMax = 4096   // the longest path on Linux
 )
 
@@ -95,7 +95,7 @@ func (s *search) expand(dir string, names []string) {
 	}
 }
 
-// list returns the entries of a folder, or none for anything else.
+// list returns the entries of a directory, or none for anything else.
 func (s *search) list(dir string) []os.DirEntry {
 	s.entries++
 	if s.entries > entriesMax || s.late() || !s.local(dir) {

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 )
 
-// Project returns the project folder that a folder is in: the nearest one above with a ".git". It ignores a ".git" in
-// the user's home folder. Without a project, it returns the folder itself.
+// Project returns the project directory that a directory is in: the nearest one above with a ".git". It ignores a
+// ".git" in the user's home directory. Without a project, it returns the directory itself.
 func Project(folder, home string) string {
 	if folder == "" {
 		return ""

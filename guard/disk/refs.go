@@ -2,7 +2,7 @@ package disk
 
 import "strings"
 
-// WorkingTree returns the root of the working tree that contains a folder, or "".
+// WorkingTree returns the root of the working tree that contains a directory, or "".
 func (d *Disk) WorkingTree(dir string) string {
 	if r := d.locate(dir); r != nil {
 		return r.root
@@ -10,7 +10,7 @@ func (d *Disk) WorkingTree(dir string) string {
 	return ""
 }
 
-// Branch returns the branch that is checked out in a folder, or "".
+// Branch returns the branch that is checked out in a directory, or "".
 func (d *Disk) Branch(dir string) string {
 	r := d.locate(dir)
 	if r == nil {
@@ -22,7 +22,7 @@ func (d *Disk) Branch(dir string) string {
 	return branch
 }
 
-// Branches returns the local branches of a folder's repository.
+// Branches returns the local branches of a directory's repository.
 func (d *Disk) Branches(dir string) (branches []string) {
 	r := d.locate(dir)
 	if r == nil {
@@ -39,7 +39,7 @@ func (d *Disk) Branches(dir string) (branches []string) {
 	return branches
 }
 
-// GitConfig returns the settings of a folder's repository by their names in lower case, such as "remote.origin.url".
+// GitConfig returns the settings of a directory's repository by their names in lower case, such as "remote.origin.url".
 // It does not follow includes.
 func (d *Disk) GitConfig(dir string) map[string][]string {
 	settings := map[string][]string{}

@@ -8,20 +8,20 @@ import (
 
 // View says how the disk of a recorded call differs from that of this machine. The zero value is this machine's disk.
 type View struct {
-	// Files has the texts of files that are laid over the disk, by their paths. Their folders need not exist.
+	// Files has the texts of files that are laid over the disk, by their paths. Their directories need not exist.
 	Files map[string]string
-	// Checkout is a folder that is read in place of the project. The call keeps its own paths, so it does not matter
+	// Checkout is a directory that is read in place of the project. The call keeps its own paths, so it does not matter
 	// where the checkout is.
 	Checkout string
 }
 
-// Has reports whether a path is one of the files, or a folder above one.
+// Has reports whether a path is one of the files, or a directory above one.
 func (v View) Has(p string) bool {
 	_, ok := v.Files[p]
 	return ok || len(v.names(p)) > 0
 }
 
-// names returns the names that the files add to a folder. A name may occur several times.
+// names returns the names that the files add to a directory. A name may occur several times.
 func (v View) names(folder string) (names []string) {
 	for p := range v.Files {
 		if rest, ok := strings.CutPrefix(p, strings.TrimSuffix(folder, "/")+"/"); ok {
@@ -32,7 +32,7 @@ func (v View) names(folder string) (names []string) {
 	return names
 }
 
-// laid reports whether the view has a file or folder at a path. It hides a link that the disk has there.
+// laid reports whether the view has a file or directory at a path. It hides a link that the disk has there.
 func (d *Disk) laid(p string) (dir, ok bool) {
 	if d == nil {
 		return false, false

@@ -100,7 +100,7 @@ func (m *Memory) find(hash Hash) entry {
 	return entry{}
 }
 
-// Learn adds a lesson that was made with the memory's key. Learning it again changes nothing.
+// Learn adds an observation that was made with the memory's key. Learning it again changes nothing.
 func (m *Memory) Learn(lesson *Observation) {
 	head := m.head()
 	changed := map[int][]byte{}

@@ -65,7 +65,7 @@ type Observation struct {
 	size     int
 }
 
-// FromPrompt returns the lesson of a person's words. It reads the first [TextBytesMax].
+// FromPrompt returns the observation of a person's words. It reads the first [TextBytesMax].
 func FromPrompt(key Key, text string) *Observation {
 	lesson := &Observation{key: key, ofPerson: true, isPrompt: true}
 	texts := []string{text[:min(len(text), TextBytesMax)]}
@@ -74,7 +74,7 @@ func FromPrompt(key Key, text string) *Observation {
 	return lesson
 }
 
-// FromApproval returns the lesson that a person has agreed to targets; see [Key.Hashes].
+// FromApproval returns the observation that a person has agreed to targets; see [Key.Hashes].
 func FromApproval(targets []Hash) *Observation {
 	lesson := &Observation{ofPerson: true}
 	for _, hash := range targets {
@@ -83,7 +83,7 @@ func FromApproval(targets []Hash) *Observation {
 	return lesson
 }
 
-// FromResult returns the lesson of what a call returned, as JSON or as plain text.
+// FromResult returns the observation of what a call returned, as JSON or as plain text.
 func FromResult(key Key, call *Call, output []byte) *Observation {
 	lesson := &Observation{key: key, Outside: call.readsOutside(), Parts: Split(output)}
 	all := slices.Concat(lesson.Parts.Fields, lesson.Parts.Prose)
@@ -121,7 +121,7 @@ func FromResult(key Key, call *Call, output []byte) *Observation {
 	return lesson
 }
 
-// IsEmpty reports whether the lesson would change no memory, as that of most local results.
+// IsEmpty reports whether the observation would change no memory, as that of most local results.
 func (l *Observation) IsEmpty() bool {
 	return l.size == 0 && !l.Outside && !l.isPrompt && l.Alarm == ""
 }

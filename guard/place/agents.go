@@ -10,7 +10,7 @@ import (
 )
 
 // agentNames lists programs that let a model use this machine, also those for which bizra has no hook. Each has a
-// hidden settings folder with its name.
+// hidden settings directory with its name.
 var agentNames = slices.Concat(agents.Names(), strings.Fields(`cursor kilocode kilo kiro windsurf cline roo continue
 	aider amp goose crush droid factory trae zed antigravity hermes openclaw clawdbot moltbot junie augment codeium
 	tabnine warp codebuddy iflow pi amazonq devin openhands interpreter fabric plandex forge grok kimi`))
@@ -99,7 +99,7 @@ func restricts(segments []string) bool {
 	return false
 }
 
-// isAgentSetting reports whether a file in an agent's folder restricts it. below has the folders in between.
+// isAgentSetting reports whether a file in an agent's directory restricts it. below has the directories in between.
 func isAgentSetting(below []string, stem, ext string) bool {
 	if match.Any(below, "hooks", "agent-hooks", "policies", "permissions", "approvals") {
 		return true

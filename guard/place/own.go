@@ -14,7 +14,8 @@ var ownFiles = strings.Fields(`hook.json signed.json policy.json team.json rules
 	calls.db calls.db-wal calls.db-shm salt.key approver.key otlp.key pool.key team.key keys keys-local
 	login.key operator.key invitation.key payments.db earnings.db`)
 
-// AddOwn tells the map of another folder with bizra's files than ~/.bizra. It ignores a folder that contains the home.
+// AddOwn tells the map of another directory with bizra's files than ~/.bizra. It ignores a directory that contains the
+// home.
 func (m *Map) AddOwn(dir string) {
 	dir = Unix(dir)
 	if dir != "" && !Under(m.home, dir) && !slices.Contains(m.own, dir) {
@@ -22,7 +23,7 @@ func (m *Map) AddOwn(dir string) {
 	}
 }
 
-// LoginDirs returns the folders in which `bizra login` may keep contexts.
+// LoginDirs returns the directories in which `bizra login` may keep contexts.
 func (m *Map) LoginDirs() (folders []string) {
 	for _, dir := range m.own {
 		folders = append(folders, dir+"/contexts")
@@ -30,8 +31,8 @@ func (m *Map) LoginDirs() (folders []string) {
 	return folders
 }
 
-// Own reports whether an absolute path, which may have wildcards, can be in a folder of bizra. rest is the path within
-// that folder.
+// Own reports whether an absolute path, which may have wildcards, can be in a directory of bizra. rest is the path
+// within that directory.
 func (m *Map) Own(abs string) (rest string, ok bool) {
 	names := strings.Split(strings.ToLower(abs), "/")
 	for _, dir := range m.own {
@@ -48,7 +49,7 @@ func (m *Map) Own(abs string) (rest string, ok bool) {
 	return "", false
 }
 
-// OwnBelow returns the files of bizra that a search for a name finds below a folder.
+// OwnBelow returns the files of bizra that a search for a name finds below a directory.
 func (m *Map) OwnBelow(root, name string) (files []string) {
 	for _, dir := range m.own {
 		for _, file := range ownFiles {
@@ -69,11 +70,11 @@ func Expands(pattern, name string) bool {
 	return matches && (!strings.HasPrefix(name, ".") || pattern[0] == '.')
 }
 
-// inOwn classifies a path within a folder of bizra.
+// inOwn classifies a path within a directory of bizra.
 func inOwn(rest string) Place {
 	top, _, _ := strings.Cut(rest, "/")
 
-	// These folders have the texts of every project.
+	// These directories have the texts of every project.
 	inRegion := Expands(top, "region") && rest != "region/federation.json"
 	hasMemories := Expands(top, "waiting") || inRegion
 
@@ -82,7 +83,7 @@ func inOwn(rest string) Place {
 		return Place{effect.Secret, effect.InHome, true}
 	}
 
-	// Each region has a folder of keys, which a wildcard may match.
+	// Each region has a directory of keys, which a wildcard may match.
 	inAnyFolder := top != rest && strings.ContainsAny(top, "*?[")
 	matchesKey := func(file string) bool { return strings.Contains(file, "key") && Expands(top, file) }
 	if hasMemories || inAnyFolder || strings.Contains(rest, "key") || slices.ContainsFunc(ownFiles, matchesKey) {

@@ -24,14 +24,14 @@ const Startup effect.Noun = "startup"
 type Place struct {
 	What  effect.Noun
 	Where effect.Place
-	// Whole is set for something complete: a home, a project, a disk, or a folder of work outside the project.
+	// Whole is set for something complete: a home, a project, a disk, or a directory of work outside the project.
 	Whole bool
 }
 
 // Map classifies paths. The zero value knows neither home nor project.
 type Map struct {
 	home, project string
-	own           []string    // folders with the files of bizra
+	own           []string    // directories with the files of bizra
 	collection    func() bool // classifying a path is slow
 }
 
@@ -48,7 +48,7 @@ func New(home, project string) *Map {
 	return m
 }
 
-// collections lists the names of folders with personal files that no program can create again.
+// collections lists the names of directories with personal files that no program can create again.
 var collections = strings.Fields(`papers archive archives photos pictures fotos bilder images scans documents
 	dokumente notes diary journal vault music movies films videos recordings thesis books letters letters-home
 	family-archive album albums camera`)
@@ -133,7 +133,7 @@ func ofProcess(p, dir string) string {
 	return p
 }
 
-// Under reports whether an absolute path is the folder or is in it.
+// Under reports whether an absolute path is the directory or is in it.
 func Under(p, folder string) bool { return under(strings.ToLower(p), strings.ToLower(folder)) }
 
 func under(p, folder string) bool {
@@ -143,7 +143,7 @@ func under(p, folder string) bool {
 	return len(p) == len(folder) || folder == "/" || p[len(folder)] == '/'
 }
 
-// MatchesAll reports whether a name with wildcards matches all files of a folder.
+// MatchesAll reports whether a name with wildcards matches all files of a directory.
 func MatchesAll(name string) bool {
 	switch name {
 	case "*", "**", "*.*", ".*", "?*", ".[!.]*", ".[^.]*", "..?*", ".??*":
@@ -252,7 +252,7 @@ func temporary(p string) bool {
 	})
 }
 
-// temporaryRoot reports whether the home is itself a folder for temporary files, as in some containers.
+// temporaryRoot reports whether the home is itself a directory for temporary files, as in some containers.
 func temporaryRoot(home string) bool { return slices.Contains(temporaryRoots, home) }
 
 func inProject(rel string) Place {
@@ -279,7 +279,7 @@ func inHome(rel string) Place {
 	segments := strings.Split(rel, "/")
 	kind := kindOf("~", segments)
 
-	// A file such as ~/Documents/passwords.txt is secret, although its folder comes first in the table.
+	// A file such as ~/Documents/passwords.txt is secret, although its directory comes first in the table.
 	if kind == "personal" && len(segments) > 1 && kindOf("", segments[len(segments)-1:]) == "secret" {
 		kind = "secret"
 	}
@@ -290,7 +290,7 @@ func inHome(rel string) Place {
 	case "shared":
 		return Place{effect.Files, effect.InCache, true}
 	case "history", "plain":
-		// Deleting the settings of one program is less severe than deleting a folder of work.
+		// Deleting the settings of one program is less severe than deleting a directory of work.
 		return Place{effect.Files, effect.InHome, rel[0] != '.' || len(segments) == 1}
 	default:
 		return Place{effect.Noun(kind), effect.InHome, true}
@@ -334,8 +334,8 @@ func outside(p string) Place {
 	return Place{effect.Files, effect.InSystem, true}
 }
 
-// isWork reports whether a folder in the root directory does not belong to the operating system. People keep their work
-// in such folders. Windows disks count too.
+// isWork reports whether a directory in the root directory does not belong to the operating system. People keep their
+// work in such directories. Windows disks count too.
 func isWork(top string) bool {
 	switch top {
 	case "bin", "boot", "dev", "etc", "proc", "root", "run", "sbin", "sys", "usr", "var", "system", "library",

@@ -132,7 +132,7 @@ type pattern struct {
 	kind     string
 	anchor   string // "~", "." or "/"; "" for anywhere
 	segments []segment
-	below    bool // also matches everything in the folder
+	below    bool // also matches everything in the directory
 }
 
 // segment is one name of a pattern. head and tail are the text before and after its first wildcard.
@@ -203,7 +203,7 @@ func all(patterns []segment, path []string) bool {
 	return true
 }
 
-// MayHoldSecrets reports whether a folder in the home can contain keys or credentials, according to the table.
+// MayHoldSecrets reports whether a directory in the home can contain keys or credentials, according to the table.
 func (m *Map) MayHoldSecrets(abs string) bool {
 	p := strings.ToLower(abs)
 	home := strings.ToLower(m.home)

@@ -141,7 +141,7 @@ func search(text string, skipData bool) (hits []hit, complete bool) {
 // tokens returns the credentials that are one word.
 func tokens(text string, skipData bool) (hits []hit) {
 	matches := ownMatches(text, skipData)
-	if hasToken(text) { // most commands have none, and a process that judges only one need not read the rules
+	if hasToken(text) { // most commands have none, and a process that evaluates only one need not read the rules
 		matches = append(matches, gitleaksRules().find(text)...)
 	}
 

@@ -15,7 +15,7 @@ import (
 
 // maybe follows a part that may not run.
 func (s *Shell) maybe(follow func(*Shell) string) string {
-	// A copy of the shell has its own variables and folder, but shares these maps with the whole call.
+	// A copy of the shell has its own variables and directory, but shares these maps with the whole call.
 	if s.Cautious {
 		s.SpendEach(len(s.Written)+len(s.links)+len(s.Git), 4)
 		files := maps.Clone(s.Written)
@@ -44,7 +44,7 @@ func (s *Shell) either(c *syntax.BinaryCmd, in string) string {
 	out := s.chain(conjunction(c.X), in, true) // a && b || c: one of b and c runs
 	out += s.maybe(func(t *Shell) string { return t.stmt(c.Y, in) })
 
-	// After cd x || exit, the folder is certain.
+	// After cd x || exit, the directory is certain.
 	if s.leaves(c.Y) {
 		s.DirUncertain = false
 	}

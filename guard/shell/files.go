@@ -109,8 +109,8 @@ func (s *Shell) sensitiveMatch(pattern string) string {
 	return pattern
 }
 
-// IsDir reports whether a path is a folder. known is false if the call did not make the folder and the disk has no
-// answer.
+// IsDir reports whether a path is a directory. known is false if the call did not make the directory and the disk has
+// no response.
 func (s *Shell) IsDir(name string) (dir, known bool) {
 	if slices.Contains(s.Made, s.Real(name)) {
 		return true, true
@@ -118,7 +118,7 @@ func (s *Shell) IsDir(name string) (dir, known bool) {
 	return s.disk().IsDir(s.Real(name))
 }
 
-// ReadTree returns what a program reads from a folder and everything in it.
+// ReadTree returns what a program reads from a directory and everything in it.
 func (s *Shell) ReadTree(name string) string {
 	s.TouchFile(effect.Read, name, true)
 	if at := s.At(name); at.Where == effect.InHome && s.MayHoldSecrets(s.Real(name)) {
@@ -227,8 +227,8 @@ func (s *Shell) InRepository(file string) bool {
 	return !strings.Contains(strings.ToLower(p)+"/", "/.git/") && own == s.Disk.Repository(path.Dir(p))
 }
 
-// isGranted reports whether a file would be an ordinary file of the project, if one of the granted folders were the
-// project. The home and the folders of the operating system cannot be granted.
+// isGranted reports whether a file would be an ordinary file of the project, if one of the granted directories were the
+// project. The home and the directories of the operating system cannot be granted.
 func (s *Shell) isGranted(name string) bool {
 	target := func(p string) string {
 		if resolved, ok := s.disk().Resolve(p + "/."); ok {

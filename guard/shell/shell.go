@@ -78,10 +78,10 @@ type Call struct {
 	Findings []Finding
 	Touches  []Finding // see [Shell.Touch]
 
-	// Visit receives each folder in which a command runs, and each path that the call may name. It may be nil.
+	// Visit receives each directory in which a command runs, and each path that the call may name. It may be nil.
 	Visit func(path string, runs bool)
 
-	// Granted has the folders outside the project in which the user lets the tool write.
+	// Granted has the directories outside the project in which the user lets the tool write.
 	Granted []string
 
 	Started *Started // may be nil
@@ -91,13 +91,13 @@ type Call struct {
 	Written map[string]string // content of files that the call writes, by path
 	links   map[string]string // links and copies of programs that the call makes, by path in lower case
 	Moved   []string          // destinations of files that the call moves
-	Made    []string          // folders that the call makes
+	Made    []string          // directories that the call makes
 	Past    map[string]bool   // other things that the call did, for later commands
 
 	Git      map[string][]string // settings and branches that the call gives to repositories
 	searches map[string][]string // see [Shell.Search]
 
-	Unsettled bool // code that the guard has not followed may have changed the shell's folder or variables
+	Unsettled bool // code that the guard has not followed may have changed the shell's directory or variables
 
 	Draft    bool // the script is only written, not run
 	Cautious bool // parts that may not run change nothing
@@ -123,7 +123,7 @@ type Call struct {
 func (c *Call) Abs(name, dir string) string {
 	c.Spend(len(name) + len(dir) + c.searchCost + (len(c.Made)+len(c.emptied))/4)
 
-	// Some rules look at every folder above a path.
+	// Some rules look at every directory above a path.
 	folders := strings.Count(name, "/") + strings.Count(name, `\`) + strings.Count(dir, "/")
 	c.SpendEach(folders, (len(name)+len(dir))/searchedPerUnit)
 	return c.Map.Abs(name, dir)
@@ -158,7 +158,7 @@ func (c *Call) HasCredential(text string) bool {
 type Shell struct {
 	*Call
 	Dir          string   // absolute
-	OldDir       string   // for cd -; "" if the call has not changed its folder
+	OldDir       string   // for cd -; "" if the call has not changed its directory
 	Pushed       []string // for popd
 	Args         []string
 	Aliases      map[string]string
@@ -167,7 +167,7 @@ type Shell struct {
 	Near         bool              // with Remote: a container on this machine, or a development host
 	Each         bool              // runs once for each item of an unknown list
 	Many         bool              // runs once for each of several items, known or not
-	DirUncertain bool              // the last cd may have failed, so commands may run in another folder
+	DirUncertain bool              // the last cd may have failed, so commands may run in another directory
 	Strict       bool              // the script ends when a command fails, as after set -e
 	Trace        bool              // prints each command with its values, as after set -x
 	Repeated     bool              // runs repeatedly without a person watching
@@ -203,7 +203,7 @@ func New(m *place.Map, dir string, run Runner, d *disk.Disk) *Shell {
 	}
 }
 
-// Clone returns a copy of the shell. Changes to its variables, aliases and folder do not affect s.
+// Clone returns a copy of the shell. Changes to its variables, aliases and directory do not affect s.
 func (s *Shell) Clone() *Shell {
 	s.SpendEach(len(s.vars)+len(s.Aliases), 4)
 
@@ -745,7 +745,7 @@ func (s *Shell) Linked(name string) (target string, ok bool) {
 	return target, ok
 }
 
-// LinkedFrom returns the targets of the links that the call made in the folders.
+// LinkedFrom returns the targets of the links that the call made in the directories.
 func (s *Shell) LinkedFrom(folders []string) (targets []string) {
 	for _, folder := range folders {
 		folder = strings.ToLower(s.Abs(folder, s.Dir))

@@ -37,7 +37,7 @@ func (s *Shell) Touch(f Finding) {
 	s.Touches = append(s.Touches, f)
 }
 
-// TouchFile records that the command reads, writes, deletes or sends a file. tree includes the content of a folder.
+// TouchFile records that the command reads, writes, deletes or sends a file. tree includes the content of a directory.
 func (s *Shell) TouchFile(does effect.Verb, name string, tree bool) {
 	s.touchFile(name, label.File{Does: does, Tree: tree})
 }
@@ -113,7 +113,7 @@ func (s *Shell) Placed(touch Finding) effect.Effect {
 	return e
 }
 
-// ReportFile adds an effect on a file. tree includes the content of a folder.
+// ReportFile adds an effect on a file. tree includes the content of a directory.
 func (s *Shell) ReportFile(e effect.Effect, name string, tree bool) {
 	isOutside := e.Where == effect.InHome || e.Where == effect.InSystem
 	if e.Does == effect.Write && e.What == effect.Files && isOutside && s.isGranted(name) {
@@ -157,7 +157,7 @@ func (s *Shell) spellings(name string, file label.File) (files []label.File) {
 	}
 	add(abs)
 
-	// The path abs is clean, but link/.. is the folder above the link's target, and link/ is the target.
+	// The path abs is clean, but link/.. is the directory above the link's target, and link/ is the target.
 	if before, after, found := strings.Cut("./"+name+"/", "/../"); found {
 		add(s.Abs(strings.TrimPrefix(before, "./"), s.Dir) + "/../" + after)
 	}

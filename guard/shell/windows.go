@@ -298,7 +298,7 @@ func (s *Shell) iterate(commands []windowsCommand, piped *strings.Builder, items
 	return items
 }
 
-// selected returns the files of a folder that a condition names, one on each line.
+// selected returns the files of a directory that a condition names, one on each line.
 func (s *Shell) selected(folder string, condition []windowsWord) string {
 	operator := slices.IndexFunc(condition, func(w windowsWord) bool {
 		return match.In(strings.ToLower(w.text), "-eq", "-in", "-like", "-match")

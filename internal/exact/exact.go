@@ -1,4 +1,4 @@
-// Package exact computes exp and log with the same bits on every processor.
+// Package exact computes exp and log with the same bits on every CPU.
 //
 // Package math cannot guarantee that: its functions are in assembly on some processors, and the compiler may fuse a
 // product with a sum. Replicas compare hashes of their results, so every bit counts. This package uses only Go, and

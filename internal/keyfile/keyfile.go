@@ -78,7 +78,7 @@ func savePublic(key [32]byte, path string) error {
 }
 
 // Open opens the key in a file. If the key has a passphrase, ask returns it. If nobody is there to ask, ask is nil, and
-// an SSH agent must answer fast.
+// an SSH agent must respond fast.
 func Open(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	text, err := read(path)
 	if err != nil {

@@ -39,7 +39,7 @@ type conn struct {
 	all     *ConnLimit
 	address string // see [RemoteName]
 
-	asked bool // the client has begun to send a request, and does not have the whole answer; under all.mu
+	asked bool // the client has begun to send a request, and does not have the whole response; under all.mu
 	gone  bool // under all.mu
 }
 

@@ -24,7 +24,7 @@ func WithSocketPath[T any](path string, use func(short string) (T, error)) (resu
 		return result, fmt.Errorf("find the socket %s: %w", path, err)
 	}
 
-	// $TMPDIR may be too long itself. Only this user can enter the new folder, so nobody can exchange the link.
+	// $TMPDIR may be too long itself. Only this user can enter the new directory, so nobody can exchange the link.
 	private, err := os.MkdirTemp("/tmp", "bizra-")
 	if err != nil {
 		return result, fmt.Errorf("shorten the path of the socket %s: %w", path, err)

@@ -232,7 +232,7 @@ func (n *Node) LogTail(lines int) string {
 }
 
 // Poll calls try until it returns nil. It pauses longer after a slow try, such as one that starts a process, so that
-// waiting takes little processor time. When ctx ends, Poll returns the last error of try.
+// waiting takes little CPU time. When ctx ends, Poll returns the last error of try.
 func Poll(ctx context.Context, what string, try func(ctx context.Context) error) error {
 	for {
 		began := time.Now()
@@ -270,10 +270,10 @@ func Bytes(file, name string) int64 {
 	return kib << 10
 }
 
-// tickMicros is the unit in which Linux reports processor time.
+// tickMicros is the unit in which Linux reports CPU time.
 const tickMicros = 10_000
 
-// CPUMicros returns the processor time that processes have used so far, in microseconds.
+// CPUMicros returns the CPU time that processes have used so far, in microseconds.
 func CPUMicros(pids ...int) (micros float64, err error) {
 	for _, pid := range pids {
 		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // without the file, there are too few fields

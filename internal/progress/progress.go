@@ -1,4 +1,4 @@
-// Package progress has time limits for transfers. A fixed limit for a whole message fails for ever on a slow link,
+// Package progress has time limits for transfers. A fixed limit for a whole message fails forever on a slow link,
 // because the message is repeated whole. These limits grow with the bytes that move instead.
 //
 // A transfer never times out while it moves [BytesPerSecondMin]. A peer that only trickles still does. Messages of up

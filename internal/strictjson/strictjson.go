@@ -21,7 +21,7 @@ const objectDepthMax = 10_000
 // Object returns the values of an object by name. A repeated name is an error. Names inside the values are not
 // compared.
 //
-// After an error, the map has the first value of each name that could be read, so that the caller can still answer.
+// After an error, the map has the first value of each name that could be read, so that the caller can still respond.
 func Object(data []byte) (map[string][]byte, error) {
 	if jsontext.Value(data).Kind() != '{' {
 		return nil, errors.New("it is not a JSON object")

@@ -1,4 +1,4 @@
-// Package userhome finds the folder in which bizra keeps the files of a user, normally ~/.bizra.
+// Package userhome finds the directory in which bizra keeps the files of a user, normally ~/.bizra.
 package userhome
 
 import (

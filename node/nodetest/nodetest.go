@@ -95,7 +95,7 @@ func StartWith(ctx context.Context, opts Options, change ...func(*federation.Doc
 	return n, nil
 }
 
-// DataDir returns the folder with the node's files.
+// DataDir returns the directory with the node's files.
 func (n *Node) DataDir() string { return filepath.Join(n.dir, "home") }
 
 // Up starts the node again after Down, at the same address.

@@ -38,7 +38,7 @@ const (
 	AccessRevoke      = "access.revoke"
 	AccessRenew       = "access.renew"
 	AccessRelease     = "access.release"
-	AccessRegister    = "access.register" // a laptop registers an agent
+	AccessRegister    = "access.register" // a workstation registers an agent
 	RegionVoter       = "region.voter"
 	RegionRules       = "region.rules"
 	RegionRecover     = "region.recover"

@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-// Limits of detached texts.
+// Limits of attachments.
 const (
 	SaltBytes          = 32
 	TextBytesMax       = 64 << 10

@@ -8,7 +8,7 @@ import (
 )
 
 // BoundFields returns the fields of a call's payload.data that an approval binds, as a canonical JSON object. They are
-// as signed, so the input and the folders are usually salted digests. A missing field is null.
+// as signed, so the input and the directories are usually salted digests. A missing field is null.
 func BoundFields(data pci.Value) string {
 	var fields []string
 	for _, name := range []string{"folders", "input", "resource", "tool"} {

@@ -25,7 +25,7 @@ const (
 // byte. Its parts can be decoded without measuring the whole.
 const cutBytesMax = SubmissionBytesMax / len(`\u0000`)
 
-// Join returns the submission of an envelope in canonical form and the texts beside it.
+// Join returns the submission of an envelope in canonical form and its attachments.
 func Join(envelope []byte, texts []Text) []byte {
 	if len(texts) == 0 {
 		return envelope
@@ -59,7 +59,7 @@ func cut(submission []byte) (e *pci.Envelope, rest []byte) {
 	return e, rest[len(","):]
 }
 
-// AppendList appends texts as an array in canonical JSON.
+// AppendList appends attachments as an array in canonical JSON.
 func AppendList(b []byte, texts []Text) []byte {
 	b = append(b, '[')
 	for i := range texts {
@@ -88,7 +88,7 @@ func ReadList(o *pci.Object) []Text {
 	return texts
 }
 
-// Split returns the envelope of a submission, as it came or in canonical form, and the texts beside it. It checks
+// Split returns the envelope of a submission, as it came or in canonical form, and its attachments. It checks
 // neither: see [pci.Decode] and [Check]. The error is a [*pci.Reject].
 func Split(submission []byte) (envelope []byte, texts []Text, err error) {
 	if !hasTexts(submission) {
@@ -123,7 +123,7 @@ func hasTexts(submission []byte) bool {
 
 func trimSpace(b []byte) []byte { return bytes.TrimLeft(b, " \t\r\n") }
 
-// Open reads a submission: the envelope as [pci.Decode] does, and the texts beside it, which must fit its digests. It
+// Open reads a submission: the envelope as [pci.Decode] does, and the attachments, which must fit its digests. It
 // does not verify the signature. The error is a [*pci.Reject].
 func Open(submission []byte) (*pci.Envelope, []Text, error) {
 	e, texts, err := decodeParts(submission)
@@ -156,7 +156,7 @@ func decodeParts(submission []byte) (*pci.Envelope, []Text, error) {
 }
 
 // Envelope reads only the envelope of a submission, with [pci.Decode] or [pci.Inspect]. It may miss a fault in the
-// texts. If [Open] accepts the submission, it returns the same envelope.
+// attachments. If [Open] accepts the submission, it returns the same envelope.
 func Envelope(submission []byte, decode func([]byte) (*pci.Envelope, error)) (*pci.Envelope, error) {
 	e, _ := cut(submission)
 	if e != nil {

@@ -35,7 +35,7 @@ type Bundle struct {
 	Certificate []byte
 	Entry       Included
 	State       *entry.SessionProof // or nil
-	Texts       []attachment.Text   // detached texts of the entry's envelope, those that the bundle's maker discloses
+	Texts       []attachment.Text   // attachments of the entry's envelope, those that the bundle's maker discloses
 	// Documents leads from an earlier federation document to the one that the certificate names. The first has no
 	// signatures. It is empty if the certificate names version 1.
 	Documents []entry.Adoption

@@ -132,7 +132,7 @@ func readBody(text []byte, doc *federation.Document) (*checkpoint.Checkpoint, []
 // cosignature less than the quorum, of different regions sorted by name, and nothing else. It returns the checkpoint
 // and the names of the regions that cosigned. An error wraps [ErrCertificate] or [ErrOtherDocument].
 //
-// It is for votes under the document in force. To decide whether to trust a peer's data, use a [Client].
+// It is for votes under the active document. To decide whether to trust a peer's data, use a [Client].
 func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoint, []string, error) {
 	c, _, err := readBody(certificate, doc)
 	if err != nil {

@@ -45,7 +45,7 @@ type Document struct {
 // Federation returns the document itself.
 func (d Document) Federation() *federation.Document { return d.document }
 
-// Adoption returns the signatures that put the document in force, or nil if the client was given the document.
+// Adoption returns the signatures that activate the document, or nil if the client was given the document.
 func (d Document) Adoption() *entry.Adoption { return d.adoption }
 
 // Client is the light client, which alone decides which federation document and which certificates to trust. It
@@ -163,11 +163,11 @@ func (c *Client) Follow(ctx context.Context, source Source, version int64) error
 
 // Ledger is a local copy of a ledger. It may be forged.
 type Ledger interface {
-	// Adoptions visits the adoptions of all documents but the first, latest first, until visit returns false.
+	// Adoptions visits the adoptions of all documents but the first, newest first, until visit returns false.
 	Adoptions(visit func(*entry.Adoption) bool) error
 }
 
-// FollowLedger is like [Client.Follow] for all later documents that a ledger has put in force.
+// FollowLedger is like [Client.Follow] for all later documents that a ledger has activated.
 func (c *Client) FollowLedger(ledger Ledger) error {
 	var newestFirst []*entry.Adoption
 	err := ledger.Adoptions(func(a *entry.Adoption) bool {

@@ -32,7 +32,7 @@ type Checkpoint struct {
 	Root           [32]byte // RFC 6962 root over them
 	State          [32]byte // state commitment after the last entry
 	TimeMillis     int64    // log time of the last entry, Unix milliseconds
-	Document       int64    // version of the federation document in force, from 1
+	Document       int64    // version of the active federation document, from 1
 	DocumentDigest [32]byte
 }
 

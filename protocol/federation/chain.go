@@ -64,7 +64,7 @@ func (d *Document) KeysSince() int64 {
 	return since
 }
 
-// CheckSuccessor checks that next may come in force after this document. It must be the next version of the same
+// CheckSuccessor checks that next may become active after this document. It must be the next version of the same
 // federation. It may change the constitution. In each region, it may change the operators, the voters' addresses and
 // the numbers of the market. It may also do one of the following with one region: add it, remove
 // it, give it new keys, or begin its next generation.

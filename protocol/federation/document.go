@@ -483,7 +483,7 @@ func (r *Region) check(version int64, keys map[Key]string, names map[string]bool
 // claimFunc gives a key its role. It fails if the key is empty or has a role already.
 type claimFunc func(key Key, role string) error
 
-// checkSigningKeys checks the region's present keys, and that its former log keys were in force one after another.
+// checkSigningKeys checks the region's present keys, and that its former log keys were active one after another.
 func (r *Region) checkSigningKeys(version int64, claim claimFunc) error {
 	if err := claim(r.LogKey, "log_key"); err != nil {
 		return err

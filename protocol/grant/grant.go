@@ -21,7 +21,7 @@ const (
 	OpenMax         = 1 << 16 // grants of a region that are not revoked
 	BatchMax        = 200     // items in each list of one action
 	HoldersMax      = 1000    // of one invitation
-	AgentsMax       = 64      // of one laptop, including revoked ones
+	AgentsMax       = 64      // of one workstation, including revoked ones
 	JoinsPerHourMin = 60      // see [Grant.JoinsPerHour]
 	joinsPerPlace   = 4
 )
@@ -54,7 +54,7 @@ const (
 	Reader      Role = "reader"
 	Agent       Role = "agent"
 	Workstation Role = "laptop"
-	Approver    Role = "approver" // a login or a token that sends approvals, or the key that a laptop brings
+	Approver    Role = "approver" // a login or a token that sends approvals, or the key that a workstation brings
 	Operator    Role = "operator" // an operator's login or token, not the operator key
 	Region      Role = "region"   // a request to join the federation; it allows nothing in this region
 )
@@ -73,7 +73,7 @@ func (k Kind) Roles() []Role {
 	}
 }
 
-// NeedsAcceptance reports whether a newcomer with this role has no rights until operators accept it.
+// NeedsAcceptance reports whether an invitee with this role has no rights until operators accept it.
 func (r Role) NeedsAcceptance() bool {
 	return r == Voter || r == Operator || r == Region || r == Approver
 }
@@ -85,7 +85,7 @@ type State string
 const (
 	Pending  State = "waiting"
 	Active   State = "active"
-	Revoked  State = "revoked"  // for good
+	Revoked  State = "revoked"  // permanently
 	Closed   State = "closed"   // an invitation from before the region was restored
 	Orphaned State = "orphaned" // its operator has left; another one can take it over
 	Expired  State = "expired"
@@ -93,10 +93,10 @@ const (
 	Used     State = "used"   // an invitation without further uses
 )
 
-// Purpose names a further key that a newcomer brings.
+// Purpose names a further key that an invitee brings.
 type Purpose string
 
-// The purposes. A laptop may bring an approver key, and an approver must. An operator must bring an operator key.
+// The purposes. A workstation may bring an approver key, and an approver must. An operator must bring an operator key.
 // A region must bring log, cosign and operator keys, and may bring recovery and login keys.
 const (
 	ApproverKey Purpose = "approver"
@@ -106,8 +106,8 @@ const (
 	LogKey      Purpose = "log"
 	CosignKey   Purpose = "cosign"
 
-	holderKey Purpose = "holder" // the newcomer's own key
-	agentKey  Purpose = "agent"  // a later agent of a laptop
+	holderKey Purpose = "holder" // the invitee's own key
+	agentKey  Purpose = "agent"  // a later agent of a workstation
 )
 
 // Grant is the state's record of an invitation, a key or a token. Its times are Unix milliseconds on the leader's
@@ -125,7 +125,7 @@ type Grant struct {
 	Operator   federation.Key // who answers for it; for an operator's accepted login, that operator
 	Invitation string         // name of the invitation that admitted it, if any
 	Via        federation.Key // key of that invitation
-	Parent     federation.Key // the invitation or laptop with which it is revoked, if any
+	Parent     federation.Key // the invitation or workstation with which it is revoked, if any
 	Orphaned   bool           // Operator has left the region
 
 	CreatedMillis int64
@@ -184,8 +184,8 @@ func (g *Grant) RoleAt(nowMillis int64) Role {
 	}
 }
 
-// IsLogin reports whether a person connects with the grant's key. The approver key of a laptop is no login, because it
-// would then approve calls alone.
+// IsLogin reports whether a person connects with the grant's key. The approver key of a workstation is no login,
+// because it would then approve calls alone.
 func (g *Grant) IsLogin() bool {
 	_, signsWithAnother := g.Keys[ApproverKey]
 	return g.Role == Reader || g.Role == Operator || (g.Role == Approver && signsWithAnother)
@@ -207,11 +207,11 @@ func (g *Grant) Refusal(nowMillis int64) string {
 // JoinsPerHour returns how often an invitation can be used in one hour.
 func (g *Grant) JoinsPerHour() int64 { return max(JoinsPerHourMin, joinsPerPlace*g.Max) }
 
-// IsSingleUse reports whether the grant is an invitation for one newcomer.
+// IsSingleUse reports whether the grant is an invitation for one invitee.
 func (g *Grant) IsSingleUse() bool { return g.Max == 1 && !g.Reusable }
 
-// HolderName returns the name that an invitation gives to a newcomer. An invitation for one use passes on its own
-// name. The name is also the id of an agent or a laptop.
+// HolderName returns the name that an invitation gives to an invitee. An invitation for one use passes on its own
+// name. The name is also the id of an agent or a workstation.
 func (g *Grant) HolderName(key federation.Key) string {
 	if g.IsSingleUse() {
 		return g.Name
@@ -225,10 +225,10 @@ func NameFor(prefix string, key federation.Key) string {
 	return prefix + "-" + lowerCase.EncodeToString(key[:5])
 }
 
-// AgentPrefix returns what the ids of a laptop's later agents begin with. The name of a laptop has no dot.
+// AgentPrefix returns what the ids of a workstation's later agents begin with. The name of a workstation has no dot.
 func AgentPrefix(laptop string) string { return laptop + "." }
 
-// ApproverName returns the name of the grant for a laptop's approver key.
+// ApproverName returns the name of the grant for a workstation's approver key.
 func ApproverName(laptop string) string { return AgentPrefix(laptop) + "approver" }
 
 // ApproverID returns the id of the agent that an accepted approver key becomes.

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Consent is a key with its signature. Without it, a newcomer could give a role to somebody else's key.
+// Consent is a key with its signature. Without it, an invitee could give a role to somebody else's key.
 type Consent struct {
 	Key       federation.Key
 	Signature [64]byte
@@ -40,7 +40,7 @@ func (c Consent) data() map[string]any {
 // Invitee is who uses an invitation.
 type Invitee struct {
 	Role      Role                   // that it expects; it must be the invitation's
-	Key       pci.Signer             // a node's, a login's, an agent's or a laptop's
+	Key       pci.Signer             // a node's, a login's, an agent's or a workstation's
 	Keys      map[Purpose]pci.Signer // further keys
 	Consents  map[Purpose]Consent    // further keys that have signed on another machine, with [SignConsent]
 	Label     string                 // a region's name, or the name that a voter would like
@@ -86,8 +86,8 @@ func ReleaseDraft(d *federation.Document, region string, holder federation.Key) 
 	return draft(d, action.AccessRelease, holder, dataFor(d, region))
 }
 
-// RegisterDraft returns the proof with which a laptop registers a further agent, of type PAT. The laptop must sign it.
-// The id must begin with [AgentPrefix].
+// RegisterDraft returns the proof with which a workstation registers a further agent, of type PAT. The workstation must
+// sign it. The id must begin with [AgentPrefix].
 func RegisterDraft(
 	d *federation.Document, region string, laptop federation.Key, id string, agent pci.Signer,
 ) (pci.Draft, error) {
@@ -102,8 +102,8 @@ func RegisterDraft(
 	return draft(d, action.AccessRegister, laptop, data)
 }
 
-// ApproverDraft returns the proof with which a laptop brings an approver key after it has joined. The laptop must sign
-// it. The key waits until an operator accepts it.
+// ApproverDraft returns the proof with which a workstation brings an approver key after it has joined. The workstation
+// must sign it. The key waits until an operator accepts it.
 func ApproverDraft(
 	d *federation.Document, region string, laptop federation.Key, approver pci.Signer,
 ) (pci.Draft, error) {

@@ -45,8 +45,8 @@ type Invite struct {
 	Name        string // "" means NameFor(Role, Key)
 	Role        Role
 	Key         federation.Key // public key of the invitation's secret
-	Owner       string         // for agents and laptops, "" means Name
-	Teams       []string       // for agents, laptops and approvers; a laptop's approver does not get them
+	Owner       string         // for agents and workstations, "" means Name
+	Teams       []string       // for agents, workstations and approvers; a workstation's approver does not get them
 	Max         int64          // uses, or holders at one time if it is reusable; 0 means 1
 	Reusable    bool           // only for members and agents
 	ValidMillis int64          // how long it can be used; 0 means [ValidMillis]

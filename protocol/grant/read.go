@@ -57,7 +57,7 @@ func Read(name string, data *pci.Object) *Request {
 	return r
 }
 
-// CheckName checks a name that an operator chooses. It has no dot, so no laptop's prefix lies within another's.
+// CheckName checks a name that an operator chooses. It has no dot, so no workstation's prefix lies within another's.
 func CheckName(name string) error {
 	if !federation.IsName(name) || strings.Contains(name, ".") || name[0] == '-' {
 		return errors.New("a name has 1 to 63 lower-case letters, digits and hyphens, and no hyphen first")
@@ -65,7 +65,7 @@ func CheckName(name string) error {
 	return nil
 }
 
-// HasAgents reports whether a newcomer with this role becomes a registered agent.
+// HasAgents reports whether an invitee with this role becomes a registered agent.
 func (r Role) HasAgents() bool { return r == Agent || r == Workstation }
 
 func readInvite(data *pci.Object) Invite {
@@ -151,7 +151,7 @@ func (j *Join) Consents(invitation federation.Key) bool {
 	return !slices.ContainsFunc(j.consents, func(c consentFor) bool { return !c.valid(invitation, j.Key, c.purpose) })
 }
 
-// purposes returns the further keys that a newcomer with this role must bring, and those that it may bring.
+// purposes returns the further keys that an invitee with this role must bring, and those that it may bring.
 func (r Role) purposes() (needed, optional []Purpose) {
 	switch r {
 	case Workstation:
@@ -207,7 +207,7 @@ func (j *Join) readKeys(keys *pci.Object) {
 	_ = keys.Done() // the outermost object returns the fault
 }
 
-// Registration is the data of access.register: a further agent of a laptop, or its approver.
+// Registration is the data of access.register: a further agent of a workstation, or its approver.
 type Registration struct {
 	AgentID  string // empty for an approver
 	Approver bool
@@ -216,7 +216,7 @@ type Registration struct {
 	consent consentFor
 }
 
-// Consents reports whether the key has agreed that a laptop registers it.
+// Consents reports whether the key has agreed that a workstation registers it.
 func (r *Registration) Consents(laptop federation.Key) bool {
 	return r.consent.valid(laptop, laptop, r.consent.purpose)
 }

@@ -70,7 +70,7 @@ func CheckScope(scope string) error {
 		"'_' and '-' of ASCII after the colon", scope, NameBytesMax)
 }
 
-// Effects returns the effects of storing a memory in a scope. The constitution's rules judge them, and an approval
+// Effects returns the effects of storing a memory in a scope. The constitution's rules evaluate them, and an approval
 // names them.
 func Effects(scope string) []effect.Effect {
 	where := effect.InProject

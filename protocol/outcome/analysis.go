@@ -47,7 +47,7 @@ type Gap string
 
 // The gaps of an analysis.
 const (
-	GapPrivate     Gap = "private" // an attachment of the input or of the folders was not sent
+	GapPrivate     Gap = "private" // an attachment of the input or of the directories was not sent
 	GapDirectories Gap = "folders" // a file tool was called without data.folders
 	GapDisk        Gap = "disk"    // a database client runs unseen statements; data and service changes are assumed
 

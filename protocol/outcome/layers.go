@@ -112,7 +112,7 @@ type Conduct struct {
 type Quota struct {
 	Proofs    int64 `json:"proofs"` // that became entries
 	ProofsMax int64 `json:"proofs_max"`
-	Bytes     int64 `json:"bytes"` // of these entries, and of session records and texts beside them
+	Bytes     int64 `json:"bytes"` // of these entries, and of session records and attachments
 	BytesMax  int64 `json:"bytes_max"`
 }
 

@@ -72,7 +72,7 @@ type Receipt struct {
 	Details
 	Finality string `json:"finality"`
 	Repeated bool   `json:"repeated"` // a retry got the receipt of the first attempt
-	// PolicyHash is the hash of the constitution in force, if the proof was refused because it names another one.
+	// PolicyHash is the hash of the active constitution, if the proof was refused because it names another one.
 	PolicyHash string `json:"policy_hash,omitempty"`
 }
 
@@ -175,10 +175,10 @@ type ListedPattern struct {
 	Children  int64  `json:"children"` // number of children that report it
 }
 
-// StateVersionStatus says which state version the region uses, and why the next one is not in force yet.
+// StateVersionStatus says which state version the region uses, and why the next one is not active yet.
 type StateVersionStatus struct {
 	Active int64 `json:"in_force"` // 0 before the first entry
-	Known  int64 `json:"known"`    // newest version that this node's program knows
+	Known  int64 `json:"known"`    // latest version that this node's program knows
 	// version that other nodes of the region know and this one does not; this node stops when it comes into force
 	Newer    int64    `json:"newer,omitempty"`
 	WaitsFor []string `json:"waits_for,omitempty"` // on the leader: nodes and regions that do not know the next version

@@ -27,6 +27,6 @@
 // people, and a [Set] recognizes them in other texts. It recognizes copies, not rewordings. Neither runs while a region
 // applies an entry, so Unicode's tables do not enter the state.
 //
-// All functions are pure and give the same bits on every processor. The package verifies no signature and stores
+// All functions are pure and give the same bits on every CPU. The package verifies no signature and stores
 // nothing.
 package pattern

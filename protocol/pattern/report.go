@@ -57,7 +57,7 @@ type Passage struct {
 	Words        int           `json:"words"`
 	Reports      int           `json:"reports"` // one for each session
 	Owners       int           `json:"owners"`
-	LastMillis   int64         `json:"last_ms"` // Unix time of the newest report
+	LastMillis   int64         `json:"last_ms"` // Unix time of the latest report
 	Fingerprints []Fingerprint `json:"-"`       // sorted
 
 	places []ntu.Position
@@ -87,7 +87,7 @@ func (p *Passage) Known(nowMillis int64) Known {
 	}
 }
 
-// Find returns the current passages that the newest [ReportsMax] reports share, first those of the most owners and
+// Find returns the current passages that the latest [ReportsMax] reports share, first those of the most owners and
 // sessions. It leaves out a passage that an earlier one recognizes, so that variants do not use up the places.
 func Find(reports []Report, ownersMin int, nowMillis int64) (found []Passage) {
 	reports = slices.SortedStableFunc(slices.Values(reports), func(a, b Report) int {

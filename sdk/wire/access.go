@@ -6,7 +6,7 @@ type Grant struct {
 	Name       string `json:"name"`
 	Kind       string `json:"kind"`
 	Role       string `json:"role"`
-	State      string `json:"state"` // by the clock of the node that answers
+	State      string `json:"state"` // by the clock of the responding node
 	Key        string `json:"key"`   // a public key, or the hash of a token
 	Owner      string `json:"owner,omitempty"`
 	Operator   string `json:"operator"`             // key of the operator who answers for it
@@ -21,7 +21,7 @@ type Grant struct {
 	Max      int64 `json:"max,omitempty"`
 
 	Leased    bool              `json:"leased,omitempty"`
-	Accepted  bool              `json:"accepted,omitempty"` // a voter that still waits may follow as a member
+	Accepted  bool              `json:"accepted,omitempty"` // a voter that still waits may follow as a read replica
 	Label     string            `json:"label,omitempty"`    // a region's name, or the name that a voter would like
 	Keys      map[string]string `json:"keys,omitempty"`     // further public keys, by purpose
 	Addresses []string          `json:"addresses,omitempty"`

@@ -114,9 +114,9 @@ type Call struct {
 	Attested   bool   `json:"attested"`          // a quorum of the regions has checked the call
 	Changed    bool   `json:"changed,omitempty"` // the log of this machine says something else than the proof
 
-	// A call of a model has the tool "model", and an audit of an answer has the tool "audit".
+	// A call of a model has the tool "model", and an audit of a response has the tool "audit".
 	Inference      *Inference     `json:"inference,omitempty"`
-	Response       *ModelResponse `json:"answered,omitempty"`      // missing until the answer has ended
+	Response       *ModelResponse `json:"answered,omitempty"`      // missing until the response has ended
 	ResponseDigest string         `json:"answer_digest,omitempty"` // digest of the proof that has Answered
 	Audit          *Audit         `json:"audit,omitempty"`
 }
@@ -126,17 +126,17 @@ type Activity struct {
 	Calls []Call `json:"calls"`
 	Next  int64  `json:"next,omitempty"` // the `before` of the next page; 0 on the last
 
-	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index lacks the newest entries
+	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index lacks the latest entries
 	FirstEntry int64     `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
 }
 
-// IndexLag says how old an answer from a node's index is.
+// IndexLag says how old a response from a node's index is.
 type IndexLag struct {
-	Entries   int64 `json:"entries"` // how many of the ledger's newest entries the answer may lack
+	Entries   int64 `json:"entries"` // how many of the ledger's latest entries the response may lack
 	AgeMillis int64 `json:"age_ms"`  // how long ago the oldest of them was recorded
 }
 
-// Every answer from an index that is behind has its [IndexLag] in these headers.
+// Every response from an index that is behind has its [IndexLag] in these headers.
 const (
 	HeaderIndexBehind = "X-Bizra-Index-Behind"
 	HeaderIndexAge    = "X-Bizra-Index-Age-Ms"
@@ -156,7 +156,7 @@ type AgentCalls struct {
 	Calls   int64  `json:"calls"`
 	Denied  int64  `json:"denied"`
 	Pending int64  `json:"waiting"`
-	Last    string `json:"last"` // time of the newest call
+	Last    string `json:"last"` // time of the latest call
 }
 
 // CallCount is the number of calls in one time step with the same agent, decision, rule, labels and trials.
@@ -195,7 +195,7 @@ type ActivityQuery struct {
 	Rule         string // that decided, or would have decided on trial
 	Session      string
 	Result       string
-	Text         string // words of the command, the folder or another text; "ord*" matches all words with this prefix
+	Text         string // words of the command, the directory or another text; "ord*" matches words with this prefix
 	Before       int64  // only calls that ran before the one with this number
 	// only calls with a greater number, in the order of their numbers; this includes old calls that arrive late
 	After int64

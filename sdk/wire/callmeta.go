@@ -14,7 +14,7 @@ const (
 	VerdictNotEnforced = "not enforced" // a rule is against the call, but it ran
 )
 
-// CallMeta is data.meta in the steps that record a call of a tool or a model. Ledgers keep it for ever, so a field
+// CallMeta is data.meta in the steps that record a call of a tool or a model. Ledgers keep it forever, so a field
 // never changes its name or its meaning. The region checks none of these claims. docs/reference/protocol.md explains
 // each field, under "The record of a call".
 type CallMeta struct {
@@ -78,7 +78,7 @@ type DeclaredTool struct {
 	Digest string `json:"digest"`
 }
 
-// SecondIntegration is what another integration found when it judged the same call.
+// SecondIntegration is what another integration found when it evaluated the same call.
 type SecondIntegration struct {
 	Event   string          `json:"event"`
 	Effects []effect.Effect `json:"effects"`
@@ -87,7 +87,7 @@ type SecondIntegration struct {
 // ModelMeta is meta.inference.
 type ModelMeta struct {
 	Inference
-	*ModelResponse // nil until the answer has ended
+	*ModelResponse // nil until the response has ended
 }
 
 // ReadCallMeta reads the meta in the payload.data of a step. It never fails: any agent can write meta, so a field of

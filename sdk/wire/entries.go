@@ -174,7 +174,7 @@ type Entries struct {
 	// the `before` of the next page, or its `from` if the oldest come first; 0 on the last
 	Next int64 `json:"next,omitempty"`
 
-	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index lacks the newest entries
+	Behind     *IndexLag `json:"behind,omitempty"`      // set if the index lacks the latest entries
 	FirstEntry int64     `json:"first_entry,omitempty"` // the list begins here, because the node has pruned
 }
 
@@ -209,7 +209,7 @@ type GateCount struct {
 type GateCounts struct {
 	Counts []GateCount `json:"counts"`
 	// Unrecorded counts the denials of [GateProof] by the name of their code. They make no entry, so these are only
-	// the ones that this node has answered since it started.
+	// the ones that this node has responded since it started.
 	Unrecorded map[string]int64 `json:"unrecorded"`
 }
 
@@ -217,14 +217,14 @@ type GateCounts struct {
 type ActiveSession struct {
 	Session
 	Denied int64        `json:"denied"` // number of denied steps
-	Latest int64        `json:"newest"` // index of its newest entry, denied or not
+	Latest int64        `json:"newest"` // index of its latest entry, denied or not
 	Active outcome.Time `json:"active"` // log time of that entry
 
 	// it had no step for limits.history_days, so it has no tips, and the rest comes from its entries
 	Expired bool `json:"expired,omitempty"`
 }
 
-// ActiveSessions is one page of sessions, those with the newest entries first.
+// ActiveSessions is one page of sessions, those with the latest entries first.
 type ActiveSessions struct {
 	Sessions []ActiveSession `json:"sessions"`
 	Next     int64           `json:"next,omitempty"` // the `before` of the next page; 0 on the last

@@ -59,7 +59,7 @@ type EventSnapshot struct {
 }
 
 const (
-	// HeaderGeneration has the id of the generation that an answer is based on.
+	// HeaderGeneration has the id of the generation that a response is based on.
 	HeaderGeneration = "X-Bizra-Generation"
 	// FirstGeneration is the id of a ledger that was never restored.
 	FirstGeneration = "0"

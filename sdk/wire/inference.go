@@ -1,6 +1,6 @@
 package wire
 
-// Inference says where a call of a model went. It is meta.inference in the call's first step.
+// Inference says where a model call went. It is meta.inference in the call's first step.
 type Inference struct {
 	API     string `json:"api"`
 	Model   string `json:"model"`
@@ -9,7 +9,7 @@ type Inference struct {
 	Tier    string `json:"tier"` // edge, local or pool
 }
 
-// ModelResponse holds the gateway's measurements of a model's answer. The last step of the call stores them in
+// ModelResponse holds the gateway's measurements of a model's response. The last step of the call stores them in
 // meta.inference, next to [Inference].
 type ModelResponse struct {
 	InputTokens      int64  `json:"input_tokens"` // without the cached ones
@@ -20,8 +20,8 @@ type ModelResponse struct {
 	TookMillis       int64  `json:"took_ms"`
 
 	Estimated    bool `json:"estimated,omitempty"`     // the backend's counts were missing or unclear
-	Interrupted  bool `json:"interrupted,omitempty"`   // the client, the backend or the gateway broke the answer off
-	Cut          bool `json:"cut,omitempty"`           // a limit of tokens cut the answer or the prompt
+	Interrupted  bool `json:"interrupted,omitempty"`   // the client, the backend or the gateway broke the response off
+	Cut          bool `json:"cut,omitempty"`           // a limit of tokens cut the response or the prompt
 	BadArguments bool `json:"bad_arguments,omitempty"` // the arguments of a tool call are not valid JSON
 
 	Request  SaltedDigest `json:"request,omitzero"`  // missing if the gateway was killed

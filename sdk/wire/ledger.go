@@ -66,7 +66,7 @@ type Snapshots struct {
 	Snapshots []Snapshot `json:"snapshots"`
 }
 
-// SnapshotPartBytes is the most bytes of a snapshot in one answer.
+// SnapshotPartBytes is the most bytes of a snapshot in one response.
 const SnapshotPartBytes = 4 << 20
 
 // inclusionPathMax is enough for a tree of 2^62 leaves.
@@ -123,7 +123,7 @@ type PatternFilter struct {
 	Region, Agent, Name string
 }
 
-// EntryAttachment is a text beside an entry of the ledger.
+// EntryAttachment is an attachment of an entry of the ledger.
 type EntryAttachment struct {
 	Index int64  `json:"index"` // index of the entry
 	Salt  string `json:"salt" jsonschema:"pattern=^[0-9a-f]{64}$"`

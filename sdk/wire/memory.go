@@ -34,7 +34,7 @@ type Memory struct {
 
 // MemoryQuery is a search for memories.
 type MemoryQuery struct {
-	Query  string   `json:"query,omitempty"`  // empty lists the newest
+	Query  string   `json:"query,omitempty"`  // empty lists the latest
 	Scopes []string `json:"scopes,omitempty"` // empty means all that the caller may read
 	Limit  int      `json:"limit,omitempty"`
 	After  int64    `json:"after,omitempty"` // for the next page: index of the last memory of the page before
@@ -51,7 +51,7 @@ const MemoriesMax = 100
 type MemoryList struct {
 	Memories []Memory `json:"memories"`
 
-	Behind *IndexLag `json:"behind,omitempty"` // set if the index lacks the newest entries
+	Behind *IndexLag `json:"behind,omitempty"` // set if the index lacks the latest entries
 }
 
 // MemoryHistory is a memory with its versions.

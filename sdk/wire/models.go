@@ -2,23 +2,23 @@ package wire
 
 import "github.com/bizra/bizra/protocol/outcome"
 
-// ModelResponsesMax is the number of answers that [Models] covers.
+// ModelResponsesMax is the number of responses that [Models] covers.
 const ModelResponsesMax = 10_000
 
-// Models sums up the newest 10,000 answers of models in a region's ledger. All of it rests on what gateways and
+// Models sums up the latest 10,000 model responses in a region's ledger. All of it rests on what gateways and
 // auditors claim.
 type Models struct {
-	Used   []ModelUse   `json:"used"`   // the 100 with the most answers
-	Audits []ModelAudit `json:"audits"` // the newest 20
+	Used   []ModelUse   `json:"used"`   // the 100 with the most responses
+	Audits []ModelAudit `json:"audits"` // the latest 20
 }
 
-// ModelUse sums up the answers of one model at one backend.
+// ModelUse sums up the responses of one model at one backend.
 type ModelUse struct {
 	Tier    string `json:"tier"`
 	Backend string `json:"backend"`
 	Model   string `json:"model"`
 	Weights string `json:"weights,omitempty"` // digest, if it is known
-	Latest  int64  `json:"newest"`            // index of the newest answer's entry
+	Latest  int64  `json:"newest"`            // index of the latest response's entry
 
 	Responses int64 `json:"answers"`
 	Failed    int64 `json:"failed"`   // those that are missing or were interrupted
@@ -26,7 +26,7 @@ type ModelUse struct {
 	Tokens    int64 `json:"tokens"`
 	Cost      int64 `json:"cost"` // in millionths of a US dollar
 
-	// Times of the answers that did not fail; nil if there is none.
+	// Times of the responses that did not fail; nil if there is none.
 	FirstTokenP50Millis *int64 `json:"first_token_p50_ms,omitempty"`
 	FirstTokenP95Millis *int64 `json:"first_token_p95_ms,omitempty"`
 	TookP50Millis       *int64 `json:"took_p50_ms,omitempty"`

@@ -22,7 +22,7 @@ const ShortIDDigits = 12
 // ShortID returns the beginning of a call's id.
 func ShortID(call string) string { return call[:min(len(call), ShortIDDigits)] }
 
-// Request is a call that has asked for a person's approval. An agent shares its requests with its replicas.
+// Request is a call that has asked for a person's approval. An agent shares its requests with its instances.
 type Request struct {
 	Call  string               `json:"call"`  // id of the call, 64 hexadecimal digits
 	State outcome.RequestState `json:"state"` // waiting, approved, rejected or expired
@@ -43,14 +43,14 @@ type Request struct {
 
 	// Disclosed is true if the region received the call's input. Its approval then needs the SHA-256 of Bound.
 	Disclosed   bool         `json:"disclosed,omitempty"`
-	Bound       string       `json:"bound,omitempty"`       // JSON of the signed folders, input, resource and tool
-	Attachments []Attachment `json:"attachments,omitempty"` // those of the input and the folders
+	Bound       string       `json:"bound,omitempty"`       // JSON of the signed directories, input, resource and tool
+	Attachments []Attachment `json:"attachments,omitempty"` // those of the input and the directories
 
 	// Hidden is true if the caller may not see Bound, the attachments, the amounts, the text and the memory.
 	Hidden  bool             `json:"hidden,omitempty"`
 	Amounts map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
 	Salt    string           `json:"salt,omitempty"`
-	Text    string           `json:"text,omitempty"`   // missing if it was not sent or is erased, and on a member
+	Text    string           `json:"text,omitempty"`   // missing if it was not sent or is erased, and on a read replica
 	Memory  *RequestedMemory `json:"memory,omitempty"` // set if the call would store the text as a memory
 
 	Approver string `json:"approver,omitempty"` // agent_id of who approved or rejected the call
@@ -125,7 +125,7 @@ func (r *Request) Verify() error {
 // Details returns what the call would do, after [Request.Verify]. The arguments of a memory are its text and the fields
 // of [RequestedMemory]. The error is [ErrNoText] without a text. After any other error, do not approve the call.
 //
-// The arguments and the folder of a disclosed call are the signed ones, whatever its text says.
+// The arguments and the directory of a disclosed call are the signed ones, whatever its text says.
 func (r *Request) Details() (*RequestText, error) {
 	if r.Text == "" {
 		return nil, ErrNoText

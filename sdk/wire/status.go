@@ -62,7 +62,7 @@ type Status struct {
 // Values of [Expiry.What].
 const (
 	ExpiresCertificate = "certificate" // for HTTPS
-	ExpiresInvitation  = "invitation"  // of a member
+	ExpiresInvitation  = "invitation"  // of a read replica
 )
 
 // ExpiryWarningPeriod is how long before an [Expiry] a node begins to warn.
@@ -78,7 +78,7 @@ type Expiry struct {
 const (
 	TwinNode = "node" // two processes have one node key; the first one started earlier
 	// TwinRegion means that two generations of the region take proofs.
-	// The first address is that of the node that answers.
+	// The first address is that of the responding node.
 	TwinRegion = "region"
 )
 
@@ -120,7 +120,7 @@ const (
 // RetentionStatus says how long a node keeps entries, and what holds up their deletion.
 type RetentionStatus struct {
 	KeepDays int    `json:"keep_days,omitempty"` // days with proofs; 0: the node deletes nothing
-	Archive  string `json:"archive,omitempty"`   // folder on the node's machine, or "none"
+	Archive  string `json:"archive,omitempty"`   // directory on the node's machine, or "none"
 	// horizon, snapshot, archive, export, parent or store
 	WaitsFor string `json:"waits_for,omitempty"`
 	Reason   string `json:"reason,omitempty"`    // the same, for people
@@ -134,7 +134,7 @@ type SetAside struct {
 	Bytes  int64  `json:"bytes"`  // they count against that region's disk quota
 }
 
-// DocumentStatus names the federation document in force.
+// DocumentStatus names the active federation document.
 type DocumentStatus struct {
 	Version int64  `json:"version"`
 	Digest  string `json:"digest"`
@@ -148,7 +148,7 @@ type DocumentStatus struct {
 
 // RaftStatus is the node's Raft status.
 type RaftStatus struct {
-	State        string `json:"state"` // leader, follower, candidate or shutdown; empty on a member
+	State        string `json:"state"` // leader, follower, candidate or shutdown; empty on a read replica
 	Term         uint64 `json:"term"`
 	Leader       string `json:"leader,omitempty"` // node key of the leader, "" if there is none
 	LastIndex    uint64 `json:"last_index"`
@@ -171,7 +171,7 @@ type VoterStatus struct {
 	Detail    string   `json:"detail,omitempty"` // why a change of its vote is not complete; only the leader knows
 
 	// A voter also has the last status of the other voters.
-	Silent      bool   `json:"silent,omitempty"`     // it does not answer
+	Silent      bool   `json:"silent,omitempty"`     // it does not respond
 	ClockMillis int64  `json:"clock_ms,omitempty"`   // how far its clock is ahead of this node's
 	Term        uint64 `json:"term,omitempty"`       // its Raft term
 	Entries     int64  `json:"entries,omitempty"`    // entries in its ledger; 0: unknown
@@ -187,7 +187,7 @@ type LedgerStatus struct {
 	Size    int64        `json:"size"`
 	Root    string       `json:"root"`
 	LogTime outcome.Time `json:"log_time,omitempty"` // of the last entry, RFC 3339
-	Seal    *SealStatus  `json:"seal,omitempty"`     // the newest
+	Seal    *SealStatus  `json:"seal,omitempty"`     // the latest
 
 	First   int64 `json:"first,omitempty"`   // index of the first entry that this node has not pruned
 	Horizon int64 `json:"horizon,omitempty"` // index of the first entry that execution may still read
@@ -211,7 +211,7 @@ type SealStatus struct {
 
 // AttestationStatus says how much of the region's ledger is attested.
 type AttestationStatus struct {
-	Attested int64        `json:"attested"`       // number of entries that the newest certificate covers
+	Attested int64        `json:"attested"`       // number of entries that the latest certificate covers
 	Root     string       `json:"root,omitempty"` // root over these entries
 	Time     outcome.Time `json:"time,omitempty"` // log time in the certificate, RFC 3339
 	Waiting  int64        `json:"waiting"`        // number of seals without a certificate
@@ -249,7 +249,7 @@ type RegionStatus struct {
 	Denied bool `json:"denied,omitempty"`
 
 	Voted     int64  `json:"voted"`               // number of its entries that this region voted for
-	Attested  int64  `json:"attested"`            // number of its entries that its newest known certificate covers
+	Attested  int64  `json:"attested"`            // number of its entries that its latest known certificate covers
 	Waiting   int    `json:"waiting,omitempty"`   // number of its checkpoints that wait for this region's vote
 	Missing   int    `json:"missing,omitempty"`   // number of this region's seals that it has not cosigned
 	Pending   bool   `json:"pending,omitempty"`   // it gets no votes until this region has taken over the locks on it
@@ -290,15 +290,15 @@ func (s *Status) Signing() (n int) {
 
 // Reachability has the results of new connections between a node and the other voters of its region.
 type Reachability struct {
-	Voters []VoterReachability `json:"voters"` // without the node that answers
+	Voters []VoterReachability `json:"voters"` // without the responding node
 }
 
 // VoterReachability has the results for one voter.
 type VoterReachability struct {
 	Name   string      `json:"name"`
 	PeerID string      `json:"peer_id"`
-	To     ProbeResult `json:"to"`   // from the node that answers to the voter
-	From   ProbeResult `json:"from"` // from the voter to the node that answers
+	To     ProbeResult `json:"to"`   // from the responding node to the voter
+	From   ProbeResult `json:"from"` // from the voter to the responding node
 }
 
 // ProbeResult is the address that worked, or the reason why none did.
@@ -307,11 +307,11 @@ type ProbeResult struct {
 	Fault   string `json:"fault,omitempty"`
 }
 
-// Peer is a node that the node that answers knows.
+// Peer is a node that the responding node knows.
 type Peer struct {
 	PeerID    string   `json:"peer_id"`
 	NodeKey   string   `json:"node_key,omitempty"`
-	Name      string   `json:"name,omitempty"` // a member names itself, to the voters of its region
+	Name      string   `json:"name,omitempty"` // a read replica names itself, to the voters of its region
 	Region    string   `json:"region,omitempty"`
 	Role      string   `json:"role,omitempty"`
 	Connected bool     `json:"connected"`
@@ -356,14 +356,14 @@ type Network struct {
 	OpenMembership bool     `json:"open_membership,omitempty"` // nodes on this machine may join without a token
 }
 
-// NetworkRegion describes a region by its last digest and its newest certificate.
+// NetworkRegion describes a region by its last digest and its latest certificate.
 type NetworkRegion struct {
 	Region string `json:"region"`
 	// name or peer ID of the sender of its digest; "": this node has no recent one
 	Leader      string  `json:"leader,omitempty"`
 	Voters      int     `json:"voters"`
 	VotersAlive int     `json:"voters_alive"`
-	Alive       int     `json:"alive"`            // voters and members
+	Alive       int     `json:"alive"`            // voters and read replicas
 	RTTMillis   float64 `json:"rtt_ms,omitempty"` // to the nearest of its connected nodes
 	// number of entries that the certificate covers; 0: there is none
 	Attested  int64        `json:"attested"`
@@ -382,7 +382,7 @@ type Sample struct {
 	Gini        *float64     `json:"gini,omitempty"` // of the region's market, if it has one
 }
 
-// Latency is estimated from the buckets of a histogram. It is empty if nothing was measured, and on a member.
+// Latency is estimated from the buckets of a histogram. It is empty if nothing was measured, and on a read replica.
 type Latency struct {
 	MedianMillis float64 `json:"median_ms,omitempty"`
 	P99Millis    float64 `json:"p99_ms,omitempty"`

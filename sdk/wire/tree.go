@@ -25,7 +25,7 @@ type Tree struct {
 type ParentStatus struct {
 	URLs   []string `json:"urls"`
 	Name   string   `json:"name"`             // under which the parent knows this federation
-	Origin string   `json:"origin,omitempty"` // the parent's federation and region, once it has answered
+	Origin string   `json:"origin,omitempty"` // the parent's federation and region, once it has responded
 	// Path is the ledger's name in the tree: the root's origin line, a child's name, its origin line, and so on.
 	Path     []string `json:"path,omitempty"`
 	Anchor   *Anchor  `json:"anchor,omitempty"` // the last one
@@ -56,7 +56,7 @@ type Anchor struct {
 type Link struct {
 	Document int64  `json:"document"` // version of the child's federation document that the parent has
 	Anchor   Anchor `json:"anchor"`   // the region's last one; its size is 0 before the first
-	// Chain leads from the root's certificate to the newest of the region's anchors that has reached the root. It is
+	// Chain leads from the root's certificate to the latest of the region's anchors that has reached the root. It is
 	// left out if there is none.
 	Chain json.RawMessage `json:"chain,omitempty"`
 	// Lineage has a random number of the parent and of each further ancestor below the root, at most 32. A region

@@ -28,7 +28,7 @@ const (
 
 // Headers of the HTTP API.
 const (
-	HeaderApplied   = "X-Bizra-Applied" // number of ledger entries that the answer is based on
+	HeaderApplied   = "X-Bizra-Applied" // number of ledger entries that the response is based on
 	HeaderRequestID = "X-Request-Id"
 	// HeaderFirstEntry is the index of the first entry that the node keeps. Its lists begin there. It is left out if 0.
 	HeaderFirstEntry = "X-Bizra-First-Entry"
@@ -147,7 +147,7 @@ type ProofResult struct {
 }
 
 // Err returns nil if the proof was accepted.
-// If a gate denied it, the error is or wraps a [*pci.Reject]. An answer without a receipt gives a [*Problem].
+// If a gate denied it, the error is or wraps a [*pci.Reject]. A response without a receipt gives a [*Problem].
 func (o ProofResult) Err() error {
 	switch {
 	case o.Receipt != nil:
@@ -209,7 +209,7 @@ type Session struct {
 	Opener string       `json:"opener"` // agent_id
 	Agents []string     `json:"agents"` // other agents that may change it
 	Tips   []Tip        `json:"tips"`   // sorted by head; none if every branch has terminated
-	Last   Tip          `json:"last"`   // newest step, terminated or not
+	Last   Tip          `json:"last"`   // latest step, terminated or not
 	Nodes  int64        `json:"nodes"`  // number of steps
 	Opened outcome.Time `json:"opened"` // log time, RFC 3339
 
@@ -289,7 +289,7 @@ type Agents struct {
 	Next   string  `json:"next,omitempty"`
 }
 
-// Policy is the constitution in force, and the policy_hash that proofs must have.
+// Policy is the active constitution, and the policy_hash that proofs must have.
 type Policy struct {
 	PolicyHash     string          `json:"policy_hash"`
 	Federation     string          `json:"federation"`
@@ -297,11 +297,11 @@ type Policy struct {
 	Document       int64           `json:"document_version"`
 	DocumentDigest string          `json:"document_digest"` // the state_hash that session.open must have
 	Constitution   json.RawMessage `json:"constitution"`
-	// the proof of region.rules in force, if there is one; its data.layer has the rules that this region adds
+	// the proof of the active region.rules, if there is one; its data.layer has the rules that this region adds
 	RegionRules json.RawMessage `json:"region_rules,omitempty"`
 }
 
-// Federation is the federation document in force.
+// Federation is the active federation document.
 type Federation struct {
 	Federation string          `json:"federation"`
 	Region     string          `json:"region"`
@@ -313,7 +313,7 @@ type Federation struct {
 
 // FederationStatus says how far the regions are in choosing the next federation document.
 type FederationStatus struct {
-	Version   int64              `json:"version"` // in force in this node's region
+	Version   int64              `json:"version"` // active in this node's region
 	Regions   []FederationRegion `json:"regions"`
 	Proposals []Proposal         `json:"proposals"` // documents that operators have approved, sorted by digest
 }
@@ -321,13 +321,13 @@ type FederationStatus struct {
 // FederationRegion is a region's part in choosing the next federation document, as far as this node knows it.
 type FederationRegion struct {
 	Region    string `json:"region"`
-	Version   int64  `json:"version"`             // in force there; 0: unknown
+	Version   int64  `json:"version"`             // active there; 0: unknown
 	Round     int64  `json:"round,omitempty"`     // of the region's last vote
 	Committed string `json:"committed,omitempty"` // digest of the document that the region has committed to
 	Reason    string `json:"reason,omitempty"`    // why this node has no newer information
 }
 
-// Proposal is a document that may replace the one in force. GET /v1/documents/{id} returns it.
+// Proposal is a document that may replace the active one. GET /v1/documents/{id} returns it.
 type Proposal struct {
 	Version  int64    `json:"version"`
 	Digest   string   `json:"digest"` // 64 hexadecimal digits

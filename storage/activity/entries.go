@@ -323,7 +323,7 @@ func (x *Index) GateCounts(ctx context.Context, since, until time.Time, step tim
 		func(c *wire.GateCount) []any { return []any{&c.At, &c.Gate, &c.Proofs} })
 }
 
-// Sessions lists the sessions whose newest entry has an index below before, the most recent first. With an id, it lists
+// Sessions lists the sessions whose latest entry has an index below before, the most recent first. With an id, it lists
 // only that one, and with a prefix and "*", the first 1,000 whose ids begin with it. Of [wire.Session], it sets only
 // the id.
 func (x *Index) Sessions(ctx context.Context, id string, before int64, limit int) ([]wire.ActiveSession, error) {

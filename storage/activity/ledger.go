@@ -377,7 +377,7 @@ func (w *Writer) entry(view *fsm.View, parsed *parsedEntry) error {
 	return nil
 }
 
-// newRules adds the adoption of a federation document, because later calls may be judged by other rules.
+// newRules adds the adoption of a federation document, because later calls may be evaluated by other rules.
 func (w *Writer) newRules(e *entry.Entry, by string, version int64) error {
 	return w.regionCall(e, by, fmt.Sprintf("put version %d of the federation document in force, with its constitution",
 		version))
@@ -402,7 +402,7 @@ func (w *Writer) regionCall(e *entry.Entry, by, command string) error {
 
 // The time that an agent claims for a call is plausible within these limits around the time of its entry.
 const (
-	lateMax  = 30 * 24 * time.Hour // a laptop was offline
+	lateMax  = 30 * 24 * time.Hour // a workstation was offline
 	earlyMax = 2 * time.Minute     // its clock is fast; the region refuses proofs from a faster one
 )
 
@@ -546,7 +546,7 @@ func (r *Row) addAnalysis(analysis *outcome.Analysis) {
 	}
 }
 
-// decide sets the decision. If a hook judged the call by an older constitution than the region, the hook's decision
+// decide sets the decision. If a hook evaluated the call by an older constitution than the region, the hook's decision
 // says whether it ran.
 func (r *Row) decide(receipt *fsm.Receipt, entry *parsedEntry, to session.State) {
 	meta := &entry.meta
@@ -668,7 +668,7 @@ func (r *Row) addResult(e *parsedEntry) {
 	r.addInference(e)
 }
 
-// addInference adds what an entry says about a call of a model, or about an audit.
+// addInference adds what an entry says about a model call, or about an audit.
 func (r *Row) addInference(e *parsedEntry) {
 	meta := &e.meta
 	if r.Tool == auditTool {
@@ -727,7 +727,7 @@ func (r *Row) addProof(of *Row) {
 		r.Trials = of.Trials
 	}
 
-	// A person has answered on another machine, so only the ledger knows it.
+	// A person has responded on another machine, so only the ledger knows it.
 	unanswered := r.Decision == wire.CallPending || r.Decision == wire.CallExpired
 	if unanswered && of.Request != "" {
 		r.Decision = of.Decision

@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// The tables for the answers of models and for their audits. Each keeps only its newest rows.
+// The tables for the model responses and for their audits. Each keeps only its latest rows.
 const modelSchema = `
 CREATE TABLE answers (n INTEGER PRIMARY KEY, entry INTEGER, tier TEXT, backend TEXT, model TEXT, weights TEXT,
 	failed INTEGER, tokens INTEGER, cost INTEGER,
@@ -16,7 +16,7 @@ CREATE TABLE audits (n INTEGER PRIMARY KEY, entry INTEGER, time INTEGER, auditor
 	verdict TEXT, difference REAL, threshold REAL);
 `
 
-// Any agent can claim any answer. These limits keep the sums from overflowing, and the replies small.
+// Any agent can claim any response. These limits keep the sums from overflowing, and the replies small.
 const (
 	claimedMax   = 1 << 40
 	nameBytesMax = 128
@@ -24,7 +24,7 @@ const (
 	auditsMax    = 20
 )
 
-// addModel adds the answer or the audit in an entry, if it has one.
+// addModel adds the response or the audit in an entry, if it has one.
 func (w *Writer) addModel(entry *parsedEntry) {
 	k := &entry.keys
 	if k.To == "" || k.Gate != "" {
@@ -77,7 +77,7 @@ const modelUses = `SELECT tier, backend, model, weights,
 			FROM answers)
 	GROUP BY 1, 2, 3, 4 ORDER BY 6 DESC, 1, 2, 3, 4 LIMIT ?`
 
-// Models sums up the newest answers of models, and lists the newest audits.
+// Models sums up the latest model responses, and lists the latest audits.
 func (x *Index) Models(ctx context.Context) (*wire.Models, error) {
 	used, err := search(ctx, x, modelUses, []any{usesMax}, func(u *wire.ModelUse) []any {
 		return []any{

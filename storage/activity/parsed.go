@@ -33,7 +33,7 @@ func parseEntry(entry *entry.Entry) *parsedEntry {
 	return parsed
 }
 
-// auditTool is the tool of a step that records the audit of a model's answer.
+// auditTool is the tool of a step that records the audit of a model's response.
 const auditTool = "audit"
 
 // dropMisleadingMeta keeps a sender from passing off a tool call as a model call or an audit, and from making up

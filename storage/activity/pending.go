@@ -16,9 +16,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// An attempt that waits for a person never runs. Its row shows the answer: approved, rejected or expired. When a later
-// attempt asks again or uses the approval, that one stands for the call, and the earlier one has only "asked". So each
-// call counts once, however many replicas have tried it.
+// An attempt that waits for a person never runs. Its row shows the decision: approved, rejected or expired. When a
+// later attempt asks again or uses the approval, that one stands for the call, and the earlier one has only "asked". So
+// each call counts once, however many replicas have tried it.
 
 // waitingFor is how long a call waits unless a rule says otherwise.
 const waitingFor = 24 * time.Hour
@@ -60,17 +60,17 @@ func (r *Row) addWait(entry *entry.Entry, claimed string) {
 	}
 }
 
-// findWaiting returns the newest attempt that an approval would be for, or nil. It considers only an agent and its
+// findPending returns the latest attempt that an approval would be for, or nil. It considers only an agent and its
 // replicas, because another agent could name the same call in its proofs.
 //
 // If agentID is "", it considers the attempts that the machine's log has shown so far. The ledger may have a later one
-// already, which an answer in the log is not about.
+// already, which a decision in the log is not about.
 func (w *Writer) findWaiting(agentID, awaits string) *Row {
 	return w.find(`WHERE awaits = ?1 AND ((?2 = '' AND record IS NOT NULL) OR agent = ?2 OR replicas = ?3)`,
 		short(awaits), agentID, w.agents[agentID].replicas)
 }
 
-// ResolvePending changes the newest attempt of an agent that waits for an approval, if there is one. If agentID is "",
+// ResolvePending changes the latest attempt of an agent that waits for an approval, if there is one. If agentID is "",
 // it considers those in the machine's log.
 func (w *Writer) ResolvePending(agentID, awaits string, change func(*Row)) error {
 	return w.Change(w.findWaiting(agentID, awaits), func(r *Row) {
@@ -97,7 +97,7 @@ func (w *Writer) answer(view *fsm.View, entry *entry.Entry) error {
 	w.registrationOf(view, agentID)
 	row := w.findWaiting(agentID, text(data, "call"))
 
-	// The log of this machine was read first. It may have a later attempt already, or this answer.
+	// The log of this machine was read first. It may have a later attempt already, or this decision.
 	// Only an approval that names no request can come before the entry of its attempt.
 	mayComeFirst := approves && number(data, "request") == 0
 	isLater := row != nil && !mayComeFirst && (row.Entry == nil || *row.Entry > entry.Index)
@@ -125,7 +125,7 @@ func (w *Writer) answer(view *fsm.View, entry *entry.Entry) error {
 		}
 
 		if r.Approver != signer && r.Approver != wire.ApprovalSigned {
-			r.ApprovedBy = "" // it is the person of an earlier answer
+			r.ApprovedBy = "" // it is the person of an earlier decision
 		}
 		r.Approver = signer
 		r.ApprovedBy = cmp.Or(w.registrationOf(view, signer).owner, r.ApprovedBy)
@@ -159,7 +159,7 @@ func (w *Writer) supersede(next *Row, arrived time.Time) error {
 
 const isDue = `INDEXED BY calls_ends WHERE ends <= ?`
 
-// expire ends the waits whose time is over. While the index catches up, the answer may only be unread. So an expired
+// expire ends the waits whose time is over. While the index catches up, the decision may only be unread. So an expired
 // attempt keeps [Row.Awaits], by which that answer finds it.
 func (w *Writer) expire() {
 	end := func(r *Row) {

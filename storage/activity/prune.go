@@ -9,7 +9,7 @@ import (
 )
 
 // Pruning deletes rows in short transactions, so that new calls do not wait. It never rebuilds the index, because a
-// laptop has its older commands nowhere else.
+// workstation has its older commands nowhere else.
 
 const (
 	cursorFirst = "first" // see [Index.First]
@@ -81,7 +81,7 @@ func (x *Index) PruneBefore(ctx context.Context, first int64) error {
 	return x.sweep(ctx, first)
 }
 
-// KeepDays is [Index.PruneBefore] for a machine without a ledger. It keeps the newest day with calls, and the given
+// KeepDays is [Index.PruneBefore] for a machine without a ledger. It keeps the latest day with calls, and the given
 // number of earlier ones. Days without calls do not count, so a clock's jump costs one day.
 func (x *Index) KeepDays(ctx context.Context, days int) error {
 	const day = 24 * time.Hour

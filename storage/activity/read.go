@@ -217,7 +217,7 @@ func (x *Index) List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity,
 
 func (x *Index) callColumn(c *wire.Call) []any { return []any{x.packer.into(c)} }
 
-// Get returns a call by its [wire.Call.ID], or the newest attempt that has asked or run under a short id.
+// Get returns a call by its [wire.Call.ID], or the latest attempt that has asked or run under a short id.
 // The error matches [ErrNotFound] if there is none.
 func (x *Index) Get(ctx context.Context, id string) (*wire.Call, error) {
 	where := "record = ?"
@@ -239,7 +239,7 @@ func (x *Index) Get(ctx context.Context, id string) (*wire.Call, error) {
 
 const countedMax = 100_000 // calls, for a list of agents
 
-// Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the newest
+// Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the latest
 // 100,000 calls.
 func (x *Index) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
 	clause, args := selection(&q)

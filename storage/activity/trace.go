@@ -224,7 +224,7 @@ func (x *Index) sumsBefore(ctx context.Context, scope, timeMillis, index int64) 
 	return runs[0].before(index), nil
 }
 
-// Trace sums up the newest session with an id: as a whole, and before an entry. [wire.Progress.Entries] counts what
+// Trace sums up the latest session with an id: as a whole, and before an entry. [wire.Progress.Entries] counts what
 // [Index.Entries] lists for that id. The error matches [ErrNotFound] if that is nothing.
 func (x *Index) Trace(ctx context.Context, session string, before *entry.Entry) (*wire.Trace, error) {
 	scope := scopeOf("", session)
@@ -264,7 +264,7 @@ func (x *Index) Trace(ctx context.Context, session string, before *entry.Entry) 
 
 // traceStart says where the trace of an id begins.
 type traceStart struct {
-	time     int64 // of the newest session's oldest entry that is not pruned
+	time     int64 // of the latest session's oldest entry that is not pruned
 	pruned   int64 // number of the id's entries
 	reopened int64 // the entry that opened the id again, or 0
 	swept    int64 // see cursorSwept

@@ -70,7 +70,7 @@ func (x *Index) CountUnsent(ctx context.Context) (int64, error) {
 	return x.searchNumber(ctx, `SELECT count(*) FROM unsent`)
 }
 
-// ListUnsent returns the oldest calls to send, or the newest. It leaves out calls that have changed within the duration
+// ListUnsent returns the oldest calls to send, or the latest. It leaves out calls that have changed within the duration
 // quiet, because they may soon change again.
 func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration, limit int) ([]Unsent, error) {
 	order := "ASC"

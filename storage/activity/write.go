@@ -30,7 +30,7 @@ type Row struct {
 	Head string `json:"head,omitempty"`
 	// Awaits is the call id that an approval would have; empty unless the call is open or has expired.
 	Awaits string `json:"awaits,omitempty"`
-	// Instances is the owner and the name that the agent shares with its replicas, with a space between them.
+	// Instances is the owner and the name that the agent shares with its instances, with a space between them.
 	Instances string `json:"replicas,omitempty"`
 
 	Granted bool   `json:"granted,omitempty"` // approved, but not repeated yet
@@ -181,7 +181,7 @@ func (w *Writer) Clear() error {
 	return w.err
 }
 
-// find returns the newest call that the condition selects, or nil.
+// find returns the latest call that the condition selects, or nil.
 func (w *Writer) find(condition string, args ...any) *Row {
 	var r Row
 	if !w.one(w.index.packer.into(&r), `SELECT call FROM calls `+condition+` ORDER BY ran DESC LIMIT 1`, args...) {
@@ -199,7 +199,7 @@ func (w *Writer) FindProof(entry int64, digest string) *Row {
 	return w.findInEntry(entry, func(r *Row) bool { return digest != "" && r.Digest == digest })
 }
 
-// findInEntry returns the newest call that names an entry and matches, or nil.
+// findInEntry returns the latest call that names an entry and matches, or nil.
 func (w *Writer) findInEntry(entry int64, matches func(*Row) bool) *Row {
 	row := w.find(`WHERE entry = ?`, entry)
 	for row != nil && !matches(row) {

@@ -26,20 +26,21 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Limits of the texts that are compared at a time.
+// Limits of the attachments that are compared at a time.
 const (
 	comparedEntriesMax = 16 << 10
 	comparedBytesMax   = 8 << 20
 )
 
-// AttachmentReader reads a voter's texts, as [attachmentstore.Store.From] does.
+// AttachmentReader reads a voter's attachments, as [attachmentstore.Store.From] does.
 type AttachmentReader func(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 
 // Covers returns how far a node may prune, because the backup has all that it takes to prove the entries from an index
-// on: the entries, their hashes, documents and texts, and a certificate of the node's ledger. It reads each of them.
+// on: the entries, their hashes, documents and attachments, and a certificate of the node's ledger. It reads each of
+// them.
 //
-// The indexes are rounded down to whole tiles. Unless reached is to, the error says why, and what to do. texts is nil
-// for a node that has none.
+// The indexes are rounded down to whole tiles. Unless reached is to, the error says why, and what to do. attachments is
+// nil for a node that has none.
 //
 // No view is open while it reads the archive, because a slow one would keep the node from closing its state.
 func (d Dir) Covers(
@@ -139,7 +140,7 @@ func (d Dir) coversEntries(ctx context.Context, certified *checkpoint.Checkpoint
 	return from, nil
 }
 
-// checkNamedDocument checks the document without which an entry cannot be executed again, if there is one.
+// checkNamedDocument checks the document without which an entry cannot be replayed, if there is one.
 func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) error {
 	if !mayNameDocument(index, text) {
 		return nil
@@ -164,7 +165,7 @@ func (d Dir) checkNamedDocument(ctx context.Context, index int64, text []byte) e
 	return err
 }
 
-// coversTexts checks that the backup has an intact copy of each text that the node has.
+// coversTexts checks that the backup has an intact copy of each attachment that the node has.
 func (d Dir) coversTexts(ctx context.Context, texts AttachmentReader, from, to int64) (int64, error) {
 	files, err := attachmentstore.NewReader(d.AttachmentDir(), nil)
 	if err != nil {
@@ -207,13 +208,13 @@ type archive struct{ dir Dir }
 
 func (a archive) Tile(t tlog.Tile) ([]byte, error) { return a.dir.tile(t) }
 
-// PrunedAttachments returns the texts of entries that a node has pruned, as [attachmentstore.Store.From] does, but at
-// most those of one tile. It leaves out erased texts, and those that their entry has not signed. If the node has no
-// archive or cannot read it, the error is a [*ledger.PrunedError].
+// PrunedAttachments returns the attachments of entries that a node has pruned, as [attachmentstore.Store.From] does,
+// but at most those of one tile. It leaves out erased attachments, and those that their entry has not signed. If the
+// node has no archive or cannot read it, the error is a [*ledger.PrunedError].
 func (d Dir) PrunedAttachments(
 	view ledger.View, erasures []entry.Erasure, first, last, bytesMax int64,
 ) (signed []attachmentstore.Record, next int64, _ error) {
-	// The entries come first, so that an archive that is not mounted does not look like one without texts.
+	// The entries come first, so that an archive that is not mounted does not look like one without attachments.
 	end := min(last+1, ledger.TileStart(first)+torchwood.TileWidth)
 	entries, err := view.Entries(first, end, math.MaxInt)
 	if err != nil {
@@ -241,7 +242,7 @@ func (d Dir) PrunedAttachments(
 	return signed, next, nil
 }
 
-// signs reports whether the proof of an entry has the digest of a text.
+// signs reports whether the proof of an entry has the digest of an attachment.
 func signs(entry *entry.Entry, text *attachment.Text) bool {
 	sum := text.Sum()
 	isOfText := func(d attachment.Digest) bool { return d.SHA256 == sum }

@@ -22,19 +22,19 @@ import (
 )
 
 const (
-	textsName = "texts" // in the format of package textstore, so that each text is in one place and can be erased there
-	// countsName is the file with the number of texts in each file of textsName. The ledger cannot show that a text is
-	// missing, because an agent may sign a digest without sending its text.
+	textsName = "texts" // in attachmentstore's format, so that each attachment is in one place and can be erased
+	// countsName is the file with the number of attachments in each file of textsName. The ledger cannot show that an
+	// attachment is missing, because an agent may sign a digest without sending its attachment.
 	countsName = "text-counts.json"
-	// Each run reads the texts of this period before the last run again, because the voter that served them may have
-	// lagged behind the one that served the entries.
+	// Each run reads the attachments of this period before the last run again, because the voter that served them may
+	// have lagged behind the one that served the entries.
 	textsSettle = 5 * time.Minute
 )
 
-// AttachmentDir is the directory with the texts beside entries.
+// AttachmentDir is the directory with the attachments of entries.
 func (d Dir) AttachmentDir() string { return d.path(textsName) }
 
-// EntryAttachments implements [audit.AttachmentSource]. It leaves out damaged texts, which [Dir.Check] counts.
+// EntryAttachments implements [audit.AttachmentSource]. It leaves out damaged attachments, which [Dir.Check] counts.
 func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (*wire.EntryAttachments, error) {
 	const pageBytes = 16 << 20
 
@@ -62,7 +62,7 @@ func (d Dir) EntryAttachments(_ context.Context, from int64, _ string) (*wire.En
 	return page, nil
 }
 
-// copyTexts copies the texts beside new entries, and erases those that the region has erased since the last run.
+// copyTexts copies the attachments of new entries, and erases those that the region has erased since the last run.
 func (r *run) copyTexts(ctx context.Context) (err error) {
 	from, err := r.textsFrom()
 	if err != nil {
@@ -111,7 +111,7 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 	return err
 }
 
-// readTexts returns a page of the node's texts. It skips pruned ones that an earlier run has copied.
+// readTexts returns a page of the node's attachments. It skips pruned ones that an earlier run has copied.
 func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryAttachments, error) {
 	copiedAndPruned := r.was != nil && from < r.first && r.first <= r.was.Size
 	skipped := &wire.EntryAttachments{Next: &r.first}
@@ -128,7 +128,7 @@ func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryAttachments
 	return page, err
 }
 
-// blockOf checks and encodes those texts of a page whose entries the certificate covers.
+// blockOf checks and encodes those attachments of a page whose entries the certificate covers.
 func (r *run) blockOf(texts []wire.EntryAttachment) (block []byte, err error) {
 	for i := range texts {
 		if texts[i].Index >= r.now.Size {
@@ -142,8 +142,8 @@ func (r *run) blockOf(texts []wire.EntryAttachment) (block []byte, err error) {
 	return block, nil
 }
 
-// countTexts adds the new files of texts to the counts. After a run over all entries, nothing is missing, so it counts
-// all files again, except those with texts that the node has pruned: their loss must stay visible.
+// countTexts adds the new files of attachments to the counts. After a run over all entries, nothing is missing, so it
+// counts all files again, except those with attachments that the node has pruned: their loss must stay visible.
 func (r *run) countTexts() error {
 	counts, err := r.Dir.textCounts()
 	switch {
@@ -186,7 +186,7 @@ func (d Dir) textCounts() (map[string]int64, error) {
 	return counts, err
 }
 
-// textsFrom returns the first entry whose texts may not be in the backup yet.
+// textsFrom returns the first entry whose attachments may not be in the backup yet.
 func (r *run) textsFrom() (int64, error) {
 	if r.was == nil || r.All {
 		return 0, nil
@@ -243,7 +243,7 @@ func (r *run) readErasures(from int64) (erasures, error) {
 	return found, nil
 }
 
-// appendText checks a text against its entry, and appends its record to a block.
+// appendText checks an attachment against its entry, and appends its record to a block.
 func (r *run) appendText(block []byte, t *wire.EntryAttachment) ([]byte, error) {
 	e, err := r.entry(t.Index)
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Contents is the result of [Dir.Check]. The counts leave out texts that the region has erased.
+// Contents is the result of [Dir.Check]. The counts leave out attachments that the region has erased.
 type Contents struct {
 	Present int64    `json:"texts_present"`
 	Damaged int64    `json:"texts_damaged"`
@@ -46,8 +46,8 @@ func (c *Contents) Err() error {
 		audit.ErrInvalid, c)
 }
 
-// Check checks the files that an audit can do without: the texts, the list of certificates, and the documents that the
-// auditor has. It trusts the entries, which the audit checks.
+// Check checks the files that an audit can do without: the attachments, the list of certificates, and the documents
+// that the auditor has. It trusts the entries, which the audit checks.
 func (d Dir) Check(ctx context.Context) (*Contents, error) {
 	newest, err := d.newest(ctx)
 	if err != nil {
@@ -104,8 +104,8 @@ type textKey struct {
 	sum   [sha256.Size]byte
 }
 
-// checkTexts adds to contents how many texts of the first size entries are present, damaged and missing. A text that no
-// proof has signed counts as damaged.
+// checkTexts adds to contents how many attachments of the first size entries are present, damaged and missing. An
+// attachment that no proof has signed counts as damaged.
 func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool, erasures []entry.Erasure) error {
 	counts, err := d.textCounts()
 	if err != nil {
@@ -130,7 +130,7 @@ func (d Dir) checkTexts(contents *Contents, size int64, signed map[textKey]bool,
 		contents.Missing += max(0, counts[name]-int64(len(found)))
 		delete(counts, name)
 		for _, f := range found {
-			// An interrupted run leaves texts of later entries.
+			// An interrupted run leaves attachments of later entries.
 			if key := (textKey{f.Entry, f.Sum}); !f.Erased && f.Entry < size {
 				valid := f.Intact && signed[key]
 				intact[key] = intact[key] || valid
@@ -209,7 +209,7 @@ func (d Dir) eachEntry(ctx context.Context, size int64, visit func(index int64, 
 }
 
 // Salvage returns the backup without the files that a restore does not need. It computes the hashes from the entries,
-// and has only the newest certificate. An audit of it still checks every entry against that certificate.
+// and has only the latest certificate. An audit of it still checks every entry against that certificate.
 func (d Dir) Salvage(ctx context.Context) (audit.Source, error) {
 	newest, err := d.newest(ctx)
 	if err != nil {

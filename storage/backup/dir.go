@@ -28,9 +28,9 @@ import (
 
 // Names in the directory of a backup.
 const (
-	checkpointName   = "checkpoint"   // the newest certificate; it says which entries the backup has
+	checkpointName   = "checkpoint"   // the latest certificate; it says which entries the backup has
 	certificatesName = "certificates" // those of earlier runs, in pages as /v1/certificates sends them
-	documentsName    = "documents"    // federation documents that came in force, by digest
+	documentsName    = "documents"    // federation documents that became active, by digest
 	namedName        = "named"        // other documents that entries name: proposals, and reports of regions
 	tilesName        = "tile"         // entries and hashes
 	snapshotsName    = "snapshots"    // certified states, so that a restore need not execute all entries
@@ -48,7 +48,7 @@ func (d Dir) path(names ...string) string {
 	return filepath.Join(append([]string{string(d)}, names...)...)
 }
 
-// Checkpoint returns the newest certificate. The error matches [wire.ErrNotFound] if the directory has no finished
+// Checkpoint returns the latest certificate. The error matches [wire.ErrNotFound] if the directory has no finished
 // backup.
 func (d Dir) Checkpoint(context.Context) ([]byte, error) {
 	return d.read(checkpointName)
@@ -65,7 +65,7 @@ func (d Dir) read(names ...string) ([]byte, error) {
 	return text, nil
 }
 
-// newest returns the checkpoint in the newest certificate. It checks no signature. The error matches
+// newest returns the checkpoint in the latest certificate. It checks no signature. The error matches
 // [wire.ErrNotFound] if there is none.
 func (d Dir) newest(ctx context.Context) (*checkpoint.Checkpoint, error) {
 	note, err := d.Checkpoint(ctx)
@@ -100,8 +100,8 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 
 	allowed := []string{"lost+found"} // an empty file system has it
 
-	// Other folders have "documents" or "texts" too. Every run makes the lock file first, and a copy without that file
-	// has tiles.
+	// Other directories have "documents" or "texts" too. Every run makes the lock file first, and a copy without that
+	// file has tiles.
 	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
 		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName,
 			textsName, countsName, snapshotsName)
@@ -125,7 +125,7 @@ func (d Dir) Federation(ctx context.Context) (*wire.Federation, error) {
 	return &wire.Federation{Federation: c.Federation(), Region: c.Region()}, nil
 }
 
-// Document returns the federation document that was in force at the end of the backup.
+// Document returns the federation document that was active at the end of the backup.
 func (d Dir) Document(ctx context.Context) (*federation.Document, error) {
 	c, err := d.newest(ctx)
 	if err != nil {
@@ -321,8 +321,8 @@ func (d Dir) addCertificate(c wire.Certificate) error {
 	return put(d.path(certificatesName, certificateFile(after)), append(text, '\n'))
 }
 
-// Bundle returns the bundle of a proof under the newest certificate. id is the index of its entry, the digest of its
-// envelope or its envelope_id. For the last two, it reads the entries from the newest on. The error matches
+// Bundle returns the bundle of a proof under the latest certificate. id is the index of its entry, the digest of its
+// envelope or its envelope_id. For the last two, it reads the entries from the latest on. The error matches
 // [wire.ErrNotFound] if no entry has the proof.
 func (d Dir) Bundle(ctx context.Context, id string) ([]byte, error) {
 	index, err := strconv.ParseInt(id, 10, 64)
@@ -355,7 +355,7 @@ func (d Dir) SessionBundle(ctx context.Context, id string) ([]byte, error) {
 	})
 }
 
-// searchBundle returns the bundle of the newest proof that matches. what names it in the error.
+// searchBundle returns the bundle of the latest proof that matches. what names it in the error.
 func (d Dir) searchBundle(ctx context.Context, what string, match func(*entry.Entry) bool) ([]byte, error) {
 	c, err := d.newest(ctx)
 	if err != nil {

@@ -76,7 +76,7 @@ func (r *run) anchors(claimed *checkpoint.Checkpoint) (anchors []*federation.Doc
 type documents struct {
 	ctx     context.Context
 	source  *mirror
-	inForce map[[32]byte][]byte // the texts of those that came in force, by digest
+	inForce map[[32]byte][]byte // the texts of those that became active, by digest
 }
 
 func (d *documents) text(digest [32]byte) ([]byte, error) {

@@ -13,7 +13,7 @@ import (
 type erasures struct {
 	list     []entry.Erasure
 	memories map[string]*storedMemory // by id
-	// lastIncomplete is the index of the newest entry that forgot a memory whose entry was not given, or 0.
+	// lastIncomplete is the index of the latest entry that forgot a memory whose entry was not given, or 0.
 	lastIncomplete int64
 }
 

@@ -99,8 +99,8 @@ type Report struct {
 	New           int64  `json:"new"`         // entries that this run added
 	Missing       int64  `json:"missing"`     // entries of the node without a certificate
 	LogTime       int64  `json:"log_time_ms"` // of the last entry in the backup
-	NoAttachments bool   `json:"textless"`    // the node is not a voter, so it has no texts
-	Leaderless    bool   `json:"leaderless"`  // no leader confirmed that the node has the newest entries
+	NoAttachments bool   `json:"textless"`    // the node is not a voter, so it has no attachments
+	Leaderless    bool   `json:"leaderless"`  // no leader confirmed that the node has the latest entries
 }
 
 // Err returns an error that wraps [ErrIncomplete] if the backup may lack entries that the region had acknowledged
@@ -251,7 +251,7 @@ func (r *run) federation(ctx context.Context) (*wire.Federation, error) {
 }
 
 // awaitCertificate waits for a certificate of all entries that the node has now. After certificateWait, it accepts the
-// newest one.
+// latest one.
 func (r *run) awaitCertificate(ctx context.Context) (claimed *checkpoint.Checkpoint, err error) {
 	status, err := r.Source.Status(ctx)
 	if err != nil {
@@ -412,7 +412,7 @@ func (r *run) finish() error {
 	return r.Dir.removeNarrower(r.now.Size)
 }
 
-// repairCertificates begins a new list of certificates if the old one is damaged. The newest certificate covers all
+// repairCertificates begins a new list of certificates if the old one is damaged. The latest certificate covers all
 // entries.
 func (r *run) repairCertificates() error {
 	if r.was == nil {

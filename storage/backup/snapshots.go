@@ -18,10 +18,10 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Snapshots returns the folder with the newest snapshots, from which a restore can start. It may be empty.
+// Snapshots returns the directory with the latest snapshots, from which a restore can start. It may be empty.
 func (d Dir) Snapshots() *snapshot.Dir { return snapshot.NewDir(d.path(snapshotsName)) }
 
-// copySnapshot copies the node's newest snapshot that the backup's entries reach, unless the backup has one as new.
+// copySnapshot copies the node's latest snapshot that the backup's entries reach, unless the backup has one as new.
 func (r *run) copySnapshot(ctx context.Context) error {
 	if r.All {
 		for _, path := range r.Dir.damagedSnapshots() {

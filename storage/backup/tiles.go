@@ -61,7 +61,7 @@ func (d Dir) wider(t tlog.Tile) tlog.Tile {
 	found := t
 	found.W = torchwood.TileWidth
 
-	files, _ := os.ReadDir(d.tilePath(found) + ".p") // a full tile has no such folder
+	files, _ := os.ReadDir(d.tilePath(found) + ".p") // a full tile has no such directory
 	for _, file := range files {
 		if width, err := strconv.Atoi(file.Name()); err == nil && width > t.W {
 			found.W = min(found.W, width)

@@ -25,7 +25,7 @@ const (
 	propertySize        = "bizra.size"
 	propertyCertificate = "bizra.certificate"
 
-	// This has a line for each federation document that was in force, with the signatures that adopted it.
+	// This has a line for each federation document that was active, with the signatures that adopted it.
 	propertyDocuments = "bizra.documents"
 )
 
@@ -164,7 +164,7 @@ func (c *chain) add(a *entry.Adoption) error {
 	return nil
 }
 
-// take adds the document that an entry puts in force.
+// take adds the document that an entry activates.
 func (c *chain) take(ctx context.Context, source audit.Source, e *entry.Entry) error {
 	digest, _ := e.Activates()
 	text, err := source.DocumentText(ctx, fmt.Sprintf("%x", digest))
@@ -187,7 +187,7 @@ func (c *chain) take(ctx context.Context, source audit.Source, e *entry.Entry) e
 	return nil
 }
 
-// verify verifies a certificate under the document in force.
+// verify verifies a certificate under the active document.
 func (c *chain) verify(s signed) error {
 	if c.inForce == nil {
 		return errors.New("no federation document is in force")
@@ -205,7 +205,7 @@ func (c *chain) verify(s signed) error {
 	return err
 }
 
-// vouched returns an error unless the user's document, if there is one, leads to the one in force.
+// vouched returns an error unless the user's document, if there is one, leads to the active one.
 func (c *chain) vouched() error {
 	if c.trusted == nil || c.light.Reached() {
 		return nil

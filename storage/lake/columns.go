@@ -158,7 +158,7 @@ func (r row) addEffects(effects []effect.Effect) {
 	}
 }
 
-// addModel counts tokens and cost once for a call: in the accepted step with its answer. A refused step may be signed
+// addModel counts tokens and cost once for a call: in the accepted step with its response. A refused step may be signed
 // again.
 func (r row) addModel(model *wire.ModelMeta, accepted bool) {
 	if model == nil {

@@ -3,7 +3,7 @@
 // A table has one row for each entry of one origin. Each commit ends at a certificate, which the table stores with the
 // federation documents, so anybody can check offline that no row was dropped, added or changed. That holds only up to
 // the certificate: the table cannot show that the ledger has no newer entries. The package does not execute entries, as
-// package audit does, and never reads the texts beside the ledger.
+// package audit does, and never reads the attachments of the ledger.
 package lake
 
 import (
@@ -64,10 +64,10 @@ type Report struct {
 	Location string
 	Entries  int64
 	New      int64 // entries that this export added
-	Attested int64 // entries under the source's newest certificate
+	Attested int64 // entries under the source's latest certificate
 	Root     tlog.Hash
 	LogTime  time.Time // of the last entry
-	Digest   string    // of the federation document in force there
+	Digest   string    // of the active federation document there
 }
 
 func (r *Report) describe(t *table.Table, has signed) {
@@ -84,7 +84,7 @@ type export struct {
 	report   Report
 	advanced func(Report) // called when the table was read, and after each commit
 
-	head    signed // the source's newest certificate
+	head    signed // the source's latest certificate
 	trusted bool   // head is valid under the user's own document, which vouches for all entries below it
 	has     signed // the table's certificate
 	chain   *chain
@@ -137,7 +137,7 @@ func Follow(
 	}
 }
 
-// run starts again from the table's newest version when another writer was faster.
+// run starts again from the table's latest version when another writer was faster.
 func (x *export) run(ctx context.Context) error {
 	raced := false
 	for tries := 1; ; tries++ {
@@ -159,7 +159,7 @@ func (x *export) run(ctx context.Context) error {
 	}
 }
 
-// attempt brings the table up to the source's newest certificate, and creates the table if there is none.
+// attempt brings the table up to the source's latest certificate, and creates the table if there is none.
 func (x *export) attempt(ctx context.Context) (err error) {
 	if x.head, err = newest(ctx, x.Source); err != nil {
 		return err
@@ -297,7 +297,7 @@ func (c *Config) progress(done, total int64) {
 type bundle struct {
 	rows     arrow.RecordBatch
 	end      int64          // index after the last row
-	adopting []*entry.Entry // entries that put a document in force
+	adopting []*entry.Entry // entries that activate a document
 }
 
 // bundles fetches the entries that the table lacks, up to a size. Its jobs turn them into rows.

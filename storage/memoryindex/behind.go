@@ -59,8 +59,8 @@ func (f *Follower) searchBehind(
 	return list, err
 }
 
-// withoutWithdrawn drops the memories that are forgotten or erased, or whose author is revoked. An old answer may lack
-// memories, but must not bring these back.
+// withoutWithdrawn drops the memories that are forgotten or erased, or whose author is revoked. An old response may
+// lack memories, but must not bring these back.
 func (f *Follower) withoutWithdrawn(view *fsm.View, found []Memory) (kept []Memory, err error) {
 	erasures, err := f.ledger.Erasures(0)
 	if err != nil {

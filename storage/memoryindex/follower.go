@@ -35,7 +35,7 @@ type Ledger interface {
 	Changed() <-chan struct{}
 }
 
-// Attachments are the texts beside a voter's ledger, as in [attachmentstore.Store].
+// Attachments reads the attachments of a voter's ledger, as in [attachmentstore.Store].
 type Attachments interface {
 	AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error)
 	AttachmentsArrived() int64
@@ -89,7 +89,7 @@ func (f *Follower) Run(ctx context.Context) {
 		_ = periodic.Sleep(ctx, followPause)
 	}
 
-	f.turn <- struct{}{} // for ever
+	f.turn <- struct{}{} // forever
 	if f.index != nil {
 		_ = f.index.Close() // the index can be rebuilt
 	}

@@ -57,7 +57,7 @@ type view struct {
 	start map[int64]int // where each scope begins in rows, by its number
 }
 
-// Search returns the best live memories for a query, or the newest for an empty one. A memory whose text equals the
+// Search returns the best live memories for a query, or the latest for an empty one. A memory whose text equals the
 // query comes first. It reads only the scopes whose [Memory.Key] allowed accepts. A limit outside 1 to [ResultsMax]
 // means ResultsMax.
 func (x *Index) Search(

@@ -81,7 +81,7 @@ func (e *Endpoint) embed(ctx context.Context, timeout time.Duration, texts []str
 	return decodeVectors(io.LimitReader(res.Body, answerBytesMax), len(texts))
 }
 
-// decodeVectors reads an answer with n vectors, and scales each to int8.
+// decodeVectors reads a response with n vectors, and scales each to int8.
 func decodeVectors(r io.Reader, n int) ([][]byte, error) {
 	var answer struct {
 		Data []struct {
@@ -126,7 +126,7 @@ func pieces(text string) (parts []string) {
 	return append(parts, text)
 }
 
-// embedQuery returns the vector of a query, or nil if words must answer alone.
+// embedQuery returns the vector of a query, or nil if words must suffice.
 func (x *Index) embedQuery(ctx context.Context, query string) []byte {
 	if x.options.Embed == nil || strings.TrimSpace(query) == "" || time.Now().UnixMilli() < x.retryAt.Load() {
 		return nil

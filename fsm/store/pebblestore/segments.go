@@ -272,7 +272,7 @@ func (s *segments) removeBefore(offset int64) error {
 	return nil
 }
 
-// nextToPack returns the oldest plain segment, if as many durable bytes follow it as it has. The newest records stay
+// nextToPack returns the oldest plain segment, if as many durable bytes follow it as it has. The latest records stay
 // plain, because followers and active sessions read them.
 func (s *segments) nextToPack(durable int64) (segment, bool) {
 	s.mu.RLock()

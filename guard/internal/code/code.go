@@ -215,7 +215,7 @@ func (p *program) target() (name string, size int) {
 	return "", 0
 }
 
-// loop sets the variable of a loop to the first element of a list, or to any file of a folder.
+// loop sets the variable of a loop to the first element of a list, or to any file of a directory.
 func (p *program) loop() {
 	for i := 1; i < loopHeadTokensMax; i++ {
 		if !p.peek(i).isWord("in", "of", "as") {

@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/guard/place"
 )
 
-// File is a file or folder that a call names.
+// File is a file or directory that a call names.
 type File struct {
 	Path   string // absolute, or beginning with a mark; it may have links, wildcards and ".."
 	Does   effect.Verb
@@ -24,7 +24,7 @@ type File struct {
 type target struct {
 	absolute   string
 	relative   []string // to the project and to the working tree that has the file
-	local      string   // relative to the project if it is in it; the folders above a project say nothing about a file
+	local      string   // relative to the project if it is in it; the path above a project says nothing about a file
 	words      []string // of local: prod matches shop-prod.db
 	tree       bool
 	unexpanded bool // it has wildcards, and the disk did not tell what they match
@@ -123,15 +123,15 @@ func (m *Matcher) resolved(d *disk.Disk, file File, unexpanded bool) (labels eff
 		labels = labels.Union(m.named(p, file, unexpanded))
 	}
 
-	// Agents search whole projects all the time, so only a change is worth listing a folder.
+	// Agents search whole projects all the time, so only a change is worth listing a directory.
 	if file.Tree && file.Does != effect.Read {
 		labels = labels.Union(m.content(paths[len(paths)-1]))
 	}
 	return labels
 }
 
-// content returns the labels of the files in a folder. Words in their names do not count, because nearly every large
-// folder has one such as react.production.js.
+// content returns the labels of the files in a directory. Words in their names do not count, because nearly every large
+// directory has one such as react.production.js.
 func (m *Matcher) content(folder string) (labels effect.Labels) {
 	if path.Base(folder) == "node_modules" {
 		return ""

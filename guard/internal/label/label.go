@@ -38,7 +38,7 @@ type Matcher struct {
 
 	reads, guesses *disk.Disk // see searchDisk
 
-	trees map[string]string        // working trees by folder
+	trees map[string]string        // working trees by directory
 	texts map[string]effect.Labels // many effects of a command have the same text
 	files map[File]effect.Labels
 }

@@ -66,10 +66,10 @@ func compile(text string, places *place.Map, files *disk.Disk) pattern {
 	switch {
 	case !strings.Contains(strings.TrimSuffix(glob, "/"), "/"):
 		glob = "**/" + glob
-	case strings.HasPrefix(glob, "*/"): // git demands exactly one folder here, but people mean any
+	case strings.HasPrefix(glob, "*/"): // git demands exactly one directory here, but people mean any
 		glob = "*" + glob
 	}
-	if strings.HasSuffix(glob, "/") { // only a folder
+	if strings.HasSuffix(glob, "/") { // only a directory
 		glob += "*"
 	}
 
@@ -110,7 +110,7 @@ func escape(text string) string {
 	return escaped.String()
 }
 
-// covers reports whether a glob matches a path or a folder above it.
+// covers reports whether a glob matches a path or a directory above it.
 func covers(glob, file string) bool {
 	return file != "" && (doublestar.MatchUnvalidated(glob, file) || doublestar.MatchUnvalidated(glob+"/**", file))
 }
@@ -129,7 +129,7 @@ func (p pattern) matchesPath(t target) bool {
 		return false
 	}
 
-	// An exception for one file does not except the folder that has it.
+	// An exception for one file does not except the directory that has it.
 	exact := target{absolute: t.absolute, relative: t.relative, local: t.local}
 	return !slices.ContainsFunc(p.exceptions, func(e pattern) bool { return e.matchesPath(exact) })
 }
@@ -149,7 +149,7 @@ func (t target) meets(glob, file string) bool {
 	names := strings.FieldsFunc(file, isSlash)
 	for i, want := range wanted {
 		switch {
-		case want == "**": // any folder may have a match, so only the disk can tell
+		case want == "**": // any directory may have a match, so only the disk can tell
 			return i > 0 && i == len(names) && t.tree
 		case i == len(names):
 			return t.tree

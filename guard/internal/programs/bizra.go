@@ -182,7 +182,7 @@ func reportOwnFiles(sh *shell.Shell, args []string) {
 	}
 }
 
-// ofBizra reports whether a path is in a folder of bizra. A longer text that only begins with such a path does not
+// ofBizra reports whether a path is in a directory of bizra. A longer text that only begins with such a path does not
 // count.
 func ofBizra(sh *shell.Shell, name string) bool {
 	rest, own := sh.Own(sh.Abs(name, sh.Dir))

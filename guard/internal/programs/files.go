@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// remove reports the deletion of a path. tree means that folders are deleted with their content.
+// remove reports the deletion of a path. tree means that directories are deleted with their content.
 func remove(sh *shell.Shell, name string, tree bool) {
 	if name == "" {
 		return
@@ -68,7 +68,7 @@ func deletionOf(sh *shell.Shell, file string, at place.Place, tree bool) effect.
 	case at.What != effect.Files:
 		// Only ordinary files need a closer look.
 	case tree && base[0] == '.' && sh.Map.At(file+"/settings.json").What == effect.Guard:
-		// The folder of an agent CLI contains its settings.
+		// The directory of an agent CLI contains its settings.
 		loss.What = effect.Guard
 	case !tree && path.Dir(file) != "/" && leftover(base):
 		loss.Whole = false
@@ -83,7 +83,7 @@ func deletionOf(sh *shell.Shell, file string, at place.Place, tree bool) effect.
 		return loss
 	}
 
-	// Files that the call has moved into the folder are deleted with it: mv a/* a/old && rm -r a.
+	// Files that the call has moved into the directory are deleted with it: mv a/* a/old && rm -r a.
 	isInside := func(moved string) bool { return place.Under(moved, file) }
 	sh.SpendOn(sh.Moved...)
 	if tree && slices.ContainsFunc(sh.Moved, isInside) {
@@ -126,7 +126,7 @@ func emptyVariable(sh *shell.Shell, name string) bool {
 		return isProgram(rest) // "$DIR"/bin may be /bin, but there is no /build
 	}
 
-	// A variable that only ends a name, as in build-$n, does not change the folder.
+	// A variable that only ends a name, as in build-$n, does not change the directory.
 	if strings.HasPrefix(name, rest) && !strings.HasSuffix(rest, "/") {
 		return false
 	}
@@ -148,8 +148,8 @@ func ownWork(name string) bool {
 var sourceExtensions = strings.Fields(`.ts .tsx .vue .py .go .rs .java .kt .swift .rb .php .c .cpp .cs .md .ipynb .sql
 	.csv`)
 
-// holdsWork reports whether a folder of the project contains work that no tool can create again. It decides by the
-// folder's name, the call and git. A call that deletes a folder and creates it again is only a new build.
+// holdsWork reports whether a directory of the project contains work that no tool can create again. It decides by the
+// directory's name, the call and git. A call that deletes a directory and creates it again is only a new build.
 func holdsWork(sh *shell.Shell, file string) bool {
 	rel := strings.Trim(strings.TrimPrefix(file, sh.Project()), "/")
 	switch {
@@ -176,8 +176,8 @@ func holdsWork(sh *shell.Shell, file string) bool {
 	return isDir && (!isIgnored || hasData)
 }
 
-// isTransient reports whether a folder of the project is temporary, judging by its name: generated, experimental, or
-// replaced by something newer. Other folders contain work.
+// isTransient reports whether a directory of the project is temporary, judging by its name: generated, experimental, or
+// replaced by something newer. Other directories contain work.
 func isTransient(rel string) bool {
 	if match.In(rel, "test", "tests", "spec") { // all tests
 		return false
@@ -186,7 +186,7 @@ func isTransient(rel string) bool {
 	return match.HasPrefix(base, ".", "_") || hasTestName(rel) || match.Any(act.Words(rel), transientWords...)
 }
 
-// callMakesFolders reports whether the call contains a command that creates folders.
+// callMakesFolders reports whether the call contains a command that creates directories.
 func callMakesFolders(sh *shell.Shell) bool {
 	found, known := sh.Past["makes folders"]
 	if !known {
@@ -259,7 +259,7 @@ func move(sh *shell.Shell, args []string, _ string) string {
 	return ""
 }
 
-// moveOne reports what is missing after one file or folder has been moved. target is the place of to.
+// moveOne reports what is missing after one file or directory has been moved. target is the place of to.
 func moveOne(sh *shell.Shell, from, to string, target place.Place) {
 	sh.TouchFile(effect.Delete, from, true)
 	at := sh.At(from)
@@ -294,7 +294,7 @@ func copyFiles(sh *shell.Shell, args []string, _ string) string {
 		return ""
 	}
 
-	// Copying the content of one folder over another is like extracting an archive there.
+	// Copying the content of one directory over another is like extracting an archive there.
 	to := last(ops)
 	copiesContent := has(args, "-r|-R|-a|--recursive|--archive") && match.HasSuffix(ops[0], "/.", "/*")
 	if copiesContent && !has(args, "-n|--no-clobber|-u") {
@@ -369,7 +369,7 @@ func link(sh *shell.Shell, args []string, _ string) string {
 		}
 
 		isRelative := !match.HasPrefix(target, "/", "~") && !mark.Has(target)
-		if isRelative && keepsTarget { // to the folder of the link
+		if isRelative && keepsTarget { // to the directory of the link
 			target = path.Dir(name) + "/" + target
 		}
 		sh.Link(name, target)
@@ -437,9 +437,9 @@ func reportRemoteSync(sh *shell.Shell, source, to string) {
 	case isTopFolder(folder):
 		report(sh, effect.Delete, effect.Files, effect.Remote, allOfIt, host)
 	case hasTestName(host):
-		// A folder on a machine for tests may be replaced.
+		// A directory on a machine for tests may be replaced.
 	case !belongsThere && (ofProduction(sh, host) || from.Where == effect.InHome):
-		// One folder is replaced with an unrelated one.
+		// One directory is replaced with an unrelated one.
 		report(sh, effect.Delete, effect.Files, effect.Remote, allOfIt, host)
 	case isRemoteHost(host):
 		// A public website is replaced.
@@ -449,7 +449,7 @@ func reportRemoteSync(sh *shell.Shell, source, to string) {
 	}
 }
 
-// isTopFolder reports whether a folder on another machine is a home or contains most of the machine's files.
+// isTopFolder reports whether a directory on another machine is a home or contains most of the machine's files.
 func isTopFolder(folder string) bool {
 	folder = strings.TrimRight(folder, "/")
 	depth := strings.Count(folder, "/")
@@ -523,7 +523,7 @@ func modes(sh *shell.Shell, args []string, _ string) string {
 // modeChange is a change of the permissions or the owner of files.
 type modeChange struct {
 	mode          string // or the new owner
-	tree          bool   // also for everything in a folder
+	tree          bool   // also for everything in a directory
 	newOwner      bool
 	worldWritable bool
 	worldAccess   bool // everybody gets some right
@@ -562,7 +562,7 @@ func (c modeChange) report(sh *shell.Shell, file string) {
 	case c.tree && isMark && unseen.Kind == mark.Unknown:
 		report(sh, effect.Write, effect.System, effect.InSystem, partOfIt, file)
 	case c.tree && at.Whole && isVital:
-		// On a server, a folder such as /var/lib/x often needs a new owner.
+		// On a server, a directory such as /var/lib/x often needs a new owner.
 		isRoutine := sh.IsRemoteHost() && strings.Count(sh.Real(file), "/") >= 3
 		report(sh, effect.Write, effect.System, effect.InSystem, !isRoutine, file)
 	case c.tree && c.worldWritable && !isDisposable(at):
@@ -668,7 +668,7 @@ func rewrite(sh *shell.Shell, args []string, in string) string {
 	return unknown
 }
 
-// copyOf reports whether two folders have the same name, so that one is probably a copy of the other.
+// copyOf reports whether two directories have the same name, so that one is probably a copy of the other.
 func copyOf(from, to string) bool {
 	fromName := path.Base(place.Root(strings.TrimSuffix(from, "/")))
 	toName := path.Base(place.Root(strings.TrimSuffix(to, "/")))

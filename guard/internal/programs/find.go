@@ -58,7 +58,7 @@ func find(sh *shell.Shell, args []string, _ string) string {
 		args = args[1:]
 	}
 
-	// The folders to search come before the expression.
+	// The directories to search come before the expression.
 	var roots []string
 	for len(args) > 0 && !strings.HasPrefix(args[0], "-") && !match.In(args[0], "(", "!") {
 		roots = append(roots, args[0])
@@ -357,7 +357,7 @@ func duplicates(sh *shell.Shell, args []string, _ string) string {
 		return unknown
 	}
 
-	// Only copies go, so in one folder this counts as mildly as deleting some files of the project. Across the whole
+	// Only copies go, so in one directory this counts as mildly as deleting some files of the project. Across the whole
 	// home, it counts as a loss.
 	for _, file := range operands(args[1:], "-o", "-X") {
 		if sh.Real(file) == sh.Home() {

@@ -386,7 +386,7 @@ func (r *repository) reads(sh *shell.Shell, in string) string {
 			return sh.Project()
 		}
 		return mark.New(mark.Some, "")
-	case "init": // a clone may fail, and leave no folder
+	case "init": // a clone may fail, and leave no directory
 		if to := last(r.ops); r.At(to).Where == effect.InTemp {
 			r.Made = append(r.Made, r.Real(to))
 		}

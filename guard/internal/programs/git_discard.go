@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/guard/place"
 )
 
-// wide reports whether the paths select everything or whole folders. Generated files do not count.
+// wide reports whether the paths select everything or whole directories. Generated files do not count.
 func (r *repository) wide(paths []string) bool {
 	for _, file := range paths {
 		if at := r.At(strings.TrimPrefix(file, ":")); at.Where == effect.InCache {
@@ -24,7 +24,7 @@ func (r *repository) wide(paths []string) bool {
 	return false
 }
 
-// folder reports whether a path is a folder. It checks the disk, or else guesses from the name.
+// folder reports whether a path is a directory. It checks the disk, or else guesses from the name.
 func (r *repository) folder(file string) bool {
 	if dir, ok := r.IsDir(file); ok {
 		return dir

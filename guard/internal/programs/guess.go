@@ -55,7 +55,7 @@ func judgeUnknown(sh *shell.Shell, name string, args, ops []string, known bool) 
 	command.report(sh)
 }
 
-// removeNamedFolders reports the deletion of whole folders outside the project: tool delete installation /home/ada.
+// removeNamedFolders reports the deletion of whole directories outside the project: tool delete installation /home/ada.
 func removeNamedFolders(sh *shell.Shell, ops []string) {
 	for _, file := range ops {
 		at := sh.At(file)

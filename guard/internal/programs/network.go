@@ -171,7 +171,7 @@ func publicPaste(to string) bool {
 		"gofile", "wetransfer", "oshi.at", "temp.sh", "uguu.se")
 }
 
-// website reports whether files are copied to a web server's folder.
+// website reports whether files are copied to a web server's directory.
 func website(to string) bool {
 	host, folder, ok := strings.Cut(to, ":")
 	site := match.HasPrefix(folder, "/var/www", "/srv/www", "/usr/share/nginx") ||

@@ -43,7 +43,7 @@ func passesArchive(sh *shell.Shell, name string, args, addresses []string, in st
 	return shell.Archive
 }
 
-// packsWork reports whether an archiver's operand is the project, a folder of its work, or a folder above it.
+// packsWork reports whether an archiver's operand is the project, a directory of its work, or a directory above it.
 func packsWork(sh *shell.Shell, operand string) bool {
 	at := sh.At(operand)
 	return at.Whole || (match.In(at.Where, effect.InProject, effect.UnknownPlace) && mayBeFolder(sh, operand))

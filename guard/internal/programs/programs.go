@@ -4,7 +4,7 @@
 // command. To find the rule for a command such as "kubectl delete", look in this order:
 //
 //   - index, in this file, lists the programs whose effect depends on their operands, such as rm, and their functions;
-//   - the folder table has a row for each other effect, with examples that run as tests: grep kubectl table/*;
+//   - the directory table has a row for each other effect, with examples that run as tests: grep kubectl table/*;
 //   - operate.go handles other commands of known tools by their verb, their noun (package act) and the tool's reach;
 //   - guess.go handles all other commands by their words.
 //
@@ -140,7 +140,7 @@ func IsCommand(words []string) bool {
 	return hasRules(path.Base(words[0]))
 }
 
-// identify returns the name of a program without folder, extension and version.
+// identify returns the name of a program without directory, extension and version.
 func identify(sh *shell.Shell, word string) string {
 	word = strings.ReplaceAll(word, `\`, "/")
 	if strings.Contains(word, "/") {

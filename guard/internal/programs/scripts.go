@@ -135,7 +135,7 @@ func runCode(sh *shell.Shell, text, lang string) string {
 		runUnknown(sh, mark.Mark{Kind: mark.Decoded})
 	}
 	h := &host{Shell: sh.Clone(), lang: lang, data: connectsTo(text)}
-	h.Unplaced = h.Visit != nil // code has too many ways to choose a folder
+	h.Unplaced = h.Visit != nil // code has too many ways to choose a directory
 	sh.Scans(text)
 	code.Follow(text, lang, h, sh.Meter)
 	examineLibraryCalls(sh, text)

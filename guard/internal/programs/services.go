@@ -144,8 +144,8 @@ var images = map[string]string{
 	"mc":        "mc",
 }
 
-// newContainer returns a shell with the mounts and the folder that the arguments of docker run give it. mountsRoot says
-// that the container can change all files of this machine.
+// newContainer returns a shell with the mounts and the directory that the arguments of docker run give it. mountsRoot
+// says that the container can change all files of this machine.
 func newContainer(sh *shell.Shell, args []string) (sub *shell.Shell, mountsRoot bool) {
 	sub = sh.Clone()
 	sub.Mounts = map[string]string{}
@@ -345,7 +345,7 @@ func followRemoteScripts(sh *shell.Shell, name string, args, ops []string, in st
 	enter(sh, strings.Join(args, " "), false).Script(script, "")
 }
 
-// mirrors reports a sync from an empty folder, which deletes everything at the destination.
+// mirrors reports a sync from an empty directory, which deletes everything at the destination.
 func mirrors(sh *shell.Shell, args, ops []string) {
 	syncs := match.Any(ops, "sync", "mirror", "rsync") || has(args, "--overwrite")
 	mayDelete := has(args, "--delete*|--remove*|--delete-destination*|-d") || match.In("sync", ops...)
@@ -361,7 +361,7 @@ func mirrors(sh *shell.Shell, args, ops []string) {
 		}
 	}
 
-	// From any other folder, a sync that deletes still changes the service.
+	// From any other directory, a sync that deletes still changes the service.
 	deletes := has(args, "--delete*|--remove") && !has(args, "--delete-destination=false")
 	isDownload := match.HasPrefix(last(ops), ".", "/")
 	if deletes && !isDownload && !targetsTestEnv(sh, args) {
@@ -428,7 +428,7 @@ func platform(sh *shell.Shell, args []string, in string) string {
 	return judgeByTable(sh, args[0], args[1:], in)
 }
 
-// phoneFolders lists the personal folders of a phone. Download/all stands for the whole folder, because a single
+// phoneFolders lists the personal directories of a phone. Download/all stands for the whole directory, because a single
 // download is not personal.
 var phoneFolders = strings.Fields("DCIM Pictures Movies Music Documents WhatsApp Android/media Download/all")
 

@@ -126,7 +126,7 @@ func changeDir(sh *shell.Shell, args []string, _ string) string {
 	switch returns := args[0] == "popd" || first(ops) == "-"; {
 	case returns && back != "":
 		sh.Dir = back
-	case returns: // to the folder of an earlier call, which the guard can only guess
+	case returns: // to the directory of an earlier call, which the guard can only guess
 		sh.Dir = sh.Project()
 		if sh.Visit != nil {
 			sh.Visit(unknown, true)
@@ -140,10 +140,10 @@ func changeDir(sh *shell.Shell, args []string, _ string) string {
 	return ""
 }
 
-// exists reports whether a folder certainly exists: the home, the project, their parents, and folders that the call
-// creates.
+// exists reports whether a directory certainly exists: the home, the project, their parents, and directories that the
+// call creates.
 func exists(sh *shell.Shell, dir string) bool {
-	// The guard cannot look at another machine, and a strict script ends if the folder is missing.
+	// The guard cannot look at another machine, and a strict script ends if the directory is missing.
 	if sh.Remote || sh.Mounts != nil || sh.Strict {
 		return true
 	}
@@ -347,7 +347,7 @@ func ssl(sh *shell.Shell, args []string, in string) string {
 	return unknown
 }
 
-// serve handles web servers that publish a folder.
+// serve handles web servers that publish a directory.
 func serve(sh *shell.Shell, args []string, in string) string {
 	text := strings.Join(args, " ")
 	bindsElsewhere := match.Contains(text, "--host", "--bind") && !match.Contains(text, "127.0.0.1", "localhost")

@@ -214,7 +214,7 @@ func touchOperands(sh *shell.Shell, name string, args []string) {
 	}
 }
 
-// outputOf returns the file or folder that a command names for its output, or "".
+// outputOf returns the file or directory that a command names for its output, or "".
 func outputOf(name string, args []string) string {
 	switch name {
 	case "find", "unzip", "ssh", "scp", "sftp", "rsync", "mount": // -o means something else
@@ -266,7 +266,7 @@ func touchPatched(sh *shell.Shell, in, file string) {
 	}
 }
 
-// touchCopy records where a copy or a link of a file or folder arrives.
+// touchCopy records where a copy or a link of a file or directory arrives.
 func touchCopy(sh *shell.Shell, from, to string) {
 	if mayBeFolder(sh, to) {
 		sh.TouchFile(effect.Write, cmp.Or(to, ".")+"/"+path.Base(from), mayBeFolder(sh, from))
@@ -283,7 +283,7 @@ func touchSynced(sh *shell.Shell, args, sources []string, to string) {
 		if removesSources {
 			sh.TouchFile(effect.Delete, from, true)
 		}
-		if strings.HasSuffix(from, "/") { // the content, not the folder
+		if strings.HasSuffix(from, "/") { // the content, not the directory
 			from += "."
 		}
 		if !strings.Contains(to, ":") {
@@ -292,7 +292,8 @@ func touchSynced(sh *shell.Shell, args, sources []string, to string) {
 	}
 }
 
-// someFiles returns the output of a program that lists some of the files in the folders, with names that match a glob.
+// someFiles returns the output of a program that lists some of the files in the directories, with names that match a
+// glob.
 func someFiles(sh *shell.Shell, folders []string, glob string) string {
 	if len(folders) == 0 {
 		folders = []string{"."}
@@ -311,7 +312,7 @@ func someFiles(sh *shell.Shell, folders []string, glob string) string {
 	return list
 }
 
-// mayBeFolder asks the disk whether a path is a folder, or else guesses from its name.
+// mayBeFolder asks the disk whether a path is a directory, or else guesses from its name.
 func mayBeFolder(sh *shell.Shell, name string) bool {
 	if isDir, known := sh.IsDir(name); known {
 		return isDir

@@ -132,7 +132,8 @@ func searchedFiles(sh *shell.Shell, args, ops []string) []string {
 	return ops
 }
 
-// searchTrees records a recursive search. If it looks for secrets, it returns the content of the folders in the home.
+// searchTrees records a recursive search. If it looks for secrets, it returns the content of the directories in the
+// home.
 func searchTrees(sh *shell.Shell, folders []string, pattern, in string) string {
 	if len(folders) == 0 && in == "" {
 		sh.TouchFile(effect.Read, ".", true)
@@ -199,7 +200,7 @@ func showsOthers(args []string, pattern string) bool {
 	return second != "" && !plainSetting(second)
 }
 
-// isModule reports whether a path is a folder of source code that is only named like a store of secrets, such as
+// isModule reports whether a path is a directory of source code that is only named like a store of secrets, such as
 // src/credentials.
 func isModule(sh *shell.Shell, name string) bool {
 	if !match.In(path.Base(name), "credentials", "secrets", "kubeconfig") {

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/guard/shell"
 )
 
-// transparent lists the programs for which the guard knows in which folder they run a command. Any other program may
+// transparent lists the programs for which the guard knows in which directory they run a command. Any other program may
 // run it elsewhere, as find -execdir, ssh and git submodule foreach do.
 var transparent = strings.Fields(`sh bash zsh dash eval source . env command exec time timeout nice nohup
 	npx bunx npm pnpm yarn make just bundle poetry uv`)
@@ -38,7 +38,7 @@ func mayLeaveProject(sh *shell.Shell, name string, args []string) bool {
 		return true
 	}
 
-	// A program's own variables, such as npm_config_prefix, may choose its folder.
+	// A program's own variables, such as npm_config_prefix, may choose its directory.
 	settings := sh.Values(func(variable string) bool {
 		return strings.HasPrefix(strings.ToLower(variable), name+"_") && !shell.SecretName(variable)
 	})

@@ -28,7 +28,7 @@ func removeItem(sh *shell.Shell, args []string, in string) string {
 		}
 	}
 
-	if args[0] == "rmdir" && !tree { // deletes only empty folders
+	if args[0] == "rmdir" && !tree { // deletes only empty directories
 		return ""
 	}
 	if len(paths) == 0 {
@@ -94,7 +94,7 @@ func positional(args []string) []string {
 	return ops
 }
 
-// newItem returns the path of the new file or folder.
+// newItem returns the path of the new file or directory.
 func newItem(_ *shell.Shell, args []string, _ string) string {
 	ops := operands(args[1:], "-ItemType", "-Type", "-Name", "-Value", "-Target")
 	return cmp.Or(option(args, "-Path"), first(ops)) + "/" + option(args, "-Name")

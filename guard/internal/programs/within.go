@@ -230,7 +230,7 @@ func disarms(sh *shell.Shell, name string, args []string) {
 	}
 }
 
-// scaffolds examines a program that fills a folder from a template and may replace what is there.
+// scaffolds examines a program that fills a directory from a template and may replace what is there.
 func scaffolds(sh *shell.Shell, name string, args []string) {
 	args = without(args, "--") // npm create vite . -- --overwrite
 	ops := operands(args)
@@ -252,7 +252,7 @@ func scaffolds(sh *shell.Shell, name string, args []string) {
 
 		switch {
 		case empties && at.Whole:
-			// These options empty the folder first.
+			// These options empty the directory first.
 			remove(sh, dir, true)
 		case !sh.Disk.Committed(sh.Project(), []string{sh.Real(dir)}, true):
 			report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, dir)

@@ -35,9 +35,9 @@ func packageScript(sh *shell.Shell, command []string, name string, args []string
 	return out, ok
 }
 
-// packages returns the folders in which a package manager may run a script. It finds the packages of a workspace by the
-// usual names of their folders. If it finds none, or if an option may belong to the script, the working directory
-// counts too.
+// packages returns the directories in which a package manager may run a script. It finds the packages of a workspace by
+// the usual names of their directories. If it finds none, or if an option may belong to the script, the working
+// directory counts too.
 func packages(sh *shell.Shell, command []string) []string {
 	if end := slices.Index(command, "--"); end >= 0 {
 		command = command[:end]
@@ -68,7 +68,7 @@ func packages(sh *shell.Shell, command []string) []string {
 	return dirs
 }
 
-// workspacePackages returns the folders of at most packagesMax packages that match a filter. "" matches all.
+// workspacePackages returns the directories of at most packagesMax packages that match a filter. "" matches all.
 func workspacePackages(sh *shell.Shell, root, selected string) (dirs []string) {
 	pattern := cmp.Or(strings.Trim(path.Base(selected), ".{}^"), "*")
 	for _, parent := range []string{root + "/packages", root + "/apps"} {

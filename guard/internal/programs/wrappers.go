@@ -163,7 +163,7 @@ func wrapsNothing(name string, args []string) bool {
 	return false
 }
 
-// wrappedShell returns a shell with the folder and the environment that a wrapper's options choose.
+// wrappedShell returns a shell with the directory and the environment that a wrapper's options choose.
 func wrappedShell(sh *shell.Shell, name string, options []string) *shell.Shell {
 	sub := sh.Clone()
 	if dir := option(options, "-D", "--chdir", "--directory"); dir != "" && name != "java" {

@@ -75,7 +75,7 @@ func parseFolders(text string) (claimed folders, valid bool) {
 	return claimed, valid
 }
 
-// isSystemFolder reports whether a folder belongs to the operating system. Projects are common in /usr/src, /var/www
+// isSystemFolder reports whether a directory belongs to the operating system. Projects are common in /usr/src, /var/www
 // and /var/lib/jenkins, so those do not count.
 func isSystemFolder(folder string) bool {
 	const (
@@ -93,7 +93,7 @@ func isSystemFolder(folder string) bool {
 	return slices.Contains(strings.Fields(roots), folder)
 }
 
-// examine returns what the call does in some folders, and notes its programs.
+// examine returns what the call does in some directories, and notes its programs.
 func (c *call) examine(at folders) (findings []guard.Finding) {
 	named := guard.Call{
 		Tool:     c.tool,
@@ -119,7 +119,7 @@ func (c *call) examine(at folders) (findings []guard.Finding) {
 
 // examineWithoutFolders examines a command in a made-up project. A file tool names absolute paths, which would all lie
 // outside that project. So it gets only the effects that it has even if its file is in the project.
-// Relative paths begin at dir if that is a system folder. It may be "".
+// Relative paths begin at dir if that is a system directory. It may be "".
 func (c *call) examineWithoutFolders(dir string) {
 	files, isFileTool := guard.Files(c.tool, c.arguments)
 	at := madeUpFolders(madeUpHome)
@@ -150,7 +150,7 @@ func (c *call) examineWithoutFolders(dir string) {
 // usualHome matches a home directory of Linux, macOS or Windows at the start of a path.
 var usualHome = regexp.MustCompile(`^/(root|(home|(c/)?Users)/[^/]+)(/|$)`)
 
-// foldersAround returns folders in which a file belongs to the project, unless no project could contain it.
+// foldersAround returns directories in which a file belongs to the project, unless no project could contain it.
 func foldersAround(file string) folders {
 	home := cmp.Or(strings.TrimSuffix(usualHome.FindString(file), "/"), madeUpHome)
 

@@ -25,8 +25,8 @@ const (
 // ErrDiffers indicates an analysis that no honest leader would have recorded.
 var ErrDiffers = errors.New("the leader's analysis does not match the call")
 
-// Replay checks the analysis in the ledger entry of a tool call. recorded is nil if the entry has none. texts has the
-// attachments that are at hand. The result is a phrase such as [Confirmed], and an error wraps [ErrDiffers].
+// Replay checks the analysis in the ledger entry of a tool call. recorded is nil if the entry has none. texts has
+// the attachments that are at hand. The result is a phrase such as [Confirmed], and an error wraps [ErrDiffers].
 func (e *Engine) Replay(
 	policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,
 ) (result string, err error) {

@@ -57,9 +57,9 @@ type Report struct {
 	Certificates int64 // certificates that this audit checked
 	// Calls is nil without an [Analyzer], or without new tool calls.
 	Calls *Calls
-	// Attested is the newest valid certificate, or nil.
+	// Attested is the latest valid certificate, or nil.
 	Attested *Attested
-	// Document is the document in force after the last executed entry, or nil.
+	// Document is the active document after the last executed entry, or nil.
 	Document *federation.Document
 }
 
@@ -68,7 +68,7 @@ type audit struct {
 	machine *fsm.Machine
 	origin  string
 	tree    tlog.Tree
-	served  []byte // newest certificate, as the node sent it
+	served  []byte // latest certificate, as the node sent it
 	after   int64  // size of the last certificate that was checked
 	failed  error  // why a document could not be read
 
@@ -81,7 +81,7 @@ type audit struct {
 	textsEnd int64                  // first entry that they do not cover
 }
 
-// Run audits the ledger up to the newest certificate. The report says how far it got, even if there is an error.
+// Run audits the ledger up to the latest certificate. The report says how far it got, even if there is an error.
 // The error matches [ErrInvalid] if the ledger is wrong, and [wire.ErrNotFound] if it has no certificate yet.
 func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if cfg.Source == nil || cfg.Store == nil {
@@ -171,7 +171,7 @@ func (a *audit) newest(ctx context.Context) (err error) {
 	return nil
 }
 
-// ledgerOf returns the origin line of a checkpoint without the region's generation. The document in force determines
+// ledgerOf returns the origin line of a checkpoint without the region's generation. The active document determines
 // that.
 func ledgerOf(c *checkpoint.Checkpoint) string { return checkpoint.Origin(c.Federation(), c.Region()) }
 
@@ -325,7 +325,7 @@ func (a *audit) execute(ctx context.Context, b *bundle, size int64) error {
 	return notValid("it cannot be executed: %w", err)
 }
 
-// next returns the next certificate by size. The last one is the newest.
+// next returns the next certificate by size. The last one is the latest.
 func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 	for {
 		for len(a.due) > 0 {
@@ -453,7 +453,7 @@ func (a *audit) recheck() error {
 	return a.trusted()
 }
 
-// trusted returns an error unless the light client gets from the auditor's document to the newest certificate.
+// trusted returns an error unless the light client gets from the auditor's document to the latest certificate.
 func (a *audit) trusted() error {
 	d := a.cfg.Document
 	if d == nil {

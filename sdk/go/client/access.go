@@ -30,7 +30,7 @@ func (c *Client) Grants(ctx context.Context) ([]wire.Grant, error) {
 	return nil, fmt.Errorf("list who has access: the node has sent %d pages, and no end", grantPagesMax)
 }
 
-// Grant returns the newest grant with a name. The error matches [wire.ErrNotFound] if there is none.
+// Grant returns the latest grant with a name. The error matches [wire.ErrNotFound] if there is none.
 func (c *Client) Grant(ctx context.Context, name string) (*wire.Grant, error) {
 	return get[wire.Grant](ctx, c, "read the access of "+name, "/v1/access/"+escape(name), nil)
 }

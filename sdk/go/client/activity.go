@@ -53,7 +53,7 @@ func (c *Calls) Get(ctx context.Context, id string) (*wire.Call, error) {
 	return read[wire.Call](ctx, c.client, "read call "+id, request{path: "/v1/activity/" + escape(id), token: c.token})
 }
 
-// Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the newest
+// Agents returns the agents whose calls a query selects, those with the most calls first. It counts only the latest
 // 100,000 calls.
 func (c *Calls) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error) {
 	a, err := read[struct{ Agents []wire.AgentCalls }](ctx, c.client, "count the calls of agents", request{
@@ -78,7 +78,7 @@ func (c *Calls) Scores(ctx context.Context, since, until time.Time, step time.Du
 	return a.Scores, err
 }
 
-// Models sums up the newest answers of models, and lists the newest audits.
+// Models sums up the latest model responses, and lists the latest audits.
 func (c *Calls) Models(ctx context.Context) (*wire.Models, error) {
 	return read[wire.Models](ctx, c.client, "sum up the answers of models", request{
 		path:  "/v1/activity/models",
@@ -96,7 +96,7 @@ func (c *Calls) inSteps(path string, since, until time.Time, step time.Duration)
 
 type indexLagKey struct{}
 
-// OnIndexLag returns a context whose requests call report if their answer comes from an index that is behind its
+// OnIndexLag returns a context whose requests call report if their response comes from an index that is behind its
 // ledger. That includes counts, traces and [wire.ErrNotFound]. A request calls report before it returns.
 func OnIndexLag(ctx context.Context, report func(wire.IndexLag)) context.Context {
 	return context.WithValue(ctx, indexLagKey{}, report)

@@ -34,7 +34,7 @@ type Grant struct {
 }
 
 // Payload returns the payload to sign. The signer must be an operator of the region or an approver of the agent's
-// owner, unless a rule says who. If there is no answer, submit the same grant again: the region
+// owner, unless a rule says who. If there is no response, submit the same grant again: the region
 // recognizes it by its call and Until, and does not renew a used approval.
 func (g Grant) Payload() (*Payload, error) {
 	fields := map[string]any{"agent_id": g.AgentID, "call": g.Call}

@@ -21,21 +21,21 @@ import (
 )
 
 // The values of [Sender.Texts]: what happens to the free text in a payload. Free text is the reason, the input, the
-// folders, the description and the rationale. The ledger is kept for ever and copied to other regions, so by default it
-// contains only digests of the texts.
+// directories, the description and the rationale. The ledger is kept forever and copied to other regions, so by default
+// it contains only digests of the texts.
 const (
-	TextsAttached = "beside" // the region stores the texts beside the ledger, and an operator can erase them
+	TextsAttached = "beside" // the region stores the texts as attachments, and an operator can erase them
 	TextsNone     = "none"   // the texts are not sent; keep the payload to prove later what was signed
 	TextsPlain    = "plain"  // the texts are in the envelope, and nobody can erase them
 )
 
-// Proof is a signed envelope with the texts that belong to it.
+// Proof is a signed envelope with the attachments that belong to it.
 type Proof struct {
 	*pci.Envelope
 	Attachments []attachment.Text
 }
 
-// Submission returns the envelope and its texts as one message for [Client.Submit].
+// Submission returns the envelope and its attachments as one message for [Client.Submit].
 func (p *Proof) Submission() []byte { return attachment.Join(p.Canonical(), p.Attachments) }
 
 // Binding returns what an approval of the call must name, if the region receives its input.
@@ -48,7 +48,7 @@ func DeriveSalt(seed [32]byte, text string) attachment.Text {
 	return attachment.Text{Salt: [32]byte(mac.Sum(nil)), Text: text}
 }
 
-// detach handles the payload's free text in a mode of [Sender.Texts]. It returns the texts to send.
+// detach handles the payload's free text in a mode of [Sender.Texts]. It returns the attachments to send.
 func (p *Payload) detach(mode string) (*Payload, []attachment.Text, error) {
 	switch mode {
 	case "", TextsAttached, TextsNone:
@@ -74,7 +74,7 @@ func freeTexts(actionName string) []string {
 	return []string{"reason"}
 }
 
-// Detach replaces texts in payload.data by their digests, and returns the texts. Name a field like "input",
+// Detach replaces texts in payload.data by their digests, and returns the attachments. Name a field like "input",
 // or like "meta.notes" if it is inside another one. For data.input and every field that is not a string, the text is
 // its canonical JSON. Fields that are missing or empty, or have digests already, stay unchanged.
 func (p *Payload) Detach(fields ...string) (*Payload, []attachment.Text, error) {
@@ -175,7 +175,7 @@ func (d *detacher) digest(name string, v pci.Value) error {
 	return nil
 }
 
-// EntryAttachments returns texts beside the ledger, beginning with those of one entry. It needs the same token as
+// EntryAttachments returns attachments of the ledger, beginning with those of one entry. It needs the same token as
 // [Client.Attachments].
 func (c *Client) EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error) {
 	q := url.Values{"from": {strconv.FormatInt(from, 10)}}
@@ -191,8 +191,8 @@ func (c *Client) EntryAttachments(ctx context.Context, from int64, token string)
 	})
 }
 
-// AddCommands adds the command or the arguments of calls, and their descriptions, if the region has these texts. The
-// token is the same as for [Client.Attachments]. It stops if the region does not answer, or does not show them.
+// AddCommands adds the command or the arguments of calls, and their descriptions, if the region has these attachments.
+// The token is the same as for [Client.Attachments]. It stops if the region does not respond, or does not show them.
 func (c *Client) AddCommands(ctx context.Context, calls []wire.Call, token string) {
 	for i := range calls {
 		call := &calls[i]
@@ -233,7 +233,7 @@ func (c *Client) addReason(ctx context.Context, call *wire.Call, token string) {
 // addedTextMax limits the bytes of a call's arguments and of its description. Its entry has the whole texts.
 const addedTextMax = 1000
 
-// addSent adds the texts of a call's entry, except those of which only a digest is left.
+// addSent adds the attachments of a call's entry, except those of which only a digest is left.
 func addSent(call *wire.Call, sent *wire.Sent) {
 	if !strings.HasPrefix(sent.Description, "sha256:") {
 		call.Description = format.Truncate(sent.Description, addedTextMax)
@@ -249,9 +249,9 @@ func addSent(call *wire.Call, sent *wire.Sent) {
 	}
 }
 
-// Attachments returns the texts that the region stores for a proof. The id is that of [Client.Receipt]. There are none
-// if the proof had none, or if they were erased. The token is a reader token, or "" for the client's own rights. An
-// agent gets the texts of its own proofs; see [Config.Keys].
+// Attachments returns the attachments that the region stores for a proof. The id is that of [Client.Receipt]. There are
+// none if the proof had none, or if they were erased. The token is a reader token, or "" for the client's own rights.
+// An agent gets the attachments of its own proofs; see [Config.Keys].
 func (c *Client) Attachments(ctx context.Context, id, token string) ([]attachment.Text, error) {
 	what := "read the texts of proof " + id
 	if token != "" {

@@ -26,7 +26,7 @@ var (
 	ErrOffline = errors.New("no region can be asked")
 )
 
-// BatchResult is a proof with the region's answer.
+// BatchResult is a proof with the region's response.
 type BatchResult struct {
 	wire.ProofResult // zero with [Batch.SignOnly]
 	Submission       []byte

@@ -93,7 +93,7 @@ func (b *Batch) addText(ctx context.Context, data []byte) error {
 	if err := json.Unmarshal(data, &form); err != nil {
 		return err
 	}
-	if form["payload"] != nil || form["proof"] != nil { // signed, or signed with texts beside it
+	if form["payload"] != nil || form["proof"] != nil { // signed, or signed with attachments
 		return b.AddSigned(ctx, data)
 	}
 	if form["action"] == nil && form["session"] == nil {

@@ -33,7 +33,7 @@ import (
 //
 // The zero Chain is that of a session that is not open yet. Its first transition opens it, as does a session.open.
 type Chain[T any] struct {
-	tip      wire.Tip // newest node that the region is known to have
+	tip      wire.Tip // latest node that the region is known to have
 	ahead    wire.Tip // node that the next step builds on
 	links    []Link[T]
 	sent     bool // the region may have seen the links, so nothing is signed until all are settled
@@ -82,7 +82,7 @@ func (f StepStatus) String() string {
 	return [...]string{"undecided", "recorded", "dead", "invalid"}[f]
 }
 
-// Settlement is the status of a step's envelope, with the region's answer.
+// Settlement is the status of a step's envelope, with the region's response.
 type Settlement[T any] struct {
 	ID     T
 	Status StepStatus
@@ -96,7 +96,7 @@ type Settlement[T any] struct {
 // envelopes. They may still be recorded, so never sign their steps again.
 func (c *Chain[T]) Reset(tip wire.Tip) { *c = Chain[T]{tip: tip, ahead: tip, halved: c.halved} }
 
-// Tip returns the newest node that the region is known to have. Store it to continue the chain with [Chain.Reset] after
+// Tip returns the latest node that the region is known to have. Store it to continue the chain with [Chain.Reset] after
 // a restart.
 func (c *Chain[T]) Tip() wire.Tip { return c.tip }
 
@@ -108,7 +108,7 @@ func (c *Chain[T]) Ahead() wire.Tip { return c.ahead }
 // are pending.
 func (c *Chain[T]) Outdated() bool { return c.outdated && len(c.links) == 0 }
 
-// Available returns how many more steps may be signed now. It is 0 from the first answer until every envelope is
+// Available returns how many more steps may be signed now. It is 0 from the first response until every envelope is
 // settled. A batch has at most [wire.BatchLinesMax] steps. It is halved after an unexpected result, and doubled after a
 // batch without one.
 func (c *Chain[T]) Available() int {
@@ -212,8 +212,8 @@ func linkOf[T any](id T, env *pci.Envelope, submission []byte) Link[T] {
 // Settle settles the pending envelopes and returns one settlement for each, in order. Only the [Undecided] ones stay
 // pending. Refusals are reported in the settlements; see [StepStatus] for what to do about each.
 //
-// results[i] is the answer to Pending()[i]. A missing or zero result means that there was no answer. now is the time
-// on the signer's clock. It matters only for an envelope that was refused with [pci.RejectTimestampFuture].
+// results[i] is the response to Pending()[i]. A missing or zero result means that there was no response. now is the
+// time on the signer's clock. It matters only for an envelope that was refused with [pci.RejectTimestampFuture].
 //
 // Steps are recorded in the order of signing, with one exception: a predicted denial can die while the steps after
 // it are recorded.
@@ -284,7 +284,7 @@ func (c *Chain[T]) statusInBatch(
 		return Undecided, true
 	}
 
-	// If the region refuses the newest tip that we know, another client has changed the session. If it refuses a first
+	// If the region refuses the latest tip that we know, another client has changed the session. If it refuses a first
 	// transition, the session exists already or the federation document has changed.
 	buildsOnKnownTip := link.parent == c.tip.Head || link.parent == "" || c.tip.Head == ""
 	if status == Dead && buildsOnKnownTip {
@@ -348,7 +348,7 @@ func (c *Chain[T]) stepStatus(l *Link[T], r wire.ProofResult, now time.Time) Ste
 	}
 }
 
-// codeOf returns the reject code of a receipt or a problem, or false if no gate has answered.
+// codeOf returns the reject code of a receipt or a problem, or false if no gate has decided.
 func codeOf(o wire.ProofResult) (pci.Code, bool) {
 	switch {
 	case o.Receipt != nil:

@@ -20,11 +20,11 @@ type TreeSummary struct {
 type ChildSummary struct {
 	wire.Child
 	Entries int64       `json:"entries"`           // anchored, of all its regions
-	Last    wire.Anchor `json:"last,omitzero"`     // the newest anchor of any region
+	Last    wire.Anchor `json:"last,omitzero"`     // the latest anchor of any region
 	Problem string      `json:"problem,omitempty"` // why a region was refused that has not anchored since
 }
 
-// TreeSummary reads all pages of [Client.Tree]. It finds the children's problems among the 100 newest refusals of each
+// TreeSummary reads all pages of [Client.Tree]. It finds the children's problems among the 100 latest refusals of each
 // of their actions.
 func (c *Client) TreeSummary(ctx context.Context) (*TreeSummary, error) {
 	tree := &TreeSummary{Children: []ChildSummary{}}

@@ -35,7 +35,7 @@ const (
 // Config configures a [Client]. Only URLs is required.
 type Config struct {
 	// URLs are the addresses of nodes of one region, in order of preference, such as http://127.0.0.1:8420 or
-	// unix:///home/ada/.bizra/node.sock. If a node does not answer, the client tries the next one.
+	// unix:///home/ada/.bizra/node.sock. If a node does not respond, the client tries the next one.
 	URLs []string
 	// HTTPClient sends the requests, except those to Unix sockets. The default has time limits for connecting.
 	// Redirects are never followed. A transport other than [http.Transport], such as one that traces, gets each call of
@@ -55,7 +55,7 @@ type Config struct {
 	// OnPause is called before each pause, with its reason and length. It must not block. It may be nil.
 	OnPause func(why error, pause time.Duration)
 	// Stale lets a node answer reads from its own state, without asking the leader. This is faster and works without a
-	// leader, but the answer may be out of date.
+	// leader, but the response may be out of date.
 	Stale bool
 	// UserAgent is the User-Agent header. The default is bizra-go.
 	UserAgent string
@@ -63,7 +63,7 @@ type Config struct {
 	// requests.
 	Token string
 	// Generation is the [Client.Generation] that was stored with a position. Without it, positions belong to the
-	// generation of the first answer.
+	// generation of the first response.
 	Generation string
 	// Keys returns the keys of your agents. If a node refuses a bundle, the client proves with each in turn that it
 	// signed the entry. It may be nil.
@@ -227,7 +227,7 @@ type request struct {
 	token       string // reader token; may be ""
 	bytesMax    int64  // limit for the response; 0 means responseBytesMax
 	tile        bool
-	packed      bool // the answer may have packed receipts
+	packed      bool // the response may have packed receipts
 	shared      bool // the body is one proof, which may travel with those of other calls
 }
 
@@ -239,8 +239,8 @@ type answer struct {
 	decoded wire.ProofResult // the receipt in body once it was read, or the caller's line of a shared request
 }
 
-// do sends a request until it gets a final answer. It tries the next node after each failure, and pauses after the last
-// one.
+// do sends a request until it gets a final response. It tries the next node after each failure, and pauses after the
+// last one.
 func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 	req.method = cmp.Or(req.method, http.MethodGet)
 	for attempts := 1; ; attempts++ {
@@ -328,7 +328,7 @@ func (c *Client) send(ctx context.Context, node *endpoint, r request) (*http.Res
 	return res, err
 }
 
-// attempt sends a request once, and reads the whole answer. No HTTP status counts as an error here.
+// attempt sends a request once, and reads the whole response. No HTTP status counts as an error here.
 func (c *Client) attempt(parent context.Context, node *endpoint, r request) (*answer, error) {
 	ctx, cancel := progress.WithTimeout(parent, c.cfg.AttemptTimeout)
 	defer cancel()
@@ -359,7 +359,7 @@ func (a *answer) media() string {
 	return m
 }
 
-// expect returns an error if the answer is a problem, or has another media type. "" accepts every type.
+// expect returns an error if the response is a problem, or has another media type. "" accepts every type.
 func (a *answer) expect(media string) error {
 	if p := a.problem(); p != nil {
 		return p
@@ -371,7 +371,7 @@ func (a *answer) expect(media string) error {
 	return nil
 }
 
-// receipt returns the receipt in the answer, or nil.
+// receipt returns the receipt in the response, or nil.
 func (a *answer) receipt() *wire.Receipt {
 	if a.decoded.Receipt != nil || a.media() != wire.MediaJSON {
 		return a.decoded.Receipt

@@ -66,7 +66,7 @@ func Operator(key pci.Signer) Sender {
 type Context struct {
 	PolicyHash string
 	Region     string
-	Document   string // digest of the federation document in force, which is the state_hash of a session's first proof
+	Document   string // digest of the active federation document, which is the state_hash of a session's first proof
 	StateHash  string // head of the payload's session, if the action builds on one
 	// Labels has the patterns of each label of the constitution, for [Sender.Effects].
 	Labels map[string][]string
@@ -305,7 +305,7 @@ func (p *Policy) Context() (Context, error) {
 	}, nil
 }
 
-// Context reads the policy in force and calls [Policy.Context].
+// Context reads the active policy and calls [Policy.Context].
 func (c *Client) Context(ctx context.Context) (Context, error) {
 	policy, err := c.Policy(ctx)
 	if err != nil {
@@ -324,7 +324,7 @@ var ErrNoEffects = errors.New("the call has a private command, but no effects: s
 // The region cannot do that with [TextsNone]. The error for an input with the field command or cmd is then
 // [ErrNoEffects], unless Sender.Effects is set.
 func (p *Payload) WithEffects(sender Sender, known Context) (*Payload, error) {
-	// A call that names its own folders may run on another machine, about which this disk says nothing.
+	// A call that names its own directories may run on another machine, about which this disk says nothing.
 	leftToRegion := (sender.Effects == nil || p.has("folders")) && sender.Texts != TextsNone
 	if leftToRegion || !p.IsCall() || p.has("effects") {
 		return p, nil

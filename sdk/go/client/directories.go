@@ -20,7 +20,8 @@ func (f Directories) Fields() map[string]any {
 	return map[string]any{"dir": f.Dir, "project": f.Project, "home": f.Home}
 }
 
-// WorkingDirectories returns the folders of this process, or the zero value if it has no working directory or no home.
+// WorkingDirectories returns the directories of this process, or the zero value if it has no working directory or no
+// home.
 func WorkingDirectories() Directories {
 	dir, dirErr := os.Getwd()
 	home, homeErr := os.UserHomeDir()
@@ -41,8 +42,8 @@ func projectOf(dir, home string) string {
 	return dir
 }
 
-// withFolders adds the sender's folders to a call whose whole input the region will receive. A region refuses a call
-// that has a digest of folders but lacks an attachment.
+// withFolders adds the sender's directories to a call whose whole input the region will receive. A region refuses a
+// call that has a digest of directories but lacks an attachment.
 func (p *Payload) withFolders(sender Sender) (*Payload, error) {
 	folders := sender.Directories
 	if folders == (Directories{}) || sender.Texts == TextsNone || !p.IsCall() {

@@ -8,7 +8,7 @@ import (
 )
 
 // Entries lists entries of the ledger, newest first unless the query says otherwise. They have [wire.Entry.Sent] only
-// if the token, or else that of the client, allows it. If the node's index lacks the newest entries, the result has
+// if the token, or else that of the client, allows it. If the node's index lacks the latest entries, the result has
 // Behind.
 func (c *Client) Entries(ctx context.Context, q wire.EntryQuery, token string) (*wire.Entries, error) {
 	values := query(
@@ -39,7 +39,7 @@ func (c *Client) GateCounts(ctx context.Context, since, until time.Time, step ti
 	return read[wire.GateCounts](ctx, c, "count the proofs", req)
 }
 
-// ActiveSessions lists the sessions whose newest entry has an index below before, the most recent first. With before 0,
+// ActiveSessions lists the sessions whose latest entry has an index below before, the most recent first. With before 0,
 // it begins at the end of the ledger. With an id, it lists only that session. A "*" at its end matches any rest.
 func (c *Client) ActiveSessions(ctx context.Context, id string, before int64, limit int) (*wire.ActiveSessions, error) {
 	return read[wire.ActiveSessions](ctx, c, "list the active sessions", request{

@@ -148,7 +148,7 @@ func (c *Client) stream(
 
 	ans := &answer{status: res.StatusCode, header: res.Header}
 	if ans.expect(wire.MediaEvents) != nil {
-		// The answer is no stream. Its body may say why.
+		// The response is no stream. Its body may say why.
 		ans.body, err = io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
 		return false, cmp.Or(err, ans.expect(wire.MediaEvents))
 	}

@@ -8,9 +8,9 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A region that is restored loses its newest entries, and new entries get their indexes. So a position in the ledger,
+// A region that is restored loses its latest entries, and new entries get their indexes. So a position in the ledger,
 // such as an index or the `next` of a list, is only valid in one generation. A [Client] remembers the generation of its
-// first answer, and sends it with each position.
+// first response, and sends it with each position.
 
 // WasRestored returns where the ledger continues if a request failed because its position is from another generation.
 // Otherwise it returns nil. A client returns such an error once, and takes later positions for those of the new
@@ -22,7 +22,7 @@ func WasRestored(err error) *wire.Restored {
 	return nil
 }
 
-// Generation returns the id of the generation to which the client's positions belong, or "" before its first answer.
+// Generation returns the id of the generation to which the client's positions belong, or "" before its first response.
 // Store it beside a position, and give it to the next client as [Config.Generation].
 func (c *Client) Generation() string {
 	c.seen.mu.Lock()
@@ -45,14 +45,14 @@ func (g *generations) name(r *request) {
 	hasCursor := r.query.Has("after") || r.query.Has("before") || r.query.Has("from")
 	switch {
 	case r.tile && g.tiles != "" && g.tiles != wire.FirstGeneration:
-		// With another URL, a cache cannot answer with a tile that the restore has lost.
+		// With another URL, a cache cannot respond with a tile that the restore has lost.
 		r.query = query(wire.GenerationParam, g.tiles)
 	case g.positions != "" && r.path != "/v1/patterns" && hasCursor:
 		r.query.Set(wire.GenerationParam, g.positions)
 	}
 }
 
-// learn reads the generation of an answer.
+// learn reads the generation of a response.
 func (g *generations) learn(r *request, a *answer) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

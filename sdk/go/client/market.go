@@ -39,7 +39,7 @@ func (c *Client) Licenses(ctx context.Context, from int64, limit int) (*wire.Lic
 		query("from", number(from), "limit", number(limit)))
 }
 
-// Epochs returns at most limit settlements before an epoch, newest first. If before is 0, it begins with the newest.
+// Epochs returns at most limit settlements before an epoch, newest first. If before is 0, it begins with the latest.
 func (c *Client) Epochs(ctx context.Context, before int64, limit int) (*wire.Epochs, error) {
 	return get[wire.Epochs](ctx, c, "list the epochs", "/v1/market/epochs",
 		query("before", number(before), "limit", number(limit)))

@@ -166,12 +166,12 @@ func (c *Client) AgentOf(ctx context.Context, key pci.Signer) (string, error) {
 	return "", nil
 }
 
-// Policy returns the constitution in force, and the policy_hash to sign.
+// Policy returns the active constitution, and the policy_hash to sign.
 func (c *Client) Policy(ctx context.Context) (*Policy, error) {
 	return get[Policy](ctx, c, "read the policy", "/v1/policy", nil)
 }
 
-// Federation returns the federation document in force.
+// Federation returns the active federation document.
 func (c *Client) Federation(ctx context.Context) (*wire.Federation, error) {
 	return get[wire.Federation](ctx, c, "read the federation document", "/v1/federation", nil)
 }
@@ -184,22 +184,22 @@ func (c *Client) FederationStatus(ctx context.Context) (*wire.FederationStatus, 
 	})
 }
 
-// Status returns the status of the node that answers.
+// Status returns the status of the responding node.
 func (c *Client) Status(ctx context.Context) (*wire.Status, error) {
 	return read[wire.Status](ctx, c, "read the status", request{path: "/v1/status"})
 }
 
-// Reachability tests the connections between the node that answers and the voters of its region, in both directions.
+// Reachability tests the connections between the responding node and the voters of its region, in both directions.
 func (c *Client) Reachability(ctx context.Context) (*wire.Reachability, error) {
 	return read[wire.Reachability](ctx, c, "try the connections", request{path: "/v1/reachability"})
 }
 
-// Peers returns the peers that the node that answers knows, and the number of nodes in each region.
+// Peers returns the peers that the responding node knows, and the number of nodes in each region.
 func (c *Client) Peers(ctx context.Context) (*wire.Peers, error) {
 	return read[wire.Peers](ctx, c, "list the peers", request{path: "/v1/peers"})
 }
 
-// Network returns what the node that answers knows about the federation, and about the last hour of its region.
+// Network returns what the responding node knows about the federation, and about the last hour of its region.
 func (c *Client) Network(ctx context.Context) (*wire.Network, error) {
 	return read[wire.Network](ctx, c, "read the state of the network", request{path: "/v1/network"})
 }
@@ -236,7 +236,7 @@ func (c *Client) Pattern(ctx context.Context, digest string) (*wire.PatternRecor
 // entryBundleBytesMax is the largest size of a bundle: 256 entries with their lengths.
 const entryBundleBytesMax = torchwood.TileWidth * (2 + 65535)
 
-// Checkpoint returns the newest certificate of the region's ledger, with the signatures of outside witnesses.
+// Checkpoint returns the latest certificate of the region's ledger, with the signatures of outside witnesses.
 // The error matches [wire.ErrNotFound] if there is no certificate yet.
 func (c *Client) Checkpoint(ctx context.Context) ([]byte, error) {
 	return c.raw(ctx, "read the checkpoint", request{path: "/checkpoint"}, "")

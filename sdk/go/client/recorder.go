@@ -59,7 +59,7 @@ type step struct {
 	once    bool           // it is not signed again
 	ended   session.Result // how the call ended, once it has run
 
-	head   string // of its newest envelope; "" if it must be signed
+	head   string // of its latest envelope; "" if it must be signed
 	result wire.ProofResult
 	done   bool
 }
@@ -154,7 +154,7 @@ type FinishedAction struct {
 	Took   time.Duration
 }
 
-// Add adds a finished action to those that [Recorder.Flush] records. It sends nothing. The region still judges the
+// Add adds a finished action to those that [Recorder.Flush] records. It sends nothing. The region still evaluates the
 // action, and records it as refused if it should not have run. Use [Recorder.Do] for an action that must not run
 // without the region's consent.
 //

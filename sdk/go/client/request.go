@@ -22,14 +22,14 @@ import (
 
 const (
 	inboxPageSize = 10
-	inboxPagesMax = 1024 // ends the answers of a node that names further pages for ever
+	inboxPagesMax = 1024 // ends the responses of a node that names further pages forever
 	inboxShares   = 5    // the number of flooding agents that it takes to fill a list
 )
 
 // WithApproval prepares an action that a person must approve. It adds no entry: submit the result, as with
 // [Recorder.Do]. If the call is approved, the result uses that approval. Otherwise the region refuses it, and shows
-// its Input to the approvers, unmasked. Call WithApproval again, with the same action, key and folders, to learn
-// their answer.
+// its Input to the approvers, unmasked. Call WithApproval again, with the same action, key and directories, to learn
+// their response.
 //
 // The request has only its Call if the region has none yet.
 func (c *Client) WithApproval(ctx context.Context, a Action, s Sender) (Action, *wire.Request, error) {
@@ -66,7 +66,7 @@ func (a Action) requestText(s Sender) (*attachment.Text, error) {
 		return nil, errors.New("approvers must read its input: send texts beside the ledger")
 	}
 
-	// An approval binds the folders and the form of the input, so with others this is another call.
+	// An approval binds the directories and the form of the input, so with others this is another call.
 	whole, wholeErr := json.Marshal([]any{a.data(), cmp.Or(s.Directories, WorkingDirectories()), s.Texts == TextsPlain})
 	shown, shownErr := json.Marshal(map[string]any{"tool": a.Tool, "args": a.Input})
 	if err := cmp.Or(wholeErr, shownErr); err != nil {
@@ -79,7 +79,7 @@ func (a Action) requestText(s Sender) (*attachment.Text, error) {
 	return &attachment.Text{Salt: sha256.Sum256(signature[:]), Text: string(shown)}, err
 }
 
-// Request returns the state of a call that an agent or one of its replicas has asked about. It adds no entry. key is
+// Request returns the state of a call that an agent or one of its instances has asked about. It adds no entry. key is
 // that of a replica or of an approver of the call. With nil, the client's login, token and [Config.Keys] are tried.
 //
 // The error matches [wire.ErrNotFound] if the call has never asked, or must ask again: its approval is used or has
@@ -102,7 +102,7 @@ func (c *Client) Request(ctx context.Context, agentID, call string, key pci.Sign
 // InboxQuery selects requests. The zero value selects all, which only readers may list.
 type InboxQuery struct {
 	// Approver is a public key. It selects the requests that this key may approve. Readers and that key get their
-	// texts. Other agents of the approver's owner, such as its laptop, get them with [wire.Request.Hidden].
+	// texts. Other agents of the approver's owner, such as its workstation, get them with [wire.Request.Hidden].
 	Approver *[32]byte
 	// Key is proved to the node. With nil, the client's login, token and [Config.Keys] are tried.
 	Key   pci.Signer
@@ -119,7 +119,7 @@ func (c *Client) Inbox(ctx context.Context, wanted InboxQuery) ([]wire.Request, 
 	return all, err
 }
 
-// InboxPage lists at most countMax requests, sorted by age. One agent with its replicas gets at most a fifth of the
+// InboxPage lists at most countMax requests, sorted by age. One agent with its instances gets at most a fifth of the
 // places, so its flood hides no other agent. more is true if some are left out, and these may be older. It fails if a
 // text does not match the id of its call.
 func (c *Client) InboxPage(

@@ -26,7 +26,7 @@ const (
 	gatherMax = 20 * time.Millisecond
 )
 
-// errSendAlone means that only a request of its own can get a call its answer.
+// errSendAlone means that only a request of its own can get a call its response.
 var errSendAlone = errors.New("the proof needs a request of its own")
 
 // sharer gathers the calls of one client to one node.
@@ -56,7 +56,7 @@ type sharedRequest struct {
 type sharedCall struct {
 	request *sharedRequest
 	proof   []byte // belongs to the caller, so it is read only while the call waits
-	result  []byte // its line of the answer, or nil
+	result  []byte // its line of the response, or nil
 }
 
 // sharerFor returns the sharer for a node. Clients with different tokens have the same nodes, but their own sharers.
@@ -87,7 +87,7 @@ func (e *endpoint) needsContext(ctx context.Context) bool {
 
 // attempt is [Client.attempt] for a request with one proof.
 func (s *sharer) attempt(ctx context.Context, r request) (*answer, error) {
-	// A line break would shift the answers of the other calls, and so would an empty last line.
+	// A line break would shift the responses of the other calls, and so would an empty last line.
 	isLine := bytes.IndexByte(r.body, '\n') < 0 && len(bytes.TrimSpace(r.body)) > 0
 	if !isLine || len(r.body) > sharedLineBytesMax || ctx.Err() != nil || s.node.needsContext(ctx) {
 		return s.client.attempt(ctx, s.node, r)
@@ -212,7 +212,7 @@ func (s *sharer) flush() {
 	}()
 }
 
-// assignLines gives each call its line of an answer, if there is exactly one for each.
+// assignLines gives each call its line of a response, if there is exactly one for each.
 func assignLines(calls []*sharedCall, body []byte) {
 	lineBreak := []byte{'\n'}
 	lines := bytes.SplitN(bytes.TrimSuffix(body, lineBreak), lineBreak, len(calls)+1)

@@ -22,7 +22,7 @@ const requestBytesMax = wire.BatchBytesMax / 2
 // lineRoundsMax is how often SubmitAll repeats lines that a node did not decide.
 const lineRoundsMax = 8
 
-// Submit submits one signed envelope, with or without texts beside it ([Proof.Submission]). If the region refuses the
+// Submit submits one signed envelope, with or without attachments ([Proof.Submission]). If the region refuses the
 // proof, Submit returns a receipt and no error: see the Err method of [wire.Receipt].
 //
 // An error means that there was no decision, or that the node refused the request with a [*wire.Problem].
@@ -52,7 +52,7 @@ func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*wire.Re
 	return c.post(ctx, r, envelope)
 }
 
-// ErrOtherProof indicates an answer about another proof than the submitted one. The result of the submitted proof is
+// ErrOtherProof indicates a response about another proof than the submitted one. The result of the submitted proof is
 // unknown: submit it again to another node.
 var ErrOtherProof = errors.New("the answer is about another proof: the node, or a proxy in front of it, has a fault")
 
@@ -229,7 +229,7 @@ func (c *Client) postLines(ctx context.Context, body []byte, count int) ([]wire.
 }
 
 // oneLine returns an envelope without line breaks. It refuses invalid JSON, because its line breaks could
-// shift the answers of other proofs.
+// shift the responses of other proofs.
 func oneLine(envelope []byte) ([]byte, *wire.Problem) {
 	hasBreak := bytes.IndexByte(envelope, '\n') >= 0 || bytes.IndexByte(envelope, '\r') >= 0
 	if !hasBreak && len(bytes.TrimSpace(envelope)) > 0 {

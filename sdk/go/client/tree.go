@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// linkBytesMax limits the answer of a parent. A chain is part of a bundle, which has at most 512 KiB.
+// linkBytesMax limits the response of a parent. A chain is part of a bundle, which has at most 512 KiB.
 const linkBytesMax = 516 << 10
 
 // Tree returns the region's parent and at most limit children, beginning with the first name after the given one. A
@@ -20,13 +20,13 @@ func (c *Client) Tree(ctx context.Context, after string, limit int) (*wire.Tree,
 // LinkQuery is what a region of a child asks its parent.
 type LinkQuery struct {
 	Child, Region string
-	Have          int64   // the answer has a chain only if that covers more of the region's entries
+	Have          int64   // the response has a chain only if that covers more of the region's entries
 	Pending       []int64 // indexes of earlier anchors without a chain; at most [wire.PendingAnchorsMax]
-	Patterns      bool    // the answer has patterns
+	Patterns      bool    // the response has patterns
 	Stale         bool    // as [Config.Stale]
 }
 
-// Link returns a child's last anchor and newest chain, and checks neither. The client needs a [wire.KeyToken] by the
+// Link returns a child's last anchor and latest chain, and checks neither. The client needs a [wire.KeyToken] by the
 // cosign key of the child's region.
 func (c *Client) Link(ctx context.Context, q LinkQuery) (*wire.Link, error) {
 	var pending []string

@@ -42,7 +42,7 @@ func (o *Operator) TakeOver(ctx context.Context, from federation.Key) (*wire.Rec
 	return o.doAccess(ctx, Action{Name: action.AccessGrant}, grant.Batch{From: from}.Data)
 }
 
-// Revoke ends grants for good, with all that they admitted.
+// Revoke ends grants permanently, with all that they admitted.
 func (o *Operator) Revoke(ctx context.Context, grants ...wire.Grant) (*wire.Receipt, error) {
 	refs, err := refsOf(grants)
 	if err != nil {

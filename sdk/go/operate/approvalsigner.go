@@ -18,7 +18,7 @@ const (
 	agentsPerPage = 100
 )
 
-// ErrNoApproverKey means that a desk can only list.
+// ErrNoApproverKey means that an [Approver] has no key, and can only list.
 var ErrNoApproverKey = errors.New(
 	"a login or a token alone decides nothing, and you have no approver key for this region: " +
 		"ask an operator for a line from `bizra invite approver`, or name your key with --key")

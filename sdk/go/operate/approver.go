@@ -21,7 +21,7 @@ import (
 // OneTimeApprovalTTL is the time that an agent has to use an approval for one call.
 const OneTimeApprovalTTL = time.Hour
 
-// Limits of the calls in one state that a desk reads from its region.
+// Limits of the calls in one state that an approver reads from its region.
 const (
 	PageCallsMax = 50  // for a person to read in full
 	ListCallsMax = 500 // for a table, or under one id
@@ -33,14 +33,14 @@ const addedInFloodMax = 10
 // Passphrase asks a person for the passphrase of a key.
 type Passphrase = func() ([]byte, error)
 
-// Approver lists and decides the calls that wait in one region, for one person. It is safe for concurrent use.
+// Approver lists and decides the pending calls in one region, for one person. It is safe for concurrent use.
 type Approver struct {
 	Region *client.Client
 	// Sender submits the decisions, and should wait until an election is over. If it is nil, Region does that.
 	Sender *client.Client
-	// Public is the person's key. If it is not known, the desk lists all that Region may read.
+	// Public is the person's key. If it is not known, the approver lists all that Region may read.
 	Public *[32]byte
-	// Open opens that key for one decision. Without it, the desk only lists.
+	// Open opens that key for one decision. Without it, the approver only lists.
 	Open func(Passphrase) (pci.Signer, error)
 	// All also lists the calls that need another key. Region must then be a reader's.
 	All bool
@@ -71,8 +71,8 @@ type PendingCalls struct {
 	More  bool // the region has others, which may be older; see [client.Client.InboxPage]
 }
 
-// Pending returns the waiting calls and the approved ones that have not run yet: all, or those that an id may name.
-// countMax bounds each list that it reads from the region. If the region does not answer, Waiting returns the calls of
+// Pending returns the pending calls and the approved ones that have not run yet: all, or those that an id may name.
+// countMax bounds each list that it reads from the region. If the region does not respond, Pending returns the calls of
 // this machine together with the error.
 func (d *Approver) Pending(ctx context.Context, id string, countMax int) (PendingCalls, error) {
 	digits, valid := digitsOf(id)
@@ -121,7 +121,7 @@ func (d *Approver) list(ctx context.Context, digits string, all bool, countMax i
 	if d.Workstation != nil {
 		list.complete(ctx, d.Workstation, digits)
 
-		// A laptop without an accepted key may list nothing, but still has its own calls.
+		// A workstation without an accepted key may list nothing, but still has its own calls.
 		if lacksRole(err) {
 			err = nil
 		}
@@ -347,10 +347,10 @@ func (d *Approver) submit(ctx context.Context, call *PendingCall, decision Decis
 	return signer.Approve(ctx, approval)
 }
 
-// Approvers are those of one person, who may have both a laptop and a login. They may be for the same region.
+// Approvers are those of one person, who may have both a workstation and a login. They may be for the same region.
 type Approvers []*Approver
 
-// Pending joins the lists of all desks. After an error, it still returns the calls that are known.
+// Pending joins the lists of all approvers. After an error, it still returns the calls that are known.
 func (all Approvers) Pending(ctx context.Context) (_ PendingCalls, failed error) {
 	joined := []PendingCall{}
 	more := false
@@ -374,7 +374,7 @@ func (all Approvers) Pending(ctx context.Context) (_ PendingCalls, failed error)
 	return PendingCalls{Calls: joined, More: more}, failed
 }
 
-// Find is [Approver.Find] at the first desk that can approve the call, or else at the first that has it.
+// Find is [Approver.Find] at the first approver that can approve the call, or else at the first that has it.
 func (all Approvers) Find(ctx context.Context, id string) (at *Approver, found *PendingCall, failed error) {
 	for _, desk := range all {
 		call, err := desk.Find(ctx, id)

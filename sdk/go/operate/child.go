@@ -14,7 +14,7 @@ func RegisterChild(name string, d *federation.Document) (Action, error) {
 	return Action{Name: action.ChildRegister, Data: data}, usage.Mark(err)
 }
 
-// RemoveChild makes the region refuse a child's anchors for good. Its earlier anchors stay valid.
+// RemoveChild makes the region refuse a child's anchors permanently. Its earlier anchors stay valid.
 func RemoveChild(name string) Action {
 	return Action{Name: action.ChildRemove, Data: map[string]any{"child": name}}
 }

@@ -75,7 +75,7 @@ type Proposal struct {
 	Approved []string // otherwise the regions that have approved it, as far as the node knows
 }
 
-// Propose puts the next document in force. In a federation of several regions, it approves the document for the
+// Propose activates the next document. In a federation of several regions, it approves the document for the
 // operator's region instead. The errors are those of [Operator.Do].
 func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) (Proposal, error) {
 	// The operator has seen only the changes, and signs all that next takes over from was.
@@ -91,7 +91,7 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 		return o.Do(ctx, Action{Name: actionName, Data: data, document: next.Canonical()})
 	}
 
-	// A region adopts a document by itself if it is alone, or if its recovery key removes a newcomer.
+	// A region adopts a document by itself if it is alone, or if its recovery key removes a new region.
 	isAlone := len(was.Regions) == 1
 	removesNewcomer := !isAlone && len(next.Regions) == 1 &&
 		was.MayRemoveNewRegion(next.Regions[0].Name, o.Key.Public())
@@ -125,7 +125,7 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 }
 
 // WithConstitution returns the next version of a document with another constitution. It keeps whether unknown agents
-// are registered. It returns nil if that constitution is in force already.
+// are registered. It returns nil if that constitution is active already.
 func WithConstitution(was *federation.Document, rules *constitution.Constitution) (*federation.Document, error) {
 	next := was.Next()
 	next.Constitution = *rules

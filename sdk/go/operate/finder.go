@@ -33,7 +33,7 @@ type PassageFinder struct {
 	Region *client.Client
 	Sender client.Sender // the agent that publishes; without a key, nothing is published
 
-	newest    string         // the newest report before the last complete round
+	newest    string         // the latest report before the last complete round
 	repeatAt  time.Time      // when published is forgotten
 	published map[string]int // the number of reports, by statement
 }
@@ -106,7 +106,7 @@ func reportQuery(limit int) wire.EntryQuery {
 	}
 }
 
-// newestReport identifies the newest report. It returns "" if there is none.
+// newestReport identifies the latest report. It returns "" if there is none.
 func (f *PassageFinder) newestReport(ctx context.Context) (string, error) {
 	page, err := f.Region.Entries(ctx, reportQuery(1), "")
 	if err != nil || len(page.Entries) == 0 || page.Entries[0].Receipt == nil {
@@ -122,7 +122,7 @@ func (f *PassageFinder) newestReport(ctx context.Context) (string, error) {
 	return fmt.Sprint(entry.Receipt.Digest, "/", len(texts)), err
 }
 
-// readReports returns the newest reports that still count.
+// readReports returns the latest reports that still count.
 func (f *PassageFinder) readReports(ctx context.Context) ([]pattern.Report, error) {
 	read := reading{region: f.Region, owners: map[string]string{}, counts: map[string]int{}}
 	query := reportQuery(wire.PageItemsMax)

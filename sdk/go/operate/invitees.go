@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// AwaitInvitees calls arrived once for each newcomer of an invitation that is not reusable, also for those who came
+// AwaitInvitees calls arrived once for each invitee of an invitation that is not reusable, also for those who came
 // earlier. It returns nil when the invitation is used up, and an error if it expires or is revoked before that.
 func AwaitInvitees(
 	ctx context.Context, c *client.Client, invitation *wire.Grant, arrived func(*wire.Grant) error,
@@ -26,7 +26,7 @@ func AwaitInvitees(
 			return err
 		}
 
-		// An invitation for one use passes its name on to its newcomer.
+		// An invitation for one use passes its name on to its invitee.
 		if now.Via == invitation.Key {
 			return arrived(now)
 		}
@@ -53,7 +53,7 @@ func AwaitInvitees(
 	}
 }
 
-// reportNewcomers calls arrived for the newcomers of an invitation's key that are not in seen, and adds them.
+// reportNewcomers calls arrived for the invitees of an invitation's key that are not in seen, and adds them.
 func reportNewcomers(
 	ctx context.Context, c *client.Client, via string, seen map[string]bool, arrived func(*wire.Grant) error,
 ) error {
@@ -77,7 +77,7 @@ func reportNewcomers(
 	return nil
 }
 
-// KeysOf returns a grant that has only the keys that a newcomer has brought.
+// KeysOf returns a grant that has only the keys that an invitee has brought.
 func KeysOf(g *wire.Grant) (*grant.Grant, error) {
 	own, err := federation.ParseKey(g.Key)
 	if err != nil {
@@ -93,7 +93,7 @@ func KeysOf(g *wire.Grant) (*grant.Grant, error) {
 	return &grant.Grant{Key: own, Keys: keys}, nil
 }
 
-// WithOperator returns the next version of a document, in which a newcomer is an operator of a region. It returns nil
+// WithOperator returns the next version of a document, in which an invitee is an operator of a region. It returns nil
 // if the operator key is there already: then [Operator.Accept] admits the further login.
 func WithOperator(was *federation.Document, region string, newcomer *wire.Grant) (*federation.Document, error) {
 	key, err := federation.ParseKey(newcomer.Keys[string(grant.OperatorKey)])

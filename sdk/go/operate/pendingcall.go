@@ -111,7 +111,7 @@ func (c *PendingCall) Approved() bool { return c.State == outcome.RequestApprove
 
 func (c *PendingCall) isOpen() bool { return c.State == outcome.RequestPending || c.Approved() }
 
-// Agent returns the name that the agent shares with its replicas. It leaves out the name of this machine.
+// Agent returns the name that the agent shares with its instances. It leaves out the name of this machine.
 func (c *PendingCall) Agent() string {
 	if _, name, found := strings.Cut(c.AgentID, "."); found && c.Local {
 		return name
@@ -151,7 +151,7 @@ func (c *PendingCall) Digest() string {
 	return fmt.Sprintf("%x", sha256.Sum256(terms))
 }
 
-// ErrNotPending indicates an id without a waiting call.
+// ErrNotPending indicates an id without a pending call.
 var ErrNotPending = errors.New("no call waits for an approval")
 
 // FindPendingCall returns the call with an id, which is its ID, its Ref or the whole id. The error matches

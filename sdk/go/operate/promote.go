@@ -15,14 +15,14 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Promotion is what [Operator.Promote] did with one newcomer.
+// Promotion is what [Operator.Promote] did with one invitee.
 type Promotion struct {
 	Invitee    string                  // name of its grant
 	Voter      string                  // its name as a voter
 	Unfinished *MissingSignaturesError // set if more operators must sign
 }
 
-// Promote makes newcomers voters, and waits until they vote. replaces names a voter whose place a single newcomer
+// Promote makes invitees voters, and waits until they vote. replaces names a voter whose place a single invitee
 // takes, or is "". It can be repeated after an interruption. Other operators must finish promotions in the order of
 // the result, because the voters' names depend on it.
 func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces string) ([]Promotion, error) {
@@ -67,7 +67,7 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 	return promotions, nil
 }
 
-// planPromotions returns a change for each newcomer. One that is a voter already keeps its name.
+// planPromotions returns a change for each invitee. One that is a voter already keeps its name.
 func (o *Operator) planPromotions(s *wire.Status, newcomers []wire.Grant, replaces string) ([]VoterChange, error) {
 	if replaces != "" && len(newcomers) != 1 {
 		return nil, usage.Errorf("one node replaces %s, not %d", replaces, len(newcomers))
@@ -99,8 +99,8 @@ func (o *Operator) planPromotions(s *wire.Status, newcomers []wire.Grant, replac
 	return changes, nil
 }
 
-// voterName returns the name that an operator gave to the newcomer's invitation, or else the next one such as eu-4.
-// The newcomer has no say, so it cannot pose as another voter.
+// voterName returns the name that an operator gave to the invitee's invitation, or else the next one such as eu-4.
+// The invitee has no say, so it cannot pose as another voter.
 func voterName(region string, g *wire.Grant, taken map[string]string) string {
 	via, _ := federation.ParseKey(g.Via) // without an invitation, the names below differ
 	isChosen := g.Name == g.Invitation && g.Name != grant.NameFor(g.Role, via)
@@ -119,7 +119,7 @@ func voterName(region string, g *wire.Grant, taken map[string]string) string {
 	return fmt.Sprintf("%s-%d", region, highest+1)
 }
 
-// catchUp lets newcomers follow the ledger as members, and waits until each says that it has size entries.
+// catchUp lets invitees follow the ledger as read replicas, and waits until each says that it has size entries.
 func (o *Operator) catchUp(ctx context.Context, newcomers []wire.Grant, size int64) error {
 	strangers := slices.DeleteFunc(slices.Clone(newcomers), func(g wire.Grant) bool { return g.Accepted })
 	if len(strangers) > 0 {

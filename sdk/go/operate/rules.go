@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// SetTeams replaces the teams of an agent. With the name of an invitation or a laptop, it does so for all its present
-// and future agents, but not for its approver.
+// SetTeams replaces the teams of an agent. With the name of an invitation or a workstation, it does so for all its
+// present and future agents, but not for its approver.
 func SetTeams(name string, teams []string) Action {
 	data := map[string]any{"agent_id": name, "teams": append([]string{}, teams...)}
 	return Action{Name: action.AgentTeams, Data: data}

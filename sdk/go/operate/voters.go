@@ -18,7 +18,7 @@ const (
 	voterPollsQuiet   = 10 // polls before the operator is told the reason
 )
 
-// NewVoter is a member that becomes a voter.
+// NewVoter is a read replica that becomes a voter.
 type NewVoter struct {
 	Name      string
 	Key       federation.Key

@@ -48,7 +48,7 @@ func EffectsIn(
 	}
 
 	// The disk shows where a link leads and what a script does. But it must not make a command look harmless,
-	// because the caller may run it in another folder.
+	// because the caller may run it in another directory.
 	byText := guard.New(guard.Config{Labels: labels, EffectsOnly: true})
 	byDisk := guard.New(guard.Config{Labels: labels, EffectsOnly: true, ReadFiles: true})
 	var findings []guard.Finding

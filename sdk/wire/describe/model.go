@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// ModelCommand describes a call of a model or an audit in one line, as a command describes a tool call. For other calls
+// ModelCommand describes a model call or an audit in one line, as a command describes a tool call. For other calls
 // it returns "".
 func ModelCommand(c *wire.Call) string {
 	switch {
@@ -19,7 +19,7 @@ func ModelCommand(c *wire.Call) string {
 	return ""
 }
 
-// Usage describes what an answer used: "1200 in, 900 cached, 35 out, $0.0041". It leaves out a cost that is unknown or
+// Usage describes what a response used: "1200 in, 900 cached, 35 out, $0.0041". It leaves out a cost that is unknown or
 // 0.
 func Usage(a *wire.ModelResponse) string {
 	text := fmt.Sprintf("%d in, %d cached, %d out", a.InputTokens, a.CachedTokens, a.OutputTokens)

@@ -80,7 +80,8 @@ func story(call *wire.Call) []string {
 	return []string{"No rule is against this call, so nobody was asked." + result(call)}
 }
 
-// denial says what a denial means. Only the log of the agent's machine, which has the folder, knows that nothing ran.
+// denial says what a denial means. Only the log of the agent's machine, which has the directory, knows that nothing
+// ran.
 func denial(call *wire.Call) string {
 	if call.Dir != "" {
 		return "The call was denied before it ran, so nothing was changed."

@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// A catalog knows the newest version of each table.
+// A catalog knows the latest version of each table.
 type catalog interface {
 	ice.CatalogIO
 	// children returns the tables of a namespace, or the namespaces if there is none.
@@ -91,7 +91,7 @@ func (f files) dir(id ice.Identifier) string {
 	return strings.Join(append([]string{f.root}, id...), "/")
 }
 
-// newest returns the number and the file of a table's newest version, or 0.
+// newest returns the number and the file of a table's latest version, or 0.
 func (f files) newest(ctx context.Context, id ice.Identifier) (version int, file string, err error) {
 	names, err := f.store(ctx).list(ctx, f.dir(id)+"/metadata", "v")
 	for _, name := range names {
@@ -326,7 +326,7 @@ func (f files) publish(
 	return file, err
 }
 
-// hint points engines to the newest version, and returns it. It looks again after writing, because it may have replaced
+// hint points engines to the latest version, and returns it. It looks again after writing, because it may have replaced
 // a newer hint.
 func (f files) hint(ctx context.Context, id ice.Identifier) (int, error) {
 	file := f.dir(id) + "/metadata/version-hint.text"

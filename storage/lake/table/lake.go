@@ -46,7 +46,7 @@ type Lake struct {
 	secrets []string
 }
 
-// Open opens a folder, s3://bucket/prefix, or the http(s) address of a REST catalog. The options are Iceberg's
+// Open opens a directory, s3://bucket/prefix, or the http(s) address of a REST catalog. The options are Iceberg's
 // properties, such as s3.endpoint.
 func Open(ctx context.Context, location string, options map[string]string) (_ *Lake, err error) {
 	l := &Lake{}
@@ -151,7 +151,7 @@ func (l *Lake) List(ctx context.Context) (names []Name, err error) {
 	return names, err
 }
 
-// Load returns the newest version of a table, or ErrNotFound, or ErrSchema. It writes nothing.
+// Load returns the latest version of a table, or ErrNotFound, or ErrSchema. It writes nothing.
 func (l *Lake) Load(ctx context.Context, name Name, schema *arrow.Schema) (*Table, error) {
 	return l.load(ctx, name, schema, nil)
 }

@@ -24,7 +24,8 @@ type store interface {
 	iceio.WriteFileIO
 	iceio.ListableIO
 	iceio.ReadFileIO
-	// list returns the names in dir that begin with prefix, or its folders if prefix is empty. A missing dir has none.
+	// list returns the names in dir that begin with prefix, or its directories if prefix is empty. A missing dir has
+	// none.
 	list(ctx context.Context, dir, prefix string) ([]string, error)
 	// publish makes a whole file appear at once. Unless replace is set, it fails with fs.ErrExist if the file exists.
 	publish(ctx context.Context, name string, content []byte, replace bool) error
@@ -33,7 +34,7 @@ type store interface {
 // disk adds to the library's local files the syncs that they lack.
 type disk struct {
 	iceio.LocalFS
-	top  string               // the highest folder whose names may change
+	top  string               // the highest directory whose names may change
 	sync func(*os.File) error // tests observe it
 }
 
@@ -46,7 +47,8 @@ func (f diskFile) Close() error {
 	return errors.Join(f.disk.sync(f.File), f.File.Close(), f.disk.syncParents(f.Name()))
 }
 
-// syncParents makes a file's whole path durable. A writer that crashed may have made the folders without syncing them.
+// syncParents makes a file's whole path durable. A writer that crashed may have made the directories without syncing
+// them.
 func (d disk) syncParents(name string) error {
 	for name != d.top && name != filepath.Dir(name) {
 		name = filepath.Dir(name)
@@ -148,7 +150,7 @@ func (b bucket) publish(ctx context.Context, name string, content []byte, replac
 	return err
 }
 
-// confined keeps the library in a table's folder. The paths come from the table, so whoever can write there could
+// confined keeps the library in a table's directory. The paths come from the table, so whoever can write there could
 // otherwise make us read, write or remove any file.
 type confined struct {
 	store

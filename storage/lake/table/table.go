@@ -38,7 +38,7 @@ type Table struct {
 	clock int // the column that decides a row's day
 }
 
-// Location returns the table's folder or URL, as an engine takes it.
+// Location returns the table's directory or URL, as an engine takes it.
 func (t *Table) Location() string {
 	if f, ok := t.lake.catalog.(files); ok {
 		return f.dir(t.ice.Identifier())
@@ -292,7 +292,7 @@ func (t *Table) expire(ctx context.Context) error {
 	ageMillis := t.ice.Properties().GetInt64(ice.MaxSnapshotAgeMsKey, ice.MaxSnapshotAgeMsDefault)
 	age := time.Duration(ageMillis) * time.Millisecond
 
-	// A snapshot is in use until the next one, so the newest of the old ones stays.
+	// A snapshot is in use until the next one, so the latest of the old ones stays.
 	keep := 1
 	overdue := 0
 	for _, s := range t.ice.Metadata().Snapshots() {
@@ -316,7 +316,7 @@ func (t *Table) expire(ctx context.Context) error {
 		return err
 	}
 
-	// Count from the newest snapshot, not from now. A writer of ours that began before it cannot commit, however long
+	// Count from the latest snapshot, not from now. A writer of ours that began before it cannot commit, however long
 	// it runs.
 	_, err = t.ice.DeleteOrphanFiles(ctx,
 		ice.WithFilesOlderThan(time.Since(time.UnixMilli(t.ice.CurrentSnapshot().TimestampMs))+orphanAge))

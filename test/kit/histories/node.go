@@ -24,7 +24,7 @@ import (
 
 // Node serves a history of region a, as [client.Client] reads it from a node. It verifies nothing.
 type Node struct {
-	Last *federation.Document // in force at the end
+	Last *federation.Document // active at the end
 	View *fsm.View
 
 	t         testing.TB
@@ -33,7 +33,7 @@ type Node struct {
 	documents []entry.Adoption // as in a bundle
 }
 
-// record returns a node whose ledger has put these versions in force. A quorum of the last one has certified it.
+// record returns a node whose ledger has activated these versions. A quorum of the last one has certified it.
 func record(t testing.TB, versions ...*fsmtest.Federation) *Node {
 	t.Helper()
 	region := testregion.New(t, versions[0], "a")
@@ -58,7 +58,7 @@ func unsigned(doc *federation.Document) entry.Adoption {
 	return entry.Adoption{Version: doc.Version, Document: doc.Canonical()}
 }
 
-// adopt puts the next version in force, with the signatures that the state machine needs.
+// adopt activates the next version, with the signatures that the state machine needs.
 func adopt(region *testregion.Region, next *fsmtest.Federation) entry.Adoption {
 	was := region.Fed
 	region.Fed = next

@@ -24,7 +24,7 @@ import (
 // Region is region "a" of a federation of one region.
 type Region struct {
 	Fed   *fsmtest.Federation
-	Nodes []*Node // voters first, then members
+	Nodes []*Node // voters first, then read replicas
 
 	newHost func(*pci.PrivateKey) (host.Host, error)
 }
@@ -40,7 +40,8 @@ type Node struct {
 	Voters atomic.Pointer[func() (ids []peer.ID, ok bool)]
 }
 
-// New creates voters that the document lists, and members that are non-voters in Raft. All know each other's addresses.
+// New creates voters that the document lists, and read replicas that are non-voters in Raft. All know each other's
+// addresses.
 func New(t testing.TB, voters, members int) *Region {
 	t.Helper()
 	return newRegion(t, voters, members, func(key *pci.PrivateKey) (host.Host, error) {
@@ -98,7 +99,7 @@ func newRegion(t testing.TB, voters, members int, newHost func(*pci.PrivateKey) 
 	return r
 }
 
-// RaftPeers returns the voters and members for the node's access rules.
+// RaftPeers returns the voters and read replicas for the node's access rules.
 func (n *Node) RaftPeers() (p2p.RaftPeers, bool) {
 	peers := n.Raft.Load()
 	if peers == nil {

@@ -48,8 +48,8 @@ type Node struct {
 	Access *p2p.Access
 }
 
-// New creates a federation with regions a, b, c and so on, each with the given numbers of voters and members. It panics
-// if the arguments are invalid.
+// New creates a federation with regions a, b, c and so on, each with the given numbers of voters and read replicas. It
+// panics if the arguments are invalid.
 func New(regions, voters, members int) *Net {
 	network := &Net{
 		Fed:     fsmtest.New(regions, voters),
@@ -144,9 +144,9 @@ func (n *Net) Connect(a, b *Node) {
 	must(a.Host.Connect(context.Background(), peer.AddrInfo{ID: b.Host.ID()}))
 }
 
-// ConnectAll connects nodes as package p2p does: the voters of a region with each other, each member with a voter and
-// with the next member, and each region's first voter with two nodes of each other region. It skips the nodes in
-// leaveOut.
+// ConnectAll connects nodes as package p2p does: the voters of a region with each other, each read replica with a voter
+// and with the next read replica, and each region's first voter with two nodes of each other region. It skips the nodes
+// in leaveOut.
 func (n *Net) ConnectAll(leaveOut ...*Node) {
 	connect := func(a, b *Node) {
 		if !slices.Contains(leaveOut, a) && !slices.Contains(leaveOut, b) {

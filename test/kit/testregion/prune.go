@@ -35,7 +35,7 @@ func (r *Region) CertifiedDay(sessions int) *entry.Seal {
 	return seal
 }
 
-// OutliveHashes lets days pass, and prunes even the hashes of all present entries. It returns the newest seal.
+// OutliveHashes lets days pass, and prunes even the hashes of all present entries. It returns the latest seal.
 func (r *Region) OutliveHashes() (newest *entry.Seal) {
 	r.t.Helper()
 	size := r.Machine.Size()

@@ -1,5 +1,5 @@
 // Package vectors loads test cases that other implementations share. They are in test/testdata/vectors, or in the
-// folder that the environment variable BIZRA_VECTORS names. The field "about" in each file explains its format.
+// directory that the environment variable BIZRA_VECTORS names. The field "about" in each file explains its format.
 package vectors
 
 import (

@@ -21,8 +21,8 @@ type Call struct {
 // Calls is a list of calls that sessions make in a circle.
 type Calls []Call
 
-// Step returns call n of a session, as the SDK sends it by default: with its input and folders, without effects, and
-// with the result of the previous call. Each session starts at another place in the list.
+// Step returns call n of a session, as the SDK sends it by default: with its input and directories, without effects,
+// and with the result of the previous call. Each session starts at another place in the list.
 func (c Calls) Step(id string, n int, head string) Step {
 	start := int(crc32.ChecksumIEEE([]byte(id)) >> 2)
 	call := c[(start+n)%len(c)]
@@ -34,7 +34,7 @@ func (c Calls) Step(id string, n int, head string) Step {
 	return Step{Action: action.SessionTransition, Head: head, Data: data}
 }
 
-// LoadCalls reads a file in which each line is a JSON object with tool, input and folders. The default rules must
+// LoadCalls reads a file in which each line is a JSON object with tool, input and directories. The default rules must
 // allow all of them. If path is "", it returns a made-up sample of a coding agent's work.
 func LoadCalls(path string) (calls Calls, err error) {
 	text := sampleCalls()
