@@ -235,7 +235,7 @@ func (m *Machine) applyRegister(eval *evaluation) error {
 	// An operator's own login may also sign as an agent, but not approve: its key has no passphrase.
 	isLogin := found && held.Kind == grant.KindKey && held.Role == grant.Operator && held.State == grant.Active
 	if !isLogin || held.Operator != eval.env.Sender.PublicKey || agent.Approver {
-		return m.registerAgent(agent, eval.at.log)
+		return m.registerAgent(agent, eval.at.Log)
 	}
 	if err := m.checkKeyUnregistered(m.scratch, agent.PublicKey); err != nil {
 		return err
@@ -252,7 +252,7 @@ func (m *Machine) applyRevoke(eval *evaluation) error {
 	if err != nil {
 		return err
 	}
-	if err := m.revokeAgent(eval.act.subject, eval.at.log); err != nil || !agent.holdsGrant() {
+	if err := m.revokeAgent(eval.act.subject, eval.at.Log); err != nil || !agent.holdsGrant() {
 		return err
 	}
 
@@ -267,7 +267,7 @@ func (m *Machine) applyRevoke(eval *evaluation) error {
 func (m *Machine) applyVoter(eval *evaluation) error { return m.changeVoters(&eval.act.voter) }
 
 func (m *Machine) applySessionStep(eval *evaluation) error {
-	eval.act.step.TimeMillis = eval.at.log
+	eval.act.step.TimeMillis = eval.at.Log
 	eval.act.step.Digest = eval.env.Digest()
 	return m.applySession(eval)
 }

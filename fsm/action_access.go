@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -38,7 +39,7 @@ func (a *parsedAction) readAccess(data *pci.Object) {
 // must make no entry.
 func (a *parsedAction) checkLedger(doc *federation.Document, region string) error {
 	if a.access != nil && a.access.Ledger != grant.Ledger(doc, region) {
-		return refuse(pci.RejectRoleViolation, grant.ReasonLedger)
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonLedger)
 	}
 	return nil
 }
@@ -64,7 +65,7 @@ func (m *Machine) invite(eval *evaluation) error {
 		Teams:         invite.Teams,
 		Operator:      eval.env.Sender.PublicKey,
 		ExpiresMillis: m.expiresAfter(invite.ValidMillis),
-		ExpiresLog:    eval.at.log + invite.ValidMillis,
+		ExpiresLog:    eval.at.Log + invite.ValidMillis,
 		Reusable:      invite.Reusable,
 		Max:           invite.Max,
 		HoldMillis:    invite.HoldMillis,
@@ -89,7 +90,7 @@ func (m *Machine) issueGrant(g *grant.Grant) error {
 
 func refuseUnlessActive(g *grant.Grant, nowMillis int64) error {
 	if reason := g.Refusal(nowMillis); reason != "" {
-		return refuse(pci.RejectRoleViolation, reason)
+		return module.Deny(pci.RejectRoleViolation, reason)
 	}
 	return nil
 }
@@ -98,7 +99,7 @@ func refuseUnlessActive(g *grant.Grant, nowMillis int64) error {
 func (m *Machine) namedGrant(ref grant.Ref) (*grant.Grant, error) {
 	g, found, err := m.grants().byKey(ref.Key)
 	if err == nil && (!found || g.Name != ref.Name) {
-		err = refuse(pci.RejectInvariantFailed, grant.ReasonUnknown)
+		err = module.Deny(pci.RejectInvariantFailed, grant.ReasonUnknown)
 	}
 	return g, err
 }
@@ -139,12 +140,12 @@ func (m *Machine) grantAccess(eval *evaluation) error {
 func (m *Machine) addItem(item *grant.Item, sender federation.Key, cosigners []federation.Key) error {
 	operator := cmp.Or(item.Operator, sender)
 	if !m.region.IsOperator(operator) {
-		return refuse(pci.RejectInvariantFailed, grant.ReasonByDocument)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
 	}
 
 	// A login ends with its operator. A thief must not keep one by recording it as that of an operator who stays.
 	if operator != sender && !slices.Contains(cosigners, operator) {
-		return refuse(pci.RejectSignature, grant.ReasonConsent)
+		return module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	}
 
 	return m.issueGrant(&grant.Grant{
@@ -174,7 +175,7 @@ func (m *Machine) acceptGrant(g *grant.Grant, operator federation.Key) error {
 	case g.Role == grant.Operator && m.region.IsOperator(g.Keys[grant.OperatorKey]):
 		return m.settleGrant(g)
 	default:
-		return refuse(pci.RejectInvariantFailed, grant.ReasonByDocument)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
 	}
 }
 
@@ -256,9 +257,9 @@ func (m *Machine) revokeAccess(eval *evaluation) error {
 		case err != nil:
 			return err
 		case isSettled(g, grant.Voter):
-			return refuse(pci.RejectInvariantFailed, grant.ReasonVotes)
+			return module.Deny(pci.RejectInvariantFailed, grant.ReasonVotes)
 		case isSettled(g, grant.Region):
-			return refuse(pci.RejectInvariantFailed, grant.ReasonByDocument)
+			return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
 		case g.RoleAt(m.clock) == grant.Operator && g.Operator != eval.env.Sender.PublicKey:
 			locksOut = true
 		}
@@ -286,9 +287,9 @@ func (m *Machine) settleVoter(node federation.Key) error {
 	case err != nil || !found:
 		return err
 	case !isNode:
-		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	case g.State == grant.Revoked:
-		return refuse(pci.RejectRoleViolation, grant.ReasonRevoked)
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonRevoked)
 	}
 
 	g.Role = grant.Voter

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -156,17 +158,17 @@ func (d demands) needTeam() bool {
 func (s *sender) checkApproverOf(agent *Agent, by demands) error {
 	switch {
 	case agent.RevokedMillis != 0 && !agent.isReplica():
-		return refuse(pci.RejectInvariantFailed, reasonAgentRevoked)
+		return module.Deny(pci.RejectInvariantFailed, reasonAgentRevoked)
 	case s.operator && len(by) > 0:
-		return refuse(pci.RejectRoleViolation, reasonApproverDiffers)
+		return module.Deny(pci.RejectRoleViolation, reasonApproverDiffers)
 	case s.operator:
 		return nil
 	case !s.agent.Approver:
-		return refuse(pci.RejectRoleViolation, reasonNoApprover)
+		return module.Deny(pci.RejectRoleViolation, reasonNoApprover)
 	case s.agent.SharesCallsWith(agent):
-		return refuse(pci.RejectRoleViolation, reasonApprovesItself)
+		return module.Deny(pci.RejectRoleViolation, reasonApprovesItself)
 	case len(by) == 0 && s.agent.Owner != agent.Owner:
-		return refuse(pci.RejectRoleViolation, reasonApprovesOther)
+		return module.Deny(pci.RejectRoleViolation, reasonApprovesOther)
 	}
 
 	sameOwner := s.agent.Owner == agent.Owner
@@ -177,7 +179,7 @@ func (s *sender) checkApproverOf(agent *Agent, by demands) error {
 			satisfied = !sameOwner && slices.Contains(s.agent.Teams, team)
 		}
 		if !satisfied {
-			return refuse(pci.RejectRoleViolation, reasonApproverDiffers)
+			return module.Deny(pci.RejectRoleViolation, reasonApproverDiffers)
 		}
 	}
 	return nil
@@ -185,21 +187,20 @@ func (s *sender) checkApproverOf(agent *Agent, by demands) error {
 
 // approvalReader reads approvals for the state machine and for its views, so that both count the same ones.
 type approvalReader struct {
-	enc    encoding
 	state  store.Getter
 	region *federation.Region
 	rules  []effect.Rule
 }
 
 func (m *Machine) approvalReader() approvalReader {
-	return approvalReader{enc: m.enc, state: m.scratch, region: m.region, rules: m.policy.applied.Rules}
+	return approvalReader{state: m.scratch, region: m.region, rules: m.policy.applied.Rules}
 }
 
 // approvalReader must not be called before genesis.
 func (v *View) approvalReader() approvalReader {
 	doc := v.doc.doc
 	region, _ := doc.Region(v.region) // the machine adopts no document without its region
-	return approvalReader{enc: v.enc, state: v.snap, region: region, rules: v.doc.applied.Rules}
+	return approvalReader{state: v.snap, region: region, rules: v.doc.applied.Rules}
 }
 
 // authorized reports whether the key that signed an approval could grant it now, if the rules with these names ask.
@@ -208,7 +209,7 @@ func (r approvalReader) authorized(p *approval, agent *Agent, rules []string) (b
 	signer := sender{operator: p.Approver == outcome.OperatorID(p.ApproverKey)}
 	active := signer.operator && r.region.IsOperator(p.ApproverKey)
 	if !signer.operator {
-		if _, err := load(r.enc, r.state, stateKeyOf(stateAgent, p.Approver), &signer.agent); err != nil {
+		if _, err := kv.Load(r.state, stateAgent.Key(p.Approver), &signer.agent); err != nil {
 			return false, err
 		}
 
@@ -236,11 +237,11 @@ func (r approvalReader) demandsOf(names []string) (by demands) {
 // all returns the approvals that the state has for an agent.
 func (r approvalReader) all(agent *Agent) (*approvals, error) {
 	stored := &approvals{}
-	_, err := load(r.enc, r.state, approvalsKey(agent), stored)
+	_, err := kv.Load(r.state, approvalsKey(agent), stored)
 	return stored, err
 }
 
-func approvalsKey(agent *Agent) []byte { return stateKeyOf(stateApproval, agent.account()) }
+func approvalsKey(agent *Agent) []byte { return stateApproval.Key(agent.account()) }
 
 // withoutVoid returns the approvals of an agent whose signers could still grant them.
 func (r approvalReader) withoutVoid(agent *Agent) (*approvals, error) {
@@ -265,12 +266,12 @@ func (r approvalReader) withoutVoid(agent *Agent) (*approvals, error) {
 // decidedCall returns the agent and the call that approval.grant or approval.end names.
 func (m *Machine) decidedCall(eval *evaluation) (*Agent, *callState, error) {
 	var agent Agent
-	found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, eval.act.grant.agent), &agent)
+	found, err := kv.Load(m.scratch, stateAgent.Key(eval.act.grant.agent), &agent)
 	if err != nil {
 		return nil, nil, err
 	}
 	if !found {
-		return nil, nil, refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
+		return nil, nil, module.Deny(pci.RejectInvariantFailed, reasonAgentUnknown)
 	}
 
 	asked, err := m.approvalReader().callState(&agent, eval.act.grant.approval.Call, eval.at)
@@ -303,16 +304,16 @@ func (m *Machine) grantApproval(eval *evaluation) error {
 	if asked.state != requestGone {
 		granted.Request = asked.Entry
 		asked.ApprovedMillis = granted.UntilMillis
-		if err := save(m.enc, m.scratch, requestKey(agent, asked.Call), &asked.request); err != nil {
+		if err := kv.Save(m.scratch, requestKey(agent, asked.Call), &asked.request); err != nil {
 			return err
 		}
 	}
 
 	stored.add(*granted, eval.at)
 	if stored.standing() > StandingApprovalsMax {
-		return refuse(pci.RejectInvariantFailed, reasonApprovalsFull)
+		return module.Deny(pci.RejectInvariantFailed, reasonApprovalsFull)
 	}
-	return save(m.enc, m.scratch, approvalsKey(agent), stored)
+	return kv.Save(m.scratch, approvalsKey(agent), stored)
 }
 
 // newApproval returns the record that approval.grant would add.
@@ -324,15 +325,15 @@ func (m *Machine) newApproval(eval *evaluation, asked *callState) (*approval, er
 		rules := m.policy.applied.Rules
 		i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == name && r.Decision == effect.Ask })
 		if i < 0 || rules[i].NeedsApprovalEachTime() {
-			return nil, refuse(pci.RejectInvariantFailed, reasonApprovalRule)
+			return nil, module.Deny(pci.RejectInvariantFailed, reasonApprovalRule)
 		}
 		granted.Effects = constitution.RuleDigest(&rules[i])
 		granted.Rules = []string{name}
-	} else if granted.UntilMillis <= eval.at.clock || granted.UntilMillis > eval.at.clock+ApprovalMillisMax {
-		return nil, refuse(pci.RejectInvariantFailed, reasonApprovalUntil)
+	} else if granted.UntilMillis <= eval.at.Clock || granted.UntilMillis > eval.at.Clock+ApprovalMillisMax {
+		return nil, module.Deny(pci.RejectInvariantFailed, reasonApprovalUntil)
 	}
 
-	granted.AheadMillis = eval.at.log - eval.at.clock
+	granted.AheadMillis = eval.at.Log - eval.at.Clock
 	granted.Approver = eval.env.Sender.AgentID
 	granted.ApprovedBy = eval.sender.agent.Owner
 	granted.Granted = m.log.Size()
@@ -359,7 +360,7 @@ func (p *approval) repeats(old *approval) bool {
 // checkGrant denies an approval that its signer may not give, or that does not answer the call's request.
 func (m *Machine) checkGrant(signer *sender, granted *approval, agent *Agent, asked *callState) error {
 	if granted.Request != 0 && granted.Request != asked.Entry {
-		return refuse(pci.RejectInvariantFailed, reasonRequestUnknown)
+		return module.Deny(pci.RejectInvariantFailed, reasonRequestUnknown)
 	}
 
 	by := m.approvalReader().demandsOf(granted.Rules)
@@ -371,11 +372,11 @@ func (m *Machine) checkGrant(signer *sender, granted *approval, agent *Agent, as
 	lacksEntry := granted.Request == 0 && len(by) > 0 && !asked.Memory
 	switch {
 	case by.needTeam() && !granted.Once:
-		return refuse(pci.RejectInvariantFailed, reasonApprovalNotOnce)
+		return module.Deny(pci.RejectInvariantFailed, reasonApprovalNotOnce)
 	case asked.state == requestGone:
 		return nil
 	case lacksEntry || granted.Effects != asked.Effects || granted.Binding != asked.Binding:
-		return refuse(pci.RejectInvariantFailed, reasonRequestDiffers)
+		return module.Deny(pci.RejectInvariantFailed, reasonRequestDiffers)
 	}
 	return nil
 }
@@ -391,7 +392,7 @@ func (m *Machine) endApproval(eval *evaluation) error {
 	// A person must learn that a rejection came too late.
 	named := &eval.act.grant.approval
 	if named.Request != 0 && named.Request != asked.Entry {
-		return refuse(pci.RejectInvariantFailed, reasonRequestUnknown)
+		return module.Deny(pci.RejectInvariantFailed, reasonRequestUnknown)
 	}
 
 	// Operators and the owner's approvers can stop every call, also one that only a team can approve.
@@ -412,9 +413,9 @@ func (m *Machine) endApproval(eval *evaluation) error {
 	}
 
 	asked.Rejected = m.log.Size()
-	asked.DeadlineMillis = eval.at.log
+	asked.DeadlineMillis = eval.at.Log
 	asked.ApprovedMillis = 0
-	return save(m.enc, m.scratch, requestKey(agent, asked.Call), &asked.request)
+	return kv.Save(m.scratch, requestKey(agent, asked.Call), &asked.request)
 }
 
 // closeApproval marks the approval of a call as spent, if it has one. It stays in the list, so that a repetition of its
@@ -430,7 +431,7 @@ func (m *Machine) closeApproval(agent *Agent, call [32]byte) error {
 		return nil
 	}
 	granted.Spent = m.log.Size()
-	return save(m.enc, m.scratch, approvalsKey(agent), stored)
+	return kv.Save(m.scratch, approvalsKey(agent), stored)
 }
 
 // standing returns the number of standing approvals in force.
@@ -444,7 +445,7 @@ func (as *approvals) standing() (n int) {
 }
 
 // add adds an approval in place of an earlier one of its call, and keeps the list within [ApprovalsMax].
-func (as *approvals) add(p approval, at moment) {
+func (as *approvals) add(p approval, at module.Time) {
 	as.List = slices.DeleteFunc(as.List, func(o approval) bool { return o.Call == p.Call })
 
 	useless := func(o approval) bool { return o.Spent != 0 || o.ended(at) }
@@ -505,7 +506,7 @@ func (r approvalReader) usableFor(agent *Agent, eval *evaluation) (*approval, er
 	}
 	p := stored.find(act.work.approval.call)
 	if p == nil {
-		return nil, refuse(pci.RejectFateViolation, reasonApprovalUnknown)
+		return nil, module.Deny(pci.RejectFateViolation, reasonApprovalUnknown)
 	}
 
 	// More rules may ask now than when the person signed, for example because a limit has been reached since.
@@ -514,19 +515,19 @@ func (r approvalReader) usableFor(agent *Agent, eval *evaluation) (*approval, er
 	case err != nil:
 		return nil, err
 	case p.Spent != 0:
-		return nil, refuse(pci.RejectFateViolation, reasonApprovalSpent)
+		return nil, module.Deny(pci.RejectFateViolation, reasonApprovalSpent)
 	case p.ended(eval.at) || !authorized:
-		return nil, refuse(pci.RejectFateViolation, reasonApprovalExpired)
+		return nil, module.Deny(pci.RejectFateViolation, reasonApprovalExpired)
 	case !p.covers(eval, &asked):
-		return nil, refuse(pci.RejectFateViolation, reasonApprovalDiffers)
+		return nil, module.Deny(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
 	return p, nil
 }
 
 // ended reports whether an approval has expired, by the leader's clock or by log time. Log time never goes back, so an
 // operator cannot prolong an approval by setting the clock back.
-func (p *approval) ended(at moment) bool {
-	return !p.standing() && (p.UntilMillis <= at.clock || p.UntilMillis+p.AheadMillis <= at.log)
+func (p *approval) ended(at module.Time) bool {
+	return !p.standing() && (p.UntilMillis <= at.Clock || p.UntilMillis+p.AheadMillis <= at.Log)
 }
 
 // Approval is a person's approval of one call of an agent.
@@ -546,7 +547,7 @@ type Approval struct {
 // It leaves out those whose signer could no longer grant them.
 func (v *View) Approvals(agentID string) ([]Approval, error) {
 	var agent Agent
-	found, err := load(v.enc, v.snap, stateKeyOf(stateAgent, agentID), &agent)
+	found, err := kv.Load(v.snap, stateAgent.Key(agentID), &agent)
 	if err != nil || !found {
 		return nil, err
 	}

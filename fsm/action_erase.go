@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 )
@@ -23,11 +25,11 @@ func (m *Machine) eraseTexts(eval *evaluation) error {
 			return err
 		}
 		if !found {
-			return refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
+			return module.Deny(pci.RejectInvariantFailed, reasonAgentUnknown)
 		}
 	}
 
-	return save(m.enc, m.scratch, indexedKey(stateErasure, m.log.Size()), &eval.act.erase)
+	return kv.Save(m.scratch, stateErasure.Indexed(m.log.Size()), &eval.act.erase)
 }
 
 // Erasures lists the erasures of the entries from an index on. Any goroutine may call it.
@@ -37,15 +39,15 @@ func (m *Machine) Erasures(from int64) (list []entry.Erasure, err error) {
 		return nil, err
 	}
 
-	prefix, upper := stateRange(stateErasure)
-	err = v.snap.Scan(indexedKey(stateErasure, max(from, 0)), upper, func(key, value []byte) error {
-		index, err := entryIndex(key[len(prefix):])
+	prefix, upper := stateErasure.Range()
+	err = v.snap.Scan(stateErasure.Indexed(max(from, 0)), upper, func(key, value []byte) error {
+		index, err := kv.ParseIndex(key[len(prefix):])
 		if err != nil {
 			return err
 		}
 
 		e := entry.Erasure{Index: index}
-		if err := m.enc.dec.Unmarshal(value, &e); err != nil {
+		if err := kv.Unmarshal(value, &e); err != nil {
 			return fmt.Errorf("decode the erasure of entry %d: %w", e.Index, err)
 		}
 

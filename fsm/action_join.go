@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
@@ -25,9 +27,9 @@ func (r grantReader) signer(env *pci.Envelope, senders action.Senders) (*grant.G
 	case err != nil:
 		return nil, err
 	case senders == action.Invitations && g.Kind != grant.KindInvitation:
-		return nil, refuse(pci.RejectRoleViolation, grant.ReasonInvitationUnknown)
+		return nil, module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationUnknown)
 	case senders == action.Holders && g.Kind != grant.KindKey:
-		return nil, refuse(pci.RejectRoleViolation, grant.ReasonUnknown)
+		return nil, module.Deny(pci.RejectRoleViolation, grant.ReasonUnknown)
 	case env.Sender.AgentID != grant.SenderID(g.Key):
 		return nil, pci.Rejectf(pci.RejectRoleViolation, "sender.agent_id of this key must be %s",
 			grant.SenderID(g.Key))
@@ -37,13 +39,13 @@ func (r grantReader) signer(env *pci.Envelope, senders action.Senders) (*grant.G
 
 // checkJoin denies a join that the invitation does not allow. It returns the holders that the join replaces: those of
 // a reusable invitation whose leases have lapsed, and the newcomer's own earlier grant.
-func (r grantReader) checkJoin(invitation *grant.Grant, join *grant.Join, at moment) ([]federation.Key, error) {
+func (r grantReader) checkJoin(invitation *grant.Grant, join *grant.Join, at module.Time) ([]federation.Key, error) {
 	was, returns, err := r.byKey(join.Key)
 	if err != nil {
 		return nil, err
 	}
 	if returns {
-		if err := checkReturn(was, invitation, join, at.clock); err != nil {
+		if err := checkReturn(was, invitation, join, at.Clock); err != nil {
 			return nil, err
 		}
 	}
@@ -53,16 +55,16 @@ func (r grantReader) checkJoin(invitation *grant.Grant, join *grant.Join, at mom
 
 	var live, replaced []federation.Key
 	if invitation.Reusable {
-		if live, replaced, err = r.open(openUnder(invitation.Key), at.clock); err != nil {
+		if live, replaced, err = r.open(openUnder(invitation.Key), at.Clock); err != nil {
 			return nil, err
 		}
 	}
 
 	switch {
 	case int64(len(live)) >= invitation.Max:
-		return nil, refuse(pci.RejectRoleViolation, grant.ReasonInvitationFull)
+		return nil, module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationFull)
 	case !join.Consents(invitation.Key):
-		return nil, refuse(pci.RejectSignature, grant.ReasonConsent)
+		return nil, module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	case returns && !slices.Contains(replaced, was.Key):
 		replaced = append(replaced, was.Key)
 	}
@@ -83,24 +85,24 @@ func checkReturn(was, invitation *grant.Grant, join *grant.Join, nowMillis int64
 	case state != grant.Active && state != grant.Pending:
 		return refuseUnlessActive(was, nowMillis)
 	case was.Via == invitation.Key && maps.Equal(was.Keys, join.Keys):
-		return refuse(pci.RejectInvariantFailed, grant.ReasonUnchanged)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	default:
-		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 }
 
-func checkInvitation(invitation *grant.Grant, join *grant.Join, at moment) error {
-	if err := refuseUnlessActive(invitation, at.clock); err != nil {
+func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) error {
+	if err := refuseUnlessActive(invitation, at.Clock); err != nil {
 		return err
 	}
 
 	switch {
-	case at.log >= invitation.ExpiresLog:
-		return refuse(pci.RejectRoleViolation, grant.ReasonInvitationExpired)
+	case at.Log >= invitation.ExpiresLog:
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationExpired)
 	case join.Role != invitation.Role:
-		return refuse(pci.RejectRoleViolation, grant.ReasonInvitationRole)
-	case invitation.Hour == at.log/grant.HourMillis && invitation.HourJoins >= invitation.JoinsPerHour():
-		return refuse(pci.RejectRoleViolation, grant.ReasonInvitationBusy)
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationRole)
+	case invitation.Hour == at.Log/grant.HourMillis && invitation.HourJoins >= invitation.JoinsPerHour():
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonInvitationBusy)
 	}
 	return nil
 }
@@ -114,7 +116,7 @@ func (m *Machine) join(eval *evaluation) error {
 		return err
 	}
 
-	if hour := eval.at.log / grant.HourMillis; hour != invitation.Hour {
+	if hour := eval.at.Log / grant.HourMillis; hour != invitation.Hour {
 		invitation.Hour = hour
 		invitation.HourJoins = 0
 	}
@@ -173,7 +175,7 @@ func (m *Machine) newHolder(invitation *grant.Grant, join *grant.Join) (*grant.G
 
 // addHolder stores the grant of a newcomer, with its agent and its approver.
 func (m *Machine) addHolder(holder *grant.Grant) error {
-	id, err := m.scratch.Get(stateKeyOf(stateKey, string(holder.Key[:])))
+	id, err := m.scratch.Get(stateKey.Key(string(holder.Key[:])))
 	if err == nil {
 		return m.readmitAgent(holder, string(id))
 	}
@@ -199,14 +201,14 @@ func (m *Machine) addHolder(holder *grant.Grant) error {
 
 // readmitAgent gives a new grant to an agent whose lease has lapsed. It keeps its id, so it can finish its sessions.
 func (m *Machine) readmitAgent(holder *grant.Grant, id string) error {
-	agent, err := record[Agent](m.enc, m.scratch, stateKeyOf(stateAgent, id), "agent of a key")
+	agent, err := kv.Get[Agent](m.scratch, stateAgent.Key(id), "agent of a key")
 	switch {
 	case err != nil:
 		return err
 	case agent.RevokedMillis != 0 || agent.PublicKey != holder.Key:
-		return refuse(pci.RejectRoleViolation, grant.ReasonRevoked)
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonRevoked)
 	case holder.Role != grant.Agent || !agent.holdsGrant() || agent.Owner != holder.Owner:
-		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 
 	agent.Admitted.Invitation = holder.Via
@@ -240,18 +242,18 @@ func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
 // admitAgent registers an agent that ends with a grant. The caller has checked its key.
 func (m *Machine) admitAgent(g *grant.Grant, agent Agent) error {
 	var was Agent
-	found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, agent.ID), &was)
+	found, err := kv.Load(m.scratch, stateAgent.Key(agent.ID), &was)
 	switch {
 	case err != nil:
 		return err
 	case found && was.RevokedMillis == 0:
-		return refuse(pci.RejectInvariantFailed, reasonAgentExists)
+		return module.Deny(pci.RejectInvariantFailed, reasonAgentExists)
 	case found && was.Owner != agent.Owner:
-		return refuse(pci.RejectInvariantFailed, reasonOwnerDiffers)
+		return module.Deny(pci.RejectInvariantFailed, reasonOwnerDiffers)
 	}
 
 	g.Agents = append(g.Agents, agent.ID)
-	return errors.Join(m.putAgent(agent, m.head.at(m.clock).log), m.putGrant(g))
+	return errors.Join(m.putAgent(agent, m.head.at(m.clock).Log), m.putGrant(g))
 }
 
 // addApprover records the approver key of a laptop. It waits for an operator, because the laptop's agents can read the
@@ -262,7 +264,7 @@ func (m *Machine) addApprover(laptop *grant.Grant, key federation.Key) error {
 		return err
 	}
 	if found && was.Parent == laptop.Key && was.State != grant.Revoked {
-		return refuse(pci.RejectInvariantFailed, grant.ReasonUnchanged)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	}
 	if err := m.checkKeyUnused(m.scratch, key); err != nil {
 		return err
@@ -294,9 +296,9 @@ func (m *Machine) registerForLaptop(eval *evaluation) error {
 	underPrefix := wanted.Approver || strings.HasPrefix(wanted.AgentID, grant.AgentPrefix(laptop.Name))
 	switch {
 	case laptop.Role != grant.Workstation || !underPrefix:
-		return refuse(pci.RejectRoleViolation, grant.ReasonPrefix)
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonPrefix)
 	case !wanted.Consents(laptop.Key):
-		return refuse(pci.RejectSignature, grant.ReasonConsent)
+		return module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	case wanted.Approver:
 		return m.addApprover(laptop, wanted.Key)
 	}
@@ -307,11 +309,11 @@ func (m *Machine) registerForLaptop(eval *evaluation) error {
 		return err
 	case was.RevokedMillis != 0 && slices.Contains(laptop.Agents, was.ID):
 		// A laptop must not undo an operator's revocation with a new key.
-		return refuse(pci.RejectRoleViolation, grant.ReasonRevoked)
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonRevoked)
 	case found && was.RevokedMillis == 0 && was.PublicKey == wanted.Key:
-		return refuse(pci.RejectInvariantFailed, grant.ReasonUnchanged)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	case len(laptop.Agents) >= grant.AgentsMax:
-		return refuse(pci.RejectInvariantFailed, grant.ReasonAgentsFull)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonAgentsFull)
 	}
 
 	if err := m.checkKeyUnused(m.scratch, wanted.Key); err != nil {
@@ -329,7 +331,7 @@ func (m *Machine) renewLease(eval *evaluation) error {
 
 	expires := m.expiresAfter(grant.LeaseMillis)
 	if !holder.Leased || expires-holder.ExpiresMillis < grant.RenewAfterMillis {
-		return refuse(pci.RejectInvariantFailed, grant.ReasonUnchanged)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	}
 
 	holder.ExpiresMillis = expires
@@ -340,7 +342,7 @@ func (m *Machine) renewLease(eval *evaluation) error {
 func (m *Machine) releaseLease(eval *evaluation) error {
 	holder := eval.sender.grant
 	if !holder.Leased || holder.StateAt(m.clock) != grant.Active {
-		return refuse(pci.RejectInvariantFailed, grant.ReasonUnchanged)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	}
 
 	holder.ExpiresMillis = max(m.clock, endedMillis)

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -174,7 +176,7 @@ func (m *Machine) checkSupply(next *federation.Document) error {
 // account.
 func (m *Machine) checkTraders(eval *evaluation) error {
 	if eval.sender.agent.SelfRegistered {
-		return refuse(pci.RejectADLInvalidTx, reasonSelfRegistered)
+		return module.Deny(pci.RejectADLInvalidTx, reasonSelfRegistered)
 	}
 
 	pay, ok := eval.act.trade.(market.Pay)
@@ -195,7 +197,7 @@ func (m *Machine) checkTraders(eval *evaluation) error {
 	if _, exists, err := m.marketRecords().Holder(pay.To); err != nil || exists {
 		return err
 	}
-	return refuse(pci.RejectADLInvalidTx, reasonSelfRegistered)
+	return module.Deny(pci.RejectADLInvalidTx, reasonSelfRegistered)
 }
 
 // applyTrade applies a market action.
@@ -218,14 +220,14 @@ func (m *Machine) applyTrade(eval *evaluation) error {
 
 	// The market in memory cannot be rolled back, so nothing may deny the proof after this.
 	actor := market.Actor{Owner: eval.sender.agent.Owner}
-	did, err := mk.Apply(eval.at.log, actor, trade)
+	did, err := mk.Apply(eval.at.Log, actor, trade)
 	var refusal *market.RefusedError
 	switch {
 	case errors.As(err, &refusal):
 		if refusal.Value != 0 {
 			eval.out.Beyond = &outcome.Overrun{Value: refusal.Value, Limit: refusal.Limit}
 		}
-		return refuse(refusal.Reason.Code(), string(refusal.Reason))
+		return module.Deny(refusal.Reason.Code(), string(refusal.Reason))
 	case err != nil:
 		return fmt.Errorf("take a step in the market: %w", err)
 	}
@@ -246,7 +248,7 @@ func (m *Machine) settleDue(logTime int64) error {
 	return m.settle(mk, logTime)
 }
 
-func epochKey(number int64) []byte { return numbered(keyEpoch, number) }
+func epochKey(number int64) []byte { return kv.Numbered(keyEpoch, number) }
 
 func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
 	return &outcome.Epoch{
@@ -319,8 +321,8 @@ func (m *Machine) checkMarket(ctx context.Context, v *View) error {
 	}
 
 	last := int64(0)
-	err = scan(ctx, v.snap, keyEpoch, func(key, value []byte) error {
-		if index, err := entryIndex(value); err != nil || index < v.Horizon() {
+	err = kv.ScanTable(ctx, v.snap, keyEpoch, func(key, value []byte) error {
+		if index, err := kv.ParseIndex(value); err != nil || index < v.Horizon() {
 			return err
 		}
 		last, err = v.checkEpoch(key, value)

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
@@ -21,7 +23,7 @@ type Memory struct {
 }
 
 func memoryTextKey(t entry.MemoryText) []byte {
-	return stateKeyOf(stateMemoryText, string(t.Text[:])+t.Author)
+	return stateMemoryText.Key(string(t.Text[:]) + t.Author)
 }
 
 func (a *parsedAction) readMemory(o *pci.Object) {
@@ -35,20 +37,20 @@ func (a *parsedAction) readMemory(o *pci.Object) {
 
 // Memory returns the record of the memory with an id, or [ErrNotFound].
 func (v *View) Memory(id string) (*Memory, error) {
-	return record[Memory](v.enc, v.snap, stateKeyOf(stateMemory, id), "memory "+id)
+	return kv.Get[Memory](v.snap, stateMemory.Key(id), "memory "+id)
 }
 
 // HasMemories reports whether the region has ever stored a memory.
 func (v *View) HasMemories() (bool, error) {
-	first, err := list[Memory](v, stateMemory, stateKeyOf(stateMemory, ""), 1)
+	first, err := kv.List[Memory](v.snap, stateMemory, stateMemory.Key(""), 1)
 	return len(first) > 0, err
 }
 
 // memory returns the record of a memory, or denies an unknown id.
 func (m *Machine) memory(id string) (rec Memory, err error) {
-	found, err := load(m.enc, m.scratch, stateKeyOf(stateMemory, id), &rec)
+	found, err := kv.Load(m.scratch, stateMemory.Key(id), &rec)
 	if err == nil && !found {
-		err = refuse(pci.RejectInvariantFailed, reasonMemoryUnknown)
+		err = module.Deny(pci.RejectInvariantFailed, reasonMemoryUnknown)
 	}
 	return rec, err
 }
@@ -67,19 +69,19 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 		Version:    1,
 	}
 	if !agent.MayUseScope(sent.Scope) {
-		return refuse(pci.RejectRoleViolation, reasonMemoryTeam)
+		return module.Deny(pci.RejectRoleViolation, reasonMemoryTeam)
 	}
-	if sent.Until != 0 && sent.Until <= eval.at.clock {
-		return refuse(pci.RejectInvariantFailed, reasonMemoryExpired)
+	if sent.Until != 0 && sent.Until <= eval.at.Clock {
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoryExpired)
 	}
 
 	// If two memories shared a text, forgetting one would erase both.
-	used, err := load(m.enc, m.scratch, memoryTextKey(rec.MemoryText), new(string))
+	used, err := kv.Load(m.scratch, memoryTextKey(rec.MemoryText), new(string))
 	if err != nil {
 		return err
 	}
 	if used {
-		return refuse(pci.RejectInvariantFailed, reasonMemoryExists)
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoryExists)
 	}
 
 	if sent.Replaces != "" {
@@ -94,23 +96,23 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 	if err := m.judgeMemory(eval); err != nil {
 		return err
 	}
-	if err := save(m.enc, m.scratch, memoryTextKey(rec.MemoryText), id); err != nil {
+	if err := kv.Save(m.scratch, memoryTextKey(rec.MemoryText), id); err != nil {
 		return err
 	}
-	return save(m.enc, m.scratch, stateKeyOf(stateMemory, id), &rec)
+	return kv.Save(m.scratch, stateMemory.Key(id), &rec)
 }
 
 // countMemory counts a new memory, or denies it if its owner has too many.
 func (m *Machine) countMemory(owner string) error {
 	var stored int64
-	key := stateKeyOf(stateMemoryCount, owner)
-	if _, err := load(m.enc, m.scratch, key, &stored); err != nil {
+	key := stateMemoryCount.Key(owner)
+	if _, err := kv.Load(m.scratch, key, &stored); err != nil {
 		return err
 	}
 	if stored >= m.constitution.Limits.MemoriesPerOwner {
-		return refuse(pci.RejectInvariantFailed, reasonMemoriesFull)
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoriesFull)
 	}
-	return save(m.enc, m.scratch, key, stored+1)
+	return kv.Save(m.scratch, key, stored+1)
 }
 
 // replaceMemory makes a new memory the next version of the one that it names.
@@ -123,16 +125,16 @@ func (m *Machine) replaceMemory(id string, rec *Memory) error {
 	ownerMayReplace := old.Owner == rec.Owner || memory.IsTeam(rec.Scope)
 	switch {
 	case old.Scope != rec.Scope || !ownerMayReplace:
-		return refuse(pci.RejectRoleViolation, reasonMemoryScope)
+		return module.Deny(pci.RejectRoleViolation, reasonMemoryScope)
 	case old.ReplacedBy != "" || old.Forgotten != 0:
-		return refuse(pci.RejectInvariantFailed, reasonMemoryGone)
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoryGone)
 	case old.Version >= memory.VersionsMax:
-		return refuse(pci.RejectInvariantFailed, reasonMemoryVersions)
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoryVersions)
 	}
 
 	old.ReplacedBy = id
 	rec.Version = old.Version + 1
-	return save(m.enc, m.scratch, stateKeyOf(stateMemory, rec.Replaces), &old)
+	return kv.Save(m.scratch, stateMemory.Key(rec.Replaces), &old)
 }
 
 // judgeMemory applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
@@ -153,13 +155,13 @@ func (m *Machine) judgeMemory(eval *evaluation) error {
 	case limits.err != nil:
 		return limits.err
 	case verdict == effect.Deny:
-		return refuse(pci.RejectFateViolation, reasonFateRule)
+		return module.Deny(pci.RejectFateViolation, reasonFateRule)
 	case verdict == effect.Ask && !w.approval.given:
 		return m.askPerson(eval)
 	case !w.approval.given:
 		return nil
 	case w.approval.call != *w.request:
-		return refuse(pci.RejectFateViolation, reasonApprovalDiffers)
+		return module.Deny(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
 	return m.spendApproval(eval)
 }
@@ -179,7 +181,7 @@ func (m *Machine) forgetMemory(eval *evaluation) error {
 		}
 		if !eval.sender.mayForget(&rec) {
 			if id == eval.act.forget {
-				return refuse(pci.RejectRoleViolation, reasonMemoryOwner)
+				return module.Deny(pci.RejectRoleViolation, reasonMemoryOwner)
 			}
 			break
 		}
@@ -189,7 +191,7 @@ func (m *Machine) forgetMemory(eval *evaluation) error {
 			eval.out.Record = id
 			erased.Memories = append(erased.Memories, rec.MemoryText)
 			m.scratch.Delete(memoryTextKey(rec.MemoryText))
-			if err := save(m.enc, m.scratch, stateKeyOf(stateMemory, id), &rec); err != nil {
+			if err := kv.Save(m.scratch, stateMemory.Key(id), &rec); err != nil {
 				return err
 			}
 		}
@@ -200,5 +202,5 @@ func (m *Machine) forgetMemory(eval *evaluation) error {
 	if erased.Memories == nil {
 		return nil
 	}
-	return save(m.enc, m.scratch, indexedKey(stateErasure, m.log.Size()), &erased)
+	return kv.Save(m.scratch, stateErasure.Indexed(m.log.Size()), &erased)
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -31,7 +33,7 @@ func (*parsedAction) readInjection(o *pci.Object) { pattern.ReadReport(o) }
 // reportInjection accepts only a person's report. It changes no state, because finders read the entries.
 func (*Machine) reportInjection(eval *evaluation) error {
 	if !eval.sender.operator && !eval.sender.agent.Approver {
-		return refuse(pci.RejectRoleViolation, reasonNoApprover)
+		return module.Deny(pci.RejectRoleViolation, reasonNoApprover)
 	}
 	return nil
 }
@@ -40,9 +42,9 @@ func (*Machine) reportInjection(eval *evaluation) error {
 // its oldest.
 func (m *Machine) elevatePattern(eval *evaluation) error {
 	var own offer
-	key := stateKeyOf(stateOffer, "")
+	key := stateOffer.Key("")
 	p := &eval.act.elevated
-	if _, err := load(m.enc, m.txn, key, &own); err != nil {
+	if _, err := kv.Load(m.txn, key, &own); err != nil {
 		return err
 	}
 
@@ -62,7 +64,7 @@ func (m *Machine) elevatePattern(eval *evaluation) error {
 		own.Patterns = slices.Delete(own.Patterns, oldest, oldest+1)
 	}
 
-	return save(m.enc, m.scratch, key, &own)
+	return kv.Save(m.scratch, key, &own)
 }
 
 // oldestOfBusiestAgent returns the index of the oldest pattern of the agent that has the most. The list is newest
@@ -83,31 +85,31 @@ func oldestOfBusiestAgent(patterns []offered) (oldest int) {
 // reportPatterns replaces the offer of a child's region. It drops the counts that the child claims.
 func (m *Machine) reportPatterns(eval *evaluation) error {
 	var last offer
-	key := stateKeyOf(stateOffer, eval.env.Sender.AgentID)
-	found, err := load(m.enc, m.txn, key, &last)
+	key := stateOffer.Key(eval.env.Sender.AgentID)
+	found, err := kv.Load(m.txn, key, &last)
 	if err != nil {
 		return err
 	}
-	if found && eval.at.log < last.TimeMillis+pattern.ReportInterval.Milliseconds() {
-		return unrecorded{
-			pci.Rejectf(pci.RejectInvariantFailed,
+	if found && eval.at.Log < last.TimeMillis+pattern.ReportInterval.Milliseconds() {
+		return module.UnrecordedError{
+			Reject: pci.Rejectf(pci.RejectInvariantFailed,
 				"a region of a child may report its patterns once in %v: try again later",
 				pattern.ReportInterval),
 		}
 	}
 
-	o := offer{Child: eval.act.child.Name, TimeMillis: eval.at.log}
+	o := offer{Child: eval.act.child.Name, TimeMillis: eval.at.Log}
 	for _, x := range eval.act.child.Patterns {
 		o.Patterns = append(o.Patterns, offered{ID: pattern.ID(x.Name, x.Statement), Index: m.log.Size()})
 	}
-	return save(m.enc, m.scratch, key, &o)
+	return kv.Save(m.scratch, key, &o)
 }
 
 // Reported returns the IDs of the patterns that a region of a child has reported last. A report before the horizon
 // does not count, so the child repeats it.
 func (v *View) Reported(child, region string) (ids []string, err error) {
 	var o offer
-	_, err = load(v.enc, v.snap, stateKeyOf(stateOffer, entry.ChildAgent(child, region)), &o)
+	_, err = kv.Load(v.snap, stateOffer.Key(entry.ChildAgent(child, region)), &o)
 	for _, x := range o.Patterns {
 		if x.Index >= v.Horizon() {
 			ids = append(ids, x.ID)
@@ -164,10 +166,10 @@ func (v *View) Patterns(elsewhere map[string]int64) (list []outcome.ListedPatter
 // candidates counts the distinct children that report each pattern.
 func (v *View) candidates() (all []*candidate, err error) {
 	var offers []offer
-	lower, upper := stateRange(stateOffer)
+	lower, upper := stateOffer.Range()
 	err = v.snap.Scan(lower, upper, func(_, value []byte) error {
 		offers = append(offers, offer{})
-		return v.enc.dec.Unmarshal(value, &offers[len(offers)-1])
+		return kv.Unmarshal(value, &offers[len(offers)-1])
 	})
 
 	type report struct{ child, patternID string }

@@ -3,6 +3,8 @@ package fsm
 import (
 	"errors"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -27,8 +29,9 @@ func (m *Machine) checkAbandoned(a *entry.RecoverAction) error {
 		return err
 	}
 	if a.Entries != m.log.Size() || a.Root != root {
-		return unrecorded{
-			pci.Rejectf(pci.RejectSchema, "the ledger has %d entries with root %x, but the proof names %d with root %x",
+		return module.UnrecordedError{
+			Reject: pci.Rejectf(pci.RejectSchema,
+				"the ledger has %d entries with root %x, but the proof names %d with root %x",
 				m.log.Size(), root[:], a.Entries, a.Root[:]),
 		}
 	}
@@ -44,8 +47,8 @@ func (m *Machine) recoverRegion(eval *evaluation) error {
 
 	a := &eval.act.adopt
 	if a.Version != 0 {
-		return unrecorded{
-			pci.Rejectf(pci.RejectQuorumFailed,
+		return module.UnrecordedError{
+			Reject: pci.Rejectf(pci.RejectQuorumFailed,
 				"the regions of this federation choose the next document together: recover the region without one"),
 		}
 	}
@@ -60,7 +63,7 @@ func (m *Machine) recoverRegion(eval *evaluation) error {
 // It also closes all invitations.
 func (m *Machine) keepOnlyVoter(eval *evaluation) error {
 	survivor := eval.act.adopt.Recovery.Survivor
-	vs, err := votersOf(m.enc, m.scratch)
+	vs, err := votersOf(m.scratch)
 	if err != nil {
 		return err
 	}
@@ -77,7 +80,7 @@ func (m *Machine) keepOnlyVoter(eval *evaluation) error {
 		}
 	}
 
-	r, err := recoveriesOf(m.enc, m.scratch)
+	r, err := recoveriesOf(m.scratch)
 	if err != nil {
 		return err
 	}
@@ -87,32 +90,32 @@ func (m *Machine) keepOnlyVoter(eval *evaluation) error {
 	r.NeedsKeys = len(m.doc.Regions) > 1
 	return errors.Join(
 		m.closeInvitations(),
-		save(m.enc, m.scratch, stateKeyOf(stateRecovery, ""), &r),
-		save(m.enc, m.scratch, stateKeyOf(stateVoters, ""), vs),
+		kv.Save(m.scratch, stateRecovery.Key(""), &r),
+		kv.Save(m.scratch, stateVoters.Key(""), vs),
 	)
 }
 
-func recoveriesOf(e encoding, g store.Getter) (r recoveries, err error) {
-	_, err = load(e, g, stateKeyOf(stateRecovery, ""), &r)
+func recoveriesOf(g store.Getter) (r recoveries, err error) {
+	_, err = kv.Load(g, stateRecovery.Key(""), &r)
 	return r, err
 }
 
-func (m *Machine) needsKeys() (bool, error) { return needsKeys(m.enc, m.txn, m.cfg.Region) }
+func (m *Machine) needsKeys() (bool, error) { return needsKeys(m.txn, m.cfg.Region) }
 
-func needsKeys(e encoding, g store.Getter, region string) (bool, error) {
-	r, err1 := recoveriesOf(e, g)
-	lied, err2 := has(g, evidenceKey(region))
+func needsKeys(g store.Getter, region string) (bool, error) {
+	r, err1 := recoveriesOf(g)
+	lied, err2 := kv.Has(g, evidenceKey(region))
 	return r.NeedsKeys || lied, errors.Join(err1, err2)
 }
 
 // clearNeedsKeys clears NeedsKeys if the next document has new keys for the region.
 func (m *Machine) clearNeedsKeys(next *federation.Document) error {
-	r, err := recoveriesOf(m.enc, m.txn)
+	r, err := recoveriesOf(m.txn)
 	if err != nil || !r.NeedsKeys || next.Origin(m.cfg.Region) == m.doc.Origin(m.cfg.Region) {
 		return err
 	}
 	r.NeedsKeys = false
-	return save(m.enc, m.txn, stateKeyOf(stateRecovery, ""), &r)
+	return kv.Save(m.txn, stateRecovery.Key(""), &r)
 }
 
 // Recoveries returns how often the region continued from one disk.
@@ -124,7 +127,7 @@ func (v *View) Recoveries() (times int64, err error) {
 // NeedsKeys reports whether the region needs new keys. Either there is evidence against it, or it was recovered in a
 // federation of several regions and may have lost statements that it signed. Until a document gives it new keys, it
 // makes no checkpoints and gives no votes.
-func (v *View) NeedsKeys() (bool, error) { return needsKeys(v.enc, v.snap, v.region) }
+func (v *View) NeedsKeys() (bool, error) { return needsKeys(v.snap, v.region) }
 
 // Continues reports whether the region continues its ledger under the next document, instead of leaving or starting a
 // new one. It does if its generation stays the same, or if the new generation keeps entries of this ledger.

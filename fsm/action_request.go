@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -32,7 +34,7 @@ const (
 
 const (
 	// deniedMillis is how long a rejected or expired call stays denied, in log time.
-	deniedMillis = minutesPerDay * minuteMillis
+	deniedMillis = module.DayMillis
 
 	requestGone outcome.RequestState = ""
 )
@@ -57,26 +59,26 @@ type request struct {
 }
 
 // requestsOf returns what the keys of an account's requests begin with. The hash keeps the cursors of lists short.
-func requestsOf(account string) string {
+func requestsOf(account string) kv.Prefix {
 	sum := sha256.Sum256([]byte(account))
-	return stateRequest + hexOf(sum[:]) + "-"
+	return stateRequest.Sub(hexOf(sum[:]) + "-")
 }
 
 func requestKey(agent *Agent, call [32]byte) []byte {
-	return stateKeyOf(requestsOf(agent.account()), hexOf(call[:]))
+	return requestsOf(agent.account()).Key(hexOf(call[:]))
 }
 
-func (r *request) stateAt(at moment) outcome.RequestState {
+func (r *request) stateAt(at module.Time) outcome.RequestState {
 	switch {
-	case r.ApprovedMillis > at.clock:
+	case r.ApprovedMillis > at.Clock:
 		return outcome.RequestApproved
-	case r.ApprovedMillis != 0, at.log >= r.DeadlineMillis+deniedMillis:
+	case r.ApprovedMillis != 0, at.Log >= r.DeadlineMillis+deniedMillis:
 		return requestGone
 	case r.Rejected != 0:
 		return outcome.RequestRejected
-	case at.log >= r.DeadlineMillis:
+	case at.Log >= r.DeadlineMillis:
 		return outcome.RequestExpired
-	case r.Entry < at.horizon:
+	case r.Entry < at.Horizon:
 		// Approvers may no longer be able to read the call, so it has to ask again.
 		return requestGone
 	}
@@ -98,18 +100,18 @@ type callState struct {
 func (c *callState) checkNotDenied(code pci.Code) error {
 	switch c.state {
 	case outcome.RequestRejected:
-		return refuse(code, outcome.ReasonRequestRejected)
+		return module.Deny(code, outcome.ReasonRequestRejected)
 	case outcome.RequestExpired:
-		return refuse(code, outcome.ReasonRequestExpired)
+		return module.Deny(code, outcome.ReasonRequestExpired)
 	default:
 		return nil
 	}
 }
 
 // callState reads the request of a call.
-func (r approvalReader) callState(agent *Agent, call [32]byte, at moment) (callState, error) {
+func (r approvalReader) callState(agent *Agent, call [32]byte, at module.Time) (callState, error) {
 	var asked callState
-	found, err := load(r.enc, r.state, requestKey(agent, call), &asked.request)
+	found, err := kv.Load(r.state, requestKey(agent, call), &asked.request)
 	if err != nil || !found {
 		return callState{}, err
 	}
@@ -219,7 +221,7 @@ type requestChange struct {
 // askPerson denies work that needs a person's approval, and prepares its request.
 func (m *Machine) askPerson(eval *evaluation) error {
 	w := &eval.act.work
-	needed := refuse(pci.RejectFateViolation, reasonApprovalNeeded)
+	needed := module.Deny(pci.RejectFateViolation, reasonApprovalNeeded)
 	if w.request == nil || eval.sender.newcomer { // a denied newcomer is not registered
 		return needed
 	}
@@ -241,7 +243,7 @@ func (m *Machine) askPerson(eval *evaluation) error {
 		Binding:        eval.binding(),
 		Memory:         eval.act.name == action.MemoryStore,
 		Rules:          w.askingNames(),
-		DeadlineMillis: eval.at.log + w.waitMillis(),
+		DeadlineMillis: eval.at.Log + w.waitMillis(),
 	}
 	moreRulesAsk := slices.ContainsFunc(next.Rules, func(name string) bool {
 		return !slices.Contains(earlier.Rules, name)
@@ -265,18 +267,18 @@ func (m *Machine) askPerson(eval *evaluation) error {
 	}
 
 	if eval.out.Ruling != nil {
-		eval.out.Ruling.Expires = outcome.Time(eval.at.clockAt(next.DeadlineMillis))
+		eval.out.Ruling.Expires = outcome.Time(eval.at.ClockAt(next.DeadlineMillis))
 	}
 	return needed
 }
 
 // roomForRequest denies a request of an agent that has too many. It returns the keys of those that are gone.
-func (m *Machine) roomForRequest(agent *Agent, at moment) (gone [][]byte, err error) {
+func (m *Machine) roomForRequest(agent *Agent, at module.Time) (gone [][]byte, err error) {
 	var open, kept int
-	lower, upper := stateRange(requestsOf(agent.account()))
-	err = m.scratch.Scan(m.st, lower, upper, func(key, value []byte) error {
+	lower, upper := requestsOf(agent.account()).Range()
+	err = m.scratch.Scan(lower, upper, func(key, value []byte) error {
 		var stored request
-		if err := m.enc.dec.Unmarshal(value, &stored); err != nil {
+		if err := kv.Unmarshal(value, &stored); err != nil {
 			return fmt.Errorf("decode state %q: %w", key, err)
 		}
 
@@ -293,7 +295,7 @@ func (m *Machine) roomForRequest(agent *Agent, at moment) (gone [][]byte, err er
 	})
 
 	if err == nil && (open >= OpenRequestsMax || kept >= RequestsMax) {
-		err = refuse(pci.RejectFateViolation, outcome.ReasonRequestsFull)
+		err = module.Deny(pci.RejectFateViolation, outcome.ReasonRequestsFull)
 	}
 	return gone, err
 }
@@ -312,8 +314,8 @@ func (m *Machine) noteRequest(eval *evaluation) error {
 	added := &eval.asks.add
 	err := errors.Join(
 		m.closeApproval(agent, added.Call),
-		save(m.enc, m.scratch, requestKey(agent, added.Call), added),
-		save(m.enc, m.scratch, stateKeyOf(stateNewestRequest, ""), added.Entry))
+		kv.Save(m.scratch, requestKey(agent, added.Call), added),
+		kv.Save(m.scratch, stateNewestRequest.Key(""), added.Entry))
 	m.scratch.Merge()
 	return err
 }
@@ -321,9 +323,9 @@ func (m *Machine) noteRequest(eval *evaluation) error {
 // forgetCalls deletes the requests and approvals of an account. Its name can be given again, but they were for those
 // who had it before.
 func (m *Machine) forgetCalls(account string) error {
-	keys := [][]byte{stateKeyOf(stateApproval, account)}
-	lower, upper := stateRange(requestsOf(account))
-	err := m.scratch.Scan(m.st, lower, upper, func(key, _ []byte) error {
+	keys := [][]byte{stateApproval.Key(account)}
+	lower, upper := requestsOf(account).Range()
+	err := m.scratch.Scan(lower, upper, func(key, _ []byte) error {
 		keys = append(keys, slices.Clone(key))
 		return nil
 	})

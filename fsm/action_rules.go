@@ -3,6 +3,8 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -16,16 +18,16 @@ func (m *Machine) replaceRegionRules(eval *evaluation) error {
 	next := eval.act.rules
 	was := m.policy.region
 	if next.Document != m.head.DocumentDigest || next.Previous != was.ID() {
-		return refuse(pci.RejectStateMismatch, reasonRulesChanged)
+		return module.Deny(pci.RejectStateMismatch, reasonRulesChanged)
 	}
 
 	// An agent's machine sees only the newest proof, and orders two of them by their document and then by their time.
 	// A counter would go back with a restore.
 	if was != nil && was.Document == next.Document && eval.env.TimestampMicros() <= was.Proof.TimestampMicros() {
-		return refuse(pci.RejectStateMismatch, reasonRulesOlder)
+		return module.Deny(pci.RejectStateMismatch, reasonRulesOlder)
 	}
 
-	if err := save(m.enc, m.scratch, stateKeyOf(stateRegionRules, ""), eval.env.Canonical()); err != nil {
+	if err := kv.Save(m.scratch, stateRegionRules.Key(""), eval.env.Canonical()); err != nil {
 		return err
 	}
 	return m.loadPolicy() // no gate follows that could deny the proof
@@ -41,7 +43,7 @@ func (m *Machine) loadPolicy() error {
 
 	var layer *constitution.Layer
 	var proof []byte
-	found, err := load(m.enc, m.scratch, stateKeyOf(stateRegionRules, ""), &proof)
+	found, err := kv.Load(m.scratch, stateRegionRules.Key(""), &proof)
 	if err != nil {
 		return err
 	}

@@ -1,10 +1,11 @@
 package fsm
 
 import (
-	"errors"
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/session"
@@ -12,8 +13,6 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 )
-
-func refuse(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
 
 // checkTip reads the session of a proof, and denies a step that does not build on one of its tips. It runs before all
 // gates that make an entry or count against the agent. So the steps that were signed ahead of a denied one leave no
@@ -31,7 +30,7 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 	if eval.session == nil {
 		// A first transition opens its session by naming the federation document, as session.open does.
 		if eval.act.name != action.SessionTransition || st.StateHash != m.head.DocumentDigest {
-			return refuse(pci.RejectStateMismatch, session.ReasonSessionUnknown)
+			return module.Deny(pci.RejectStateMismatch, session.ReasonSessionUnknown)
 		}
 
 		// Otherwise anybody could replay the session in another region that accepts the agent's key.
@@ -44,7 +43,7 @@ func (m *Machine) checkTip(eval *evaluation) (err error) {
 
 	tip, ok := eval.session.Session.Tip(st.StateHash)
 	if !ok {
-		return refuse(pci.RejectStateMismatch, session.ReasonNotATip)
+		return module.Deny(pci.RejectStateMismatch, session.ReasonNotATip)
 	}
 
 	eval.parent = tip.Index
@@ -116,10 +115,10 @@ func (m *Machine) step(eval *evaluation) (_ *session.Session, err error) {
 // proof. So no step of a session is valid in another federation.
 func (m *Machine) openSession(eval *evaluation) error {
 	if eval.env.Payload.StateHash != hexOf(m.head.DocumentDigest[:]) {
-		return refuse(pci.RejectPolicyMismatch, session.ReasonOtherDocument)
+		return module.Deny(pci.RejectPolicyMismatch, session.ReasonOtherDocument)
 	}
 	if eval.session != nil {
-		return refuse(pci.RejectStateMismatch, session.ReasonSessionExists)
+		return module.Deny(pci.RejectStateMismatch, session.ReasonSessionExists)
 	}
 
 	rec := m.newSession(session.Open(eval.act.step), eval.act.tier)
@@ -142,12 +141,12 @@ func (m *Machine) newSession(opened session.Session, tier *budget.Tier) *session
 
 // checkKeyUnused denies a public key that has or had any role in the region.
 func (m *Machine) checkKeyUnused(g store.Getter, key [32]byte) error {
-	granted, err := has(g, grantKey(key))
+	granted, err := kv.Has(g, grantKey(key))
 	if err != nil {
 		return err
 	}
 	if granted {
-		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 	return m.checkKeyUnregistered(g, key)
 }
@@ -155,43 +154,32 @@ func (m *Machine) checkKeyUnused(g store.Getter, key [32]byte) error {
 // checkKeyUnregistered denies a key that belongs to an agent, an operator, a region, or a present or former voter.
 func (m *Machine) checkKeyUnregistered(g store.Getter, key [32]byte) error {
 	if _, taken := m.docKeys[key]; taken {
-		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 
-	taken, err := has(g, stateKeyOf(stateKey, string(key[:])))
+	taken, err := kv.Has(g, stateKey.Key(string(key[:])))
 	if err == nil && !taken {
-		taken, err = has(g, stateKeyOf(stateSpent, string(key[:])))
+		taken, err = kv.Has(g, stateSpent.Key(string(key[:])))
 	}
 	if err != nil {
 		return err
 	}
 
-	vs, err := votersOf(m.enc, g)
+	vs, err := votersOf(g)
 	if err != nil {
 		return err
 	}
 	_, err = vs.find(key)
 	isVoter := err == nil
 	if taken || isVoter {
-		return refuse(pci.RejectInvariantFailed, reasonKeyTaken)
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
 	}
 	return nil
 }
 
-func has(g store.Getter, key []byte) (bool, error) {
-	_, err := g.Get(key)
-	if err == nil {
-		return true, nil
-	}
-	if errors.Is(err, store.ErrNotFound) {
-		return false, nil
-	}
-	return false, err
-}
-
 func (m *Machine) registerAgent(a Agent, logTime int64) error {
 	var was Agent
-	found, err := load(m.enc, m.scratch, stateKeyOf(stateAgent, a.ID), &was)
+	found, err := kv.Load(m.scratch, stateAgent.Key(a.ID), &was)
 	if err != nil {
 		return err
 	}
@@ -202,10 +190,10 @@ func (m *Machine) registerAgent(a Agent, logTime int64) error {
 		return m.putAgent(a, was.RegisteredMillis)
 	}
 	if active {
-		return refuse(pci.RejectInvariantFailed, reasonAgentExists)
+		return module.Deny(pci.RejectInvariantFailed, reasonAgentExists)
 	}
 	if found && was.Owner != a.Owner {
-		return refuse(pci.RejectInvariantFailed, reasonOwnerDiffers)
+		return module.Deny(pci.RejectInvariantFailed, reasonOwnerDiffers)
 	}
 	if err := m.checkKeyUnused(m.scratch, a.PublicKey); err != nil {
 		return err
@@ -216,22 +204,22 @@ func (m *Machine) registerAgent(a Agent, logTime int64) error {
 func (m *Machine) putAgent(a Agent, logTime int64) error {
 	m.agents.registry++
 	a.RegisteredMillis = logTime
-	m.scratch.Set(stateKeyOf(stateKey, string(a.PublicKey[:])), []byte(a.ID))
-	return save(m.enc, m.scratch, stateKeyOf(stateAgent, a.ID), &a)
+	m.scratch.Set(stateKey.Key(string(a.PublicKey[:])), []byte(a.ID))
+	return kv.Save(m.scratch, stateAgent.Key(a.ID), &a)
 }
 
 func (m *Machine) revokeAgent(id string, logTime int64) error {
 	var a Agent
-	key := stateKeyOf(stateAgent, id)
-	found, err := load(m.enc, m.scratch, key, &a)
+	key := stateAgent.Key(id)
+	found, err := kv.Load(m.scratch, key, &a)
 	if err != nil {
 		return err
 	}
 	if !found {
-		return refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
+		return module.Deny(pci.RejectInvariantFailed, reasonAgentUnknown)
 	}
 	if a.RevokedMillis != 0 {
-		return refuse(pci.RejectInvariantFailed, reasonAgentRevoked)
+		return module.Deny(pci.RejectInvariantFailed, reasonAgentRevoked)
 	}
 	m.agents.registry++
 	a.RevokedMillis = logTime
@@ -242,20 +230,20 @@ func (m *Machine) revokeAgent(id string, logTime int64) error {
 			return err
 		}
 	}
-	return save(m.enc, m.scratch, key, &a)
+	return kv.Save(m.scratch, key, &a)
 }
 
 // votersOf reads the nodes that should vote in the region.
-func votersOf(e encoding, g store.Getter) (*voters, error) {
+func votersOf(g store.Getter) (*voters, error) {
 	vs := &voters{}
-	_, err := load(e, g, stateKeyOf(stateVoters, ""), vs)
+	_, err := kv.Load(g, stateVoters.Key(""), vs)
 	return vs, err
 }
 
 // changeVoters changes which nodes should vote. The leader then changes Raft's configuration accordingly. A removed
 // voter can never return with the same key: it may have lost its disk since, and with it the votes that it gave.
 func (m *Machine) changeVoters(c *voterChange) error {
-	vs, err := votersOf(m.enc, m.scratch)
+	vs, err := votersOf(m.scratch)
 	if err != nil {
 		return err
 	}
@@ -273,7 +261,7 @@ func (m *Machine) changeVoters(c *voterChange) error {
 		}
 	default:
 		if len(vs.Active) == 1 {
-			return refuse(pci.RejectInvariantFailed, reasonLastVoter)
+			return module.Deny(pci.RejectInvariantFailed, reasonLastVoter)
 		}
 		err = m.removeVoter(vs, c.voter.NodeKey)
 	}
@@ -281,23 +269,23 @@ func (m *Machine) changeVoters(c *voterChange) error {
 	if err != nil {
 		return err
 	}
-	return save(m.enc, m.scratch, stateKeyOf(stateVoters, ""), vs)
+	return kv.Save(m.scratch, stateVoters.Key(""), vs)
 }
 
 func (m *Machine) addVoter(vs *voters, v Voter) error {
 	if _, err := vs.find(v.NodeKey); err == nil {
-		return refuse(pci.RejectInvariantFailed, reasonVoterExists)
+		return module.Deny(pci.RejectInvariantFailed, reasonVoterExists)
 	}
 
-	spent, err := has(m.scratch, stateKeyOf(stateSpent, string(v.NodeKey[:])))
+	spent, err := kv.Has(m.scratch, stateSpent.Key(string(v.NodeKey[:])))
 	if err != nil {
 		return err
 	}
 	if spent {
-		return refuse(pci.RejectInvariantFailed, reasonVoterIDSpent)
+		return module.Deny(pci.RejectInvariantFailed, reasonVoterIDSpent)
 	}
 	if len(vs.Active) >= votersMax {
-		return refuse(pci.RejectInvariantFailed, reasonVotersFull)
+		return module.Deny(pci.RejectInvariantFailed, reasonVotersFull)
 	}
 	if err := m.settleVoter(v.NodeKey); err != nil {
 		return err
@@ -318,14 +306,14 @@ func (m *Machine) removeVoter(vs *voters, node federation.Key) error {
 	}
 
 	vs.Active = slices.Delete(vs.Active, i, i+1)
-	return save(m.enc, m.scratch, stateKeyOf(stateSpent, string(node[:])), m.log.Size())
+	return kv.Save(m.scratch, stateSpent.Key(string(node[:])), m.log.Size())
 }
 
 // find returns the position of a voter, or denies an unknown one.
 func (vs *voters) find(node [32]byte) (int, error) {
 	i := slices.IndexFunc(vs.Active, func(v Voter) bool { return v.NodeKey == node })
 	if i < 0 {
-		return 0, refuse(pci.RejectInvariantFailed, reasonVoterUnknown)
+		return 0, module.Deny(pci.RejectInvariantFailed, reasonVoterUnknown)
 	}
 	return i, nil
 }

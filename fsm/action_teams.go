@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/grant"
@@ -66,14 +68,14 @@ func (m *Machine) setTeams(eval *evaluation) error {
 	case found && named.State != grant.Revoked && (named.Role.HasAgents() || named.Role == grant.Approver):
 		return m.setTeamsOfGrant(named, change.teams)
 	case !isAgent:
-		return refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
+		return module.Deny(pci.RejectInvariantFailed, reasonAgentUnknown)
 	}
 	return nil
 }
 
 func (m *Machine) setTeamsOfAgent(id string, teams []string) (found bool, err error) {
 	var agent Agent
-	found, err = load(m.enc, m.scratch, stateKeyOf(stateAgent, id), &agent)
+	found, err = kv.Load(m.scratch, stateAgent.Key(id), &agent)
 	if err != nil || !found || agent.RevokedMillis != 0 {
 		return false, err
 	}
@@ -90,7 +92,7 @@ func (m *Machine) setTeamsOfGrant(g *grant.Grant, teams []string) error {
 	}
 
 	for _, id := range g.Agents {
-		agent, err := record[Agent](m.enc, m.scratch, stateKeyOf(stateAgent, id), "agent of a grant")
+		agent, err := kv.Get[Agent](m.scratch, stateAgent.Key(id), "agent of a grant")
 		if err != nil {
 			return err
 		}

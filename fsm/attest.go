@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -14,8 +14,6 @@ const (
 	// UncertifiedSealsMax is the number of seals that may wait for their certificates. Further seals are withheld until
 	// one is certified. Proofs do not wait.
 	UncertifiedSealsMax = 4
-
-	recordVersion = 1 // of the records of attestation
 )
 
 // Statement is the kind of a command of attestation.
@@ -70,36 +68,7 @@ type attestRecord struct {
 }
 
 func evidenceKey(origin string) []byte   { return append([]byte{keyEvidence}, origin...) }
-func certificateKey(number int64) []byte { return numbered(keyCertificate, number) }
-
-// loadVersioned reads a record that begins with a version byte.
-func loadVersioned[T any](e encoding, g store.Getter, key []byte, into *T) (found bool, err error) {
-	b, err := g.Get(key)
-	if errors.Is(err, store.ErrNotFound) {
-		return false, nil
-	}
-	if err != nil {
-		return false, fmt.Errorf("read record %q: %w", key, err)
-	}
-	if len(b) == 0 || b[0] != recordVersion {
-		return false, fmt.Errorf(
-			"%w: record %q is of a version that this program does not know: install the newer bizra that wrote it",
-			ErrStop, key)
-	}
-	if err := e.dec.Unmarshal(b[1:], into); err != nil {
-		return false, fmt.Errorf("decode record %q: %w", key, err)
-	}
-	return true, nil
-}
-
-func saveVersioned(e encoding, t *store.Txn, key []byte, v any) error {
-	b, err := e.enc.Marshal(v)
-	if err != nil {
-		return fmt.Errorf("encode record %q: %w", key, err)
-	}
-	t.Set(key, append([]byte{recordVersion}, b...))
-	return nil
-}
+func certificateKey(number int64) []byte { return kv.Numbered(keyCertificate, number) }
 
 // vote records a vote for another region's checkpoint and moves the lock to it. Voters cosign only recorded votes.
 func (m *Machine) vote(cmd *voteCommand, res *Attested) (RefusalReason, error) {
@@ -120,7 +89,7 @@ func (m *Machine) vote(cmd *voteCommand, res *Attested) (RefusalReason, error) {
 		return RefusedDocument, nil
 	}
 
-	lock, err := lockOf(m.enc, m.txn, cmd.Origin)
+	lock, err := lockOf(m.txn, cmd.Origin)
 	if err != nil {
 		return "", err
 	}
@@ -159,14 +128,14 @@ func (m *Machine) votedFor(c *voteCommand) (*federation.Region, RefusalReason, e
 	if refusal != "" {
 		return nil, refusal, nil
 	}
-	if taken, err := locksTakenOn(m.enc, m.txn, m.head.Document, c.Origin); err != nil || !taken {
+	if taken, err := locksTakenOn(m.txn, m.head.Document, c.Origin); err != nil || !taken {
 		return nil, RefusedLocks, err
 	}
 	if needs, err := m.needsKeys(); err != nil || needs {
 		return nil, RefusedKeys, err
 	}
 
-	lied, err := has(m.txn, evidenceKey(c.Origin))
+	lied, err := kv.Has(m.txn, evidenceKey(c.Origin))
 	if lied {
 		return nil, RefusedEvidence, err
 	}
@@ -182,7 +151,7 @@ func (m *Machine) certify(cmd *certifyCommand, res *Attested) (RefusalReason, er
 	}
 
 	var progress attestRecord
-	if _, err := loadVersioned(m.enc, m.txn, []byte{keyAttest}, &progress); err != nil {
+	if _, err := kv.LoadVersioned(m.txn, []byte{keyAttest}, &progress); err != nil {
 		return "", err
 	}
 
@@ -192,7 +161,7 @@ func (m *Machine) certify(cmd *certifyCommand, res *Attested) (RefusalReason, er
 		return "", nil
 	}
 
-	s, err := sealAt(m.enc, m.txn, cmd.Number)
+	s, err := sealAt(m.txn, cmd.Number)
 	if errors.Is(err, ErrNotFound) {
 		return RefusedSeal, nil
 	}
@@ -211,7 +180,7 @@ func (m *Machine) certify(cmd *certifyCommand, res *Attested) (RefusalReason, er
 
 	m.txn.Set(certificateKey(cmd.Number), cmd.Note)
 	m.certified = cmd.Number + 1
-	return "", saveVersioned(m.enc, m.txn, []byte{keyAttest}, &attestRecord{Next: cmd.Number + 1})
+	return "", kv.SaveVersioned(m.txn, []byte{keyAttest}, &attestRecord{Next: cmd.Number + 1})
 }
 
 // ApplyCertificate records a certificate on a replica that follows the ledger without Raft. The caller must have
@@ -228,7 +197,7 @@ func (m *Machine) ApplyCertificate(signed []byte) (*Attested, error) {
 		return res, nil //nolint:nilerr // as in certify
 	}
 
-	number, err := sealFrom(m.enc, m.txn, m.meta.Seals, 0, c.Size)
+	number, err := sealFrom(m.txn, m.meta.Seals, 0, c.Size)
 	if errors.Is(err, merkle.ErrPruned) {
 		return res, nil
 	}
@@ -248,11 +217,11 @@ func (m *Machine) ApplyCertificate(signed []byte) (*Attested, error) {
 // do not count: they get none of their own, and the next certificate covers them.
 func (m *Machine) sealsWaiting() (bool, error) {
 	var at attestRecord
-	_, err := loadVersioned(m.enc, m.txn, []byte{keyAttest}, &at)
+	_, err := kv.LoadVersioned(m.txn, []byte{keyAttest}, &at)
 	if err != nil || m.meta.Seals-at.Next < UncertifiedSealsMax {
 		return false, err
 	}
-	oldest, err := sealAt(m.enc, m.txn, m.meta.Seals-UncertifiedSealsMax)
+	oldest, err := sealAt(m.txn, m.meta.Seals-UncertifiedSealsMax)
 	if err != nil {
 		return false, err
 	}
@@ -272,7 +241,7 @@ func (m *Machine) recordEvidence(cmd *evidenceCommand, res *Attested) (RefusalRe
 		return RefusedOrigin, nil
 	}
 
-	known, err := has(m.txn, evidenceKey(cmd.Origin))
+	known, err := kv.Has(m.txn, evidenceKey(cmd.Origin))
 	res.Repeated = known
 	if err != nil || known {
 		return "", err
@@ -287,6 +256,6 @@ func (m *Machine) recordEvidence(cmd *evidenceCommand, res *Attested) (RefusalRe
 		return RefusedNoEvidence, nil
 	}
 
-	m.txn.Set(evidenceKey(cmd.Origin), append([]byte{recordVersion}, cmd.Evidence...))
+	m.txn.Set(evidenceKey(cmd.Origin), append([]byte{kv.RecordVersion}, cmd.Evidence...))
 	return "", nil
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
 )
 
 // Limits of the commands of attestation.
@@ -50,7 +52,7 @@ func EncodeEvidence(origin string, evidence []byte) []byte {
 }
 
 func encodeAttest(kind uint8, payload any) []byte {
-	return mustEncode(command{Kind: kind, Payload: append([]byte{attestVersion}, mustMarshal(payload)...)})
+	return mustEncode(command{Kind: kind, Payload: append([]byte{attestVersion}, kv.MustMarshal(payload)...)})
 }
 
 // applyAttest decodes the payload of a command of attestation, and applies it. An unknown payload gives an [ErrStop].
@@ -66,7 +68,7 @@ func applyAttest[T any](
 	}
 
 	var c T
-	if err := m.enc.dec.Unmarshal(payload[1:], &c); err != nil {
+	if err := kv.Unmarshal(payload[1:], &c); err != nil {
 		return nil, fmt.Errorf("%w: decode a command of attestation: %w", ErrStop, err)
 	}
 

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -68,7 +69,7 @@ func (m *Machine) noteSealed() error {
 		return nil
 	}
 
-	seal, err := sealAt(m.enc, m.txn, m.meta.Seals-1)
+	seal, err := sealAt(m.txn, m.meta.Seals-1)
 	if err != nil {
 		return err
 	}
@@ -77,7 +78,7 @@ func (m *Machine) noteSealed() error {
 	if seal.Origin != m.doc.Origin(m.cfg.Region) {
 		sealed = checkpoint.KeptHead(m.region.Keeps) // the region has not sealed in this generation
 	}
-	return saveVersioned(m.enc, m.txn, sealedKey(), &sealed)
+	return kv.SaveVersioned(m.txn, sealedKey(), &sealed)
 }
 
 // DueReport returns the digest of the report that the region would publish now. The leader signs it for [StepReport].
@@ -91,23 +92,23 @@ func (v *View) DueReport(version int64) (digest [32]byte, err error) {
 		return digest, fmt.Errorf("report the locks under version %d of the document: version %d is in force",
 			version, doc.Version)
 	}
-	text, err := reportOfLocks(v.enc, v.snap, doc, v.region)
+	text, err := reportOfLocks(v.snap, doc, v.region)
 	return federation.DigestOf(text), err
 }
 
 // reportOfLocks returns the text of the report of a region. doc is the active document.
-func reportOfLocks(e encoding, g store.Getter, doc *federation.Document, region string) ([]byte, error) {
-	takenUnder, err1 := locksTakenUnder(e, g)
-	pending, err2 := pendingOrigins(e, g)
+func reportOfLocks(g store.Getter, doc *federation.Document, region string) ([]byte, error) {
+	takenUnder, err1 := locksTakenUnder(g)
+	pending, err2 := pendingOrigins(g)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
 
 	var locks [][]byte
 	for _, origin := range doc.RegionNames() {
-		lock, err := lockOf(e, g, origin)
+		lock, err := lockOf(g, origin)
 		if err == nil && origin == region {
-			_, err = loadVersioned(e, g, sealedKey(), &lock.Head)
+			_, err = kv.LoadVersioned(g, sealedKey(), &lock.Head)
 		}
 		if err != nil {
 			return nil, err
@@ -132,14 +133,14 @@ func reportOfLocks(e encoding, g store.Getter, doc *federation.Document, region 
 // with the entry.
 func (m *Machine) storeReport(version int64, digest [32]byte, text []byte) error {
 	m.txn.Set(documentKey(digest), text)
-	m.txn.Set(numbered(keyNamed, m.log.Size()), namingRecord(digest, false))
-	return save(m.enc, m.txn, stateKeyOf(stateReport, ""), &reportRecord{Version: version, Digest: digest})
+	m.txn.Set(kv.Numbered(keyNamed, m.log.Size()), namingRecord(digest, false))
+	return kv.Save(m.txn, stateReport.Key(""), &reportRecord{Version: version, Digest: digest})
 }
 
 // LockReport returns the region's newest report.
 func (v *View) LockReport() (report LockReport, err error) {
 	var r reportRecord
-	found, err := load(v.enc, v.snap, stateKeyOf(stateReport, ""), &r)
+	found, err := kv.Load(v.snap, stateReport.Key(""), &r)
 	if err != nil || !found {
 		return report, err
 	}
@@ -208,7 +209,7 @@ func (m *Machine) takeLocks(c *locksCommand, res *Attested) (RefusalReason, erro
 	}
 
 	taken, err1 := m.locksTaken()
-	origins, err2 := pendingOrigins(m.enc, m.txn)
+	origins, err2 := pendingOrigins(m.txn)
 	if !taken {
 		origins = slices.DeleteFunc(m.doc.RegionNames(), func(name string) bool { return name == m.cfg.Region })
 	}
@@ -232,7 +233,7 @@ func (m *Machine) takeLocks(c *locksCommand, res *Attested) (RefusalReason, erro
 		}
 	}
 
-	return "", errors.Join(m.setPending(pending), saveVersioned(m.enc, m.txn, []byte{keyTaken}, m.head.Document))
+	return "", errors.Join(m.setPending(pending), kv.SaveVersioned(m.txn, []byte{keyTaken}, m.head.Document))
 }
 
 // takeLock applies the part of a command that is about one origin, and reports whether that ends its handover.
@@ -251,22 +252,22 @@ func (m *Machine) takeLock(c *locksCommand, origin string) (done bool, err error
 }
 
 // PendingOrigins returns the origins whose locks the region could not take over yet. They get no votes from it.
-func (v *View) PendingOrigins() ([]string, error) { return pendingOrigins(v.enc, v.snap) }
+func (v *View) PendingOrigins() ([]string, error) { return pendingOrigins(v.snap) }
 
-func pendingOrigins(e encoding, g store.Getter) (origins []string, err error) {
-	_, err = loadVersioned(e, g, pendingKey(), &origins)
+func pendingOrigins(g store.Getter) (origins []string, err error) {
+	_, err = kv.LoadVersioned(g, pendingKey(), &origins)
 	return origins, err
 }
 
 func (m *Machine) setPending(origins []string) error {
-	if was, err := pendingOrigins(m.enc, m.txn); err != nil || slices.Equal(was, origins) {
+	if was, err := pendingOrigins(m.txn); err != nil || slices.Equal(was, origins) {
 		return err
 	}
-	return saveVersioned(m.enc, m.txn, pendingKey(), origins)
+	return kv.SaveVersioned(m.txn, pendingKey(), origins)
 }
 
 func (m *Machine) clearPending(origin string) error {
-	pending, err := pendingOrigins(m.enc, m.txn)
+	pending, err := pendingOrigins(m.txn)
 	if err != nil {
 		return err
 	}
@@ -276,30 +277,30 @@ func (m *Machine) clearPending(origin string) error {
 // LocksTaken reports whether the region has taken over the locks under the document in force, except those on
 // [View.PendingOrigins].
 func (v *View) LocksTaken() (bool, error) {
-	version, err := locksTakenUnder(v.enc, v.snap)
+	version, err := locksTakenUnder(v.snap)
 	return version == v.head.Document, err
 }
 
 func (m *Machine) locksTaken() (bool, error) {
-	version, err := locksTakenUnder(m.enc, m.txn)
+	version, err := locksTakenUnder(m.txn)
 	return version == m.head.Document, err
 }
 
 // LocksTakenOn reports whether the handover is finished for an origin, so that the region may vote for it.
 func (v *View) LocksTakenOn(origin string) (bool, error) {
-	return locksTakenOn(v.enc, v.snap, v.head.Document, origin)
+	return locksTakenOn(v.snap, v.head.Document, origin)
 }
 
 // locksTakenOn is [View.LocksTakenOn] for any state. document is the version in force.
-func locksTakenOn(e encoding, g store.Getter, document int64, origin string) (bool, error) {
-	takenUnder, err1 := locksTakenUnder(e, g)
-	pending, err2 := pendingOrigins(e, g)
+func locksTakenOn(g store.Getter, document int64, origin string) (bool, error) {
+	takenUnder, err1 := locksTakenUnder(g)
+	pending, err2 := pendingOrigins(g)
 	return takenUnder == document && !slices.Contains(pending, origin), errors.Join(err1, err2)
 }
 
 // locksTakenUnder returns the version of the document under which the region last took over locks.
-func locksTakenUnder(e encoding, g store.Getter) (version int64, err error) {
+func locksTakenUnder(g store.Getter) (version int64, err error) {
 	version = 1 // nobody voted before the first version
-	_, err = loadVersioned(e, g, []byte{keyTaken}, &version)
+	_, err = kv.LoadVersioned(g, []byte{keyTaken}, &version)
 	return version, err
 }

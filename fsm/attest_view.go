@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -16,7 +17,7 @@ import (
 // has its own certificate.
 func (v *View) Certified() (int64, error) {
 	var at attestRecord
-	_, err := loadVersioned(v.enc, v.snap, []byte{keyAttest}, &at)
+	_, err := kv.LoadVersioned(v.snap, []byte{keyAttest}, &at)
 	return at.Next, err
 }
 
@@ -87,10 +88,10 @@ func (v *View) Evidence(origin string) (*checkpoint.Evidence, error) {
 }
 
 // HasEvidence reports whether there is evidence that a region signed contradicting checkpoints.
-func (v *View) HasEvidence(origin string) (bool, error) { return has(v.snap, evidenceKey(origin)) }
+func (v *View) HasEvidence(origin string) (bool, error) { return kv.Has(v.snap, evidenceKey(origin)) }
 
 func parseEvidence(origin string, record []byte) (*checkpoint.Evidence, error) {
-	if len(record) == 0 || record[0] != recordVersion {
+	if len(record) == 0 || record[0] != kv.RecordVersion {
 		return nil, fmt.Errorf(
 			"%w: the record of evidence against region %q is of a version that this program does not know",
 			ErrStop, origin)
@@ -106,11 +107,11 @@ func (m *Machine) checkAttest(ctx context.Context, v *View) error {
 	}
 
 	checkLock := func(key, _ []byte) error { return m.checkLock(v, string(key[1:])) }
-	if err := scan(ctx, v.snap, keyLock, checkLock); err != nil {
+	if err := kv.ScanTable(ctx, v.snap, keyLock, checkLock); err != nil {
 		return err
 	}
 
-	return scan(ctx, v.snap, keyEvidence, func(key, value []byte) error {
+	return kv.ScanTable(ctx, v.snap, keyEvidence, func(key, value []byte) error {
 		origin, err := m.recordedRegion(string(key[1:]))
 		if err != nil {
 			return err
@@ -127,7 +128,7 @@ func (m *Machine) checkAttest(ctx context.Context, v *View) error {
 // recorded number of certified seals.
 func (m *Machine) checkCertificates(ctx context.Context, v *View) error {
 	next := int64(0)
-	if err := scan(ctx, v.snap, keyCertificate, func(key, value []byte) error {
+	if err := kv.ScanTable(ctx, v.snap, keyCertificate, func(key, value []byte) error {
 		number, signed, err := splitCertificate(key, value)
 		if err != nil {
 			return err

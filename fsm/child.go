@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -74,28 +76,28 @@ func (a *parsedAction) readChild(o *pci.Object) { a.child = entry.ReadChildActio
 
 func (m *Machine) registerChild(eval *evaluation) error {
 	c := &childRecord{Name: eval.act.child.Name}
-	taken, err := has(m.scratch, stateKeyOf(stateChild, c.Name))
+	taken, err := kv.Has(m.scratch, stateChild.Key(c.Name))
 	if err != nil {
 		return err
 	}
 	if taken {
-		return refuse(pci.RejectInvariantFailed, reasonChildExists)
+		return module.Deny(pci.RejectInvariantFailed, reasonChildExists)
 	}
 
 	doc, err := eval.act.child.Adoption.Parse()
 	if err != nil {
-		return unrecorded{pci.Rejectf(pci.RejectSchema, "data.document: %.400s", err)}
+		return module.UnrecordedError{Reject: pci.Rejectf(pci.RejectSchema, "data.document: %.400s", err)}
 	}
 
 	isOther := func(r federation.Region) bool { return !m.isOwnRegion(doc.Name, r.Name, r.CosignKey) }
 	if !slices.ContainsFunc(doc.Regions, isOther) {
-		return refuse(pci.RejectInvariantFailed, reasonChildIsParent)
+		return module.Deny(pci.RejectInvariantFailed, reasonChildIsParent)
 	}
 
 	if err := m.countChildren(1); err != nil {
 		return err
 	}
-	return m.putChild(c, doc, eval.at.log)
+	return m.putChild(c, doc, eval.at.Log)
 }
 
 // isOwnRegion reports whether a child's region is a region of this federation. A key alone does not show that, because
@@ -107,25 +109,25 @@ func (m *Machine) isOwnRegion(federationName, region string, cosignKey federatio
 
 func (m *Machine) countChildren(more int64) error {
 	var n int64
-	if _, err := load(m.enc, m.scratch, stateKeyOf(stateChildren, ""), &n); err != nil {
+	if _, err := kv.Load(m.scratch, stateChildren.Key(""), &n); err != nil {
 		return err
 	}
 	n += more
 	if n > ChildrenMax {
-		return refuse(pci.RejectInvariantFailed, reasonChildrenFull)
+		return module.Deny(pci.RejectInvariantFailed, reasonChildrenFull)
 	}
-	return save(m.enc, m.scratch, stateKeyOf(stateChildren, ""), n)
+	return kv.Save(m.scratch, stateChildren.Key(""), n)
 }
 
 // child returns a child's record, or refuses an unknown or removed child.
 func (m *Machine) child(name string) (*childRecord, error) {
 	c := &childRecord{}
-	found, err := load(m.enc, m.txn, stateKeyOf(stateChild, name), c)
+	found, err := kv.Load(m.txn, stateChild.Key(name), c)
 	switch {
 	case err == nil && !found:
-		err = refuse(pci.RejectRoleViolation, ReasonChildUnknown)
+		err = module.Deny(pci.RejectRoleViolation, ReasonChildUnknown)
 	case err == nil && c.Removed:
-		err = refuse(pci.RejectRoleViolation, ReasonChildRemoved)
+		err = module.Deny(pci.RejectRoleViolation, ReasonChildRemoved)
 	}
 	return c, err
 }
@@ -135,12 +137,12 @@ func (m *Machine) removeChild(eval *evaluation) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(m.countChildren(-1), m.setChildKeys(c, nil, eval.at.log)); err != nil {
+	if err := errors.Join(m.countChildren(-1), m.setChildKeys(c, nil, eval.at.Log)); err != nil {
 		return err
 	}
 	c.Removed = true
-	m.scratch.Delete(stateKeyOf(stateChildDocument, c.Name))
-	return save(m.enc, m.scratch, stateKeyOf(stateChild, c.Name), c)
+	m.scratch.Delete(stateChildDocument.Key(c.Name))
+	return kv.Save(m.scratch, stateChild.Key(c.Name), c)
 }
 
 // adoptChild follows a child to its next document.
@@ -150,10 +152,10 @@ func (m *Machine) adoptChild(eval *evaluation) error {
 
 	// Anybody can send this proof, so it is refused before any document is parsed.
 	if eval.sender.child.unlisted && !signedByOneOf(a, child.Adopters) {
-		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
+		return module.Deny(pci.RejectQuorumFailed, ReasonChildAdoption)
 	}
 
-	text, err := m.txn.Get(stateKeyOf(stateChildDocument, child.Name))
+	text, err := m.txn.Get(stateChildDocument.Key(child.Name))
 	if err != nil {
 		return fmt.Errorf("read the document of child %q: %w", child.Name, err)
 	}
@@ -164,12 +166,12 @@ func (m *Machine) adoptChild(eval *evaluation) error {
 
 	next, err := a.CheckStep(was, child.WasAlone)
 	if err != nil {
-		return refuse(pci.RejectQuorumFailed, ReasonChildAdoption)
+		return module.Deny(pci.RejectQuorumFailed, ReasonChildAdoption)
 	}
 
 	child.WasAlone = len(was.Regions) == 1
 	child.Adoptions++
-	return m.putChild(child, next, eval.at.log)
+	return m.putChild(child, next, eval.at.Log)
 }
 
 // signedByOneOf reports whether one of the keys has signed the document's digest. [Adoption.CheckStep] finds
@@ -202,7 +204,7 @@ func adoptersOf(doc *federation.Document) []federation.Key {
 // anchors of all regions. Therefore it refuses nothing that [FitsParent].
 func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime int64) error {
 	if !entry.FitsParent(doc) {
-		return refuse(pci.RejectInvariantFailed, reasonChildTooLarge)
+		return module.Deny(pci.RejectInvariantFailed, reasonChildTooLarge)
 	}
 
 	keys := make([]childKeys, len(doc.Regions))
@@ -215,7 +217,7 @@ func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime
 		if !known && len(child.Regions) < ChildRegionsEverMax {
 			child.Regions = slices.Insert(child.Regions, at, r.Name)
 			unanchored := &childLedger{Last: Anchor{Origin: doc.Origin(r.Name)}}
-			if err := save(m.enc, m.scratch, childLedgerKey(child.Name, r.Name), unanchored); err != nil {
+			if err := kv.Save(m.scratch, childLedgerKey(child.Name, r.Name), unanchored); err != nil {
 				return err
 			}
 		}
@@ -229,8 +231,8 @@ func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime
 	child.Document = doc.Version
 	child.DocumentDigest = doc.Digest()
 	child.Adopters = adoptersOf(doc)
-	m.scratch.Set(stateKeyOf(stateChildDocument, child.Name), doc.Canonical())
-	return save(m.enc, m.scratch, stateKeyOf(stateChild, child.Name), child)
+	m.scratch.Set(stateChildDocument.Key(child.Name), doc.Canonical())
+	return kv.Save(m.scratch, stateChild.Key(child.Name), child)
 }
 
 // setChildKeys revokes the agents of a child's former keys, and registers those of its new ones.
@@ -240,7 +242,7 @@ func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime
 func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int64) error {
 	for _, k := range child.Keys {
 		if !slices.Contains(keys, k) && slices.Contains(child.Regions, k.Region) {
-			m.scratch.Delete(stateKeyOf(stateOffer, entry.ChildAgent(child.Name, k.Region)))
+			m.scratch.Delete(stateOffer.Key(entry.ChildAgent(child.Name, k.Region)))
 			if err := m.revokeAgent(entry.ChildAgent(child.Name, k.Region), logTime); err != nil {
 				return err
 			}
@@ -255,7 +257,7 @@ func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int
 		id := entry.ChildAgent(child.Name, k.Region)
 		a := &Agent{ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: logTime}
 		m.agents.registry++
-		if err := save(m.enc, m.scratch, stateKeyOf(stateAgent, id), a); err != nil {
+		if err := kv.Save(m.scratch, stateAgent.Key(id), a); err != nil {
 			return err
 		}
 	}
@@ -274,25 +276,25 @@ func (m *Machine) anchorChild(eval *evaluation) error {
 	next, err := checkpoint.ParseUnverified(a.Certificate)
 	switch {
 	case err != nil:
-		return refuse(pci.RejectQuorumFailed, reasonAnchorCertificate)
+		return module.Deny(pci.RejectQuorumFailed, reasonAnchorCertificate)
 	case next.Federation() != signers.Name || next.Region() != from.region:
-		return refuse(pci.RejectRoleViolation, reasonAnchorOrigin)
+		return module.Deny(pci.RejectRoleViolation, reasonAnchorOrigin)
 	case next.Origin != last.Origin || next.Origin != signers.Origin(from.region):
-		return refuse(pci.RejectInvariantFailed, ReasonAnchorGeneration)
+		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorGeneration)
 	case next.Document != from.record.Document || next.DocumentDigest != from.record.DocumentDigest:
-		return refuse(pci.RejectInvariantFailed, ReasonAnchorDocument)
+		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorDocument)
 	case next.Size < last.Size, next.Size == last.Size && next.Root == last.Root:
-		return refuse(pci.RejectInvariantFailed, ReasonAnchorNotNewer)
+		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorNotNewer)
 	case !last.isExtendedBy(next, a.Proof):
-		return refuse(pci.RejectInvariantFailed, ReasonAnchorNotExtending)
+		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorNotExtending)
 	}
 
 	if _, err := next.CheckQuorum(a.Certificate, signers); err != nil {
-		return refuse(pci.RejectQuorumFailed, reasonAnchorCertificate)
+		return module.Deny(pci.RejectQuorumFailed, reasonAnchorCertificate)
 	}
 
 	// [Machine.chargeChild] saves the record with this anchor.
-	*last = Anchor{Origin: next.Origin, Size: next.Size, Root: next.Root, Index: m.log.Size(), TimeMillis: eval.at.log}
+	*last = Anchor{Origin: next.Origin, Size: next.Size, Root: next.Root, Index: m.log.Size(), TimeMillis: eval.at.Log}
 	return nil
 }
 
@@ -305,7 +307,7 @@ func (a *Anchor) isExtendedBy(next *checkpoint.Checkpoint, proof []merkle.Hash) 
 }
 
 func childLedgerKey(child, region string) []byte {
-	return stateKeyOf(stateChildLedger, child+"/"+region)
+	return stateChildLedger.Key(child + "/" + region)
 }
 
 // Child is a federation that is or was registered in this region.
@@ -326,7 +328,7 @@ type ChildRegion struct {
 
 // Child returns the child with a name, even if it was removed, or [ErrNotFound].
 func (v *View) Child(name string) (*Child, error) {
-	r, err := record[childRecord](v.enc, v.snap, stateKeyOf(stateChild, name), fmt.Sprintf("child %.80q", name))
+	r, err := kv.Get[childRecord](v.snap, stateChild.Key(name), fmt.Sprintf("child %.80q", name))
 	if err != nil {
 		return nil, err
 	}
@@ -337,7 +339,7 @@ func (v *View) Child(name string) (*Child, error) {
 // Children lists the children whose names come after the given one, sorted by name. It returns at most countMax and
 // [PageMax].
 func (v *View) Children(after string, countMax int) ([]Child, error) {
-	records, err := list[childRecord](v, stateChild, append(stateKeyOf(stateChild, after), 0), countMax)
+	records, err := kv.List[childRecord](v.snap, stateChild, stateChild.After(after), countMax)
 	children := make([]Child, len(records))
 	for i := 0; i < len(records) && err == nil; i++ {
 		children[i], err = v.childOf(&records[i])
@@ -355,7 +357,7 @@ func (v *View) childOf(r *childRecord) (Child, error) {
 	}
 
 	for _, region := range r.Regions {
-		l, err := record[childLedger](v.enc, v.snap, childLedgerKey(r.Name, region), "region of a child")
+		l, err := kv.Get[childLedger](v.snap, childLedgerKey(r.Name, region), "region of a child")
 		if err != nil {
 			return c, err
 		}

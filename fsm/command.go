@@ -6,8 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/fxamacker/cbor/v2"
-
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -56,12 +55,7 @@ func (c *Command) proof(i int, canonical []byte) (*pci.Envelope, error) {
 // DecodeProofs decodes a command's proofs for [Command.Decoded]. It returns nil if anything is invalid, which
 // [Machine.Apply] then reports.
 func DecodeProofs(data []byte) []*pci.Envelope {
-	enc, err := newEncoding()
-	if err != nil {
-		return nil
-	}
-
-	cmd, err := enc.decodeCommand(data)
+	cmd, err := decodeCommand(data)
 	if err != nil {
 		return nil
 	}
@@ -98,42 +92,6 @@ func (s *shared) UnmarshalBinary(b []byte) error {
 	return nil
 }
 
-// encoding has the encoder and the decoder for records and commands, in CBOR's core deterministic encoding.
-type encoding struct {
-	enc cbor.EncMode
-	dec cbor.DecMode
-}
-
-func newEncoding() (encoding, error) {
-	enc, err := cbor.CoreDetEncOptions().EncMode()
-	if err != nil {
-		return encoding{}, fmt.Errorf("set up CBOR encoding: %w", err)
-	}
-
-	dec, err := cbor.DecOptions{
-		DupMapKey: cbor.DupMapKeyEnforcedAPF, IndefLength: cbor.IndefLengthForbidden,
-		TagsMd: cbor.TagsForbidden, MaxNestedLevels: 8, MaxArrayElements: 1 << 16, MaxMapPairs: 1 << 10,
-		ExtraReturnErrors: cbor.ExtraDecErrorUnknownField, UTF8: cbor.UTF8RejectInvalid,
-	}.DecMode()
-	if err != nil {
-		return encoding{}, fmt.Errorf("set up CBOR decoding: %w", err)
-	}
-	return encoding{enc, dec}, nil
-}
-
-// mustMarshal encodes the payload of a command.
-func mustMarshal(v any) []byte {
-	e, err := newEncoding()
-	if err != nil {
-		panic(err) // the options are constants of this package
-	}
-	b, err := e.enc.Marshal(v)
-	if err != nil {
-		panic(err) // no command has a type that CBOR cannot hold
-	}
-	return b
-}
-
 // mustEncode encodes a command. The CBOR library gives the same bytes, but would copy each proof three times.
 func mustEncode(c command) []byte {
 	const fields, headBytesMax = 4, 9
@@ -160,7 +118,7 @@ func mustEncode(c command) []byte {
 func EncodeProofs(stampMillis int64, canonical [][]byte, analyses ...*outcome.Analysis) []byte {
 	c := command{Kind: kindProofs, StampMillis: stampMillis}
 	if slices.ContainsFunc(analyses, func(a *outcome.Analysis) bool { return a != nil }) {
-		c.Payload = mustMarshal(analyses)
+		c.Payload = kv.MustMarshal(analyses)
 	}
 
 	for _, proof := range canonical {
@@ -182,7 +140,7 @@ func EncodeAdopt(stampMillis int64, canonical, document []byte) []byte {
 // EncodeSeal returns the command that seals the ledger. It has no content: every replica computes the seal itself.
 func EncodeSeal() []byte { return mustEncode(command{Kind: kindSeal}) }
 
-func (e encoding) decodeCommand(data []byte) (command, error) {
+func decodeCommand(data []byte) (command, error) {
 	var c command
 	if len(data) == 0 || len(data) > commandBytesMax {
 		return c, fmt.Errorf("%w: a command of %d bytes: it must have 1 to %d", ErrStop, len(data), commandBytesMax)
@@ -191,7 +149,7 @@ func (e encoding) decodeCommand(data []byte) (command, error) {
 		return c, fmt.Errorf("%w: command version %d is not known to this program, which knows version %d: "+
 			"install the newer bizra that wrote it", ErrStop, data[0], commandVersion)
 	}
-	if err := e.dec.Unmarshal(data[1:], &c); err != nil {
+	if err := kv.Unmarshal(data[1:], &c); err != nil {
 		return c, fmt.Errorf("%w: decode a command: %w", ErrStop, err)
 	}
 	if len(c.Proofs) > BatchProofsMax {
@@ -201,12 +159,12 @@ func (e encoding) decodeCommand(data []byte) (command, error) {
 }
 
 // decodeAnalyses returns the analysis of each proof in a command of kindProofs, or nil in its place.
-func (e encoding) decodeAnalyses(c *command) (analyses []*outcome.Analysis, err error) {
+func decodeAnalyses(c *command) (analyses []*outcome.Analysis, err error) {
 	if len(c.Payload) == 0 {
 		return make([]*outcome.Analysis, len(c.Proofs)), nil
 	}
 
-	if err := e.dec.Unmarshal(c.Payload, &analyses); err != nil {
+	if err := kv.Unmarshal(c.Payload, &analyses); err != nil {
 		return nil, fmt.Errorf("%w: decode the analyses of a command: %w", ErrStop, err)
 	}
 	if len(analyses) != len(c.Proofs) {
@@ -218,7 +176,7 @@ func (e encoding) decodeAnalyses(c *command) (analyses []*outcome.Analysis, err 
 // ReceiptsOf looks up the receipts of the proofs in an applied command. The receipt of a proof without an entry is
 // empty. A proof counts as repeated if its entry has another timestamp than the command.
 func (v *View) ReceiptsOf(data []byte) ([]Receipt, error) {
-	cmd, err := v.enc.decodeCommand(data)
+	cmd, err := decodeCommand(data)
 	if err != nil {
 		return nil, err
 	}

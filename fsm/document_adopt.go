@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -19,12 +21,6 @@ import (
 var ErrDocument = errors.New("federation document of the ledger")
 
 func (a *parsedAction) readAdopt(o *pci.Object) { a.adopt = entry.ReadDocumentAction(a.name, o) }
-
-// unrecorded is a refusal that makes no ledger entry. With an entry, everybody who re-executes the ledger would need
-// the refused document. It is not a [*pci.Reject], because those make an entry.
-type unrecorded struct{ reject *pci.Reject }
-
-func (w unrecorded) Error() string { return w.reject.Error() }
 
 // adoptDocument adopts the document that a proof names. Several regions choose it together instead: see
 // document_choice.go.
@@ -41,7 +37,7 @@ func (m *Machine) adoptDocument(eval *evaluation) error {
 		return err
 	}
 	if err := a.CheckScope(m.cfg.Region, m.doc, next); err != nil {
-		return unrecorded{pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: %v", err)}
+		return module.UnrecordedError{Reject: pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: %v", err)}
 	}
 	if err := m.checkLineage(next); err != nil {
 		return err
@@ -64,7 +60,8 @@ func (m *Machine) signedDocument(eval *evaluation) (*federation.Document, error)
 		return nil, err
 	}
 	if err := m.doc.CheckOperators(m.cfg.Region, eval.env, next); err != nil {
-		return nil, unrecorded{pci.Rejectf(pci.RejectRoleViolation, "the document cannot be adopted: %v", err)}
+		denial := pci.Rejectf(pci.RejectRoleViolation, "the document cannot be adopted: %v", err)
+		return nil, module.UnrecordedError{Reject: denial}
 	}
 	return next, nil
 }
@@ -72,10 +69,10 @@ func (m *Machine) signedDocument(eval *evaluation) (*federation.Document, error)
 // nextDocument checks the document that came with a proof or a step. A refusal that depends on it makes no entry.
 func (m *Machine) nextDocument(a *entry.DocumentAction, decided bool) (*federation.Document, error) {
 	if a.Version != m.head.Document+1 {
-		return nil, refuse(pci.RejectInvariantFailed, reasonVersionNotNext)
+		return nil, module.Deny(pci.RejectInvariantFailed, reasonVersionNotNext)
 	}
 	if m.attached == nil || federation.DigestOf(m.attached) != a.Digest {
-		return nil, unrecorded{pci.Rejectf(pci.RejectSchema,
+		return nil, module.UnrecordedError{Reject: pci.Rejectf(pci.RejectSchema,
 			"the federation document with digest %x was not sent with the proof: "+
 				"submit both together, with `bizra federation propose` or POST /v1/federation/adoptions", a.Digest)}
 	}
@@ -88,7 +85,7 @@ func (m *Machine) nextDocument(a *entry.DocumentAction, decided bool) (*federati
 		err = m.checkAbandoned(a.Recovery)
 	}
 	if rej, ok := errors.AsType[*pci.Reject](err); ok {
-		return nil, unrecorded{rej}
+		return nil, module.UnrecordedError{Reject: rej}
 	}
 	if err != nil {
 		return nil, err
@@ -172,12 +169,12 @@ func (m *Machine) putInForce(logTime int64) error {
 	m.head.Document = next.Version
 	m.head.DocumentDigest = next.Digest()
 	m.recordDocument()
-	chosen, err := has(m.txn, stateKeyOf(stateChoice, ""))
+	chosen, err := kv.Has(m.txn, stateChoice.Key(""))
 	if err != nil {
 		return err
 	}
 	if chosen {
-		m.txn.Delete(stateKeyOf(stateChoice, ""))
+		m.txn.Delete(stateChoice.Key(""))
 	}
 
 	m.head.TimestampWindowMillis = max(m.head.TimestampWindowMillis, next.Constitution.Thresholds.TimestampWindowMillis)
@@ -193,7 +190,7 @@ func (m *Machine) putInForce(logTime int64) error {
 
 // recordDocument records that the document in the head is in force from the next entry on.
 func (m *Machine) recordDocument() {
-	m.txn.Set(numbered(keyNamed, m.log.Size()), namingRecord(m.head.DocumentDigest, true))
+	m.txn.Set(kv.Numbered(keyNamed, m.log.Size()), namingRecord(m.head.DocumentDigest, true))
 }
 
 // namingRecord returns the record of an entry that names a document.
@@ -215,7 +212,7 @@ func (m *Machine) checkLineage(doc *federation.Document) error {
 	err := own.CheckRelated(doc, m.cfg.Region)
 	if err == nil && doc.Version > own.Version {
 		var came bool
-		came, err = has(m.txn, documentKey(own.Digest()))
+		came, err = kv.Has(m.txn, documentKey(own.Digest()))
 		if err == nil && !came {
 			err = fmt.Errorf(
 				"it has version %d, but the ledger never used this node's own document, version %d with digest %x",
@@ -264,7 +261,7 @@ func (m *Machine) InForce() *federation.Document {
 // NextDocument finds the first entry, at index from or later, that names a document. It returns the entry's index and
 // the document's digest. Re-executing the entry needs the document. found is false if there is no such entry.
 func (v *View) NextDocument(from int64) (index int64, digest [32]byte, found bool, err error) {
-	err = v.snap.Scan(numbered(keyNamed, from), []byte{keyNamed + 1}, func(key, value []byte) error {
+	err = v.snap.Scan(kv.Numbered(keyNamed, from), []byte{keyNamed + 1}, func(key, value []byte) error {
 		if index, digest, _, err = readNamed(key, value); err != nil {
 			return fmt.Errorf("look for documents: %w", err)
 		}
@@ -300,7 +297,7 @@ func (v *View) DocumentText(digest [32]byte) ([]byte, error) {
 func (v *View) DocumentAt(index int64) (*federation.Document, error) {
 	var digest [32]byte
 	found := false
-	err := v.snap.Scan([]byte{keyNamed}, numbered(keyNamed, max(index, 1)), func(key, value []byte) error {
+	err := v.snap.Scan([]byte{keyNamed}, kv.Numbered(keyNamed, max(index, 1)), func(key, value []byte) error {
 		_, named, inForce, err := readNamed(key, value)
 		if inForce {
 			digest = named
@@ -342,7 +339,7 @@ func (m *Machine) reexecuteNaming(e *entry.Entry) error {
 // checkDocuments checks the digest of every document that the ledger names, and which one is in force.
 func (m *Machine) checkDocuments(ctx context.Context, v *View) error {
 	last := [32]byte{}
-	err := scan(ctx, v.snap, keyNamed, func(key, value []byte) error {
+	err := kv.ScanTable(ctx, v.snap, keyNamed, func(key, value []byte) error {
 		_, digest, inForce, err := readNamed(key, value)
 		if err != nil {
 			return err

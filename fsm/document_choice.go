@@ -7,6 +7,8 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -97,7 +99,7 @@ func (c *Choice) approve(a DocumentApproval) (newest bool) {
 // adds the sender's record.
 func (c *Choice) countSent(operator [32]byte, logMillis int64) (allowed bool) {
 	a := &c.Approvals[slices.IndexFunc(c.Approvals, func(a DocumentApproval) bool { return a.Operator == operator })]
-	if day := logMillis / (minutesPerDay * minuteMillis); day != a.Day {
+	if day := logMillis / module.DayMillis; day != a.Day {
 		a.Day = day
 		a.Sent = 0
 	}
@@ -119,7 +121,7 @@ func (c *Choice) Round() int64 {
 func (m *Machine) approveDocument(eval *evaluation) error {
 	named := &eval.act.adopt
 	if len(m.doc.Regions) == 1 {
-		return refuse(pci.RejectInvariantFailed, reasonOneRegion)
+		return module.Deny(pci.RejectInvariantFailed, reasonOneRegion)
 	}
 
 	next, err := m.signedDocument(eval)
@@ -149,29 +151,29 @@ func (m *Machine) approveDocument(eval *evaluation) error {
 
 	// An outdated signature does no harm if enough other operators approve the document.
 	if !newest && !slices.Contains(choice.Approved(m.region), named.Digest) {
-		return unrecorded{
-			pci.Rejectf(pci.RejectRoleViolation,
+		return module.UnrecordedError{
+			Reject: pci.Rejectf(pci.RejectRoleViolation,
 				"an operator who signed this has approved another document since: sign again, or approve that one"),
 		}
 	}
 
-	if allowed := choice.countSent(eval.env.Sender.PublicKey, eval.at.log); !allowed {
-		return unrecorded{
-			pci.Rejectf(pci.RejectRoleViolation,
+	if allowed := choice.countSent(eval.env.Sender.PublicKey, eval.at.Log); !allowed {
+		return module.UnrecordedError{
+			Reject: pci.Rejectf(pci.RejectRoleViolation,
 				"this operator has sent %d approvals for version %d today: "+
 					"try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, named.Version),
 		}
 	}
 
 	m.scratch.Set(documentKey(named.Digest), next.Canonical())
-	m.scratch.Set(numbered(keyNamed, m.log.Size()), namingRecord(named.Digest, false))
-	return save(m.enc, m.scratch, stateKeyOf(stateChoice, ""), choice)
+	m.scratch.Set(kv.Numbered(keyNamed, m.log.Size()), namingRecord(named.Digest, false))
+	return kv.Save(m.scratch, stateChoice.Key(""), choice)
 }
 
 // choice reads the region's part in choosing the next document.
 func (m *Machine) choice() (*Choice, error) {
 	c := &Choice{}
-	_, err := load(m.enc, m.txn, stateKeyOf(stateChoice, ""), c)
+	_, err := kv.Load(m.txn, stateChoice.Key(""), c)
 	return c, err
 }
 
@@ -192,14 +194,14 @@ func EncodeDocumentStep(stampMillis int64, s *entry.DocumentStep, document []byt
 	return mustEncode(command{
 		Kind:        kindDocument,
 		StampMillis: stampMillis,
-		Payload:     mustMarshal(documentCommand{Step: *s, Document: document, Proof: proof}),
+		Payload:     kv.MustMarshal(documentCommand{Step: *s, Document: document, Proof: proof}),
 	})
 }
 
 // stepDocument applies the command of [EncodeDocumentStep].
 func (m *Machine) stepDocument(payload []byte) error {
 	var c documentCommand
-	if err := m.enc.dec.Unmarshal(payload, &c); err != nil {
+	if err := kv.Unmarshal(payload, &c); err != nil {
 		return fmt.Errorf("%w: decode a step toward the next federation document: %w", ErrStop, err)
 	}
 
@@ -219,7 +221,7 @@ func (m *Machine) stepDocument(payload []byte) error {
 		}
 	}
 
-	return m.takeDocumentStep(&c.Step, m.head.at(m.clock).log)
+	return m.takeDocumentStep(&c.Step, m.head.at(m.clock).Log)
 }
 
 // mayPrepare checks the document of a prepare against the region's locks. A replay cannot do that, because locks are
@@ -280,7 +282,7 @@ func (m *Machine) adoptDecided(s *entry.DocumentStep, logTime int64) (taken bool
 	}
 
 	next, err := m.nextDocument(&entry.DocumentAction{Version: s.Version, Digest: s.Digest}, true)
-	if _, refused := errors.AsType[unrecorded](err); refused {
+	if _, refused := errors.AsType[module.UnrecordedError](err); refused {
 		return false, nil // by every replica
 	}
 	if err != nil {
@@ -319,7 +321,7 @@ func (m *Machine) continuesUnder(next *federation.Document) bool {
 // region's signature. Other regions act on a report before a checkpoint covers it, and may get it from a former voter.
 func (m *Machine) report(s *entry.DocumentStep, _ int64) (taken bool, err error) {
 	var last reportRecord
-	if _, err := load(m.enc, m.txn, stateKeyOf(stateReport, ""), &last); err != nil || last.Version >= s.Version {
+	if _, err := kv.Load(m.txn, stateReport.Key(""), &last); err != nil || last.Version >= s.Version {
 		return false, err
 	}
 	if needs, err := m.needsKeys(); err != nil || needs {
@@ -328,7 +330,7 @@ func (m *Machine) report(s *entry.DocumentStep, _ int64) (taken bool, err error)
 
 	text := m.attached // if the entry is re-executed, the report came with it
 	if text == nil {
-		text, err = reportOfLocks(m.enc, m.txn, m.doc, m.cfg.Region)
+		text, err = reportOfLocks(m.txn, m.doc, m.cfg.Region)
 	}
 	if err != nil {
 		return false, err
@@ -353,7 +355,7 @@ func (m *Machine) voteForDocument(s *entry.DocumentStep, _ int64) (taken bool, e
 	if valid := m.applyStep(c, s); !valid {
 		return false, nil
 	}
-	return true, save(m.enc, m.txn, stateKeyOf(stateChoice, ""), c)
+	return true, kv.Save(m.txn, stateChoice.Key(""), c)
 }
 
 // applyStep applies a step to c. If the step breaks a rule of docs/reference/protocol.md, it returns false, and c is
@@ -431,14 +433,14 @@ func (m *Machine) reexecuteStep(e *entry.Entry) error {
 // Choice returns the region's part in choosing the next federation document.
 func (v *View) Choice() (*Choice, error) {
 	c := &Choice{}
-	_, err := load(v.enc, v.snap, stateKeyOf(stateChoice, ""), c)
+	_, err := kv.Load(v.snap, stateChoice.Key(""), c)
 	return c, err
 }
 
 // Adoptions visits the adoptions of all documents but the first, newest first, until visit returns false.
 func (v *View) Adoptions(visit func(*entry.Adoption) bool) error {
 	var indices []int64
-	err := v.snap.Scan(numbered(keyNamed, 1), []byte{keyNamed + 1}, func(key, value []byte) error {
+	err := v.snap.Scan(kv.Numbered(keyNamed, 1), []byte{keyNamed + 1}, func(key, value []byte) error {
 		index, _, inForce, err := readNamed(key, value)
 		if inForce {
 			indices = append(indices, index)

@@ -3,6 +3,8 @@ package fsm
 import (
 	"errors"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
@@ -14,7 +16,7 @@ import (
 
 // checkNewcomer refuses federation.adopt in a federation of several regions, unless its sender may remove a newcomer.
 func (m *Machine) checkNewcomer(eval *evaluation) error {
-	needsQuorum := refuse(pci.RejectQuorumFailed, reasonNeedsQuorum)
+	needsQuorum := module.Deny(pci.RejectQuorumFailed, reasonNeedsQuorum)
 	if !m.doc.MayRemoveNewRegion(m.cfg.Region, eval.env.Sender.PublicKey) {
 		return needsQuorum
 	}
@@ -48,14 +50,14 @@ func (m *Machine) checkNewcomer(eval *evaluation) error {
 	}
 
 	var at attestRecord
-	if _, err := loadVersioned(m.enc, m.txn, []byte{keyAttest}, &at); err != nil || at.Next == 0 {
+	if _, err := kv.LoadVersioned(m.txn, []byte{keyAttest}, &at); err != nil || at.Next == 0 {
 		return err
 	}
 
-	certified, err := sealAt(m.enc, m.txn, at.Next-1)
+	certified, err := sealAt(m.txn, at.Next-1)
 	if err == nil && certified.Document == m.head.Document {
-		return unrecorded{
-			pci.Rejectf(pci.RejectQuorumFailed,
+		return module.UnrecordedError{
+			Reject: pci.Rejectf(pci.RejectQuorumFailed,
 				"the other region has signed a certificate, so it must approve the document too"),
 		}
 	}

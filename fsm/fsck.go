@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
@@ -142,15 +143,15 @@ func (s sinceHorizon) Get(key []byte) ([]byte, error) {
 	case keySeal:
 		return nil, ErrNotFound
 	case keySession, keyStep, keyEpoch:
-		if index, malformed := entryIndex(value); malformed == nil && index < horizon {
+		if index, malformed := kv.ParseIndex(value); malformed == nil && index < horizon {
 			return nil, ErrNotFound
 		}
 	case keyRecord:
-		if index, _ := entryIndex(key[1:]); !s.of.activity.active(index) {
+		if index, _ := kv.ParseIndex(key[1:]); !s.of.activity.active(index) {
 			return nil, ErrNotFound
 		}
 	case keyRow:
-		if index, _ := entryIndex(key[1:]); index < horizon {
+		if index, _ := kv.ParseIndex(key[1:]); index < horizon {
 			return nil, ErrNotFound
 		}
 		if r, malformed := parseRow(value); malformed == nil {
@@ -168,15 +169,15 @@ func (r *Rederived) countState(ctx context.Context, v *View) error {
 		return ctx.Err()
 	}
 	countSession := func(_, value []byte) error {
-		index, err := entryIndex(value)
+		index, err := kv.ParseIndex(value)
 		if index >= v.Horizon() {
 			r.Sessions++
 		}
 		return err
 	}
 
-	lower, upper := stateRange(stateAgent)
-	return errors.Join(v.snap.Scan(lower, upper, countAgent), scan(ctx, v.snap, keySession, countSession))
+	lower, upper := stateAgent.Range()
+	return errors.Join(v.snap.Scan(lower, upper, countAgent), kv.ScanTable(ctx, v.snap, keySession, countSession))
 }
 
 func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64, progress Progress) error {
@@ -220,14 +221,14 @@ func compare(ctx context.Context, disk, again store.Reader, got, want store.Gett
 	}
 
 	for _, prefix := range []byte{
-		keyState, keySession, keyRecord, keyActivity, keyRow, keyStep, keyDocument, keyNamed, keySeal, keyEpoch,
+		kv.State, keySession, keyRecord, keyActivity, keyRow, keyStep, keyDocument, keyNamed, keySeal, keyEpoch,
 		prefixtree.KeyPrefix,
 	} {
 		// Either store may have a key that the other lacks.
-		if err := scan(ctx, disk, prefix, same); err != nil {
+		if err := kv.ScanTable(ctx, disk, prefix, same); err != nil {
 			return err
 		}
-		if err := scan(ctx, again, prefix, same); err != nil {
+		if err := kv.ScanTable(ctx, again, prefix, same); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/session"
@@ -143,18 +144,11 @@ func (m *Machine) checkLinks(es entries, entry *entry.Entry, r *row) error {
 	return nil
 }
 
-// scan visits all records whose keys have a prefix, in order.
-func scan(ctx context.Context, r store.Reader, prefix byte, visit func(key, value []byte) error) error {
-	return r.Scan([]byte{prefix}, []byte{prefix + 1}, func(key, value []byte) error {
-		return errors.Join(ctx.Err(), visit(key, value))
-	})
-}
-
 // checkCommitment builds the prefix tree anew from all records of the state, and compares it with the stored one.
 func (m *Machine) checkCommitment(ctx context.Context, v *View) error {
 	var failed error
 	built := prefixtree.Build(func(yield func(key, value [32]byte) bool) {
-		failed = scan(ctx, v.snap, keyState, func(key, value []byte) error {
+		failed = kv.ScanTable(ctx, v.snap, kv.State, func(key, value []byte) error {
 			if !yield(prefixtree.KeyHash(key), prefixtree.ValueHash(value)) {
 				return store.ErrStopScan
 			}
@@ -186,8 +180,8 @@ func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 
 	// Each session that has not expired accounts for one bit of the activity map.
 	active := m.activity.count()
-	if err := scan(ctx, view.snap, keySession, func(key, value []byte) error {
-		index, err := entryIndex(value)
+	if err := kv.ScanTable(ctx, view.snap, keySession, func(key, value []byte) error {
+		index, err := kv.ParseIndex(value)
 		if err != nil || index < view.Horizon() {
 			return err
 		}
@@ -216,9 +210,9 @@ func (m *Machine) checkSessions(ctx context.Context, view *View) error {
 // checkStepIndex checks that the index of steps has the given number of records since the horizon, and that each of
 // them names the right entry.
 func checkStepIndex(ctx context.Context, v *View, es entries, steps int64) error {
-	err := scan(ctx, v.snap, keyStep, func(key, value []byte) error {
+	err := kv.ScanTable(ctx, v.snap, keyStep, func(key, value []byte) error {
 		id, number, found := bytes.Cut(key[1:], []byte{0})
-		index, err := entryIndex(value)
+		index, err := kv.ParseIndex(value)
 		if err != nil || !found || len(number) != 8 {
 			return errors.Join(fmt.Errorf("%w: step %q is malformed", ErrDiverged, key), err)
 		}

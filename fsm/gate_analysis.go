@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
@@ -37,7 +38,7 @@ func (m *Machine) checkAnalysis(eval *evaluation) error {
 
 	// The rules changed while the proof was queued, so labels, declarations or conditions may be missing.
 	if analysis.Policy != m.policy.applied.ID {
-		return refuse(pci.RejectRateLimited, ReasonAnalysisStale)
+		return module.Deny(pci.RejectRateLimited, ReasonAnalysisStale)
 	}
 
 	size, err := analysis.Check()

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -42,7 +43,7 @@ func (m *Machine) checkBudget(eval *evaluation, rec *sessionRecord) error {
 	current := rec.budget(m.constitution)
 	if wanted := eval.act.tier; wanted != nil && m.chooseTier(wanted) != current.Tier {
 		eval.out.Budget = &current
-		return refuse(pci.RejectBudgetExceeded, reasonTierFixed)
+		return module.Deny(pci.RejectBudgetExceeded, reasonTierFixed)
 	}
 	if !eval.act.isCall() {
 		return nil
@@ -50,7 +51,7 @@ func (m *Machine) checkBudget(eval *evaluation, rec *sessionRecord) error {
 
 	eval.out.Budget = &current
 	if current.Calls >= current.Limit {
-		return refuse(pci.RejectBudgetExceeded, outcome.ReasonBudgetExceeded)
+		return module.Deny(pci.RejectBudgetExceeded, outcome.ReasonBudgetExceeded)
 	}
 
 	current.Calls++

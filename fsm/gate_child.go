@@ -3,6 +3,8 @@ package fsm
 import (
 	"strings"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -41,7 +43,7 @@ func (m *Machine) findChild(eval *evaluation) (sender, error) {
 	key := eval.env.Sender.PublicKey
 	region, named := strings.CutPrefix(id, entry.ChildAgent(eval.act.child.Name, ""))
 	if !named || !eval.act.byChild() {
-		return sender{}, refuse(pci.RejectRoleViolation, reasonChildrenOnly)
+		return sender{}, module.Deny(pci.RejectRoleViolation, reasonChildrenOnly)
 	}
 
 	child, err := m.child(eval.act.child.Name)
@@ -49,7 +51,7 @@ func (m *Machine) findChild(eval *evaluation) (sender, error) {
 		return sender{}, err
 	}
 	if m.isOwnRegion(child.Federation, region, key) {
-		return sender{}, refuse(pci.RejectRoleViolation, reasonChildIsParent)
+		return sender{}, module.Deny(pci.RejectRoleViolation, reasonChildIsParent)
 	}
 
 	agent, found, err := m.agent(id)
@@ -65,29 +67,31 @@ func (m *Machine) findChild(eval *evaluation) (sender, error) {
 	anyKeyMaySend := adopts && len(child.Keys) <= 1
 	wrongKey := from.unlisted && !anyKeyMaySend
 	if !found || agent.RevokedMillis != 0 || wrongKey {
-		return sender{}, refuse(pci.RejectRoleViolation, ReasonChildKey)
+		return sender{}, module.Deny(pci.RejectRoleViolation, ReasonChildKey)
 	}
-	if day := eval.at.log / (minutesPerDay * minuteMillis); day != child.Day {
+	if day := eval.at.Log / module.DayMillis; day != child.Day {
 		child.Day = day
 		child.Adoptions = 0
 	}
 
 	switch {
 	case adopts && eval.act.child.Adoption.Version != child.Document+1:
-		return sender{}, refuse(pci.RejectInvariantFailed, ReasonChildVersion)
+		return sender{}, module.Deny(pci.RejectInvariantFailed, ReasonChildVersion)
 	case adopts && child.Adoptions >= ChildAdoptionsPerDay:
-		return sender{}, refuse(pci.RejectInvariantFailed, reasonChildAdoptions)
+		return sender{}, module.Deny(pci.RejectInvariantFailed, reasonChildAdoptions)
 	}
 
-	_, err = load(m.enc, m.txn, childLedgerKey(child.Name, region), &from.ledger)
+	_, err = kv.Load(m.txn, childLedgerKey(child.Name, region), &from.ledger)
 	return sender{agent: agent, child: from}, err
 }
 
 // charge moves UntilMillis by the time in which one of n regions earns a cost. A region can save up for one minute. It
 // may send a proof from UntilMillis on, whatever its cost, and then has to wait for that much longer.
 func (l *childLedger) charge(logTime, bytes, signatures, n int64) {
-	cost := max(bytes*n*minuteMillis/ChildBytesPerMinute, signatures*n*minuteMillis/ChildSignaturesPerMinute)
-	l.UntilMillis = max(l.UntilMillis, logTime-minuteMillis) + cost + 1 // rounds up
+	forBytes := bytes * n * module.MinuteMillis / ChildBytesPerMinute
+	forSignatures := signatures * n * module.MinuteMillis / ChildSignaturesPerMinute
+	cost := max(forBytes, forSignatures)
+	l.UntilMillis = max(l.UntilMillis, logTime-module.MinuteMillis) + cost + 1 // rounds up
 }
 
 // chargeChild counts the newest entry against the share of the child's region that sent it, and saves that region's
@@ -103,6 +107,6 @@ func (m *Machine) chargeChild(eval *evaluation, bytes int64) error {
 		signatures += adoptionSignatures
 	}
 
-	from.ledger.charge(eval.at.log, bytes, int64(signatures), int64(n))
-	return save(m.enc, m.txn, childLedgerKey(from.record.Name, from.region), &from.ledger)
+	from.ledger.charge(eval.at.Log, bytes, int64(signatures), int64(n))
+	return kv.Save(m.txn, childLedgerKey(from.record.Name, from.region), &from.ledger)
 }

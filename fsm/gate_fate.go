@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
@@ -44,7 +45,7 @@ func (a *parsedAction) posesAsCall() bool {
 // judgeFate is the FATE gate. It scores only tool calls, because other transitions have nothing to measure.
 func (m *Machine) judgeFate(eval *evaluation) error {
 	if eval.act.posesAsCall() {
-		return refuse(pci.RejectFateViolation, reasonEffectsState)
+		return module.Deny(pci.RejectFateViolation, reasonEffectsState)
 	}
 	if !eval.act.isCall() {
 		return nil
@@ -74,7 +75,7 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 	eval.violation = signed.forbidden || facts.FalseClick || decision.Scores.Fidelity.Value == 0
 
 	if reason := finalDenial(&decision); reason != "" {
-		return refuse(pci.RejectFateViolation, reason)
+		return module.Deny(pci.RejectFateViolation, reason)
 	}
 
 	// A named approval must be valid even if the region needs none. The agent's machine may have stricter rules, and

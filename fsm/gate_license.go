@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -37,7 +39,7 @@ type reservation struct {
 	UntilMillis int64 // log time
 }
 
-func reservingTipKey(tip session.Hash) []byte { return stateKeyOf(stateReservingTip, string(tip[:])) }
+func reservingTipKey(tip session.Hash) []byte { return stateReservingTip.Key(string(tip[:])) }
 
 // checkLicenses is the License gate. It ends the reservations of the tips that a step replaces, and then reserves the
 // units that the step names. So a call can reuse the units of the call before it. A denial undoes both.
@@ -80,7 +82,7 @@ func replacedTips(step *session.Step) []session.Hash {
 func (m *Machine) endReservation(tip session.Hash) error {
 	key := reservingTipKey(tip)
 	var owner string
-	if found, err := load(m.enc, m.scratch, key, &owner); err != nil || !found {
+	if found, err := kv.Load(m.scratch, key, &owner); err != nil || !found {
 		return err
 	}
 
@@ -102,13 +104,13 @@ func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
 		return err
 	}
 
-	held, err := mk.Units(eval.at.log, owner)
+	held, err := mk.Units(eval.at.Log, owner)
 	if err != nil {
 		return fmt.Errorf("look up licenses: %w", err)
 	}
 
 	needs := eval.act.needs
-	reserved := m.dropExpired(rec, eval.at.log)
+	reserved := m.dropExpired(rec, eval.at.Log)
 	if needs.quantity > held[needs.kind]-reserved[needs.kind] {
 		eval.out.Unlicensed = &outcome.Unlicensed{
 			Owner:    owner,
@@ -117,7 +119,7 @@ func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
 			Held:     held[needs.kind],
 			Reserved: reserved[needs.kind],
 		}
-		return refuse(pci.RejectADLInvalidTx, reasonUnlicensed)
+		return module.Deny(pci.RejectADLInvalidTx, reasonUnlicensed)
 	}
 
 	// A terminated node is not a tip, so no step could end its reservation.
@@ -126,16 +128,16 @@ func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
 		return m.putReservations(rec)
 	}
 	if len(rec.Calls) >= market.ReservationsMax {
-		return refuse(pci.RejectADLInvalidTx, string(market.ReasonReservationsMax))
+		return module.Deny(pci.RejectADLInvalidTx, string(market.ReasonReservationsMax))
 	}
 
 	rec.Calls = append(rec.Calls, reservation{
 		Tip:         step.Digest,
 		Resource:    needs.kind,
 		Units:       needs.quantity,
-		UntilMillis: eval.at.log + market.ReservationMillis,
+		UntilMillis: eval.at.Log + market.ReservationMillis,
 	})
-	if err := save(m.enc, m.scratch, reservingTipKey(step.Digest), owner); err != nil {
+	if err := kv.Save(m.scratch, reservingTipKey(step.Digest), owner); err != nil {
 		return err
 	}
 	return m.putReservations(rec)
@@ -164,7 +166,7 @@ func (m *Machine) sweepReservations(logTime int64) error {
 	enough := errors.New("enough for one epoch")
 	var owners []string
 	seen := 0
-	err := visitAll(m.marketRecords(), stateReservations, func(rec reservations) error {
+	err := kv.Each(m.scratch, stateReservations, func(rec reservations) error {
 		owners = append(owners, rec.Owner)
 		seen += len(rec.Calls)
 		if seen >= sweptReservationsMax {
@@ -193,7 +195,7 @@ func (m *Machine) sweepReservations(logTime int64) error {
 // reservationsOf returns an owner's record, which is empty if the state has none.
 func (m *Machine) reservationsOf(owner string) (*reservations, error) {
 	rec := &reservations{Owner: owner}
-	if _, err := load(m.enc, m.scratch, stateKeyOf(stateReservations, owner), rec); err != nil {
+	if _, err := kv.Load(m.scratch, stateReservations.Key(owner), rec); err != nil {
 		return nil, err
 	}
 
@@ -206,10 +208,10 @@ func (m *Machine) reservationsOf(owner string) (*reservations, error) {
 }
 
 func (m *Machine) putReservations(rec *reservations) error {
-	key := stateKeyOf(stateReservations, rec.Owner)
+	key := stateReservations.Key(rec.Owner)
 	if len(rec.Calls) == 0 {
 		m.scratch.Delete(key)
 		return nil
 	}
-	return save(m.enc, m.scratch, key, rec)
+	return kv.Save(m.scratch, key, rec)
 }

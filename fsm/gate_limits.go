@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -94,24 +95,24 @@ func (c *limitCounter) count(rule *effect.Rule) *outcome.Excess {
 // so a step that does not run counts nothing.
 func (m *Machine) countToward(rule *effect.Rule, eval *evaluation) (*outcome.Excess, error) {
 	limit := &rule.Above
-	key := stateKeyOf(stateCounted, eval.sender.agent.account()+"\x00"+rule.Name)
+	key := stateCounted.Key(eval.sender.agent.account() + "\x00" + rule.Name)
 	var counted tally
-	if _, err := load(m.enc, m.scratch, key, &counted); err != nil {
+	if _, err := kv.Load(m.scratch, key, &counted); err != nil {
 		return nil, err
 	}
 
-	start := eval.at.log - eval.at.log%limit.Per.Millis()
+	start := eval.at.Log - eval.at.Log%limit.Per.Millis()
 	if counted.StartMillis != start || counted.Per != limit.Per || counted.Sum != limit.Sum {
 		counted = tally{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
 	}
 
 	excess := eval.act.work.excess(limit, counted.Used)
 	if excess != nil {
-		excess.Resets = outcome.Time(eval.at.clockAt(start + limit.Per.Millis()))
+		excess.Resets = outcome.Time(eval.at.ClockAt(start + limit.Per.Millis()))
 	}
 
 	// Approved calls can pass the limit without end, but the sum must not overflow.
 	asked, _ := eval.act.work.amountFor(limit)
 	counted.Used = min(counted.Used+asked, 2*effect.AmountMax)
-	return excess, save(m.enc, m.scratch, key, &counted)
+	return excess, kv.Save(m.scratch, key, &counted)
 }

@@ -3,6 +3,8 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -31,7 +33,7 @@ type usage struct {
 
 // at returns the usage at a log time. Counts of a past minute or day are zero.
 func (u usage) at(logTime int64) usage {
-	minute := logTime / minuteMillis
+	minute := logTime / module.MinuteMillis
 	if minute == u.Minute {
 		return u
 	}
@@ -56,9 +58,9 @@ func (u usage) spentUntil(logTime int64, l *constitution.Limits) int64 {
 	u = u.at(logTime)
 	switch {
 	case u.DayProofs >= l.ProofsPerDay, u.DayBytes >= l.BytesPerDay:
-		return (u.Minute/minutesPerDay + 1) * minutesPerDay * minuteMillis
+		return (u.Minute/minutesPerDay + 1) * module.DayMillis
 	case u.MinuteProofs >= l.ProofsPerMinute, u.MinuteBytes >= l.BytesPerMinute:
-		return (u.Minute + 1) * minuteMillis
+		return (u.Minute + 1) * module.MinuteMillis
 	default:
 		return 0
 	}
@@ -75,17 +77,17 @@ func (m *Machine) countUsage(eval *evaluation) error {
 	}
 
 	if eval.sender.agent.SelfRegistered {
-		m.head.SelfRegistered.add(eval.at.log, size)
+		m.head.SelfRegistered.add(eval.at.Log, size)
 	}
 	if eval.onRecord() {
-		eval.conduct.Used.add(eval.at.log, size)
+		eval.conduct.Used.add(eval.at.Log, size)
 	}
 	if eval.sender.child != nil {
 		return m.chargeChild(eval, size)
 	}
 	if agent := &eval.sender.agent; agent.sharesInvitation() {
-		eval.quota.used.add(eval.at.log, size)
-		return save(m.enc, m.txn, agent.Admitted.usageKey(), &eval.quota.used)
+		eval.quota.used.add(eval.at.Log, size)
+		return kv.Save(m.txn, agent.Admitted.usageKey(), &eval.quota.used)
 	}
 	return nil
 }
@@ -109,16 +111,16 @@ type quota struct {
 // accepted it, and a person must be able to act when the agents have used up theirs.
 func (a *Agent) sharesInvitation() bool { return a.Admitted != nil && !a.Approver }
 
-func (a *Admitted) usageKey() []byte { return stateKeyOf(stateGrantUsage, string(a.Invitation[:])) }
+func (a *Admitted) usageKey() []byte { return stateGrantUsage.Key(string(a.Invitation[:])) }
 
 // quotaOf returns the quota that counts for an agent.
-func quotaOf(e encoding, state store.Getter, a *Agent, c *conduct, h *head) (quota, error) {
+func quotaOf(state store.Getter, a *Agent, c *conduct, h *head) (quota, error) {
 	switch {
 	case a.SelfRegistered:
 		return quota{h.SelfRegistered, ReasonSharedQuota}, nil
 	case a.sharesInvitation():
 		var used usage
-		_, err := load(e, state, a.Admitted.usageKey(), &used)
+		_, err := kv.Load(state, a.Admitted.usageKey(), &used)
 		return quota{used, reasonInvitationQuota}, err
 	default:
 		return quota{c.Used, reasonQuota}, nil
@@ -130,14 +132,14 @@ func (m *Machine) checkQuota(eval *evaluation) (err error) {
 	if !eval.sender.isAgent() {
 		return nil
 	}
-	if eval.quota, err = quotaOf(m.enc, m.txn, &eval.sender.agent, eval.conduct, &m.head); err != nil {
+	if eval.quota, err = quotaOf(m.txn, &eval.sender.agent, eval.conduct, &m.head); err != nil {
 		return err
 	}
 
-	until := eval.quota.used.spentUntil(eval.at.log, &m.constitution.Limits)
+	until := eval.quota.used.spentUntil(eval.at.Log, &m.constitution.Limits)
 	reason := eval.quota.reason
 	child := eval.sender.child
-	if until == 0 && child != nil && child.ledger.UntilMillis > eval.at.log {
+	if until == 0 && child != nil && child.ledger.UntilMillis > eval.at.Log {
 		until = child.ledger.UntilMillis
 		reason = ReasonChildQuota
 	}
@@ -147,12 +149,12 @@ func (m *Machine) checkQuota(eval *evaluation) (err error) {
 
 	// Nodes hold back a limited sender by its key, but an unlisted sender can take a new key each time.
 	if child != nil && child.unlisted {
-		return refuse(pci.RejectRoleViolation, ReasonChildKey)
+		return module.Deny(pci.RejectRoleViolation, ReasonChildKey)
 	}
 
 	eval.limited = agentStatus(&eval.sender.agent, eval.standing, eval.at)
-	eval.limited.Until = outcome.Time(eval.at.clockAt(until)) // clients do not know log time
-	return refuse(pci.RejectRateLimited, reason)
+	eval.limited.Until = outcome.Time(eval.at.ClockAt(until)) // clients do not know log time
+	return module.Deny(pci.RejectRateLimited, reason)
 }
 
 func (u usage) quotas(logTime int64, l *constitution.Limits) outcome.Quotas {

@@ -4,6 +4,7 @@ import (
 	"math"
 	"sort"
 
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -98,13 +99,13 @@ func (n *nonces) find(name uint64) (index int64, found bool) {
 // If the proof were in the ledger, its nonce would be in memory: the proof's timestamp was close enough to the leader's
 // clock then, and is now, so at most two timestamp windows have passed. unseen returns false if the nonces in memory do
 // not go back that far, which happens after very many entries or after the window was shortened.
-func (m *Machine) unseen(env *pci.Envelope, at moment) bool {
-	earliest := at.clock - m.constitution.Thresholds.TimestampWindowMillis - m.head.TimestampWindowMillis
+func (m *Machine) unseen(env *pci.Envelope, at module.Time) bool {
+	earliest := at.Clock - m.constitution.Thresholds.TimestampWindowMillis - m.head.TimestampWindowMillis
 	if earliest <= m.nonces.old.fromMillis {
 		return false
 	}
 	_, known := m.nonces.find(hashedFingerprint(env.Nonce[:]))
-	return !known && env.CheckTime(at.clock, m.limits) == nil
+	return !known && env.CheckTime(at.Clock, m.limits) == nil
 }
 
 // checkReplay is the gate REPLAY.
@@ -124,7 +125,7 @@ func (m *Machine) checkReplay(eval *evaluation) error {
 	}
 
 	window := m.constitution.Thresholds.NonceWindowMillis
-	if eval.at.log-r.timeMillis < window {
+	if eval.at.Log-r.timeMillis < window {
 		return pci.Rejectf(pci.RejectNonceReplay,
 			"another proof used this nonce less than %d s of log time ago; sign again with a new one",
 			window/1000)

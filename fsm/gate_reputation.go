@@ -3,6 +3,8 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/pci"
@@ -21,17 +23,17 @@ type conduct struct {
 }
 
 // loadConduct reads an agent's conduct. That of an agent without proofs is zero.
-func loadConduct(e encoding, g store.Getter, id string) (*conduct, error) {
+func loadConduct(g store.Getter, id string) (*conduct, error) {
 	c := &conduct{}
-	if _, err := load(e, g, stateKeyOf(stateConduct, id), c); err != nil {
+	if _, err := kv.Load(g, stateConduct.Key(id), c); err != nil {
 		return nil, fmt.Errorf("read the conduct of agent %q: %w", id, err)
 	}
 	return c, nil
 }
 
-func loadReputation(e encoding, g store.Getter, account string) (*reputation.History, error) {
+func loadReputation(g store.Getter, account string) (*reputation.History, error) {
 	violations := reputation.Clean()
-	_, err := load(e, g, stateKeyOf(stateReputation, account), &violations)
+	_, err := kv.Load(g, stateReputation.Key(account), &violations)
 	return &violations, err
 }
 
@@ -45,7 +47,7 @@ func (m *Machine) loadStanding(eval *evaluation) (err error) {
 		return err
 	}
 
-	eval.standing = eval.reputation.At(eval.at.minute(), m.constitution.Breaker)
+	eval.standing = eval.reputation.At(eval.at.Minute(), m.constitution.Breaker)
 	return nil
 }
 
@@ -64,7 +66,7 @@ func (eval *evaluation) needsPenalty() bool {
 		return false
 	}
 
-	firstInMinute := eval.reputation.QuietFrom <= eval.at.minute()
+	firstInMinute := eval.reputation.QuietFrom <= eval.at.Minute()
 	return firstInMinute || eval.reputation.InMinute < reputation.BurstMax
 }
 
@@ -84,9 +86,9 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	m.conductMoved(agent.ID)
 
 	if eval.violates() {
-		eval.reputation.Penalize(eval.at.minute(), m.constitution.Breaker)
-		eval.standing = eval.reputation.At(eval.at.minute(), m.constitution.Breaker)
-		if err := save(m.enc, m.txn, stateKeyOf(stateReputation, agent.account()), eval.reputation); err != nil {
+		eval.reputation.Penalize(eval.at.Minute(), m.constitution.Breaker)
+		eval.standing = eval.reputation.At(eval.at.Minute(), m.constitution.Breaker)
+		if err := kv.Save(m.txn, stateReputation.Key(agent.account()), eval.reputation); err != nil {
 			return err
 		}
 	}
@@ -95,11 +97,11 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	return nil
 }
 
-func agentStatus(agent *Agent, standing reputation.Status, at moment) *outcome.AgentStatus {
+func agentStatus(agent *Agent, standing reputation.Status, at module.Time) *outcome.AgentStatus {
 	status := &outcome.AgentStatus{Owner: agent.Who().Owner, Reputation: standing.Reputation}
 	if standing.Open {
 		status.Breaker = outcome.BreakerOpen
-		status.Closes = outcome.Time(at.clockAt(standing.Closes * minuteMillis))
+		status.Closes = outcome.Time(at.ClockAt(standing.Closes * module.MinuteMillis))
 	}
 	return status
 }
@@ -111,10 +113,10 @@ func (m *Machine) resetBreaker(eval *evaluation) error {
 		return err
 	}
 	if !found {
-		return refuse(pci.RejectInvariantFailed, reasonAgentUnknown)
+		return module.Deny(pci.RejectInvariantFailed, reasonAgentUnknown)
 	}
 
 	delete(m.agents.reputations, agent.account())
-	m.scratch.Delete(stateKeyOf(stateReputation, agent.account()))
+	m.scratch.Delete(stateReputation.Key(agent.account()))
 	return nil
 }

@@ -1,12 +1,13 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -22,8 +23,6 @@ import (
 // a constitution that was never in force. No old proof passes under that one, at any time.
 
 const (
-	dayMillis = minutesPerDay * minuteMillis
-
 	// expiredDaysMax bounds the work of one proof after history_days was lowered, or the horizon has waited.
 	expiredDaysMax = 32
 
@@ -60,14 +59,9 @@ type span struct {
 	EndMillis    int64 // its log time
 }
 
-func spansOf(day int64) string { return fmt.Sprintf("%s%016x/", stateSpan, day) }
+func spansOf(day int64) kv.Prefix { return stateSpan.Sub(fmt.Sprintf("%016x/", day)) }
 
-// indexedKey returns the key of a state record that belongs to an entry or a day.
-func indexedKey(name string, index int64) []byte {
-	return binary.BigEndian.AppendUint64(stateKeyOf(name, ""), uint64(index)) //nolint:gosec // never negative
-}
-
-func keptKey(index int64) []byte { return indexedKey(stateKept, index) }
+func keptKey(index int64) []byte { return stateKept.Indexed(index) }
 
 // isLasting reports whether bundles, new voters, laptops or the index of memories need the entry, however old it is.
 func isLasting(e *entry.Entry) bool {
@@ -85,7 +79,7 @@ func isLasting(e *entry.Entry) bool {
 // its session by then, while re-execution applies them before the proof.
 func (m *Machine) age(e *entry.Entry) error {
 	h := &m.head.History
-	today := e.TimeMillis / dayMillis
+	today := e.TimeMillis / module.DayMillis
 	if h.Today != 0 && h.Today != today {
 		if err := m.closeSpan(e.Index, e.TimeMillis); err != nil {
 			return err
@@ -107,8 +101,8 @@ func (m *Machine) age(e *entry.Entry) error {
 func (m *Machine) closeSpan(index, logTime int64) error {
 	h := &m.head.History
 	closed := span{Policy: m.limits.PolicyHash}
-	key := stateKeyOf(spansOf(h.Newest), closed.Policy)
-	if _, err := load(m.enc, m.txn, key, &closed); err != nil {
+	key := spansOf(h.Newest).Key(closed.Policy)
+	if _, err := kv.Load(m.txn, key, &closed); err != nil {
 		return err
 	}
 
@@ -116,7 +110,7 @@ func (m *Machine) closeSpan(index, logTime int64) error {
 	closed.End = index
 	closed.EndMillis = logTime
 	h.SignedMillis = 0
-	return save(m.enc, m.txn, key, &closed)
+	return kv.Save(m.txn, key, &closed)
 }
 
 // moveHorizon expires the days beyond history_days. It never goes back, even if history_days has grown.
@@ -140,8 +134,8 @@ func (m *Machine) moveHorizon() error {
 func (m *Machine) moveHashHorizon() error {
 	h := &m.head.History
 	for range min(h.Oldest-h.HashDay-(hashPeriods-1)*m.constitution.Limits.HistoryDays, expiredDaysMax) {
-		key := indexedKey(stateExpired, h.HashDay)
-		if _, err := load(m.enc, m.txn, key, &h.HashHorizon); err != nil {
+		key := stateExpired.Indexed(h.HashDay)
+		if _, err := kv.Load(m.txn, key, &h.HashHorizon); err != nil {
 			return err
 		}
 		m.txn.Delete(key)
@@ -154,10 +148,10 @@ func (m *Machine) moveHashHorizon() error {
 func (m *Machine) expireOldestDay() error {
 	past := &m.head.History
 	var spans []span
-	lower, upper := stateRange(spansOf(past.Oldest))
-	err := m.txn.Scan(m.st, lower, upper, func(_, value []byte) error {
+	lower, upper := spansOf(past.Oldest).Range()
+	err := m.txn.Scan(lower, upper, func(_, value []byte) error {
 		spans = append(spans, span{})
-		return m.enc.dec.Unmarshal(value, &spans[len(spans)-1])
+		return kv.Unmarshal(value, &spans[len(spans)-1])
 	})
 	if err != nil {
 		return fmt.Errorf("read day %d of the history: %w", past.Oldest, err)
@@ -165,8 +159,8 @@ func (m *Machine) expireOldestDay() error {
 
 	// The clocks were ahead on that day, so its floor would refuse correct proofs.
 	for _, s := range spans {
-		if s.Policy == m.limits.PolicyHash && s.SignedMillis+dayMillis > m.clock {
-			past.WaitsMillis = s.SignedMillis + dayMillis
+		if s.Policy == m.limits.PolicyHash && s.SignedMillis+module.DayMillis > m.clock {
+			past.WaitsMillis = s.SignedMillis + module.DayMillis
 			return nil
 		}
 	}
@@ -176,22 +170,22 @@ func (m *Machine) expireOldestDay() error {
 		if err != nil {
 			return err
 		}
-		if err := save(m.enc, m.txn, stateKeyOf(stateFloor, s.Policy), max(floor, s.SignedMillis)); err != nil {
+		if err := kv.Save(m.txn, stateFloor.Key(s.Policy), max(floor, s.SignedMillis)); err != nil {
 			return err
 		}
 
-		m.txn.Delete(stateKeyOf(spansOf(past.Oldest), s.Policy))
+		m.txn.Delete(spansOf(past.Oldest).Key(s.Policy))
 		past.Horizon = max(past.Horizon, s.End)
 		past.HorizonMillis = max(past.HorizonMillis, s.EndMillis)
 	}
 
 	past.Oldest++
 	past.Sweeping = true
-	return save(m.enc, m.txn, indexedKey(stateExpired, past.Oldest-1), past.Horizon)
+	return kv.Save(m.txn, stateExpired.Indexed(past.Oldest-1), past.Horizon)
 }
 
 func (m *Machine) floorOf(policyHash string) (millis int64, err error) {
-	_, err = load(m.enc, m.txn, stateKeyOf(stateFloor, policyHash), &millis)
+	_, err = kv.Load(m.txn, stateFloor.Key(policyHash), &millis)
 	return millis, err
 }
 

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 )
@@ -57,12 +59,12 @@ func (m *Machine) countLasting(eval *evaluation) error {
 	}
 
 	var count int64
-	key := stateKeyOf(stateLasting, string(party))
-	if _, err := load(m.enc, m.scratch, key, &count); err != nil {
+	key := stateLasting.Key(string(party))
+	if _, err := kv.Load(m.scratch, key, &count); err != nil {
 		return err
 	}
 	if count+added > LastingRecordsMax {
-		return refuse(pci.RejectInvariantFailed, reasonLastingFull)
+		return module.Deny(pci.RejectInvariantFailed, reasonLastingFull)
 	}
-	return save(m.enc, m.scratch, key, count+added)
+	return kv.Save(m.scratch, key, count+added)
 }

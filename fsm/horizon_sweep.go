@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -20,12 +22,12 @@ const (
 
 	// numberingKeptMillis is how long the region remembers a silent machine. If one returns later, its earlier records
 	// are reported as missing, so this is longer than any holiday.
-	numberingKeptMillis = 366 * dayMillis
+	numberingKeptMillis = 366 * module.DayMillis
 )
 
 // sweeper deletes the obsolete records with one name. id is the part of the key after the name.
 type sweeper struct {
-	name  string
+	name  kv.Prefix
 	sweep func(id string) error
 }
 
@@ -37,7 +39,7 @@ func (m *Machine) sweep() error {
 
 	// Conducts are written once for each call. Replicas cut their calls differently, but must see the same records.
 	var from []byte
-	_, err := load(m.enc, m.txn, stateKeyOf(stateSweep, ""), &from)
+	_, err := kv.Load(m.txn, stateSweep.Key(""), &from)
 	if err := errors.Join(err, m.writeConducts()); err != nil {
 		return err
 	}
@@ -58,29 +60,29 @@ func (m *Machine) sweep() error {
 
 		for _, id := range ids {
 			if left == 0 {
-				return save(m.enc, m.txn, stateKeyOf(stateSweep, ""), stateKeyOf(kind.name, id))
+				return kv.Save(m.txn, stateSweep.Key(""), kind.name.Key(id))
 			}
 			left--
 			if err := kind.sweep(id); err != nil {
-				return fmt.Errorf("expire state %q: %w", kind.name+id, err)
+				return fmt.Errorf("expire state %q: %w", kind.name.Sub(id), err)
 			}
 		}
 	}
 
-	m.txn.Delete(stateKeyOf(stateSweep, ""))
+	m.txn.Delete(stateSweep.Key(""))
 	m.head.History.Sweeping = false
 	return nil
 }
 
 // idsFrom returns the ids of at most countMax records with a name, from a key on.
-func (m *Machine) idsFrom(name string, from []byte, countMax int) (ids []string, err error) {
-	prefix, upper := stateRange(name)
+func (m *Machine) idsFrom(name kv.Prefix, from []byte, countMax int) (ids []string, err error) {
+	prefix, upper := name.Range()
 	if bytes.Compare(from, upper) >= 0 {
 		return nil, nil
 	}
 
 	lower := slices.MaxFunc([][]byte{prefix, from}, bytes.Compare)
-	err = m.txn.Scan(m.st, lower, upper, func(key, _ []byte) error {
+	err = m.txn.Scan(lower, upper, func(key, _ []byte) error {
 		ids = append(ids, string(key[len(prefix):]))
 		if len(ids) == countMax {
 			return store.ErrStopScan
@@ -90,37 +92,27 @@ func (m *Machine) idsFrom(name string, from []byte, countMax int) (ids []string,
 	return ids, err
 }
 
-// deleteIf deletes a record of the state if it is obsolete.
-func deleteIf[T any](m *Machine, name, id string, obsolete func(*T) bool) error {
-	key := stateKeyOf(name, id)
-	stored, err := record[T](m.enc, m.txn, key, name)
-	if err == nil && obsolete(stored) {
-		m.txn.Delete(key)
-	}
-	return err
-}
-
 func (m *Machine) sweepTally(id string) error {
-	return deleteIf(m, stateCounted, id, func(counted *tally) bool {
+	return kv.DeleteIf(m.txn, stateCounted.Key(id), func(counted *tally) bool {
 		return counted.StartMillis+counted.Per.Millis() <= m.head.History.HorizonMillis
 	})
 }
 
 func (m *Machine) sweepRefusals(key string) error {
-	return deleteIf(m, stateLimit, key, func(counts *limit) bool {
-		return counts.Minute < m.head.History.HorizonMillis/minuteMillis
+	return kv.DeleteIf(m.txn, stateLimit.Key(key), func(counts *limit) bool {
+		return counts.Minute < m.head.History.HorizonMillis/module.MinuteMillis
 	})
 }
 
 func (m *Machine) sweepReputation(account string) error {
 	delete(m.agents.reputations, account)
-	return deleteIf(m, stateReputation, account, func(violations *reputation.History) bool {
-		return violations.Restored(m.head.TimeMillis / minuteMillis)
+	return kv.DeleteIf(m.txn, stateReputation.Key(account), func(violations *reputation.History) bool {
+		return violations.Restored(m.head.TimeMillis / module.MinuteMillis)
 	})
 }
 
 func (m *Machine) sweepRequest(id string) error {
-	return deleteIf(m, stateRequest, id, func(asked *request) bool {
+	return kv.DeleteIf(m.txn, stateRequest.Key(id), func(asked *request) bool {
 		return asked.Entry < m.head.History.Horizon && asked.stateAt(m.head.at(m.clock)) == requestGone
 	})
 }
@@ -133,21 +125,21 @@ func (m *Machine) sweepConduct(id string) error {
 		return err
 	}
 
-	c, err := loadConduct(m.enc, m.txn, id)
-	if err != nil || c.Used.Minute >= m.head.History.HorizonMillis/minuteMillis {
+	c, err := loadConduct(m.txn, id)
+	if err != nil || c.Used.Minute >= m.head.History.HorizonMillis/module.MinuteMillis {
 		return err
 	}
 
 	delete(m.agents.byID, id)
-	for _, name := range []string{stateConduct, stateAgentSpending} {
-		m.txn.Delete(stateKeyOf(name, id))
+	for _, name := range []kv.Prefix{stateConduct, stateAgentSpending} {
+		m.txn.Delete(name.Key(id))
 	}
 	return nil
 }
 
 func (m *Machine) sweepNumbering(id string) error {
-	key := stateKeyOf(stateNumbering, id)
-	numbering, err := record[outcome.Numbering](m.enc, m.txn, key, "numbering")
+	key := stateNumbering.Key(id)
+	numbering, err := kv.Get[outcome.Numbering](m.txn, key, "numbering")
 	if err != nil {
 		return err
 	}
@@ -170,6 +162,6 @@ func (m *Machine) sweepNumbering(id string) error {
 
 func (m *Machine) isEndedReplica(id string) (bool, error) {
 	var agent Agent
-	_, err := load(m.enc, m.txn, stateKeyOf(stateAgent, id), &agent)
+	_, err := kv.Load(m.txn, stateAgent.Key(id), &agent)
 	return agent.isReplica() && !agent.ActiveAt(m.clock), err
 }

@@ -6,6 +6,8 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -40,16 +42,16 @@ type Lock struct {
 func lockKey(origin string) []byte { return append([]byte{keyLock}, origin...) }
 
 // Lock returns this region's lock on an origin.
-func (v *View) Lock(origin string) (*Lock, error) { return lockOf(v.enc, v.snap, origin) }
+func (v *View) Lock(origin string) (*Lock, error) { return lockOf(v.snap, origin) }
 
-func lockOf(e encoding, g store.Getter, origin string) (*Lock, error) {
+func lockOf(g store.Getter, origin string) (*Lock, error) {
 	lock := &Lock{}
-	_, err := loadVersioned(e, g, lockKey(origin), lock)
+	_, err := kv.LoadVersioned(g, lockKey(origin), lock)
 	return lock, err
 }
 
 func (m *Machine) saveLock(origin string, lock *Lock) error {
-	return saveVersioned(m.enc, m.txn, lockKey(origin), lock)
+	return kv.SaveVersioned(m.txn, lockKey(origin), lock)
 }
 
 // LastVote returns the checkpoint that the region voted for last, or the zero value.
@@ -99,7 +101,7 @@ type LockMove struct {
 
 // moveLock applies a [LockMove].
 func (m *Machine) moveLock(move *LockMove) (RefusalReason, error) {
-	lock, err := lockOf(m.enc, m.txn, move.Origin)
+	lock, err := lockOf(m.txn, move.Origin)
 	if err != nil {
 		return "", err
 	}
@@ -157,11 +159,11 @@ func (m *Machine) originUnder(document int64, name string) (*federation.Region, 
 // The lock extends every certificate that this region has cosigned or learned of in a handover. The freeze keeps it
 // from cosigning another ledger afterward. So if a quorum prepares the document, no certificate contradicts it.
 func (m *Machine) freezeForReadmission(origin *federation.Region, proof tlog.TreeProof) (ok bool, err error) {
-	if taken, err := locksTakenOn(m.enc, m.txn, m.head.Document, origin.Name); err != nil || !taken {
+	if taken, err := locksTakenOn(m.txn, m.head.Document, origin.Name); err != nil || !taken {
 		return false, err
 	}
 
-	lock, err := lockOf(m.enc, m.txn, origin.Name)
+	lock, err := lockOf(m.txn, origin.Name)
 	if err != nil {
 		return false, err
 	}
@@ -246,7 +248,7 @@ func (a *parsedAction) readConfirm(data *pci.Object) {
 func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 	confirm := &eval.act.confirm
 	deny := func(format string, args ...any) error {
-		return unrecorded{pci.Rejectf(pci.RejectStateMismatch, format, args...)}
+		return module.UnrecordedError{Reject: pci.Rejectf(pci.RejectStateMismatch, format, args...)}
 	}
 
 	if confirm.document != m.head.DocumentDigest {
@@ -258,7 +260,7 @@ func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 		return deny("%q is not another region of this federation", action.Clip(confirm.origin))
 	}
 	if confirm.state != (checkpoint.StateID{}) {
-		return saveVersioned(m.enc, m.txn, confirmedKey(origin.Name), &confirm.state) // no later gate can deny it
+		return kv.SaveVersioned(m.txn, confirmedKey(origin.Name), &confirm.state) // no later gate can deny it
 	}
 	if confirm.checkpoint.Size < origin.Keeps.Entries {
 		return deny("region %s was readmitted with %d entries: confirm a checkpoint with at least as many",
@@ -270,7 +272,7 @@ func (m *Machine) confirmCheckpoint(eval *evaluation) error {
 		return nil
 	}
 
-	lock, err := lockOf(m.enc, m.txn, confirm.origin)
+	lock, err := lockOf(m.txn, confirm.origin)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
@@ -53,11 +55,10 @@ type Machine struct {
 	// These last as long as the machine.
 	cfg        Config
 	st         store.Store
-	enc        encoding
 	cache      *recordCache
 	proofIndex *proofIndex
-	txn        *store.Txn // changes of the current call
-	scratch    *store.Txn // child of txn: changes of the current proof
+	txn        *kv.Tx // changes of the current call
+	scratch    *kv.Tx // child of txn: changes of the current proof
 	sealed     sealed
 	pruning    pruning
 
@@ -113,10 +114,11 @@ type currentCall struct {
 
 // buffers are reused for each proof, to save allocations.
 type buffers struct {
-	current evaluation // the current proof
-	written []byte     // the newest entry
-	row     []byte     // its row
-	record  []byte     // the newest record of a session
+	current   evaluation  // the current proof
+	execution module.Exec // see [Machine.exec]
+	written   []byte      // the newest entry
+	row       []byte      // its row
+	record    []byte      // the newest record of a session
 }
 
 // published is what views read, on any goroutine.
@@ -143,11 +145,7 @@ func (s *Stored) Close() error { return errors.Join(s.Machine.Close(), s.Store.C
 
 // Open opens the machine whose state is in the store. An empty store is a region without a ledger.
 func Open(st store.Store, cfg Config) (*Machine, error) {
-	enc, err := newEncoding()
-	if err != nil {
-		return nil, err
-	}
-	if err := checkImportFinished(enc, st); err != nil {
+	if err := checkImportFinished(st); err != nil {
 		return nil, err
 	}
 	if cfg.StateVersions == nil {
@@ -157,13 +155,12 @@ func Open(st store.Store, cfg Config) (*Machine, error) {
 	m := &Machine{
 		cfg:        cfg,
 		st:         st,
-		enc:        enc,
 		cache:      newRecordCache(st),
 		proofIndex: newProofIndex(),
 		buffers:    buffers{current: evaluation{act: &parsedAction{}}},
 	}
 
-	m.txn = store.NewTxn(m.cache)
+	m.txn = kv.NewTx(st, m.cache)
 	m.scratch = m.txn.Child()
 	if err := m.reload(); err != nil {
 		return nil, fmt.Errorf("open state of region %q: %w", cfg.Region, err)
@@ -189,11 +186,11 @@ func (m *Machine) reload() (err error) {
 	if m.log, err = ledger.Open(m.st); err != nil {
 		return err
 	}
-	if _, err := load(m.enc, m.st, []byte{keyMeta}, &m.meta); err != nil {
+	if _, err := kv.Load(m.st, []byte{keyMeta}, &m.meta); err != nil {
 		return err
 	}
 
-	found, err := load(m.enc, m.st, stateKeyOf(stateHead, ""), &m.head)
+	found, err := kv.Load(m.st, stateHead.Key(""), &m.head)
 	if err != nil {
 		return err
 	}
@@ -302,6 +299,23 @@ func (m *Machine) loadPending() error {
 	})
 }
 
+// exec returns the execution context of the next entry, for a module. It is valid until the state of the machine
+// changes, so call exec again for each use.
+func (m *Machine) exec() *module.Exec {
+	m.execution = module.Exec{
+		Tx:     m.scratch,
+		Outer:  m.txn,
+		Now:    m.head.at(m.clock),
+		Index:  m.log.Size(),
+		Doc:    m.doc,
+		Region: m.region,
+	}
+	if m.policy != nil {
+		m.execution.Policy = m.policy.applied
+	}
+	return &m.execution
+}
+
 // AppliedIndex returns the index and the term of the last Raft entry that was applied.
 func (m *Machine) AppliedIndex() (index, term uint64) { return m.meta.Index, m.meta.Term }
 
@@ -376,7 +390,7 @@ func (m *Machine) stop(err error) error {
 }
 
 func (m *Machine) execute(c *Command, res *Result) error {
-	cmd, err := m.enc.decodeCommand(c.Data)
+	cmd, err := decodeCommand(c.Data)
 	if err != nil {
 		return err
 	}
@@ -384,7 +398,7 @@ func (m *Machine) execute(c *Command, res *Result) error {
 	m.clock = max(cmd.StampMillis, 0)
 	switch cmd.Kind {
 	case kindProofs:
-		analyses, err := m.enc.decodeAnalyses(&cmd)
+		analyses, err := decodeAnalyses(&cmd)
 		if err != nil {
 			return err
 		}
@@ -466,7 +480,7 @@ func (m *Machine) writeHeadAndConducts() error {
 // write commits the transaction with the marks of pending keys from [Machine.markPending]. It needs no marks if the
 // commitment is up to date.
 func (m *Machine) write(marks []store.Write) error {
-	if err := save(m.enc, m.txn, []byte{keyMeta}, &m.meta); err != nil {
+	if err := kv.Save(m.txn, []byte{keyMeta}, &m.meta); err != nil {
 		return err
 	}
 
@@ -494,7 +508,7 @@ func (m *Machine) write(marks []store.Write) error {
 // store remembers the new ones.
 func (m *Machine) markPending() (marks []store.Write) {
 	for _, w := range m.txn.Writes() {
-		if w.Key[0] != keyState {
+		if w.Key[0] != kv.State {
 			continue
 		}
 		if _, waits := m.pending[string(w.Key)]; !waits {
@@ -536,7 +550,7 @@ func (m *Machine) updateCommitment() ([32]byte, error) {
 		}
 	}
 
-	rest, err := prefixtree.Update(m.txn, changes)
+	rest, err := prefixtree.Update(m.txn.Txn, changes)
 	if err != nil {
 		return rest, fmt.Errorf("update the state commitment: %w", err)
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/pci"
@@ -14,15 +16,13 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-const minuteMillis = 60_000
-
 // evaluation is the evaluation of one proof.
 type evaluation struct {
 	env      *pci.Envelope
 	analysis *outcome.Analysis // by the leader; may be nil
 	act      *parsedAction     // reused for all proofs, to save allocations
 	sender   sender
-	at       moment
+	at       module.Time
 	unseen   bool           // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
 	asks     *requestChange // set if the proof makes a request
 	out      outcome.Proof
@@ -95,9 +95,9 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 	}
 
 	limited, err := m.decide(eval, res)
-	if denial, ok := errors.AsType[unrecorded](err); ok {
-		rec.Code = denial.reject.Code
-		rec.Reason = denial.reject.Detail
+	if denial, ok := errors.AsType[module.UnrecordedError](err); ok {
+		rec.Code = denial.Reject.Code
+		rec.Reason = denial.Reject.Detail
 		return rec, nil
 	}
 	if err != nil {
@@ -108,14 +108,14 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 		rec.Reason = "too many refused proofs of this agent in this minute"
 		if eval.conduct != nil {
 			// The leader denies further proofs of this agent until that time.
-			nextMinute := (eval.at.log/minuteMillis + 1) * minuteMillis
+			nextMinute := (eval.at.Log/module.MinuteMillis + 1) * module.MinuteMillis
 			rec.Agent = agentStatus(&eval.sender.agent, eval.standing, eval.at)
-			rec.Agent.Until = outcome.Time(eval.at.clockAt(nextMinute))
+			rec.Agent.Until = outcome.Time(eval.at.ClockAt(nextMinute))
 		}
 		return rec, nil
 	}
 
-	entry := m.nextEntry(entry.KindProof, eval.at.log, entry.Outcome{Proof: eval.out})
+	entry := m.nextEntry(entry.KindProof, eval.at.Log, entry.Outcome{Proof: eval.out})
 	entry.Envelope = env
 	entry.Analysis = analysis
 	rec, err = m.append(&entry, eval.change)
@@ -139,7 +139,7 @@ func (m *Machine) admitAndCatchUp(eval *evaluation) error {
 	if err := m.checkAnalysis(eval); err != nil {
 		return err
 	}
-	return m.settleDue(eval.at.log)
+	return m.settleDue(eval.at.Log)
 }
 
 // decide judges a proof and applies its changes, or its denial, to the state. limited is true if the sender has
@@ -156,7 +156,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 	}
 
 	rej, denied := errors.AsType[*pci.Reject](err)
-	_, getsNoEntry := errors.AsType[unrecorded](err)
+	_, getsNoEntry := errors.AsType[module.UnrecordedError](err)
 	child := eval.sender.child
 
 	switch {
@@ -166,10 +166,10 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 	case denied && child != nil && child.unlisted:
 		// Anybody can send a proof with an unlisted key, and a stranger must not use up the child's share.
 		m.scratch.Reset()
-		return false, unrecorded{rej}
+		return false, module.UnrecordedError{Reject: rej}
 	case denied && eval.sender.grant != nil:
 		m.scratch.Reset()
-		return false, unrecorded{rej}
+		return false, module.UnrecordedError{Reject: rej}
 	case denied:
 		m.scratch.Reset()
 		setRefusal(&eval.out, rej)
@@ -177,7 +177,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 
 		// A child is limited by its share instead. Only entries count against that, so each verified proof gets one.
 		if child == nil {
-			limited, err = m.countRefusal(eval.env.Sender.PublicKey, rej, eval.at.log)
+			limited, err = m.countRefusal(eval.env.Sender.PublicKey, rej, eval.at.Log)
 
 			// A proof that changes the state must have an entry, or mirrors would diverge.
 			limited = limited && !eval.registered && !eval.needsPenalty()
@@ -189,7 +189,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 		return false, err
 	default:
 		m.scratch.Merge()
-		if err := m.putInForce(eval.at.log); err != nil {
+		if err := m.putInForce(eval.at.Log); err != nil {
 			return false, err
 		}
 		m.reportVoters(eval.act, res)
@@ -306,7 +306,7 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 	if err := m.checkTip(eval); err != nil {
 		return err
 	}
-	if err := env.CheckTime(eval.at.clock, m.limits); err != nil {
+	if err := env.CheckTime(eval.at.Clock, m.limits); err != nil {
 		return err
 	}
 	if err := m.checkFloor(env); err != nil {
@@ -350,7 +350,7 @@ func (m *Machine) findAgent(env *pci.Envelope) (sender, error) {
 		return sender{}, err
 	}
 	if !found {
-		if id, err := m.txn.Get(stateKeyOf(stateKey, string(key[:]))); err == nil {
+		if id, err := m.txn.Get(stateKey.Key(string(key[:]))); err == nil {
 			return sender{}, pci.Rejectf(pci.RejectRoleViolation,
 				"agent %.80q is not registered in region %q, but its public key is, as agent %.80q: "+
 					"sign with that ID (--agent-id)", env.Sender.AgentID, m.cfg.Region, id)
@@ -411,9 +411,9 @@ func (m *Machine) refuseEnded(holder [32]byte) error {
 		return err
 	}
 	if !found {
-		return refuse(pci.RejectRoleViolation, grant.ReasonLapsed)
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonLapsed)
 	}
-	return refuse(pci.RejectRoleViolation, g.Refusal(m.clock))
+	return module.Deny(pci.RejectRoleViolation, g.Refusal(m.clock))
 }
 
 // judge runs the gates whose denials make an entry. Then it applies the action to scratch. Its denials have a reason
@@ -456,7 +456,7 @@ func (m *Machine) judge(eval *evaluation) error {
 
 // registerNewcomer registers an unknown agent in an open region. Usually a denial undoes that.
 func (m *Machine) registerNewcomer(eval *evaluation) error {
-	if err := m.putAgent(eval.sender.agent, eval.at.log); err != nil || !eval.act.isCall() {
+	if err := m.putAgent(eval.sender.agent, eval.at.Log); err != nil || !eval.act.isCall() {
 		return err
 	}
 	if err := m.countLasting(eval); err != nil {
@@ -473,11 +473,11 @@ func (m *Machine) registerNewcomer(eval *evaluation) error {
 
 // checkOperators denies a change of the region if too few of its operators have signed it.
 func (m *Machine) checkOperators(eval *evaluation) error {
-	if c := eval.act.cosigned; c != nil && c.Expired(eval.at.clock) {
-		return refuse(pci.RejectRoleViolation, reasonCosignersLate)
+	if c := eval.act.cosigned; c != nil && c.Expired(eval.at.Clock) {
+		return module.Deny(pci.RejectRoleViolation, reasonCosignersLate)
 	}
 	if m.doc.CheckOperators(m.cfg.Region, eval.env, nil) != nil {
-		return refuse(pci.RejectRoleViolation, reasonOperatorsFew)
+		return module.Deny(pci.RejectRoleViolation, reasonOperatorsFew)
 	}
 	return nil
 }
@@ -505,11 +505,11 @@ func (m *Machine) checkClaims(eval *evaluation) error {
 // before.
 func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, logTime int64) (limited bool, err error) {
 	var counts limit
-	at := stateKeyOf(stateLimit, string(key[:]))
-	if _, err := load(m.enc, m.txn, at, &counts); err != nil {
+	at := stateLimit.Key(string(key[:]))
+	if _, err := kv.Load(m.txn, at, &counts); err != nil {
 		return false, err
 	}
-	if minute := logTime / minuteMillis; counts.Minute != minute {
+	if minute := logTime / module.MinuteMillis; counts.Minute != minute {
 		counts = limit{Minute: minute}
 	}
 
@@ -525,7 +525,7 @@ func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, logTime int64) (li
 	}
 
 	*count++
-	return false, save(m.enc, m.txn, at, &counts)
+	return false, kv.Save(m.txn, at, &counts)
 }
 
 // nextEntry returns an entry for the next index of the ledger.
@@ -551,7 +551,7 @@ func (m *Machine) append(entry *entry.Entry, c *change) (Receipt, error) {
 	if m.written, err = entry.AppendChecked(m.written[:0]); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
 	}
-	if _, err := m.log.Append(m.txn, m.written); err != nil {
+	if _, err := m.log.Append(m.txn.Txn, m.written); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)
 	}
 	if isLasting(entry) {
@@ -561,7 +561,7 @@ func (m *Machine) append(entry *entry.Entry, c *change) (Receipt, error) {
 	r := rowOf(entry)
 	m.writeChange(c, entry.Index, &r)
 	m.row = r.appendTo(m.row[:0])
-	m.txn.Set(numbered(keyRow, entry.Index), m.row)
+	m.txn.Set(kv.Numbered(keyRow, entry.Index), m.row)
 	m.recent = append(m.recent, r)
 
 	before := m.head.TimeMillis

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 )
@@ -36,7 +37,7 @@ func (p *pruning) close() {
 // Once the machine is closed, it returns [ErrNoState].
 func (m *Machine) Prune(ctx context.Context, first int64) error {
 	swept := false
-	err := m.inBatches(ctx, func(v *View, txn *store.Txn) (more bool, err error) {
+	err := m.inBatches(ctx, func(v *View, txn *kv.Tx) (more bool, err error) {
 		first, err = v.cutSeries(txn, first)
 		swept = first <= m.pruning.swept
 		return false, err
@@ -45,7 +46,7 @@ func (m *Machine) Prune(ctx context.Context, first int64) error {
 		return err
 	}
 
-	finish := func(*View, *store.Txn) (bool, error) {
+	finish := func(*View, *kv.Tx) (bool, error) {
 		m.proofIndex.forget(first)
 		m.pruning.swept = first
 		return false, nil
@@ -62,7 +63,7 @@ func (m *Machine) Prune(ctx context.Context, first int64) error {
 }
 
 // pruneStep adds one batch of deletions to txn. Nothing else is committed between the view and txn.
-type pruneStep func(v *View, txn *store.Txn) (more bool, err error)
+type pruneStep func(v *View, txn *kv.Tx) (more bool, err error)
 
 func (m *Machine) inBatches(ctx context.Context, step pruneStep) (err error) {
 	for more := true; more; {
@@ -83,7 +84,7 @@ func (m *Machine) commitBatch(step pruneStep) (more bool, err error) {
 		return false, ErrNoState
 	}
 
-	txn := store.NewTxn(m.st)
+	txn := kv.NewTx(m.st, m.st)
 	more, err = Query(m, func(v *View) (bool, error) { return step(v, txn) })
 	if err != nil || len(txn.Writes()) == 0 {
 		return more, err
@@ -92,7 +93,7 @@ func (m *Machine) commitBatch(step pruneStep) (more bool, err error) {
 }
 
 // cutSeries cuts all series as close to the wanted entry as is safe, and returns the new first entry.
-func (v *View) cutSeries(txn *store.Txn, wanted int64) (first int64, err error) {
+func (v *View) cutSeries(txn *kv.Tx, wanted int64) (first int64, err error) {
 	was, err1 := v.Ledger().First()
 	wasHash, err2 := v.Ledger().FirstHash()
 	certified, err3 := v.CertifiedSize()
@@ -107,19 +108,19 @@ func (v *View) cutSeries(txn *store.Txn, wanted int64) (first int64, err error) 
 	}
 
 	cutRows(txn, first)
-	return first, v.Ledger().Prune(txn, firstHash, first)
+	return first, v.Ledger().Prune(txn.Txn, firstHash, first)
 }
 
 // cutRows makes the rows and the records of sessions begin at an entry.
-func cutRows(txn *store.Txn, first int64) {
-	txn.Cut(numbered(keyRow, first))
-	txn.Cut(numbered(keyRecord, first))
+func cutRows(txn *kv.Tx, first int64) {
+	txn.Cut(kv.Numbered(keyRow, first))
+	txn.Cut(kv.Numbered(keyRecord, first))
 }
 
 // sweepSeals deletes the seals before an entry, and their certificates. The last of them stays, because it shows
 // [View.SealFrom] that no later one is missing.
 func sweepSeals(first int64) pruneStep {
-	return func(v *View, txn *store.Txn) (bool, error) {
+	return func(v *View, txn *kv.Tx) (bool, error) {
 		from, err1 := v.FirstSeal()
 		covering, err2 := v.SealCovering(first + 1)
 		stays := covering - 1
@@ -141,7 +142,7 @@ func sweepSeals(first int64) pruneStep {
 // the id of an expired session may just have been opened again.
 func sweepIndex(prefix byte, first int64) pruneStep {
 	next := []byte{prefix}
-	return func(v *View, txn *store.Txn) (bool, error) {
+	return func(v *View, txn *kv.Tx) (bool, error) {
 		seen := 0
 		err := v.snap.Scan(next, []byte{prefix + 1}, func(key, value []byte) error {
 			seen++
@@ -150,7 +151,7 @@ func sweepIndex(prefix byte, first int64) pruneStep {
 				return store.ErrStopScan
 			}
 
-			index, err := entryIndex(value)
+			index, err := kv.ParseIndex(value)
 			if err == nil && index < first {
 				txn.Delete(key)
 			}
@@ -171,11 +172,11 @@ func firstSeal(g store.Getter) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("read the number of the first seal: %w", err)
 	}
-	return entryIndex(record)
+	return kv.ParseIndex(record)
 }
 
-func setFirstSeal(txn *store.Txn, number int64) {
-	record := numbered(keyFirstSeal, number)
+func setFirstSeal(txn *kv.Tx, number int64) {
+	record := kv.Numbered(keyFirstSeal, number)
 	txn.Set(record[:1], record[1:])
 }
 

@@ -259,7 +259,11 @@ var sentences = map[string]string{
 
 // sentence explains a reason and says what to do. It returns "" for an unknown reason.
 func sentence(reason string) string {
-	return cmp.Or(sentences[reason], grant.Explain(reason), market.Reason(reason).Explain())
+	return cmp.Or(
+		sentences[reason],
+		grant.Explain(reason),
+		market.Reason(reason).Explain(),
+	)
 }
 
 // Message says in a sentence what happened and what to do.

@@ -21,8 +21,8 @@ func TestReasonsPage(t *testing.T) {
 	constant := regexp.MustCompile(`(?m)^(?:const |\t)[rR]eason[A-Z]\w* +(?:Reason )?= "([a-z-]+)"`)
 	known := map[string]bool{}
 	var sources []string
-	for _, folder := range []string{".", "session", "grant", "market", "outcome"} {
-		found, err := filepath.Glob(filepath.Join(folder, "*.go"))
+	for _, dir := range []string{".", "*", "../governance/session", "../governance/market", "../protocol/grant", "../protocol/outcome"} {
+		found, err := filepath.Glob(filepath.Join(dir, "*.go"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -47,7 +48,7 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 		vs.Active = append(vs.Active, Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses})
 	}
 
-	if err := save(m.enc, m.txn, stateKeyOf(stateVoters, ""), &vs); err != nil {
+	if err := kv.Save(m.txn, stateVoters.Key(""), &vs); err != nil {
 		return err
 	}
 	if err := m.seedLogins(); err != nil {
@@ -62,18 +63,18 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 	})
 }
 
-func sealKey(number int64) []byte { return numbered(keySeal, number) }
+func sealKey(number int64) []byte { return kv.Numbered(keySeal, number) }
 
 // WithheldKept is the number of withheld seals that are kept, the newest ones.
 const WithheldKept = 64
 
-func withheldKey(number int64) []byte { return numbered(keyWithheld, number) }
+func withheldKey(number int64) []byte { return kv.Numbered(keyWithheld, number) }
 
 // withhold computes a seal that nobody signs. The region's voters compare it, so they notice a difference in their
 // states even while certificates of other regions are missing.
 func (m *Machine) withhold(res *Result) error {
 	number := m.meta.Withheld
-	switch last, err := sealUnder(m.enc, m.txn, withheldKey(number-1)); {
+	switch last, err := sealUnder(m.txn, withheldKey(number-1)); {
 	case err == nil && last.Size == m.log.Size():
 		return nil
 	case err != nil && !errors.Is(err, ErrNotFound):
@@ -91,7 +92,7 @@ func (m *Machine) withhold(res *Result) error {
 	if number >= WithheldKept {
 		m.txn.Delete(withheldKey(number - WithheldKept))
 	}
-	return save(m.enc, m.txn, withheldKey(number), s)
+	return kv.Save(m.txn, withheldKey(number), s)
 }
 
 // seal makes a seal, unless the ledger has not grown since the last one. It withholds the seal if too many wait for
@@ -101,7 +102,7 @@ func (m *Machine) seal(res *Result) error {
 		return nil
 	}
 
-	switch last, err := sealAt(m.enc, m.txn, m.meta.Seals-1); {
+	switch last, err := sealAt(m.txn, m.meta.Seals-1); {
 	case err == nil:
 		res.Sealed = last.Size
 		if last.Size == m.log.Size() {
@@ -149,20 +150,20 @@ func (m *Machine) sealNow() (*entry.Seal, error) {
 
 func (m *Machine) putSeal(s *entry.Seal) error {
 	m.meta.Seals = s.Number + 1
-	return save(m.enc, m.txn, sealKey(s.Number), s)
+	return kv.Save(m.txn, sealKey(s.Number), s)
 }
 
-func sealAt(e encoding, g store.Getter, number int64) (*entry.Seal, error) {
+func sealAt(g store.Getter, number int64) (*entry.Seal, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("seal %d: %w", number, ErrNotFound)
 	}
 
-	s, err := sealUnder(e, g, sealKey(number))
+	s, err := sealUnder(g, sealKey(number))
 	return s, orPruned(g, number, err)
 }
 
-func sealUnder(e encoding, g store.Getter, key []byte) (*entry.Seal, error) {
-	return record[entry.Seal](e, g, key, fmt.Sprintf("seal %q", key))
+func sealUnder(g store.Getter, key []byte) (*entry.Seal, error) {
+	return kv.Get[entry.Seal](g, key, fmt.Sprintf("seal %q", key))
 }
 
 // ApplyEntries re-executes entries of this region's ledger, in order, and commits them together. If an entry does not
@@ -217,7 +218,7 @@ func (m *Machine) reexecute(e *entry.Entry, data []byte) (err error) {
 	}
 
 	m.clock = e.ClockMillis()
-	if t := m.head.at(m.clock).log; t != e.TimeMillis {
+	if t := m.head.at(m.clock).Log; t != e.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock, %d, gives %d",
 			ErrDiverged, index, e.TimeMillis, m.clock, t)
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/entry"
@@ -152,12 +153,12 @@ func (m *Machine) noteCertified() error {
 // resumeSealed keeps a view of the newest seal at start, unless entries were appended since.
 func (m *Machine) resumeSealed() error {
 	var at attestRecord
-	if _, err := loadVersioned(m.enc, m.st, []byte{keyAttest}, &at); err != nil {
+	if _, err := kv.LoadVersioned(m.st, []byte{keyAttest}, &at); err != nil {
 		return err
 	}
 
 	m.sealed.certified = at.Next
-	last, err := sealAt(m.enc, m.st, m.meta.Seals-1)
+	last, err := sealAt(m.st, m.meta.Seals-1)
 	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
@@ -199,7 +200,7 @@ func (m *Machine) prove(sessionID string, match func(*entry.Seal) bool) (p *entr
 	if _, p.Index, err = at.view.session(sessionID); err != nil {
 		return nil, err
 	}
-	if p.Record, err = at.view.snap.Get(numbered(keyRecord, p.Index)); err != nil {
+	if p.Record, err = at.view.snap.Get(kv.Numbered(keyRecord, p.Index)); err != nil {
 		return nil, fmt.Errorf("read the record of session %q: %w", sessionID, err)
 	}
 

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -38,26 +39,26 @@ func (v *View) AtCertified(read func(at *View, seal *entry.Seal) error) error {
 // that have not expired, and the documents. A record is valid until visit returns.
 func (v *View) Export(ctx context.Context, visit func(SnapshotRecord) error) error {
 	asStored := func(key, value []byte) error { return visit(SnapshotRecord{key, value}) }
-	if err := scan(ctx, v.snap, keyState, asStored); err != nil {
+	if err := kv.ScanTable(ctx, v.snap, kv.State, asStored); err != nil {
 		return err
 	}
 
-	if err := scan(ctx, v.snap, keySession, func(key, value []byte) error {
-		index, err := entryIndex(value)
+	if err := kv.ScanTable(ctx, v.snap, keySession, func(key, value []byte) error {
+		index, err := kv.ParseIndex(value)
 		if err != nil || index < v.Horizon() {
 			return err
 		}
 
-		record, err := v.snap.Get(numbered(keyRecord, index))
+		record, err := v.snap.Get(kv.Numbered(keyRecord, index))
 		if err != nil {
 			return fmt.Errorf("read the record of session %q: %w", key[1:], err)
 		}
-		return asStored(numbered(keyRecord, index), record)
+		return asStored(kv.Numbered(keyRecord, index), record)
 	}); err != nil {
 		return err
 	}
 
-	return scan(ctx, v.snap, keyDocument, asStored)
+	return kv.ScanTable(ctx, v.snap, keyDocument, asStored)
 }
 
 // BatchItemsMax is the most entries or leaf hashes in a [Batch].

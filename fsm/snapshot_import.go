@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
@@ -46,7 +47,7 @@ const (
 func noteKey(kind byte, id string) []byte { return append([]byte{keyImport, kind}, id...) }
 
 func recordNoteKey(index int64) []byte {
-	return append([]byte{keyImport}, numbered(noteRecord, index)...)
+	return append([]byte{keyImport}, kv.Numbered(noteRecord, index)...)
 }
 
 // importPosition is the progress of an import. It is saved with every commit, so that a crash loses little work.
@@ -67,14 +68,12 @@ type importPosition struct {
 // then, [Open] refuses the store. Only one goroutine at a time may use it.
 type Import struct {
 	st  store.Store
-	enc encoding
-	txn *store.Txn
+	txn *kv.Tx
 	at  importPosition
 }
 
 func newImport(st store.Store) (*Import, error) {
-	enc, err := newEncoding()
-	return &Import{st: st, enc: enc, txn: store.NewTxn(st)}, err
+	return &Import{st: st, txn: kv.NewTx(st, st)}, nil
 }
 
 // BeginImport writes the untrusted records of a snapshot into an empty store, and compares them with the state that a
@@ -135,7 +134,7 @@ func ResumeImport(st store.Store, cfg Config) (*Import, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := load(imp.enc, st, []byte{keyImport}, &imp.at); err != nil {
+	if _, err := kv.Load(st, []byte{keyImport}, &imp.at); err != nil {
 		return nil, err
 	}
 	if !imp.at.Verified || imp.Checkpoint().Region() != cfg.Region {
@@ -145,9 +144,9 @@ func ResumeImport(st store.Store, cfg Config) (*Import, error) {
 }
 
 // checkImportFinished refuses a store that has only a part of a snapshot.
-func checkImportFinished(e encoding, g store.Getter) error {
+func checkImportFinished(g store.Getter) error {
 	var at importPosition
-	found, err := load(e, g, []byte{keyImport}, &at)
+	found, err := kv.Load(g, []byte{keyImport}, &at)
 	if err == nil && found && !at.Finished {
 		return fmt.Errorf("%w: the import of a snapshot into this store has not finished", ErrStop)
 	}
@@ -166,7 +165,7 @@ func (imp *Import) Progress() (done, total int64) {
 func (imp *Import) commit(next importPosition) error {
 	defer imp.txn.Reset()
 
-	if err := save(imp.enc, imp.txn, []byte{keyImport}, &next); err != nil {
+	if err := kv.Save(imp.txn, []byte{keyImport}, &next); err != nil {
 		return err
 	}
 	if err := imp.st.Commit(imp.txn.Writes()); err != nil {
@@ -193,7 +192,7 @@ func (l *stateLoader) add(r SnapshotRecord) (err error) {
 	}
 
 	switch r.Key[0] {
-	case keyState:
+	case kv.State:
 		err = l.addState(r)
 	case keyRecord:
 		err = l.addSession(r)
@@ -216,7 +215,7 @@ func (l *stateLoader) add(r SnapshotRecord) (err error) {
 
 // flush commits the records so far, and returns the root of their prefix tree.
 func (l *stateLoader) flush() (root [32]byte, err error) {
-	if root, err = prefixtree.Update(l.txn, l.changes); err != nil {
+	if root, err = prefixtree.Update(l.txn.Txn, l.changes); err != nil {
 		return root, err
 	}
 
@@ -236,9 +235,9 @@ func (l *stateLoader) addState(r SnapshotRecord) error {
 	l.changes = append(l.changes, prefixtree.Change{Key: prefixtree.KeyHash(r.Key), Value: &hash})
 
 	switch {
-	case bytes.Equal(r.Key, stateKeyOf(stateHead, "")):
-		return l.enc.dec.Unmarshal(r.Value, &l.head)
-	case bytes.HasPrefix(r.Key, stateKeyOf(stateKept, "")):
+	case bytes.Equal(r.Key, stateHead.Key("")):
+		return kv.Unmarshal(r.Value, &l.head)
+	case bytes.HasPrefix(r.Key, stateKept.Key("")):
 		return l.noteDocument(r)
 	}
 	return nil
@@ -258,7 +257,7 @@ func (l *stateLoader) noteDocument(kept SnapshotRecord) error {
 
 	if digest, names := entry.NeedsDocument(); names {
 		_, inForce := entry.Activates()
-		l.txn.Set(numbered(keyNamed, entry.Index), namingRecord(digest, inForce))
+		l.txn.Set(kv.Numbered(keyNamed, entry.Index), namingRecord(digest, inForce))
 		l.needed[digest] = true
 	}
 	return nil
@@ -286,7 +285,7 @@ func (l *stateLoader) addSession(r SnapshotRecord) error {
 		return err
 	}
 
-	index, err := entryIndex(r.Key[1:])
+	index, err := kv.ParseIndex(r.Key[1:])
 	if err != nil || index < l.head.History.Horizon || index >= l.at.Seal.Size || l.activity.active(index) {
 		return errors.New("it is not the only record of an entry after the horizon")
 	}
@@ -397,12 +396,12 @@ func (imp *Import) isNext(batch *Batch) bool {
 // appendLeaves appends a batch to the transaction, and checks that the certified tree begins with the result.
 func (imp *Import) appendLeaves(log *ledger.Log, batch *Batch) error {
 	for _, leaf := range batch.Hashes {
-		if err := log.AppendLeaf(imp.txn, leaf); err != nil {
+		if err := log.AppendLeaf(imp.txn.Txn, leaf); err != nil {
 			return err
 		}
 	}
 	for _, entry := range batch.Entries {
-		if _, err := log.Append(imp.txn, entry); err != nil {
+		if _, err := log.Append(imp.txn.Txn, entry); err != nil {
 			return err
 		}
 	}
@@ -420,7 +419,7 @@ func (imp *Import) logBefore(batch *Batch) (*ledger.Log, error) {
 		return ledger.Open(imp.st)
 	}
 
-	log, err := ledger.Begin(imp.txn, batch.From, batch.Edge, imp.at.First)
+	log, err := ledger.Begin(imp.txn.Txn, batch.From, batch.Edge, imp.at.First)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBatch, err)
 	}

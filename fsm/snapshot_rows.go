@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/entry"
 )
@@ -32,7 +33,7 @@ type sessionNote struct {
 	Previous int64  // entry of the last step
 }
 
-func indexBytes(index int64) []byte { return numbered(0, index)[1:] }
+func indexBytes(index int64) []byte { return kv.Numbered(0, index)[1:] }
 
 // survey is the first pass over a certified entry. It counts the steps of its session, and notes a parent that the
 // second pass must remember.
@@ -47,7 +48,7 @@ func (imp *Import) survey(index int64, data []byte) error {
 
 	var note sessionNote
 	key := noteKey(noteSession, entry.Outcome.Session)
-	if _, err := load(imp.enc, imp.txn, key, &note); err != nil {
+	if _, err := kv.Load(imp.txn, key, &note); err != nil {
 		return err
 	}
 
@@ -63,7 +64,7 @@ func (imp *Import) survey(index int64, data []byte) error {
 	if err := imp.verifyRecord(index, entry, &note); err != nil {
 		return err
 	}
-	return save(imp.enc, imp.txn, key, &note)
+	return kv.Save(imp.txn, key, &note)
 }
 
 // verifyRecord compares the snapshot's record of a session with the entry, if that is the session's last one.
@@ -78,7 +79,7 @@ func (imp *Import) verifyRecord(index int64, entry *entry.Entry, note *sessionNo
 
 	var decoded sessionRecord
 	hash := sha256.Sum256(record)
-	if entry.Outcome.Record != hexOf(hash[:]) || imp.enc.dec.Unmarshal(record, &decoded) != nil {
+	if entry.Outcome.Record != hexOf(hash[:]) || kv.Unmarshal(record, &decoded) != nil {
 		return fmt.Errorf("%w: its record of session %q differs from entry %d",
 			ErrSnapshot, entry.Outcome.Session, index)
 	}
@@ -154,8 +155,8 @@ func (imp *Import) derive(index int64, data []byte) error {
 		}
 	}
 
-	imp.txn.Set(numbered(keyRecord, index), record)
-	imp.txn.Set(numbered(keyRow, index), r.appendTo(nil))
+	imp.txn.Set(kv.Numbered(keyRecord, index), record)
+	imp.txn.Set(kv.Numbered(keyRow, index), r.appendTo(nil))
 	return nil
 }
 
@@ -163,7 +164,7 @@ func (imp *Import) derive(index int64, data []byte) error {
 func (imp *Import) link(index int64, entry *entry.Entry, step *row) (err error) {
 	var note sessionNote
 	key := noteKey(noteSession, entry.Outcome.Session)
-	if _, err := load(imp.enc, imp.txn, key, &note); err != nil {
+	if _, err := kv.Load(imp.txn, key, &note); err != nil {
 		return err
 	}
 
@@ -179,7 +180,7 @@ func (imp *Import) link(index int64, entry *entry.Entry, step *row) (err error) 
 	}
 
 	asParent := noteKey(noteParent, entry.Outcome.Head)
-	extendedLater, err := has(imp.txn, asParent)
+	extendedLater, err := kv.Has(imp.txn, asParent)
 	if err != nil {
 		return err
 	}
@@ -189,7 +190,7 @@ func (imp *Import) link(index int64, entry *entry.Entry, step *row) (err error) 
 
 	note.Number = uint64(step.number) + 1
 	note.Previous = index
-	return save(imp.enc, imp.txn, key, &note)
+	return kv.Save(imp.txn, key, &note)
 }
 
 // parent returns the entry that made a head. Without a note from the first pass, it is the session's previous one.
@@ -201,7 +202,7 @@ func (imp *Import) parent(head string, previous int64) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return entryIndex(noted)
+	return kv.ParseIndex(noted)
 }
 
 // deleteNotes deletes the notes of both passes. The last deletions stay in the transaction.
@@ -224,9 +225,9 @@ func (imp *Import) commitSeal() error {
 	setFirstSeal(imp.txn, number)
 	imp.txn.Set(certificateKey(number), next.Certificate)
 	if err := errors.Join(
-		save(imp.enc, imp.txn, sealKey(number), &next.Seal),
-		save(imp.enc, imp.txn, []byte{keyMeta}, &meta{Seals: number + 1}),
-		saveVersioned(imp.enc, imp.txn, []byte{keyAttest}, &attestRecord{Next: number + 1}),
+		kv.Save(imp.txn, sealKey(number), &next.Seal),
+		kv.Save(imp.txn, []byte{keyMeta}, &meta{Seals: number + 1}),
+		kv.SaveVersioned(imp.txn, []byte{keyAttest}, &attestRecord{Next: number + 1}),
 	); err != nil {
 		return err
 	}

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"math"
 
-	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -50,7 +50,7 @@ func (v *View) Verifications() (list Verifications, err error) {
 		return nil, err
 	}
 
-	_, err = loadVersioned(v.enc, v.snap, []byte{keyVerified}, &list)
+	_, err = kv.LoadVersioned(v.snap, []byte{keyVerified}, &list)
 	return list, err
 }
 
@@ -73,7 +73,7 @@ func (v *View) VerifiedFrom(doc *federation.Document) (size int64, ok bool, err 
 // RecordVerification adds a verification to an imported mirror, and syncs the store. The caller must have verified that
 // seal. Any goroutine may call it. Once the machine is closed, it returns [ErrNoState].
 func (m *Machine) RecordVerification(verification Verification) error {
-	_, err := m.commitBatch(func(v *View, txn *store.Txn) (more bool, err error) {
+	_, err := m.commitBatch(func(v *View, txn *kv.Tx) (more bool, err error) {
 		list, err := v.Verifications()
 		if err != nil {
 			return false, err
@@ -81,7 +81,7 @@ func (m *Machine) RecordVerification(verification Verification) error {
 
 		list = append(list, verification)
 		list = list[max(0, len(list)-verificationsMax):]
-		return false, saveVersioned(v.enc, txn, []byte{keyVerified}, &list)
+		return false, kv.SaveVersioned(txn, []byte{keyVerified}, &list)
 	})
 	if err != nil {
 		return err
@@ -95,6 +95,6 @@ func confirmedKey(origin string) []byte { return append([]byte{keyConfirmed}, or
 
 // ConfirmedState returns the state of an origin that this region's operators confirmed last, or the zero value.
 func (v *View) ConfirmedState(origin string) (id checkpoint.StateID, err error) {
-	_, err = loadVersioned(v.enc, v.snap, confirmedKey(origin), &id)
+	_, err = kv.LoadVersioned(v.snap, confirmedKey(origin), &id)
 	return id, err
 }

@@ -3,6 +3,7 @@ package fsm
 import (
 	"strings"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/governance/reputation"
 )
 
@@ -50,7 +51,7 @@ func (m *Machine) agent(id string) (_ Agent, found bool, err error) {
 	}
 
 	var a Agent
-	found, err = load(m.enc, m.txn, stateKeyOf(stateAgent, id), &a)
+	found, err = kv.Load(m.txn, stateAgent.Key(id), &a)
 	if found && err == nil {
 		k := m.agents.of(id)
 		k.agent = a
@@ -65,7 +66,7 @@ func (m *Machine) conductOf(id string) (c *conduct, err error) {
 	if k := m.agents.byID[id]; k != nil && k.conduct != nil {
 		return k.conduct, nil
 	}
-	c, err = loadConduct(m.enc, m.txn, id)
+	c, err = loadConduct(m.txn, id)
 	if err == nil {
 		m.agents.of(id).conduct = c
 	}
@@ -85,7 +86,7 @@ func (m *Machine) reputationOf(account string) (*reputation.History, error) {
 		return cached, nil
 	}
 
-	violations, err := loadReputation(m.enc, m.txn, account)
+	violations, err := loadReputation(m.txn, account)
 	if err == nil {
 		m.agents.reputations[account] = violations
 	}
@@ -95,7 +96,7 @@ func (m *Machine) reputationOf(account string) (*reputation.History, error) {
 // writeConducts adds the changed conducts to the transaction.
 func (m *Machine) writeConducts() error {
 	for i, k := range m.agents.moved {
-		if err := save(m.enc, m.txn, stateKeyOf(stateConduct, k.id), k.conduct); err != nil {
+		if err := kv.Save(m.txn, stateConduct.Key(k.id), k.conduct); err != nil {
 			return err
 		}
 		k.moved = false

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -34,7 +35,7 @@ func loadActivity(r store.Reader, horizon int64) (*activity, error) {
 	a := &activity{first: int(horizon / entry.ChunkEntries)}
 	err := r.Scan([]byte{keyActivity}, []byte{keyActivity + 1}, func(key, value []byte) error {
 		number := int64(a.first + len(a.chunks))
-		if !bytes.Equal(key, numbered(keyActivity, number)) || len(value) != entry.ChunkBytes {
+		if !bytes.Equal(key, kv.Numbered(keyActivity, number)) || len(value) != entry.ChunkBytes {
 			return fmt.Errorf("%w: chunk %d of the activity map is missing or malformed", ErrDiverged, number)
 		}
 		a.stale = append(a.stale, len(a.chunks))
@@ -48,11 +49,11 @@ func loadActivity(r store.Reader, horizon int64) (*activity, error) {
 func (a *activity) chunkOf(index int64) int { return int(index/entry.ChunkEntries) - a.first }
 
 // forget clears all bits before the horizon, and drops the chunks before its own.
-func (a *activity) forget(t *store.Txn, horizon int64) {
+func (a *activity) forget(t *kv.Tx, horizon int64) {
 	if dropped := a.chunkOf(horizon); dropped > 0 {
 		a.save(t)
 		for at := range dropped {
-			t.Delete(numbered(keyActivity, int64(a.first+at)))
+			t.Delete(kv.Numbered(keyActivity, int64(a.first+at)))
 		}
 
 		*a = activity{first: a.first + dropped, chunks: a.chunks[dropped:]}
@@ -105,11 +106,11 @@ func (a *activity) touch(at int) {
 }
 
 // save adds the chunks that changed since the last call to the transaction.
-func (a *activity) save(t *store.Txn) {
+func (a *activity) save(t *kv.Tx) {
 	for _, at := range a.unsaved {
 		c := &a.chunks[at]
 		c.unsaved = false
-		t.Set(numbered(keyActivity, int64(a.first+at)), c.bits[:])
+		t.Set(kv.Numbered(keyActivity, int64(a.first+at)), c.bits[:])
 	}
 	a.unsaved = a.unsaved[:0]
 }

@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -54,7 +55,7 @@ func TestActivity(t *testing.T) {
 				}
 			}
 
-			txn := store.NewTxn(st)
+			txn := kv.NewTx(st, st)
 			if rapid.Bool().Draw(t, "expire") {
 				horizon = rapid.Int64Range(horizon, size).Draw(t, "horizon")
 				a.forget(txn, horizon)

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 )
@@ -40,7 +41,7 @@ func (c *recordCache) clear() {
 // records returns the cache for a key, or nil if records of its kind are not cached.
 func (c *recordCache) records(key []byte) *generations[[]byte] {
 	switch key[0] {
-	case keyState:
+	case kv.State:
 		return &c.state
 	case prefixtree.KeyPrefix:
 		return &c.tree

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/test/kit/check"
@@ -39,7 +40,7 @@ func TestHotIsExact(t *testing.T) {
 			n = r.IntN(100) // some are used more than others
 		}
 
-		prefix := byte(keyState)
+		prefix := byte(kv.State)
 		if r.IntN(10) == 0 {
 			prefix = keyDocument
 		} else if r.IntN(10) == 0 {
@@ -105,7 +106,7 @@ func TestHotIsBoundedInBytes(t *testing.T) {
 
 	turned := false
 	for i := range 3000 {
-		key := fmt.Appendf([]byte{keyState}, "%d", i%700)
+		key := fmt.Appendf([]byte{kv.State}, "%d", i%700)
 		h.committed([]store.Write{{Key: key, Value: make([]byte, recordBytes+i), Delete: i%7 == 0}})
 		if got := bytesOf(h.state.young); got != h.state.bytes {
 			t.Fatalf("%d bytes are held, %d counted", got, h.state.bytes)

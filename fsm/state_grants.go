@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
@@ -24,12 +26,12 @@ type accessHead struct {
 // endedMillis is [Admitted.ExpiresMillis] of an agent whose grant has ended, whatever a clock shows.
 const endedMillis = 1
 
-func grantKey(key [32]byte) []byte { return stateKeyOf(stateGrant, string(key[:])) }
+func grantKey(key [32]byte) []byte { return stateGrant.Key(string(key[:])) }
 
 // openUnder returns what the index records of a parent's open grants begin with.
-func openUnder(parent federation.Key) string { return stateGrantOpen + string(parent[:]) + "/" }
+func openUnder(parent federation.Key) kv.Prefix { return stateGrantOpen.Sub(string(parent[:]) + "/") }
 
-func openKey(g *grant.Grant) []byte { return stateKeyOf(openUnder(g.Parent), string(g.Key[:])) }
+func openKey(g *grant.Grant) []byte { return openUnder(g.Parent).Key(string(g.Key[:])) }
 
 // isOpen reports whether a grant can still matter. A spent invitation for one use lives on in its holder.
 func isOpen(g *grant.Grant) bool {
@@ -39,30 +41,29 @@ func isOpen(g *grant.Grant) bool {
 
 // grantReader reads grants for the state machine and for its views, so that both judge a join alike.
 type grantReader struct {
-	enc   encoding
 	state store.Getter
 	scan  func(lower, upper []byte, visit func(key, value []byte) error) error
 }
 
 func (m *Machine) grants() grantReader {
 	scan := func(lower, upper []byte, visit func(key, value []byte) error) error {
-		return m.scratch.Scan(m.st, lower, upper, visit)
+		return m.scratch.Scan(lower, upper, visit)
 	}
-	return grantReader{enc: m.enc, state: m.scratch, scan: scan}
+	return grantReader{state: m.scratch, scan: scan}
 }
 
-func (v *View) grants() grantReader { return grantReader{enc: v.enc, state: v.snap, scan: v.snap.Scan} }
+func (v *View) grants() grantReader { return grantReader{state: v.snap, scan: v.snap.Scan} }
 
 // byKey returns the zero grant if there is none.
 func (r grantReader) byKey(key federation.Key) (g *grant.Grant, found bool, err error) {
 	g = new(grant.Grant)
-	found, err = load(r.enc, r.state, grantKey(key), g)
+	found, err = kv.Load(r.state, grantKey(key), g)
 	return g, found, err
 }
 
 func (r grantReader) byName(name string) (g *grant.Grant, found bool, err error) {
 	var key federation.Key
-	found, err = load(r.enc, r.state, stateKeyOf(stateGrantName, name), &key)
+	found, err = kv.Load(r.state, stateGrantName.Key(name), &key)
 	if err != nil || !found {
 		return nil, false, err
 	}
@@ -70,12 +71,12 @@ func (r grantReader) byName(name string) (g *grant.Grant, found bool, err error)
 }
 
 // open returns the keys of the open grants in a part of the index, apart by whether their time has run out.
-func (r grantReader) open(prefix string, nowMillis int64) (live, ended []federation.Key, err error) {
-	lower, upper := stateRange(prefix)
+func (r grantReader) open(prefix kv.Prefix, nowMillis int64) (live, ended []federation.Key, err error) {
+	lower, upper := prefix.Range()
 	err = r.scan(lower, upper, func(at, value []byte) error {
 		var key federation.Key
 		var expires int64
-		if r.enc.dec.Unmarshal(value, &expires) != nil || len(at) < len(key) {
+		if kv.Unmarshal(value, &expires) != nil || len(at) < len(key) {
 			return fmt.Errorf("%w: record %q of the open grants is malformed", ErrDiverged, at)
 		}
 
@@ -93,7 +94,7 @@ func (r grantReader) open(prefix string, nowMillis int64) (live, ended []federat
 // each reads each grant just before it visits it, so visit may change the others.
 func (r grantReader) each(keys []federation.Key, visit func(*grant.Grant) error) error {
 	for _, key := range keys {
-		g, err := record[grant.Grant](r.enc, r.state, grantKey(key), "open grant")
+		g, err := kv.Get[grant.Grant](r.state, grantKey(key), "open grant")
 		if err != nil {
 			return err
 		}
@@ -105,7 +106,7 @@ func (r grantReader) each(keys []federation.Key, visit func(*grant.Grant) error)
 }
 
 // eachOpenGrant visits the open grants in a part of the index.
-func (m *Machine) eachOpenGrant(prefix string, visit func(*grant.Grant) error) error {
+func (m *Machine) eachOpenGrant(prefix kv.Prefix, visit func(*grant.Grant) error) error {
 	live, ended, err := m.grants().open(prefix, m.clock)
 	if err != nil {
 		return err
@@ -125,11 +126,11 @@ func (m *Machine) addGrant(g *grant.Grant) error {
 		}
 	}
 	if m.head.Access.Open >= grant.OpenMax {
-		return refuse(pci.RejectInvariantFailed, grant.ReasonFull)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonFull)
 	}
 
 	g.CreatedMillis = m.clock
-	return errors.Join(save(m.enc, m.scratch, stateKeyOf(stateGrantName, g.Name), g.Key), m.putGrant(g))
+	return errors.Join(kv.Save(m.scratch, stateGrantName.Key(g.Name), g.Key), m.putGrant(g))
 }
 
 // freeName revokes a grant that has ended, so that another one can take its name. It denies that while operators may
@@ -142,7 +143,7 @@ func (m *Machine) freeName(g *grant.Grant) error {
 
 	state := g.StateAt(m.clock)
 	if len(holders) > 0 || state == grant.Active || state == grant.Pending || state == grant.Orphaned {
-		return refuse(pci.RejectInvariantFailed, grant.ReasonNameTaken)
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonNameTaken)
 	}
 	return m.revokeGrant(g)
 }
@@ -154,17 +155,17 @@ func (m *Machine) putGrant(g *grant.Grant) error {
 	}
 	if isOpen(g) {
 		m.head.Access.Open++
-		if err := save(m.enc, m.scratch, openKey(g), g.ExpiresMillis); err != nil {
+		if err := kv.Save(m.scratch, openKey(g), g.ExpiresMillis); err != nil {
 			return err
 		}
 	}
-	return errors.Join(save(m.enc, m.scratch, grantKey(g.Key), g), m.updateAgents(g))
+	return errors.Join(kv.Save(m.scratch, grantKey(g.Key), g), m.updateAgents(g))
 }
 
 // unlistGrant removes a grant from the index of open grants. Every change of a grant begins with it.
 func (m *Machine) unlistGrant(g *grant.Grant) error {
 	m.head.Access.Version++
-	listed, err := has(m.scratch, openKey(g))
+	listed, err := kv.Has(m.scratch, openKey(g))
 	if listed {
 		m.head.Access.Open--
 		m.scratch.Delete(openKey(g))
@@ -205,7 +206,7 @@ func (m *Machine) revokeGrantOf(key federation.Key) error {
 // sessions and memories name it.
 func (m *Machine) forgetGrant(g *grant.Grant) error {
 	m.scratch.Delete(grantKey(g.Key))
-	m.scratch.Delete(stateKeyOf(stateGrantName, g.Name))
+	m.scratch.Delete(stateGrantName.Key(g.Name))
 	g.ExpiresMillis = endedMillis
 	return errors.Join(m.unlistGrant(g), m.updateAgents(g))
 }
@@ -213,7 +214,7 @@ func (m *Machine) forgetGrant(g *grant.Grant) error {
 // updateAgents copies the end of a grant to its agents, so that judging a proof reads no grant.
 func (m *Machine) updateAgents(g *grant.Grant) error {
 	for _, id := range g.Agents {
-		agent, err := record[Agent](m.enc, m.scratch, stateKeyOf(stateAgent, id), "agent of a grant")
+		agent, err := kv.Get[Agent](m.scratch, stateAgent.Key(id), "agent of a grant")
 		if err != nil {
 			return err
 		}
@@ -229,7 +230,7 @@ func (m *Machine) updateAgents(g *grant.Grant) error {
 		}
 
 		if g.State == grant.Revoked {
-			err = m.revokeAgent(id, m.head.at(m.clock).log)
+			err = m.revokeAgent(id, m.head.at(m.clock).Log)
 		} else {
 			err = m.putAgent(*agent, agent.RegisteredMillis)
 		}

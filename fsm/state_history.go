@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -30,13 +32,13 @@ func stepKey(id string, number uint64) []byte {
 
 // loadSession reads a session and the index of the newest entry that changed it. rec is nil if there is no such
 // session, or if it has expired.
-func loadSession(e encoding, g store.Getter, id string, horizon int64) (rec *sessionRecord, index int64, err error) {
+func loadSession(g store.Getter, id string, horizon int64) (rec *sessionRecord, index int64, err error) {
 	b, err := g.Get(sessionKey(id))
 	if errors.Is(err, store.ErrNotFound) {
 		return nil, 0, nil
 	}
 	if err == nil {
-		index, err = entryIndex(b)
+		index, err = kv.ParseIndex(b)
 	}
 	if err != nil {
 		return nil, 0, fmt.Errorf("look up session %q: %w", id, err)
@@ -46,7 +48,7 @@ func loadSession(e encoding, g store.Getter, id string, horizon int64) (rec *ses
 	}
 
 	rec = new(sessionRecord)
-	found, err := load(e, g, numbered(keyRecord, index), rec)
+	found, err := kv.Load(g, kv.Numbered(keyRecord, index), rec)
 	if err == nil && (!found || rec.Session.ID != id) {
 		err = fmt.Errorf("%w: entry %d does not have the record of session %q", ErrDiverged, index, id)
 	}
@@ -69,14 +71,7 @@ func (m *Machine) session(id string) (rec *sessionRecord, index int64, err error
 	if cached, ok := m.sessions.get([]byte(id)); ok {
 		return cached.record, cached.index, nil
 	}
-	return loadSession(m.enc, m.txn, id, m.head.History.Horizon)
-}
-
-func entryIndex(b []byte) (int64, error) {
-	if len(b) != 8 || b[0] > 0x7f {
-		return 0, fmt.Errorf("%w: %x is not the index of an entry", ErrDiverged, b)
-	}
-	return int64(binary.BigEndian.Uint64(b)), nil //nolint:gosec // checked above
+	return loadSession(m.txn, id, m.head.History.Horizon)
 }
 
 // change is what an entry changes in a session.
@@ -107,7 +102,7 @@ func (m *Machine) putSession(eval *evaluation, rec *sessionRecord) {
 func (m *Machine) writeChange(c *change, index int64, r *row) {
 	m.activity.set(index, c != nil)
 	if c == nil {
-		m.txn.Set(numbered(keyRecord, index), nil)
+		m.txn.Set(kv.Numbered(keyRecord, index), nil)
 		return
 	}
 
@@ -117,7 +112,7 @@ func (m *Machine) writeChange(c *change, index int64, r *row) {
 	at := binary.BigEndian.AppendUint64(make([]byte, 0, 8), uint64(index)) //nolint:gosec // never negative
 	cached := cachedSession{record: c.decoded, index: index, bytes: 2 * len(c.record)}
 	m.sessions.put([]byte(c.decoded.Session.ID), cached)
-	m.txn.Set(numbered(keyRecord, index), c.record)
+	m.txn.Set(kv.Numbered(keyRecord, index), c.record)
 	m.txn.Set(sessionKey(c.decoded.Session.ID), at)
 	if c.number > 0 {
 		m.activity.set(c.previous, false)
@@ -182,7 +177,7 @@ const (
 // whether it is an ancestor.
 func (m *Machine) ancestor(eval *evaluation) (session.State, error) {
 	rollback := &eval.act.step
-	noAncestor := refuse(pci.RejectInvariantFailed, session.ReasonNoAncestor)
+	noAncestor := module.Deny(pci.RejectInvariantFailed, session.ReasonNoAncestor)
 	if rollback.Ancestor == rollback.StateHash {
 		return 0, noAncestor
 	}
@@ -224,7 +219,9 @@ func (m *Machine) ancestor(eval *evaluation) (session.State, error) {
 
 // visitAncestor returns the entry at index if it made the wanted node, or else nil. If it made another node by a merge,
 // the parents of that node are added to merged. r is the entry's row, which mostly saves reading the entry.
-func (es entries) visitAncestor(index int64, r *row, wanted session.Hash, merged map[shortHead]bool) (*entry.Entry, error) {
+func (es entries) visitAncestor(
+	index int64, r *row, wanted session.Hash, merged map[shortHead]bool,
+) (*entry.Entry, error) {
 	if !r.merge && r.head() != shorten(wanted) {
 		return nil, nil //nolint:nilnil // most ancestors are not the wanted one
 	}
@@ -263,7 +260,7 @@ func (v *View) Session(id string) (*SessionState, error) {
 }
 
 func (v *View) session(id string) (*sessionRecord, int64, error) {
-	r, index, err := loadSession(v.enc, v.snap, id, v.Horizon())
+	r, index, err := loadSession(v.snap, id, v.Horizon())
 	if err == nil && r == nil {
 		err = fmt.Errorf("session %q: %w", id, ErrNotFound)
 	}
@@ -277,7 +274,7 @@ func (v *View) LastEntryOf(sessionID string) (int64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("session %q: %w", sessionID, err)
 	}
-	return entryIndex(value)
+	return kv.ParseIndex(value)
 }
 
 // Sessions lists sessions whose ids come after the given one, sorted by id. It returns at most countMax and [PageMax].
@@ -287,7 +284,7 @@ func (v *View) Sessions(after string, countMax int) ([]SessionState, error) {
 		if len(sessions) >= min(countMax, PageMax) {
 			return store.ErrStopScan
 		}
-		if index, err := entryIndex(value); err != nil || index < v.Horizon() {
+		if index, err := kv.ParseIndex(value); err != nil || index < v.Horizon() {
 			return err
 		}
 
@@ -337,7 +334,7 @@ func (v *View) History(id string, from int64, countMax int) ([]Step, error) {
 	if number := uint64(last/stepEvery+1) * stepEvery; number < rec.Session.Nodes { //nolint:gosec // never negative
 		b, err := v.snap.Get(stepKey(id, number))
 		if err == nil {
-			index, err = entryIndex(b)
+			index, err = kv.ParseIndex(b)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("history of session %q, node %d: %w", id, number, err)
@@ -352,7 +349,7 @@ func (es entries) oldestStep(id string, index int64, nodes uint64) (int64, error
 	// The first indexed node that is still there saves most of the way back. Keys of later numbers than the session has
 	// are left from an expired one with its id.
 	err := es.committed.Scan(stepKey(id, 0), stepKey(id, nodes-1+stepEvery), func(_, value []byte) error {
-		indexed, err := entryIndex(value)
+		indexed, err := kv.ParseIndex(value)
 		if err != nil || indexed < es.first {
 			return err
 		}
@@ -422,7 +419,7 @@ func (m *Machine) checkSession(es entries, id []byte, index int64) error {
 		return err
 	}
 
-	record, err := es.Get(numbered(keyRecord, index))
+	record, err := es.Get(kv.Numbered(keyRecord, index))
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,8 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -23,9 +25,9 @@ const (
 	// MachinesMax is the most machines that the state keeps for one agent. The agent chooses their ids.
 	MachinesMax = 32
 	// GapGraceMillis is how long late records may take to close a gap before the region reports it.
-	GapGraceMillis = 10 * minuteMillis
+	GapGraceMillis = 10 * module.MinuteMillis
 	// GapReportedMillis is the age up to which the region reports a gap. The agent's record shows older ones too.
-	GapReportedMillis = minutesPerDay * minuteMillis
+	GapReportedMillis = module.DayMillis
 
 	serialNumberMax  = 1 << 52 // JSON's numbers are exact up to 2^53
 	serialIDBytesMax = 16
@@ -65,7 +67,7 @@ func numberingID(agentID, machine string) string { return agentID + "\x00" + mac
 
 // gapKey returns the key that lists a numbering under the time of its newest gap.
 func gapKey(since outcome.Time, id string) []byte {
-	return stateKeyOf(stateGap, since.String()+id)
+	return stateGap.Key(since.String() + id)
 }
 
 // countSerial notes the number of a record that gets an entry. A denied step counts too: it records a denied call.
@@ -81,9 +83,9 @@ func (m *Machine) countSerial(eval *evaluation) error {
 	}
 
 	id := numberingID(eval.sender.agent.ID, s.machine)
-	key := stateKeyOf(stateNumbering, id)
+	key := stateNumbering.Key(id)
 	numbering := outcome.Numbering{AgentID: eval.sender.agent.ID, Machine: s.machine, Series: s.series}
-	known, err := load(m.enc, m.txn, key, &numbering)
+	known, err := kv.Load(m.txn, key, &numbering)
 	if err != nil {
 		return err
 	}
@@ -94,7 +96,7 @@ func (m *Machine) countSerial(eval *evaluation) error {
 	}
 
 	listedUnder := newestGap(&numbering)
-	addSerial(&numbering, s, outcome.Time(eval.at.clock))
+	addSerial(&numbering, s, outcome.Time(eval.at.Clock))
 
 	if newest := newestGap(&numbering); newest != listedUnder {
 		if listedUnder != 0 {
@@ -104,7 +106,7 @@ func (m *Machine) countSerial(eval *evaluation) error {
 			m.txn.Set(gapKey(newest, id), []byte(id))
 		}
 	}
-	return save(m.enc, m.txn, key, &numbering)
+	return kv.Save(m.txn, key, &numbering)
 }
 
 // numberingSummary is an [outcome.Numbering] whose gaps are not decoded.
@@ -123,10 +125,10 @@ type numberingSummary struct {
 func (m *Machine) makeRoomForMachine(eval *evaluation) (hasRoom bool, err error) {
 	var oldest numberingSummary
 	count := 0
-	lower, upper := stateRange(stateNumbering + numberingID(eval.sender.agent.ID, ""))
-	err = m.txn.Scan(m.st, lower, upper, func(_, value []byte) error {
+	lower, upper := stateNumbering.Sub(numberingID(eval.sender.agent.ID, "")).Range()
+	err = m.txn.Scan(lower, upper, func(_, value []byte) error {
 		var machine numberingSummary
-		if err := m.enc.dec.Unmarshal(value, &machine); err != nil {
+		if err := kv.Unmarshal(value, &machine); err != nil {
 			return err
 		}
 
@@ -141,17 +143,17 @@ func (m *Machine) makeRoomForMachine(eval *evaluation) (hasRoom bool, err error)
 	}
 
 	id := numberingID(oldest.AgentID, oldest.Machine)
-	numbering, err := record[outcome.Numbering](m.enc, m.txn, stateKeyOf(stateNumbering, id), "numbering")
+	numbering, err := kv.Get[outcome.Numbering](m.txn, stateNumbering.Key(id), "numbering")
 	if err != nil {
 		return false, err
 	}
 
 	gap := newestGap(numbering)
-	if gap != 0 && eval.at.clock-int64(gap) <= GapReportedMillis {
+	if gap != 0 && eval.at.Clock-int64(gap) <= GapReportedMillis {
 		return false, nil
 	}
 
-	m.txn.Delete(stateKeyOf(stateNumbering, id))
+	m.txn.Delete(stateNumbering.Key(id))
 	m.txn.Delete(gapKey(gap, id))
 	return true, nil
 }
@@ -223,15 +225,15 @@ func withoutNumber(gaps []outcome.RecordGap, s serial) []outcome.RecordGap {
 
 // Numberings returns at most countMax machines that have sent numbered records of an agent, sorted by their ids.
 func (v *View) Numberings(agentID string, countMax int) ([]outcome.Numbering, error) {
-	prefix := stateNumbering + numberingID(agentID, "")
-	return list[outcome.Numbering](v, prefix, stateKeyOf(prefix, ""), countMax)
+	prefix := stateNumbering.Sub(numberingID(agentID, ""))
+	return kv.List[outcome.Numbering](v.snap, prefix, prefix.Key(""), countMax)
 }
 
 // ReportedGaps returns at most countMax numberings, with only their gaps whose age is between [GapGraceMillis] and
 // [GapReportedMillis]. It reads at most [PageMax] numberings, those with the oldest such gaps first.
 func (v *View) ReportedGaps(now outcome.Time, countMax int) ([]outcome.Numbering, error) {
 	var ids []string
-	_, upper := stateRange(stateGap)
+	_, upper := stateGap.Range()
 	err := v.snap.Scan(gapKey(now-GapReportedMillis, ""), upper, func(_, id []byte) error {
 		if len(ids) == PageMax {
 			return store.ErrStopScan
@@ -248,7 +250,7 @@ func (v *View) ReportedGaps(now outcome.Time, countMax int) ([]outcome.Numbering
 		if len(reported) == countMax {
 			break
 		}
-		numbering, err := record[outcome.Numbering](v.enc, v.snap, stateKeyOf(stateNumbering, id), "numbering")
+		numbering, err := kv.Get[outcome.Numbering](v.snap, stateNumbering.Key(id), "numbering")
 		if err != nil {
 			return nil, err
 		}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/store"
 )
 
@@ -21,7 +22,7 @@ func TestProofIndex(t *testing.T) {
 			if from%shared == 0 {
 				r.digest, r.envelopeID = 0, 1
 			}
-			writes = append(writes, store.Write{Key: numbered(keyRow, from), Value: r.appendTo(nil)})
+			writes = append(writes, store.Write{Key: kv.Numbered(keyRow, from), Value: r.appendTo(nil)})
 			if r.proof {
 				for _, n := range []proofKey{{byDigest, r.digest}, {byEnvelopeID, r.envelopeID}} {
 					want[n] = append(want[n], from)

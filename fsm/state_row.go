@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/session"
@@ -124,7 +125,7 @@ func parseRow(b []byte) (r row, err error) {
 }
 
 func readRow(g store.Getter, index int64) (row, error) {
-	b, err := g.Get(numbered(keyRow, index))
+	b, err := g.Get(kv.Numbered(keyRow, index))
 	if err != nil {
 		return row{}, fmt.Errorf("read row %d: %w", index, err)
 	}
@@ -156,8 +157,8 @@ func (v *View) entries() (entries, error) {
 // scanRows visits the rows from ≤ index < to that are not pruned.
 func scanRows(r store.Reader, from, to int64, visit func(index int64, r *row)) error {
 	var next row
-	return r.Scan(numbered(keyRow, from), numbered(keyRow, max(from, to)), func(key, value []byte) error {
-		index, err := entryIndex(key[1:])
+	return r.Scan(kv.Numbered(keyRow, from), kv.Numbered(keyRow, max(from, to)), func(key, value []byte) error {
+		index, err := kv.ParseIndex(key[1:])
 		if err != nil {
 			return err
 		}

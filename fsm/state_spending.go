@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/pci"
 )
@@ -83,15 +85,15 @@ func (m *Machine) addSpent(eval *evaluation) error {
 		return nil
 	}
 
-	today := DaySpending{StartMillis: eval.at.log - eval.at.log%(minutesPerDay*minuteMillis)}
+	today := DaySpending{StartMillis: eval.at.Log - eval.at.Log%module.DayMillis}
 	ofOwner := OwnerSpending{Owner: agent.Payer()}
 	ofAgent := AgentSpending{}
-	ownerKey := stateKeyOf(stateOwnerSpending, ofOwner.Owner)
-	agentKey := stateKeyOf(stateAgentSpending, agent.ID)
-	if _, err := load(m.enc, m.scratch, ownerKey, &ofOwner); err != nil {
+	ownerKey := stateOwnerSpending.Key(ofOwner.Owner)
+	agentKey := stateAgentSpending.Key(agent.ID)
+	if _, err := kv.Load(m.scratch, ownerKey, &ofOwner); err != nil {
 		return err
 	}
-	if _, err := load(m.enc, m.scratch, agentKey, &ofAgent); err != nil {
+	if _, err := kv.Load(m.scratch, agentKey, &ofAgent); err != nil {
 		return err
 	}
 
@@ -113,10 +115,10 @@ func (m *Machine) addSpent(eval *evaluation) error {
 	ofAgent.Sessions = toFront(ofAgent.Sessions, SessionSpending{ID: id}, SpendingSessionsKept, hasID)
 
 	ofAgent.Sessions[0].Amount = ofAgent.Sessions[0].Plus(spent)
-	if err := save(m.enc, m.scratch, ownerKey, &ofOwner); err != nil {
+	if err := kv.Save(m.scratch, ownerKey, &ofOwner); err != nil {
 		return err
 	}
-	return save(m.enc, m.scratch, agentKey, &ofAgent)
+	return kv.Save(m.scratch, agentKey, &ofAgent)
 }
 
 // toFront returns a list of at most countMax items that begins with the wanted one. If there is none, it begins with
@@ -132,18 +134,18 @@ func toFront[T any](items []T, first T, countMax int, wanted func(T) bool) []T {
 // Spending lists the sums of the owners whose names come after the given one, sorted by name. It returns at most
 // countMax and [PageMax].
 func (v *View) Spending(after string, countMax int) ([]OwnerSpending, error) {
-	return list[OwnerSpending](v, stateOwnerSpending, append(stateKeyOf(stateOwnerSpending, after), 0), countMax)
+	return kv.List[OwnerSpending](v.snap, stateOwnerSpending, stateOwnerSpending.After(after), countMax)
 }
 
 // OwnerSpending returns the sums of an owner. They are empty if it has spent nothing.
 func (v *View) OwnerSpending(owner string) (OwnerSpending, error) {
 	s := OwnerSpending{Owner: owner}
-	_, err := load(v.enc, v.snap, stateKeyOf(stateOwnerSpending, owner), &s)
+	_, err := kv.Load(v.snap, stateOwnerSpending.Key(owner), &s)
 	return s, err
 }
 
 // AgentSpending returns the sums of an agent. They are empty if it has spent nothing.
 func (v *View) AgentSpending(id string) (s AgentSpending, err error) {
-	_, err = load(v.enc, v.snap, stateKeyOf(stateAgentSpending, id), &s)
+	_, err = kv.Load(v.snap, stateAgentSpending.Key(id), &s)
 	return s, err
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -103,20 +104,20 @@ func EncodeRaise(stampMillis, version int64, program string) []byte {
 	return mustEncode(command{
 		Kind:        kindRaise,
 		StampMillis: stampMillis,
-		Payload:     mustMarshal(raiseCommand{Version: version, Program: program}),
+		Payload:     kv.MustMarshal(raiseCommand{Version: version, Program: program}),
 	})
 }
 
 // raise applies the command of [EncodeRaise]. A repeated command changes nothing.
 func (m *Machine) raise(payload []byte) error {
 	var c raiseCommand
-	if err := m.enc.dec.Unmarshal(payload, &c); err != nil {
+	if err := kv.Unmarshal(payload, &c); err != nil {
 		return fmt.Errorf("%w: decode the command that raises the state version: %w", ErrStop, err)
 	}
 	if m.doc == nil || c.Version != m.head.StateVersion+1 {
 		return nil
 	}
-	return m.raiseTo(c.Version, action.Clip(c.Program), m.head.at(m.clock).log)
+	return m.raiseTo(c.Version, action.Clip(c.Program), m.head.at(m.clock).Log)
 }
 
 // raiseTo appends the entry that puts the next version in force. The entry itself follows the old rules.
@@ -125,7 +126,9 @@ func (m *Machine) raiseTo(version int64, program string, logTime int64) error {
 	if err != nil {
 		return err
 	}
-	if err := m.appendOwn(entry.KindVersion, logTime, entry.Outcome{Program: program, StateVersion: version}); err != nil {
+
+	raised := entry.Outcome{Program: program, StateVersion: version}
+	if err := m.appendOwn(entry.KindVersion, logTime, raised); err != nil {
 		return err
 	}
 

@@ -7,6 +7,7 @@ import (
 	"sort"
 	"sync/atomic"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
@@ -16,14 +17,13 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// PageMax is the most items that a method returns in one list.
-const PageMax = 1000
+// PageMax is the most items that a query returns in one list.
+const PageMax = kv.PageMax
 
 // View reads the state at one moment. It must be closed.
 type View struct {
 	snap       store.Snapshot
 	archive    ledger.Archive
-	enc        encoding
 	region     string
 	head       head
 	meta       meta
@@ -43,7 +43,6 @@ func (m *Machine) View() (*View, error) { return m.Viewer()(m.st) }
 func (m *Machine) Viewer() func(st store.Store) (*View, error) {
 	v := View{
 		archive:    m.cfg.Archive,
-		enc:        m.enc,
 		region:     m.cfg.Region,
 		lastHead:   &m.lastHead,
 		proofIndex: m.proofIndex,
@@ -61,7 +60,7 @@ func (v View) on(st store.Store) (*View, error) {
 		return nil, fmt.Errorf("read the state: %w", err)
 	}
 	v.snap = snap
-	_, err = load(v.enc, snap, []byte{keyMeta}, &v.meta)
+	_, err = kv.Load(snap, []byte{keyMeta}, &v.meta)
 	if err := errors.Join(v.loadHead(), err); err != nil {
 		return nil, errors.Join(err, snap.Close())
 	}
@@ -88,24 +87,24 @@ type headAt struct {
 }
 
 func (m *Machine) saveHead() error {
-	record, err := m.enc.enc.Marshal(&m.head)
+	record, err := kv.Marshal(&m.head)
 	if err != nil {
 		return fmt.Errorf("encode state %q: %w", stateHead, err)
 	}
-	m.txn.Set(stateKeyOf(stateHead, ""), record)
+	m.txn.Set(stateHead.Key(""), record)
 	m.lastHead.Store(&headAt{record, m.head})
 	return nil
 }
 
 func (v *View) loadHead() error {
-	key := stateKeyOf(stateHead, "")
+	key := stateHead.Key("")
 	record, err := v.snap.Get(key)
 	if last := v.lastHead.Load(); err == nil && last != nil && bytes.Equal(record, last.record) {
 		v.head = last.head
 		return nil
 	}
 
-	found, err := load(v.enc, v.snap, key, &v.head)
+	found, err := kv.Load(v.snap, key, &v.head)
 	if found {
 		v.lastHead.Store(&headAt{record, v.head})
 	}
@@ -136,7 +135,7 @@ func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }
 
 // ClockAt returns the Unix milliseconds that the leader's clock shows at a later log time, if nobody sets the clocks.
 func (v *View) ClockAt(logMillis int64) int64 {
-	return moment{log: v.head.TimeMillis, clock: v.head.TimeMillis - v.head.AheadMillis}.clockAt(logMillis)
+	return v.head.latest().ClockAt(logMillis)
 }
 
 // AheadMillis returns how far log time was ahead of the leader's clock at the last entry.
@@ -268,17 +267,17 @@ func (v *View) Entry(index int64) (*entry.Entry, error) {
 
 // Agents lists agents whose ids come after the given one, sorted by id. It returns at most countMax and [PageMax].
 func (v *View) Agents(after string, countMax int) ([]Agent, error) {
-	return list[Agent](v, stateAgent, append(stateKeyOf(stateAgent, after), 0), countMax)
+	return kv.List[Agent](v.snap, stateAgent, stateAgent.After(after), countMax)
 }
 
 // Agent returns the agent with an id, or [ErrNotFound].
 func (v *View) Agent(id string) (*Agent, error) {
-	return record[Agent](v.enc, v.snap, stateKeyOf(stateAgent, id), fmt.Sprintf("agent %q", id))
+	return kv.Get[Agent](v.snap, stateAgent.Key(id), fmt.Sprintf("agent %q", id))
 }
 
 // AgentByKey returns the agent to which a public key belongs, or [ErrNotFound].
 func (v *View) AgentByKey(key [32]byte) (*Agent, error) {
-	id, err := v.snap.Get(stateKeyOf(stateKey, string(key[:])))
+	id, err := v.snap.Get(stateKey.Key(string(key[:])))
 	if err != nil {
 		return nil, fmt.Errorf("agent of key %s: %w", hexOf(key[:]), err)
 	}
@@ -287,7 +286,7 @@ func (v *View) AgentByKey(key [32]byte) (*Agent, error) {
 
 // Voters returns the nodes that should vote in the region's Raft.
 func (v *View) Voters() ([]Voter, error) {
-	vs, err := votersOf(v.enc, v.snap)
+	vs, err := votersOf(v.snap)
 	return vs.Active, err
 }
 
@@ -302,10 +301,10 @@ func (v *View) VoterChanges() (indexes []int64, err error) {
 		indexes = append(indexes, voter.Index)
 	}
 
-	lower, upper := stateRange(stateSpent)
+	lower, upper := stateSpent.Range()
 	err = v.snap.Scan(lower, upper, func(_, value []byte) error {
 		var removal int64
-		err := v.enc.dec.Unmarshal(value, &removal)
+		err := kv.Unmarshal(value, &removal)
 		indexes = append(indexes, removal)
 		return err
 	})
@@ -316,7 +315,7 @@ func (v *View) VoterChanges() (indexes []int64, err error) {
 func (v *View) Seals() int64 { return v.meta.Seals }
 
 // SealAt returns the seal with a number, [ErrNotFound] or [ErrPruned].
-func (v *View) SealAt(number int64) (*entry.Seal, error) { return sealAt(v.enc, v.snap, number) }
+func (v *View) SealAt(number int64) (*entry.Seal, error) { return sealAt(v.snap, number) }
 
 // Withheld returns the number of seals that this replica has withheld.
 func (v *View) Withheld() int64 { return v.meta.Withheld }
@@ -325,7 +324,7 @@ func (v *View) Withheld() int64 { return v.meta.Withheld }
 // certificates, or if the region needs new keys. Nobody signs it, but the region's voters compare it. Only the newest
 // [WithheldKept] are kept; for others, the error is [ErrNotFound].
 func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
-	return sealUnder(v.enc, v.snap, withheldKey(number))
+	return sealUnder(v.snap, withheldKey(number))
 }
 
 // SealFrom returns the number of the first seal that covers at least size entries, or else the number of seals.
@@ -336,18 +335,18 @@ func (v *View) SealFrom(size int64) (int64, error) {
 
 // SealUnder is [View.SealFrom] without the seals from before a version of the federation document.
 func (v *View) SealUnder(document, size int64) (int64, error) {
-	return sealFrom(v.enc, v.snap, v.meta.Seals, document, size)
+	return sealFrom(v.snap, v.meta.Seals, document, size)
 }
 
 // SealCovering is [View.SealFrom] among the seals that this replica has. It is for callers to which a later seal is as
 // good, and never returns [ErrPruned].
 func (v *View) SealCovering(size int64) (int64, error) {
-	number, _, err := searchSeals(v.enc, v.snap, v.meta.Seals, 0, size)
+	number, _, err := searchSeals(v.snap, v.meta.Seals, 0, size)
 	return number, err
 }
 
-func sealFrom(e encoding, g store.Getter, seals, document, size int64) (int64, error) {
-	number, certain, err := searchSeals(e, g, seals, document, size)
+func sealFrom(g store.Getter, seals, document, size int64) (int64, error) {
+	number, certain, err := searchSeals(g, seals, document, size)
 	if err == nil && !certain {
 		err = fmt.Errorf("the seal of %d entries: %w", size, ledger.Pruned(g))
 	}
@@ -356,11 +355,11 @@ func sealFrom(e encoding, g store.Getter, seals, document, size int64) (int64, e
 
 // searchSeals returns the first seal in g that has at least a document's version and a size. certain is false if a
 // pruned seal may have had them too.
-func searchSeals(e encoding, g store.Getter, seals, document, size int64) (number int64, certain bool, failed error) {
+func searchSeals(g store.Getter, seals, document, size int64) (number int64, certain bool, failed error) {
 	exact := false
 	followsPruned := false // the search ends with the two seals around the result
 	found := sort.Search(int(seals), func(i int) bool {
-		s, err := sealAt(e, g, int64(i))
+		s, err := sealAt(g, int64(i))
 		switch {
 		case errors.Is(err, merkle.ErrPruned):
 			followsPruned = true

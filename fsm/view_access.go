@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
@@ -12,11 +14,11 @@ import (
 
 // Grant returns the newest grant with a name, in any state, or [ErrNotFound].
 func (v *View) Grant(name string) (*grant.Grant, error) {
-	key, err := record[[32]byte](v.enc, v.snap, stateKeyOf(stateGrantName, name), fmt.Sprintf("access %q", name))
+	key, err := kv.Get[[32]byte](v.snap, stateGrantName.Key(name), fmt.Sprintf("access %q", name))
 	if err != nil {
 		return nil, err
 	}
-	return record[grant.Grant](v.enc, v.snap, grantKey(*key), "grant")
+	return kv.Get[grant.Grant](v.snap, grantKey(*key), "grant")
 }
 
 // GrantByKey returns the grant that a public key holds, in any state, or [ErrNotFound]. It never returns an invitation.
@@ -35,7 +37,7 @@ func (v *View) Invitation(key [32]byte) (*grant.Grant, error) {
 }
 
 func (v *View) grantOfKind(kind grant.Kind, key [32]byte) (*grant.Grant, error) {
-	g, err := record[grant.Grant](v.enc, v.snap, grantKey(key), string(kind))
+	g, err := kv.Get[grant.Grant](v.snap, grantKey(key), string(kind))
 	if err != nil {
 		return nil, err
 	}
@@ -47,14 +49,14 @@ func (v *View) grantOfKind(kind grant.Kind, key [32]byte) (*grant.Grant, error) 
 
 // Grants lists grants whose names come after the given one, sorted by name. It returns at most countMax and [PageMax].
 func (v *View) Grants(after string, countMax int) ([]grant.Grant, error) {
-	keys, err := list[[32]byte](v, stateGrantName, append(stateKeyOf(stateGrantName, after), 0), countMax)
+	keys, err := kv.List[[32]byte](v.snap, stateGrantName, stateGrantName.After(after), countMax)
 	if err != nil {
 		return nil, err
 	}
 
 	grants := make([]grant.Grant, len(keys))
 	for i, key := range keys {
-		if _, err := load(v.enc, v.snap, grantKey(key), &grants[i]); err != nil {
+		if _, err := kv.Load(v.snap, grantKey(key), &grants[i]); err != nil {
 			return nil, err
 		}
 	}
@@ -101,6 +103,6 @@ func (v *View) CheckJoin(env *pci.Envelope, nowMillis int64) (newcomer [32]byte,
 	case denial.Detail == grant.ReasonUnchanged:
 		return join.Key, true, nil
 	default:
-		return join.Key, false, refuse(denial.Code, cmp.Or(sentence(denial.Detail), denial.Detail))
+		return join.Key, false, module.Deny(denial.Code, cmp.Or(sentence(denial.Detail), denial.Detail))
 	}
 }

@@ -1,5 +1,7 @@
 package fsm
 
+import "github.com/bizra/bizra/fsm/internal/module"
+
 // DayStarts returns the first entry of each day of log time that has a proof, the newest day first. It ends after
 // countMax days, or at the first entry that this replica has.
 func (v *View) DayStarts(countMax int) (starts []int64, err error) {
@@ -22,7 +24,7 @@ func (v *View) DayStarts(countMax int) (starts []int64, err error) {
 			continue
 		}
 
-		midnight := last.timeMillis / dayMillis * dayMillis
+		midnight := last.timeMillis / module.DayMillis * module.DayMillis
 		if end, err = v.firstRowSince(midnight, first, end); err != nil {
 			return nil, err
 		}

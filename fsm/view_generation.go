@@ -23,7 +23,7 @@ type Generations []Recovery
 
 // Generations returns the recoveries in the ledger.
 func (v *View) Generations() (Generations, error) {
-	r, err := recoveriesOf(v.enc, v.snap)
+	r, err := recoveriesOf(v.snap)
 	return r.Began, err
 }
 

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/ntu"
 	"github.com/bizra/bizra/governance/reputation"
@@ -46,23 +48,23 @@ func (v *View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 		return nil, fmt.Errorf("constitution: %w", ErrNotFound)
 	}
 
-	c, err := loadConduct(v.enc, v.snap, id)
+	c, err := loadConduct(v.snap, id)
 	if err != nil {
 		return nil, err
 	}
 
-	q, err := quotaOf(v.enc, v.snap, agent, c, &v.head)
+	q, err := quotaOf(v.snap, agent, c, &v.head)
 	if err != nil {
 		return nil, err
 	}
 
-	violations, err := loadReputation(v.enc, v.snap, agent.account())
+	violations, err := loadReputation(v.snap, agent.account())
 	if err != nil {
 		return nil, err
 	}
 
 	now := v.momentAt(nowMillis)
-	status := agentStatus(agent, violations.At(now.minute(), con.Breaker), now)
+	status := agentStatus(agent, violations.At(now.Minute(), con.Breaker), now)
 	all := &outcome.Conduct{AgentStatus: *status, Accepted: c.Accepted, Refused: c.Refused}
 
 	all.Until = outcome.Time(q.used.spentUntil(v.head.TimeMillis, &con.Limits))
@@ -72,18 +74,18 @@ func (v *View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 }
 
 // momentAt returns the moment at a reading of the clock, but none before the latest entry.
-func (v *View) momentAt(nowMillis int64) moment {
+func (v *View) momentAt(nowMillis int64) module.Time {
 	return v.head.at(max(nowMillis, v.head.TimeMillis-v.head.AheadMillis))
 }
 
 // OpenBreakers returns a name for each open circuit breaker: an agent_id, or the name of the instances that share it.
 // nowMillis is as in [View.Conduct].
 func (v *View) OpenBreakers(nowMillis int64) (names []string, err error) {
-	minute := v.momentAt(nowMillis).minute()
-	lower, upper := stateRange(stateReputation)
+	minute := v.momentAt(nowMillis).Minute()
+	lower, upper := stateReputation.Range()
 	err = v.snap.Scan(lower, upper, func(key, value []byte) error {
 		var violations reputation.History
-		if err := v.enc.dec.Unmarshal(value, &violations); err != nil {
+		if err := kv.Unmarshal(value, &violations); err != nil {
 			return fmt.Errorf("decode state %q: %w", key, err)
 		}
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -51,7 +51,7 @@ func (v *View) openMarket() (*market.Market, error) {
 	if !ok || region.Market == nil {
 		return nil, fmt.Errorf("market: region %q has none: %w", v.region, ErrNotFound)
 	}
-	return market.Open(marketRecords{v.enc, store.NewTxn(v.snap), v.snap}, *region.Market)
+	return market.Open(marketRecords{kv.NewTx(v.snap, v.snap)}, *region.Market)
 }
 
 // Market returns the status of the region's market, or [ErrNotFound] if it has none.
@@ -77,30 +77,30 @@ func (v *View) Market() (*MarketStatus, error) {
 // yet.
 func (v *View) Holder(owner string) (*market.Holder, error) {
 	what := fmt.Sprintf("owner %.80q in the market", owner)
-	return record[market.Holder](v.enc, v.snap, stateKeyOf(stateHolder, owner), what)
+	return kv.Get[market.Holder](v.snap, stateHolder.Key(owner), what)
 }
 
 // Holders lists the records of owners whose names come after the given one, sorted by name. It returns at most countMax
 // and [PageMax].
 func (v *View) Holders(after string, countMax int) ([]market.Holder, error) {
-	return list[market.Holder](v, stateHolder, append(stateKeyOf(stateHolder, after), 0), countMax)
+	return kv.List[market.Holder](v.snap, stateHolder, stateHolder.After(after), countMax)
 }
 
 // License returns the license with a number, or [ErrNotFound]. It may have lapsed since its holder's last action.
 func (v *View) License(number int64) (*market.License, error) {
-	return record[market.License](v.enc, v.snap, licenseKey(number), fmt.Sprintf("license %d", number))
+	return kv.Get[market.License](v.snap, licenseKey(number), fmt.Sprintf("license %d", number))
 }
 
 // Licenses lists the licenses from a number on, in order. It returns at most countMax and [PageMax].
 func (v *View) Licenses(from int64, countMax int) ([]market.License, error) {
-	return list[market.License](v, stateLicense, licenseKey(max(from, 0)), countMax)
+	return kv.List[market.License](v.snap, stateLicense, licenseKey(max(from, 0)), countMax)
 }
 
 // Epochs lists the settlements of the market before the given epoch, newest first. It returns at most countMax and
 // [PageMax].
 func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
 	var head market.Head
-	if _, err := load(v.enc, v.snap, stateKeyOf(stateMarket, ""), &head); err != nil {
+	if _, err := kv.Load(v.snap, stateMarket.Key(""), &head); err != nil {
 		return nil, err
 	}
 

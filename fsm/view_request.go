@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -76,10 +78,10 @@ const requestScanMax = 4096
 // and "" on the last. A page can be empty although more follow.
 func (v *View) Requests(filter RequestFilter, nowMillis int64, countMax int) (page []Request, next string, err error) {
 	at := v.head.at(nowMillis)
-	prefix, upper := stateRange(stateRequest)
+	prefix, upper := stateRequest.Range()
 	scanned := 0
 	last := ""
-	err = v.snap.Scan(append(stateKeyOf(stateRequest, filter.After), 0), upper, func(key, value []byte) error {
+	err = v.snap.Scan(stateRequest.After(filter.After), upper, func(key, value []byte) error {
 		if len(page) >= countMax || scanned >= requestScanMax {
 			next = last
 			return store.ErrStopScan
@@ -88,7 +90,7 @@ func (v *View) Requests(filter RequestFilter, nowMillis int64, countMax int) (pa
 		last = string(key[len(prefix):])
 
 		var stored request
-		if err := v.enc.dec.Unmarshal(value, &stored); err != nil {
+		if err := kv.Unmarshal(value, &stored); err != nil {
 			return fmt.Errorf("decode state %q: %w", key, err)
 		}
 		asked, selected, err := v.selectRequest(&stored, &filter, at)
@@ -106,7 +108,7 @@ func (v *View) Requests(filter RequestFilter, nowMillis int64, countMax int) (pa
 }
 
 // selectRequest applies a filter without reading an entry.
-func (v *View) selectRequest(stored *request, filter *RequestFilter, at moment) (callState, bool, error) {
+func (v *View) selectRequest(stored *request, filter *RequestFilter, at module.Time) (callState, bool, error) {
 	if stored.stateAt(at) == requestGone || !strings.HasPrefix(hexOf(stored.Call[:]), filter.Call) {
 		return callState{}, false, nil
 	}
@@ -116,7 +118,7 @@ func (v *View) selectRequest(stored *request, filter *RequestFilter, at moment) 
 		return callState{}, false, err
 	}
 	if filter.Approver != nil {
-		if may, err := v.MayApprove(*filter.Approver, agent, stored.Rules, at.clock); err != nil || !may {
+		if may, err := v.MayApprove(*filter.Approver, agent, stored.Rules, at.Clock); err != nil || !may {
 			return callState{}, false, err
 		}
 	}
@@ -145,12 +147,12 @@ func (v *View) MayApprove(key [32]byte, agent *Agent, rules []string, nowMillis 
 
 // NewestRequest returns the index of the last entry that made a request, or 0. It tells cheaply whether to list them.
 func (v *View) NewestRequest() (index int64, err error) {
-	_, err = load(v.enc, v.snap, stateKeyOf(stateNewestRequest, ""), &index)
+	_, err = kv.Load(v.snap, stateNewestRequest.Key(""), &index)
 	return index, err
 }
 
 // describeRequest adds to a request what its entries and the rules in force say.
-func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
+func (v *View) describeRequest(asked *callState, at module.Time) (*Request, error) {
 	agent, err := v.Agent(asked.Agent)
 	if err != nil {
 		return nil, err
@@ -174,14 +176,14 @@ func (v *View) describeRequest(asked *callState, at moment) (*Request, error) {
 
 	switch asked.state {
 	case outcome.RequestPending:
-		shown.UntilMillis = at.clockAt(asked.DeadlineMillis)
+		shown.UntilMillis = at.ClockAt(asked.DeadlineMillis)
 	case outcome.RequestApproved:
 		shown.UntilMillis = asked.ApprovedMillis
 		shown.Approver = asked.approval.Approver
 		shown.Decided = asked.approval.Granted
 		shown.Once = asked.approval.Once
 	default:
-		shown.UntilMillis = at.clockAt(asked.DeadlineMillis + deniedMillis)
+		shown.UntilMillis = at.ClockAt(asked.DeadlineMillis + deniedMillis)
 	}
 	if asked.Rejected == 0 {
 		return shown, nil

@@ -1,0 +1,148 @@
+package kv
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/store"
+)
+
+// PageMax is the most records that [List] returns.
+const PageMax = 1000
+
+// RecordVersion is the first byte of a versioned record. Records outside the ledger's state need one, because no state
+// version covers them.
+const RecordVersion = 1
+
+// Errors that callers of the state machine test for. Package fsm documents them.
+var (
+	ErrStop     = errors.New("this replica must stop")
+	ErrDiverged = errors.New("re-execution differs from the record")
+)
+
+// Has reports whether a record exists.
+func Has(from store.Getter, key []byte) (bool, error) {
+	_, err := from.Get(key)
+	if errors.Is(err, store.ErrNotFound) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// Load reads and decodes a record. If there is none, it returns false and leaves into unchanged.
+func Load[T any](from store.Getter, key []byte, into *T) (found bool, err error) {
+	value, err := from.Get(key)
+	if errors.Is(err, store.ErrNotFound) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("read state %q: %w", key, err)
+	}
+
+	if err := Unmarshal(value, into); err != nil {
+		return false, fmt.Errorf("state %q has a form that this program does not know: use the version of bizra "+
+			"that wrote it, or create the region again (on a laptop, with `bizra down --purge` and `bizra up`): %w",
+			key, err)
+	}
+	return true, nil
+}
+
+// Get is [Load] for a record that should exist. Otherwise the error is [store.ErrNotFound], and begins with what.
+func Get[T any](from store.Getter, key []byte, what string) (*T, error) {
+	record := new(T)
+	found, err := Load(from, key, record)
+	if err == nil && !found {
+		err = fmt.Errorf("%s: %w", what, store.ErrNotFound)
+	}
+	return record, err
+}
+
+// Save encodes and writes a record.
+func Save(tx *Tx, key []byte, record any) error {
+	value, err := Marshal(record)
+	if err != nil {
+		return fmt.Errorf("encode state %q: %w", key, err)
+	}
+
+	tx.Set(key, value)
+	return nil
+}
+
+// DeleteIf deletes a record if it is obsolete. The error is [store.ErrNotFound] if there is none.
+func DeleteIf[T any](tx *Tx, key []byte, obsolete func(*T) bool) error {
+	record, err := Get[T](tx, key, "record")
+	if err == nil && obsolete(record) {
+		tx.Delete(key)
+	}
+	return err
+}
+
+// LoadVersioned is [Load] for a record that begins with [RecordVersion]. The error is [ErrStop] for another version.
+func LoadVersioned[T any](from store.Getter, key []byte, into *T) (found bool, err error) {
+	value, err := from.Get(key)
+	if errors.Is(err, store.ErrNotFound) {
+		return false, nil
+	}
+	if err != nil {
+		return false, fmt.Errorf("read record %q: %w", key, err)
+	}
+
+	if len(value) == 0 || value[0] != RecordVersion {
+		return false, fmt.Errorf(
+			"%w: record %q is of a version that this program does not know: install the newer bizra that wrote it",
+			ErrStop, key)
+	}
+	if err := Unmarshal(value[1:], into); err != nil {
+		return false, fmt.Errorf("decode record %q: %w", key, err)
+	}
+	return true, nil
+}
+
+// SaveVersioned is [Save] for a record that begins with [RecordVersion].
+func SaveVersioned(tx *Tx, key []byte, record any) error {
+	value, err := Marshal(record)
+	if err != nil {
+		return fmt.Errorf("encode record %q: %w", key, err)
+	}
+
+	tx.Set(key, append([]byte{RecordVersion}, value...))
+	return nil
+}
+
+// List decodes the records with a prefix, from the key lower on. It returns at most countMax and [PageMax].
+func List[T any](from store.Reader, prefix Prefix, lower []byte, countMax int) (records []T, err error) {
+	_, upper := prefix.Range()
+	err = from.Scan(lower, upper, func(key, value []byte) error {
+		if len(records) >= min(countMax, PageMax) {
+			return store.ErrStopScan
+		}
+
+		var record T
+		if err := Unmarshal(value, &record); err != nil {
+			return fmt.Errorf("decode state %q: %w", key, err)
+		}
+		records = append(records, record)
+		return nil
+	})
+	return records, err
+}
+
+// Each decodes and visits the records with a prefix in the order of their keys, until visit returns an error.
+func Each[T any](from store.Reader, prefix Prefix, visit func(T) error) error {
+	lower, upper := prefix.Range()
+	return from.Scan(lower, upper, func(key, value []byte) error {
+		var record T
+		if err := Unmarshal(value, &record); err != nil {
+			return fmt.Errorf("decode state %q: %w", key, err)
+		}
+		return visit(record)
+	})
+}
+
+// ScanTable visits all records of a table in the order of their keys, until visit fails or ctx ends.
+func ScanTable(ctx context.Context, from store.Reader, table byte, visit func(key, value []byte) error) error {
+	return from.Scan([]byte{table}, []byte{table + 1}, func(key, value []byte) error {
+		return errors.Join(ctx.Err(), visit(key, value))
+	})
+}

@@ -1,0 +1,45 @@
+// Package module is the contract between the state machine and its modules, such as registry and approvals.
+//
+// A module owns one part of the state: its keys, records, reasons, handlers and queries. It receives an [Exec], never
+// the machine, so it cannot reach the ledger, the sessions or the order of the gates. It denies a proof by returning
+// the error of [Deny]. Any other error stops the replica.
+//
+// There is no interface to implement. The machine calls each module by name.
+package module
+
+import (
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Exec is the execution context of the next ledger entry. A module must neither change it nor keep it after a call.
+type Exec struct {
+	Tx    *kv.Tx // changes of the current proof; a denial discards them
+	Outer *kv.Tx // parent of Tx, for changes that survive a denial; it may be written only while Tx is empty
+	Now   Time
+	Index int64 // of the entry
+
+	// These are active, and nil before genesis.
+	Doc    *federation.Document
+	Region *federation.Region   // this region in Doc
+	Policy *constitution.Policy // the constitution of Doc with the region's layer
+}
+
+// Deny returns the denial of a proof, a [*pci.Reject]. If the proof gets an entry, reason becomes part of the ledger.
+func Deny(code pci.Code, reason string) error { return &pci.Reject{Code: code, Detail: reason} }
+
+// UnrecordedError is a denial that makes no ledger entry, although it comes from a handler. For example, with an entry
+// everybody who replays the ledger would need a rejected document. It does not wrap Reject, because a [*pci.Reject]
+// from a handler makes an entry.
+type UnrecordedError struct{ Reject *pci.Reject }
+
+func (e UnrecordedError) Error() string { return e.Reject.Error() }
+
+// Sweeper deletes one kind of record when it has become obsolete. After the horizon has moved, the machine calls Sweep
+// with the id of each record, a few for each proof. Sweep writes to [Exec.Outer].
+type Sweeper struct {
+	Prefix kv.Prefix
+	Sweep  func(ex *Exec, id string) error
+}

@@ -1,0 +1,46 @@
+package module
+
+// The region measures durations in log time: reputation, the replay window, quotas, and the market's epochs. Log time
+// follows the leader's clock and never goes back. If the clock is set back, log time is ahead of it. It then runs at
+// half speed until the clock has caught up.
+//
+// Times from outside are compared with the leader's clock instead: the timestamps of proofs and the end of approvals.
+// So a region whose clocks were ahead accepts proofs again as soon as the clocks are right.
+
+// Durations in milliseconds.
+const (
+	MinuteMillis = 60_000
+	DayMillis    = 24 * 60 * MinuteMillis
+)
+
+// quietMillisMax limits the time between two entries that counts while log time is ahead of the clock. Otherwise a
+// clock that was far behind and is set right would advance log time by half the difference.
+const quietMillisMax = 14 * DayMillis
+
+// Time is the time of an entry, in Unix milliseconds.
+type Time struct {
+	Log   int64 // never goes back, and is never behind Clock
+	Clock int64 // of the leader
+
+	Horizon       int64 // index of the first entry that execution may read
+	HorizonMillis int64 // log time of that entry
+}
+
+// Next returns the time of the entry after t, given the leader's clock.
+func (t Time) Next(clock int64) Time {
+	next := t
+	next.Clock = clock
+	next.Log = clock
+	if clock < t.Log {
+		// Halving the difference would lose half a millisecond with every entry.
+		passed := clock/2 - t.Clock/2
+		next.Log = t.Log + min(max(passed, 0), quietMillisMax/2)
+	}
+	return next
+}
+
+// ClockAt returns what the leader's clock will show at a later log time. Log time runs at half speed while it is ahead.
+func (t Time) ClockAt(log int64) int64 { return min(log, t.Clock+2*(log-t.Log)) }
+
+// Minute returns the number of the current minute of log time.
+func (t Time) Minute() int64 { return t.Log / MinuteMillis }

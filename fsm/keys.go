@@ -1,0 +1,91 @@
+package fsm
+
+import "github.com/bizra/bizra/fsm/internal/kv"
+
+// Tables of the machine. The ledger has D, E, H and L, the prefix tree T, and [kv.State] is S. In these
+// comments, "index" is that of a ledger entry, and numbers have 8 bytes, big-endian.
+const (
+	keyPending  = 'P' // ‖ state key that changed since the prefix tree was updated: empty
+	keySession  = 'N' // ‖ session id: index of the newest entry that changed the session
+	keyRecord   = 'U' // ‖ index: record of the session that the entry changed, or empty
+	keyActivity = 'X' // ‖ number of a chunk: 2,048 bits of the activity map
+	keyRow      = 'R' // ‖ index: row of the entry
+	keyStep     = 'G' // ‖ session id ‖ 0 ‖ n: index of the entry that made node 64·n of the session
+	keyDocument = 'B' // ‖ digest: federation document or lock report
+	keyNamed    = 'F' // ‖ index of an entry that names a document: its digest, and a 0 if it did not come in force
+	keySeal     = 'Z' // ‖ number: seal
+	keyWithheld = 'W' // ‖ number: withheld seal; not a function of the ledger
+	keyEpoch    = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
+	keyImport   = 'I' // how far the import of a snapshot has come, and its notes
+	keyVerified = 'J' // the [Verifications] of an imported mirror
+	keyMeta     = 'M' // applied Raft index, and counters; not a function of the ledger
+
+	// Records of attestation. They are not functions of the ledger, so the state commitment does not cover them. Every
+	// snapshot has them.
+	keyFirstSeal   = 'Y' // number of the first seal that this replica has, unless it is 0
+	keyAttest      = 'A' // number of certified seals
+	keyCertificate = 'C' // ‖ number of a seal: its certificate
+	keyLock        = 'V' // ‖ region: this region's [Lock] on it
+	keyTaken       = 'O' // see pendingKey, sealedKey and locksTakenUnder
+	keyEvidence    = 'Q' // ‖ region: evidence that it signed contradicting checkpoints
+	keyConfirmed   = 'c' // ‖ region: the [StateID] that this region's operators have confirmed for it
+)
+
+// Prefixes of the state without sessions, which the prefix tree covers.
+const (
+	stateHead     kv.Prefix = "head"
+	stateAgent    kv.Prefix = "agent/"    // ‖ agent_id
+	stateKey      kv.Prefix = "key/"      // ‖ public key of an agent: its agent_id
+	stateApproval kv.Prefix = "approval/" // ‖ account: approvals of its calls; see [Agent.account]
+	stateConduct  kv.Prefix = "conduct/"  // ‖ agent_id
+	stateLimit    kv.Prefix = "limit/"    // ‖ public key
+	stateVoters   kv.Prefix = "voters"
+	stateSpent    kv.Prefix = "spent/" // ‖ node key of a removed voter: index of the entry that removed it
+	stateRecovery kv.Prefix = "recovery"
+	stateChoice   kv.Prefix = "choice"
+	stateReport   kv.Prefix = "report"
+	stateMarket   kv.Prefix = "market/head"
+	stateHolder   kv.Prefix = "market/holder/"  // ‖ owner
+	stateLicense  kv.Prefix = "market/license/" // ‖ number, 8 bytes big-endian
+
+	stateReservations kv.Prefix = "market/reservations/" // ‖ owner
+	stateReservingTip kv.Prefix = "market/tip/"          // ‖ hash of a tip: the owner whose units it reserves
+
+	stateSpan    kv.Prefix = "span/"    // ‖ ordinal of a day since the horizon, in hexadecimal ‖ "/" ‖ policy hash
+	stateFloor   kv.Prefix = "floor/"   // ‖ policy hash: newest timestamp of its proofs before the horizon
+	stateExpired kv.Prefix = "expired/" // ‖ ordinal of an expired day whose hashes are kept: the entry after it
+	stateKept    kv.Prefix = "kept/"    // ‖ index: an entry that is needed for ever
+	stateErasure kv.Prefix = "erasure/" // ‖ index: the texts that this entry erased
+	stateLasting kv.Prefix = "lasting/" // ‖ public key, or nothing for self-registration: see [LastingRecordsMax]
+	stateSweep   kv.Prefix = "sweep"    // key at which [Machine.sweep] continues
+
+	stateReputation kv.Prefix = "reputation/" // ‖ account, if it has had a violation
+
+	stateRegionRules kv.Prefix = "region-rules"
+	stateCounted     kv.Prefix = "counted/" // ‖ account ‖ 0 ‖ name of a rule with a limit; see [Agent.account]
+
+	stateRequest       kv.Prefix = "request/"       // ‖ SHA-256 of an account ‖ "-" ‖ id of a call, both in hexadecimal
+	stateNewestRequest kv.Prefix = "newest-request" // index of the last entry that made one
+
+	stateGrant      kv.Prefix = "access/grant/" // ‖ public key, or hash of a token
+	stateGrantName  kv.Prefix = "access/name/"  // ‖ name: key of the newest grant with it
+	stateGrantOpen  kv.Prefix = "access/open/"  // ‖ parent's key, or zeros ‖ "/" ‖ key of an open grant: its expiry
+	stateGrantUsage kv.Prefix = "access/usage/" // ‖ key of an invitation: the quota that its agents share
+
+	stateMemory      kv.Prefix = "memory/"       // ‖ id, in hexadecimal
+	stateMemoryText  kv.Prefix = "memory-text/"  // ‖ digest of a text ‖ agent_id: id of the memory, until forgotten
+	stateMemoryCount kv.Prefix = "memory-count/" // ‖ owner: how many memories it has stored
+
+	stateChildren      kv.Prefix = "children"        // number of children that are not removed
+	stateChild         kv.Prefix = "child/"          // ‖ name
+	stateChildDocument kv.Prefix = "child-document/" // ‖ name: canonical form of its document
+	stateChildLedger   kv.Prefix = "child-ledger/"   // ‖ name ‖ "/" ‖ region
+
+	stateOffer kv.Prefix = "offer/" // ‖ agent_id of a child's region, or nothing for this region's agents
+
+	stateOwnerSpending kv.Prefix = "spending/owner/" // ‖ owner
+	stateAgentSpending kv.Prefix = "spending/agent/" // ‖ agent_id
+
+	stateNumbering kv.Prefix = "numbering/" // ‖ agent_id ‖ 0 ‖ machine
+	stateGap       kv.Prefix = "gap/"       // ‖ time of its newest gap ‖ agent_id ‖ 0 ‖ machine: the rest
+)
