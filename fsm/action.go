@@ -2,8 +2,8 @@ package fsm
 
 import (
 	"slices"
-	"strings"
 
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
@@ -21,11 +20,9 @@ import (
 
 // Limits of payload.data.
 const (
-	ownerBytesMax  = 256
 	wordsBytesMax  = 1024
 	aboutBytesMax  = 4 << 10 // of a description or a rationale
 	metaMembersMax = 64
-	voterNameBytes = 80
 )
 
 // parsedAction is the parsed payload.data of a proof. Only the fields for its name are set.
@@ -36,21 +33,18 @@ type parsedAction struct {
 	senders  action.Senders
 	step     session.Step
 	work     work // of session.transition; memory.store has only effects and an approval
-	register Agent
+	registry registry.Action
 	tier     *budget.Tier // nil if the step names none
 	inRegion bool         // a transition has data.region
-	subject  string       // agent_id, of agent.revoke and agent.reset
-	teams    teamChange
+	subject  string       // agent_id, of agent.reset
 	rules    *entry.RegionRules
 	confirm  confirmation
 	grant    approvalGrant
-	voter    voterChange
 	adopt    entry.DocumentAction
 	cosigned *federation.Cosigners // signatures of further operators; nil if there are none
 	erase    entry.Erasure
 	memory   memory.Store
-	forget   string         // id of a memory
-	access   *grant.Request // nil for other actions
+	forget   string // id of a memory
 	child    entry.ChildAction
 	elevated pattern.Pattern
 	trade    market.Action // nil for other actions
@@ -82,13 +76,9 @@ type work struct {
 	forbidden bool // a rule without a limit denies the call
 }
 
-type voterChange struct {
-	op       string
-	voter    Voter
-	replaces federation.Key
+func (a *parsedAction) changesRegion() bool {
+	return action.ChangesRegion(a.name, a.registry.VoterOp())
 }
-
-func (a *parsedAction) changesRegion() bool { return action.ChangesRegion(a.name, a.voter.op) }
 
 // handler has the two halves of an action.
 type handler struct {
@@ -119,34 +109,16 @@ func handlerOf(name string) handler { //nolint:funlen // one row for each action
 		return handler{(*parsedAction).readEnd, (*Machine).endApproval}
 	case action.MarketIssue, action.MarketReassess, action.MarketBuy, action.MarketRelease, action.MarketPay:
 		return handler{(*parsedAction).readTrade, (*Machine).applyTrade}
-	case action.AgentRegister:
-		return handler{(*parsedAction).readRegister, (*Machine).applyRegister}
-	case action.AgentRevoke:
-		return handler{(*parsedAction).readSubject, (*Machine).applyRevoke}
+	case action.AgentRegister, action.AgentRevoke, action.AgentTeams, action.RegionVoter,
+		action.AccessInvite, action.AccessJoin, action.AccessGrant, action.AccessRevoke,
+		action.AccessRenew, action.AccessRelease, action.AccessRegister:
+		return handler{(*parsedAction).readRegistry, (*Machine).applyRegistry}
 	case action.AgentReset:
 		return handler{(*parsedAction).readSubject, (*Machine).resetBreaker}
-	case action.AgentTeams:
-		return handler{(*parsedAction).readTeams, (*Machine).setTeams}
 	case action.RegionRules:
 		return handler{(*parsedAction).readRegionRules, (*Machine).replaceRegionRules}
 	case action.AttachmentErase:
 		return handler{(*parsedAction).readErase, (*Machine).eraseTexts}
-	case action.AccessInvite:
-		return handler{(*parsedAction).readAccess, (*Machine).invite}
-	case action.AccessJoin:
-		return handler{(*parsedAction).readAccess, (*Machine).join}
-	case action.AccessGrant:
-		return handler{(*parsedAction).readAccess, (*Machine).grantAccess}
-	case action.AccessRevoke:
-		return handler{(*parsedAction).readAccess, (*Machine).revokeAccess}
-	case action.AccessRenew:
-		return handler{(*parsedAction).readAccess, (*Machine).renewLease}
-	case action.AccessRelease:
-		return handler{(*parsedAction).readAccess, (*Machine).releaseLease}
-	case action.AccessRegister:
-		return handler{(*parsedAction).readAccess, (*Machine).registerForLaptop}
-	case action.RegionVoter:
-		return handler{(*parsedAction).readVoter, (*Machine).applyVoter}
 	case action.RegionConfirm:
 		return handler{(*parsedAction).readConfirm, (*Machine).confirmCheckpoint}
 	case action.RegionRecover:
@@ -220,66 +192,18 @@ func (a *parsedAction) readPattern(o *pci.Object) { a.elevated = pattern.Read(o)
 
 func (a *parsedAction) readForget(o *pci.Object) { a.forget = memory.ReadID(o, "memory") }
 
-func (a *parsedAction) readSubject(o *pci.Object) {
-	a.subject = managedAgentID(o)
-	entry.ReadReason(o)
+func (a *parsedAction) readSubject(data *pci.Object) { a.subject = registry.ReadSubject(data) }
+
+func (a *parsedAction) readRegistry(data *pci.Object) { a.registry.Read(a.name, data) }
+
+func (m *Machine) applyRegistry(eval *evaluation) error {
+	return m.registry.Apply(m.exec(), eval.env, &eval.sender.Sender, &eval.act.registry)
 }
-
-func (m *Machine) applyRegister(eval *evaluation) error {
-	agent := eval.act.register
-	held, found, err := m.grants().byKey(agent.PublicKey)
-	if err != nil {
-		return err
-	}
-
-	// An operator's own login may also sign as an agent, but not approve: its key has no passphrase.
-	isLogin := found && held.Kind == grant.KindKey && held.Role == grant.Operator && held.State == grant.Active
-	if !isLogin || held.Operator != eval.env.Sender.PublicKey || agent.Approver {
-		return m.registerAgent(agent, eval.at.Log)
-	}
-	if err := m.checkKeyUnregistered(m.scratch, agent.PublicKey); err != nil {
-		return err
-	}
-
-	// The agent ends with the login, and has a quota of its own.
-	agent.Admitted = &Admitted{Holder: held.Key, Invitation: held.Key}
-	return m.admitAgent(held, agent)
-}
-
-// applyRevoke also revokes the grant that the agent's key holds, which would still let it connect and register others.
-func (m *Machine) applyRevoke(eval *evaluation) error {
-	agent, _, err := m.agent(eval.act.subject)
-	if err != nil {
-		return err
-	}
-	if err := m.revokeAgent(eval.act.subject, eval.at.Log); err != nil || !agent.holdsGrant() {
-		return err
-	}
-
-	// An operator's login stays, because one operator alone must not lock another out.
-	held, _, err := m.grants().byKey(agent.PublicKey)
-	if err != nil || held.Role == grant.Operator {
-		return err
-	}
-	return m.revokeGrantOf(agent.PublicKey)
-}
-
-func (m *Machine) applyVoter(eval *evaluation) error { return m.changeVoters(&eval.act.voter) }
 
 func (m *Machine) applySessionStep(eval *evaluation) error {
 	eval.act.step.TimeMillis = eval.at.Log
 	eval.act.step.Digest = eval.env.Digest()
 	return m.applySession(eval)
-}
-
-// managedAgentID is ReadAgentID for an agent that operators register and revoke one by one.
-func managedAgentID(o *pci.Object) string {
-	id := entry.ReadAgentID(o)
-	if entry.IsChildAgent(id) {
-		o.Failf("data.agent_id: an id that begins with %s belongs to a child federation; "+
-			"use `bizra federation child add` or `bizra federation child remove`", entry.ChildAgentPrefix)
-	}
-	return id
 }
 
 func (a *parsedAction) readOpen(o *pci.Object) {
@@ -463,59 +387,4 @@ func (w *work) readMeta(data *pci.Object, meta pci.Value) {
 			w.deniedLocally = member.Value.String() == outcome.VerdictDenied
 		}
 	}
-}
-
-func (a *parsedAction) readRegister(o *pci.Object) {
-	a.register = Agent{ID: managedAgentID(o), Type: o.Text("agent_type", 3), Owner: o.Text("owner", ownerBytesMax)}
-	key, err := federation.ParseKey(o.Text("public_key", 64))
-	if err != nil {
-		o.Failf("data.public_key: %v", err)
-	}
-	if strings.HasPrefix(a.register.ID, outcome.OperatorPrefix) {
-		o.Failf("data.agent_id: only operators have an id that begins with %s", outcome.OperatorPrefix)
-	}
-
-	a.register.PublicKey = key
-	a.register.Teams = effect.ReadTeams(o)
-	a.register.Approver = o.Has("approver") && o.Bool("approver")
-	a.register.Attended = o.Has("attended") && o.Bool("attended")
-	if t := a.register.Type; t != "PAT" && t != "SAT" {
-		o.Failf("data.agent_type must be PAT or SAT")
-	}
-	if err := entry.CheckAgentID(a.register.Owner); err != nil {
-		o.Failf("data.owner: %v", err)
-	}
-}
-
-func (a *parsedAction) readVoter(data *pci.Object) {
-	wanted := voterChange{op: data.Text("op", 16)}
-	key, err := federation.ParseKey(data.Text("node", 64))
-	if err != nil {
-		data.Failf("data.node: %v", err)
-	}
-
-	wanted.voter = Voter{NodeKey: key}
-	switch wanted.op {
-	case action.VoterAdd, action.VoterReplace:
-		wanted.voter.Name = data.Text("name", voterNameBytes)
-		if err := entry.CheckAgentID(wanted.voter.Name); err != nil {
-			data.Failf("data.name: %v", err)
-		}
-		if data.Has("addresses") {
-			wanted.voter.Addresses = data.Texts("addresses", federation.AddressesMax, federation.AddressBytesMax)
-		}
-		if err := federation.CheckAddresses(wanted.voter.Addresses); err != nil {
-			data.Failf("data.addresses: %v", err)
-		}
-		if wanted.op == action.VoterReplace {
-			if wanted.replaces, err = federation.ParseKey(data.Text("replaces", 64)); err != nil {
-				data.Failf("data.replaces: %v", err)
-			}
-		}
-	case action.VoterRemove, action.VoterTransfer:
-	default:
-		data.Failf("data.op %q must be add, remove, replace or transfer", wanted.op)
-	}
-
-	a.voter = wanted
 }

@@ -15,7 +15,7 @@ import (
 func (h *gatehouse) wantGrantState(want grant.State, labels ...string) {
 	h.t.Helper()
 	for _, label := range labels {
-		g, err := h.view().GrantByKey(publicKey(label))
+		g, err := h.view().Registry().GrantByKey(publicKey(label))
 		if err != nil || g.StateAt(h.now) != want {
 			h.t.Errorf("the grant of %s is %+v, %v; want the state %q", label, g, err, want)
 		}
@@ -66,7 +66,7 @@ func TestOnlyACurrentOperatorHasALogin(t *testing.T) {
 		former := federation.Login{Operator: publicKey("former"), Key: publicKey("former-login")}
 		d.Regions[0].Logins = append(d.Regions[0].Logins, former)
 	})
-	if g, err := h.view().GrantByKey(publicKey("former-login")); !errors.Is(err, fsm.ErrNotFound) {
+	if g, err := h.view().Registry().GrantByKey(publicKey("former-login")); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("genesis gave a former operator's login %+v, %v; want no grant", g, err)
 	}
 
@@ -123,7 +123,7 @@ func TestARegionGetsItsNameIfThatIsValidAndFree(t *testing.T) {
 		region := newcomer(grant.Region, "key-of-"+label)
 		region.Label = label
 		h.accepted(h.joinsWith("regions", region))
-		if g, err := h.view().GrantByKey(region.Key.Public()); err != nil || (g.Name == label) != want {
+		if g, err := h.view().Registry().GrantByKey(region.Key.Public()); err != nil || (g.Name == label) != want {
 			t.Errorf("region %s joined as %+v, %v; want its own name: %t", label, g, err, want)
 		}
 	}

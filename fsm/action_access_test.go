@@ -18,7 +18,7 @@ import (
 
 func (h *gatehouse) ref(name string) grant.Ref {
 	h.t.Helper()
-	g, err := h.view().Grant(name)
+	g, err := h.view().Registry().Grant(name)
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -130,16 +130,16 @@ func TestTokensAndKeysThatAnOperatorAdds(t *testing.T) {
 	h := newGatehouse(t)
 	token := grant.Item{Kind: grant.KindToken, Role: grant.Reader, Key: grant.HashToken("secret"), ValidMillis: minute}
 	h.denied(h.grants(grant.Batch{Add: []grant.Item{token, {Role: grant.ReadReplica, Key: publicKey("a-1")}}}), "key-taken")
-	if g, err := h.view().GrantByToken("secret"); !errors.Is(err, fsm.ErrNotFound) {
+	if g, err := h.view().Registry().GrantByToken("secret"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("a denied batch left %+v, %v; want nothing", g, err)
 	}
 
 	h.accepted(h.adds(token), h.adds(token))
-	g, err := h.view().GrantByToken("secret")
+	g, err := h.view().Registry().GrantByToken("secret")
 	if err != nil || g.RoleAt(h.now+minute-1) != grant.Reader || g.RoleAt(h.now+minute) != "" {
 		t.Errorf("the token is %+v, %v; want a reader for a minute", g, err)
 	}
-	if g, err := h.view().GrantByKey(token.Key); !errors.Is(err, fsm.ErrNotFound) {
+	if g, err := h.view().Registry().GrantByKey(token.Key); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("the token's hash, as a key, holds %+v, %v; want nothing", g, err)
 	}
 }
@@ -203,7 +203,7 @@ func TestADocumentAcceptsOperatorsAndRegions(t *testing.T) {
 		d.Regions = append(d.Regions, joins)
 	}))
 	for name, want := range map[string]grant.State{"b": grant.Active, "c": grant.Pending} {
-		if g, err := h.view().Grant(name); err != nil || g.State != want || g.RoleAt(h.now) != "" {
+		if g, err := h.view().Registry().Grant(name); err != nil || g.State != want || g.RoleAt(h.now) != "" {
 			t.Errorf("after region b has joined, %s is %+v, %v; want %s, without a role", name, g, err, want)
 		}
 	}

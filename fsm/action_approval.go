@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -155,28 +156,28 @@ func (d demands) needTeam() bool {
 
 // checkApproverOf denies a sender that may not approve a call of an agent. Without demands, operators may, and
 // approvers of the same owner.
-func (s *sender) checkApproverOf(agent *Agent, by demands) error {
+func checkApproverOf(s *registry.Sender, agent *registry.Agent, by demands) error {
 	switch {
-	case agent.RevokedMillis != 0 && !agent.isReplica():
-		return module.Deny(pci.RejectInvariantFailed, reasonAgentRevoked)
-	case s.operator && len(by) > 0:
+	case agent.RevokedMillis != 0 && !agent.IsInstance():
+		return module.Deny(pci.RejectInvariantFailed, registry.ReasonAgentRevoked)
+	case s.Operator && len(by) > 0:
 		return module.Deny(pci.RejectRoleViolation, reasonApproverDiffers)
-	case s.operator:
+	case s.Operator:
 		return nil
-	case !s.agent.Approver:
+	case !s.Agent.Approver:
 		return module.Deny(pci.RejectRoleViolation, reasonNoApprover)
-	case s.agent.SharesCallsWith(agent):
+	case s.Agent.SharesCallsWith(agent):
 		return module.Deny(pci.RejectRoleViolation, reasonApprovesItself)
-	case len(by) == 0 && s.agent.Owner != agent.Owner:
+	case len(by) == 0 && s.Agent.Owner != agent.Owner:
 		return module.Deny(pci.RejectRoleViolation, reasonApprovesOther)
 	}
 
-	sameOwner := s.agent.Owner == agent.Owner
+	sameOwner := s.Agent.Owner == agent.Owner
 	for _, demand := range by {
 		satisfied := sameOwner
 		if team, isTeam := strings.CutPrefix(demand, effect.TeamPrefix); isTeam {
 			// A team is asked so that a second person looks at the call.
-			satisfied = !sameOwner && slices.Contains(s.agent.Teams, team)
+			satisfied = !sameOwner && slices.Contains(s.Agent.Teams, team)
 		}
 		if !satisfied {
 			return module.Deny(pci.RejectRoleViolation, reasonApproverDiffers)
@@ -205,21 +206,22 @@ func (v *View) approvalReader() approvalReader {
 
 // authorized reports whether the key that signed an approval could grant it now, if the rules with these names ask.
 // An approval is void if that fails for its own rules.
-func (r approvalReader) authorized(p *approval, agent *Agent, rules []string) (bool, error) {
-	signer := sender{operator: p.Approver == outcome.OperatorID(p.ApproverKey)}
-	active := signer.operator && r.region.IsOperator(p.ApproverKey)
-	if !signer.operator {
-		if _, err := kv.Load(r.state, stateAgent.Key(p.Approver), &signer.agent); err != nil {
+func (r approvalReader) authorized(p *approval, agent *registry.Agent, rules []string) (bool, error) {
+	signer := registry.Sender{Operator: p.Approver == outcome.OperatorID(p.ApproverKey)}
+	active := signer.Operator && r.region.IsOperator(p.ApproverKey)
+	if !signer.Operator {
+		var err error
+		if signer.Agent, _, err = registry.LoadAgent(r.state, p.Approver); err != nil {
 			return false, err
 		}
 
 		// An approval ends with a revoked or orphaned approver. It has an end of its own, so no clock matters here.
-		active = signer.agent.PublicKey == p.ApproverKey && signer.agent.ActiveAt(endedMillis)
+		active = signer.Agent.PublicKey == p.ApproverKey && signer.Agent.ActiveAt(registry.EndedMillis)
 	}
 
 	by := r.demandsOf(rules)
 	lastsTooLong := by.needTeam() && !p.Once
-	return active && !lastsTooLong && signer.checkApproverOf(agent, by) == nil, nil
+	return active && !lastsTooLong && checkApproverOf(&signer, agent, by) == nil, nil
 }
 
 // demandsOf returns what the rules in force with these names demand of an approver.
@@ -235,16 +237,16 @@ func (r approvalReader) demandsOf(names []string) (by demands) {
 }
 
 // all returns the approvals that the state has for an agent.
-func (r approvalReader) all(agent *Agent) (*approvals, error) {
+func (r approvalReader) all(agent *registry.Agent) (*approvals, error) {
 	stored := &approvals{}
 	_, err := kv.Load(r.state, approvalsKey(agent), stored)
 	return stored, err
 }
 
-func approvalsKey(agent *Agent) []byte { return stateApproval.Key(agent.account()) }
+func approvalsKey(agent *registry.Agent) []byte { return stateApproval.Key(agent.Account()) }
 
 // withoutVoid returns the approvals of an agent whose signers could still grant them.
-func (r approvalReader) withoutVoid(agent *Agent) (*approvals, error) {
+func (r approvalReader) withoutVoid(agent *registry.Agent) (*approvals, error) {
 	stored, err := r.all(agent)
 	if err != nil {
 		return nil, err
@@ -264,14 +266,13 @@ func (r approvalReader) withoutVoid(agent *Agent) (*approvals, error) {
 }
 
 // decidedCall returns the agent and the call that approval.grant or approval.end names.
-func (m *Machine) decidedCall(eval *evaluation) (*Agent, *callState, error) {
-	var agent Agent
-	found, err := kv.Load(m.scratch, stateAgent.Key(eval.act.grant.agent), &agent)
+func (m *Machine) decidedCall(eval *evaluation) (*registry.Agent, *callState, error) {
+	agent, found, err := registry.LoadAgent(m.scratch, eval.act.grant.agent)
 	if err != nil {
 		return nil, nil, err
 	}
 	if !found {
-		return nil, nil, module.Deny(pci.RejectInvariantFailed, reasonAgentUnknown)
+		return nil, nil, module.Deny(pci.RejectInvariantFailed, registry.ReasonAgentUnknown)
 	}
 
 	asked, err := m.approvalReader().callState(&agent, eval.act.grant.approval.Call, eval.at)
@@ -335,7 +336,7 @@ func (m *Machine) newApproval(eval *evaluation, asked *callState) (*approval, er
 
 	granted.AheadMillis = eval.at.Log - eval.at.Clock
 	granted.Approver = eval.env.Sender.AgentID
-	granted.ApprovedBy = eval.sender.agent.Owner
+	granted.ApprovedBy = eval.sender.Agent.Owner
 	granted.Granted = m.log.Size()
 	granted.ApproverKey = eval.env.Sender.PublicKey
 	return &granted, nil
@@ -358,13 +359,13 @@ func (p *approval) repeats(old *approval) bool {
 }
 
 // checkGrant denies an approval that its signer may not give, or that does not answer the call's request.
-func (m *Machine) checkGrant(signer *sender, granted *approval, agent *Agent, asked *callState) error {
+func (m *Machine) checkGrant(signer *sender, granted *approval, agent *registry.Agent, asked *callState) error {
 	if granted.Request != 0 && granted.Request != asked.Entry {
 		return module.Deny(pci.RejectInvariantFailed, reasonRequestUnknown)
 	}
 
 	by := m.approvalReader().demandsOf(granted.Rules)
-	if err := signer.checkApproverOf(agent, by); err != nil {
+	if err := checkApproverOf(&signer.Sender, agent, by); err != nil {
 		return err
 	}
 
@@ -397,9 +398,9 @@ func (m *Machine) endApproval(eval *evaluation) error {
 
 	// Operators and the owner's approvers can stop every call, also one that only a team can approve.
 	from := &eval.sender
-	withdraws := from.isAgent() && from.agent.ID == agent.ID
-	if !withdraws && from.checkApproverOf(agent, nil) != nil {
-		if err := from.checkApproverOf(agent, m.approvalReader().demandsOf(asked.Rules)); err != nil {
+	withdraws := from.IsAgent() && from.Agent.ID == agent.ID
+	if !withdraws && checkApproverOf(&from.Sender, agent, nil) != nil {
+		if err := checkApproverOf(&from.Sender, agent, m.approvalReader().demandsOf(asked.Rules)); err != nil {
 			return err
 		}
 	}
@@ -420,7 +421,7 @@ func (m *Machine) endApproval(eval *evaluation) error {
 
 // closeApproval marks the approval of a call as spent, if it has one. It stays in the list, so that a repetition of its
 // grant does not renew it.
-func (m *Machine) closeApproval(agent *Agent, call [32]byte) error {
+func (m *Machine) closeApproval(agent *registry.Agent, call [32]byte) error {
 	stored, err := m.approvalReader().all(agent)
 	if err != nil {
 		return err
@@ -470,7 +471,7 @@ func (as *approvals) add(p approval, at module.Time) {
 // spendApproval uses the approval that a transition or a memory names, and notes it in the ruling. It denies the proof
 // if the approval cannot be used.
 func (m *Machine) spendApproval(eval *evaluation) error {
-	agent := &eval.sender.agent
+	agent := &eval.sender.Agent
 	used, err := m.approvalReader().usableFor(agent, eval)
 	if err != nil {
 		return err
@@ -490,7 +491,7 @@ func (m *Machine) spendApproval(eval *evaluation) error {
 }
 
 // usableFor returns the approval that an action names. The error is a [*pci.Reject] if the action cannot use it.
-func (r approvalReader) usableFor(agent *Agent, eval *evaluation) (*approval, error) {
+func (r approvalReader) usableFor(agent *registry.Agent, eval *evaluation) (*approval, error) {
 	act := eval.act
 	asked, err := r.callState(agent, act.work.approval.call, eval.at)
 	if err != nil {
@@ -546,8 +547,7 @@ type Approval struct {
 // Approvals lists the approvals of an agent's calls, oldest first, with those that are spent or have expired.
 // It leaves out those whose signer could no longer grant them.
 func (v *View) Approvals(agentID string) ([]Approval, error) {
-	var agent Agent
-	found, err := kv.Load(v.snap, stateAgent.Key(agentID), &agent)
+	agent, found, err := registry.LoadAgent(v.snap, agentID)
 	if err != nil || !found {
 		return nil, err
 	}

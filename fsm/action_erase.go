@@ -5,7 +5,6 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/internal/kv"
-	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 )
@@ -20,12 +19,8 @@ func (a *parsedAction) readErase(data *pci.Object) { a.erase = entry.ReadErasure
 // texts although the state does not know it: all its calls were denied, or it has expired.
 func (m *Machine) eraseTexts(eval *evaluation) error {
 	if id := eval.act.erase.Agent; id != "" {
-		_, found, err := m.agent(id)
-		if err != nil {
+		if _, err := m.registry.KnownAgent(m.exec(), id); err != nil {
 			return err
-		}
-		if !found {
-			return module.Deny(pci.RejectInvariantFailed, reasonAgentUnknown)
 		}
 	}
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
@@ -131,9 +132,9 @@ func (h *gatehouse) works(label string) *pci.Envelope {
 	return sender.Sign(action.SessionOpen, open(fmt.Sprint("s", h.signed)), "", h.fresh)
 }
 
-func (h *gatehouse) agent(label string) *fsm.Agent {
+func (h *gatehouse) agent(label string) *registry.Agent {
 	h.t.Helper()
-	agent, err := h.view().AgentByKey(publicKey(label))
+	agent, err := h.view().Registry().AgentByKey(publicKey(label))
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -164,7 +165,7 @@ func (h *gatehouse) turnedAway(proof *pci.Envelope, reason string) {
 func (h *gatehouse) wantRole(want grant.Role, labels ...string) {
 	h.t.Helper()
 	for _, label := range labels {
-		g, err := h.view().GrantByKey(publicKey(label))
+		g, err := h.view().Registry().GrantByKey(publicKey(label))
 		if err != nil || g.RoleAt(h.now) != want {
 			h.t.Errorf("the grant of %s is %+v, %v; want the role %q", label, g, err, want)
 		}
@@ -185,7 +186,7 @@ func TestAnInvitationAloneNeverGivesAVote(t *testing.T) {
 		label := "new-" + string(role)
 		h.admit(role, label)
 		h.wantRole(want, label)
-		if g, err := h.view().GrantByKey(publicKey("line-" + label)); !errors.Is(err, fsm.ErrNotFound) {
+		if g, err := h.view().Registry().GrantByKey(publicKey("line-" + label)); !errors.Is(err, fsm.ErrNotFound) {
 			t.Errorf("the key of the invitation for a %s holds %+v, %v; want nothing", role, g, err)
 		}
 	}
@@ -361,7 +362,7 @@ func TestAThousandJoinsBringNoQuota(t *testing.T) {
 	if worked != proofsPerDay {
 		t.Errorf("%d joins recorded %d proofs, want %d", joins, worked, proofsPerDay)
 	}
-	if grants, err := h.view().Grants("", fsm.PageMax); err != nil || len(grants) != 2 {
+	if grants, err := h.view().Registry().Grants("", fsm.PageMax); err != nil || len(grants) != 2 {
 		t.Errorf("the state has %d grants, %v; want the invitation and its last holder", len(grants), err)
 	}
 

@@ -54,7 +54,7 @@ func (a *parsedAction) readTrade(o *pci.Object) {
 	case action.MarketRelease:
 		a.trade = market.Release{License: readLicense(o)}
 	default:
-		to := o.Text("to", ownerBytesMax)
+		to := o.Text("to", entry.AgentIDBytesMax)
 		if err := entry.CheckAgentID(to); err != nil { // owners' names have the form of agent ids
 			o.Failf("data.to: %v", err)
 		}
@@ -175,7 +175,7 @@ func (m *Machine) checkSupply(next *federation.Document) error {
 // collect many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody else's
 // account.
 func (m *Machine) checkTraders(eval *evaluation) error {
-	if eval.sender.agent.SelfRegistered {
+	if eval.sender.Agent.SelfRegistered {
 		return module.Deny(pci.RejectADLInvalidTx, reasonSelfRegistered)
 	}
 
@@ -184,7 +184,7 @@ func (m *Machine) checkTraders(eval *evaluation) error {
 		return nil
 	}
 
-	payee, found, err := m.agent(pay.To)
+	payee, found, err := m.registry.Agent(m.exec(), pay.To)
 	if err != nil {
 		return err
 	}
@@ -214,12 +214,12 @@ func (m *Machine) applyTrade(eval *evaluation) error {
 
 	// An operator pays from the treasury.
 	trade := eval.act.trade
-	if pay, ok := trade.(market.Pay); ok && eval.sender.operator {
+	if pay, ok := trade.(market.Pay); ok && eval.sender.Operator {
 		trade = market.Grant(pay)
 	}
 
 	// The market in memory cannot be rolled back, so nothing may deny the proof after this.
-	actor := market.Actor{Owner: eval.sender.agent.Owner}
+	actor := market.Actor{Owner: eval.sender.Agent.Owner}
 	did, err := mk.Apply(eval.at.Log, actor, trade)
 	var refusal *market.RefusedError
 	switch {

@@ -14,7 +14,7 @@ import (
 type Memory struct {
 	_ struct{} `cbor:",toarray"`
 	entry.MemoryText
-	Owner      string // [Agent.Payer] of the author then, so an agent that registered itself cannot choose it
+	Owner      string // [registry.Agent.Payer] of the author then, so an agent that registered itself cannot choose it
 	Scope      string
 	Replaces   string // id of a memory, or ""
 	ReplacedBy string
@@ -58,7 +58,7 @@ func (m *Machine) memory(id string) (rec Memory, err error) {
 // storeMemory records a memory. The rules come last, so that nobody is asked to approve a memory that cannot be stored.
 func (m *Machine) storeMemory(eval *evaluation) error {
 	sent := &eval.act.memory
-	agent := &eval.sender.agent
+	agent := &eval.sender.Agent
 	digest := eval.env.Digest()
 	id := hexOf(digest[:])
 	rec := Memory{
@@ -142,7 +142,7 @@ func (m *Machine) replaceMemory(id string, rec *Memory) error {
 func (m *Machine) judgeMemory(eval *evaluation) error {
 	w := &eval.act.work
 	limits := limitCounter{machine: m, eval: eval}
-	verdict := w.applyRules(m.policy.applied.Rules, new(eval.sender.agent.Who()), &eval.out.Details, limits.count)
+	verdict := w.applyRules(m.policy.applied.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
 	eval.violation = w.forbidden
 
 	// A memory could carry what misled the agent into later sessions.
@@ -167,7 +167,7 @@ func (m *Machine) judgeMemory(eval *evaluation) error {
 }
 
 func (s *sender) mayForget(rec *Memory) bool {
-	return s.operator || s.agent.ID == rec.Author || s.agent.Payer() == rec.Owner
+	return s.Operator || s.Agent.ID == rec.Author || s.Agent.Payer() == rec.Owner
 }
 
 // forgetMemory erases a memory and those that it replaced, back to the first one that the sender may not forget.

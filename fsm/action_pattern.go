@@ -32,7 +32,7 @@ func (*parsedAction) readInjection(o *pci.Object) { pattern.ReadReport(o) }
 
 // reportInjection accepts only a person's report. It changes no state, because finders read the entries.
 func (*Machine) reportInjection(eval *evaluation) error {
-	if !eval.sender.operator && !eval.sender.agent.Approver {
+	if !eval.sender.Operator && !eval.sender.Agent.Approver {
 		return module.Deny(pci.RejectRoleViolation, reasonNoApprover)
 	}
 	return nil

@@ -63,21 +63,8 @@ func (m *Machine) recoverRegion(eval *evaluation) error {
 // It also closes all invitations.
 func (m *Machine) keepOnlyVoter(eval *evaluation) error {
 	survivor := eval.act.adopt.Recovery.Survivor
-	vs, err := votersOf(m.scratch)
-	if err != nil {
+	if err := m.registry.KeepOnlyVoter(m.exec(), survivor); err != nil {
 		return err
-	}
-	if _, err := vs.find(survivor); err != nil {
-		return err
-	}
-
-	// Go backward, because removeVoter shortens the list.
-	for i := len(vs.Active) - 1; i >= 0; i-- {
-		if vs.Active[i].NodeKey != survivor {
-			if err := m.removeVoter(vs, vs.Active[i].NodeKey); err != nil {
-				return err
-			}
-		}
 	}
 
 	r, err := recoveriesOf(m.scratch)
@@ -88,11 +75,7 @@ func (m *Machine) keepOnlyVoter(eval *evaluation) error {
 	signedMillis := eval.env.TimestampMicros() / 1000
 	r.Began = append(r.Began, Recovery{Kept: eval.act.adopt.Recovery.Kept, SignedMillis: signedMillis})
 	r.NeedsKeys = len(m.doc.Regions) > 1
-	return errors.Join(
-		m.closeInvitations(),
-		kv.Save(m.scratch, stateRecovery.Key(""), &r),
-		kv.Save(m.scratch, stateVoters.Key(""), vs),
-	)
+	return kv.Save(m.scratch, stateRecovery.Key(""), &r)
 }
 
 func recoveriesOf(g store.Getter) (r recoveries, err error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -64,8 +65,8 @@ func requestsOf(account string) kv.Prefix {
 	return stateRequest.Sub(hexOf(sum[:]) + "-")
 }
 
-func requestKey(agent *Agent, call [32]byte) []byte {
-	return requestsOf(agent.account()).Key(hexOf(call[:]))
+func requestKey(agent *registry.Agent, call [32]byte) []byte {
+	return requestsOf(agent.Account()).Key(hexOf(call[:]))
 }
 
 func (r *request) stateAt(at module.Time) outcome.RequestState {
@@ -109,7 +110,7 @@ func (c *callState) checkNotDenied(code pci.Code) error {
 }
 
 // callState reads the request of a call.
-func (r approvalReader) callState(agent *Agent, call [32]byte, at module.Time) (callState, error) {
+func (r approvalReader) callState(agent *registry.Agent, call [32]byte, at module.Time) (callState, error) {
 	var asked callState
 	found, err := kv.Load(r.state, requestKey(agent, call), &asked.request)
 	if err != nil || !found {
@@ -136,7 +137,7 @@ func (r approvalReader) callState(agent *Agent, call [32]byte, at module.Time) (
 }
 
 // approvalOf returns the approval of a request, or nil if that is void.
-func (r approvalReader) approvalOf(asked *request, agent *Agent) (*approval, error) {
+func (r approvalReader) approvalOf(asked *request, agent *registry.Agent) (*approval, error) {
 	stored, err := r.all(agent)
 	if err != nil {
 		return nil, err
@@ -222,11 +223,11 @@ type requestChange struct {
 func (m *Machine) askPerson(eval *evaluation) error {
 	w := &eval.act.work
 	needed := module.Deny(pci.RejectFateViolation, reasonApprovalNeeded)
-	if w.request == nil || eval.sender.newcomer { // a denied newcomer is not registered
+	if w.request == nil || eval.sender.SelfRegistering { // a denied newcomer is not registered
 		return needed
 	}
 
-	earlier, err := m.approvalReader().callState(&eval.sender.agent, *w.request, eval.at)
+	earlier, err := m.approvalReader().callState(&eval.sender.Agent, *w.request, eval.at)
 	if err != nil {
 		return err
 	}
@@ -236,7 +237,7 @@ func (m *Machine) askPerson(eval *evaluation) error {
 
 	next := request{
 		Call:           *w.request,
-		Agent:          eval.sender.agent.ID,
+		Agent:          eval.sender.Agent.ID,
 		Entry:          m.log.Size(),
 		Effects:        digestOfEffects(w.effects),
 		Terms:          eval.act.terms(eval.act.name),
@@ -251,7 +252,7 @@ func (m *Machine) askPerson(eval *evaluation) error {
 
 	switch {
 	case earlier.state == requestGone:
-		gone, err := m.roomForRequest(&eval.sender.agent, eval.at)
+		gone, err := m.roomForRequest(&eval.sender.Agent, eval.at)
 		if err != nil {
 			return err
 		}
@@ -273,9 +274,9 @@ func (m *Machine) askPerson(eval *evaluation) error {
 }
 
 // roomForRequest denies a request of an agent that has too many. It returns the keys of those that are gone.
-func (m *Machine) roomForRequest(agent *Agent, at module.Time) (gone [][]byte, err error) {
+func (m *Machine) roomForRequest(agent *registry.Agent, at module.Time) (gone [][]byte, err error) {
 	var open, kept int
-	lower, upper := requestsOf(agent.account()).Range()
+	lower, upper := requestsOf(agent.Account()).Range()
 	err = m.scratch.Scan(lower, upper, func(key, value []byte) error {
 		var stored request
 		if err := kv.Unmarshal(value, &stored); err != nil {
@@ -310,7 +311,7 @@ func (m *Machine) noteRequest(eval *evaluation) error {
 		m.scratch.Delete(key)
 	}
 
-	agent := &eval.sender.agent
+	agent := &eval.sender.Agent
 	added := &eval.asks.add
 	err := errors.Join(
 		m.closeApproval(agent, added.Call),
@@ -322,7 +323,7 @@ func (m *Machine) noteRequest(eval *evaluation) error {
 
 // forgetCalls deletes the requests and approvals of an account. Its name can be given again, but they were for those
 // who had it before.
-func (m *Machine) forgetCalls(account string) error {
+func (m *Machine) forgetCalls(_ *module.Exec, account string) error {
 	keys := [][]byte{stateApproval.Key(account)}
 	lower, upper := requestsOf(account).Range()
 	err := m.scratch.Scan(lower, upper, func(key, _ []byte) error {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -237,13 +238,13 @@ func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime
 
 // setChildKeys revokes the agents of a child's former keys, and registers those of its new ones.
 //
-// A document can list any key without proof that the child owns it. So the keys are neither reserved under stateKey
+// A document can list any key without proof that the child owns it. So the keys are neither reserved in the registry
 // nor compared with those in use. A region that lists somebody else's key cannot sign, and loses only its own anchors.
 func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int64) error {
 	for _, k := range child.Keys {
 		if !slices.Contains(keys, k) && slices.Contains(child.Regions, k.Region) {
 			m.scratch.Delete(stateOffer.Key(entry.ChildAgent(child.Name, k.Region)))
-			if err := m.revokeAgent(entry.ChildAgent(child.Name, k.Region), logTime); err != nil {
+			if err := m.registry.RevokeAgent(m.exec(), entry.ChildAgent(child.Name, k.Region)); err != nil {
 				return err
 			}
 		}
@@ -255,9 +256,8 @@ func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int
 		}
 
 		id := entry.ChildAgent(child.Name, k.Region)
-		a := &Agent{ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: logTime}
-		m.agents.registry++
-		if err := kv.Save(m.scratch, stateAgent.Key(id), a); err != nil {
+		a := &registry.Agent{ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: logTime}
+		if err := m.registry.PutUnreserved(m.exec(), a); err != nil {
 			return err
 		}
 	}
@@ -369,6 +369,6 @@ func (v *View) childOf(r *childRecord) (Child, error) {
 
 // IsChildKey reports whether a key is the cosign key of a child's region now.
 func (v *View) IsChildKey(child, region string, key [32]byte) bool {
-	a, err := v.Agent(entry.ChildAgent(child, region))
+	a, err := v.Registry().Agent(entry.ChildAgent(child, region))
 	return err == nil && a.PublicKey == key && a.RevokedMillis == 0
 }

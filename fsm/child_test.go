@@ -473,7 +473,7 @@ func TestChildGetsNothingOfAgents(t *testing.T) {
 				t.Errorf("%s of a child has an entry", d.action)
 			}
 		}
-		if _, err := r.view().AgentByKey(c.Cosign["a"].Public()); !errors.Is(err, fsm.ErrNotFound) {
+		if _, err := r.view().Registry().AgentByKey(c.Cosign["a"].Public()); !errors.Is(err, fsm.ErrNotFound) {
 			t.Errorf("the key of a child would let it read as an agent: %v", err)
 		}
 
@@ -487,7 +487,7 @@ func TestChildGetsNothingOfAgents(t *testing.T) {
 			return func(d *federation.Document) { d.SetKeys(&d.Regions[3], fsmtest.Key(key.String()).Public(), key) }
 		}
 		c.adopt(lists(alice.Key.Public()))
-		if agent, err := r.view().AgentByKey(alice.Key.Public()); err != nil || agent.ID != "alice" {
+		if agent, err := r.view().Registry().AgentByKey(alice.Key.Public()); err != nil || agent.ID != "alice" {
 			t.Errorf("after a child has listed the key of alice, it belongs to %+v (%v)", agent, err)
 		}
 		c.adopt(lists(fsmtest.Key("agent-bob").Public()))

@@ -158,7 +158,7 @@ func readAll(m *fsm.Machine) {
 	_, _ = m.Erasures(0)
 	_, _ = v.Document()
 	_, _ = v.Sessions("", 10)
-	_, _ = v.Agents("", 10)
+	_, _ = v.Registry().Agents("", 10)
 	_, _ = v.Voters()
 	_, _ = v.History("s", 0, 10)
 	_, _ = v.Session("s")

@@ -143,7 +143,7 @@ func (m *Machine) checkNewKeys(next *federation.Document) error {
 			if was, ok := m.doc.Region(region.Name); ok && slices.Contains(was.Keys(), key) {
 				continue
 			}
-			if err := m.checkKeyUnused(m.scratch, key); pci.CodeOf(err) == pci.RejectInvariantFailed {
+			if err := m.registry.CheckKeyUnused(m.exec(), key); pci.CodeOf(err) == pci.RejectInvariantFailed {
 				return pci.Rejectf(pci.RejectSchema,
 					"the document cannot be adopted: "+
 						"its new key %v belongs to an agent, an operator, a node or a region", key)
@@ -182,9 +182,11 @@ func (m *Machine) putInForce(logTime int64) error {
 	if err := errors.Join(m.adopt(next), m.loadNonces(), m.loadFloor()); err != nil {
 		return err
 	}
-	if err := m.adoptGrants(before); err != nil {
+	if err := m.registry.Adopt(m.exec(), before); err != nil {
 		return err
 	}
+
+	m.scratch.Merge()
 	return m.adoptMarket(logTime)
 }
 

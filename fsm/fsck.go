@@ -164,10 +164,6 @@ func (s sinceHorizon) Get(key []byte) ([]byte, error) {
 }
 
 func (r *Rederived) countState(ctx context.Context, v *View) error {
-	countAgent := func(_, _ []byte) error {
-		r.Agents++
-		return ctx.Err()
-	}
 	countSession := func(_, value []byte) error {
 		index, err := kv.ParseIndex(value)
 		if index >= v.Horizon() {
@@ -176,8 +172,9 @@ func (r *Rederived) countState(ctx context.Context, v *View) error {
 		return err
 	}
 
-	lower, upper := stateAgent.Range()
-	return errors.Join(v.snap.Scan(lower, upper, countAgent), kv.ScanTable(ctx, v.snap, keySession, countSession))
+	agents, err := v.Registry().CountAgents(ctx)
+	r.Agents = agents
+	return errors.Join(err, kv.ScanTable(ctx, v.snap, keySession, countSession))
 }
 
 func reexecuteTo(ctx context.Context, l ledger.View, m *Machine, to, total int64, progress Progress) error {

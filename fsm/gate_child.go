@@ -5,6 +5,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -54,7 +55,7 @@ func (m *Machine) findChild(eval *evaluation) (sender, error) {
 		return sender{}, module.Deny(pci.RejectRoleViolation, reasonChildIsParent)
 	}
 
-	agent, found, err := m.agent(id)
+	agent, found, err := m.registry.Agent(m.exec(), id)
 	if err != nil {
 		return sender{}, err
 	}
@@ -82,7 +83,7 @@ func (m *Machine) findChild(eval *evaluation) (sender, error) {
 	}
 
 	_, err = kv.Load(m.txn, childLedgerKey(child.Name, region), &from.ledger)
-	return sender{agent: agent, child: from}, err
+	return sender{Sender: registry.Sender{Agent: agent}, child: from}, err
 }
 
 // charge moves UntilMillis by the time in which one of n regions earns a cost. A region can save up for one minute. It

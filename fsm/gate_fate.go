@@ -52,7 +52,7 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 	}
 	defer m.leave(m.enter(LayerFATE))
 
-	agent := &eval.sender.agent
+	agent := &eval.sender.Agent
 	call := CallContext{
 		Policy:      m.policy.applied,
 		Analysis:    eval.analysis,

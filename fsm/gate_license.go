@@ -98,7 +98,7 @@ func (m *Machine) endReservation(tip session.Hash) error {
 
 // reserve reserves the units that a step names, or denies the step.
 func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
-	owner := eval.sender.agent.Owner
+	owner := eval.sender.Agent.Owner
 	rec, err := m.reservationsOf(owner)
 	if err != nil {
 		return err

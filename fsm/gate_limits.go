@@ -95,7 +95,7 @@ func (c *limitCounter) count(rule *effect.Rule) *outcome.Excess {
 // so a step that does not run counts nothing.
 func (m *Machine) countToward(rule *effect.Rule, eval *evaluation) (*outcome.Excess, error) {
 	limit := &rule.Above
-	key := stateCounted.Key(eval.sender.agent.account() + "\x00" + rule.Name)
+	key := stateCounted.Key(eval.sender.Agent.Account() + "\x00" + rule.Name)
 	var counted tally
 	if _, err := kv.Load(m.scratch, key, &counted); err != nil {
 		return nil, err

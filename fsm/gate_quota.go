@@ -5,6 +5,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -76,7 +77,7 @@ func (m *Machine) countUsage(eval *evaluation) error {
 		size += eval.storedBytes(d)
 	}
 
-	if eval.sender.agent.SelfRegistered {
+	if eval.sender.Agent.SelfRegistered {
 		m.head.SelfRegistered.add(eval.at.Log, size)
 	}
 	if eval.onRecord() {
@@ -85,9 +86,9 @@ func (m *Machine) countUsage(eval *evaluation) error {
 	if eval.sender.child != nil {
 		return m.chargeChild(eval, size)
 	}
-	if agent := &eval.sender.agent; agent.sharesInvitation() {
+	if agent := &eval.sender.Agent; sharesInvitation(agent) {
 		eval.quota.used.add(eval.at.Log, size)
-		return kv.Save(m.txn, agent.Admitted.usageKey(), &eval.quota.used)
+		return kv.Save(m.txn, usageKey(agent.Admitted), &eval.quota.used)
 	}
 	return nil
 }
@@ -109,18 +110,18 @@ type quota struct {
 
 // sharesInvitation reports whether an agent shares the quota of its invitation. An approver does not: an operator has
 // accepted it, and a person must be able to act when the agents have used up theirs.
-func (a *Agent) sharesInvitation() bool { return a.Admitted != nil && !a.Approver }
+func sharesInvitation(a *registry.Agent) bool { return a.Admitted != nil && !a.Approver }
 
-func (a *Admitted) usageKey() []byte { return stateGrantUsage.Key(string(a.Invitation[:])) }
+func usageKey(a *registry.Admitted) []byte { return stateGrantUsage.Key(string(a.Invitation[:])) }
 
 // quotaOf returns the quota that counts for an agent.
-func quotaOf(state store.Getter, a *Agent, c *conduct, h *head) (quota, error) {
+func quotaOf(state store.Getter, a *registry.Agent, c *conduct, h *head) (quota, error) {
 	switch {
 	case a.SelfRegistered:
 		return quota{h.SelfRegistered, ReasonSharedQuota}, nil
-	case a.sharesInvitation():
+	case sharesInvitation(a):
 		var used usage
-		_, err := kv.Load(state, a.Admitted.usageKey(), &used)
+		_, err := kv.Load(state, usageKey(a.Admitted), &used)
 		return quota{used, reasonInvitationQuota}, err
 	default:
 		return quota{c.Used, reasonQuota}, nil
@@ -129,10 +130,10 @@ func quotaOf(state store.Getter, a *Agent, c *conduct, h *head) (quota, error) {
 
 // checkQuota denies the proof of an agent whose quota is exhausted.
 func (m *Machine) checkQuota(eval *evaluation) (err error) {
-	if !eval.sender.isAgent() {
+	if !eval.sender.IsAgent() {
 		return nil
 	}
-	if eval.quota, err = quotaOf(m.txn, &eval.sender.agent, eval.conduct, &m.head); err != nil {
+	if eval.quota, err = quotaOf(m.txn, &eval.sender.Agent, eval.conduct, &m.head); err != nil {
 		return err
 	}
 
@@ -152,7 +153,7 @@ func (m *Machine) checkQuota(eval *evaluation) (err error) {
 		return module.Deny(pci.RejectRoleViolation, ReasonChildKey)
 	}
 
-	eval.limited = agentStatus(&eval.sender.agent, eval.standing, eval.at)
+	eval.limited = agentStatus(&eval.sender.Agent, eval.standing, eval.at)
 	eval.limited.Until = outcome.Time(eval.at.ClockAt(until)) // clients do not know log time
 	return module.Deny(pci.RejectRateLimited, reason)
 }

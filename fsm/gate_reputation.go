@@ -5,6 +5,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/pci"
@@ -39,11 +40,11 @@ func loadReputation(g store.Getter, account string) (*reputation.History, error)
 
 // loadStanding reads the conduct and the reputation of a proof's agent.
 func (m *Machine) loadStanding(eval *evaluation) (err error) {
-	agent := &eval.sender.agent
+	agent := &eval.sender.Agent
 	if eval.conduct, err = m.conductOf(agent.ID); err != nil {
 		return err
 	}
-	if eval.reputation, err = m.reputationOf(agent.account()); err != nil {
+	if eval.reputation, err = m.reputationOf(agent.Account()); err != nil {
 		return err
 	}
 
@@ -77,7 +78,7 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	}
 	defer m.leave(m.enter(LayerConduct))
 
-	agent := &eval.sender.agent
+	agent := &eval.sender.Agent
 	if eval.out.Code == pci.Success {
 		eval.conduct.Accepted++
 	} else {
@@ -88,7 +89,7 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	if eval.violates() {
 		eval.reputation.Penalize(eval.at.Minute(), m.constitution.Breaker)
 		eval.standing = eval.reputation.At(eval.at.Minute(), m.constitution.Breaker)
-		if err := kv.Save(m.txn, stateReputation.Key(agent.account()), eval.reputation); err != nil {
+		if err := kv.Save(m.txn, stateReputation.Key(agent.Account()), eval.reputation); err != nil {
 			return err
 		}
 	}
@@ -97,7 +98,7 @@ func (m *Machine) recordConduct(eval *evaluation) error {
 	return nil
 }
 
-func agentStatus(agent *Agent, standing reputation.Status, at module.Time) *outcome.AgentStatus {
+func agentStatus(agent *registry.Agent, standing reputation.Status, at module.Time) *outcome.AgentStatus {
 	status := &outcome.AgentStatus{Owner: agent.Who().Owner, Reputation: standing.Reputation}
 	if standing.Open {
 		status.Breaker = outcome.BreakerOpen
@@ -108,15 +109,12 @@ func agentStatus(agent *Agent, standing reputation.Status, at module.Time) *outc
 
 // resetBreaker applies agent.reset, which restores the reputation of an agent and its instances.
 func (m *Machine) resetBreaker(eval *evaluation) error {
-	agent, found, err := m.agent(eval.act.subject)
+	agent, err := m.registry.KnownAgent(m.exec(), eval.act.subject)
 	if err != nil {
 		return err
 	}
-	if !found {
-		return module.Deny(pci.RejectInvariantFailed, reasonAgentUnknown)
-	}
 
-	delete(m.agents.reputations, agent.account())
-	m.scratch.Delete(stateReputation.Key(agent.account()))
+	delete(m.agents.reputations, agent.Account())
+	m.scratch.Delete(stateReputation.Key(agent.Account()))
 	return nil
 }

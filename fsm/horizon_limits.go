@@ -40,7 +40,7 @@ func (a *parsedAction) lastingRecords() int64 {
 		action.AccessInvite, action.AccessJoin:
 		return 1
 	case action.AccessGrant:
-		return int64(len(a.access.Batch.Add))
+		return a.registry.GrantsAdded()
 	default:
 		return 0
 	}
@@ -50,7 +50,7 @@ func (a *parsedAction) lastingRecords() int64 {
 func (m *Machine) countLasting(eval *evaluation) error {
 	added := eval.act.lastingRecords()
 	party := eval.env.Sender.PublicKey[:]
-	if eval.sender.newcomer {
+	if eval.sender.SelfRegistering {
 		added = 1
 		party = nil // anybody can make another key
 	}

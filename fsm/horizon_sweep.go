@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -161,7 +162,6 @@ func (m *Machine) sweepNumbering(id string) error {
 }
 
 func (m *Machine) isEndedReplica(id string) (bool, error) {
-	var agent Agent
-	_, err := kv.Load(m.txn, stateAgent.Key(id), &agent)
-	return agent.isReplica() && !agent.ActiveAt(m.clock), err
+	agent, _, err := registry.LoadAgent(m.txn, id)
+	return agent.IsInstance() && !agent.ActiveAt(m.clock), err
 }

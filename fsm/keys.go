@@ -34,13 +34,9 @@ const (
 // Prefixes of the state without sessions, which the prefix tree covers.
 const (
 	stateHead     kv.Prefix = "head"
-	stateAgent    kv.Prefix = "agent/"    // ‖ agent_id
-	stateKey      kv.Prefix = "key/"      // ‖ public key of an agent: its agent_id
-	stateApproval kv.Prefix = "approval/" // ‖ account: approvals of its calls; see [Agent.account]
+	stateApproval kv.Prefix = "approval/" // ‖ account: approvals of its calls; see [registry.Agent.Account]
 	stateConduct  kv.Prefix = "conduct/"  // ‖ agent_id
 	stateLimit    kv.Prefix = "limit/"    // ‖ public key
-	stateVoters   kv.Prefix = "voters"
-	stateSpent    kv.Prefix = "spent/" // ‖ node key of a removed voter: index of the entry that removed it
 	stateRecovery kv.Prefix = "recovery"
 	stateChoice   kv.Prefix = "choice"
 	stateReport   kv.Prefix = "report"
@@ -62,14 +58,11 @@ const (
 	stateReputation kv.Prefix = "reputation/" // ‖ account, if it has had a violation
 
 	stateRegionRules kv.Prefix = "region-rules"
-	stateCounted     kv.Prefix = "counted/" // ‖ account ‖ 0 ‖ name of a rule with a limit; see [Agent.account]
+	stateCounted     kv.Prefix = "counted/" // ‖ account ‖ 0 ‖ name of a rule with a limit; see [registry.Agent.Account]
 
 	stateRequest       kv.Prefix = "request/"       // ‖ SHA-256 of an account ‖ "-" ‖ id of a call, both in hexadecimal
 	stateNewestRequest kv.Prefix = "newest-request" // index of the last entry that made one
 
-	stateGrant      kv.Prefix = "access/grant/" // ‖ public key, or hash of a token
-	stateGrantName  kv.Prefix = "access/name/"  // ‖ name: key of the newest grant with it
-	stateGrantOpen  kv.Prefix = "access/open/"  // ‖ parent's key, or zeros ‖ "/" ‖ key of an open grant: its expiry
 	stateGrantUsage kv.Prefix = "access/usage/" // ‖ key of an invitation: the quota that its agents share
 
 	stateMemory      kv.Prefix = "memory/"       // ‖ id, in hexadecimal

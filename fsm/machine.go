@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/market"
@@ -85,6 +86,7 @@ type loadedState struct {
 	nonces      nonces
 	recent      []row                      // rows of the newest entries, in order; not yet in the index
 	sessions    generations[cachedSession] // by id
+	registry    *registry.Registry
 	agents      agentCache
 	market      *market.Market // reads and writes scratch; nil until it is needed
 	// pending has the state keys that changed since the commitment was updated. The value is true if the store has a
@@ -100,7 +102,6 @@ type rulesInForce struct {
 	constitution *constitution.Constitution
 	policy       *documentInForce
 	limits       pci.Thresholds
-	docKeys      map[[32]byte]struct{} // all keys in the document; an agent must not have one of them
 }
 
 // currentCall is valid while one command or entry is applied.
@@ -180,6 +181,7 @@ func (m *Machine) reload() (err error) {
 	m.scratch.Reset()
 	m.cache.clear()
 	m.loadedState = loadedState{sessions: newSessionCache(), agents: newAgentCache(), pending: map[string]bool{}}
+	m.registry = registry.New(&m.head.Access, m.forgetCalls)
 	m.rulesInForce = rulesInForce{}
 	m.currentCall = currentCall{}
 
@@ -278,17 +280,6 @@ func (m *Machine) adopt(doc *federation.Document) error {
 	m.region = region
 	m.constitution = con
 	m.limits = con.PCI()
-	m.docKeys = map[[32]byte]struct{}{}
-	for i := range doc.Regions {
-		r := &doc.Regions[i]
-		for _, k := range r.Keys() {
-			m.docKeys[k] = struct{}{}
-		}
-		for _, v := range r.Voters {
-			m.docKeys[v.NodeKey] = struct{}{}
-		}
-	}
-
 	return m.loadPolicy()
 }
 

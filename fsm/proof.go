@@ -3,16 +3,14 @@ package fsm
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
-	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
-	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -109,7 +107,7 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 		if eval.conduct != nil {
 			// The leader denies further proofs of this agent until that time.
 			nextMinute := (eval.at.Log/module.MinuteMillis + 1) * module.MinuteMillis
-			rec.Agent = agentStatus(&eval.sender.agent, eval.standing, eval.at)
+			rec.Agent = agentStatus(&eval.sender.Agent, eval.standing, eval.at)
 			rec.Agent.Until = outcome.Time(eval.at.ClockAt(nextMinute))
 		}
 		return rec, nil
@@ -167,7 +165,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 		// Anybody can send a proof with an unlisted key, and a stranger must not use up the child's share.
 		m.scratch.Reset()
 		return false, module.UnrecordedError{Reject: rej}
-	case denied && eval.sender.grant != nil:
+	case denied && eval.sender.Grant != nil:
 		m.scratch.Reset()
 		return false, module.UnrecordedError{Reject: rej}
 	case denied:
@@ -220,7 +218,7 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 // onRecord reports whether the state has a record of the sender's conduct. It has none of operators and grants, nor of
 // an unknown agent whose first proof was denied.
 func (eval *evaluation) onRecord() bool {
-	return eval.sender.isAgent() && (!eval.sender.newcomer || eval.out.Code == pci.Success)
+	return eval.sender.IsAgent() && (!eval.sender.SelfRegistering || eval.out.Code == pci.Success)
 }
 
 // reportVoters adds to the result what an accepted action changed about the region's voters.
@@ -231,8 +229,8 @@ func (m *Machine) reportVoters(act *parsedAction, res *Result) {
 	if act.name != action.RegionVoter {
 		return
 	}
-	if act.voter.op == action.VoterTransfer {
-		key := act.voter.voter.NodeKey
+	if act.registry.VoterOp() == action.VoterTransfer {
+		key := act.registry.VoterKey()
 		res.Transfer = &key
 		return
 	}
@@ -242,30 +240,8 @@ func (m *Machine) reportVoters(act *parsedAction, res *Result) {
 
 // sender is the signer of a proof.
 type sender struct {
-	operator bool
-	agent    Agent
-	newcomer bool         // not registered yet, and registration is open
-	grant    *grant.Grant // set if an invitation or a holder has signed an access.* action
-	child    *childSender // set if the agent is a region of a child
-}
-
-func (s *sender) isAgent() bool { return !s.operator && s.grant == nil }
-
-// checkID denies an operator who signs under another id than that of the key, and anybody else who signs under an
-// operator's id.
-func (s *sender) checkID(env *pci.Envelope) error {
-	id := env.Sender.AgentID
-	if s.operator && id != outcome.OperatorID(env.Sender.PublicKey) {
-		return pci.Rejectf(pci.RejectRoleViolation,
-			"this key is an operator's, so sender.agent_id must be %s (--agent-id)",
-			outcome.OperatorID(env.Sender.PublicKey))
-	}
-	if !s.operator && strings.HasPrefix(id, outcome.OperatorPrefix) {
-		return pci.Rejectf(pci.RejectRoleViolation,
-			"only operators have an id that begins with %s: choose another sender.agent_id",
-			outcome.OperatorPrefix)
-	}
-	return nil
+	registry.Sender
+	child *childSender // set if the agent is a region of a child
 }
 
 // admit runs the gates whose denials make no entry: the form of the data, the sender, the tip, TIMESTAMP and REPLAY.
@@ -280,7 +256,7 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 	if err := checkKeptSize(env); err != nil {
 		return err
 	}
-	if err := eval.act.checkLedger(m.doc, m.cfg.Region); err != nil {
+	if err := eval.act.registry.CheckLedger(m.doc, m.cfg.Region); err != nil {
 		return err
 	}
 
@@ -300,7 +276,7 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 		return err
 	}
 
-	if err := eval.sender.checkID(env); err != nil {
+	if err := eval.sender.CheckID(env); err != nil {
 		return err
 	}
 	if err := m.checkTip(eval); err != nil {
@@ -315,7 +291,7 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 	if err := m.checkReplay(eval); err != nil {
 		return err
 	}
-	if !eval.sender.isAgent() {
+	if !eval.sender.IsAgent() {
 		return nil
 	}
 
@@ -328,8 +304,8 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	act := eval.act
 	key := eval.env.Sender.PublicKey
 	if act.senders == action.Invitations || act.senders == action.Holders {
-		signer, err := m.grants().signer(env, act.senders)
-		return sender{grant: signer}, err
+		holder, err := registry.FindGrant(m.exec(), env, act.senders)
+		return sender{Sender: holder}, err
 	}
 	if act.byChild() || entry.IsChildAgent(env.Sender.AgentID) {
 		return m.findChild(eval)
@@ -337,83 +313,11 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 
 	recovers := act.changesRegion() && m.region.IsRecoveryKey(key)
 	if recovers || m.region.IsOperator(key) {
-		return sender{operator: true}, nil
-	}
-	return m.findAgent(env)
-}
-
-// findAgent is findSender for an agent. If registration is open, it returns an unknown agent as a newcomer.
-func (m *Machine) findAgent(env *pci.Envelope) (sender, error) {
-	key := env.Sender.PublicKey
-	agent, found, err := m.agent(env.Sender.AgentID)
-	if err != nil {
-		return sender{}, err
-	}
-	if !found {
-		if id, err := m.txn.Get(stateKey.Key(string(key[:]))); err == nil {
-			return sender{}, pci.Rejectf(pci.RejectRoleViolation,
-				"agent %.80q is not registered in region %q, but its public key is, as agent %.80q: "+
-					"sign with that ID (--agent-id)", env.Sender.AgentID, m.cfg.Region, id)
-		} else if !errors.Is(err, store.ErrNotFound) {
-			return sender{}, err
-		}
+		return sender{Sender: registry.Sender{Operator: true}}, nil
 	}
 
-	if !found && m.constitution.Limits.OpenRegistration {
-		err := m.checkKeyUnused(m.txn, key)
-		_, taken := errors.AsType[*pci.Reject](err)
-		if err != nil && !taken {
-			return sender{}, err
-		}
-		if taken {
-			return sender{}, pci.Rejectf(pci.RejectRoleViolation,
-				"the public key is an operator's, a node's or a region's: "+
-					"create a key for the agent with `bizra keygen`")
-		}
-
-		if err := m.checkNameFree(env.Sender.AgentID); err != nil {
-			return sender{}, err
-		}
-
-		agent = Agent{
-			ID:             env.Sender.AgentID,
-			PublicKey:      key,
-			Type:           env.Sender.AgentType,
-			Owner:          env.Sender.AgentID,
-			SelfRegistered: true,
-		}
-
-		return sender{agent: agent, newcomer: true}, nil
-	}
-
-	switch {
-	case !found:
-		return sender{}, pci.Rejectf(pci.RejectRoleViolation,
-			"agent %.80q is not registered in region %q; an operator registers it with `bizra agent register`",
-			env.Sender.AgentID, m.cfg.Region)
-	case agent.PublicKey != key:
-		return sender{}, pci.Rejectf(pci.RejectRoleViolation,
-			"agent %.80q is registered in region %q with another public key", env.Sender.AgentID, m.cfg.Region)
-	case agent.RevokedMillis != 0:
-		return sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is revoked in region %q",
-			env.Sender.AgentID, m.cfg.Region)
-	case !agent.ActiveAt(m.clock):
-		return sender{}, m.refuseEnded(agent.Admitted.Holder)
-	}
-
-	return sender{agent: agent}, nil
-}
-
-// refuseEnded says why the grant of an agent has ended. Only a lapsed grant is ever deleted.
-func (m *Machine) refuseEnded(holder [32]byte) error {
-	g, found, err := m.grants().byKey(holder)
-	if err != nil {
-		return err
-	}
-	if !found {
-		return module.Deny(pci.RejectRoleViolation, grant.ReasonLapsed)
-	}
-	return module.Deny(pci.RejectRoleViolation, g.Refusal(m.clock))
+	agent, err := m.registry.FindAgent(m.exec(), env)
+	return sender{Sender: agent}, err
 }
 
 // judge runs the gates whose denials make an entry. Then it applies the action to scratch. Its denials have a reason
@@ -428,22 +332,22 @@ func (m *Machine) judge(eval *evaluation) error {
 	from := &eval.sender
 	operatorsMaySend := act.senders == action.Operators || act.senders == action.AgentsAndOperators
 	switch {
-	case act.senders == action.Operators && !from.operator:
+	case act.senders == action.Operators && !from.Operator:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonOperatorsOnly}
-	case from.operator && !operatorsMaySend:
+	case from.Operator && !operatorsMaySend:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentsOnly}
-	case from.isAgent() && from.agent.Type != env.Sender.AgentType:
+	case from.IsAgent() && from.Agent.Type != env.Sender.AgentType:
 		return &pci.Reject{Code: pci.RejectRoleViolation, Detail: reasonAgentType}
 	}
 
 	if act.changesRegion() {
-		if err := m.checkOperators(eval); err != nil {
+		if err := registry.CheckOperators(m.exec(), env, act.cosigned); err != nil {
 			return err
 		}
 	}
 
-	if from.newcomer {
-		if err := m.registerNewcomer(eval); err != nil {
+	if from.SelfRegistering {
+		if err := m.selfRegister(eval); err != nil {
 			return err
 		}
 	}
@@ -454,9 +358,9 @@ func (m *Machine) judge(eval *evaluation) error {
 	return m.countLasting(eval)
 }
 
-// registerNewcomer registers an unknown agent in an open region. Usually a denial undoes that.
-func (m *Machine) registerNewcomer(eval *evaluation) error {
-	if err := m.putAgent(eval.sender.agent, eval.at.Log); err != nil || !eval.act.isCall() {
+// selfRegister registers an unknown agent in an open region. Usually a denial undoes that.
+func (m *Machine) selfRegister(eval *evaluation) error {
+	if err := m.registry.SelfRegister(m.exec(), &eval.sender.Sender); err != nil || !eval.act.isCall() {
 		return err
 	}
 	if err := m.countLasting(eval); err != nil {
@@ -466,19 +370,8 @@ func (m *Machine) registerNewcomer(eval *evaluation) error {
 	// A tool call registers its agent even if it is denied, as session.open would have. Otherwise the agent could not
 	// ask for approval, and its violations would be free.
 	m.scratch.Merge()
-	eval.sender.newcomer = false
+	eval.sender.SelfRegistering = false
 	eval.registered = true
-	return nil
-}
-
-// checkOperators denies a change of the region if too few of its operators have signed it.
-func (m *Machine) checkOperators(eval *evaluation) error {
-	if c := eval.act.cosigned; c != nil && c.Expired(eval.at.Clock) {
-		return module.Deny(pci.RejectRoleViolation, reasonCosignersLate)
-	}
-	if m.doc.CheckOperators(m.cfg.Region, eval.env, nil) != nil {
-		return module.Deny(pci.RejectRoleViolation, reasonOperatorsFew)
-	}
 	return nil
 }
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -21,20 +22,8 @@ const (
 	reasonSNR            = "snr-below-min"
 	reasonPolicy         = "policy-hash-differs"
 	reasonOperatorsOnly  = "operators-only"
-	reasonOperatorsFew   = "operators-too-few"
-	reasonCosignersLate  = "cosigners-expired"
 	reasonAgentsOnly     = "agents-only"
 	reasonAgentType      = "agent-type-differs"
-	reasonAgentExists    = "agent-exists"
-	reasonAgentUnknown   = "agent-unknown"
-	reasonAgentRevoked   = "agent-revoked"
-	reasonKeyTaken       = "key-taken"
-	reasonOwnerDiffers   = "owner-differs"
-	reasonVoterExists    = "voter-exists"
-	reasonVoterUnknown   = "voter-unknown"
-	reasonVoterIDSpent   = "voter-id-spent"
-	reasonVotersFull     = "too-many-voters"
-	reasonLastVoter      = "last-voter"
 	reasonFate           = "fate-below-min"
 	reasonFateRule       = "fate-rule-denies"
 	reasonEffectsState   = "effects-not-judged"
@@ -111,25 +100,9 @@ var sentences = map[string]string{
 		"sign again with the one that GET /v1/policy shows.",
 	reasonOperatorsOnly: "Only an operator of this region may do this; " +
 		"sign with an operator key of the federation document.",
-	reasonOperatorsFew: "More operators of the region must sign this; " +
-		"operators_needed in the federation document says how many. Name their keys with --cosigner.",
-	reasonCosignersLate: "The signatures of the other operators have expired; they must sign again.",
 	reasonAgentsOnly: "An operator key administers the region and does not act in sessions; " +
 		"sign with an agent's key.",
-	reasonAgentType:    "sender.agent_type is not the one that the agent was registered with.",
-	reasonAgentExists:  "An agent with this id is already registered; revoke it first, or choose another id.",
-	reasonAgentUnknown: "No agent with this id is registered; `bizra agent list` shows those that are.",
-	reasonAgentRevoked: "The agent is already revoked.",
-	reasonKeyTaken: "The public key already belongs to another agent, an operator, a node or a region; " +
-		"make a new one with `bizra keygen`.",
-	reasonOwnerDiffers: "A revoked agent's id can be registered again only for the same owner.",
-	reasonVoterExists:  "The node is already a voter.",
-	reasonVoterUnknown: "The node is not a voter of this region; `bizra status` lists them.",
-	reasonVoterIDSpent: "The node has been a voter before and may have voted; " +
-		"make a new node key, since an old one never votes again.",
-	reasonVotersFull: fmt.Sprintf("A region has at most %d voters; remove one first, or replace one.",
-		votersMax),
-	reasonLastVoter:     "The last voter cannot be removed; add another first.",
+	reasonAgentType:     "sender.agent_type is not the one that the agent was registered with.",
 	ReasonAnalysisStale: "The region's rules or agents changed while the call was being analyzed; send it again.",
 	reasonFate:          "The call fails FATE's fidelity, accountability or transparency; its scores say why.",
 	reasonEffectsState: "The rules judge only steps into computing, " +
@@ -261,6 +234,7 @@ var sentences = map[string]string{
 func sentence(reason string) string {
 	return cmp.Or(
 		sentences[reason],
+		registry.Explain(reason),
 		grant.Explain(reason),
 		market.Reason(reason).Explain(),
 	)

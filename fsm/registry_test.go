@@ -80,10 +80,10 @@ func TestAgentRegistry(t *testing.T) {
 	x.Key = fsmtest.Key("agent-x2")
 	r.want(pci.Success, x.Sign("session.transition", to("s", "active"), head)) // the id goes on under its new key
 	v := r.view()
-	if a, err := v.AgentByKey(x.Key.Public()); err != nil || a.ID != "x" || a.RevokedMillis != 0 {
+	if a, err := v.Registry().AgentByKey(x.Key.Public()); err != nil || a.ID != "x" || a.RevokedMillis != 0 {
 		t.Errorf("agent by key: %+v, %v", a, err)
 	}
-	if _, err := v.AgentByKey([32]byte{1}); !errors.Is(err, fsm.ErrNotFound) {
+	if _, err := v.Registry().AgentByKey([32]byte{1}); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("agent by an unknown key: %v", err)
 	}
 }
@@ -92,12 +92,12 @@ func TestOpenRegistration(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.OpenRegistration))
 	x := r.fed.Agent("x", r.now)
 	r.want(pci.RejectIhsanBelowMin, x.Sign("session.open", open("s"), "", func(d *pci.Draft) { d.IhsanScore = 0.1 }))
-	if agents, err := r.view().Agents("", 10); err != nil || len(agents) != 0 {
+	if agents, err := r.view().Registry().Agents("", 10); err != nil || len(agents) != 0 {
 		t.Fatalf("a refused proof registered %v (%v)", agents, err)
 	}
 
 	r.want(pci.Success, x.Sign("session.open", open("s"), ""))
-	if agents, err := r.view().Agents("", 10); err != nil || len(agents) != 1 || agents[0].ID != "x" {
+	if agents, err := r.view().Registry().Agents("", 10); err != nil || len(agents) != 1 || agents[0].ID != "x" {
 		t.Fatalf("registered: %v (%v)", agents, err)
 	}
 

@@ -43,17 +43,11 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 	m.txn.Set(documentKey(m.head.DocumentDigest), doc.Canonical())
 	m.recordDocument()
 
-	var vs voters
-	for _, v := range m.region.Voters {
-		vs.Active = append(vs.Active, Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses})
+	if err := m.registry.Bootstrap(m.exec()); err != nil {
+		return err
 	}
+	m.scratch.Merge()
 
-	if err := kv.Save(m.txn, stateVoters.Key(""), &vs); err != nil {
-		return err
-	}
-	if err := m.seedLogins(); err != nil {
-		return err
-	}
 	if err := m.adoptMarket(m.head.TimeMillis); err != nil {
 		return err
 	}

@@ -3,8 +3,8 @@ package fsm
 import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/protocol/federation"
 )
 
 // NewestStateVersion is the newest state version that this program knows. The genesis entry of a ledger names the
@@ -22,7 +22,7 @@ type head struct {
 	// TimestampWindowMillis is the longest timestamp_window_ms that was ever in force.
 	TimestampWindowMillis int64
 	SelfRegistered        usage // quota that all self-registered agents share
-	Access                accessHead
+	Access                registry.Summary
 	History               history
 }
 
@@ -39,61 +39,12 @@ func (h *head) latest() module.Time {
 // at returns the time of the next entry, given the leader's clock.
 func (h *head) at(clock int64) module.Time { return h.latest().Next(clock) }
 
-// Agent is the registry's record of an agent.
-type Agent struct {
-	_                struct{} `cbor:",toarray"`
-	ID               string
-	PublicKey        [32]byte
-	Type             string // PAT or SAT
-	Owner            string
-	RegisteredMillis int64     // log time
-	RevokedMillis    int64     // log time; 0 unless revoked
-	Approver         bool      // may approve calls of other agents of the same owner, and for its teams
-	Attended         bool      // runs on a person's machine, so a click there can approve a call
-	SelfRegistered   bool      // registered by its first proof, see limits.open_registration of the constitution
-	Admitted         *Admitted // nil unless an invitation admitted it
-	Name             string    // that it shares with its replicas: that of an invitation for agents, or ""
-	Teams            []string  // sorted
-}
-
-// Admitted ties an agent to the grant with which it ends.
-type Admitted struct {
-	_             struct{} `cbor:",toarray"`
-	Holder        [32]byte // key of that grant
-	Invitation    [32]byte // all agents of one invitation share a quota; for the agent of a login, Holder
-	ExpiresMillis int64    // Unix time at which the grant ends or ended; 0 means never
-}
-
-// ActiveAt reports whether an agent has its rights at a time, in Unix milliseconds: it is not revoked, and the grant
-// that admitted it has not ended.
-func (a *Agent) ActiveAt(nowMillis int64) bool {
-	ended := a.Admitted != nil && a.Admitted.ExpiresMillis != 0 && nowMillis >= a.Admitted.ExpiresMillis
-	return a.RevokedMillis == 0 && !ended
-}
-
-// Voter is a node that should vote in the region's Raft.
-type Voter struct {
-	_         struct{} `cbor:",toarray"`
-	Name      string
-	NodeKey   [32]byte
-	Addresses []string
-	Index     int64 // of the entry that added it; 0 for a voter of the first document
-}
-
-// voters lists the nodes that should vote, in the order in which they were added.
-type voters struct {
-	_      struct{} `cbor:",toarray"`
-	Active []Voter
-}
-
 // recoveries says when the region continued from one disk; see action_recover.go.
 type recoveries struct {
 	_         struct{}    `cbor:",toarray"`
 	Began     Generations // a voter that knows of fewer was left behind
 	NeedsKeys bool        // see [View.NeedsKeys]
 }
-
-const votersMax = federation.VotersMax
 
 // limit counts the denied proofs of a key in one minute of log time.
 type limit struct {

@@ -13,9 +13,8 @@ const cachedAgentsMax = 4 << 10
 // agentCache caches the decoded records of agents. Each proof reads its agent's record and conduct, and nearly each
 // changes the conduct. Changed conducts are written once for each call of the machine, not once for each proof.
 type agentCache struct {
-	byID     map[string]*cachedAgent // by agent id
-	moved    []*cachedAgent          // whose conduct is not in the transaction yet
-	registry int                     // number of changes of the registry; each makes all cached agent records stale
+	byID  map[string]*cachedAgent // by agent id
+	moved []*cachedAgent          // whose conduct is not in the transaction yet
 
 	// reputations are by account. Most accounts have no record, and the store is slow to say so.
 	reputations map[string]*reputation.History
@@ -23,11 +22,9 @@ type agentCache struct {
 
 // cachedAgent is a cached agent.
 type cachedAgent struct {
-	id       string
-	agent    Agent
-	registry int      // value of agentCache.registry when agent was read
-	conduct  *conduct // nil if it was not read
-	moved    bool     // conduct is not in the transaction yet
+	id      string
+	conduct *conduct // nil if it was not read
+	moved   bool     // conduct is not in the transaction yet
 }
 
 func newAgentCache() agentCache {
@@ -38,27 +35,10 @@ func (s *agentCache) of(id string) *cachedAgent {
 	k := s.byID[id]
 	if k == nil {
 		id = strings.Clone(id) // id is part of an envelope, which would stay in memory
-		k = &cachedAgent{id: id, registry: -1}
+		k = &cachedAgent{id: id}
 		s.byID[id] = k
 	}
 	return k
-}
-
-// agent returns an agent from the registry.
-func (m *Machine) agent(id string) (_ Agent, found bool, err error) {
-	if k := m.agents.byID[id]; k != nil && k.registry == m.agents.registry {
-		return k.agent, true, nil
-	}
-
-	var a Agent
-	found, err = kv.Load(m.txn, stateAgent.Key(id), &a)
-	if found && err == nil {
-		k := m.agents.of(id)
-		k.agent = a
-		k.registry = m.agents.registry
-	}
-
-	return a, found, err
 }
 
 // conductOf returns an agent's conduct. After changing it, call [Machine.conductMoved].

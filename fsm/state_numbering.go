@@ -82,9 +82,9 @@ func (m *Machine) countSerial(eval *evaluation) error {
 		return nil
 	}
 
-	id := numberingID(eval.sender.agent.ID, s.machine)
+	id := numberingID(eval.sender.Agent.ID, s.machine)
 	key := stateNumbering.Key(id)
-	numbering := outcome.Numbering{AgentID: eval.sender.agent.ID, Machine: s.machine, Series: s.series}
+	numbering := outcome.Numbering{AgentID: eval.sender.Agent.ID, Machine: s.machine, Series: s.series}
 	known, err := kv.Load(m.txn, key, &numbering)
 	if err != nil {
 		return err
@@ -125,7 +125,7 @@ type numberingSummary struct {
 func (m *Machine) makeRoomForMachine(eval *evaluation) (hasRoom bool, err error) {
 	var oldest numberingSummary
 	count := 0
-	lower, upper := stateNumbering.Sub(numberingID(eval.sender.agent.ID, "")).Range()
+	lower, upper := stateNumbering.Sub(numberingID(eval.sender.Agent.ID, "")).Range()
 	err = m.txn.Scan(lower, upper, func(_, value []byte) error {
 		var machine numberingSummary
 		if err := kv.Unmarshal(value, &machine); err != nil {

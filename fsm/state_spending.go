@@ -22,18 +22,6 @@ const (
 	SpendingSessionsKept = 16 // for each agent: the sessions in which it spent last
 )
 
-// SharedOwner has the sums of all agents that registered themselves. Otherwise each new key would get a new limit.
-// No other owner's name contains a colon.
-const SharedOwner = ":self-registered"
-
-// Payer returns the owner whose sums include what the agent spends.
-func (a *Agent) Payer() string {
-	if a.SelfRegistered {
-		return SharedOwner
-	}
-	return a.Owner
-}
-
 // OwnerSpending has what all agents of an owner have spent.
 type OwnerSpending struct {
 	_     struct{} `cbor:",toarray"`
@@ -80,7 +68,7 @@ func readSpent(o *pci.Object) (a budget.Amount) {
 // addSpent adds data.spent of an accepted transition to the sums of the agent and its owner.
 func (m *Machine) addSpent(eval *evaluation) error {
 	spent := eval.act.work.spent
-	agent := &eval.sender.agent
+	agent := &eval.sender.Agent
 	if spent == (budget.Amount{}) {
 		return nil
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/pci"
@@ -91,7 +92,7 @@ func TestNewKeysBringNoNewSum(t *testing.T) {
 	for _, id := range []string{"acme", "second"} { // the first has the name of alice's owner
 		r.spend(pci.Success, r.fed.Agent(id, r.now), id, 10, 20)
 	}
-	r.wantToday(fsm.SharedOwner, 20, 40)
+	r.wantToday(registry.SharedOwner, 20, 40)
 	r.wantToday("acme", 1, 1)
 }
 

@@ -265,52 +265,6 @@ func (v *View) Entry(index int64) (*entry.Entry, error) {
 	return entry.Parse(b)
 }
 
-// Agents lists agents whose ids come after the given one, sorted by id. It returns at most countMax and [PageMax].
-func (v *View) Agents(after string, countMax int) ([]Agent, error) {
-	return kv.List[Agent](v.snap, stateAgent, stateAgent.After(after), countMax)
-}
-
-// Agent returns the agent with an id, or [ErrNotFound].
-func (v *View) Agent(id string) (*Agent, error) {
-	return kv.Get[Agent](v.snap, stateAgent.Key(id), fmt.Sprintf("agent %q", id))
-}
-
-// AgentByKey returns the agent to which a public key belongs, or [ErrNotFound].
-func (v *View) AgentByKey(key [32]byte) (*Agent, error) {
-	id, err := v.snap.Get(stateKey.Key(string(key[:])))
-	if err != nil {
-		return nil, fmt.Errorf("agent of key %s: %w", hexOf(key[:]), err)
-	}
-	return v.Agent(string(id))
-}
-
-// Voters returns the nodes that should vote in the region's Raft.
-func (v *View) Voters() ([]Voter, error) {
-	vs, err := votersOf(v.snap)
-	return vs.Active, err
-}
-
-// VoterChanges returns the indexes of the entries that added the present voters or removed former ones. An index may
-// appear twice.
-func (v *View) VoterChanges() (indexes []int64, err error) {
-	voters, err := v.Voters()
-	if err != nil {
-		return nil, err
-	}
-	for _, voter := range voters {
-		indexes = append(indexes, voter.Index)
-	}
-
-	lower, upper := stateSpent.Range()
-	err = v.snap.Scan(lower, upper, func(_, value []byte) error {
-		var removal int64
-		err := kv.Unmarshal(value, &removal)
-		indexes = append(indexes, removal)
-		return err
-	})
-	return indexes, err
-}
-
 // Seals returns the number of seals.
 func (v *View) Seals() int64 { return v.meta.Seals }
 

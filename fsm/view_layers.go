@@ -1,11 +1,11 @@
 package fsm
 
 import (
-	"bytes"
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/ntu"
 	"github.com/bizra/bizra/governance/reputation"
@@ -38,7 +38,7 @@ func (r *sessionRecord) state(con *constitution.Constitution) (*SessionState, er
 // Conduct returns how an agent's proofs ended and what it may do now, or [ErrNotFound]. A reputation recovers without
 // entries, so the caller passes its clock in Unix milliseconds. 0 stands for the time of the latest entry.
 func (v *View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
-	agent, err := v.Agent(id)
+	agent, err := v.Registry().Agent(id)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (v *View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
 		return nil, err
 	}
 
-	violations, err := loadReputation(v.snap, agent.account())
+	violations, err := loadReputation(v.snap, agent.Account())
 	if err != nil {
 		return nil, err
 	}
@@ -90,8 +90,7 @@ func (v *View) OpenBreakers(nowMillis int64) (names []string, err error) {
 		}
 
 		if violations.At(minute, v.constitution().Breaker).Open {
-			name := key[bytes.LastIndexByte(key, 0)+1:] // see [Agent.account]
-			names = append(names, string(name))
+			names = append(names, registry.AccountName(string(key)))
 		}
 		return nil
 	})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -24,7 +25,7 @@ type Request struct {
 	UntilMillis int64 // when that state ends
 	Entry       int64 // index of the entry that asked
 	AskedMillis int64
-	Agent       *Agent // the replica that asked
+	Agent       *registry.Agent // the replica that asked
 	Session     string
 
 	Tool    string
@@ -47,7 +48,7 @@ type Request struct {
 
 // Request returns the request of a call of an agent or its replicas at a time, or [ErrNotFound].
 func (v *View) Request(agentID string, call [32]byte, nowMillis int64) (*Request, error) {
-	agent, err := v.Agent(agentID)
+	agent, err := v.Registry().Agent(agentID)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +114,7 @@ func (v *View) selectRequest(stored *request, filter *RequestFilter, at module.T
 		return callState{}, false, nil
 	}
 
-	agent, err := v.Agent(stored.Agent)
+	agent, err := v.Registry().Agent(stored.Agent)
 	if err != nil {
 		return callState{}, false, err
 	}
@@ -129,20 +130,20 @@ func (v *View) selectRequest(stored *request, filter *RequestFilter, at module.T
 }
 
 // MayApprove reports whether a key could approve a call of an agent, about which the rules with these names ask.
-func (v *View) MayApprove(key [32]byte, agent *Agent, rules []string, nowMillis int64) (bool, error) {
+func (v *View) MayApprove(key [32]byte, agent *registry.Agent, rules []string, nowMillis int64) (bool, error) {
 	reader := v.approvalReader()
-	signer := sender{operator: reader.region.IsOperator(key)}
-	if !signer.operator {
-		approver, err := v.AgentByKey(key)
+	signer := registry.Sender{Operator: reader.region.IsOperator(key)}
+	if !signer.Operator {
+		approver, err := v.Registry().AgentByKey(key)
 		if errors.Is(err, ErrNotFound) {
 			return false, nil
 		}
 		if err != nil || approver.PublicKey != key || !approver.ActiveAt(nowMillis) {
 			return false, err
 		}
-		signer.agent = *approver
+		signer.Agent = *approver
 	}
-	return signer.checkApproverOf(agent, reader.demandsOf(rules)) == nil, nil
+	return checkApproverOf(&signer, agent, reader.demandsOf(rules)) == nil, nil
 }
 
 // NewestRequest returns the index of the last entry that made a request, or 0. It tells cheaply whether to list them.
@@ -153,7 +154,7 @@ func (v *View) NewestRequest() (index int64, err error) {
 
 // describeRequest adds to a request what its entries and the rules in force say.
 func (v *View) describeRequest(asked *callState, at module.Time) (*Request, error) {
-	agent, err := v.Agent(asked.Agent)
+	agent, err := v.Registry().Agent(asked.Agent)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/consensus/mirrorquery"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/p2p"
@@ -68,7 +69,7 @@ func (n *Node) startMirrors() {
 		OnExecuted:  n.onMirrorSealed,
 		OnRefused:   n.onMirrorRefused,
 		OnOpened:    func(region string) { n.onMirrorSealed(region, nil) },
-		OnVoters:    func(region string, voters []fsm.Voter) { n.keeper.Expect(region, listedVoters(voters)) },
+		OnVoters:    func(region string, voters []registry.Voter) { n.keeper.Expect(region, listedVoters(voters)) },
 		Standby:     n.isStandby(),
 		LocalVoters: n.roster.LeaderFirst,
 		Certificate: n.newestCertificate,

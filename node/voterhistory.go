@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -30,8 +31,10 @@ func (l historyLedger) Voters() ([]federation.Voter, error) {
 	return listedVoters(voters), err
 }
 
+func (l historyLedger) VoterChanges() ([]int64, error) { return l.Registry().VoterChanges() }
+
 // listedVoters returns the voters of a ledger as a federation document would list them.
-func listedVoters(voters []fsm.Voter) []federation.Voter {
+func listedVoters(voters []registry.Voter) []federation.Voter {
 	listed := make([]federation.Voter, len(voters))
 	for i, v := range voters {
 		listed[i] = federation.Voter{Name: v.Name, NodeKey: v.NodeKey, Addresses: v.Addresses}

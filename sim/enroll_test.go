@@ -288,7 +288,7 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 
 		var request *grant.Grant
 		err := w.Voters("a")[0].Read(func(v *fsm.View) (err error) {
-			request, err = v.Grant("fourth")
+			request, err = v.Registry().Grant("fourth")
 			return err
 		})
 		if err != nil || connect.FingerprintOf(request) != shown || len(request.Addresses) == 0 {

@@ -286,7 +286,7 @@ func (w *testbed) cutAFrom(regions ...string) {
 // hasFalseState reports whether a region's mirror of a has the planted agent.
 func (w *testbed) hasFalseState(region string) (found bool) {
 	_ = w.Nodes(region)[0].Running().ReadMirror("a", func(v *fsm.View) error {
-		_, err := v.Agent(plantedAgent)
+		_, err := v.Registry().Agent(plantedAgent)
 		found = err == nil
 		return nil
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
@@ -134,7 +135,7 @@ func (w *testbed) voterProof(op string, n *world.Node, key *pci.PrivateKey) (pro
 func listsVoter(n *world.Node, key *pci.PrivateKey) (listed bool) {
 	_ = n.Read(func(v *fsm.View) error { // a ledger that cannot be read lists nobody
 		all, err := v.Voters()
-		listed = slices.ContainsFunc(all, func(voter fsm.Voter) bool { return voter.NodeKey == key.Public() })
+		listed = slices.ContainsFunc(all, func(voter registry.Voter) bool { return voter.NodeKey == key.Public() })
 		return err
 	})
 	return listed

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -54,7 +55,7 @@ type Mirror struct {
 	// The fields below belong to the goroutine of run or, for a standby, of [Mirrors.updateStandbys].
 	updatedAt  time.Time // last update as a standby; before the first, when it became one
 	retryAt    time.Time // no update as a standby before this time
-	voters     []fsm.Voter
+	voters     []registry.Voter
 	failures   int           // in a row
 	suspect    bool          // the replica failed and must be checked before it is used again
 	soundAt    int64         // size at the last successful check; -1: none
@@ -488,7 +489,9 @@ func (c *Mirror) detach(replica MirrorReplica) error {
 func (c *Mirror) advanced(replica MirrorReplica, size int64, sealed bool) {
 	c.size.Store(size)
 	voters, err := fsm.Query(replica, (*fsm.View).Voters)
-	same := func(a, b fsm.Voter) bool { return a.NodeKey == b.NodeKey && slices.Equal(a.Addresses, b.Addresses) }
+	same := func(a, b registry.Voter) bool {
+		return a.NodeKey == b.NodeKey && slices.Equal(a.Addresses, b.Addresses)
+	}
 	// If reading failed, the follower will report the error.
 	if err == nil && size > 0 && !slices.EqualFunc(voters, c.voters, same) {
 		c.voters = voters

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
@@ -132,7 +133,7 @@ type MirrorsConfig struct {
 	// OnOpened is called when a mirror can be read that contains a seal, and again when its state is verified.
 	OnOpened func(region string)
 	// OnVoters is called when a mirror lists other voters than before. It must not block, and may be nil.
-	OnVoters func(region string, voters []fsm.Voter)
+	OnVoters func(region string, voters []registry.Voter)
 	// Standby starts the mirrors as standbys; see [Mirrors.SetStandby].
 	Standby bool
 	// LocalVoters lists the other voters of this node's region, the leader first. Standbys are updated from them.
@@ -252,7 +253,7 @@ func (s *Mirrors) Close() error {
 	return errors.Join(errs...)
 }
 
-func (s *Mirrors) setVoters(region string, voters []fsm.Voter) {
+func (s *Mirrors) setVoters(region string, voters []registry.Voter) {
 	named := make(map[peer.ID]p2p.ForeignVoter, len(voters))
 	regions := []string{region}
 	for _, v := range voters {

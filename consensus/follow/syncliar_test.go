@@ -84,7 +84,7 @@ func TestARetiredKeyForgesNoState(t *testing.T) {
 
 		v.wantMirror(256, 0)
 		noError(t, mirror.Read(func(view *fsm.View) error {
-			if _, err := view.Agent("planted"); err == nil {
+			if _, err := view.Registry().Agent("planted"); err == nil {
 				t.Error("the mirror has an agent that no entry registered")
 			}
 			return nil

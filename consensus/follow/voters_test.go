@@ -9,8 +9,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -18,19 +18,19 @@ import (
 // which one is right.
 func TestAVoterThatTwoRegionsName(t *testing.T) {
 	s := &Mirrors{cfg: MirrorsConfig{Regions: []string{"a", "b"}}, byMirror: map[string]map[peer.ID]p2p.ForeignVoter{}}
-	voter := func(name string) fsm.Voter {
-		return fsm.Voter{NodeKey: fsmtest.Key(name).Public(), Addresses: []string{name}}
+	voter := func(name string) registry.Voter {
+		return registry.Voter{NodeKey: fsmtest.Key(name).Public(), Addresses: []string{name}}
 	}
 	for i, c := range []struct {
 		region string
-		names  []fsm.Voter
+		names  []registry.Voter
 		want   string // the regions of x and of y
 	}{
-		{"b", []fsm.Voter{voter("x"), voter("y")}, "[b] [b]"},
-		{"a", []fsm.Voter{voter("x")}, "[a b] [b]"},
-		{"b", []fsm.Voter{voter("y")}, "[a] [b]"},
+		{"b", []registry.Voter{voter("x"), voter("y")}, "[b] [b]"},
+		{"a", []registry.Voter{voter("x")}, "[a b] [b]"},
+		{"b", []registry.Voter{voter("y")}, "[a] [b]"},
 		{"a", nil, "[] [b]"},
-		{"a", []fsm.Voter{voter("y")}, "[] [a b]"},
+		{"a", []registry.Voter{voter("y")}, "[] [a b]"},
 		{"b", nil, "[] [a]"},
 	} {
 		s.setVoters(c.region, c.names)

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -382,17 +383,17 @@ func TestAnalysesCountTowardTheSizeOfACommand(t *testing.T) {
 }
 
 func TestNewKeysShareAnAccount(t *testing.T) {
-	invited := func(id string, invitation byte) *fsm.Agent {
-		return &fsm.Agent{ID: id, Admitted: &fsm.Admitted{Holder: [32]byte{id[0]}, Invitation: [32]byte{invitation}}}
+	invited := func(id string, invitation byte) *registry.Agent {
+		return &registry.Agent{ID: id, Admitted: &registry.Admitted{Holder: [32]byte{id[0]}, Invitation: [32]byte{invitation}}}
 	}
 	for name, c := range map[string]struct {
-		a, b  *fsm.Agent
+		a, b  *registry.Agent
 		share bool
 	}{
-		"self-registered": {&fsm.Agent{ID: "a", SelfRegistered: true}, &fsm.Agent{ID: "b", SelfRegistered: true}, true},
+		"self-registered": {&registry.Agent{ID: "a", SelfRegistered: true}, &registry.Agent{ID: "b", SelfRegistered: true}, true},
 		"instances":       {invited("a", 1), invited("b", 1), true},
 		"two invitations": {invited("a", 1), invited("b", 2), false},
-		"registered":      {&fsm.Agent{ID: "a"}, &fsm.Agent{ID: "b"}, false},
+		"registered":      {&registry.Agent{ID: "a"}, &registry.Agent{ID: "b"}, false},
 	} {
 		if got := accountOf(c.a) == accountOf(c.b); got != c.share {
 			t.Errorf("%s: one account is %v, want %v", name, got, c.share)

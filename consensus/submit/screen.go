@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 )
@@ -38,7 +39,7 @@ func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, er
 
 	screening := Screening{Policy: view.Policy(), Accounts: make([]string, len(calls))}
 	thresholds := doc.Constitution.PCI()
-	agents := make(map[string]*fsm.Agent)
+	agents := make(map[string]*registry.Agent)
 	for i, call := range calls {
 		if recorded[i] || call.CheckTime(now.UnixMilli(), thresholds) != nil {
 			continue
@@ -46,7 +47,7 @@ func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, er
 
 		agent, known := agents[call.Sender.AgentID]
 		if !known {
-			agent, err = view.Agent(call.Sender.AgentID)
+			agent, err = view.Registry().Agent(call.Sender.AgentID)
 			if errors.Is(err, fsm.ErrNotFound) {
 				agent = nil
 			} else if err != nil {
@@ -66,7 +67,7 @@ func Screen(view *fsm.View, now time.Time, calls []*pci.Envelope) (Screening, er
 }
 
 // accountOf puts all agents that can get new keys in the same way into one account.
-func accountOf(agent *fsm.Agent) string {
+func accountOf(agent *registry.Agent) string {
 	switch {
 	case agent.SelfRegistered:
 		return selfRegisteredAccount

@@ -16,7 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -213,7 +213,7 @@ func (k *KeySender) check(v StateView, node federation.Key, keys RegionKeys, req
 		return err
 	}
 
-	i := slices.IndexFunc(voters, func(w fsm.Voter) bool { return w.NodeKey == node })
+	i := slices.IndexFunc(voters, func(w registry.Voter) bool { return w.NodeKey == node })
 	if i < 0 {
 		return fmt.Errorf("%w: it is not a voter in the current state", ErrKeysRefused)
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/p2p"
 )
 
@@ -28,12 +28,12 @@ type change struct {
 
 // wanted is a voter according to the ledger.
 type wanted struct {
-	fsm.Voter
+	registry.Voter
 	peer peer.ID
 	id   raft.ServerID
 }
 
-func wantedVoters(voters []fsm.Voter) []wanted {
+func wantedVoters(voters []registry.Voter) []wanted {
 	ws := make([]wanted, len(voters))
 	for i, v := range voters {
 		id := p2p.PeerID(v.NodeKey)

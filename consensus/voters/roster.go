@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
@@ -42,7 +43,7 @@ func (ro *Roster) RaftPeers() (p2p.RaftPeers, bool) {
 }
 
 // Refresh updates the result of [Roster.RaftPeers]. It returns the voters that the ledger lists.
-func (ro *Roster) Refresh() []fsm.Voter {
+func (ro *Roster) Refresh() []registry.Voter {
 	var voters, others []peer.ID
 	if r := ro.Raft(); r != nil {
 		for _, s := range r.Configuration().Servers {
@@ -82,7 +83,7 @@ func (ro *Roster) Refresh() []fsm.Voter {
 
 // chosen returns the voters that the operators want, by the ledger and the history. A ledger that is catching up lists
 // voters that were removed long ago.
-func (ro *Roster) chosen(listed []fsm.Voter) []peer.ID {
+func (ro *Roster) chosen(listed []registry.Voter) []peer.ID {
 	changes := ro.Changes()
 	ids := slices.Collect(maps.Keys(changes.Voters))
 	for _, v := range listed {
@@ -139,11 +140,11 @@ func (ro *Roster) IsClient(p peer.ID) bool {
 
 	now := time.Now().UnixMilli()
 	known, err := fsm.Query(ro.State, func(v *fsm.View) (bool, error) {
-		if agent, err := v.AgentByKey(key); err == nil && agent.ActiveAt(now) && agent.PublicKey == key {
+		if agent, err := v.Registry().AgentByKey(key); err == nil && agent.ActiveAt(now) && agent.PublicKey == key {
 			return true, nil
 		}
 
-		held, err := v.GrantByKey(key)
+		held, err := v.Registry().GrantByKey(key)
 		if err != nil {
 			return false, err
 		}
@@ -160,11 +161,11 @@ func (ro *Roster) Ended(p peer.ID) error {
 		if err != nil {
 			return "", err
 		}
-		if agent, err := v.AgentByKey(key); err == nil && agent.RevokedMillis != 0 {
+		if agent, err := v.Registry().AgentByKey(key); err == nil && agent.RevokedMillis != 0 {
 			return grant.Revoked, nil
 		}
 
-		held, err := v.GrantByKey(key)
+		held, err := v.Registry().GrantByKey(key)
 		if err != nil {
 			return "", err
 		}
@@ -185,7 +186,7 @@ func (ro *Roster) Ended(p peer.ID) error {
 func (ro *Roster) OtherListed() []peer.ID { return ro.others(ro.Listed()) }
 
 // listedVoters returns the voters that the ledger lists, or none if it cannot be read.
-func (ro *Roster) listedVoters() []fsm.Voter {
+func (ro *Roster) listedVoters() []registry.Voter {
 	voters, _ := fsm.Query(ro.State, (*fsm.View).Voters)
 	return voters
 }

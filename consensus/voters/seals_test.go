@@ -18,6 +18,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -129,7 +130,7 @@ func (x *replica) SealAt(n int64) (*entry.Seal, error) {
 
 func (*replica) Withheld() int64                         { return 0 }
 func (*replica) WithheldAt(int64) (*entry.Seal, error)   { return nil, fsm.ErrNotFound }
-func (*replica) Voters() ([]fsm.Voter, error)            { return nil, fsm.ErrNotFound }
+func (*replica) Voters() ([]registry.Voter, error)       { return nil, fsm.ErrNotFound }
 func (*replica) Entry(int64) (*entry.Entry, error)       { return nil, fsm.ErrNotFound }
 func (*replica) Document() (*federation.Document, error) { return nil, fsm.ErrNotFound }
 func (*replica) DocumentAt(int64) (*federation.Document, error) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -18,7 +19,7 @@ type StateView interface {
 	SealAt(number int64) (*entry.Seal, error)
 	Withheld() int64
 	WithheldAt(number int64) (*entry.Seal, error)
-	Voters() ([]fsm.Voter, error)
+	Voters() ([]registry.Voter, error)
 	Entry(index int64) (*entry.Entry, error)
 	Document() (*federation.Document, error)
 	DocumentAt(index int64) (*federation.Document, error)

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -32,8 +33,8 @@ type raftCluster struct {
 	down     map[raft.ServerID]bool
 	applied  map[raft.ServerID]uint64
 	keys     map[raft.ServerID]int // number of times that each node got the keys
-	wish     []fsm.Voter           // current voters in the ledger
-	stale    []fsm.Voter           // an older list that the leader has applied; may be nil
+	wish     []registry.Voter      // current voters in the ledger
+	stale    []registry.Voter      // an older list that the leader has applied; may be nil
 	log      []string              // committed changes
 	stuck    string                // the change that could not be committed
 	downAt   time.Time             // when a node last went down
@@ -68,8 +69,8 @@ func newRaftCluster(names ...string) *raftCluster {
 // allNames returns the names of all possible nodes.
 func allNames() []string { return []string{"A", "B", "C", "D", "E", "F", "G"} }
 
-func voterNamed(name string) fsm.Voter {
-	return fsm.Voter{
+func voterNamed(name string) registry.Voter {
+	return registry.Voter{
 		Name:      name,
 		NodeKey:   fsmtest.Key("voters-" + name).Public(),
 		Addresses: []string{"/ip4/192.0.2.1/tcp/4001"},
@@ -212,10 +213,10 @@ func (s seat) LeadershipTransfer(_ context.Context, to raft.ServerID) error {
 // votersView is a state that has only voters.
 type votersView struct {
 	replica
-	voters []fsm.Voter
+	voters []registry.Voter
 }
 
-func (v *votersView) Voters() ([]fsm.Voter, error)          { return v.voters, nil }
+func (v *votersView) Voters() ([]registry.Voter, error)     { return v.voters, nil }
 func (*votersView) Document() (*federation.Document, error) { return nil, fsm.ErrNotFound }
 func (*votersView) DocumentAt(int64) (*federation.Document, error) {
 	return nil, fsm.ErrNotFound

@@ -15,7 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/consensus/region"
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 )
 
 func TestVotersFollowTheWish(t *testing.T) {
@@ -342,7 +342,7 @@ func TestVotersProperty(t *testing.T) {
 			c.set(func() { clear(c.down) })
 			c.after(rt.Context(), 3*time.Minute)
 			want := slices.Clone(c.wish)
-			slices.SortFunc(want, func(a, b fsm.Voter) int { return strings.Compare(a.Name, b.Name) })
+			slices.SortFunc(want, func(a, b registry.Voter) int { return strings.Compare(a.Name, b.Name) })
 			var names []string
 			for _, v := range want {
 				names = append(names, v.Name)

@@ -30,7 +30,7 @@ func Registered(
 
 		result := gossip.Validation{Result: gossip.Accept, Origin: p.Region}
 		look := func(v *fsm.View) error {
-			a, err := v.Agent(env.Sender.AgentID)
+			a, err := v.Registry().Agent(env.Sender.AgentID)
 			if err != nil || a.PublicKey != env.Sender.PublicKey || !a.ActiveAt(time.Now().UnixMilli()) {
 				result = gossip.Validation{
 					Result: gossip.Ignore,

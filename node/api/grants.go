@@ -22,7 +22,7 @@ func (s *Server) grantRoutes() []route {
 
 func listGrants(v view, a args) (wire.Grants, error) {
 	page := wire.Grants{Grants: []wire.Grant{}}
-	list, err := v.Grants(a[afterParam], a.limit()+1)
+	list, err := v.Registry().Grants(a[afterParam], a.limit()+1)
 	if err != nil {
 		return page, err
 	}
@@ -42,7 +42,7 @@ func listGrants(v view, a args) (wire.Grants, error) {
 }
 
 func oneGrant(v view, a args) (wire.Grant, error) {
-	record, err := v.Grant(a[idParam])
+	record, err := v.Registry().Grant(a[idParam])
 	if err != nil {
 		return wire.Grant{}, err
 	}
@@ -82,7 +82,7 @@ func (v view) showGrant(record *grant.Grant) (shown wire.Grant, err error) {
 		shown.Via = record.Via.String()
 	}
 	if record.Reusable {
-		shown.Uses, err = v.PlacesTaken(record.Key, now)
+		shown.Uses, err = v.Registry().PlacesTaken(record.Key, now)
 	}
 	return shown, err
 }

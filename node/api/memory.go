@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/wire"
@@ -49,7 +50,7 @@ func (s *Server) searchMemories(r *http.Request, _ args) (*reply, error) {
 		return nil, err
 	}
 
-	return s.fromMemories(r, func(ctx context.Context, size int64, a *fsm.Agent) (any, error) {
+	return s.fromMemories(r, func(ctx context.Context, size int64, a *registry.Agent) (any, error) {
 		return s.cfg.Memories.Search(ctx, size, a, q)
 	})
 }
@@ -82,14 +83,14 @@ func readMemoryQuery(body []byte) (q wire.MemoryQuery, err error) {
 }
 
 func (s *Server) memory(r *http.Request, a args) (*reply, error) {
-	return s.fromMemories(r, func(ctx context.Context, size int64, agent *fsm.Agent) (any, error) {
+	return s.fromMemories(r, func(ctx context.Context, size int64, agent *registry.Agent) (any, error) {
 		return s.cfg.Memories.Get(ctx, size, agent, a[idParam])
 	})
 }
 
 // fromMemories calls read with the size of a current ledger, and with the result of [Server.memoryReader].
 func (s *Server) fromMemories(
-	r *http.Request, read func(ctx context.Context, size int64, a *fsm.Agent) (any, error),
+	r *http.Request, read func(ctx context.Context, size int64, a *registry.Agent) (any, error),
 ) (*reply, error) {
 	return s.workView(r.Context(), Linearizable, func(ctx context.Context, v view) (*reply, error) {
 		agent, err := s.memoryReader(r, v)
@@ -137,8 +138,8 @@ type memoryReads struct {
 	byOwner map[string]int // readers count as the owner ""
 }
 
-func (m *memoryReads) take(a *fsm.Agent, allMax int) (release func(), err error) {
-	owner := cmp.Or(a, new(fsm.Agent)).Payer()
+func (m *memoryReads) take(a *registry.Agent, allMax int) (release func(), err error) {
+	owner := cmp.Or(a, new(registry.Agent)).Payer()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -160,7 +161,7 @@ func (m *memoryReads) take(a *fsm.Agent, allMax int) (release func(), err error)
 
 // memoryReader returns the agent whose scopes a request may read, or nil if it may read all.
 // The token of an agent's key limits the request even if its connection has the role reader, as on a laptop.
-func (s *Server) memoryReader(r *http.Request, v view) (*fsm.Agent, error) {
+func (s *Server) memoryReader(r *http.Request, v view) (*registry.Agent, error) {
 	who, _ := r.Context().Value(viewerKey{}).(viewer)
 	if who.reader {
 		if _, err := s.identify(r, auth.Reader); err == nil || bearerToken(r) == "" {

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -218,7 +219,7 @@ func TestAnOwnerListsWhatItCanEraseButNotRead(t *testing.T) {
 	m.region.Accept(m.operator.Sign("agent.revoke", map[string]any{"region": "a", "agent_id": "rita"}, ""))
 
 	for owner, id := range ids {
-		list, err := m.follower.Search(t.Context(), 0, &fsm.Agent{Owner: owner}, wire.MemoryQuery{Owned: true})
+		list, err := m.follower.Search(t.Context(), 0, &registry.Agent{Owner: owner}, wire.MemoryQuery{Owned: true})
 		if got := list.Memories; err != nil || len(got) != 1 || got[0].ID != id || got[0].Text != "" {
 			t.Errorf("%s owns %+v (%v), want %s without its text", owner, got, err, id)
 		}
@@ -229,7 +230,7 @@ func TestAnAgentThatRegisteredItselfReadsNoOwnersMemories(t *testing.T) {
 	m := newMemories(t)
 	m.store("alice", "person", "alices", "")
 	for self, want := range map[bool]int{false: 1, true: 0} {
-		found, err := m.follower.Search(t.Context(), 0, &fsm.Agent{Owner: "owner-of-alice", SelfRegistered: self}, wire.MemoryQuery{})
+		found, err := m.follower.Search(t.Context(), 0, &registry.Agent{Owner: "owner-of-alice", SelfRegistered: self}, wire.MemoryQuery{})
 		if err != nil || len(found.Memories) != want {
 			t.Errorf("self-registered %v: the agent finds %+v (%v), want %d", self, found, err, want)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -70,7 +71,7 @@ const (
 )
 
 // callingAgent returns the active agent whose key a viewer has proved. found is false if there is none.
-func (v view) callingAgent(who viewer) (agent *fsm.Agent, found bool, err error) {
+func (v view) callingAgent(who viewer) (agent *registry.Agent, found bool, err error) {
 	if who.key == nil {
 		return nil, false, nil
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -116,7 +117,7 @@ func withholdTokens(trace *wire.Trace) {
 	}
 }
 
-func agentOf(a *fsm.Agent) wire.Agent {
+func agentOf(a *registry.Agent) wire.Agent {
 	return wire.Agent{
 		AgentID:        a.ID,
 		AgentType:      a.Type,
@@ -136,7 +137,7 @@ func agentOf(a *fsm.Agent) wire.Agent {
 func oneAgent(v view, a args) (*wire.AgentRecord, error) { return v.agentRecord(a[idParam]) }
 
 func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
-	a, err1 := v.Agent(id)
+	a, err1 := v.Registry().Agent(id)
 	c, err2 := v.Conduct(id, time.Now().UnixMilli())
 	if err := cmp.Or(err1, err2); err != nil {
 		return nil, err
@@ -157,8 +158,8 @@ func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 }
 
 func agents(v view, a args) (page wire.Agents, err error) {
-	list, err := v.Agents(a[afterParam], a.limit()+1)
-	page.Agents, page.Next = pageOf(list, a, agentOf, func(last, _ *fsm.Agent) string { return last.ID })
+	list, err := v.Registry().Agents(a[afterParam], a.limit()+1)
+	page.Agents, page.Next = pageOf(list, a, agentOf, func(last, _ *registry.Agent) string { return last.ID })
 	return page, err
 }
 

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -89,7 +90,7 @@ func (v view) maySeeSpending(r *http.Request, agentIDs ...string) bool {
 	}
 
 	for _, id := range agentIDs {
-		agent, err := v.Agent(id)
+		agent, err := v.Registry().Agent(id)
 		if err != nil || agent.Payer() != only {
 			return false
 		}
@@ -100,14 +101,14 @@ func (v view) maySeeSpending(r *http.Request, agentIDs ...string) bool {
 // spendingOfAgents returns the sums of the agents whose ids have a prefix, and of their owners. only is that of
 // [view.visibleOwner].
 func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error) {
-	agents, err := v.Agents(prefix, fsm.PageMax)
+	agents, err := v.Registry().Agents(prefix, fsm.PageMax)
 	if err != nil {
 		return nil, err
 	}
 
 	// The list begins after the prefix, so it lacks an agent with exactly that id.
-	if first, err := v.Agent(prefix); err == nil {
-		agents = append([]fsm.Agent{*first}, agents...)
+	if first, err := v.Registry().Agent(prefix); err == nil {
+		agents = append([]registry.Agent{*first}, agents...)
 	}
 
 	owners := []wire.OwnerSpending{}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
@@ -77,8 +78,8 @@ func (s *Server) isAgent(ctx context.Context, key *[32]byte) bool {
 }
 
 // activeAgent returns the agent that may sign with a key now, or [fsm.ErrNotFound].
-func (v view) activeAgent(key [32]byte) (*fsm.Agent, error) {
-	a, err := v.AgentByKey(key)
+func (v view) activeAgent(key [32]byte) (*registry.Agent, error) {
+	a, err := v.Registry().AgentByKey(key)
 	if err == nil && (a.PublicKey != key || !a.ActiveAt(time.Now().UnixMilli())) {
 		return nil, fsm.ErrNotFound
 	}

@@ -91,7 +91,7 @@ func (s *AdmissionServer) Member(id peer.ID) (until time.Time, err error) {
 
 	var held *grant.Grant
 	err = s.cfg.Node.Read(func(v *fsm.View) (err error) {
-		held, err = v.GrantByKey(key)
+		held, err = v.Registry().GrantByKey(key)
 		return err
 	})
 	if err != nil || (held.Role != grant.ReadReplica && held.Role != grant.Voter) {
@@ -171,7 +171,7 @@ func (s *AdmissionServer) check(ctx context.Context, fn func(*fsm.View) error) e
 }
 
 func (s *AdmissionServer) standing(v *fsm.View, key federation.Key) (p2p.AccessStatus, error) {
-	held, err := v.GrantByKey(key)
+	held, err := v.Registry().GrantByKey(key)
 	if errors.Is(err, fsm.ErrNotFound) {
 		err = because(grant.ReasonUnknown)
 	}

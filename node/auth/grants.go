@@ -18,7 +18,7 @@ type Grants struct{ State fsm.ViewOpener }
 
 // Login returns the reader, approver or operator who connects with a key. See [grant.Grant.IsLogin].
 func (g Grants) Login(key [32]byte) (Identity, error) {
-	found, err := fsm.Query(g.State, func(v *fsm.View) (*grant.Grant, error) { return v.GrantByKey(key) })
+	found, err := fsm.Query(g.State, func(v *fsm.View) (*grant.Grant, error) { return v.Registry().GrantByKey(key) })
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
 		return Identity{}, ErrUnknown
@@ -37,7 +37,7 @@ func (g Grants) Token(secret string) (Identity, error) {
 		if size, err := v.Ledger().Size(); err == nil && size == 0 {
 			return nil, fsm.ErrNoState
 		}
-		return v.GrantByToken(secret)
+		return v.Registry().GrantByToken(secret)
 	})
 	if errors.Is(err, fsm.ErrNotFound) {
 		return Identity{}, ErrUnknown

@@ -411,7 +411,7 @@ func (r *Recovery) listHolders() (err error) {
 
 	r.Report.Holders = []Holder{}
 	for after := ""; ; {
-		page, err := v.Grants(after, fsm.PageMax)
+		page, err := v.Registry().Grants(after, fsm.PageMax)
 		if err != nil || len(page) == 0 {
 			return err
 		}

@@ -23,7 +23,7 @@ func (rp *Reporter) expiry(what string) (at time.Time, ok bool) {
 	switch {
 	case what == wire.ExpiresInvitation && rp.Roster.Raft() == nil: // a voter needs none
 		held, err := fsm.Query(rp.State, func(v *fsm.View) (*grant.Grant, error) {
-			return v.GrantByKey(rp.Home.NodeKey.Public())
+			return v.Registry().GrantByKey(rp.Home.NodeKey.Public())
 		})
 		if err == nil && held.Role == grant.ReadReplica && held.ExpiresMillis != 0 && !held.Leased {
 			return time.UnixMilli(held.ExpiresMillis), true

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -56,7 +57,7 @@ type notifier struct {
 // sender is an agent with its replicas.
 type sender struct{ owner, name string }
 
-func senderOf(agent *fsm.Agent) sender {
+func senderOf(agent *registry.Agent) sender {
 	if agent.SelfRegistered { // anybody can make more of these
 		return sender{owner: agent.Payer()}
 	}

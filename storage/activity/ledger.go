@@ -626,7 +626,7 @@ func (w *Writer) registrationOf(v *fsm.View, agentID string) registration {
 		return found
 	}
 
-	agent, err := v.Agent(agentID)
+	agent, err := v.Registry().Agent(agentID)
 	if err == nil && !agent.SelfRegistered {
 		found.owner = agent.Owner
 		if agent.Name != "" {

@@ -75,7 +75,7 @@ func (f *Follower) withoutWithdrawn(view *fsm.View, found []Memory) (kept []Memo
 		if err != nil {
 			return nil, err
 		}
-		author, err := view.Agent(record.Author)
+		author, err := view.Registry().Agent(record.Author)
 		if errors.Is(err, fsm.ErrNotFound) {
 			continue // its record has expired, and may have been revoked
 		}

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -23,7 +23,7 @@ func keyOf(scope, owner string) string {
 }
 
 // allows returns a function that accepts the keys that an agent may read, among some scopes. A nil agent may read all.
-func allows(a *fsm.Agent, scopes []string) func(key string) bool {
+func allows(a *registry.Agent, scopes []string) func(key string) bool {
 	return func(key string) bool {
 		scope, _, _ := strings.Cut(key, " ")
 		inAllTeams := memory.IsTeam(scope) && slices.Contains(scopes, wire.AllTeams)
@@ -35,7 +35,9 @@ func allows(a *fsm.Agent, scopes []string) func(key string) bool {
 
 // Search searches for an agent, or for a reader if it is nil, once the index has size entries. If that takes too
 // long, it answers with what the index has, and sets Behind.
-func (f *Follower) Search(ctx context.Context, size int64, a *fsm.Agent, q wire.MemoryQuery) (wire.MemoryList, error) {
+func (f *Follower) Search(
+	ctx context.Context, size int64, a *registry.Agent, q wire.MemoryQuery,
+) (wire.MemoryList, error) {
 	if q.Owned {
 		return f.listOwned(ctx, size, a, q)
 	}
@@ -63,7 +65,7 @@ func indexQuery(q wire.MemoryQuery) Query {
 // listOwned lists what an agent's owner can forget, or for a reader what anybody can. It always waits for the index,
 // because an export or an erasure must miss nothing.
 func (f *Follower) listOwned(
-	ctx context.Context, size int64, agent *fsm.Agent, q wire.MemoryQuery,
+	ctx context.Context, size int64, agent *registry.Agent, q wire.MemoryQuery,
 ) (wire.MemoryList, error) {
 	mayRead := allows(agent, q.Scopes)
 	index, err := f.catchUp(ctx, size)
@@ -86,7 +88,7 @@ func (f *Follower) listOwned(
 
 // Get returns a memory by a prefix of its id, once the index has size entries.
 // Only readers see the memories of a revoked agent.
-func (f *Follower) Get(ctx context.Context, size int64, a *fsm.Agent, prefix string) (*wire.MemoryHistory, error) {
+func (f *Follower) Get(ctx context.Context, size int64, a *registry.Agent, prefix string) (*wire.MemoryHistory, error) {
 	allowed := allows(a, nil)
 	x, err := f.catchUp(ctx, size)
 	if err != nil || x == nil {

@@ -20,7 +20,8 @@ func guarantees() []guarantee {
 		{"locks", `fsm/lock fsm/treehead fsm/attest fsm/attest_handover consensus/amend/locks
 			consensus/attest/vote`},
 		{"replay protection", `fsm/gate_replay pci/gates`},
-		{"roles", `fsm/proof fsm/action_access fsm/action_join protocol/grant/grant node/auth/role node/auth/grants
+		{"roles", `fsm/proof fsm/registry/sender fsm/registry/access fsm/registry/join
+			protocol/grant/grant node/auth/role node/auth/grants
 			node/api/rights node/api/viewer`},
 		{"approvals", `fsm/action_approval fsm/action_request fsm/gate_rules`},
 		{"state sync", `fsm/snapshot_import fsm/snapshot_verification fsm/snapshot/import protocol/certificate/voucher

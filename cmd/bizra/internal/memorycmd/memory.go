@@ -23,7 +23,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/action"
@@ -311,7 +311,7 @@ func writeHistory(cmd *cobra.Command, w io.Writer, m *wire.MemoryHistory) {
 	fmt.Fprintln(w)
 	line("id", m.ID)
 	line("stored", fmt.Sprintf("%s, entry %d", m.Time.Time().Local().Format(time.DateTime), m.Index))
-	line("author", strings.TrimSuffix(m.Author+", for "+m.Owner, ", for "+fsm.SharedOwner))
+	line("author", strings.TrimSuffix(m.Author+", for "+m.Owner, ", for "+registry.SharedOwner))
 	line("approver", m.Approver)
 	line("source", m.Sources...)
 	line("replaced by", m.ReplacedBy)

@@ -1,4 +1,4 @@
-package fsm
+package registry
 
 import (
 	"cmp"
@@ -7,55 +7,25 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/action"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // This file has what operators do with grants, directly or by changing the voters or the document. One operator is
-// enough, except for the logins and tokens of operators. action_join.go has what newcomers and holders do.
-
-func (a *parsedAction) readAccess(data *pci.Object) {
-	a.access = grant.Read(a.name, data)
-	if a.name == action.AccessGrant || a.name == action.AccessRevoke {
-		a.cosigned = federation.ReadCosigners(data)
-	}
-
-	checkID := func(member, id string) {
-		if err := entry.CheckAgentID(id); id != "" && err != nil {
-			data.Failf("%s: %v", member, err)
-		}
-	}
-	checkID("data.owner", a.access.Invite.Owner)
-	checkID("data.agent_id", a.access.Register.AgentID)
-	for i := range a.access.Batch.Add {
-		checkID("data.add.owner", a.access.Batch.Add[i].Owner)
-	}
-}
-
-// checkLedger denies an access.* action that was signed for another ledger. Anybody can replay one, so the denial
-// must make no entry.
-func (a *parsedAction) checkLedger(doc *federation.Document, region string) error {
-	if a.access != nil && a.access.Ledger != grant.Ledger(doc, region) {
-		return module.Deny(pci.RejectRoleViolation, grant.ReasonLedger)
-	}
-	return nil
-}
+// enough, except for the logins and tokens of operators. join.go has what invitees and holders do.
 
 // expiresAfter returns [grant.Grant.ExpiresMillis] for a duration from now. A duration of 0 never ends.
-func (m *Machine) expiresAfter(millis int64) int64 {
+func expiresAfter(ex *module.Exec, millis int64) int64 {
 	if millis == 0 {
 		return 0
 	}
-	return m.clock + millis
+	return ex.Now.Clock + millis
 }
 
 // invite applies access.invite.
-func (m *Machine) invite(eval *evaluation) error {
-	invite := &eval.act.access.Invite
-	return m.issueGrant(&grant.Grant{
+func (r *Registry) invite(ex *module.Exec, operator federation.Key, invite *grant.Invite) error {
+	return r.issueGrant(ex, &grant.Grant{
 		Name:          invite.Name,
 		Kind:          grant.KindInvitation,
 		Role:          invite.Role,
@@ -63,9 +33,9 @@ func (m *Machine) invite(eval *evaluation) error {
 		Key:           invite.Key,
 		Owner:         invite.Owner,
 		Teams:         invite.Teams,
-		Operator:      eval.env.Sender.PublicKey,
-		ExpiresMillis: m.expiresAfter(invite.ValidMillis),
-		ExpiresLog:    eval.at.Log + invite.ValidMillis,
+		Operator:      operator,
+		ExpiresMillis: expiresAfter(ex, invite.ValidMillis),
+		ExpiresLog:    ex.Now.Log + invite.ValidMillis,
 		Reusable:      invite.Reusable,
 		Max:           invite.Max,
 		HoldMillis:    invite.HoldMillis,
@@ -73,22 +43,22 @@ func (m *Machine) invite(eval *evaluation) error {
 }
 
 // issueGrant stores a grant that an operator has made. A retry changes nothing.
-func (m *Machine) issueGrant(g *grant.Grant) error {
-	was, found, err := m.grants().byKey(g.Key)
+func (r *Registry) issueGrant(ex *module.Exec, g *grant.Grant) error {
+	was, found, err := loadGrant(ex.Tx, g.Key)
 	if err != nil {
 		return err
 	}
 
 	if found && was.Name == g.Name && was.Kind == g.Kind && was.Role == g.Role {
-		return refuseUnlessActive(was, m.clock)
+		return denyUnlessActive(was, ex.Now.Clock)
 	}
-	if err := m.checkKeyUnused(m.scratch, g.Key); err != nil {
+	if err := r.CheckKeyUnused(ex, g.Key); err != nil {
 		return err
 	}
-	return m.addGrant(g)
+	return r.addGrant(ex, g)
 }
 
-func refuseUnlessActive(g *grant.Grant, nowMillis int64) error {
+func denyUnlessActive(g *grant.Grant, nowMillis int64) error {
 	if reason := g.Refusal(nowMillis); reason != "" {
 		return module.Deny(pci.RejectRoleViolation, reason)
 	}
@@ -96,8 +66,8 @@ func refuseUnlessActive(g *grant.Grant, nowMillis int64) error {
 }
 
 // namedGrant returns the grant that an operator names, or denies an unknown one.
-func (m *Machine) namedGrant(ref grant.Ref) (*grant.Grant, error) {
-	g, found, err := m.grants().byKey(ref.Key)
+func namedGrant(ex *module.Exec, ref grant.Ref) (*grant.Grant, error) {
+	g, found, err := loadGrant(ex.Tx, ref.Key)
 	if err == nil && (!found || g.Name != ref.Name) {
 		err = module.Deny(pci.RejectInvariantFailed, grant.ReasonUnknown)
 	}
@@ -105,23 +75,23 @@ func (m *Machine) namedGrant(ref grant.Ref) (*grant.Grant, error) {
 }
 
 // grantAccess applies access.grant.
-func (m *Machine) grantAccess(eval *evaluation) error {
-	batch := &eval.act.access.Batch
-	operator := federation.Key(eval.env.Sender.PublicKey)
+func (r *Registry) grantAccess(ex *module.Exec, env *pci.Envelope, act *Action) error {
+	batch := &act.access.Batch
+	operator := federation.Key(env.Sender.PublicKey)
 	forOperator := false
 
-	cosigners := m.doc.Cosigned(m.cfg.Region, eval.act.name, eval.env.Payload.Data, eval.act.cosigned)
+	cosigners := ex.Doc.Cosigned(ex.Region.Name, act.name, env.Payload.Data, act.cosigned)
 	for i := range batch.Add {
-		if err := m.addItem(&batch.Add[i], operator, cosigners); err != nil {
+		if err := r.addItem(ex, &batch.Add[i], operator, cosigners); err != nil {
 			return err
 		}
 		forOperator = forOperator || batch.Add[i].Role == grant.Operator
 	}
 
 	for _, ref := range batch.Accept {
-		g, err := m.namedGrant(ref)
+		g, err := namedGrant(ex, ref)
 		if err == nil {
-			err = m.acceptGrant(g, operator)
+			err = r.acceptGrant(ex, g, operator)
 		}
 		if err != nil {
 			return err
@@ -130,16 +100,16 @@ func (m *Machine) grantAccess(eval *evaluation) error {
 	}
 
 	if forOperator {
-		if err := m.checkOperators(eval); err != nil {
+		if err := CheckOperators(ex, env, act.cosigned); err != nil {
 			return err
 		}
 	}
-	return m.takeOverAll(batch.From, operator)
+	return r.takeOverAll(ex, batch.From, operator)
 }
 
-func (m *Machine) addItem(item *grant.Item, sender federation.Key, cosigners []federation.Key) error {
+func (r *Registry) addItem(ex *module.Exec, item *grant.Item, sender federation.Key, cosigners []federation.Key) error {
 	operator := cmp.Or(item.Operator, sender)
-	if !m.region.IsOperator(operator) {
+	if !ex.Region.IsOperator(operator) {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
 	}
 
@@ -148,7 +118,7 @@ func (m *Machine) addItem(item *grant.Item, sender federation.Key, cosigners []f
 		return module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	}
 
-	return m.issueGrant(&grant.Grant{
+	return r.issueGrant(ex, &grant.Grant{
 		Name:          item.Name,
 		Kind:          item.Kind,
 		Role:          item.Role,
@@ -156,36 +126,36 @@ func (m *Machine) addItem(item *grant.Item, sender federation.Key, cosigners []f
 		Key:           item.Key,
 		Owner:         item.Owner,
 		Operator:      operator,
-		ExpiresMillis: m.expiresAfter(item.ValidMillis),
+		ExpiresMillis: expiresAfter(ex, item.ValidMillis),
 	})
 }
 
-// acceptGrant accepts a waiting grant as far as that takes no vote and no document, or takes over an orphaned one.
-func (m *Machine) acceptGrant(g *grant.Grant, operator federation.Key) error {
-	switch state := g.StateAt(m.clock); {
+// acceptGrant accepts a pending grant as far as that takes no vote and no document, or takes over an orphaned one.
+func (r *Registry) acceptGrant(ex *module.Exec, g *grant.Grant, operator federation.Key) error {
+	switch state := g.StateAt(ex.Now.Clock); {
 	case state == grant.Orphaned:
-		return m.takeOver(g, operator)
+		return r.takeOver(ex, g, operator)
 	case state != grant.Pending:
-		return refuseUnlessActive(g, m.clock)
+		return denyUnlessActive(g, ex.Now.Clock)
 	case g.Role == grant.Voter:
 		g.Accepted = true
-		return m.putGrant(g)
+		return r.putGrant(ex, g)
 	case g.Role == grant.Approver:
-		return m.acceptApprover(g)
-	case g.Role == grant.Operator && m.region.IsOperator(g.Keys[grant.OperatorKey]):
-		return m.settleGrant(g)
+		return r.acceptApprover(ex, g)
+	case g.Role == grant.Operator && ex.Region.IsOperator(g.Keys[grant.OperatorKey]):
+		return r.settleGrant(ex, g)
 	default:
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
 	}
 }
 
 // acceptApprover registers the key with which a person signs approvals. It ends with the grant.
-func (m *Machine) acceptApprover(g *grant.Grant) error {
+func (r *Registry) acceptApprover(ex *module.Exec, g *grant.Grant) error {
 	key := g.Key
 	if g.IsLogin() {
 		// No grant has reserved this key, so it may belong to somebody else by now.
 		key = g.Keys[grant.ApproverKey]
-		if err := m.checkKeyUnused(m.scratch, key); err != nil {
+		if err := r.CheckKeyUnused(ex, key); err != nil {
 			return err
 		}
 	}
@@ -194,33 +164,35 @@ func (m *Machine) acceptApprover(g *grant.Grant) error {
 	g.State = grant.Active
 	agent := agentOfGrant(g, grant.ApproverID(key), key)
 	agent.Approver = true
-	return m.admitAgent(g, agent)
+	return r.admitAgent(ex, g, agent)
 }
 
 // takeOver makes an operator answer for a grant and for all that it admitted.
-func (m *Machine) takeOver(g *grant.Grant, operator federation.Key) error {
+func (r *Registry) takeOver(ex *module.Exec, g *grant.Grant, operator federation.Key) error {
 	g.Operator = operator
 	g.Orphaned = false
-	if err := m.putGrant(g); err != nil {
+	if err := r.putGrant(ex, g); err != nil {
 		return err
 	}
-	return m.eachOpenGrant(openUnder(g.Key), func(holder *grant.Grant) error { return m.takeOver(holder, operator) })
+	return eachOpenGrant(ex, openUnder(g.Key), func(holder *grant.Grant) error {
+		return r.takeOver(ex, holder, operator)
+	})
 }
 
 // takeOverAll moves the grants of one operator to another. from may be zero. Logins stay, because an operator who took
 // over another's login could then revoke it alone.
-func (m *Machine) takeOverAll(from, to federation.Key) error {
+func (r *Registry) takeOverAll(ex *module.Exec, from, to federation.Key) error {
 	if from == (federation.Key{}) {
 		return nil
 	}
 
-	return m.eachOpenGrant(stateGrantOpen, func(g *grant.Grant) error {
+	return eachOpenGrant(ex, stateGrantOpen, func(g *grant.Grant) error {
 		if g.Operator != from || isSettled(g, grant.Operator) {
 			return nil
 		}
 		g.Operator = to
 		g.Orphaned = false
-		return m.putGrant(g)
+		return r.putGrant(ex, g)
 	})
 }
 
@@ -231,8 +203,8 @@ func isSettled(g *grant.Grant, role grant.Role) bool {
 
 // settleGrant activates the grant of a voter, an operator or a region. Enough operators have agreed to it, so it no
 // longer ends with an invitation, which one of them could revoke.
-func (m *Machine) settleGrant(g *grant.Grant) error {
-	if err := m.unlistGrant(g); err != nil {
+func (r *Registry) settleGrant(ex *module.Exec, g *grant.Grant) error {
+	if err := r.unlistGrant(ex, g); err != nil {
 		return err
 	}
 
@@ -245,14 +217,14 @@ func (m *Machine) settleGrant(g *grant.Grant) error {
 	if g.Role == grant.Operator {
 		g.Operator = g.Keys[grant.OperatorKey]
 	}
-	return m.putGrant(g)
+	return r.putGrant(ex, g)
 }
 
 // revokeAccess applies access.revoke.
-func (m *Machine) revokeAccess(eval *evaluation) error {
+func (r *Registry) revokeAccess(ex *module.Exec, env *pci.Envelope, act *Action) error {
 	locksOut := false
-	for _, ref := range eval.act.access.Revoke {
-		g, err := m.namedGrant(ref)
+	for _, ref := range act.access.Revoke {
+		g, err := namedGrant(ex, ref)
 		switch {
 		case err != nil:
 			return err
@@ -260,28 +232,28 @@ func (m *Machine) revokeAccess(eval *evaluation) error {
 			return module.Deny(pci.RejectInvariantFailed, grant.ReasonVotes)
 		case isSettled(g, grant.Region):
 			return module.Deny(pci.RejectInvariantFailed, grant.ReasonByDocument)
-		case g.RoleAt(m.clock) == grant.Operator && g.Operator != eval.env.Sender.PublicKey:
+		case g.RoleAt(ex.Now.Clock) == grant.Operator && g.Operator != env.Sender.PublicKey:
 			locksOut = true
 		}
 
-		if err := m.revokeGrant(g); err != nil {
+		if err := r.revokeGrant(ex, g); err != nil {
 			return err
 		}
 	}
 
 	if locksOut {
-		return m.checkOperators(eval)
+		return CheckOperators(ex, env, act.cosigned)
 	}
 	return nil
 }
 
 // settleVoter checks the key of a new voter, and settles its grant if it has one.
-func (m *Machine) settleVoter(node federation.Key) error {
-	if err := m.checkKeyUnregistered(m.scratch, node); err != nil {
+func (r *Registry) settleVoter(ex *module.Exec, node federation.Key) error {
+	if err := r.checkKeyUnregistered(ex, node); err != nil {
 		return err
 	}
 
-	g, found, err := m.grants().byKey(node)
+	g, found, err := loadGrant(ex.Tx, node)
 	isNode := g.Kind == grant.KindKey && (g.Role == grant.ReadReplica || g.Role == grant.Voter)
 	switch {
 	case err != nil || !found:
@@ -293,53 +265,49 @@ func (m *Machine) settleVoter(node federation.Key) error {
 	}
 
 	g.Role = grant.Voter
-	return m.settleGrant(g)
+	return r.settleGrant(ex, g)
 }
 
-// adoptGrants brings the grants in line with the document that has just come in force. before is the region as it was.
-func (m *Machine) adoptGrants(before *federation.Region) error {
-	defer m.scratch.Merge()
-
-	return m.eachOpenGrant(stateGrantOpen, func(g *grant.Grant) error {
-		operatorLeft := !m.region.IsOperator(g.Operator)
-		_, regionStays := m.doc.Region(g.Label)
+// Adopt brings the grants in line with the document that has just become active. before is the region as it was.
+func (r *Registry) Adopt(ex *module.Exec, before *federation.Region) error {
+	return eachOpenGrant(ex, stateGrantOpen, func(g *grant.Grant) error {
+		operatorLeft := !ex.Region.IsOperator(g.Operator)
+		_, regionStays := ex.Doc.Region(g.Label)
 
 		switch {
-		case g.State == grant.Pending && m.documentAccepts(g, before):
-			return m.settleGrant(g)
+		case g.State == grant.Pending && documentAccepts(ex, g, before):
+			return r.settleGrant(ex, g)
 		case isSettled(g, grant.Operator) && operatorLeft, isSettled(g, grant.Region) && !regionStays:
-			return m.revokeGrant(g)
+			return r.revokeGrant(ex, g)
 		case !operatorLeft, g.Orphaned, isSettled(g, grant.Voter), isSettled(g, grant.Region):
 			return nil
 		default:
 			g.Orphaned = true
-			return m.putGrant(g)
+			return r.putGrant(ex, g)
 		}
 	})
 }
 
-// documentAccepts reports whether the document in force has added the operator or the region that waits. An operator
+// documentAccepts reports whether the active document has added the operator or the region that waits. An operator
 // must be new: otherwise any document would accept a login that somebody has requested with a stolen operator key.
-func (m *Machine) documentAccepts(g *grant.Grant, before *federation.Region) bool {
+func documentAccepts(ex *module.Exec, g *grant.Grant, before *federation.Region) bool {
 	if g.Role == grant.Operator {
 		key := g.Keys[grant.OperatorKey]
-		return m.region.IsOperator(key) && !before.IsOperator(key)
+		return ex.Region.IsOperator(key) && !before.IsOperator(key)
 	}
 
-	region, listed := m.doc.Region(g.Label)
+	region, listed := ex.Doc.Region(g.Label)
 	return g.Role == grant.Region && listed && region.LogKey == g.Keys[grant.LogKey]
 }
 
 // seedLogins records the logins of the document with which the ledger begins.
-func (m *Machine) seedLogins() error {
-	defer m.scratch.Merge()
-
-	for _, login := range m.region.Logins {
-		if !m.region.IsOperator(login.Operator) {
+func (r *Registry) seedLogins(ex *module.Exec) error {
+	for _, login := range ex.Region.Logins {
+		if !ex.Region.IsOperator(login.Operator) {
 			continue
 		}
 
-		err := m.addGrant(&grant.Grant{
+		err := r.addGrant(ex, &grant.Grant{
 			Name:     outcome.OperatorID(login.Operator),
 			Kind:     grant.KindKey,
 			Role:     grant.Operator,
@@ -358,12 +326,12 @@ func (m *Machine) seedLogins() error {
 
 // closeInvitations ends all invitations after a recovery, because a lost entry may have used or revoked any of them.
 // Their holders stay.
-func (m *Machine) closeInvitations() error {
-	return m.eachOpenGrant(stateGrantOpen, func(g *grant.Grant) error {
+func (r *Registry) closeInvitations(ex *module.Exec) error {
+	return eachOpenGrant(ex, stateGrantOpen, func(g *grant.Grant) error {
 		if g.Kind != grant.KindInvitation {
 			return nil
 		}
 		g.State = grant.Closed
-		return m.putGrant(g)
+		return r.putGrant(ex, g)
 	})
 }

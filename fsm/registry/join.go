@@ -1,4 +1,4 @@
-package fsm
+package registry
 
 import (
 	"errors"
@@ -8,21 +8,22 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// An invitation is a private key. An operator records its public key, and a newcomer signs access.join with it. So the
-// ledger has no secret, and the signature is of no use to another newcomer.
+// An invitation is a private key. An operator records its public key, and an invitee signs access.join with it. So the
+// ledger has no secret, and the signature is of no use to another invitee.
 //
 // Invitations and holders have no quota. Instead their denials make no entry, nor does an action that would change
 // nothing, and each of their actions has a limit of its own.
 
-// signer returns the invitation or the holder that has signed a proof, in any state.
-func (r grantReader) signer(env *pci.Envelope, senders action.Senders) (*grant.Grant, error) {
-	g, _, err := r.byKey(env.Sender.PublicKey)
+// signingGrant returns the invitation or the holder that has signed a proof, in any state.
+func signingGrant(state store.Reader, env *pci.Envelope, senders action.Senders) (*grant.Grant, error) {
+	g, _, err := loadGrant(state, env.Sender.PublicKey)
 	switch {
 	case err != nil:
 		return nil, err
@@ -38,9 +39,11 @@ func (r grantReader) signer(env *pci.Envelope, senders action.Senders) (*grant.G
 }
 
 // checkJoin denies a join that the invitation does not allow. It returns the holders that the join replaces: those of
-// a reusable invitation whose leases have lapsed, and the newcomer's own earlier grant.
-func (r grantReader) checkJoin(invitation *grant.Grant, join *grant.Join, at module.Time) ([]federation.Key, error) {
-	was, returns, err := r.byKey(join.Key)
+// a reusable invitation whose leases have lapsed, and the invitee's own earlier grant.
+func checkJoin(
+	state store.Reader, invitation *grant.Grant, join *grant.Join, at module.Time,
+) ([]federation.Key, error) {
+	was, returns, err := loadGrant(state, join.Key)
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +58,7 @@ func (r grantReader) checkJoin(invitation *grant.Grant, join *grant.Join, at mod
 
 	var live, replaced []federation.Key
 	if invitation.Reusable {
-		if live, replaced, err = r.open(openUnder(invitation.Key), at.Clock); err != nil {
+		if live, replaced, err = openGrants(state, openUnder(invitation.Key), at.Clock); err != nil {
 			return nil, err
 		}
 	}
@@ -76,14 +79,14 @@ func checkReturn(was, invitation *grant.Grant, join *grant.Join, nowMillis int64
 	state := was.StateAt(nowMillis)
 	ranOut := state == grant.Lapsed || state == grant.Expired
 
-	// A laptop's grant is never replaced, because its later agents and its approver depend on it.
+	// A workstation's grant is never replaced, because its later agents and its approver depend on it.
 	replaceable := was.Kind == grant.KindKey && was.Role == join.Role && was.Role != grant.Workstation
 
 	switch {
 	case ranOut && replaceable:
 		return nil
 	case state != grant.Active && state != grant.Pending:
-		return refuseUnlessActive(was, nowMillis)
+		return denyUnlessActive(was, nowMillis)
 	case was.Via == invitation.Key && maps.Equal(was.Keys, join.Keys):
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	default:
@@ -92,7 +95,7 @@ func checkReturn(was, invitation *grant.Grant, join *grant.Join, nowMillis int64
 }
 
 func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) error {
-	if err := refuseUnlessActive(invitation, at.Clock); err != nil {
+	if err := denyUnlessActive(invitation, at.Clock); err != nil {
 		return err
 	}
 
@@ -108,33 +111,33 @@ func checkInvitation(invitation *grant.Grant, join *grant.Join, at module.Time) 
 }
 
 // join applies access.join.
-func (m *Machine) join(eval *evaluation) error {
-	invitation := eval.sender.grant
-	join := &eval.act.access.Join
-	replaced, err := m.grants().checkJoin(invitation, join, eval.at)
+func (r *Registry) join(ex *module.Exec, invitation *grant.Grant, join *grant.Join) error {
+	replaced, err := checkJoin(ex.Tx, invitation, join, ex.Now)
 	if err != nil {
 		return err
 	}
 
-	if hour := eval.at.Log / grant.HourMillis; hour != invitation.Hour {
+	if hour := ex.Now.Log / grant.HourMillis; hour != invitation.Hour {
 		invitation.Hour = hour
 		invitation.HourJoins = 0
 	}
 	invitation.HourJoins++
 	invitation.Uses++
-	if err := errors.Join(m.putGrant(invitation), m.grants().each(replaced, m.forgetGrant)); err != nil {
+
+	forget := func(holder *grant.Grant) error { return r.forgetGrant(ex, holder) }
+	if err := errors.Join(r.putGrant(ex, invitation), eachGrant(ex.Tx, replaced, forget)); err != nil {
 		return err
 	}
 
-	holder, err := m.newHolder(invitation, join)
+	holder, err := newHolder(ex, invitation, join)
 	if err != nil {
 		return err
 	}
-	return m.addHolder(holder)
+	return r.addHolder(ex, holder)
 }
 
-// newHolder returns the grant that an invitation gives to a newcomer.
-func (m *Machine) newHolder(invitation *grant.Grant, join *grant.Join) (*grant.Grant, error) {
+// newHolder returns the grant that an invitation gives to an invitee.
+func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*grant.Grant, error) {
 	holder := &grant.Grant{
 		Name:          invitation.HolderName(join.Key),
 		Kind:          grant.KindKey,
@@ -147,14 +150,14 @@ func (m *Machine) newHolder(invitation *grant.Grant, join *grant.Join) (*grant.G
 		Invitation:    invitation.Name,
 		Via:           invitation.Key,
 		Parent:        invitation.Key,
-		ExpiresMillis: m.expiresAfter(invitation.HoldMillis),
+		ExpiresMillis: expiresAfter(ex, invitation.HoldMillis),
 		Leased:        invitation.Reusable,
 		Label:         join.Label,
 		Keys:          join.Keys,
 		Addresses:     join.Addresses,
 	}
 	if holder.Leased {
-		holder.ExpiresMillis = m.expiresAfter(grant.LeaseMillis)
+		holder.ExpiresMillis = expiresAfter(ex, grant.LeaseMillis)
 	}
 	if holder.Role.NeedsAcceptance() {
 		holder.State = grant.Pending
@@ -162,7 +165,7 @@ func (m *Machine) newHolder(invitation *grant.Grant, join *grant.Join) (*grant.G
 
 	// A region is listed under its own name, if that is free.
 	if holder.Role == grant.Region && grant.CheckName(join.Label) == nil {
-		other, taken, err := m.grants().byName(join.Label)
+		other, taken, err := loadGrantByName(ex.Tx, join.Label)
 		if err != nil {
 			return nil, err
 		}
@@ -173,35 +176,35 @@ func (m *Machine) newHolder(invitation *grant.Grant, join *grant.Join) (*grant.G
 	return holder, nil
 }
 
-// addHolder stores the grant of a newcomer, with its agent and its approver.
-func (m *Machine) addHolder(holder *grant.Grant) error {
-	id, err := m.scratch.Get(stateKey.Key(string(holder.Key[:])))
+// addHolder stores the grant of an invitee, with its agent and its approver.
+func (r *Registry) addHolder(ex *module.Exec, holder *grant.Grant) error {
+	id, err := ex.Tx.Get(stateKey.Key(string(holder.Key[:])))
 	if err == nil {
-		return m.readmitAgent(holder, string(id))
+		return r.readmitAgent(ex, holder, string(id))
 	}
-	if !errors.Is(err, ErrNotFound) {
+	if !errors.Is(err, store.ErrNotFound) {
 		return err
 	}
 
-	if err := m.checkKeyUnused(m.scratch, holder.Key); err != nil {
+	if err := r.CheckKeyUnused(ex, holder.Key); err != nil {
 		return err
 	}
-	if err := m.addGrant(holder); err != nil || !holder.Role.HasAgents() {
+	if err := r.addGrant(ex, holder); err != nil || !holder.Role.HasAgents() {
 		return err
 	}
-	if err := m.admitAgent(holder, agentOfGrant(holder, holder.Name, holder.Key)); err != nil {
+	if err := r.admitAgent(ex, holder, agentOfGrant(holder, holder.Name, holder.Key)); err != nil {
 		return err
 	}
 
 	if key, ok := holder.Keys[grant.ApproverKey]; ok {
-		return m.addApprover(holder, key)
+		return r.addApprover(ex, holder, key)
 	}
 	return nil
 }
 
 // readmitAgent gives a new grant to an agent whose lease has lapsed. It keeps its id, so it can finish its sessions.
-func (m *Machine) readmitAgent(holder *grant.Grant, id string) error {
-	agent, err := kv.Get[Agent](m.scratch, stateAgent.Key(id), "agent of a key")
+func (r *Registry) readmitAgent(ex *module.Exec, holder *grant.Grant, id string) error {
+	agent, err := kv.Get[Agent](ex.Tx, stateAgent.Key(id), "agent of a key")
 	switch {
 	case err != nil:
 		return err
@@ -214,19 +217,13 @@ func (m *Machine) readmitAgent(holder *grant.Grant, id string) error {
 	agent.Admitted.Invitation = holder.Via
 	agent.Name = holder.Invitation
 	agent.Teams = holder.Teams
-	if err := m.putAgent(*agent, agent.RegisteredMillis); err != nil {
+	if err := r.putAgent(ex, *agent, agent.RegisteredMillis); err != nil {
 		return err
 	}
 
 	holder.Name = id
 	holder.Agents = []string{id}
-	return m.addGrant(holder)
-}
-
-// holdsGrant reports whether the agent's own key was admitted, unlike that of a laptop's later agent. The agent of a
-// login does not count, because one operator alone could then revoke another's login.
-func (a *Agent) holdsGrant() bool {
-	return a.Admitted != nil && a.Admitted.Holder == a.PublicKey && a.Admitted.Invitation != a.PublicKey
+	return r.addGrant(ex, holder)
 }
 
 func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
@@ -240,9 +237,9 @@ func agentOfGrant(g *grant.Grant, id string, key federation.Key) Agent {
 }
 
 // admitAgent registers an agent that ends with a grant. The caller has checked its key.
-func (m *Machine) admitAgent(g *grant.Grant, agent Agent) error {
+func (r *Registry) admitAgent(ex *module.Exec, g *grant.Grant, agent Agent) error {
 	var was Agent
-	found, err := kv.Load(m.scratch, stateAgent.Key(agent.ID), &was)
+	found, err := kv.Load(ex.Tx, stateAgent.Key(agent.ID), &was)
 	switch {
 	case err != nil:
 		return err
@@ -253,98 +250,94 @@ func (m *Machine) admitAgent(g *grant.Grant, agent Agent) error {
 	}
 
 	g.Agents = append(g.Agents, agent.ID)
-	return errors.Join(m.putAgent(agent, m.head.at(m.clock).Log), m.putGrant(g))
+	return errors.Join(r.putAgent(ex, agent, ex.Now.Log), r.putGrant(ex, g))
 }
 
-// addApprover records the approver key of a laptop. It waits for an operator, because the laptop's agents can read the
-// laptop's key, and could bring an approver of their own.
-func (m *Machine) addApprover(laptop *grant.Grant, key federation.Key) error {
-	was, found, err := m.grants().byKey(key)
+// addApprover records the approver key of a workstation. It waits for an operator, because the workstation's agents can
+// read the workstation's key, and could bring an approver of their own.
+func (r *Registry) addApprover(ex *module.Exec, workstation *grant.Grant, key federation.Key) error {
+	was, found, err := loadGrant(ex.Tx, key)
 	if err != nil {
 		return err
 	}
-	if found && was.Parent == laptop.Key && was.State != grant.Revoked {
+	if found && was.Parent == workstation.Key && was.State != grant.Revoked {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	}
-	if err := m.checkKeyUnused(m.scratch, key); err != nil {
+	if err := r.CheckKeyUnused(ex, key); err != nil {
 		return err
 	}
 
-	return m.addGrant(&grant.Grant{
-		Name:          grant.ApproverName(laptop.Name),
+	return r.addGrant(ex, &grant.Grant{
+		Name:          grant.ApproverName(workstation.Name),
 		Kind:          grant.KindKey,
 		Role:          grant.Approver,
 		State:         grant.Pending,
 		Key:           key,
-		Owner:         laptop.Owner,
-		Operator:      laptop.Operator,
-		Invitation:    laptop.Invitation,
-		Via:           laptop.Via,
-		Parent:        laptop.Key,
-		ExpiresMillis: laptop.ExpiresMillis,
+		Owner:         workstation.Owner,
+		Operator:      workstation.Operator,
+		Invitation:    workstation.Invitation,
+		Via:           workstation.Via,
+		Parent:        workstation.Key,
+		ExpiresMillis: workstation.ExpiresMillis,
 	})
 }
 
-// registerForLaptop applies access.register.
-func (m *Machine) registerForLaptop(eval *evaluation) error {
-	laptop := eval.sender.grant
-	wanted := &eval.act.access.Register
-	if err := refuseUnlessActive(laptop, m.clock); err != nil {
+// registerForWorkstation applies access.register.
+func (r *Registry) registerForWorkstation(ex *module.Exec, workstation *grant.Grant, wanted *grant.Registration) error {
+	if err := denyUnlessActive(workstation, ex.Now.Clock); err != nil {
 		return err
 	}
 
-	underPrefix := wanted.Approver || strings.HasPrefix(wanted.AgentID, grant.AgentPrefix(laptop.Name))
+	underPrefix := wanted.Approver || strings.HasPrefix(wanted.AgentID, grant.AgentPrefix(workstation.Name))
 	switch {
-	case laptop.Role != grant.Workstation || !underPrefix:
+	case workstation.Role != grant.Workstation || !underPrefix:
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonPrefix)
-	case !wanted.Consents(laptop.Key):
+	case !wanted.Consents(workstation.Key):
 		return module.Deny(pci.RejectSignature, grant.ReasonConsent)
 	case wanted.Approver:
-		return m.addApprover(laptop, wanted.Key)
+		return r.addApprover(ex, workstation, wanted.Key)
 	}
 
-	was, found, err := m.agent(wanted.AgentID)
+	was, found, err := r.Agent(ex, wanted.AgentID)
 	switch {
 	case err != nil:
 		return err
-	case was.RevokedMillis != 0 && slices.Contains(laptop.Agents, was.ID):
-		// A laptop must not undo an operator's revocation with a new key.
+	case was.RevokedMillis != 0 && slices.Contains(workstation.Agents, was.ID):
+		// A workstation must not undo an operator's revocation with a new key.
 		return module.Deny(pci.RejectRoleViolation, grant.ReasonRevoked)
 	case found && was.RevokedMillis == 0 && was.PublicKey == wanted.Key:
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
-	case len(laptop.Agents) >= grant.AgentsMax:
+	case len(workstation.Agents) >= grant.AgentsMax:
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonAgentsFull)
 	}
 
-	if err := m.checkKeyUnused(m.scratch, wanted.Key); err != nil {
+	if err := r.CheckKeyUnused(ex, wanted.Key); err != nil {
 		return err
 	}
-	return m.admitAgent(laptop, agentOfGrant(laptop, wanted.AgentID, wanted.Key))
+	return r.admitAgent(ex, workstation, agentOfGrant(workstation, wanted.AgentID, wanted.Key))
 }
 
 // renewLease applies access.renew. A lapsed lease is not renewed, because another holder may have its place.
-func (m *Machine) renewLease(eval *evaluation) error {
-	holder := eval.sender.grant
-	if err := refuseUnlessActive(holder, m.clock); err != nil {
+func (r *Registry) renewLease(ex *module.Exec, holder *grant.Grant) error {
+	if err := denyUnlessActive(holder, ex.Now.Clock); err != nil {
 		return err
 	}
 
-	expires := m.expiresAfter(grant.LeaseMillis)
+	expires := expiresAfter(ex, grant.LeaseMillis)
 	if !holder.Leased || expires-holder.ExpiresMillis < grant.RenewAfterMillis {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	}
 
 	holder.ExpiresMillis = expires
-	return m.putGrant(holder)
+	return r.putGrant(ex, holder)
 }
 
 // releaseLease applies access.release.
-func (m *Machine) releaseLease(eval *evaluation) error {
-	holder := eval.sender.grant
-	if !holder.Leased || holder.StateAt(m.clock) != grant.Active {
+func (r *Registry) releaseLease(ex *module.Exec, holder *grant.Grant) error {
+	if !holder.Leased || holder.StateAt(ex.Now.Clock) != grant.Active {
 		return module.Deny(pci.RejectInvariantFailed, grant.ReasonUnchanged)
 	}
 
-	holder.ExpiresMillis = max(m.clock, endedMillis)
-	return m.putGrant(holder)
+	holder.ExpiresMillis = max(ex.Now.Clock, EndedMillis)
+	return r.putGrant(ex, holder)
 }

@@ -1,0 +1,237 @@
+package registry
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/memory"
+)
+
+// Agent is the registry's record of an agent.
+type Agent struct {
+	_                struct{} `cbor:",toarray"`
+	ID               string
+	PublicKey        [32]byte
+	Type             string // PAT or SAT
+	Owner            string
+	RegisteredMillis int64     // log time
+	RevokedMillis    int64     // log time; 0 unless revoked
+	Approver         bool      // may approve calls of other agents of the same owner, and for its teams
+	Attended         bool      // runs on a person's machine, so a click there can approve a call
+	SelfRegistered   bool      // registered by its first proof, see limits.open_registration of the constitution
+	Admitted         *Admitted // nil unless an invitation admitted it
+	Name             string    // that it shares with its instances: that of an invitation for agents, or ""
+	Teams            []string  // sorted
+}
+
+// Admitted ties an agent to the grant with which it ends.
+type Admitted struct {
+	_             struct{} `cbor:",toarray"`
+	Holder        [32]byte // key of that grant
+	Invitation    [32]byte // all agents of one invitation share a quota; for the agent of a login, Holder
+	ExpiresMillis int64    // Unix time at which the grant ends or ended; 0 means never
+}
+
+// ActiveAt reports whether an agent has its rights at a time, in Unix milliseconds: it is not revoked, and the grant
+// that admitted it has not ended.
+func (a *Agent) ActiveAt(nowMillis int64) bool {
+	ended := a.Admitted != nil && a.Admitted.ExpiresMillis != 0 && nowMillis >= a.Admitted.ExpiresMillis
+	return a.RevokedMillis == 0 && !ended
+}
+
+// Who returns what the rules know about the agent.
+func (a *Agent) Who() effect.Who {
+	who := effect.Who{Agent: a.ID, Name: a.Name, Owner: a.Owner, Teams: a.Teams}
+	if a.SelfRegistered {
+		who.Owner = "" // it has chosen that name
+	}
+	return who
+}
+
+// SharedOwner has the sums of all agents that registered themselves. Otherwise each new key would get a new limit.
+// No other owner's name contains a colon.
+const SharedOwner = ":self-registered"
+
+// Payer returns the owner whose sums include what the agent spends.
+func (a *Agent) Payer() string {
+	if a.SelfRegistered {
+		return SharedOwner
+	}
+	return a.Owner
+}
+
+// Account names what an agent shares with its instances: the counts of limits, and approvals. Each container has a key
+// and an id of its own, so otherwise a restart would bring a new limit.
+func (a *Agent) Account() string { return a.Payer() + "\x00" + cmp.Or(a.Name, a.ID) }
+
+// SharesCallsWith reports whether other is the agent itself or one of its instances.
+func (a *Agent) SharesCallsWith(other *Agent) bool { return a.Account() == other.Account() }
+
+// IsInstance reports whether the agent's invitation can admit others under the same name.
+func (a *Agent) IsInstance() bool { return a.Name != "" && a.Name != a.ID }
+
+// MayUseScope reports whether the agent may store and recall memories in a scope. That of a team needs membership.
+func (a *Agent) MayUseScope(scope string) bool {
+	team, isTeam := strings.CutPrefix(scope, memory.TeamPrefix)
+	return !isTeam || slices.Contains(a.Teams, team)
+}
+
+// holdsGrant reports whether the agent's own key was admitted, unlike that of a workstation's later agent. The agent of
+// a login does not count, because one operator alone could then revoke another's login.
+func (a *Agent) holdsGrant() bool {
+	return a.Admitted != nil && a.Admitted.Holder == a.PublicKey && a.Admitted.Invitation != a.PublicKey
+}
+
+// AccountName returns the part of an [Agent.Account] that people know: an agent's id, or the name of its instances.
+func AccountName(account string) string { return account[strings.LastIndexByte(account, 0)+1:] }
+
+// LoadAgent reads an agent without the cache. It returns the zero agent if there is none.
+func LoadAgent(state store.Getter, id string) (agent Agent, found bool, err error) {
+	found, err = kv.Load(state, stateAgent.Key(id), &agent)
+	return agent, found, err
+}
+
+// Agent returns an agent as it was before the current proof, or the zero agent if there is none.
+func (r *Registry) Agent(ex *module.Exec, id string) (_ Agent, found bool, err error) {
+	if cached := r.agents[id]; cached != nil && cached.generation == r.generation {
+		return cached.agent, true, nil
+	}
+
+	loaded := &cachedAgent{generation: r.generation}
+	found, err = kv.Load(ex.Outer, stateAgent.Key(id), &loaded.agent)
+	if err != nil || !found {
+		return Agent{}, false, err
+	}
+
+	if len(r.agents) >= cachedAgentsMax {
+		clear(r.agents)
+	}
+	r.agents[loaded.agent.ID] = loaded // id is part of an envelope, which would stay in memory with it
+	return loaded.agent, true, nil
+}
+
+// KnownAgent is [Registry.Agent] for an agent that a proof names. It denies an unknown one.
+func (r *Registry) KnownAgent(ex *module.Exec, id string) (Agent, error) {
+	agent, found, err := r.Agent(ex, id)
+	if err == nil && !found {
+		err = module.Deny(pci.RejectInvariantFailed, ReasonAgentUnknown)
+	}
+	return agent, err
+}
+
+// applyRegister applies agent.register, which an operator has signed.
+func (r *Registry) applyRegister(ex *module.Exec, operator federation.Key, agent Agent) error {
+	held, found, err := loadGrant(ex.Tx, agent.PublicKey)
+	if err != nil {
+		return err
+	}
+
+	// An operator's own login may also sign as an agent, but not approve: its key has no passphrase.
+	isLogin := found && held.Kind == grant.KindKey && held.Role == grant.Operator && held.State == grant.Active
+	if !isLogin || held.Operator != operator || agent.Approver {
+		return r.registerAgent(ex, agent)
+	}
+	if err := r.checkKeyUnregistered(ex, agent.PublicKey); err != nil {
+		return err
+	}
+
+	// The agent ends with the login, and has a quota of its own.
+	agent.Admitted = &Admitted{Holder: held.Key, Invitation: held.Key}
+	return r.admitAgent(ex, held, agent)
+}
+
+func (r *Registry) registerAgent(ex *module.Exec, agent Agent) error {
+	var was Agent
+	found, err := kv.Load(ex.Tx, stateAgent.Key(agent.ID), &was)
+	if err != nil {
+		return err
+	}
+
+	active := found && was.RevokedMillis == 0
+	if active && was.SelfRegistered && was.PublicKey == agent.PublicKey {
+		// The agent has registered itself, and the operator now gives it an owner.
+		return r.putAgent(ex, agent, was.RegisteredMillis)
+	}
+	if active {
+		return module.Deny(pci.RejectInvariantFailed, reasonAgentExists)
+	}
+	if found && was.Owner != agent.Owner {
+		return module.Deny(pci.RejectInvariantFailed, reasonOwnerDiffers)
+	}
+	if err := r.CheckKeyUnused(ex, agent.PublicKey); err != nil {
+		return err
+	}
+	return r.putAgent(ex, agent, ex.Now.Log)
+}
+
+// SelfRegister registers the agent of a sender that is [Sender.SelfRegistering].
+func (r *Registry) SelfRegister(ex *module.Exec, from *Sender) error {
+	return r.putAgent(ex, from.Agent, ex.Now.Log)
+}
+
+// putAgent stores an agent and reserves its key.
+func (r *Registry) putAgent(ex *module.Exec, agent Agent, registeredMillis int64) error {
+	agent.RegisteredMillis = registeredMillis
+	ex.Tx.Set(stateKey.Key(string(agent.PublicKey[:])), []byte(agent.ID))
+	return r.PutUnreserved(ex, &agent)
+}
+
+// PutUnreserved stores an agent without checking or reserving its key. That is for the agents of a child federation,
+// whose document can list any key.
+func (r *Registry) PutUnreserved(ex *module.Exec, agent *Agent) error {
+	r.generation++
+	return kv.Save(ex.Tx, stateAgent.Key(agent.ID), agent)
+}
+
+// applyRevoke also revokes the grant that the agent's key holds, which would still let it connect and register others.
+func (r *Registry) applyRevoke(ex *module.Exec, id string) error {
+	agent, _, err := r.Agent(ex, id)
+	if err != nil {
+		return err
+	}
+	if err := r.RevokeAgent(ex, id); err != nil || !agent.holdsGrant() {
+		return err
+	}
+
+	// An operator's login stays, because one operator alone must not lock another out.
+	held, _, err := loadGrant(ex.Tx, agent.PublicKey)
+	if err != nil || held.Role == grant.Operator {
+		return err
+	}
+	return r.revokeGrantOf(ex, agent.PublicKey)
+}
+
+// RevokeAgent ends the rights of an agent permanently. It denies an agent that is unknown or already revoked.
+func (r *Registry) RevokeAgent(ex *module.Exec, id string) error {
+	var agent Agent
+	key := stateAgent.Key(id)
+	found, err := kv.Load(ex.Tx, key, &agent)
+	if err != nil {
+		return err
+	}
+	if !found {
+		return module.Deny(pci.RejectInvariantFailed, ReasonAgentUnknown)
+	}
+	if agent.RevokedMillis != 0 {
+		return module.Deny(pci.RejectInvariantFailed, ReasonAgentRevoked)
+	}
+
+	r.generation++
+	agent.RevokedMillis = ex.Now.Log
+
+	// The calls of an instance go on in the others, and end with their invitation.
+	if !agent.IsInstance() {
+		if err := r.onAccountEnd(ex, agent.Account()); err != nil {
+			return err
+		}
+	}
+	return kv.Save(ex.Tx, key, &agent)
+}

@@ -1,0 +1,220 @@
+package registry
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+// A grant is stored under its key, so a server needs one read to know who asks. A revoked grant stays there, and so its
+// key never returns. One index leads from names to keys. Another lists the open grants under their parents: an
+// invitation is the parent of its holders, and a workstation that of its approver.
+
+// EndedMillis is [Admitted.ExpiresMillis] of an agent whose grant has ended, whatever a clock shows.
+const EndedMillis = 1
+
+func grantKey(key [32]byte) []byte { return stateGrant.Key(string(key[:])) }
+
+// openUnder returns what the index records of a parent's open grants begin with.
+func openUnder(parent federation.Key) kv.Prefix { return stateGrantOpen.Sub(string(parent[:]) + "/") }
+
+func openKey(g *grant.Grant) []byte { return openUnder(g.Parent).Key(string(g.Key[:])) }
+
+// isOpen reports whether a grant can still matter. A spent invitation for one use lives on in its holder.
+func isOpen(g *grant.Grant) bool {
+	passedOn := g.IsSingleUse() && g.Uses > 0
+	return g.State != grant.Revoked && !passedOn
+}
+
+// loadGrant returns the zero grant if there is none.
+func loadGrant(state store.Reader, key federation.Key) (g *grant.Grant, found bool, err error) {
+	g = new(grant.Grant)
+	found, err = kv.Load(state, grantKey(key), g)
+	return g, found, err
+}
+
+func loadGrantByName(state store.Reader, name string) (g *grant.Grant, found bool, err error) {
+	var key federation.Key
+	found, err = kv.Load(state, stateGrantName.Key(name), &key)
+	if err != nil || !found {
+		return nil, false, err
+	}
+	return loadGrant(state, key)
+}
+
+// openGrants returns the keys of the open grants in a part of the index, apart by whether their time has run out.
+func openGrants(state store.Reader, prefix kv.Prefix, nowMillis int64) (live, ended []federation.Key, err error) {
+	lower, upper := prefix.Range()
+	err = state.Scan(lower, upper, func(at, value []byte) error {
+		var key federation.Key
+		var expires int64
+		if kv.Unmarshal(value, &expires) != nil || len(at) < len(key) {
+			return fmt.Errorf("%w: record %q of the open grants is malformed", kv.ErrDiverged, at)
+		}
+
+		copy(key[:], at[len(at)-len(key):])
+		if expires != 0 && nowMillis >= expires {
+			ended = append(ended, key)
+		} else {
+			live = append(live, key)
+		}
+		return nil
+	})
+	return live, ended, err
+}
+
+// eachGrant reads each grant just before it visits it, so visit may change the others.
+func eachGrant(state store.Reader, keys []federation.Key, visit func(*grant.Grant) error) error {
+	for _, key := range keys {
+		g, err := kv.Get[grant.Grant](state, grantKey(key), "open grant")
+		if err != nil {
+			return err
+		}
+		if err := visit(g); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// eachOpenGrant visits the open grants in a part of the index.
+func eachOpenGrant(ex *module.Exec, prefix kv.Prefix, visit func(*grant.Grant) error) error {
+	live, ended, err := openGrants(ex.Tx, prefix, ex.Now.Clock)
+	if err != nil {
+		return err
+	}
+	return eachGrant(ex.Tx, append(live, ended...), visit)
+}
+
+// addGrant stores a new grant. The caller has checked its key.
+func (r *Registry) addGrant(ex *module.Exec, g *grant.Grant) error {
+	was, found, err := loadGrantByName(ex.Tx, g.Name)
+	if err != nil {
+		return err
+	}
+	if found && was.Key != g.Via {
+		if err := r.freeName(ex, was); err != nil {
+			return err
+		}
+	}
+	if r.summary.Open >= grant.OpenMax {
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonFull)
+	}
+
+	g.CreatedMillis = ex.Now.Clock
+	return errors.Join(kv.Save(ex.Tx, stateGrantName.Key(g.Name), g.Key), r.putGrant(ex, g))
+}
+
+// freeName revokes a grant that has ended, so that another one can take its name. It denies that while operators may
+// need the name: to revoke the grant or its holders, or to take it over.
+func (r *Registry) freeName(ex *module.Exec, g *grant.Grant) error {
+	holders, _, err := openGrants(ex.Tx, openUnder(g.Key), ex.Now.Clock)
+	if err != nil {
+		return err
+	}
+
+	state := g.StateAt(ex.Now.Clock)
+	if len(holders) > 0 || state == grant.Active || state == grant.Pending || state == grant.Orphaned {
+		return module.Deny(pci.RejectInvariantFailed, grant.ReasonNameTaken)
+	}
+	return r.revokeGrant(ex, g)
+}
+
+// putGrant stores a grant, and brings the index and its agents in line with it.
+func (r *Registry) putGrant(ex *module.Exec, g *grant.Grant) error {
+	if err := r.unlistGrant(ex, g); err != nil {
+		return err
+	}
+	if isOpen(g) {
+		r.summary.Open++
+		if err := kv.Save(ex.Tx, openKey(g), g.ExpiresMillis); err != nil {
+			return err
+		}
+	}
+	return errors.Join(kv.Save(ex.Tx, grantKey(g.Key), g), r.updateAgents(ex, g))
+}
+
+// unlistGrant removes a grant from the index of open grants. Every change of a grant begins with it.
+func (r *Registry) unlistGrant(ex *module.Exec, g *grant.Grant) error {
+	r.summary.Version++
+	listed, err := kv.Has(ex.Tx, openKey(g))
+	if listed {
+		r.summary.Open--
+		ex.Tx.Delete(openKey(g))
+	}
+	return err
+}
+
+// revokeGrant ends a grant permanently, with all that it admitted.
+func (r *Registry) revokeGrant(ex *module.Exec, g *grant.Grant) error {
+	if g.State == grant.Revoked {
+		return nil
+	}
+
+	g.State = grant.Revoked
+	g.RevokedMillis = ex.Now.Clock
+	if err := r.putGrant(ex, g); err != nil {
+		return err
+	}
+	if g.Kind == grant.KindInvitation && g.Role == grant.Agent {
+		instance := Agent{Owner: g.Owner, Name: g.Name}
+		if err := r.onAccountEnd(ex, instance.Account()); err != nil {
+			return err
+		}
+	}
+	return eachOpenGrant(ex, openUnder(g.Key), func(holder *grant.Grant) error { return r.revokeGrant(ex, holder) })
+}
+
+// revokeGrantOf revokes the grant of a key, if it has one.
+func (r *Registry) revokeGrantOf(ex *module.Exec, key federation.Key) error {
+	g, found, err := loadGrant(ex.Tx, key)
+	if err != nil || !found {
+		return err
+	}
+	return r.revokeGrant(ex, g)
+}
+
+// forgetGrant deletes a holder whose time has run out. Its agent stays in the registry without rights, because
+// sessions and memories name it.
+func (r *Registry) forgetGrant(ex *module.Exec, g *grant.Grant) error {
+	ex.Tx.Delete(grantKey(g.Key))
+	ex.Tx.Delete(stateGrantName.Key(g.Name))
+	g.ExpiresMillis = EndedMillis
+	return errors.Join(r.unlistGrant(ex, g), r.updateAgents(ex, g))
+}
+
+// updateAgents copies the end of a grant to its agents, so that evaluating a proof reads no grant.
+func (r *Registry) updateAgents(ex *module.Exec, g *grant.Grant) error {
+	for _, id := range g.Agents {
+		agent, err := kv.Get[Agent](ex.Tx, stateAgent.Key(id), "agent of a grant")
+		if err != nil {
+			return err
+		}
+
+		// An operator may have revoked this agent alone, and given its id to another key.
+		if agent.RevokedMillis != 0 || agent.Admitted == nil || agent.Admitted.Holder != g.Key {
+			continue
+		}
+
+		agent.Admitted.ExpiresMillis = g.ExpiresMillis
+		if g.Orphaned {
+			agent.Admitted.ExpiresMillis = EndedMillis
+		}
+
+		if g.State == grant.Revoked {
+			err = r.RevokeAgent(ex, id)
+		} else {
+			err = r.putAgent(ex, *agent, agent.RegisteredMillis)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

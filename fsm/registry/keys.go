@@ -1,0 +1,14 @@
+package registry
+
+import "github.com/bizra/bizra/fsm/internal/kv"
+
+// The records of this package.
+const (
+	stateAgent     kv.Prefix = "agent/" // ‖ agent_id
+	stateKey       kv.Prefix = "key/"   // ‖ public key of an agent: its agent_id
+	stateVoters    kv.Prefix = "voters"
+	stateSpent     kv.Prefix = "spent/"        // ‖ node key of a removed voter: index of the entry that removed it
+	stateGrant     kv.Prefix = "access/grant/" // ‖ public key, or hash of a token
+	stateGrantName kv.Prefix = "access/name/"  // ‖ name: key of the newest grant with it
+	stateGrantOpen kv.Prefix = "access/open/"  // ‖ parent's key, or zeros ‖ "/" ‖ key of an open grant: its expiry
+)

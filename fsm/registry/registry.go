@@ -1,0 +1,124 @@
+// Package registry is the module of the state machine that knows who may act in a region: agents and their teams,
+// grants (invitations, their holders, logins and tokens), and Raft voters.
+//
+// A public key has at most one role in a region, and a revoked key never returns. An agent ends with the grant that
+// admitted it. The package does not verify the signature of a proof, and does not decide what an agent may do.
+package registry
+
+import (
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// cachedAgentsMax is the most agents that a [Registry] keeps decoded.
+const cachedAgentsMax = 4 << 10
+
+// Registry applies changes to the registry. Only the goroutine that applies commands may use it.
+type Registry struct {
+	summary      *Summary
+	onAccountEnd func(ex *module.Exec, account string) error
+
+	agents     map[string]*cachedAgent // by id; each proof reads its agent
+	generation int                     // counts the changes of agents; each makes all cached ones stale
+
+	documentKeys map[[32]byte]struct{} // all keys in keysOf
+	keysOf       *federation.Document
+}
+
+type cachedAgent struct {
+	agent      Agent
+	generation int // of the registry when the agent was read
+}
+
+// Summary sums up the grants of a region. It is part of the machine's head record, so the caller saves it, and restores
+// it after a denial.
+type Summary struct {
+	_       struct{} `cbor:",toarray"`
+	Version int64    // grows with each change of a grant
+	Open    int64    // number of open grants, at most [grant.OpenMax]
+}
+
+// New returns a registry with an empty cache that keeps summary up to date. It calls onAccountEnd when the last agent
+// of an [Agent.Account] is revoked, because its name can then be given to another.
+func New(summary *Summary, onAccountEnd func(ex *module.Exec, account string) error) *Registry {
+	return &Registry{summary: summary, onAccountEnd: onAccountEnd, agents: map[string]*cachedAgent{}}
+}
+
+// Bootstrap records the voters and the logins of the document with which the ledger begins.
+func (r *Registry) Bootstrap(ex *module.Exec) error {
+	var initial voters
+	for _, voter := range ex.Region.Voters {
+		added := Voter{Name: voter.Name, NodeKey: voter.NodeKey, Addresses: voter.Addresses}
+		initial.Active = append(initial.Active, added)
+	}
+
+	if err := kv.Save(ex.Tx, stateVoters.Key(""), &initial); err != nil {
+		return err
+	}
+	return r.seedLogins(ex)
+}
+
+// CheckKeyUnused denies a public key that has or had any role in the region.
+func (r *Registry) CheckKeyUnused(ex *module.Exec, key [32]byte) error {
+	granted, err := kv.Has(ex.Tx, grantKey(key))
+	if err != nil {
+		return err
+	}
+	if granted {
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
+	}
+	return r.checkKeyUnregistered(ex, key)
+}
+
+// checkKeyUnregistered denies a key that belongs to an agent, an operator, a region, or a present or former voter.
+func (r *Registry) checkKeyUnregistered(ex *module.Exec, key [32]byte) error {
+	if r.inDocument(ex.Doc, key) {
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
+	}
+
+	taken, err := kv.Has(ex.Tx, stateKey.Key(string(key[:])))
+	if err == nil && !taken {
+		taken, err = kv.Has(ex.Tx, stateSpent.Key(string(key[:])))
+	}
+	if err != nil {
+		return err
+	}
+
+	vs, err := loadVoters(ex.Tx)
+	if err != nil {
+		return err
+	}
+	_, err = vs.find(key)
+	isVoter := err == nil
+	if taken || isVoter {
+		return module.Deny(pci.RejectInvariantFailed, reasonKeyTaken)
+	}
+	return nil
+}
+
+// inDocument reports whether a federation document lists a key, for any region and in any role.
+func (r *Registry) inDocument(doc *federation.Document, key [32]byte) bool {
+	if r.keysOf != doc {
+		r.keysOf = doc
+		r.documentKeys = keysIn(doc)
+	}
+
+	_, listed := r.documentKeys[key]
+	return listed
+}
+
+func keysIn(doc *federation.Document) map[[32]byte]struct{} {
+	keys := map[[32]byte]struct{}{}
+	for i := range doc.Regions {
+		region := &doc.Regions[i]
+		for _, key := range region.Keys() {
+			keys[key] = struct{}{}
+		}
+		for _, voter := range region.Voters {
+			keys[voter.NodeKey] = struct{}{}
+		}
+	}
+	return keys
+}

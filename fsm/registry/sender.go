@@ -1,0 +1,145 @@
+package registry
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// Sender is the signer of a proof: an operator, the holder of a grant, or else an agent.
+type Sender struct {
+	Operator bool
+	Grant    *grant.Grant // set if an invitation or a holder has signed an access.* action
+
+	Agent           Agent
+	SelfRegistering bool // Agent is not registered yet, and registration is open
+}
+
+// IsAgent reports whether the sender is neither an operator nor the holder of a grant.
+func (s *Sender) IsAgent() bool { return !s.Operator && s.Grant == nil }
+
+// CheckID denies an operator who signs under another id than that of the key, and anybody else who signs under an
+// operator's id.
+func (s *Sender) CheckID(env *pci.Envelope) error {
+	id := env.Sender.AgentID
+	if s.Operator && id != outcome.OperatorID(env.Sender.PublicKey) {
+		return pci.Rejectf(pci.RejectRoleViolation,
+			"this key is an operator's, so sender.agent_id must be %s (--agent-id)",
+			outcome.OperatorID(env.Sender.PublicKey))
+	}
+	if !s.Operator && strings.HasPrefix(id, outcome.OperatorPrefix) {
+		return pci.Rejectf(pci.RejectRoleViolation,
+			"only operators have an id that begins with %s: choose another sender.agent_id",
+			outcome.OperatorPrefix)
+	}
+	return nil
+}
+
+// FindAgent returns the agent that signed a proof, or denies one that is unknown or has lost its rights. If
+// registration is open, it returns an unknown agent as [Sender.SelfRegistering].
+func (r *Registry) FindAgent(ex *module.Exec, env *pci.Envelope) (Sender, error) {
+	key := env.Sender.PublicKey
+	agent, found, err := r.Agent(ex, env.Sender.AgentID)
+	if err != nil {
+		return Sender{}, err
+	}
+	if !found {
+		return r.unknownAgent(ex, env)
+	}
+
+	switch {
+	case agent.PublicKey != key:
+		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
+			"agent %.80q is registered in region %q with another public key", env.Sender.AgentID, ex.Region.Name)
+	case agent.RevokedMillis != 0:
+		return Sender{}, pci.Rejectf(pci.RejectRoleViolation, "agent %.80q is revoked in region %q",
+			env.Sender.AgentID, ex.Region.Name)
+	case !agent.ActiveAt(ex.Now.Clock):
+		return Sender{}, denyEnded(ex, agent.Admitted.Holder)
+	}
+
+	return Sender{Agent: agent}, nil
+}
+
+// unknownAgent is [Registry.FindAgent] for an id that is not registered.
+func (r *Registry) unknownAgent(ex *module.Exec, env *pci.Envelope) (Sender, error) {
+	id := env.Sender.AgentID
+	key := env.Sender.PublicKey
+	registeredAs, err := ex.Outer.Get(stateKey.Key(string(key[:])))
+	if err == nil {
+		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
+			"agent %.80q is not registered in region %q, but its public key is, as agent %.80q: "+
+				"sign with that ID (--agent-id)", id, ex.Region.Name, registeredAs)
+	}
+	if !errors.Is(err, store.ErrNotFound) {
+		return Sender{}, err
+	}
+
+	if !ex.Doc.Constitution.Limits.OpenRegistration {
+		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
+			"agent %.80q is not registered in region %q; an operator registers it with `bizra agent register`",
+			id, ex.Region.Name)
+	}
+
+	err = r.CheckKeyUnused(ex, key)
+	if _, taken := errors.AsType[*pci.Reject](err); taken {
+		return Sender{}, pci.Rejectf(pci.RejectRoleViolation,
+			"the public key is an operator's, a node's or a region's: create a key for the agent with `bizra keygen`")
+	}
+	if err != nil {
+		return Sender{}, err
+	}
+	if err := checkNameFree(ex, id); err != nil {
+		return Sender{}, err
+	}
+
+	agent := Agent{ID: id, PublicKey: key, Type: env.Sender.AgentType, Owner: id, SelfRegistered: true}
+	return Sender{Agent: agent, SelfRegistering: true}, nil
+}
+
+// denyEnded says why the grant of an agent has ended. Only a lapsed grant is ever deleted.
+func denyEnded(ex *module.Exec, holder [32]byte) error {
+	g, found, err := loadGrant(ex.Tx, holder)
+	if err != nil {
+		return err
+	}
+	if !found {
+		return module.Deny(pci.RejectRoleViolation, grant.ReasonLapsed)
+	}
+	return module.Deny(pci.RejectRoleViolation, g.Refusal(ex.Now.Clock))
+}
+
+// checkNameFree denies an agent that would register itself under the name of an invitation. Rules would take it for
+// one of that invitation's agents.
+func checkNameFree(ex *module.Exec, id string) error {
+	invited, found, err := loadGrantByName(ex.Tx, id)
+	if err == nil && found && invited.Role.HasAgents() {
+		return pci.Rejectf(pci.RejectRoleViolation,
+			"%q is the name of an invitation: join with its line, or choose another sender.agent_id", id)
+	}
+	return err
+}
+
+// FindGrant returns the invitation or the holder that signed a proof, in any state. It denies an unknown key.
+func FindGrant(ex *module.Exec, env *pci.Envelope, senders action.Senders) (Sender, error) {
+	signer, err := signingGrant(ex.Tx, env, senders)
+	return Sender{Grant: signer}, err
+}
+
+// CheckOperators denies a proof that too few of the region's operators have signed. cosigned may be nil.
+func CheckOperators(ex *module.Exec, env *pci.Envelope, cosigned *federation.Cosigners) error {
+	if cosigned != nil && cosigned.Expired(ex.Now.Clock) {
+		return module.Deny(pci.RejectRoleViolation, reasonCosignersLate)
+	}
+	if ex.Doc.CheckOperators(ex.Region.Name, env, nil) != nil {
+		return module.Deny(pci.RejectRoleViolation, reasonOperatorsFew)
+	}
+	return nil
+}

@@ -1,0 +1,185 @@
+package registry
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+const voterNameBytesMax = 80
+
+// Voter is a node that should vote in the region's Raft.
+type Voter struct {
+	_         struct{} `cbor:",toarray"`
+	Name      string
+	NodeKey   [32]byte
+	Addresses []string
+	Index     int64 // of the entry that added it; 0 for a voter of the first document
+}
+
+// voters lists the nodes that should vote, in the order in which they were added.
+type voters struct {
+	_      struct{} `cbor:",toarray"`
+	Active []Voter
+}
+
+// find returns the position of a voter, or denies an unknown one.
+func (vs *voters) find(node [32]byte) (int, error) {
+	i := slices.IndexFunc(vs.Active, func(v Voter) bool { return v.NodeKey == node })
+	if i < 0 {
+		return 0, module.Deny(pci.RejectInvariantFailed, reasonVoterUnknown)
+	}
+	return i, nil
+}
+
+type voterChange struct {
+	op       string
+	voter    Voter
+	replaces federation.Key
+}
+
+func (a *Action) readVoter(data *pci.Object) {
+	wanted := voterChange{op: data.Text("op", 16)}
+	key, err := federation.ParseKey(data.Text("node", 64))
+	if err != nil {
+		data.Failf("data.node: %v", err)
+	}
+
+	wanted.voter = Voter{NodeKey: key}
+	switch wanted.op {
+	case action.VoterAdd, action.VoterReplace:
+		wanted.voter.Name = data.Text("name", voterNameBytesMax)
+		if err := entry.CheckAgentID(wanted.voter.Name); err != nil {
+			data.Failf("data.name: %v", err)
+		}
+		if data.Has("addresses") {
+			wanted.voter.Addresses = data.Texts("addresses", federation.AddressesMax, federation.AddressBytesMax)
+		}
+		if err := federation.CheckAddresses(wanted.voter.Addresses); err != nil {
+			data.Failf("data.addresses: %v", err)
+		}
+		if wanted.op == action.VoterReplace {
+			if wanted.replaces, err = federation.ParseKey(data.Text("replaces", 64)); err != nil {
+				data.Failf("data.replaces: %v", err)
+			}
+		}
+	case action.VoterRemove, action.VoterTransfer:
+	default:
+		data.Failf("data.op %q must be add, remove, replace or transfer", wanted.op)
+	}
+
+	a.voter = wanted
+}
+
+// VoterOp returns data.op of region.voter, and "" for other actions.
+func (a *Action) VoterOp() string { return a.voter.op }
+
+// VoterKey returns data.node of region.voter.
+func (a *Action) VoterKey() [32]byte { return a.voter.voter.NodeKey }
+
+// loadVoters reads the nodes that should vote in the region.
+func loadVoters(g store.Getter) (*voters, error) {
+	vs := &voters{}
+	_, err := kv.Load(g, stateVoters.Key(""), vs)
+	return vs, err
+}
+
+// changeVoters changes which nodes should vote. The leader then changes Raft's configuration accordingly. A removed
+// voter can never return with the same key: it may have lost its disk since, and with it the votes that it gave.
+func (r *Registry) changeVoters(ex *module.Exec, c *voterChange) error {
+	vs, err := loadVoters(ex.Tx)
+	if err != nil {
+		return err
+	}
+
+	switch c.op {
+	case action.VoterTransfer:
+		_, err = vs.find(c.voter.NodeKey)
+		return err
+	case action.VoterAdd:
+		err = r.addVoter(ex, vs, c.voter)
+	case action.VoterReplace:
+		err = r.removeVoter(ex, vs, c.replaces)
+		if err == nil {
+			err = r.addVoter(ex, vs, c.voter)
+		}
+	default:
+		if len(vs.Active) == 1 {
+			return module.Deny(pci.RejectInvariantFailed, reasonLastVoter)
+		}
+		err = r.removeVoter(ex, vs, c.voter.NodeKey)
+	}
+
+	if err != nil {
+		return err
+	}
+	return kv.Save(ex.Tx, stateVoters.Key(""), vs)
+}
+
+func (r *Registry) addVoter(ex *module.Exec, vs *voters, v Voter) error {
+	if _, err := vs.find(v.NodeKey); err == nil {
+		return module.Deny(pci.RejectInvariantFailed, reasonVoterExists)
+	}
+
+	spent, err := kv.Has(ex.Tx, stateSpent.Key(string(v.NodeKey[:])))
+	if err != nil {
+		return err
+	}
+	if spent {
+		return module.Deny(pci.RejectInvariantFailed, reasonVoterIDSpent)
+	}
+	if len(vs.Active) >= federation.VotersMax {
+		return module.Deny(pci.RejectInvariantFailed, reasonVotersFull)
+	}
+	if err := r.settleVoter(ex, v.NodeKey); err != nil {
+		return err
+	}
+
+	v.Index = ex.Index
+	vs.Active = append(vs.Active, v)
+	return nil
+}
+
+func (r *Registry) removeVoter(ex *module.Exec, vs *voters, node federation.Key) error {
+	i, err := vs.find(node)
+	if err != nil {
+		return err
+	}
+	if err := r.revokeGrantOf(ex, node); err != nil {
+		return err
+	}
+
+	vs.Active = slices.Delete(vs.Active, i, i+1)
+	return kv.Save(ex.Tx, stateSpent.Key(string(node[:])), ex.Index)
+}
+
+// KeepOnlyVoter removes all voters but the survivor of a recovery, so that their keys can never vote again. It also
+// closes all invitations. It denies a survivor that is not a voter.
+func (r *Registry) KeepOnlyVoter(ex *module.Exec, survivor federation.Key) error {
+	vs, err := loadVoters(ex.Tx)
+	if err != nil {
+		return err
+	}
+	if _, err := vs.find(survivor); err != nil {
+		return err
+	}
+
+	// Go backward, because removeVoter shortens the list.
+	for i := len(vs.Active) - 1; i >= 0; i-- {
+		if vs.Active[i].NodeKey == survivor {
+			continue
+		}
+		if err := r.removeVoter(ex, vs, vs.Active[i].NodeKey); err != nil {
+			return err
+		}
+	}
+
+	return errors.Join(r.closeInvitations(ex), kv.Save(ex.Tx, stateVoters.Key(""), vs))
+}
