@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/memory"
 )
 
-// Memory is the state's record of a memory. The entry that stored it has the rest: see [Entry.StoredMemory].
+// Memory is the state's record of a memory. The entry that stored it has the rest: see [entry.Entry.StoredMemory].
 type Memory struct {
 	_ struct{} `cbor:",toarray"`
 	entry.MemoryText

@@ -81,8 +81,8 @@ func (m *Machine) noteSealed() error {
 	return kv.SaveVersioned(m.txn, sealedKey(), &sealed)
 }
 
-// DueReport returns the digest of the report that the region would publish now. The leader signs it for [StepReport].
-// It fails if another version of the document is in force.
+// DueReport returns the digest of the report that the region would publish now. The leader signs it for
+// [entry.StepReport]. It fails if another version of the document is in force.
 func (v *View) DueReport(version int64) (digest [32]byte, err error) {
 	doc, err := v.Document()
 	if err != nil {

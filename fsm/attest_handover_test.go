@@ -36,7 +36,8 @@ func TestRegionThatJoinsIsBoundByOthers(t *testing.T) {
 	r.wantLock(o.head(20))
 }
 
-// TestHandoverNeedsAProof: an origin whose move lacks a consistency proof stays pending. Other origins are not affected.
+// TestHandoverNeedsAProof: an origin whose move lacks a consistency proof stays pending. Other origins are not
+// affected.
 func TestHandoverNeedsAProof(t *testing.T) {
 	r := newRig(t, fsmtest.New(4, 3))
 	o, fork := newOrigin(t, r.fed, 40, 40, ""), newOrigin(t, r.fed, 40, 5, "'")

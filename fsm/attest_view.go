@@ -58,7 +58,7 @@ func (v *View) AttestedSize() (int64, error) {
 }
 
 // Certificate returns the certificate of one of this region's seals, or [ErrNotFound] if the seal has none of its own.
-// A seal before [View.FirstSeal] gives [ErrPruned]. See also [View.CertificatesFrom].
+// A seal before [View.FirstSeal] gives [merkle.ErrPruned]. See also [View.CertificatesFrom].
 func (v *View) Certificate(number int64) ([]byte, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("certificate of seal %d: %w", number, ErrNotFound)

@@ -175,7 +175,7 @@ func (m *Machine) adoptChild(eval *evaluation) error {
 	return m.putChild(child, next, eval.at.Log)
 }
 
-// signedByOneOf reports whether one of the keys has signed the document's digest. [Adoption.CheckStep] finds
+// signedByOneOf reports whether one of the keys has signed the document's digest. [entry.Adoption.CheckStep] finds
 // that out too, but only after it has parsed the document, and a stranger can make that slow.
 func signedByOneOf(a *entry.Adoption, keys []federation.Key) bool {
 	if a.Proof == nil {
@@ -202,7 +202,7 @@ func adoptersOf(doc *federation.Document) []federation.Key {
 }
 
 // putChild puts a child's document in force. The parent takes versions only in order, so a refusal would end the
-// anchors of all regions. Therefore it refuses nothing that [FitsParent].
+// anchors of all regions. Therefore it refuses nothing that [entry.FitsParent].
 func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime int64) error {
 	if !entry.FitsParent(doc) {
 		return module.Deny(pci.RejectInvariantFailed, reasonChildTooLarge)

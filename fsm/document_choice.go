@@ -188,8 +188,9 @@ type documentCommand struct {
 // EncodeDocumentStep returns the command by which a region takes a step toward the next federation document. The
 // command has no effect if the step does not follow from those before.
 //
-// document is the canonical form of the document, for [StepAdopt] and for a [StepPrepare] without Seen. If such a
-// prepare readmits another region, proof is the consistency proof between the kept entries and the lock on that region.
+// document is the canonical form of the document, for [entry.StepAdopt] and for a [entry.StepPrepare] without Seen. If
+// such a prepare readmits another region, proof is the consistency proof between the kept entries and the lock on that
+// region.
 func EncodeDocumentStep(stampMillis int64, s *entry.DocumentStep, document []byte, proof ...merkle.Hash) []byte {
 	return mustEncode(command{
 		Kind:        kindDocument,

@@ -28,7 +28,7 @@ const (
 	keyLock        = 'V' // ‖ region: this region's [Lock] on it
 	keyTaken       = 'O' // see pendingKey, sealedKey and locksTakenUnder
 	keyEvidence    = 'Q' // ‖ region: evidence that it signed contradicting checkpoints
-	keyConfirmed   = 'c' // ‖ region: the [StateID] that this region's operators have confirmed for it
+	keyConfirmed   = 'c' // ‖ region: the [checkpoint.StateID] that this region's operators have confirmed for it
 )
 
 // Prefixes of the state without sessions, which the prefix tree covers.

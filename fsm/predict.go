@@ -1,11 +1,3 @@
-// Package fsm predicts whether a proof passes the constitution: the sender's claims, the rules about effects, and the
-// four scores.
-//
-// It helps people who write a constitution, and callers who want to check a proof before they send it. It reports every
-// reason against the proof, not only the first one.
-//
-// It does not read the ledger. The state machine may therefore refuse a proof that passes here, because of its time, a
-// replay, the agent's role, the session's state, the breaker, an approval or the budget.
 package fsm
 
 import (
@@ -13,6 +5,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -57,7 +50,13 @@ type Prediction struct {
 // Passed reports whether no gate refuses the proof.
 func (v *Prediction) Passed() bool { return v.DecidedBy == GateNone }
 
-// Predict says whether a proof would pass. The error is a [*pci.Reject] for a transition with malformed data.
+// Predict says whether a proof would pass the constitution: the sender's claims, the rules about effects, and the four
+// FATE scores. It reports every reason against the proof, not only the first one.
+//
+// It does not read the ledger. A [Machine] may therefore deny a proof that passes here, because of its time, a replay,
+// the agent's role, the session's state, the breaker, an approval or the budget.
+//
+// The error is a [*pci.Reject] for a transition with malformed data.
 // layer is the region's own, and analysis is what its leader would find in the input. Both may be nil.
 func Predict(
 	policy *constitution.Constitution, layer *constitution.Layer,
@@ -117,4 +116,35 @@ func (v *Prediction) ToPass() []string {
 		steps = append(steps, v.Step.Message)
 	}
 	return steps
+}
+
+// ParseProof parses a signed envelope, or a bare payload with the given claims. It checks no signature.
+func ParseProof(text []byte, claims Claims) (action string, data pci.Value, _ Claims, err error) {
+	if text, _, err = attachment.Split(text); err != nil {
+		return "", data, claims, err
+	}
+
+	v, err := pci.Parse(text, pci.Limits{BytesMax: 2 * pci.EnvelopeBytesMax})
+	if err != nil {
+		return "", data, claims, err
+	}
+	if _, signed := v.Get("payload"); signed {
+		env, err := pci.Inspect(text)
+		if err != nil {
+			return "", data, claims, err
+		}
+		own := Claims{Ihsan: env.Metadata.IhsanScore, SNR: env.Metadata.SNRScore, PolicyHash: env.Payload.PolicyHash}
+		own.Sender = env.Sender.AgentID
+		return env.Payload.Action, env.Payload.Data, own, nil
+	}
+
+	o := pci.ReadObject(v)
+	action = o.Text("action", 128)
+	data, _ = o.Any("data")
+	if data.Kind() != pci.ObjectKind {
+		o.Failf(`data is missing or not an object: a bare payload is {"action": …, "data": {…}}`)
+	}
+
+	o.OptionalText("state_hash", 64)
+	return action, data, claims, o.Done()
 }

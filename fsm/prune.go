@@ -180,7 +180,8 @@ func setFirstSeal(txn *kv.Tx, number int64) {
 	txn.Set(record[:1], record[1:])
 }
 
-// orPruned returns the error of reading a seal or its certificate, or [ErrPruned] if that is why it was not found.
+// orPruned returns the error of reading a seal or its certificate, or [merkle.ErrPruned] if that is why it was not
+// found.
 func orPruned(g store.Getter, number int64, readErr error) error {
 	if !errors.Is(readErr, ErrNotFound) {
 		return readErr

@@ -91,8 +91,8 @@ type BatchSource interface {
 	Entries(from, to int64, bytesMax int) ([][]byte, error)
 }
 
-// ReadBatch answers an untrusted [Want] with about bytesMax bytes. It returns [ErrPruned] if the ledger no longer has
-// that part, and [merkle.ErrOutOfRange] if it does not have it yet or if the want makes no sense.
+// ReadBatch answers an untrusted [Want] with about bytesMax bytes. It returns [merkle.ErrPruned] if the ledger no
+// longer has that part, and [merkle.ErrOutOfRange] if it does not have it yet or if the want makes no sense.
 func ReadBatch(source BatchSource, want Want, bytesMax int) (*Batch, error) {
 	size, err := source.Size()
 	if err != nil {

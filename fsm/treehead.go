@@ -10,12 +10,12 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// ErrOtherRoot means that a ledger contradicts a [TreeHead].
+// ErrOtherRoot means that a ledger contradicts a [checkpoint.TreeHead].
 var ErrOtherRoot = errors.New("the ledger has another root")
 
 // Contains returns nil only if the ledger provably begins with head. Otherwise the error matches [ErrOtherRoot],
-// [ErrPruned] if the hashes are deleted, or [merkle.ErrOutOfRange] if the ledger is shorter; see [IsUnproven]. Any
-// other error is a storage failure.
+// [merkle.ErrPruned] if the hashes are deleted, or [merkle.ErrOutOfRange] if the ledger is shorter; see [IsUnproven].
+// Any other error is a storage failure.
 func (v *View) Contains(head checkpoint.TreeHead) error {
 	if head.Size == 0 {
 		return nil

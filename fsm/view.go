@@ -268,7 +268,7 @@ func (v *View) Entry(index int64) (*entry.Entry, error) {
 // Seals returns the number of seals.
 func (v *View) Seals() int64 { return v.meta.Seals }
 
-// SealAt returns the seal with a number, [ErrNotFound] or [ErrPruned].
+// SealAt returns the seal with a number, [ErrNotFound] or [merkle.ErrPruned].
 func (v *View) SealAt(number int64) (*entry.Seal, error) { return sealAt(v.snap, number) }
 
 // Withheld returns the number of seals that this replica has withheld.
@@ -282,7 +282,7 @@ func (v *View) WithheldAt(number int64) (*entry.Seal, error) {
 }
 
 // SealFrom returns the number of the first seal that covers at least size entries, or else the number of seals.
-// It returns [ErrPruned] if that may be a seal which this replica does not have.
+// It returns [merkle.ErrPruned] if that may be a seal which this replica does not have.
 func (v *View) SealFrom(size int64) (int64, error) {
 	return v.SealUnder(0, size)
 }
@@ -293,7 +293,7 @@ func (v *View) SealUnder(document, size int64) (int64, error) {
 }
 
 // SealCovering is [View.SealFrom] among the seals that this replica has. It is for callers to which a later seal is as
-// good, and never returns [ErrPruned].
+// good, and never returns [merkle.ErrPruned].
 func (v *View) SealCovering(size int64) (int64, error) {
 	number, _, err := searchSeals(v.snap, v.meta.Seals, 0, size)
 	return number, err

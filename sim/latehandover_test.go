@@ -23,8 +23,9 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-// Region b is down while e joins and d leaves. The liar a keeps itself pending in e. With the retired keys of d, it then
-// forges a report for b's handover to version 2. If that makes b's next report complete, b and e lose the locks on a.
+// Region b is down while e joins and d leaves. The liar a keeps itself pending in e. With the retired keys of d, it
+// then forges a report for b's handover to version 2. If that makes b's next report complete, b and e lose the locks on
+// a.
 func TestARetiredReportDoesNotCompleteAHandover(t *testing.T) {
 	check.E2E(t)
 

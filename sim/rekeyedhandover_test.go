@@ -17,8 +17,8 @@ import (
 )
 
 // Retired keys can deceive their former owner through another late region. Of seven regions, a and g lie, and b and d
-// are late. The keys that d retires in version 6 forge a report for b's handover to version 4. Then b's true report ends
-// d's handover to version 5. So d's complete report for version 6 is no better than any other.
+// are late. The keys that d retires in version 6 forge a report for b's handover to version 4. Then b's true report
+// ends d's handover to version 5. So d's complete report for version 6 is no better than any other.
 func TestRetiredKeysDoNotDeceiveTheirOwnerThroughAnotherRegion(t *testing.T) {
 	check.E2E(t)
 

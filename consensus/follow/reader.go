@@ -78,8 +78,8 @@ func (in *frameReader) next() *arrival {
 	return a
 }
 
-// OpenEntries parses entries with [entry.ParseForReplay], up to the first invalid one. With verify, it also verifies the
-// signatures of their envelopes. It returns how many entries are good, and what is wrong with the next one. Neither
+// OpenEntries parses entries with [entry.ParseForReplay], up to the first invalid one. With verify, it also verifies
+// the signatures of their envelopes. It returns how many entries are good, and what is wrong with the next one. Neither
 // arguments nor results may be changed.
 type OpenEntries func(entries [][]byte, verify bool) (parsed []*entry.Entry, good int, flaw error)
 

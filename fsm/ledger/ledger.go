@@ -4,7 +4,8 @@
 // An entry's index never changes. Append writes through a [KV]: to undo an append, drop the KV and open the
 // Log again. Any RFC 6962 verifier can check the proofs.
 //
-// A ledger may be pruned: it then lacks its oldest entries, and reads them from an [Archive] or gives [ErrPruned].
+// A ledger may be pruned: it then lacks its oldest entries, and reads them from an [Archive] or gives
+// [merkle.ErrPruned].
 //
 // The package does not interpret entries and does not decide which ones may be appended. A [Log] has one writer and no
 // mutex. A [View] has no state, so it is as safe for concurrent use as its reader.

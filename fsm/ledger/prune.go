@@ -18,7 +18,7 @@ import (
 // The edge stands for the first part in every later root and proof. The second part proves to somebody who was away
 // that the ledger extends the one that they saw.
 
-// PrunedError is an [ErrPruned] that says where the replica's ledger begins.
+// PrunedError is an [merkle.ErrPruned] that says where the replica's ledger begins.
 type PrunedError struct {
 	First int64 // index of the first entry that the replica has
 	// Archive says why the archive did not help, or is nil if there is none. It is not wrapped, because a fault of the
@@ -34,7 +34,7 @@ func (e *PrunedError) Error() string {
 	return text
 }
 
-// Unwrap returns [ErrPruned].
+// Unwrap returns [merkle.ErrPruned].
 func (*PrunedError) Unwrap() error { return merkle.ErrPruned }
 
 // start says where a stored ledger begins. It is zero if nothing was pruned.

@@ -305,11 +305,11 @@ var table = []Info{
 	},
 }
 
+// ClipBytes is the most bytes that [Clip] returns.
+const ClipBytes = 64
+
 // Clip shortens the name of an action for a receipt. It removes a character that was cut in half, because nodes reject
 // a message with invalid UTF-8.
 func Clip(action string) string {
 	return strings.ToValidUTF8(action[:min(len(action), ClipBytes)], "")
 }
-
-// ClipBytes is the most bytes that [Clip] returns.
-const ClipBytes = 64

@@ -1,12 +1,12 @@
 package action
 
-const VoterAdd = "add"
-
-const VoterRemove = "remove"
-
-const VoterReplace = "replace"
-
-const VoterTransfer = "transfer" // transfers Raft leadership to the node, and changes no state
+// Values of data.op of region.voter.
+const (
+	VoterAdd      = "add"
+	VoterRemove   = "remove"
+	VoterReplace  = "replace"
+	VoterTransfer = "transfer" // transfers Raft leadership to the node, and changes no state
+)
 
 // ChangesRegion reports whether an action changes the federation document, or a region's voters, rules or children.
 // Such actions may need the signatures of several operators. op is data.op of region.voter.

@@ -12,41 +12,6 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
-// StateID identifies a ledger's entries and the state that they lead to. The zero value identifies nothing.
-type StateID struct {
-	_     struct{} `cbor:",toarray"`
-	Head  TreeHead
-	State [32]byte // the state commitment
-}
-
-// StateIDBytesMax is the length of the longest [StateID.String].
-const StateIDBytesMax = TreeHeadBytesMax + 1 + 64
-
-// StateIDOf returns the state that a checkpoint names.
-func StateIDOf(c *Checkpoint) StateID { return StateID{Head: HeadOf(c), State: c.State} }
-
-// String returns "SIZE:ROOT:STATE" with both hashes in hexadecimal, or "" for the zero value.
-func (id StateID) String() string {
-	if id.Head.Size == 0 {
-		return ""
-	}
-	return fmt.Sprintf("%s:%x", id.Head, id.State)
-}
-
-// ParseStateID reads a non-empty result of [StateID.String]. It accepts no other spelling.
-func ParseStateID(text string) (StateID, error) {
-	var id StateID
-	colon := strings.LastIndexByte(text, ':')
-	id.Head, _ = ParseTreeHead(text[:max(colon, 0)]) // the size is 0 after an error
-
-	if id.Head.Size == 0 || !pci.DecodeHex(id.State[:], text[colon+1:]) {
-		return StateID{}, fmt.Errorf(
-			"%.160q is not SIZE:ROOT:STATE, a number of entries and two hashes of 64 lowercase hexadecimal digits",
-			text)
-	}
-	return id, nil
-}
-
 // TreeHeadBytesMax is the length of the longest [TreeHead.String].
 const TreeHeadBytesMax = 19 + 1 + 64
 
@@ -105,4 +70,39 @@ func (h TreeHead) Extends(earlier TreeHead, proof tlog.TreeProof) bool {
 // Consistent reports whether proof shows that one of two tree heads is a prefix of the other.
 func Consistent(a, b TreeHead, proof tlog.TreeProof) bool {
 	return a.Extends(b, proof) || b.Extends(a, proof)
+}
+
+// StateID identifies a ledger's entries and the state that they lead to. The zero value identifies nothing.
+type StateID struct {
+	_     struct{} `cbor:",toarray"`
+	Head  TreeHead
+	State [32]byte // the state commitment
+}
+
+// StateIDBytesMax is the length of the longest [StateID.String].
+const StateIDBytesMax = TreeHeadBytesMax + 1 + 64
+
+// StateIDOf returns the state that a checkpoint names.
+func StateIDOf(c *Checkpoint) StateID { return StateID{Head: HeadOf(c), State: c.State} }
+
+// String returns "SIZE:ROOT:STATE" with both hashes in hexadecimal, or "" for the zero value.
+func (id StateID) String() string {
+	if id.Head.Size == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s:%x", id.Head, id.State)
+}
+
+// ParseStateID reads a non-empty result of [StateID.String]. It accepts no other spelling.
+func ParseStateID(text string) (StateID, error) {
+	var id StateID
+	colon := strings.LastIndexByte(text, ':')
+	id.Head, _ = ParseTreeHead(text[:max(colon, 0)]) // the size is 0 after an error
+
+	if id.Head.Size == 0 || !pci.DecodeHex(id.State[:], text[colon+1:]) {
+		return StateID{}, fmt.Errorf(
+			"%.160q is not SIZE:ROOT:STATE, a number of entries and two hashes of 64 lowercase hexadecimal digits",
+			text)
+	}
+	return id, nil
 }

@@ -9,6 +9,9 @@ import (
 	"golang.org/x/mod/sumdb/note"
 )
 
+// CertificateBytesMax is the most bytes of a certificate. It has up to 100 signature lines of at most 250 bytes.
+const CertificateBytesMax = 32 << 10
+
 // UnverifiedBody returns the text that a certificate signs. It verifies no signature.
 func UnverifiedBody(signed []byte) ([]byte, error) {
 	if len(signed) > CertificateBytesMax {
@@ -39,6 +42,3 @@ func ParseUnverified(signed []byte) (*Checkpoint, error) {
 	}
 	return ParseBody(body)
 }
-
-// CertificateBytesMax is the most bytes of a certificate. It has up to 100 signature lines of at most 250 bytes.
-const CertificateBytesMax = 32 << 10

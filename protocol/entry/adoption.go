@@ -14,6 +14,14 @@ import (
 var ErrRemoval = errors.New("the recovery key of one region removed the other region, " +
 	"and nothing proves that it never voted: get the newest document from a source that you trust")
 
+// Adoption says how a federation document came in force.
+type Adoption struct {
+	Version  int64
+	Document []byte               // canonical form
+	Decision *federation.Decision // decision of the regions; nil if an operator adopted the document
+	Proof    *pci.Envelope        // proof of the operator who adopted the document; nil if the regions decided
+}
+
 // CheckStep verifies that the adoption's document replaced was, and returns it. A quorum of the regions must have
 // chosen it, or a proof must adopt it. This is the rule for one step of the light client in package certificate, and of
 // a parent that follows a child. Nothing else may call it.
@@ -105,14 +113,6 @@ func (a *Adoption) readDocument(o *pci.Object) {
 	if v, ok := document.Get("version"); ok {
 		a.Version, _ = v.Int64()
 	}
-}
-
-// Adoption says how a federation document came in force.
-type Adoption struct {
-	Version  int64
-	Document []byte               // canonical form
-	Decision *federation.Decision // decision of the regions; nil if an operator adopted the document
-	Proof    *pci.Envelope        // proof of the operator who adopted the document; nil if the regions decided
 }
 
 // checkAdoptionProof checks that a proof puts next in force after was, by the rules that the region applies. It leaves

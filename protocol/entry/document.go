@@ -10,12 +10,36 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
+// DocumentAction is payload.data of federation.adopt, federation.approve and region.recover.
+type DocumentAction struct {
+	Version  int64 // of the document; 0 if a recovery names none
+	Digest   [32]byte
+	Recovery *RecoverAction // nil unless the action is region.recover
+}
+
 // RecoverAction has the fields of payload.data that only region.recover has.
 type RecoverAction struct {
 	Survivor federation.Key // the only voter from now on
 	Entries  int64          // size of the ledger with which the region continues
 	Root     [32]byte       // of that ledger
 	Kept     int64          // of these entries, those that are from before the recovery
+}
+
+// ReadDocumentAction reads payload.data of the action with a name. It reports mistakes with [pci.Object.Failf].
+func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
+	var a DocumentAction
+	recovers := name == action.RegionRecover
+	if !recovers || o.Has("digest") {
+		a.Version = o.Int("version")
+		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
+			o.Failf("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
+		}
+	}
+
+	if recovers {
+		a.Recovery = readRecoverAction(o)
+	}
+	return a
 }
 
 func readRecoverAction(o *pci.Object) *RecoverAction {
@@ -42,41 +66,26 @@ func readRecoverAction(o *pci.Object) *RecoverAction {
 	return &RecoverAction{Survivor: survivor, Entries: entries, Root: root, Kept: kept}
 }
 
-// DocumentAction is payload.data of federation.adopt, federation.approve and region.recover.
-type DocumentAction struct {
-	Version  int64 // of the document; 0 if a recovery names none
-	Digest   [32]byte
-	Recovery *RecoverAction // nil unless the action is region.recover
+// CheckScope refuses a document that only a quorum of regions, or a recovery, can put in force.
+func (a *DocumentAction) CheckScope(region string, was, next *federation.Document) error {
+	if a.Recovery == nil && !was.SameLedger(next, region) {
+		return fmt.Errorf("region %s would leave, or begin a new ledger", region)
+	}
+	if len(was.Regions) > 1 && len(next.Regions) > 1 {
+		return errors.New("while there are two regions, the recovery key alone can only remove the one that was added")
+	}
+	return nil
 }
 
-// ReadDocumentAction reads payload.data of the action with a name. It reports mistakes with [pci.Object.Failf].
-func ReadDocumentAction(name string, o *pci.Object) DocumentAction {
-	var a DocumentAction
-	recovers := name == action.RegionRecover
-	if !recovers || o.Has("digest") {
-		a.Version = o.Int("version")
-		if !pci.DecodeHex(a.Digest[:], o.Text("digest", 64)) {
-			o.Failf("data.digest must be the document's digest in 64 lower-case hexadecimal digits")
-		}
-	}
-
-	if recovers {
-		a.Recovery = readRecoverAction(o)
-	}
-	return a
-}
-
-const StepPrepare = "prepare" // it votes for a document, once in a round
-
-const StepSignPrepare = "sign-prepare"
-
-const StepCommit = "commit" // a quorum has prepared the document: the region binds itself to it
-
-const StepSignCommit = "sign-commit"
-
-const StepAdopt = "adopt" // a quorum has committed to the document: it is in force from the next entry on
-
-const StepReport = "report" // the region has adopted the document, and publishes its locks on checkpoints
+// Steps of a region toward the next federation document.
+const (
+	StepPrepare     = "prepare" // it votes for a document, once in a round
+	StepSignPrepare = "sign-prepare"
+	StepCommit      = "commit" // a quorum has prepared the document: the region binds itself to it
+	StepSignCommit  = "sign-commit"
+	StepAdopt       = "adopt"  // a quorum has committed to the document: it is active from the next entry on
+	StepReport      = "report" // the region has adopted the document, and publishes its locks on checkpoints
+)
 
 // DocumentStep is the outcome of an entry of kind document.
 type DocumentStep struct {
@@ -91,7 +100,7 @@ type DocumentStep struct {
 	// set, it has the signatures of a quorum that prepared the document. In an adoption, it has those of a quorum that
 	// committed to it.
 	Endorsements []federation.Endorsement
-	// Report is the digest of the region's lock report in [StepReport], and zero in other steps. See [View.LockReport].
+	// Report is the digest of the region's lock report in [StepReport], and zero in other steps.
 	Report [32]byte
 }
 
@@ -126,17 +135,6 @@ func (s *DocumentStep) fields(m *pci.Fields) {
 	m.Int("version", &s.Version)
 }
 
-// CheckScope refuses a document that only a quorum of regions, or a recovery, can put in force.
-func (a *DocumentAction) CheckScope(region string, was, next *federation.Document) error {
-	if a.Recovery == nil && !was.SameLedger(next, region) {
-		return fmt.Errorf("region %s would leave, or begin a new ledger", region)
-	}
-	if len(was.Regions) > 1 && len(next.Regions) > 1 {
-		return errors.New("while there are two regions, the recovery key alone can only remove the one that was added")
-	}
-	return nil
-}
-
 // NamesDocument reports whether the entry has an accepted proof that names a federation document.
 func (e *Entry) NamesDocument() bool {
 	if e.Kind != KindProof || e.Outcome.Code != pci.Success {
@@ -154,7 +152,7 @@ func (e *Entry) NamesDocument() bool {
 	return false
 }
 
-// NamedDocument returns the digest of the document that a proof names.
+// NamedDocument returns the digest of the document that the proof names, if [Entry.NamesDocument] is true.
 func (e *Entry) NamedDocument() (digest [32]byte) {
 	// If the digest is malformed, re-execution rejects the proof.
 	pci.DecodeHex(digest[:], e.Envelope.Payload.Data.At("digest").String())

@@ -12,21 +12,14 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Accepted reports whether the entry has an accepted proof of an action.
-func (e *Entry) Accepted(action string) bool {
-	return e.Kind == KindProof && e.Envelope.Payload.Action == action && e.Outcome.Code == pci.Success
-}
-
-const KindProof = "proof" // a proof and its outcome
-
-const KindGenesis = "genesis" // the first entry, with the federation document and the state version in force
-
-const KindEpoch = "epoch" // settles one or more epochs of the market
-
-const KindVersion = "version" // the next state version is in force after this entry
-
-// KindDocument is a step of the region toward the next federation document, see [DocumentStep].
-const KindDocument = "document"
+// Kinds of entries. Whatever changes the state is an entry. Seals, votes and certificates are not.
+const (
+	KindProof    = "proof"    // a proof and its outcome
+	KindGenesis  = "genesis"  // the first entry, which names the federation document and the state version
+	KindEpoch    = "epoch"    // settles one or more epochs of the market
+	KindVersion  = "version"  // the next state version is active after this entry
+	KindDocument = "document" // a step of the region toward the next federation document; see [DocumentStep]
+)
 
 const entryVersion = 1
 
@@ -49,6 +42,18 @@ func (e *Entry) ClockMillis() int64 { return e.TimeMillis - e.AheadMillis }
 
 // OpensSession reports whether the entry made the first node of a session, by session.open or by a first transition.
 func (e *Entry) OpensSession() bool { return e.Outcome.Head != "" && e.Outcome.From == "" }
+
+// Accepted reports whether the entry has an accepted proof of an action.
+func (e *Entry) Accepted(action string) bool {
+	return e.Kind == KindProof && e.Envelope.Payload.Action == action && e.Outcome.Code == pci.Success
+}
+
+// Effects returns the effects that the rules evaluated for the entry's call: the signed ones, and those that the region
+// added. The entry must have an envelope.
+func (e *Entry) Effects() []effect.Effect {
+	signed := effect.ReadList(pci.ReadObject(e.Envelope.Payload.Data))
+	return effect.Union(signed, e.Outcome.Added)
+}
 
 // AppendCanonical appends the entry's canonical JSON, which is the data of the leaf.
 func (e *Entry) AppendCanonical(b []byte) []byte {
@@ -89,8 +94,9 @@ const null = "null"
 // Parse parses the data of a leaf. It accepts only the canonical form, and only known versions and kinds.
 func Parse(data []byte) (*Entry, error) { return parseEntry(data, true) }
 
-// ParseForReplay is [Parse] for [Machine.ApplyParsed]. For a transition, it leaves the outcome empty and does not
-// check the canonical form. The machine computes the whole entry again, and compares every byte of it with data.
+// ParseForReplay is [Parse] for a state machine that replays the entry. For a transition, it leaves the outcome empty
+// and does not check the canonical form. The machine computes the whole entry again, and compares every byte of it with
+// data.
 func ParseForReplay(data []byte) (*Entry, error) { return parseEntry(data, false) }
 
 // cutEnvelope decodes the envelope of an entry, and returns the entry with null in its place. So the envelope's text is
@@ -150,11 +156,4 @@ func parseEntry(data []byte, needsOutcome bool) (*Entry, error) {
 		return nil, fmt.Errorf("decode entry: not in canonical form")
 	}
 	return &e, nil
-}
-
-// Effects returns the effects that the rules evaluated for the entry's call: the signed ones, and those that the region
-// added. The entry must have an envelope.
-func (e *Entry) Effects() []effect.Effect {
-	signed := effect.ReadList(pci.ReadObject(e.Envelope.Payload.Data))
-	return effect.Union(signed, e.Outcome.Added)
 }

@@ -20,6 +20,13 @@ type Erasure struct {
 	Index int64 `cbor:"-"`
 }
 
+// MemoryText names the text of a memory. Anybody can copy a digest, so it names only texts that the author sent outside
+// of sessions. Those include its attempts that waited for an approval.
+type MemoryText struct {
+	Author string
+	Text   [32]byte
+}
+
 // ReadErasure reads payload.data of text.erase. It reports mistakes with [pci.Object.Failf].
 func ReadErasure(data *pci.Object) Erasure {
 	var e Erasure
@@ -50,13 +57,6 @@ func ReadErasure(data *pci.Object) Erasure {
 	}
 	ReadReason(data)
 	return e
-}
-
-// MemoryText names the text of a memory. Anybody can copy a digest, so it names only texts that the author sent outside
-// of sessions. Those include its attempts that waited for an approval.
-type MemoryText struct {
-	Author string
-	Text   [32]byte
 }
 
 // Erasure returns the texts that the entry erased with text.erase. ok is false for other entries; see also

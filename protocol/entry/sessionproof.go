@@ -14,10 +14,31 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
+// ChunkBytes is the size of a chunk of the activity map. A chunk has the bits of 2,048 entries.
+const ChunkBytes = 256
+
+// ChunkEntries is the number of entries in a chunk of the activity map.
+const ChunkEntries = 8 * ChunkBytes
+
+// ChunkBit returns the bit of the entry at an index, in its chunk of the activity map.
+func ChunkBit(chunk *[ChunkBytes]byte, index int64) bool {
+	return chunk[index%ChunkEntries/8]>>(index%8)&1 == 1
+}
+
 // StateHash computes the state commitment from the root of the activity map, which covers the sessions, and the root of
 // the prefix tree over the rest of the state.
 func StateHash(activity, rest [32]byte) [32]byte {
 	return sha256.Sum256(slices.Concat([]byte("bizra-state-v4:"), activity[:], rest[:]))
+}
+
+// SessionRecord is the state's record of a session, in CBOR. The entry that changed the session last has its hash.
+type SessionRecord struct {
+	_       struct{} `cbor:",toarray"`
+	Session session.Session
+	Unit    []byte // NTU over the reported results; empty before the first one
+	Failed  int64  // number of reported failures
+	Tier    budget.Tier
+	Calls   int64 // number of accepted tool calls
 }
 
 // SessionProof proves the state of a session at a seal. The entry that changed the session last has the hash of the
@@ -70,25 +91,4 @@ func parseSession(record []byte) (*session.Session, error) {
 		return nil, fmt.Errorf("decode a session's record: %w", err)
 	}
 	return &r.Session, nil
-}
-
-// ChunkBytes is the size of a chunk of the activity map. A chunk has the bits of 2,048 entries.
-const ChunkBytes = 256
-
-// ChunkEntries is the number of entries in a chunk of the activity map.
-const ChunkEntries = 8 * ChunkBytes
-
-// ChunkBit returns the bit of the entry at an index, in its chunk of the activity map.
-func ChunkBit(chunk *[ChunkBytes]byte, index int64) bool {
-	return chunk[index%ChunkEntries/8]>>(index%8)&1 == 1
-}
-
-// SessionRecord is the state's record of a session, in CBOR. The entry that changed the session last has its hash.
-type SessionRecord struct {
-	_       struct{} `cbor:",toarray"`
-	Session session.Session
-	Unit    []byte // NTU over the reported results; empty before the first one
-	Failed  int64  // number of reported failures
-	Tier    budget.Tier
-	Calls   int64 // number of accepted tool calls
 }

@@ -110,7 +110,7 @@ func (p *Problem) Error() string {
 	return text
 }
 
-// Is reports a match with [ErrNotFound] for status 404, with [ErrPruned] for 410, and with [ErrAccessEnded] for
+// Is reports a match with [ErrNotFound] for status 404, with [merkle.ErrPruned] for 410, and with [ErrAccessEnded] for
 // [TypeAccessEnded].
 func (p *Problem) Is(target error) bool {
 	if p.Type == TypeAccessEnded {

@@ -26,22 +26,22 @@ func mutants() []mutant {
 			name: "3. one lock: a vote does not become the lock",
 			edits: []edit{{
 				"fsm/attest.go",
-				"lock.extend(HeadOf(next), cmd.Proof)",
-				"(&Lock{Head: lock.Head}).extend(HeadOf(next), cmd.Proof)",
+				"lock.extend(checkpoint.HeadOf(next), cmd.Proof)",
+				"(&Lock{Head: lock.Head}).extend(checkpoint.HeadOf(next), cmd.Proof)",
 			}},
 			tests: []string{"./fsm", "-run", "Vote|Lock"},
 		},
 		{
 			name: "4. a lock moves only by a proof: it moves to any longer ledger",
 			edits: []edit{
-				{"fsm/lock.go", "case !next.extends(l.Head, proof):", "case false:"},
+				{"fsm/lock.go", "case !next.Extends(l.Head, proof):", "case false:"},
 				{"consensus/attest/vote.go", "err := mirror.Contains(r.lock);", "err := error(nil);"},
 			},
 			tests: []string{"./fsm", "-run", "Vote|Lock"},
 		},
 		{
 			name:  "5. only people restart a lock: a new generation begins without one",
-			edits: []edit{{"fsm/lock.go", "kept = KeptHead(now.Keeps)", "kept = TreeHead{}"}},
+			edits: []edit{{"fsm/lock.go", "kept = checkpoint.KeptHead(now.Keeps)", "kept = checkpoint.TreeHead{}"}},
 			tests: []string{"./fsm", "-run", "Vote|Lock"},
 		},
 		{

@@ -14,10 +14,11 @@ type guarantee struct {
 func guarantees() []guarantee {
 	return []guarantee{
 		{"signatures", `pci/verify protocol/checkpoint/note protocol/checkpoint/evidence protocol/certificate/cosignature
-			protocol/certificate/report fsm/action_rules consensus/submit/verify consensus/follow/reader node/api/signer`},
+			protocol/certificate/report protocol/entry/rules fsm/action_rules
+			consensus/submit/verify consensus/follow/reader node/api/signer`},
 		{"quorums", `protocol/checkpoint/quorum protocol/federation/decision protocol/federation/operators fsm/document_choice
-			fsm/document_verify protocol/certificate/certificate protocol/certificate/client protocol/certificate/verified`},
-		{"locks", `fsm/lock fsm/treehead fsm/attest fsm/attest_handover consensus/amend/locks
+			protocol/entry/adoption protocol/certificate/certificate protocol/certificate/client protocol/certificate/verified`},
+		{"locks", `fsm/lock fsm/treehead protocol/checkpoint/treehead fsm/attest fsm/attest_handover consensus/amend/locks
 			consensus/attest/vote`},
 		{"replay protection", `fsm/gate_replay pci/gates`},
 		{"roles", `fsm/proof fsm/registry/sender fsm/registry/access fsm/registry/join
