@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
@@ -38,7 +39,7 @@ type parsedAction struct {
 	inRegion bool         // a transition has data.region
 	subject  string       // agent_id, of agent.reset
 	rules    *entry.RegionRules
-	confirm  confirmation
+	confirm  attestation.Confirmation
 	grant    approvalGrant
 	adopt    entry.DocumentAction
 	cosigned *federation.Cosigners // signatures of further operators; nil if there are none

@@ -3,6 +3,7 @@ package fsm
 import (
 	"errors"
 
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
@@ -85,9 +86,9 @@ func recoveriesOf(g store.Getter) (r recoveries, err error) {
 
 func (m *Machine) needsKeys() (bool, error) { return needsKeys(m.txn, m.cfg.Region) }
 
-func needsKeys(g store.Getter, region string) (bool, error) {
+func needsKeys(g store.Reader, region string) (bool, error) {
 	r, err1 := recoveriesOf(g)
-	lied, err2 := kv.Has(g, evidenceKey(region))
+	lied, err2 := attestation.NewView(g, region, 0).HasEvidence(region)
 	return r.NeedsKeys || lied, errors.Join(err1, err2)
 }
 

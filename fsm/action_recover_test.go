@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -176,7 +177,7 @@ func TestRegionNeedsNewKeys(t *testing.T) {
 func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	r := newRig(t, fsmtest.New(4, 3))
 	alice := r.registered("alice")
-	vote := func(want fsm.RefusalReason) {
+	vote := func(want attestation.Refusal) {
 		t.Helper()
 		o := newOrigin(t, r.fed, 40, 40, "")
 		r.attest(fsm.EncodeVote("b", r.fed.Document.Version, o.at(20), nil), want)
@@ -192,7 +193,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 		}
 	}
 	needsKeys(true)
-	vote(fsm.RefusedKeys)
+	vote(attestation.RefusedKeys)
 	if r.prepares(r.fed.Next(fsmtest.Stricter), 1, nil) {
 		t.Error("the region voted for a document")
 	}
@@ -203,7 +204,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 		t.Fatal("a stricter constitution was not adopted")
 	}
 	needsKeys(true)
-	r.attest(fsm.EncodeTakeLocks(2, nil), fsm.RefusedKeys)
+	r.attest(fsm.EncodeTakeLocks(2, nil), attestation.RefusedKeys)
 
 	anew := func(change func(*federation.Region)) *fsmtest.Federation {
 		return r.fed.Next(func(d *federation.Document) {

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -17,18 +18,18 @@ func TestRegionThatJoinsIsBoundByOthers(t *testing.T) {
 	o, fork := newOrigin(t, fed, 40, 40, ""), newOrigin(t, fed, 40, 5, "'")
 
 	r := newRig(t, fed)
-	r.attest(fsm.EncodeVote("b", 2, o.at(20), nil), fsm.RefusedLocks)
-	r.attest(fsm.EncodeTakeLocks(1, nil), fsm.RefusedDocument)
-	r.attest(fsm.EncodeTakeLocks(2, []fsm.LockMove{o.move(0, 10)}), "")
+	r.attest(fsm.EncodeVote("b", 2, o.at(20), nil), attestation.RefusedLocks)
+	r.attest(fsm.EncodeTakeLocks(1, nil), attestation.RefusedDocument)
+	r.attest(fsm.EncodeTakeLocks(2, []attestation.LockMove{o.move(0, 10)}), "")
 	r.wantLock(o.head(10))
 
-	if again := r.attest(fsm.EncodeTakeLocks(2, []fsm.LockMove{o.move(10, 12)}), ""); !again.Repeated {
+	if again := r.attest(fsm.EncodeTakeLocks(2, []attestation.LockMove{o.move(10, 12)}), ""); !again.Repeated {
 		t.Errorf("a second handover: %+v, want a repetition", again)
 	}
-	r.attest(fsm.EncodeVote("b", 2, o.at(20), nil), fsm.RefusedConsistency)
-	r.attest(fsm.EncodeVote("b", 2, fork.at(20), fork.proof(10, 20)), fsm.RefusedConsistency)
-	r.attest(fsm.EncodeVote("b", 2, fork.at(10), nil), fsm.RefusedOther)
-	r.attest(fsm.EncodeVote("b", 2, o.at(9), nil), fsm.RefusedSmaller)
+	r.attest(fsm.EncodeVote("b", 2, o.at(20), nil), attestation.RefusedConsistency)
+	r.attest(fsm.EncodeVote("b", 2, fork.at(20), fork.proof(10, 20)), attestation.RefusedConsistency)
+	r.attest(fsm.EncodeVote("b", 2, fork.at(10), nil), attestation.RefusedOther)
+	r.attest(fsm.EncodeVote("b", 2, o.at(9), nil), attestation.RefusedSmaller)
 	r.wantLock(o.head(10))
 
 	r.attest(fsm.EncodeVote("b", 2, o.at(10), nil), "")
@@ -45,16 +46,16 @@ func TestHandoverNeedsAProof(t *testing.T) {
 	r.decided(r.fed.Next(fsmtest.Stricter))
 	o.fed = r.fed
 
-	for _, move := range []fsm.LockMove{fork.move(10, 20), o.move(0, 20), o.move(9, 9), fork.move(10, 10)} {
-		r.attest(fsm.EncodeTakeLocks(2, []fsm.LockMove{move}, "c"), "")
-		r.attest(fsm.EncodeVote("b", 2, o.at(20), o.proof(10, 20)), fsm.RefusedLocks)
+	for _, move := range []attestation.LockMove{fork.move(10, 20), o.move(0, 20), o.move(9, 9), fork.move(10, 10)} {
+		r.attest(fsm.EncodeTakeLocks(2, []attestation.LockMove{move}, "c"), "")
+		r.attest(fsm.EncodeVote("b", 2, o.at(20), o.proof(10, 20)), attestation.RefusedLocks)
 		r.wantLock(o.head(10))
 	}
 	r.attest(fsm.EncodeVote("d", 2, o.atBy("d", 20), nil), "")
 
-	r.attest(fsm.EncodeTakeLocks(2, []fsm.LockMove{o.move(10, 15)}, "c", "d"), "") // d is finished, and stays so
+	r.attest(fsm.EncodeTakeLocks(2, []attestation.LockMove{o.move(10, 15)}, "c", "d"), "") // d is finished, and stays so
 	r.attest(fsm.EncodeVote("b", 2, o.at(20), o.proof(15, 20)), "")
-	r.attest(fsm.EncodeVote("c", 2, o.atBy("c", 20), nil), fsm.RefusedLocks)
+	r.attest(fsm.EncodeVote("c", 2, o.atBy("c", 20), nil), attestation.RefusedLocks)
 	r.attest(fsm.EncodeVote("d", 2, o.atBy("d", 30), o.proof(20, 30)), "")
 
 	r.attest(fsm.EncodeTakeLocks(2, nil), "")
@@ -98,11 +99,11 @@ func TestNewKeysKeepTheLedger(t *testing.T) {
 
 	signedBy(then)
 	r := newRig(t, fed)
-	r.attest(fsm.EncodeTakeLocks(2, []fsm.LockMove{o.move(0, 8)}), "")
-	r.attest(fsm.EncodeVote("b", 2, o.at(20), o.proof(8, 20)), fsm.RefusedNote)
-	r.attest(fsm.EncodeEvidence("b", o.evidence(fork, 10, 20)), fsm.RefusedNoEvidence)
+	r.attest(fsm.EncodeTakeLocks(2, []attestation.LockMove{o.move(0, 8)}), "")
+	r.attest(fsm.EncodeVote("b", 2, o.at(20), o.proof(8, 20)), attestation.RefusedNote)
+	r.attest(fsm.EncodeEvidence("b", o.evidence(fork, 10, 20)), attestation.RefusedNoEvidence)
 	signedBy(now)
-	r.attest(fsm.EncodeVote("b", 2, fork.at(20), fork.proof(8, 20)), fsm.RefusedConsistency)
+	r.attest(fsm.EncodeVote("b", 2, fork.at(20), fork.proof(8, 20)), attestation.RefusedConsistency)
 	r.attest(fsm.EncodeVote("b", 2, o.at(20), o.proof(8, 20)), "")
 	r.attest(fsm.EncodeEvidence("b", o.evidence(fork, 10, 20)), "")
 	r.checked()

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
@@ -80,9 +81,9 @@ func (o *origin) head(size int64) checkpoint.TreeHead {
 }
 
 // move moves a lock on region b along this ledger.
-func (o *origin) move(from, to int64) fsm.LockMove {
+func (o *origin) move(from, to int64) attestation.LockMove {
 	o.t.Helper()
-	return fsm.LockMove{Origin: "b", To: o.head(to), Proof: o.proof(from, to)}
+	return attestation.LockMove{Origin: "b", To: o.head(to), Proof: o.proof(from, to)}
 }
 
 func (o *origin) proof(from, to int64) tlog.TreeProof {
@@ -108,7 +109,7 @@ func (o *origin) evidence(other *origin, m, n int64) []byte {
 	return b
 }
 
-func (r *rig) attest(data []byte, want fsm.RefusalReason) fsm.Attested {
+func (r *rig) attest(data []byte, want attestation.Refusal) attestation.Result {
 	r.t.Helper()
 	res := r.apply(data).Attested
 	if res == nil || res.Refusal != want || res.Accepted() != (want == "") {
@@ -117,9 +118,9 @@ func (r *rig) attest(data []byte, want fsm.RefusalReason) fsm.Attested {
 	return *res
 }
 
-func (r *rig) lock(origin string) *fsm.Lock {
+func (r *rig) lock(origin string) *attestation.Lock {
 	r.t.Helper()
-	l, err := r.view().Lock(origin)
+	l, err := r.view().Attestation().Lock(origin)
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -134,56 +135,56 @@ func TestVoteFollowsFromTheLock(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		data []byte
-		want fsm.RefusalReason
+		want attestation.Refusal
 	}{
 		{"extension", fsm.EncodeVote("b", 1, o.at(20), o.proof(10, 20)), ""},
-		{"no proof", fsm.EncodeVote("b", 1, o.at(20), nil), fsm.RefusedConsistency},
-		{"proof from elsewhere", fsm.EncodeVote("b", 1, o.at(20), o.proof(9, 20)), fsm.RefusedConsistency},
+		{"no proof", fsm.EncodeVote("b", 1, o.at(20), nil), attestation.RefusedConsistency},
+		{"proof from elsewhere", fsm.EncodeVote("b", 1, o.at(20), o.proof(9, 20)), attestation.RefusedConsistency},
 		{
 			"proof too long", fsm.EncodeVote("b", 1, o.at(20), make(tlog.TreeProof, checkpoint.ProofHashesMax+1)),
-			fsm.RefusedConsistency,
+			attestation.RefusedConsistency,
 		},
-		{"history rewritten", fsm.EncodeVote("b", 1, fork.at(20), fork.proof(10, 20)), fsm.RefusedConsistency},
-		{"smaller", fsm.EncodeVote("b", 1, o.at(9), nil), fsm.RefusedSmaller},
-		{"equal size, other root", fsm.EncodeVote("b", 1, fork.at(10), nil), fsm.RefusedOther},
+		{"history rewritten", fsm.EncodeVote("b", 1, fork.at(20), fork.proof(10, 20)), attestation.RefusedConsistency},
+		{"smaller", fsm.EncodeVote("b", 1, o.at(9), nil), attestation.RefusedSmaller},
+		{"equal size, other root", fsm.EncodeVote("b", 1, fork.at(10), nil), attestation.RefusedOther},
 		{
 			"equal size, other state",
-			fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.State[0]++ }), nil), fsm.RefusedOther,
+			fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.State[0]++ }), nil), attestation.RefusedOther,
 		},
 		{
 			"equal size, other time",
-			fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }), nil), fsm.RefusedOther,
+			fsm.EncodeVote("b", 1, o.at(10, func(c *checkpoint.Checkpoint) { c.TimeMillis++ }), nil), attestation.RefusedOther,
 		},
 		{
 			"time goes back",
 			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.TimeMillis = start + 9 }), o.proof(10, 20)),
-			fsm.RefusedTime,
+			attestation.RefusedTime,
 		},
 		{
 			"time stands still",
 			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.TimeMillis = start + 10 }), o.proof(10, 20)),
 			"",
 		},
-		{"older document in the command", fsm.EncodeVote("b", 0, o.at(20), o.proof(10, 20)), fsm.RefusedDocument},
+		{"older document in the command", fsm.EncodeVote("b", 0, o.at(20), o.proof(10, 20)), attestation.RefusedDocument},
 		{
 			"newer document in the body",
 			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.Document++ }), o.proof(10, 20)),
-			fsm.RefusedDocument,
+			attestation.RefusedDocument,
 		},
 		{
 			"other document in the body",
 			fsm.EncodeVote("b", 1, mend(func(c *checkpoint.Checkpoint) { c.DocumentDigest[0]++ }), o.proof(10, 20)),
-			fsm.RefusedDocument,
+			attestation.RefusedDocument,
 		},
-		{"own region", fsm.EncodeVote("a", 1, o.at(20), o.proof(10, 20)), fsm.RefusedOrigin},
-		{"unknown region", fsm.EncodeVote("z", 1, o.at(20), o.proof(10, 20)), fsm.RefusedOrigin},
-		{"body of another region", fsm.EncodeVote("c", 1, o.at(20), o.proof(10, 20)), fsm.RefusedNote},
+		{"own region", fsm.EncodeVote("a", 1, o.at(20), o.proof(10, 20)), attestation.RefusedOrigin},
+		{"unknown region", fsm.EncodeVote("z", 1, o.at(20), o.proof(10, 20)), attestation.RefusedOrigin},
+		{"body of another region", fsm.EncodeVote("c", 1, o.at(20), o.proof(10, 20)), attestation.RefusedNote},
 		{
 			"signed by another",
 			fsm.EncodeVote("b", 1, bytes.Replace(o.at(20), []byte("\n20\n"), []byte("\n21\n"), 1), o.proof(10, 20)),
-			fsm.RefusedNote,
+			attestation.RefusedNote,
 		},
-		{"no note", fsm.EncodeVote("b", 1, nil, nil), fsm.RefusedNote},
+		{"no note", fsm.EncodeVote("b", 1, nil, nil), attestation.RefusedNote},
 	} {
 		r := newRig(t, fed)
 		r.attest(fsm.EncodeVote("b", 1, o.at(10), nil), "")
@@ -202,13 +203,13 @@ func TestVoteOnNothing(t *testing.T) {
 	fed := fsmtest.New(4, 3)
 	o := newOrigin(t, fed, 20, 20, "")
 	r := newRig(t, fed)
-	r.attest(fsm.EncodeVote("b", 1, o.at(7), o.proof(3, 7)), fsm.RefusedConsistency) // there is nothing that a proof could lead from
+	r.attest(fsm.EncodeVote("b", 1, o.at(7), o.proof(3, 7)), attestation.RefusedConsistency) // there is nothing that a proof could lead from
 	r.attest(fsm.EncodeVote("b", 1, o.at(7), nil), "")
 	empty := &rig{t: t, fed: fed, st: store.NewMemory()}
 	empty.open()
-	empty.attest(fsm.EncodeVote("b", 1, o.at(7), nil), fsm.RefusedNotBootstrapped)
-	empty.attest(fsm.EncodeCertify(0, o.at(7)), fsm.RefusedNotBootstrapped)
-	empty.attest(fsm.EncodeEvidence("b", nil), fsm.RefusedNotBootstrapped)
+	empty.attest(fsm.EncodeVote("b", 1, o.at(7), nil), attestation.RefusedNotBootstrapped)
+	empty.attest(fsm.EncodeCertify(0, o.at(7)), attestation.RefusedNotBootstrapped)
+	empty.attest(fsm.EncodeEvidence("b", nil), attestation.RefusedNotBootstrapped)
 	if l := empty.lock("b"); l.Head.Size != 0 {
 		t.Fatalf("a region without a ledger has the lock %v", l.Head)
 	}
@@ -238,11 +239,11 @@ func TestLockKeepsTheNewestNotes(t *testing.T) {
 	o := newOrigin(t, fed, 20, 20, "")
 	r := newRig(t, fed)
 	from := int64(0)
-	for size := int64(1); size <= fsm.LockVotesMax+1; size++ {
+	for size := int64(1); size <= attestation.LockVotesMax+1; size++ {
 		r.attest(fsm.EncodeVote("b", 1, o.at(size), o.proof(from, size)), "")
 		from = size
 		l := r.lock("b")
-		if want := min(size, fsm.LockVotesMax); int64(len(l.Votes)) != want || !bytes.Equal(l.Votes[want-1], o.at(size)) || l.Head.Size != size {
+		if want := min(size, attestation.LockVotesMax); int64(len(l.Votes)) != want || !bytes.Equal(l.Votes[want-1], o.at(size)) || l.Head.Size != size {
 			t.Fatalf("after %d votes %d notes are kept, the last of size %d", size, len(l.Votes), l.Head.Size)
 		}
 	}
@@ -258,12 +259,12 @@ func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
 		"no lie":            o.evidence(o, 10, 20),
 		"of another region": fork.evidence(o, 20, 30)[1:],
 	} {
-		if res := r.attest(fsm.EncodeEvidence("b", e), fsm.RefusedNoEvidence); res.Origin != "b" {
+		if res := r.attest(fsm.EncodeEvidence("b", e), attestation.RefusedNoEvidence); res.Origin != "b" {
 			t.Fatalf("%s: the evidence gave %+v, want origin b", name, res)
 		}
 	}
-	r.attest(fsm.EncodeEvidence("c", o.evidence(fork, 10, 20)), fsm.RefusedNoEvidence)
-	r.attest(fsm.EncodeEvidence("z", o.evidence(fork, 10, 20)), fsm.RefusedOrigin)
+	r.attest(fsm.EncodeEvidence("c", o.evidence(fork, 10, 20)), attestation.RefusedNoEvidence)
+	r.attest(fsm.EncodeEvidence("z", o.evidence(fork, 10, 20)), attestation.RefusedOrigin)
 	r.attest(fsm.EncodeVote("b", 1, o.at(11), o.proof(10, 11)), "")
 
 	if r.attest(fsm.EncodeEvidence("b", o.evidence(fork, 10, 20)), "").Repeated {
@@ -276,21 +277,21 @@ func TestEvidenceStopsVotesForTheOriginOnly(t *testing.T) {
 	if !r.attest(fsm.EncodeEvidence("b", two), "").Repeated {
 		t.Fatal("one piece of evidence is enough")
 	}
-	r.attest(fsm.EncodeVote("b", 1, o.at(20), o.proof(11, 20)), fsm.RefusedEvidence)
+	r.attest(fsm.EncodeVote("b", 1, o.at(20), o.proof(11, 20)), attestation.RefusedEvidence)
 	if l := r.lock("b"); l.Head.Size != 11 || len(l.Votes) != 2 {
 		t.Fatalf("the lock did not survive: %+v", l)
 	}
 	v := r.view()
 	for region, want := range map[string]bool{"a": false, "b": true, "c": false} {
-		if lied, err := v.HasEvidence(region); lied != want || err != nil {
+		if lied, err := v.Attestation().HasEvidence(region); lied != want || err != nil {
 			t.Fatalf("evidence against %s: %v, %v; want %v", region, lied, err, want)
 		}
 	}
-	e, err := v.Evidence("b")
+	e, err := v.Attestation().Evidence("b")
 	if err != nil || e.Check("test/b", fed.LogKeys["b"].Public()) != nil {
 		t.Fatalf("evidence does not read back: %v", err)
 	}
-	if _, err := v.Evidence("c"); !errors.Is(err, fsm.ErrNotFound) {
+	if _, err := v.Attestation().Evidence("c"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Fatal(err)
 	}
 }
@@ -397,11 +398,11 @@ func TestCertifyCoversAllBefore(t *testing.T) {
 		seals = append(seals, r.seal(fmt.Sprint("agent", i)))
 	}
 
-	r.attest(fsm.EncodeCertify(4, r.certificate(seals[3])), fsm.RefusedSeal)
-	r.attest(fsm.EncodeCertify(-1, r.certificate(seals[0])), fsm.RefusedSeal)
-	r.attest(fsm.EncodeCertify(1, r.certificate(seals[0])), fsm.RefusedSeal)
-	r.attest(fsm.EncodeCertify(1, seals[1].Body()), fsm.RefusedSeal)
-	r.attest(fsm.EncodeCertify(1, append(r.certificate(seals[1]), make([]byte, checkpoint.CertificateBytesMax)...)), fsm.RefusedSeal)
+	r.attest(fsm.EncodeCertify(4, r.certificate(seals[3])), attestation.RefusedSeal)
+	r.attest(fsm.EncodeCertify(-1, r.certificate(seals[0])), attestation.RefusedSeal)
+	r.attest(fsm.EncodeCertify(1, r.certificate(seals[0])), attestation.RefusedSeal)
+	r.attest(fsm.EncodeCertify(1, seals[1].Body()), attestation.RefusedSeal)
+	r.attest(fsm.EncodeCertify(1, append(r.certificate(seals[1]), make([]byte, checkpoint.CertificateBytesMax)...)), attestation.RefusedSeal)
 	if res := r.attest(fsm.EncodeCertify(1, r.certificate(seals[1])), ""); res.Repeated || res.Size != seals[1].Size || res.Number != 1 {
 		t.Fatalf("certifying seal 1 gave %+v, want a new certificate of %d entries", res, seals[1].Size)
 	}
@@ -414,7 +415,7 @@ func TestCertifyCoversAllBefore(t *testing.T) {
 
 	r.attest(fsm.EncodeCertify(3, r.certificate(seals[3])), "")
 	v := r.view()
-	if n, err := v.Certified(); err != nil || n != 4 {
+	if n, err := v.Attestation().Certified(); err != nil || n != 4 {
 		t.Fatalf("certified: %d, %v", n, err)
 	}
 
@@ -471,8 +472,8 @@ func TestFollowerKeepsCertificates(t *testing.T) {
 
 	for name, c := range map[string]struct {
 		note []byte
-		want fsm.RefusalReason
-	}{"of a seal to come": {r.certificate(s1), fsm.RefusedSeal}, "garbage": {[]byte("x"), fsm.RefusedSeal}} {
+		want attestation.Refusal
+	}{"of a seal to come": {r.certificate(s1), attestation.RefusedSeal}, "garbage": {[]byte("x"), attestation.RefusedSeal}} {
 		if res, err := f.ApplyCertificate(c.note); err != nil || res.Refusal != c.want {
 			t.Fatalf("%s: ApplyCertificate = %+v, %v; want the reason %q", name, res, err, c.want)
 		}
@@ -488,7 +489,7 @@ func TestFollowerKeepsCertificates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n, err := v.Certified(); err != nil || n != 1 {
+	if n, err := v.Attestation().Certified(); err != nil || n != 1 {
 		t.Fatalf("certified on the follower: %d, %v", n, err)
 	}
 	if err := errors.Join(v.Close(), f.Close()); err != nil {

@@ -175,8 +175,8 @@ func readAll(m *fsm.Machine) {
 	_, _ = v.CertificatesFrom(0, 10)
 	_, _, _ = covering(v, 0)
 	for _, origin := range []string{"b", "c"} {
-		_, _ = v.Lock(origin)
-		_, _ = v.Evidence(origin)
+		_, _ = v.Attestation().Lock(origin)
+		_, _ = v.Attestation().Evidence(origin)
 	}
 
 	for i := range int64(10) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 )
@@ -45,8 +46,8 @@ func TestAttestationStandsInSnapshots(t *testing.T) {
 		t.Fatalf("the lock that came with the snapshot is %+v", l)
 	}
 
-	c.attest(fsm.EncodeVote("b", 1, o.at(20), o.proof(10, 20)), fsm.RefusedEvidence)
-	if n, err := c.view().Certified(); err != nil || n != 1 {
+	c.attest(fsm.EncodeVote("b", 1, o.at(20), o.proof(10, 20)), attestation.RefusedEvidence)
+	if n, err := c.view().Attestation().Certified(); err != nil || n != 1 {
 		t.Fatalf("certified: %d, %v", n, err)
 	}
 }

@@ -162,7 +162,7 @@ func (m *Machine) putInForce(logTime int64) error {
 	if next == nil {
 		return nil
 	}
-	if err := errors.Join(m.noteSealed(), m.adoptLocks(next), m.closeSpan(m.log.Size(), logTime)); err != nil {
+	if err := errors.Join(m.adoptLocks(next), m.closeSpan(m.log.Size(), logTime)); err != nil {
 		return err
 	}
 

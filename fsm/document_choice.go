@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
@@ -217,7 +218,7 @@ func (m *Machine) stepDocument(payload []byte) error {
 	case entry.StepCommit:
 		// A region first finishes the last handover of locks, so that its next report is complete. Re-execution cannot
 		// check this, because locks are not in the ledger.
-		if taken, err := m.locksTaken(); err != nil || !taken {
+		if taken, err := m.attestation(m.txn).LocksTaken(); err != nil || !taken {
 			return err
 		}
 	}
@@ -251,7 +252,7 @@ func (m *Machine) mayPrepare(c *documentCommand) (bool, error) {
 	if origin == nil || origin.Name == m.cfg.Region {
 		return true, nil
 	}
-	return m.freezeForReadmission(origin, c.Proof)
+	return attestation.FreezeForReadmission(m.exec(), origin, c.Proof)
 }
 
 // takeDocumentStep appends the entry of a step, if it follows from the steps before.
@@ -331,7 +332,7 @@ func (m *Machine) report(s *entry.DocumentStep, _ int64) (taken bool, err error)
 
 	text := m.attached // if the entry is re-executed, the report came with it
 	if text == nil {
-		text, err = reportOfLocks(m.txn, m.doc, m.cfg.Region)
+		text, err = m.attestation(m.txn).ReportText(m.doc)
 	}
 	if err != nil {
 		return false, err
@@ -485,4 +486,55 @@ func (v *View) DecisionOf(version int64) (*federation.Decision, error) {
 		err = fmt.Errorf("decision about version %d of the federation document: %w", version, ErrNotFound)
 	}
 	return found, err
+}
+
+// reportRecord points to the region's newest report. A report is too long for a ledger entry, so the entry has only its
+// digest. The text is stored and replicated like a federation document.
+type reportRecord struct {
+	_       struct{} `cbor:",toarray"`
+	Version int64    // see [LockReport]
+	Digest  [32]byte
+}
+
+// DueReport returns the digest of the report that the region would publish now. The leader signs it for
+// [entry.StepReport]. It fails if another version of the document is in force.
+func (v *View) DueReport(version int64) (digest [32]byte, err error) {
+	doc, err := v.Document()
+	if err != nil {
+		return digest, err
+	}
+	if doc.Version != version {
+		return digest, fmt.Errorf("report the locks under version %d of the document: version %d is in force",
+			version, doc.Version)
+	}
+	text, err := v.Attestation().ReportText(doc)
+	return federation.DigestOf(text), err
+}
+
+// storeReport stores the text of a report. A voter makes the text itself. A node that follows the ledger receives it
+// with the entry.
+func (m *Machine) storeReport(version int64, digest [32]byte, text []byte) error {
+	m.txn.Set(documentKey(digest), text)
+	m.txn.Set(kv.Numbered(keyNamed, m.log.Size()), namingRecord(digest, false))
+	return kv.Save(m.txn, stateReport.Key(""), &reportRecord{Version: version, Digest: digest})
+}
+
+// LockReport returns the region's newest report.
+func (v *View) LockReport() (report attestation.LockReport, err error) {
+	var r reportRecord
+	found, err := kv.Load(v.snap, stateReport.Key(""), &r)
+	if err != nil || !found {
+		return report, err
+	}
+
+	text, err := v.DocumentText(r.Digest)
+	if err == nil {
+		report, err = attestation.ParseReport(r.Version, text)
+	}
+	if err != nil {
+		return report, fmt.Errorf("lock report of region %s: %w", v.region, err)
+	}
+
+	report.Region = v.region
+	return report, nil
 }

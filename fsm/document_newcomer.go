@@ -3,7 +3,6 @@ package fsm
 import (
 	"errors"
 
-	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -49,12 +48,12 @@ func (m *Machine) checkNewcomer(eval *evaluation) error {
 		return nil
 	}
 
-	var at attestRecord
-	if _, err := kv.LoadVersioned(m.txn, []byte{keyAttest}, &at); err != nil || at.Next == 0 {
+	seals, err := m.attestation(m.txn).Certified()
+	if err != nil || seals == 0 {
 		return err
 	}
 
-	certified, err := sealAt(m.txn, at.Next-1)
+	certified, err := sealAt(m.txn, seals-1)
 	if err == nil && certified.Document == m.head.Document {
 		return module.UnrecordedError{
 			Reject: pci.Rejectf(pci.RejectQuorumFailed,

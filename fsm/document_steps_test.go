@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -77,7 +78,7 @@ func TestStepsNeedAFederationOfSeveralRegions(t *testing.T) {
 		r.wantStep(what, r.endorsedStep(entry.StepPrepare, 1, next), next, false)
 		r.wantStep(what, r.endorsedStep(entry.StepAdopt, 1, next, "a"), next, false)
 	}
-	empty.attest(fsm.EncodeTakeLocks(0, nil), fsm.RefusedDocument)
+	empty.attest(fsm.EncodeTakeLocks(0, nil), attestation.RefusedDocument)
 }
 
 func TestReplayRefusesAnUnjustifiedChangeOfVote(t *testing.T) {

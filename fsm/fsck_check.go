@@ -73,7 +73,7 @@ func (m *Machine) check(ctx context.Context, view *View, progress Progress) erro
 		{"state commitment", m.checkCommitment},
 		{"sessions", m.checkSessions},
 		{"seals", m.checkSeals},
-		{"records of attestation", m.checkAttest},
+		{"records of attestation", m.checkAttestation},
 		{"documents", m.checkDocuments},
 		{"market", m.checkMarket},
 	} {
@@ -237,6 +237,10 @@ func checkStepIndex(ctx context.Context, v *View, es entries, steps int64) error
 		err = fmt.Errorf("%w: %d steps of sessions are missing from the index", ErrDiverged, steps)
 	}
 	return err
+}
+
+func (m *Machine) checkAttestation(ctx context.Context, v *View) error {
+	return v.Attestation().Check(ctx, m.doc, v.SealAt)
 }
 
 func (m *Machine) checkSeals(_ context.Context, v *View) error {

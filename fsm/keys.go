@@ -5,30 +5,21 @@ import "github.com/bizra/bizra/fsm/internal/kv"
 // Tables of the machine. The ledger has D, E, H and L, the prefix tree T, and [kv.State] is S. In these
 // comments, "index" is that of a ledger entry, and numbers have 8 bytes, big-endian.
 const (
-	keyPending  = 'P' // ‖ state key that changed since the prefix tree was updated: empty
-	keySession  = 'N' // ‖ session id: index of the newest entry that changed the session
-	keyRecord   = 'U' // ‖ index: record of the session that the entry changed, or empty
-	keyActivity = 'X' // ‖ number of a chunk: 2,048 bits of the activity map
-	keyRow      = 'R' // ‖ index: row of the entry
-	keyStep     = 'G' // ‖ session id ‖ 0 ‖ n: index of the entry that made node 64·n of the session
-	keyDocument = 'B' // ‖ digest: federation document or lock report
-	keyNamed    = 'F' // ‖ index of an entry that names a document: its digest, and a 0 if it did not come in force
-	keySeal     = 'Z' // ‖ number: seal
-	keyWithheld = 'W' // ‖ number: withheld seal; not a function of the ledger
-	keyEpoch    = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
-	keyImport   = 'I' // how far the import of a snapshot has come, and its notes
-	keyVerified = 'J' // the [Verifications] of an imported mirror
-	keyMeta     = 'M' // applied Raft index, and counters; not a function of the ledger
-
-	// Records of attestation. They are not functions of the ledger, so the state commitment does not cover them. Every
-	// snapshot has them.
-	keyFirstSeal   = 'Y' // number of the first seal that this replica has, unless it is 0
-	keyAttest      = 'A' // number of certified seals
-	keyCertificate = 'C' // ‖ number of a seal: its certificate
-	keyLock        = 'V' // ‖ region: this region's [Lock] on it
-	keyTaken       = 'O' // see pendingKey, sealedKey and locksTakenUnder
-	keyEvidence    = 'Q' // ‖ region: evidence that it signed contradicting checkpoints
-	keyConfirmed   = 'c' // ‖ region: the [checkpoint.StateID] that this region's operators have confirmed for it
+	keyPending   = 'P' // ‖ state key that changed since the prefix tree was updated: empty
+	keySession   = 'N' // ‖ session id: index of the newest entry that changed the session
+	keyRecord    = 'U' // ‖ index: record of the session that the entry changed, or empty
+	keyActivity  = 'X' // ‖ number of a chunk: 2,048 bits of the activity map
+	keyRow       = 'R' // ‖ index: row of the entry
+	keyStep      = 'G' // ‖ session id ‖ 0 ‖ n: index of the entry that made node 64·n of the session
+	keyDocument  = 'B' // ‖ digest: federation document or lock report
+	keyNamed     = 'F' // ‖ index of an entry that names a document: its digest, and a 0 if it did not come in force
+	keySeal      = 'Z' // ‖ number: seal
+	keyWithheld  = 'W' // ‖ number: withheld seal; not a function of the ledger
+	keyEpoch     = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
+	keyImport    = 'I' // how far the import of a snapshot has come, and its notes
+	keyVerified  = 'J' // the [Verifications] of an imported mirror
+	keyMeta      = 'M' // applied Raft index, and counters; not a function of the ledger
+	keyFirstSeal = 'Y' // number of the first seal that this replica has, unless it is 0
 )
 
 // Prefixes of the state without sessions, which the prefix tree covers.

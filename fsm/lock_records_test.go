@@ -9,6 +9,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -22,7 +23,7 @@ func TestCheckFindsImpossibleLocks(t *testing.T) {
 	fork := newOrigin(t, fed, 20, 5, "'")
 	early := func(c *checkpoint.Checkpoint) { c.TimeMillis = start }
 	var tooMany [][]byte
-	for size := range int64(fsm.LockVotesMax + 1) {
+	for size := range int64(attestation.LockVotesMax + 1) {
 		tooMany = append(tooMany, o.at(size+1))
 	}
 
@@ -41,7 +42,7 @@ func TestCheckFindsImpossibleLocks(t *testing.T) {
 		{"a vote beyond its head", "b", [][]byte{o.at(11)}, fsm.ErrDiverged},
 		{"a vote for another root", "b", [][]byte{fork.at(10)}, fsm.ErrDiverged},
 	} {
-		record, err := cbor.Marshal(fsm.Lock{Head: o.head(10), Votes: c.votes})
+		record, err := cbor.Marshal(attestation.Lock{Head: o.head(10), Votes: c.votes})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -69,12 +70,12 @@ func TestConsistencyProofNeedsBothHeadsInTheLedger(t *testing.T) {
 
 func TestReportIsCompleteOnlyAfterAFinishedHandover(t *testing.T) {
 	for _, c := range []struct {
-		report fsm.LockReport
+		report attestation.LockReport
 		want   bool
 	}{
-		{fsm.LockReport{Complete: true, Pending: []string{"c"}}, true},
-		{fsm.LockReport{Complete: true, Pending: []string{"b"}}, false},
-		{fsm.LockReport{}, false},
+		{attestation.LockReport{Complete: true, Pending: []string{"c"}}, true},
+		{attestation.LockReport{Complete: true, Pending: []string{"b"}}, false},
+		{attestation.LockReport{}, false},
 	} {
 		if got := c.report.CompleteFor("b"); got != c.want {
 			t.Errorf("%+v is complete for region b: %t, want %t", c.report, got, c.want)
@@ -164,7 +165,7 @@ func TestConfirmationLeavesOtherOriginsPending(t *testing.T) {
 	r.attest(fsm.EncodeTakeLocks(2, nil, "b", "c"), "")
 	r.want(pci.Success, r.confirms(ours.head(20), ours.head(20)))
 
-	if got, err := r.view().PendingOrigins(); err != nil || !slices.Equal(got, []string{"c"}) {
+	if got, err := r.view().Attestation().PendingOrigins(); err != nil || !slices.Equal(got, []string{"c"}) {
 		t.Errorf("after a confirmation for region b, %q are pending (%v), want only c", got, err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -61,11 +62,11 @@ func TestLockAdvancesOnlyWithAProof(t *testing.T) {
 	toSelf := ours.move(0, 30)
 	toSelf.Origin = "a"
 
-	r.attest(fsm.EncodeAdvanceLock(1, fork.move(20, 30)), fsm.RefusedConsistency)
-	r.attest(fsm.EncodeAdvanceLock(1, ours.move(0, 30)), fsm.RefusedConsistency)
-	r.attest(fsm.EncodeAdvanceLock(1, ours.move(10, 10)), fsm.RefusedSmaller)
-	r.attest(fsm.EncodeAdvanceLock(2, ours.move(20, 30)), fsm.RefusedDocument)
-	r.attest(fsm.EncodeAdvanceLock(1, toSelf), fsm.RefusedOrigin)
+	r.attest(fsm.EncodeAdvanceLock(1, fork.move(20, 30)), attestation.RefusedConsistency)
+	r.attest(fsm.EncodeAdvanceLock(1, ours.move(0, 30)), attestation.RefusedConsistency)
+	r.attest(fsm.EncodeAdvanceLock(1, ours.move(10, 10)), attestation.RefusedSmaller)
+	r.attest(fsm.EncodeAdvanceLock(2, ours.move(20, 30)), attestation.RefusedDocument)
+	r.attest(fsm.EncodeAdvanceLock(1, toSelf), attestation.RefusedOrigin)
 	r.wantLock(ours.head(20))
 
 	r.attest(fsm.EncodeAdvanceLock(1, ours.move(20, 30)), "")
@@ -73,7 +74,7 @@ func TestLockAdvancesOnlyWithAProof(t *testing.T) {
 	if votes := r.lock("b").Votes; len(votes) != 1 {
 		t.Errorf("the region may cosign %d checkpoints, want only the one that it voted for", len(votes))
 	}
-	r.attest(fsm.EncodeVote("b", 1, ours.at(25), ours.proof(20, 25)), fsm.RefusedSmaller)
+	r.attest(fsm.EncodeVote("b", 1, ours.at(25), ours.proof(20, 25)), attestation.RefusedSmaller)
 }
 
 func TestReadmissionNeedsAProof(t *testing.T) {
@@ -100,9 +101,9 @@ func TestReadmissionNeedsAProof(t *testing.T) {
 			}
 
 			// Otherwise the old generation could get a certificate that nobody has compared with the kept entries.
-			var refusal fsm.RefusalReason
+			var refusal attestation.Refusal
 			if c.want {
-				refusal = fsm.RefusedFrozen
+				refusal = attestation.RefusedFrozen
 			}
 			r.attest(fsm.EncodeVote("b", 1, ours.at(35), ours.proof(20, 35)), refusal)
 			r.checked()
@@ -134,7 +135,7 @@ func TestFreezeLastsUntilTheNextDocument(t *testing.T) {
 
 	r.attest(fsm.EncodeAdvanceLock(1, ours.move(20, 22)), "")
 	r.want(pci.Success, r.confirms(ours.head(22), ours.head(25)))
-	r.attest(fsm.EncodeVote("b", 1, ours.at(30), ours.proof(25, 30)), fsm.RefusedFrozen)
+	r.attest(fsm.EncodeVote("b", 1, ours.at(30), ours.proof(25, 30)), attestation.RefusedFrozen)
 
 	r.decided(other)
 	ours.fed = other
@@ -206,8 +207,8 @@ func TestKeptEntriesBecomeTheLock(t *testing.T) {
 
 		version, kept := r.fed.Document.Version, keeps[len(keeps)-1]
 		r.want(pci.RejectStateMismatch, r.confirms(ours.head(kept), ours.head(kept-1)))
-		r.attest(fsm.EncodeVote("b", version, fork.at(35), nil), fsm.RefusedConsistency)
-		r.attest(fsm.EncodeVote("b", version, fork.at(35), fork.proof(kept, 35)), fsm.RefusedConsistency)
+		r.attest(fsm.EncodeVote("b", version, fork.at(35), nil), attestation.RefusedConsistency)
+		r.attest(fsm.EncodeVote("b", version, fork.at(35), fork.proof(kept, 35)), attestation.RefusedConsistency)
 		r.attest(fsm.EncodeVote("b", version, ours.at(35), ours.proof(kept, 35)), "")
 	}
 }
@@ -249,7 +250,7 @@ func TestOperatorsConfirmACheckpoint(t *testing.T) {
 	if votes := r.lock("b").Votes; len(votes) > 0 {
 		t.Errorf("the region may still cosign %d checkpoints of the old ledger", len(votes))
 	}
-	r.attest(fsm.EncodeVote("b", 1, ours.at(35), ours.proof(30, 35)), fsm.RefusedConsistency)
+	r.attest(fsm.EncodeVote("b", 1, ours.at(35), ours.proof(30, 35)), attestation.RefusedConsistency)
 	r.attest(fsm.EncodeVote("b", 1, fork.at(35), fork.proof(30, 35)), "")
 }
 
@@ -273,7 +274,7 @@ func TestOperatorsConfirmAState(t *testing.T) {
 	r.want(pci.Success, confirms(state.String(), "replaces", "checkpoint"))
 	r.wantLock(ours.head(20))
 
-	got, err := fsm.Query(r.m, func(v *fsm.View) (checkpoint.StateID, error) { return v.ConfirmedState("b") })
+	got, err := fsm.Query(r.m, func(v *fsm.View) (checkpoint.StateID, error) { return v.Attestation().ConfirmedState("b") })
 	if err != nil || got != state {
 		t.Errorf("the confirmed state is %q (%v), want %q", got, err, state)
 	}

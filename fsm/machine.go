@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
@@ -315,15 +316,15 @@ func (m *Machine) Size() int64 { return m.log.Size() }
 
 // Result is the result of one command.
 type Result struct {
-	Skipped       bool        // the command had been applied before
-	Size          int64       // of the ledger after the command, in entries
-	Receipts      []Receipt   // one for each proof, in order
-	Seal          *entry.Seal // made by this command; nil if the ledger has not grown since the last one
-	Withheld      *entry.Seal // made instead of Seal, see [View.WithheldAt]
-	Sealed        int64       // of a seal command: entries under the newest seal; below Size if this one was withheld
-	VotersChanged bool        // an operator changed the voters
-	Transfer      *[32]byte   // node key of the voter to which an operator transfers leadership
-	Attested      *Attested   // result of a command of attestation
+	Skipped       bool                // the command had been applied before
+	Size          int64               // of the ledger after the command, in entries
+	Receipts      []Receipt           // one for each proof, in order
+	Seal          *entry.Seal         // made by this command; nil if the ledger has not grown since the last one
+	Withheld      *entry.Seal         // made instead of Seal, see [View.WithheldAt]
+	Sealed        int64               // of a seal command: entries under the newest seal; below Size if this one was withheld
+	VotersChanged bool                // an operator changed the voters
+	Transfer      *[32]byte           // node key of the voter to which an operator transfers leadership
+	Attested      *attestation.Result // result of a command of attestation
 }
 
 // Apply applies Raft commands in order and skips those that it applied before. Each command is committed atomically,
@@ -407,7 +408,11 @@ func (m *Machine) execute(c *Command, res *Result) error {
 	case kindSeal:
 		return m.seal(res)
 	case kindVote, kindCertify, kindEvidence, kindLocks, kindAdvance:
-		res.Attested, err = m.attest(&cmd)
+		decoded, err := decodeAttest(cmd.Kind, cmd.Payload)
+		if err != nil {
+			return err
+		}
+		res.Attested, err = m.attest(decoded)
 		return err
 	default:
 		return fmt.Errorf("%w: command kind %d is not known to this program: install the newer bizra that wrote it",

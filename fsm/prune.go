@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
@@ -131,7 +132,7 @@ func sweepSeals(first int64) pruneStep {
 		to := min(stays, from+pruneBatch)
 		for number := from; number < to; number++ {
 			txn.Delete(sealKey(number))
-			txn.Delete(certificateKey(number))
+			attestation.PruneCertificate(txn, number)
 		}
 		setFirstSeal(txn, to)
 		return to < stays, nil

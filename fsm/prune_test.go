@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
@@ -102,8 +103,8 @@ func TestPruneIsInterruptedAfterEachCommit(t *testing.T) {
 func TestPrunedSealIsNotTakenForAnother(t *testing.T) {
 	r, oldest := expiredRegion(t)
 	before := r.View()
-	certifyAgain := func() []*fsm.Attested {
-		return []*fsm.Attested{r.Apply(r.Fed.Certify(oldest)).Attested, r.Apply(fsm.EncodeCertify(1, nil)).Attested}
+	certifyAgain := func() []*attestation.Result {
+		return []*attestation.Result{r.Apply(r.Fed.Certify(oldest)).Attested, r.Apply(fsm.EncodeCertify(1, nil)).Attested}
 	}
 
 	want := certifyAgain()

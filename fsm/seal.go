@@ -147,6 +147,8 @@ func (m *Machine) putSeal(s *entry.Seal) error {
 	return kv.Save(m.txn, sealKey(s.Number), s)
 }
 
+func (m *Machine) sealAt(number int64) (*entry.Seal, error) { return sealAt(m.txn, number) }
+
 func sealAt(g store.Getter, number int64) (*entry.Seal, error) {
 	if number < 0 {
 		return nil, fmt.Errorf("seal %d: %w", number, ErrNotFound)

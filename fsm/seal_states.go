@@ -8,7 +8,6 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
-	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/entry"
 )
 
@@ -152,12 +151,12 @@ func (m *Machine) noteCertified() error {
 
 // resumeSealed keeps a view of the newest seal at start, unless entries were appended since.
 func (m *Machine) resumeSealed() error {
-	var at attestRecord
-	if _, err := kv.LoadVersioned(m.st, []byte{keyAttest}, &at); err != nil {
+	certified, err := m.attestation(m.st).Certified()
+	if err != nil {
 		return err
 	}
 
-	m.sealed.certified = at.Next
+	m.sealed.certified = certified
 	last, err := sealAt(m.st, m.meta.Seals-1)
 	if errors.Is(err, ErrNotFound) {
 		return nil
@@ -228,33 +227,4 @@ func (m *Machine) Close() error {
 	m.stopped = fmt.Errorf("%w: the machine was closed", ErrStop)
 	m.pruning.close()
 	return m.sealed.close()
-}
-
-// SealCertificate is a seal with its own certificate.
-type SealCertificate struct {
-	Seal entry.Seal
-	Note []byte
-}
-
-// CertificatesFrom lists the certificates of the seals from a number on, in order. It returns at most countMax.
-func (v *View) CertificatesFrom(number int64, countMax int) (list []SealCertificate, err error) {
-	err = v.snap.Scan(certificateKey(max(number, 0)), []byte{keyCertificate + 1}, func(key, value []byte) error {
-		if len(list) >= countMax {
-			return store.ErrStopScan
-		}
-
-		number, signed, err := splitCertificate(key, value)
-		if err != nil {
-			return err
-		}
-
-		s, err := v.SealAt(number)
-		if err != nil {
-			return err
-		}
-
-		list = append(list, SealCertificate{Seal: *s, Note: signed})
-		return nil
-	})
-	return list, err
 }

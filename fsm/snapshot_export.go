@@ -23,7 +23,7 @@ type SnapshotRecord struct{ Key, Value []byte }
 // AtCertified calls read with the machine's newest certified seal and a view of the state at that seal, which it must
 // not close. It returns [ErrNoSeal] if the machine no longer has that state, or if v does not know that certificate.
 func (v *View) AtCertified(read func(at *View, seal *entry.Seal) error) error {
-	certified, err := v.Certified()
+	certified, err := v.Attestation().Certified()
 	if err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/entry"
@@ -223,11 +224,10 @@ func (imp *Import) commitSeal() error {
 
 	number := next.Seal.Number
 	setFirstSeal(imp.txn, number)
-	imp.txn.Set(certificateKey(number), next.Certificate)
 	if err := errors.Join(
 		kv.Save(imp.txn, sealKey(number), &next.Seal),
 		kv.Save(imp.txn, []byte{keyMeta}, &meta{Seals: number + 1}),
-		kv.SaveVersioned(imp.txn, []byte{keyAttest}, &attestRecord{Next: number + 1}),
+		attestation.PutCertificate(imp.txn, number, next.Certificate),
 	); err != nil {
 		return err
 	}

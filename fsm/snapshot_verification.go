@@ -5,7 +5,6 @@ import (
 	"math"
 
 	"github.com/bizra/bizra/fsm/internal/kv"
-	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -89,12 +88,4 @@ func (m *Machine) RecordVerification(verification Verification) error {
 
 	// A lost record cannot be repeated once the keys have changed again.
 	return m.st.Sync()
-}
-
-func confirmedKey(origin string) []byte { return append([]byte{keyConfirmed}, origin...) }
-
-// ConfirmedState returns the state of an origin that this region's operators confirmed last, or the zero value.
-func (v *View) ConfirmedState(origin string) (id checkpoint.StateID, err error) {
-	_, err = kv.LoadVersioned(v.snap, confirmedKey(origin), &id)
-	return id, err
 }

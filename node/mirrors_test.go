@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/wire"
@@ -82,7 +83,7 @@ func TestAMirrorIsBuiltAnewFromFellows(t *testing.T) {
 
 	for _, n := range nodes[3:] {
 		awaitRegion(t, n, "a has voted for b's ledger", func(r wire.RegionStatus) bool {
-			lock, err := fsm.Query(n.state, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock("b") })
+			lock, err := fsm.Query(n.state, func(v *fsm.View) (*attestation.Lock, error) { return v.Attestation().Lock("b") })
 			return r.Size > 0 && err == nil && lock.Head.Size > 0
 		})
 	}

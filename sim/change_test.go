@@ -153,7 +153,7 @@ func (w *testbed) votes(name string) (taken bool) {
 	var doc *federation.Document
 	err := w.Nodes(name)[0].Running().Read(func(v *fsm.View) (err error) {
 		if doc, err = v.Document(); err == nil {
-			taken, err = v.LocksTaken()
+			taken, err = v.Attestation().LocksTaken()
 		}
 		return err
 	})

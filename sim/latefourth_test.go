@@ -67,7 +67,7 @@ func (w *testbed) awaitAllLocks(t *testing.T, regions ...string) {
 		w.within(t, time.Minute, name+" to take over all locks", func() bool {
 			var pending []string
 			noError(t, w.Nodes(name)[0].Read(func(v *fsm.View) (err error) {
-				pending, err = v.PendingOrigins()
+				pending, err = v.Attestation().PendingOrigins()
 				return err
 			}))
 			return len(pending) == 0

@@ -224,7 +224,7 @@ func (w *testbed) logHandoverLater(t *testing.T, regions ...string) {
 		noError(t, w.Nodes(name)[0].Read(func(v *fsm.View) error {
 			doc, err := v.Document()
 			noError(t, err)
-			taken, err := v.LocksTakenOn("a")
+			taken, err := v.Attestation().LocksTakenOn("a")
 			t.Logf("%s has version %d; locks on a taken: %t", name, doc.Version, taken)
 			return err
 		}))

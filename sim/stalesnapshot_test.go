@@ -286,7 +286,7 @@ func (w *testbed) awaitVoteForA(t *testing.T, region string) {
 	t.Helper()
 	w.within(t, 2*time.Minute, region+" to vote for a", func() (voted bool) {
 		noError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
-			lock, err := v.Lock("a")
+			lock, err := v.Attestation().Lock("a")
 			noError(t, err)
 			vote, err := lock.LastVote()
 			voted = err == nil && vote.Document == w.Fed.Document.Version

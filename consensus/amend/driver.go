@@ -11,6 +11,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -31,7 +32,7 @@ const (
 type Raft interface {
 	IsLeader() bool
 	StepDocument(s *entry.DocumentStep, document []byte, proof ...merkle.Hash) error
-	Attest(ctx context.Context, command []byte) (*fsm.Attested, error)
+	Attest(ctx context.Context, command []byte) (*attestation.Result, error)
 }
 
 // Driver proposes the steps that a [Federation] picks, and takes over the other regions' locks after each change.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/amend"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -51,7 +52,7 @@ func (l *leader) StepDocument(s *entry.DocumentStep, document []byte, proof ...m
 	return nil
 }
 
-func (l *leader) Attest(_ context.Context, command []byte) (*fsm.Attested, error) {
+func (l *leader) Attest(_ context.Context, command []byte) (*attestation.Result, error) {
 	l.commands++
 	return l.Apply(command).Attested, nil
 }
@@ -150,7 +151,7 @@ func (c *cluster) adopt(next *fsmtest.Federation) {
 		if l.offline || !was.SameLedger(next.Document, name) {
 			continue
 		}
-		if taken, err := l.View().LocksTaken(); err != nil || !taken || l.Machine.InForce().Version != next.Document.Version {
+		if taken, err := l.View().Attestation().LocksTaken(); err != nil || !taken || l.Machine.InForce().Version != next.Document.Version {
 			c.t.Fatalf("region %s has version %d, want %d. It has taken over the locks: %v, %v",
 				name, l.Machine.InForce().Version, next.Document.Version, taken, err)
 		}
@@ -172,12 +173,12 @@ func TestBootstrapAtALaterVersion(t *testing.T) {
 		name       string
 		generation int64    // of region d
 		silent     []string // regions that never start
-		want       fsm.RefusalReason
+		want       attestation.Refusal
 	}{
 		{"all regions start", 0, nil, ""},
 		{"one region never starts", 0, []string{"d"}, ""},
 		{"the amendment added a region", 2, nil, ""},
-		{"the silent regions may have voted before", 0, []string{"c", "d"}, fsm.RefusedLocks},
+		{"the silent regions may have voted before", 0, []string{"c", "d"}, attestation.RefusedLocks},
 	} {
 		c := newCluster(t, 4, fsmtest.Later(2), func(d *federation.Document) {
 			d.Regions[3].Generation = tc.generation

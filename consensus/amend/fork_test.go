@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/amend"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
@@ -17,7 +18,7 @@ import (
 )
 
 // vote proposes a vote of a region for a checkpoint of region b, with the best proofs that the ledger can give.
-func (c *cluster) vote(region string, of ledger.View, size int64) fsm.RefusalReason {
+func (c *cluster) vote(region string, of ledger.View, size int64) attestation.Refusal {
 	c.t.Helper()
 	doc := c.fed.Document
 	root, err1 := of.Root(size)
@@ -30,7 +31,7 @@ func (c *cluster) vote(region string, of ledger.View, size int64) fsm.RefusalRea
 	}
 
 	l := c.regions[region]
-	lock, err := l.View().Lock("b")
+	lock, err := l.View().Attestation().Lock("b")
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -87,7 +88,7 @@ func TestForkBeforeAChange(t *testing.T) {
 		b := &d.Regions[1]
 		b.Generation, b.LogKey, b.CosignKey = d.Version, fsmtest.Key("returns").Public(), fsmtest.Key("votes again").Public()
 	})
-	if pending, err := c.regions["a"].View().PendingOrigins(); err != nil || len(pending) > 0 {
+	if pending, err := c.regions["a"].View().Attestation().PendingOrigins(); err != nil || len(pending) > 0 {
 		t.Errorf("after region b was replaced, %q are pending, %v", pending, err)
 	}
 }
@@ -120,9 +121,9 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 	certified = c.grow(30)
 	c.regions["b"].Seal() // after its report, which would have the seal too
 	c.settle()
-	if refusal := c.vote("a", other, 30); refusal != fsm.RefusedConsistency {
+	if refusal := c.vote("a", other, 30); refusal != attestation.RefusedConsistency {
 		t.Errorf("region a votes for a ledger that contradicts a certificate: refusal %q, want %q",
-			refusal, fsm.RefusedConsistency)
+			refusal, attestation.RefusedConsistency)
 	}
 	c.mustVote("a", certified, 30)
 }
@@ -185,8 +186,8 @@ func TestHonestOriginIsPendingOnlyWhileTheMirrorLags(t *testing.T) {
 	c.noMirror[[2]string{"a", "b"}] = true
 	for _, least := range []float64{0.96, 0.97} {
 		c.changeThreshold(least)
-		if refusal := c.vote("a", b.View().Ledger(), b.Machine.Size()); refusal != fsm.RefusedLocks {
-			t.Fatalf("without a mirror, region a votes for region b: refusal %q, want %q", refusal, fsm.RefusedLocks)
+		if refusal := c.vote("a", b.View().Ledger(), b.Machine.Size()); refusal != attestation.RefusedLocks {
+			t.Fatalf("without a mirror, region a votes for region b: refusal %q, want %q", refusal, attestation.RefusedLocks)
 		}
 		c.mustVote("c", b.View().Ledger(), b.Machine.Size())
 		if got := c.regions["a"].driver.Pending(); got != 1 {
@@ -210,7 +211,7 @@ func TestOriginHandsOverItsOwnSeal(t *testing.T) {
 
 	c.regions["d"].offline = true // so that a needs the report of b
 	c.changeThreshold(0.96)
-	if lock, err := c.regions["a"].View().Lock("b"); err != nil || lock.Head != sealed {
+	if lock, err := c.regions["a"].View().Attestation().Lock("b"); err != nil || lock.Head != sealed {
 		t.Errorf("the lock on region b is %v, %v; want its seal %v", lock.Head, err, sealed)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -22,7 +23,7 @@ func TestReportedLocksDoNotBindANewGeneration(t *testing.T) {
 		next := own.Document().Next()
 		next.Regions[1].Generation = generation
 		h := newHandover(own.Document(), next)
-		h.reports = []fsm.LockReport{reportOf(checkpoint.TreeHead{}), reportOf(checkpoint.TreeHead{}), reportOf(headOn(1, 5))}
+		h.reports = []attestation.LockReport{reportOf(checkpoint.TreeHead{}), reportOf(checkpoint.TreeHead{}), reportOf(headOn(1, 5))}
 
 		moves, pending, err := ledgers.selectLocks(h, []string{"b"})
 		if err != nil || len(moves) > 0 || len(pending) != wantPending {

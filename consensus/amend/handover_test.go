@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
@@ -16,13 +17,13 @@ func TestHandoverEndsAlthoughAllOriginsArePending(t *testing.T) {
 	for name, region := range c.regions {
 		ownFork := checkpoint.TreeHead{Size: 1, Root: [32]byte{name[0]}}
 		for origin := range c.regions {
-			region.Apply(fsm.EncodeAdvanceLock(1, fsm.LockMove{Origin: origin, To: ownFork}))
+			region.Apply(fsm.EncodeAdvanceLock(1, attestation.LockMove{Origin: origin, To: ownFork}))
 		}
 	}
 	c.change(fsmtest.Stricter)
 
 	want := []string{"b", "c", "d"}
-	if got, err := c.regions["a"].View().PendingOrigins(); err != nil || !slices.Equal(got, want) {
+	if got, err := c.regions["a"].View().Attestation().PendingOrigins(); err != nil || !slices.Equal(got, want) {
 		t.Errorf("after a handover of contradicting locks, %q are pending (%v), want %q", got, err, want)
 	}
 }
@@ -37,7 +38,7 @@ func TestTheOnlyLedgerThatContinuesNeedsNoReports(t *testing.T) {
 	})
 	a.driver.Poll(t.Context(), a)
 
-	if taken, err := a.View().LocksTakenOn("b"); err != nil || !taken || a.commands != 1 {
+	if taken, err := a.View().Attestation().LocksTakenOn("b"); err != nil || !taken || a.commands != 1 {
 		t.Errorf("after %d commands, region a may vote for the new region b: %t (%v); want true after one",
 			a.commands, taken, err)
 	}

@@ -7,6 +7,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -151,7 +152,7 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 
 // lockOn returns this region's lock on an origin.
 func (l Ledgers) lockOn(origin string) (checkpoint.TreeHead, error) {
-	lock, err := query(l, l.Region, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock(origin) })
+	lock, err := query(l, l.Region, func(v *fsm.View) (*attestation.Lock, error) { return v.Attestation().Lock(origin) })
 	if err != nil {
 		return checkpoint.TreeHead{}, err
 	}
@@ -178,7 +179,7 @@ func (e *unprovenError) Unwrap() error { return e.cause }
 // in a proposed new generation. Without it, the region cannot prepare that document. The error tells operators why
 // there is no proof.
 func (l Ledgers) ProveKept(origin string, keeps federation.LedgerPrefix) (tlog.TreeProof, error) {
-	taken, err1 := query(l, l.Region, func(v *fsm.View) (bool, error) { return v.LocksTakenOn(origin) })
+	taken, err1 := query(l, l.Region, func(v *fsm.View) (bool, error) { return v.Attestation().LocksTakenOn(origin) })
 	lock, err2 := l.lockOn(origin)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err

@@ -7,12 +7,13 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// The handover of locks is this protocol's view change; fsm/attest_handover.go says why it is needed. After a region
+// The handover of locks is this protocol's view change; fsm/attestation/handover.go says why it is needed. After a region
 // has adopted a document, it
 //
 //  1. publishes its locks in a report, like PBFT's VIEW-CHANGE message;
@@ -34,8 +35,8 @@ func (l Ledgers) readProgress(doc *federation.Document) (p progress, err error) 
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
 		p.needsKeys, err1 = v.NeedsKeys()
-		p.taken, err2 = v.LocksTaken()
-		p.pending, err3 = v.PendingOrigins()
+		p.taken, err2 = v.Attestation().LocksTaken()
+		p.pending, err3 = v.Attestation().PendingOrigins()
 		return errors.Join(err1, err2, err3)
 	})
 	if !p.taken {
@@ -192,7 +193,7 @@ func provesToBegin(v *fsm.View, version int64) bool {
 type handover struct {
 	before, doc *federation.Document
 	reporters   []string // the regions whose reports count
-	reports     []fsm.LockReport
+	reports     []attestation.LockReport
 }
 
 // newHandover returns a handover without reports. The reporters are the regions that are in both documents with the
@@ -232,7 +233,7 @@ func (l Ledgers) readReports(h *handover) error {
 
 // add adds a report if it is for this handover. An earlier report lacks the latest votes. A later one may lack the
 // locks on an origin that has left since. Skipping it does no harm, because this region adopts the later document next.
-func (h *handover) add(r fsm.LockReport) {
+func (h *handover) add(r attestation.LockReport) {
 	if r.Version == h.doc.Version {
 		h.reports = append(h.reports, r)
 	}
@@ -283,7 +284,7 @@ func (h *handover) hasSoundReport(complete int) bool {
 }
 
 // selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
-func (l Ledgers) selectLocks(h *handover, origins []string) (moves []fsm.LockMove, pending []string, err error) {
+func (l Ledgers) selectLocks(h *handover, origins []string) (moves []attestation.LockMove, pending []string, err error) {
 	for _, origin := range origins {
 		lock, err := l.lockOn(origin)
 		if err != nil {
@@ -294,7 +295,7 @@ func (l Ledgers) selectLocks(h *handover, origins []string) (moves []fsm.LockMov
 		// kept entries, but a region whose ledger begins with the document has never adopted it.
 		if !h.before.SameLedger(h.doc, origin) {
 			if region, _ := h.doc.Region(origin); lock.Size == 0 && region.Keeps.Entries > 0 {
-				moves = append(moves, fsm.LockMove{Origin: origin, To: checkpoint.KeptHead(region.Keeps)})
+				moves = append(moves, attestation.LockMove{Origin: origin, To: checkpoint.KeptHead(region.Keeps)})
 			}
 			continue
 		}
@@ -312,7 +313,7 @@ func (l Ledgers) selectLocks(h *handover, origins []string) (moves []fsm.LockMov
 
 // selectLock returns the move after which the lock on an origin extends those in enough reports. ok is false if this
 // node cannot prove that for any move.
-func (l Ledgers) selectLock(h *handover, origin string, lock checkpoint.TreeHead) (move fsm.LockMove, ok bool) {
+func (l Ledgers) selectLock(h *handover, origin string, lock checkpoint.TreeHead) (move attestation.LockMove, ok bool) {
 	move.Origin = origin
 
 	// All comparisons use one view, because a mirror can be rebuilt from another fork at any time.

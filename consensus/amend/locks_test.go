@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -31,11 +32,11 @@ func mirrorOf(fork byte, size int64) func(checkpoint.TreeHead) bool {
 }
 
 // reportOf returns a complete report with a lock on region b.
-func reportOf(lock checkpoint.TreeHead) fsm.LockReport {
-	return fsm.LockReport{Complete: true, Locks: map[string]checkpoint.TreeHead{"b": lock}}
+func reportOf(lock checkpoint.TreeHead) attestation.LockReport {
+	return attestation.LockReport{Complete: true, Locks: map[string]checkpoint.TreeHead{"b": lock}}
 }
 
-func handoverWith(fed *fsmtest.Federation, reports ...fsm.LockReport) *handover {
+func handoverWith(fed *fsmtest.Federation, reports ...attestation.LockReport) *handover {
 	h := newHandover(fed.Document, fed.Next(fsmtest.Stricter).Document)
 	for _, r := range reports {
 		r.Version = h.doc.Version
@@ -46,27 +47,27 @@ func handoverWith(fed *fsmtest.Federation, reports ...fsm.LockReport) *handover 
 
 func TestLargestLock(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	at := func(size int64) fsm.LockReport { return reportOf(headOn(1, size)) }
+	at := func(size int64) attestation.LockReport { return reportOf(headOn(1, size)) }
 	forked := reportOf(headOn(2, 8))
-	pending := func(r fsm.LockReport) fsm.LockReport { r.Pending = []string{"b"}; return r }
+	pending := func(r attestation.LockReport) attestation.LockReport { r.Pending = []string{"b"}; return r }
 
 	const staysPending = -1
 	for _, c := range []struct {
 		name           string
 		lock, mirrored int64
-		reports        []fsm.LockReport
+		reports        []attestation.LockReport
 		want           int64
 	}{
-		{"the largest extends the others", 2, 9, []fsm.LockReport{at(2), at(9), at(7)}, 9},
-		{"the lock never goes back", 8, 9, []fsm.LockReport{at(2), at(0), at(7)}, 8},
-		{"nobody has voted", 0, 0, []fsm.LockReport{at(0), at(0), at(0)}, 0},
-		{"equal locks need no mirror", 7, 0, []fsm.LockReport{at(7), at(7), at(0)}, 7},
-		{"the mirror lags", 2, 8, []fsm.LockReport{at(2), at(9), at(7)}, staysPending},
-		{"a liar reports a fork", 2, 9, []fsm.LockReport{forked, at(2), at(5), at(7)}, 7},
-		{"the quorum needs that liar", 2, 9, []fsm.LockReport{forked, at(2), at(7)}, staysPending},
-		{"a liar calls the origin pending", 7, 9, []fsm.LockReport{pending(at(0)), at(7), at(9)}, 9},
-		{"the origin has missed a handover", 7, 9, []fsm.LockReport{pending(at(8)), {Region: "b"}, at(9)}, 9},
-		{"only one report is complete", 7, 9, []fsm.LockReport{pending(at(8)), pending(at(7)), at(9)}, staysPending},
+		{"the largest extends the others", 2, 9, []attestation.LockReport{at(2), at(9), at(7)}, 9},
+		{"the lock never goes back", 8, 9, []attestation.LockReport{at(2), at(0), at(7)}, 8},
+		{"nobody has voted", 0, 0, []attestation.LockReport{at(0), at(0), at(0)}, 0},
+		{"equal locks need no mirror", 7, 0, []attestation.LockReport{at(7), at(7), at(0)}, 7},
+		{"the mirror lags", 2, 8, []attestation.LockReport{at(2), at(9), at(7)}, staysPending},
+		{"a liar reports a fork", 2, 9, []attestation.LockReport{forked, at(2), at(5), at(7)}, 7},
+		{"the quorum needs that liar", 2, 9, []attestation.LockReport{forked, at(2), at(7)}, staysPending},
+		{"a liar calls the origin pending", 7, 9, []attestation.LockReport{pending(at(0)), at(7), at(9)}, 9},
+		{"the origin has missed a handover", 7, 9, []attestation.LockReport{pending(at(8)), {Region: "b"}, at(9)}, 9},
+		{"only one report is complete", 7, 9, []attestation.LockReport{pending(at(8)), pending(at(7)), at(9)}, staysPending},
 	} {
 		got, ok := handoverWith(fed, c.reports...).largestLock("b", headOn(1, c.lock), mirrorOf(1, c.mirrored))
 		if ok != (c.want != staysPending) || ok && got != headOn(1, c.want) {
@@ -91,10 +92,10 @@ func TestRetiredKeysNeedMoreCompleteReports(t *testing.T) {
 		next := fed.Document.Next()
 		c.change(next)
 		h := newHandover(fed.Document, next)
-		h.reports = make([]fsm.LockReport, 4)
+		h.reports = make([]attestation.LockReport, 4)
 
 		for i := range h.reports {
-			h.reports[i] = fsm.LockReport{Region: h.reporters[i], Complete: true}
+			h.reports[i] = attestation.LockReport{Region: h.reporters[i], Complete: true}
 			if _, ok := h.largestLock("b", checkpoint.TreeHead{}, nil); ok != (i+1 >= c.needed) {
 				t.Errorf("%s, %d complete reports: finished: %t, want that from %d on", c.name, i+1, ok, c.needed)
 			}
@@ -109,7 +110,7 @@ func TestAFourthRegionNeedsTwoCompleteReports(t *testing.T) {
 
 	h := newHandover(three, four)
 	for _, both := range []bool{false, true} {
-		h.reports = []fsm.LockReport{{Complete: true}, {Complete: both}}
+		h.reports = []attestation.LockReport{{Complete: true}, {Complete: both}}
 		if _, ok := h.largestLock("b", checkpoint.TreeHead{}, nil); ok != both {
 			t.Errorf("both reports are complete: %t, but the handover has finished: %t", both, ok)
 		}
@@ -123,7 +124,7 @@ func TestOnlyAnEmptyReportProvesHowALedgerBegan(t *testing.T) {
 			t.Error("an unsigned first entry counts as a proof")
 		}
 		if locked {
-			r.Apply(fsm.EncodeAdvanceLock(2, fsm.LockMove{Origin: "b", To: headOn(1, 5)}))
+			r.Apply(fsm.EncodeAdvanceLock(2, attestation.LockMove{Origin: "b", To: headOn(1, 5)}))
 		}
 
 		digest, err := r.View().DueReport(2)
@@ -145,7 +146,7 @@ func TestCertifiedLockIsNeverLeftOut(t *testing.T) {
 	outcomes := map[bool]int{}
 	rapid.Check(t, func(rt *rapid.T) {
 		anyFork, anySize := rapid.ByteRange(1, 2), rapid.Int64Range(0, 8)
-		reports := make([]fsm.LockReport, regions)
+		reports := make([]attestation.LockReport, regions)
 		for i := range reports {
 			reports[i] = reportOf(headOn(anyFork.Draw(rt, "fork"), anySize.Draw(rt, "size")))
 			if honestSigner := i < federation.Quorum(regions)-federation.FaultsTolerated(regions); honestSigner {
@@ -255,7 +256,7 @@ func TestReportsThatAMirrorCannotProve(t *testing.T) {
 		t.Errorf("the region's own ancient lock moves to %v without a proof", move.To)
 	}
 
-	own.Apply(fsm.EncodeAdvanceLock(1, fsm.LockMove{Origin: "b", To: latest}))
+	own.Apply(fsm.EncodeAdvanceLock(1, attestation.LockMove{Origin: "b", To: latest}))
 	kept := federation.LedgerPrefix{Entries: ancient.Size, Root: ancient.Root}
 	if _, err := ledgers.ProveKept("b", kept); !errors.Is(err, merkle.ErrPruned) {
 		t.Errorf("a document that keeps a prefix which nobody can compare: %v, want ErrPruned", err)

@@ -55,7 +55,7 @@ func TestAnUnverifiedMirrorEndsNoHandover(t *testing.T) {
 				c.settle()
 
 				a := c.regions["a"]
-				if taken, err := a.View().LocksTaken(); err != nil || taken != want || a.Machine.InForce().Version != 2 {
+				if taken, err := a.View().Attestation().LocksTaken(); err != nil || taken != want || a.Machine.InForce().Version != 2 {
 					t.Errorf("region a has version %d, and has taken over the locks: %t (%v); want 2 and %t",
 						a.Machine.InForce().Version, taken, err, want)
 				}
@@ -114,7 +114,7 @@ func TestAForgedLedgerEndsNoHandover(t *testing.T) {
 			for range 3 {
 				a.driver.Poll(t.Context(), a)
 			}
-			if taken, err := a.View().LocksTaken(); err != nil || taken || a.commands != 1 {
+			if taken, err := a.View().Attestation().LocksTaken(); err != nil || taken || a.commands != 1 {
 				t.Errorf("region a has taken over the locks: %t (%v), with %d commands; want only its report",
 					taken, err, a.commands)
 			}

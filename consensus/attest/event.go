@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
@@ -51,7 +52,7 @@ type (
 	// seal Number and all before it.
 	Agreed struct{ Number int64 }
 	// Applied is the result of an attestation command in this region's Raft, whoever proposed it.
-	Applied struct{ Result fsm.Attested }
+	Applied struct{ Result attestation.Result }
 	// Executed says that the mirror of a region's ledger has advanced.
 	Executed struct{ Origin string }
 	// Diverged says that the mirror of a region's ledger refuses what the region serves.
@@ -99,7 +100,7 @@ type (
 	// Propose is a command for this region's Raft.
 	Propose struct {
 		Command   []byte
-		Statement fsm.Statement
+		Statement attestation.Kind
 		Origin    string
 		Size      int64 // entries voted for or certified
 	}

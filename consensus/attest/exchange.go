@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 )
 
 // needsExchange reports whether an exchange with the region is needed: it has not cosigned one of this region's
@@ -47,7 +48,7 @@ func (m *Machine) exchanged(name string, x *Exchange) error {
 
 	left := map[Kind]int{
 		KindCheckpoint:  fsm.UncertifiedSealsMax,
-		KindCosignature: fsm.LockVotesMax,
+		KindCosignature: attestation.LockVotesMax,
 		KindCertificate: 2,
 		KindRefusal:     1,
 		KindEvidence:    ExchangeMessagesMax,

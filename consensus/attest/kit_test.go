@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/federation"
@@ -368,8 +369,8 @@ func (n *node) apply() {
 	n.agree()
 }
 
-func (w *world) sayApplied(n *node, a *fsm.Attested) {
-	what := fmt.Sprintf("%s %s %d", a.Statement, a.Origin, a.Size)
+func (w *world) sayApplied(n *node, a *attestation.Result) {
+	what := fmt.Sprintf("%s %s %d", a.Kind, a.Origin, a.Size)
 	switch {
 	case !a.Accepted():
 		w.say("%s: refused %s: %s", n.id, what, a.Refusal)
@@ -511,7 +512,7 @@ func (w *world) tick(millis int64) {
 func (n *node) locked(origin string) int64 {
 	v, err := n.m.View()
 	n.w.check(err)
-	l, err := v.Lock(origin)
+	l, err := v.Attestation().Lock(origin)
 	n.w.check(v.Close())
 	n.w.check(err)
 	return l.Head.Size

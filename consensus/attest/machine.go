@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
@@ -116,7 +117,7 @@ type region struct {
 	self bool
 
 	lock        checkpoint.TreeHead // the next vote must extend it
-	frozenUnder int64               // see [fsm.Lock]
+	frozenUnder int64               // see [attestation.Lock]
 	votes       []signed            // applied votes, oldest first
 	notes       []signed            // checkpoints that wait for a vote or are suspicious, by size, at most NotesMax
 	certificate []byte              // the latest verified one
@@ -127,7 +128,7 @@ type region struct {
 	voted       proposal
 	advanced    proposal // of the lock
 	votedUntil  int64    // for the rate limit, see [VoteMillis]
-	awaitsLocks bool     // the last vote was refused with [fsm.RefusedLocks]
+	awaitsLocks bool     // the last vote was refused with [attestation.RefusedLocks]
 	diverged    *Diverged
 	refusal     []byte // latest refusal message of this region about its checkpoints
 	refused     refusedCheckpoint
@@ -235,7 +236,7 @@ func (m *Machine) read(f func(v *fsm.View) error) error {
 }
 
 func (r *region) loadLock(v *fsm.View) error {
-	lock, err := v.Lock(r.name)
+	lock, err := v.Attestation().Lock(r.name)
 	if err != nil {
 		return err
 	}
@@ -251,7 +252,7 @@ func (r *region) load(v *fsm.View) error {
 		return err
 	}
 
-	e, err := v.Evidence(r.name)
+	e, err := v.Attestation().Evidence(r.name)
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
 		return nil
@@ -460,8 +461,8 @@ func (m *Machine) lead(leading bool) error {
 	return nil
 }
 
-func (m *Machine) applied(res *fsm.Attested) error {
-	if res.Statement == fsm.StatedLocks {
+func (m *Machine) applied(res *attestation.Result) error {
+	if res.Kind == attestation.KindLocks {
 		return m.appliedLocks()
 	}
 
@@ -470,12 +471,12 @@ func (m *Machine) applied(res *fsm.Attested) error {
 		return nil
 	}
 
-	switch res.Statement {
-	case fsm.StatedVote:
+	switch res.Kind {
+	case attestation.KindVote:
 		return m.appliedVote(r, res)
-	case fsm.StatedAdvance:
+	case attestation.KindAdvance:
 		return m.appliedAdvance(r)
-	case fsm.StatedCertificate:
+	case attestation.KindCertificate:
 		return m.appliedCertificate(res)
 	default:
 		return m.appliedEvidence(r, res)
@@ -496,7 +497,7 @@ func (m *Machine) appliedLocks() error {
 }
 
 // appliedEvidence drops the pending checkpoints of a region whose evidence is now recorded, and raises the alarm.
-func (m *Machine) appliedEvidence(accused *region, res *fsm.Attested) error {
+func (m *Machine) appliedEvidence(accused *region, res *attestation.Result) error {
 	if !res.Accepted() {
 		accused.evidence = nil // our evidence is invalid, which must be a bug
 		return nil

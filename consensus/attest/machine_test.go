@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -360,7 +361,7 @@ func TestUnknownRegionsInEvents(t *testing.T) {
 		attest.Diverged{Origin: "b"},
 		attest.Exchanged{Region: "z", Exchange: &attest.Exchange{Version: 1}},
 		attest.Exchanged{Region: "a"},
-		attest.Applied{Result: fsm.Attested{Origin: "z"}},
+		attest.Applied{Result: attestation.Result{Origin: "z"}},
 	} {
 		if out, err := b.att.Step(w.now, ev); err != nil || len(out) != 0 {
 			t.Errorf("Step(%T) = %v, %v; want no output and no error", ev, out, err)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -13,7 +14,7 @@ import (
 
 // loadCertified reads how far this region's ledger is certified, and forgets the checkpoints that are covered.
 func (m *Machine) loadCertified(v *fsm.View) error {
-	certified, err := v.Certified()
+	certified, err := v.Attestation().Certified()
 	if err != nil || certified <= m.own.certified {
 		return err
 	}
@@ -160,13 +161,13 @@ func (m *Machine) proposeCertificate(s *sealed, made []byte) {
 	m.own.proposed = proposal{s.size, m.now}
 	m.emit(Propose{
 		Command:   fsm.EncodeCertify(s.number, made),
-		Statement: fsm.StatedCertificate,
+		Statement: attestation.KindCertificate,
 		Origin:    m.cfg.Region,
 		Size:      s.size,
 	})
 }
 
-func (m *Machine) appliedCertificate(res *fsm.Attested) error {
+func (m *Machine) appliedCertificate(res *attestation.Result) error {
 	before := m.own.certified
 	if err := m.read(m.loadCertified); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -94,7 +95,7 @@ func TestLockOfASlowRegionStaysRecent(t *testing.T) {
 	w.elect(slow)
 	w.followAndVote("a", 1000)
 
-	lock, err := fsm.Query(slow.m, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock("a") })
+	lock, err := fsm.Query(slow.m, func(v *fsm.View) (*attestation.Lock, error) { return v.Attestation().Lock("a") })
 	w.check(err)
 	if voted == 0 || lock.Head.Size != origin.m.Size() || len(lock.Votes) != 1 {
 		t.Errorf("the lock moved from %d to %d entries with %d votes, want to %d with only the first vote",
@@ -125,7 +126,7 @@ func TestAnImportedMirrorVotesOnlyFromItsVerifiedSealOn(t *testing.T) {
 		w.followAndVote("a", 1000)
 	}
 	votes := func() int {
-		lock, err := fsm.Query(voter.m, func(v *fsm.View) (*fsm.Lock, error) { return v.Lock("a") })
+		lock, err := fsm.Query(voter.m, func(v *fsm.View) (*attestation.Lock, error) { return v.Attestation().Lock("a") })
 		w.check(err)
 		return len(lock.Votes)
 	}

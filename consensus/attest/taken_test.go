@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
@@ -18,7 +19,7 @@ func TestLockOnALaterSealDoesNotStopVotes(t *testing.T) {
 	origin.sealed(w, 1)
 	second, err := fsm.Query(origin.nodes[0].m, (*fsm.View).LastSeal)
 	w.check(err)
-	moves := []fsm.LockMove{{Origin: "a", To: checkpoint.HeadOf(second.Checkpoint())}}
+	moves := []attestation.LockMove{{Origin: "a", To: checkpoint.HeadOf(second.Checkpoint())}}
 	for _, z := range w.regions {
 		z.log = append(z.log, fsm.EncodeTakeLocks(w.fed.Document.Version, moves))
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -108,7 +109,7 @@ func (m *Machine) vote(r *region) error {
 	// The wait for the locks may never end, so do not fill Raft's log with attempts.
 	if r.awaitsLocks {
 		err := m.read(func(v *fsm.View) error {
-			taken, err := v.LocksTakenOn(r.name)
+			taken, err := v.Attestation().LocksTakenOn(r.name)
 			r.awaitsLocks = !taken
 			return err
 		})
@@ -136,7 +137,7 @@ func (m *Machine) recordEvidence(r *region) {
 		return
 	}
 	r.accused = proposal{1, m.now}
-	m.emit(Propose{Command: fsm.EncodeEvidence(r.name, r.evidence), Statement: fsm.StatedEvidence, Origin: r.name})
+	m.emit(Propose{Command: fsm.EncodeEvidence(r.name, r.evidence), Statement: attestation.KindEvidence, Origin: r.name})
 }
 
 // voteByMirror finds the next seal to vote for in the mirror, and its checkpoint. Votes are cast in order, so that each
@@ -208,7 +209,7 @@ func (m *Machine) advanceLock(origin *region, mirror *fsm.View) error {
 		return err
 	}
 
-	move := fsm.LockMove{Origin: origin.name, To: checkpoint.HeadOf(seal.Checkpoint())}
+	move := attestation.LockMove{Origin: origin.name, To: checkpoint.HeadOf(seal.Checkpoint())}
 	move.Proof, err = mirror.ProveConsistent(origin.lock, move.To)
 	if fsm.IsUnproven(err) {
 		return nil // the next checkpoint is refused for the same reason, with an alarm
@@ -220,7 +221,7 @@ func (m *Machine) advanceLock(origin *region, mirror *fsm.View) error {
 	origin.advanced = proposal{move.To.Size, m.now}
 	m.emit(Propose{
 		Command:   fsm.EncodeAdvanceLock(m.cfg.Document.Version, move),
-		Statement: fsm.StatedAdvance,
+		Statement: attestation.KindAdvance,
 		Origin:    origin.name,
 		Size:      move.To.Size,
 	})
@@ -299,7 +300,7 @@ func (m *Machine) proposeVote(origin *region, mirror *fsm.View, next signed) err
 	origin.voted = proposal{next.Size, m.now}
 	m.emit(Propose{
 		Command:   fsm.EncodeVote(origin.name, m.cfg.Document.Version, next.note, proof),
-		Statement: fsm.StatedVote,
+		Statement: attestation.KindVote,
 		Origin:    origin.name,
 		Size:      next.Size,
 	})
@@ -378,8 +379,8 @@ func (m *Machine) appliedAdvance(r *region) error {
 }
 
 // appliedVote cosigns the checkpoint of an applied vote.
-func (m *Machine) appliedVote(r *region, res *fsm.Attested) error {
-	r.awaitsLocks = res.Refusal == fsm.RefusedLocks
+func (m *Machine) appliedVote(r *region, res *attestation.Result) error {
+	r.awaitsLocks = res.Refusal == attestation.RefusedLocks
 	if !res.Accepted() {
 		// Retry later: this leader may not have applied all entries yet.
 		r.voted = proposal{max(res.Size, r.voted.size), m.now}

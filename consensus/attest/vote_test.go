@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -52,7 +53,7 @@ func (n *node) execute(command []byte) {
 }
 
 func (n *node) lockAt(c *checkpoint.Checkpoint) {
-	n.execute(fsm.EncodeAdvanceLock(c.Document, fsm.LockMove{Origin: "a", To: checkpoint.HeadOf(c)}))
+	n.execute(fsm.EncodeAdvanceLock(c.Document, attestation.LockMove{Origin: "a", To: checkpoint.HeadOf(c)}))
 }
 
 func TestRegionDetectsThatItsKeyIsStolen(t *testing.T) {
@@ -186,7 +187,7 @@ func TestOnlyAnOldLockAdvancesToALaterCertificate(t *testing.T) {
 			// The second event finds the proposal pending.
 			voter.step(attest.Executed{Origin: "a"})
 			voter.step(attest.Executed{Origin: "a"})
-			w.wantEvents("b-1: propose "+string(fsm.StatedAdvance), c.advances)
+			w.wantEvents("b-1: propose "+string(attestation.KindAdvance), c.advances)
 		})
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/test/kit/testnet"
 )
@@ -237,7 +238,7 @@ func TestSlowOwnerLosesNothingThatCounts(t *testing.T) {
 		v.d = d
 		testnet.Advance(time.Second)
 		for range appliedMax + 10 {
-			d.Applied(&fsm.Result{Attested: &fsm.Attested{Statement: fsm.StatedVote, Origin: "a"}})
+			d.Applied(&fsm.Result{Attested: &attestation.Result{Kind: attestation.KindVote, Origin: "a"}})
 		}
 
 		for range receivedMax + 10 {

@@ -9,6 +9,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -37,7 +38,7 @@ func (c *Mirror) peers() []peer.ID {
 
 // lock returns the lock of this node's region on the mirrored one.
 func (c *Mirror) lock() (checkpoint.TreeHead, error) {
-	lock, err := fsm.Query(c.set.cfg.Own, func(own *fsm.View) (*fsm.Lock, error) { return own.Lock(c.region) })
+	lock, err := fsm.Query(c.set.cfg.Own, func(own *fsm.View) (*attestation.Lock, error) { return own.Attestation().Lock(c.region) })
 	if err != nil {
 		return checkpoint.TreeHead{}, err
 	}
@@ -67,7 +68,7 @@ func EntriesToKeep(
 			return err
 		}
 
-		lock, err := own.Lock(region)
+		lock, err := own.Attestation().Lock(region)
 		if err != nil {
 			return err
 		}
@@ -146,7 +147,7 @@ func PauseReason(region, dir string, asideBytes int64, own fsm.ViewOpener, freeB
 // Evidence against more regions than may be Byzantine suggests that retired keys have forged it. Only the mirrors can
 // bring the document that retired them, so they must keep running. The accused regions still get no votes.
 func isConvicted(own *fsm.View, region string) (bool, error) {
-	if hasEvidence, err := own.HasEvidence(region); err != nil || !hasEvidence {
+	if hasEvidence, err := own.Attestation().HasEvidence(region); err != nil || !hasEvidence {
 		return false, err
 	}
 
@@ -157,7 +158,7 @@ func isConvicted(own *fsm.View, region string) (bool, error) {
 
 	accused := 0
 	for _, name := range doc.RegionNames() {
-		hasEvidence, err := own.HasEvidence(name)
+		hasEvidence, err := own.Attestation().HasEvidence(name)
 		if err != nil {
 			return false, err
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -47,7 +48,7 @@ func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
 // allowVouchers calls [certificate.Client.ForVote] for this mirror.
 func (c *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) error {
 	cfg := &c.set.cfg
-	lock, err := fsm.Query(cfg.Own, func(own *fsm.View) (*fsm.Lock, error) { return own.Lock(c.region) })
+	lock, err := fsm.Query(cfg.Own, func(own *fsm.View) (*attestation.Lock, error) { return own.Attestation().Lock(c.region) })
 	if err != nil {
 		return err
 	}

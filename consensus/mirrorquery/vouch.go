@@ -126,7 +126,7 @@ func (s *Service) verifiedInRaft(own *fsm.View, point *checkpoint.Checkpoint) (v
 		return fsm.AnyVersion, nil
 	}
 
-	confirmed, err := own.ConfirmedState(origin)
+	confirmed, err := own.Attestation().ConfirmedState(origin)
 	if err != nil {
 		return 0, err
 	}
@@ -134,7 +134,7 @@ func (s *Service) verifiedInRaft(own *fsm.View, point *checkpoint.Checkpoint) (v
 		return fsm.AnyVersion, nil
 	}
 
-	lock, err := own.Lock(origin)
+	lock, err := own.Attestation().Lock(origin)
 	if err != nil {
 		return 0, err
 	}
@@ -152,7 +152,7 @@ func (s *Service) verifiedInRaft(own *fsm.View, point *checkpoint.Checkpoint) (v
 // voted yet. Only then may a peer make this node open old stores.
 func isJustReadmitted(own *fsm.View, name string) (bool, error) {
 	doc, err1 := own.Document()
-	lock, err2 := own.Lock(name)
+	lock, err2 := own.Attestation().Lock(name)
 	if err := errors.Join(err1, err2); err != nil {
 		return false, err
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
@@ -86,7 +87,7 @@ func (r *Region) begin() error {
 
 // Attest commits a command of attestation (fsm.EncodeVote, fsm.EncodeCertify, fsm.EncodeEvidence) and returns its
 // result. Errors are those of Propose. If ctx ends, the outcome is unknown.
-func (r *Region) Attest(ctx context.Context, command []byte) (*fsm.Attested, error) {
+func (r *Region) Attest(ctx context.Context, command []byte) (*attestation.Result, error) {
 	res, err := r.commitContext(ctx, raft.Log{Data: command})
 	if err != nil {
 		return nil, err

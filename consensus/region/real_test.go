@@ -389,7 +389,7 @@ func TestRealRegionAttests(t *testing.T) {
 	for _, n := range c.nodes {
 		check.Eventually(t, check.Patience, "all to have the certificate", func() (ok bool) {
 			n.view(t, func(v *fsm.View) {
-				certified, err := v.Certified()
+				certified, err := v.Attestation().Certified()
 				ok = err == nil && certified == 1
 			})
 			return ok

@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/internal/periodic"
 )
 
@@ -404,7 +405,7 @@ func (r *Region) onApplied(index uint64, result *fsm.Result) {
 		}
 	}
 
-	if a := result.Attested; a != nil && a.Statement == fsm.StatedCertificate && a.Accepted() {
+	if a := result.Attested; a != nil && a.Kind == attestation.KindCertificate && a.Accepted() {
 		r.sealAfter.Store(nil)
 	}
 

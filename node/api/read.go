@@ -187,7 +187,7 @@ func (s *Server) pattern(r *http.Request, a args) (*reply, error) {
 }
 
 func evidence(v view, a args) (*wire.Evidence, error) {
-	e, err := v.Evidence(a[idParam])
+	e, err := v.Attestation().Evidence(a[idParam])
 	if errors.Is(err, fsm.ErrNotFound) {
 		return nil, failf(http.StatusNotFound,
 			"This node has no evidence against that region. Only voters keep evidence.")

@@ -210,7 +210,7 @@ func addAttested(v *fsm.View, status *wire.Status, isVoter bool) error {
 		}
 	}
 
-	next, err := v.Certified()
+	next, err := v.Attestation().Certified()
 	attestation.Waiting = v.Seals() - next
 	if err != nil || next == 0 {
 		return err
@@ -263,8 +263,8 @@ func addLocks(v *fsm.View, regions []wire.RegionStatus) error {
 	}
 
 	for i := range regions {
-		taken, err1 := v.LocksTakenOn(regions[i].Region)
-		lock, err2 := v.Lock(regions[i].Region)
+		taken, err1 := v.Attestation().LocksTakenOn(regions[i].Region)
+		lock, err2 := v.Attestation().Lock(regions[i].Region)
 		if err := errors.Join(err1, err2); err != nil {
 			return err
 		}

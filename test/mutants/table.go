@@ -25,7 +25,7 @@ func mutants() []mutant {
 		{
 			name: "3. one lock: a vote does not become the lock",
 			edits: []edit{{
-				"fsm/attest.go",
+				"fsm/attestation/vote.go",
 				"lock.extend(checkpoint.HeadOf(next), cmd.Proof)",
 				"(&Lock{Head: lock.Head}).extend(checkpoint.HeadOf(next), cmd.Proof)",
 			}},
@@ -34,14 +34,14 @@ func mutants() []mutant {
 		{
 			name: "4. a lock moves only by a proof: it moves to any longer ledger",
 			edits: []edit{
-				{"fsm/lock.go", "case !next.Extends(l.Head, proof):", "case false:"},
+				{"fsm/attestation/lock.go", "case !next.Extends(l.Head, proof):", "case false:"},
 				{"consensus/attest/vote.go", "err := mirror.Contains(r.lock);", "err := error(nil);"},
 			},
 			tests: []string{"./fsm", "-run", "Vote|Lock"},
 		},
 		{
 			name:  "5. only people restart a lock: a new generation begins without one",
-			edits: []edit{{"fsm/lock.go", "kept = checkpoint.KeptHead(now.Keeps)", "kept = checkpoint.TreeHead{}"}},
+			edits: []edit{{"fsm/attestation/lock.go", "kept = checkpoint.KeptHead(now.Keeps)", "kept = checkpoint.TreeHead{}"}},
 			tests: []string{"./fsm", "-run", "Vote|Lock"},
 		},
 		{
@@ -49,7 +49,7 @@ func mutants() []mutant {
 			edits: []edit{{
 				"consensus/amend/locks.go",
 				"move, ok := l.selectLock(h, origin, lock)",
-				"move, ok := fsm.LockMove{To: lock}, true",
+				"move, ok := attestation.LockMove{To: lock}, true",
 			}},
 			tests: []string{"./consensus/amend"},
 		},

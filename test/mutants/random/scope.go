@@ -18,7 +18,9 @@ func guarantees() []guarantee {
 			consensus/submit/verify consensus/follow/reader node/api/signer`},
 		{"quorums", `protocol/checkpoint/quorum protocol/federation/decision protocol/federation/operators fsm/document_choice
 			protocol/entry/adoption protocol/certificate/certificate protocol/certificate/client protocol/certificate/verified`},
-		{"locks", `fsm/lock fsm/treehead protocol/checkpoint/treehead fsm/attest fsm/attest_handover consensus/amend/locks
+		{"locks", `fsm/attestation/lock fsm/attestation/vote fsm/attestation/evidence fsm/attestation/confirm
+			fsm/attestation/handover fsm/attestation/certificate fsm/attestation/check fsm/seal_certificates
+			fsm/treehead protocol/checkpoint/treehead consensus/amend/locks
 			consensus/attest/vote`},
 		{"replay protection", `fsm/gate_replay pci/gates`},
 		{"roles", `fsm/proof fsm/registry/sender fsm/registry/access fsm/registry/join

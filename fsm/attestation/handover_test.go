@@ -1,10 +1,11 @@
-package fsm
+package attestation_test
 
 import (
 	"encoding/json"
 	"fmt"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
@@ -34,7 +35,7 @@ func TestLimitsOfAReport(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		_, err = parseReport(2, text)
+		_, err = attestation.ParseReport(2, text)
 		if (err == nil) != c.ok || len(text) > federation.DocumentBytesMax {
 			t.Errorf("%s: a report of %d bytes: %v, want accepted: %v", c.name, len(text), err, c.ok)
 		}

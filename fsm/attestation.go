@@ -1,0 +1,119 @@
+package fsm
+
+import (
+	"fmt"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// attestVersion precedes the payload of each command of attestation, so that attestation can change without a new
+// version of other commands.
+const attestVersion = 1
+
+// EncodeVote returns the [attestation.VoteCommand] for another region's signed checkpoint, under a version of the
+// federation document. proof shows that the checkpoint extends the region's lock.
+func EncodeVote(origin string, document int64, note []byte, proof tlog.TreeProof) []byte {
+	return encodeAttest(kindVote, &attestation.VoteCommand{Origin: origin, Document: document, Note: note, Proof: proof})
+}
+
+// EncodeCertify returns the [attestation.CertifyCommand] for an own seal. The caller must have verified the note.
+func EncodeCertify(number int64, note []byte) []byte {
+	return encodeAttest(kindCertify, &attestation.CertifyCommand{Number: number, Note: note})
+}
+
+// EncodeEvidence returns the [attestation.EvidenceCommand] against a region.
+func EncodeEvidence(origin string, evidence []byte) []byte {
+	return encodeAttest(kindEvidence, &attestation.EvidenceCommand{Origin: origin, Evidence: evidence})
+}
+
+// EncodeTakeLocks returns the [attestation.HandoverCommand] under the active version of the federation document.
+func EncodeTakeLocks(document int64, moves []attestation.LockMove, pending ...string) []byte {
+	return encodeAttest(kindLocks, &attestation.HandoverCommand{Document: document, Moves: moves, Pending: pending})
+}
+
+// EncodeAdvanceLock returns the [attestation.AdvanceCommand] under the active version of the federation document.
+func EncodeAdvanceLock(document int64, move attestation.LockMove) []byte {
+	return encodeAttest(kindAdvance, &attestation.AdvanceCommand{Document: document, Move: move})
+}
+
+func encodeAttest(kind uint8, cmd attestation.Command) []byte {
+	return mustEncode(command{Kind: kind, Payload: append([]byte{attestVersion}, kv.MustMarshal(cmd)...)})
+}
+
+// decodeAttest decodes the payload of a command of attestation. An unknown payload gives an [ErrStop].
+func decodeAttest(kind uint8, payload []byte) (attestation.Command, error) {
+	if len(payload) == 0 {
+		return nil, fmt.Errorf("%w: a command of attestation without content", ErrStop)
+	}
+	if payload[0] != attestVersion {
+		return nil, fmt.Errorf("%w: version %d of the commands of attestation is not known to this program, "+
+			"which knows version %d: install the newer bizra that wrote it", ErrStop, payload[0], attestVersion)
+	}
+
+	var cmd attestation.Command
+	switch kind {
+	case kindVote:
+		cmd = &attestation.VoteCommand{}
+	case kindCertify:
+		cmd = &attestation.CertifyCommand{}
+	case kindLocks:
+		cmd = &attestation.HandoverCommand{}
+	case kindAdvance:
+		cmd = &attestation.AdvanceCommand{}
+	default:
+		cmd = &attestation.EvidenceCommand{}
+	}
+
+	if err := kv.Unmarshal(payload[1:], cmd); err != nil {
+		return nil, fmt.Errorf("%w: decode a command of attestation: %w", ErrStop, err)
+	}
+	return cmd, nil
+}
+
+// attest applies a command of attestation.
+func (m *Machine) attest(cmd attestation.Command) (*attestation.Result, error) {
+	own := attestation.Own{Name: m.cfg.Region, NeedsKeys: m.needsKeys, SealAt: m.sealAt}
+	res, err := attestation.Apply(m.exec(), own, cmd)
+	if err != nil {
+		return nil, err
+	}
+
+	if res.Kind == attestation.KindCertificate && res.Accepted() && !res.Repeated {
+		m.certified = res.Number + 1
+	}
+	return res, nil
+}
+
+// adoptLocks prepares the module attestation for the next document.
+func (m *Machine) adoptLocks(next *federation.Document) (err error) {
+	var latest *entry.Seal
+	if !m.replaying && m.meta.Seals > 0 {
+		if latest, err = m.sealAt(m.meta.Seals - 1); err != nil {
+			return err
+		}
+	}
+	return attestation.Adopt(m.exec(), next, latest, m.replaying)
+}
+
+func (a *parsedAction) readConfirm(data *pci.Object) { a.confirm = attestation.ReadConfirmation(data) }
+
+func (m *Machine) confirmCheckpoint(eval *evaluation) error {
+	return attestation.Confirm(m.exec(), &eval.act.confirm, m.replaying)
+}
+
+// attestation returns the module's view of the store or of a transaction.
+func (m *Machine) attestation(state store.Reader) attestation.View {
+	return attestation.NewView(state, m.cfg.Region, m.head.Document)
+}
+
+// Attestation returns the view of the region's locks, votes and evidence.
+func (v *View) Attestation() attestation.View {
+	return attestation.NewView(v.snap, v.region, v.head.Document)
+}

@@ -1,0 +1,108 @@
+package attestation
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/checkpoint"
+)
+
+type certifiedRecord struct {
+	_    struct{} `cbor:",toarray"`
+	Next int64    // the seals below this number are certified or covered by a later certificate
+}
+
+// CertifyCommand records the certificate of one of this region's seals, which also covers the seals before it. The
+// caller must have verified it.
+type CertifyCommand struct {
+	_      struct{} `cbor:",toarray"`
+	Number int64    // of the own seal
+	Note   []byte
+}
+
+func (cmd *CertifyCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
+	res.Kind = KindCertificate
+	res.Number = cmd.Number
+	if ex.Doc == nil {
+		return RefusedNotBootstrapped, nil
+	}
+
+	var progress certifiedRecord
+	if _, err := kv.LoadVersioned(ex.Outer, []byte{keyCertified}, &progress); err != nil {
+		return "", err
+	}
+
+	// Any seal before the latest certified one may be pruned, so the result must not depend on it.
+	if cmd.Number >= 0 && cmd.Number < progress.Next-1 {
+		res.Repeated = true
+		return "", nil
+	}
+
+	s, err := own.SealAt(cmd.Number)
+	if errors.Is(err, store.ErrNotFound) {
+		return RefusedSeal, nil
+	}
+	if err != nil {
+		return "", err
+	}
+	if body, err := checkpoint.UnverifiedBody(cmd.Note); err != nil || string(body) != string(s.Body()) {
+		return RefusedSeal, nil //nolint:nilerr // a note that is none is a refusal, not a fault of this replica
+	}
+
+	res.Size = s.Size
+	if cmd.Number < progress.Next {
+		res.Repeated = true
+		return "", nil
+	}
+
+	return "", PutCertificate(ex.Outer, cmd.Number, cmd.Note)
+}
+
+// PutCertificate records a certificate as the latest one. It checks nothing.
+func PutCertificate(tx *kv.Tx, number int64, signed []byte) error {
+	tx.Set(certificateKey(number), signed)
+	return kv.SaveVersioned(tx, []byte{keyCertified}, &certifiedRecord{Next: number + 1})
+}
+
+// PruneCertificate deletes the certificate of a seal, which must not be the latest certified one.
+func PruneCertificate(tx *kv.Tx, number int64) { tx.Delete(certificateKey(number)) }
+
+// Certified returns the number of seals that are certified or covered by a later seal's certificate. The last of them
+// has its own certificate.
+func (v View) Certified() (int64, error) {
+	var at certifiedRecord
+	_, err := kv.LoadVersioned(v.state, []byte{keyCertified}, &at)
+	return at.Next, err
+}
+
+// Certificate returns the certificate of a seal, or [store.ErrNotFound] if the seal has none of its own or was pruned.
+func (v View) Certificate(number int64) ([]byte, error) { return v.state.Get(certificateKey(number)) }
+
+// Certificates visits at most countMax certificates in order, from the seal with a number on, until visit fails.
+func (v View) Certificates(from int64, countMax int, visit func(number int64, signed []byte) error) error {
+	visited := 0
+	return v.state.Scan(certificateKey(max(from, 0)), []byte{keyCertificate + 1}, func(key, value []byte) error {
+		if visited >= countMax {
+			return store.ErrStopScan
+		}
+		visited++
+
+		number, signed, err := splitCertificate(key, value)
+		if err != nil {
+			return err
+		}
+		return visit(number, signed)
+	})
+}
+
+func splitCertificate(key, value []byte) (number int64, signed []byte, err error) {
+	if len(key) != 1+8 {
+		return 0, nil, fmt.Errorf("%w: record %q of a certificate is malformed", kv.ErrDiverged, key)
+	}
+	number = int64(binary.BigEndian.Uint64(key[1:])) //nolint:gosec // written from an int64
+	return number, append([]byte(nil), value...), nil
+}

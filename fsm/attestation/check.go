@@ -1,0 +1,137 @@
+package attestation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Check checks the module's records. They cannot be computed from the entries, but each must be one that
+// [Apply] could have written. doc is the active document, or nil. The error for a contradiction is fsm.ErrDiverged.
+func (v View) Check(ctx context.Context, doc *federation.Document, sealAt SealFunc) error {
+	if err := v.checkCertificates(ctx, sealAt); err != nil {
+		return err
+	}
+
+	checkLock := func(key, _ []byte) error { return v.checkLock(doc, string(key[1:])) }
+	if err := kv.ScanTable(ctx, v.state, keyLock, checkLock); err != nil {
+		return err
+	}
+
+	return kv.ScanTable(ctx, v.state, keyEvidence, func(key, value []byte) error {
+		origin, err := recordedRegion(doc, string(key[1:]))
+		if err != nil {
+			return err
+		}
+		e, err := parseEvidence(origin.Name, value)
+		if err != nil {
+			return err
+		}
+		return e.Check(doc.Origin(origin.Name), origin.LogKey)
+	})
+}
+
+// checkCertificates checks that each certificate signs the text of its seal, and that the latest one agrees with the
+// recorded number of certified seals.
+func (v View) checkCertificates(ctx context.Context, sealAt SealFunc) error {
+	next := int64(0)
+	if err := kv.ScanTable(ctx, v.state, keyCertificate, func(key, value []byte) error {
+		number, signed, err := splitCertificate(key, value)
+		if err != nil {
+			return err
+		}
+
+		s, err := sealAt(number)
+		if err != nil {
+			return err
+		}
+		if body, err := checkpoint.UnverifiedBody(signed); err != nil || string(body) != string(s.Body()) {
+			return errors.Join(
+				fmt.Errorf("%w: the certificate of seal %d has another text than the seal", kv.ErrDiverged, number),
+				err,
+			)
+		}
+
+		next = number + 1
+		return nil
+	}); err != nil {
+		return err
+	}
+
+	certified, err := v.Certified()
+	if err == nil && certified != next {
+		err = fmt.Errorf("%w: %d seals are recorded as certified, but the certificates cover %d",
+			kv.ErrDiverged, certified, next)
+	}
+	return err
+}
+
+// recordedRegion returns the region that a record is about.
+func recordedRegion(doc *federation.Document, name string) (*federation.Region, error) {
+	if doc != nil {
+		if r, ok := doc.Region(name); ok {
+			return r, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: there is a record about region %q, but the document in force has no such region",
+		kv.ErrDiverged, name)
+}
+
+// checkLock checks that a lock is one that Apply could have written.
+func (v View) checkLock(doc *federation.Document, name string) error {
+	if _, err := recordedRegion(doc, name); err != nil {
+		return err
+	}
+
+	lock, err := v.Lock(name)
+	if err != nil {
+		return err
+	}
+	if name == v.region || len(lock.Votes) > LockVotesMax {
+		return fmt.Errorf(
+			"%w: there are %d votes for region %q: there may be at most %d, and none for this region itself",
+			kv.ErrDiverged, len(lock.Votes), name, LockVotesMax)
+	}
+	if err := checkVotes(doc, name, lock.Votes); err != nil {
+		return err
+	}
+
+	last, err := lock.LastVote()
+	if err != nil {
+		return err
+	}
+	behindVote := lock.Head.Size <= last.Size && lock.Head != checkpoint.HeadOf(last)
+	if behindVote {
+		return fmt.Errorf("%w: the lock on region %q does not extend the last vote for it", kv.ErrDiverged, name)
+	}
+	return nil
+}
+
+// checkVotes checks that a region signed each checkpoint that this one voted for, and that they only move forward.
+func checkVotes(doc *federation.Document, name string, votes [][]byte) error {
+	origin, _ := doc.Region(name)
+	previous := &checkpoint.Checkpoint{}
+	for _, signed := range votes {
+		vote, err := checkpoint.ParseUnverified(signed)
+		if err == nil {
+			// The origin may have changed its keys since the vote.
+			_, err = checkpoint.Open(signed, doc.Origin(name), origin.LogKeyAt(vote.Document))
+		}
+		if err != nil {
+			return errors.Join(fmt.Errorf("%w: a vote for region %q is not valid", kv.ErrDiverged, name), err)
+		}
+
+		if vote.Size <= previous.Size || vote.TimeMillis < previous.TimeMillis {
+			return fmt.Errorf("%w: a vote for region %q has %d entries and log time %d, but the vote before it has "+
+				"%d entries and log time %d",
+				kv.ErrDiverged, name, vote.Size, vote.TimeMillis, previous.Size, previous.TimeMillis)
+		}
+		previous = vote
+	}
+
+	return nil
+}

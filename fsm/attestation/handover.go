@@ -1,0 +1,225 @@
+package attestation
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Two quorums share an honest region, so its [Lock] keeps their certificates consistent. That argument fails when the
+// federation's members change, because the regions with the lock may leave. So locks are handed over at each change, as
+// in the view change of PBFT:
+//
+//  1. When a region has adopted the next document, it publishes its locks in a [LockReport].
+//  2. Each region extends its locks to those in a quorum of reports ([HandoverCommand]). Only then may it vote again.
+//
+// Package consensus/amend compares the reports for step 2. "Handing over locks" in
+// docs/reference/protocol.md has an example and the proof.
+
+// LockReport has the locks that a region held after it adopted a document. They extend all its votes under earlier
+// documents.
+type LockReport struct {
+	Region  string // its author
+	Version int64  // of that document; 0 if there is no report
+	// Complete is false if the region missed the previous handover. It may then lack older locks of other regions.
+	Complete bool
+	// Locks has a tree head for each origin. For the region itself, it is the latest that the region had sealed.
+	Locks   map[string]checkpoint.TreeHead
+	Pending []string // origins for which the previous handover did not finish
+}
+
+// CompleteFor reports whether the report includes the locks on an origin from all earlier handovers.
+func (r *LockReport) CompleteFor(origin string) bool {
+	// An honest origin reports its last seal, which extends all its certificates without any handover.
+	if origin == r.Region {
+		return true
+	}
+	return r.Complete && !slices.Contains(r.Pending, origin)
+}
+
+// noteSealed records the latest seal for the region's next report, when it adopts a document.
+//
+// The region has no lock on itself, but it may be the only honest signer of one of its certificates, and lie later. A
+// founder signs its first certificates alone.
+func noteSealed(ex *module.Exec, seal *entry.Seal) error {
+	sealed := checkpoint.HeadOf(seal.Checkpoint())
+	if seal.Origin != ex.Doc.Origin(ex.Region.Name) {
+		sealed = checkpoint.KeptHead(ex.Region.Keeps) // the region has not sealed in this generation
+	}
+	return kv.SaveVersioned(ex.Outer, sealedKey(), &sealed)
+}
+
+// ReportText returns the text of the report that the region would publish now. doc is the active document.
+func (v View) ReportText(doc *federation.Document) ([]byte, error) {
+	takenUnder, err1 := v.locksTakenUnder()
+	pending, err2 := v.PendingOrigins()
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
+	}
+
+	var locks [][]byte
+	for _, origin := range doc.RegionNames() {
+		lock, err := v.Lock(origin)
+		if err == nil && origin == v.region {
+			_, err = kv.LoadVersioned(v.state, sealedKey(), &lock.Head)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if lock.Head.Size > 0 {
+			locks = append(locks, fmt.Appendf(nil, `"%s":"%s"`, origin, lock.Head))
+		}
+	}
+
+	var names [][]byte
+	for _, origin := range pending {
+		names = append(names, pci.AppendString(nil, origin))
+	}
+
+	complete := takenUnder >= doc.Version-1
+	comma := []byte(",")
+	return fmt.Appendf(nil, `{"complete":%t,"locks":{%s},"pending":[%s]}`,
+		complete, bytes.Join(locks, comma), bytes.Join(names, comma)), nil
+}
+
+// ParseReport parses the result of [View.ReportText], and leaves Region empty.
+//
+// It rejects a report that an honest region cannot have written. A replay cannot check a report, so a
+// Byzantine region can publish any text.
+func ParseReport(version int64, text []byte) (LockReport, error) {
+	var parsed struct {
+		Complete bool
+		Locks    map[string]string
+		Pending  []string
+	}
+	if err := json.Unmarshal(text, &parsed); err != nil {
+		return LockReport{}, err
+	}
+	if len(parsed.Locks) > federation.RegionsMax || len(parsed.Pending) > federation.RegionsMax {
+		return LockReport{}, fmt.Errorf("it has %d locks and %d pending origins, more than a region can have",
+			len(parsed.Locks), len(parsed.Pending))
+	}
+
+	locks := make(map[string]checkpoint.TreeHead, len(parsed.Locks))
+	for _, origin := range slices.Sorted(maps.Keys(parsed.Locks)) {
+		head, err := checkpoint.ParseTreeHead(parsed.Locks[origin])
+		if err != nil {
+			return LockReport{}, err
+		}
+		locks[origin] = head
+	}
+	return LockReport{Version: version, Complete: parsed.Complete, Locks: locks, Pending: parsed.Pending}, nil
+}
+
+// HandoverCommand takes over the locks in a quorum of reports. After the moves, the region's locks must extend all
+// those locks, except the ones on the pending origins. The region does not vote for any origin until the command is
+// applied. A pending origin gets no votes until a later command covers it.
+//
+// The first command under a document is about all origins. Later ones change only those that are still pending.
+type HandoverCommand struct {
+	_        struct{} `cbor:",toarray"`
+	Document int64    // version of the active federation document
+	Moves    []LockMove
+	Pending  []string
+}
+
+func (c *HandoverCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
+	res.Kind = KindLocks
+	if ex.Doc == nil || c.Document != ex.Doc.Version {
+		return RefusedDocument, nil
+	}
+
+	taken, err1 := ViewOf(ex).LocksTaken()
+	origins, err2 := ViewOf(ex).PendingOrigins()
+	if !taken {
+		origins = slices.DeleteFunc(ex.Doc.RegionNames(), func(name string) bool { return name == ex.Region.Name })
+	}
+
+	res.Repeated = taken && len(origins) == 0
+	if err := errors.Join(err1, err2); err != nil || res.Repeated {
+		return "", err
+	}
+	if needs, err := own.NeedsKeys(); err != nil || needs {
+		return RefusedKeys, err
+	}
+
+	var pending []string
+	for _, origin := range origins {
+		done, err := takeLock(ex, c, origin)
+		if err != nil {
+			return "", err
+		}
+		if !done {
+			pending = append(pending, origin)
+		}
+	}
+
+	return "", errors.Join(setPending(ex, pending), kv.SaveVersioned(ex.Outer, []byte{keyTaken}, ex.Doc.Version))
+}
+
+// takeLock applies the part of a command that is about one origin, and reports whether that ends its handover.
+func takeLock(ex *module.Exec, c *HandoverCommand, origin string) (done bool, err error) {
+	if slices.Contains(c.Pending, origin) {
+		return false, nil
+	}
+
+	i := slices.IndexFunc(c.Moves, func(move LockMove) bool { return move.Origin == origin })
+	if i < 0 {
+		return true, nil // the lock already extends the reported ones
+	}
+
+	refusal, err := moveLock(ex, &c.Moves[i])
+	return refusal == "", err
+}
+
+// PendingOrigins returns the origins whose locks the region could not take over yet. They get no votes from it.
+func (v View) PendingOrigins() (origins []string, err error) {
+	_, err = kv.LoadVersioned(v.state, pendingKey(), &origins)
+	return origins, err
+}
+
+func setPending(ex *module.Exec, origins []string) error {
+	if was, err := ViewOf(ex).PendingOrigins(); err != nil || slices.Equal(was, origins) {
+		return err
+	}
+	return kv.SaveVersioned(ex.Outer, pendingKey(), origins)
+}
+
+func clearPending(ex *module.Exec, origin string) error {
+	pending, err := ViewOf(ex).PendingOrigins()
+	if err != nil {
+		return err
+	}
+	return setPending(ex, slices.DeleteFunc(pending, func(name string) bool { return name == origin }))
+}
+
+// LocksTaken reports whether the region has taken over the locks under the active document, except those on
+// [View.PendingOrigins].
+func (v View) LocksTaken() (bool, error) {
+	version, err := v.locksTakenUnder()
+	return version == v.document, err
+}
+
+// LocksTakenOn reports whether the handover is finished for an origin, so that the region may vote for it.
+func (v View) LocksTakenOn(origin string) (bool, error) {
+	taken, err1 := v.LocksTaken()
+	pending, err2 := v.PendingOrigins()
+	return taken && !slices.Contains(pending, origin), errors.Join(err1, err2)
+}
+
+// locksTakenUnder returns the version of the document under which the region last took over locks.
+func (v View) locksTakenUnder() (version int64, err error) {
+	version = 1 // nobody voted before the first version
+	_, err = kv.LoadVersioned(v.state, []byte{keyTaken}, &version)
+	return version, err
+}

@@ -1,0 +1,181 @@
+package attestation
+
+import (
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// This file enforces invariants 3 to 5 of docs/design/safety.md. Only two functions change the tree head of a lock:
+//
+//   - [Lock.extend] needs a consistency proof. Votes, handovers and [AdvanceCommand] use it.
+//   - [restartLock] needs a decision of people: a document that readmits the origin, or region.confirm.
+//
+// Locks are in the region's Raft, but not in its ledger. So no entry may depend on them, and a replica that only
+// replays entries has none.
+
+// LockVotesMax is the number of recent votes that a [Lock] keeps, so that the region can cosign them again.
+const LockVotesMax = 8
+
+// Lock binds this region to one ledger of an origin, which is another region. The region votes only for checkpoints
+// that extend Head. The zero value binds it to nothing.
+type Lock struct {
+	_    struct{} `cbor:",toarray"`
+	Head checkpoint.TreeHead
+	// Votes has the signed checkpoints that the region voted for last, oldest first. Head extends all of them.
+	Votes [][]byte
+	// FrozenUnder is the version of the federation document under which the region prepared to readmit the origin, or
+	// 0. It casts no further vote for the origin under that version.
+	FrozenUnder int64
+}
+
+// Lock returns this region's lock on an origin.
+func (v View) Lock(origin string) (*Lock, error) {
+	lock := &Lock{}
+	_, err := kv.LoadVersioned(v.state, lockKey(origin), lock)
+	return lock, err
+}
+
+func saveLock(ex *module.Exec, origin string, lock *Lock) error {
+	return kv.SaveVersioned(ex.Outer, lockKey(origin), lock)
+}
+
+// LastVote returns the checkpoint that the region voted for last, or the zero value.
+func (l *Lock) LastVote() (*checkpoint.Checkpoint, error) {
+	if len(l.Votes) == 0 {
+		return &checkpoint.Checkpoint{}, nil
+	}
+	return checkpoint.ParseUnverified(l.Votes[len(l.Votes)-1])
+}
+
+// extend moves the lock to next, if proof shows that next extends it. Otherwise it returns why not.
+func (l *Lock) extend(next checkpoint.TreeHead, proof tlog.TreeProof) Refusal {
+	switch {
+	case next.Size < l.Head.Size:
+		return RefusedSmaller
+	case next.Size == l.Head.Size && next != l.Head:
+		return RefusedOther
+	case !next.Extends(l.Head, proof):
+		return RefusedConsistency
+	}
+
+	l.Head = next
+	return ""
+}
+
+// restartLock replaces the lock on an origin without a proof, and ends the handover for that origin. The earlier votes
+// are dropped, because nothing shows that the new head extends them.
+func restartLock(ex *module.Exec, origin string, head checkpoint.TreeHead, frozenUnder int64) error {
+	if err := clearPending(ex, origin); err != nil {
+		return err
+	}
+
+	if head.Size == 0 {
+		ex.Outer.Delete(lockKey(origin))
+		return nil
+	}
+	return saveLock(ex, origin, &Lock{Head: head, FrozenUnder: frozenUnder})
+}
+
+// LockMove extends the lock on an origin without a vote.
+type LockMove struct {
+	_      struct{} `cbor:",toarray"`
+	Origin string
+	To     checkpoint.TreeHead
+	Proof  tlog.TreeProof // from the lock's head to To
+}
+
+// moveLock applies a [LockMove].
+func moveLock(ex *module.Exec, move *LockMove) (Refusal, error) {
+	lock, err := ViewOf(ex).Lock(move.Origin)
+	if err != nil {
+		return "", err
+	}
+
+	if refusal := lock.extend(move.To, move.Proof); refusal != "" {
+		return refusal, nil
+	}
+	return "", saveLock(ex, move.Origin, lock)
+}
+
+// AdvanceCommand extends a lock to a certified checkpoint. A region that is always slower than the quorum never votes.
+// Without this command, its lock would become older than the hashes that nodes keep.
+type AdvanceCommand struct {
+	_        struct{} `cbor:",toarray"`
+	Document int64    // version of the active federation document
+	Move     LockMove
+}
+
+func (cmd *AdvanceCommand) apply(ex *module.Exec, _ Own, res *Result) (Refusal, error) {
+	res.Kind = KindAdvance
+	res.Origin = cmd.Move.Origin
+	res.Size = cmd.Move.To.Size
+
+	if _, refusal := originUnder(ex, cmd.Document, cmd.Move.Origin); refusal != "" {
+		return refusal, nil
+	}
+	return moveLock(ex, &cmd.Move)
+}
+
+// FreezeForReadmission reports whether the region may prepare a document that readmits an origin, and then freezes its
+// lock. proof must show that the lock and the entries that the origin keeps are on one ledger.
+//
+// The lock extends every certificate that this region has cosigned or learned of in a handover. The freeze keeps it
+// from cosigning another ledger afterward. So if a quorum prepares the document, no certificate contradicts it.
+func FreezeForReadmission(ex *module.Exec, origin *federation.Region, proof tlog.TreeProof) (ok bool, err error) {
+	if taken, err := ViewOf(ex).LocksTakenOn(origin.Name); err != nil || !taken {
+		return false, err
+	}
+
+	lock, err := ViewOf(ex).Lock(origin.Name)
+	if err != nil {
+		return false, err
+	}
+	if !checkpoint.Consistent(lock.Head, checkpoint.KeptHead(origin.Keeps), proof) {
+		return false, nil
+	}
+
+	lock.FrozenUnder = ex.Doc.Version
+	return true, saveLock(ex, origin.Name, lock)
+}
+
+// Adopt updates the locks and the evidence for the next document, before it becomes active. replaying is true unless
+// the adoption comes from the region's own Raft. latest is the region's latest seal, or nil in a replay or if it has
+// none.
+func Adopt(ex *module.Exec, next *federation.Document, latest *entry.Seal, replaying bool) error {
+	if latest != nil {
+		if err := noteSealed(ex, latest); err != nil {
+			return err
+		}
+	}
+
+	for i := range ex.Doc.Regions {
+		was := &ex.Doc.Regions[i]
+		now, stays := next.Region(was.Name)
+
+		// Nobody can verify evidence without its key, and the other regions have agreed to the new one.
+		if !stays || now.LogKey != was.LogKey {
+			ex.Outer.Delete(evidenceKey(was.Name))
+		}
+		if ex.Doc.SameLedger(next, was.Name) {
+			continue
+		}
+
+		ex.Outer.Delete(confirmedKey(was.Name))
+
+		// A region that is restored from replayed entries gets its locks in the next handover. A lock from an old
+		// readmission could be older than all hashes by then.
+		var kept checkpoint.TreeHead
+		if stays && was.Name != ex.Region.Name && !replaying {
+			kept = checkpoint.KeptHead(now.Keeps)
+		}
+		if err := restartLock(ex, was.Name, kept, 0); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,108 @@
+package attestation
+
+import (
+	"fmt"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// VoteCommand records a vote for another region's checkpoint, and moves the lock to it. Voters cosign only recorded
+// votes.
+type VoteCommand struct {
+	_        struct{}       `cbor:",toarray"`
+	Origin   string         // name of the region voted for
+	Document int64          // version of the federation document under which the region votes
+	Note     []byte         // the origin's signed checkpoint
+	Proof    tlog.TreeProof // that the checkpoint extends the lock
+}
+
+func (cmd *VoteCommand) apply(ex *module.Exec, own Own, res *Result) (Refusal, error) {
+	res.Kind = KindVote
+	res.Origin = cmd.Origin
+	origin, refusal, err := votedFor(ex, own, cmd)
+	if err != nil || refusal != "" {
+		return refusal, err
+	}
+
+	next, err := checkpoint.Open(cmd.Note, ex.Doc.Origin(cmd.Origin), origin.LogKey)
+	if err != nil {
+		return RefusedNote, nil //nolint:nilerr // a note that does not open is a refusal, not a fault of this replica
+	}
+
+	res.Size = next.Size
+	if next.Document != ex.Doc.Version || next.DocumentDigest != ex.Doc.Digest() {
+		return RefusedDocument, nil
+	}
+
+	lock, err := ViewOf(ex).Lock(cmd.Origin)
+	if err != nil {
+		return "", err
+	}
+	if lock.FrozenUnder == ex.Doc.Version {
+		return RefusedFrozen, nil
+	}
+
+	last, err := lock.LastVote()
+	if err != nil {
+		return "", fmt.Errorf("votes for region %q: %w", cmd.Origin, err)
+	}
+	if *next == *last {
+		res.Repeated = true
+		return "", nil
+	}
+
+	// Equal roots are not enough, because a checkpoint also names a state and a time.
+	if next.Size == last.Size {
+		return RefusedOther, nil
+	}
+	if refusal := lock.extend(checkpoint.HeadOf(next), cmd.Proof); refusal != "" {
+		return refusal, nil
+	}
+	if next.TimeMillis < last.TimeMillis {
+		return RefusedTime, nil
+	}
+
+	lock.Votes = append(lock.Votes, cmd.Note)
+	lock.Votes = lock.Votes[max(0, len(lock.Votes)-LockVotesMax):]
+	return "", saveLock(ex, cmd.Origin, lock)
+}
+
+// votedFor returns the region that a vote is for, or why this region cannot vote for it.
+func votedFor(ex *module.Exec, own Own, c *VoteCommand) (*federation.Region, Refusal, error) {
+	origin, refusal := originUnder(ex, c.Document, c.Origin)
+	if refusal != "" {
+		return nil, refusal, nil
+	}
+	if taken, err := ViewOf(ex).LocksTakenOn(c.Origin); err != nil || !taken {
+		return nil, RefusedLocks, err
+	}
+	if needs, err := own.NeedsKeys(); err != nil || needs {
+		return nil, RefusedKeys, err
+	}
+
+	lied, err := ViewOf(ex).HasEvidence(c.Origin)
+	if lied {
+		return nil, RefusedEvidence, err
+	}
+	return origin, "", err
+}
+
+// originUnder returns the other region that a command is about, or why the command does not apply.
+func originUnder(ex *module.Exec, document int64, name string) (*federation.Region, Refusal) {
+	if ex.Doc == nil {
+		return nil, RefusedNotBootstrapped
+	}
+	if document != ex.Doc.Version {
+		return nil, RefusedDocument
+	}
+
+	origin, ok := ex.Doc.Region(name)
+	if !ok || name == ex.Region.Name {
+		return nil, RefusedOrigin
+	}
+	return origin, ""
+}
