@@ -5,25 +5,21 @@ import (
 
 	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/budget"
-	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
-	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/memory"
-	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
 // Limits of payload.data.
 const (
-	wordsBytesMax  = 1024
-	aboutBytesMax  = 4 << 10 // of a description or a rationale
-	metaMembersMax = 64
+	wordsBytesMax = 1024
 )
 
 // parsedAction is the parsed payload.data of a proof. Only the fields for its name are set.
@@ -33,7 +29,7 @@ type parsedAction struct {
 	name     string
 	senders  action.Senders
 	step     session.Step
-	work     work // of session.transition; memory.store has only effects and an approval
+	call     toolcall.Call // of session.transition; memory.store has only effects and an approval
 	registry registry.Action
 	tier     *budget.Tier // nil if the step names none
 	inRegion bool         // a transition has data.region
@@ -49,32 +45,6 @@ type parsedAction struct {
 	child    entry.ChildAction
 	elevated pattern.Pattern
 	trade    market.Action // nil for other actions
-	needs    resource      // that a transition uses
-}
-
-// work has the fields of a transition's payload.data that describe the call. [work.combine] adds to its effects,
-// amounts and conditions.
-type work struct {
-	tool     string
-	hasInput bool
-	effects  []effect.Effect // nil if none were given
-	targets  effect.Targets
-	cleared  []string         // IDs of the conditions that were false, sorted
-	amounts  []outcome.Amount // sorted by argument
-	approval claimedApproval
-	request  *[32]byte // id of the call, if it asks for an approval or is a memory
-
-	promisesAttachments bool // data.folders is a digest, by which the sender says that it sends the folders and input
-
-	spent         budget.Amount
-	serial        serial
-	observation   float64
-	observed      bool
-	deniedLocally bool // the agent's machine reports that a rule denied the call
-
-	// [work.applyRules] sets these.
-	asking    []*effect.Rule
-	forbidden bool // a rule without a limit denies the call
 }
 
 func (a *parsedAction) changesRegion() bool {
@@ -178,8 +148,8 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	if err := data.Done(); err != nil {
 		return err
 	}
-	if a.needs.quantity > 0 && !hasMarket {
-		return pci.Rejectf(pci.RejectSchema, "data.resource names %v: %s", a.needs.kind, noMarket(region))
+	if a.call.Needs.Quantity > 0 && !hasMarket {
+		return pci.Rejectf(pci.RejectSchema, "data.resource names %v: %s", a.call.Needs.Kind, noMarket(region))
 	}
 
 	// An empty state_hash leaves the zero hash, which is the head of no session.
@@ -325,67 +295,10 @@ func (a *parsedAction) readTransition(data *pci.Object) {
 
 	a.step.Reason = entry.ReadReason(data)
 	a.tier = readTier(data)
-	a.work.read(data)
-	a.readNeeds(data)
+	a.call.Read(data)
 
-	if a.isCall() && a.work.tool == "" {
+	if a.isCall() && a.call.Tool == "" {
 		data.Failf(`data.tool is missing: a tool call is {"session": …, "tool": …, "input": …}, ` +
 			"and any other step needs data.to")
-	}
-}
-
-// read reads the fields of a transition that describe its call.
-func (w *work) read(data *pci.Object) {
-	w.tool = data.OptionalText("tool", wordsBytesMax)
-	input, _ := data.Any("input")
-	w.hasInput = input.Kind() != pci.NullKind
-
-	// Only the leader reads the folders. They are usually the digest of an attachment.
-	folders, hasFolders := data.Any("folders")
-	_, w.promisesAttachments = attachment.ParseDigest(folders)
-	if hasFolders && folders.Kind() != pci.ObjectKind {
-		data.Failf("data.folders must be an object with dir, project and home, or the digest of one")
-	}
-	if meta, given := data.Any("meta"); given {
-		w.readMeta(data, meta)
-	}
-
-	w.effects = effect.ReadList(data)
-	w.targets = effect.ReadTargets(data, w.effects)
-	w.cleared = readCleared(data)
-	w.amounts = readAmounts(data)
-	w.approval = readClaimedApproval(data)
-	w.readRequest(data)
-	if data.Has("observation") {
-		w.observation = data.Float("observation")
-		w.observed = true
-		if !(w.observation >= 0 && w.observation <= 1) {
-			data.Failf("data.observation must be from 0 to 1")
-		}
-	}
-
-	w.spent = readSpent(data)
-	w.serial = readSerial(data)
-}
-
-// readMeta reads the fields of data.meta that the gates use. It ignores others.
-func (w *work) readMeta(data *pci.Object, meta pci.Value) {
-	// Each call of Get would read the object again.
-	members := meta.AppendFields(make([]pci.Field, 0, metaMembersMax))
-	if meta.Kind() != pci.ObjectKind || len(members) > metaMembersMax {
-		data.Failf("data.meta must be an object of at most %d members", metaMembersMax)
-		return
-	}
-
-	for _, member := range members {
-		switch member.Name {
-		case "description", "rationale":
-			if !isText(member.Value, aboutBytesMax) {
-				data.Failf("data.meta.%s must be a text of at most %d bytes, or the digest of one",
-					member.Name, aboutBytesMax)
-			}
-		case "verdict":
-			w.deniedLocally = member.Value.String() == outcome.VerdictDenied
-		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -77,7 +78,7 @@ func (as *approvals) find(call [32]byte) *approval {
 
 func (a *parsedAction) readApprovedCall(o *pci.Object) {
 	a.grant.agent = entry.ReadAgentID(o)
-	a.grant.approval.Call = readCallID(o, "call", o.Text("call", 64))
+	a.grant.approval.Call = toolcall.ReadID(o, "call", o.Text("call", 64))
 	a.grant.approval.Request = o.OptionalInt("request", 0)
 }
 
@@ -124,14 +125,14 @@ func (p *approval) stands() bool { return p.standing() && p.Spent == 0 }
 // covers reports whether an approval is for an action. asked is the request of the call that the action names.
 func (p *approval) covers(eval *evaluation, asked *callState) bool {
 	act := eval.act
-	w := &act.work
+	w := &act.call
 	isMemory := act.name == action.MemoryStore
 	switch {
 	case p.standing():
 		// Exactly the approved rule must ask. Otherwise any step could claim the consent of the person who approved
 		// it. It covers no memory, because nobody has read its text.
-		return !isMemory && len(w.asking) == 1 && constitution.RuleDigest(w.asking[0]) == p.Effects
-	case p.Effects != digestOfEffects(w.effects), p.Binding != eval.binding():
+		return !isMemory && len(w.Asking) == 1 && constitution.RuleDigest(w.Asking[0]) == p.Effects
+	case p.Effects != digestOfEffects(w.Effects), p.Binding != eval.binding():
 		return false
 	case p.Request != 0:
 		// A step may ask for a memory. A machine needs that if only its own rules ask, or to keep the text back.
@@ -141,7 +142,7 @@ func (p *approval) covers(eval *evaluation, asked *callState) bool {
 
 	// Without a request, there is no deadline, and a private call is bound only by its effects.
 	// The id of a memory binds all of it.
-	needsRequest := slices.ContainsFunc(w.asking, func(r *effect.Rule) bool {
+	needsRequest := slices.ContainsFunc(w.Asking, func(r *effect.Rule) bool {
 		return r.By != "" || r.WithinMillis != 0
 	})
 	return isMemory || !needsRequest
@@ -481,7 +482,7 @@ func (m *Machine) spendApproval(eval *evaluation) error {
 	if used.standing() {
 		kind = outcome.ApprovalStanding
 	}
-	eval.out.Ruling = eval.act.work.approved(eval.out.Ruling, kind, used)
+	eval.out.Ruling = approved(&eval.act.call, eval.out.Ruling, kind, used)
 
 	if !used.Once && eval.act.name != action.MemoryStore {
 		return nil
@@ -493,7 +494,7 @@ func (m *Machine) spendApproval(eval *evaluation) error {
 // usableFor returns the approval that an action names. The error is a [*pci.Reject] if the action cannot use it.
 func (r approvalReader) usableFor(agent *registry.Agent, eval *evaluation) (*approval, error) {
 	act := eval.act
-	asked, err := r.callState(agent, act.work.approval.call, eval.at)
+	asked, err := r.callState(agent, act.call.Approval.Call, eval.at)
 	if err != nil {
 		return nil, err
 	}
@@ -505,13 +506,13 @@ func (r approvalReader) usableFor(agent *registry.Agent, eval *evaluation) (*app
 	if err != nil {
 		return nil, err
 	}
-	p := stored.find(act.work.approval.call)
+	p := stored.find(act.call.Approval.Call)
 	if p == nil {
 		return nil, module.Deny(pci.RejectFateViolation, reasonApprovalUnknown)
 	}
 
 	// More rules may ask now than when the person signed, for example because a limit has been reached since.
-	authorized, err := r.authorized(p, agent, append(act.work.askingNames(), p.Rules...))
+	authorized, err := r.authorized(p, agent, append(act.call.AskingNames(), p.Rules...))
 	switch {
 	case err != nil:
 		return nil, err

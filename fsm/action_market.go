@@ -19,12 +19,6 @@ import (
 // Agents act in the region's market on behalf of their owners. When an epoch of the market has ended, the next proof
 // that passes the first gates makes the machine append an entry that settles it.
 
-// resource is the resource that a transition uses. The quantity is 0 if it uses none.
-type resource struct {
-	kind     market.Resource
-	quantity int64 // units
-}
-
 func noMarket(region string) string {
 	return fmt.Sprintf("region %q has no market, because its federation document does not define one; "+
 		"an operator can adopt a document that does", region)
@@ -87,26 +81,6 @@ func readLicense(o *pci.Object) int64 {
 		o.Failf("data.license is %d: licenses are numbered from 0", number)
 	}
 	return number
-}
-
-// readNeeds reads the resource that a transition uses.
-func (a *parsedAction) readNeeds(o *pci.Object) {
-	if !o.Has("resource") {
-		return
-	}
-
-	r := o.Object("resource")
-	a.needs.quantity = r.Int("quantity")
-	kind, ok := market.ParseResource(r.Text("type", 16))
-	if !ok {
-		o.Failf("data.resource.type must be cpu, gpu, memory, storage, bandwidth, inference or consensus")
-	}
-
-	a.needs.kind = kind
-	if a.needs.quantity < 1 {
-		o.Failf("data.resource.quantity must be at least 1")
-	}
-	_ = r.Done()
 }
 
 // openMarket returns the region's market, or nil if it has none.

@@ -26,13 +26,9 @@ func memoryTextKey(t entry.MemoryText) []byte {
 	return stateMemoryText.Key(string(t.Text[:]) + t.Author)
 }
 
-func (a *parsedAction) readMemory(o *pci.Object) {
-	a.memory = memory.ReadStore(o)
-	a.work.effects = memory.Effects(a.memory.Scope)
-	a.work.tool = effect.MemoryTool
-	a.work.cleared = readCleared(o)
-	a.work.approval = readClaimedApproval(o)
-	a.work.request = new(readCallID(o, "text", a.memory.Call()))
+func (a *parsedAction) readMemory(data *pci.Object) {
+	a.memory = memory.ReadStore(data)
+	a.call.ReadMemory(data, &a.memory)
 }
 
 // Memory returns the record of the memory with an id, or [ErrNotFound].
@@ -140,14 +136,14 @@ func (m *Machine) replaceMemory(id string, rec *Memory) error {
 // judgeMemory applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
 // An approval that the memory names must be valid even if no rule asks, see [Machine.judgeFate].
 func (m *Machine) judgeMemory(eval *evaluation) error {
-	w := &eval.act.work
+	w := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
-	verdict := w.applyRules(m.policy.applied.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
-	eval.violation = w.forbidden
+	verdict := w.ApplyRules(m.policy.applied.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
+	eval.violation = w.Forbidden
 
 	// A memory could carry what misled the agent into later sessions.
 	if eval.standing.Open && verdict != effect.Deny {
-		w.hold(fate.BreakerRule(), &eval.out.Details)
+		w.Hold(fate.BreakerRule(), &eval.out.Details)
 		verdict = effect.Ask
 	}
 
@@ -156,11 +152,11 @@ func (m *Machine) judgeMemory(eval *evaluation) error {
 		return limits.err
 	case verdict == effect.Deny:
 		return module.Deny(pci.RejectFateViolation, reasonFateRule)
-	case verdict == effect.Ask && !w.approval.given:
+	case verdict == effect.Ask && !w.Approval.Given:
 		return m.askPerson(eval)
-	case !w.approval.given:
+	case !w.Approval.Given:
 		return nil
-	case w.approval.call != *w.request:
+	case w.Approval.Call != *w.Request:
 		return module.Deny(pci.RejectFateViolation, reasonApprovalDiffers)
 	}
 	return m.spendApproval(eval)

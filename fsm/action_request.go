@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -154,60 +155,34 @@ func (r approvalReader) approvalOf(asked *request, agent *registry.Agent) (*appr
 	return granted, nil
 }
 
-// readRequest reads data.request of a transition. Such a step never runs, so it claims no approval.
-func (w *work) readRequest(data *pci.Object) {
-	if !data.Has("request") {
-		return
-	}
-
-	value, _ := data.Any("request")
-	digest, ok := attachment.ParseDigest(value)
-	if !ok {
-		data.Failf("data.request must be the digest of a text, with the fields sha256, length and entropy")
-	}
-	w.request = new(digest.SHA256)
-	w.approval = claimedApproval{}
-}
-
 // binding returns [attachment.Binding] of a call whose input the region received, and otherwise zero. An approval must
 // have the same value, so a private call's approval cannot be used for a disclosed one.
 func (eval *evaluation) binding() [32]byte {
-	if !eval.act.work.inputReceived(eval.analysis) {
+	if !eval.act.call.InputReceived(eval.analysis) {
 		return [32]byte{}
 	}
 	return attachment.Binding(eval.env.Payload.Data)
 }
 
-// inputReceived reports whether the region got the call's input, or a part of it.
-func (w *work) inputReceived(analysis *outcome.Analysis) bool { return w.hasInput && analysis != nil }
-
 // terms returns the digest of what a request shows besides its text. Its approval is valid only for the same terms.
 func (a *parsedAction) terms(actionName string) [32]byte {
-	w := &a.work
-	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, w.tool, digestOfEffects(w.effects))
-	text = fmt.Appendf(text, "%d %d\n", a.needs.kind, a.needs.quantity)
-	for _, given := range w.amounts {
+	w := &a.call
+	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, w.Tool, digestOfEffects(w.Effects))
+	text = fmt.Appendf(text, "%d %d\n", a.call.Needs.Kind, a.call.Needs.Quantity)
+	for _, given := range w.Amounts {
 		text = fmt.Appendf(text, "%x=%d\n", given.Argument, given.Millionths)
 	}
 	return sha256.Sum256(text)
 }
 
-// askingNames returns the names of the rules that ask about the work.
-func (w *work) askingNames() (names []string) {
-	for _, rule := range w.asking {
-		names = append(names, rule.Name)
-	}
-	return names
-}
-
 // waitMillis returns how long the work may wait. The rule with the least time counts.
-func (w *work) waitMillis() int64 {
-	if len(w.asking) == 0 {
+func waitMillis(w *toolcall.Call) int64 {
+	if len(w.Asking) == 0 {
 		return effect.Day.Millis()
 	}
 
-	least := w.asking[0].WaitMillis()
-	for _, rule := range w.asking {
+	least := w.Asking[0].WaitMillis()
+	for _, rule := range w.Asking {
 		least = min(least, rule.WaitMillis())
 	}
 	return least
@@ -221,13 +196,13 @@ type requestChange struct {
 
 // askPerson denies work that needs a person's approval, and prepares its request.
 func (m *Machine) askPerson(eval *evaluation) error {
-	w := &eval.act.work
+	w := &eval.act.call
 	needed := module.Deny(pci.RejectFateViolation, reasonApprovalNeeded)
-	if w.request == nil || eval.sender.SelfRegistering { // a denied newcomer is not registered
+	if w.Request == nil || eval.sender.SelfRegistering { // a denied newcomer is not registered
 		return needed
 	}
 
-	earlier, err := m.approvalReader().callState(&eval.sender.Agent, *w.request, eval.at)
+	earlier, err := m.approvalReader().callState(&eval.sender.Agent, *w.Request, eval.at)
 	if err != nil {
 		return err
 	}
@@ -236,15 +211,15 @@ func (m *Machine) askPerson(eval *evaluation) error {
 	}
 
 	next := request{
-		Call:           *w.request,
+		Call:           *w.Request,
 		Agent:          eval.sender.Agent.ID,
 		Entry:          m.log.Size(),
-		Effects:        digestOfEffects(w.effects),
+		Effects:        digestOfEffects(w.Effects),
 		Terms:          eval.act.terms(eval.act.name),
 		Binding:        eval.binding(),
 		Memory:         eval.act.name == action.MemoryStore,
-		Rules:          w.askingNames(),
-		DeadlineMillis: eval.at.Log + w.waitMillis(),
+		Rules:          w.AskingNames(),
+		DeadlineMillis: eval.at.Log + waitMillis(w),
 	}
 	moreRulesAsk := slices.ContainsFunc(next.Rules, func(name string) bool {
 		return !slices.Contains(earlier.Rules, name)

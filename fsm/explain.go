@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/market"
@@ -117,4 +118,23 @@ func explainScores(details *outcome.Details) string {
 			"Send data.input; as an attachment, it can be erased later.")
 	}
 	return strings.Join(parts, " ")
+}
+
+// ruleMessage returns the message of the rule that matched, "" if there is no such rule.
+func ruleMessage(rules []effect.Rule, r *outcome.RuleDecision) string {
+	if r == nil {
+		return ""
+	}
+	return toolcall.Messages(rules, []string{r.Rule})
+}
+
+// fromRules reports whether a denial comes from the rules or from an approval. Honest agents get such denials too.
+func fromRules(reason string) bool {
+	switch reason {
+	case reasonFateRule, reasonEffectsState,
+		outcome.ReasonRequestRejected, outcome.ReasonRequestExpired, outcome.ReasonRequestsFull,
+		reasonApprovalNeeded, reasonApprovalUnknown, reasonApprovalExpired, reasonApprovalSpent, reasonApprovalDiffers:
+		return true
+	}
+	return false
 }

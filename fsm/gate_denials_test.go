@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -90,7 +91,7 @@ func TestJudgeStepPredictsDenials(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := fsm.JudgeStep(fsm.CallContext{Policy: con.Policy(nil), ClaimedSNR: 1}, data); err != nil || got.Reason != c.reason {
+		if got, err := fsm.JudgeStep(toolcall.Context{Policy: con.Policy(nil), ClaimedSNR: 1}, data); err != nil || got.Reason != c.reason {
 			t.Errorf("%s: got the reason %q, %v; want %q", name, got.Reason, err, c.reason)
 		}
 	}

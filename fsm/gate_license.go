@@ -55,7 +55,7 @@ func (m *Machine) checkLicenses(eval *evaluation) error {
 		}
 	}
 
-	if eval.act.needs.quantity == 0 {
+	if eval.act.call.Needs.Quantity == 0 {
 		return nil
 	}
 	defer m.leave(m.enter(LayerMarket))
@@ -109,15 +109,15 @@ func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
 		return fmt.Errorf("look up licenses: %w", err)
 	}
 
-	needs := eval.act.needs
+	needs := eval.act.call.Needs
 	reserved := m.dropExpired(rec, eval.at.Log)
-	if needs.quantity > held[needs.kind]-reserved[needs.kind] {
+	if needs.Quantity > held[needs.Kind]-reserved[needs.Kind] {
 		eval.out.Unlicensed = &outcome.Unlicensed{
 			Owner:    owner,
-			Resource: needs.kind,
-			Asked:    needs.quantity,
-			Held:     held[needs.kind],
-			Reserved: reserved[needs.kind],
+			Resource: needs.Kind,
+			Asked:    needs.Quantity,
+			Held:     held[needs.Kind],
+			Reserved: reserved[needs.Kind],
 		}
 		return module.Deny(pci.RejectADLInvalidTx, reasonUnlicensed)
 	}
@@ -133,8 +133,8 @@ func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
 
 	rec.Calls = append(rec.Calls, reservation{
 		Tip:         step.Digest,
-		Resource:    needs.kind,
-		Units:       needs.quantity,
+		Resource:    needs.Kind,
+		Units:       needs.Quantity,
 		UntilMillis: eval.at.Log + market.ReservationMillis,
 	})
 	if err := kv.Save(m.scratch, reservingTipKey(step.Digest), owner); err != nil {

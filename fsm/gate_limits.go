@@ -4,9 +4,7 @@ import (
 	"errors"
 
 	"github.com/bizra/bizra/fsm/internal/kv"
-	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -22,63 +20,7 @@ type tally struct {
 	Used        int64 // in millionths
 }
 
-// amountsMax allows another argument for each limit of both layers.
-const amountsMax = 2 * constitution.LimitsMax
-
-func readAmounts(data *pci.Object) (amounts []outcome.Amount) {
-	if !data.Has("amounts") {
-		return nil
-	}
-
-	value, _ := data.Any("amounts")
-	fields := value.Fields()
-	if value.Kind() != pci.ObjectKind || len(fields) > amountsMax {
-		data.Failf("data.amounts must be an object of at most %d members", amountsMax)
-		return nil
-	}
-
-	for _, field := range fields {
-		millionths, isWhole := field.Value.Int64()
-		if !isWhole || len(field.Name) > effect.ArgumentBytesMax {
-			data.Failf("data.amounts must have a whole number of millionths for each name of at most %d bytes",
-				effect.ArgumentBytesMax)
-		}
-		amounts = append(amounts, outcome.Amount{Argument: field.Name, Millionths: millionths})
-	}
-	return amounts
-}
-
-// amountFor returns what the work counts toward a limit. valid is false if that is missing, negative or too large.
-func (w *work) amountFor(limit *effect.Limit) (millionths int64, valid bool) {
-	if limit.Sum == "" {
-		return effect.AmountUnit, true
-	}
-	for _, given := range w.amounts {
-		if given.Argument == limit.Sum && given.Valid() {
-			return given.Millionths, true
-		}
-	}
-	return 0, false
-}
-
-// excess returns how the work exceeds a limit of which some millionths are used, or nil if it fits.
-func (w *work) excess(limit *effect.Limit, used int64) *outcome.Excess {
-	asked, valid := w.amountFor(limit)
-	if valid && used+asked <= limit.Most {
-		return nil
-	}
-
-	excess := &outcome.Excess{Sum: limit.Sum, Limit: limit.Most, Used: used}
-	if valid {
-		excess.Asked = &asked
-	}
-	return excess
-}
-
-// countFunc counts a call toward the limit of a rule, and returns nil if it fits.
-type countFunc func(*effect.Rule) *outcome.Excess
-
-// limitCounter provides the [countFunc] of the state machine. Check err after using it.
+// limitCounter provides the [toolcall.CountFunc] of the state machine. Check err after using it.
 type limitCounter struct {
 	machine *Machine
 	eval    *evaluation
@@ -106,13 +48,13 @@ func (m *Machine) countToward(rule *effect.Rule, eval *evaluation) (*outcome.Exc
 		counted = tally{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
 	}
 
-	excess := eval.act.work.excess(limit, counted.Used)
+	excess := eval.act.call.Excess(limit, counted.Used)
 	if excess != nil {
 		excess.Resets = outcome.Time(eval.at.ClockAt(start + limit.Per.Millis()))
 	}
 
 	// Approved calls can pass the limit without end, but the sum must not overflow.
-	asked, _ := eval.act.work.amountFor(limit)
+	asked, _ := eval.act.call.AmountFor(limit)
 	counted.Used = min(counted.Used+asked, 2*effect.AmountMax)
 	return excess, kv.Save(m.scratch, key, &counted)
 }

@@ -22,8 +22,8 @@ func (a *parsedAction) observation() (value float64, reported bool) {
 	switch {
 	case a.name != action.SessionTransition:
 		return 0, false
-	case a.work.observed:
-		return a.work.observation, true
+	case a.call.Observed:
+		return a.call.Observation, true
 	case a.step.Previous == session.ResultDone, a.step.To == session.Validated:
 		return 1, true
 	default:

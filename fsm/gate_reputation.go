@@ -56,7 +56,7 @@ func (m *Machine) loadStanding(eval *evaluation) (err error) {
 func (eval *evaluation) violates() bool {
 	// A report that another gate denies, for example for an old policy hash, is signed again. It must count only once.
 	isFinal := eval.out.Code == pci.Success || eval.out.Code == pci.RejectFateViolation
-	reported := eval.act.work.deniedLocally && isFinal
+	reported := eval.act.call.DeniedLocally && isFinal
 	return eval.onRecord() && (eval.violation || reported)
 }
 

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -70,7 +71,7 @@ func Predict(
 	}
 	decision.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != decision.PolicyHash
 	if actionName == action.SessionTransition {
-		step, err := JudgeStep(CallContext{
+		step, err := JudgeStep(toolcall.Context{
 			Policy:     policy.Policy(layer),
 			Analysis:   analysis,
 			Who:        claims.Who,

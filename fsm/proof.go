@@ -145,7 +145,7 @@ func (m *Machine) admitAndCatchUp(eval *evaluation) error {
 func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error) {
 	eval.out.Session = eval.act.step.Session
 	eval.out.From = eval.from
-	eval.out.Targets = eval.act.work.rating()
+	eval.out.Targets = eval.act.call.Rating()
 
 	accessBefore := m.head.Access
 	err = m.judge(eval)

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -28,39 +28,7 @@ const (
 	GapGraceMillis = 10 * module.MinuteMillis
 	// GapReportedMillis is the age up to which the region reports a gap. The agent's record shows older ones too.
 	GapReportedMillis = module.DayMillis
-
-	serialNumberMax  = 1 << 52 // JSON's numbers are exact up to 2^53
-	serialIDBytesMax = 16
 )
-
-// serial is data.serial of a transition. Its number is 0 if there is none.
-type serial struct {
-	machine string
-	series  string
-	number  int64
-}
-
-func readSerial(o *pci.Object) serial {
-	if !o.Has("serial") {
-		return serial{}
-	}
-
-	members := o.Object("serial")
-	s := serial{
-		machine: members.Text("machine", serialIDBytesMax),
-		series:  members.Text("series", serialIDBytesMax),
-		number:  members.Int("number"),
-	}
-	_ = members.Done() // o has the fault
-
-	if !entry.IsSessionID(s.machine) || !entry.IsSessionID(s.series) {
-		o.Failf("data.serial.machine and .series must have 1 to %d letters, digits, '.', '_' and '-'", serialIDBytesMax)
-	}
-	if s.number < 1 || s.number > serialNumberMax {
-		o.Failf("data.serial.number must be from 1 to %d", int64(serialNumberMax))
-	}
-	return s
-}
 
 // numberingID identifies an agent on a machine. No agent_id has a zero byte.
 func numberingID(agentID, machine string) string { return agentID + "\x00" + machine }
@@ -72,8 +40,8 @@ func gapKey(since outcome.Time, id string) []byte {
 
 // countSerial notes the number of a record that gets an entry. A denied step counts too: it records a denied call.
 func (m *Machine) countSerial(eval *evaluation) error {
-	s := eval.act.work.serial
-	if s.number == 0 || !eval.onRecord() {
+	s := eval.act.call.Serial
+	if s.Number == 0 || !eval.onRecord() {
 		return nil
 	}
 
@@ -82,9 +50,9 @@ func (m *Machine) countSerial(eval *evaluation) error {
 		return nil
 	}
 
-	id := numberingID(eval.sender.Agent.ID, s.machine)
+	id := numberingID(eval.sender.Agent.ID, s.Machine)
 	key := stateNumbering.Key(id)
-	numbering := outcome.Numbering{AgentID: eval.sender.Agent.ID, Machine: s.machine, Series: s.series}
+	numbering := outcome.Numbering{AgentID: eval.sender.Agent.ID, Machine: s.Machine, Series: s.Series}
 	known, err := kv.Load(m.txn, key, &numbering)
 	if err != nil {
 		return err
@@ -167,27 +135,27 @@ func newestGap(n *outcome.Numbering) outcome.Time {
 }
 
 // addSerial adds the number of a record that arrives now.
-func addSerial(seen *outcome.Numbering, s serial, now outcome.Time) {
+func addSerial(seen *outcome.Numbering, s toolcall.Serial, now outcome.Time) {
 	seen.HeardAt = now
 
 	// The machine has lost its counter, or has sent records to another region in between.
-	if s.series != seen.Series && s.series != seen.Former {
+	if s.Series != seen.Series && s.Series != seen.Former {
 		seen.Gaps = append(seen.Gaps, outcome.RecordGap{Series: seen.Series, First: seen.Highest + 1, Since: now})
 		seen.Former = seen.Series
-		seen.Series = s.series
+		seen.Series = s.Series
 		seen.Highest = 0
 	}
 
-	if s.series == seen.Series && s.number > seen.Highest {
-		if s.number > seen.Highest+1 {
+	if s.Series == seen.Series && s.Number > seen.Highest {
+		if s.Number > seen.Highest+1 {
 			seen.Gaps = append(seen.Gaps, outcome.RecordGap{
-				Series: s.series,
+				Series: s.Series,
 				First:  seen.Highest + 1,
-				Last:   s.number - 1,
+				Last:   s.Number - 1,
 				Since:  now,
 			})
 		}
-		seen.Highest = s.number
+		seen.Highest = s.Number
 	} else {
 		seen.Gaps = withoutNumber(seen.Gaps, s)
 	}
@@ -203,21 +171,21 @@ func addSerial(seen *outcome.Numbering, s serial, now outcome.Time) {
 }
 
 // withoutNumber removes a number from the gap that has it. That may split the gap, or close it.
-func withoutNumber(gaps []outcome.RecordGap, s serial) []outcome.RecordGap {
+func withoutNumber(gaps []outcome.RecordGap, s toolcall.Serial) []outcome.RecordGap {
 	i := slices.IndexFunc(gaps, func(gap outcome.RecordGap) bool {
-		return gap.Series == s.series && gap.First <= s.number && s.number <= gap.Last
+		return gap.Series == s.Series && gap.First <= s.Number && s.Number <= gap.Last
 	})
 	if i < 0 {
 		return gaps
 	}
 
 	var rest []outcome.RecordGap
-	if below := gaps[i]; below.First < s.number {
-		below.Last = s.number - 1
+	if below := gaps[i]; below.First < s.Number {
+		below.Last = s.Number - 1
 		rest = append(rest, below)
 	}
-	if above := gaps[i]; s.number < above.Last {
-		above.First = s.number + 1
+	if above := gaps[i]; s.Number < above.Last {
+		above.First = s.Number + 1
 		rest = append(rest, above)
 	}
 	return slices.Replace(gaps, i, i+1, rest...)

@@ -7,7 +7,6 @@ import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/budget"
-	"github.com/bizra/bizra/pci"
 )
 
 // A gateway reports in data.spent what a call of a model has used, and the region adds it up. Gateways enforce the
@@ -52,22 +51,9 @@ type SessionSpending struct {
 	budget.Amount
 }
 
-func readSpent(o *pci.Object) (a budget.Amount) {
-	if !o.Has("spent") {
-		return a
-	}
-	spent := o.Object("spent")
-	a = budget.Amount{Tokens: spent.OptionalInt("tokens", 0), Cost: spent.OptionalInt("cost", 0)}
-	if min(a.Tokens, a.Cost) < 0 || max(a.Tokens, a.Cost) > budget.AmountMax {
-		o.Failf("data.spent.tokens and data.spent.cost must be from 0 to %d", int64(budget.AmountMax))
-	}
-	_ = spent.Done()
-	return a
-}
-
 // addSpent adds data.spent of an accepted transition to the sums of the agent and its owner.
 func (m *Machine) addSpent(eval *evaluation) error {
-	spent := eval.act.work.spent
+	spent := eval.act.call.Spent
 	agent := &eval.sender.Agent
 	if spent == (budget.Amount{}) {
 		return nil

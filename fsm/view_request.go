@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -161,7 +162,7 @@ func (v *View) describeRequest(asked *callState, at module.Time) (*Request, erro
 
 	shown := &Request{
 		Call: asked.Call, State: asked.state, Entry: asked.Entry, Agent: agent,
-		Rules: asked.Rules, Message: messagesOf(v.doc.applied.Rules, asked.Rules),
+		Rules: asked.Rules, Message: toolcall.Messages(v.doc.applied.Rules, asked.Rules),
 		By: v.approvalReader().demandsOf(asked.Rules),
 	}
 
@@ -208,20 +209,20 @@ func (r *Request) readTerms(entry *entry.Entry, isMemory bool) {
 		return
 	}
 
-	var asked work
-	asked.read(data)
+	var asked toolcall.Call
+	asked.Read(data)
 	if entry.Analysis != nil {
-		asked.addAmounts(entry.Analysis.Amounts)
+		asked.AddAmounts(entry.Analysis.Amounts)
 	}
-	if asked.inputReceived(entry.Analysis) {
+	if asked.InputReceived(entry.Analysis) {
 		r.Data = entry.Envelope.Payload.Data
 	}
 
 	r.Text = r.Call
-	r.Tool = asked.tool
+	r.Tool = asked.Tool
 	r.Effects = entry.Effects()
 	r.Amounts = map[string]int64{}
-	for _, given := range asked.amounts {
+	for _, given := range asked.Amounts {
 		r.Amounts[given.Argument] = given.Millionths
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 )
@@ -39,7 +40,7 @@ func FuzzStandIn(f *testing.F) {
 		step, err := pci.FromGo(fields)
 		succeed(t, err)
 
-		verdict, err := fsm.JudgeStep(fsm.CallContext{Policy: rules.Policy(nil), ClaimedSNR: 1}, step)
+		verdict, err := fsm.JudgeStep(toolcall.Context{Policy: rules.Policy(nil), ClaimedSNR: 1}, step)
 		if err != nil || verdict.Reason != "" {
 			t.Errorf("the stand-in of %q gets %+v (%v), want that it passes", data, verdict, err)
 		}

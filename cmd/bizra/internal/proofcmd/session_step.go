@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
@@ -322,7 +323,7 @@ func (s *submission) grant(ctx context.Context, id string, call client.Action) (
 
 	data := proof.Payload.Data
 	found := analyzer.Leader.Analyze(data, proof.Attachments)
-	predicted, err := fsm.JudgeStep(fsm.CallContext{Policy: analyzer.Policy, Analysis: found}, data)
+	predicted, err := fsm.JudgeStep(toolcall.Context{Policy: analyzer.Policy, Analysis: found}, data)
 	if err != nil {
 		return client.Grant{}, err
 	}

@@ -1,0 +1,278 @@
+// Package toolcall parses the part of a proof that describes a tool call, and establishes the facts that the FATE gate
+// scores.
+//
+// It combines what the sender signed with the leader's analysis, and applies the rules of the policy. It never removes
+// a signed effect or lowers a signed amount. It has no state: the caller counts toward limits and checks approvals.
+package toolcall
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// Limits of payload.data.
+const (
+	toolBytesMax     = 1024
+	aboutBytesMax    = 4 << 10 // of a description or a rationale
+	metaMembersMax   = 64
+	serialNumberMax  = 1 << 52 // JSON's numbers are exact up to 2^53
+	serialIDBytesMax = 16
+)
+
+// Call has the fields of payload.data that describe a tool call. [Call.Establish] adds to its effects and amounts.
+type Call struct {
+	Tool     string
+	Effects  []effect.Effect  // nil if none were given
+	Amounts  []outcome.Amount // sorted by argument
+	Needs    Resource
+	Approval Approval
+	Request  *[32]byte // id of the call, if it asks for an approval or is a memory
+
+	// PromisesAttachments is true if data.folders is a digest. With it, the sender says that it sends the directories
+	// and the input.
+	PromisesAttachments bool
+
+	Spent         budget.Amount
+	Serial        Serial
+	Observation   float64
+	Observed      bool
+	DeniedLocally bool // the agent's machine reports that a rule denied the call
+
+	// [Call.ApplyRules] sets these.
+	Asking    []*effect.Rule // the rules that require approval
+	Forbidden bool           // a rule without a limit denies the call
+
+	hasInput bool
+	targets  effect.Targets
+	cleared  []string // IDs of the conditions that were false, sorted
+}
+
+// Approval is data.approval, the approval that a call claims to have.
+type Approval struct {
+	Click bool // a person approved the call in the agent CLI
+	Given bool // the state has a signed approval for Call
+	Call  [32]byte
+}
+
+// Resource is data.resource, the licensed units that a call uses. Quantity is 0 if it uses none.
+type Resource struct {
+	Kind     market.Resource
+	Quantity int64
+}
+
+// Serial is data.serial, the number that the agent's machine gave to the call. Number is 0 if there is none.
+type Serial struct {
+	Machine string
+	Series  string
+	Number  int64
+}
+
+// ReadMemory reads payload.data of memory.store as a call, because the rules apply to it too.
+func (c *Call) ReadMemory(data *pci.Object, stored *memory.Store) {
+	c.Effects = memory.Effects(stored.Scope)
+	c.Tool = effect.MemoryTool
+	c.cleared = readCleared(data)
+	c.Approval = readClaimedApproval(data)
+	c.Request = new(ReadID(data, "text", stored.Call()))
+}
+
+// Read reads the fields of a transition that describe its call. It reports mistakes to data.
+func (c *Call) Read(data *pci.Object) {
+	c.Tool = data.OptionalText("tool", toolBytesMax)
+	input, _ := data.Any("input")
+	c.hasInput = input.Kind() != pci.NullKind
+
+	// Only the leader reads the folders. They are usually the digest of an attachment.
+	folders, hasFolders := data.Any("folders")
+	_, c.PromisesAttachments = attachment.ParseDigest(folders)
+	if hasFolders && folders.Kind() != pci.ObjectKind {
+		data.Failf("data.folders must be an object with dir, project and home, or the digest of one")
+	}
+	if meta, given := data.Any("meta"); given {
+		c.readMeta(data, meta)
+	}
+
+	c.Effects = effect.ReadList(data)
+	c.targets = effect.ReadTargets(data, c.Effects)
+	c.cleared = readCleared(data)
+	c.Amounts = readAmounts(data)
+	c.Approval = readClaimedApproval(data)
+	c.readRequest(data)
+	if data.Has("observation") {
+		c.Observation = data.Float("observation")
+		c.Observed = true
+		if !(c.Observation >= 0 && c.Observation <= 1) {
+			data.Failf("data.observation must be from 0 to 1")
+		}
+	}
+
+	c.Spent = readSpent(data)
+	c.Serial = readSerial(data)
+	c.readNeeds(data)
+}
+
+// readMeta reads the fields of data.meta that the gates use. It ignores others.
+func (c *Call) readMeta(data *pci.Object, meta pci.Value) {
+	// Each call of Get would read the object again.
+	members := meta.AppendFields(make([]pci.Field, 0, metaMembersMax))
+	if meta.Kind() != pci.ObjectKind || len(members) > metaMembersMax {
+		data.Failf("data.meta must be an object of at most %d members", metaMembersMax)
+		return
+	}
+
+	for _, member := range members {
+		switch member.Name {
+		case "description", "rationale":
+			if !isText(member.Value, aboutBytesMax) {
+				data.Failf("data.meta.%s must be a text of at most %d bytes, or the digest of one",
+					member.Name, aboutBytesMax)
+			}
+		case "verdict":
+			c.DeniedLocally = member.Value.String() == outcome.VerdictDenied
+		}
+	}
+}
+
+// isText reports whether a value is a text of at most bytesMax bytes, or the digest of one.
+func isText(v pci.Value, bytesMax int) bool {
+	if _, isDigest := attachment.ParseDigest(v); isDigest {
+		return true
+	}
+	return v.Kind() == pci.StringKind && len(v.String()) <= bytesMax
+}
+
+func readClaimedApproval(o *pci.Object) (c Approval) {
+	text := o.OptionalText("approval", 64)
+	switch {
+	case text == "" && !o.Has("approval"):
+	case text == outcome.ApprovalClick:
+		c.Click = true
+	default:
+		c.Given = true
+		c.Call = ReadID(o, "approval", text)
+	}
+	return c
+}
+
+// ReadID parses the id of a call, which is the text of data.NAME.
+func ReadID(o *pci.Object, name, text string) (call [32]byte) {
+	if !pci.DecodeHex(call[:], text) {
+		o.Failf("data.%s must be the id of a call, 64 lower-case hexadecimal digits", name)
+	}
+	return call
+}
+
+func readCleared(data *pci.Object) []string {
+	if !data.Has("cleared") {
+		return nil
+	}
+
+	cleared := data.Texts("cleared", 2*constitution.RulesMax, constitution.ConditionIDBytesMax)
+	slices.Sort(cleared)
+	return cleared
+}
+
+// readRequest reads data.request of a transition. Such a step never runs, so it claims no approval.
+func (c *Call) readRequest(data *pci.Object) {
+	if !data.Has("request") {
+		return
+	}
+
+	value, _ := data.Any("request")
+	digest, ok := attachment.ParseDigest(value)
+	if !ok {
+		data.Failf("data.request must be the digest of a text, with the fields sha256, length and entropy")
+	}
+	c.Request = new(digest.SHA256)
+	c.Approval = Approval{}
+}
+
+// amountsMax allows another argument for each limit of both layers.
+const amountsMax = 2 * constitution.LimitsMax
+
+func readAmounts(data *pci.Object) (amounts []outcome.Amount) {
+	if !data.Has("amounts") {
+		return nil
+	}
+
+	value, _ := data.Any("amounts")
+	fields := value.Fields()
+	if value.Kind() != pci.ObjectKind || len(fields) > amountsMax {
+		data.Failf("data.amounts must be an object of at most %d members", amountsMax)
+		return nil
+	}
+
+	for _, field := range fields {
+		millionths, isWhole := field.Value.Int64()
+		if !isWhole || len(field.Name) > effect.ArgumentBytesMax {
+			data.Failf("data.amounts must have a whole number of millionths for each name of at most %d bytes",
+				effect.ArgumentBytesMax)
+		}
+		amounts = append(amounts, outcome.Amount{Argument: field.Name, Millionths: millionths})
+	}
+	return amounts
+}
+
+func readSpent(o *pci.Object) (a budget.Amount) {
+	if !o.Has("spent") {
+		return a
+	}
+	spent := o.Object("spent")
+	a = budget.Amount{Tokens: spent.OptionalInt("tokens", 0), Cost: spent.OptionalInt("cost", 0)}
+	if min(a.Tokens, a.Cost) < 0 || max(a.Tokens, a.Cost) > budget.AmountMax {
+		o.Failf("data.spent.tokens and data.spent.cost must be from 0 to %d", int64(budget.AmountMax))
+	}
+	_ = spent.Done()
+	return a
+}
+
+func readSerial(o *pci.Object) Serial {
+	if !o.Has("serial") {
+		return Serial{}
+	}
+
+	members := o.Object("serial")
+	s := Serial{
+		Machine: members.Text("machine", serialIDBytesMax),
+		Series:  members.Text("series", serialIDBytesMax),
+		Number:  members.Int("number"),
+	}
+	_ = members.Done() // o has the fault
+
+	if !entry.IsSessionID(s.Machine) || !entry.IsSessionID(s.Series) {
+		o.Failf("data.serial.machine and .series must have 1 to %d letters, digits, '.', '_' and '-'", serialIDBytesMax)
+	}
+	if s.Number < 1 || s.Number > serialNumberMax {
+		o.Failf("data.serial.number must be from 1 to %d", int64(serialNumberMax))
+	}
+	return s
+}
+
+// readNeeds reads the resource that a transition uses.
+func (c *Call) readNeeds(o *pci.Object) {
+	if !o.Has("resource") {
+		return
+	}
+
+	r := o.Object("resource")
+	c.Needs.Quantity = r.Int("quantity")
+	kind, ok := market.ParseResource(r.Text("type", 16))
+	if !ok {
+		o.Failf("data.resource.type must be cpu, gpu, memory, storage, bandwidth, inference or consensus")
+	}
+
+	c.Needs.Kind = kind
+	if c.Needs.Quantity < 1 {
+		o.Failf("data.resource.quantity must be at least 1")
+	}
+	_ = r.Done()
+}

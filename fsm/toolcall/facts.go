@@ -1,0 +1,181 @@
+package toolcall
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// The state machine runs neither the guard nor CEL. The leader does, and proposes its analysis with the proof.
+
+// Context is what the FATE gate knows about a call besides payload.data.
+type Context struct {
+	Policy      *constitution.Policy
+	Analysis    *outcome.Analysis // nil if the input is private
+	Who         *effect.Who       // may be nil; see [effect.Call]
+	Attended    bool
+	BreakerOpen bool
+	ClaimedSNR  float64
+}
+
+// Establish collects the facts about a call, except whether its signed approval is valid. It writes the added effects
+// and the decision of the rules to out.
+func (c *Call) Establish(known *Context, out *outcome.Details, count CountFunc) fate.Facts {
+	policy := known.Policy
+	facts := fate.Facts{
+		FalseClick:  c.Approval.Click && !known.Attended,
+		BreakerOpen: known.BreakerOpen,
+		ClaimedSNR:  known.ClaimedSNR,
+		MeasuredSNR: fate.NotMeasured,
+	}
+	if c.targets.Rated() {
+		facts.MeasuredSNR = fate.Value(c.targets.SNR())
+		facts.SNRExempt = effect.GovernOutsideTargets(policy.Rules)
+	}
+
+	out.Added = c.combine(policy, known.Analysis, &facts)
+	facts.EffectsUnknown = onlyUnknown(c.Effects)
+	facts.EffectsPartial = slices.ContainsFunc(c.Effects, isUnknown)
+	facts.DisclosureNeeded = effect.AnySelects(policy.Disclose, c.asCall(known.Who))
+
+	verdict := c.ApplyRules(policy.Rules, known.Who, out, count)
+	facts.RuleDenies = verdict == effect.Deny
+	facts.RuleAsks = verdict == effect.Ask
+
+	for _, rule := range facts.ApprovalRules(policy.FateMin) {
+		c.Hold(rule, out)
+	}
+
+	// Only the agent's own key says that there was a click, so a rule can demand a signature instead.
+	needsSignature := slices.ContainsFunc(c.Asking, func(rule *effect.Rule) bool { return rule.By != "" })
+	clickSuffices := len(c.Asking) > 0 && !needsSignature && !facts.RuleDenies
+	if c.Approval.Click && known.Attended && clickSuffices {
+		facts.Approved = true
+		facts.Clicked = true
+		out.Ruling.Approval = outcome.ApprovalClick
+	}
+	return facts
+}
+
+// Rating returns the measured SNR of the call, or nil if it has no targets.
+func (c *Call) Rating() *outcome.Rating {
+	if !c.targets.Rated() {
+		return nil
+	}
+	return &outcome.Rating{Targets: c.targets, MeasuredSNR: c.targets.SNR()}
+}
+
+// InputReceived reports whether the region got the call's input, or a part of it.
+func (c *Call) InputReceived(analysis *outcome.Analysis) bool {
+	return c.hasInput && analysis != nil
+}
+
+// combine completes the call with the constitution's declaration of its tool, and with the leader's analysis, which may
+// be nil. It returns the added effects, and sets the facts that depend on them.
+func (c *Call) combine(policy *constitution.Policy, analysis *outcome.Analysis, facts *fate.Facts) []effect.Effect {
+	evidence := effect.Evidence{Signed: c.Effects, Declared: policy.Tools.Find(c.Tool)}
+	if analysis != nil {
+		evidence.Found = analysis.Effects
+		evidence.DryRun = analysis.DryRun
+		evidence.Complete = analysis.Complete()
+
+		facts.AmountDiffers = c.AddAmounts(analysis.Amounts)
+		c.replaceConditions(analysis)
+	}
+	facts.Input = c.inputState(analysis)
+	declared, isDeclared := evidence.Declared.Effect(evidence.DryRun)
+
+	// A sender that omits its effects claims nothing, so it cannot contradict itself.
+	claimsNoChange := c.Effects != nil && (len(c.Effects) == 0 || effect.OnlyReads(c.Effects))
+	if claimsNoChange {
+		facts.HidesDeclaredTool = declared.Changes()
+		facts.HidesEffect = analysis != nil && analysis.ProvesChange()
+	}
+
+	added := evidence.Added()
+	c.Effects = effect.Union(c.Effects, added)
+	facts.OnlyReads = c.onlyReads(analysis, facts.Input)
+
+	unseen := !facts.Input.Disclosed() || facts.Input == fate.InputOpaque
+	facts.EffectsClaimed = unseen && !isDeclared
+	return added
+}
+
+// onlyReads reports whether an open breaker lets the call pass. Effects leave out changes that usually do no harm, such
+// as a POST request, so they decide alone only if the leader could not analyze the input.
+func (c *Call) onlyReads(analysis *outcome.Analysis, input fate.Input) bool {
+	if analysis != nil && analysis.ReadOnly {
+		return len(c.Effects) == 0 || effect.OnlyReads(c.Effects)
+	}
+	return input != fate.InputAnalyzed && input != fate.InputPartial && effect.OnlyReads(c.Effects)
+}
+
+func (c *Call) inputState(analysis *outcome.Analysis) fate.Input {
+	switch {
+	case !c.hasInput:
+		return fate.InputMissing
+	case analysis == nil || analysis.Gap == outcome.GapPrivate:
+		return fate.InputPrivate
+	case analysis.Gap == outcome.GapUnreadable:
+		return fate.InputUnreadable
+	case analysis.Gap == outcome.GapDirectories:
+		return fate.InputNeedsDirectories
+	case analysis.Gap == outcome.GapDisk:
+		return fate.InputNeedsDisk
+	case onlyUnknown(analysis.Effects):
+		return fate.InputOpaque
+	case slices.ContainsFunc(analysis.Effects, isUnknown):
+		return fate.InputPartial
+	default:
+		return fate.InputAnalyzed
+	}
+}
+
+// isUnknown reports whether an effect represents a tool, a program or code that the guard could not follow.
+func isUnknown(e effect.Effect) bool {
+	return e.What == effect.UnknownNoun || (e.What == effect.Code && e.Where == effect.UnknownPlace)
+}
+
+// onlyUnknown reports whether a call has effects, and nothing is known about any of them.
+func onlyUnknown(effects []effect.Effect) bool {
+	isKnown := func(e effect.Effect) bool { return e.What != effect.UnknownNoun }
+	return len(effects) > 0 && !slices.ContainsFunc(effects, isKnown)
+}
+
+// AddAmounts adds the valid amounts that the sender did not sign. It reports whether a signed one differs.
+func (c *Call) AddAmounts(analyzed []outcome.Amount) (differs bool) {
+	for _, found := range analyzed {
+		at := slices.IndexFunc(c.Amounts, func(a outcome.Amount) bool { return a.Argument == found.Argument })
+		if at < 0 {
+			if found.Valid() {
+				c.Amounts = append(c.Amounts, found)
+			}
+			continue
+		}
+
+		signed := c.Amounts[at]
+		if signed != found && (signed.Valid() || found.Valid()) {
+			differs = true
+		}
+	}
+
+	slices.SortFunc(c.Amounts, func(a, b outcome.Amount) int { return cmp.Compare(a.Argument, b.Argument) })
+	return differs
+}
+
+// replaceConditions takes the leader's result for each condition that it evaluated. The others need the agent's
+// context or history, and remain the sender's word.
+func (c *Call) replaceConditions(analysis *outcome.Analysis) {
+	isHeld := func(id string) bool {
+		_, held := slices.BinarySearch(analysis.Held, id)
+		return held
+	}
+
+	c.cleared = append(c.cleared, analysis.Cleared...)
+	c.cleared = slices.DeleteFunc(c.cleared, isHeld)
+	slices.Sort(c.cleared)
+}

@@ -1,0 +1,110 @@
+package toolcall
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// The constitution's rules evaluate transitions into computing, because an agent's tool calls are such transitions. The
+// cost is bounded: a few comparisons for each signed or added effect and each of constitution.RulesMax rules.
+
+// CountFunc counts a call toward the limit of a rule, and returns nil if it fits.
+type CountFunc func(*effect.Rule) *outcome.Excess
+
+func (c *Call) asCall(who *effect.Who) effect.Call {
+	return effect.Call{Who: who, Tool: c.Tool, Effects: c.Effects}
+}
+
+// ApplyRules applies the rules to a call or a memory, and counts it toward their limits. It writes the deciding rule
+// and the trials to out. It checks no approval.
+func (c *Call) ApplyRules(rules []effect.Rule, who *effect.Who, out *outcome.Details, count CountFunc) effect.Verdict {
+	exceeded := map[string]*outcome.Excess{}
+	call := c.asCall(who)
+	call.Clears = func(rule *effect.Rule) bool {
+		_, found := slices.BinarySearch(c.cleared, rule.When.ID)
+		return found
+	}
+	call.Fits = func(rule *effect.Rule) bool {
+		exceeded[rule.Name] = count(rule)
+		return exceeded[rule.Name] == nil
+	}
+
+	decision := effect.Decide(rules, call)
+	c.Forbidden = decision.Forbidden
+	for _, i := range decision.Asking {
+		c.Asking = append(c.Asking, &rules[i])
+	}
+	for _, i := range decision.Trials {
+		out.Trials = append(out.Trials, rules[i].Name)
+	}
+	if decision.Verdict == effect.Allow {
+		return effect.Allow
+	}
+
+	name := rules[decision.Rule].Name
+	out.Ruling = &outcome.RuleDecision{Rule: name, Verdict: decision.Verdict, Above: exceeded[name]}
+	if decision.Effect >= 0 {
+		out.Ruling.Effect = c.Effects[decision.Effect]
+	}
+	return decision.Verdict
+}
+
+// Hold adds a built-in rule to those that require approval.
+func (c *Call) Hold(rule effect.Rule, out *outcome.Details) {
+	c.Asking = append(c.Asking, &rule)
+	if out.Ruling == nil {
+		out.Ruling = &outcome.RuleDecision{Rule: rule.Name, Verdict: effect.Ask}
+	}
+}
+
+// AskingNames returns the names of the rules that ask about the call.
+func (c *Call) AskingNames() (names []string) {
+	for _, rule := range c.Asking {
+		names = append(names, rule.Name)
+	}
+	return names
+}
+
+// AmountFor returns what the call counts toward a limit. valid is false if that is missing, negative or too large.
+func (c *Call) AmountFor(limit *effect.Limit) (millionths int64, valid bool) {
+	if limit.Sum == "" {
+		return effect.AmountUnit, true
+	}
+	for _, given := range c.Amounts {
+		if given.Argument == limit.Sum && given.Valid() {
+			return given.Millionths, true
+		}
+	}
+	return 0, false
+}
+
+// Excess returns how the call exceeds a limit of which some millionths are used, or nil if it fits.
+func (c *Call) Excess(limit *effect.Limit, used int64) *outcome.Excess {
+	asked, valid := c.AmountFor(limit)
+	if valid && used+asked <= limit.Most {
+		return nil
+	}
+
+	excess := &outcome.Excess{Sum: limit.Sum, Limit: limit.Most, Used: used}
+	if valid {
+		excess.Asked = &asked
+	}
+	return excess
+}
+
+// Messages joins the messages of the named rules, including FATE's built-in ones.
+func Messages(rules []effect.Rule, names []string) string {
+	var messages []string
+	for _, list := range [][]effect.Rule{rules, {fate.BreakerRule(), fate.SNRRule()}} {
+		for i := range list {
+			if list[i].Message != "" && slices.Contains(names, list[i].Name) {
+				messages = append(messages, list[i].Message)
+			}
+		}
+	}
+	return strings.Join(messages, " ")
+}
