@@ -3,6 +3,7 @@ package fsm
 import (
 	"slices"
 
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/toolcall"
@@ -36,7 +37,7 @@ type parsedAction struct {
 	subject  string       // agent_id, of agent.reset
 	rules    *entry.RegionRules
 	confirm  attestation.Confirmation
-	grant    approvalGrant
+	approval approvals.Action
 	adopt    entry.DocumentAction
 	cosigned *federation.Cosigners // signatures of further operators; nil if there are none
 	erase    entry.Erasure
@@ -75,9 +76,9 @@ func handlerOf(name string) handler { //nolint:funlen // one row for each action
 	case action.MemoryForget:
 		return handler{(*parsedAction).readForget, (*Machine).forgetMemory}
 	case action.ApprovalGrant:
-		return handler{(*parsedAction).readGrant, (*Machine).grantApproval}
+		return handler{(*parsedAction).readApproval, (*Machine).grantApproval}
 	case action.ApprovalEnd:
-		return handler{(*parsedAction).readEnd, (*Machine).endApproval}
+		return handler{(*parsedAction).readApproval, (*Machine).endApproval}
 	case action.MarketIssue, action.MarketReassess, action.MarketBuy, action.MarketRelease, action.MarketPay:
 		return handler{(*parsedAction).readTrade, (*Machine).applyTrade}
 	case action.AgentRegister, action.AgentRevoke, action.AgentTeams, action.RegionVoter,
@@ -169,6 +170,16 @@ func (a *parsedAction) readRegistry(data *pci.Object) { a.registry.Read(a.name, 
 
 func (m *Machine) applyRegistry(eval *evaluation) error {
 	return m.registry.Apply(m.exec(), eval.env, &eval.sender.Sender, &eval.act.registry)
+}
+
+func (a *parsedAction) readApproval(data *pci.Object) { a.approval.Read(a.name, data) }
+
+func (m *Machine) grantApproval(eval *evaluation) error {
+	return approvals.Grant(m.exec(), eval.env, &eval.sender.Sender, &eval.act.approval)
+}
+
+func (m *Machine) endApproval(eval *evaluation) error {
+	return approvals.End(m.exec(), &eval.sender.Sender, &eval.act.approval)
 }
 
 func (m *Machine) applySessionStep(eval *evaluation) error {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -21,14 +21,14 @@ func TestAnEndedStandingApprovalFreesItsPlace(t *testing.T) {
 	}
 
 	var proofs []*pci.Envelope
-	for call := range fsm.StandingApprovalsMax {
+	for call := range approvals.StandingMax {
 		proofs = append(proofs, grants(call))
 	}
 	r.submit(proofs...)
-	r.refuses(grants(fsm.StandingApprovalsMax), "approval-limit-reached")
+	r.refuses(grants(approvals.StandingMax), "approval-limit-reached")
 
 	r.want(pci.Success, operator.Sign(action.ApprovalEnd, inMarket("agent_id", "alice", "call", callID(0)), ""))
-	r.want(pci.Success, grants(fsm.StandingApprovalsMax))
+	r.want(pci.Success, grants(approvals.StandingMax))
 }
 
 func TestAStepCanRequestApprovalForAMemory(t *testing.T) {
@@ -43,9 +43,9 @@ func TestAStepCanRequestApprovalForAMemory(t *testing.T) {
 	s.accepted(s.signs("one", action.MemoryStore, note("person", "x", "approval", call)))
 }
 
-func (s shop) onlyRequest() *fsm.Request {
+func (s shop) onlyRequest() *approvals.Request {
 	s.t.Helper()
-	all := s.inbox(fsm.RequestFilter{})
+	all := s.inbox(approvals.RequestFilter{})
 	if len(all) != 1 {
 		s.t.Fatalf("the inbox has %+v, want one request", all)
 	}

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/effect"
@@ -92,7 +93,7 @@ func TestWhoMayApprove(t *testing.T) {
 			boss, approvalData("alice", 1, r.now, true), pci.RejectInvariantFailed, "approval-until-out-of-range",
 		},
 		"for too long": {
-			boss, approvalData("alice", 1, r.now+fsm.ApprovalMillisMax+1, true), pci.RejectInvariantFailed,
+			boss, approvalData("alice", 1, r.now+approvals.MillisMax+1, true), pci.RejectInvariantFailed,
 			"approval-until-out-of-range",
 		},
 		"without effects": {
@@ -111,7 +112,7 @@ func TestWhoMayApprove(t *testing.T) {
 			pci.RejectSchema, "",
 		},
 		"an approver of its owner": {
-			boss, approvalData("alice", 2, r.now+fsm.ApprovalMillisMax, true), pci.Success, "",
+			boss, approvalData("alice", 2, r.now+approvals.MillisMax, true), pci.Success, "",
 		},
 		"an operator": {operator, approvalData("other", 2, until, true), pci.Success, ""},
 	} {
@@ -121,7 +122,7 @@ func TestWhoMayApprove(t *testing.T) {
 		}
 	}
 
-	list, err := r.view().Approvals("alice")
+	list, err := r.view().Approvals().List("alice")
 	if err != nil || len(list) != 1 || list[0].Approver != "boss" || !slices.Equal(list[0].Effects, []effect.Effect{discardsEdits}) || list[0].Spent != 0 || !list[0].Once {
 		t.Errorf("alice has the approvals %+v, %v", list, err)
 	}
@@ -155,7 +156,7 @@ func TestApprovalIsUsed(t *testing.T) {
 	if want := (outcome.RuleDecision{Rule: "edits", Verdict: effect.Ask, Effect: discardsEdits, Approval: outcome.ApprovalSigned, Approver: "boss", ApprovedBy: "acme"}); used.Ruling == nil || *used.Ruling != want {
 		t.Errorf("the step has the ruling %+v, want %+v", used.Ruling, want)
 	}
-	if list, err := r.view().Approvals("alice"); err != nil || len(list) != 2 || list[0].Spent != used.Index || list[1].Spent != 0 {
+	if list, err := r.view().Approvals().List("alice"); err != nil || len(list) != 2 || list[0].Spent != used.Index || list[1].Spent != 0 {
 		t.Errorf("after entry %d the approvals are %+v, %v", used.Index, list, err)
 	}
 	next := r.walk(alice, "t", "active").Head
@@ -223,17 +224,17 @@ func TestApprovalEnds(t *testing.T) {
 func TestApprovalsAreBounded(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	alice, boss := r.owned("alice", "acme", false), r.owned("boss", "acme", true)
-	for i := range fsm.ApprovalsMax {
+	for i := range approvals.PerAccountMax {
 		r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", i, r.now+oneDay, true), ""))
 	}
 
 	r.want(pci.Success, discard(alice, "s", r.walk(alice, "s", "active").Head, callID(3)))
 	for i, gone := range []int{3, 0, 1} {
 		r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 100+i, r.now+oneDay, true), ""))
-		list, err := r.view().Approvals("alice")
-		if err != nil || len(list) != fsm.ApprovalsMax || slices.ContainsFunc(list, func(p fsm.Approval) bool { return fmt.Sprintf("%x", p.Call) == callID(gone) }) {
+		list, err := r.view().Approvals().List("alice")
+		if err != nil || len(list) != approvals.PerAccountMax || slices.ContainsFunc(list, func(p approvals.Approval) bool { return fmt.Sprintf("%x", p.Call) == callID(gone) }) {
 			t.Fatalf("grant %d leaves %d approvals, call %d among them, or %v; want %d without it",
-				i, len(list), gone, err, fsm.ApprovalsMax)
+				i, len(list), gone, err, approvals.PerAccountMax)
 		}
 	}
 }
@@ -345,7 +346,7 @@ func TestStandingApprovalCoversOneRule(t *testing.T) {
 	r.submit(granted) // anybody can send the same proof again
 	step(pci.RejectFateViolation, "approval-spent", discardsEdits)
 	r.want(pci.Success, boss.Sign("approval.grant", standingApproval("alice", 1, "edits"), ""))
-	r.now += fsm.ApprovalMillisMax + oneDay
+	r.now += approvals.MillisMax + oneDay
 	alice.NowMillis = r.now
 	step(pci.Success, "", discardsEdits)
 }
@@ -354,18 +355,18 @@ func TestStandingApprovalsAreBounded(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	r.owned("alice", "acme", false)
 	boss := r.owned("boss", "acme", true)
-	for i := range fsm.StandingApprovalsMax {
+	for i := range approvals.StandingMax {
 		r.want(pci.Success, boss.Sign("approval.grant", standingApproval("alice", i, "edits"), ""))
 	}
 
 	wantReason(t, r.want(pci.RejectInvariantFailed, boss.Sign("approval.grant", standingApproval("alice", 99, "edits"), "")), "approval-limit-reached")
-	for i := range fsm.ApprovalsMax + 1 {
+	for i := range approvals.PerAccountMax + 1 {
 		r.want(pci.Success, boss.Sign("approval.grant", approvalData("alice", 100+i, r.now+minute, true), ""))
 	}
 
-	list, err := r.view().Approvals("alice")
-	if err != nil || len(list) != fsm.StandingApprovalsMax+fsm.ApprovalsMax || list[0].Rule != "edits" || list[fsm.StandingApprovalsMax-1].Rule != "edits" {
-		t.Errorf("alice has %d approvals (%v), want all standing ones and %d others", len(list), err, fsm.ApprovalsMax)
+	list, err := r.view().Approvals().List("alice")
+	if err != nil || len(list) != approvals.StandingMax+approvals.PerAccountMax || list[0].Rule != "edits" || list[approvals.StandingMax-1].Rule != "edits" {
+		t.Errorf("alice has %d approvals (%v), want all standing ones and %d others", len(list), err, approvals.PerAccountMax)
 	}
 }
 
@@ -446,7 +447,7 @@ func TestApprovalsEndWithTheirKeys(t *testing.T) {
 				if got := r.useApproval(alice, discardsEdits); !strings.HasPrefix(got.Reason, "approval-") {
 					t.Errorf("a step with the old approval got %v %q, want a refusal", got.Code, got.Reason)
 				}
-				if list, err := r.view().Approvals("alice"); len(list) != 0 || err != nil {
+				if list, err := r.view().Approvals().List("alice"); len(list) != 0 || err != nil {
 					t.Errorf("the list has %+v (%v), want no approval", list, err)
 				}
 
@@ -475,7 +476,7 @@ func TestAStolenKeyBlocksNoOtherApprover(t *testing.T) {
 	alice := r.owned("alice", "acme", false)
 	thief := r.owned("boss", "acme", true)
 	deputy := r.owned("deputy", "acme", true)
-	for call := range fsm.StandingApprovalsMax {
+	for call := range approvals.StandingMax {
 		r.want(pci.Success, thief.Sign("approval.grant", standingApproval("alice", call, "edits"), ""))
 	}
 
@@ -484,7 +485,7 @@ func TestAStolenKeyBlocksNoOtherApprover(t *testing.T) {
 	r.revokeAgent("boss")
 	wantAccepted(t, r.useApproval(alice, discardsEdits))
 
-	r.want(pci.Success, deputy.Sign("approval.grant", standingApproval("alice", fsm.StandingApprovalsMax, "edits"), ""))
+	r.want(pci.Success, deputy.Sign("approval.grant", standingApproval("alice", approvals.StandingMax, "edits"), ""))
 }
 
 // No rule of this region asks about running code, or about a person's memory.

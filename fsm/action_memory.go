@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/effect"
@@ -8,6 +9,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // Memory is the state's record of a memory. The entry that stored it has the rest: see [entry.Entry.StoredMemory].
@@ -153,13 +155,13 @@ func (m *Machine) judgeMemory(eval *evaluation) error {
 	case verdict == effect.Deny:
 		return module.Deny(pci.RejectFateViolation, reasonFateRule)
 	case verdict == effect.Ask && !w.Approval.Given:
-		return m.askPerson(eval)
+		return m.requireApproval(eval)
 	case !w.Approval.Given:
 		return nil
 	case w.Approval.Call != *w.Request:
-		return module.Deny(pci.RejectFateViolation, reasonApprovalDiffers)
+		return module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalDiffers)
 	}
-	return m.spendApproval(eval)
+	return approvals.Spend(m.exec(), eval.attempt())
 }
 
 func (s *sender) mayForget(rec *Memory) bool {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
@@ -33,7 +34,7 @@ func (*parsedAction) readInjection(o *pci.Object) { pattern.ReadReport(o) }
 // reportInjection accepts only a person's report. It changes no state, because finders read the entries.
 func (*Machine) reportInjection(eval *evaluation) error {
 	if !eval.sender.Operator && !eval.sender.Agent.Approver {
-		return module.Deny(pci.RejectRoleViolation, reasonNoApprover)
+		return module.Deny(pci.RejectRoleViolation, approvals.ReasonNoApprover)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -62,16 +63,16 @@ func (s shop) runs(replica string, amount int64) *pci.Envelope {
 }
 
 // waits makes replica one ask, and returns its request.
-func (s shop) waits(amount int64) *fsm.Request {
+func (s shop) waits(amount int64) *approvals.Request {
 	s.t.Helper()
 	s.refuses(s.asks("one", amount), outcome.ReasonApprovalNeeded)
 	return s.wantState(amount, outcome.RequestPending)
 }
 
 // wantState checks what replica two learns about a refund. "" means that it has no request.
-func (s shop) wantState(amount int64, want outcome.RequestState) *fsm.Request {
+func (s shop) wantState(amount int64, want outcome.RequestState) *approvals.Request {
 	s.t.Helper()
-	got, err := s.view().Request(s.agent("two").ID, refundCall(amount), s.now)
+	got, err := s.view().Approvals().Request(s.agent("two").ID, refundCall(amount), s.now)
 	if want == "" && errors.Is(err, fsm.ErrNotFound) {
 		return nil
 	}
@@ -90,23 +91,23 @@ func (s shop) signs(label, name string, data map[string]any) *pci.Envelope {
 	return sender.Sign(name, data, "", s.fresh)
 }
 
-func decisionAbout(r *fsm.Request, more ...any) map[string]any {
+func decisionAbout(r *approvals.Request, more ...any) map[string]any {
 	return inMarket(append([]any{"agent_id", r.Agent.ID, "call", fmt.Sprintf("%x", r.Call), "request", r.Entry}, more...)...)
 }
 
-func (s shop) approves(label string, r *fsm.Request, more ...any) *pci.Envelope {
+func (s shop) approves(label string, r *approvals.Request, more ...any) *pci.Envelope {
 	terms := []any{"effects", asMembers(r.Effects), "until", s.now + 60*minute, "once", true}
 	return s.signs(label, action.ApprovalGrant, decisionAbout(r, append(terms, more...)...))
 }
 
-func (s shop) ends(label string, r *fsm.Request) *pci.Envelope {
+func (s shop) ends(label string, r *approvals.Request) *pci.Envelope {
 	return s.signs(label, action.ApprovalEnd, decisionAbout(r, "reason", "no such order"))
 }
 
-func (s shop) inbox(filter fsm.RequestFilter) (all []fsm.Request) {
+func (s shop) inbox(filter approvals.RequestFilter) (all []approvals.Request) {
 	s.t.Helper()
 	for {
-		page, next, err := s.view().Requests(filter, s.now, 50)
+		page, next, err := s.view().Approvals().Requests(filter, s.now, 50)
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -163,7 +164,7 @@ func TestTheSignerSatisfiesEveryAskingRule(t *testing.T) {
 		s.accepted(s.setsTeams("pods", "finance", "legal"))
 		for i, signer := range []string{firstOperator, "boss", "fay", "lea", "one", "two"} {
 			asked := s.waits(int64(i))
-			listed := len(s.inbox(fsm.RequestFilter{Approver: new(fsmtest.Key(signer).Public())})) > 0
+			listed := len(s.inbox(approvals.RequestFilter{Approver: new(fsmtest.Key(signer).Public())})) > 0
 			got := s.submit(s.approves(signer, asked), s.runs("two", int64(i)))
 			if want := may[signer]; listed != want || got[0].Accepted() != want || got[1].Accepted() != want {
 				t.Errorf("%s%s: listed %v, approved %v, ran %v; want %v",
@@ -312,14 +313,14 @@ func TestRequestsAreBounded(t *testing.T) {
 		s.submit(s.renews("one"), s.joins("pods", grant.Agent, "one")) // whichever its lease needs
 	}
 
-	for range fsm.RequestsMax / fsm.OpenRequestsMax {
+	for range approvals.RequestsMax / approvals.OpenRequestsMax {
 		// A refused step leaves its session where it is, so one session serves all.
 		session := fmt.Sprint("s", s.signed)
 		opened := s.want(pci.Success, s.works("one"))
 		sender := s.fed.Agent(s.agent("one").ID, s.now)
 		sender.Key = fsmtest.Key("one")
 
-		for range fsm.OpenRequestsMax {
+		for range approvals.OpenRequestsMax {
 			s.now += 1000 // refusals have a rate
 			amount++
 			step := to(session, "computing", "tool", "refund", "request", requestOf(amount))
@@ -330,8 +331,8 @@ func TestRequestsAreBounded(t *testing.T) {
 	}
 
 	s.refuses(s.asks("one", 0), outcome.ReasonRequestsFull)
-	if got := len(s.inbox(fsm.RequestFilter{State: outcome.RequestExpired})); got != fsm.RequestsMax {
-		t.Errorf("the pages have %d expired requests, want %d", got, fsm.RequestsMax)
+	if got := len(s.inbox(approvals.RequestFilter{State: outcome.RequestExpired})); got != approvals.RequestsMax {
+		t.Errorf("the pages have %d expired requests, want %d", got, approvals.RequestsMax)
 	}
 
 	pass(oneDay)
@@ -343,7 +344,7 @@ func TestRequestsAreBounded(t *testing.T) {
 
 func TestNoApprovalOfARequestIsPushedOut(t *testing.T) {
 	s := newShop(t, byFinance)
-	const calls = int64(fsm.ApprovalsMax + 2)
+	const calls = int64(approvals.PerAccountMax + 2)
 	for amount := range calls {
 		s.accepted(s.approves("fay", s.waits(amount)))
 	}
@@ -352,8 +353,8 @@ func TestNoApprovalOfARequestIsPushedOut(t *testing.T) {
 	}
 
 	s.accepted(s.approves("fay", s.waits(calls)))
-	if list, err := s.view().Approvals(s.agent("two").ID); err != nil || len(list) != fsm.ApprovalsMax {
-		t.Errorf("the state keeps %d approvals, %v; want %d", len(list), err, fsm.ApprovalsMax)
+	if list, err := s.view().Approvals().List(s.agent("two").ID); err != nil || len(list) != approvals.PerAccountMax {
+		t.Errorf("the state keeps %d approvals, %v; want %d", len(list), err, approvals.PerAccountMax)
 	}
 }
 
@@ -371,7 +372,7 @@ func TestATeamApprovesAMemory(t *testing.T) {
 	s := newShop(t, byFinance)
 	call := (&memory.Store{Scope: "person", Text: textSum("x")}).Call()
 	s.refuses(s.signs("one", action.MemoryStore, note("person", "x")), outcome.ReasonApprovalNeeded)
-	waiting := s.inbox(fsm.RequestFilter{Call: call[:12]})
+	waiting := s.inbox(approvals.RequestFilter{Call: call[:12]})
 	if len(waiting) != 1 || waiting[0].Text != textSum("x") {
 		t.Fatalf("the inbox has %+v, want the memory", waiting)
 	}

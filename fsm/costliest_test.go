@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
@@ -196,7 +197,7 @@ func costliest() []worst {
 			next := func(call int) *pci.Envelope {
 				return approver.Sign("approval.grant", approvalData(a.AgentID, call, r.now+oneDay, true), "", fresh(id, call))
 			}
-			for i := range fsm.ApprovalsMax {
+			for i := range approvals.PerAccountMax {
 				r.want(pci.Success, next(i))
 			}
 			return next(99)

@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // hexOf is [hex.EncodeToString] with one allocation instead of two for a hash.
@@ -42,7 +43,7 @@ func receiptOf(e *entry.Entry, inForce *documentInForce) Receipt {
 	// The message of a rule is known only while the constitution that judged the proof is in force.
 	if out.Ruling != nil && inForce.policyHash == e.Envelope.Payload.PolicyHash {
 		rec.RuleMessage = ruleMessage(inForce.applied.Rules, out.Ruling)
-		if rec.Action == action.MemoryStore && out.Reason == reasonApprovalNeeded {
+		if rec.Action == action.MemoryStore && out.Reason == outcome.ReasonApprovalNeeded {
 			s := memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data))
 			rec.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."
 		}

@@ -133,7 +133,8 @@ func fromRules(reason string) bool {
 	switch reason {
 	case reasonFateRule, reasonEffectsState,
 		outcome.ReasonRequestRejected, outcome.ReasonRequestExpired, outcome.ReasonRequestsFull,
-		reasonApprovalNeeded, reasonApprovalUnknown, reasonApprovalExpired, reasonApprovalSpent, reasonApprovalDiffers:
+		outcome.ReasonApprovalNeeded, outcome.ReasonApprovalUnknown, outcome.ReasonApprovalExpired,
+		outcome.ReasonApprovalSpent, outcome.ReasonApprovalDiffers:
 		return true
 	}
 	return false

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/effect"
@@ -69,7 +70,7 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 	// A named approval must be valid even if the region needs none. The agent's machine may have stricter rules, and
 	// only the region can tell it whether a person signed.
 	if signed.Approval.Given {
-		if err := m.spendApproval(eval); err != nil {
+		if err := approvals.Spend(m.exec(), eval.attempt()); err != nil {
 			return err
 		}
 		facts.Approved = true
@@ -78,9 +79,36 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 
 	// A call with a request only asks, so it never runs.
 	if !decision.Passed || signed.Request != nil {
-		return m.askPerson(eval)
+		return m.requireApproval(eval)
 	}
 	return nil
+}
+
+// attempt returns the call or the memory of a proof, for package approvals.
+func (eval *evaluation) attempt() *approvals.Attempt {
+	return &approvals.Attempt{
+		Proof:    eval.env,
+		Analysis: eval.analysis,
+		Sender:   &eval.sender.Sender,
+		Call:     &eval.act.call,
+		Outcome:  &eval.out.Details,
+	}
+}
+
+// requireApproval denies a call or a memory that needs approval, and keeps its request for [Machine.recordRequest].
+func (m *Machine) requireApproval(eval *evaluation) (err error) {
+	eval.asks, err = approvals.Ask(m.exec(), eval.attempt())
+	return err
+}
+
+// recordRequest stores the request of a denied proof that gets an entry, if it makes one.
+func (m *Machine) recordRequest(eval *evaluation) error {
+	if eval.asks == nil {
+		return nil
+	}
+
+	defer m.scratch.Merge()
+	return approvals.Record(m.exec(), &eval.sender.Agent, eval.asks)
 }
 
 // finalDenial returns the reason of a denial that no approval can lift, or "".
@@ -134,7 +162,7 @@ func JudgeStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	step.Reason = finalDenial(step.Fate)
 	needsApproval := !step.Fate.Passed || w.Request != nil || w.Approval.Given
 	if step.Reason == "" && needsApproval {
-		step.Reason = reasonApprovalNeeded
+		step.Reason = outcome.ReasonApprovalNeeded
 	}
 
 	denial := Receipt{Reason: step.Reason, Details: step.Details}

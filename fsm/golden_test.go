@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
@@ -348,7 +349,7 @@ func (g *golden) operate() {
 	case 5, 6, 7:
 		g.submit(g.operator.Sign("approval.grant", map[string]any{
 			"region": "a", "agent_id": pick(g, g.agents).AgentID, "call": g.call(),
-			"effects": asMembers([]effect.Effect{discardsEdits}), "until": g.r.now + int64(pick(g, []int{60_000, fsm.ApprovalMillisMax})), "once": g.dice(2) == 0,
+			"effects": asMembers([]effect.Effect{discardsEdits}), "until": g.r.now + int64(pick(g, []int{60_000, approvals.MillisMax})), "once": g.dice(2) == 0,
 		}, ""))
 	default:
 		g.submit(g.operator.Register("a", pick(g, g.agents))) // known already
@@ -377,7 +378,8 @@ func (g *golden) judged(d map[string]any) {
 	}
 }
 
-// flood makes an agent exceed its limit of refusals in a minute. Its clicks then open its breaker, unless it is attended.
+// flood makes an agent exceed its limit of refusals in a minute. Its clicks then open its breaker, unless it is
+// attended.
 func (g *golden) flood() {
 	a := pick(g, g.agents[:2])
 	a.NowMillis = g.r.now

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
@@ -26,12 +27,6 @@ const (
 	numberingKeptMillis = 366 * module.DayMillis
 )
 
-// sweeper deletes the obsolete records with one name. id is the part of the key after the name.
-type sweeper struct {
-	name  kv.Prefix
-	sweep func(id string) error
-}
-
 // sweep continues the pass over the state, if one is under way.
 func (m *Machine) sweep() error {
 	if !m.head.History.Sweeping {
@@ -46,26 +41,26 @@ func (m *Machine) sweep() error {
 	}
 
 	left := SweptMax
-	for _, kind := range []sweeper{ // in the order of their keys
-		{stateConduct, m.sweepConduct},
-		{stateCounted, m.sweepTally},
-		{stateLimit, m.sweepRefusals},
-		{stateNumbering, m.sweepNumbering},
-		{stateReputation, m.sweepReputation},
-		{stateRequest, m.sweepRequest},
+	for _, kind := range []module.Sweeper{ // in the order of their keys
+		{Prefix: stateConduct, Sweep: m.sweepConduct},
+		{Prefix: stateCounted, Sweep: m.sweepTally},
+		{Prefix: stateLimit, Sweep: m.sweepRefusals},
+		{Prefix: stateNumbering, Sweep: m.sweepNumbering},
+		{Prefix: stateReputation, Sweep: m.sweepReputation},
+		approvals.Sweeper(),
 	} {
-		ids, err := m.idsFrom(kind.name, from, left+1)
+		ids, err := m.idsFrom(kind.Prefix, from, left+1)
 		if err != nil {
 			return err
 		}
 
 		for _, id := range ids {
 			if left == 0 {
-				return kv.Save(m.txn, stateSweep.Key(""), kind.name.Key(id))
+				return kv.Save(m.txn, stateSweep.Key(""), kind.Prefix.Key(id))
 			}
 			left--
-			if err := kind.sweep(id); err != nil {
-				return fmt.Errorf("expire state %q: %w", kind.name.Sub(id), err)
+			if err := kind.Sweep(m.exec(), id); err != nil {
+				return fmt.Errorf("expire state %q: %w", kind.Prefix.Sub(id), err)
 			}
 		}
 	}
@@ -93,34 +88,28 @@ func (m *Machine) idsFrom(name kv.Prefix, from []byte, countMax int) (ids []stri
 	return ids, err
 }
 
-func (m *Machine) sweepTally(id string) error {
+func (m *Machine) sweepTally(_ *module.Exec, id string) error {
 	return kv.DeleteIf(m.txn, stateCounted.Key(id), func(counted *tally) bool {
 		return counted.StartMillis+counted.Per.Millis() <= m.head.History.HorizonMillis
 	})
 }
 
-func (m *Machine) sweepRefusals(key string) error {
+func (m *Machine) sweepRefusals(_ *module.Exec, key string) error {
 	return kv.DeleteIf(m.txn, stateLimit.Key(key), func(counts *limit) bool {
 		return counts.Minute < m.head.History.HorizonMillis/module.MinuteMillis
 	})
 }
 
-func (m *Machine) sweepReputation(account string) error {
+func (m *Machine) sweepReputation(_ *module.Exec, account string) error {
 	delete(m.agents.reputations, account)
 	return kv.DeleteIf(m.txn, stateReputation.Key(account), func(violations *reputation.History) bool {
 		return violations.Restored(m.head.TimeMillis / module.MinuteMillis)
 	})
 }
 
-func (m *Machine) sweepRequest(id string) error {
-	return kv.DeleteIf(m.txn, stateRequest.Key(id), func(asked *request) bool {
-		return asked.Entry < m.head.History.Horizon && asked.stateAt(m.head.at(m.clock)) == requestGone
-	})
-}
-
 // sweepConduct deletes the conduct and the sums of a container that ended before the horizon. Its agent stays in the
 // registry, because memories and old calls name it.
-func (m *Machine) sweepConduct(id string) error {
+func (m *Machine) sweepConduct(_ *module.Exec, id string) error {
 	ended, err := m.isEndedReplica(id)
 	if err != nil || !ended {
 		return err
@@ -138,7 +127,7 @@ func (m *Machine) sweepConduct(id string) error {
 	return nil
 }
 
-func (m *Machine) sweepNumbering(id string) error {
+func (m *Machine) sweepNumbering(_ *module.Exec, id string) error {
 	key := stateNumbering.Key(id)
 	numbering, err := kv.Get[outcome.Numbering](m.txn, key, "numbering")
 	if err != nil {

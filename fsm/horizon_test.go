@@ -238,7 +238,7 @@ func TestHorizonLeavesCurrentRecordsReadable(t *testing.T) {
 	s.wantState(2, "")
 
 	v := s.view()
-	if list, err := v.Approvals("alice"); err != nil || len(list) != 1 || list[0].Rule != "payment" {
+	if list, err := v.Approvals().List("alice"); err != nil || len(list) != 1 || list[0].Rule != "payment" {
 		t.Errorf("the approvals are %+v (%v), want the standing one", list, err)
 	}
 	if list, err := v.Patterns(nil); err != nil || len(list) != 0 {

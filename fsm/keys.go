@@ -25,9 +25,8 @@ const (
 // Prefixes of the state without sessions, which the prefix tree covers.
 const (
 	stateHead     kv.Prefix = "head"
-	stateApproval kv.Prefix = "approval/" // ‖ account: approvals of its calls; see [registry.Agent.Account]
-	stateConduct  kv.Prefix = "conduct/"  // ‖ agent_id
-	stateLimit    kv.Prefix = "limit/"    // ‖ public key
+	stateConduct  kv.Prefix = "conduct/" // ‖ agent_id
+	stateLimit    kv.Prefix = "limit/"   // ‖ public key
 	stateRecovery kv.Prefix = "recovery"
 	stateChoice   kv.Prefix = "choice"
 	stateReport   kv.Prefix = "report"
@@ -50,9 +49,6 @@ const (
 
 	stateRegionRules kv.Prefix = "region-rules"
 	stateCounted     kv.Prefix = "counted/" // ‖ account ‖ 0 ‖ name of a rule with a limit; see [registry.Agent.Account]
-
-	stateRequest       kv.Prefix = "request/"       // ‖ SHA-256 of an account ‖ "-" ‖ id of a call, both in hexadecimal
-	stateNewestRequest kv.Prefix = "newest-request" // index of the last entry that made one
 
 	stateGrantUsage kv.Prefix = "access/usage/" // ‖ key of an invitation: the quota that its agents share
 

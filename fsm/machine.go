@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
@@ -182,7 +183,7 @@ func (m *Machine) reload() (err error) {
 	m.scratch.Reset()
 	m.cache.clear()
 	m.loadedState = loadedState{sessions: newSessionCache(), agents: newAgentCache(), pending: map[string]bool{}}
-	m.registry = registry.New(&m.head.Access, m.forgetCalls)
+	m.registry = registry.New(&m.head.Access, approvals.ForgetAccount)
 	m.rulesInForce = rulesInForce{}
 	m.currentCall = currentCall{}
 

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
@@ -21,8 +22,8 @@ type evaluation struct {
 	act      *parsedAction     // reused for all proofs, to save allocations
 	sender   sender
 	at       module.Time
-	unseen   bool           // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
-	asks     *requestChange // set if the proof makes a request
+	unseen   bool                  // neither the proof nor its nonce is in the ledger, see [Machine.unseen]
+	asks     *approvals.NewRequest // set if the proof makes a request
 	out      outcome.Proof
 
 	// These describe the session that the proof names; see [Machine.checkTip].
@@ -193,7 +194,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 		m.reportVoters(eval.act, res)
 	}
 
-	if err := errors.Join(m.noteRequest(eval), m.countSerial(eval)); err != nil {
+	if err := errors.Join(m.recordRequest(eval), m.countSerial(eval)); err != nil {
 		return false, err
 	}
 	return false, m.recordConduct(eval)

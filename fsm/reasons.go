@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
@@ -72,22 +73,6 @@ const (
 	ReasonAnchorDocument     = "anchor-document-differs"
 	ReasonAnchorNotNewer     = "anchor-not-newer"
 	ReasonAnchorNotExtending = "anchor-not-extending"
-
-	reasonApprovalNeeded  = outcome.ReasonApprovalNeeded
-	reasonApprovalUnknown = outcome.ReasonApprovalUnknown
-	reasonApprovalExpired = outcome.ReasonApprovalExpired
-	reasonApprovalSpent   = outcome.ReasonApprovalSpent
-	reasonApprovalDiffers = outcome.ReasonApprovalDiffers
-	reasonApprovalUntil   = "approval-until-out-of-range"
-	reasonApprovalRule    = "approval-rule-unknown"
-	reasonApprovalsFull   = "approval-limit-reached"
-	reasonNoApprover      = "no-approver"
-	reasonApprovesItself  = "approves-itself"
-	reasonApprovesOther   = "approves-another-owner"
-	reasonApproverDiffers = "approver-not-demanded"
-	reasonApprovalNotOnce = "approval-not-once"
-	reasonRequestUnknown  = "request-unknown"
-	reasonRequestDiffers  = "request-differs"
 )
 
 // sentences explains each reason and says what to do.
@@ -108,39 +93,6 @@ var sentences = map[string]string{
 	reasonEffectsState: "The rules judge only steps into computing, " +
 		"so this step must have no effects, tool, amounts, request or approval. " +
 		"Leave them out, or go to computing.",
-	reasonApprovalNeeded: "With data.request, the call reaches its approvers. When one has signed approval.grant, " +
-		"repeat the call with its id in data.approval instead.",
-	outcome.ReasonRequestRejected: "A person has rejected this call, and that is final for a day; do something else.",
-	outcome.ReasonRequestExpired: "Nobody decided about this call in time, so it is denied; " +
-		"it can ask again a day later.",
-	outcome.ReasonRequestsFull: fmt.Sprintf("The agent has %d calls that wait or are approved, or %d with those that "+
-		"were denied within a day; decide about some with `bizra approve`, or try again later.",
-		OpenRequestsMax, RequestsMax),
-	reasonRequestUnknown: "The request in data.request no longer waits: its call has run, was withdrawn or has " +
-		"changed. `bizra approve` lists those that do.",
-	reasonRequestDiffers: "This call has a request. Its approval must have the same effects and data.binding, " +
-		"and the request's entry in data.request; `bizra approve` does that.",
-	reasonApproverDiffers: "A rule says who approves this call. `by: owner` needs an approver of the agent's owner. " +
-		"`by: team:NAME` needs an approver in that team, with another owner than the agent. " +
-		"An operator's key is neither; `bizra agent teams` sets the teams of an approver.",
-	reasonApprovalNotOnce: "A team approves each call by itself, for one use; leave out --for and --always.",
-	reasonApprovalUnknown: "The state holds no approval of the call named in data.approval; have the call approved.",
-	reasonApprovalExpired: "The approval named in data.approval has ended, or its signer may not approve this call now; " +
-		"have the call approved again.",
-	reasonApprovalSpent: "The approval named in data.approval has been used up, or somebody ended it; " +
-		"have the call approved again.",
-	reasonApprovalDiffers: "The approval named in data.approval is for a call with another tool, input, " +
-		"folders, resource, effects or amounts, or a rule needs a request for it. " +
-		"Sign the approved input with the same salt, or have this call approved.",
-	reasonApprovalUntil: "data.until must be a time in Unix milliseconds, after now and at most 30 days ahead.",
-	reasonApprovalRule: "data.rule must name a rule of the constitution that asks. " +
-		"A rule that denies has no exceptions, and one about outside targets needs an approval for each call.",
-	reasonApprovalsFull: "The agent has 64 standing approvals. End one first.",
-	reasonNoApprover: "Only an operator, or an agent that an operator registered with approver: " +
-		"true, can approve a call or report an injection.",
-	reasonApprovesItself: "An agent cannot approve its own calls; a person approves them with another key.",
-	reasonApprovesOther: "An approver can approve only calls of agents that have the same owner, " +
-		"unless a rule asks its team.",
 	reasonMemoryUnknown: "No memory with this id exists in this region; search for it, and give its whole id.",
 	reasonMemoryExists: "The agent has already stored a memory with this text and salt. " +
 		"To store the text again, take a new salt.",
@@ -234,6 +186,7 @@ var sentences = map[string]string{
 func sentence(reason string) string {
 	return cmp.Or(
 		sentences[reason],
+		approvals.Explain(reason),
 		registry.Explain(reason),
 		grant.Explain(reason),
 		market.Reason(reason).Explain(),

@@ -7,7 +7,9 @@ import (
 	"sort"
 	"sync/atomic"
 
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
@@ -124,11 +126,25 @@ func (v *View) Close() error {
 // OnClose makes Close call a function. With it, a caller can keep the store open until then.
 func (v *View) OnClose(done func()) { v.done = done }
 
+// snapshot returns the context of a module's queries.
+func (v *View) snapshot() module.Snapshot {
+	at := module.Snapshot{State: v.snap, Latest: v.head.latest(), Entry: v.Entry}
+	if v.doc != nil {
+		at.Doc = v.doc.doc
+		at.Region, _ = at.Doc.Region(v.region) // the machine adopts no document without its region
+		at.Policy = v.doc.applied
+	}
+	return at
+}
+
 // Region returns the name of the region.
 func (v *View) Region() string { return v.region }
 
 // Ledger returns the ledger for reading.
 func (v *View) Ledger() ledger.View { return ledger.View{Reader: v.snap, Archive: v.archive} }
+
+// Approvals returns the requests and approvals for reading.
+func (v *View) Approvals() approvals.View { return approvals.NewView(v.snapshot()) }
 
 // LogTimeMillis returns the log time of the last entry, or 0 before genesis.
 func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }

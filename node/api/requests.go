@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
@@ -84,7 +85,11 @@ func (v view) callingAgent(who viewer) (agent *registry.Agent, found bool, err e
 }
 
 func (s *Server) inbox(r *http.Request, a args) (*reply, error) {
-	filter := fsm.RequestFilter{After: a[afterParam], State: outcome.RequestState(a[stateParam]), Call: a[callParam]}
+	filter := approvals.RequestFilter{
+		After: a[afterParam],
+		State: outcome.RequestState(a[stateParam]),
+		Call:  a[callParam],
+	}
 	if key := new([32]byte); pci.DecodeHex(key[:], a[approverParam]) {
 		filter.Approver = key
 	}
@@ -113,9 +118,9 @@ func (s *Server) inbox(r *http.Request, a args) (*reply, error) {
 // be able to make a page too long for clients.
 const inboxTextBytes = 1 << 20
 
-func (s *Server) inboxPage(v view, filter fsm.RequestFilter, countMax int, sees sight) (wire.Requests, error) {
+func (s *Server) inboxPage(v view, filter approvals.RequestFilter, countMax int, sees sight) (wire.Requests, error) {
 	now := time.Now().UnixMilli()
-	list, next, err := v.Requests(filter, now, countMax)
+	list, next, err := v.Approvals().Requests(filter, now, countMax)
 	if err != nil {
 		return wire.Requests{}, err
 	}
@@ -124,7 +129,7 @@ func (s *Server) inboxPage(v view, filter fsm.RequestFilter, countMax int, sees 
 	size := 0
 	for i := range list {
 		if size > inboxTextBytes {
-			_, page.Next, err = v.Requests(filter, now, i)
+			_, page.Next, err = v.Approvals().Requests(filter, now, i)
 			return page, err
 		}
 
@@ -168,7 +173,7 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 
 	who, _ := r.Context().Value(viewerKey{}).(viewer)
 	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
-		asked, err := v.Request(a[idParam], call, time.Now().UnixMilli())
+		asked, err := v.Approvals().Request(a[idParam], call, time.Now().UnixMilli())
 		if errors.Is(err, fsm.ErrNotFound) {
 			return nil, failf(http.StatusNotFound,
 				"This call does not wait: it has run, its request has ended, or it has never asked.")
@@ -188,7 +193,7 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-func (v view) sightOfRequest(who viewer, asked *fsm.Request) (sight, error) {
+func (v view) sightOfRequest(who viewer, asked *approvals.Request) (sight, error) {
 	if who.reader {
 		return seesAll, nil
 	}
@@ -204,14 +209,14 @@ func (v view) sightOfRequest(who viewer, asked *fsm.Request) (sight, error) {
 		return seesReason, nil
 	}
 
-	approves, err := v.MayApprove(caller.PublicKey, asked.Agent, asked.Rules, time.Now().UnixMilli())
+	approves, err := v.Approvals().MayApprove(caller.PublicKey, asked.Agent, asked.Rules, time.Now().UnixMilli())
 	if !approves {
 		return seesNothing, err
 	}
 	return seesAll, nil
 }
 
-func (s *Server) showRequest(asked *fsm.Request, sees sight) (wire.Request, error) {
+func (s *Server) showRequest(asked *approvals.Request, sees sight) (wire.Request, error) {
 	shown := wire.Request{
 		Call: hexOf(asked.Call), State: asked.State, Until: outcome.Time(asked.UntilMillis),
 		Entry: asked.Entry, Asked: outcome.Time(asked.AskedMillis), Session: asked.Session,
@@ -252,7 +257,7 @@ func (s *Server) showRequest(asked *fsm.Request, sees sight) (wire.Request, erro
 }
 
 // addBound adds the signed fields that an approval binds, with their attachments.
-func (s *Server) addBound(shown *wire.Request, asked *fsm.Request) error {
+func (s *Server) addBound(shown *wire.Request, asked *approvals.Request) error {
 	shown.Bound = attachment.BoundFields(asked.Data)
 
 	for _, name := range []string{"input", "folders"} {

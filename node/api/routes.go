@@ -202,7 +202,7 @@ func (s *Server) sessionRoutes() []route {
 			agent).
 			or(http.StatusNotFound),
 		read(s, auth.Agent, "/v1/agents/{id}/approvals", "List the approvals of an agent's calls, oldest first",
-			approvals, agent),
+			approvalsOfAgent, agent),
 		s.spendingRoute(),
 		get(auth.Agent, "/v1/patterns",
 			"List the patterns that this node keeps, first those that most children report", wire.Patterns{},

@@ -163,8 +163,8 @@ func agents(v view, a args) (page wire.Agents, err error) {
 	return page, err
 }
 
-func approvals(v view, a args) (wire.Approvals, error) {
-	list, err := v.Approvals(a[idParam])
+func approvalsOfAgent(v view, a args) (wire.Approvals, error) {
+	list, err := v.Approvals().List(a[idParam])
 	shown := make([]wire.Approval, len(list))
 	for i, p := range list {
 		shown[i] = wire.Approval{

@@ -19,7 +19,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
@@ -65,7 +65,7 @@ func (r *Receiver) Validate() error {
 // ID names the receiver without revealing its URL.
 func (r *Receiver) ID() string { return fmt.Sprintf("%.8x", sha256.Sum256([]byte(r.Team+"="+r.URL))) }
 
-func (r *Receiver) wants(call *fsm.Request) bool {
+func (r *Receiver) wants(call *approvals.Request) bool {
 	return r.Team == AllCalls || slices.Contains(call.By, effect.TeamPrefix+r.Team)
 }
 
@@ -92,9 +92,11 @@ type message struct {
 }
 
 // messageID is the same on all nodes. It differs if the same call asks again.
-func messageID(call *fsm.Request) string { return fmt.Sprintf("msg_%d_%.16x", call.Entry, call.Call) }
+func messageID(call *approvals.Request) string {
+	return fmt.Sprintf("msg_%d_%.16x", call.Entry, call.Call)
+}
 
-func newMessage(call *fsm.Request, team string) message {
+func newMessage(call *approvals.Request, team string) message {
 	id := hex.EncodeToString(call.Call[:])
 	m := message{
 		ID: wire.ShortID(id), Call: id, Team: team, Until: outcome.Time(call.UntilMillis),
@@ -126,7 +128,7 @@ func signature(secret []byte, id, timestamp string, body []byte) string {
 }
 
 // post sends one message. It follows no redirect, and reads nothing of the answer but its status.
-func (n *notifier) post(ctx context.Context, call *fsm.Request) error {
+func (n *notifier) post(ctx context.Context, call *approvals.Request) error {
 	body, err := json.Marshal(newMessage(call, n.Team))
 	if err != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
@@ -81,7 +82,7 @@ func Run(ctx context.Context, cfg Config) {
 
 // poll runs a round if one is due. After a failure, new requests do not shorten the pause.
 func (n *notifier) poll(ctx context.Context) {
-	newest, err := fsm.Query(n.State, (*fsm.View).NewestRequest)
+	newest, err := fsm.Query(n.State, func(v *fsm.View) (int64, error) { return v.Approvals().LatestRequest() })
 	hasNews := err == nil && newest != n.newest && n.failures == 0
 	if !hasNews && time.Now().Before(n.due) {
 		return
@@ -112,7 +113,7 @@ func (n *notifier) round(ctx context.Context) error {
 
 	before := n.posted
 	n.posted = map[string]bool{}
-	var unposted []*fsm.Request
+	var unposted []*approvals.Request
 	for i := range waiting {
 		if id := messageID(&waiting[i]); before[id] {
 			n.posted[id] = true
@@ -130,24 +131,24 @@ func (n *notifier) round(ctx context.Context) error {
 }
 
 // waitingCalls returns the waiting calls that concern the receiver, oldest first.
-func (n *notifier) waitingCalls(v *fsm.View) (waiting []fsm.Request, err error) {
-	filter := fsm.RequestFilter{State: outcome.RequestPending}
+func (n *notifier) waitingCalls(v *fsm.View) (waiting []approvals.Request, err error) {
+	filter := approvals.RequestFilter{State: outcome.RequestPending}
 	for {
-		page, next, err := v.Requests(filter, time.Now().UnixMilli(), fsm.PageMax)
+		page, next, err := v.Approvals().Requests(filter, time.Now().UnixMilli(), fsm.PageMax)
 		if err != nil {
 			return nil, err
 		}
 
-		waiting = append(waiting, slices.DeleteFunc(page, func(r fsm.Request) bool { return !n.wants(&r) })...)
+		waiting = append(waiting, slices.DeleteFunc(page, func(r approvals.Request) bool { return !n.wants(&r) })...)
 		if next == "" {
-			slices.SortFunc(waiting, func(a, b fsm.Request) int { return cmp.Compare(a.Entry, b.Entry) })
+			slices.SortFunc(waiting, func(a, b approvals.Request) int { return cmp.Compare(a.Entry, b.Entry) })
 			return waiting, nil
 		}
 		filter.After = next
 	}
 }
 
-func (n *notifier) postAll(ctx context.Context, calls []*fsm.Request) (failure error) {
+func (n *notifier) postAll(ctx context.Context, calls []*approvals.Request) (failure error) {
 	for _, call := range calls {
 		if !n.Leads() {
 			break

@@ -9,8 +9,10 @@ package module
 
 import (
 	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -25,6 +27,18 @@ type Exec struct {
 	Doc    *federation.Document
 	Region *federation.Region   // this region in Doc
 	Policy *constitution.Policy // the constitution of Doc with the region's layer
+}
+
+// Snapshot is the context of a module's queries: the state after one entry. It never changes.
+type Snapshot struct {
+	State  store.Reader
+	Latest Time                                    // of that entry
+	Entry  func(index int64) (*entry.Entry, error) // reads the ledger
+
+	// These are as in [Exec].
+	Doc    *federation.Document
+	Region *federation.Region
+	Policy *constitution.Policy
 }
 
 // Deny returns the denial of a proof, a [*pci.Reject]. If the proof gets an entry, reason becomes part of the ledger.

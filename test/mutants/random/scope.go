@@ -26,7 +26,8 @@ func guarantees() []guarantee {
 		{"roles", `fsm/proof fsm/registry/sender fsm/registry/access fsm/registry/join
 			protocol/grant/grant node/auth/role node/auth/grants
 			node/api/rights node/api/viewer`},
-		{"approvals", `fsm/action_approval fsm/action_request fsm/toolcall/rules`},
+		{"approvals", `fsm/approvals/approval fsm/approvals/approver fsm/approvals/decide fsm/approvals/request
+			fsm/approvals/spend fsm/toolcall/rules`},
 		{"state sync", `fsm/snapshot_import fsm/snapshot_verification fsm/snapshot/import protocol/certificate/voucher
 			consensus/follow/syncbounds consensus/follow/synctrust consensus/follow/mirror_verify
 			consensus/mirrorquery/vouch`},

@@ -1,7 +1,8 @@
-package fsm
+package approvals
 
 import (
 	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,12 +14,11 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
-	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// A call that waits for a person is a refused entry, and the state notes it as a request. Approvers find it there from
-// any machine, and all replicas of its agent learn the answer there.
+// A call that requires approval is a denied entry, and the state notes it as a request. Approvers find it there from
+// any machine, and all instances of its agent learn the decision there.
 //
 //	waiting ──► approved ──► gone, when the approval is used up or has ended
 //	   │           │
@@ -27,7 +27,7 @@ import (
 //
 // Only a call whose request is gone can ask again. Its agent can withdraw a request that is waiting or approved.
 
-// Limits of the requests of one agent with its replicas. A further one is refused, so that a flood of calls can push
+// Limits of the requests of one agent with its instances. A further one is refused, so that a flood of calls can push
 // out neither a call that waits nor a rejection.
 const (
 	OpenRequestsMax = 256  // waiting or approved
@@ -45,13 +45,13 @@ const (
 type request struct {
 	_       struct{} `cbor:",toarray"`
 	Call    [32]byte
-	Agent   string   // agent_id of the replica that asked
+	Agent   string   // agent_id of the instance that asked
 	Entry   int64    // index of the entry that asked
 	Effects [32]byte // their digest
-	Terms   [32]byte // see [parsedAction.terms]
-	Binding [32]byte // see [evaluation.binding]
+	Terms   [32]byte // see [terms]
+	Binding [32]byte // see [Attempt.binding]
 	Memory  bool
-	// Rules are the names of the rules that asked. Who may approve follows the rules in force, so that operators can
+	// Rules are the names of the rules that asked. Who may approve follows the active rules, so that operators can
 	// correct the name of a team while calls wait.
 	Rules []string
 
@@ -63,11 +63,11 @@ type request struct {
 // requestsOf returns what the keys of an account's requests begin with. The hash keeps the cursors of lists short.
 func requestsOf(account string) kv.Prefix {
 	sum := sha256.Sum256([]byte(account))
-	return stateRequest.Sub(hexOf(sum[:]) + "-")
+	return stateRequest.Sub(hex.EncodeToString(sum[:]) + "-")
 }
 
 func requestKey(agent *registry.Agent, call [32]byte) []byte {
-	return requestsOf(agent.Account()).Key(hexOf(call[:]))
+	return requestsOf(agent.Account()).Key(hex.EncodeToString(call[:]))
 }
 
 func (r *request) stateAt(at module.Time) outcome.RequestState {
@@ -111,7 +111,7 @@ func (c *callState) checkNotDenied(code pci.Code) error {
 }
 
 // callState reads the request of a call.
-func (r approvalReader) callState(agent *registry.Agent, call [32]byte, at module.Time) (callState, error) {
+func (r reader) callState(agent *registry.Agent, call [32]byte, at module.Time) (callState, error) {
 	var asked callState
 	found, err := kv.Load(r.state, requestKey(agent, call), &asked.request)
 	if err != nil || !found {
@@ -138,7 +138,7 @@ func (r approvalReader) callState(agent *registry.Agent, call [32]byte, at modul
 }
 
 // approvalOf returns the approval of a request, or nil if that is void.
-func (r approvalReader) approvalOf(asked *request, agent *registry.Agent) (*approval, error) {
+func (r reader) approvalOf(asked *request, agent *registry.Agent) (*approval, error) {
 	stored, err := r.all(agent)
 	if err != nil {
 		return nil, err
@@ -155,71 +155,52 @@ func (r approvalReader) approvalOf(asked *request, agent *registry.Agent) (*appr
 	return granted, nil
 }
 
-// binding returns [attachment.Binding] of a call whose input the region received, and otherwise zero. An approval must
-// have the same value, so a private call's approval cannot be used for a disclosed one.
-func (eval *evaluation) binding() [32]byte {
-	if !eval.act.call.InputReceived(eval.analysis) {
-		return [32]byte{}
-	}
-	return attachment.Binding(eval.env.Payload.Data)
-}
-
-// terms returns the digest of what a request shows besides its text. Its approval is valid only for the same terms.
-func (a *parsedAction) terms(actionName string) [32]byte {
-	w := &a.call
-	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, w.Tool, digestOfEffects(w.Effects))
-	text = fmt.Appendf(text, "%d %d\n", a.call.Needs.Kind, a.call.Needs.Quantity)
-	for _, given := range w.Amounts {
-		text = fmt.Appendf(text, "%x=%d\n", given.Argument, given.Millionths)
-	}
-	return sha256.Sum256(text)
-}
-
-// waitMillis returns how long the work may wait. The rule with the least time counts.
-func waitMillis(w *toolcall.Call) int64 {
-	if len(w.Asking) == 0 {
+// waitMillis returns how long a call may wait. The rule with the least time counts.
+func waitMillis(call *toolcall.Call) int64 {
+	if len(call.Asking) == 0 {
 		return effect.Day.Millis()
 	}
 
-	least := w.Asking[0].WaitMillis()
-	for _, rule := range w.Asking {
+	least := call.Asking[0].WaitMillis()
+	for _, rule := range call.Asking {
 		least = min(least, rule.WaitMillis())
 	}
 	return least
 }
 
-// requestChange is what a refused entry changes. It cannot be in scratch, because a denial discards that.
-type requestChange struct {
+// NewRequest is a request that is not stored yet. [Ask] cannot store it, because a denial discards the transaction.
+type NewRequest struct {
 	add  request
 	gone [][]byte // keys of the account's records that no longer matter
 }
 
-// askPerson denies work that needs a person's approval, and prepares its request.
-func (m *Machine) askPerson(eval *evaluation) error {
-	w := &eval.act.call
-	needed := module.Deny(pci.RejectFateViolation, reasonApprovalNeeded)
-	if w.Request == nil || eval.sender.SelfRegistering { // a denied newcomer is not registered
-		return needed
+// Ask denies a call that requires approval, so the error is never nil. If the call makes a new request, Ask also
+// returns that, for [Record].
+func Ask(ex *module.Exec, attempt *Attempt) (added *NewRequest, err error) {
+	call := attempt.Call
+	needed := module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalNeeded)
+	if call.Request == nil || attempt.Sender.SelfRegistering { // a denial undoes the registration
+		return nil, needed
 	}
 
-	earlier, err := m.approvalReader().callState(&eval.sender.Agent, *w.Request, eval.at)
+	earlier, err := readerOf(ex).callState(&attempt.Sender.Agent, *call.Request, ex.Now)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := earlier.checkNotDenied(pci.RejectFateViolation); err != nil {
-		return err
+		return nil, err
 	}
 
 	next := request{
-		Call:           *w.Request,
-		Agent:          eval.sender.Agent.ID,
-		Entry:          m.log.Size(),
-		Effects:        digestOfEffects(w.Effects),
-		Terms:          eval.act.terms(eval.act.name),
-		Binding:        eval.binding(),
-		Memory:         eval.act.name == action.MemoryStore,
-		Rules:          w.AskingNames(),
-		DeadlineMillis: eval.at.Log + waitMillis(w),
+		Call:           *call.Request,
+		Agent:          attempt.Sender.Agent.ID,
+		Entry:          ex.Index,
+		Effects:        digestOfEffects(call.Effects),
+		Terms:          terms(call, attempt.action()),
+		Binding:        attempt.binding(),
+		Memory:         attempt.action() == action.MemoryStore,
+		Rules:          call.AskingNames(),
+		DeadlineMillis: ex.Now.Log + waitMillis(call),
 	}
 	moreRulesAsk := slices.ContainsFunc(next.Rules, func(name string) bool {
 		return !slices.Contains(earlier.Rules, name)
@@ -227,38 +208,52 @@ func (m *Machine) askPerson(eval *evaluation) error {
 
 	switch {
 	case earlier.state == requestGone:
-		gone, err := m.roomForRequest(&eval.sender.Agent, eval.at)
+		gone, err := roomForRequest(ex, &attempt.Sender.Agent)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		eval.asks = &requestChange{add: next, gone: gone}
+		added = &NewRequest{add: next, gone: gone}
 	case earlier.Terms != next.Terms || earlier.Binding != next.Binding || moreRulesAsk:
 		// An approval of the earlier request would not let this call run. Asking again gains no time.
 		if earlier.state == outcome.RequestPending {
 			next.DeadlineMillis = min(next.DeadlineMillis, earlier.DeadlineMillis)
 		}
-		eval.asks = &requestChange{add: next}
+		added = &NewRequest{add: next}
 	default:
-		next = earlier.request // a retry, or another replica
+		next = earlier.request // a retry, or another instance
 	}
 
-	if eval.out.Ruling != nil {
-		eval.out.Ruling.Expires = outcome.Time(eval.at.ClockAt(next.DeadlineMillis))
+	if attempt.Outcome.Ruling != nil {
+		attempt.Outcome.Ruling.Expires = outcome.Time(ex.Now.ClockAt(next.DeadlineMillis))
 	}
-	return needed
+	return added, needed
+}
+
+// Record stores the request of a denied proof. Call it once it is certain that the proof gets an entry.
+func Record(ex *module.Exec, agent *registry.Agent, added *NewRequest) error {
+	for _, key := range added.gone {
+		ex.Tx.Delete(key)
+	}
+
+	asked := &added.add
+	return errors.Join(
+		closeApproval(ex, agent, asked.Call),
+		kv.Save(ex.Tx, requestKey(agent, asked.Call), asked),
+		kv.Save(ex.Tx, stateNewestRequest.Key(""), asked.Entry),
+	)
 }
 
 // roomForRequest denies a request of an agent that has too many. It returns the keys of those that are gone.
-func (m *Machine) roomForRequest(agent *registry.Agent, at module.Time) (gone [][]byte, err error) {
+func roomForRequest(ex *module.Exec, agent *registry.Agent) (gone [][]byte, err error) {
 	var open, kept int
 	lower, upper := requestsOf(agent.Account()).Range()
-	err = m.scratch.Scan(lower, upper, func(key, value []byte) error {
+	err = ex.Tx.Scan(lower, upper, func(key, value []byte) error {
 		var stored request
 		if err := kv.Unmarshal(value, &stored); err != nil {
 			return fmt.Errorf("decode state %q: %w", key, err)
 		}
 
-		state := stored.stateAt(at)
+		state := stored.stateAt(ex.Now)
 		if state == requestGone {
 			gone = append(gone, slices.Clone(key))
 			return nil
@@ -276,38 +271,27 @@ func (m *Machine) roomForRequest(agent *registry.Agent, at module.Time) (gone []
 	return gone, err
 }
 
-// noteRequest stores the request of a refused proof, once it is certain that the proof gets an entry.
-func (m *Machine) noteRequest(eval *evaluation) error {
-	if eval.asks == nil {
-		return nil
-	}
-
-	for _, key := range eval.asks.gone {
-		m.scratch.Delete(key)
-	}
-
-	agent := &eval.sender.Agent
-	added := &eval.asks.add
-	err := errors.Join(
-		m.closeApproval(agent, added.Call),
-		kv.Save(m.scratch, requestKey(agent, added.Call), added),
-		kv.Save(m.scratch, stateNewestRequest.Key(""), added.Entry))
-	m.scratch.Merge()
-	return err
-}
-
-// forgetCalls deletes the requests and approvals of an account. Its name can be given again, but they were for those
+// ForgetAccount deletes the requests and approvals of an account. Its name can be given again, but they were for those
 // who had it before.
-func (m *Machine) forgetCalls(_ *module.Exec, account string) error {
+func ForgetAccount(ex *module.Exec, account string) error {
 	keys := [][]byte{stateApproval.Key(account)}
 	lower, upper := requestsOf(account).Range()
-	err := m.scratch.Scan(lower, upper, func(key, _ []byte) error {
+	err := ex.Tx.Scan(lower, upper, func(key, _ []byte) error {
 		keys = append(keys, slices.Clone(key))
 		return nil
 	})
 
 	for _, key := range keys {
-		m.scratch.Delete(key)
+		ex.Tx.Delete(key)
 	}
 	return err
+}
+
+// Sweeper returns the sweeper of the requests that are gone.
+func Sweeper() module.Sweeper { return module.Sweeper{Prefix: stateRequest, Sweep: sweepRequest} }
+
+func sweepRequest(ex *module.Exec, id string) error {
+	return kv.DeleteIf(ex.Outer, stateRequest.Key(id), func(asked *request) bool {
+		return asked.Entry < ex.Now.Horizon && asked.stateAt(ex.Now) == requestGone
+	})
 }

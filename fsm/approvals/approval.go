@@ -1,0 +1,136 @@
+// Package approvals is the module of the state machine that records which tool calls require a person's approval, and
+// what that person decided.
+//
+// An approval is bound to one call and its effects, or to one rule. It is valid only while its signer could still
+// grant it. All instances of an agent share their requests and approvals. The package does not decide whether a call
+// needs approval: the FATE gate does.
+package approvals
+
+import (
+	"crypto/sha256"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// Limits of approvals.
+const (
+	// MillisMax is the longest duration of an approval, by the leader's clock: 30 days.
+	MillisMax = 30 * module.DayMillis
+	// PerAccountMax is the number of approvals that the state has for one agent. Another one replaces the oldest that
+	// is spent or has expired, or else the oldest. Active standing approvals and those of open requests have limits of
+	// their own, and are never replaced.
+	PerAccountMax = 32
+	// StandingMax is the number of standing approvals that can be active for one agent.
+	StandingMax = 64
+)
+
+// approval is the state's record of a person's approval of one call. The effects are in the entry that granted it.
+//
+// A standing approval is for all calls that only one rule asks about. Its Effects are the digest of that rule, and its
+// UntilMillis is 0.
+type approval struct {
+	_           struct{} `cbor:",toarray"`
+	Call        [32]byte
+	Effects     [32]byte // digest of the effects of the call
+	Binding     [32]byte // see [Attempt.binding]
+	UntilMillis int64    // when it expires, by the leader's clock
+	AheadMillis int64    // how far log time was ahead of that clock when the approval was granted
+	Once        bool     // valid for one transition
+	Approver    string   // agent_id of the signer
+	ApprovedBy  string   // the signer's owner; "" for an operator
+	ApproverKey [32]byte // of the signer, because an id can be registered again with another key
+	Granted     int64    // index of the entry that granted it
+	Spent       int64    // index of the entry that used it up or ended it; 0 if none did
+	Request     int64    // index of the entry that asked for it; 0 if none did
+	Rules       []string // names of the rules that asked, or of the rule of a standing approval
+}
+
+// approvals has the approvals of one agent and its instances, oldest first.
+type approvals struct {
+	_    struct{} `cbor:",toarray"`
+	List []approval
+}
+
+// find returns the approval of a call, or nil.
+func (as *approvals) find(call [32]byte) *approval {
+	if i := slices.IndexFunc(as.List, func(o approval) bool { return o.Call == call }); i >= 0 {
+		return &as.List[i]
+	}
+	return nil
+}
+
+// standing returns the number of active standing approvals.
+func (as *approvals) standing() (n int) {
+	for i := range as.List {
+		if as.List[i].stands() {
+			n++
+		}
+	}
+	return n
+}
+
+// add adds an approval in place of an earlier one of its call, and keeps the list within [PerAccountMax].
+func (as *approvals) add(p approval, at module.Time) {
+	as.List = slices.DeleteFunc(as.List, func(o approval) bool { return o.Call == p.Call })
+
+	useless := func(o approval) bool { return o.Spent != 0 || o.ended(at) }
+	replaceable := func(o approval) bool { return useless(o) || (!o.standing() && o.Request == 0) }
+	count := 0
+	for _, o := range as.List {
+		if replaceable(o) {
+			count++
+		}
+	}
+
+	for ; count >= PerAccountMax; count-- {
+		i := slices.IndexFunc(as.List, useless)
+		if i < 0 {
+			i = slices.IndexFunc(as.List, replaceable)
+		}
+		as.List = slices.Delete(as.List, i, i+1)
+	}
+	as.List = append(as.List, p)
+}
+
+func (p *approval) standing() bool { return p.UntilMillis == 0 }
+
+func (p *approval) stands() bool { return p.standing() && p.Spent == 0 }
+
+// ended reports whether an approval has expired, by the leader's clock or by log time. Log time never goes back, so an
+// operator cannot prolong an approval by setting the clock back.
+func (p *approval) ended(at module.Time) bool {
+	return !p.standing() && (p.UntilMillis <= at.Clock || p.UntilMillis+p.AheadMillis <= at.Log)
+}
+
+// repeats reports whether a client has signed an approval again, because it got no answer. The old one then stays, so
+// that one that is spent cannot be used again. old may be nil.
+func (p *approval) repeats(old *approval) bool {
+	if old == nil || old.ApproverKey != p.ApproverKey {
+		return false
+	}
+
+	sameCall := old.Effects == p.Effects && old.Binding == p.Binding
+	sameTerms := sameCall && old.UntilMillis == p.UntilMillis && old.Once == p.Once
+	sameRequest := p.Request == 0 || p.Request == old.Request
+
+	// A standing approval has no time that tells two grants apart, so a new grant renews one that was ended.
+	renews := old.standing() && old.Spent != 0
+	return sameTerms && sameRequest && !renews
+}
+
+// digestOfEffects returns one digest for one set of effects, because [effect.ReadList] accepts them only in sorted
+// order.
+func digestOfEffects(effects []effect.Effect) [32]byte {
+	var b []byte
+	for i := range effects {
+		b = pci.AppendObject(b, func(m *pci.Fields) { outcome.EffectFields(&effects[i], m) })
+	}
+	return sha256.Sum256(b)
+}
+
+func approvalsKey(agent *registry.Agent) []byte { return stateApproval.Key(agent.Account()) }

@@ -1,0 +1,208 @@
+package approvals
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/toolcall"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// Action is the parsed payload.data of approval.grant. That of approval.end has only the agent, the call and the
+// request.
+type Action struct {
+	agent    string
+	rule     string // name of the rule, for a standing approval
+	approval approval
+}
+
+// Read parses payload.data of approval.grant or approval.end. It reports mistakes to data.
+func (a *Action) Read(name string, data *pci.Object) {
+	a.agent = entry.ReadAgentID(data)
+	a.approval.Call = toolcall.ReadID(data, "call", data.Text("call", 64))
+	a.approval.Request = data.OptionalInt("request", 0)
+	if name == action.ApprovalEnd {
+		entry.ReadReason(data)
+		return
+	}
+
+	if data.Has("rule") {
+		a.rule = data.Text("rule", constitution.NameBytesMax)
+		return
+	}
+
+	p := &a.approval
+	if !data.Has("effects") {
+		data.Failf("data.effects is missing: an approval names the effects of the call")
+	}
+
+	p.Effects = digestOfEffects(effect.ReadUnion(data))
+	p.UntilMillis = data.Int("until")
+	p.Once = data.Bool("once")
+
+	if data.Has("binding") && !pci.DecodeHex(p.Binding[:], data.Text("binding", 64)) {
+		data.Failf("data.binding must be 64 lower-case hexadecimal digits")
+	}
+}
+
+// decidedCall returns the agent and the call that approval.grant or approval.end names.
+func decidedCall(ex *module.Exec, act *Action) (*registry.Agent, *callState, error) {
+	agent, found, err := registry.LoadAgent(ex.Tx, act.agent)
+	if err != nil {
+		return nil, nil, err
+	}
+	if !found {
+		return nil, nil, module.Deny(pci.RejectInvariantFailed, registry.ReasonAgentUnknown)
+	}
+
+	asked, err := readerOf(ex).callState(&agent, act.approval.Call, ex.Now)
+	return &agent, &asked, err
+}
+
+// Grant applies approval.grant, which records a person's approval. It denies a sender that may not approve the call.
+func Grant(ex *module.Exec, env *pci.Envelope, from *registry.Sender, act *Action) error {
+	agent, asked, err := decidedCall(ex, act)
+	if err != nil {
+		return err
+	}
+	if err := asked.checkNotDenied(pci.RejectInvariantFailed); err != nil {
+		return err
+	}
+	granted, err := newApproval(ex, act, asked)
+	if err != nil {
+		return err
+	}
+
+	granted.Approver = env.Sender.AgentID
+	granted.ApproverKey = env.Sender.PublicKey
+	granted.ApprovedBy = from.Agent.Owner
+
+	// Void approvals go, so that those of a stolen key do not keep the list full.
+	stored, err := readerOf(ex).withoutVoid(agent)
+	if err != nil || granted.repeats(stored.find(granted.Call)) {
+		return err
+	}
+	if err := checkGrant(ex, from, granted, agent, asked); err != nil {
+		return err
+	}
+
+	if asked.state != requestGone {
+		granted.Request = asked.Entry
+		asked.ApprovedMillis = granted.UntilMillis
+		if err := kv.Save(ex.Tx, requestKey(agent, asked.Call), &asked.request); err != nil {
+			return err
+		}
+	}
+
+	stored.add(*granted, ex.Now)
+	if stored.standing() > StandingMax {
+		return module.Deny(pci.RejectInvariantFailed, reasonApprovalsFull)
+	}
+	return kv.Save(ex.Tx, approvalsKey(agent), stored)
+}
+
+// newApproval returns the record that approval.grant would add, without its signer.
+func newApproval(ex *module.Exec, act *Action, asked *callState) (*approval, error) {
+	granted := act.approval
+	granted.Rules = asked.Rules
+	if name := act.rule; name != "" {
+		// A standing approval names a rule, and does not expire.
+		rules := ex.Policy.Rules
+		i := slices.IndexFunc(rules, func(r effect.Rule) bool { return r.Name == name && r.Decision == effect.Ask })
+		if i < 0 || rules[i].NeedsApprovalEachTime() {
+			return nil, module.Deny(pci.RejectInvariantFailed, reasonApprovalRule)
+		}
+		granted.Effects = constitution.RuleDigest(&rules[i])
+		granted.Rules = []string{name}
+	} else if granted.UntilMillis <= ex.Now.Clock || granted.UntilMillis > ex.Now.Clock+MillisMax {
+		return nil, module.Deny(pci.RejectInvariantFailed, reasonApprovalUntil)
+	}
+
+	granted.AheadMillis = ex.Now.Log - ex.Now.Clock
+	granted.Granted = ex.Index
+	return &granted, nil
+}
+
+// checkGrant denies an approval that its signer may not give, or that does not answer the call's request.
+func checkGrant(
+	ex *module.Exec, signer *registry.Sender, granted *approval, agent *registry.Agent, asked *callState,
+) error {
+	if granted.Request != 0 && granted.Request != asked.Entry {
+		return module.Deny(pci.RejectInvariantFailed, reasonRequestUnknown)
+	}
+
+	by := readerOf(ex).demandsOf(granted.Rules)
+	if err := checkApproverOf(signer, agent, by); err != nil {
+		return err
+	}
+
+	// The agent can replace its request while a person reads it. Only the entry says which amounts that person saw.
+	lacksEntry := granted.Request == 0 && len(by) > 0 && !asked.Memory
+	switch {
+	case by.needTeam() && !granted.Once:
+		return module.Deny(pci.RejectInvariantFailed, reasonApprovalNotOnce)
+	case asked.state == requestGone:
+		return nil
+	case lacksEntry || granted.Effects != asked.Effects || granted.Binding != asked.Binding:
+		return module.Deny(pci.RejectInvariantFailed, reasonRequestDiffers)
+	}
+	return nil
+}
+
+// End applies approval.end. It ends the approval of a call, if it has one. If the call's request is open, a
+// person rejects it. The agent itself only withdraws it, and gains nothing by that.
+func End(ex *module.Exec, from *registry.Sender, act *Action) error {
+	agent, asked, err := decidedCall(ex, act)
+	if err != nil {
+		return err
+	}
+
+	// A person must learn that a rejection came too late.
+	named := &act.approval
+	if named.Request != 0 && named.Request != asked.Entry {
+		return module.Deny(pci.RejectInvariantFailed, reasonRequestUnknown)
+	}
+
+	// Operators and the owner's approvers can stop every call, also one that only a team can approve.
+	withdraws := from.IsAgent() && from.Agent.ID == agent.ID
+	if !withdraws && checkApproverOf(from, agent, nil) != nil {
+		if err := checkApproverOf(from, agent, readerOf(ex).demandsOf(asked.Rules)); err != nil {
+			return err
+		}
+	}
+
+	if err := closeApproval(ex, agent, named.Call); err != nil || !isOpenRequest(asked.state) {
+		return err
+	}
+	if withdraws {
+		ex.Tx.Delete(requestKey(agent, asked.Call))
+		return nil
+	}
+
+	asked.Rejected = ex.Index
+	asked.DeadlineMillis = ex.Now.Log
+	asked.ApprovedMillis = 0
+	return kv.Save(ex.Tx, requestKey(agent, asked.Call), &asked.request)
+}
+
+// closeApproval marks the approval of a call as spent, if it has one. It stays in the list, so that a repetition of its
+// grant does not renew it.
+func closeApproval(ex *module.Exec, agent *registry.Agent, call [32]byte) error {
+	stored, err := readerOf(ex).all(agent)
+	if err != nil {
+		return err
+	}
+
+	granted := stored.find(call)
+	if granted == nil || granted.Spent != 0 {
+		return nil
+	}
+	granted.Spent = ex.Index
+	return kv.Save(ex.Tx, approvalsKey(agent), stored)
+}

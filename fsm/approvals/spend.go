@@ -1,0 +1,145 @@
+package approvals
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/toolcall"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// Attempt is a tool call or a memory that needs approval, or claims to have it.
+type Attempt struct {
+	Proof    *pci.Envelope
+	Analysis *outcome.Analysis // by the leader; may be nil
+	Sender   *registry.Sender  // an agent
+	Call     *toolcall.Call    // after the rules were applied
+	Outcome  *outcome.Details  // its Ruling receives the approver, or the deadline
+}
+
+func (attempt *Attempt) action() string { return attempt.Proof.Payload.Action }
+
+// binding returns [attachment.Binding] of a call whose input the region received, and otherwise zero. An approval must
+// have the same value, so a private call's approval cannot be used for a disclosed one.
+func (attempt *Attempt) binding() [32]byte {
+	if !attempt.Call.InputReceived(attempt.Analysis) {
+		return [32]byte{}
+	}
+	return attachment.Binding(attempt.Proof.Payload.Data)
+}
+
+// terms returns the digest of what a request shows besides its text. Its approval is valid only for the same terms.
+func terms(call *toolcall.Call, actionName string) [32]byte {
+	text := fmt.Appendf(nil, "%s\n%x\n%x\n", actionName, call.Tool, digestOfEffects(call.Effects))
+	text = fmt.Appendf(text, "%d %d\n", call.Needs.Kind, call.Needs.Quantity)
+	for _, given := range call.Amounts {
+		text = fmt.Appendf(text, "%x=%d\n", given.Argument, given.Millionths)
+	}
+	return sha256.Sum256(text)
+}
+
+// Spend uses the approval that a transition or a memory names, and notes it in the ruling. It denies the proof
+// if the approval cannot be used.
+func Spend(ex *module.Exec, attempt *Attempt) error {
+	agent := &attempt.Sender.Agent
+	used, err := readerOf(ex).usableFor(attempt, ex.Now)
+	if err != nil {
+		return err
+	}
+
+	kind := outcome.ApprovalSigned
+	if used.standing() {
+		kind = outcome.ApprovalStanding
+	}
+	attempt.Outcome.Ruling = approved(attempt.Call, attempt.Outcome.Ruling, kind, used)
+
+	if !used.Once && attempt.action() != action.MemoryStore {
+		return nil
+	}
+	ex.Tx.Delete(requestKey(agent, used.Call))
+	return closeApproval(ex, agent, used.Call)
+}
+
+// usableFor returns the approval that an action names. The error is a [*pci.Reject] if the action cannot use it.
+func (r reader) usableFor(attempt *Attempt, now module.Time) (*approval, error) {
+	agent := &attempt.Sender.Agent
+	asked, err := r.callState(agent, attempt.Call.Approval.Call, now)
+	if err != nil {
+		return nil, err
+	}
+	if err := asked.checkNotDenied(pci.RejectFateViolation); err != nil {
+		return nil, err
+	}
+
+	stored, err := r.all(agent)
+	if err != nil {
+		return nil, err
+	}
+	p := stored.find(attempt.Call.Approval.Call)
+	if p == nil {
+		return nil, module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalUnknown)
+	}
+
+	// More rules may ask now than when the person signed, for example because a limit has been reached since.
+	authorized, err := r.authorized(p, agent, append(attempt.Call.AskingNames(), p.Rules...))
+	switch {
+	case err != nil:
+		return nil, err
+	case p.Spent != 0:
+		return nil, module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalSpent)
+	case p.ended(now) || !authorized:
+		return nil, module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalExpired)
+	case !p.covers(attempt, &asked):
+		return nil, module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalDiffers)
+	}
+	return p, nil
+}
+
+// covers reports whether an approval is for an action. asked is the request of the call that the action names.
+func (p *approval) covers(attempt *Attempt, asked *callState) bool {
+	call := attempt.Call
+	isMemory := attempt.action() == action.MemoryStore
+	switch {
+	case p.standing():
+		// Exactly the approved rule must ask. Otherwise any step could claim the consent of the person who approved
+		// it. It covers no memory, because nobody has read its text.
+		return !isMemory && len(call.Asking) == 1 && constitution.RuleDigest(call.Asking[0]) == p.Effects
+	case p.Effects != digestOfEffects(call.Effects), p.Binding != attempt.binding():
+		return false
+	case p.Request != 0:
+		// A step may ask for a memory. A machine needs that if only its own rules ask, or to keep the text back.
+		sameTerms := asked.Terms == terms(call, attempt.action()) ||
+			asked.Terms == terms(call, action.SessionTransition)
+		return p.Request == asked.Entry && sameTerms
+	}
+
+	// Without a request, there is no deadline, and a private call is bound only by its effects.
+	// The id of a memory binds all of it.
+	needsRequest := slices.ContainsFunc(call.Asking, func(r *effect.Rule) bool {
+		return r.By != "" || r.WithinMillis != 0
+	})
+	return isMemory || !needsRequest
+}
+
+// approved returns the ruling of a call that has used a signed approval. r is that of the rules, or nil.
+func approved(call *toolcall.Call, r *outcome.RuleDecision, kind string, used *approval) *outcome.RuleDecision {
+	if r == nil {
+		r = &outcome.RuleDecision{Verdict: effect.Allow}
+		if len(call.Effects) > 0 {
+			r.Effect = call.Effects[0]
+		}
+	}
+
+	r.Approval = kind
+	r.Approver = used.Approver
+	r.ApprovedBy = used.ApprovedBy
+	return r
+}

@@ -1,0 +1,312 @@
+package approvals
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/toolcall"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// View reads requests and approvals in one state. Any goroutine may use it.
+type View struct {
+	reader
+	latest    module.Time
+	readEntry func(index int64) (*entry.Entry, error)
+}
+
+// NewView returns a view of the requests and approvals in a state.
+func NewView(at module.Snapshot) View {
+	view := View{reader: reader{state: at.State, region: at.Region}, latest: at.Latest, readEntry: at.Entry}
+	if at.Policy != nil {
+		view.rules = at.Policy.Rules
+	}
+	return view
+}
+
+// Approval is a person's approval of one call of an agent.
+type Approval struct {
+	Call        [32]byte
+	AgentID     string
+	Approver    string          // agent_id of the signer
+	Rule        string          // of a standing approval, which has no effects and does not expire
+	Effects     []effect.Effect // nil if the entry that granted it is pruned
+	UntilMillis int64           // when it expires, by the leader's clock
+	Once        bool            // valid for one transition
+	Granted     int64           // index of the entry that granted it
+	Spent       int64           // index of the entry that used it up or ended it; 0 if none did
+}
+
+// List lists the approvals of an agent's calls, oldest first, with those that are spent or have expired.
+// It leaves out those whose signer could no longer grant them.
+func (v View) List(agentID string) ([]Approval, error) {
+	agent, found, err := registry.LoadAgent(v.state, agentID)
+	if err != nil || !found {
+		return nil, err
+	}
+
+	stored, err := v.withoutVoid(&agent)
+	if err != nil {
+		return nil, err
+	}
+	list := make([]Approval, 0, len(stored.List))
+	for i := range stored.List {
+		p := &stored.List[i]
+		shown := Approval{
+			Call: p.Call, AgentID: agentID, Approver: p.Approver, UntilMillis: p.UntilMillis,
+			Once: p.Once, Granted: p.Granted, Spent: p.Spent,
+		}
+		if p.standing() {
+			shown.Rule = p.Rules[0]
+		}
+
+		e, err := v.proofEntry(p.Granted)
+		if err == nil {
+			shown.Effects = effect.ReadUnion(pci.ReadObject(e.Envelope.Payload.Data))
+		} else if !errors.Is(err, merkle.ErrPruned) {
+			return nil, fmt.Errorf("approval %x of agent %q: %w", p.Call, agentID, err)
+		}
+		list = append(list, shown)
+	}
+	return list, nil
+}
+
+// Request is a call that has asked for a person's approval. Times are Unix milliseconds, by the leader's clock.
+type Request struct {
+	Call        [32]byte
+	State       outcome.RequestState
+	UntilMillis int64 // when that state ends
+	Entry       int64 // index of the entry that asked
+	AskedMillis int64
+	Agent       *registry.Agent // the instance that asked
+	Session     string
+
+	Tool    string
+	Effects []effect.Effect
+	Amounts map[string]int64 // in millionths
+	Memory  *memory.Store    // nil for a transition
+	Text    [32]byte         // digest of the attachment of Entry
+	Data    pci.Value        // payload.data of a call whose input the region received; otherwise null
+
+	Rules   []string // names of the rules that asked
+	Message string   // of these rules
+	By      []string // what they demand now, sorted; see [effect.Rule.By]
+
+	Approver   string // agent_id of who approved or rejected the call
+	Decided    int64  // index of the entry that did
+	Once       bool
+	Reason     string   // of a rejection, if it is in that entry
+	ReasonText [32]byte // or else the digest of its attachment; zero without a reason
+}
+
+// Request returns the request of a call of an agent or its instances at a time, or [store.ErrNotFound].
+func (v View) Request(agentID string, call [32]byte, nowMillis int64) (*Request, error) {
+	agent, err := registry.NewView(v.state).Agent(agentID)
+	if err != nil {
+		return nil, err
+	}
+
+	at := v.latest.Next(nowMillis)
+	asked, err := v.callState(agent, call, at)
+	if err != nil {
+		return nil, err
+	}
+	if asked.state == requestGone {
+		return nil, fmt.Errorf("request of call %x: %w", call, store.ErrNotFound)
+	}
+	return v.describeRequest(&asked, at)
+}
+
+// RequestFilter selects requests. An empty field does not restrict the result.
+type RequestFilter struct {
+	After    string    // where the previous page ended
+	Approver *[32]byte // a key that may approve the call
+	State    outcome.RequestState
+	Call     string // the beginning of the call's id, in hexadecimal
+}
+
+// requestScanMax bounds the work for one page of requests, in records.
+const requestScanMax = 4096
+
+// Requests lists at most countMax requests as they stand at a time. next is [RequestFilter.After] for the next page,
+// and "" on the last. A page can be empty although more follow.
+func (v View) Requests(filter RequestFilter, nowMillis int64, countMax int) (page []Request, next string, err error) {
+	at := v.latest.Next(nowMillis)
+	prefix, upper := stateRequest.Range()
+	scanned := 0
+	last := ""
+	err = v.state.Scan(stateRequest.After(filter.After), upper, func(key, value []byte) error {
+		if len(page) >= countMax || scanned >= requestScanMax {
+			next = last
+			return store.ErrStopScan
+		}
+		scanned++
+		last = string(key[len(prefix):])
+
+		var stored request
+		if err := kv.Unmarshal(value, &stored); err != nil {
+			return fmt.Errorf("decode state %q: %w", key, err)
+		}
+		asked, selected, err := v.selectRequest(&stored, &filter, at)
+		if err != nil || !selected {
+			return err
+		}
+
+		described, err := v.describeRequest(&asked, at)
+		if err == nil {
+			page = append(page, *described)
+		}
+		return err
+	})
+	return page, next, err
+}
+
+// selectRequest applies a filter without reading an entry.
+func (v View) selectRequest(stored *request, filter *RequestFilter, at module.Time) (callState, bool, error) {
+	if stored.stateAt(at) == requestGone || !strings.HasPrefix(hex.EncodeToString(stored.Call[:]), filter.Call) {
+		return callState{}, false, nil
+	}
+
+	agent, err := registry.NewView(v.state).Agent(stored.Agent)
+	if err != nil {
+		return callState{}, false, err
+	}
+	if filter.Approver != nil {
+		if may, err := v.MayApprove(*filter.Approver, agent, stored.Rules, at.Clock); err != nil || !may {
+			return callState{}, false, err
+		}
+	}
+
+	asked, err := v.callState(agent, stored.Call, at)
+	inState := filter.State == "" || filter.State == asked.state
+	return asked, asked.Entry == stored.Entry && inState, err
+}
+
+// MayApprove reports whether a key could approve a call of an agent, about which the rules with these names ask.
+func (v View) MayApprove(key [32]byte, agent *registry.Agent, rules []string, nowMillis int64) (bool, error) {
+	signer := registry.Sender{Operator: v.region.IsOperator(key)}
+	if !signer.Operator {
+		approver, err := registry.NewView(v.state).AgentByKey(key)
+		if errors.Is(err, store.ErrNotFound) {
+			return false, nil
+		}
+		if err != nil || approver.PublicKey != key || !approver.ActiveAt(nowMillis) {
+			return false, err
+		}
+		signer.Agent = *approver
+	}
+	return checkApproverOf(&signer, agent, v.demandsOf(rules)) == nil, nil
+}
+
+// LatestRequest returns the index of the last entry that made a request, or 0. It tells cheaply whether to list them.
+func (v View) LatestRequest() (index int64, err error) {
+	_, err = kv.Load(v.state, stateNewestRequest.Key(""), &index)
+	return index, err
+}
+
+// describeRequest adds to a request what its entries and the active rules say.
+func (v View) describeRequest(asked *callState, at module.Time) (*Request, error) {
+	agent, err := registry.NewView(v.state).Agent(asked.Agent)
+	if err != nil {
+		return nil, err
+	}
+
+	shown := &Request{
+		Call: asked.Call, State: asked.state, Entry: asked.Entry, Agent: agent,
+		Rules: asked.Rules, Message: toolcall.Messages(v.rules, asked.Rules),
+		By: v.demandsOf(asked.Rules),
+	}
+
+	// A decision can outlast the entry that asked for it. A call that waits cannot.
+	recorded, err := v.proofEntry(asked.Entry)
+	if err == nil {
+		shown.AskedMillis = recorded.ClockMillis()
+		shown.Session = recorded.Outcome.Session
+		shown.readTerms(recorded, asked.Memory)
+	} else if !errors.Is(err, merkle.ErrPruned) {
+		return nil, err
+	}
+
+	switch asked.state {
+	case outcome.RequestPending:
+		shown.UntilMillis = at.ClockAt(asked.DeadlineMillis)
+	case outcome.RequestApproved:
+		shown.UntilMillis = asked.ApprovedMillis
+		shown.Approver = asked.approval.Approver
+		shown.Decided = asked.approval.Granted
+		shown.Once = asked.approval.Once
+	default:
+		shown.UntilMillis = at.ClockAt(asked.DeadlineMillis + deniedMillis)
+	}
+	if asked.Rejected == 0 {
+		return shown, nil
+	}
+
+	rejection, err := v.proofEntry(asked.Rejected)
+	if err != nil {
+		return nil, err
+	}
+	shown.readRejection(rejection)
+	return shown, nil
+}
+
+func (r *Request) readTerms(recorded *entry.Entry, isMemory bool) {
+	data := pci.ReadObject(recorded.Envelope.Payload.Data)
+	if isMemory {
+		r.Memory = new(memory.ReadStore(data))
+		r.Text = r.Memory.Text
+		r.Tool = effect.MemoryTool
+		r.Effects = memory.Effects(r.Memory.Scope)
+		return
+	}
+
+	var asked toolcall.Call
+	asked.Read(data)
+	if recorded.Analysis != nil {
+		asked.AddAmounts(recorded.Analysis.Amounts)
+	}
+	if asked.InputReceived(recorded.Analysis) {
+		r.Data = recorded.Envelope.Payload.Data
+	}
+
+	r.Text = r.Call
+	r.Tool = asked.Tool
+	r.Effects = recorded.Effects()
+	r.Amounts = map[string]int64{}
+	for _, given := range asked.Amounts {
+		r.Amounts[given.Argument] = given.Millionths
+	}
+}
+
+func (r *Request) readRejection(recorded *entry.Entry) {
+	r.Approver = recorded.Envelope.Sender.AgentID
+	r.Decided = recorded.Index
+
+	reason := recorded.Envelope.Payload.Data.At("reason")
+	if digest, isDigest := attachment.ParseDigest(reason); isDigest {
+		r.ReasonText = digest.SHA256
+	} else {
+		r.Reason = reason.String()
+	}
+}
+
+// proofEntry returns an entry that the state names as that of a proof.
+func (v View) proofEntry(index int64) (*entry.Entry, error) {
+	recorded, err := v.readEntry(index)
+	if err == nil && recorded.Envelope == nil {
+		err = fmt.Errorf("%w: entry %d holds no proof", kv.ErrDiverged, index)
+	}
+	return recorded, err
+}
