@@ -144,7 +144,7 @@ func (m *Machine) judgeMemory(eval *evaluation) error {
 	eval.violation = w.Forbidden
 
 	// A memory could carry what misled the agent into later sessions.
-	if eval.standing.Open && verdict != effect.Deny {
+	if eval.standing.BreakerOpen() && verdict != effect.Deny {
 		w.Hold(fate.BreakerRule(), &eval.out.Details)
 		verdict = effect.Ask
 	}

@@ -286,7 +286,7 @@ func TestTheQuotaCountsWhatVotersStoreForAText(t *testing.T) {
 	text := attachment.Text{Text: strings.Repeat("😀", memory.TextMax/4)}
 	digest, _ := text.Digest()
 	used := func() int64 {
-		conduct, err := r.view().Conduct("alice", 0)
+		conduct, err := r.view().Accounting().Conduct("alice", 0)
 		if err != nil {
 			t.Fatal(err)
 		}

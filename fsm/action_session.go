@@ -3,6 +3,7 @@ package fsm
 import (
 	"strings"
 
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/session"
@@ -93,7 +94,7 @@ func (m *Machine) applySession(eval *evaluation) error {
 	}
 
 	m.putSession(eval, rec)
-	return m.addSpent(eval)
+	return accounting.AddSpent(m.exec(), &eval.sender.Agent, step.Session, eval.act.call.Spent)
 }
 
 func (m *Machine) step(eval *evaluation) (_ *session.Session, err error) {

@@ -92,7 +92,7 @@ func TestElevateAPattern(t *testing.T) {
 func TestElevatedPatternIsNoOutcome(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
-	before, err := r.view().Conduct("alice", 0)
+	before, err := r.view().Accounting().Conduct("alice", 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func TestElevatedPatternIsNoOutcome(t *testing.T) {
 		r.want(pci.Success, a.Sign("pattern.elevate", elevated(), ""))
 	}
 
-	after, err := r.view().Conduct("alice", 0)
+	after, err := r.view().Accounting().Conduct("alice", 0)
 	if err != nil || after.Accepted != before.Accepted+times {
 		t.Fatalf("the conduct is %+v, %v; want %d accepted proofs", after, err, before.Accepted+times)
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
@@ -24,8 +25,8 @@ func (r *Receipt) explain() string {
 		return explainClaim("snr_score", r.Claim, r.ClaimMin)
 	case r.Beyond != nil:
 		return market.Reason(r.Reason).Comparison(r.Beyond.Value, r.Beyond.Limit) + " " + sentence(r.Reason)
-	case isQuotaReason(r.Reason) && r.Agent != nil:
-		return explainQuota(r.Agent, r.AgentID, r.Reason)
+	case accounting.IsQuotaReason(r.Reason) && r.Agent != nil:
+		return accounting.ExplainQuota(r.Agent, r.AgentID, r.Reason)
 	case fromRules(r.Reason):
 		return explainRules(r.Ruling, r.Reason, r.RuleMessage)
 	case r.Reason == reasonFate && r.Fate != nil:

@@ -1,6 +1,9 @@
 package fsm
 
 import (
+	"errors"
+
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/toolcall"
@@ -47,7 +50,7 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 		Analysis:    eval.analysis,
 		Who:         new(agent.Who()),
 		Attended:    agent.Attended,
-		BreakerOpen: eval.standing.Open,
+		BreakerOpen: eval.standing.BreakerOpen(),
 		ClaimedSNR:  eval.env.Metadata.SNRScore,
 	}
 
@@ -82,6 +85,19 @@ func (m *Machine) judgeFate(eval *evaluation) error {
 		return m.requireApproval(eval)
 	}
 	return nil
+}
+
+// limitCounter provides the [toolcall.CountFunc] of the state machine. Check err after using it.
+type limitCounter struct {
+	machine *Machine
+	eval    *evaluation
+	err     error
+}
+
+func (c *limitCounter) count(rule *effect.Rule) *outcome.Excess {
+	excess, err := accounting.CountCall(c.machine.exec(), &c.eval.sender.Agent, &c.eval.act.call, rule)
+	c.err = errors.Join(c.err, err)
+	return excess
 }
 
 // attempt returns the call or the memory of a proof, for package approvals.

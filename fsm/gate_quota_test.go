@@ -63,7 +63,7 @@ func TestQuotas(t *testing.T) {
 				}
 
 				r.want(pci.Success, b.Sign("session.open", open(fmt.Sprintf("of-bob-%d", r.size())), ""))
-				if got, err := r.view().Conduct("alice", 0); err != nil || int64(got.Until) != until || got.Reputation != cleanReputation || got.Refused != 0 ||
+				if got, err := r.view().Accounting().Conduct("alice", 0); err != nil || int64(got.Until) != until || got.Reputation != cleanReputation || got.Refused != 0 ||
 					got.Quotas.Day.Proofs < int64(entries) || got.Quotas.Minute.Bytes <= int64(bytes) || got.Quotas.Minute.Bytes > 2*int64(bytes) {
 					t.Errorf("the view shows %+v, %v", got, err)
 				}
@@ -149,7 +149,7 @@ func TestNewKeysBringNoQuota(t *testing.T) {
 	}
 
 	for id, shared := range map[string]bool{"sybil-1": true, "registered": false} {
-		if c, err := r.view().Conduct(id, 0); err != nil || c.Quotas.Shared != shared || shared && c.Quotas.Day.Proofs != quota || !shared && c.Quotas.Day.Proofs != 1 {
+		if c, err := r.view().Accounting().Conduct(id, 0); err != nil || c.Quotas.Shared != shared || shared && c.Quotas.Day.Proofs != quota || !shared && c.Quotas.Day.Proofs != 1 {
 			t.Errorf("Conduct(%s) = %+v, %v; want Shared %t, with %d proofs if so and else 1", id, c, err, shared, quota)
 		}
 	}

@@ -18,7 +18,7 @@ import (
 
 func (c *caller) status() outcome.AgentStatus {
 	c.t.Helper()
-	conduct, err := c.view().Conduct(c.agent.AgentID, c.now)
+	conduct, err := c.view().Accounting().Conduct(c.agent.AgentID, c.now)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -27,7 +27,7 @@ func (c *caller) status() outcome.AgentStatus {
 
 func (r *rig) wantOpenBreakers(want int) {
 	r.t.Helper()
-	if got, err := r.view().OpenBreakers(r.now); err != nil || len(got) != want {
+	if got, err := r.view().Accounting().OpenBreakers(r.now); err != nil || len(got) != want {
 		r.t.Fatalf("%v breakers are open (%v), want %d", got, err, want)
 	}
 }

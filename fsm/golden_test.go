@@ -105,7 +105,7 @@ func (g *golden) check(t *testing.T, file string, met []pci.Code) {
 	if g.approved == 0 {
 		t.Error("no step used a signed approval")
 	}
-	if owners, err := g.r.view().Spending("", 1); err != nil || len(owners) == 0 {
+	if owners, err := g.r.view().Accounting().Spending("", 1); err != nil || len(owners) == 0 {
 		t.Errorf("nothing was spent: %v", err)
 	}
 	g.compare(t, file)

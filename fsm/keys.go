@@ -25,8 +25,6 @@ const (
 // Prefixes of the state without sessions, which the prefix tree covers.
 const (
 	stateHead     kv.Prefix = "head"
-	stateConduct  kv.Prefix = "conduct/" // ‖ agent_id
-	stateLimit    kv.Prefix = "limit/"   // ‖ public key
 	stateRecovery kv.Prefix = "recovery"
 	stateChoice   kv.Prefix = "choice"
 	stateReport   kv.Prefix = "report"
@@ -45,12 +43,7 @@ const (
 	stateLasting kv.Prefix = "lasting/" // ‖ public key, or nothing for self-registration: see [LastingRecordsMax]
 	stateSweep   kv.Prefix = "sweep"    // key at which [Machine.sweep] continues
 
-	stateReputation kv.Prefix = "reputation/" // ‖ account, if it has had a violation
-
 	stateRegionRules kv.Prefix = "region-rules"
-	stateCounted     kv.Prefix = "counted/" // ‖ account ‖ 0 ‖ name of a rule with a limit; see [registry.Agent.Account]
-
-	stateGrantUsage kv.Prefix = "access/usage/" // ‖ key of an invitation: the quota that its agents share
 
 	stateMemory      kv.Prefix = "memory/"       // ‖ id, in hexadecimal
 	stateMemoryText  kv.Prefix = "memory-text/"  // ‖ digest of a text ‖ agent_id: id of the memory, until forgotten
@@ -63,9 +56,4 @@ const (
 
 	stateOffer kv.Prefix = "offer/" // ‖ agent_id of a child's region, or nothing for this region's agents
 
-	stateOwnerSpending kv.Prefix = "spending/owner/" // ‖ owner
-	stateAgentSpending kv.Prefix = "spending/agent/" // ‖ agent_id
-
-	stateNumbering kv.Prefix = "numbering/" // ‖ agent_id ‖ 0 ‖ machine
-	stateGap       kv.Prefix = "gap/"       // ‖ time of its newest gap ‖ agent_id ‖ 0 ‖ machine: the rest
 )

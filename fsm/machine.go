@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/internal/kv"
@@ -89,7 +90,7 @@ type loadedState struct {
 	recent      []row                      // rows of the newest entries, in order; not yet in the index
 	sessions    generations[cachedSession] // by id
 	registry    *registry.Registry
-	agents      agentCache
+	accounts    *accounting.Accounts
 	market      *market.Market // reads and writes scratch; nil until it is needed
 	// pending has the state keys that changed since the commitment was updated. The value is true if the store has a
 	// mark for the key.
@@ -182,8 +183,9 @@ func (m *Machine) reload() (err error) {
 	m.txn.Reset()
 	m.scratch.Reset()
 	m.cache.clear()
-	m.loadedState = loadedState{sessions: newSessionCache(), agents: newAgentCache(), pending: map[string]bool{}}
+	m.loadedState = loadedState{sessions: newSessionCache(), pending: map[string]bool{}}
 	m.registry = registry.New(&m.head.Access, approvals.ForgetAccount)
+	m.accounts = accounting.New(&m.head.SelfRegistered)
 	m.rulesInForce = rulesInForce{}
 	m.currentCall = currentCall{}
 
@@ -467,7 +469,7 @@ func (m *Machine) commit() error {
 
 // writeHeadAndConducts adds the head and the changed conducts of agents to the transaction.
 func (m *Machine) writeHeadAndConducts() error {
-	if err := m.writeConducts(); err != nil || m.head == m.headWritten {
+	if err := m.accounts.Flush(m.txn); err != nil || m.head == m.headWritten {
 		return err
 	}
 	m.headWritten = m.head

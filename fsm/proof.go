@@ -4,11 +4,11 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
-	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -34,12 +34,9 @@ type evaluation struct {
 	change  *change        // what the proof changes; nil if nothing
 
 	// These are set only if the sender is an agent.
-	conduct    *conduct
-	reputation *reputation.History
-	standing   reputation.Status
+	standing   accounting.Standing
 	registered bool                 // this proof has registered the agent, whatever its outcome
 	violation  bool                 // a gate found something that costs reputation
-	quota      quota                // before this proof
 	limited    *outcome.AgentStatus // set if the quota denied the proof
 }
 
@@ -58,7 +55,7 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 		return rec, nil
 	}
 
-	if err := m.boundAgentCache(); err != nil {
+	if err := m.accounts.Trim(m.txn); err != nil {
 		return rec, err
 	}
 
@@ -105,10 +102,10 @@ func (m *Machine) proof(env *pci.Envelope, analysis *outcome.Analysis, res *Resu
 	if limited {
 		rec.Code = pci.RejectRateLimited
 		rec.Reason = "too many refused proofs of this agent in this minute"
-		if eval.conduct != nil {
+		if eval.sender.IsAgent() {
 			// The leader denies further proofs of this agent until that time.
 			nextMinute := (eval.at.Log/module.MinuteMillis + 1) * module.MinuteMillis
-			rec.Agent = agentStatus(&eval.sender.Agent, eval.standing, eval.at)
+			rec.Agent = eval.standing.Status(eval.at)
 			rec.Agent.Until = outcome.Time(eval.at.ClockAt(nextMinute))
 		}
 		return rec, nil
@@ -176,7 +173,8 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 
 		// A child is limited by its share instead. Only entries count against that, so each verified proof gets one.
 		if child == nil {
-			limited, err = m.countRefusal(eval.env.Sender.PublicKey, rej, eval.at.Log)
+			benign := rej.Code == pci.RejectStateMismatch || fromRules(rej.Detail)
+			limited, err = accounting.CountDenial(m.exec(), eval.env.Sender.PublicKey, benign)
 
 			// A proof that changes the state must have an entry, or mirrors would diverge.
 			limited = limited && !eval.registered && !eval.needsPenalty()
@@ -214,12 +212,6 @@ func setRefusal(o *outcome.Proof, rej *pci.Reject) {
 	if rej.Code != pci.RejectBudgetExceeded {
 		o.Budget = nil
 	}
-}
-
-// onRecord reports whether the state has a record of the sender's conduct. It has none of operators and grants, nor of
-// an unknown agent whose first proof was denied.
-func (eval *evaluation) onRecord() bool {
-	return eval.sender.IsAgent() && (!eval.sender.SelfRegistering || eval.out.Code == pci.Success)
 }
 
 // reportVoters adds to the result what an accepted action changed about the region's voters.
@@ -296,7 +288,8 @@ func (m *Machine) admit(eval *evaluation) (err error) {
 		return nil
 	}
 
-	return m.loadStanding(eval)
+	eval.standing, err = m.accounts.Load(m.exec(), &eval.sender.Agent)
+	return err
 }
 
 // findSender returns who signed a proof, or denies an unknown or revoked signer.
@@ -393,33 +386,6 @@ func (m *Machine) checkClaims(eval *evaluation) error {
 		return &pci.Reject{Code: pci.CodeOf(err), Detail: reasonPolicy}
 	}
 	return nil
-}
-
-// countRefusal counts a denial against the sender's limit for this minute. limited is true if the limit was reached
-// before.
-func (m *Machine) countRefusal(key [32]byte, rej *pci.Reject, logTime int64) (limited bool, err error) {
-	var counts limit
-	at := stateLimit.Key(string(key[:]))
-	if _, err := kv.Load(m.txn, at, &counts); err != nil {
-		return false, err
-	}
-	if minute := logTime / module.MinuteMillis; counts.Minute != minute {
-		counts = limit{Minute: minute}
-	}
-
-	count := &counts.Refusals
-	most := m.constitution.Limits.RefusalsPerMinute
-	if rej.Code == pci.RejectStateMismatch || fromRules(rej.Detail) {
-		// These denials happen to honest agents too, so they have a limit of their own.
-		count = &counts.Mismatches
-		most = m.constitution.Limits.StateMismatchesPerMinute
-	}
-	if *count >= most {
-		return true, nil
-	}
-
-	*count++
-	return false, kv.Save(m.txn, at, &counts)
 }
 
 // nextEntry returns an entry for the next index of the ledger.

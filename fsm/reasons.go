@@ -30,15 +30,11 @@ const (
 	reasonEffectsState   = "effects-not-judged"
 	reasonTierFixed      = "budget-tier-fixed"
 	ReasonAnalysisStale  = "analysis-stale" // of a denial without an entry; the same proof may be sent again
-	reasonQuota          = "quota"          // of a denial without an entry
-	ReasonSharedQuota    = "shared-quota"   // the same, of all agents that registered themselves
 	reasonNeedsQuorum    = "needs-quorum"
 	reasonOneRegion      = "one-region"
 	reasonVersionNotNext = "version-not-next"
 	reasonUnlicensed     = "unlicensed"
 	reasonSelfRegistered = "self-registered"
-
-	reasonInvitationQuota = "invitation-quota" // of a denial without an entry
 
 	reasonLastingFull = "too-many-lasting-records"
 

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
@@ -21,7 +22,7 @@ type head struct {
 	DocumentDigest [32]byte
 	// TimestampWindowMillis is the longest timestamp_window_ms that was ever in force.
 	TimestampWindowMillis int64
-	SelfRegistered        usage // quota that all self-registered agents share
+	SelfRegistered        accounting.Usage // quota that all self-registered agents share
 	Access                registry.Summary
 	History               history
 }
@@ -44,14 +45,6 @@ type recoveries struct {
 	_         struct{}    `cbor:",toarray"`
 	Began     Generations // a voter that knows of fewer was left behind
 	NeedsKeys bool        // see [View.NeedsKeys]
-}
-
-// limit counts the denied proofs of a key in one minute of log time.
-type limit struct {
-	_          struct{} `cbor:",toarray"`
-	Minute     int64
-	Refusals   int64
-	Mismatches int64 // denials that happen to honest agents too, with a limit of their own
 }
 
 // meta has what a replica keeps beside the replicated state.

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -39,7 +40,7 @@ func (n *numberer) send(want pci.Code, machine, series string, number int64, mor
 
 func (n *numberer) gaps(machine string) []outcome.RecordGap {
 	n.t.Helper()
-	all, err := n.view().Numberings("alice", fsm.PageMax)
+	all, err := n.view().Accounting().Numberings("alice", fsm.PageMax)
 	at := slices.IndexFunc(all, func(m outcome.Numbering) bool { return m.Machine == machine })
 	if err != nil || at < 0 {
 		n.t.Fatalf("the machines are %+v (%v), want %s among them", all, err, machine)
@@ -50,7 +51,7 @@ func (n *numberer) gaps(machine string) []outcome.RecordGap {
 func TestGapsAreExactlyTheMissingNumbers(t *testing.T) {
 	n := newNumberer(t)
 	rapid.Check(t, func(t *rapid.T) {
-		n.now += fsm.GapReportedMillis + 1 // so that earlier machines can make room
+		n.now += accounting.GapReportedMillis + 1 // so that earlier machines can make room
 		machine := fmt.Sprint("m", n.sessions)
 		sent := rapid.SliceOfN(rapid.Int64Range(1, 12), 1, 12).Draw(t, "numbers")
 		for _, number := range sent {
@@ -77,7 +78,7 @@ func TestGapsAreExactlyTheMissingNumbers(t *testing.T) {
 func TestAGapIsReportedAfterItsGraceAndForADay(t *testing.T) {
 	n := newNumberer(t)
 	reported := func(after int64) int {
-		machines, err := n.view().ReportedGaps(outcome.Time(n.now+after), 10)
+		machines, err := n.view().Accounting().ReportedGaps(outcome.Time(n.now+after), 10)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -87,10 +88,10 @@ func TestAGapIsReportedAfterItsGraceAndForADay(t *testing.T) {
 	n.send(pci.Success, "laptop", "a", 2)
 	n.send(pci.Success, "server", "a", 1)
 	for after, want := range map[int64]int{
-		fsm.GapGraceMillis - 1:    0,
-		fsm.GapGraceMillis:        1,
-		fsm.GapReportedMillis:     1,
-		fsm.GapReportedMillis + 1: 0,
+		accounting.GapGraceMillis - 1:    0,
+		accounting.GapGraceMillis:        1,
+		accounting.GapReportedMillis:     1,
+		accounting.GapReportedMillis + 1: 0,
 	} {
 		if got := reported(after); got != want {
 			t.Errorf("%d ms after a gap, %d machines are reported, want %d", after, got, want)
@@ -98,7 +99,7 @@ func TestAGapIsReportedAfterItsGraceAndForADay(t *testing.T) {
 	}
 
 	n.send(pci.RejectBudgetExceeded, "laptop", "a", 1, "tier", "nano")
-	if got := reported(fsm.GapGraceMillis); got != 0 {
+	if got := reported(accounting.GapGraceMillis); got != 0 {
 		t.Errorf("after a refused step with the missing number, %d machines are reported, want 0", got)
 	}
 }
@@ -124,17 +125,17 @@ func TestNumberingHasLimitedSize(t *testing.T) {
 	n.send(pci.RejectSchema, strings.Repeat("m", 17), "a", 1)
 	n.send(pci.Success, strings.Repeat("m", 16), "a", 1<<52)
 
-	for i := range int64(fsm.GapsMax + 1) {
+	for i := range int64(accounting.GapsMax + 1) {
 		n.send(pci.Success, "laptop", "a", 2*i+2)
 	}
-	if gaps := n.gaps("laptop"); len(gaps) != fsm.GapsMax || gaps[0].First != 1 {
+	if gaps := n.gaps("laptop"); len(gaps) != accounting.GapsMax || gaps[0].First != 1 {
 		t.Errorf("after too many gaps, there are %d from %d on, want %d from 1 on",
-			len(gaps), gaps[0].First, fsm.GapsMax)
+			len(gaps), gaps[0].First, accounting.GapsMax)
 	}
 
-	n.now += fsm.GapReportedMillis + 1
+	n.now += accounting.GapReportedMillis + 1
 	n.send(pci.Success, "laptop", "a", 1000)
-	if gaps := n.gaps("laptop"); len(gaps) != fsm.GapsMax || gaps[len(gaps)-1].Last != 999 {
+	if gaps := n.gaps("laptop"); len(gaps) != accounting.GapsMax || gaps[len(gaps)-1].Last != 999 {
 		t.Errorf("a day later, the gaps are %+v, want that the new one replaces the oldest", gaps)
 	}
 }
@@ -143,24 +144,24 @@ func TestAnAgentHasALimitedNumberOfMachines(t *testing.T) {
 	n := newNumberer(t)
 	wantMachines := func(when, has, lacks string) {
 		t.Helper()
-		all, err := n.view().Numberings("alice", fsm.PageMax)
+		all, err := n.view().Accounting().Numberings("alice", fsm.PageMax)
 		knows := func(id string) bool {
 			return slices.ContainsFunc(all, func(m outcome.Numbering) bool { return m.Machine == id })
 		}
-		if err != nil || len(all) != fsm.MachinesMax || !knows(has) || knows(lacks) {
-			t.Errorf("%s, the machines are %+v (%v), want %d with %s and without %s", when, all, err, fsm.MachinesMax, has, lacks)
+		if err != nil || len(all) != accounting.MachinesMax || !knows(has) || knows(lacks) {
+			t.Errorf("%s, the machines are %+v (%v), want %d with %s and without %s", when, all, err, accounting.MachinesMax, has, lacks)
 		}
 	}
 
 	n.send(pci.Success, "with-gap", "a", 2)
-	for i := 1; i < fsm.MachinesMax; i++ {
+	for i := 1; i < accounting.MachinesMax; i++ {
 		n.now++
 		n.send(pci.Success, fmt.Sprint("m", i), "a", 1)
 	}
 	n.send(pci.Success, "new", "a", 1)
 	wantMachines("while the oldest machine's gap is reported", "with-gap", "new")
 
-	n.now += fsm.GapReportedMillis
+	n.now += accounting.GapReportedMillis
 	n.send(pci.Success, "new", "a", 2)
 	wantMachines("a day later", "new", "with-gap")
 	if gaps := n.gaps("new"); len(gaps) != 1 || n.count([]byte("Sgap/")) != 1 {

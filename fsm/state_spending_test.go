@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
@@ -25,7 +26,7 @@ func (r *rig) spend(code pci.Code, a *fsmtest.Sender, session string, tokens, co
 
 func (r *rig) wantToday(owner string, tokens, cost int64) {
 	r.t.Helper()
-	o, err := r.view().OwnerSpending(owner)
+	o, err := r.view().Accounting().OwnerSpending(owner)
 	if want := (budget.Amount{Tokens: tokens, Cost: cost}); err != nil || len(o.Days) == 0 || o.Days[0].Amount != want || o.Days[0].StartMillis != r.now-r.now%oneDay {
 		r.t.Fatalf("%s has spent %+v, %v; want %+v today", owner, o, err, want)
 	}
@@ -41,7 +42,7 @@ func TestSpendingAddsUp(t *testing.T) {
 	r.spend(pci.Success, bob, "other", 1, 2)
 	r.spend(pci.RejectBudgetExceeded, bob, "refused", 100, 100, "tier", "nano")
 	r.wantToday("acme", 50_001, 72)
-	a, err := r.view().AgentSpending("alice")
+	a, err := r.view().Accounting().AgentSpending("alice")
 	if want := (budget.Amount{Tokens: 50_000, Cost: 70}); err != nil || a.Day.Amount != want || len(a.Sessions) != 1 || a.Sessions[0].ID != "talk" || a.Sessions[0].Amount != want {
 		t.Errorf("alice has spent %+v, %v; want %+v in one session", a, err, want)
 	}
@@ -52,7 +53,7 @@ func TestSpendingAddsUp(t *testing.T) {
 	r.now++
 	r.spend(pci.Success, alice, "talk.10", 3, 4)
 	r.wantToday("acme", 3, 4)
-	if a, err = r.view().AgentSpending("alice"); err != nil || a.Day.Tokens != 3 || a.Sessions[0].Tokens != 50_003 {
+	if a, err = r.view().Accounting().AgentSpending("alice"); err != nil || a.Day.Tokens != 3 || a.Sessions[0].Tokens != 50_003 {
 		t.Errorf("on the next day, alice has spent %+v, %v", a, err)
 	}
 }
@@ -69,19 +70,19 @@ func TestSpendingHasLimitedSize(t *testing.T) {
 		t.Errorf("%d records before anything was spent", n)
 	}
 
-	for day := range fsm.SpendingDaysKept + 1 {
+	for day := range accounting.SpendingDaysKept + 1 {
 		r.now += oneDay
 		r.spend(pci.Success, a, fmt.Sprint("s", day), budget.AmountMax, 1)
 		r.spend(pci.Success, a, fmt.Sprint("long.", day), 1, budget.AmountMax)
 		r.wantToday("acme", budget.AmountMax, budget.AmountMax)
 	}
 
-	o, err1 := r.view().OwnerSpending("acme")
-	s, err2 := r.view().AgentSpending("alice")
-	if err := errors.Join(err1, err2); err != nil || len(o.Days) != fsm.SpendingDaysKept || len(s.Sessions) != fsm.SpendingSessionsKept || r.count([]byte("Sspending/")) != 2 {
+	o, err1 := r.view().Accounting().OwnerSpending("acme")
+	s, err2 := r.view().Accounting().AgentSpending("alice")
+	if err := errors.Join(err1, err2); err != nil || len(o.Days) != accounting.SpendingDaysKept || len(s.Sessions) != accounting.SpendingSessionsKept || r.count([]byte("Sspending/")) != 2 {
 		t.Fatalf("%d days and %d sessions are kept: %v", len(o.Days), len(s.Sessions), err)
 	}
-	if got := s.Sessions[0]; got.ID != "long" || got.Tokens != fsm.SpendingDaysKept+1 {
+	if got := s.Sessions[0]; got.ID != "long" || got.Tokens != accounting.SpendingDaysKept+1 {
 		t.Errorf("the session that was used throughout has %+v", got)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"sort"
 	"sync/atomic"
 
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
@@ -145,6 +146,11 @@ func (v *View) Ledger() ledger.View { return ledger.View{Reader: v.snap, Archive
 
 // Approvals returns the requests and approvals for reading.
 func (v *View) Approvals() approvals.View { return approvals.NewView(v.snapshot()) }
+
+// Accounting returns the quotas, reputations and spending of agents for reading.
+func (v *View) Accounting() accounting.View {
+	return accounting.NewView(v.snapshot(), v.head.SelfRegistered)
+}
 
 // LogTimeMillis returns the log time of the last entry, or 0 before genesis.
 func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }

@@ -65,7 +65,7 @@ func TestHiddenEffectsOpenTheBreaker(t *testing.T) {
 		t.Errorf("the status has the open breakers %q, %v", s.OpenBreakers, err)
 	}
 
-	record, err := fsm.Query(n.state, func(v *fsm.View) (*outcome.Conduct, error) { return v.Conduct("alice", now) })
+	record, err := fsm.Query(n.state, func(v *fsm.View) (*outcome.Conduct, error) { return v.Accounting().Conduct("alice", now) })
 	if err != nil || record.Refused != attacks || record.Accepted != 1 {
 		t.Errorf("agent %+v, %v", record, err)
 	}

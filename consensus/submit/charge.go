@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -31,7 +32,7 @@ func receiptCost(r *fsm.Receipt, bytes int) float64 {
 		return 0
 	case r.Reason == fsm.ReasonChildAdoption:
 		return falseAdoptionCost
-	case r.Code == pci.RejectRateLimited && r.Reason != fsm.ReasonSharedQuota:
+	case r.Code == pci.RejectRateLimited && r.Reason != accounting.ReasonSharedQuota:
 		return 0 // throttle limits that agent by its key, and others may share its address
 	}
 	return max(refusedCost, leastCost(bytes))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -81,7 +82,7 @@ func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
 		}{
 			"unknown agents": {fsm.Receipt{Code: pci.RejectRoleViolation}, badSignaturesBurst + 1},
 			"beyond shared quota": {
-				fsm.Receipt{Code: pci.RejectRateLimited, Reason: fsm.ReasonSharedQuota},
+				fsm.Receipt{Code: pci.RejectRateLimited, Reason: accounting.ReasonSharedQuota},
 				badSignaturesBurst + 1,
 			},
 			"false adoptions": {fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: fsm.ReasonChildAdoption}, 5},

@@ -138,7 +138,7 @@ func oneAgent(v view, a args) (*wire.AgentRecord, error) { return v.agentRecord(
 
 func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 	a, err1 := v.Registry().Agent(id)
-	c, err2 := v.Conduct(id, time.Now().UnixMilli())
+	c, err2 := v.Accounting().Conduct(id, time.Now().UnixMilli())
 	if err := cmp.Or(err1, err2); err != nil {
 		return nil, err
 	}
@@ -152,7 +152,7 @@ func (v view) agentRecord(id string) (*wire.AgentRecord, error) {
 		r.Until = outcome.Time(v.ClockAt(int64(r.Until)))
 	}
 
-	machines, err := v.Numberings(id, wire.MachinesMax)
+	machines, err := v.Accounting().Numberings(id, wire.MachinesMax)
 	r.Machines = machines
 	return r, err
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -46,13 +47,13 @@ func (s *Server) spending(r *http.Request, a args) (*reply, error) {
 		case a[agentsParam] != "":
 			page.Owners, err = v.spendingOfAgents(a[agentsParam], only)
 		case only != "":
-			var own fsm.OwnerSpending
-			own, err = v.OwnerSpending(only)
+			var own accounting.OwnerSpending
+			own, err = v.Accounting().OwnerSpending(only)
 			page.Owners = []wire.OwnerSpending{ownerSpendingOf(&own)}
 		default:
-			var list []fsm.OwnerSpending
-			list, err = v.Spending(a[afterParam], a.limit()+1)
-			page.Owners, page.Next = pageOf(list, a, ownerSpendingOf, func(last, _ *fsm.OwnerSpending) string {
+			var list []accounting.OwnerSpending
+			list, err = v.Accounting().Spending(a[afterParam], a.limit()+1)
+			page.Owners, page.Next = pageOf(list, a, ownerSpendingOf, func(last, _ *accounting.OwnerSpending) string {
 				return last.Owner
 			})
 		}
@@ -122,14 +123,14 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 			return strings.Compare(o.Owner, name)
 		})
 		if !listed {
-			o, err := v.OwnerSpending(a.Payer())
+			o, err := v.Accounting().OwnerSpending(a.Payer())
 			if err != nil {
 				return nil, err
 			}
 			owners = slices.Insert(owners, at, ownerSpendingOf(&o))
 		}
 
-		s, err := v.AgentSpending(a.ID)
+		s, err := v.Accounting().AgentSpending(a.ID)
 		if err != nil {
 			return nil, err
 		}
@@ -150,7 +151,7 @@ func (v view) spendingOfAgents(prefix, only string) ([]wire.OwnerSpending, error
 	return owners, nil
 }
 
-func ownerSpendingOf(o *fsm.OwnerSpending) wire.OwnerSpending {
+func ownerSpendingOf(o *accounting.OwnerSpending) wire.OwnerSpending {
 	shown := wire.OwnerSpending{Owner: o.Owner, Days: []wire.DaySpending{}}
 	for _, d := range o.Days {
 		shown.Days = append(shown.Days, daySpendingOf(d))
@@ -158,6 +159,6 @@ func ownerSpendingOf(o *fsm.OwnerSpending) wire.OwnerSpending {
 	return shown
 }
 
-func daySpendingOf(d fsm.DaySpending) wire.DaySpending {
+func daySpendingOf(d accounting.DaySpending) wire.DaySpending {
 	return wire.DaySpending{Day: outcome.Time(d.StartMillis), Spent: d.Amount}
 }

@@ -113,7 +113,7 @@ const listedBreakersMax = 100
 
 func (rp *Reporter) openBreakers() (names []string, err error) {
 	err = rp.readIfOpen(func(v *fsm.View) (err error) {
-		names, err = v.OpenBreakers(rp.Wall().UnixMilli())
+		names, err = v.Accounting().OpenBreakers(rp.Wall().UnixMilli())
 		return err
 	})
 	return names, err
@@ -123,7 +123,7 @@ func (rp *Reporter) openBreakers() (names []string, err error) {
 // report.
 func (rp *Reporter) recordGaps() (machines []outcome.Numbering, err error) {
 	err = rp.readIfOpen(func(v *fsm.View) (err error) {
-		machines, err = v.ReportedGaps(outcome.Time(time.Now().UnixMilli()), wire.MachinesMax)
+		machines, err = v.Accounting().ReportedGaps(outcome.Time(time.Now().UnixMilli()), wire.MachinesMax)
 		return err
 	})
 	return machines, err

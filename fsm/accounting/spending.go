@@ -1,4 +1,4 @@
-package fsm
+package accounting
 
 import (
 	"slices"
@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/budget"
 )
 
@@ -51,23 +52,21 @@ type SessionSpending struct {
 	budget.Amount
 }
 
-// addSpent adds data.spent of an accepted transition to the sums of the agent and its owner.
-func (m *Machine) addSpent(eval *evaluation) error {
-	spent := eval.act.call.Spent
-	agent := &eval.sender.Agent
+// AddSpent adds data.spent of an accepted transition to the sums of the agent and its owner.
+func AddSpent(ex *module.Exec, agent *registry.Agent, sessionID string, spent budget.Amount) error {
 	if spent == (budget.Amount{}) {
 		return nil
 	}
 
-	today := DaySpending{StartMillis: eval.at.Log - eval.at.Log%module.DayMillis}
+	today := DaySpending{StartMillis: ex.Now.Log - ex.Now.Log%module.DayMillis}
 	ofOwner := OwnerSpending{Owner: agent.Payer()}
 	ofAgent := AgentSpending{}
 	ownerKey := stateOwnerSpending.Key(ofOwner.Owner)
 	agentKey := stateAgentSpending.Key(agent.ID)
-	if _, err := kv.Load(m.scratch, ownerKey, &ofOwner); err != nil {
+	if _, err := kv.Load(ex.Tx, ownerKey, &ofOwner); err != nil {
 		return err
 	}
-	if _, err := kv.Load(m.scratch, agentKey, &ofAgent); err != nil {
+	if _, err := kv.Load(ex.Tx, agentKey, &ofAgent); err != nil {
 		return err
 	}
 
@@ -84,15 +83,15 @@ func (m *Machine) addSpent(eval *evaluation) error {
 	ofAgent.Day.Amount = ofAgent.Day.Plus(spent)
 
 	// The turns of a conversation share one sum: see [SessionSpending].
-	id, _, _ := strings.Cut(eval.act.step.Session, ".")
+	id, _, _ := strings.Cut(sessionID, ".")
 	hasID := func(s SessionSpending) bool { return s.ID == id }
 	ofAgent.Sessions = toFront(ofAgent.Sessions, SessionSpending{ID: id}, SpendingSessionsKept, hasID)
 
 	ofAgent.Sessions[0].Amount = ofAgent.Sessions[0].Plus(spent)
-	if err := kv.Save(m.scratch, ownerKey, &ofOwner); err != nil {
+	if err := kv.Save(ex.Tx, ownerKey, &ofOwner); err != nil {
 		return err
 	}
-	return kv.Save(m.scratch, agentKey, &ofAgent)
+	return kv.Save(ex.Tx, agentKey, &ofAgent)
 }
 
 // toFront returns a list of at most countMax items that begins with the wanted one. If there is none, it begins with
@@ -103,23 +102,4 @@ func toFront[T any](items []T, first T, countMax int, wanted func(T) bool) []T {
 		items = slices.Delete(items, i, i+1)
 	}
 	return slices.Insert(items[:min(len(items), countMax-1)], 0, first)
-}
-
-// Spending lists the sums of the owners whose names come after the given one, sorted by name. It returns at most
-// countMax and [PageMax].
-func (v *View) Spending(after string, countMax int) ([]OwnerSpending, error) {
-	return kv.List[OwnerSpending](v.snap, stateOwnerSpending, stateOwnerSpending.After(after), countMax)
-}
-
-// OwnerSpending returns the sums of an owner. They are empty if it has spent nothing.
-func (v *View) OwnerSpending(owner string) (OwnerSpending, error) {
-	s := OwnerSpending{Owner: owner}
-	_, err := kv.Load(v.snap, stateOwnerSpending.Key(owner), &s)
-	return s, err
-}
-
-// AgentSpending returns the sums of an agent. They are empty if it has spent nothing.
-func (v *View) AgentSpending(id string) (s AgentSpending, err error) {
-	_, err = kv.Load(v.snap, stateAgentSpending.Key(id), &s)
-	return s, err
 }

@@ -1,4 +1,4 @@
-package fsm
+package accounting
 
 import (
 	"slices"
@@ -7,9 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
-	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/toolcall"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -38,43 +36,33 @@ func gapKey(since outcome.Time, id string) []byte {
 	return stateGap.Key(since.String() + id)
 }
 
-// countSerial notes the number of a record that gets an entry. A denied step counts too: it records a denied call.
-func (m *Machine) countSerial(eval *evaluation) error {
-	s := eval.act.call.Serial
-	if s.Number == 0 || !eval.onRecord() {
-		return nil
-	}
-
-	// Only the envelope was denied. The record is still missing, until the machine has signed it again.
-	if eval.out.Code == pci.RejectPolicyMismatch {
-		return nil
-	}
-
-	id := numberingID(eval.sender.Agent.ID, s.Machine)
+// CountSerial notes the number of an agent's call that gets an entry. It survives a denial.
+func CountSerial(ex *module.Exec, agentID string, serial toolcall.Serial) error {
+	id := numberingID(agentID, serial.Machine)
 	key := stateNumbering.Key(id)
-	numbering := outcome.Numbering{AgentID: eval.sender.Agent.ID, Machine: s.Machine, Series: s.Series}
-	known, err := kv.Load(m.txn, key, &numbering)
+	numbering := outcome.Numbering{AgentID: agentID, Machine: serial.Machine, Series: serial.Series}
+	known, err := kv.Load(ex.Outer, key, &numbering)
 	if err != nil {
 		return err
 	}
 	if !known {
-		if hasRoom, err := m.makeRoomForMachine(eval); err != nil || !hasRoom {
+		if hasRoom, err := makeRoomForMachine(ex, agentID); err != nil || !hasRoom {
 			return err
 		}
 	}
 
 	listedUnder := newestGap(&numbering)
-	addSerial(&numbering, s, outcome.Time(eval.at.Clock))
+	addSerial(&numbering, serial, outcome.Time(ex.Now.Clock))
 
 	if newest := newestGap(&numbering); newest != listedUnder {
 		if listedUnder != 0 {
-			m.txn.Delete(gapKey(listedUnder, id))
+			ex.Outer.Delete(gapKey(listedUnder, id))
 		}
 		if newest != 0 {
-			m.txn.Set(gapKey(newest, id), []byte(id))
+			ex.Outer.Set(gapKey(newest, id), []byte(id))
 		}
 	}
-	return kv.Save(m.txn, key, &numbering)
+	return kv.Save(ex.Outer, key, &numbering)
 }
 
 // numberingSummary is an [outcome.Numbering] whose gaps are not decoded.
@@ -90,11 +78,11 @@ type numberingSummary struct {
 // returns, its earlier records are reported as missing.
 //
 // New machines must not push out a gap that is still to be reported. They are not noted until it is old enough.
-func (m *Machine) makeRoomForMachine(eval *evaluation) (hasRoom bool, err error) {
+func makeRoomForMachine(ex *module.Exec, agentID string) (hasRoom bool, err error) {
 	var oldest numberingSummary
 	count := 0
-	lower, upper := stateNumbering.Sub(numberingID(eval.sender.Agent.ID, "")).Range()
-	err = m.txn.Scan(lower, upper, func(_, value []byte) error {
+	lower, upper := stateNumbering.Sub(numberingID(agentID, "")).Range()
+	err = ex.Outer.Scan(lower, upper, func(_, value []byte) error {
 		var machine numberingSummary
 		if err := kv.Unmarshal(value, &machine); err != nil {
 			return err
@@ -111,18 +99,18 @@ func (m *Machine) makeRoomForMachine(eval *evaluation) (hasRoom bool, err error)
 	}
 
 	id := numberingID(oldest.AgentID, oldest.Machine)
-	numbering, err := kv.Get[outcome.Numbering](m.txn, stateNumbering.Key(id), "numbering")
+	numbering, err := kv.Get[outcome.Numbering](ex.Outer, stateNumbering.Key(id), "numbering")
 	if err != nil {
 		return false, err
 	}
 
 	gap := newestGap(numbering)
-	if gap != 0 && eval.at.Clock-int64(gap) <= GapReportedMillis {
+	if gap != 0 && ex.Now.Clock-int64(gap) <= GapReportedMillis {
 		return false, nil
 	}
 
-	m.txn.Delete(stateNumbering.Key(id))
-	m.txn.Delete(gapKey(gap, id))
+	ex.Outer.Delete(stateNumbering.Key(id))
+	ex.Outer.Delete(gapKey(gap, id))
 	return true, nil
 }
 
@@ -135,29 +123,29 @@ func newestGap(n *outcome.Numbering) outcome.Time {
 }
 
 // addSerial adds the number of a record that arrives now.
-func addSerial(seen *outcome.Numbering, s toolcall.Serial, now outcome.Time) {
+func addSerial(seen *outcome.Numbering, serial toolcall.Serial, now outcome.Time) {
 	seen.HeardAt = now
 
 	// The machine has lost its counter, or has sent records to another region in between.
-	if s.Series != seen.Series && s.Series != seen.Former {
+	if serial.Series != seen.Series && serial.Series != seen.Former {
 		seen.Gaps = append(seen.Gaps, outcome.RecordGap{Series: seen.Series, First: seen.Highest + 1, Since: now})
 		seen.Former = seen.Series
-		seen.Series = s.Series
+		seen.Series = serial.Series
 		seen.Highest = 0
 	}
 
-	if s.Series == seen.Series && s.Number > seen.Highest {
-		if s.Number > seen.Highest+1 {
+	if serial.Series == seen.Series && serial.Number > seen.Highest {
+		if serial.Number > seen.Highest+1 {
 			seen.Gaps = append(seen.Gaps, outcome.RecordGap{
-				Series: s.Series,
+				Series: serial.Series,
 				First:  seen.Highest + 1,
-				Last:   s.Number - 1,
+				Last:   serial.Number - 1,
 				Since:  now,
 			})
 		}
-		seen.Highest = s.Number
+		seen.Highest = serial.Number
 	} else {
-		seen.Gaps = withoutNumber(seen.Gaps, s)
+		seen.Gaps = withoutNumber(seen.Gaps, serial)
 	}
 
 	// A burst of new gaps, which may soon close, must not push out one that is still to be reported.
@@ -171,65 +159,22 @@ func addSerial(seen *outcome.Numbering, s toolcall.Serial, now outcome.Time) {
 }
 
 // withoutNumber removes a number from the gap that has it. That may split the gap, or close it.
-func withoutNumber(gaps []outcome.RecordGap, s toolcall.Serial) []outcome.RecordGap {
+func withoutNumber(gaps []outcome.RecordGap, serial toolcall.Serial) []outcome.RecordGap {
 	i := slices.IndexFunc(gaps, func(gap outcome.RecordGap) bool {
-		return gap.Series == s.Series && gap.First <= s.Number && s.Number <= gap.Last
+		return gap.Series == serial.Series && gap.First <= serial.Number && serial.Number <= gap.Last
 	})
 	if i < 0 {
 		return gaps
 	}
 
 	var rest []outcome.RecordGap
-	if below := gaps[i]; below.First < s.Number {
-		below.Last = s.Number - 1
+	if below := gaps[i]; below.First < serial.Number {
+		below.Last = serial.Number - 1
 		rest = append(rest, below)
 	}
-	if above := gaps[i]; s.Number < above.Last {
-		above.First = s.Number + 1
+	if above := gaps[i]; serial.Number < above.Last {
+		above.First = serial.Number + 1
 		rest = append(rest, above)
 	}
 	return slices.Replace(gaps, i, i+1, rest...)
-}
-
-// Numberings returns at most countMax machines that have sent numbered records of an agent, sorted by their ids.
-func (v *View) Numberings(agentID string, countMax int) ([]outcome.Numbering, error) {
-	prefix := stateNumbering.Sub(numberingID(agentID, ""))
-	return kv.List[outcome.Numbering](v.snap, prefix, prefix.Key(""), countMax)
-}
-
-// ReportedGaps returns at most countMax numberings, with only their gaps whose age is between [GapGraceMillis] and
-// [GapReportedMillis]. It reads at most [PageMax] numberings, those with the oldest such gaps first.
-func (v *View) ReportedGaps(now outcome.Time, countMax int) ([]outcome.Numbering, error) {
-	var ids []string
-	_, upper := stateGap.Range()
-	err := v.snap.Scan(gapKey(now-GapReportedMillis, ""), upper, func(_, id []byte) error {
-		if len(ids) == PageMax {
-			return store.ErrStopScan
-		}
-		ids = append(ids, string(id))
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
-
-	var reported []outcome.Numbering
-	for _, id := range ids {
-		if len(reported) == countMax {
-			break
-		}
-		numbering, err := kv.Get[outcome.Numbering](v.snap, stateNumbering.Key(id), "numbering")
-		if err != nil {
-			return nil, err
-		}
-
-		numbering.Gaps = slices.DeleteFunc(numbering.Gaps, func(gap outcome.RecordGap) bool {
-			age := now - gap.Since
-			return age < GapGraceMillis || age > GapReportedMillis
-		})
-		if len(numbering.Gaps) > 0 {
-			reported = append(reported, *numbering)
-		}
-	}
-	return reported, nil
 }

@@ -1,0 +1,109 @@
+// Package accounting is the module of the state machine that counts what agents do: their quotas, denials and
+// reputation, their use of the rules' limits, what they spend on models, and the gaps in their numbered calls.
+//
+// All counts use log time, and each has a bounded size. A new key or a new instance never resets the counts that agents
+// share. The package only reports what is exhausted: the gates of the machine decide what to deny.
+package accounting
+
+import (
+	"strings"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/governance/reputation"
+)
+
+// cachedAgentsMax is the number of conducts at which [Accounts.Trim] empties the cache.
+const cachedAgentsMax = 4 << 10
+
+// Accounts keeps the conduct, quota and reputation of agents. Only the goroutine that applies commands may use it.
+//
+// Nearly each proof changes its agent's conduct. So changed conducts stay in a cache, and [Accounts.Flush] writes them
+// once for each commit.
+type Accounts struct {
+	selfRegistered *Usage
+
+	conducts map[string]*cachedConduct // by agent id
+	dirty    []*cachedConduct
+
+	// reputations are by account. Most accounts have no record, and the store is slow to say so.
+	reputations map[string]*reputation.History
+}
+
+type cachedConduct struct {
+	conduct
+	agentID string
+	dirty   bool // the transaction does not have this conduct yet
+}
+
+// New returns accounts with an empty cache. selfRegistered is the usage that all self-registered agents share. It is
+// part of the machine's head record, so the caller saves it.
+func New(selfRegistered *Usage) *Accounts {
+	return &Accounts{
+		selfRegistered: selfRegistered,
+		conducts:       map[string]*cachedConduct{},
+		reputations:    map[string]*reputation.History{},
+	}
+}
+
+func (a *Accounts) conductOf(ex *module.Exec, id string) (*cachedConduct, error) {
+	if cached := a.conducts[id]; cached != nil {
+		return cached, nil
+	}
+
+	// id may be part of an envelope, which would stay in memory with it.
+	loaded := &cachedConduct{agentID: strings.Clone(id)}
+	if err := loadConduct(ex.Outer, id, &loaded.conduct); err != nil {
+		return nil, err
+	}
+	a.conducts[loaded.agentID] = loaded
+	return loaded, nil
+}
+
+// reputationOf returns the history of an account's violations. Whoever changes it must save it.
+func (a *Accounts) reputationOf(ex *module.Exec, account string) (*reputation.History, error) {
+	if cached := a.reputations[account]; cached != nil {
+		return cached, nil
+	}
+
+	violations, err := loadReputation(ex.Outer, account)
+	if err == nil {
+		a.reputations[account] = violations
+	}
+	return violations, err
+}
+
+func (a *Accounts) markDirty(cached *cachedConduct) {
+	if !cached.dirty {
+		cached.dirty = true
+		a.dirty = append(a.dirty, cached)
+	}
+}
+
+// Flush writes the changed conducts to the outermost transaction.
+func (a *Accounts) Flush(outer *kv.Tx) error {
+	for i, cached := range a.dirty {
+		if err := kv.Save(outer, stateConduct.Key(cached.agentID), &cached.conduct); err != nil {
+			return err
+		}
+		cached.dirty = false
+		a.dirty[i] = nil
+	}
+
+	a.dirty = a.dirty[:0]
+	return nil
+}
+
+// Trim flushes and empties the cache if it is full. That invalidates each [Standing], so call it between proofs.
+func (a *Accounts) Trim(outer *kv.Tx) error {
+	if len(a.conducts) < cachedAgentsMax {
+		return nil
+	}
+	if err := a.Flush(outer); err != nil {
+		return err
+	}
+
+	clear(a.conducts)
+	clear(a.reputations)
+	return nil
+}

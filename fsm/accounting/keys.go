@@ -1,0 +1,16 @@
+package accounting
+
+import "github.com/bizra/bizra/fsm/internal/kv"
+
+// The records of this package.
+const (
+	stateConduct       kv.Prefix = "conduct/"        // ‖ agent_id
+	stateLimit         kv.Prefix = "limit/"          // ‖ public key
+	stateReputation    kv.Prefix = "reputation/"     // ‖ account, if it has had a violation
+	stateCounted       kv.Prefix = "counted/"        // ‖ account ‖ 0 ‖ name of a rule with a limit
+	stateGrantUsage    kv.Prefix = "access/usage/"   // ‖ key of an invitation: the quota that its agents share
+	stateOwnerSpending kv.Prefix = "spending/owner/" // ‖ owner
+	stateAgentSpending kv.Prefix = "spending/agent/" // ‖ agent_id
+	stateNumbering     kv.Prefix = "numbering/"      // ‖ agent_id ‖ 0 ‖ machine
+	stateGap           kv.Prefix = "gap/"            // ‖ time of its newest gap ‖ agent_id ‖ 0 ‖ machine: the rest
+)

@@ -1,0 +1,84 @@
+package accounting
+
+import (
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/toolcall"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// A rule with a limit applies only above it. The region counts, so that the instances of an agent cannot overspend
+// together. Every accepted step counts, also if a person approved it, and also if its call then fails.
+
+// tally is what an account has used of a rule's limit in one period. A new limit of that rule continues it.
+type tally struct {
+	_           struct{} `cbor:",toarray"`
+	Sum         string
+	Per         effect.Period
+	StartMillis int64 // log time
+	Used        int64 // in millionths
+}
+
+// CountCall adds a call to an agent's tally of a rule with a limit, and returns nil if it fits. A denial discards that,
+// so a step that does not run counts nothing.
+func CountCall(
+	ex *module.Exec, agent *registry.Agent, call *toolcall.Call, rule *effect.Rule,
+) (*outcome.Excess, error) {
+	limit := &rule.Above
+	key := stateCounted.Key(agent.Account() + "\x00" + rule.Name)
+	var counted tally
+	if _, err := kv.Load(ex.Tx, key, &counted); err != nil {
+		return nil, err
+	}
+
+	start := ex.Now.Log - ex.Now.Log%limit.Per.Millis()
+	if counted.StartMillis != start || counted.Per != limit.Per || counted.Sum != limit.Sum {
+		counted = tally{Sum: limit.Sum, Per: limit.Per, StartMillis: start}
+	}
+
+	excess := call.Excess(limit, counted.Used)
+	if excess != nil {
+		excess.Resets = outcome.Time(ex.Now.ClockAt(start + limit.Per.Millis()))
+	}
+
+	// Approved calls can pass the limit without end, but the sum must not overflow.
+	asked, _ := call.AmountFor(limit)
+	counted.Used = min(counted.Used+asked, 2*effect.AmountMax)
+	return excess, kv.Save(ex.Tx, key, &counted)
+}
+
+// denials counts the denied proofs of a key in one minute of log time.
+type denials struct {
+	_          struct{} `cbor:",toarray"`
+	Minute     int64
+	Refusals   int64
+	Mismatches int64 // denials that happen to honest agents too, with a limit of their own
+}
+
+// CountDenial counts a denial against the limit of a key for this minute. limited is true if the limit was reached
+// before. Benign denials happen to honest agents too, so they have a limit of their own.
+func CountDenial(ex *module.Exec, key [32]byte, benign bool) (limited bool, err error) {
+	var counts denials
+	at := stateLimit.Key(string(key[:]))
+	if _, err := kv.Load(ex.Outer, at, &counts); err != nil {
+		return false, err
+	}
+	if minute := ex.Now.Minute(); counts.Minute != minute {
+		counts = denials{Minute: minute}
+	}
+
+	count := &counts.Refusals
+	most := ex.Doc.Constitution.Limits.RefusalsPerMinute
+	if benign {
+		count = &counts.Mismatches
+		most = ex.Doc.Constitution.Limits.StateMismatchesPerMinute
+	}
+	if *count >= most {
+		return true, nil
+	}
+
+	*count++
+	return false, kv.Save(ex.Outer, at, &counts)
+}

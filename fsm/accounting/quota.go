@@ -1,0 +1,160 @@
+package accounting
+
+import (
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// The archive only grows, so the constitution limits how much each agent may add to a ledger. A quota limits the
+// number of entries and their bytes, including session records and attachments, for each minute and each day of
+// log time. Agents that registered themselves share one quota, and so do the agents of one invitation. Otherwise a
+// client could get more by making more keys.
+
+// Reasons of a denial by a quota. Such a denial has no entry.
+const (
+	reasonQuota           = "quota"
+	ReasonSharedQuota     = "shared-quota" // of all agents that registered themselves
+	reasonInvitationQuota = "invitation-quota"
+)
+
+const minutesPerDay = 24 * 60
+
+// Usage counts what was added to the ledger in one minute of log time and in the day around it.
+type Usage struct {
+	_            struct{} `cbor:",toarray"`
+	Minute       int64
+	MinuteProofs int64
+	MinuteBytes  int64
+	DayProofs    int64
+	DayBytes     int64
+}
+
+// at returns the usage at a log time. Counts of a past minute or day are zero.
+func (u Usage) at(logTime int64) Usage {
+	minute := logTime / module.MinuteMillis
+	if minute == u.Minute {
+		return u
+	}
+	now := Usage{Minute: minute}
+	if minute/minutesPerDay == u.Minute/minutesPerDay {
+		now.DayProofs = u.DayProofs
+		now.DayBytes = u.DayBytes
+	}
+	return now
+}
+
+func (u *Usage) add(logTime, size int64) {
+	*u = u.at(logTime)
+	u.MinuteProofs++
+	u.DayProofs++
+	u.MinuteBytes += size
+	u.DayBytes += size
+}
+
+// spentUntil returns the log time at which an exhausted quota is renewed, or 0 if none is exhausted.
+func (u Usage) spentUntil(logTime int64, l *constitution.Limits) int64 {
+	u = u.at(logTime)
+	switch {
+	case u.DayProofs >= l.ProofsPerDay, u.DayBytes >= l.BytesPerDay:
+		return (u.Minute/minutesPerDay + 1) * module.DayMillis
+	case u.MinuteProofs >= l.ProofsPerMinute, u.MinuteBytes >= l.BytesPerMinute:
+		return (u.Minute + 1) * module.MinuteMillis
+	default:
+		return 0
+	}
+}
+
+func (u Usage) quotas(logTime int64, l *constitution.Limits) outcome.Quotas {
+	u = u.at(logTime)
+	return outcome.Quotas{
+		Minute: outcome.Quota{
+			Proofs:    u.MinuteProofs,
+			ProofsMax: l.ProofsPerMinute,
+			Bytes:     u.MinuteBytes,
+			BytesMax:  l.BytesPerMinute,
+		},
+		Day: outcome.Quota{
+			Proofs:    u.DayProofs,
+			ProofsMax: l.ProofsPerDay,
+			Bytes:     u.DayBytes,
+			BytesMax:  l.BytesPerDay,
+		},
+	}
+}
+
+// quota is the usage that counts for an agent, with the reason of the denial if it is exhausted.
+type quota struct {
+	used   Usage
+	reason string
+}
+
+// sharesInvitation reports whether an agent shares the quota of its invitation. An approver does not: an operator has
+// accepted it, and a person must be able to act when the agents have used up theirs.
+func sharesInvitation(a *registry.Agent) bool { return a.Admitted != nil && !a.Approver }
+
+func usageKey(a *registry.Admitted) []byte { return stateGrantUsage.Key(string(a.Invitation[:])) }
+
+// quotaOf returns the quota that counts for an agent.
+func quotaOf(state store.Getter, agent *registry.Agent, own *conduct, selfRegistered *Usage) (quota, error) {
+	switch {
+	case agent.SelfRegistered:
+		return quota{*selfRegistered, ReasonSharedQuota}, nil
+	case sharesInvitation(agent):
+		var used Usage
+		_, err := kv.Load(state, usageKey(agent.Admitted), &used)
+		return quota{used, reasonInvitationQuota}, err
+	default:
+		return quota{own.Used, reasonQuota}, nil
+	}
+}
+
+// Exhausted returns the log time at which the agent's quota is renewed, and the reason with which to deny its proofs
+// until then. untilMillis is 0 if the quota is not exhausted.
+func (s *Standing) Exhausted(ex *module.Exec) (untilMillis int64, reason string) {
+	return s.quota.used.spentUntil(ex.Now.Log, &ex.Doc.Constitution.Limits), s.quota.reason
+}
+
+// Charge counts the size of an agent's entry against its quota. registered is false if the agent has failed to register
+// itself, so that the state has no record of it.
+func (a *Accounts) Charge(ex *module.Exec, standing *Standing, sizeBytes int64, registered bool) error {
+	agent := standing.agent
+	if agent.SelfRegistered {
+		a.selfRegistered.add(ex.Now.Log, sizeBytes)
+	}
+	if registered {
+		standing.conduct.Used.add(ex.Now.Log, sizeBytes)
+		a.markDirty(standing.conduct)
+	}
+	if !sharesInvitation(agent) {
+		return nil
+	}
+
+	standing.quota.used.add(ex.Now.Log, sizeBytes)
+	return kv.Save(ex.Outer, usageKey(agent.Admitted), &standing.quota.used)
+}
+
+// IsQuotaReason reports whether a reason is that of [Standing.Exhausted].
+func IsQuotaReason(reason string) bool {
+	return reason == reasonQuota || reason == ReasonSharedQuota || reason == reasonInvitationQuota
+}
+
+// ExplainQuota says which quota is exhausted and when it is renewed.
+func ExplainQuota(s *outcome.AgentStatus, agent, reason string) string {
+	if reason == ReasonSharedQuota {
+		return fmt.Sprintf("Agent %.80q registered itself, and all agents that did so share one quota, "+
+			"which is used up. Try again from %s on, or ask an operator to register an agent with a quota of its own: "+
+			"`bizra agent register`.", agent, s.Until)
+	}
+	if reason == reasonInvitationQuota {
+		return fmt.Sprintf("Agent %.80q shares one quota with all agents of its invitation, and it is used up. "+
+			"Try again from %s on; an operator can raise the quotas under limits in the constitution.", agent, s.Until)
+	}
+	return fmt.Sprintf("Agent %.80q has used up its quota for the ledger. Try again from %s on. `bizra agent show` "+
+		"shows its usage; an operator can raise the quotas under limits in the constitution.", agent, s.Until)
+}

@@ -1,0 +1,108 @@
+package accounting
+
+import (
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/reputation"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// An agent's reputation feeds the accountability score. It belongs to the agent's account, so neither a new key nor a
+// new instance clears it. The state has a record only of accounts with a violation.
+
+// conduct counts an agent's entries.
+type conduct struct {
+	_        struct{} `cbor:",toarray"`
+	Accepted int64    // number of accepted proofs, whatever the action
+	Refused  int64
+	Used     Usage // of the agent's quota
+}
+
+// loadConduct reads an agent's conduct. That of an agent without proofs is zero.
+func loadConduct(state store.Getter, id string, into *conduct) error {
+	if _, err := kv.Load(state, stateConduct.Key(id), into); err != nil {
+		return fmt.Errorf("read the conduct of agent %q: %w", id, err)
+	}
+	return nil
+}
+
+func loadReputation(state store.Getter, account string) (*reputation.History, error) {
+	violations := reputation.Clean()
+	_, err := kv.Load(state, stateReputation.Key(account), &violations)
+	return &violations, err
+}
+
+// Standing is what the accounts know about the agent of the current proof.
+type Standing struct {
+	agent      *registry.Agent
+	conduct    *cachedConduct
+	violations *reputation.History
+	status     reputation.Status
+	quota      quota // before this proof
+}
+
+// Load returns the standing of the agent that sent the current proof.
+func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (standing Standing, err error) {
+	standing.agent = agent
+	if standing.conduct, err = a.conductOf(ex, agent.ID); err != nil {
+		return Standing{}, err
+	}
+	if standing.violations, err = a.reputationOf(ex, agent.Account()); err != nil {
+		return Standing{}, err
+	}
+
+	standing.status = standing.violations.At(ex.Now.Minute(), ex.Doc.Constitution.Breaker)
+	standing.quota, err = quotaOf(ex.Outer, agent, &standing.conduct.conduct, a.selfRegistered)
+	return standing, err
+}
+
+// BreakerOpen reports whether the agent's circuit breaker is open.
+func (s *Standing) BreakerOpen() bool { return s.status.Open }
+
+// Status returns the agent's reputation for a receipt.
+func (s *Standing) Status(now module.Time) *outcome.AgentStatus {
+	return agentStatus(s.agent, s.status, now)
+}
+
+// CanLoseReputation reports whether another violation in this minute would still count.
+func (s *Standing) CanLoseReputation(now module.Time) bool {
+	firstInMinute := s.violations.QuietFrom <= now.Minute()
+	return firstInMinute || s.violations.InMinute < reputation.BurstMax
+}
+
+func agentStatus(agent *registry.Agent, standing reputation.Status, at module.Time) *outcome.AgentStatus {
+	status := &outcome.AgentStatus{Owner: agent.Who().Owner, Reputation: standing.Reputation}
+	if standing.Open {
+		status.Breaker = outcome.BreakerOpen
+		status.Closes = outcome.Time(at.ClockAt(standing.Closes * module.MinuteMillis))
+	}
+	return status
+}
+
+// CountProof counts a proof that gets an entry as accepted or denied.
+func (a *Accounts) CountProof(standing *Standing, accepted bool) {
+	if accepted {
+		standing.conduct.Accepted++
+	} else {
+		standing.conduct.Refused++
+	}
+	a.markDirty(standing.conduct)
+}
+
+// Penalize records a violation. It survives a denial.
+func (s *Standing) Penalize(ex *module.Exec) error {
+	breaker := ex.Doc.Constitution.Breaker
+	s.violations.Penalize(ex.Now.Minute(), breaker)
+	s.status = s.violations.At(ex.Now.Minute(), breaker)
+	return kv.Save(ex.Outer, stateReputation.Key(s.agent.Account()), s.violations)
+}
+
+// Reset applies agent.reset, which restores the reputation of an agent and its instances.
+func (a *Accounts) Reset(ex *module.Exec, agent *registry.Agent) {
+	delete(a.reputations, agent.Account())
+	ex.Tx.Delete(stateReputation.Key(agent.Account()))
+}

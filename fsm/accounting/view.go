@@ -1,0 +1,151 @@
+package accounting
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/reputation"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// View reads the accounts in one state. Any goroutine may use it.
+type View struct {
+	state          store.Reader
+	latest         module.Time
+	doc            *federation.Document // nil before genesis
+	selfRegistered Usage
+}
+
+// NewView returns a view of the accounts in a state. selfRegistered is as in [New].
+func NewView(at module.Snapshot, selfRegistered Usage) View {
+	return View{state: at.State, latest: at.Latest, doc: at.Doc, selfRegistered: selfRegistered}
+}
+
+// Conduct returns how an agent's proofs ended and what it may do now, or [store.ErrNotFound]. A reputation recovers
+// without entries, so the caller passes its clock in Unix milliseconds. 0 stands for the time of the latest entry.
+func (v View) Conduct(id string, nowMillis int64) (*outcome.Conduct, error) {
+	agent, err := registry.NewView(v.state).Agent(id)
+	if err != nil {
+		return nil, err
+	}
+
+	if v.doc == nil {
+		return nil, fmt.Errorf("constitution: %w", store.ErrNotFound)
+	}
+
+	var own conduct
+	if err := loadConduct(v.state, id, &own); err != nil {
+		return nil, err
+	}
+
+	q, err := quotaOf(v.state, agent, &own, &v.selfRegistered)
+	if err != nil {
+		return nil, err
+	}
+
+	violations, err := loadReputation(v.state, agent.Account())
+	if err != nil {
+		return nil, err
+	}
+
+	now := v.timeAt(nowMillis)
+	status := agentStatus(agent, violations.At(now.Minute(), v.doc.Constitution.Breaker), now)
+	all := &outcome.Conduct{AgentStatus: *status, Accepted: own.Accepted, Refused: own.Refused}
+
+	limits := &v.doc.Constitution.Limits
+	all.Until = outcome.Time(q.used.spentUntil(v.latest.Log, limits))
+	all.Quotas = q.used.quotas(v.latest.Log, limits)
+	all.Quotas.Shared = q.reason != reasonQuota
+	return all, nil
+}
+
+// timeAt returns the time at a reading of the clock, but none before the latest entry.
+func (v View) timeAt(nowMillis int64) module.Time {
+	return v.latest.Next(max(nowMillis, v.latest.Clock))
+}
+
+// OpenBreakers returns a name for each open circuit breaker: an agent_id, or the name of the instances that share it.
+// nowMillis is as in [View.Conduct].
+func (v View) OpenBreakers(nowMillis int64) (names []string, err error) {
+	minute := v.timeAt(nowMillis).Minute()
+	lower, upper := stateReputation.Range()
+	err = v.state.Scan(lower, upper, func(key, value []byte) error {
+		var violations reputation.History
+		if err := kv.Unmarshal(value, &violations); err != nil {
+			return fmt.Errorf("decode state %q: %w", key, err)
+		}
+
+		if violations.At(minute, v.doc.Constitution.Breaker).Open {
+			names = append(names, registry.AccountName(string(key)))
+		}
+		return nil
+	})
+	return names, err
+}
+
+// Spending lists the sums of the owners whose names come after the given one, sorted by name. It returns at most
+// countMax and [kv.PageMax].
+func (v View) Spending(after string, countMax int) ([]OwnerSpending, error) {
+	return kv.List[OwnerSpending](v.state, stateOwnerSpending, stateOwnerSpending.After(after), countMax)
+}
+
+// OwnerSpending returns the sums of an owner. They are empty if it has spent nothing.
+func (v View) OwnerSpending(owner string) (OwnerSpending, error) {
+	s := OwnerSpending{Owner: owner}
+	_, err := kv.Load(v.state, stateOwnerSpending.Key(owner), &s)
+	return s, err
+}
+
+// AgentSpending returns the sums of an agent. They are empty if it has spent nothing.
+func (v View) AgentSpending(id string) (s AgentSpending, err error) {
+	_, err = kv.Load(v.state, stateAgentSpending.Key(id), &s)
+	return s, err
+}
+
+// Numberings returns at most countMax machines that have sent numbered records of an agent, sorted by their ids.
+func (v View) Numberings(agentID string, countMax int) ([]outcome.Numbering, error) {
+	prefix := stateNumbering.Sub(numberingID(agentID, ""))
+	return kv.List[outcome.Numbering](v.state, prefix, prefix.Key(""), countMax)
+}
+
+// ReportedGaps returns at most countMax numberings, with only their gaps whose age is between [GapGraceMillis] and
+// [GapReportedMillis]. It reads at most [kv.PageMax] numberings, those with the oldest such gaps first.
+func (v View) ReportedGaps(now outcome.Time, countMax int) ([]outcome.Numbering, error) {
+	var ids []string
+	_, upper := stateGap.Range()
+	err := v.state.Scan(gapKey(now-GapReportedMillis, ""), upper, func(_, id []byte) error {
+		if len(ids) == kv.PageMax {
+			return store.ErrStopScan
+		}
+		ids = append(ids, string(id))
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	var reported []outcome.Numbering
+	for _, id := range ids {
+		if len(reported) == countMax {
+			break
+		}
+		numbering, err := kv.Get[outcome.Numbering](v.state, stateNumbering.Key(id), "numbering")
+		if err != nil {
+			return nil, err
+		}
+
+		numbering.Gaps = slices.DeleteFunc(numbering.Gaps, func(gap outcome.RecordGap) bool {
+			age := now - gap.Since
+			return age < GapGraceMillis || age > GapReportedMillis
+		})
+		if len(numbering.Gaps) > 0 {
+			reported = append(reported, *numbering)
+		}
+	}
+	return reported, nil
+}

@@ -1,0 +1,133 @@
+package fsm
+
+import (
+	"github.com/bizra/bizra/fsm/accounting"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// This file decides what counts against an agent. Package accounting keeps the counts.
+
+// onRecord reports whether the state has a record of the sender's conduct. It has none of operators and grants, nor of
+// an unknown agent whose first proof was denied.
+func (eval *evaluation) onRecord() bool {
+	return eval.sender.IsAgent() && (!eval.sender.SelfRegistering || eval.out.Code == pci.Success)
+}
+
+// checkQuota denies the proof of an agent whose quota is exhausted.
+func (m *Machine) checkQuota(eval *evaluation) error {
+	if !eval.sender.IsAgent() {
+		return nil
+	}
+
+	until, reason := eval.standing.Exhausted(m.exec())
+	child := eval.sender.child
+	if until == 0 && child != nil && child.ledger.UntilMillis > eval.at.Log {
+		until = child.ledger.UntilMillis
+		reason = ReasonChildQuota
+	}
+	if until == 0 {
+		return nil
+	}
+
+	// Nodes hold back a limited sender by its key, but an unlisted sender can take a new key each time.
+	if child != nil && child.unlisted {
+		return module.Deny(pci.RejectRoleViolation, ReasonChildKey)
+	}
+
+	eval.limited = eval.standing.Status(eval.at)
+	eval.limited.Until = outcome.Time(eval.at.ClockAt(until)) // clients do not know log time
+	return module.Deny(pci.RejectRateLimited, reason)
+}
+
+// countUsage counts the newest entry against its sender's quota.
+func (m *Machine) countUsage(eval *evaluation) error {
+	if !eval.sender.IsAgent() {
+		return nil
+	}
+
+	size := int64(len(m.written))
+	if eval.change != nil {
+		size += int64(len(eval.change.record))
+	}
+	for _, d := range attachment.DigestsIn(eval.env.Payload.Data) {
+		size += eval.storedBytes(d)
+	}
+
+	if err := m.accounts.Charge(m.exec(), &eval.standing, size, eval.onRecord()); err != nil {
+		return err
+	}
+	if eval.sender.child != nil {
+		return m.chargeChild(eval, size)
+	}
+	return nil
+}
+
+// storedBytes returns the most that a voter stores for a text of the proof. The state machine never sees the text.
+func (eval *evaluation) storedBytes(text attachment.Digest) int64 {
+	header := int64(attachment.RecordBytes + len(eval.out.Session) + len(eval.env.Sender.AgentID))
+	if eval.act.name == action.MemoryStore && eval.out.Code == pci.Success {
+		return header + memory.StoredBytes(text)
+	}
+	return header + text.BytesMax()
+}
+
+// violates reports whether a proof costs reputation. A denial that the agent's own machine reports counts too.
+func (eval *evaluation) violates() bool {
+	// A report that another gate denies, for example for an old policy hash, is signed again. It must count only once.
+	isFinal := eval.out.Code == pci.Success || eval.out.Code == pci.RejectFateViolation
+	reported := eval.act.call.DeniedLocally && isFinal
+	return eval.onRecord() && (eval.violation || reported)
+}
+
+// needsPenalty reports whether a denial must get an entry even beyond the limit of denials. Otherwise an agent could
+// use up that limit with harmless mistakes, and then attack at no cost.
+func (eval *evaluation) needsPenalty() bool {
+	return eval.violates() && eval.standing.CanLoseReputation(eval.at)
+}
+
+// recordConduct counts the proof, records a violation, and adds the agent's new status to the outcome.
+func (m *Machine) recordConduct(eval *evaluation) error {
+	if !eval.onRecord() {
+		return nil
+	}
+	defer m.leave(m.enter(LayerConduct))
+
+	m.accounts.CountProof(&eval.standing, eval.out.Code == pci.Success)
+	if eval.violates() {
+		if err := eval.standing.Penalize(m.exec()); err != nil {
+			return err
+		}
+	}
+
+	eval.out.Agent = eval.standing.Status(eval.at)
+	return nil
+}
+
+// countSerial notes the number of a call that gets an entry. A denied step counts too: it records a denied call.
+func (m *Machine) countSerial(eval *evaluation) error {
+	serial := eval.act.call.Serial
+	if serial.Number == 0 || !eval.onRecord() {
+		return nil
+	}
+
+	// Only the envelope was denied. The call is still missing, until its machine has signed it again.
+	if eval.out.Code == pci.RejectPolicyMismatch {
+		return nil
+	}
+	return accounting.CountSerial(m.exec(), eval.sender.Agent.ID, serial)
+}
+
+func (m *Machine) resetBreaker(eval *evaluation) error {
+	agent, err := m.registry.KnownAgent(m.exec(), eval.act.subject)
+	if err != nil {
+		return err
+	}
+
+	m.accounts.Reset(m.exec(), &agent)
+	return nil
+}
