@@ -162,8 +162,6 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 
 func (a *parsedAction) readPattern(o *pci.Object) { a.elevated = pattern.Read(o) }
 
-func (a *parsedAction) readForget(o *pci.Object) { a.forget = memory.ReadID(o, "memory") }
-
 func (a *parsedAction) readSubject(data *pci.Object) { a.subject = registry.ReadSubject(data) }
 
 func (a *parsedAction) readRegistry(data *pci.Object) { a.registry.Read(a.name, data) }

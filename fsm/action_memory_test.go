@@ -152,7 +152,7 @@ func TestReplacingAMemory(t *testing.T) {
 	r.refuses(alice.Sign("memory.store", note("person", "v1"), ""), "memory-exists")
 	size := r.size()
 	newest := r.remember(twin, "project:p", "v2", "replaces", first)
-	if old, err := r.view().Memory(first); err != nil || old.ReplacedBy != newest || old.Owner != "ada" || r.size() != size+1 {
+	if old, err := r.view().Memories().Get(first); err != nil || old.ReplacedBy != newest || old.Owner != "ada" || r.size() != size+1 {
 		t.Errorf("after %d entries the old memory is %+v, %v", r.size()-size, old, err)
 	}
 
@@ -164,7 +164,7 @@ func TestReplacingAMemory(t *testing.T) {
 	r.refuses(replace(alice, "project:p", newest), "memory-history-full")
 	r.want(pci.Success, forget(alice, newest))
 	r.refuses(replace(alice, "project:p", newest), "memory-gone")
-	if old, err := r.view().Memory(first); err != nil || old.ReplacedBy == "" || old.Forgotten != r.size()-2 {
+	if old, err := r.view().Memories().Get(first); err != nil || old.ReplacedBy == "" || old.Forgotten != r.size()-2 {
 		t.Errorf("after its newest version was forgotten, the first one is %+v, %v", old, err)
 	}
 	r.checked()
@@ -253,7 +253,7 @@ func TestTeamMemoryNeedsASignedApproval(t *testing.T) {
 	r.want(pci.Success, boss.Sign("approval.grant", memoryGrant("alice", next, r.now+minute), ""))
 	r.refuses(store("team:t", "next", "replaces", id), "approval-needed")
 	r.refuses(store("team:t", "next", "replaces", id, "approval", next.Call()), "approval-differs")
-	if old, err := r.view().Memory(id); err != nil || old.ReplacedBy != "" {
+	if old, err := r.view().Memories().Get(id); err != nil || old.ReplacedBy != "" {
 		t.Errorf("after refused replacements the memory is %+v, %v", old, err)
 	}
 	r.forgets(alice, id, "alice:fact")

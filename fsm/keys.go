@@ -39,15 +39,10 @@ const (
 	stateFloor   kv.Prefix = "floor/"   // ‖ policy hash: newest timestamp of its proofs before the horizon
 	stateExpired kv.Prefix = "expired/" // ‖ ordinal of an expired day whose hashes are kept: the entry after it
 	stateKept    kv.Prefix = "kept/"    // ‖ index: an entry that is needed for ever
-	stateErasure kv.Prefix = "erasure/" // ‖ index: the texts that this entry erased
 	stateLasting kv.Prefix = "lasting/" // ‖ public key, or nothing for self-registration: see [LastingRecordsMax]
 	stateSweep   kv.Prefix = "sweep"    // key at which [Machine.sweep] continues
 
 	stateRegionRules kv.Prefix = "region-rules"
-
-	stateMemory      kv.Prefix = "memory/"       // ‖ id, in hexadecimal
-	stateMemoryText  kv.Prefix = "memory-text/"  // ‖ digest of a text ‖ agent_id: id of the memory, until forgotten
-	stateMemoryCount kv.Prefix = "memory-count/" // ‖ owner: how many memories it has stored
 
 	stateChildren      kv.Prefix = "children"        // number of children that are not removed
 	stateChild         kv.Prefix = "child/"          // ‖ name

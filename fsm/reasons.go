@@ -5,13 +5,13 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/approvals"
+	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/grant"
-	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
@@ -40,16 +40,6 @@ const (
 
 	reasonRulesChanged = "rules-changed"
 	reasonRulesOlder   = "rules-not-newer"
-
-	reasonMemoryTeam     = "memory-of-another-team"
-	reasonMemoryUnknown  = "memory-unknown"
-	reasonMemoryExists   = "memory-exists"
-	reasonMemoryExpired  = "memory-expired"
-	reasonMemoryScope    = "memory-scope-differs"
-	reasonMemoryGone     = "memory-gone"
-	reasonMemoryVersions = "memory-history-full"
-	reasonMemoryOwner    = "memory-of-another-owner"
-	reasonMemoriesFull   = "memory-limit-reached"
 
 	reasonChildExists        = "child-exists"
 	ReasonChildUnknown       = "child-unknown"
@@ -89,22 +79,6 @@ var sentences = map[string]string{
 	reasonEffectsState: "The rules judge only steps into computing, " +
 		"so this step must have no effects, tool, amounts, request or approval. " +
 		"Leave them out, or go to computing.",
-	reasonMemoryUnknown: "No memory with this id exists in this region; search for it, and give its whole id.",
-	reasonMemoryExists: "The agent has already stored a memory with this text and salt. " +
-		"To store the text again, take a new salt.",
-	reasonMemoryExpired: "data.until has passed; give a later time in Unix milliseconds, or leave it out.",
-	reasonMemoryScope: "data.replaces names a memory of another scope or another owner; " +
-		"a memory can replace only one of its own scope.",
-	reasonMemoryGone: "data.replaces names a memory that is already replaced or forgotten; " +
-		"replace its newest version, or store a new memory.",
-	reasonMemoryVersions: fmt.Sprintf("A memory has at most %d versions; store a new memory, and forget this one.",
-		memory.VersionsMax),
-	reasonMemoryOwner: "Only its author, an agent of the author's owner or an operator can forget a memory; " +
-		"ask one of them.",
-	reasonMemoriesFull: "The agent's owner has stored as many memories as it may, counting forgotten ones; " +
-		"an operator can raise limits.memories_per_owner in the constitution.",
-	reasonMemoryTeam: "Only members of a team can store its memories; " +
-		"an operator adds the agent with `bizra agent teams AGENT TEAM`.",
 	reasonRulesChanged: "The region's rules or the federation document have changed since this was signed; " +
 		"look at them with `bizra constitution show`, and try again.",
 	reasonRulesOlder: "The region's rules in force have a later timestamp than this proof; check the clock, and try again.",
@@ -182,6 +156,7 @@ var sentences = map[string]string{
 func sentence(reason string) string {
 	return cmp.Or(
 		sentences[reason],
+		memories.Explain(reason),
 		approvals.Explain(reason),
 		registry.Explain(reason),
 		grant.Explain(reason),

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -151,6 +152,9 @@ func (v *View) Approvals() approvals.View { return approvals.NewView(v.snapshot(
 func (v *View) Accounting() accounting.View {
 	return accounting.NewView(v.snapshot(), v.head.SelfRegistered)
 }
+
+// Memories returns the memories and erasures for reading.
+func (v *View) Memories() memories.View { return memories.NewView(v.snap) }
 
 // LogTimeMillis returns the log time of the last entry, or 0 before genesis.
 func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }

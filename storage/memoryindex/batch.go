@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
@@ -55,8 +56,8 @@ func (b *batch) apply(from, to int64) error {
 
 // record returns the state's record of a memory, and its text, or "" if this voter does not have it. It reads the
 // texts of count entries at once. For a late text, count is 1: otherwise each would make a voter read old texts again.
-func (b *batch) record(id string, index, count int64) (*fsm.Memory, string, error) {
-	rec, err := b.view.Memory(id)
+func (b *batch) record(id string, index, count int64) (*memories.Memory, string, error) {
+	rec, err := b.view.Memories().Get(id)
 	if err != nil || rec.Forgotten != 0 {
 		return rec, "", err
 	}
@@ -118,7 +119,7 @@ func (b *batch) add(e *entry.Entry, m Memory) error {
 // forget erases the versions of a memory that an entry has forgotten.
 func (b *batch) forget(id string, entry int64) error {
 	for id != "" {
-		rec, err := b.view.Memory(id)
+		rec, err := b.view.Memories().Get(id)
 		if err == nil && rec.Forgotten == entry {
 			err = b.tx.Forget(id)
 		}
@@ -134,8 +135,8 @@ func (b *batch) forget(id string, entry int64) error {
 func (b *batch) erase(e entry.Erasure) error {
 	ids, err := b.tx.IDs()
 	for i := 0; err == nil && i < len(ids); i++ {
-		var rec *fsm.Memory
-		rec, err = b.view.Memory(ids[i])
+		var rec *memories.Memory
+		rec, err = b.view.Memories().Get(ids[i])
 		if err == nil && erases(e, rec) {
 			err = b.tx.Forget(ids[i])
 		}
@@ -144,6 +145,6 @@ func (b *batch) erase(e entry.Erasure) error {
 }
 
 // erases reports whether a text.erase covers a memory that was stored before it.
-func erases(e entry.Erasure, rec *fsm.Memory) bool {
+func erases(e entry.Erasure, rec *memories.Memory) bool {
 	return rec.Author == e.Agent || slices.Contains(e.Texts, rec.Text)
 }

@@ -68,7 +68,7 @@ func (f *Follower) withoutWithdrawn(view *fsm.View, found []Memory) (kept []Memo
 	}
 
 	for _, m := range found {
-		record, err := view.Memory(m.ID)
+		record, err := view.Memories().Get(m.ID)
 		if errors.Is(err, fsm.ErrNotFound) {
 			continue // the index has passed the view
 		}

@@ -203,7 +203,7 @@ func (f *Follower) open(ctx context.Context, v *fsm.View, size int64) error {
 		f.first = 0
 	}
 	if f.index == nil {
-		if has, err := v.HasMemories(); err != nil {
+		if has, err := v.Memories().Any(); err != nil {
 			return err
 		} else if _, err := os.Stat(f.path); !has && errors.Is(err, fs.ErrNotExist) {
 			f.first = size

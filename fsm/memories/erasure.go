@@ -1,0 +1,25 @@
+package memories
+
+import (
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// Erase applies text.erase. It denies an unknown agent, which may be a typing error. A session can have attachments
+// although the state does not know it: all its calls were denied, or it has expired.
+func Erase(ex *module.Exec, erasure *entry.Erasure) error {
+	if erasure.Agent != "" {
+		_, found, err := registry.LoadAgent(ex.Tx, erasure.Agent)
+		if err != nil {
+			return err
+		}
+		if !found {
+			return module.Deny(pci.RejectInvariantFailed, registry.ReasonAgentUnknown)
+		}
+	}
+
+	return kv.Save(ex.Tx, stateErasure.Indexed(ex.Index), erasure)
+}

@@ -1,0 +1,158 @@
+// Package memories is the module of the state machine that records the memories of agents, and which attachments were
+// erased.
+//
+// The state has only digests. The texts are attachments outside the ledger, so erasing one changes no root. The package
+// neither stores nor deletes a text: the node that has it follows [View.Erasures].
+package memories
+
+import (
+	"encoding/hex"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/memory"
+)
+
+// Memory is the state's record of a memory. The entry that stored it has the rest: see [entry.Entry.StoredMemory].
+type Memory struct {
+	_ struct{} `cbor:",toarray"`
+	entry.MemoryText
+	Owner      string // [registry.Agent.Payer] of the author then, so an agent that registered itself cannot choose it
+	Scope      string
+	Replaces   string // id of a memory, or ""
+	ReplacedBy string
+	Version    int64 // 1 if it replaced none
+	Forgotten  int64 // index of the entry that erased it; 0 if none did
+}
+
+func memoryTextKey(t entry.MemoryText) []byte {
+	return stateMemoryText.Key(string(t.Text[:]) + t.Author)
+}
+
+// loadMemory returns the record of a memory, or denies an unknown id.
+func loadMemory(ex *module.Exec, id string) (rec Memory, err error) {
+	found, err := kv.Load(ex.Tx, stateMemory.Key(id), &rec)
+	if err == nil && !found {
+		err = module.Deny(pci.RejectInvariantFailed, reasonMemoryUnknown)
+	}
+	return rec, err
+}
+
+// Store applies memory.store, or denies it. The digest of the proof becomes the memory's id. The caller then applies
+// the rules.
+func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory.Store) error {
+	id := hex.EncodeToString(digest[:])
+	rec := Memory{
+		MemoryText: entry.MemoryText{agent.ID, sent.Text},
+		Owner:      agent.Payer(),
+		Scope:      sent.Scope,
+		Replaces:   sent.Replaces,
+		Version:    1,
+	}
+	if !agent.MayUseScope(sent.Scope) {
+		return module.Deny(pci.RejectRoleViolation, reasonMemoryTeam)
+	}
+	if sent.Until != 0 && sent.Until <= ex.Now.Clock {
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoryExpired)
+	}
+
+	// If two memories shared a text, forgetting one would erase both.
+	used, err := kv.Load(ex.Tx, memoryTextKey(rec.MemoryText), new(string))
+	if err != nil {
+		return err
+	}
+	if used {
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoryExists)
+	}
+
+	if sent.Replaces != "" {
+		if err := replaceMemory(ex, id, &rec); err != nil {
+			return err
+		}
+	}
+
+	if err := countMemory(ex, rec.Owner); err != nil {
+		return err
+	}
+	if err := kv.Save(ex.Tx, memoryTextKey(rec.MemoryText), id); err != nil {
+		return err
+	}
+	return kv.Save(ex.Tx, stateMemory.Key(id), &rec)
+}
+
+// countMemory counts a new memory, or denies it if its owner has too many.
+func countMemory(ex *module.Exec, owner string) error {
+	var stored int64
+	key := stateMemoryCount.Key(owner)
+	if _, err := kv.Load(ex.Tx, key, &stored); err != nil {
+		return err
+	}
+	if stored >= ex.Doc.Constitution.Limits.MemoriesPerOwner {
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoriesFull)
+	}
+	return kv.Save(ex.Tx, key, stored+1)
+}
+
+// replaceMemory makes a new memory the next version of the one that it names.
+func replaceMemory(ex *module.Exec, id string, rec *Memory) error {
+	old, err := loadMemory(ex, rec.Replaces)
+	if err != nil {
+		return err
+	}
+
+	ownerMayReplace := old.Owner == rec.Owner || memory.IsTeam(rec.Scope)
+	switch {
+	case old.Scope != rec.Scope || !ownerMayReplace:
+		return module.Deny(pci.RejectRoleViolation, reasonMemoryScope)
+	case old.ReplacedBy != "" || old.Forgotten != 0:
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoryGone)
+	case old.Version >= memory.VersionsMax:
+		return module.Deny(pci.RejectInvariantFailed, reasonMemoryVersions)
+	}
+
+	old.ReplacedBy = id
+	rec.Version = old.Version + 1
+	return kv.Save(ex.Tx, stateMemory.Key(rec.Replaces), &old)
+}
+
+func mayForget(from *registry.Sender, rec *Memory) bool {
+	return from.Operator || from.Agent.ID == rec.Author || from.Agent.Payer() == rec.Owner
+}
+
+// Forget erases a memory and those that it replaced, back to the first one that the sender may not forget.
+// It returns the id of the oldest one that it erased, or "".
+func Forget(ex *module.Exec, from *registry.Sender, latest string) (oldest string, err error) {
+	var erased entry.Erasure
+	for id := latest; id != ""; {
+		rec, err := loadMemory(ex, id)
+		if err != nil {
+			return "", err
+		}
+		if !mayForget(from, &rec) {
+			if id == latest {
+				return "", module.Deny(pci.RejectRoleViolation, reasonMemoryOwner)
+			}
+			break
+		}
+
+		if rec.Forgotten == 0 {
+			rec.Forgotten = ex.Index
+			oldest = id
+			erased.Memories = append(erased.Memories, rec.MemoryText)
+			ex.Tx.Delete(memoryTextKey(rec.MemoryText))
+			if err := kv.Save(ex.Tx, stateMemory.Key(id), &rec); err != nil {
+				return "", err
+			}
+		}
+
+		id = rec.Replaces
+	}
+
+	if erased.Memories == nil {
+		return "", nil
+	}
+	return oldest, kv.Save(ex.Tx, stateErasure.Indexed(ex.Index), &erased)
+}
