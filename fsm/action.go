@@ -160,8 +160,6 @@ func (a *parsedAction) read(env *pci.Envelope, region string, hasMarket bool) er
 	return nil
 }
 
-func (a *parsedAction) readPattern(o *pci.Object) { a.elevated = pattern.Read(o) }
-
 func (a *parsedAction) readSubject(data *pci.Object) { a.subject = registry.ReadSubject(data) }
 
 func (a *parsedAction) readRegistry(data *pci.Object) { a.registry.Read(a.name, data) }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/patterns"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -243,7 +244,7 @@ func (m *Machine) putChild(child *childRecord, doc *federation.Document, logTime
 func (m *Machine) setChildKeys(child *childRecord, keys []childKeys, logTime int64) error {
 	for _, k := range child.Keys {
 		if !slices.Contains(keys, k) && slices.Contains(child.Regions, k.Region) {
-			m.scratch.Delete(stateOffer.Key(entry.ChildAgent(child.Name, k.Region)))
+			patterns.DropReport(m.exec(), entry.ChildAgent(child.Name, k.Region))
 			if err := m.registry.RevokeAgent(m.exec(), entry.ChildAgent(child.Name, k.Region)); err != nil {
 				return err
 			}

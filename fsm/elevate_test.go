@@ -126,7 +126,7 @@ func TestElevatedPatternIsReexecuted(t *testing.T) {
 
 func offeredNames(t *testing.T, r *rig) string {
 	t.Helper()
-	list, err := r.view().Patterns(nil)
+	list, err := r.view().Patterns().List(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -181,7 +181,7 @@ func TestReportsOfAChild(t *testing.T) {
 
 	r.now++
 	r.want(pci.Success, report("second"))
-	if ids, err := r.view().Reported("x", "a"); err != nil || len(ids) != 1 || ids[0] != pattern.ID("second", "s") || offeredNames(t, r) != "second" {
+	if ids, err := r.view().Patterns().Reported("x", "a"); err != nil || len(ids) != 1 || ids[0] != pattern.ID("second", "s") || offeredNames(t, r) != "second" {
 		t.Errorf("reported: %v, %v; the list is %s", ids, err, offeredNames(t, r))
 	}
 

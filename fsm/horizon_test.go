@@ -241,7 +241,7 @@ func TestHorizonLeavesCurrentRecordsReadable(t *testing.T) {
 	if list, err := v.Approvals().List("alice"); err != nil || len(list) != 1 || list[0].Rule != "payment" {
 		t.Errorf("the approvals are %+v (%v), want the standing one", list, err)
 	}
-	if list, err := v.Patterns(nil); err != nil || len(list) != 0 {
+	if list, err := v.Patterns().List(nil); err != nil || len(list) != 0 {
 		t.Errorf("the patterns are %+v (%v), want none", list, err)
 	}
 	if _, err := v.Entry(memoryEntry + 1); !errors.Is(err, merkle.ErrPruned) {

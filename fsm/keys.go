@@ -49,6 +49,4 @@ const (
 	stateChildDocument kv.Prefix = "child-document/" // ‖ name: canonical form of its document
 	stateChildLedger   kv.Prefix = "child-ledger/"   // ‖ name ‖ "/" ‖ region
 
-	stateOffer kv.Prefix = "offer/" // ‖ agent_id of a child's region, or nothing for this region's agents
-
 )

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/memories"
+	"github.com/bizra/bizra/fsm/patterns"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
@@ -155,6 +156,9 @@ func (v *View) Accounting() accounting.View {
 
 // Memories returns the memories and erasures for reading.
 func (v *View) Memories() memories.View { return memories.NewView(v.snap) }
+
+// Patterns returns the offered patterns for reading.
+func (v *View) Patterns() patterns.View { return patterns.NewView(v.snapshot()) }
 
 // LogTimeMillis returns the log time of the last entry, or 0 before genesis.
 func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }

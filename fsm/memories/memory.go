@@ -46,7 +46,7 @@ func loadMemory(ex *module.Exec, id string) (rec Memory, err error) {
 func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory.Store) error {
 	id := hex.EncodeToString(digest[:])
 	rec := Memory{
-		MemoryText: entry.MemoryText{agent.ID, sent.Text},
+		MemoryText: entry.MemoryText{Author: agent.ID, Text: sent.Text},
 		Owner:      agent.Payer(),
 		Scope:      sent.Scope,
 		Replaces:   sent.Replaces,

@@ -138,7 +138,7 @@ func (s *Server) link(r *http.Request, a args) (*reply, error) {
 		}
 		if err == nil && a.number(patternsParam, 0) == 1 {
 			link.Patterns = s.backend.PatternsForChildren()
-			link.Reported, err = v.Reported(child.Name, a[regionParam])
+			link.Reported, err = v.Patterns().Reported(child.Name, a[regionParam])
 		}
 		return link, err
 	})

@@ -1,0 +1,102 @@
+// Package patterns is the module of the state machine that ranks the patterns which a region's agents have elevated and
+// its child federations have reported.
+//
+// The state has a bounded list of IDs for each source, so no source can crowd out the others. The texts stay in the
+// ledger. The package does not mine or match patterns.
+package patterns
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
+)
+
+// offer has the patterns that one region of a child has reported last, or the newest ones of this region's agents.
+// Their texts stay in the ledger.
+type offer struct {
+	_          struct{} `cbor:",toarray"`
+	Child      string   // "" for this region's agents
+	TimeMillis int64    // log time of the report
+	Patterns   []offered
+}
+
+type offered struct {
+	_           struct{} `cbor:",toarray"`
+	ID          string   // see [pattern.ID]
+	Index       int64    // of the entry with the text
+	Agent, Name string   // only of an agent's pattern
+}
+
+// Elevate adds an agent's pattern to the region's offer. If that is full, the agent with the most places loses
+// its oldest.
+func Elevate(ex *module.Exec, agentID string, elevated *pattern.Pattern) error {
+	var own offer
+	key := stateOffer.Key("")
+	if _, err := kv.Load(ex.Outer, key, &own); err != nil {
+		return err
+	}
+
+	added := offered{
+		ID:    pattern.ID(elevated.Name, elevated.Statement),
+		Index: ex.Index,
+		Agent: agentID,
+		Name:  elevated.Name,
+	}
+
+	own.Patterns = slices.DeleteFunc(own.Patterns, func(x offered) bool {
+		return x.Agent == added.Agent && x.Name == added.Name
+	})
+	own.Patterns = slices.Insert(own.Patterns, 0, added)
+	if len(own.Patterns) > pattern.ListMax {
+		oldest := oldestOfBusiestAgent(own.Patterns)
+		own.Patterns = slices.Delete(own.Patterns, oldest, oldest+1)
+	}
+
+	return kv.Save(ex.Tx, key, &own)
+}
+
+// oldestOfBusiestAgent returns the index of the oldest pattern of the agent that has the most. The list is newest
+// first. Among agents with equally many, it takes the one whose pattern is oldest.
+func oldestOfBusiestAgent(patterns []offered) (oldest int) {
+	places := map[string]int{}
+	most := 0
+	for i, p := range patterns {
+		places[p.Agent]++
+		if places[p.Agent] >= most {
+			most = places[p.Agent]
+			oldest = i
+		}
+	}
+	return oldest
+}
+
+// RecordReport replaces the offer of a child's region, whose agent has sent the report. It drops the counts that the
+// child claims. It denies a report that comes too soon, with a [module.UnrecordedError].
+func RecordReport(ex *module.Exec, agentID, child string, reported []outcome.ListedPattern) error {
+	var last offer
+	key := stateOffer.Key(agentID)
+	found, err := kv.Load(ex.Outer, key, &last)
+	if err != nil {
+		return err
+	}
+	if found && ex.Now.Log < last.TimeMillis+pattern.ReportInterval.Milliseconds() {
+		return module.UnrecordedError{
+			Reject: pci.Rejectf(pci.RejectInvariantFailed,
+				"a region of a child may report its patterns once in %v: try again later",
+				pattern.ReportInterval),
+		}
+	}
+
+	o := offer{Child: child, TimeMillis: ex.Now.Log}
+	for _, x := range reported {
+		o.Patterns = append(o.Patterns, offered{ID: pattern.ID(x.Name, x.Statement), Index: ex.Index})
+	}
+	return kv.Save(ex.Tx, key, &o)
+}
+
+// DropReport deletes the offer of a child's region, when its agent is revoked.
+func DropReport(ex *module.Exec, agentID string) { ex.Tx.Delete(stateOffer.Key(agentID)) }

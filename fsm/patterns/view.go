@@ -1,0 +1,141 @@
+package patterns
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/protocol/pattern"
+)
+
+// View reads the offered patterns in one state. Any goroutine may use it.
+type View struct {
+	state   store.Reader
+	horizon int64
+	entry   func(index int64) (*entry.Entry, error)
+}
+
+// NewView returns a view of the patterns in a state.
+func NewView(at module.Snapshot) View {
+	return View{state: at.State, horizon: at.Latest.Horizon, entry: at.Entry}
+}
+
+// Reported returns the IDs of the patterns that a region of a child has reported last. A report before the horizon
+// does not count, so the child repeats it.
+func (v View) Reported(child, region string) (ids []string, err error) {
+	var o offer
+	_, err = kv.Load(v.state, stateOffer.Key(entry.ChildAgent(child, region)), &o)
+	for _, x := range o.Patterns {
+		if x.Index >= v.horizon {
+			ids = append(ids, x.ID)
+		}
+	}
+	return ids, err
+}
+
+// candidate is an offered pattern with the number of children that report it.
+type candidate struct {
+	offered
+	children int64
+	turn     int // its best place among the patterns of one child
+}
+
+// List returns the region's list: the patterns that the most children report, and then those of its agents. Among
+// equal counts, each child's first pattern comes before any child's second. elsewhere has the counts of the
+// federation's other regions, by ID. They affect only the order.
+func (v View) List(elsewhere map[string]int64) (list []outcome.ListedPattern, err error) {
+	all, err := v.candidates()
+	slices.SortStableFunc(all, func(a, b *candidate) int {
+		return cmp.Or(
+			cmp.Compare(b.children+elsewhere[b.ID], a.children+elsewhere[a.ID]),
+			cmp.Compare(a.turn, b.turn),
+			cmp.Compare(b.Index, a.Index),
+		)
+	})
+
+	// The state has only the IDs of the patterns. Their texts are in the entries that offered them.
+	for _, c := range all[:min(len(all), pattern.ListMax)] {
+		e, err := v.entry(c.Index)
+		if err != nil {
+			return nil, err
+		}
+
+		sent, err := patternsIn(e.Envelope)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, x := range sent {
+			x.Children = c.children
+			if pattern.ID(x.Name, x.Statement) == c.ID {
+				list = append(list, x)
+			}
+		}
+	}
+
+	return pattern.Fit(list), err
+}
+
+// patternsIn returns the patterns of an accepted proof, which is either a child's report or an agent's pattern.
+func patternsIn(env *pci.Envelope) ([]outcome.ListedPattern, error) {
+	data := pci.ReadObject(env.Payload.Data)
+	data.Any("region") // the machine has checked it
+
+	if env.Payload.Action == action.ChildReport {
+		report := entry.ReadChildAction(action.ChildReport, data)
+		return report.Patterns, data.Done()
+	}
+
+	elevated := pattern.Read(data)
+	return []outcome.ListedPattern{{Name: elevated.Name, Statement: elevated.Statement}}, data.Done()
+}
+
+// candidates counts the distinct children that report each pattern.
+func (v View) candidates() (all []*candidate, err error) {
+	var offers []offer
+	lower, upper := stateOffer.Range()
+	err = v.state.Scan(lower, upper, func(_, value []byte) error {
+		offers = append(offers, offer{})
+		return kv.Unmarshal(value, &offers[len(offers)-1])
+	})
+
+	type report struct{ child, patternID string }
+	counted := map[report]bool{}
+	byID := map[string]*candidate{}
+	turns := map[string]int{} // by child: how many of its patterns were counted
+
+	// Each region of a child has its own offer. They take turns: all first places come before any second place.
+	for place := range pattern.ListMax {
+		for _, o := range offers {
+			if place >= len(o.Patterns) {
+				continue
+			}
+			item := o.Patterns[place]
+			if item.Index < v.horizon || counted[report{o.Child, item.ID}] {
+				continue
+			}
+			counted[report{o.Child, item.ID}] = true
+
+			c := byID[item.ID]
+			if c == nil {
+				c = &candidate{offered: item, turn: turns[o.Child]}
+				byID[item.ID] = c
+				all = append(all, c)
+			}
+			if o.Child != "" {
+				c.children++
+			}
+
+			c.turn = min(c.turn, turns[o.Child])
+			turns[o.Child]++
+		}
+	}
+
+	return all, err
+}
