@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -94,7 +95,7 @@ func (r *rig) trades(id, owner string, gpu int64) {
 	}))
 }
 
-func (r *rig) market() *fsm.MarketStatus {
+func (r *rig) market() *trading.Status {
 	r.t.Helper()
 	s, err := r.view().Market()
 	if err != nil {
@@ -387,7 +388,7 @@ func drawTrade(rt *rapid.T, r *rig, w *trader) *pci.Envelope {
 	price := rapid.SampledFrom([]int64{credit - 1, 8 * credit, credit, 3 * credit, 20 * credit, 90 * credit}).Draw(rt, "price")
 	price = min(price, 2000*credit)
 	license := rapid.Int64Range(0, s.Head.Next).Draw(rt, "license")
-	if h, err := r.view().Holder(w.owner()); err == nil && len(h.Licenses) > 0 && rapid.IntRange(0, 4).Draw(rt, "own") > 0 {
+	if h, err := r.view().Trading().Holder(w.owner()); err == nil && len(h.Licenses) > 0 && rapid.IntRange(0, 4).Draw(rt, "own") > 0 {
 		license = rapid.SampledFrom(h.Licenses).Draw(rt, "of its own")
 	}
 
@@ -411,7 +412,7 @@ func drawTrade(rt *rapid.T, r *rig, w *trader) *pci.Envelope {
 func (r *rig) conserves(t interface{ Fatalf(string, ...any) }) {
 	v := r.view()
 	s, err1 := v.Market()
-	holders, err2 := v.Holders("", fsm.PageMax)
+	holders, err2 := v.Trading().Holders("", fsm.PageMax)
 	sum := int64(0)
 	var values []int64
 	for _, h := range holders {

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -79,7 +80,7 @@ func (m *Machine) nextDocument(a *entry.DocumentAction, decided bool) (*federati
 
 	next, err := m.successor(m.attached, a, decided)
 	if err == nil && !decided {
-		err = m.checkSupply(next)
+		err = trading.CheckSupply(m.exec(), next)
 	}
 	if err == nil && a.Recovery != nil {
 		err = m.checkAbandoned(a.Recovery)
@@ -187,7 +188,7 @@ func (m *Machine) putInForce(logTime int64) error {
 	}
 
 	m.scratch.Merge()
-	return m.adoptMarket(logTime)
+	return m.adoptMarket()
 }
 
 // recordDocument records that the document in the head is in force from the next entry on.

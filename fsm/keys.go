@@ -28,12 +28,6 @@ const (
 	stateRecovery kv.Prefix = "recovery"
 	stateChoice   kv.Prefix = "choice"
 	stateReport   kv.Prefix = "report"
-	stateMarket   kv.Prefix = "market/head"
-	stateHolder   kv.Prefix = "market/holder/"  // ‖ owner
-	stateLicense  kv.Prefix = "market/license/" // ‖ number, 8 bytes big-endian
-
-	stateReservations kv.Prefix = "market/reservations/" // ‖ owner
-	stateReservingTip kv.Prefix = "market/tip/"          // ‖ hash of a tip: the owner whose units it reserves
 
 	stateSpan    kv.Prefix = "span/"    // ‖ ordinal of a day since the horizon, in hexadecimal ‖ "/" ‖ policy hash
 	stateFloor   kv.Prefix = "floor/"   // ‖ policy hash: newest timestamp of its proofs before the horizon

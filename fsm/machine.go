@@ -16,8 +16,8 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/constitution"
-	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -91,7 +91,7 @@ type loadedState struct {
 	sessions    generations[cachedSession] // by id
 	registry    *registry.Registry
 	accounts    *accounting.Accounts
-	market      *market.Market // reads and writes scratch; nil until it is needed
+	exchange    trading.Exchange
 	// pending has the state keys that changed since the commitment was updated. The value is true if the store has a
 	// mark for the key.
 	pending map[string]bool

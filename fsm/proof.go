@@ -135,7 +135,7 @@ func (m *Machine) admitAndCatchUp(eval *evaluation) error {
 	if err := m.checkAnalysis(eval); err != nil {
 		return err
 	}
-	return m.settleDue(eval.at.Log)
+	return m.settleDue()
 }
 
 // decide judges a proof and applies its changes, or its denial, to the state. limited is true if the sender has

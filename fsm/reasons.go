@@ -7,6 +7,7 @@ import (
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -33,8 +34,6 @@ const (
 	reasonNeedsQuorum    = "needs-quorum"
 	reasonOneRegion      = "one-region"
 	reasonVersionNotNext = "version-not-next"
-	reasonUnlicensed     = "unlicensed"
-	reasonSelfRegistered = "self-registered"
 
 	reasonLastingFull = "too-many-lasting-records"
 
@@ -85,9 +84,6 @@ var sentences = map[string]string{
 	reasonTierFixed:  "Only a session's first proof chooses its tier; leave data.tier out, or open a new session.",
 	outcome.ReasonBudgetExceeded: "A session's budget is never refilled. " +
 		"If this is not a loop, continue in a new session, whose first proof can choose a larger data.tier.",
-	reasonSelfRegistered: "An agent that registered itself cannot hold credits or licenses. " +
-		"An operator must first register it, with the same id and key: `bizra agent register`. " +
-		"If it has taken the name of somebody else's account, `bizra agent revoke` lets that account be paid.",
 	reasonNeedsQuorum: "In a federation of several regions, a quorum of them chooses the next document; " +
 		"approve it with `bizra federation approve`.",
 	reasonOneRegion: "A federation of one region needs no approvals; adopt the document with federation.adopt.",
@@ -156,6 +152,7 @@ var sentences = map[string]string{
 func sentence(reason string) string {
 	return cmp.Or(
 		sentences[reason],
+		trading.Explain(reason),
 		memories.Explain(reason),
 		approvals.Explain(reason),
 		registry.Explain(reason),

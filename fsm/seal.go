@@ -48,7 +48,7 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 	}
 	m.scratch.Merge()
 
-	if err := m.adoptMarket(m.head.TimeMillis); err != nil {
+	if err := m.adoptMarket(); err != nil {
 		return err
 	}
 

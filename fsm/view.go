@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/patterns"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -159,6 +160,9 @@ func (v *View) Memories() memories.View { return memories.NewView(v.snap) }
 
 // Patterns returns the offered patterns for reading.
 func (v *View) Patterns() patterns.View { return patterns.NewView(v.snapshot()) }
+
+// Trading returns the holders and licenses of the market for reading. See also [View.Market].
+func (v *View) Trading() trading.View { return trading.NewView(v.snap) }
 
 // LogTimeMillis returns the log time of the last entry, or 0 before genesis.
 func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }

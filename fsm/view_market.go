@@ -6,56 +6,41 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// MarketStatus is the state of a region's market at the last entry.
-type MarketStatus struct {
-	Head      market.Head
-	Rules     market.Rules
-	Resources [market.ResourceCount]market.Inequality
-	Highest   market.Inequality // among the resources
-}
-
 // marketAt caches the status of the market, because computing it takes a pass over all holders.
 type marketAt struct {
 	size   int64 // of the ledger
-	status MarketStatus
-}
-
-func marketStatusOf(mk *market.Market) MarketStatus {
-	s := MarketStatus{Head: mk.Head(), Rules: mk.Rules(), Highest: mk.HighestInequality()}
-	for kind := range market.ResourceCount {
-		s.Resources[kind] = mk.Inequality(kind)
-	}
-	return s
+	status trading.Status
 }
 
 // showMarket caches the committed status of the market for views, if the market is open.
 func (m *Machine) showMarket() {
-	if m.market != nil {
-		m.committed.Store(&marketAt{m.log.Size(), marketStatusOf(m.market)})
+	if status, ok := m.exchange.Status(); ok {
+		m.committed.Store(&marketAt{m.log.Size(), status})
 	}
 }
 
-// openMarket returns the market for reading, or [ErrNotFound].
-func (v *View) openMarket() (*market.Market, error) {
+// marketRules returns the active rules of the region's market, or [ErrNotFound].
+func (v *View) marketRules() (*market.Rules, error) {
 	doc, err := v.Document()
 	if err != nil {
 		return nil, err
 	}
+
 	region, ok := doc.Region(v.region)
 	if !ok || region.Market == nil {
 		return nil, fmt.Errorf("market: region %q has none: %w", v.region, ErrNotFound)
 	}
-	return market.Open(marketRecords{kv.NewTx(v.snap, v.snap)}, *region.Market)
+	return region.Market, nil
 }
 
 // Market returns the status of the region's market, or [ErrNotFound] if it has none.
-func (v *View) Market() (*MarketStatus, error) {
+func (v *View) Market() (*trading.Status, error) {
 	size, err := v.Ledger().Size()
 	if err != nil {
 		return nil, err
@@ -64,49 +49,24 @@ func (v *View) Market() (*MarketStatus, error) {
 		return &v.market.status, nil
 	}
 
-	mk, err := v.openMarket()
+	rules, err := v.marketRules()
 	if err != nil {
 		return nil, err
 	}
-
-	s := marketStatusOf(mk)
-	return &s, nil
-}
-
-// Holder returns an owner's record in the market, or [ErrNotFound]. Tax since the owner's last action is not deducted
-// yet.
-func (v *View) Holder(owner string) (*market.Holder, error) {
-	what := fmt.Sprintf("owner %.80q in the market", owner)
-	return kv.Get[market.Holder](v.snap, stateHolder.Key(owner), what)
-}
-
-// Holders lists the records of owners whose names come after the given one, sorted by name. It returns at most countMax
-// and [PageMax].
-func (v *View) Holders(after string, countMax int) ([]market.Holder, error) {
-	return kv.List[market.Holder](v.snap, stateHolder, stateHolder.After(after), countMax)
-}
-
-// License returns the license with a number, or [ErrNotFound]. It may have lapsed since its holder's last action.
-func (v *View) License(number int64) (*market.License, error) {
-	return kv.Get[market.License](v.snap, licenseKey(number), fmt.Sprintf("license %d", number))
-}
-
-// Licenses lists the licenses from a number on, in order. It returns at most countMax and [PageMax].
-func (v *View) Licenses(from int64, countMax int) ([]market.License, error) {
-	return kv.List[market.License](v.snap, stateLicense, licenseKey(max(from, 0)), countMax)
+	return v.Trading().Status(*rules)
 }
 
 // Epochs lists the settlements of the market before the given epoch, newest first. It returns at most countMax and
 // [PageMax].
 func (v *View) Epochs(before int64, countMax int) ([]outcome.Epoch, error) {
-	var head market.Head
-	if _, err := kv.Load(v.snap, stateMarket.Key(""), &head); err != nil {
+	last, err := v.Trading().LastEpoch()
+	if err != nil {
 		return nil, err
 	}
 
 	// Stores scan only forwards, and epochs without an entry have no record. So scan ever longer ranges, going back.
 	var all []outcome.Epoch
-	before = min(before, head.Epoch+1)
+	before = min(before, last+1)
 	countMax = min(countMax, PageMax)
 	for span := int64(PageMax); before > 0 && len(all) < countMax; span *= 2 {
 		from := before - min(span, before)

@@ -174,7 +174,7 @@ func (s *shop) wantAnswer(want string) {
 func (s *shop) received() int64 {
 	s.ledgerMu.Lock()
 	defer s.ledgerMu.Unlock()
-	holder, _ := s.ledger.View().Holder("bob") // there is none before the first payment
+	holder, _ := s.ledger.View().Trading().Holder("bob") // there is none before the first payment
 	return cmp.Or(holder, &market.Holder{}).Balance
 }
 

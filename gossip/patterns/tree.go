@@ -136,7 +136,9 @@ func (s *Store) ForParent() ([]outcome.ListedPattern, error) {
 			elsewhere[pattern.ID(row.Name, row.Statement)] = row.Children
 		}
 	}
-	return fsm.Query(s.cfg.State, func(v *fsm.View) ([]outcome.ListedPattern, error) { return v.Patterns().List(elsewhere) })
+	return fsm.Query(s.cfg.State, func(v *fsm.View) ([]outcome.ListedPattern, error) {
+		return v.Patterns().List(elsewhere)
+	})
 }
 
 // FromParent takes the parent's list, and shares it at once if it has changed.

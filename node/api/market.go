@@ -70,7 +70,7 @@ func holderOf(h *market.Holder) wire.Holder {
 }
 
 func oneHolder(v view, a args) (*wire.Holder, error) {
-	h, err := v.Holder(a[idParam])
+	h, err := v.Trading().Holder(a[idParam])
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +78,7 @@ func oneHolder(v view, a args) (*wire.Holder, error) {
 }
 
 func holders(v view, a args) (page wire.Holders, err error) {
-	list, err := v.Holders(a[afterParam], a.limit()+1)
+	list, err := v.Trading().Holders(a[afterParam], a.limit()+1)
 	page.Holders, page.Next = pageOf(list, a, holderOf, func(last, _ *market.Holder) string { return last.Owner })
 	return page, err
 }
@@ -97,7 +97,7 @@ func licenseOf(l *market.License) wire.License {
 }
 
 func oneLicense(v view, a args) (*wire.License, error) {
-	l, err := v.License(a.number(idParam, 0))
+	l, err := v.Trading().License(a.number(idParam, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func oneLicense(v view, a args) (*wire.License, error) {
 }
 
 func licenses(v view, a args) (page wire.Licenses, err error) {
-	list, err := v.Licenses(a.number(fromParam, 0), a.limit()+1)
+	list, err := v.Trading().Licenses(a.number(fromParam, 0), a.limit()+1)
 	page.Licenses, page.Next = pageOf(list, a, licenseOf, func(_, first *market.License) *int64 {
 		return &first.Number
 	})

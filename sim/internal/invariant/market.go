@@ -67,7 +67,7 @@ type holdings struct {
 func readHoldings(v *fsm.View) (holdings, error) {
 	var h holdings
 	for after := ""; ; {
-		page, err := v.Holders(after, fsm.PageMax)
+		page, err := v.Trading().Holders(after, fsm.PageMax)
 		if err != nil {
 			return h, fmt.Errorf("read the holders: %w", err)
 		}

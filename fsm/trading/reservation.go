@@ -1,4 +1,4 @@
-package fsm
+package trading
 
 import (
 	"errors"
@@ -7,6 +7,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -41,29 +43,18 @@ type reservation struct {
 
 func reservingTipKey(tip session.Hash) []byte { return stateReservingTip.Key(string(tip[:])) }
 
-// checkLicenses is the License gate. It ends the reservations of the tips that a step replaces, and then reserves the
-// units that the step names. So a call can reuse the units of the call before it. A denial undoes both.
-func (m *Machine) checkLicenses(eval *evaluation) error {
-	mk, err := m.openMarket()
-	if err != nil || mk == nil {
+// EndReservations ends the reservations of the tips that a step replaces.
+func (x *Exchange) EndReservations(ex *module.Exec, step *session.Step) error {
+	if opened, err := x.open(ex); err != nil || opened == nil {
 		return err
 	}
 
-	for _, tip := range replacedTips(&eval.act.step) {
-		if err := m.endReservation(tip); err != nil {
+	for _, tip := range replacedTips(step) {
+		if err := endReservation(ex, tip); err != nil {
 			return err
 		}
 	}
-
-	if eval.act.call.Needs.Quantity == 0 {
-		return nil
-	}
-	defer m.leave(m.enter(LayerMarket))
-
-	if err := m.checkTraders(eval); err != nil {
-		return err
-	}
-	return m.reserve(mk, eval)
+	return nil
 }
 
 // replacedTips returns the nodes that are no longer tips after a step.
@@ -79,53 +70,61 @@ func replacedTips(step *session.Step) []session.Hash {
 }
 
 // endReservation ends the reservation of a tip, if it has one.
-func (m *Machine) endReservation(tip session.Hash) error {
+func endReservation(ex *module.Exec, tip session.Hash) error {
 	key := reservingTipKey(tip)
 	var owner string
-	if found, err := kv.Load(m.scratch, key, &owner); err != nil || !found {
+	if found, err := kv.Load(ex.Tx, key, &owner); err != nil || !found {
 		return err
 	}
 
-	rec, err := m.reservationsOf(owner)
+	rec, err := reservationsOf(ex, owner)
 	if err != nil {
 		return err
 	}
 
-	m.scratch.Delete(key)
+	ex.Tx.Delete(key)
 	rec.Calls = slices.DeleteFunc(rec.Calls, func(call reservation) bool { return call.Tip == tip })
-	return m.putReservations(rec)
+	return putReservations(ex, rec)
 }
 
-// reserve reserves the units that a step names, or denies the step.
-func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
-	owner := eval.sender.Agent.Owner
-	rec, err := m.reservationsOf(owner)
+// Reserve reserves the units that a step needs, in a region with a market. If it denies the step, out may say why.
+func (x *Exchange) Reserve(
+	ex *module.Exec, agent *registry.Agent, step *session.Step, needs toolcall.Resource, out *outcome.Details,
+) error {
+	opened, err := x.open(ex)
+	if err != nil {
+		return err
+	}
+	if err := checkTraders(ex, agent, nil); err != nil {
+		return err
+	}
+
+	owner := agent.Owner
+	rec, err := reservationsOf(ex, owner)
 	if err != nil {
 		return err
 	}
 
-	held, err := mk.Units(eval.at.Log, owner)
+	held, err := opened.Units(ex.Now.Log, owner)
 	if err != nil {
 		return fmt.Errorf("look up licenses: %w", err)
 	}
 
-	needs := eval.act.call.Needs
-	reserved := m.dropExpired(rec, eval.at.Log)
+	reserved := dropExpired(ex, rec)
 	if needs.Quantity > held[needs.Kind]-reserved[needs.Kind] {
-		eval.out.Unlicensed = &outcome.Unlicensed{
+		out.Unlicensed = &outcome.Unlicensed{
 			Owner:    owner,
 			Resource: needs.Kind,
 			Asked:    needs.Quantity,
 			Held:     held[needs.Kind],
 			Reserved: reserved[needs.Kind],
 		}
-		return module.Deny(pci.RejectADLInvalidTx, reasonUnlicensed)
+		return module.Deny(pci.RejectADLInvalidTx, ReasonUnlicensed)
 	}
 
 	// A terminated node is not a tip, so no step could end its reservation.
-	step := &eval.act.step
 	if step.To == session.Terminated {
-		return m.putReservations(rec)
+		return putReservations(ex, rec)
 	}
 	if len(rec.Calls) >= market.ReservationsMax {
 		return module.Deny(pci.RejectADLInvalidTx, string(market.ReasonReservationsMax))
@@ -135,21 +134,21 @@ func (m *Machine) reserve(mk *market.Market, eval *evaluation) error {
 		Tip:         step.Digest,
 		Resource:    needs.Kind,
 		Units:       needs.Quantity,
-		UntilMillis: eval.at.Log + market.ReservationMillis,
+		UntilMillis: ex.Now.Log + market.ReservationMillis,
 	})
-	if err := kv.Save(m.scratch, reservingTipKey(step.Digest), owner); err != nil {
+	if err := kv.Save(ex.Tx, reservingTipKey(step.Digest), owner); err != nil {
 		return err
 	}
-	return m.putReservations(rec)
+	return putReservations(ex, rec)
 }
 
 // dropExpired removes the expired reservations, and returns the units that stay reserved. The caller must store the
 // record.
-func (m *Machine) dropExpired(rec *reservations, logTime int64) (reserved [market.ResourceCount]int64) {
+func dropExpired(ex *module.Exec, rec *reservations) (reserved [market.ResourceCount]int64) {
 	kept := rec.Calls[:0]
 	for _, call := range rec.Calls {
-		if logTime >= call.UntilMillis {
-			m.scratch.Delete(reservingTipKey(call.Tip))
+		if ex.Now.Log >= call.UntilMillis {
+			ex.Tx.Delete(reservingTipKey(call.Tip))
 			continue
 		}
 
@@ -162,11 +161,11 @@ func (m *Machine) dropExpired(rec *reservations, logTime int64) (reserved [marke
 }
 
 // sweepReservations removes expired reservations after an epoch.
-func (m *Machine) sweepReservations(logTime int64) error {
+func sweepReservations(ex *module.Exec) error {
 	enough := errors.New("enough for one epoch")
 	var owners []string
 	seen := 0
-	err := kv.Each(m.scratch, stateReservations, func(rec reservations) error {
+	err := kv.Each(ex.Tx, stateReservations, func(rec reservations) error {
 		owners = append(owners, rec.Owner)
 		seen += len(rec.Calls)
 		if seen >= sweptReservationsMax {
@@ -179,13 +178,13 @@ func (m *Machine) sweepReservations(logTime int64) error {
 	}
 
 	for _, owner := range owners {
-		rec, err := m.reservationsOf(owner)
+		rec, err := reservationsOf(ex, owner)
 		if err != nil {
 			return err
 		}
 
-		m.dropExpired(rec, logTime)
-		if err := m.putReservations(rec); err != nil {
+		dropExpired(ex, rec)
+		if err := putReservations(ex, rec); err != nil {
 			return err
 		}
 	}
@@ -193,9 +192,9 @@ func (m *Machine) sweepReservations(logTime int64) error {
 }
 
 // reservationsOf returns an owner's record, which is empty if the state has none.
-func (m *Machine) reservationsOf(owner string) (*reservations, error) {
+func reservationsOf(ex *module.Exec, owner string) (*reservations, error) {
 	rec := &reservations{Owner: owner}
-	if _, err := kv.Load(m.scratch, stateReservations.Key(owner), rec); err != nil {
+	if _, err := kv.Load(ex.Tx, stateReservations.Key(owner), rec); err != nil {
 		return nil, err
 	}
 
@@ -207,11 +206,11 @@ func (m *Machine) reservationsOf(owner string) (*reservations, error) {
 	return rec, nil
 }
 
-func (m *Machine) putReservations(rec *reservations) error {
+func putReservations(ex *module.Exec, rec *reservations) error {
 	key := stateReservations.Key(rec.Owner)
 	if len(rec.Calls) == 0 {
-		m.scratch.Delete(key)
+		ex.Tx.Delete(key)
 		return nil
 	}
-	return kv.Save(m.scratch, key, rec)
+	return kv.Save(ex.Tx, key, rec)
 }
