@@ -185,7 +185,7 @@ func testNeedsNewKeys(t *testing.T, distrust func(r *rig)) {
 	distrust(r)
 	needsKeys := func(want bool) {
 		t.Helper()
-		if needs, err := r.view().NeedsKeys(); needs != want || err != nil {
+		if needs, err := r.view().Documents().NeedsKeys(); needs != want || err != nil {
 			t.Errorf("needs keys: %v, %v; want %v", needs, err, want)
 		}
 		if res := r.apply(fsm.EncodeSeal()); (res.Seal == nil) != want {

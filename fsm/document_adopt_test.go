@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -111,7 +112,7 @@ func TestAdoption(t *testing.T) {
 		r.size() - 1:  2,
 		r.size():      3,
 	} {
-		if d, err := v.DocumentAt(index); err != nil || d.Version != version {
+		if d, err := v.Documents().At(index); err != nil || d.Version != version {
 			t.Errorf("entry %d was judged by version %v, want %d (%v)", index, d, version, err)
 		}
 	}
@@ -123,12 +124,12 @@ func TestAdoption(t *testing.T) {
 		rec.Index + 1: r.size() - 1,
 		r.size():      -1,
 	} {
-		index, digest, found, err := v.NextDocument(from)
+		index, digest, found, err := v.Documents().Next(from)
 		if err != nil || found != (want >= 0) || found && index != want {
 			t.Errorf("from entry %d on, the next document comes with %d (%v, %v), want %d",
 				from, index, found, err, want)
 		}
-		if _, err := v.DocumentText(digest); found && err != nil {
+		if _, err := v.Documents().Text(digest); found && err != nil {
 			t.Error(err)
 		}
 	}
@@ -443,7 +444,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 				}
 			}
 
-			if m.Size() != c.takes || (err != nil) != (c.takes < r.size()) || err != nil && !errors.Is(err, fsm.ErrDocument) {
+			if m.Size() != c.takes || (err != nil) != (c.takes < r.size()) || err != nil && !errors.Is(err, documents.ErrUntrusted) {
 				t.Fatalf("took %d of %d entries, want %d: %v", m.Size(), r.size(), c.takes, err)
 			}
 			if c.takes < r.size() {
@@ -473,7 +474,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 
 	// Apply everything in one call, with an adoption in the middle.
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: "a", Document: func(digest [32]byte) ([]byte, bool) {
-		text, err := r.view().DocumentText(digest)
+		text, err := r.view().Documents().Text(digest)
 		return text, err == nil
 	}})
 	if err != nil {
@@ -484,7 +485,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 	if err := m.ApplyEntries(entries); err != nil || m.InForce().Version != 3 {
 		t.Fatal(err)
 	}
-	if err := m.OfferDocument(make([]byte, federation.DocumentBytesMax+1)); !errors.Is(err, fsm.ErrDocument) {
+	if err := m.OfferDocument(make([]byte, federation.DocumentBytesMax+1)); !errors.Is(err, documents.ErrUntrusted) {
 		t.Errorf("a document of more than the limit was taken: %v", err)
 	}
 	if err := m.OfferDocument(make([]byte, federation.DocumentBytesMax)); err != nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -39,7 +40,7 @@ func TestStepsTowardADocument(t *testing.T) {
 	if rec := approval(next, action.FederationApprove); !rec.Accepted() || r.m.InForce().Version != 1 {
 		t.Fatalf("approval: %+v", rec)
 	}
-	if c, err := r.view().Choice(); err != nil || len(c.Approvals) != 1 || c.Approvals[0].Digest != next.Document.Digest() {
+	if c, err := r.view().Documents().Choice(); err != nil || len(c.Approvals) != 1 || c.Approvals[0].Digest != next.Document.Digest() {
 		t.Fatalf("Choice = %+v, %v; want one approval of the next document", c, err)
 	}
 
@@ -253,10 +254,10 @@ func TestStepsTowardADocument(t *testing.T) {
 	if d := r.m.InForce(); d.Digest() != second {
 		t.Fatalf("version %d is in force", d.Version)
 	}
-	if c, err := r.view().Choice(); err != nil || c.Round() != 0 || len(c.Approvals) > 0 {
+	if c, err := r.view().Documents().Choice(); err != nil || c.Round() != 0 || len(c.Approvals) > 0 {
 		t.Errorf("after the adoption: %+v, %v", c, err)
 	}
-	if d, err := r.view().DecisionOf(2); err != nil || fed.Document.CheckDecision(d) != nil {
+	if d, err := r.view().Documents().DecisionOf(2); err != nil || fed.Document.CheckDecision(d) != nil {
 		t.Errorf("decision: %+v, %v", d, err)
 	}
 	r.checked()
@@ -280,11 +281,11 @@ func TestApprovalsAreLimited(t *testing.T) {
 		})
 		by.NowMillis = r.now
 		rec = r.offer(by.Sign(action.FederationApprove, next.Adopts(), ""), next.Document.Canonical())
-		_, err := r.view().DocumentText(next.Document.Digest())
+		_, err := r.view().Documents().Text(next.Document.Digest())
 		return rec, err == nil
 	}
 
-	for i := range fsm.ApprovalsPerDayMax {
+	for i := range documents.ApprovalsPerDayMax {
 		if rec, stored := approve(operator); !rec.Accepted() || !stored {
 			t.Fatalf("approval %d: %v %s, stored: %v", i+1, rec.Code, rec.Message(), stored)
 		}

@@ -125,7 +125,7 @@ func reexecuteWithoutCertificates(t *testing.T, r *testregion.Region) {
 	t.Helper()
 	v := r.View()
 	m, err := fsm.Open(store.NewMemory(), fsm.Config{Region: r.Name, Document: func(digest [32]byte) ([]byte, bool) {
-		text, err := v.DocumentText(digest)
+		text, err := v.Documents().Text(digest)
 		return text, err == nil
 	}})
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -63,7 +64,7 @@ func TestValidSignaturesDoNotExcuseAWrongStep(t *testing.T) {
 		r.wantStep(c.what, r.endorsedStep(c.kind, c.round, c.doc, strings.Fields(c.signers)...), c.doc, c.taken)
 	}
 
-	if _, err := r.view().DecisionOf(3); !errors.Is(err, fsm.ErrNotFound) {
+	if _, err := r.view().Documents().DecisionOf(3); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("DecisionOf(3) under version 2: %v, want ErrNotFound", err)
 	}
 }
@@ -168,7 +169,7 @@ func TestDecisionCoversOnlyTheTextOfItsDocument(t *testing.T) {
 func TestRecoveryKeyApprovesADocumentAlone(t *testing.T) {
 	region := &federation.Region{OperatorsNeeded: 2, RecoveryKey: federation.Key{1}}
 	for key, want := range map[federation.Key]int{region.RecoveryKey: 1, {2}: 0} {
-		choice := fsm.Choice{Approvals: []fsm.DocumentApproval{{Operator: key}}}
+		choice := documents.Choice{Approvals: []documents.Approval{{Operator: key}}}
 		if got := len(choice.Approved(region)); got != want {
 			t.Errorf("one approval by the key %x approves %d documents, want %d", key, got, want)
 		}
@@ -223,8 +224,8 @@ func TestReplayOfADecisionNeedsTheNodesDocument(t *testing.T) {
 		want        error
 	}{
 		{"has the decided document", decided, decided, nil},
-		{"lacks it", genesis.Document, genesis.Document, fsm.ErrDocument},
-		{"trusts another version 2", genesis.Next(fsmtest.OpenRegistration).Document, decided, fsm.ErrDocument},
+		{"lacks it", genesis.Document, genesis.Document, documents.ErrUntrusted},
+		{"trusts another version 2", genesis.Next(fsmtest.OpenRegistration).Document, decided, documents.ErrUntrusted},
 	} {
 		document := func(digest [32]byte) ([]byte, bool) {
 			if digest == c.served.Digest() {

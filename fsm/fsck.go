@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -39,7 +40,7 @@ func Rederive(ctx context.Context, st, scratch store.Store, cfg Config, progress
 
 	return Query(disk, func(v *View) (Rederived, error) {
 		cfg.Document = func(digest [32]byte) ([]byte, bool) {
-			b, err := v.snap.Get(documentKey(digest))
+			b, err := documents.LoadText(v.snap, digest)
 			return b, err == nil
 		}
 		again, err := Open(scratch, cfg)
@@ -217,10 +218,11 @@ func compare(ctx context.Context, disk, again store.Reader, got, want store.Gett
 		return errors.Join(errA, errB)
 	}
 
-	for _, prefix := range []byte{
-		kv.State, keySession, keyRecord, keyActivity, keyRow, keyStep, keyDocument, keyNamed, keySeal, keyEpoch,
+	tables := []byte{
+		kv.State, keySession, keyRecord, keyActivity, keyRow, keyStep, keySeal, keyEpoch,
 		prefixtree.KeyPrefix,
-	} {
+	}
+	for _, prefix := range append(tables, documents.Tables()...) {
 		// Either store may have a key that the other lacks.
 		if err := kv.ScanTable(ctx, disk, prefix, same); err != nil {
 			return err

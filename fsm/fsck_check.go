@@ -243,6 +243,10 @@ func (m *Machine) checkAttestation(ctx context.Context, v *View) error {
 	return v.Attestation().Check(ctx, m.doc, v.SealAt)
 }
 
+func (*Machine) checkDocuments(ctx context.Context, v *View) error {
+	return v.Documents().Check(ctx, v.head.DocumentDigest)
+}
+
 func (m *Machine) checkSeals(_ context.Context, v *View) error {
 	if v.meta.Seals == 0 {
 		return nil

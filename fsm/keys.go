@@ -11,8 +11,6 @@ const (
 	keyActivity  = 'X' // ‖ number of a chunk: 2,048 bits of the activity map
 	keyRow       = 'R' // ‖ index: row of the entry
 	keyStep      = 'G' // ‖ session id ‖ 0 ‖ n: index of the entry that made node 64·n of the session
-	keyDocument  = 'B' // ‖ digest: federation document or lock report
-	keyNamed     = 'F' // ‖ index of an entry that names a document: its digest, and a 0 if it did not come in force
 	keySeal      = 'Z' // ‖ number: seal
 	keyWithheld  = 'W' // ‖ number: withheld seal; not a function of the ledger
 	keyEpoch     = 'K' // ‖ number of the last epoch that an entry settled: index of the entry
@@ -24,10 +22,7 @@ const (
 
 // Prefixes of the state without sessions, which the prefix tree covers.
 const (
-	stateHead     kv.Prefix = "head"
-	stateRecovery kv.Prefix = "recovery"
-	stateChoice   kv.Prefix = "choice"
-	stateReport   kv.Prefix = "report"
+	stateHead kv.Prefix = "head"
 
 	stateSpan    kv.Prefix = "span/"    // ‖ ordinal of a day since the horizon, in hexadecimal ‖ "/" ‖ policy hash
 	stateFloor   kv.Prefix = "floor/"   // ‖ policy hash: newest timestamp of its proofs before the horizon

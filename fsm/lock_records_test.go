@@ -131,7 +131,7 @@ func (r *rig) emptyMirror() (*fsm.Machine, [][]byte) {
 	r.t.Helper()
 	v := r.view()
 	document := func(digest [32]byte) ([]byte, bool) {
-		text, err := v.DocumentText(digest)
+		text, err := v.Documents().Text(digest)
 		return text, err == nil
 	}
 

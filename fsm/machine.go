@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
@@ -92,6 +93,7 @@ type loadedState struct {
 	registry    *registry.Registry
 	accounts    *accounting.Accounts
 	exchange    trading.Exchange
+	documents   *documents.Chain
 	// pending has the state keys that changed since the commitment was updated. The value is true if the store has a
 	// mark for the key.
 	pending map[string]bool
@@ -192,6 +194,8 @@ func (m *Machine) reload() (err error) {
 	if m.log, err = ledger.Open(m.st); err != nil {
 		return err
 	}
+	m.documents = m.newDocumentChain()
+
 	if _, err := kv.Load(m.st, []byte{keyMeta}, &m.meta); err != nil {
 		return err
 	}
@@ -237,7 +241,7 @@ func (m *Machine) loadDocument() (err error) {
 		return m.adopt(was.doc)
 	}
 
-	b, err := m.st.Get(documentKey(m.head.DocumentDigest))
+	b, err := documents.LoadText(m.st, m.head.DocumentDigest)
 	if err != nil {
 		return fmt.Errorf("read the federation document in force: %w", err)
 	}
@@ -246,7 +250,7 @@ func (m *Machine) loadDocument() (err error) {
 	if err != nil {
 		return err
 	}
-	if err := m.checkLineage(doc); err != nil {
+	if err := m.documents.CheckLineage(m.txn, m.cfg.Region, doc); err != nil {
 		return fmt.Errorf("%w: %w", ErrStop, err)
 	}
 	return m.adopt(doc)
@@ -269,8 +273,6 @@ type documentInForce struct {
 	region     *entry.RegionRules   // may be nil
 	applied    *constitution.Policy // the constitution with the region's layer
 }
-
-func documentKey(digest [32]byte) []byte { return append([]byte{keyDocument}, digest[:]...) }
 
 // adopt makes the machine use a document. It changes no stored state.
 func (m *Machine) adopt(doc *federation.Document) error {

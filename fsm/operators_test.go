@@ -149,7 +149,7 @@ func TestNewestApprovalCounts(t *testing.T) {
 
 	approved := func(want ...*fsmtest.Federation) {
 		t.Helper()
-		c, err := r.view().Choice()
+		c, err := r.view().Documents().Choice()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/approvals"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/trading"
@@ -20,20 +21,17 @@ import (
 // must never change. Therefore it is a token, and its sentence is not part of the entry. Packages session, grant and
 // market have further reasons.
 const (
-	reasonIhsan          = "ihsan-below-min"
-	reasonSNR            = "snr-below-min"
-	reasonPolicy         = "policy-hash-differs"
-	reasonOperatorsOnly  = "operators-only"
-	reasonAgentsOnly     = "agents-only"
-	reasonAgentType      = "agent-type-differs"
-	reasonFate           = "fate-below-min"
-	reasonFateRule       = "fate-rule-denies"
-	reasonEffectsState   = "effects-not-judged"
-	reasonTierFixed      = "budget-tier-fixed"
-	ReasonAnalysisStale  = "analysis-stale" // of a denial without an entry; the same proof may be sent again
-	reasonNeedsQuorum    = "needs-quorum"
-	reasonOneRegion      = "one-region"
-	reasonVersionNotNext = "version-not-next"
+	reasonIhsan         = "ihsan-below-min"
+	reasonSNR           = "snr-below-min"
+	reasonPolicy        = "policy-hash-differs"
+	reasonOperatorsOnly = "operators-only"
+	reasonAgentsOnly    = "agents-only"
+	reasonAgentType     = "agent-type-differs"
+	reasonFate          = "fate-below-min"
+	reasonFateRule      = "fate-rule-denies"
+	reasonEffectsState  = "effects-not-judged"
+	reasonTierFixed     = "budget-tier-fixed"
+	ReasonAnalysisStale = "analysis-stale" // of a denial without an entry; the same proof may be sent again
 
 	reasonLastingFull = "too-many-lasting-records"
 
@@ -84,11 +82,6 @@ var sentences = map[string]string{
 	reasonTierFixed:  "Only a session's first proof chooses its tier; leave data.tier out, or open a new session.",
 	outcome.ReasonBudgetExceeded: "A session's budget is never refilled. " +
 		"If this is not a loop, continue in a new session, whose first proof can choose a larger data.tier.",
-	reasonNeedsQuorum: "In a federation of several regions, a quorum of them chooses the next document; " +
-		"approve it with `bizra federation approve`.",
-	reasonOneRegion: "A federation of one region needs no approvals; adopt the document with federation.adopt.",
-	reasonVersionNotNext: "data.version must be one more than that of the document in force; " +
-		"GET /v1/federation shows it.",
 	reasonLastingFull: fmt.Sprintf("The state keeps at most %d permanent records for one operator key, one "+
 		"invitation, or all agents that registered themselves; use another operator key or a new invitation.",
 		LastingRecordsMax),
@@ -156,6 +149,7 @@ func sentence(reason string) string {
 		memories.Explain(reason),
 		approvals.Explain(reason),
 		registry.Explain(reason),
+		documents.Explain(reason),
 		grant.Explain(reason),
 		market.Reason(reason).Explain(),
 	)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -25,7 +26,7 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := m.checkLineage(doc); err != nil {
+	if err := m.documents.CheckLineage(m.txn, m.cfg.Region, doc); err != nil {
 		return err
 	}
 	if err := m.adopt(doc); err != nil {
@@ -33,15 +34,14 @@ func (m *Machine) genesis(version int64, document []byte) (err error) {
 	}
 	if kept := m.region.Keeps.Entries; kept > 0 {
 		return fmt.Errorf("%w: region %s must continue its ledger, of which it keeps %d entries",
-			ErrDocument, m.cfg.Region, kept)
+			documents.ErrUntrusted, m.cfg.Region, kept)
 	}
 
 	m.head = head{
 		StateVersion: version, TimeMillis: m.clock, Document: doc.Version, DocumentDigest: doc.Digest(),
 		TimestampWindowMillis: m.constitution.Thresholds.TimestampWindowMillis,
 	}
-	m.txn.Set(documentKey(m.head.DocumentDigest), doc.Canonical())
-	m.recordDocument()
+	documents.Bootstrap(m.txn, doc)
 
 	if err := m.registry.Bootstrap(m.exec()); err != nil {
 		return err
@@ -258,7 +258,7 @@ func (m *Machine) reexecuteGenesis(e *entry.Entry) error {
 	doc, ok := m.documentAtHand(digest)
 	if !ok {
 		return fmt.Errorf("%w: this node does not have document %s, which the ledger's first entry names",
-			ErrDocument, e.Outcome.DocumentDigest)
+			documents.ErrUntrusted, e.Outcome.DocumentDigest)
 	}
 	return m.genesis(e.Outcome.StateVersion, doc)
 }

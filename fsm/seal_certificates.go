@@ -16,8 +16,8 @@ import (
 const UncertifiedSealsMax = 4
 
 // ApplyCertificate records a certificate on a replica that follows the ledger without Raft. The caller must have
-// verified the certificate. The result is [attestation.RefusedSeal] if this replica does not have that seal. Call it from the same
-// goroutine as [Machine.ApplySeal].
+// verified the certificate. The result is [attestation.RefusedSeal] if this replica does not have that seal. Call it
+// from the same goroutine as [Machine.ApplySeal].
 func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 	if m.stopped != nil {
 		return nil, m.stopped

@@ -58,7 +58,7 @@ func (v *View) Export(ctx context.Context, visit func(SnapshotRecord) error) err
 		return err
 	}
 
-	return kv.ScanTable(ctx, v.snap, keyDocument, asStored)
+	return v.Documents().Export(ctx, asStored)
 }
 
 // BatchItemsMax is the most entries or leaf hashes in a [Batch].

@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"iter"
 
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
-	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
 )
 
@@ -191,13 +191,13 @@ func (l *stateLoader) add(r SnapshotRecord) (err error) {
 		return fmt.Errorf("%w: %w", ErrSnapshot, err)
 	}
 
-	switch r.Key[0] {
-	case kv.State:
+	switch {
+	case r.Key[0] == kv.State:
 		err = l.addState(r)
-	case keyRecord:
+	case r.Key[0] == keyRecord:
 		err = l.addSession(r)
-	case keyDocument:
-		err = l.addDocument(r)
+	case documents.IsTextKey(r.Key):
+		err = documents.ImportText(l.txn, r.Key, r.Value, l.needed)
 	default:
 		err = errors.New("the checkpoint does not cover it")
 	}
@@ -255,11 +255,7 @@ func (l *stateLoader) noteDocument(kept SnapshotRecord) error {
 		return fmt.Errorf("it has entry %d of %d", entry.Index, l.at.Seal.Size)
 	}
 
-	if digest, names := entry.NeedsDocument(); names {
-		_, inForce := entry.Activates()
-		l.txn.Set(kv.Numbered(keyNamed, entry.Index), namingRecord(digest, inForce))
-		l.needed[digest] = true
-	}
+	documents.ImportEntry(l.txn, entry, l.needed)
 	return nil
 }
 
@@ -292,17 +288,6 @@ func (l *stateLoader) addSession(r SnapshotRecord) error {
 
 	l.activity.set(index, true)
 	l.txn.Set(recordNoteKey(index), r.Value)
-	return nil
-}
-
-func (l *stateLoader) addDocument(r SnapshotRecord) error {
-	digest := federation.DigestOf(r.Value)
-	if !l.needed[digest] || !bytes.Equal(r.Key, documentKey(digest)) {
-		return errors.New("no entry names this document")
-	}
-
-	delete(l.needed, digest)
-	l.txn.Set(r.Key, r.Value)
 	return nil
 }
 

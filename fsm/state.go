@@ -40,13 +40,6 @@ func (h *head) latest() module.Time {
 // at returns the time of the next entry, given the leader's clock.
 func (h *head) at(clock int64) module.Time { return h.latest().Next(clock) }
 
-// recoveries says when the region continued from one disk; see action_recover.go.
-type recoveries struct {
-	_         struct{}    `cbor:",toarray"`
-	Began     Generations // a voter that knows of fewer was left behind
-	NeedsKeys bool        // see [View.NeedsKeys]
-}
-
 // meta has what a replica keeps beside the replicated state.
 type meta struct {
 	_        struct{} `cbor:",toarray"`

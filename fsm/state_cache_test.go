@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/store"
@@ -42,7 +43,7 @@ func TestHotIsExact(t *testing.T) {
 
 		prefix := byte(kv.State)
 		if r.IntN(10) == 0 {
-			prefix = keyDocument
+			prefix = documents.Tables()[0]
 		} else if r.IntN(10) == 0 {
 			prefix = prefixtree.KeyPrefix
 		}

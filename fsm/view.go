@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/ledger"
@@ -180,42 +181,15 @@ func (v *View) Document() (*federation.Document, error) {
 	if v.doc != nil && v.doc.digest == v.head.DocumentDigest {
 		return v.doc.doc, nil
 	}
-	b, err := v.snap.Get(documentKey(v.head.DocumentDigest))
+	b, err := documents.LoadText(v.snap, v.head.DocumentDigest)
 	if err != nil {
 		return nil, fmt.Errorf("federation document: %w", err)
 	}
 	return federation.Parse(b)
 }
 
-// DocumentByVersion returns a federation document that is or was active in this ledger, or [ErrNotFound].
-func (v *View) DocumentByVersion(version int64) (*federation.Document, error) {
-	if version == v.head.Document {
-		return v.Document()
-	}
-
-	// The ledger's first document has no adoption, but its successor has its digest.
-	var successor *entry.Adoption
-	err := v.Adoptions(func(a *entry.Adoption) bool {
-		successor = a
-		return a.Version-1 > version
-	})
-	if err != nil {
-		return nil, err
-	}
-	if successor == nil || successor.Version-1 != version {
-		return nil, fmt.Errorf("version %d of the federation document: %w", version, ErrNotFound)
-	}
-
-	next, err := successor.Parse()
-	if err != nil {
-		return nil, err
-	}
-	text, err := v.DocumentText(next.Previous)
-	if err != nil {
-		return nil, err
-	}
-	return federation.Parse(text)
-}
+// DocumentAt returns the document under which the entry at an index was evaluated. See [documents.View.At].
+func (v *View) DocumentAt(index int64) (*federation.Document, error) { return v.Documents().At(index) }
 
 // constitution returns the constitution in force, or nil before genesis.
 func (v *View) constitution() *constitution.Constitution {

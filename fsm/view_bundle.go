@@ -42,7 +42,7 @@ func documentsFor(view *View, version int64) (list []entry.Adoption, err error) 
 	}
 
 	// The adoptions come newest first.
-	err = view.Adoptions(func(a *entry.Adoption) bool {
+	err = view.Documents().Adoptions(func(a *entry.Adoption) bool {
 		if a.Version > version {
 			return true
 		}
@@ -57,7 +57,7 @@ func documentsFor(view *View, version int64) (list []entry.Adoption, err error) 
 		return nil, err
 	}
 
-	before, err := view.DocumentText(oldest.Previous)
+	before, err := view.Documents().Text(oldest.Previous)
 	if err != nil {
 		return nil, err
 	}

@@ -276,7 +276,8 @@ func (n *Node) readStale(_ context.Context, fn func(voters.StateView) error) err
 
 // recoveries returns how often the region continued from one disk, according to this node's ledger.
 func (n *Node) recoveries() (times int64) {
-	times, _ = fsm.Query(n.state, (*fsm.View).Recoveries) // 0 without a ledger
+	count := func(v *fsm.View) (int64, error) { return v.Documents().Recoveries() }
+	times, _ = fsm.Query(n.state, count) // 0 without a ledger
 	return times
 }
 

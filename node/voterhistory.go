@@ -22,7 +22,7 @@ func (n *Node) readVoterHistory(read func(discover.Ledger) error) error {
 }
 
 func (l historyLedger) GenerationID() (string, error) {
-	generations, err := l.Generations()
+	generations, err := l.Documents().Generations()
 	return generations.ID(), err
 }
 
@@ -32,6 +32,14 @@ func (l historyLedger) Voters() ([]federation.Voter, error) {
 }
 
 func (l historyLedger) VoterChanges() ([]int64, error) { return l.Registry().VoterChanges() }
+
+func (l historyLedger) NextDocument(from int64) (index int64, digest [32]byte, found bool, err error) {
+	return l.Documents().Next(from)
+}
+
+func (l historyLedger) DocumentText(digest [32]byte) ([]byte, error) {
+	return l.Documents().Text(digest)
+}
 
 // listedVoters returns the voters of a ledger as a federation document would list them.
 func listedVoters(voters []registry.Voter) []federation.Voter {

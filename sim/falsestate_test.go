@@ -189,7 +189,7 @@ func (w *testbed) copyLedgerOfA(t *testing.T) (entries [][]byte, cfg fsm.Config)
 
 		// A replay asks for exactly the documents and reports that the entries name.
 		replay := newSideLedger(t, func(digest [32]byte) ([]byte, bool) {
-			text, err := v.DocumentText(digest)
+			text, err := v.Documents().Text(digest)
 			texts[digest] = text
 			return text, err == nil
 		})

@@ -74,7 +74,7 @@ func (s *sideLedger) open(agent *fsmtest.Sender) {
 func (w *testbed) withTail(t *testing.T, agent string) (s *sideLedger) {
 	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
 		s = newSideLedger(t, func(digest [32]byte) ([]byte, bool) {
-			text, err := v.DocumentText(digest)
+			text, err := v.Documents().Text(digest)
 			return text, err == nil
 		})
 		size, _ := v.Ledger().Size()
@@ -119,7 +119,7 @@ func (w *testbed) invent(t *testing.T, first *federation.Document) *sideLedger {
 func (s *sideLedger) catchUp(w *testbed) *checkpoint.Checkpoint {
 	for version := int64(3); version <= w.Fed.Document.Version; version++ {
 		noError(s.t, w.Nodes("b")[0].Running().Read(func(v *fsm.View) error {
-			d, err := v.DecisionOf(version)
+			d, err := v.Documents().DecisionOf(version)
 			noError(s.t, err)
 			step := &entry.DocumentStep{Step: entry.StepAdopt, Version: version, Round: d.Round, Digest: d.Digest, Endorsements: d.Endorsements}
 			s.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, w.Document(version).Canonical()))

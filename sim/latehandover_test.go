@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/consensus/attest"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
@@ -178,7 +179,7 @@ func (w *testbed) admit(t *testing.T, name string) (decision *federation.Decisio
 	region.Voters = region.Voters[:1] // [testbed.join] starts only one
 	w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
 	noError(t, w.Leader("a").Read(func(v *fsm.View) (err error) {
-		decision, err = v.DecisionOf(w.Fed.Document.Version)
+		decision, err = v.Documents().DecisionOf(w.Fed.Document.Version)
 		return err
 	}))
 	return decision
@@ -247,10 +248,10 @@ func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handL
 }
 
 func (w *testbed) awaitCommit(t *testing.T, region string) federation.Endorsement {
-	var choice *fsm.Choice
+	var choice *documents.Choice
 	w.within(t, time.Minute, region+" to commit", func() bool {
 		noError(t, w.Nodes(region)[0].Read(func(v *fsm.View) (err error) {
-			choice, err = v.Choice()
+			choice, err = v.Documents().Choice()
 			return err
 		}))
 		return len(choice.Committed.Signature) > 0
@@ -274,7 +275,7 @@ func (w *testbed) emptyLedger(t *testing.T, region string, documents func([32]by
 func (w *testbed) copyLedger(t *testing.T, region string, read func(func(*fsm.View) error) error) (copied *handLedger) {
 	noError(t, read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
-			text, err := v.DocumentText(digest)
+			text, err := v.Documents().Text(digest)
 			return text, err == nil
 		})
 		size, err := v.Ledger().Size()

@@ -70,7 +70,7 @@ func (w *testbed) readmitAWithoutE(t *testing.T, keeps federation.LedgerPrefix) 
 
 	<-time.After(time.Minute)
 	noError(t, w.Leader("b").Read(func(v *fsm.View) (err error) {
-		decision, err = v.DecisionOf(next.Version)
+		decision, err = v.Documents().DecisionOf(next.Version)
 		return err
 	}))
 	return decision

@@ -75,7 +75,7 @@ func (w *testbed) forkAndCertify(t *testing.T) (*handLedger, *checkpoint.Checkpo
 func (w *testbed) handOverWithFork(t *testing.T, fork *handLedger) {
 	w.awaitHandover(t, "a", "b")
 	noError(t, w.Leader("a").Read(func(v *fsm.View) error {
-		decision, err := v.DecisionOf(w.Fed.Document.Version)
+		decision, err := v.Documents().DecisionOf(w.Fed.Document.Version)
 		noError(t, err)
 		fork.adoptAndReport(w.Fed.Document, decision)
 		return nil

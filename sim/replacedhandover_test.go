@@ -214,7 +214,7 @@ func (w *testbed) dropRegion(t *testing.T, region string) {
 func (w *testbed) copyWithSeals(t *testing.T, region string) (copied *handLedger) {
 	noError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
-			text, err := v.DocumentText(digest)
+			text, err := v.Documents().Text(digest)
 			return text, err == nil
 		})
 		size, err := v.Ledger().Size()

@@ -101,7 +101,7 @@ func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 			vote.Commit = true
 			b, _ := w.Fed.Document.Region("b")
 			noError(t, w.Nodes("b")[0].Read(func(v *fsm.View) error {
-				choice, err := v.Choice()
+				choice, err := v.Documents().Choice()
 				noError(t, err)
 				if ed25519.Verify(b.CosignKey[:], w.Fed.Document.VoteText(vote), choice.Committed.Signature) {
 					t.Errorf("b signed a valid commit to a true version %d without %s, which nobody approved",

@@ -244,7 +244,7 @@ func (r *twinsRun) missingAdoptions(leader *world.Node) (commands [][]byte) {
 func (r *twinsRun) decisionOf(version int64) (decision *federation.Decision) {
 	for _, n := range r.world.All() {
 		_ = n.Read(func(v *fsm.View) (err error) {
-			decision, err = v.DecisionOf(version)
+			decision, err = v.Documents().DecisionOf(version)
 			return err
 		})
 		if decision != nil {

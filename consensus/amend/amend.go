@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -28,7 +28,7 @@ type Federation struct {
 	Document *federation.Document // active in that region
 	// Choices has the votes that this node knows, by region. It has only regions with the same document active as
 	// this one.
-	Choices map[string]*fsm.Choice
+	Choices map[string]*documents.Choice
 	// Versions has the version of the active document in each region whose ledger this node can read.
 	Versions map[string]int64
 	// Decided is the decision that another region has adopted already, or nil.
@@ -47,7 +47,7 @@ func (f *Federation) AdoptStep() *entry.DocumentStep {
 		return f.newStep(entry.StepAdopt, d.Round, d.Digest, d.Endorsements)
 	}
 
-	committed := func(c *fsm.Choice) []fsm.Ballot { return []fsm.Ballot{c.Committed} }
+	committed := func(c *documents.Choice) []documents.Ballot { return []documents.Ballot{c.Committed} }
 	if q := f.newestQuorum(committed); q.round > 0 {
 		return f.newStep(entry.StepAdopt, q.round, q.digest, q.signatures)
 	}
@@ -156,7 +156,7 @@ type quorum struct {
 }
 
 // newestQuorum returns the quorum with the highest round. votes selects a region's prepares or its commit.
-func (f *Federation) newestQuorum(votes func(*fsm.Choice) []fsm.Ballot) (newest quorum) {
+func (f *Federation) newestQuorum(votes func(*documents.Choice) []documents.Ballot) (newest quorum) {
 	type ballot struct {
 		round  int64
 		digest [32]byte
@@ -191,7 +191,7 @@ func (f *Federation) newestQuorum(votes func(*fsm.Choice) []fsm.Ballot) (newest 
 // allowed it, and these quorums count too. This node may not have all their votes, because a Byzantine region may show
 // its vote to one region only.
 func (f *Federation) newestPrepareQuorum() quorum {
-	newest := f.newestQuorum(func(c *fsm.Choice) []fsm.Ballot { return c.Prepared })
+	newest := f.newestQuorum(func(c *documents.Choice) []documents.Ballot { return c.Prepared })
 	for _, name := range f.Document.RegionNames() {
 		if c := f.Choices[name]; c != nil && c.Committed.Round > newest.round {
 			newest = quorum{c.Committed.Round, c.Committed.Digest, c.Proof}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/amend"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -28,7 +29,7 @@ type world struct {
 	next      []*fsmtest.Federation // competing documents
 	honest    map[string]*testregion.Region
 	byzantine []string
-	history   map[string][]*fsm.Choice // of the honest regions, the oldest first
+	history   map[string][]*documents.Choice // of the honest regions, the oldest first
 	signers   map[string]*fsmtest.Sender
 }
 
@@ -38,7 +39,7 @@ func newWorld(t *testing.T, r *rand.Rand, regions int) *world {
 		r:       r,
 		fed:     fsmtest.New(regions, 1),
 		honest:  map[string]*testregion.Region{},
-		history: map[string][]*fsm.Choice{},
+		history: map[string][]*documents.Choice{},
 		signers: map[string]*fsmtest.Sender{},
 	}
 
@@ -73,7 +74,7 @@ func (w *world) record(name string) {
 		w.t.Fatal(err)
 	}
 	defer v.Close()
-	c, err := v.Choice()
+	c, err := v.Documents().Choice()
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -93,10 +94,10 @@ func (w *world) approve(name string, next *fsmtest.Federation) {
 
 // lie returns what a Byzantine region shows: any votes, one in a round, and a commit only with the signatures of a
 // quorum. Whoever follows its ledger checks that.
-func (w *world) lie(name string) *fsm.Choice {
-	c := &fsm.Choice{}
+func (w *world) lie(name string) *documents.Choice {
+	c := &documents.Choice{}
 	for _, next := range w.next {
-		c.Approvals = append(c.Approvals, fsm.DocumentApproval{
+		c.Approvals = append(c.Approvals, documents.Approval{
 			Operator: w.fed.Operators[name].Public(),
 			Digest:   next.Document.Digest(),
 		})
@@ -129,9 +130,9 @@ func (w *world) lie(name string) *fsm.Choice {
 	return c
 }
 
-func (w *world) signed(name string, v federation.Vote) fsm.Ballot {
+func (w *world) signed(name string, v federation.Vote) documents.Ballot {
 	signature := fsmtest.Sign(w.fed.Cosign[name], w.fed.Document.VoteText(v))
-	return fsm.Ballot{Round: v.Round, Digest: v.Digest, Signature: signature[:]}
+	return documents.Ballot{Round: v.Round, Digest: v.Digest, Signature: signature[:]}
 }
 
 // proof returns the signatures of a quorum, the Byzantine regions among them, that prepared a document. It returns nil
@@ -140,7 +141,9 @@ func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
 	for _, name := range fsmtest.RegionNames(len(w.fed.Document.Regions)) {
 		prepared := slices.Contains(w.byzantine, name)
 		for _, c := range w.history[name] {
-			prepared = prepared || slices.ContainsFunc(c.Prepared, func(b fsm.Ballot) bool { return b.Round == v.Round && b.Digest == v.Digest && len(b.Signature) > 0 })
+			prepared = prepared || slices.ContainsFunc(c.Prepared, func(b documents.Ballot) bool {
+				return b.Round == v.Round && b.Digest == v.Digest && len(b.Signature) > 0
+			})
 		}
 		if prepared {
 			list = append(list, federation.Endorsement{Region: name, Signature: [64]byte(w.signed(name, v).Signature)})
@@ -163,7 +166,7 @@ func (w *world) step(name string, late, stale bool) {
 	f := &amend.Federation{
 		Region:   name,
 		Document: w.fed.Document,
-		Choices:  map[string]*fsm.Choice{},
+		Choices:  map[string]*documents.Choice{},
 		Text:     w.text,
 		TimedOut: late,
 	}
@@ -215,7 +218,7 @@ func (w *world) decision(name string) *federation.Decision {
 		w.t.Fatal(err)
 	}
 	defer v.Close()
-	d, err := v.DecisionOf(2)
+	d, err := v.Documents().DecisionOf(2)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -290,14 +293,14 @@ func TestRegionsChooseOneDocument(t *testing.T) {
 // them.
 func TestUnpopularProposalsAreNotRead(t *testing.T) {
 	fed := fsmtest.New(4, 1)
-	c := &fsm.Choice{}
+	c := &documents.Choice{}
 	for i := range 16 {
-		c.Approvals = append(c.Approvals, fsm.DocumentApproval{Operator: [32]byte{byte(i)}, Digest: [32]byte{byte(i)}})
+		c.Approvals = append(c.Approvals, documents.Approval{Operator: [32]byte{byte(i)}, Digest: [32]byte{byte(i)}})
 	}
 
 	names, read := fsmtest.RegionNames(4), 0
 	f := &amend.Federation{
-		Region: names[0], Document: fed.Document, Choices: map[string]*fsm.Choice{names[0]: {}, names[1]: c},
+		Region: names[0], Document: fed.Document, Choices: map[string]*documents.Choice{names[0]: {}, names[1]: c},
 		Text: func([32]byte) []byte { read++; return nil },
 	}
 	if s := f.VoteStep(); s != nil || read > 0 {
@@ -324,15 +327,15 @@ func TestReturningRegionMustKeepItsLedger(t *testing.T) {
 			f := &amend.Federation{
 				Region:    names[0],
 				Document:  fed.Document,
-				Choices:   map[string]*fsm.Choice{},
+				Choices:   map[string]*documents.Choice{},
 				Text:      func([32]byte) []byte { return next.Canonical() },
 				ProveKept: func(string, federation.LedgerPrefix) (tlog.TreeProof, error) { return nil, differs },
 			}
 
 			for i, name := range names {
-				f.Choices[name] = &fsm.Choice{}
+				f.Choices[name] = &documents.Choice{}
 				if i < approved {
-					f.Choices[name].Approvals = []fsm.DocumentApproval{
+					f.Choices[name].Approvals = []documents.Approval{
 						{Operator: fed.Operators[name].Public(), Digest: next.Digest()},
 					}
 				}

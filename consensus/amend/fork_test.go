@@ -106,7 +106,7 @@ func TestVoteAfterTheCommitIsHandedOver(t *testing.T) {
 
 	c.settle()
 	for _, name := range []string{"c", "d", "e"} {
-		if choice, err := c.regions[name].View().Choice(); err != nil || len(choice.Committed.Signature) == 0 {
+		if choice, err := c.regions[name].View().Documents().Choice(); err != nil || len(choice.Committed.Signature) == 0 {
 			t.Fatalf("region %s has not signed a commit: %v", name, err)
 		}
 		c.mustVote(name, certified, 19)

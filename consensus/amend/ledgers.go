@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -39,7 +40,7 @@ var (
 // Retired keys can forge both an imported state and a chain of documents.
 func checkVerified(mirror *fsm.View, doc *federation.Document) error {
 	_, verified, err1 := mirror.VerifiedFrom(doc)
-	mirrored, err2 := mirror.DocumentByVersion(doc.Version)
+	mirrored, err2 := mirror.Documents().ByVersion(doc.Version)
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
@@ -72,7 +73,7 @@ func queryVerified[T any](
 func (l Ledgers) Federation() (*Federation, error) {
 	votes := &Federation{
 		Region:    l.Region,
-		Choices:   map[string]*fsm.Choice{},
+		Choices:   map[string]*documents.Choice{},
 		Versions:  map[string]int64{},
 		ProveKept: l.ProveKept,
 	}
@@ -117,10 +118,10 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 				return err
 			}
 		}
-		f.Choices[region], err = v.Choice()
+		f.Choices[region], err = v.Documents().Choice()
 	case d.Version > f.Document.Version && f.Decided == nil:
 		var decided *federation.Decision
-		decided, err = v.DecisionOf(f.Document.Version + 1)
+		decided, err = v.Documents().DecisionOf(f.Document.Version + 1)
 		if err == nil && f.Document.CheckDecision(decided) == nil {
 			f.Decided = decided
 		}
@@ -132,7 +133,7 @@ func (f *Federation) addVotes(region string, v *fsm.View) error {
 // DocumentText looks for a federation document in this region's state, and then in the mirrors. If it finds none, the
 // error is [fsm.ErrNotFound], or the error of reading this region's state if that failed.
 func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
-	read := func(v *fsm.View) ([]byte, error) { return v.DocumentText(digest) }
+	read := func(v *fsm.View) ([]byte, error) { return v.Documents().Text(digest) }
 	text, err := query(l, l.Region, read)
 	if err == nil {
 		return text, nil

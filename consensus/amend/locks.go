@@ -34,7 +34,7 @@ type progress struct {
 func (l Ledgers) readProgress(doc *federation.Document) (p progress, err error) {
 	err = l.Read(l.Region, func(v *fsm.View) error {
 		var err1, err2, err3 error
-		p.needsKeys, err1 = v.NeedsKeys()
+		p.needsKeys, err1 = v.Documents().NeedsKeys()
 		p.taken, err2 = v.Attestation().LocksTaken()
 		p.pending, err3 = v.Attestation().PendingOrigins()
 		return errors.Join(err1, err2, err3)
@@ -68,7 +68,7 @@ func (d *Driver) handOver(ctx context.Context, raft Raft, doc *federation.Docume
 // as far as it can.
 func (d *Driver) takeLocks(ctx context.Context, raft Raft, doc *federation.Document, state progress) error {
 	ledgers := d.Ledgers
-	own, err := query(ledgers, ledgers.Region, (*fsm.View).LockReport)
+	own, err := query(ledgers, ledgers.Region, lockReport)
 	if err != nil {
 		return err
 	}
@@ -184,7 +184,7 @@ func claimsToBegin(v *fsm.View, version int64) bool {
 // provesToBegin also requires the region's signed report without any lock. A region that has adopted the document
 // reports at least its own last seal.
 func provesToBegin(v *fsm.View, version int64) bool {
-	report, err := v.LockReport()
+	report, err := v.Documents().LockReport()
 	isEmpty := err == nil && report.Version == version && len(report.Locks) == 0
 	return isEmpty && claimsToBegin(v, version)
 }
@@ -212,7 +212,7 @@ func newHandover(before, doc *federation.Document) *handover {
 func (l Ledgers) readReports(h *handover) error {
 	for _, name := range h.reporters {
 		// A region whose report cannot be read counts as silent.
-		if r, err := queryVerified(l, h.doc, name, (*fsm.View).LockReport); err == nil {
+		if r, err := queryVerified(l, h.doc, name, lockReport); err == nil {
 			h.add(r)
 		}
 	}
@@ -380,3 +380,5 @@ func (h *handover) largestLock(
 
 	return largest, h.enough(reports, complete) && h.hasSoundReport(complete)
 }
+
+func lockReport(v *fsm.View) (attestation.LockReport, error) { return v.Documents().LockReport() }

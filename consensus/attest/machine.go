@@ -222,7 +222,7 @@ func (m *Machine) load(v *fsm.View) error {
 		}
 	}
 
-	if m.own.needsKeys, err = v.NeedsKeys(); err != nil {
+	if m.own.needsKeys, err = v.Documents().NeedsKeys(); err != nil {
 		return err
 	}
 	return m.loadCertified(v)

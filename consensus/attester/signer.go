@@ -29,7 +29,8 @@ func NewSigner(
 		}
 		// The Raft log of a survivor can have seals and votes that the lost voters never committed. They may have
 		// signed different ones.
-		if needs, err := fsm.Query(state, (*fsm.View).NeedsKeys); err != nil || needs {
+		needs, err := fsm.Query(state, func(v *fsm.View) (bool, error) { return v.Documents().NeedsKeys() })
+		if err != nil || needs {
 			return nil, nil, errors.Join(attest.ErrUnsigned, err)
 		}
 		k, err := keys()

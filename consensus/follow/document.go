@@ -25,11 +25,11 @@ func (f *frame) checkDocument() error {
 // documentDue puts the next part of a document into f if the entry at pos needs one that the follower doesn't have. If
 // a later entry needs a document, it sets to, the end of the next entries, before that entry.
 func documentDue(v *fsm.View, f *frame, pos *position, to *int64) (due bool, err error) {
-	index, digest, found, err := v.NextDocument(pos.next)
+	index, digest, found, err := v.Documents().Next(pos.next)
 	if err == nil && found && index == pos.next {
 		var data []byte
 		if !bytes.Equal(digest[:], pos.holds) {
-			if data, err = v.DocumentText(digest); err != nil {
+			if data, err = v.Documents().Text(digest); err != nil {
 				return false, err
 			}
 		}
@@ -43,7 +43,7 @@ func documentDue(v *fsm.View, f *frame, pos *position, to *int64) (due bool, err
 			return true, nil
 		}
 
-		index, _, found, err = v.NextDocument(pos.next + 1)
+		index, _, found, err = v.Documents().Next(pos.next + 1)
 	}
 
 	if err == nil && found {

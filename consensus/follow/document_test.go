@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/governance/constitution"
@@ -111,7 +112,7 @@ func TestFollowerOfAnotherDocument(t *testing.T) {
 		other := first.Next(func(d *federation.Document) { d.Constitution.Thresholds.IhsanMin = 0.5 })
 		r := startWith(t, replicaOwning(t, other.Document), n)
 		pass(time.Minute)
-		if s := r.f.Status(); r.replica.Size() != at || !strings.Contains(s.Refused, fsm.ErrDocument.Error()) || s.Diverged != "" {
+		if s := r.f.Status(); r.replica.Size() != at || !strings.Contains(s.Refused, documents.ErrUntrusted.Error()) || s.Diverged != "" {
 			t.Fatalf("%d entries were taken, %d were right: %+v", r.replica.Size(), at, s)
 		}
 		_ = r.stop()

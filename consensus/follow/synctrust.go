@@ -86,7 +86,7 @@ func (a *syncAttempt) verifyAgain(ctx context.Context) error {
 
 	err = fsm.WithView(imported, func(v *fsm.View) error {
 		_, note, err := v.NewestCertificate()
-		if err := errors.Join(err, client.FollowLedger(v)); err != nil {
+		if err := errors.Join(err, client.FollowLedger(v.Documents())); err != nil {
 			return err
 		}
 		_, err = client.Verify(note)
@@ -141,5 +141,5 @@ func (f *Follower) blameSnapshots() error {
 
 // followWith returns a function that lets a light client follow the documents in a view.
 func followWith(client *certificate.Client) func(*fsm.View) error {
-	return func(v *fsm.View) error { return client.FollowLedger(v) }
+	return func(v *fsm.View) error { return client.FollowLedger(v.Documents()) }
 }

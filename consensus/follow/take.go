@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/entry"
@@ -354,7 +355,7 @@ func (f *Follower) refuse(index int64, data []byte, err error) error {
 
 // causedByEntry reports whether an error comes from the content of an entry, and not from the replica's store.
 func causedByEntry(err error) bool {
-	invalid := errors.Is(err, errSignature) || errors.Is(err, errTimeBack) || errors.Is(err, fsm.ErrDocument)
+	invalid := errors.Is(err, errSignature) || errors.Is(err, errTimeBack) || errors.Is(err, documents.ErrUntrusted)
 	return invalid || errors.Is(err, fsm.ErrDiverged) || fsm.IsVersionUnknown(err)
 }
 

@@ -48,7 +48,7 @@ func (s *Service) vouch(ctx context.Context, req *request) (*response, error) {
 	var text []byte
 	err = s.Read(s.Region, func(own *fsm.View) error {
 		// The asking region may be behind, and can learn of later documents only through its mirrors.
-		doc, err := own.DocumentByVersion(req.Version)
+		doc, err := own.Documents().ByVersion(req.Version)
 		if err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func basisOf(own *fsm.View, verified, keysSince int64) (certificate.Basis, error
 		return certificate.ActiveKeys, nil
 	}
 
-	previous, err := own.DocumentByVersion(keysSince - 1)
+	previous, err := own.Documents().ByVersion(keysSince - 1)
 	if err != nil {
 		return "", err
 	}

@@ -55,7 +55,7 @@ func ReadConfirmation(data *pci.Object) Confirmation {
 // a later one.
 func Confirm(ex *module.Exec, confirm *Confirmation, replaying bool) error {
 	deny := func(format string, args ...any) error {
-		return module.UnrecordedError{Reject: pci.Rejectf(pci.RejectStateMismatch, format, args...)}
+		return module.DenyUnrecorded(pci.RejectStateMismatch, format, args...)
 	}
 
 	if confirm.document != ex.Doc.Digest() {

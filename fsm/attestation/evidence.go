@@ -5,6 +5,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
@@ -55,8 +56,13 @@ func (v View) Evidence(origin string) (*checkpoint.Evidence, error) {
 	return parseEvidence(origin, b)
 }
 
-// HasEvidence reports whether there is evidence that a region signed contradicting checkpoints.
-func (v View) HasEvidence(origin string) (bool, error) { return kv.Has(v.state, evidenceKey(origin)) }
+// HasEvidence reports whether a state has evidence that a region signed contradicting checkpoints.
+func HasEvidence(state store.Getter, origin string) (bool, error) {
+	return kv.Has(state, evidenceKey(origin))
+}
+
+// HasEvidence is [HasEvidence] for the view's state.
+func (v View) HasEvidence(origin string) (bool, error) { return HasEvidence(v.state, origin) }
 
 func parseEvidence(origin string, record []byte) (*checkpoint.Evidence, error) {
 	if len(record) == 0 || record[0] != kv.RecordVersion {

@@ -112,7 +112,7 @@ func (w *writer) frame(kind byte, key, value []byte) error {
 
 func (w *writer) adoptions(at *fsm.View) error {
 	var newestFirst [][]byte
-	if err := at.Adoptions(func(a *entry.Adoption) bool {
+	if err := at.Documents().Adoptions(func(a *entry.Adoption) bool {
 		newestFirst = append(newestFirst, a.AppendCanonical(nil))
 		return true
 	}); err != nil {

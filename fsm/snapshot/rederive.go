@@ -42,7 +42,7 @@ func (f *Dir) importOlder(
 		return err
 	}
 	cfg.Own, err = fsm.Query(machine, func(v *fsm.View) (*federation.Document, error) {
-		return v.DocumentAt(older.Size)
+		return v.Documents().At(older.Size)
 	})
 	if err := errors.Join(err, machine.Close()); err != nil {
 		return err

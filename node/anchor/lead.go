@@ -257,7 +257,7 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 	var list []entry.Adoption
 	var known []byte // the document that the parent has
 	err := fsm.WithView(r.cfg.State, func(v *fsm.View) error {
-		err := v.Adoptions(func(a *entry.Adoption) bool {
+		err := v.Documents().Adoptions(func(a *entry.Adoption) bool {
 			list = append(list, *a)
 			return a.Version > after+1
 		})
@@ -272,7 +272,7 @@ func (r *Relay) adopt(ctx context.Context, after int64) error {
 		// The list has the newest first, so its last document names the one that the parent has.
 		next, err := federation.Parse(list[len(list)-1].Document)
 		if err == nil {
-			known, err = v.DocumentText(next.Previous)
+			known, err = v.Documents().Text(next.Previous)
 		}
 		return err
 	})

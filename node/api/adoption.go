@@ -11,7 +11,7 @@ import (
 // adoption returns a version of the document in the form that it has in a bundle. Logins follow these.
 func adoption(v view, a args) (text json.RawMessage, err error) {
 	version, _ := strconv.ParseInt(a["id"], 10, 64) // no document has a version that is out of range
-	err = v.Adoptions(func(adopted *entry.Adoption) bool {
+	err = v.Documents().Adoptions(func(adopted *entry.Adoption) bool {
 		if adopted.Version == version {
 			text = adopted.AppendCanonical(nil)
 		}

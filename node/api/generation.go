@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A position in the ledger is only valid in one generation: see [fsm.Generations]. Each answer from the ledger names
+// A position in the ledger is only valid in one generation: see [documents.Generations]. Each answer from the ledger names
 // its generation, and each route that takes a position takes the generation too.
 
 const generationForm = `(0|[1-9][0-9]{0,17}-[0-9]{1,18})`

@@ -9,6 +9,7 @@ import (
 	"net/http"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
@@ -46,7 +47,7 @@ type view struct {
 	*fsm.View
 	size        int64 // of the ledger, in entries
 	first       int64 // index of the first entry that the node has not pruned
-	generations fsm.Generations
+	generations documents.Generations
 }
 
 // withView calls read with a view of the state, and closes the view.
@@ -59,7 +60,7 @@ func (s *Server) withView(ctx context.Context, c Consistency, read func(v view) 
 
 	size, err1 := state.Ledger().Size()
 	first, err2 := state.Ledger().First()
-	generations, err3 := state.Generations()
+	generations, err3 := state.Documents().Generations()
 	if err := cmp.Or(err1, err2, err3); err != nil {
 		return err
 	}

@@ -195,7 +195,7 @@ func setCertificate(region *wire.RegionStatus, certified *checkpoint.Checkpoint)
 // addAttested adds what the ledger says about attestation: missing keys, pending regions and the newest certificate.
 func addAttested(v *fsm.View, status *wire.Status, isVoter bool) error {
 	attestation := &status.Attestation
-	needs, err := v.NeedsKeys()
+	needs, err := v.Documents().NeedsKeys()
 	if err != nil {
 		return err
 	}

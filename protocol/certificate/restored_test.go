@@ -114,7 +114,7 @@ func TestFollowLedgerFailsIfADocumentIsLost(t *testing.T) {
 	if err := r.Store.Commit([]store.Write{{Key: append([]byte("B"), digest[:]...), Delete: true}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := client.FollowLedger(r.View()); err == nil {
+	if err := client.FollowLedger(r.View().Documents()); err == nil {
 		t.Error("follow a ledger that has lost its latest document: got no error, want one")
 	}
 }
@@ -124,7 +124,7 @@ func TestFollowLedgerRefusesTheAdoptionsOfAnotherFederation(t *testing.T) {
 	foreign.Adopt(fsmtest.Stricter)
 
 	client := certificate.NewClient(fsmtest.New(2, 1).Document)
-	if err := client.FollowLedger(foreign.View()); !errors.Is(err, certificate.ErrAdoption) {
+	if err := client.FollowLedger(foreign.View().Documents()); !errors.Is(err, certificate.ErrAdoption) {
 		t.Errorf("follow a ledger with other keys: got %v, want ErrAdoption", err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/internal/periodic"
@@ -146,12 +147,12 @@ func (x *Index) Await(ctx context.Context, size int64) (int64, error) {
 // Generation returns the id of the generation of the ledger with which the index was last compared.
 func (x *Index) Generation() string {
 	id, _ := x.generation.Load().(string)
-	return cmp.Or(id, fsm.FirstGeneration)
+	return cmp.Or(id, documents.FirstGeneration)
 }
 
 // generationOf returns the value of [wire.Call.Generation] for an entry.
 func (w *Writer) generationOf(e *entry.Entry) string {
-	if id := w.generations.Of(e.Index); id != fsm.FirstGeneration {
+	if id := w.generations.Of(e.Index); id != documents.FirstGeneration {
 		return id
 	}
 	return ""
@@ -171,7 +172,7 @@ func (x *Index) readOn(ctx context.Context, l Ledger, last int64) (next int64, m
 		return last, false, err
 	}
 
-	generations, err := view.Generations()
+	generations, err := view.Documents().Generations()
 	if err != nil {
 		return last, false, err
 	}

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
@@ -71,7 +71,7 @@ type Writer struct {
 	lastRan    int64 // the same for [Row.Ran]
 
 	// The fields below are set while the ledger is read.
-	generations fsm.Generations
+	generations documents.Generations
 	results     map[string]*parsedEntry // results that no call has taken, by the head that they build on
 	agents      map[string]registration
 	hasLog      bool // some calls are from the log of this machine, so a proof may have a row already

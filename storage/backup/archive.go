@@ -111,7 +111,7 @@ func (d Dir) checkSameLedger(ctx context.Context, state fsm.ViewOpener, certifie
 	note, err2 := d.Checkpoint(ctx)
 	if err = cmp.Or(err1, err2); err == nil {
 		// Anybody can sign under a document of their own.
-		_, err1 = fsm.Query(state, func(v *fsm.View) ([]byte, error) { return v.DocumentText(doc.Digest()) })
+		_, err1 = fsm.Query(state, func(v *fsm.View) ([]byte, error) { return v.Documents().Text(doc.Digest()) })
 		_, err2 = certificate.NewClient(doc).Verify(note)
 		err = cmp.Or(err1, err2)
 	}

@@ -30,7 +30,7 @@ func (f *Follower) searchBehind(
 	}
 	defer func() { err = errors.Join(err, view.Close()) }()
 
-	generations, err := view.Generations()
+	generations, err := view.Documents().Generations()
 	if err != nil {
 		return list, err
 	}

@@ -194,7 +194,7 @@ func skipExpired(view *fsm.View, from int64) (int64, error) {
 // open opens the index once the region has a memory. It empties the index of another generation, whose entries may be
 // lost.
 func (f *Follower) open(ctx context.Context, v *fsm.View, size int64) error {
-	generations, err := v.Generations()
+	generations, err := v.Documents().Generations()
 	if err != nil {
 		return err
 	}

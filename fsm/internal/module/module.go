@@ -51,6 +51,11 @@ type UnrecordedError struct{ Reject *pci.Reject }
 
 func (e UnrecordedError) Error() string { return e.Reject.Error() }
 
+// DenyUnrecorded returns an [UnrecordedError]. Its text is a sentence for the sender, and never enters the ledger.
+func DenyUnrecorded(code pci.Code, format string, args ...any) error {
+	return UnrecordedError{Reject: pci.Rejectf(code, format, args...)}
+}
+
 // Sweeper deletes one kind of record when it has become obsolete. After the horizon has moved, the machine calls Sweep
 // with the id of each record, a few for each proof. Sweep writes to [Exec.Outer].
 type Sweeper struct {

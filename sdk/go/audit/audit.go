@@ -9,6 +9,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
@@ -310,9 +311,9 @@ func (a *audit) execute(ctx context.Context, b *bundle, size int64) error {
 		b.entries = b.entries[n:]
 		b.parsed = b.parsed[n:]
 		return nil
-	case errors.Is(err, fsm.ErrDocument) && a.failed != nil:
+	case errors.Is(err, documents.ErrUntrusted) && a.failed != nil:
 		return fmt.Errorf("audit: get the federation document that an entry names: %w", a.failed)
-	case errors.Is(err, fsm.ErrDiverged), errors.Is(err, fsm.ErrDocument):
+	case errors.Is(err, fsm.ErrDiverged), errors.Is(err, documents.ErrUntrusted):
 		return notValid("an entry differs after re-execution: %w", err)
 	case errors.Is(err, fsm.ErrStop):
 		return fmt.Errorf("audit: execute entries from %d on: %w", a.machine.Size(), err)
@@ -466,7 +467,7 @@ func (a *audit) trusted() error {
 	}
 
 	light := certificate.NewClient(d)
-	err := fsm.WithView(a.machine, func(v *fsm.View) error { return light.FollowLedger(v) })
+	err := fsm.WithView(a.machine, func(v *fsm.View) error { return light.FollowLedger(v.Documents()) })
 	if errors.Is(err, certificate.ErrAdoption) {
 		return notValid("%w", err)
 	}

@@ -50,7 +50,7 @@ func (r *reexecution) auditRegion(region string, healed bool) error {
 			Region:        region,
 			StateVersions: r.auditor.StateVersions,
 			Document: func(digest [32]byte) ([]byte, bool) {
-				text, err := r.from.DocumentText(digest)
+				text, err := r.from.Documents().Text(digest)
 				return text, err == nil
 			},
 		})

@@ -1,4 +1,4 @@
-package fsm
+package documents
 
 import "fmt"
 
@@ -22,12 +22,12 @@ type Recovery struct {
 type Generations []Recovery
 
 // Generations returns the recoveries in the ledger.
-func (v *View) Generations() (Generations, error) {
-	r, err := recoveriesOf(v.snap)
+func (v View) Generations() (Generations, error) {
+	r, err := loadRecoveries(v.state)
 	return r.Began, err
 }
 
-// ID returns the id of the newest generation. It has the number of entries that no recovery has touched, and the time
+// ID returns the id of the latest generation. It has the number of entries that no recovery has touched, and the time
 // of the last recovery.
 func (g Generations) ID() string {
 	if len(g) == 0 {
@@ -62,4 +62,10 @@ func (g Generations) Shared(id string) (entries int64, ok bool) {
 		return 0, false
 	}
 	return min(untouched, g[0].Kept), true
+}
+
+// Recoveries returns how often the region continued from one disk.
+func (v View) Recoveries() (times int64, err error) {
+	g, err := v.Generations()
+	return int64(len(g)), err
 }

@@ -1,22 +1,22 @@
-package fsm_test
+package documents_test
 
 import (
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/documents"
 )
 
 func TestGenerationsShareEntries(t *testing.T) {
-	twice := fsm.Generations{{Kept: 100, SignedMillis: 10}, {Kept: 300, SignedMillis: 20}}
+	twice := documents.Generations{{Kept: 100, SignedMillis: 10}, {Kept: 300, SignedMillis: 20}}
 	for name, c := range map[string]struct {
-		ledger, reader fsm.Generations
+		ledger, reader documents.Generations
 		shared         int64 // 0: the ledger is the outdated one
 	}{
 		"the first generation":      {twice, nil, 100},
 		"the generation before":     {twice, twice[:1], 300},
-		"the same backup once more": {twice[:1], fsm.Generations{{Kept: 100, SignedMillis: 5}}, 100},
+		"the same backup once more": {twice[:1], documents.Generations{{Kept: 100, SignedMillis: 5}}, 100},
 		"a lost line of two restores": {
-			twice, fsm.Generations{{Kept: 40, SignedMillis: 3}, {Kept: 200, SignedMillis: 5}}, 40,
+			twice, documents.Generations{{Kept: 40, SignedMillis: 3}, {Kept: 200, SignedMillis: 5}}, 40,
 		},
 		"a node that is behind":      {twice[:1], twice, 0},
 		"a node without any restore": {nil, twice, 0},
@@ -26,7 +26,7 @@ func TestGenerationsShareEntries(t *testing.T) {
 		}
 	}
 
-	for index, want := range map[int64]string{99: fsm.FirstGeneration, 100: "100-10", 299: "100-10", 300: "100-20"} {
+	for index, want := range map[int64]string{99: documents.FirstGeneration, 100: "100-10", 299: "100-10", 300: "100-20"} {
 		if got := twice.Of(index); got != want {
 			t.Errorf("entry %d is of generation %s, want %s", index, got, want)
 		}

@@ -1,8 +1,9 @@
-package fsm
+package documents
 
 import (
 	"errors"
 
+	"github.com/bizra/bizra/fsm/attestation"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/pci"
@@ -13,14 +14,14 @@ import (
 // newcomer that never runs would stop them for ever. The first region's recovery key may therefore remove it until it
 // has voted. A third region needs no such rule, because two of three regions choose a document.
 
-// checkNewcomer refuses federation.adopt in a federation of several regions, unless its sender may remove a newcomer.
-func (m *Machine) checkNewcomer(eval *evaluation) error {
+// checkNewRegion refuses federation.adopt in a federation of several regions, unless its sender may remove a newcomer.
+func (c *Chain) checkNewRegion(ex *module.Exec, p *Proposal) error {
 	needsQuorum := module.Deny(pci.RejectQuorumFailed, reasonNeedsQuorum)
-	if !m.doc.MayRemoveNewRegion(m.cfg.Region, eval.env.Sender.PublicKey) {
+	if !ex.Doc.MayRemoveNewRegion(ex.Region.Name, p.Envelope.Sender.PublicKey) {
 		return needsQuorum
 	}
 
-	text, err := m.txn.Get(documentKey(m.doc.Previous))
+	text, err := ex.Outer.Get(textKey(ex.Doc.Previous))
 	if errors.Is(err, store.ErrNotFound) { // the ledger began with both regions
 		return needsQuorum
 	}
@@ -33,32 +34,30 @@ func (m *Machine) checkNewcomer(eval *evaluation) error {
 		return err
 	}
 
-	c, err := m.choice()
+	choice, err := loadChoice(ex.Outer)
 	if err != nil {
 		return err
 	}
-	otherRegionHasVoted := len(before.Regions) > 1 || c.Committed.Round > 0
+	otherRegionHasVoted := len(before.Regions) > 1 || choice.Committed.Round > 0
 	if otherRegionHasVoted {
 		return needsQuorum
 	}
 
-	// Certificates are not in the ledger. So re-execution cannot repeat this check, and its refusal must not make an
+	// Certificates are not in the ledger. So a replay cannot repeat this check, and its refusal must not make an
 	// entry.
-	if m.replaying {
+	if p.Replaying {
 		return nil
 	}
 
-	seals, err := m.attestation(m.txn).Certified()
+	seals, err := attestation.ViewOf(ex).Certified()
 	if err != nil || seals == 0 {
 		return err
 	}
 
-	certified, err := sealAt(m.txn, seals-1)
-	if err == nil && certified.Document == m.head.Document {
-		return module.UnrecordedError{
-			Reject: pci.Rejectf(pci.RejectQuorumFailed,
-				"the other region has signed a certificate, so it must approve the document too"),
-		}
+	certified, err := c.SealAt(seals - 1)
+	if err == nil && certified.Document == ex.Doc.Version {
+		return module.DenyUnrecorded(pci.RejectQuorumFailed,
+			"the other region has signed a certificate, so it must approve the document too")
 	}
 
 	return err

@@ -1,0 +1,243 @@
+package fsm
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/documents"
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
+)
+
+// This file connects the module documents with the machine: it supplies the texts that entries name, and activates the
+// documents that the module returns.
+
+// newDocumentChain returns the module documents. It must be made again whenever the registry or the log is.
+func (m *Machine) newDocumentChain() *documents.Chain {
+	return &documents.Chain{
+		Own:        m.cfg.Own,
+		Registry:   m.registry,
+		LedgerRoot: m.log.Root,
+		SealAt:     m.sealAt,
+	}
+}
+
+func (a *parsedAction) readAdopt(o *pci.Object) { a.adopt = entry.ReadDocumentAction(a.name, o) }
+
+func (m *Machine) proposal(eval *evaluation) *documents.Proposal {
+	return &documents.Proposal{
+		DocumentAction: &eval.act.adopt,
+		Envelope:       eval.env,
+		Cosigners:      eval.act.cosigned,
+		Document:       m.attached,
+		Replaying:      m.replaying,
+	}
+}
+
+func (m *Machine) adoptDocument(eval *evaluation) (err error) {
+	m.adopting, err = m.documents.Adopt(m.exec(), m.proposal(eval))
+	return err
+}
+
+func (m *Machine) approveDocument(eval *evaluation) error {
+	return m.documents.Approve(m.exec(), m.proposal(eval))
+}
+
+func (m *Machine) recoverRegion(eval *evaluation) (err error) {
+	m.adopting, err = m.documents.Recover(m.exec(), m.proposal(eval))
+	return err
+}
+
+func (m *Machine) needsKeys() (bool, error) { return documents.NeedsKeys(m.txn, m.cfg.Region) }
+
+// EncodeDocumentStep returns the [documents.StepCommand] by which a region takes a step toward the next federation
+// document. The command has no effect if the step does not follow from those before.
+func EncodeDocumentStep(stampMillis int64, s *entry.DocumentStep, document []byte, proof ...merkle.Hash) []byte {
+	return mustEncode(command{
+		Kind:        kindDocument,
+		StampMillis: stampMillis,
+		Payload:     kv.MustMarshal(documents.StepCommand{Step: *s, Document: document, Proof: proof}),
+	})
+}
+
+// stepDocument applies the command of [EncodeDocumentStep].
+func (m *Machine) stepDocument(payload []byte) error {
+	var cmd documents.StepCommand
+	if err := kv.Unmarshal(payload, &cmd); err != nil {
+		return fmt.Errorf("%w: decode a step toward the next federation document: %w", ErrStop, err)
+	}
+
+	taken, next, err := m.documents.Apply(m.exec(), &cmd)
+	if err != nil || !taken {
+		return err
+	}
+	return m.appendStep(&cmd.Step, next, m.head.at(m.clock).Log)
+}
+
+// appendStep appends the entry of a step that was taken. next is the document that it adopts, or nil.
+func (m *Machine) appendStep(step *entry.DocumentStep, next *federation.Document, logTime int64) error {
+	m.adopting = next
+	if err := m.putInForce(logTime); err != nil {
+		return err
+	}
+	return m.appendOwn(entry.KindDocument, logTime, entry.Outcome{Step: step})
+}
+
+// putInForce puts the document in force that the current entry adopts, if there is one.
+func (m *Machine) putInForce(logTime int64) error {
+	next := m.adopting
+	m.adopting = nil
+	if next == nil {
+		return nil
+	}
+	if err := errors.Join(m.adoptLocks(next), m.closeSpan(m.log.Size(), logTime)); err != nil {
+		return err
+	}
+
+	m.head.Document = next.Version
+	m.head.DocumentDigest = next.Digest()
+	if err := documents.Activate(m.exec(), next); err != nil {
+		return err
+	}
+
+	m.head.TimestampWindowMillis = max(m.head.TimestampWindowMillis, next.Constitution.Thresholds.TimestampWindowMillis)
+	before := m.region
+	if err := errors.Join(m.adopt(next), m.loadNonces(), m.loadFloor()); err != nil {
+		return err
+	}
+	if err := m.registry.Adopt(m.exec(), before); err != nil {
+		return err
+	}
+
+	m.scratch.Merge()
+	return m.adoptMarket()
+}
+
+// documentAtHand returns the document that an entry names, for its re-execution. A command does not use this: it brings
+// its own document, so that all replicas have the same one.
+func (m *Machine) documentAtHand(digest [32]byte) ([]byte, bool) {
+	if m.offered != nil && m.offeredDigest == digest {
+		return m.offered, true
+	}
+	if m.cfg.Document != nil {
+		if text, ok := m.cfg.Document(digest); ok {
+			return text, true
+		}
+	}
+
+	if own := m.cfg.Own; own != nil && own.Digest() == digest {
+		return own.Canonical(), true
+	}
+	return nil, false
+}
+
+// OfferDocument gives the machine the canonical form of a document that the next entries name. It comes from the peer
+// that sends the entries. The machine uses it only if it is a version of [Config.Own], and ignores it if Own is nil. A
+// later offer replaces it. The error is [documents.ErrUntrusted] if the document is too long.
+func (m *Machine) OfferDocument(canonical []byte) error {
+	if len(canonical) > federation.DocumentBytesMax {
+		return fmt.Errorf("%w: %d bytes were offered, it has at most %d",
+			documents.ErrUntrusted, len(canonical), federation.DocumentBytesMax)
+	}
+	if m.cfg.Own != nil {
+		m.offered = canonical
+		m.offeredDigest = federation.DigestOf(canonical)
+	}
+	return nil
+}
+
+// Holds returns the digest of [Config.Own], which a peer need not send. ok is false if Own is nil.
+func (m *Machine) Holds() (digest [32]byte, ok bool) {
+	if m.cfg.Own == nil {
+		return digest, false
+	}
+	return m.cfg.Own.Digest(), true
+}
+
+// InForce returns the federation document in force, or nil before genesis. Any goroutine may call it. It may already
+// return a document whose entry is not committed yet.
+func (m *Machine) InForce() *federation.Document {
+	if d := m.inForce.Load(); d != nil {
+		return d.doc
+	}
+	return nil
+}
+
+// reexecuteNaming re-executes an entry whose proof names a document.
+func (m *Machine) reexecuteNaming(e *entry.Entry) error {
+	digest := e.NamedDocument()
+	var ok bool
+	m.attached, ok = m.documentAtHand(digest)
+	if !ok {
+		return fmt.Errorf("%w: this node does not have document %x, which the entry names",
+			documents.ErrUntrusted, digest)
+	}
+	defer func() { m.attached = nil }()
+
+	_, err := m.proof(e.Envelope, nil, &Result{})
+	return err
+}
+
+// reexecuteStep re-executes an entry of kind document.
+func (m *Machine) reexecuteStep(e *entry.Entry) error {
+	s := e.Outcome.Step
+	if named, ok := e.NeedsDocument(); ok {
+		m.attached, ok = m.documentAtHand(named)
+		if !ok {
+			return fmt.Errorf("%w: this node does not have document %x, which the entry names",
+				documents.ErrUntrusted, named)
+		}
+		defer func() { m.attached = nil }()
+	}
+
+	taken, next, err := m.documents.TakeStep(m.exec(), s, m.attached)
+	if err != nil || !taken {
+		return err
+	}
+	return m.appendStep(s, next, e.TimeMillis)
+}
+
+// Documents returns the view of the federation documents that the ledger names, and of the region's recoveries.
+func (v *View) Documents() documents.View { return documents.NewView(v.snap, v.region, v) }
+
+// DueReport returns the digest of the report that the region would publish now. The leader signs it for
+// [entry.StepReport]. It fails if another version of the document is in force.
+func (v *View) DueReport(version int64) (digest [32]byte, err error) {
+	doc, err := v.Document()
+	if err != nil {
+		return digest, err
+	}
+	if doc.Version != version {
+		return digest, fmt.Errorf("report the locks under version %d of the document: version %d is in force",
+			version, doc.Version)
+	}
+	text, err := v.Attestation().ReportText(doc)
+	return federation.DigestOf(text), err
+}
+
+// Continues reports whether the region continues its ledger under the next document, instead of leaving or starting a
+// new one. It does if its generation stays the same, or if the new generation keeps entries of this ledger.
+func (v *View) Continues(next *federation.Document) (bool, error) {
+	now, err := v.Document()
+	if err != nil {
+		return false, err
+	}
+	if now.SameLedger(next, v.region) {
+		return true, nil
+	}
+
+	readmitted := next.Readmitted()
+	if readmitted == nil || readmitted.Name != v.region {
+		return false, nil
+	}
+
+	err = v.Contains(checkpoint.KeptHead(readmitted.Keeps))
+	if errors.Is(err, ErrOtherRoot) || errors.Is(err, merkle.ErrOutOfRange) {
+		return false, nil
+	}
+	return err == nil, err
+}

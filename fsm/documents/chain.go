@@ -1,0 +1,203 @@
+package documents
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/fsm/trading"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
+)
+
+// ErrUntrusted is returned if this node does not have a federation document that the ledger names, or if that document
+// is not a version of the node's own one.
+var ErrUntrusted = errors.New("federation document of the ledger")
+
+// Chain extends a region's chain of federation documents. Its fields are what it needs from the rest of the state
+// machine. Only Own may be nil.
+type Chain struct {
+	Own      *federation.Document // that the node was configured with; see [Chain.CheckLineage]
+	Registry *registry.Registry
+
+	LedgerRoot func() (merkle.Hash, error)
+	SealAt     attestation.SealFunc
+}
+
+// Proposal is a proof of federation.adopt, federation.approve or region.recover.
+type Proposal struct {
+	*entry.DocumentAction
+
+	Envelope  *pci.Envelope
+	Cosigners *federation.Cosigners // nil if there are none
+	Document  []byte                // the text that came with the proof, or nil
+	Replaying bool                  // the proof comes from a ledger entry, and not from the region's own Raft
+}
+
+// Adopt applies federation.adopt, and returns the document that the caller must activate. Several regions choose a
+// document together instead: see [Chain.Approve].
+func (c *Chain) Adopt(ex *module.Exec, p *Proposal) (*federation.Document, error) {
+	if len(ex.Doc.Regions) > 1 {
+		if err := c.checkNewRegion(ex, p); err != nil {
+			return nil, err
+		}
+	}
+
+	next, err := c.signedDocument(ex, p)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.CheckScope(ex.Region.Name, ex.Doc, next); err != nil {
+		return nil, module.DenyUnrecorded(pci.RejectSchema, "the document cannot be adopted: %v", err)
+	}
+	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
+		return nil, err
+	}
+	if p.Recovery != nil {
+		if err := c.beginGeneration(ex, p); err != nil {
+			return nil, err
+		}
+	}
+
+	ex.Tx.Set(textKey(p.Digest), p.Document)
+	return next, nil
+}
+
+// signedDocument returns the document that came with a proof, if the signers of the proof may adopt it.
+func (c *Chain) signedDocument(ex *module.Exec, p *Proposal) (*federation.Document, error) {
+	next, err := c.nextDocument(ex, p.DocumentAction, p.Document, false)
+	if err != nil {
+		return nil, err
+	}
+	if err := ex.Doc.CheckOperators(ex.Region.Name, p.Envelope, next); err != nil {
+		return nil, module.DenyUnrecorded(pci.RejectRoleViolation, "the document cannot be adopted: %v", err)
+	}
+	return next, nil
+}
+
+// nextDocument checks the document that came with a proof or a step. A refusal that depends on it makes no entry.
+// decided is true if a quorum of the regions has chosen the document.
+func (c *Chain) nextDocument(
+	ex *module.Exec, a *entry.DocumentAction, text []byte, decided bool,
+) (*federation.Document, error) {
+	if a.Version != ex.Doc.Version+1 {
+		return nil, module.Deny(pci.RejectInvariantFailed, reasonVersionNotNext)
+	}
+	if text == nil || federation.DigestOf(text) != a.Digest {
+		return nil, module.DenyUnrecorded(pci.RejectSchema,
+			"the federation document with digest %x was not sent with the proof: "+
+				"submit both together, with `bizra federation propose` or POST /v1/federation/adoptions", a.Digest)
+	}
+
+	next, err := successor(ex.Doc, text, a)
+
+	// This region's registry and market cannot stop what a quorum has decided.
+	if err == nil && !decided {
+		err = c.checkNewKeys(ex, next)
+	}
+	if err == nil && !decided {
+		err = trading.CheckSupply(ex, next)
+	}
+	if err == nil && a.Recovery != nil {
+		err = c.checkAbandoned(ex, a.Recovery)
+	}
+	if rej, ok := errors.AsType[*pci.Reject](err); ok {
+		return nil, module.UnrecordedError{Reject: rej}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return next, nil
+}
+
+// successor parses a document and checks that it may follow the active one. For region.recover, it checks that the
+// document may begin the region's next generation. It refuses a faulty document with a [*pci.Reject].
+func successor(active *federation.Document, data []byte, a *entry.DocumentAction) (*federation.Document, error) {
+	next, err := federation.Parse(data)
+	if err != nil {
+		return nil, pci.Rejectf(pci.RejectSchema, "the document to adopt cannot be read: %.400s", err)
+	}
+	if !bytes.Equal(next.Canonical(), data) {
+		return nil, pci.Rejectf(pci.RejectSchema, "the document to adopt must be in canonical form")
+	}
+
+	check := active.CheckSuccessor
+	if a.Recovery != nil {
+		check = active.CheckRecovery
+	}
+	if err := check(next); err != nil {
+		return nil, pci.Rejectf(pci.RejectSchema, "the document cannot be adopted: %.400s", err)
+	}
+	return next, nil
+}
+
+// checkNewKeys refuses a document with a new key that is already used in this region.
+func (c *Chain) checkNewKeys(ex *module.Exec, next *federation.Document) error {
+	for i := range next.Regions {
+		region := &next.Regions[i]
+		for _, key := range region.Keys() {
+			if was, ok := ex.Doc.Region(region.Name); ok && slices.Contains(was.Keys(), key) {
+				continue
+			}
+			if err := c.Registry.CheckKeyUnused(ex, key); pci.CodeOf(err) == pci.RejectInvariantFailed {
+				return pci.Rejectf(pci.RejectSchema,
+					"the document cannot be adopted: "+
+						"its new key %v belongs to an agent, an operator, a node or a region", key)
+			} else if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// CheckLineage returns [ErrUntrusted] for a document that is not a version of the node's own one. If it is later, the
+// ledger must have used the node's own document before.
+func (c *Chain) CheckLineage(state store.Getter, region string, doc *federation.Document) error {
+	own := c.Own
+	if own == nil {
+		return nil
+	}
+
+	err := own.CheckRelated(doc, region)
+	if err == nil && doc.Version > own.Version {
+		var came bool
+		came, err = kv.Has(state, textKey(own.Digest()))
+		if err == nil && !came {
+			err = fmt.Errorf(
+				"it has version %d, but the ledger never used this node's own document, version %d with digest %x",
+				doc.Version, own.Version, own.Digest())
+		}
+	}
+
+	if err != nil {
+		return fmt.Errorf("%w, version %d with digest %x: %w", ErrUntrusted, doc.Version, doc.Digest(), err)
+	}
+	return nil
+}
+
+// Bootstrap records the document with which a ledger begins.
+func Bootstrap(tx *kv.Tx, first *federation.Document) {
+	tx.Set(textKey(first.Digest()), first.Canonical())
+	noteNamed(tx, 0, first.Digest(), true)
+}
+
+// Activate records that the next entry makes a document active, which ends the choice of that version. It writes to
+// [module.Exec.Outer].
+func Activate(ex *module.Exec, next *federation.Document) error {
+	noteNamed(ex.Outer, ex.Index, next.Digest(), true)
+
+	chosen, err := kv.Has(ex.Outer, stateChoice.Key(""))
+	if chosen {
+		ex.Outer.Delete(stateChoice.Key(""))
+	}
+	return err
+}

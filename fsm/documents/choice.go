@@ -1,0 +1,171 @@
+package documents
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// In a federation of several regions, a quorum of them chooses the next federation document. Operators approve a
+// document with a proof. Then the regions agree on one in numbered rounds. Each step is an entry of the region's
+// ledger, which the other regions follow. docs/reference/protocol.md has the rules and explains why they are safe.
+// Package consensus/amend decides when to take which step.
+
+// preparedMax is the number of votes that are kept, so that other regions see whether a quorum prepared a document.
+const preparedMax = 16
+
+// ApprovalsPerDayMax is the number of approvals that one operator may send for one version in a day of log time. Each
+// can add a document of 1 MiB to the store of every node, for ever. Each key has its own count, so a thief cannot use
+// up the approvals of the other operators or of the recovery key.
+const ApprovalsPerDayMax = 16
+
+// Choice is a region's part in choosing the next federation document. It is empty after each adoption.
+type Choice struct {
+	_         struct{}                 `cbor:",toarray"`
+	Approvals []Approval               // latest approval of each operator of the region
+	Prepared  []Ballot                 // by ascending rounds, at most [preparedMax]
+	Committed Ballot                   // that the region is bound to; its round is 0 if there is none
+	Proof     []federation.Endorsement // of a quorum that prepared what the region is bound to
+}
+
+// Ballot is a vote for a document in a round.
+type Ballot struct {
+	_         struct{} `cbor:",toarray"`
+	Round     int64
+	Digest    [32]byte
+	Signature []byte // empty until the region has signed the vote
+}
+
+// Approval is an operator's approval of a document.
+type Approval struct {
+	_        struct{} `cbor:",toarray"`
+	Operator [32]byte
+	Digest   [32]byte
+	AtMillis int64 // when the operator signed
+	// Sent counts the approvals that the operator sent on Day, see [ApprovalsPerDayMax]. Cosignatures do not count.
+	Day, Sent int64
+}
+
+// Approved returns the digests of the documents that enough operators approve, in the order of their approvals.
+func (c *Choice) Approved(r *federation.Region) (digests [][32]byte) {
+	for i := range c.Approvals {
+		digest := c.Approvals[i].Digest
+		operators := int64(0)
+		for _, other := range c.Approvals {
+			if other.Digest != digest {
+				continue
+			}
+			if r.IsRecoveryKey(other.Operator) {
+				operators += r.OperatorsNeeded // it is enough alone
+			} else {
+				operators++
+			}
+		}
+
+		if operators >= r.OperatorsNeeded && !slices.Contains(digests, digest) {
+			digests = append(digests, digest)
+		}
+	}
+	return digests
+}
+
+// approve records an approval, unless the operator has signed a newer one.
+// It reports whether the operator's latest approval is now for this document.
+func (c *Choice) approve(a Approval) (newest bool) {
+	i := slices.IndexFunc(c.Approvals, func(was Approval) bool { return was.Operator == a.Operator })
+	if i >= 0 && c.Approvals[i].AtMillis > a.AtMillis {
+		return c.Approvals[i].Digest == a.Digest
+	}
+	if i >= 0 {
+		a.Day = c.Approvals[i].Day
+		a.Sent = c.Approvals[i].Sent
+		c.Approvals = slices.Delete(c.Approvals, i, i+1)
+	}
+
+	c.Approvals = append(c.Approvals, a)
+	return true
+}
+
+// countSent counts an approval, and reports whether its sender is within the limit. Call [Choice.approve] first, which
+// adds the sender's record.
+func (c *Choice) countSent(operator [32]byte, logMillis int64) (allowed bool) {
+	a := &c.Approvals[slices.IndexFunc(c.Approvals, func(a Approval) bool { return a.Operator == operator })]
+	if day := logMillis / module.DayMillis; day != a.Day {
+		a.Day = day
+		a.Sent = 0
+	}
+	a.Sent++
+	return a.Sent <= ApprovalsPerDayMax
+}
+
+// Round returns the latest round in which the region took a step.
+func (c *Choice) Round() int64 {
+	round := c.Committed.Round
+	if n := len(c.Prepared); n > 0 {
+		round = max(round, c.Prepared[n-1].Round)
+	}
+	return round
+}
+
+// Approve applies federation.approve, by which an operator approves the next document. A faulty document is refused
+// without an entry, because replaying the entry would need the document.
+func (c *Chain) Approve(ex *module.Exec, proposal *Proposal) error {
+	if len(ex.Doc.Regions) == 1 {
+		return module.Deny(pci.RejectInvariantFailed, reasonOneRegion)
+	}
+
+	next, err := c.signedDocument(ex, proposal)
+	if err != nil {
+		return err
+	}
+
+	choice, err := loadChoice(ex.Outer)
+	if err != nil {
+		return err
+	}
+
+	newest := choice.approve(Approval{
+		Operator: proposal.Envelope.Sender.PublicKey,
+		Digest:   proposal.Digest,
+		AtMillis: proposal.Envelope.TimestampMicros() / 1000,
+	})
+	if cosigned := proposal.Cosigners; cosigned != nil {
+		payload := &proposal.Envelope.Payload
+		for _, operator := range ex.Doc.Cosigned(ex.Region.Name, payload.Action, payload.Data, cosigned) {
+			if operator != proposal.Envelope.Sender.PublicKey {
+				cosignature := Approval{Operator: operator, Digest: proposal.Digest, AtMillis: cosigned.AtMillis}
+				alsoNewest := choice.approve(cosignature)
+				newest = newest && alsoNewest
+			}
+		}
+	}
+
+	// An outdated signature does no harm if enough other operators approve the document.
+	if !newest && !slices.Contains(choice.Approved(ex.Region), proposal.Digest) {
+		return module.DenyUnrecorded(pci.RejectRoleViolation,
+			"an operator who signed this has approved another document since: sign again, or approve that one")
+	}
+
+	if allowed := choice.countSent(proposal.Envelope.Sender.PublicKey, ex.Now.Log); !allowed {
+		return module.DenyUnrecorded(pci.RejectRoleViolation,
+			"this operator has sent %d approvals for version %d today: "+
+				"try again after midnight UTC, or let another operator send it", ApprovalsPerDayMax, proposal.Version)
+	}
+
+	ex.Tx.Set(textKey(proposal.Digest), next.Canonical())
+	noteNamed(ex.Tx, ex.Index, proposal.Digest, false)
+	return kv.Save(ex.Tx, stateChoice.Key(""), choice)
+}
+
+func loadChoice(state store.Getter) (*Choice, error) {
+	choice := &Choice{}
+	_, err := kv.Load(state, stateChoice.Key(""), choice)
+	return choice, err
+}
+
+// Choice returns the region's part in choosing the next federation document.
+func (v View) Choice() (*Choice, error) { return loadChoice(v.state) }

@@ -1,0 +1,20 @@
+package documents
+
+import "github.com/bizra/bizra/fsm/internal/kv"
+
+// The tables of this module. The ledger's entries determine them, but the state commitment does not cover them.
+const (
+	keyText  = 'B' // ‖ digest: federation document or lock report
+	keyNamed = 'F' // ‖ index of an entry that names a document: its digest, and a 0 if it did not become active
+)
+
+const (
+	stateRecovery kv.Prefix = "recovery"
+	stateChoice   kv.Prefix = "choice"
+	stateReport   kv.Prefix = "report"
+)
+
+// Tables returns the first bytes of the module's keys outside [kv.State].
+func Tables() []byte { return []byte{keyText, keyNamed} }
+
+func textKey(digest [32]byte) []byte { return append([]byte{keyText}, digest[:]...) }

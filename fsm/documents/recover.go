@@ -1,0 +1,105 @@
+package documents
+
+import (
+	"errors"
+
+	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// If a region has lost most of its disks, it continues from the disk of one surviving voter. An entry makes the
+// survivor the only voter and says how many entries the region continues with. Later entries that the region
+// acknowledged or signed are lost.
+//
+// The region then needs new keys, which begin its next generation. If it is the only region, the same entry adopts the
+// document with these keys. Otherwise the regions choose that document together, and this region signs nothing until
+// then.
+
+// recoveries says when the region continued from one disk.
+type recoveries struct {
+	_         struct{}    `cbor:",toarray"`
+	Began     Generations // a voter that knows of fewer was left behind
+	NeedsKeys bool        // see [NeedsKeys]
+}
+
+// Recover applies region.recover, which continues the region from a survivor's disk. It returns the document that the
+// caller must activate, or nil if the regions choose that together.
+func (c *Chain) Recover(ex *module.Exec, p *Proposal) (next *federation.Document, err error) {
+	if len(ex.Doc.Regions) == 1 {
+		return c.Adopt(ex, p)
+	}
+
+	if p.Version != 0 {
+		return nil, module.DenyUnrecorded(pci.RejectQuorumFailed,
+			"the regions of this federation choose the next document together: recover the region without one")
+	}
+
+	if err := c.checkAbandoned(ex, p.Recovery); err != nil {
+		return nil, err
+	}
+	return nil, c.beginGeneration(ex, p)
+}
+
+// checkAbandoned denies a recovery from a ledger other than the one that the operator has seen. The denial makes no
+// entry, because an entry would change that ledger.
+func (c *Chain) checkAbandoned(ex *module.Exec, a *entry.RecoverAction) error {
+	root, err := c.LedgerRoot()
+	if err != nil {
+		return err
+	}
+	if a.Entries != ex.Index || a.Root != root {
+		return module.DenyUnrecorded(pci.RejectSchema, "the ledger has %d entries with root %x, but the proof names %d with root %x",
+			ex.Index, root[:], a.Entries, a.Root[:])
+	}
+
+	return nil
+}
+
+// beginGeneration makes the survivor the only voter, and records the recovery.
+func (c *Chain) beginGeneration(ex *module.Exec, p *Proposal) error {
+	if err := c.Registry.KeepOnlyVoter(ex, p.Recovery.Survivor); err != nil {
+		return err
+	}
+
+	r, err := loadRecoveries(ex.Tx)
+	if err != nil {
+		return err
+	}
+
+	signedMillis := p.Envelope.TimestampMicros() / 1000
+	r.Began = append(r.Began, Recovery{Kept: p.Recovery.Kept, SignedMillis: signedMillis})
+	r.NeedsKeys = len(ex.Doc.Regions) > 1
+	return kv.Save(ex.Tx, stateRecovery.Key(""), &r)
+}
+
+func loadRecoveries(state store.Getter) (r recoveries, err error) {
+	_, err = kv.Load(state, stateRecovery.Key(""), &r)
+	return r, err
+}
+
+// NeedsKeys reports whether a region needs new keys. Either there is evidence against it, or it was recovered in a
+// federation of several regions and may have lost statements that it signed. Until a document gives it new keys, it
+// makes no checkpoints and gives no votes.
+func NeedsKeys(state store.Getter, region string) (bool, error) {
+	r, err1 := loadRecoveries(state)
+	lied, err2 := attestation.HasEvidence(state, region)
+	return r.NeedsKeys || lied, errors.Join(err1, err2)
+}
+
+// NeedsKeys is [NeedsKeys] for the view's region.
+func (v View) NeedsKeys() (bool, error) { return NeedsKeys(v.state, v.region) }
+
+// clearNeedsKeys clears NeedsKeys if the next document has new keys for the region.
+func clearNeedsKeys(ex *module.Exec, next *federation.Document) error {
+	r, err := loadRecoveries(ex.Outer)
+	if err != nil || !r.NeedsKeys || next.Origin(ex.Region.Name) == ex.Doc.Origin(ex.Region.Name) {
+		return err
+	}
+	r.NeedsKeys = false
+	return kv.Save(ex.Outer, stateRecovery.Key(""), &r)
+}

@@ -1,0 +1,67 @@
+package documents
+
+import (
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// reportRecord points to the region's latest report. A report is too long for a ledger entry, so the entry has only its
+// digest. The text is stored and replicated like a federation document.
+type reportRecord struct {
+	_       struct{} `cbor:",toarray"`
+	Version int64    // see [attestation.LockReport]
+	Digest  [32]byte
+}
+
+// report records the region's lock report, once under each document. The step must have the report's digest and the
+// region's signature. Other regions act on a report before a checkpoint covers it, and may get it from a former voter.
+func report(ex *module.Exec, s *entry.DocumentStep, text []byte) (taken bool, err error) {
+	var last reportRecord
+	if _, err := kv.Load(ex.Outer, stateReport.Key(""), &last); err != nil || last.Version >= s.Version {
+		return false, err
+	}
+	if needs, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needs {
+		return false, err
+	}
+
+	// A voter makes the text itself. A node that follows the ledger receives it with the entry.
+	if text == nil {
+		text, err = attestation.ViewOf(ex).ReportText(ex.Doc)
+	}
+	if err != nil {
+		return false, err
+	}
+
+	if federation.DigestOf(text) != s.Report || !ex.Doc.SignedReport(ex.Region.Name, s.Report, s.Endorsements) {
+		return false, nil
+	}
+
+	ex.Outer.Set(textKey(s.Report), text)
+	noteNamed(ex.Outer, ex.Index, s.Report, false)
+	return true, kv.Save(ex.Outer, stateReport.Key(""), &reportRecord{Version: s.Version, Digest: s.Report})
+}
+
+// LockReport returns the region's latest report.
+func (v View) LockReport() (report attestation.LockReport, err error) {
+	var r reportRecord
+	found, err := kv.Load(v.state, stateReport.Key(""), &r)
+	if err != nil || !found {
+		return report, err
+	}
+
+	text, err := v.Text(r.Digest)
+	if err == nil {
+		report, err = attestation.ParseReport(r.Version, text)
+	}
+	if err != nil {
+		return report, fmt.Errorf("lock report of region %s: %w", v.region, err)
+	}
+
+	report.Region = v.region
+	return report, nil
+}

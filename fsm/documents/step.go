@@ -1,0 +1,219 @@
+package documents
+
+import (
+	"errors"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// StepCommand is the payload of the Raft command by which a region takes a step toward the next federation document.
+type StepCommand struct {
+	_    struct{} `cbor:",toarray"`
+	Step entry.DocumentStep
+	// Document is the canonical form of the document, for [entry.StepAdopt] and for a [entry.StepPrepare] without Seen.
+	Document []byte
+	// Proof is needed if such a prepare readmits another region. It is the consistency proof between the kept entries
+	// and the lock on that region.
+	Proof tlog.TreeProof
+}
+
+// Apply checks a step against the region's locks, which a replay cannot do because locks are not in the ledger. Then
+// it continues like [Chain.TakeStep]. A prepare that readmits a region freezes the lock on it.
+func (c *Chain) Apply(ex *module.Exec, cmd *StepCommand) (taken bool, next *federation.Document, err error) {
+	if ex.Doc == nil {
+		return false, nil, nil
+	}
+
+	allowed := true
+	var text []byte
+	switch cmd.Step.Step {
+	case entry.StepAdopt:
+		text = cmd.Document
+	case entry.StepPrepare:
+		allowed, err = mayPrepare(ex, cmd)
+	case entry.StepCommit:
+		// A region first finishes the last handover of locks, so that its next report is complete.
+		allowed, err = attestation.ViewOf(ex).LocksTaken()
+	}
+	if err != nil || !allowed {
+		return false, nil, err
+	}
+
+	return c.TakeStep(ex, &cmd.Step, text)
+}
+
+// mayPrepare checks the document of a prepare against the region's locks.
+func mayPrepare(ex *module.Exec, c *StepCommand) (bool, error) {
+	// The first quorum for a document has checked it. A region whose lock is on a fork must be able to join a later
+	// round, or the regions that committed to the document would block all further changes.
+	step := &c.Step
+	if step.Seen > 0 {
+		return step.Seen < step.Round && quorumPrepared(ex, step, step.Seen), nil
+	}
+
+	if federation.DigestOf(c.Document) != step.Digest {
+		return false, nil
+	}
+	next, err := federation.Parse(c.Document)
+	if err != nil || ex.Doc.CheckSuccessor(next) != nil {
+		return false, nil //nolint:nilerr // every replica rejects it
+	}
+
+	origin := next.Readmitted()
+	if origin == nil || origin.Name == ex.Region.Name {
+		return true, nil
+	}
+	return attestation.FreezeForReadmission(ex, origin, c.Proof)
+}
+
+// TakeStep records a step in [module.Exec.Outer], if it follows from the steps before. The caller must then activate
+// next, unless that is nil, and append the step's entry. text is the document or the report that the step needs.
+func (c *Chain) TakeStep(
+	ex *module.Exec, step *entry.DocumentStep, text []byte,
+) (taken bool, next *federation.Document, err error) {
+	if ex.Doc == nil || len(ex.Doc.Regions) == 1 {
+		return false, nil, nil
+	}
+
+	due := ex.Doc.Version + 1
+	if step.Step == entry.StepReport {
+		due = ex.Doc.Version
+	}
+	if step.Version != due {
+		return false, nil, nil
+	}
+
+	switch step.Step {
+	case entry.StepAdopt:
+		return c.adoptDecided(ex, step, text)
+	case entry.StepReport:
+		taken, err = report(ex, step, text)
+	default:
+		taken, err = voteForDocument(ex, step)
+	}
+	return taken, nil, err
+}
+
+// adoptDecided returns the document that a quorum of the regions has chosen.
+func (c *Chain) adoptDecided(
+	ex *module.Exec, step *entry.DocumentStep, text []byte,
+) (taken bool, next *federation.Document, err error) {
+	if ex.Doc.CheckDecision(step.Decision()) != nil {
+		return false, nil, nil //nolint:nilerr // every replica refuses it
+	}
+
+	next, err = c.nextDocument(ex, &entry.DocumentAction{Version: step.Version, Digest: step.Digest}, text, true)
+	if _, refused := errors.AsType[module.UnrecordedError](err); refused {
+		return false, nil, nil // by every replica
+	}
+	if err != nil {
+		return false, nil, err
+	}
+
+	if !continuesUnder(ex, next) {
+		return false, nil, nil
+	}
+	if err := c.CheckLineage(ex.Outer, ex.Region.Name, next); err != nil {
+		return false, nil, err
+	}
+	if err := clearNeedsKeys(ex, next); err != nil {
+		return false, nil, err
+	}
+
+	ex.Outer.Set(textKey(step.Digest), next.Canonical())
+	return true, next, nil
+}
+
+// continuesUnder reports whether the next document lets the region continue its ledger.
+//
+// It does not compare the root of the kept entries, because not every replica has their hashes. An honest leader does,
+// with fsm.View.Continues. A dishonest one gains nothing, because the kept entries become the other regions' lock.
+func continuesUnder(ex *module.Exec, next *federation.Document) bool {
+	if ex.Doc.SameLedger(next, ex.Region.Name) {
+		return true
+	}
+
+	readmitted := next.Readmitted()
+	return readmitted != nil && readmitted.Name == ex.Region.Name && readmitted.Keeps.Entries <= ex.Index
+}
+
+// voteForDocument records a vote or its signature.
+func voteForDocument(ex *module.Exec, s *entry.DocumentStep) (taken bool, err error) {
+	if needs, err := NeedsKeys(ex.Outer, ex.Region.Name); err != nil || needs {
+		return false, err
+	}
+	c, err := loadChoice(ex.Outer)
+	if err != nil {
+		return false, err
+	}
+
+	if valid := applyStep(ex, c, s); !valid {
+		return false, nil
+	}
+	return true, kv.Save(ex.Outer, stateChoice.Key(""), c)
+}
+
+// applyStep applies a step to c. If the step breaks a rule of docs/reference/protocol.md, it returns false, and c is
+// not valid.
+func applyStep(ex *module.Exec, c *Choice, s *entry.DocumentStep) bool {
+	switch s.Step {
+	case entry.StepPrepare:
+		if s.Round <= c.Round() {
+			return false
+		}
+		boundToAnother := c.Committed.Round > 0 && c.Committed.Digest != s.Digest
+		if boundToAnother && !mayLeave(ex, c, s) {
+			return false
+		}
+		c.Prepared = append(c.Prepared, Ballot{Round: s.Round, Digest: s.Digest})
+		c.Prepared = c.Prepared[max(0, len(c.Prepared)-preparedMax):]
+		return true
+	case entry.StepCommit:
+		outdated := s.Round < max(1, c.Round()) || s.Round <= c.Committed.Round
+		if outdated || !quorumPrepared(ex, s, s.Round) {
+			return false
+		}
+		c.Committed = Ballot{Round: s.Round, Digest: s.Digest}
+		c.Proof = s.Endorsements
+		return true
+	case entry.StepSignPrepare:
+		return len(c.Prepared) > 0 && addSignature(ex, &c.Prepared[len(c.Prepared)-1], s)
+	case entry.StepSignCommit:
+		return addSignature(ex, &c.Committed, s)
+	default:
+		return false
+	}
+}
+
+// mayLeave reports whether a region may prepare a document although it is bound to another one. It may if a quorum has
+// prepared the document since.
+func mayLeave(ex *module.Exec, c *Choice, s *entry.DocumentStep) bool {
+	return s.Seen > c.Committed.Round && s.Seen < s.Round && quorumPrepared(ex, s, s.Seen)
+}
+
+// quorumPrepared reports whether a step's endorsements show that a quorum prepared its document in a round.
+func quorumPrepared(ex *module.Exec, s *entry.DocumentStep, round int64) bool {
+	return ex.Doc.CheckQuorum(s.Vote(round, false), s.Endorsements) == nil
+}
+
+// addSignature adds the region's signature to its latest vote.
+func addSignature(ex *module.Exec, b *Ballot, s *entry.DocumentStep) bool {
+	awaitsSignature := b.Round == s.Round && b.Digest == s.Digest && len(b.Signature) == 0
+	byThisRegion := len(s.Endorsements) == 1 && s.Endorsements[0].Region == ex.Region.Name
+	if !awaitsSignature || !byThisRegion {
+		return false
+	}
+
+	vote := s.Vote(s.Round, s.Step == entry.StepSignCommit)
+	if ex.Doc.CheckEndorsement(vote, &s.Endorsements[0]) != nil {
+		return false
+	}
+	b.Signature = s.Endorsements[0].Signature[:]
+	return true
+}

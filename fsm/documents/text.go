@@ -1,0 +1,93 @@
+package documents
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// noteNamed records that the entry at an index names a text, and whether it makes that the active document.
+func noteNamed(tx *kv.Tx, index int64, digest [32]byte, activates bool) {
+	record := digest[:]
+	if !activates {
+		record = append(record, 0)
+	}
+	tx.Set(kv.Numbered(keyNamed, index), record)
+}
+
+func readNamed(key, value []byte) (index int64, digest [32]byte, activates bool, err error) {
+	// One more byte follows the digest of a document that did not become active: see [noteNamed].
+	activates = len(value) == len(digest)
+	validLength := activates || len(value) == len(digest)+1
+	if len(key) != 1+8 || !validLength {
+		return 0, digest, false, fmt.Errorf("record %q of a document has %d bytes", key, len(value))
+	}
+
+	index = int64(binary.BigEndian.Uint64(key[1:])) //nolint:gosec // written from an int64
+	return index, [32]byte(value[:32]), activates, nil
+}
+
+// LoadText returns the stored document or lock report with a digest, or [store.ErrNotFound].
+func LoadText(state store.Getter, digest [32]byte) ([]byte, error) { return state.Get(textKey(digest)) }
+
+// Export visits the records that a snapshot needs: those of all texts. [ImportEntry] derives the others.
+func (v View) Export(ctx context.Context, visit func(key, value []byte) error) error {
+	return kv.ScanTable(ctx, v.state, keyText, visit)
+}
+
+// IsTextKey reports whether a key, which must not be empty, is in the table that [View.Export] visits.
+func IsTextKey(key []byte) bool { return key[0] == keyText }
+
+// ImportText stores an untrusted record of [View.Export], and removes it from the needed texts. It fails if the text is
+// not needed, or is under another key than its own.
+func ImportText(tx *kv.Tx, key, text []byte, needed map[[32]byte]bool) error {
+	digest := federation.DigestOf(text)
+	if !needed[digest] || !bytes.Equal(key, textKey(digest)) {
+		return errors.New("no entry names this document")
+	}
+
+	delete(needed, digest)
+	tx.Set(key, text)
+	return nil
+}
+
+// ImportEntry derives the record of an imported entry that names a text, and adds that text to the needed ones.
+func ImportEntry(tx *kv.Tx, e *entry.Entry, needed map[[32]byte]bool) {
+	if digest, names := e.NeedsDocument(); names {
+		_, activates := e.Activates()
+		noteNamed(tx, e.Index, digest, activates)
+		needed[digest] = true
+	}
+}
+
+// Check checks the digest of every document that the ledger names, and which one is active.
+func (v View) Check(ctx context.Context, active [32]byte) error {
+	last := [32]byte{}
+	err := kv.ScanTable(ctx, v.state, keyNamed, func(key, value []byte) error {
+		_, digest, activates, err := readNamed(key, value)
+		if err != nil {
+			return err
+		}
+		if activates {
+			last = digest
+		}
+
+		text, err := v.Text(digest)
+		if err == nil && federation.DigestOf(text) != digest {
+			err = fmt.Errorf("%w: the document stored under digest %x has another digest", kv.ErrDiverged, digest)
+		}
+		return err
+	})
+	if err == nil && last != active {
+		err = fmt.Errorf("%w: the last document put in force has digest %x, but the state names %x",
+			kv.ErrDiverged, last, active)
+	}
+	return err
+}
