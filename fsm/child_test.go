@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -75,13 +76,13 @@ func (c child) anchors(region string, certificate []byte, proof []merkle.Hash) *
 	return c.as(region).Sign(action.ChildAnchor, entry.AnchorData("a", c.Name, certificate, proof), "")
 }
 
-func (c child) last(region string) fsm.Anchor {
+func (c child) last(region string) children.Anchor {
 	c.r.t.Helper()
-	got, err := c.r.view().Child(c.Name)
+	got, err := c.r.view().Children().Get(c.Name)
 	if err != nil {
 		c.r.t.Fatal(err)
 	}
-	return got.Regions[slices.IndexFunc(got.Regions, func(r fsm.ChildRegion) bool { return r.Name == region })].Anchor
+	return got.Regions[slices.IndexFunc(got.Regions, func(r children.Region) bool { return r.Name == region })].Anchor
 }
 
 // adoption returns the next document, with the signatures of the fewest regions, or of the operator of the only one.
@@ -174,10 +175,10 @@ func TestAnchorsAreRecorded(t *testing.T) {
 	}
 
 	size := c.Anchored["b"]
-	if got, want := c.last("b"), (fsm.Anchor{Origin: "leaf/b", Size: size, Root: c.Ledger.Root(size), Index: rec.Index, TimeMillis: r.now}); got != want {
+	if got, want := c.last("b"), (children.Anchor{Origin: "leaf/b", Size: size, Root: c.Ledger.Root(size), Index: rec.Index, TimeMillis: r.now}); got != want {
 		t.Errorf("the last anchor is %+v, want %+v", got, want)
 	}
-	if got := c.last("a"); got != (fsm.Anchor{Origin: "leaf/a"}) {
+	if got := c.last("a"); got != (children.Anchor{Origin: "leaf/a"}) {
 		t.Errorf("a region without anchors has %+v", got)
 	}
 
@@ -194,11 +195,11 @@ func TestAnchorsAreRecorded(t *testing.T) {
 		}
 	}
 
-	page, err := v.Children("bud", 1)
+	page, err := v.Children().List("bud", 1)
 	if err != nil || len(page) != 1 || page[0].Name != "leaf" || page[0].DocumentDigest != c.Document.Digest() || len(page[0].Regions) != 4 {
 		t.Errorf("the child after bud: %+v, %v", page, err)
 	}
-	if _, err := v.Child("twig"); !errors.Is(err, fsm.ErrNotFound) {
+	if _, err := v.Children().Get("twig"); !errors.Is(err, fsm.ErrNotFound) {
 		t.Errorf("an unknown child: %v", err)
 	}
 	r.checked()
@@ -297,7 +298,7 @@ func TestChildChangesItsKeys(t *testing.T) {
 	r.refusedAs("anchor-certificate-invalid", withEntry, c.anchors("b", thief.Certificate("b", size+1, root, r.now), proof))
 	r.refusedAs("anchor-certificate-invalid", withEntry, c.anchors("a", thief.Certificate("a", 1, root, r.now), nil)) // b has cosigned
 	r.refusedAs("child-key-differs", withoutEntry, child{thief, r}.anchors("b", c.Certificate("b", size+1, root, r.now), proof))
-	if v := r.view(); v.IsChildKey("leaf", "b", thief.Cosign["b"].Public()) || !v.IsChildKey("leaf", "b", c.Cosign["b"].Public()) {
+	if v := r.view(); v.Children().HasKey("leaf", "b", thief.Cosign["b"].Public()) || !v.Children().HasKey("leaf", "b", c.Cosign["b"].Public()) {
 		t.Error("IsChildKey does not follow the adoption")
 	}
 	r.refusedAs("anchor-not-extending", withEntry, c.anchors("b", c.Certificate("b", size+1, merkle.Hash{1}, r.now), nil))
@@ -397,7 +398,7 @@ func TestNameOfAChildIsNeverReused(t *testing.T) {
 	r.refusedAs("child-removed", withEntry, r.removal("leaf"))
 	r.refusedAs("child-removed", withoutEntry, c.next("a"))
 	r.refusedAs("child-exists", withEntry, r.registration("leaf", c.Document))
-	if got, err := r.view().Child("leaf"); err != nil || !got.Removed || c.last("a") != was || r.view().IsChildKey("leaf", "a", c.Cosign["a"].Public()) {
+	if got, err := r.view().Children().Get("leaf"); err != nil || !got.Removed || c.last("a") != was || r.view().Children().HasKey("leaf", "a", c.Cosign["a"].Public()) {
 		t.Errorf("the removed child is %+v, %v", got, err)
 	}
 	r.checked()
@@ -555,7 +556,7 @@ func TestAStrangerDoesNotMakeAParentParseTheChildsDocument(t *testing.T) {
 	document := c.Document.Canonical()
 
 	parsing := testing.AllocsPerRun(1, func() { _, _ = federation.Parse(document) })
-	refusing := testing.AllocsPerRun(1, func() { r.refusedAs(fsm.ReasonChildAdoption, withoutEntry, proof) })
+	refusing := testing.AllocsPerRun(1, func() { r.refusedAs(children.ReasonAdoption, withoutEntry, proof) })
 	if refusing >= parsing {
 		t.Errorf("the refusal took %.0f allocations, want fewer than the %.0f of parsing", refusing, parsing)
 	}

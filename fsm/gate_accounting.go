@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"github.com/bizra/bizra/fsm/accounting"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -26,17 +27,17 @@ func (m *Machine) checkQuota(eval *evaluation) error {
 
 	until, reason := eval.standing.Exhausted(m.exec())
 	child := eval.sender.child
-	if until == 0 && child != nil && child.ledger.UntilMillis > eval.at.Log {
-		until = child.ledger.UntilMillis
-		reason = ReasonChildQuota
+	if until == 0 && child != nil && child.UntilMillis() > eval.at.Log {
+		until = child.UntilMillis()
+		reason = children.ReasonQuota
 	}
 	if until == 0 {
 		return nil
 	}
 
 	// Nodes hold back a limited sender by its key, but an unlisted sender can take a new key each time.
-	if child != nil && child.unlisted {
-		return module.Deny(pci.RejectRoleViolation, ReasonChildKey)
+	if child != nil && child.Unlisted {
+		return module.Deny(pci.RejectRoleViolation, children.ReasonKey)
 	}
 
 	eval.limited = eval.standing.Status(eval.at)
@@ -62,7 +63,7 @@ func (m *Machine) countUsage(eval *evaluation) error {
 		return err
 	}
 	if eval.sender.child != nil {
-		return m.chargeChild(eval, size)
+		return eval.sender.child.Charge(m.exec(), eval.act.name, size)
 	}
 	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -49,7 +49,7 @@ func TestOneChildCannotUseUpItsParent(t *testing.T) {
 					anchored := c.Anchored["r000"]
 					rec := r.submit(tc.proof(c))[0]
 					if !rec.HasEntry {
-						if rec.Code != pci.RejectRateLimited || rec.Reason != fsm.ReasonChildQuota || int64(rec.Agent.Until) <= r.now {
+						if rec.Code != pci.RejectRateLimited || rec.Reason != children.ReasonQuota || int64(rec.Agent.Until) <= r.now {
 							t.Fatalf("the limit is reported as %+v", rec)
 						}
 						c.Anchored["r000"] = anchored
@@ -69,7 +69,7 @@ func TestOneChildCannotUseUpItsParent(t *testing.T) {
 			}
 
 			// The region had saved up one minute, and its last proof may exceed the share.
-			const bytesMax, signaturesMax = (minutes + 1) * fsm.ChildBytesPerMinute / regions, (minutes + 1) * fsm.ChildSignaturesPerMinute / regions
+			const bytesMax, signaturesMax = (minutes + 1) * children.BytesPerMinute / regions, (minutes + 1) * children.SignaturesPerMinute / regions
 			signatures := entries * tc.signatures
 			if bytes > bytesMax+largest || signatures > signaturesMax+tc.signatures || bytes < bytesMax*9/10 && signatures < signaturesMax*9/10 {
 				t.Errorf("the region got %d bytes and %d signatures, want about %d or %d",
@@ -95,7 +95,7 @@ func TestSmallChildrenMayAnchorEverySecond(t *testing.T) {
 func TestAdoptionsOfAChildAreLimited(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	c := r.child("leaf", 2)
-	for range fsm.ChildAdoptionsPerDay {
+	for range children.AdoptionsPerDay {
 		r.now += 10_000
 		r.refusedAs("child-adoption-invalid", withEntry, c.brings("b", &entry.Adoption{Document: c.Document.Next().Canonical()})) // does not count
 		c.adopt(unchanged)
@@ -113,7 +113,7 @@ func TestRegionsOfAChildAreLimited(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	r.refusedAs("child-too-large", withEntry, r.registration("large", fsmtest.NewChild("large", entry.ChildRegionsMax+1).Document))
 	c := r.child("leaf", 2)
-	for i := 2; i < fsm.ChildRegionsEverMax; i++ {
+	for i := 2; i < children.RegionsEverMax; i++ {
 		r.now += hour
 		c.adopt(begun(fmt.Sprint("z", i)))
 		c.adopt(dropped(fmt.Sprint("z", i)))
@@ -124,10 +124,10 @@ func TestRegionsOfAChildAreLimited(t *testing.T) {
 		r.now += hour
 		c.adopt(change)
 		r.want(pci.Success, c.next("a"))
-		r.refusedAs(fsm.ReasonChildKey, withoutEntry, c.next("z"))
+		r.refusedAs(children.ReasonKey, withoutEntry, c.next("z"))
 	}
-	if child, err := r.view().Child("leaf"); err != nil || len(child.Regions) != fsm.ChildRegionsEverMax {
-		t.Errorf("the parent has %+v (%v), want %d regions", child, err, fsm.ChildRegionsEverMax)
+	if child, err := r.view().Children().Get("leaf"); err != nil || len(child.Regions) != children.RegionsEverMax {
+		t.Errorf("the parent has %+v (%v), want %d regions", child, err, children.RegionsEverMax)
 	}
 	r.want(pci.Success, r.removal("leaf"))
 }
@@ -164,7 +164,7 @@ func TestLargestChildFitsInEnvelopes(t *testing.T) {
 func TestChildrenOfARegionAreLimited(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3))
 	d := fsmtest.NewChild("leaf", 1).Document
-	for i := range fsm.ChildrenMax {
+	for i := range children.Max {
 		r.want(pci.Success, r.registration(fmt.Sprint(i), d))
 	}
 	r.refusedAs("too-many-children", withEntry, r.registration("leaf", d))
@@ -181,9 +181,9 @@ func TestNewKeysAreNeverOnlyRateLimited(t *testing.T) {
 	for r.submit(c.brings("a", bad))[0].HasEntry {
 		continue
 	}
-	r.refusedAs(fsm.ReasonChildQuota, withoutEntry, c.brings("a", bad))
+	r.refusedAs(children.ReasonQuota, withoutEntry, c.brings("a", bad))
 	c.Cosign["a"] = fsmtest.Key("stranger")
-	r.refusedAs(fsm.ReasonChildKey, withoutEntry, c.brings("a", bad))
+	r.refusedAs(children.ReasonKey, withoutEntry, c.brings("a", bad))
 }
 
 // Anybody may send the adoption of a child of one region. A document with thousands of faults takes milliseconds to
@@ -212,7 +212,7 @@ func TestAStrangersDocumentIsNotParsed(t *testing.T) {
 		"the stranger's proof": c.Keyholder(fsmtest.Key("stranger"), r.now).Sign(action.FederationAdopt, adopts, ""),
 	} {
 		env := c.brings("a", &entry.Adoption{Document: document, Proof: proof})
-		if n := testing.AllocsPerRun(1, func() { r.refusedAs(fsm.ReasonChildAdoption, withoutEntry, env) }); n > faults {
+		if n := testing.AllocsPerRun(1, func() { r.refusedAs(children.ReasonAdoption, withoutEntry, env) }); n > faults {
 			t.Errorf("with %s, the refusal took %.0f allocations: the document was parsed", name, n)
 		}
 	}

@@ -32,10 +32,4 @@ const (
 	stateSweep   kv.Prefix = "sweep"    // key at which [Machine.sweep] continues
 
 	stateRegionRules kv.Prefix = "region-rules"
-
-	stateChildren      kv.Prefix = "children"        // number of children that are not removed
-	stateChild         kv.Prefix = "child/"          // ‖ name
-	stateChildDocument kv.Prefix = "child-document/" // ‖ name: canonical form of its document
-	stateChildLedger   kv.Prefix = "child-ledger/"   // ‖ name ‖ "/" ‖ region
-
 )

@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
@@ -159,7 +160,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 	case getsNoEntry:
 		m.scratch.Reset()
 		return false, err
-	case denied && child != nil && child.unlisted:
+	case denied && child != nil && child.Unlisted:
 		// Anybody can send a proof with an unlisted key, and a stranger must not use up the child's share.
 		m.scratch.Reset()
 		return false, module.UnrecordedError{Reject: rej}
@@ -234,7 +235,7 @@ func (m *Machine) reportVoters(act *parsedAction, res *Result) {
 // sender is the signer of a proof.
 type sender struct {
 	registry.Sender
-	child *childSender // set if the agent is a region of a child
+	child *children.Sender // set if the agent is a region of a child
 }
 
 // admit runs the gates whose denials make no entry: the form of the data, the sender, the tip, TIMESTAMP and REPLAY.
@@ -301,8 +302,12 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 		holder, err := registry.FindGrant(m.exec(), env, act.senders)
 		return sender{Sender: holder}, err
 	}
-	if act.byChild() || entry.IsChildAgent(env.Sender.AgentID) {
-		return m.findChild(eval)
+	if act.senders == action.Children || entry.IsChildAgent(env.Sender.AgentID) {
+		child, err := children.FindSender(m.exec(), m.registry, env, &act.child)
+		if err != nil {
+			return sender{}, err
+		}
+		return sender{Sender: registry.Sender{Agent: child.Agent}, child: child}, nil
 	}
 
 	recovers := act.changesRegion() && m.region.IsRecoveryKey(key)

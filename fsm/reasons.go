@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/bizra/bizra/fsm/approvals"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/registry"
@@ -12,7 +13,6 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/protocol/outcome"
 )
@@ -37,25 +37,6 @@ const (
 
 	reasonRulesChanged = "rules-changed"
 	reasonRulesOlder   = "rules-not-newer"
-
-	reasonChildExists        = "child-exists"
-	ReasonChildUnknown       = "child-unknown"
-	ReasonChildRemoved       = "child-removed"
-	reasonChildrenFull       = "too-many-children"
-	reasonChildTooLarge      = "child-too-large"
-	reasonChildIsParent      = "child-is-parent"
-	reasonChildrenOnly       = "children-only"
-	ReasonChildKey           = "child-key-differs"
-	ReasonChildVersion       = "child-version-not-next"
-	ReasonChildAdoption      = "child-adoption-invalid"
-	reasonChildAdoptions     = "child-adoptions-spent"
-	ReasonChildQuota         = "child-quota"
-	reasonAnchorCertificate  = "anchor-certificate-invalid"
-	reasonAnchorOrigin       = "anchor-of-another-ledger"
-	ReasonAnchorGeneration   = "anchor-of-another-generation"
-	ReasonAnchorDocument     = "anchor-document-differs"
-	ReasonAnchorNotNewer     = "anchor-not-newer"
-	ReasonAnchorNotExtending = "anchor-not-extending"
 )
 
 // sentences explains each reason and says what to do.
@@ -85,39 +66,6 @@ var sentences = map[string]string{
 	reasonLastingFull: fmt.Sprintf("The state keeps at most %d permanent records for one operator key, one "+
 		"invitation, or all agents that registered themselves; use another operator key or a new invitation.",
 		LastingRecordsMax),
-	reasonChildExists: "A child has or had this name, and a name is never used twice; choose another one.",
-	ReasonChildUnknown: "No child has this name in this region; " +
-		"`bizra federation child list` shows the names that its operators have registered.",
-	ReasonChildRemoved: "An operator has removed this child; " +
-		"register it anew under another name with `bizra federation child add`.",
-	reasonChildrenFull: fmt.Sprintf(
-		"A region has at most %d children; remove one, or register this one in another region.", ChildrenMax),
-	reasonChildTooLarge: entry.ErrChildTooLarge.Error(),
-	reasonChildIsParent: "The child is this federation, and a federation cannot be its own parent; " +
-		"use the document of another one.",
-	reasonChildrenOnly: "Only the agents of the child in data.child may send its actions, " +
-		"and they may send no others; their ids are child/<child>/<region>.",
-	ReasonChildKey: "The child's document, as the parent knows it, does not list this cosign key for this region; " +
-		"a region that it lists must send child.adopt first.",
-	ReasonChildVersion: "The document is not the one after the child's that the parent knows; " +
-		"send each version once, in order.",
-	ReasonChildAdoption: "The signatures do not prove that this document follows the child's that the parent knows; " +
-		"if it did, register the child anew under another name.",
-	reasonChildAdoptions: fmt.Sprintf("A child may adopt %d documents a day; try again after midnight UTC.",
-		ChildAdoptionsPerDay),
-	ReasonChildQuota: "This region of the child has used up its share of the parent's ledger and processors; " +
-		"anchor less often.",
-	reasonAnchorCertificate: "data.certificate is not a certificate with exactly a quorum of the child's regions; " +
-		"send it without the lines of witnesses.",
-	reasonAnchorOrigin: "A region of a child may anchor only its own ledger.",
-	ReasonAnchorGeneration: "The region has begun a new generation, which cannot continue its anchors; " +
-		"register the child anew under another name with `bizra federation child add`.",
-	ReasonAnchorDocument: "The certificate names another document of the child than the parent knows; " +
-		"send child.adopt first, or wait for a newer certificate.",
-	ReasonAnchorNotNewer: "The parent already has this anchor, or one of a longer ledger; " +
-		"wait for a newer certificate.",
-	ReasonAnchorNotExtending: "data.proof does not show that the ledger extends the last anchor. " +
-		"Prove it from the size of that anchor; if that fails too, the ledger has forked.",
 	session.ReasonSessionExists: "A session with this id exists; choose another id, or continue from its head.",
 	session.ReasonSessionUnknown: "No session with this id exists here, or it was idle for limits.history_days; " +
 		"to open it, set payload.state_hash and data.region to document_digest and region from GET /v1/policy.",
@@ -150,6 +98,7 @@ func sentence(reason string) string {
 		approvals.Explain(reason),
 		registry.Explain(reason),
 		documents.Explain(reason),
+		children.Explain(reason),
 		grant.Explain(reason),
 		market.Reason(reason).Explain(),
 	)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/internal/periodic"
@@ -301,7 +302,7 @@ func (t *tree) forkLeaf(ctx context.Context, forks *invariant.Tally, leaf *branc
 		}
 
 		forks.Checked()
-		if o.Receipt.Reason != fsm.ReasonAnchorNotExtending {
+		if o.Receipt.Reason != children.ReasonAnchorNotExtending {
 			forks.Violatedf("%s answered a fork of %s/%s at %d entries with %v %s",
 				leaf.parent.name, leaf.name, region, forked, o.Receipt.Code, o.Receipt.Reason)
 			return errDecided
@@ -325,6 +326,6 @@ func (t *tree) forkLeaf(ctx context.Context, forks *invariant.Tally, leaf *branc
 	t.fork = fmt.Sprintf("A thief with all keys of %s rewrote entry %d of region %s, "+
 		"and signed that with a full quorum at %d and %d entries. "+
 		"The parent refused both (%s), and accepted the next honest anchor.",
-		leaf.name, size-1, region, size, 2*size, fsm.ReasonAnchorNotExtending)
+		leaf.name, size-1, region, size, 2*size, children.ReasonAnchorNotExtending)
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/accounting"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -30,7 +31,7 @@ func receiptCost(r *fsm.Receipt, bytes int) float64 {
 		return leastCost(bytes)
 	case r.HasEntry:
 		return 0
-	case r.Reason == fsm.ReasonChildAdoption:
+	case r.Reason == children.ReasonAdoption:
 		return falseAdoptionCost
 	case r.Code == pci.RejectRateLimited && r.Reason != accounting.ReasonSharedQuota:
 		return 0 // throttle limits that agent by its key, and others may share its address

@@ -19,6 +19,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -91,7 +92,7 @@ func (c *cast) refusesClient(t *testing.T, node int) bool {
 
 func TestASenderPaysOnEveryRouteEvenIfItHangsUp(t *testing.T) {
 	const leader, follower, member = 0, 1, 3
-	falseAdoption := fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: fsm.ReasonChildAdoption}
+	falseAdoption := fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: children.ReasonAdoption}
 	routes := map[string]struct {
 		node   int
 		libp2p bool

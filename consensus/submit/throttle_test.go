@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/accounting"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
@@ -85,7 +86,7 @@ func TestProofsWithoutAnEntryAreBounded(t *testing.T) {
 				fsm.Receipt{Code: pci.RejectRateLimited, Reason: accounting.ReasonSharedQuota},
 				badSignaturesBurst + 1,
 			},
-			"false adoptions": {fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: fsm.ReasonChildAdoption}, 5},
+			"false adoptions": {fsm.Receipt{Code: pci.RejectQuorumFailed, Reason: children.ReasonAdoption}, 5},
 			"on record":       {fsm.Receipt{HasEntry: true, Repeated: true}, 32*badSignaturesBurst + 1},
 			"missed tips":     {fsm.Receipt{Code: pci.RejectStateMismatch}, 32*badSignaturesBurst + 1},
 			"entries":         {fsm.Receipt{HasEntry: true}, 10_000},

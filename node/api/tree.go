@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/auth"
@@ -83,13 +84,13 @@ func (s *Server) tree(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 		t := wire.Tree{Origin: doc.Origin(v.Region()), Parent: standing.Parent}
-		list, err := v.Children(a[afterParam], a.limit()+1)
-		t.Children, t.Next = pageOf(list, a, childOf, func(last, _ *fsm.Child) string { return last.Name })
+		list, err := v.Children().List(a[afterParam], a.limit()+1)
+		t.Children, t.Next = pageOf(list, a, childOf, func(last, _ *children.Child) string { return last.Name })
 		return t, err
 	})
 }
 
-func childOf(c *fsm.Child) wire.Child {
+func childOf(c *children.Child) wire.Child {
 	shown := wire.Child{
 		Name:           c.Name,
 		Federation:     c.Federation,
@@ -108,7 +109,7 @@ func childOf(c *fsm.Child) wire.Child {
 	return shown
 }
 
-func anchorOf(a *fsm.Anchor) wire.Anchor {
+func anchorOf(a *children.Anchor) wire.Anchor {
 	return wire.Anchor{
 		Origin: a.Origin,
 		Size:   a.Size,
@@ -145,8 +146,8 @@ func (s *Server) link(r *http.Request, a args) (*reply, error) {
 }
 
 // childRegion returns a child and the last anchor of one of its regions, if the key is that region's.
-func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.Anchor, error) {
-	child, err := v.Child(name)
+func (v view) childRegion(name, region string, key [32]byte) (*children.Child, *children.Anchor, error) {
+	child, err := v.Children().Get(name)
 	switch {
 	case errors.Is(err, fsm.ErrNotFound):
 		return nil, nil, failf(http.StatusForbidden,
@@ -161,14 +162,14 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 			name)
 	}
 
-	at := slices.IndexFunc(child.Regions, func(r fsm.ChildRegion) bool { return r.Name == region })
-	if at < 0 && len(child.Regions) == fsm.ChildRegionsEverMax {
+	at := slices.IndexFunc(child.Regions, func(r children.Region) bool { return r.Name == region })
+	if at < 0 && len(child.Regions) == children.RegionsEverMax {
 		return nil, nil, failf(http.StatusForbidden,
 			"Only the first %d regions of child %q can anchor, and region %q is not one of them. "+
 				"Register the child under a new name with `bizra federation child add`, and set --parent-name.",
-			fsm.ChildRegionsEverMax, name, format.Truncate(region, 64))
+			children.RegionsEverMax, name, format.Truncate(region, 64))
 	}
-	if at < 0 || !v.IsChildKey(name, region, key) {
+	if at < 0 || !v.Children().HasKey(name, region, key) {
 		f := failf(http.StatusForbidden,
 			"Version %d of the document of child %q does not list this cosign key for region %q. "+
 				"Check --parent-name. After a change of keys, a region that it lists must send the next document.",
@@ -184,7 +185,7 @@ func (v view) childRegion(name, region string, key [32]byte) (*fsm.Child, *fsm.A
 // entries. The state has only the last anchor, so the child names earlier ones. Any index that is not one of its
 // anchors gets no chain.
 func (v view) chainOf(
-	standing *anchor.Status, child string, last *fsm.Anchor, pending string, have int64,
+	standing *anchor.Status, child string, last *children.Anchor, pending string, have int64,
 ) ([]byte, error) {
 	covered, err := standing.Size(v.View)
 	newest := int64(-1)

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
@@ -26,8 +26,8 @@ func treeOf283(r *http.Request) any {
 			}
 		}
 		return wire.Entries{Entries: []wire.Entry{
-			refusal(1100, "c282", fsm.ReasonAnchorNotExtending), refusal(1100, "c001", fsm.ReasonAnchorNotNewer),
-			refusal(1100, "c000", fsm.ReasonAnchorNotExtending), refusal(999, "c002", fsm.ReasonAnchorNotExtending),
+			refusal(1100, "c282", children.ReasonAnchorNotExtending), refusal(1100, "c001", children.ReasonAnchorNotNewer),
+			refusal(1100, "c000", children.ReasonAnchorNotExtending), refusal(999, "c002", children.ReasonAnchorNotExtending),
 		}}
 	}
 

@@ -8,7 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/sim/report"
 	"github.com/bizra/bizra/sim/scale"
@@ -78,8 +78,8 @@ func (s *scaleSettings) scale(cmd *cobra.Command) error {
 		return usagef("--nodes %g: it must be 1 to %g", s.devices, scale.DevicesMax)
 	case min(assumed.ProofsPerDay, assumed.LeafDevices) < 1 || max(assumed.ProofsPerDay, assumed.LeafDevices) > 1e7:
 		return usagef("--proofs %d, --leaf %d: each must be 1 to 10000000", assumed.ProofsPerDay, assumed.LeafDevices)
-	case assumed.Children < 2 || assumed.Children > fsm.ChildrenMax:
-		return usagef("--children %d: it must be 2 to %d", assumed.Children, fsm.ChildrenMax)
+	case assumed.Children < 2 || assumed.Children > children.Max:
+		return usagef("--children %d: it must be 2 to %d", assumed.Children, children.Max)
 	case slices.ContainsFunc(s.parts, func(p string) bool { return !slices.Contains(parts, p) }):
 		return usagef("--measure %s: it must be all, or some of %s",
 			strings.Join(s.parts, ","), strings.Join(parts, ", "))

@@ -1,0 +1,30 @@
+package fsm
+
+import (
+	"github.com/bizra/bizra/fsm/children"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// This file has the rows of the table of handlers that belong to the module children.
+
+func (a *parsedAction) readChild(o *pci.Object) { a.child = entry.ReadChildAction(a.name, o) }
+
+func (m *Machine) registerChild(eval *evaluation) error {
+	return children.Register(m.exec(), m.registry, &eval.act.child)
+}
+
+func (m *Machine) removeChild(eval *evaluation) error {
+	return children.Remove(m.exec(), m.registry, &eval.act.child)
+}
+
+func (m *Machine) adoptChild(eval *evaluation) error {
+	return children.Adopt(m.exec(), m.registry, eval.sender.child, &eval.act.child)
+}
+
+func (m *Machine) anchorChild(eval *evaluation) error {
+	return children.Extend(m.exec(), eval.sender.child, &eval.act.child)
+}
+
+// Children returns the view of the region's child federations.
+func (v *View) Children() children.View { return children.NewView(v.snap) }

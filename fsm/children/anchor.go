@@ -1,0 +1,65 @@
+package children
+
+import (
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
+)
+
+// Anchor is the latest checkpoint of a child's region that this region has accepted. Before the first one, only Origin
+// is set.
+type Anchor struct {
+	_          struct{} `cbor:",toarray"`
+	Origin     string   // origin line; it never changes
+	Size       int64
+	Root       [32]byte
+	Index      int64 // of the entry in this region's ledger
+	TimeMillis int64 // log time of that entry
+}
+
+// regionLedger is the state's record of one region of a child. It stays when the region leaves the child.
+type regionLedger struct {
+	_           struct{} `cbor:",toarray"`
+	Last        Anchor
+	UntilMillis int64 // see [regionLedger.charge]
+}
+
+// Extend applies child.anchor, which accepts a certificate of the sender's ledger. The signatures are checked last,
+// because they cost the most.
+func Extend(ex *module.Exec, from *Sender, a *entry.ChildAction) error {
+	last := &from.ledger.Last
+	signers := from.record.signers()
+	next, err := checkpoint.ParseUnverified(a.Certificate)
+	switch {
+	case err != nil:
+		return module.Deny(pci.RejectQuorumFailed, reasonAnchorCertificate)
+	case next.Federation() != signers.Name || next.Region() != from.region:
+		return module.Deny(pci.RejectRoleViolation, reasonAnchorOrigin)
+	case next.Origin != last.Origin || next.Origin != signers.Origin(from.region):
+		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorGeneration)
+	case next.Document != from.record.Document || next.DocumentDigest != from.record.DocumentDigest:
+		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorDocument)
+	case next.Size < last.Size, next.Size == last.Size && next.Root == last.Root:
+		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorNotNewer)
+	case !last.isExtendedBy(next, a.Proof):
+		return module.Deny(pci.RejectInvariantFailed, ReasonAnchorNotExtending)
+	}
+
+	if _, err := next.CheckQuorum(a.Certificate, signers); err != nil {
+		return module.Deny(pci.RejectQuorumFailed, reasonAnchorCertificate)
+	}
+
+	// [Sender.Charge] saves the record with this anchor.
+	*last = Anchor{Origin: next.Origin, Size: next.Size, Root: next.Root, Index: ex.Index, TimeMillis: ex.Now.Log}
+	return nil
+}
+
+// isExtendedBy reports whether a consistency proof leads from the anchor to a checkpoint. The first anchor has none.
+func (a *Anchor) isExtendedBy(next *checkpoint.Checkpoint, proof []merkle.Hash) bool {
+	if a.Size == 0 {
+		return len(proof) == 0
+	}
+	return merkle.CheckConsistency(proof, next.Size, next.Root, a.Size, a.Root) == nil
+}

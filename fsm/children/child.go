@@ -1,0 +1,247 @@
+package children
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/patterns"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// Limits of children. share.go has those in log time.
+const (
+	Max            = 1024 // children of a region, without removed ones
+	RegionsEverMax = 64   // regions in all documents of a child together; later ones cannot anchor
+)
+
+// record is the state's record of a child. It stays after a removal, so that the name is never used again.
+type record struct {
+	_              struct{} `cbor:",toarray"`
+	Name           string
+	Federation     string
+	Document       int64
+	DocumentDigest [32]byte
+	Removed        bool
+	Keys           []regionKeys     // from the document, so that an anchor does not have to parse it
+	Adopters       []federation.Key // of a child of one region: its operators and its recovery key
+	Regions        []string         // of all its documents, sorted; the first [RegionsEverMax]
+	WasAlone       bool             // the document before this one had one region, see [Adopt]
+	Day, Adoptions int64            // adoptions on that day of log time
+}
+
+type regionKeys struct {
+	_           struct{} `cbor:",toarray"`
+	Region      string
+	Generation  int64
+	Log, Cosign [32]byte
+}
+
+// signers returns as much of the child's document as is needed to verify a certificate.
+func (c *record) signers() *federation.Document {
+	d := &federation.Document{Name: c.Federation, Regions: make([]federation.Region, len(c.Keys))}
+	for i, k := range c.Keys {
+		d.Regions[i] = federation.Region{Name: k.Region, Generation: k.Generation, LogKey: k.Log, CosignKey: k.Cosign}
+	}
+	return d
+}
+
+// Register applies child.register.
+func Register(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) error {
+	c := &record{Name: act.Name}
+	taken, err := kv.Has(ex.Tx, stateChild.Key(c.Name))
+	if err != nil {
+		return err
+	}
+	if taken {
+		return module.Deny(pci.RejectInvariantFailed, reasonExists)
+	}
+
+	doc, err := act.Adoption.Parse()
+	if err != nil {
+		return module.DenyUnrecorded(pci.RejectSchema, "data.document: %.400s", err)
+	}
+
+	isOther := func(r federation.Region) bool { return !isOwnRegion(ex, doc.Name, r.Name, r.CosignKey) }
+	if !slices.ContainsFunc(doc.Regions, isOther) {
+		return module.Deny(pci.RejectInvariantFailed, reasonIsParent)
+	}
+
+	if err := countChildren(ex, 1); err != nil {
+		return err
+	}
+	return put(ex, agents, c, doc)
+}
+
+// isOwnRegion reports whether a child's region is a region of this federation. A key alone does not show that, because
+// a document can list any key.
+func isOwnRegion(ex *module.Exec, federationName, region string, cosignKey federation.Key) bool {
+	own, listed := ex.Doc.Region(region)
+	return listed && federationName == ex.Doc.Name && cosignKey == own.CosignKey
+}
+
+func countChildren(ex *module.Exec, more int64) error {
+	var n int64
+	if _, err := kv.Load(ex.Tx, stateChildren.Key(""), &n); err != nil {
+		return err
+	}
+	n += more
+	if n > Max {
+		return module.Deny(pci.RejectInvariantFailed, reasonFull)
+	}
+	return kv.Save(ex.Tx, stateChildren.Key(""), n)
+}
+
+// load returns a child's record, or refuses an unknown or removed child.
+func load(ex *module.Exec, name string) (*record, error) {
+	c := &record{}
+	found, err := kv.Load(ex.Outer, stateChild.Key(name), c)
+	switch {
+	case err == nil && !found:
+		err = module.Deny(pci.RejectRoleViolation, ReasonUnknown)
+	case err == nil && c.Removed:
+		err = module.Deny(pci.RejectRoleViolation, ReasonRemoved)
+	}
+	return c, err
+}
+
+// Remove applies child.remove.
+func Remove(ex *module.Exec, agents *registry.Registry, act *entry.ChildAction) error {
+	c, err := load(ex, act.Name)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(countChildren(ex, -1), setKeys(ex, agents, c, nil)); err != nil {
+		return err
+	}
+	c.Removed = true
+	ex.Tx.Delete(stateChildDocument.Key(c.Name))
+	return kv.Save(ex.Tx, stateChild.Key(c.Name), c)
+}
+
+// Adopt applies child.adopt, which follows a child to its next document.
+func Adopt(ex *module.Exec, agents *registry.Registry, from *Sender, act *entry.ChildAction) error {
+	child := from.record
+	a := &act.Adoption
+
+	// Anybody can send this proof, so it is refused before any document is parsed.
+	if from.Unlisted && !signedByOneOf(a, child.Adopters) {
+		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
+	}
+
+	text, err := ex.Outer.Get(stateChildDocument.Key(child.Name))
+	if err != nil {
+		return fmt.Errorf("read the document of child %q: %w", child.Name, err)
+	}
+	was, err := federation.Parse(text)
+	if err != nil {
+		return fmt.Errorf("child %q: %w", child.Name, err)
+	}
+
+	next, err := a.CheckStep(was, child.WasAlone)
+	if err != nil {
+		return module.Deny(pci.RejectQuorumFailed, ReasonAdoption)
+	}
+
+	child.WasAlone = len(was.Regions) == 1
+	child.Adoptions++
+	return put(ex, agents, child, next)
+}
+
+// signedByOneOf reports whether one of the keys has signed the document's digest. [entry.Adoption.CheckStep] finds
+// that out too, but only after it has parsed the document, and a stranger can make that slow.
+func signedByOneOf(a *entry.Adoption, keys []federation.Key) bool {
+	if a.Proof == nil {
+		return false
+	}
+	key := a.Proof.Sender.PublicKey
+	digest := federation.DigestOf(a.Document)
+	named, _ := a.Proof.Payload.Data.Get("digest")
+	return slices.Contains(keys, key) && named.String() == hex.EncodeToString(digest[:]) && a.Proof.Verify() == nil
+}
+
+// adoptersOf returns the keys that may sign the next document of a child of one region. Several regions sign together.
+func adoptersOf(doc *federation.Document) []federation.Key {
+	if len(doc.Regions) > 1 {
+		return nil
+	}
+
+	region := &doc.Regions[0]
+	keys := slices.Clone(region.Operators)
+	if region.RecoveryKey != (federation.Key{}) {
+		keys = append(keys, region.RecoveryKey)
+	}
+	return keys
+}
+
+// put makes a child's document the active one. The parent takes versions only in order, so a refusal would end the
+// anchors of all regions. Therefore it refuses nothing that [entry.FitsParent].
+func put(ex *module.Exec, agents *registry.Registry, child *record, doc *federation.Document) error {
+	if !entry.FitsParent(doc) {
+		return module.Deny(pci.RejectInvariantFailed, reasonTooLarge)
+	}
+
+	keys := make([]regionKeys, len(doc.Regions))
+	for i := range doc.Regions {
+		r := &doc.Regions[i]
+		keys[i] = regionKeys{Region: r.Name, Generation: r.Generation, Log: r.LogKey, Cosign: r.CosignKey}
+
+		// A region beyond the limit still counts for quorums, but gets no record and no agent.
+		at, known := slices.BinarySearch(child.Regions, r.Name)
+		if !known && len(child.Regions) < RegionsEverMax {
+			child.Regions = slices.Insert(child.Regions, at, r.Name)
+			unanchored := &regionLedger{Last: Anchor{Origin: doc.Origin(r.Name)}}
+			if err := kv.Save(ex.Tx, ledgerKey(child.Name, r.Name), unanchored); err != nil {
+				return err
+			}
+		}
+	}
+
+	if err := setKeys(ex, agents, child, keys); err != nil {
+		return err
+	}
+
+	child.Federation = doc.Name
+	child.Document = doc.Version
+	child.DocumentDigest = doc.Digest()
+	child.Adopters = adoptersOf(doc)
+	ex.Tx.Set(stateChildDocument.Key(child.Name), doc.Canonical())
+	return kv.Save(ex.Tx, stateChild.Key(child.Name), child)
+}
+
+// setKeys revokes the agents of a child's former keys, and registers those of its new ones.
+//
+// A document can list any key without proof that the child owns it. So the keys are neither reserved in the registry
+// nor compared with those in use. A region that lists somebody else's key cannot sign, and loses only its own anchors.
+func setKeys(ex *module.Exec, agents *registry.Registry, child *record, keys []regionKeys) error {
+	for _, k := range child.Keys {
+		if !slices.Contains(keys, k) && slices.Contains(child.Regions, k.Region) {
+			id := entry.ChildAgent(child.Name, k.Region)
+			patterns.DropReport(ex, id)
+			if err := agents.RevokeAgent(ex, id); err != nil {
+				return err
+			}
+		}
+	}
+
+	for _, k := range keys {
+		if slices.Contains(child.Keys, k) || !slices.Contains(child.Regions, k.Region) {
+			continue
+		}
+
+		id := entry.ChildAgent(child.Name, k.Region)
+		a := &registry.Agent{ID: id, PublicKey: k.Cosign, Type: pci.AgentSAT, Owner: id, RegisteredMillis: ex.Now.Log}
+		if err := agents.PutUnreserved(ex, a); err != nil {
+			return err
+		}
+	}
+
+	child.Keys = keys
+	return nil
+}

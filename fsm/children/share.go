@@ -1,0 +1,114 @@
+package children
+
+import (
+	"strings"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// What one child may cost its parent, in log time. Each region of the child has an equal share of the bytes and
+// signatures, so a bad one cannot starve the others. A denied proof costs as much as an accepted one.
+const (
+	BytesPerMinute      = 2 << 20 // of entries
+	SignaturesPerMinute = 6000
+	AdoptionsPerDay     = 64
+
+	// adoptionSignatures is the price of an adoption: at most 33 signatures, and as much again for parsing two
+	// documents.
+	adoptionSignatures = 2 * entry.ChildRegionsMax
+)
+
+// Sender is the region of a child that has sent a proof.
+type Sender struct {
+	Agent registry.Agent
+
+	record *record
+	region string
+	ledger regionLedger
+
+	// Unlisted is true if the key is not the region's, as far as this region knows. See [FindSender].
+	Unlisted bool
+}
+
+// FindSender returns the sender of a proof that has the agent id or the action of a child. Children send only their
+// own actions, and nobody else sends these. Its denials are cheap, and make no entry.
+func FindSender(
+	ex *module.Exec, agents *registry.Registry, env *pci.Envelope, act *entry.ChildAction,
+) (*Sender, error) {
+	id := env.Sender.AgentID
+	key := env.Sender.PublicKey
+	region, named := strings.CutPrefix(id, entry.ChildAgent(act.Name, ""))
+	if !named || action.Of(env.Payload.Action).Senders != action.Children {
+		return nil, module.Deny(pci.RejectRoleViolation, reasonChildrenOnly)
+	}
+
+	child, err := load(ex, act.Name)
+	if err != nil {
+		return nil, err
+	}
+	if isOwnRegion(ex, child.Federation, region, key) {
+		return nil, module.Deny(pci.RejectRoleViolation, reasonIsParent)
+	}
+
+	agent, found, err := agents.Agent(ex, id)
+	if err != nil {
+		return nil, err
+	}
+
+	from := &Sender{Agent: agent, record: child, region: region, Unlisted: agent.PublicKey != key}
+	adopts := env.Payload.Action == action.ChildAdopt
+
+	// If the only region of a child gets new keys, nobody has the key that is listed here. So any key may bring the
+	// next document of such a child. It gets an entry only if the adoption is valid.
+	anyKeyMaySend := adopts && len(child.Keys) <= 1
+	wrongKey := from.Unlisted && !anyKeyMaySend
+	if !found || agent.RevokedMillis != 0 || wrongKey {
+		return nil, module.Deny(pci.RejectRoleViolation, ReasonKey)
+	}
+	if day := ex.Now.Log / module.DayMillis; day != child.Day {
+		child.Day = day
+		child.Adoptions = 0
+	}
+
+	switch {
+	case adopts && act.Adoption.Version != child.Document+1:
+		return nil, module.Deny(pci.RejectInvariantFailed, ReasonVersion)
+	case adopts && child.Adoptions >= AdoptionsPerDay:
+		return nil, module.Deny(pci.RejectInvariantFailed, reasonAdoptions)
+	}
+
+	_, err = kv.Load(ex.Outer, ledgerKey(child.Name, region), &from.ledger)
+	return from, err
+}
+
+// UntilMillis returns the log time before which the sender's share allows no further proof.
+func (s *Sender) UntilMillis() int64 { return s.ledger.UntilMillis }
+
+// Charge counts the entry of an action against the sender's share, and saves its region's record in
+// [module.Exec.Outer].
+func (s *Sender) Charge(ex *module.Exec, actionName string, bytes int64) error {
+	signatures := 1
+	n := len(s.record.Keys)
+	switch actionName {
+	case action.ChildAnchor:
+		signatures += federation.Quorum(n)
+	case action.ChildAdopt:
+		signatures += adoptionSignatures
+	}
+
+	s.ledger.charge(ex.Now.Log, bytes, int64(signatures), int64(n))
+	return kv.Save(ex.Outer, ledgerKey(s.record.Name, s.region), &s.ledger)
+}
+
+// charge moves UntilMillis by the time in which one of n regions earns a cost. A region can save up for one minute. It
+// may send a proof from UntilMillis on, whatever its cost, and then has to wait for that much longer.
+func (l *regionLedger) charge(logTime, bytes, signatures, n int64) {
+	cost := max(bytes*n*module.MinuteMillis/BytesPerMinute, signatures*n*module.MinuteMillis/SignaturesPerMinute)
+	l.UntilMillis = max(l.UntilMillis, logTime-module.MinuteMillis) + cost + 1 // rounds up
+}
