@@ -617,7 +617,7 @@ func (r *Row) setAccepted(ruling *outcome.RuleDecision, meta *wire.CallMeta) {
 // registration is what the index needs of an agent's record.
 type registration struct {
 	owner    string // as an operator registered it, or ""
-	replicas string // see [Row.Replicas]
+	replicas string // see [Row.Instances]
 }
 
 // registrationOf reads an agent's record, and keeps it for the transaction.
@@ -728,7 +728,7 @@ func (r *Row) addProof(of *Row) {
 		r.Trials = of.Trials
 	}
 
-	// A person has responded on another machine, so only the ledger knows it.
+	// A person has decided on another machine, so only the ledger knows it.
 	unanswered := r.Decision == wire.CallPending || r.Decision == wire.CallExpired
 	if unanswered && of.Request != "" {
 		r.Decision = of.Decision
