@@ -23,7 +23,7 @@ func ExampleDecide() {
 		fmt.Printf("%v: %s\n", e, decision.Verdict)
 	}
 	// Output:
-	// write files in home: allow
+	// change files in home: allow
 	// delete files: ask
 	// delete files in home: deny
 }

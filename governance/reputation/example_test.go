@@ -23,5 +23,5 @@ func Example() {
 	fmt.Println("open", closes-minute, "minutes later:", history.At(closes, breaker).Open)
 	// Output:
 	// open after 29 violations
-	// open 20 minutes later: false
+	// open 15 minutes later: false
 }
