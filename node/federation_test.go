@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/verify"
@@ -165,7 +166,7 @@ func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 	}
 
 	other := fsmtest.New(2, 1, func(d *federation.Document) { d.Regions[1].LogKey = fsmtest.Key("other").Public() })
-	if _, _, err := verify.CheckEvidence(file, other.Document); !errors.Is(err, verify.ErrNotValid) {
+	if _, _, err := verify.CheckEvidence(file, other.Document); !errors.Is(err, certificate.ErrInvalid) {
 		t.Errorf("with another key: %v, want that it is not valid", err)
 	}
 }

@@ -306,7 +306,7 @@ func (n *Node) startPeerManager() (err error) {
 		BookPath:       n.cfg.Env.BookPath(n.home),
 		Bootstrap:      n.cfg.Join,
 		AccessRequests: n.answerApplicant,
-		Voters:         n.source.Answer,
+		Voters:         n.source.Respond,
 		Histories:      n.keeper,
 		Standby:        n.isStandby,
 		Logger:         n.log,

@@ -207,7 +207,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 
 	// A restored home keeps its document, and gets the later ones from the ledger. A new one trusts no document
 	// that a voter alone could have made.
-	return a.home.SaveMember(who, cmp.Or(a.home.Document, admission.Finder.Approved()))
+	return a.home.SaveMember(who, cmp.Or(a.home.Document, admission.Finder.SignedDocument()))
 }
 
 // redeem uses the line. A first attempt ends if nobody answers, because a person may have pasted a wrong line. A node

@@ -115,17 +115,17 @@ func (f *Finder) Document() *federation.Document {
 	return cmp.Or(f.history.document, f.history.approved)
 }
 
-// Approved is [Finder.Document] without the documents that the region's operators have not signed. A voter alone
+// SignedDocument is [Finder.Document] without the documents that the region's operators have not signed. A voter alone
 // cannot forge it.
-func (f *Finder) Approved() *federation.Document {
+func (f *Finder) SignedDocument() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.history.approved
 }
 
-// Pinned returns the document that a pinned finder's invitation names, once the finder has found a voter. Unlike the
+// PinnedDocument returns the document that a pinned finder's invitation names, once the finder has found a voter. Unlike the
 // later ones, it does not rest on the word of the region, so a light client begins with it.
-func (f *Finder) Pinned() *federation.Document {
+func (f *Finder) PinnedDocument() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 

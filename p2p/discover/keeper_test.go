@@ -216,10 +216,10 @@ func TestAnInvitationPinsTheRemovals(t *testing.T) {
 		if err := finder.Meet(t.Context(), peer.AddrInfo{ID: voter}); err != nil {
 			t.Fatalf("a longer history is refused: %v", err)
 		}
-		if shown, approved := finder.Document().Version, finder.Approved().Version; shown != 2 || approved != 1 {
+		if shown, approved := finder.Document().Version, finder.SignedDocument().Version; shown != 2 || approved != 1 {
 			t.Errorf("version %d is shown and version %d approved, want 2 and 1", shown, approved)
 		}
-		if got := finder.Pinned(); got.Digest() != pin.Document {
+		if got := finder.PinnedDocument(); got.Digest() != pin.Document {
 			t.Errorf("the pinned document has version %d, want the invitation's", got.Version)
 		}
 	})

@@ -64,8 +64,8 @@ type committed struct {
 	verified func() *history
 }
 
-// Answer implements [p2p.VoterSource].
-func (s *Source) Answer(from int64, addresses func(peer.ID) []string) ([]byte, error) {
+// Respond implements [p2p.VoterSource].
+func (s *Source) Respond(from int64, addresses func(peer.ID) []string) ([]byte, error) {
 	c, err := s.current()
 	if err != nil {
 		return nil, err

@@ -77,7 +77,7 @@ func Join(ctx context.Context, inv *Invitation, opts JoinOptions) (_ *Profile, e
 		Name:         enrollment.Name,
 		Role:         inv.Role,
 		Region:       inv.Region,
-		Document:     enrollment.Finder.Pinned(),
+		Document:     enrollment.Finder.PinnedDocument(),
 		Addresses:    inv.Addresses,
 		Leased:       enrollment.Leased,
 		voters:       enrollment.Finder.State(),
@@ -112,7 +112,7 @@ func (inv *Invitation) FetchDocument(ctx context.Context, opts Options) (*federa
 	if err != nil {
 		return nil, err
 	}
-	return finder.Pinned(), nil
+	return finder.PinnedDocument(), nil
 }
 
 // findVoter returns a finder that has reached a voter of the invitation's region.

@@ -181,7 +181,7 @@ func (p *Profile) Rediscover(ctx context.Context, opts Options) (*federation.Doc
 	}
 
 	p.voters = finder.State()
-	return finder.Approved(), nil
+	return finder.SignedDocument(), nil
 }
 
 // nodes returns the profile's addresses, then those of the document's voters.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
 )
@@ -69,7 +70,7 @@ func Example_offline() {
 	fmt.Println("valid:", verdict.Valid())
 	fmt.Println(verdict.Entry.Envelope.Payload.Action, "by", verdict.Entry.Envelope.Sender.AgentID)
 	_, err = trust.Verify(bytes.Replace(text, []byte("build-17"), []byte("build-18"), 1))
-	fmt.Println("changed:", errors.Is(err, verify.ErrNotValid))
+	fmt.Println("changed:", errors.Is(err, certificate.ErrInvalid))
 	// Output:
 	// valid: true
 	// session.open by builder

@@ -84,10 +84,10 @@ func DocumentVersion(data []byte, doc *federation.Document) (version int64, know
 	return version, known
 }
 
-// Earlier returns an earlier version of a trusted document. read need not be trusted, because each version has the
+// EarlierDocument returns an earlier version of a trusted document. read need not be trusted, because each version has the
 // digest of the one before. Keys that were replaced since that version can forge a bundle that is valid under it.
 // The error matches [ErrDocument].
-func Earlier(
+func EarlierDocument(
 	doc *federation.Document, version int64, read func(version int64) (*federation.Document, error),
 ) (*federation.Document, error) {
 	for doc.Version > version {
@@ -116,7 +116,7 @@ func CheckEvidence(text []byte, doc *federation.Document) (region, proves string
 
 	accused, ok := doc.Region(file.Region)
 	if !ok {
-		return file.Region, "", fmt.Errorf("%w: the document has no region %.63q", ErrNotValid, file.Region)
+		return file.Region, "", fmt.Errorf("%w: the document has no region %.63q", certificate.ErrInvalid, file.Region)
 	}
 
 	e, err := checkpoint.ParseEvidence(file.Evidence)
@@ -124,7 +124,7 @@ func CheckEvidence(text []byte, doc *federation.Document) (region, proves string
 		err = e.Check(doc.Origin(accused.Name), accused.LogKey)
 	}
 	if err != nil {
-		return file.Region, "", fmt.Errorf("%w: %w", ErrNotValid, err)
+		return file.Region, "", fmt.Errorf("%w: %w", certificate.ErrInvalid, err)
 	}
 
 	return file.Region, fmt.Sprintf("region %s signed two checkpoints that contradict each other:\n\n%s\n%s",

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -23,7 +24,7 @@ func TestEntryOfAChildIsNotAnOwnOne(t *testing.T) {
 	if err := errors.Join(err, err2); err != nil {
 		t.Fatal(err)
 	}
-	if v, err := trust.Verify(text); !errors.Is(err, verify.ErrNotValid) || v.Valid() || v.Entry != nil {
+	if v, err := trust.Verify(text); !errors.Is(err, certificate.ErrInvalid) || v.Valid() || v.Entry != nil {
 		t.Errorf("Verify returned the entry %v: %v", v.Entry, err)
 	}
 	if v, err := trust.VerifyOf(text, "test/a > twin > test/a"); err != nil || v.Entry == nil {
@@ -59,7 +60,7 @@ func TestTrust(t *testing.T) {
 	}
 
 	for _, text := range []string{"", "{}", "null", "\xff"} {
-		if v, err := t1.Verify([]byte(text)); !errors.Is(err, verify.ErrNotValid) || v == nil || v.Valid() {
+		if v, err := t1.Verify([]byte(text)); !errors.Is(err, certificate.ErrInvalid) || v == nil || v.Valid() {
 			t.Errorf("bundle %q: %v", text, err)
 		}
 	}
@@ -75,7 +76,7 @@ func FuzzCheckEvidence(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, text []byte) {
-		if region, proves, err := verify.CheckEvidence(text, doc); proves != "" || region != "" && !errors.Is(err, verify.ErrNotValid) {
+		if region, proves, err := verify.CheckEvidence(text, doc); proves != "" || region != "" && !errors.Is(err, certificate.ErrInvalid) {
 			t.Errorf("%s proves %q against %q, %v", text, proves, region, err)
 		}
 	})

@@ -150,7 +150,7 @@ func chooseDocument(
 	}
 
 	var file string
-	earlier, err := verify.Earlier(doc, version, func(version int64) (*federation.Document, error) {
+	earlier, err := verify.EarlierDocument(doc, version, func(version int64) (*federation.Document, error) {
 		file = filepath.Join(filepath.Dir(path), fmt.Sprintf("federation-%d.json", version))
 		return userfile.ReadDocument(file)
 	})
