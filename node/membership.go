@@ -51,7 +51,8 @@ func (n *Node) startLease() error {
 	return nil
 }
 
-// leaseVoters implements [connect.VoterSelector] for one goroutine. It takes the nearest voter, or another if that has failed.
+// leaseVoters implements [connect.VoterSelector] for one goroutine. It takes the nearest voter, or another if that has
+// failed.
 type leaseVoters struct {
 	node   *Node
 	failed []peer.ID

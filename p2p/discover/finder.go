@@ -123,8 +123,8 @@ func (f *Finder) SignedDocument() *federation.Document {
 	return f.history.approved
 }
 
-// PinnedDocument returns the document that a pinned finder's invitation names, once the finder has found a voter. Unlike the
-// later ones, it does not rest on the word of the region, so a light client begins with it.
+// PinnedDocument returns the document that a pinned finder's invitation names, once the finder has found a voter.
+// Unlike the later ones, it does not rest on the word of the region, so a light client begins with it.
 func (f *Finder) PinnedDocument() *federation.Document {
 	f.mu.Lock()
 	defer f.mu.Unlock()

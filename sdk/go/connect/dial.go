@@ -22,9 +22,9 @@ import (
 
 const dialTimeout = 10 * time.Second
 
-// Dial returns a client that sends its HTTP requests over libp2p to the nodes at multiaddrs. It sets the URLs and the
-// HTTP client of cfg. It fails at once if no node answers, or if the node refuses the key. The connections last as long
-// as the process.
+// Dial returns a client for the nodes at multiaddrs, for a user who names them and has no [Profile]. It trusts these
+// nodes, whether they vote or not. It sets the URLs and the HTTP client of cfg, and fails at once if no node responds
+// or the node refuses the key. The connections last as long as the process.
 func Dial(
 	ctx context.Context, key *pci.PrivateKey, version string, multiaddrs []string, cfg client.Config,
 ) (_ *client.Client, err error) {
@@ -83,8 +83,8 @@ func Dial(
 	return client.New(cfg)
 }
 
-// FindSocket returns the URL of the first private socket whose server runs and admits this user,
-// or "". It connects to find that out, because a crash leaves the socket behind.
+// FindSocket returns the URL of the first Unix socket whose server runs and admits this user, or "". It connects to
+// find that out, because a crash leaves the socket behind.
 func FindSocket(sockets ...string) string {
 	for _, path := range sockets {
 		conn, err := netutil.WithSocketPath(path, func(short string) (net.Conn, error) {

@@ -22,13 +22,13 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 )
 
-// InvitationPrefix begins every line. Its digit is the version of the format.
+// InvitationPrefix begins the text of every invitation. Its digit is the version of the format.
 const InvitationPrefix = "bz1"
 
 // InvitationEnv is the environment variable that [ReadInvitation] uses.
 const InvitationEnv = "BIZRA_INVITATION"
 
-// Limits of a line.
+// Limits of an invitation.
 const (
 	invitationBytesMax = 8 << 10
 	addressesMax       = 9 // three for each of three voters
@@ -38,13 +38,18 @@ const (
 
 const checksumBytes = 4
 
-// Errors of lines; test with errors.Is.
+// Errors of [ReadInvitation]; test with errors.Is.
 var (
-	ErrNoInvitation      = errors.New("there is no invitation: give the line that `bizra invite` printed, or set " + InvitationEnv)
-	ErrInvalidInvitation = errors.New("the invitation is incomplete or mistyped: copy the whole line, beginning with " + InvitationPrefix)
+	ErrNoInvitation = errors.New(
+		"there is no invitation: give the line that `bizra invite` printed, or set " + InvitationEnv)
+	ErrInvalidInvitation = errors.New(
+		"the invitation is incomplete or mistyped: copy the whole line, beginning with " + InvitationPrefix)
 )
 
-// Invitation is an invitation, as its newcomer gets it.
+// Invitation is what an invitee needs to join a region, in any role: a secret key, addresses of voters, and digests by
+// which to recognize the region. Its text is one line with a checksum, and no error of this package repeats that.
+//
+// Role only chooses the command that redeems it. The ledger decides what the invitee gets.
 type Invitation struct {
 	Role       grant.Role
 	Federation string
@@ -54,11 +59,11 @@ type Invitation struct {
 	Document   [32]byte // digest of the federation document at that time
 	History    [32]byte // digest of the history of voters at that time; see package discover
 
-	// Bootstrap marks the line that `bizra node --init` prints. There is no ledger yet, so it has no digests.
+	// Bootstrap marks the one that `bizra node --init` prints. There is no ledger yet, so it has no digests.
 	Bootstrap bool
 }
 
-// encoded is a line in CBOR.
+// encoded is an invitation in CBOR.
 type encoded struct {
 	_                         struct{} `cbor:",toarray"`
 	Role                      grant.Role
@@ -74,7 +79,7 @@ func (inv *Invitation) ID() string { return fmt.Sprintf("%.8x", inv.Key().Public
 // Key returns the invitation's secret key.
 func (inv *Invitation) Key() *pci.PrivateKey { return pci.NewKeyFromSeed(inv.Secret) }
 
-// String returns the text to paste, which is secret. It has the first [addressesMax] addresses that are valid.
+// String returns the text to paste, which is secret. It has the first nine addresses that are valid.
 func (inv *Invitation) String() string {
 	fields := encoded{
 		Role:       inv.Role,
@@ -135,13 +140,13 @@ func unpackAddresses(packed [][]byte) (texts []string) {
 	return texts
 }
 
-// IsInvitation reports whether a text is meant as a line. It may still be damaged.
+// IsInvitation reports whether a text is meant as an invitation. It may still be invalid.
 func IsInvitation(text string) bool {
 	return strings.HasPrefix(strings.TrimSpace(text), InvitationPrefix)
 }
 
-// ParseInvitation parses the result of [Invitation.String], or returns [ErrInvalidInvitation]. It ignores white space, because mail programs
-// break long lines.
+// ParseInvitation parses the result of [Invitation.String], or returns [ErrInvalidInvitation]. It ignores white space,
+// because mail programs break long lines.
 func ParseInvitation(text string) (*Invitation, error) {
 	if len(text) > invitationBytesMax {
 		return nil, ErrInvalidInvitation
@@ -187,7 +192,8 @@ func isName(name string) bool {
 	return name != "" && len(name) <= nameBytesMax && !strings.ContainsFunc(name, isOdd)
 }
 
-// ReadInvitation parses a line, or the file that has one. For "" it takes either from [InvitationEnv], or returns [ErrNoInvitation].
+// ReadInvitation is like [ParseInvitation], but also takes the path of a file with the text. For "" it takes either
+// from [InvitationEnv], or returns [ErrNoInvitation].
 func ReadInvitation(lineOrFile string) (*Invitation, error) {
 	text := cmp.Or(lineOrFile, os.Getenv(InvitationEnv))
 	if text == "" {
@@ -216,7 +222,7 @@ func readFile(path string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(file, invitationBytesMax+1))
 }
 
-// Command returns the command that takes the line as its next argument. An agent's line has none, and gets "".
+// Command returns the command that takes the invitation as its next argument, or "" for that of an agent.
 func (inv *Invitation) Command() string {
 	switch {
 	case inv.Bootstrap || inv.Role == grant.Reader || inv.Role == grant.Approver || inv.Role == grant.Operator:
@@ -232,20 +238,22 @@ func (inv *Invitation) Command() string {
 	}
 }
 
-// CheckRole returns nil if the line has one of the roles. Otherwise the error says where the line belongs.
+// CheckRole returns nil if the invitation has one of the roles. Otherwise the error says where to use it.
 func (inv *Invitation) CheckRole(roles ...grant.Role) error {
 	switch {
 	case slices.Contains(roles, inv.Role):
 		return nil
 	case inv.Command() == "":
-		return fmt.Errorf("this invitation is for the role %s: set %s to it where the agent runs", inv.Role, InvitationEnv)
+		return fmt.Errorf("this invitation is for the role %s: set %s to it where the agent runs",
+			inv.Role, InvitationEnv)
 	default:
-		return fmt.Errorf("this invitation is for the role %s: use it with `%s %s…`", inv.Role, inv.Command(), InvitationPrefix)
+		return fmt.Errorf("this invitation is for the role %s: use it with `%s %s…`",
+			inv.Role, inv.Command(), InvitationPrefix)
 	}
 }
 
 // Fingerprint returns 80 bits that people can compare, such as 7KQ2-M9XD-4TPA-W3HF. The order of the keys does not
-// matter, so all but the newcomer's own must come from [WithPurpose].
+// matter, so all but the invitee's own must come from [WithPurpose].
 func Fingerprint(keys ...[32]byte) string {
 	const crockford = "0123456789ABCDEFGHJKMNPQRSTVWXYZ" // without letters that look like digits
 
@@ -267,7 +275,7 @@ func WithPurpose(purpose grant.Purpose, key [32]byte) [32]byte {
 	return sha256.Sum256(append(key[:], purpose...))
 }
 
-// FingerprintOf returns the [Fingerprint] of all keys that a newcomer has brought.
+// FingerprintOf returns the [Fingerprint] of all keys that an invitee has brought.
 func FingerprintOf(g *grant.Grant) string {
 	keys := [][32]byte{g.Key}
 	for purpose, key := range g.Keys {
@@ -276,7 +284,7 @@ func FingerprintOf(g *grant.Grant) string {
 	return Fingerprint(keys...)
 }
 
-// MaskInvitations hides the lines in a text, such as an error that quotes an argument.
+// MaskInvitations hides the invitations in a text, such as an error that quotes an argument.
 func MaskInvitations(text string) string {
 	// A shorter word may be a peer ID, and cannot have a whole line.
 	return regexp.MustCompile(InvitationPrefix+`[0-9A-Za-z]{56,}`).ReplaceAllString(text, InvitationPrefix+"…")

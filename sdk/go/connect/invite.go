@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// NewInvitation returns a line with a new secret, for the region of a status. It does not record the invitation. Without
-// addresses, the line has those of up to three voters.
+// NewInvitation returns an invitation with a new secret, for the region of a status. It works once the operator has
+// recorded its key with [operate.Operator.Invite]. Without addresses, it has those of up to three voters.
 func NewInvitation(
 	ctx context.Context, operator *operate.Operator, status *wire.Status, role grant.Role, addresses []string,
 ) (*Invitation, error) {
@@ -24,7 +24,7 @@ func NewInvitation(
 		return nil, err
 	}
 
-	// The newcomer trusts whichever document the line names.
+	// The invitee trusts whichever document the invitation names.
 	inv.Document = document.Digest()
 	if err := operator.Confirm(ctx, inv.Document); err != nil {
 		return nil, err

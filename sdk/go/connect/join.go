@@ -246,7 +246,9 @@ func requestAtVoter(
 }
 
 // requestAccess sends one request to a voter. If that refuses, the error is a [*RefusedError].
-func requestAccess(ctx context.Context, h host.Host, voter peer.ID, request p2p.AccessRequest) (p2p.AccessResponse, error) {
+func requestAccess(
+	ctx context.Context, h host.Host, voter peer.ID, request p2p.AccessRequest,
+) (p2p.AccessResponse, error) {
 	response, err := p2p.RequestAccess(ctx, h, voter, request)
 	if err == nil && response.Refusal != "" {
 		err = &RefusedError{Reason: response.Status.Reason, Message: response.Refusal}

@@ -1,9 +1,3 @@
-// Package verify checks bundles offline. It needs only the federation document, and no node. A valid bundle shows that
-// a quorum of regions attested its entry. They take the leader's analysis of a tool call as given: to check it, use
-// Engine.Repeat of package sdk/go/analysis.
-//
-// The caller must get the document's digest from a source that it trusts. The package is separate from package client,
-// because programs that only submit proofs do not need its dependencies.
 package verify
 
 import (
@@ -20,9 +14,6 @@ import (
 
 // ErrDocument indicates a document that cannot be read, or has another digest than expected.
 var ErrDocument = errors.New("not the federation document that is trusted")
-
-// ErrNotValid indicates an invalid bundle.
-var ErrNotValid = certificate.ErrInvalid
 
 // Trust is a federation document that the caller trusts.
 type Trust struct{ document *federation.Document }
@@ -49,7 +40,7 @@ func NewTrust(document []byte, digest string) (*Trust, error) {
 
 // Verify checks the bundle of an entry of the trusted federation. It always returns a report, which says how much of
 // the bundle is valid. If the bundle is not valid, or its entry is of a federation below the trusted one, the error
-// matches [ErrNotValid].
+// matches [certificate.ErrInvalid].
 func (t *Trust) Verify(data []byte) (*certificate.BundleReport, error) {
 	return t.VerifyOf(data, "")
 }
@@ -84,8 +75,8 @@ func DocumentVersion(data []byte, doc *federation.Document) (version int64, know
 	return version, known
 }
 
-// EarlierDocument returns an earlier version of a trusted document. read need not be trusted, because each version has the
-// digest of the one before. Keys that were replaced since that version can forge a bundle that is valid under it.
+// EarlierDocument returns an earlier version of a trusted document. read need not be trusted, because each version has
+// the digest of the one before. Keys that were replaced since that version can forge a bundle that is valid under it.
 // The error matches [ErrDocument].
 func EarlierDocument(
 	doc *federation.Document, version int64, read func(version int64) (*federation.Document, error),
@@ -104,7 +95,7 @@ func EarlierDocument(
 }
 
 // CheckEvidence checks the evidence against a region, as GET /v1/evidence/{id} returns it, and says what it proves.
-// region is "" if the text is something else. An error wraps [ErrNotValid].
+// region is "" if the text is something else. An error wraps [certificate.ErrInvalid].
 func CheckEvidence(text []byte, doc *federation.Document) (region, proves string, err error) {
 	var file struct {
 		Region   string

@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/vectors"
@@ -36,6 +37,12 @@ func TestForgedHistories(t *testing.T) {
 			if got := failedStep(c.Bundle(), c.Trusted); got != c.Fails {
 				t.Errorf("the bundle fails at %q, want %q", got, c.Fails)
 			}
+
+			trust, err := verify.NewTrust(c.Trusted.Canonical(), "")
+			if err == nil {
+				_, err = trust.Verify(c.Bundle())
+			}
+			want("package verify", err, certificate.ErrInvalid)
 
 			cfg := fsm.Config{Region: "a", Own: c.Trusted}
 			imp, err := snapshot.Import(t.Context(), store.NewMemory(fsm.Series()...), cfg, bytes.NewReader(c.Snapshot()))

@@ -80,8 +80,8 @@ func PreviewTeam(ctx context.Context, inv *connect.Invitation, version string) (
 	return &Team{Profile: profile}, nil
 }
 
-// Join redeems the invitation of a [PreviewTeam], with the errors of [connect.Join]. It stores only the workstation's key,
-// with which the same invitation works again. After a refusal, it leaves no new file.
+// Join redeems the invitation of a [PreviewTeam], with the errors of [connect.Join]. It stores only the workstation's
+// key, with which the same invitation works again. After a refusal, it leaves no new file.
 func (t *Team) Join(ctx context.Context, dir userdir.Dir, version string) error {
 	keyFile := settings.TeamKeyFile(t.InvitationID)
 	hadKey := dir.Has(keyFile)

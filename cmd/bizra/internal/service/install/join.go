@@ -92,8 +92,8 @@ func (u *upRun) planByInvitation(ctx context.Context, now *service.Team, move *t
 	return err
 }
 
-// planByAddress accepts a new address of the user's team. An address cannot join a team, because nothing would vouch for
-// the federation document that its node sends.
+// planByAddress accepts a new address of the user's team. An address cannot join a team, because nothing would vouch
+// for the federation document that its node sends.
 func (u *upRun) planByAddress(ctx context.Context, now *service.Team) error {
 	if _, err := p2p.ParseAddress(u.Team); err != nil {
 		return usage.Mark(err)
