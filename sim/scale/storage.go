@@ -8,7 +8,7 @@ import (
 )
 
 // The runs are too short to pack a file, and their calls are too much alike. So the bytes of an entry come from
-// `make bench WHAT=store`.
+// the section on packing in docs/design/performance.md.
 const (
 	packedCallBytes   = 700 // in a store, with its hashes
 	archivedCallBytes = 460 // in the tiles of entries and of hashes

@@ -55,11 +55,10 @@ guard) ## The wait for `bizra guard`, and its backlog at 200 calls a second for 
 	build
 	"$GO" run -C test/bench ./service --programs "$PWD/bin" --guard 200 --duration 30s "$@"
 	;;
-store) ## The bytes of an entry on disk and of a call in the index, and what packing costs, for 8,000 varied calls; FLAGS='--calls 50000' for more
+store) ## The bytes of a call in the index, and a copy of the store in bin/recorded, for 8,000 varied calls; FLAGS='--calls 50000' for more
 	build
 	rm -rf bin/recorded
 	"$GO" run -C test/bench ./service --programs "$PWD/bin" --record "$PWD/bin/recorded" --sessions 40 --calls 8000 "$@"
-	"$GO" run ./test/packing bin/recorded local
 	;;
 gateway) ## The wait for a model's first token through the gateway, beside a plain proxy and LiteLLM (needs Python with venv)
 	build
