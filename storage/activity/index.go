@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -25,12 +24,13 @@ import (
 
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/internal/sqlindex"
 )
 
 const (
-	formVersion   = 22               // version of the tables; an index with another one is rebuilt
-	readersMax    = 2                // concurrent searches; few, so that a voter has time for its work
-	busyTimeout   = 10 * time.Second // wait for the file lock of another process
+	formVersion   = 22                    // version of the tables; an index with another one is rebuilt
+	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
+	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
 	searchTimeout = 5 * time.Second
 	readerAge     = time.Minute // a connection is then opened again, in case the file was replaced
 )
@@ -76,7 +76,7 @@ CREATE TABLE scores ( -- sums over the calls of five minutes in which a score wa
 	slot INTEGER, name TEXT, n INTEGER NOT NULL, total REAL NOT NULL, PRIMARY KEY (slot, name)
 ) WITHOUT ROWID;
 CREATE TABLE places (name TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID; -- how far each source was read
-PRAGMA user_version = %d;`
+`
 
 // Index is an index of calls. It is safe for concurrent use, and several processes may open the same file.
 //
@@ -108,20 +108,23 @@ type Index struct {
 
 // Open opens the index in a file. It creates a new one if the file is missing, damaged or of another version.
 func Open(ctx context.Context, path string) (*Index, error) {
-	escaped := strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(path)
-	return openSource(ctx, path, "file:"+escaped+"?_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)")
+	db, err := sqlindex.Open(path, busyTimeout)
+	if err != nil {
+		return nil, err
+	}
+	return newIndex(ctx, path, db)
 }
 
 // OpenInMemory returns an empty index without a file.
 func OpenInMemory(ctx context.Context) (*Index, error) {
-	return openSource(ctx, "", "file:/"+rand.Text()+"?vfs=memdb&_pragma=temp_store(MEMORY)")
-}
-
-func openSource(ctx context.Context, path, source string) (*Index, error) {
-	db, err := sql.Open("sqlite", fmt.Sprintf("%s&_pragma=busy_timeout(%d)", source, busyTimeout.Milliseconds()))
+	db, err := sql.Open("sqlite", "file:/"+rand.Text()+"?vfs=memdb&_pragma=temp_store(MEMORY)&_pragma="+busyTimeout)
 	if err != nil {
 		return nil, err
 	}
+	return newIndex(ctx, "", db)
+}
+
+func newIndex(ctx context.Context, path string, db *sql.DB) (*Index, error) {
 	db.SetMaxOpenConns(readersMax + 1)
 	db.SetConnMaxLifetime(readerAge)
 
@@ -132,7 +135,7 @@ func openSource(ctx context.Context, path, source string) (*Index, error) {
 	x.want = sync.OnceFunc(func() { close(x.wanted) })
 
 	x.writing.Lock()
-	err = x.connect(ctx)
+	err := x.connect(ctx)
 	if unusable(err) {
 		x.remove()
 		err = x.connect(ctx)
@@ -153,18 +156,14 @@ func IsDiskError(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// createFile creates the file if it is missing, and remembers which one it is. SQLite gives its other files its mode.
+// createFile creates the file if it is missing, and remembers which one it is.
 func (x *Index) createFile() error {
 	if x.path == "" {
 		return nil
 	}
 
-	file, err := os.OpenFile(x.path, os.O_RDWR|os.O_CREATE, 0o600)
+	info, err := sqlindex.Create(x.path)
 	if err != nil {
-		return err
-	}
-	info, err := file.Stat()
-	if err := errors.Join(err, file.Close()); err != nil {
 		return err
 	}
 
@@ -172,23 +171,13 @@ func (x *Index) createFile() error {
 	return nil
 }
 
-var errOtherForm = errors.New("it has another version")
-
 // unusable reports whether an index must be rebuilt.
-func unusable(err error) bool {
-	e, ok := errors.AsType[*sqlite.Error](err)
-	corrupt := ok && (e.Code()&0xff == sqlite3.SQLITE_CORRUPT || e.Code() == sqlite3.SQLITE_NOTADB)
-	return errors.Is(err, errOtherForm) || errors.Is(err, errUnreadableRow) || corrupt
-}
+func unusable(err error) bool { return sqlindex.Unusable(err) || errors.Is(err, errUnreadableRow) }
 
-// remove deletes the file, unless another process has already replaced it. It ignores errors, because opening the file
-// shows what is left.
+// remove deletes the file, unless another process has already replaced it.
 func (x *Index) remove() {
-	if x.path == "" || x.replaced() {
-		return
-	}
-	for _, suffix := range []string{"", "-wal", "-shm"} {
-		_ = os.Remove(x.path + suffix)
+	if x.path != "" && !x.replaced() {
+		sqlindex.Remove(x.path)
 	}
 }
 
@@ -229,20 +218,10 @@ func (x *Index) connect(ctx context.Context) error {
 	}
 
 	return x.transact(ctx, func() error {
-		var version, tables int
-		const query = `SELECT (SELECT * FROM pragma_user_version), (SELECT count(*) FROM sqlite_schema)`
-		if err := x.write.QueryRowContext(ctx, query).Scan(&version, &tables); err != nil {
+		const tables = entrySchema + traceSchema + modelSchema + schema
+		if err := sqlindex.EnsureSchema(ctx, x.write, tables, formVersion); err != nil {
 			return err
 		}
-		if tables == 0 {
-			statements := entrySchema + traceSchema + modelSchema + fmt.Sprintf(schema, formVersion) //nolint:gosec // constants
-			if _, err := x.write.ExecContext(ctx, statements); err != nil {
-				return err
-			}
-		} else if version != formVersion {
-			return errOtherForm
-		}
-
 		return x.createUnsent(ctx)
 	})
 }

@@ -14,8 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"modernc.org/sqlite" // also the driver
-	sqlite3 "modernc.org/sqlite/lib"
+	"github.com/bizra/bizra/storage/internal/sqlindex"
 )
 
 // Errors of the index.
@@ -76,10 +75,7 @@ CREATE VIRTUAL TABLE vocabulary USING fts5vocab (words, instance);
 CREATE TABLE vectors (place INTEGER NOT NULL, model TEXT NOT NULL, vector BLOB NOT NULL);
 CREATE INDEX vectors_place ON vectors (place);
 CREATE TABLE position (entries INTEGER NOT NULL, ledger TEXT NOT NULL);
-INSERT INTO position VALUES (0, '');
-PRAGMA user_version = %d;`
-	pragmas = "?_pragma=secure_delete(1)&_pragma=temp_store(MEMORY)" +
-		"&_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)"
+INSERT INTO position VALUES (0, '');`
 
 	selectMemories = `SELECT m.place, memory, replaced_by, forgotten, hidden,
 		iif(forgotten, '', text), iif(forgotten, '', terms)
@@ -185,12 +181,10 @@ func (x *Index) do(ctx context.Context, f func(context.Context) error) error {
 	return err
 }
 
-var errDamaged = errors.New("it has another version, or its rows make no sense")
+var errDamaged = errors.New("its rows make no sense")
 
 func (x *Index) removeIfDamaged(err error) bool {
-	e, ok := errors.AsType[*sqlite.Error](err)
-	corrupt := ok && (e.Code()&0xff == sqlite3.SQLITE_CORRUPT || e.Code() == sqlite3.SQLITE_NOTADB)
-	damaged := errors.Is(err, errDamaged) || corrupt
+	damaged := errors.Is(err, errDamaged) || sqlindex.Unusable(err)
 	if damaged {
 		x.options.Log.Warn("the index of memories is damaged, and is rebuilt from the ledger", "error", err)
 		x.remove()
@@ -198,27 +192,21 @@ func (x *Index) removeIfDamaged(err error) bool {
 	return damaged
 }
 
-// remove deletes the files. It ignores errors, because opening the file shows what is left.
+// remove disconnects, and deletes the files.
 func (x *Index) remove() {
 	_ = x.disconnect()
-	for _, suffix := range []string{"-wal", "-shm", ""} {
-		_ = os.Remove(x.path + suffix)
-	}
+	sqlindex.Remove(x.path)
 }
 
 // connect opens the file, and reads the rows.
-// The error matches errDamaged if the file has another version or is inconsistent.
 func (x *Index) connect(ctx context.Context) error {
-	// The file is created here to set its mode, which SQLite then gives to its other files.
-	f, err := os.OpenFile(x.path, os.O_RDWR|os.O_CREATE, 0o600)
+	_, err := sqlindex.Create(x.path)
 	if err != nil {
 		return err
 	}
 
-	_ = f.Close() // nothing was written
-
-	x.db, err = sql.Open("sqlite",
-		"file:"+strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(x.path)+pragmas)
+	// A forgotten text must stay neither in a free page nor in a temporary file.
+	x.db, err = sqlindex.Open(x.path, "secure_delete(1)", "temp_store(MEMORY)")
 	if err != nil {
 		return err
 	}
@@ -229,15 +217,7 @@ func (x *Index) connect(ctx context.Context) error {
 	x.scopes = nil
 	x.pending = nil
 
-	// A new file has version 0.
-	var version int
-	err = x.db.QueryRowContext(ctx, `PRAGMA user_version`).Scan(&version)
-	if err == nil && version == 0 {
-		err = x.exec(ctx, fmt.Sprintf("BEGIN;"+schema+"COMMIT", formVersion))
-	} else if err == nil && version != formVersion {
-		err = errDamaged
-	}
-	if err != nil {
+	if err := sqlindex.EnsureSchema(ctx, x.db, schema, formVersion); err != nil {
 		return err
 	}
 

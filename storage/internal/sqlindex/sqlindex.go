@@ -1,0 +1,87 @@
+// Package sqlindex opens, versions and discards the SQLite file of an index.
+//
+// An index can be rebuilt from its sources, so it is never migrated or repaired: if [Unusable] says so, its owner calls
+// [Remove] and starts again. Only the user can read its files. The package does not manage connections or transactions.
+package sqlindex
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+
+	"modernc.org/sqlite" // also the driver
+	sqlite3 "modernc.org/sqlite/lib"
+)
+
+var errOtherVersion = errors.New("it has another version")
+
+// Create creates the file of an index if it is missing, and returns its identity. Call it before the first connection:
+// SQLite would create the file with a wider mode, and gives its other files the mode of this one.
+func Create(path string) (fs.FileInfo, error) {
+	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600) //nolint:gosec // the caller names the file
+	if err != nil {
+		return nil, err
+	}
+
+	info, err := file.Stat()
+	return info, errors.Join(err, file.Close())
+}
+
+// Open returns the database in a file, without connecting to it. Each connection uses a write-ahead log, does not sync
+// every commit, and applies the pragmas, such as "secure_delete(1)".
+func Open(path string, pragmas ...string) (*sql.DB, error) {
+	escaped := strings.NewReplacer("%", "%25", "?", "%3f", "#", "%23").Replace(path)
+	settings := append([]string{"journal_mode(WAL)", "synchronous(NORMAL)"}, pragmas...)
+	return sql.Open("sqlite", "file:"+escaped+"?_pragma="+strings.Join(settings, "&_pragma="))
+}
+
+// Conn is a [*sql.Conn], or a [*sql.DB] with a single connection.
+type Conn interface {
+	ExecContext(ctx context.Context, query string, args ...any) (sql.Result, error)
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+}
+
+// EnsureSchema atomically creates the schema in an empty database, and records its version. If the database has
+// another version, [Unusable] is true for the error. After any error, the caller must roll back or disconnect.
+func EnsureSchema(ctx context.Context, conn Conn, schema string, version int) error {
+	var found, tables int
+	const query = `SELECT (SELECT * FROM pragma_user_version), (SELECT count(*) FROM sqlite_schema)`
+	if err := conn.QueryRowContext(ctx, query).Scan(&found, &tables); err != nil {
+		return err
+	}
+
+	if tables > 0 {
+		if found != version {
+			return errOtherVersion
+		}
+		return nil
+	}
+
+	// Unlike BEGIN, a savepoint also works within a transaction of the caller.
+	const create = "SAVEPOINT new_index; %s\nPRAGMA user_version = %d; RELEASE new_index"
+	_, err := conn.ExecContext(ctx, fmt.Sprintf(create, schema, version))
+	return err
+}
+
+// Unusable reports whether an error shows that the file is corrupt, is no database, or has another version.
+func Unusable(err error) bool {
+	if failure, ok := errors.AsType[*sqlite.Error](err); ok {
+		primary := failure.Code() & 0xff
+		if primary == sqlite3.SQLITE_CORRUPT || primary == sqlite3.SQLITE_NOTADB {
+			return true
+		}
+	}
+	return errors.Is(err, errOtherVersion)
+}
+
+// Remove deletes the files of an index. It ignores errors, because opening the index shows what is left.
+func Remove(path string) {
+	// The database goes last, so that a crash leaves no orphaned log with old pages.
+	for _, suffix := range []string{"-wal", "-shm", ""} {
+		_ = os.Remove(path + suffix)
+	}
+}
