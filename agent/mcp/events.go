@@ -1,11 +1,14 @@
 package mcp
 
 import (
+	"bufio"
 	"bytes"
 	"errors"
 	"io"
 	"strconv"
 	"time"
+
+	"github.com/bizra/bizra/internal/sse"
 )
 
 // The time before a stream is opened again. The server may choose it, within limits.
@@ -26,51 +29,47 @@ type stream struct {
 
 // events reads MCP messages from server-sent events.
 func (s *stream) events(body io.Reader) error {
+	lines := sse.NewReader(bufio.NewReaderSize(body, 64<<10), messageBytesMax)
 	var data []byte
 	id := s.last
-	err := eachLine(&lineFeeds{Reader: body}, func(line []byte) bool {
-		field, value, _ := bytes.Cut(bytes.TrimPrefix(line, []byte(byteOrderMark)), []byte(":"))
-		switch value = bytes.TrimPrefix(value, []byte(" ")); {
-		case string(field) == "data":
-			data = append(append(data, value...), '\n')
-		case string(field) == "id":
-			id = string(value)
-		case string(field) == "retry":
-			if ms, err := strconv.ParseUint(string(value), 10, 32); err == nil {
+
+	for {
+		line, err := lines.Next()
+		atEOF := errors.Is(err, io.EOF)
+		if errors.Is(err, sse.ErrLineTooLong) {
+			return s.tooLong()
+		}
+		if err != nil && !atEOF {
+			return err
+		}
+
+		// The standard allows a byte order mark only before the first line, but it is tolerated before any.
+		switch field := string(bytes.TrimPrefix(line.Field, []byte(byteOrderMark))); {
+		case field == "data":
+			data = append(append(data, line.Value...), '\n')
+		case field == "id":
+			id = string(line.Value)
+		case field == "retry":
+			if ms, err := strconv.ParseUint(string(line.Value), 10, 32); err == nil {
 				s.retry = min(max(time.Duration(ms)*time.Millisecond, reconnectAfterMin), reconnectAfterMax)
 			}
-		case len(bytes.TrimSpace(line)) == 0:
+		case len(bytes.TrimSpace(line.Text)) == 0:
 			s.receive(oneLine(data))
 			data = nil
 			s.last = id
 		}
 
-		return len(data) <= messageBytesMax+1
-	})
-
-	if len(data) > messageBytesMax+1 || errors.Is(err, errTooLong) {
-		s.last = "" // resuming would only bring the same message
-		return errTooLong
-	}
-	return err
-}
-
-// lineFeeds turns the three line endings of server-sent events into line feeds.
-type lineFeeds struct {
-	io.Reader
-	afterReturn bool
-}
-
-func (r *lineFeeds) Read(buf []byte) (int, error) {
-	n, err := r.Reader.Read(buf)
-	kept := buf[:0]
-	for _, c := range buf[:n] {
-		if c == '\r' {
-			kept = append(kept, '\n')
-		} else if c != '\n' || !r.afterReturn {
-			kept = append(kept, c)
+		if len(data) > messageBytesMax+1 {
+			return s.tooLong()
 		}
-		r.afterReturn = c == '\r'
+		if atEOF {
+			return nil
+		}
 	}
-	return len(kept), err
+}
+
+// tooLong gives up the stream, because resuming it would only bring the same message.
+func (s *stream) tooLong() error {
+	s.last = ""
+	return errTooLong
 }

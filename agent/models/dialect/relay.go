@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/bizra/bizra/internal/sse"
 )
 
 const (
@@ -154,9 +156,9 @@ func (x *relay) readWhole() error {
 }
 
 func (x *relay) readStream() error {
-	events := eventReader{in: x.in}
+	lines := sse.NewReader(x.in, answerBytesMax)
 	for {
-		event, end := events.next()
+		event, end := nextEvent(lines)
 		if end != nil && !errors.Is(end, io.EOF) {
 			if x.ended { // a client may hang up as soon as it has the last event
 				return nil
