@@ -63,15 +63,11 @@ func Rules() []Rule {
 	region := []Role{ReadReplica, Voter}
 	return []Rule{
 		{ProtocolRaft, []Role{Voter}, "only voters send Raft RPCs; non-voters receive them"},
-		{
-			ProtocolSubmit,
-			[]Role{Client, ReadReplica, Voter},
-			"registered agents submit proofs to any node of their region, and it forwards them to the leader",
-		},
+		{ProtocolSubmit, region, "the nodes of a region forward proofs to its leader; clients submit over HTTP"},
 		{
 			ProtocolHTTP,
 			[]Role{Client, ReadReplica, Voter},
-			"registered agents read their sessions over an encrypted connection, identified by their key",
+			"registered agents submit and read over an encrypted connection, identified by their key",
 		},
 		{
 			ProtocolEntries,

@@ -94,7 +94,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 			"member, invitation expired":     {Unauthorized, "join", ErrUnauthorized},
 			"listed voter of another region": {Foreign, "join entries attest gossip patterns mirror", ErrForeignRegion},
 			"voter by another's ledger":      {Foreign, "join entries attest gossip patterns mirror", ErrForeignRegion},
-			"registered agent":               {Client, "join submit http", ErrClient},
+			"registered agent":               {Client, "join http", ErrClient},
 			"unknown key":                    {Unauthorized, "join", ErrUnauthorized},
 		}
 		if len(expect) != len(c.peers) {

@@ -48,7 +48,7 @@ func TestAnotherRegionCannotShutAnAgentOut(t *testing.T) {
 	if a.Role(agent) != Foreign {
 		t.Fatalf("the agent is a %v: nothing was tried", a.Role(agent))
 	}
-	if err := a.Allow(agent, ProtocolSubmit); err != nil {
+	if err := a.Allow(agent, ProtocolHTTP); err != nil {
 		t.Error(err)
 	}
 	if err := a.Allow(agent, ProtocolStatus); !errors.Is(err, ErrForeignRegion) {

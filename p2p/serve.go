@@ -260,7 +260,7 @@ func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context
 		cancel()
 		srv.release(from, stream)
 	}
-	return context.WithValue(ctx, addressKey{}, from.address), done, true
+	return ctx, done, true
 }
 
 // factor returns how many peers an opener counts as.
@@ -332,14 +332,6 @@ func addCount[K comparable](counts map[K]int, key K, change int) {
 	if counts[key] <= 0 {
 		delete(counts, key)
 	}
-}
-
-type addressKey struct{}
-
-// ClientAddress returns the [netutil.RemoteName] of the client whose stream a handler serves, or "" for another role.
-func ClientAddress(ctx context.Context) string {
-	address, _ := ctx.Value(addressKey{}).(string)
-	return address
 }
 
 // chargedRegion returns the region whose limit a peer's stream counts against: of the regions that claim the peer, the

@@ -73,8 +73,7 @@ func TestAdoptLimits(t *testing.T) {
 		}
 
 		for hops, request := range []submitRequest{
-			{Proofs: raw, Document: []byte("d")},
-			{Proofs: raw[:1], Document: make([]byte, federation.DocumentBytesMax+1)},
+			{Proofs: raw[:1], Document: make([]byte, federation.DocumentBytesMax+1), Hops: 1},
 			{Proofs: raw, Document: []byte("d"), Hops: 1},
 			{Document: []byte("d"), Hops: 1},
 		} {

@@ -2,113 +2,33 @@ package submit
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/peerstore"
-
-	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
-	"github.com/bizra/bizra/test/kit/check"
-	"github.com/bizra/bizra/test/kit/testhosts"
 )
 
-// openTo makes the leader accept everybody as a client, as with open registration.
-func openTo(t *testing.T, c *cast) *Queue {
-	t.Helper()
-	c.lead(0)
-	leader := c.Nodes[0]
-	access := p2p.NewAccess(p2p.AccessConfig{
-		Region: "a",
-		Raft:   leader.RaftPeers,
-		Client: func(peer.ID) bool { return true },
-	})
-	if err := access.SetDocument(c.Fed.Document); err != nil {
-		t.Fatal(err)
-	}
-	if err := c.queues[0].Close(); err != nil {
-		t.Fatal(err)
-	}
-
-	in, err := New(Config{
-		Host: leader.Host, Access: access, Region: func() Region { return c.regions[0] }, Voters: c.VoterIDs,
-		Committed: func(int, time.Duration) {}, Overloaded: func(int) {},
-		Analyzer: &fakeAnalyzer{}, Screen: screenByName,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = in.Close() })
-	return in
-}
-
-// client returns a new host that knows the leader's address.
-func (c *cast) client(t *testing.T, name string) host.Host {
-	t.Helper()
-	h := c.NewHost(t, fsmtest.Key(name))
-	h.Peerstore().AddAddrs(c.Nodes[0].ID(), c.Nodes[0].Host.Addrs(), peerstore.PermanentAddrTTL)
-	return h
-}
-
-// Clients that open streams and send nothing must not block the region's own nodes.
-func TestSilentClientsLeavePlacesForNodes(t *testing.T) {
-	check.E2E(t)
-
-	c := castOn(t, testhosts.New(t, 3, 1), nil)
-	in := openTo(t, c)
-	for _, name := range []string{"s1", "s2", "s3", "s4"} {
-		h := c.client(t, name)
-		for range 64 {
-			s, err := h.NewStream(t.Context(), c.Nodes[0].ID(), p2p.ProtocolSubmit)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := s.Write([]byte{0}); err != nil { // libp2p opens a stream only at the first write
-				t.Fatal(err)
-			}
-		}
-	}
-
-	check.Eventually(t, check.Patience, "all silent streams to be served or turned away", func() bool {
-		s := in.server.Stats()
-		return s.Open+int(s.Busy) >= 256
-	})
-	for i, who := range map[int]string{1: "a voter that does not lead", 3: "a member"} {
-		ctx, cancel := context.WithTimeout(t.Context(), check.Patience)
-		_, err := c.queues[i].Submit(ctx, c.proofs(1))
-		cancel()
-		if err != nil {
-			t.Errorf("%s cannot hand a proof to the leader: %v", who, err)
-		}
-	}
-}
-
-// A client that sends too many bad signatures is also refused when it uses libp2p.
-func TestBadSignaturesByStreamAreBounded(t *testing.T) {
+// A client uses HTTP, where its limits apply. It must not get around them by posing as a node.
+func TestAClientCannotUseTheProtocol(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t, 3, 0, nil)
-		openTo(t, c)
-		h := c.client(t, "evil")
-		bad := c.proofs(badSignaturesBurst)
-		for i := range bad {
-			bad[i] = forged(bad[i])
-		}
+		c := castWithOpenRegistration(t)
+		client := c.connect(t, "agent", 0)
 
-		for range 4 {
-			if _, err := submitTo(t.Context(), h, c.Nodes[0].ID(), bad); err != nil {
-				break
+		for hops := range uint8(hopsMax + 1) {
+			request := &submitRequest{Proofs: c.proofs(1), Hops: hops}
+			err := p2p.Call(t.Context(), client, c.Nodes[0].ID(), p2p.ProtocolSubmit, request, new(submitResponse))
+			if !errors.Is(err, p2p.ErrCallRefused) {
+				t.Errorf("a request after %d hops ended with %v, want %v", hops, err, p2p.ErrCallRefused)
 			}
 		}
-
-		if _, err := submitTo(t.Context(), h, c.Nodes[0].ID(), c.proofs(1)); err == nil {
-			t.Errorf("it is still heard after %d bad signatures", len(bad))
+		if got := len(c.regions[0].calls()); got != 0 {
+			t.Errorf("the leader proposed %d times, want never", got)
 		}
 	})
 }
@@ -145,16 +65,4 @@ func TestAnActionOfAnyTextHurtsNobodyElse(t *testing.T) {
 
 		all.Wait()
 	})
-}
-
-// submitTo submits proofs like a client that is not a node itself. The host must use the key of the agent.
-func submitTo(ctx context.Context, h host.Host, to peer.ID, raw [][]byte) ([]Result, error) {
-	if err := fits(raw); err != nil {
-		return nil, err
-	}
-	request := &submitRequest{Proofs: raw}
-	if deadline, ok := ctx.Deadline(); ok {
-		request.TimeoutMillis = max(1, time.Until(deadline).Milliseconds())
-	}
-	return call(ctx, h, to, request)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
-// Sender is a client or a read replica that has sent proofs over libp2p. [Config.Permit] checks it.
+// Sender is a read replica that has forwarded proofs. [Config.Permit] checks it.
 type Sender struct {
 	Key         [32]byte // with which it has connected. No peer can speak for another key.
 	ReadReplica bool     // it passes on what others have sent

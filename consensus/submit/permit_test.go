@@ -11,27 +11,25 @@ import (
 )
 
 func TestAPermittedProofIsNotDecodedAgain(t *testing.T) {
-	for _, request := range []submitRequest{{Hops: 0}, {Hops: 1}} {
-		synctest.Test(t, func(t *testing.T) {
-			var checked []*pci.Envelope
-			refuseFirst := func(ctx context.Context, _ Sender, raw []byte) *pci.Reject {
-				envelope, _ := DecodedFrom(ctx).Add(raw)
-				checked = append(checked, envelope)
-				if len(checked) == 1 {
-					return &pci.Reject{Code: pci.RejectRoleViolation}
-				}
-				return nil
+	synctest.Test(t, func(t *testing.T) {
+		var checked []*pci.Envelope
+		refuseFirst := func(ctx context.Context, _ Sender, raw []byte) *pci.Reject {
+			envelope, _ := DecodedFrom(ctx).Add(raw)
+			checked = append(checked, envelope)
+			if len(checked) == 1 {
+				return &pci.Reject{Code: pci.RejectRoleViolation}
 			}
-			c := newCast(t, 1, 1, func(cfg *Config) { cfg.Permit = refuseFirst })
-			c.lead(0)
+			return nil
+		}
+		c := newCast(t, 1, 1, func(cfg *Config) { cfg.Permit = refuseFirst })
+		c.lead(0)
 
-			request.Proofs = c.proofs(3)
-			_, err := c.queues[0].answerPermitted(t.Context(), c.Nodes[1].Host.ID(), p2p.ReadReplica, sourceName{}, &request)
+		request := submitRequest{Proofs: c.proofs(3), Hops: 1}
+		_, err := c.queues[0].answerPermitted(t.Context(), c.Nodes[1].Host.ID(), p2p.ReadReplica, sourceName{}, &request)
 
-			proposed := slices.Concat(c.regions[0].calls()...)
-			if err != nil || !slices.Equal(proposed, checked[1:]) {
-				t.Errorf("after %d hops: proposed %v (%v), want %v", request.Hops, proposed, err, checked[1:])
-			}
-		})
-	}
+		proposed := slices.Concat(c.regions[0].calls()...)
+		if err != nil || !slices.Equal(proposed, checked[1:]) {
+			t.Errorf("proposed %v (%v), want %v", proposed, err, checked[1:])
+		}
+	})
 }

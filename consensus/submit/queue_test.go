@@ -111,21 +111,20 @@ func TestSubmitIsForwardedOnce(t *testing.T) {
 	})
 }
 
-// A node must forward the proofs of a client that uses the protocol directly.
-func TestSubmitByStreamFromClient(t *testing.T) {
+// Only forwarded proofs travel on the protocol, so a request without hops is refused even if a node sends it.
+func TestARequestWithoutHopsIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCast(t, 3, 1, nil)
-		c.lead(2)
-		request := submitRequest{Proofs: c.proofs(2)}
-		var response submitResponse
-		if err := p2p.Call(t.Context(), c.Nodes[3].Host, c.Nodes[1].ID(), p2p.ProtocolSubmit, &request, &response); err != nil {
-			t.Fatal(err)
+		c := newCast(t, 3, 0, nil)
+		c.lead(0)
+
+		for _, parts := range [][]requestPart{nil, {{Proofs: 2}}} {
+			request := &submitRequest{Proofs: c.proofs(2), Parts: parts}
+			if f := failureOf(t, c, request); f == nil || f.Code != failTooLarge {
+				t.Errorf("with the parts %v, the failure is %+v, want %s", parts, f, failTooLarge)
+			}
 		}
-		if response.Failure != nil || len(response.Outcomes) != 2 {
-			t.Fatalf("answered %+v", response)
-		}
-		if got := len(c.regions[2].calls()); got != 1 {
-			t.Errorf("the leader was proposed to %d times", got)
+		if got := len(c.regions[0].calls()); got != 0 {
+			t.Errorf("the leader proposed %d times, want never", got)
 		}
 	})
 }

@@ -35,13 +35,9 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 		defer cancel()
 	}
 
-	// A node forwards what others signed, so it is not responsible for the proofs as a client is.
+	// Only nodes may use the protocol. They forward what others signed, so they are not charged as clients are.
+	name := sourceName{name: "peer " + from.String()}
 	role := q.cfg.Access.Role(from)
-	name := sourceName{name: "peer " + from.String(), client: role != p2p.ReadReplica && role != p2p.Voter}
-	if address := p2p.ClientAddress(ctx); name.client && address != "" {
-		// Name a client by its address, as over HTTP, so that a new key or another transport brings no new allowance.
-		name.name = address
-	}
 
 	answer := func(ctx context.Context, request *submitRequest) ([]Result, error) {
 		return q.answerPermitted(ctx, from, role, name, request)
@@ -57,17 +53,15 @@ func (q *Queue) handle(ctx context.Context, from peer.ID, request *submitRequest
 	return &submitResponse{Outcomes: toWire(outcomes)}, nil
 }
 
-// answer decides a submission from the network. Those of clients are handled like local ones. Those of nodes are
-// accepted if this node is the leader. A voter also relays a few proofs for a node that does not know the leader, so
-// that the node need not connect to it for a rare proof. It relays all for a node that cannot connect to it.
+// answer decides a submission that another node has forwarded. It is accepted if this node is the leader. A voter also
+// relays a few proofs for a node that does not know the leader, so that the node need not connect to it for a rare
+// proof. It relays all for a node that cannot connect to it.
 func (q *Queue) answer(ctx context.Context, name sourceName, request *submitRequest) ([]Result, error) {
 	leading := q.leading()
 	mayRelay := request.Hops < hopsMax && (request.Document == nil || request.Relay)
 	switch {
-	case request.Hops > hopsMax:
-		return nil, fmt.Errorf("%w: a submission after %d hops, at most %d", ErrTooLarge, request.Hops, hopsMax)
-	case request.Hops == 0:
-		return q.submit(ctx, name, request.Proofs, request.Document)
+	case request.Hops == 0 || request.Hops > hopsMax:
+		return nil, fmt.Errorf("%w: a submission after %d hops, want 1 to %d", ErrTooLarge, request.Hops, hopsMax)
 	case len(request.Proofs) == 0:
 		return nil, fmt.Errorf("%w: no proof: 1 to %d", ErrTooLarge, ProofsMax)
 	case !leading && (!mayRelay || !q.configured()):

@@ -40,7 +40,7 @@ const (
 // third time.
 type submitRequest struct {
 	Proofs [][]byte `cbor:"1,keyasint"`
-	// Hops is 0 from a client, 1 from a node that does not know the leader, and 2 from a node that does.
+	// Hops is 1 from a node that does not know the leader, and 2 from a node that does.
 	Hops          uint8  `cbor:"2,keyasint,omitempty"`
 	TimeoutMillis int64  `cbor:"3,keyasint,omitempty"` // how long the sender waits; 0 if unknown
 	Document      []byte `cbor:"4,keyasint,omitempty"` // document that the only proof adopts, in canonical form
@@ -52,7 +52,7 @@ type submitRequest struct {
 	// Relay asks a voter to forward any number of proofs, because the sender may not reach the leader.
 	Relay bool `cbor:"7,keyasint,omitempty"`
 
-	// Parts lists the submissions that share the request. Only a node sets it; see parts.go.
+	// Parts lists the submissions that share the request. See parts.go.
 	Parts []requestPart `cbor:"8,keyasint,omitempty"`
 }
 
