@@ -99,10 +99,10 @@ func (d *badDay) wantProblem(at *world.Node, want string) {
 	d.t.Helper()
 	inMemory := api.InMemory(func(string) http.Handler { return at.Running().Handler() })
 	region, err := client.New(client.Config{URLs: []string{"http://node"}, HTTPClient: &http.Client{Transport: inMemory}})
-	noError(d.t, err)
+	check.NoError(d.t, err)
 
 	status, err := region.Status(d.t.Context())
-	noError(d.t, err)
+	check.NoError(d.t, err)
 
 	problems := ui.Problems(status)
 	if !strings.Contains(fmt.Sprint(problems), want) || (want == "" && len(problems) > 0) {
@@ -124,14 +124,14 @@ func TestAVoterCatchesUpOverASlowLink(t *testing.T) {
 	check.E2E(t)
 
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
-		noError(t, d.follower.Stop())
+		check.NoError(t, d.follower.Stop())
 		var last int64
 		for range 5 {
 			last = d.burst(d.leader, 300)
 		}
 
 		d.slowLink(d.follower)
-		noError(t, d.follower.Start(t.Context()))
+		check.NoError(t, d.follower.Start(t.Context()))
 		d.quiet(t, 30*time.Second)
 		d.wantProblem(d.leader, "entries behind")
 
@@ -159,10 +159,10 @@ func TestAMemberAndAMirrorWorkOverASlowLink(t *testing.T) {
 func TestALaptopSubmitsOverASlowLink(t *testing.T) {
 	onABadDay(t, 1, func(t *testing.T, d *badDay) {
 		laptop, err := d.Net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
-		noError(t, err)
+		check.NoError(t, err)
 		defer laptop.Close()
 
-		noError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: d.follower.ID, Addrs: d.follower.Host.Addrs()}))
+		check.NoError(t, laptop.Connect(t.Context(), peer.AddrInfo{ID: d.follower.ID, Addrs: d.follower.Host.Addrs()}))
 		d.Net.Impair(func(from, to peer.ID, _ protocol.ID, _ time.Duration) (link memnet.Impairment) {
 			if from == laptop.ID() || to == laptop.ID() {
 				link.BytesPerSecond = deadline.BytesPerSecondMin
@@ -175,13 +175,13 @@ func TestALaptopSubmitsOverASlowLink(t *testing.T) {
 			HTTPClient: &http.Client{Transport: p2p.NewHTTPTransport(laptop)},
 			RetriesMax: -1,
 		})
-		noError(t, err)
+		check.NoError(t, err)
 		defer region.Close()
 
 		began := time.Now()
 		results, err := region.SubmitAll(t.Context(), d.openings(wire.BatchLinesMax))
-		noError(t, err)
-		noError(t, results[len(results)-1].Err())
+		check.NoError(t, err)
+		check.NoError(t, results[len(results)-1].Err())
 		if took := time.Since(began); took < 35*time.Second {
 			t.Errorf("the request took %v, want one that outlasts the plain limits of 30 s", took)
 		}

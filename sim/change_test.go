@@ -98,7 +98,7 @@ func (w *testbed) agree(t *testing.T, change func(*federation.Document)) {
 // newKeys gives a region in the next document new keys, and writes them into its node's home.
 func (w *testbed) newKeys(t *testing.T, d *federation.Document, name string) {
 	t.Helper()
-	noError(t, w.renewKeys(d, name, w.Nodes(name)[:1]))
+	check.NoError(t, w.renewKeys(d, name, w.Nodes(name)[:1]))
 }
 
 // readmit gives a region in the next document new keys. With them, it continues its ledger as the next generation.

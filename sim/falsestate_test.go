@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // plantedAgent is in the false state, although no entry registers it.
@@ -32,7 +33,7 @@ const plantedAgent = "planted"
 func TestAStaleRegionDoesNotSpreadAFalseState(t *testing.T) {
 	withFalseStateInB(t, func(t *testing.T, w *testbed, a *stateForger) {
 		note, err := checkpoint.Sign(a.latest, w.Fed.LogKeys["a"])
-		noError(t, err)
+		check.NoError(t, err)
 		message := a.region.message(attest.KindCheckpoint, note)
 
 		if lines := a.tell(t, message, a.latest, "b"); len(lines) > 0 {
@@ -134,7 +135,7 @@ func (w *testbed) ageLedgerOfA(t *testing.T) (unsealedSize int64) {
 			proofs = append(proofs, w.opening("a", fmt.Sprint(name, i)))
 		}
 		outcomes, err := w.Leader("a").Running().Submit(t.Context(), proofs)
-		noError(t, err)
+		check.NoError(t, err)
 		return outcomes[count-1].Receipt.Index
 	}
 
@@ -154,38 +155,38 @@ func (w *testbed) forgeSnapshot(t *testing.T, size int64) (forged *sideLedger, l
 	entries, cfg := w.copyLedgerOfA(t)
 	st := store.NewMemory(fsm.Series()...)
 	machine, err := fsm.Open(st, cfg)
-	noError(t, err)
-	noError(t, machine.ApplyEntries(entries[:size]))
-	noError(t, machine.Close())
+	check.NoError(t, err)
+	check.NoError(t, machine.ApplyEntries(entries[:size]))
+	check.NoError(t, machine.Close())
 
 	// The second key tells the machine to add the first to the state commitment.
 	record, err := st.Get([]byte("Sagent/agent-of-a"))
-	noError(t, err)
-	noError(t, st.Commit([]store.Write{
+	check.NoError(t, err)
+	check.NoError(t, st.Commit([]store.Write{
 		{Key: []byte("Sagent/" + plantedAgent), Value: record},
 		{Key: []byte("PSagent/" + plantedAgent)},
 	}))
 
 	machine, err = fsm.Open(st, cfg)
-	noError(t, err)
+	check.NoError(t, err)
 	forged = &sideLedger{t: t, m: machine, snapshots: snapshots.NewDir(t.TempDir())}
 	seal := forged.apply(fsm.EncodeSeal()).Seal
 	forged.apply(fsm.EncodeCertify(seal.Number, w.certifyWithRetiredKeys(t, seal.Checkpoint())))
 
 	list, err := forged.snapshots.Update(t.Context(), machine)
-	noError(t, err)
-	noError(t, machine.Prune(t.Context(), list[0].First()))
+	check.NoError(t, err)
+	check.NoError(t, machine.Prune(t.Context(), list[0].First()))
 	return forged, entries[size:]
 }
 
 // copyLedgerOfA returns all entries of a, and a configuration that can replay them after a has stopped.
 func (w *testbed) copyLedgerOfA(t *testing.T) (entries [][]byte, cfg fsm.Config) {
 	texts := map[[32]byte][]byte{}
-	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
+	check.NoError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
 		size, err := v.Ledger().Size()
-		noError(t, err)
+		check.NoError(t, err)
 		entries, err = v.Ledger().Entries(0, size, 1<<30)
-		noError(t, err)
+		check.NoError(t, err)
 
 		// A replay asks for exactly the documents and reports that the entries name.
 		replay := newSideLedger(t, func(digest [32]byte) ([]byte, bool) {
@@ -203,16 +204,16 @@ func (w *testbed) copyLedgerOfA(t *testing.T) (entries [][]byte, cfg fsm.Config)
 // certifyWithRetiredKeys signs for a, c and d with their first keys, which w.Fed keeps after a change.
 func (w *testbed) certifyWithRetiredKeys(t *testing.T, point *checkpoint.Checkpoint) []byte {
 	note, err := checkpoint.Sign(point, w.Fed.LogKeys["a"])
-	noError(t, err)
+	check.NoError(t, err)
 
 	lines := map[string][]byte{}
 	for _, name := range []string{"c", "d"} {
 		lines[name], err = certificate.Cosign(point.Body(), name, w.Fed.Cosign[name], w.wallMillis()/1000)
-		noError(t, err)
+		check.NoError(t, err)
 	}
 
 	certified, err := certificate.Assemble(note, lines, w.Document(point.Document))
-	noError(t, err)
+	check.NoError(t, err)
 	return certified
 }
 
@@ -225,7 +226,7 @@ func (a *stateForger) deceiveB(t *testing.T, later [][]byte) {
 	w.within(t, 2*time.Minute, "b to import the false state", func() bool { return w.hasFalseState("b") })
 
 	a.endStreams()
-	noError(t, a.forged.m.ApplyEntries(later))
+	check.NoError(t, a.forged.m.ApplyEntries(later))
 	a.latest = a.forged.apply(fsm.EncodeSeal()).Seal.Checkpoint()
 	a.Host.SetStreamHandler(p2p.ProtocolEntries, a.handler(a.forged))
 
@@ -256,7 +257,7 @@ func (a *stateForger) vouch(point *checkpoint.Checkpoint) (*voucherResponse, err
 
 func (a *stateForger) serveVouchers(t *testing.T) *p2p.Server {
 	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	noError(t, access.SetDocument(a.w.Fed.Document))
+	check.NoError(t, access.SetDocument(a.w.Fed.Document))
 	limits := p2p.Limits{
 		RequestBytesMax:  8 << 10,
 		ResponseBytesMax: 8 << 10,

@@ -27,6 +27,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // addRegions adds regions one by one, as the guide does.
@@ -49,14 +50,14 @@ type sideLedger struct {
 
 func newSideLedger(t *testing.T, documents func([32]byte) ([]byte, bool)) *sideLedger {
 	m, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: "a", Document: documents})
-	noError(t, err)
+	check.NoError(t, err)
 	return &sideLedger{t: t, m: m, snapshots: snapshots.NewDir(t.TempDir())}
 }
 
 func (s *sideLedger) apply(command []byte) fsm.Result {
 	s.index++
 	results, err := s.m.Apply([]fsm.Command{{Index: s.index, Term: 1, Data: command}})
-	noError(s.t, err)
+	check.NoError(s.t, err)
 	for _, r := range results[0].Receipts {
 		if !r.Accepted() {
 			s.t.Fatalf("a proof of the side ledger was refused: %+v", r)
@@ -72,14 +73,14 @@ func (s *sideLedger) open(agent *fsmtest.Sender) {
 
 // withTail returns the real ledger of a with one more entry, which no checkpoint covers.
 func (w *testbed) withTail(t *testing.T, agent string) (s *sideLedger) {
-	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
+	check.NoError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
 		s = newSideLedger(t, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.Documents().Text(digest)
 			return text, err == nil
 		})
 		size, _ := v.Ledger().Size()
 		entries, err := v.Ledger().Entries(0, size, 1<<30)
-		noError(t, err)
+		check.NoError(t, err)
 		return s.m.ApplyEntries(entries)
 	}))
 	s.open(w.Fed.Agent(agent, w.wallMillis()))
@@ -104,8 +105,8 @@ func (w *testbed) invent(t *testing.T, first *federation.Document) *sideLedger {
 
 	s.apply(w.Fed.Certify(s.apply(fsm.EncodeSeal()).Seal))
 	list, err := s.snapshots.Update(t.Context(), s.m)
-	noError(t, err)
-	noError(t, s.m.Prune(t.Context(), list[0].First()))
+	check.NoError(t, err)
+	check.NoError(t, s.m.Prune(t.Context(), list[0].First()))
 
 	second := w.Document(2)
 	operator := w.Fed.Operator("a", w.wallMillis())
@@ -118,9 +119,9 @@ func (w *testbed) invent(t *testing.T, first *federation.Document) *sideLedger {
 // catchUp copies the regions' decisions about the later documents from b's ledger, and returns a checkpoint.
 func (s *sideLedger) catchUp(w *testbed) *checkpoint.Checkpoint {
 	for version := int64(3); version <= w.Fed.Document.Version; version++ {
-		noError(s.t, w.Nodes("b")[0].Running().Read(func(v *fsm.View) error {
+		check.NoError(s.t, w.Nodes("b")[0].Running().Read(func(v *fsm.View) error {
 			d, err := v.Documents().DecisionOf(version)
-			noError(s.t, err)
+			check.NoError(s.t, err)
 			step := &entry.DocumentStep{Step: entry.StepAdopt, Version: version, Round: d.Round, Digest: d.Digest, Endorsements: d.Endorsements}
 			s.apply(fsm.EncodeDocumentStep(w.wallMillis(), step, w.Document(version).Canonical()))
 			return nil
@@ -141,9 +142,9 @@ type impostor struct {
 func (w *testbed) takeOverA(t *testing.T) *impostor {
 	region := w.makeByzantine("a")
 	voter := w.Nodes("a")[0]
-	noError(t, voter.Stop())
+	check.NoError(t, voter.Stop())
 	h, err := w.Net.NewHost(p2p.HostKey(voter.Key))
-	noError(t, err)
+	check.NoError(t, err)
 	return &impostor{Host: h, w: w, region: region}
 }
 
@@ -152,7 +153,7 @@ func (i *impostor) RemoveStreamHandler(protocol.ID)                             
 
 func (i *impostor) handler(s *sideLedger) network.StreamHandler {
 	access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
-	noError(s.t, access.SetDocument(i.w.Fed.Document))
+	check.NoError(s.t, access.SetDocument(i.w.Fed.Document))
 	i.servers = append(i.servers, follow.Serve(follow.ServerConfig{
 		Host: i, Access: access, Region: "a", Logger: slog.New(slog.DiscardHandler),
 		Source: follow.Source{
@@ -215,7 +216,7 @@ func (i *impostor) tell(t *testing.T, message []byte, c *checkpoint.Checkpoint, 
 		for _, name := range regions {
 			request := &attest.Exchange{Version: 1, Region: "a", Document: doc.Version, Messages: [][]byte{message}, Evidence: []string{}}
 			var response attest.Exchange
-			noError(t, p2p.CallLimit(t.Context(), i.Host, i.w.Nodes(name)[0].ID, p2p.ProtocolAttest, 160<<10, request, &response))
+			check.NoError(t, p2p.CallLimit(t.Context(), i.Host, i.w.Nodes(name)[0].ID, p2p.ProtocolAttest, 160<<10, request, &response))
 			for _, m := range response.Messages {
 				if s, err := attest.Open(m, doc); err == nil && s.Kind == attest.KindCosignature && *s.Checkpoint == *c {
 					lines[s.Region] = s.Line
@@ -230,9 +231,9 @@ func (i *impostor) tell(t *testing.T, message []byte, c *checkpoint.Checkpoint, 
 func (w *testbed) certifiedOfA(t *testing.T) (c *checkpoint.Checkpoint) {
 	w.attested(t, time.Minute, "a", w.submit(t, "a", 3))
 	w.quiet(t, 10*time.Second)
-	noError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
+	check.NoError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
 		_, note, err := v.NewestCertificate()
-		noError(t, err)
+		check.NoError(t, err)
 		c, _, err = certificate.Verify(note, w.Fed.Document)
 		return err
 	}))
@@ -265,7 +266,7 @@ func TestTheFounderCannotRewriteItsLedger(t *testing.T) {
 				a.emptyMirrors(one, other, func() network.StreamHandler { return a.handler(invented) })
 
 				note, err := checkpoint.Sign(rewritten, w.Fed.LogKeys["a"])
-				noError(t, err)
+				check.NoError(t, err)
 				lines := a.tell(t, a.region.message(attest.KindCheckpoint, note), rewritten, others...)
 				if len(lines) > 0 {
 					t.Errorf("%d regions cosigned a history that contradicts the %d certified entries", len(lines), old.Size)
@@ -310,12 +311,12 @@ func TestARegionThatWasAwayDuringARemovalCosignsAgain(t *testing.T) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 		away := w.Nodes("c")
 		for _, n := range away {
-			noError(t, n.Stop())
+			check.NoError(t, n.Stop())
 		}
 
 		w.outliveATile(t, 6)
 		w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
-		noError(t, world.StartStopped(away))
+		check.NoError(t, world.StartStopped(away))
 
 		w.attested(t, 5*time.Minute, "a", w.submit(t, "a", 1))
 	})

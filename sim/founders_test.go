@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // grown is a world in which region a has grown from one voter to three. It also has a member.
@@ -37,7 +38,7 @@ func grow(t *testing.T, regions int, run func(t *testing.T, g *grown)) {
 		a := slices.Clone(w.Nodes("a"))
 		g := &grown{testbed: w, t: t, founder: a[0], later: a[1:3], member: a[3]}
 		for _, n := range g.later {
-			noError(t, world.Refusal(g.founder.Submit(t.Context(), w.voterProof(action.VoterAdd, n, n.Key))))
+			check.NoError(t, world.Refusal(g.founder.Submit(t.Context(), w.voterProof(action.VoterAdd, n, n.Key))))
 			w.within(t, time.Minute, n.Name()+" to vote", func() bool { return hasVoter(g.founder, n) })
 		}
 		run(t, g)
@@ -56,28 +57,28 @@ func (g *grown) findLeader() {
 }
 
 func (g *grown) stopFounder() {
-	noError(g.t, g.founder.Stop())
+	check.NoError(g.t, g.founder.Stop())
 	g.findLeader()
 }
 
 // removeFounder also restarts the other voters, so that they keep only what they have stored.
 func (g *grown) removeFounder() {
-	noError(g.t, world.Refusal(g.founder.Submit(g.t.Context(), g.voterProof(action.VoterRemove, g.founder, g.founder.Key))))
+	check.NoError(g.t, world.Refusal(g.founder.Submit(g.t.Context(), g.voterProof(action.VoterRemove, g.founder, g.founder.Key))))
 	g.quiet(g.t, 10*time.Second)
 	for _, n := range append([]*world.Node{g.founder}, g.later...) {
-		noError(g.t, n.Stop())
+		check.NoError(g.t, n.Stop())
 	}
 
-	noError(g.t, world.StartStopped(g.later))
+	check.NoError(g.t, world.StartStopped(g.later))
 	g.findLeader()
 }
 
 // followsAnew starts a member with an empty disk and one node's address, and waits until it has a new entry.
 func (w *testbed) followsAnew(t *testing.T, member, through *world.Node) {
 	t.Helper()
-	noError(t, crashAndWipe(member))
+	check.NoError(t, crashAndWipe(member))
 	w.Config.Configure = func(_ *world.Node, c *node.Config) { c.Join = []string{through.Address()} }
-	noError(t, member.Start(t.Context()))
+	check.NoError(t, member.Start(t.Context()))
 	w.Config.Configure = nil
 
 	index := w.submit(t, member.Region, 1)
@@ -96,19 +97,19 @@ func (w *testbed) allAttest(t *testing.T) {
 // meetsLaptop checks that a laptop with an invitation finds a later voter.
 func (g *grown) meetsLaptop() {
 	status, err := g.Leader("a").Running().Status()
-	noError(g.t, err)
+	check.NoError(g.t, err)
 	pin := discover.Pin{Document: g.Fed.Document.Digest()}
 	if pinned := pci.DecodeHex(pin.History[:], status.VoterHistory); pinned == listsVoter(g.Leader("a"), g.founder.Key) {
 		g.t.Errorf("the digest of the history is %q, want one exactly after a removal", status.VoterHistory)
 	}
 
 	h, err := g.Net.NewHost(p2p.HostKey(fsmtest.Key("laptop")))
-	noError(g.t, err)
+	check.NoError(g.t, err)
 	defer h.Close()
 
 	named := []peer.AddrInfo{{ID: g.later[0].ID, Addrs: g.later[0].Host.Addrs()}}
 	_, err = discover.NewPinnedFinder(h, pin, "a", named).Voter(g.t.Context())
-	noError(g.t, err)
+	check.NoError(g.t, err)
 }
 
 func TestARegionOutlivesItsFounder(t *testing.T) {
@@ -125,7 +126,7 @@ func TestARegionOutlivesItsFounder(t *testing.T) {
 				g.join(t, "b")
 				g.allAttest(t)
 
-				noError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterAdd, g.member, g.member.Key))))
+				check.NoError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterAdd, g.member, g.member.Key))))
 				g.within(t, time.Minute, "the member to vote", func() bool { return hasVoter(g.Leader("a"), g.member) })
 			})
 		})
@@ -138,15 +139,15 @@ func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
 		g.allAttest(t)
 
 		other := g.Voters("b")[0]
-		noError(t, other.Stop())
+		check.NoError(t, other.Stop())
 		mirror := filepath.Join(other.Dir, datadir.MirrorFolder(g.Fed.Document, "a"))
 		if other.DurableStates()[mirror] == nil {
 			t.Fatal("there is no mirror to lose")
 		}
 
 		other.LoseState(mirror)
-		noError(t, os.RemoveAll(mirror))
-		noError(t, other.Start(t.Context()))
+		check.NoError(t, os.RemoveAll(mirror))
+		check.NoError(t, other.Start(t.Context()))
 		g.allAttest(t)
 	})
 }
@@ -154,9 +155,9 @@ func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
 func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
 	bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 		fault, err := NewFault(FaultConfig{Kind: "replace-founders"})
-		noError(t, err)
-		noError(t, fault.Begin(w))
-		noError(t, w.Within(t.Context(), 2*time.Minute, "the founders to be replaced", func() (bool, error) {
+		check.NoError(t, err)
+		check.NoError(t, fault.Begin(w))
+		check.NoError(t, w.Within(t.Context(), 2*time.Minute, "the founders to be replaced", func() (bool, error) {
 			return w.advanceSuccessions(t.Context())
 		}))
 		stillVotes := func(key *pci.PrivateKey) bool { return listsVoter(w.Leader("a"), key) }
@@ -174,7 +175,7 @@ func TestThreeFoundersAreReplacedInTurn(t *testing.T) {
 func TestALoneFounderIsReplaced(t *testing.T) {
 	bubble(t, func(c *world.Config) { c.Regions, c.Voters, c.ReadReplicas = 2, 1, 1 }, func(t *testing.T, w *testbed) {
 		founder, heir := w.Nodes("a")[0], w.Nodes("a")[1]
-		noError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(action.VoterReplace, founder, heir.Key))))
+		check.NoError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(action.VoterReplace, founder, heir.Key))))
 		w.quiet(t, 20*time.Second)
 
 		(&grown{testbed: w, t: t, founder: founder, later: []*world.Node{heir}}).stopFounder()
@@ -190,12 +191,12 @@ func TestAVoterWakesAmongStrangers(t *testing.T) {
 			bubble(t, func(c *world.Config) { c.Regions, c.ReadReplicas = 1, 2 }, func(t *testing.T, w *testbed) {
 				a := slices.Clone(w.Nodes("a"))
 				sleeper := a[2]
-				noError(t, sleeper.Stop())
+				check.NoError(t, sleeper.Stop())
 				w.quiet(t, 10*time.Second)
 
 				for i, op := range []string{action.VoterAdd, action.VoterAdd, action.VoterRemove, action.VoterRemove} {
 					n := a[(3+i)%len(a)]
-					noError(t, world.Refusal(a[3].Submit(t.Context(), w.voterProof(op, n, n.Key))))
+					check.NoError(t, world.Refusal(a[3].Submit(t.Context(), w.voterProof(op, n, n.Key))))
 					w.quiet(t, 15*time.Second)
 				}
 				if servers := a[4].Running().RaftStatus().Servers; len(servers) != 3 {
@@ -203,11 +204,11 @@ func TestAVoterWakesAmongStrangers(t *testing.T) {
 				}
 
 				for _, i := range stopped {
-					noError(t, a[i].Stop())
+					check.NoError(t, a[i].Stop())
 				}
 				w.quiet(t, 10*time.Second)
 
-				noError(t, sleeper.Start(t.Context()))
+				check.NoError(t, sleeper.Start(t.Context()))
 				w.within(t, time.Minute, "the voter to catch up", func() bool { return listsVoter(sleeper, a[4].Key) })
 			})
 		})
@@ -221,13 +222,13 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 		reads := func() (ledgers, statuses int) {
 			var err error
 			thief.Host, err = g.Net.NewHost(p2p.HostKey(thief.Key))
-			noError(t, err)
+			check.NoError(t, err)
 			defer thief.Host.Close()
 
 			for _, n := range others {
 				m, _ := g.readAs(thief, n.Region, []*world.Node{n})
 				ledgers += int(min(m.Size(), 1))
-				noError(t, m.Close())
+				check.NoError(t, m.Close())
 
 				asker := voters.StatusClient{Host: thief.Host, Region: "a", OnStatus: func(peer.ID, *voters.NodeStatus) {}}
 				if s, err := asker.Status(t.Context(), n.ID); err == nil && s.Entries > 0 {
@@ -242,7 +243,7 @@ func TestARetiredFounderCannotRead(t *testing.T) {
 			t.Fatalf("a voter's key reads %d ledgers and %d statuses, want 4 and 3", ledgers, statuses)
 		}
 
-		noError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterRemove, thief, thief.Key))))
+		check.NoError(t, world.Refusal(g.Leader("a").Submit(t.Context(), g.voterProof(action.VoterRemove, thief, thief.Key))))
 		g.quiet(t, 5*time.Second)
 		if ledgers, statuses := reads(); ledgers+statuses != 0 {
 			t.Errorf("after its removal, the key reads %d ledgers and %d statuses, want none", ledgers, statuses)

@@ -119,24 +119,24 @@ func TestAVoterWithAnImportedMirrorMissesTwoChangesOfKeys(t *testing.T) {
 		w.wantCertificate(t, "a")
 		w.outliveATile(t, 6)
 		for _, n := range slices.Concat(w.Nodes("b"), w.Nodes("c")) {
-			noError(t, loseMirrorOfA(t.Context(), n))
+			check.NoError(t, loseMirrorOfA(t.Context(), n))
 			w.quiet(t, 20*time.Second)
 		}
 
 		w.stopRegions(t, "d")
 		late := w.Nodes("b")[2]
-		noError(t, late.Stop())
+		check.NoError(t, late.Stop())
 		for _, name := range []string{"a", "c"} {
-			w.agree(t, func(d *federation.Document) { noError(t, w.renewKeys(d, name, w.Voters(name))) })
+			w.agree(t, func(d *federation.Document) { check.NoError(t, w.renewKeys(d, name, w.Voters(name))) })
 		}
-		noError(t, late.Start(t.Context()))
+		check.NoError(t, late.Start(t.Context()))
 
 		for range 4 {
 			w.quiet(t, 10*time.Second)
 			leader := w.Leader("b")
-			noError(t, leader.Stop())
+			check.NoError(t, leader.Stop())
 			w.wantCertificate(t, "a")
-			noError(t, leader.Start(t.Context()))
+			check.NoError(t, leader.Start(t.Context()))
 		}
 	})
 }

@@ -66,7 +66,7 @@ func (w *testbed) awaitAllLocks(t *testing.T, regions ...string) {
 	for _, name := range regions {
 		w.within(t, time.Minute, name+" to take over all locks", func() bool {
 			var pending []string
-			noError(t, w.Nodes(name)[0].Read(func(v *fsm.View) (err error) {
+			check.NoError(t, w.Nodes(name)[0].Read(func(v *fsm.View) (err error) {
 				pending, err = v.Attestation().PendingOrigins()
 				return err
 			}))

@@ -143,7 +143,7 @@ func TestRemovedVotersDoNotMakeANewcomerSkipTheHandover(t *testing.T) {
 		// The auditor needs running nodes with the true ledgers.
 		w.stopRegions(t, "e")
 		w.Config.Voters = 3
-		noError(t, world.StartStopped(w.Nodes("b")[:2]))
+		check.NoError(t, world.StartStopped(w.Nodes("b")[:2]))
 		<-time.After(20 * time.Second)
 	})
 }
@@ -160,13 +160,13 @@ func unprunedRegions(voters int) func(*world.Config) {
 // entry in the mirrors of a fork.
 func (w *testbed) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoint) {
 	outcomes, err := w.Leader("a").Running().Submit(t.Context(), [][]byte{w.opening("a", "certified")})
-	noError(t, err)
+	check.NoError(t, err)
 	w.attested(t, time.Minute, "a", outcomes[0].Receipt.Index)
 	w.quiet(t, 10*time.Second)
 
-	noError(t, w.Leader("a").Read(func(v *fsm.View) error {
+	check.NoError(t, w.Leader("a").Read(func(v *fsm.View) error {
 		_, note, err := v.NewestCertificate()
-		noError(t, err)
+		check.NoError(t, err)
 		certified, _, err = certificate.Verify(note, w.Fed.Document)
 		return err
 	}))
@@ -178,7 +178,7 @@ func (w *testbed) admit(t *testing.T, name string) (decision *federation.Decisio
 	region := w.newcomer(name)
 	region.Voters = region.Voters[:1] // [testbed.join] starts only one
 	w.agree(t, func(d *federation.Document) { d.Regions = append(d.Regions, region) })
-	noError(t, w.Leader("a").Read(func(v *fsm.View) (err error) {
+	check.NoError(t, w.Leader("a").Read(func(v *fsm.View) (err error) {
 		decision, err = v.Documents().DecisionOf(w.Fed.Document.Version)
 		return err
 	}))
@@ -187,7 +187,7 @@ func (w *testbed) admit(t *testing.T, name string) (decision *federation.Decisio
 
 func (w *testbed) removeLastVoter(t *testing.T, region string) *world.Node {
 	voter := w.Nodes(region)[w.Config.Voters-1]
-	noError(t, voter.Stop())
+	check.NoError(t, voter.Stop())
 	<-time.After(10 * time.Second)
 
 	var proof []byte
@@ -195,7 +195,7 @@ func (w *testbed) removeLastVoter(t *testing.T, region string) *world.Node {
 		data := map[string]any{"region": region, "op": "remove", "node": federation.Key(voter.Key.Public()).String()}
 		proof = operator.Sign(action.RegionVoter, data, "").Canonical()
 	})
-	noError(t, world.Refusal(w.Leader(region).Submit(t.Context(), proof)))
+	check.NoError(t, world.Refusal(w.Leader(region).Submit(t.Context(), proof)))
 	w.wantCertificate(t, region)
 	return voter
 }
@@ -228,7 +228,7 @@ func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handL
 	honest := []string{"c", "d", "e"}
 	for _, name := range honest {
 		_, err := w.Leader(name).Running().Adopt(t.Context(), approval(name), next.Canonical())
-		noError(t, err)
+		check.NoError(t, err)
 	}
 
 	vote.Commit = true
@@ -250,7 +250,7 @@ func (w *testbed) removeDWith(t *testing.T, publish func(), ledgersOfA ...*handL
 func (w *testbed) awaitCommit(t *testing.T, region string) federation.Endorsement {
 	var choice *documents.Choice
 	w.within(t, time.Minute, region+" to commit", func() bool {
-		noError(t, w.Nodes(region)[0].Read(func(v *fsm.View) (err error) {
+		check.NoError(t, w.Nodes(region)[0].Read(func(v *fsm.View) (err error) {
 			choice, err = v.Documents().Choice()
 			return err
 		}))
@@ -268,20 +268,20 @@ type handLedger struct {
 
 func (w *testbed) emptyLedger(t *testing.T, region string, documents func([32]byte) ([]byte, bool)) *handLedger {
 	machine, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: region, Document: documents})
-	noError(t, err)
+	check.NoError(t, err)
 	return &handLedger{sideLedger: &sideLedger{t: t, m: machine}, w: w, region: region}
 }
 
 func (w *testbed) copyLedger(t *testing.T, region string, read func(func(*fsm.View) error) error) (copied *handLedger) {
-	noError(t, read(func(v *fsm.View) error {
+	check.NoError(t, read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.Documents().Text(digest)
 			return text, err == nil
 		})
 		size, err := v.Ledger().Size()
-		noError(t, err)
+		check.NoError(t, err)
 		entries, err := v.Ledger().Entries(0, size, 1<<30)
-		noError(t, err)
+		check.NoError(t, err)
 		return copied.m.ApplyEntries(entries)
 	}))
 	return copied
@@ -310,7 +310,7 @@ func (l *handLedger) adoptAndReport(doc *federation.Document, decision *federati
 	}, doc.Canonical())
 
 	report, err := fsm.Query(l.m, func(v *fsm.View) ([32]byte, error) { return v.DueReport(doc.Version) })
-	noError(l.t, err)
+	check.NoError(l.t, err)
 	l.step(&entry.DocumentStep{
 		Step: entry.StepReport, Version: doc.Version, Report: report, Endorsements: l.endorse(doc.ReportText(report)),
 	}, nil)
@@ -319,7 +319,7 @@ func (l *handLedger) adoptAndReport(doc *federation.Document, decision *federati
 // impersonate takes the place of a stopped node.
 func (w *testbed) impersonate(t *testing.T, n *world.Node) *impostor {
 	host, err := w.Net.NewHost(p2p.HostKey(n.Key))
-	noError(t, err)
+	check.NoError(t, err)
 	return &impostor{Host: host, w: w}
 }
 
@@ -329,7 +329,7 @@ func (i *impostor) show(byRegion map[string]*handLedger) {
 	handlers := map[string]network.StreamHandler{}
 	for reader, side := range byRegion {
 		access := p2p.NewAccess(p2p.AccessConfig{Region: side.region})
-		noError(side.t, access.SetDocument(side.m.InForce()))
+		check.NoError(side.t, access.SetDocument(side.m.InForce()))
 		i.servers = append(i.servers, follow.Serve(follow.ServerConfig{
 			Host: i, Access: access, Region: side.region, Logger: slog.New(slog.DiscardHandler),
 			Source: follow.Source{
@@ -356,12 +356,12 @@ func (i *impostor) askToCosignFork(
 	t *testing.T, fork *handLedger, certified, rewritten *checkpoint.Checkpoint, regions ...string,
 ) (note []byte, lines map[string][]byte) {
 	root, err := fsm.Query(fork.m, func(v *fsm.View) ([32]byte, error) { return v.Ledger().Root(certified.Size) })
-	noError(t, err)
+	check.NoError(t, err)
 	if root == certified.Root {
 		t.Fatal("the fork does not contradict the certificate")
 	}
 
 	note, err = checkpoint.Sign(rewritten, i.w.Fed.LogKeys["a"])
-	noError(t, err)
+	check.NoError(t, err)
 	return note, i.tell(t, i.region.message(attest.KindCheckpoint, note), rewritten, regions...)
 }

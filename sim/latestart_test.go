@@ -69,7 +69,7 @@ func (w *testbed) readmitAWithoutE(t *testing.T, keeps federation.LedgerPrefix) 
 	w.Fed.Cosign["a"] = w.Config.Key("a-" + datadir.FileCosignKey + "-3")
 
 	<-time.After(time.Minute)
-	noError(t, w.Leader("b").Read(func(v *fsm.View) (err error) {
+	check.NoError(t, w.Leader("b").Read(func(v *fsm.View) (err error) {
 		decision, err = v.Documents().DecisionOf(next.Version)
 		return err
 	}))

@@ -74,9 +74,9 @@ func (w *testbed) forkAndCertify(t *testing.T) (*handLedger, *checkpoint.Checkpo
 // handOverWithFork waits for the handover in a and b, and puts the same document in force in the fork.
 func (w *testbed) handOverWithFork(t *testing.T, fork *handLedger) {
 	w.awaitHandover(t, "a", "b")
-	noError(t, w.Leader("a").Read(func(v *fsm.View) error {
+	check.NoError(t, w.Leader("a").Read(func(v *fsm.View) error {
 		decision, err := v.Documents().DecisionOf(w.Fed.Document.Version)
-		noError(t, err)
+		check.NoError(t, err)
 		fork.adoptAndReport(w.Fed.Document, decision)
 		return nil
 	}))

@@ -93,7 +93,7 @@ func forkAfterNewKeys(t *testing.T, hasRetiredKeys bool) {
 
 		var err error
 		lines["g"], err = certificate.Cosign(rewritten.Body(), "g", w.Fed.Cosign["g"], w.wallMillis()/1000)
-		noError(t, err)
+		check.NoError(t, err)
 		if signed, err := certificate.Assemble(note, lines, rekeyed); err == nil {
 			if _, err := certificate.NewClient(rekeyed).Verify(signed); err == nil {
 				t.Errorf("the fork has a valid certificate under version %d", rewritten.Document)
@@ -205,7 +205,7 @@ func (w *testbed) approvalOf(next *federation.Document, region string) (proof []
 func (w *testbed) approveIn(t *testing.T, next *federation.Document, regions ...string) {
 	for _, name := range regions {
 		_, err := w.Leader(name).Running().Adopt(t.Context(), w.approvalOf(next, name), next.Canonical())
-		noError(t, err)
+		check.NoError(t, err)
 	}
 }
 
@@ -221,9 +221,9 @@ func (w *testbed) logHandoverLater(t *testing.T, regions ...string) {
 	t.Helper()
 	<-time.After(time.Minute)
 	for _, name := range regions {
-		noError(t, w.Nodes(name)[0].Read(func(v *fsm.View) error {
+		check.NoError(t, w.Nodes(name)[0].Read(func(v *fsm.View) error {
 			doc, err := v.Document()
-			noError(t, err)
+			check.NoError(t, err)
 			taken, err := v.Attestation().LocksTakenOn("a")
 			t.Logf("%s has version %d; locks on a taken: %t", name, doc.Version, taken)
 			return err

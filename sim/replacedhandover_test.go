@@ -212,20 +212,20 @@ func (w *testbed) dropRegion(t *testing.T, region string) {
 
 // copyWithSeals copies an honest region's ledger with its seals, because the auditor compares them by number.
 func (w *testbed) copyWithSeals(t *testing.T, region string) (copied *handLedger) {
-	noError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
+	check.NoError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
 		copied = w.emptyLedger(t, region, func(digest [32]byte) ([]byte, bool) {
 			text, err := v.Documents().Text(digest)
 			return text, err == nil
 		})
 		size, err := v.Ledger().Size()
-		noError(t, err)
+		check.NoError(t, err)
 		entries, err := v.Ledger().Entries(0, size, 1<<30)
-		noError(t, err)
+		check.NoError(t, err)
 
 		for number := range v.Seals() {
 			seal, err := v.SealAt(number)
-			noError(t, err)
-			noError(t, copied.m.ApplyEntries(entries[copied.m.Size():seal.Size]))
+			check.NoError(t, err)
+			check.NoError(t, copied.m.ApplyEntries(entries[copied.m.Size():seal.Size]))
 			copied.apply(fsm.EncodeSeal())
 		}
 		return copied.m.ApplyEntries(entries[copied.m.Size():])

@@ -57,7 +57,7 @@ func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
 				proof := agent.Sign(action.SessionOpen, map[string]any{"region": "a", "session": "s"}, "",
 					func(d *pci.Draft) { d.PolicyHash = fmt.Sprintf("%064x", 1) })
 				_, err := voter.Submit(t.Context(), proof.Canonical())
-				noError(t, err)
+				check.NoError(t, err)
 			}
 
 			voter.Machine.ClockSkew.Store(0)
@@ -67,12 +67,12 @@ func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
 		}
 
 		// A restart must not make the entries look older.
-		noError(t, w.Nodes("b")[0].Stop())
-		noError(t, w.Nodes("b")[0].Start(t.Context()))
+		check.NoError(t, w.Nodes("b")[0].Stop())
+		check.NoError(t, w.Nodes("b")[0].Start(t.Context()))
 		<-time.After(90 * time.Second)
 
 		for _, name := range []string{"b", "c", "d"} {
-			noError(t, w.Nodes(name)[0].Running().ReadMirror("a", func(v *fsm.View) error {
+			check.NoError(t, w.Nodes(name)[0].Running().ReadMirror("a", func(v *fsm.View) error {
 				first, err := v.Ledger().First()
 				if first > 0 || v.Horizon() < 300 {
 					t.Errorf("minutes after 300 entries were written, %s has deleted %d, and their horizon is %d; "+
@@ -88,7 +88,7 @@ func TestAnotherRegionsClockPrunesNothing(t *testing.T) {
 func setAsideOn(t *testing.T, n *world.Node, region string) int {
 	t.Helper()
 	status, err := n.Running().Status()
-	noError(t, err)
+	check.NoError(t, err)
 	for _, aside := range status.SetAside {
 		if aside.Region == region {
 			return aside.Stores
@@ -135,18 +135,18 @@ func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
 				purging := w.Nodes("a")[0]
 				expect("after the change", purging, 1)
 				_, err := purging.Running().Purge(t.Context(), "d")
-				noError(t, err)
+				check.NoError(t, err)
 				expect("after a purge", purging, 0)
 
 				// As if the node had been killed between saving the document and moving the mirror.
 				waiting := w.Nodes("b")[0]
-				noError(t, waiting.Stop())
+				check.NoError(t, waiting.Stop())
 				stores, err := filepath.Glob(filepath.Join(waiting.Dir, datadir.FolderSetAside, "d@*"))
 				if err != nil || len(stores) != 1 {
 					t.Fatalf("the directory has the stores %q (%v), want one", stores, err)
 				}
-				noError(t, os.Rename(stores[0], filepath.Join(waiting.Dir, datadir.FolderMirrors, "d.mirror")))
-				noError(t, waiting.Start(t.Context()))
+				check.NoError(t, os.Rename(stores[0], filepath.Join(waiting.Dir, datadir.FolderMirrors, "d.mirror")))
+				check.NoError(t, waiting.Start(t.Context()))
 				w.quiet(t, 90*time.Second)
 
 				for range world.KeptDays {
@@ -178,13 +178,13 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 
 		// The simulator's stores take no space, so this one gets a file that does not compress.
 		old := filepath.Join(voter.Dir, datadir.FolderSetAside, "a@old")
-		noError(t, os.MkdirAll(old, 0o700))
-		noError(t, os.WriteFile(filepath.Join(old, world.ReceivedFile), randomBytes(2*smallBytes), 0o600))
+		check.NoError(t, os.MkdirAll(old, 0o700))
+		check.NoError(t, os.WriteFile(filepath.Join(old, world.ReceivedFile), randomBytes(2*smallBytes), 0o600))
 
 		paused := func() (regions []string) {
 			w.quiet(t, 90*time.Second)
 			status, err := voter.Running().Status()
-			noError(t, err)
+			check.NoError(t, err)
 			for _, mirror := range status.Regions {
 				if strings.Contains(mirror.Reason, "bizra ledger purge a") {
 					regions = append(regions, mirror.Region)
@@ -196,9 +196,9 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 			t.Fatalf("the mirrors of %q are paused and name the command, want only that of a", got)
 		}
 
-		noError(t, os.Remove(filepath.Join(old, world.ReceivedFile))) // the simulator could not load it
+		check.NoError(t, os.Remove(filepath.Join(old, world.ReceivedFile))) // the simulator could not load it
 		_, err := voter.Running().Purge(t.Context(), "a")
-		noError(t, err)
+		check.NoError(t, err)
 		if got := paused(); len(got) > 0 {
 			t.Errorf("after a purge, the mirrors of %q are still paused", got)
 		}
@@ -235,7 +235,7 @@ func TestASmallerHistoryShortensNoRetention(t *testing.T) {
 			t.Helper()
 			for _, n := range w.Nodes("a") {
 				status, err := n.Running().Status()
-				noError(t, err)
+				check.NoError(t, err)
 				if pruned := status.Ledger.First > 0; pruned != wantPruned || status.Retention.KeepDays != historyDays {
 					t.Errorf("%s, %s begins at entry %d and keeps %d days; want pruned: %t, and %d days",
 						when, n.Name(), status.Ledger.First, status.Retention.KeepDays, wantPruned, historyDays)

@@ -26,11 +26,11 @@ func TestRetiredLogKeysDoNotFrameHonestRegions(t *testing.T) {
 			lieToStaleB(t, func(t *testing.T, w *testbed) (messages [][]byte) {
 				for _, name := range framed {
 					one, err := checkpoint.Sign(w.inventCheckpoint(t, name, 1), w.Fed.LogKeys[name])
-					noError(t, err)
+					check.NoError(t, err)
 					other, err := checkpoint.Sign(w.inventCheckpoint(t, name, 2), w.Fed.LogKeys[name])
-					noError(t, err)
+					check.NoError(t, err)
 					evidence, err := checkpoint.Contradiction(one, other).Marshal()
-					noError(t, err)
+					check.NoError(t, err)
 					messages = append(messages, attest.EncodeEvidence(1, name, evidence))
 				}
 				return messages
@@ -69,7 +69,7 @@ func lieToStaleB(t *testing.T, forge func(*testing.T, *testbed) (messages [][]by
 
 		b := w.Nodes("b")[0]
 		request := &attest.Exchange{Version: 1, Region: "a", Document: 1, Messages: forge(t, w), Evidence: []string{}}
-		noError(t, p2p.Call(t.Context(), a.Host, b.ID, p2p.ProtocolAttest, request, &attest.Exchange{}))
+		check.NoError(t, p2p.Call(t.Context(), a.Host, b.ID, p2p.ProtocolAttest, request, &attest.Exchange{}))
 		<-time.After(15 * time.Second)
 
 		a.stop()
@@ -100,9 +100,9 @@ func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 
 			vote.Commit = true
 			b, _ := w.Fed.Document.Region("b")
-			noError(t, w.Nodes("b")[0].Read(func(v *fsm.View) error {
+			check.NoError(t, w.Nodes("b")[0].Read(func(v *fsm.View) error {
 				choice, err := v.Documents().Choice()
-				noError(t, err)
+				check.NoError(t, err)
 				if ed25519.Verify(b.CosignKey[:], w.Fed.Document.VoteText(vote), choice.Committed.Signature) {
 					t.Errorf("b signed a valid commit to a true version %d without %s, which nobody approved",
 						next.Version, victim)

@@ -47,9 +47,9 @@ func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
 		}
 
 		// So far a, b and c were a quorum, so d may still be importing the snapshot.
-		noError(t, w.Nodes("b")[0].Stop())
+		check.NoError(t, w.Nodes("b")[0].Stop())
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-		noError(t, world.StartStopped(w.Nodes("b")))
+		check.NoError(t, world.StartStopped(w.Nodes("b")))
 
 		w.wantAllPrunedWithoutAlarm(t)
 	})
@@ -59,11 +59,11 @@ func TestAPrunedFounderAddsRegionsWithoutAPause(t *testing.T) {
 func TestARegionThatWasAwayDuringTwoChangesOfKeys(t *testing.T) {
 	bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-		noError(t, w.Nodes("c")[0].Stop())
+		check.NoError(t, w.Nodes("c")[0].Stop())
 		w.outliveATile(t, 6)
 		w.agree(t, func(d *federation.Document) { d.RemoveRegion("d") })
 		w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "a") })
-		noError(t, world.StartStopped(w.Nodes("c")))
+		check.NoError(t, world.StartStopped(w.Nodes("c")))
 		w.wantCertificate(t, "a")
 	})
 }
@@ -76,18 +76,18 @@ func TestALiarRetiresTheSignersOfASnapshot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, prunedVoters(4), func(t *testing.T, w *testbed) {
 				w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
-				noError(t, w.Nodes("c")[0].Stop())
+				check.NoError(t, w.Nodes("c")[0].Stop())
 				w.outliveATile(t, 6)
 
 				w.makeByzantine("d").Silent.Store(true)
 				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "d") })
 				w.agree(t, func(d *federation.Document) { w.newKeys(t, d, "b") })
 
-				noError(t, w.Nodes("d")[0].Stop())
+				check.NoError(t, w.Nodes("d")[0].Stop())
 				if losesMirror {
-					noError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
+					check.NoError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
 				}
-				noError(t, world.StartStopped(w.Nodes("c")))
+				check.NoError(t, world.StartStopped(w.Nodes("c")))
 				if losesMirror {
 					w.confirmStateAfterAlarm(t, "b", "a")
 				}
@@ -114,7 +114,7 @@ func (w *testbed) confirmStateAfterAlarm(t *testing.T, region, origin string) {
 	}
 
 	state, err := checkpoint.ParseStateID(status.Unverified)
-	noError(t, err)
+	check.NoError(t, err)
 	w.confirm(t, region, origin, operate.ConfirmState(&client.Policy{}, origin, state).Data)
 }
 
@@ -181,7 +181,7 @@ func TestARegionLosesItsMirrorAfterItsFirstVoteUnderNewKeys(t *testing.T) {
 		}
 
 		w.stopRegions(t, "d")
-		noError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
+		check.NoError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
 		w.startRegions(t, "a")
 		w.awaitHandover(t, "a")
 		w.wantCertificate(t, "a")
@@ -209,7 +209,7 @@ func TestAnOriginRestartsBeforeItsFirstSnapshotUnderNewKeys(t *testing.T) {
 		w.quiet(t, 10*time.Second)
 		w.wantSnapshotOfAUnder(t, 1)
 
-		noError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
+		check.NoError(t, loseMirrorOfA(t.Context(), w.Nodes("b")[0]))
 		w.wantCertificate(t, "a")
 	})
 }
@@ -224,7 +224,7 @@ func TestImportedMirrorsSurviveChangesOfKeysAndAReadmission(t *testing.T) {
 
 		others := []string{"b", "c", "d"}
 		for _, name := range others {
-			noError(t, loseMirrorOfA(t.Context(), w.Nodes(name)[0]))
+			check.NoError(t, loseMirrorOfA(t.Context(), w.Nodes(name)[0]))
 			if _, size := rangeOfMirrorOfA(w.Nodes(name)[0]); size > 0 {
 				t.Fatalf("the lost mirror in %s has %d entries, want none", name, size)
 			}
@@ -256,7 +256,7 @@ func (w *testbed) stopRegions(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, name := range regions {
 		for _, n := range w.Nodes(name) {
-			noError(t, n.Stop())
+			check.NoError(t, n.Stop())
 		}
 	}
 }
@@ -264,7 +264,7 @@ func (w *testbed) stopRegions(t *testing.T, regions ...string) {
 func (w *testbed) startRegions(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, name := range regions {
-		noError(t, world.StartStopped(w.Nodes(name)))
+		check.NoError(t, world.StartStopped(w.Nodes(name)))
 	}
 }
 
@@ -285,9 +285,9 @@ func (w *testbed) awaitHandover(t *testing.T, regions ...string) {
 func (w *testbed) awaitVoteForA(t *testing.T, region string) {
 	t.Helper()
 	w.within(t, 2*time.Minute, region+" to vote for a", func() (voted bool) {
-		noError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
+		check.NoError(t, w.Nodes(region)[0].Read(func(v *fsm.View) error {
 			lock, err := v.Attestation().Lock("a")
-			noError(t, err)
+			check.NoError(t, err)
 			vote, err := lock.LastVote()
 			voted = err == nil && vote.Document == w.Fed.Document.Version
 			return err
@@ -300,7 +300,7 @@ func (w *testbed) wantMirrorsOfASetAside(t *testing.T, regions ...string) {
 	t.Helper()
 	for _, name := range regions {
 		status, err := w.Nodes(name)[0].Running().Status()
-		noError(t, err)
+		check.NoError(t, err)
 		if !slices.ContainsFunc(status.SetAside, func(s wire.SetAside) bool { return s.Region == "a" }) {
 			t.Fatalf("%s has set aside %+v, want its mirror of a", name, status.SetAside)
 		}
@@ -312,7 +312,7 @@ func (w *testbed) wantSnapshotOfAUnder(t *testing.T, version int64) {
 	t.Helper()
 	state := filepath.Join(w.Nodes("a")[0].Dir, datadir.FolderState)
 	list, err := snapshots.NewDir(snapshots.PathOf(state)).List()
-	noError(t, err)
+	check.NoError(t, err)
 	if len(list) == 0 || list[len(list)-1].Document != version {
 		t.Fatalf("a has the snapshots %+v, want the latest under version %d", list, version)
 	}

@@ -40,13 +40,13 @@ func (w *testbed) outliveATile(t *testing.T, days int) {
 		proofs = append(proofs, w.opening("a", fmt.Sprint("tile", i)))
 	}
 	_, err := w.Leader("a").Running().Submit(t.Context(), proofs)
-	noError(t, err)
+	check.NoError(t, err)
 
 	for range days {
 		w.passDay(t)
 	}
 
-	noError(t, w.Leader("a").Running().Read(func(v *fsm.View) error {
+	check.NoError(t, w.Leader("a").Running().Read(func(v *fsm.View) error {
 		first, err := v.Ledger().First()
 		if first == 0 {
 			t.Errorf("region a has pruned nothing after %d days", days)
@@ -58,7 +58,7 @@ func (w *testbed) outliveATile(t *testing.T, days int) {
 // wantAllPrunedWithoutAlarm checks every running replica of region a's ledger.
 func (w *testbed) wantAllPrunedWithoutAlarm(t *testing.T) {
 	t.Helper()
-	noError(t, w.EachLedger("a", func(n *world.Node, v *fsm.View) error {
+	check.NoError(t, w.EachLedger("a", func(n *world.Node, v *fsm.View) error {
 		first, err := v.Ledger().First()
 		if first == 0 {
 			t.Errorf("%s has the ledger of a from entry 0 on, want it pruned", n.Name())
@@ -82,17 +82,17 @@ func TestARegionThatWasAwayCosignsAgain(t *testing.T) {
 				member := w.Nodes("a")[1]
 				away := append([]*world.Node{member}, w.Nodes("d")...)
 				for _, n := range away {
-					noError(t, n.Stop())
+					check.NoError(t, n.Stop())
 				}
 				w.outliveATile(t, days)
 
 				// From now on, a certificate needs the region that was away.
-				noError(t, w.Nodes("c")[0].Stop())
+				check.NoError(t, w.Nodes("c")[0].Stop())
 				last := w.submit(t, "a", 1)
-				noError(t, world.StartStopped(away))
+				check.NoError(t, world.StartStopped(away))
 
 				w.within(t, time.Minute, "the member to be ready", func() bool { return member.Running().NotReady() == "" })
-				noError(t, member.Running().Read(func(v *fsm.View) error {
+				check.NoError(t, member.Running().Read(func(v *fsm.View) error {
 					_, err := v.Entry(last)
 					return err
 				}))
@@ -130,7 +130,7 @@ func (w *testbed) confirmAfterAlarm(t *testing.T, region, origin, informant stri
 func (w *testbed) statusOf(t *testing.T, region, origin string) wire.RegionStatus {
 	t.Helper()
 	status, err := w.Leader(region).Running().Status()
-	noError(t, err)
+	check.NoError(t, err)
 	i := slices.IndexFunc(status.Regions, func(r wire.RegionStatus) bool { return r.Region == origin })
 	return status.Regions[i]
 }
@@ -153,7 +153,7 @@ func (w *testbed) confirm(t *testing.T, region, origin string, data map[string]a
 	w.byOperator(region, func(operator *fsmtest.Sender) {
 		proof = operator.Sign(action.RegionConfirm, data, "").Canonical()
 	})
-	noError(t, world.Refusal(w.Leader(region).Submit(t.Context(), proof)))
+	check.NoError(t, world.Refusal(w.Leader(region).Submit(t.Context(), proof)))
 
 	w.Auditor.Excuse(attest.AlarmUnproven, region, origin)
 	w.Auditor.Excuse(attest.AlarmRefused, origin, region)
@@ -188,14 +188,14 @@ func TestAMemberReturnsToANewVoterThatHasPruned(t *testing.T) {
 	bubble(t, twoMembers, func(t *testing.T, w *testbed) {
 		founder, heir, member := w.Nodes("a")[0], w.Nodes("a")[1], w.Nodes("a")[2]
 		w.attestedAt(t, time.Minute, "a", w.submit(t, "a", 1))
-		noError(t, member.Stop())
+		check.NoError(t, member.Stop())
 
-		noError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(action.VoterReplace, founder, heir.Key))))
+		check.NoError(t, world.Refusal(founder.Submit(t.Context(), w.voterProof(action.VoterReplace, founder, heir.Key))))
 		w.quiet(t, 20*time.Second)
 		(&grown{testbed: w, t: t, founder: founder, later: []*world.Node{heir}}).stopFounder()
 		w.outliveATile(t, 6)
 
-		noError(t, world.StartStopped([]*world.Node{member}))
+		check.NoError(t, world.StartStopped([]*world.Node{member}))
 		w.within(t, 15*time.Minute, "the member to be ready", func() bool { return member.Running().NotReady() == "" })
 		w.wantAllPrunedWithoutAlarm(t)
 	})

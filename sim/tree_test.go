@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/sim/report"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // checkTree checks the report of a tree that ran in one process.
@@ -124,7 +125,7 @@ func TestSharesAreReplayed(t *testing.T) {
 	checkShown(t, rep, "not alive at the same time")
 
 	good, err := os.ReadFile(sharePath(dir, 1))
-	noError(t, err)
+	check.NoError(t, err)
 	for want, damage := range map[string]func(s *shareFile, leaf *leafRecord){
 		"use the same flags": func(s *shareFile, _ *leafRecord) {
 			s.Run = strings.Replace(s.Run, "seed 1", "seed 2", 1)
@@ -149,11 +150,11 @@ func TestSharesAreReplayed(t *testing.T) {
 		},
 	} {
 		var s shareFile
-		noError(t, json.Unmarshal(good, &s))
+		check.NoError(t, json.Unmarshal(good, &s))
 		damage(&s, s.Leaves["leaf-1"])
 		text, err := json.Marshal(&s)
-		noError(t, err)
-		noError(t, os.WriteFile(sharePath(dir, 1), text, 0o600))
+		check.NoError(t, err)
+		check.NoError(t, os.WriteFile(sharePath(dir, 1), text, 0o600))
 		rep, err := Simulate(t.Context(), replay, nil)
 		got := fmt.Sprint(err)
 		if err == nil {
@@ -189,11 +190,4 @@ func FuzzShare(f *testing.F) {
 			}
 		}
 	})
-}
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

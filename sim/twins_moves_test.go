@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // moves are steps that only one test needs. A schedule names them with a leading @.
@@ -35,7 +36,7 @@ func runWithMoves(t *testing.T, regions int, line string, extra moves) {
 	}
 
 	setup, steps, err := plain.parse()
-	noError(t, err)
+	check.NoError(t, err)
 	setup.regions = regions
 	for i, word := range words[len(words)-len(steps):] {
 		if move := extra[word]; move != nil {
@@ -46,7 +47,7 @@ func runWithMoves(t *testing.T, regions int, line string, extra moves) {
 	result := &TwinsResult{}
 	err = runTwinSteps(t.TempDir(), setup, steps, result, nil)
 	t.Logf("\n%s", strings.Join(result.Steps, "\n"))
-	noError(t, err)
+	check.NoError(t, err)
 
 	for _, v := range result.Violations {
 		t.Errorf("violated: %s: %s", v.Invariant, v.What)

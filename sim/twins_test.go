@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestKeptSchedules runs the attacks that once succeeded, and those that must raise an alarm. Add a line for each
@@ -31,11 +32,11 @@ func TestKeptSchedules(t *testing.T) {
 	} {
 		t.Run(kept.name, func(t *testing.T) {
 			schedule, err := ParseSchedule(kept.schedule)
-			noError(t, err)
+			check.NoError(t, err)
 
 			result, err := RunTwins(schedule, nil)
 			t.Logf("bizra-sim --scenario twins --schedule '%s'\n%s", schedule, strings.Join(result.Steps, "\n"))
-			noError(t, err)
+			check.NoError(t, err)
 
 			for _, v := range result.Violations {
 				t.Errorf("violated: %s: %s", v.Invariant, v.What)
@@ -73,7 +74,7 @@ func TestRandomSchedulesAreValidAndUseEveryWord(t *testing.T) {
 
 func TestEveryWordIsDocumented(t *testing.T) {
 	page, err := os.ReadFile("../docs/reference/twins.md")
-	noError(t, err)
+	check.NoError(t, err)
 
 	for name, word := range twinWords() {
 		if row := "| `" + word.usage(name) + "` |"; !strings.Contains(string(page), row) {
@@ -114,7 +115,7 @@ func TestParseSchedule(t *testing.T) {
 
 func TestShrinkKeepsOnlyTheWordsThatAFailureNeeds(t *testing.T) {
 	schedule, err := ParseSchedule("regions:7 liar:ag parent twin:0 write:1:1 age:1 heal catchup show:1:b wait:15")
-	noError(t, err)
+	check.NoError(t, err)
 
 	shrunk := schedule.Shrink(func(s Schedule) bool {
 		if _, err := ParseSchedule(s.String()); err != nil {
@@ -131,7 +132,7 @@ func TestLiarsUseEveryActionOfOperators(t *testing.T) {
 	document := fsmtest.New(2, 1).Document
 	other := &document.Regions[1]
 	list, err := operations(document, "a", seen{document, other, other.LogKey})
-	noError(t, err)
+	check.NoError(t, err)
 
 	for _, info := range action.All() {
 		used := slices.ContainsFunc(list, func(op operation) bool { return op.action == info.Name })

@@ -15,12 +15,13 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func openLog(t *testing.T, under raft.LogStore, dir string, snapshot uint64) *attachmentstore.Log {
 	t.Helper()
 	log, err := attachmentstore.OpenLog(under, dir, snapshot)
-	must(t, err)
+	check.NoError(t, err)
 	t.Cleanup(func() { _ = log.Close() }) // as in open
 	return log
 }
@@ -34,7 +35,7 @@ func stage(t *testing.T, log *attachmentstore.Log, index uint64, attachments ...
 	}
 
 	entry := &raft.Log{Index: index, Extensions: attachmentstore.EncodeExtensions(texts)}
-	must(t, log.StoreLog(entry))
+	check.NoError(t, log.StoreLog(entry))
 	return entry
 }
 
@@ -47,7 +48,7 @@ func accepted(entry int64) fsm.Receipt {
 func getLog(t *testing.T, log raft.LogStore, index uint64) *raft.Log {
 	t.Helper()
 	var entry raft.Log
-	must(t, log.GetLog(index, &entry))
+	check.NoError(t, log.GetLog(index, &entry))
 	return &entry
 }
 
@@ -67,7 +68,7 @@ func TestAnEntryWithDamagedAttachmentsCannotBeRead(t *testing.T) {
 	dir := t.TempDir()
 	log := openLog(t, raft.NewInmemStore(), dir, 0)
 	entry := stage(t, log, 1, "intact", "damaged")
-	must(t, os.Truncate(filepath.Join(dir, "staged", "00000001"), int64(len(entry.Extensions)-1)))
+	check.NoError(t, os.Truncate(filepath.Join(dir, "staged", "00000001"), int64(len(entry.Extensions)-1)))
 
 	if err := log.GetLog(1, &raft.Log{}); err == nil {
 		t.Error("the entry was read without one of its attachments")
@@ -94,8 +95,8 @@ func TestOnlyANewLedgerEntryKeepsAttachments(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		log := openLog(t, raft.NewInmemStore(), dir, 0)
-		must(t, log.Apply(stage(t, log, 1, "a reason"), test.receipts))
-		must(t, log.Release(1))
+		check.NoError(t, log.Apply(stage(t, log, 1, "a reason"), test.receipts))
+		check.NoError(t, log.Release(1))
 
 		if got := holds(t, dir, "a reason"); got != test.kept {
 			t.Errorf("%s: the attachment is on the disk: %t, want %t", name, got, test.kept)
@@ -107,10 +108,10 @@ func TestApplyingAgainStoresNothingTwice(t *testing.T) {
 	dir := t.TempDir()
 	log := openLog(t, raft.NewInmemStore(), dir, 0)
 	entry := stage(t, log, 1, "a reason")
-	must(t, log.Apply(entry, []fsm.Receipt{accepted(7)}))
+	check.NoError(t, log.Apply(entry, []fsm.Receipt{accepted(7)}))
 
 	log = openLog(t, log.LogStore, dir, 0)
-	must(t, log.Apply(entry, []fsm.Receipt{accepted(7)}))
+	check.NoError(t, log.Apply(entry, []fsm.Receipt{accepted(7)}))
 	want(t, log.Attachments, 7, "a reason")
 }
 
@@ -120,12 +121,12 @@ func TestReleaseKeepsOnlyWhatLaterEntriesName(t *testing.T) {
 	stage(t, log, 1, "gone: covered by the snapshot")
 	second := stage(t, log, 2, "not applied yet")
 	stage(t, log, 3, "gone: replaced by another leader")
-	must(t, log.DeleteRange(3, 3))
+	check.NoError(t, log.DeleteRange(3, 3))
 	third := stage(t, log, 3, "from the new leader")
 	stage(t, log, 4, "gone: never reached the log")
-	must(t, log.DeleteRange(4, 4))
+	check.NoError(t, log.DeleteRange(4, 4))
 
-	must(t, log.Release(1))
+	check.NoError(t, log.Release(1))
 	if holds(t, dir, "gone") {
 		t.Error("an attachment that no later entry names is still staged")
 	}
@@ -137,7 +138,7 @@ func TestReleaseKeepsOnlyWhatLaterEntriesName(t *testing.T) {
 		}
 	}
 
-	must(t, log.Release(3))
+	check.NoError(t, log.Release(3))
 	if log.HasStaged() {
 		t.Error("a file is left after all entries were released")
 	}
@@ -147,13 +148,13 @@ func TestAReleasedEntryIsSentWithoutErasedAttachments(t *testing.T) {
 	dir := t.TempDir()
 	leader := openLog(t, raft.NewInmemStore(), dir, 0)
 	receipts := []fsm.Receipt{accepted(7), {}, accepted(8)}
-	must(t, leader.Apply(stage(t, leader, 1, "erased", "rejected", "kept"), receipts))
+	check.NoError(t, leader.Apply(stage(t, leader, 1, "erased", "rejected", "kept"), receipts))
 	erase(t, leader.Attachments, 1, entry.Erasure{Index: 8, Session: "s"})
-	must(t, leader.Release(1))
+	check.NoError(t, leader.Release(1))
 
 	follower := openLog(t, raft.NewInmemStore(), t.TempDir(), 0)
-	must(t, follower.StoreLog(getLog(t, leader, 1)))
-	must(t, follower.Apply(getLog(t, follower, 1), receipts))
+	check.NoError(t, follower.StoreLog(getLog(t, leader, 1)))
+	check.NoError(t, follower.Apply(getLog(t, follower, 1), receipts))
 	want(t, follower.Attachments, 7)
 	want(t, follower.Attachments, 8, "kept")
 	erase(t, follower.Attachments, 1, entry.Erasure{Index: 9, Agent: "a"})
@@ -171,7 +172,7 @@ func TestAnErasureCoversLaterProofsOnlyByDigest(t *testing.T) {
 	log.Attachments.Forbid([]entry.Erasure{{Index: 5, Texts: [][32]byte{secret.Sum()}}, {Index: 6, Session: "s"}})
 
 	stage(t, log, 1, secret.Text, "a later reason")
-	must(t, log.Apply(getLog(t, log, 1), []fsm.Receipt{accepted(7), accepted(8)}))
+	check.NoError(t, log.Apply(getLog(t, log, 1), []fsm.Receipt{accepted(7), accepted(8)}))
 
 	want(t, log.Attachments, 8, "a later reason")
 	if holds(t, dir, secret.Text) {
@@ -185,7 +186,7 @@ func TestAPowerFailureHidesNoAttachmentFromErasure(t *testing.T) {
 	content := attachmentstore.AppendRecord(append(first, lostPage...), record(3, "s", "a", "behind the gap"))
 
 	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, "00000001"), content, 0o600))
+	check.NoError(t, os.WriteFile(filepath.Join(dir, "00000001"), content, 0o600))
 
 	want(t, open(t, dir), 1, "synced")
 	if holds(t, dir, "behind the gap") {

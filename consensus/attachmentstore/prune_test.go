@@ -14,16 +14,10 @@ import (
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const memoryEntry = 1
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // oldTexts returns a log whose only entry has a memory and the text of a step, and the folder of its texts.
 func oldTexts(t *testing.T) (*attachmentstore.Log, string) {
@@ -31,8 +25,8 @@ func oldTexts(t *testing.T) (*attachmentstore.Log, string) {
 	dir := t.TempDir()
 	log := openLog(t, raft.NewInmemStore(), dir, 0)
 	entry := stage(t, log, 1, "a memory", "a step")
-	must(t, log.Apply(entry, []fsm.Receipt{{HasEntry: true, Index: memoryEntry, AgentID: "a"}, accepted(2)}))
-	must(t, log.Release(1))
+	check.NoError(t, log.Apply(entry, []fsm.Receipt{{HasEntry: true, Index: memoryEntry, AgentID: "a"}, accepted(2)}))
+	check.NoError(t, log.Release(1))
 	return log, dir
 }
 
@@ -40,13 +34,13 @@ func oldTexts(t *testing.T) (*attachmentstore.Log, string) {
 func truncate(t *testing.T, log *attachmentstore.Log) {
 	t.Helper()
 	stage(t, log, 2)
-	must(t, log.DeleteRange(1, 1))
-	must(t, log.Release(2))
+	check.NoError(t, log.DeleteRange(1, 1))
+	check.NoError(t, log.Release(2))
 }
 
 func prune(t *testing.T, log *attachmentstore.Log, first int64) {
 	t.Helper()
-	must(t, log.PruneBefore(t.Context(), first, func() (map[int64]bool, error) {
+	check.NoError(t, log.PruneBefore(t.Context(), first, func() (map[int64]bool, error) {
 		return map[int64]bool{memoryEntry: true}, nil
 	}))
 }
@@ -57,14 +51,14 @@ func TestPruningWaitsForOtherVoters(t *testing.T) {
 	want(t, log.Attachments, 2, "a step") // Raft's log names it
 
 	sent := t.TempDir()
-	must(t, log.Attachments.LinkTo(sent))
+	check.NoError(t, log.Attachments.LinkTo(sent))
 	truncate(t, log)
 	prune(t, log, 3)
 	if !holds(t, sent, "a step") {
 		t.Error("pruning has changed a Raft snapshot that is being sent")
 	}
 
-	must(t, attachmentstore.Discard(dir, sent))
+	check.NoError(t, attachmentstore.Discard(dir, sent))
 	prune(t, log, 2)
 	want(t, log.Attachments, 2, "a step")
 
@@ -79,15 +73,15 @@ func TestPruningWaitsForOtherVoters(t *testing.T) {
 func TestAMemoryMovesOnceAndStaysErasable(t *testing.T) {
 	log, dir := oldTexts(t)
 	truncate(t, log)
-	must(t, log.Attachments.Close())
+	check.NoError(t, log.Attachments.Close())
 	path := filepath.Join(dir, "00000001-1-2")
 	whole, err := os.ReadFile(path)
-	must(t, err)
+	check.NoError(t, err)
 	prune(t, log, 3)
 
 	// A crash can leave the old segment whole, partly overwritten, or overwritten.
 	for _, zeros := range []int{0, len(whole) / 3, len(whole)} {
-		must(t, os.WriteFile(path, append(make([]byte, zeros), whole[zeros:]...), 0o600))
+		check.NoError(t, os.WriteFile(path, append(make([]byte, zeros), whole[zeros:]...), 0o600))
 		log.Attachments = open(t, dir)
 		prune(t, log, 3)
 

@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -44,7 +45,7 @@ func allVouch(fed *fsmtest.Federation, from int64) certificate.FetchVouchers {
 func (v *syncingVoter) wantVerified(when string, versions ...int64) fsm.Verifications {
 	v.t.Helper()
 	list, err := fsm.Query(v.mirrors.Of("a"), (*fsm.View).Verifications)
-	noError(v.t, err)
+	check.NoError(v.t, err)
 
 	if !slices.EqualFunc(list, versions, func(got fsm.Verification, want int64) bool { return got.Version == want }) {
 		v.t.Fatalf("%s, the mirror has the verifications %+v, want the versions %d", when, list, versions)

@@ -91,7 +91,7 @@ func TestAMirrorThatWasAwaySyncsAndFollows(t *testing.T) {
 			if status := mirror.Status(); status.Error != "" || status.LastError != "" {
 				t.Errorf("after a checkpoint whose seal is pruned, the status is %+v, want no error", status)
 			}
-			noError(t, mirror.Read(func(view *fsm.View) error {
+			check.NoError(t, mirror.Read(func(view *fsm.View) error {
 				size, err := view.CertifiedSize()
 				if size != o.m.Size() {
 					t.Errorf("the mirror has a certificate of %d entries, want %d", size, o.m.Size())
@@ -297,9 +297,9 @@ func TestStateSyncStartsAgainIfPruningOvertakesIt(t *testing.T) {
 func TestASnapshotsFileResumes(t *testing.T) {
 	withVoter(t, func(t *testing.T, o *agingOrigin, first *syncingVoter) {
 		file, err := o.age().snapshots.Open(o.m.Size())
-		noError(t, err)
+		check.NoError(t, err)
 		whole, err := io.ReadAll(file)
-		noError(t, errors.Join(err, file.Close()))
+		check.NoError(t, errors.Join(err, file.Close()))
 
 		var offset atomic.Int64
 		first.mesh.add("a1", changing(o.handler(), frameSnapshot, func(f *frame) { offset.Store(f.Part.At.Offset) }))
@@ -312,8 +312,8 @@ func TestASnapshotsFileResumes(t *testing.T) {
 			v := newSyncingVoter(t, first.mesh, o)
 			t.Cleanup(v.stop)
 			parts := v.stateSync("a").path(folderParts)
-			noError(t, os.MkdirAll(parts, 0o700))
-			noError(t, os.WriteFile(filepath.Join(parts, peer.ID("a1").String()), whole[:fetched], 0o600))
+			check.NoError(t, os.MkdirAll(parts, 0o700))
+			check.NoError(t, os.WriteFile(filepath.Join(parts, peer.ID("a1").String()), whole[:fetched], 0o600))
 
 			v.start(time.Second)
 			v.wantMirror(256, 0)
@@ -327,7 +327,7 @@ func TestASnapshotsFileResumes(t *testing.T) {
 func TestAReplacedStoreGoesWhileTheRegionIsIdle(t *testing.T) {
 	withVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
 		v.voteAndLeave()
-		noError(t, os.MkdirAll(v.stateSync("a").path(folderReplaced), 0o700))
+		check.NoError(t, os.MkdirAll(v.stateSync("a").path(folderReplaced), 0o700))
 
 		v.start(time.Second)
 		v.wantMirror(0, 0)
@@ -347,7 +347,7 @@ func TestAKillDuringTheSwapLosesNothing(t *testing.T) {
 
 			renames := [][2]string{{s.Dir, s.Dir + ".until-kill"}, {s.path(folderImporting), s.Dir}}
 			for _, names := range renames[:steps] {
-				noError(t, os.Rename(names[0], names[1]))
+				check.NoError(t, os.Rename(names[0], names[1]))
 			}
 
 			v.mesh.add("a1", relayRequest(o.handler(), func(r *requestBody) {
@@ -367,7 +367,7 @@ func TestServingStateSync(t *testing.T) {
 		ask := func(request requestBody, region string) Stream {
 			request.Region = region
 			stream, _ := v.mesh.open(t.Context(), "a1")
-			noError(t, writeRequest(stream, &request))
+			check.NoError(t, writeRequest(stream, &request))
 			pass(time.Second)
 			return stream
 		}
@@ -388,7 +388,7 @@ func TestServingStateSync(t *testing.T) {
 		slow := ask(requestBody{From: 1, SealsFrom: 1}, "a")
 		o.age().prune()
 		_, err := readFrame(slow)
-		noError(t, err)
+		check.NoError(t, err)
 		if fr, err := readFrame(slow); err != nil || fr.Code != refusedPruned || fr.First != 256 {
 			t.Errorf("the stream went on with %+v and %v, want pruned before 256", fr, err)
 		}
@@ -408,7 +408,7 @@ func TestStateSyncOnDiskOverLibp2p(t *testing.T) {
 	server.Host = serving
 	server.Snapshots = func() *snapshot.Dir { return o.snapshots }
 	server.Access = p2p.NewAccess(p2p.AccessConfig{Region: "a", Logger: quiet()})
-	noError(t, server.Access.SetDocument(o.fed.Document))
+	check.NoError(t, server.Access.SetDocument(o.fed.Document))
 	defer Serve(server).Close()
 
 	v := newSyncingVoter(t, nil, o)

@@ -20,15 +20,9 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-func noError(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // agingOrigin is region a with a short history, certificates and snapshots. It begins 100 days ago.
 type agingOrigin struct {
@@ -53,7 +47,7 @@ func (o *agingOrigin) days(entries ...int) *agingOrigin {
 		o.apply(fsm.EncodeCertify(seal.Number, testregion.Certify(o.t, o.fed, seal.Checkpoint())))
 
 		list, err := o.snapshots.Update(o.t.Context(), o.m)
-		noError(o.t, err)
+		check.NoError(o.t, err)
 		o.oldest = list[0]
 	}
 	return o
@@ -67,7 +61,7 @@ func (o *agingOrigin) prune() *agingOrigin {
 	if o.oldest.First() == 0 {
 		o.t.Fatal("the origin has nothing to prune")
 	}
-	noError(o.t, o.m.Prune(o.t.Context(), o.oldest.First()))
+	check.NoError(o.t, o.m.Prune(o.t.Context(), o.oldest.First()))
 	return o
 }
 
@@ -214,7 +208,7 @@ func (v *syncingVoter) voteAndLeave() {
 	v.stop()
 
 	note, err := checkpoint.Sign(seal.Checkpoint(), v.origin.fed.LogKeys["a"])
-	noError(v.t, err)
+	check.NoError(v.t, err)
 	if vote := v.own.apply(fsm.EncodeVote("a", 1, note, nil)).Attested; !vote.Accepted() {
 		v.t.Fatalf("the vote was refused: %+v", vote)
 	}
@@ -226,7 +220,7 @@ func (v *syncingVoter) wantMirror(first int64, aside int) {
 	v.t.Helper()
 	mirror := v.mirrors.Of("a")
 	mirrored(v.t, v.origin.origin, mirror)
-	noError(v.t, mirror.Read(func(view *fsm.View) error {
+	check.NoError(v.t, mirror.Read(func(view *fsm.View) error {
 		got, err := view.Ledger().First()
 		if got != first {
 			v.t.Errorf("the mirror begins at entry %d, want %d", got, first)

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // newLoneOrigin returns the only region of a federation. Each call has the same keys and entries.
@@ -68,12 +69,12 @@ func TestARetiredKeyForgesNoState(t *testing.T) {
 	withVoter(t, func(t *testing.T, _ *agingOrigin, v *syncingVoter) {
 		forged := newLoneOrigin(t).days(1)
 		record, err := forged.st.Get([]byte("Sagent/alice"))
-		noError(t, err)
-		noError(t, forged.st.Commit([]store.Write{
+		check.NoError(t, err)
+		check.NoError(t, forged.st.Commit([]store.Write{
 			{Key: []byte("Sagent/planted"), Value: record}, {Key: []byte("PSagent/planted")},
 		}))
 		forged.m, err = fsm.Open(forged.st, fsm.Config{Region: "a"})
-		noError(t, err)
+		check.NoError(t, err)
 		forged.age()
 
 		v.origin = newLoneOrigin(t).days(1).age().retireKeys().days(1)
@@ -83,7 +84,7 @@ func TestARetiredKeyForgesNoState(t *testing.T) {
 		mirror := v.start(time.Minute)
 
 		v.wantMirror(256, 0)
-		noError(t, mirror.Read(func(view *fsm.View) error {
+		check.NoError(t, mirror.Read(func(view *fsm.View) error {
 			if _, err := view.Registry().Agent("planted"); err == nil {
 				t.Error("the mirror has an agent that no entry registered")
 			}
@@ -191,7 +192,7 @@ func TestHashesThatOnlyALiarHasDoNotStallStateSync(t *testing.T) {
 		oneHash, err := fsm.Query(o.m, func(view *fsm.View) (*fsm.Batch, error) {
 			return fsm.ReadBatch(view.Ledger(), fsm.Want{First: 256, Size: o.m.Size(), Edge: true}, 1)
 		})
-		noError(t, err)
+		check.NoError(t, err)
 
 		var offers atomic.Int64
 		gone := frame{Kind: frameRefusal, Code: refusedPruned}

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -59,7 +60,7 @@ func TestAnImportMustBeComparableWithTheLock(t *testing.T) {
 
 	st := &unreadableStore{Store: r.Store}
 	imported, err := fsm.Open(st, fsm.Config{Region: "a"})
-	noError(t, err)
+	check.NoError(t, err)
 
 	for name, c := range map[string]struct {
 		bounds      bounds
@@ -94,7 +95,7 @@ func TestAFinishedImportIsVerifiedUnderTheLatestProvenKeys(t *testing.T) {
 	empty := replicaOf(t, imported.fed, "a")
 	foreign := newOrigin(t, fsmtest.NewSeeded("foreign", 1, 1), "a").adopt(fsmtest.Stricter)
 	damaged := newLoneOrigin(t).st
-	noError(t, damaged.Commit([]store.Write{{Key: []byte("Shead"), Value: []byte{0xff}}}))
+	check.NoError(t, damaged.Commit([]store.Write{{Key: []byte("Shead"), Value: []byte{0xff}}}))
 
 	for name, c := range map[string]struct {
 		replica Replica
@@ -204,7 +205,7 @@ func TestStoppingAVerifierRaisesNoAlarm(t *testing.T) {
 		v.stop()
 
 		replica, err := mirror.set.cfg.Open("a")
-		noError(t, err)
+		check.NoError(t, err)
 		defer replica.Close()
 		ctx, cancel := context.WithCancel(t.Context())
 		stopping := mirror.newVerifier(replica)

@@ -52,7 +52,7 @@ func (c *realRegion) signWith(agent *fsmtest.Sender, session, reason string) (*p
 	c.t.Helper()
 	text := attachment.Text{Salt: [32]byte{1}, Text: reason}
 	digest, err := text.Digest()
-	noError(c.t, err)
+	check.NoError(c.t, err)
 
 	agent.NowMillis = time.Now().UnixMilli()
 	data := map[string]any{"region": "a", "session": session, "reason": digest.Fields()}
@@ -75,7 +75,7 @@ func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...attach
 	defer cancel()
 
 	stamp, err := n.current().Stamp(ctx)
-	noError(c.t, err)
+	check.NoError(c.t, err)
 
 	var result *fsm.Result
 	done := make(chan error, 1)
@@ -84,15 +84,8 @@ func (c *realRegion) receiptOf(n *realNode, proof *pci.Envelope, texts ...attach
 		result = r
 		done <- err
 	})
-	noError(c.t, <-done)
+	check.NoError(c.t, <-done)
 	return result.Receipts[0]
-}
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // TestErasedTextsLeaveEveryDisk checks that no file of any voter has an erased text. Some voters were down at the time,

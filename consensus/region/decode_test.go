@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // largeBatch returns enough proofs of an agent to be decoded ahead.
@@ -30,7 +31,7 @@ func TestFollowersDecodeBeforeTheyApply(t *testing.T) {
 
 		leader := c.leader(10 * time.Second)
 		_, err := propose(t.Context(), leader.current(), largeBatch("ada")...)
-		noError(t, err)
+		check.NoError(t, err)
 		c.agree(5 * time.Second)
 
 		for _, n := range c.nodes {

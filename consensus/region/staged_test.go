@@ -56,7 +56,7 @@ func loseUnsynced(t *testing.T, n *realNode) {
 	if err != nil || len(files) != 1 {
 		t.Fatalf("the attachments are in %v (%v), want one file", files, err)
 	}
-	noError(t, os.Truncate(files[0], 10))
+	check.NoError(t, os.Truncate(files[0], 10))
 }
 
 func TestAttachmentsSurviveAPowerFailure(t *testing.T) {
@@ -67,12 +67,12 @@ func TestAttachmentsSurviveAPowerFailure(t *testing.T) {
 	receipt := c.submitWith(leader, c.fed.Agent("agent-1", 0), "s", "a reason")
 
 	for _, lose := range []bool{false, true} {
-		noError(t, leader.current().Close())
+		check.NoError(t, leader.current().Close())
 		if lose {
 			loseUnsynced(t, leader)
 		}
 
-		noError(t, c.prepare(leader).Start(t.Context()))
+		check.NoError(t, c.prepare(leader).Start(t.Context()))
 		c.wantAttachment(leader, receipt.Index, "a reason")
 	}
 }
@@ -84,22 +84,22 @@ func TestARecoveryKeepsStagedAttachments(t *testing.T) {
 	survivor := c.leader()
 	receipt := c.submitWith(survivor, c.fed.Agent("agent-1", 0), "s", "a reason")
 	for _, n := range append([]*realNode{survivor}, c.nodes...) {
-		noError(t, n.current().Close())
+		check.NoError(t, n.current().Close())
 	}
 	loseUnsynced(t, survivor)
 
 	copyState := func(from, to string) error { return os.CopyFS(to, os.DirFS(from)) }
 	recovery, err := OpenRecovery(survivor.home, survivor.id, copyState, slog.New(slog.DiscardHandler))
-	noError(t, err)
+	check.NoError(t, err)
 	state, err := openReal(recovery.Dir)
-	noError(t, err)
-	noError(t, recovery.Replay(state))
+	check.NoError(t, err)
+	check.NoError(t, recovery.Replay(state))
 
 	_, err = state.Apply([]fsm.Command{{Index: recovery.Index, Term: recovery.Term, Data: fsm.EncodeSeal()}})
-	noError(t, errors.Join(err, state.Sync(), state.Close()))
-	noError(t, errors.Join(recovery.Install(recovery.Index), recovery.Close()))
+	check.NoError(t, errors.Join(err, state.Sync(), state.Close()))
+	check.NoError(t, errors.Join(recovery.Install(recovery.Index), recovery.Close()))
 
-	noError(t, c.prepare(survivor).Start(t.Context()))
+	check.NoError(t, c.prepare(survivor).Start(t.Context()))
 	c.wantAttachment(survivor, receipt.Index, "a reason")
 }
 
@@ -120,15 +120,15 @@ func TestALaggingVoterGetsReleasedAttachments(t *testing.T) {
 
 				c.release(n)
 				if othersRestart {
-					noError(t, n.current().Close())
-					noError(t, c.prepare(n).Start(t.Context()))
+					check.NoError(t, n.current().Close())
+					check.NoError(t, c.prepare(n).Start(t.Context()))
 				}
 			}
 
-			noError(t, c.prepare(away).Start(t.Context()))
+			check.NoError(t, c.prepare(away).Start(t.Context()))
 			c.wantAttachment(away, receipt.Index, "a reason")
 
-			noError(t, away.current().Close())
+			check.NoError(t, away.current().Close())
 			if gotSnapshot := away.opened > 2; gotSnapshot != othersRestart {
 				t.Errorf("the voter got a snapshot: %t, want %t", gotSnapshot, othersRestart)
 			}

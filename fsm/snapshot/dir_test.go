@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestFolderKeepsTwoDays(t *testing.T) {
@@ -17,7 +18,7 @@ func TestFolderKeepsTwoDays(t *testing.T) {
 	expect := func(when string, list []Info, want ...int64) {
 		t.Helper()
 		names, err := o.folder.names()
-		must(t, err)
+		check.NoError(t, err)
 		hasSize := func(info Info, size int64) bool { return info.Size == size }
 		if !slices.EqualFunc(list, want, hasSize) || len(names) != len(want) {
 			t.Fatalf("%s: %d snapshots fit among the files %v, want the sizes %v", when, len(list), names, want)
@@ -39,7 +40,7 @@ func TestFolderKeepsTwoDays(t *testing.T) {
 	o.walk("s", 1)
 	o.restart()
 	list, err := o.folder.Update(t.Context(), o)
-	must(t, err)
+	check.NoError(t, err)
 	expect("after a restart", list, 1, second)
 	expect("under a new document", o.certify(), second, o.Size())
 
@@ -55,7 +56,7 @@ func TestFolderAddsOnlyWholeFiles(t *testing.T) {
 	file := o.file()
 	folder := NewDir(t.TempDir())
 	_, err := folder.Add(bytes.NewReader(file))
-	must(t, err)
+	check.NoError(t, err)
 
 	flipped := bytes.Clone(file)
 	flipped[len(file)/2] ^= 1
@@ -66,10 +67,10 @@ func TestFolderAddsOnlyWholeFiles(t *testing.T) {
 	}
 
 	kept, err := folder.Open(o.Size())
-	must(t, err)
+	check.NoError(t, err)
 	got, err1 := io.ReadAll(kept)
 	names, err2 := folder.names()
-	must(t, err1, err2, kept.Close())
+	check.NoError(t, err1, err2, kept.Close())
 	if !bytes.Equal(got, file) || len(names) != 1 {
 		t.Errorf("the folder has %v, want only the good file, unchanged", names)
 	}
@@ -78,7 +79,7 @@ func TestFolderAddsOnlyWholeFiles(t *testing.T) {
 func TestRederiveBeginsAtTheOlderSnapshot(t *testing.T) {
 	o := newAged(t)
 	older := o.certify()[0]
-	must(t, o.Prune(t.Context(), older.First()))
+	check.NoError(t, o.Prune(t.Context(), older.First()))
 
 	result, err := o.folder.Rederive(t.Context(), o.st, newStore(), o.cfg, quiet)
 	if err != nil || result.From != older.Size || result.From == o.Size() || result.Sessions != 4 {
@@ -97,7 +98,7 @@ func TestRederiveBeginsAtTheOlderSnapshot(t *testing.T) {
 		{Key: []byte("Sagent/alice"), Delete: true},
 	} {
 		damaged, err := o.st.Clone()
-		must(t, err, damaged.Commit([]store.Write{damage}))
+		check.NoError(t, err, damaged.Commit([]store.Write{damage}))
 		if _, err := o.folder.Rederive(t.Context(), damaged, newStore(), o.cfg, quiet); !errors.Is(err, fsm.ErrDiverged) {
 			t.Errorf("with a damaged record %q: got %v, want ErrDiverged", damage.Key, err)
 		}

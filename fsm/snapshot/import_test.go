@@ -20,25 +20,26 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestAnImportedReplicaContinues(t *testing.T) {
 	o := newAged(t)
 	st := newStore()
-	must(t, o.importInto(st, o.cfg, o.file()))
+	check.NoError(t, o.importInto(st, o.cfg, o.file()))
 
 	replica, err := fsm.Open(st, o.cfg)
-	must(t, err)
+	check.NoError(t, err)
 	first, err1 := ledger.View{Reader: st}.First()
 	erasures, err2 := replica.Erasures(0)
 	_, err3 := replica.ProveCertified("long")
-	must(t, err1, err2, err3)
+	check.NoError(t, err1, err2, err3)
 	if first != ledger.TileWidth || len(erasures) != 1 {
 		t.Errorf("the replica begins at entry %d with %d erasures, want 256 and 1", first, len(erasures))
 	}
 
 	var again bytes.Buffer
-	must(t, fsm.WithView(replica, func(v *fsm.View) error { return Write(t.Context(), &again, v) }))
+	check.NoError(t, fsm.WithView(replica, func(v *fsm.View) error { return Write(t.Context(), &again, v) }))
 	if !bytes.Equal(again.Bytes(), o.file()) {
 		t.Error("the replica writes another snapshot than the one that it began with")
 	}
@@ -74,7 +75,7 @@ func TestEveryKindOfRecordHasARule(t *testing.T) {
 	want := strings.Fields(strings.Join([]string{inTheFile, derived, ofItsSeal, emptyAtIt, onlyVoters}, " "))
 
 	source, err := os.ReadFile("../state.go")
-	must(t, err)
+	check.NoError(t, err)
 	var got []string
 	for _, match := range regexp.MustCompile(`(key\w+) += '.'`).FindAllSubmatch(source, -1) {
 		got = append(got, string(match[1]))
@@ -120,7 +121,7 @@ func TestForgedBatchesChangeNothing(t *testing.T) {
 	o := newAged(t)
 	st := newStore()
 	imp, err := Import(t.Context(), st, o.cfg, bytes.NewReader(o.file()))
-	must(t, err)
+	check.NoError(t, err)
 
 	forgeries := map[string]func(*fsm.Batch){
 		"another index": func(b *fsm.Batch) { b.From++ },
@@ -139,7 +140,7 @@ func TestForgedBatchesChangeNothing(t *testing.T) {
 	}
 	read := func(want fsm.Want) *fsm.Batch {
 		batch, err := fsm.ReadBatch(o.log(), want, 4000)
-		must(t, err)
+		check.NoError(t, err)
 		return batch
 	}
 
@@ -151,9 +152,9 @@ func TestForgedBatchesChangeNothing(t *testing.T) {
 				t.Fatalf("%s at %d: got %v, want ErrBatch", name, want.From, err)
 			}
 		}
-		must(t, imp.Add(read(want)))
+		check.NoError(t, imp.Add(read(want)))
 	}
-	must(t, imp.Finish(t.Context(), quiet))
+	check.NoError(t, imp.Finish(t.Context(), quiet))
 	o.requireEqual(st)
 
 	for _, want := range []fsm.Want{{}, {From: -1, Size: 9}, {From: 9, Size: 9}, {First: 9, Size: 9}, {Size: 1 << 62}} {
@@ -170,10 +171,10 @@ func TestImportFromAPeerWithoutOldHashes(t *testing.T) {
 		o.walk("reused", 1)
 	}
 	o.certify()
-	must(t, o.Prune(t.Context(), o.Size()))
+	check.NoError(t, o.Prune(t.Context(), o.Size()))
 
 	st := newStore()
-	must(t, o.importInto(st, o.cfg, o.file()))
+	check.NoError(t, o.importInto(st, o.cfg, o.file()))
 	if first, err := (ledger.View{Reader: st}).FirstHash(); first != ledger.TileWidth {
 		t.Errorf("hashes begin at %d (%v), want 256", first, err)
 	}
@@ -263,8 +264,8 @@ func TestImportSurvivesACrashAtEachCommit(t *testing.T) {
 		if errors.Is(err, fsm.ErrNoImport) && resumed == 0 {
 			continue
 		}
-		must(t, err)
-		must(t, Feed(t.Context(), imp, o.log(), quiet))
+		check.NoError(t, err)
+		check.NoError(t, Feed(t.Context(), imp, o.log(), quiet))
 		o.requireEqual(disk.Memory)
 		resumed++
 	}

@@ -3,7 +3,6 @@ package snapshot
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"fmt"
 	"testing"
 
@@ -16,16 +15,10 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func quiet(string, int64, int64) {}
-
-func must(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func newStore() *store.Memory { return store.NewMemory(fsm.Series()...) }
 
@@ -95,7 +88,7 @@ func newAged(t testing.TB) *origin {
 func (o *origin) restart() {
 	var err error
 	o.Machine, err = fsm.Open(o.st, o.cfg)
-	must(o.t, err)
+	check.NoError(o.t, err)
 }
 
 func (o *origin) log() ledger.View { return ledger.View{Reader: o.st} }
@@ -104,7 +97,7 @@ func (o *origin) apply(command []byte) fsm.Result {
 	o.t.Helper()
 	o.index++
 	results, err := o.Apply([]fsm.Command{{Index: o.index, Term: 1, Data: command}})
-	must(o.t, err)
+	check.NoError(o.t, err)
 	for _, r := range results[0].Receipts {
 		if !r.Accepted() {
 			o.t.Fatalf("%s was denied: %s", r.Action, r.Message())
@@ -166,7 +159,7 @@ func (o *origin) certify() []Info {
 		o.apply(o.fed.Certify(seal))
 	}
 	list, err := o.folder.Update(o.t.Context(), o)
-	must(o.t, err)
+	check.NoError(o.t, err)
 	return list
 }
 
@@ -177,7 +170,7 @@ func (o *origin) nextDay() {
 
 func (o *origin) file() []byte {
 	var file bytes.Buffer
-	must(o.t, fsm.WithView(o, func(v *fsm.View) error { return Write(o.t.Context(), &file, v) }))
+	check.NoError(o.t, fsm.WithView(o, func(v *fsm.View) error { return Write(o.t.Context(), &file, v) }))
 	return file.Bytes()
 }
 
@@ -193,9 +186,9 @@ func (o *origin) importInto(st store.Store, cfg fsm.Config, file []byte) error {
 // requireEqual compares an imported store with the origin's, record by record.
 func (o *origin) requireEqual(imported *store.Memory) {
 	o.t.Helper()
-	must(o.t, fsm.Check(o.t.Context(), imported, o.cfg, quiet))
+	check.NoError(o.t, fsm.Check(o.t.Context(), imported, o.cfg, quiet))
 	_, err := fsm.Rederive(o.t.Context(), o.st, imported, o.cfg, quiet)
-	must(o.t, err)
+	check.NoError(o.t, err)
 }
 
 type frame struct {
@@ -206,7 +199,7 @@ type frame struct {
 // framesOf returns the frames of a file without the last one.
 func framesOf(t testing.TB, file []byte) (frames []frame) {
 	for r := newReader(bytes.NewReader(file)); ; {
-		must(t, r.next())
+		check.NoError(t, r.next())
 		if r.kind == frameEnd {
 			return frames
 		}
@@ -219,8 +212,8 @@ func fileOf(t testing.TB, frames []frame) []byte {
 	var file bytes.Buffer
 	w := newWriter(&file)
 	for _, f := range frames {
-		must(t, w.frame(f.kind, f.key, f.value))
+		check.NoError(t, w.frame(f.kind, f.key, f.value))
 	}
-	must(t, w.end())
+	check.NoError(t, w.end())
 	return file.Bytes()
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // rawImport has the arguments of [fsm.BeginImport], which leaves signatures to its caller.
@@ -29,13 +30,13 @@ type rawImport struct {
 func (o *origin) rawImport() *rawImport {
 	frames := framesOf(o.t, o.file())
 	point, err := checkpoint.ParseUnverified(frames[0].value)
-	must(o.t, err)
+	check.NoError(o.t, err)
 	return &rawImport{point: *point, records: slices.DeleteFunc(frames, func(f frame) bool { return f.kind != frameRecord })}
 }
 
 func (r *rawImport) begin(o *origin, st store.Store) error {
 	note, err := checkpoint.Sign(&r.point, o.fed.LogKeys["a"])
-	must(o.t, err)
+	check.NoError(o.t, err)
 
 	_, err = fsm.BeginImport(o.t.Context(), st, o.cfg, note, r.seal, func(yield func(fsm.SnapshotRecord, error) bool) {
 		for _, f := range r.records {
@@ -56,13 +57,13 @@ func (r *rawImport) record(prefix string) *frame {
 func (r *rawImport) setHorizon(t *testing.T, horizon int64) {
 	record := r.record("Shead")
 	var head []any
-	must(t, cbor.Unmarshal(record.value, &head))
+	check.NoError(t, cbor.Unmarshal(record.value, &head))
 	history, _ := head[len(head)-1].([]any)
 	history[0] = horizon
 
 	var err error
 	record.value, err = cbor.Marshal(head)
-	must(t, err)
+	check.NoError(t, err)
 }
 
 // The state hash is compared last, so it cannot protect the importer's memory from these.
@@ -71,7 +72,7 @@ func TestMalformedSnapshotsAreRefusedBeforeTheyAreHashed(t *testing.T) {
 	o.walk("s", 0)
 	o.walk("other", 0)
 	o.certify()
-	must(t, o.rawImport().begin(o, newStore()))
+	check.NoError(t, o.rawImport().begin(o, newStore()))
 
 	for name, c := range map[string]struct {
 		forge func(*rawImport)
@@ -105,7 +106,7 @@ func TestAKeptEntryWithAFalseIndexIsRefused(t *testing.T) {
 	o := newOrigin(t)
 	o.adopt()
 	o.certify()
-	must(t, o.rawImport().begin(o, newStore()))
+	check.NoError(t, o.rawImport().begin(o, newStore()))
 
 	misfiled := o.rawImport()
 	key := misfiled.record("Skept/").key
@@ -179,13 +180,13 @@ func TestAnImportChecksItsArguments(t *testing.T) {
 	}
 
 	st := newStore()
-	must(t, o.rawImport().begin(o, st))
+	check.NoError(t, o.rawImport().begin(o, st))
 	if _, err := fsm.ResumeImport(st, fsm.Config{Region: "b"}); !errors.Is(err, fsm.ErrNoImport) {
 		t.Errorf("resume the import of region a as region b: got %v, want ErrNoImport", err)
 	}
 
 	imp, err := fsm.ResumeImport(st, o.cfg)
-	must(t, err)
+	check.NoError(t, err)
 	for name, batch := range map[string]*fsm.Batch{
 		"before entry 0":        {From: -ledger.TileWidth, Hashes: make([]merkle.Hash, 1)},
 		"after the first entry": {From: ledger.TileWidth, Entries: make([][]byte, 1)},
@@ -202,10 +203,10 @@ func TestDamagedVerificationsAreNeitherUsedNorReplaced(t *testing.T) {
 	o := newOrigin(t)
 	o.certify()
 	st := newStore()
-	must(t, o.importInto(st, o.cfg, o.file()))
-	must(t, st.Commit([]store.Write{{Key: []byte("J"), Value: []byte{0xff}}}))
+	check.NoError(t, o.importInto(st, o.cfg, o.file()))
+	check.NoError(t, st.Commit([]store.Write{{Key: []byte("J"), Value: []byte{0xff}}}))
 	mirror, err := fsm.Open(st, o.cfg)
-	must(t, err)
+	check.NoError(t, err)
 
 	readErr := fsm.WithView(mirror, func(v *fsm.View) error {
 		_, _, err := v.VerifiedFrom(o.cfg.Own)

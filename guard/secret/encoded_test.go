@@ -36,7 +36,7 @@ func TestSecretsInDumps(t *testing.T) {
 
 	cryptotest.SetGlobalRandom(t, 1)
 	file := "# café\n\tA = \"" + signedToken + "\"\r\n" + newSSHKey() + "use " + githubToken
-	harmless := string(must(os.ReadFile("view.go")))
+	harmless := string(check.Must(os.ReadFile("view.go")))
 
 	for _, command := range []string{
 		"xxd", "xxd -g1 -u", "xxd -c 24", "xxd -p", "xxd | cat -n", "hexdump", "hexdump -C", "hexdump -c", "hexdump -x",
@@ -50,7 +50,7 @@ func TestSecretsInDumps(t *testing.T) {
 			show := func(file string) string {
 				tool := exec.CommandContext(t.Context(), "sh", "-c", "LC_ALL=C "+command)
 				tool.Stdin = strings.NewReader(file)
-				return strings.TrimRight(string(must(tool.Output())), "\n")
+				return strings.TrimRight(string(check.Must(tool.Output())), "\n")
 			}
 
 			for shift := range 16 {

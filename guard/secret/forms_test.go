@@ -20,6 +20,8 @@ import (
 	"testing/cryptotest"
 
 	"golang.org/x/crypto/ssh"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const (
@@ -27,20 +29,13 @@ const (
 	signedToken = "eyJhbGciOiJIUzI1NiJ9" + ".eyJleHAiOjF9.k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2XoQw8Er3T"
 )
 
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
 func armored(label string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: label, Bytes: der}))
 }
 
 func newSSHKey() string {
 	_, key, _ := ed25519.GenerateKey(nil)
-	return string(pem.EncodeToMemory(must(ssh.MarshalPrivateKey(key, ""))))
+	return string(pem.EncodeToMemory(check.Must(ssh.MarshalPrivateKey(key, ""))))
 }
 
 // eachLine returns a form that puts each line in place of LINE, and its number in place of NR.
@@ -77,18 +72,18 @@ var fileForms = map[string]func(string) string{
 
 func TestSecretsInEveryFormOfAFile(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
-	rsaKey := must(rsa.GenerateKey(rand.Reader, 2048))
-	curveKey := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	rsaKey := check.Must(rsa.GenerateKey(rand.Reader, 2048))
+	curveKey := check.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	_, edwardsKey, _ := ed25519.GenerateKey(nil)
-	key := armored("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(rsaKey)))
+	key := armored("PRIVATE KEY", check.Must(x509.MarshalPKCS8PrivateKey(rsaKey)))
 	lines := strings.SplitAfter(key, "\n")
 	cipher := "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,9F3C71BE04D2A6589F3C71BE04D2A658\n\n"
 
 	secrets := map[string]string{
 		"PKCS 8":         key,
 		"PKCS 1":         armored("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(rsaKey)),
-		"SEC 1":          armored("EC PRIVATE KEY", must(x509.MarshalECPrivateKey(curveKey))),
-		"Ed25519":        armored("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(edwardsKey))),
+		"SEC 1":          armored("EC PRIVATE KEY", check.Must(x509.MarshalECPrivateKey(curveKey))),
+		"Ed25519":        armored("PRIVATE KEY", check.Must(x509.MarshalPKCS8PrivateKey(edwardsKey))),
 		"OpenSSH":        newSSHKey(),
 		"encrypted":      lines[0] + cipher + lines[3] + lines[4],
 		"head":           strings.Join(lines[:3], ""),
@@ -97,7 +92,7 @@ func TestSecretsInEveryFormOfAFile(t *testing.T) {
 		"no header":      "KEY=" + strings.ReplaceAll(strings.Join(lines[1:5], ""), "\n", ""),
 		"on one line":    strings.ReplaceAll(key, "\n", " "),
 		"string lines":   eachLine(`  "LINE\n" +`)(key),
-		"notebook":       string(must(json.MarshalIndent(lines, "", " "))),
+		"notebook":       string(check.Must(json.MarshalIndent(lines, "", " "))),
 		"kubeconfig":     "client-key-data: " + base64.StdEncoding.EncodeToString([]byte(key)),
 		"token":          "a\n" + githubToken,
 		"letters only":   "a\n" + letterToken,
@@ -110,7 +105,7 @@ func TestSecretsInEveryFormOfAFile(t *testing.T) {
 		"continued line": "T=" + githubToken[:20] + "\\\n" + githubToken[20:],
 	}
 	template := &x509.Certificate{}
-	signed := must(x509.CreateCertificate(rand.Reader, template, template, rsaKey.Public(), rsaKey))
+	signed := check.Must(x509.CreateCertificate(rand.Reader, template, template, rsaKey.Public(), rsaKey))
 	certificate := armored("CERTIFICATE", signed)
 	harmless := map[string]string{
 		"a method":          "if !s.ReadUint16LengthPrefixed(&list) {",

@@ -2,7 +2,6 @@ package recovery
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,13 +18,6 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func must(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // prunedVoter returns a stopped voter that has pruned one tile, and its archive with two snapshots.
 func prunedVoter(t *testing.T) (*nodetest.Node, backup.Dir) {
 	archive := backup.Dir(t.TempDir())
@@ -33,27 +25,27 @@ func prunedVoter(t *testing.T) (*nodetest.Node, backup.Dir) {
 		cfg.Keep = 2
 		cfg.Archive = string(archive)
 	}}, fsmtest.ShortHistory)
-	must(t, err)
-	t.Cleanup(func() { must(t, n.Stop()) })
+	check.NoError(t, err)
+	t.Cleanup(func() { check.NoError(t, n.Stop()) })
 
 	source, err := client.New(client.Config{URLs: []string{n.URL}})
-	must(t, err)
+	check.NoError(t, err)
 	defer source.Close()
 
 	for _, sessions := range []int{ledger.TileWidth, 2, 2, 2, 2} {
 		_, err := n.PassDay(t.Context(), sessions)
-		must(t, err)
+		check.NoError(t, err)
 		_, err = backup.Run(t.Context(), backup.Config{Source: source, Dir: archive})
-		must(t, err)
+		check.NoError(t, err)
 	}
-	must(t, n.Down())
+	check.NoError(t, n.Down())
 	return n, archive
 }
 
 func fsck(t *testing.T, dir string) FsckReport {
 	t.Helper()
 	report, err := Fsck(t.Context(), dir, t.TempDir(), func(string, int64, int64) {})
-	must(t, err)
+	check.NoError(t, err)
 	return report
 }
 
@@ -61,12 +53,12 @@ func fsck(t *testing.T, dir string) FsckReport {
 func recoverAndRun(t *testing.T, dir string, operator client.Sender) {
 	t.Helper()
 	recovery, err := OpenRecovery(t.Context(), RecoveryConfig{Home: dir})
-	must(t, err)
-	must(t, recovery.Commit(t.Context(), operator), recovery.Close())
+	check.NoError(t, err)
+	check.NoError(t, recovery.Commit(t.Context(), operator), recovery.Close())
 
 	n, err := node.Start(t.Context(), node.Config{Home: dir})
-	must(t, err)
-	must(t, node.AwaitReady(t.Context(), n), n.Close())
+	check.NoError(t, err)
+	check.NoError(t, node.AwaitReady(t.Context(), n), n.Close())
 	fsck(t, dir)
 }
 
@@ -81,7 +73,7 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 
 	newHome := func() string {
 		dir := filepath.Join(t.TempDir(), "a-2")
-		must(t, setup.NewMember(voter.Document, voter.Operator.Public(), dir))
+		check.NoError(t, setup.NewMember(voter.Document, voter.Operator.Public(), dir))
 		return dir
 	}
 	quiet := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(error) {}}
@@ -94,7 +86,7 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 			damaged++
 		}
 		report, err := RestoreOrSalvage(t.Context(), dir, archive, counting)
-		must(t, err)
+		check.NoError(t, err)
 		if (report.First == ledger.TileWidth) != (wantFrom > 0) {
 			t.Errorf("restored from entry %d: the first entry is %d, want a tile left out only with a snapshot",
 				wantFrom, report.First)
@@ -134,7 +126,7 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 	whole.All = true
 	dir = newHome()
 	_, err = RestoreOrSalvage(t.Context(), dir, archive, whole)
-	must(t, err)
+	check.NoError(t, err)
 	if got := fsck(t, dir); got.From != 0 || got.State != want.State {
 		t.Errorf("a restore of all entries begins at %d with state %x, want 0 and %x", got.From, got.State, want.State)
 	}
@@ -142,8 +134,8 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 	// Without the newer snapshot, the older one serves. Without both, every entry is executed.
 	for i, sizes := range [][2]int64{{want.Entries, want.From}, {want.From, 0}} {
 		file, err := archive.Snapshots().Open(sizes[0])
-		must(t, err)
-		must(t, os.Truncate(file.Name(), 2000), file.Close())
+		check.NoError(t, err)
+		check.NoError(t, os.Truncate(file.Name(), 2000), file.Close())
 		restore(newHome(), sizes[1], i+1)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -29,7 +30,7 @@ func TestVisitLatestVisitsThreeStoresOfARegionLatestFirst(t *testing.T) {
 		var failures []error
 		err := rig.pruner.Aside.VisitLatest(t.Context(), region, func(dir string) error {
 			name, err := os.ReadFile(filepath.Join(dir, "name"))
-			noError(t, err)
+			check.NoError(t, err)
 			visited = append(visited, string(name))
 
 			failure := fmt.Errorf("store %s is damaged", name)
@@ -51,7 +52,7 @@ func TestVisitLatestVisitsThreeStoresOfARegionLatestFirst(t *testing.T) {
 func emptyMachine(t *testing.T) *fsm.Machine {
 	t.Helper()
 	m, err := fsm.Open(store.NewMemory(fsm.Series()...), fsm.Config{Region: "a"})
-	noError(t, err)
+	check.NoError(t, err)
 	return m
 }
 
@@ -90,7 +91,7 @@ func TestACanceledRoundDeletesNoFurtherStore(t *testing.T) {
 		return rig.readStore(region, dir, read)
 	}
 
-	noError(t, rig.pruner.expireAside(ctx, nil))
+	check.NoError(t, rig.pruner.expireAside(ctx, nil))
 	if left := rig.pruner.Aside.List(); len(left) != 1 {
 		t.Errorf("canceled at the first of two empty stores: %+v are left, want one", left)
 	}
@@ -99,7 +100,7 @@ func TestACanceledRoundDeletesNoFurtherStore(t *testing.T) {
 func TestTheJournalRefusesIncompleteFilesAndEmptyLedgers(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
 	incomplete := &journal{Ledgers: map[string][]arrival{}, Today: 99, unsaved: true}
-	noError(t, incomplete.save(path))
+	check.NoError(t, incomplete.save(path))
 
 	read, err := readJournal(path)
 	if err == nil || read.Today != 0 {

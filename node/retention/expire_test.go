@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -41,7 +42,7 @@ func newAsideRig(t *testing.T, keep Keep) *asideRig {
 func (r *asideRig) restart() {
 	log := slog.New(slog.DiscardHandler)
 	aside, err := OpenAside(filepath.Join(r.dir, "aside"), os.RemoveAll, log)
-	noError(r.t, err)
+	check.NoError(r.t, err)
 
 	r.pruner = &Pruner{
 		Keep:        r.keep,
@@ -69,9 +70,9 @@ func (r *asideRig) add(region string, state fsm.ViewOpener) {
 	r.stores[name] = state
 
 	dir := filepath.Join(r.dir, "store")
-	noError(r.t, os.Mkdir(dir, 0o700))
-	noError(r.t, os.WriteFile(filepath.Join(dir, "name"), []byte(name), 0o600))
-	noError(r.t, r.pruner.Aside.Add(region, dir, r.now))
+	check.NoError(r.t, os.Mkdir(dir, 0o700))
+	check.NoError(r.t, os.WriteFile(filepath.Join(dir, "name"), []byte(name), 0o600))
+	check.NoError(r.t, r.pruner.Aside.Add(region, dir, r.now))
 }
 
 func (r *asideRig) follow(state fsm.ViewOpener) *Ledger {
@@ -91,7 +92,7 @@ func (r *asideRig) expect(what string, days, want int) {
 	}
 
 	onDisk, err := filepath.Glob(filepath.Join(r.dir, "aside", "*"))
-	noError(r.t, err)
+	check.NoError(r.t, err)
 	listed := 0
 	for _, of := range r.pruner.Aside.List() {
 		listed += of.Stores
@@ -162,7 +163,7 @@ func prunedCopy(t *testing.T) (whole, pruned *fsm.Machine) {
 
 	whole = replica()
 	pruned = replica()
-	noError(t, pruned.Prune(t.Context(), ledger.TileWidth))
+	check.NoError(t, pruned.Prune(t.Context(), ledger.TileWidth))
 	return whole, pruned
 }
 
@@ -200,7 +201,7 @@ func TestPurgeDeletesTheStoresOfOneRegion(t *testing.T) {
 	want := wire.SetAside{Region: "a", Stores: 2, Bytes: rig.pruner.Aside.Bytes("a")}
 
 	// A crash has interrupted an earlier deletion.
-	noError(t, os.MkdirAll(filepath.Join(rig.dir, "aside", deletingName, "half"), 0o700))
+	check.NoError(t, os.MkdirAll(filepath.Join(rig.dir, "aside", deletingName, "half"), 0o700))
 
 	got, err := rig.pruner.Aside.Purge(t.Context(), "a")
 	if err != nil || got != want || got.Bytes == 0 || rig.pruner.Aside.Bytes("a") != 0 {

@@ -8,15 +8,9 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestDeletable(t *testing.T) {
 	const today = 100
@@ -81,9 +75,9 @@ func TestOnlyTheOperatorShortensThePeriod(t *testing.T) {
 		{All, false, 2, 0},
 	} {
 		j, err := readJournal(path) // each step is a new start
-		noError(t, err)
+		check.NoError(t, err)
 		j.setPeriod(step.keep, step.votes, step.historyDays)
-		noError(t, j.save(path))
+		check.NoError(t, j.save(path))
 
 		if j.PeriodDays != step.want {
 			t.Fatalf("%+v: the period is %d days", step, j.PeriodDays)
@@ -94,7 +88,7 @@ func TestOnlyTheOperatorShortensThePeriod(t *testing.T) {
 func TestADamagedJournalAllowsNothing(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "journal")
 	for _, text := range []string{"", `{"today":900,"set_aside":{"a@1":1},"ledgers":7}`, `{"today":9,"ledgers":null}`} {
-		noError(t, os.WriteFile(path, []byte(text), 0o600))
+		check.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		if j, err := readJournal(path); err == nil || j.Today != 0 || len(j.SetAside) > 0 {
 			t.Errorf("%q gives %+v and %v, want an empty journal and an error", text, j, err)
 		}
@@ -109,11 +103,11 @@ func TestAnotherLedgerInheritsNoAge(t *testing.T) {
 	second.Session("bob", "s2")
 
 	j, err := readJournal(filepath.Join(t.TempDir(), "missing"))
-	noError(t, err)
+	check.NoError(t, err)
 	j.PeriodDays = 2
 	deletable := func(state fsm.ViewOpener) int64 {
 		held, err := fsm.Query(state, func(v *fsm.View) (holding, error) { return j.observe("a", v) })
-		noError(t, err)
+		check.NoError(t, err)
 		return j.deletable(held)
 	}
 
@@ -133,7 +127,7 @@ func FuzzJournal(f *testing.F) {
 	f.Add([]byte(`{"today":`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		path := filepath.Join(t.TempDir(), "journal")
-		noError(t, os.WriteFile(path, text, 0o600))
+		check.NoError(t, os.WriteFile(path, text, 0o600))
 
 		j, _ := readJournal(path) // after an error, the node continues with an empty one
 		j.tick(newYear())

@@ -18,22 +18,9 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-func valueOf[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
-func succeeds(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // agingLedger has one agent, and two days of history.
 type agingLedger struct {
@@ -79,23 +66,23 @@ const cut = 256
 
 func (l *agingLedger) prune(t *testing.T) {
 	t.Helper()
-	valueOf(l.ApplyCertificate(l.region.Certify(l.region.Seal())))
-	succeeds(t, l.Prune(t.Context(), cut))
-	if first := valueOf(l.region.View().Ledger().First()); first != cut {
+	check.Must(l.ApplyCertificate(l.region.Certify(l.region.Seal())))
+	check.NoError(t, l.Prune(t.Context(), cut))
+	if first := check.Must(l.region.View().Ledger().First()); first != cut {
 		t.Fatalf("the ledger begins at %d, want %d", first, cut)
 	}
 }
 
 func logCall(t *testing.T, x *Index, id string, millis int64, entry *int64) {
 	t.Helper()
-	succeeds(t, x.Write(t.Context(), func(w *Writer) error {
+	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
 		return w.Add(time.UnixMilli(millis), &Row{Record: id, Call: wire.Call{Command: "logged", Entry: entry}})
 	}))
 }
 
 func idsOf(t *testing.T, x *Index, text string) (ids []string) {
 	t.Helper()
-	for _, call := range valueOf(x.List(t.Context(), wire.ActivityQuery{Text: text})).Calls {
+	for _, call := range check.Must(x.List(t.Context(), wire.ActivityQuery{Text: text})).Calls {
 		ids = append(ids, call.ID)
 	}
 	return ids
@@ -105,10 +92,10 @@ func idsOf(t *testing.T, x *Index, text string) (ids []string) {
 func storedAfterCut(t *testing.T, x *Index) (count int) {
 	t.Helper()
 	var runs [][]int64
-	for _, text := range valueOf(search(t.Context(), x, `SELECT entry || earlier FROM entries`, nil, func(s *string) []any { return []any{s} })) {
-		runs = append(runs, valueOf(appendRun(nil, text)))
+	for _, text := range check.Must(search(t.Context(), x, `SELECT entry || earlier FROM entries`, nil, func(s *string) []any { return []any{s} })) {
+		runs = append(runs, check.Must(appendRun(nil, text)))
 	}
-	for _, points := range valueOf(search(t.Context(), x, `SELECT sums FROM progress`, nil, func(r *pointRun) []any { return []any{r} })) {
+	for _, points := range check.Must(search(t.Context(), x, `SELECT sums FROM progress`, nil, func(r *pointRun) []any { return []any{r} })) {
 		var run []int64
 		for _, point := range points {
 			run = append(run, point.Index)
@@ -138,9 +125,9 @@ func TestAPrunedIndexAnswersLikeARebuiltOne(t *testing.T) {
 
 	answers := func(x *Index) []any {
 		readAll(t, x, l)
-		succeeds(t, x.PruneBefore(t.Context(), cut))
+		check.NoError(t, x.PruneBefore(t.Context(), cut))
 
-		trace := valueOf(x.Trace(t.Context(), "long", valueOf(l.region.View().Entry(cut+1))))
+		trace := check.Must(x.Trace(t.Context(), "long", check.Must(l.region.View().Entry(cut+1))))
 		if trace.Before.Entries != 1 || trace.Total.Entries != l.Size()-cut {
 			t.Errorf("the trace is %+v, want it to count the %d entries that are left", trace, l.Size()-cut)
 		}
@@ -149,10 +136,10 @@ func TestAPrunedIndexAnswersLikeARebuiltOne(t *testing.T) {
 		}
 
 		return []any{
-			valueOf(x.First(t.Context())),
+			check.Must(x.First(t.Context())),
 			idsOf(t, x, "ada"),
-			valueOf(x.Sessions(t.Context(), "", math.MaxInt64, 10)),
-			valueOf(x.Entries(t.Context(), wire.EntryQuery{Before: math.MaxInt64, Limit: 1000})),
+			check.Must(x.Sessions(t.Context(), "", math.MaxInt64, 10)),
+			check.Must(x.Entries(t.Context(), wire.EntryQuery{Before: math.MaxInt64, Limit: 1000})),
 			storedAfterCut(t, x),
 		}
 	}
@@ -170,35 +157,35 @@ func TestPruningSparesUnsentCallsAndNewerCommands(t *testing.T) {
 	x := wantedIndex(t)
 	logCall(t, x, "old", l.region.Now-fsmtest.DayMillis, nil)
 	l.age()
-	succeeds(t, x.TrackUnsent(t.Context()))
-	if needed := valueOf(x.NeededFrom(t.Context())); needed != 0 {
+	check.NoError(t, x.TrackUnsent(t.Context()))
+	if needed := check.Must(x.NeededFrom(t.Context())); needed != 0 {
 		t.Errorf("an index that has read nothing needs the entries from %d on, want all", needed)
 	}
 
 	readAll(t, x, l)
 	logCall(t, x, "of-a-team", l.region.Now, new(int64(7)))
 	all := idsOf(t, x, "")
-	succeeds(t, x.PruneBefore(t.Context(), cut))
-	if left, needed := idsOf(t, x, ""), valueOf(x.NeededFrom(t.Context())); len(left) != len(all) || needed >= cut {
+	check.NoError(t, x.PruneBefore(t.Context(), cut))
+	if left, needed := idsOf(t, x, ""), check.Must(x.NeededFrom(t.Context())); len(left) != len(all) || needed >= cut {
 		t.Errorf("%d unsent calls are left, from entry %d on; want all %d", len(left), needed, len(all))
 	}
 
-	succeeds(t, x.MarkSent(t.Context(), valueOf(x.ListUnsent(t.Context(), false, -time.Hour, len(all)))))
-	succeeds(t, x.PruneBefore(t.Context(), cut))
+	check.NoError(t, x.MarkSent(t.Context(), check.Must(x.ListUnsent(t.Context(), false, -time.Hour, len(all)))))
+	check.NoError(t, x.PruneBefore(t.Context(), cut))
 	if got := fmt.Sprint(idsOf(t, x, "logged")); got != "[of-a-team]" {
 		t.Errorf("the logged calls are %s, want the new one from another ledger", got)
 	}
-	if needed := valueOf(x.NeededFrom(t.Context())); needed != l.Size() {
+	if needed := check.Must(x.NeededFrom(t.Context())); needed != l.Size() {
 		t.Errorf("with all calls sent, the index needs the entries from %d on, want %d", needed, l.Size())
 	}
 }
 
 func TestOnlyDaysWithCallsCount(t *testing.T) {
 	x := wantedIndex(t)
-	succeeds(t, x.KeepDays(t.Context(), 2))
+	check.NoError(t, x.KeepDays(t.Context(), 2))
 	for _, day := range []int64{0, 1, 9, 400} {
 		logCall(t, x, fmt.Sprint(day), testregion.Start+day*fsmtest.DayMillis, nil)
-		succeeds(t, x.KeepDays(t.Context(), 2))
+		check.NoError(t, x.KeepDays(t.Context(), 2))
 	}
 
 	if got := fmt.Sprint(idsOf(t, x, "logged")); got != "[400 9 1]" {
@@ -213,12 +200,12 @@ func TestAReopenedIDShowsNoEarlierSpending(t *testing.T) {
 	l.call("twice")
 	l.age()
 	l.open("twice")
-	opening := valueOf(l.region.View().Entry(l.Size() - 1))
+	opening := check.Must(l.region.View().Entry(l.Size() - 1))
 	l.call("twice")
 
 	x := wantedIndex(t)
 	readAll(t, x, l)
-	trace := valueOf(x.Trace(t.Context(), "twice", opening))
+	trace := check.Must(x.Trace(t.Context(), "twice", opening))
 	if total := trace.Total; total.Calls != 1 || total.Tokens != 4 || total.Entries != 14 {
 		t.Errorf("the sums are %+v, want the second session's call and 4 tokens, and the 14 entries of both", total)
 	}
@@ -261,13 +248,13 @@ func TestTheIndexStopsGrowingAndShrinks(t *testing.T) {
 	const calls, period, bytesPerCallMax = 600, 2, 1000
 	x := wantedIndex(t)
 	sizeAfterCut := func(day int64) int64 {
-		succeeds(t, x.PruneBefore(t.Context(), 2*calls*day))
-		return valueOf(os.Stat(x.path)).Size() + valueOf(os.Stat(x.path+"-wal")).Size()
+		check.NoError(t, x.PruneBefore(t.Context(), 2*calls*day))
+		return check.Must(os.Stat(x.path)).Size() + check.Must(os.Stat(x.path+"-wal")).Size()
 	}
 
 	var sizes []int64
 	for day := range int64(5 * period) {
-		succeeds(t, x.Write(t.Context(), func(w *Writer) error { return addDay(w, day, calls) }))
+		check.NoError(t, x.Write(t.Context(), func(w *Writer) error { return addDay(w, day, calls) }))
 		sizes = append(sizes, sizeAfterCut(day+1-period))
 	}
 
@@ -291,7 +278,7 @@ func TestSQLiteSplitsNoWord(t *testing.T) {
 	}
 
 	x := wantedIndex(t)
-	succeeds(t, x.Write(t.Context(), func(w *Writer) error {
+	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
 		command := "cat Résumé_v2.txt " + facet(facetDecision, wire.CallDenied) + " " + all.String()
 		return w.Add(time.Now(), &Row{Call: wire.Call{Command: command}})
 	}))
@@ -301,7 +288,7 @@ func TestSQLiteSplitsNoWord(t *testing.T) {
 			t.Errorf("a search for %.20q finds %d calls, want one", text, len(found))
 		}
 	}
-	if denied := valueOf(x.List(t.Context(), wire.ActivityQuery{Decision: wire.CallDenied})); len(denied.Calls) != 0 {
+	if denied := check.Must(x.List(t.Context(), wire.ActivityQuery{Decision: wire.CallDenied})); len(denied.Calls) != 0 {
 		t.Error("a command has forged a facet")
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func expectSameAnswers(t *testing.T, when string, got, want []string) {
@@ -29,9 +30,9 @@ func TestRunsChangeNoAnswer(t *testing.T) {
 	expectSameAnswers(t, "before pruning", answersOf(t, atOnce, l, stride), answersOf(t, stepwise, l, stride))
 
 	l.prune(t)
-	succeeds(t, stepwise.PruneBefore(t.Context(), cut))
-	succeeds(t, atOnce.PruneBefore(t.Context(), cut))
-	if valueOf(atOnce.searchNumber(t.Context(), `SELECT count(*) FROM progress WHERE first < ?`, cut)) == 0 {
+	check.NoError(t, stepwise.PruneBefore(t.Context(), cut))
+	check.NoError(t, atOnce.PruneBefore(t.Context(), cut))
+	if check.Must(atOnce.searchNumber(t.Context(), `SELECT count(*) FROM progress WHERE first < ?`, cut)) == 0 {
 		t.Fatal("the cut divides no run")
 	}
 	expectSameAnswers(t, "after pruning", answersOf(t, atOnce, l, stride), answersOf(t, stepwise, l, stride))
@@ -66,7 +67,7 @@ func TestEntriesAgreeWithAScan(t *testing.T) {
 		}
 		want = want[:min(len(want), q.Limit)]
 
-		if got := valueOf(x.Entries(t.Context(), q)); !slices.Equal(got, want) {
+		if got := check.Must(x.Entries(t.Context(), q)); !slices.Equal(got, want) {
 			t.Fatalf("%+v finds %d, want %d", q, got, want)
 		}
 	}
@@ -76,7 +77,7 @@ func TestEntriesAgreeWithAScan(t *testing.T) {
 func TestACurveHasTheLatestPointOfEachSample(t *testing.T) {
 	const entries = 5000
 	x := wantedIndex(t)
-	succeeds(t, x.Write(t.Context(), func(w *Writer) error {
+	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
 		session := w.progressOf("s", &entry.Entry{})
 		for range entries {
 			session.latest.Index++
@@ -93,7 +94,7 @@ func TestACurveHasTheLatestPointOfEachSample(t *testing.T) {
 		}
 		want = slices.Compact(want)
 
-		for _, point := range valueOf(x.curve(t.Context(), scopeOf("", "s"), 1, duration)) {
+		for _, point := range check.Must(x.curve(t.Context(), scopeOf("", "s"), 1, duration)) {
 			got = append(got, point.Index)
 		}
 		if !slices.Equal(got, want) {

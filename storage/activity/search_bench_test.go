@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -52,7 +53,7 @@ func largeIndex(b *testing.B, doneEvery int) (x *Index, middle *entry.Entry) {
 
 	for first := 0; first < rounds; first += roundsPerWrite {
 		err := x.Write(b.Context(), func(w *Writer) error {
-			w.generations = valueOf(view.Documents().Generations())
+			w.generations = check.Must(view.Documents().Generations())
 			for round := first; round < first+roundsPerWrite; round++ {
 				batch = nil
 				for i := range steps {
@@ -107,9 +108,9 @@ func benchmarkSearches(b *testing.B, doneEvery int) {
 		"rare word":       {Text: "shop77"},
 		"session":         {Session: "s7"},
 	} {
-		measure("calls/"+name, func() int { return len(valueOf(x.List(ctx, q)).Calls) })
+		measure("calls/"+name, func() int { return len(check.Must(x.List(ctx, q)).Calls) })
 	}
-	measure("agents", func() int { return len(valueOf(x.Agents(ctx, wire.ActivityQuery{}))) })
+	measure("agents", func() int { return len(check.Must(x.Agents(ctx, wire.ActivityQuery{}))) })
 
 	for name, q := range map[string]wire.EntryQuery{
 		"latest":  {Before: math.MaxInt64, Limit: 100},
@@ -117,11 +118,11 @@ func benchmarkSearches(b *testing.B, doneEvery int) {
 		"middle":  {From: middle.Index, Before: math.MaxInt64, Limit: 500, OldestFirst: true},
 		"session": {Session: "s7", Before: middle.Index, Limit: 100},
 	} {
-		measure("entries/"+name, func() int { return len(valueOf(x.Entries(ctx, q))) })
+		measure("entries/"+name, func() int { return len(check.Must(x.Entries(ctx, q))) })
 	}
 
 	for _, session := range []string{"short", "s7"} {
-		measure("trace/"+session, func() int { return len(valueOf(x.Trace(ctx, session, middle)).Curve) })
+		measure("trace/"+session, func() int { return len(check.Must(x.Trace(ctx, session, middle)).Curve) })
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -153,7 +154,7 @@ func entryQueries(size, stride int64) (queries []wire.EntryQuery) {
 func answersOf(t *testing.T, x *Index, l *variedLedger, stride int64) (lines []string) {
 	ctx := t.Context()
 	add := func(search, answer any) {
-		lines = append(lines, fmt.Sprintf("%+v: %s", search, valueOf(json.Marshal(answer))))
+		lines = append(lines, fmt.Sprintf("%+v: %s", search, check.Must(json.Marshal(answer))))
 	}
 
 	for _, q := range []wire.ActivityQuery{
@@ -168,27 +169,27 @@ func answersOf(t *testing.T, x *Index, l *variedLedger, stride int64) (lines []s
 		{Session: "side", After: 1, Limit: 3},
 		{Effect: "delete", Person: "ada"},
 	} {
-		page := valueOf(x.List(ctx, q))
+		page := check.Must(x.List(ctx, q))
 		if len(page.Calls) == 0 && page.FirstEntry == 0 {
 			t.Errorf("the search %+v finds nothing, so it compares nothing", q)
 		}
 		add(q, page)
-		add(q, valueOf(x.Agents(ctx, q)))
+		add(q, check.Must(x.Agents(ctx, q)))
 	}
 
 	start, end := time.UnixMilli(testregion.Start), time.UnixMilli(l.region.Now)
-	add("counts", valueOf(x.Counts(ctx, start, end, StepMin)))
-	add("gates", valueOf(x.GateCounts(ctx, start, end, StepMin)))
-	add("models", valueOf(x.Models(ctx)))
-	add("sessions", valueOf(x.Sessions(ctx, "", math.MaxInt64, 500)))
+	add("counts", check.Must(x.Counts(ctx, start, end, StepMin)))
+	add("gates", check.Must(x.GateCounts(ctx, start, end, StepMin)))
+	add("models", check.Must(x.Models(ctx)))
+	add("sessions", check.Must(x.Sessions(ctx, "", math.MaxInt64, 500)))
 	for _, q := range entryQueries(l.Size(), stride) {
-		add(q, valueOf(x.Entries(ctx, q)))
+		add(q, check.Must(x.Entries(ctx, q)))
 	}
 
 	view := l.region.View()
-	for at := valueOf(view.Ledger().First()); at < l.Size(); at += stride {
+	for at := check.Must(view.Ledger().First()); at < l.Size(); at += stride {
 		for _, session := range []string{"twice", "short", "long", "side", "none"} {
-			trace, err := x.Trace(ctx, session, valueOf(view.Entry(at)))
+			trace, err := x.Trace(ctx, session, check.Must(view.Entry(at)))
 			add(fmt.Sprint("trace of ", session, " at ", at, err), trace)
 		}
 	}
@@ -205,7 +206,7 @@ func answersOf(t *testing.T, x *Index, l *variedLedger, stride int64) (lines []s
 func allEntries(r *testregion.Region, from int64) (entries []*entry.Entry) {
 	view := r.View()
 	for index := from; index < r.Machine.Size(); index++ {
-		entries = append(entries, valueOf(view.Entry(index)))
+		entries = append(entries, check.Must(view.Entry(index)))
 	}
 	return entries
 }

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestProofsOfOneLineAreNotScanned: otherwise an agent that names one line in all its proofs makes each of them slower
@@ -18,8 +20,8 @@ func TestProofsOfOneLineAreNotScanned(t *testing.T) {
 	defer x.Close()
 
 	// The first line of a log creates the index.
-	succeeds(t, x.Write(t.Context(), func(w *Writer) error {
-		succeeds(t, w.Add(time.Now(), &Row{Record: "id", Line: "line"}))
+	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
+		check.NoError(t, w.Add(time.Now(), &Row{Record: "id", Line: "line"}))
 		return w.JoinProof("id")
 	}))
 

@@ -21,42 +21,36 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
-
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // archiveOf seals a region, and writes the files that [Dir.Covers] reads.
 func archiveOf(t *testing.T, r *testregion.Region) Dir {
 	t.Helper()
 	dir := Dir(t.TempDir())
 	seal := r.Seal()
-	noError(t, put(dir.path(checkpointName), r.Certify(seal)))
-	noError(t, put(dir.DocumentPath(r.Document()), r.Document().Canonical()))
-	noError(t, os.Mkdir(dir.AttachmentDir(), dirMode))
+	check.NoError(t, put(dir.path(checkpointName), r.Certify(seal)))
+	check.NoError(t, put(dir.DocumentPath(r.Document()), r.Document().Canonical()))
+	check.NoError(t, os.Mkdir(dir.AttachmentDir(), dirMode))
 
 	log := r.View().Ledger()
 	for _, tile := range tlog.NewTiles(torchwood.TileHeight, 0, seal.Size) {
 		hashes, err := log.Tile(tile)
-		noError(t, err)
-		noError(t, put(dir.tilePath(tile), hashes))
+		check.NoError(t, err)
+		check.NoError(t, put(dir.tilePath(tile), hashes))
 		if tile.L > 0 {
 			continue
 		}
 
 		tile.L = -1
 		entries, err := log.Tile(tile)
-		noError(t, err)
+		check.NoError(t, err)
 		var packed bytes.Buffer
 		w := gzip.NewWriter(&packed)
 		_, err = w.Write(entries)
-		noError(t, errors.Join(err, w.Close()))
-		noError(t, put(dir.tilePath(tile), packed.Bytes()))
+		check.NoError(t, errors.Join(err, w.Close()))
+		check.NoError(t, put(dir.tilePath(tile), packed.Bytes()))
 	}
 	return dir
 }
@@ -105,8 +99,8 @@ func TestAnArchiveNeedsEachDocumentThatItsEntriesName(t *testing.T) {
 		"a damaged first document": {[]byte("{}"), proposed.Document.Canonical(), 0},
 		"a damaged proposal":       {first.Canonical(), []byte("{}"), 0},
 	} {
-		noError(t, put(dir.DocumentPath(first), c.first))
-		noError(t, put(dir.DocumentPath(proposed.Document), c.proposed))
+		check.NoError(t, put(dir.DocumentPath(first), c.first))
+		check.NoError(t, put(dir.DocumentPath(proposed.Document), c.proposed))
 		if reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth); reached != c.want || (err == nil) != (c.want > 0) {
 			t.Errorf("an archive with %s covers %d entries (%v), want %d", name, reached, err, c.want)
 		}

@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/lake/table"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func TestExportAppends(t *testing.T) {
@@ -188,7 +189,7 @@ func TestNewGenerationHasItsOwnTable(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(110)
 	cfg := s.config()
 	wantExport(t, cfg, 111, 111)
-	root := must(s.ledger.Root(111))
+	root := check.Must(s.ledger.Root(111))
 	s.adopt(s.withNewKeys(true), action.RegionRecover,
 		map[string]any{
 			"survivor": s.Document().Regions[0].Voters[0].NodeKey.String(),
@@ -221,7 +222,7 @@ func TestFollow(t *testing.T) {
 	s.down.Store(true)
 	err := Follow(ctx, cfg, time.Millisecond, registry, func(_ Report, err error) {
 		m := map[string]float64{}
-		for _, f := range must(registry.Gather()) {
+		for _, f := range check.Must(registry.Gather()) {
 			m[f.GetName()] = f.GetMetric()[0].GetGauge().GetValue() + f.GetMetric()[0].GetCounter().GetValue()
 		}
 		got = append(got, fmt.Sprint(m["bizra_lake_entries"], m["bizra_lake_attested_entries"], m["bizra_lake_failures_total"], m["bizra_lake_last_success_timestamp_seconds"] > 0, err))
@@ -283,7 +284,7 @@ func (s *source) calls() *source {
 func TestColumns(t *testing.T) {
 	s := newSource(t, oneRegion()).calls()
 	cfg := s.config()
-	must(Export(t.Context(), cfg))
+	check.Must(Export(t.Context(), cfg))
 	rows, _ := contents(t, cfg, s.name())
 	for index, want := range map[int]row{
 		0: {
@@ -291,7 +292,7 @@ func TestColumns(t *testing.T) {
 			"time":    arrow.Timestamp(s.Now * 1000),
 			"agent":   nil,
 			"outcome": nil,
-			"entry":   string(must(s.ledger.Entry(0))),
+			"entry":   string(check.Must(s.ledger.Entry(0))),
 		},
 		1: {"action": "agent.register", "registered": "ada", "owner": "owner-of-ada", "session": nil},
 		4: {
@@ -335,7 +336,7 @@ func TestColumns(t *testing.T) {
 	}
 	wantValid(t, cfg, s.name(), int64(len(rows)))
 
-	refused := must(entry.Parse([]byte(rows[6]["entry"].(string))))
+	refused := check.Must(entry.Parse([]byte(rows[6]["entry"].(string))))
 	refused.Outcome.Code = 10
 	if r := rowOf(refused, ""); r["cost"] != nil || r["model"] != "small" {
 		t.Errorf("a denied answer has the model %v and the cost %v, want a model without a cost",
@@ -352,7 +353,7 @@ func TestOnlyACallHasAListOfEffects(t *testing.T) {
 	s.certify()
 
 	cfg := s.config()
-	must(Export(t.Context(), cfg))
+	check.Must(Export(t.Context(), cfg))
 	rows, _ := contents(t, cfg, s.name())
 	if got := rows[3]["effects"]; got != nil {
 		t.Errorf("a step that is no call has the effects %#v, want null", got)
@@ -372,7 +373,7 @@ func TestMetaDoesNotRelabelACall(t *testing.T) {
 		"meta": map[string]any{"verdict": "withheld", "result": "done", "inference": map[string]any{"model": "small"}},
 	}, first.Head))
 
-	got := rowOf(must(s.View().Entry(second.Index)), "")
+	got := rowOf(check.Must(s.View().Entry(second.Index)), "")
 	added := []string{strings.Join(effect.UnknownTool().Words(), " ")}
 	for name, want := range (row{"verdict": nil, "model": nil, "result": "done", "previous": "failed", "effects": added}) {
 		if !reflect.DeepEqual(got[name], want) {

@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/lake/table"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/histories"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -137,18 +138,11 @@ func (s *source) name() table.Name { return table.Name{Namespace: s.Document().N
 // config returns the configuration for a new lake.
 func (s *source) config() Config {
 	return Config{
-		Lake:          must(table.Open(s.t.Context(), s.t.TempDir(), nil)),
+		Lake:          check.Must(table.Open(s.t.Context(), s.t.TempDir(), nil)),
 		Source:        s,
 		Document:      s.Document(),
 		commitEntries: 100,
 	}
-}
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
 }
 
 func wantExport(t testing.TB, cfg Config, entries, added int64) {
@@ -174,10 +168,10 @@ func wantError(t testing.TB, err, kind error, says string) {
 
 // contents returns a table's rows by index, and its properties.
 func contents(t testing.TB, cfg Config, name table.Name) ([]row, map[string]string) {
-	tbl := must(cfg.Lake.Load(t.Context(), name, Schema()))
+	tbl := check.Must(cfg.Lake.Load(t.Context(), name, Schema()))
 	found := map[int64]row{}
 	for batch, err := range tbl.Scan(t.Context()) {
-		for i := range int(must(batch, err).NumRows()) {
+		for i := range int(check.Must(batch, err).NumRows()) {
 			r := row{}
 			for c, column := range batch.Columns() {
 				if v := valueAt(column, i); v != nil {
@@ -200,7 +194,7 @@ func contents(t testing.TB, cfg Config, name table.Name) ([]row, map[string]stri
 
 // forge returns a new lake with a table that has any rows and properties.
 func forge(t testing.TB, name table.Name, rows []row, properties map[string]string) *table.Lake {
-	l, schema := must(table.Open(t.Context(), t.TempDir(), nil)), Schema()
+	l, schema := check.Must(table.Open(t.Context(), t.TempDir(), nil)), Schema()
 	b := array.NewRecordBuilder(memory.DefaultAllocator, schema)
 	for _, r := range rows {
 		for i, column := range b.Fields() {
@@ -209,7 +203,7 @@ func forge(t testing.TB, name table.Name, rows []row, properties map[string]stri
 	}
 
 	batch := func(yield func(arrow.RecordBatch, error) bool) { yield(b.NewRecordBatch(), nil) }
-	if err := must(l.Create(t.Context(), name, schema, nil)).Append(t.Context(), batch, properties); err != nil {
+	if err := check.Must(l.Create(t.Context(), name, schema, nil)).Append(t.Context(), batch, properties); err != nil {
 		t.Fatal(err)
 	}
 	return l
@@ -217,7 +211,7 @@ func forge(t testing.TB, name table.Name, rows []row, properties map[string]stri
 
 func TestForgedHistories(t *testing.T) {
 	for _, c := range histories.Table(t) {
-		cfg := Config{Lake: must(table.Open(t.Context(), t.TempDir(), nil)), Source: c, Document: c.Trusted}
+		cfg := Config{Lake: check.Must(table.Open(t.Context(), t.TempDir(), nil)), Source: c, Document: c.Trusted}
 		report, err := Export(t.Context(), cfg)
 
 		refused := errors.Is(err, audit.ErrInvalid) && report.Entries == 0

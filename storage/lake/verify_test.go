@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/storage/lake/table"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // A forgery verifies changed copies of a valid table.
@@ -27,7 +28,7 @@ type forgery struct {
 
 func newForgery(t testing.TB, s *source, trusted *federation.Document) *forgery {
 	cfg := s.config()
-	must(Export(t.Context(), cfg))
+	check.Must(Export(t.Context(), cfg))
 	f := &forgery{source: s, trusted: trusted}
 	f.rows, f.properties = contents(t, cfg, s.name())
 	return f
@@ -76,7 +77,7 @@ func TestFirstRowThatDiffersIsNamed(t *testing.T) {
 	f := newForgery(t, s, s.Document())
 	edit := func(rows []row, index int, old, with string) []row { // the columns match the changed entry
 		text := strings.Replace(rows[index]["entry"].(string), old, with, 1)
-		rows[index] = rowOf(must(entry.Parse([]byte(text))), text)
+		rows[index] = rowOf(check.Must(entry.Parse([]byte(text))), text)
 		return rows
 	}
 
@@ -178,7 +179,7 @@ func FuzzProperties(f *testing.F) {
 	first := s.Document()
 	s.adopt(s.withNewKeys(false), action.FederationAdopt, nil)
 	p := newForgery(f, s.grow(1), first).properties
-	want := must(parseSigned([]byte(p[propertyCertificate])))
+	want := check.Must(parseSigned([]byte(p[propertyCertificate])))
 	f.Add(p[propertyCertificate], p[propertyDocuments])
 	f.Fuzz(func(t *testing.T, certificate, documents string) {
 		p := maps.Clone(p)
@@ -192,12 +193,12 @@ func FuzzProperties(f *testing.F) {
 func TestVerifyChecksWhatEnginesRead(t *testing.T) {
 	s := newSource(t, oneRegion()).grow(3)
 	cfg := s.config()
-	dir := must(Export(t.Context(), cfg)).Location + "/metadata/"
-	must(0, os.WriteFile(dir+"version-hint.text", []byte("1"), 0o600))
+	dir := check.Must(Export(t.Context(), cfg)).Location + "/metadata/"
+	check.Must(0, os.WriteFile(dir+"version-hint.text", []byte("1"), 0o600))
 	if _, err := Verify(t.Context(), cfg, s.name()); err == nil || !strings.Contains(err.Error(), "version-hint.text") {
 		t.Errorf("a hint at the empty version: %v, want an error that names the hint", err)
 	}
-	must(0, os.WriteFile(dir+"v2.metadata.json", []byte(strings.Replace(string(must(os.ReadFile(dir+"v2.metadata.json"))), `"day"`, `"hour"`, 1)), 0o600))
+	check.Must(0, os.WriteFile(dir+"v2.metadata.json", []byte(strings.Replace(string(check.Must(os.ReadFile(dir+"v2.metadata.json"))), `"day"`, `"hour"`, 1)), 0o600))
 	_, err := Verify(t.Context(), cfg, s.name())
 	wantError(t, err, ErrInvalid, "partitioning")
 }

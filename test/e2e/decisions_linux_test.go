@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const decisionsDir = "../testdata/decisions/"
@@ -50,13 +51,13 @@ func (c *tableCall) texts() string {
 func TestOnePolicyGivesOneDecision(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(decisionsDir + "policy.yaml")
-	failOn(t, err)
+	check.NoError(t, err)
 	policy, err := constitution.Parse(text)
-	failOn(t, err)
+	check.NoError(t, err)
 
 	policy.Limits.OpenRegistration = true
 	node, err := nodetest.Start(t.Context(), func(d *federation.Document) { d.Constitution = *policy })
-	failOn(t, err)
+	check.NoError(t, err)
 	defer node.Stop()
 
 	for _, way := range []struct {
@@ -92,13 +93,6 @@ func TestOnePolicyGivesOneDecision(t *testing.T) {
 	}
 }
 
-func failOn(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // caller is a user with a project, whose machine and key belong to a region.
 type caller struct {
 	*user
@@ -118,31 +112,31 @@ func newCaller(t *testing.T, node, name string) (*caller, []tableCall) {
 		Calls []tableCall
 	}
 	text, err := os.ReadFile(decisionsDir + "calls.json")
-	failOn(t, err)
+	check.NoError(t, err)
 	filled := strings.NewReplacer("$HOME", c.home, "$PROJECT", c.project).Replace(string(text))
 	if err := json.Unmarshal([]byte(filled), &table); err != nil || len(table.Calls) == 0 {
 		t.Fatalf("calls.json has %d calls: %v", len(table.Calls), err)
 	}
 
-	failOn(t, os.MkdirAll(filepath.Join(c.project, ".git"), 0o700))
+	check.NoError(t, os.MkdirAll(filepath.Join(c.project, ".git"), 0o700))
 	for file, content := range table.Files {
-		failOn(t, os.WriteFile(filepath.Join(c.project, file), []byte(content), 0o600))
+		check.NoError(t, os.WriteFile(filepath.Join(c.project, file), []byte(content), 0o600))
 	}
 
 	// Only this first proof names the agent. Our clients must then find the name of the key.
 	c.must("keygen", "--out", c.keyFile)
 	c.must("session", "open", name, "--node", node, "--key", c.keyFile, "--agent-id", name)
 	c.key, err = pci.LoadKey(c.keyFile)
-	failOn(t, err)
+	check.NoError(t, err)
 
 	machine, err := homedir.Open(filepath.Join(c.home, ".bizra"))
-	failOn(t, err)
-	failOn(t, machine.Configure(func(config *settings.Config) {
+	check.NoError(t, err)
+	check.NoError(t, machine.Configure(func(config *settings.Config) {
 		config.Name = name + "-machine"
 		config.Nodes = []string{node}
 	}))
 	_, err = machine.Refresh(t.Context())
-	failOn(t, err)
+	check.NoError(t, err)
 	return c, table.Calls
 }
 
@@ -231,30 +225,30 @@ func (c *caller) byHTTP(call *tableCall) (verdict, answer string) {
 	}
 
 	policy, err := c.region.Policy(c.t.Context())
-	failOn(c.t, err)
+	check.NoError(c.t, err)
 	fields := fmt.Sprintf(`"region":%q,"session":%q,"tool":%q,"input":%s`, policy.Region, call.id, call.Tool, input)
 	if !call.NoFolders {
 		fields += fmt.Sprintf(`,"folders":{"dir":%q,"project":%[1]q,"home":%q}`, c.project, c.home)
 	}
 
 	data, err := pci.Parse([]byte("{"+fields+"}"), pci.Limits{})
-	failOn(c.t, err)
+	check.NoError(c.t, err)
 	envelope, err := pci.Sign(pci.Draft{
 		AgentType: pci.AgentPAT, AgentID: "http", Action: action.SessionTransition, Data: data,
 		PolicyHash: policy.PolicyHash, StateHash: policy.DocumentDigest, IhsanScore: 1, SNRScore: 1,
 	}, c.key)
-	failOn(c.t, err)
+	check.NoError(c.t, err)
 
 	body := bytes.NewReader(envelope.Canonical())
 	request, err := http.NewRequestWithContext(c.t.Context(), http.MethodPost, c.node+"/v1/proofs", body)
-	failOn(c.t, err)
+	check.NoError(c.t, err)
 	request.Header.Set("Content-Type", wire.MediaJSON)
 	response, err := http.DefaultClient.Do(request)
-	failOn(c.t, err)
+	check.NoError(c.t, err)
 	defer response.Body.Close()
 
 	var receipt wire.Receipt
-	failOn(c.t, json.NewDecoder(response.Body).Decode(&receipt))
+	check.NoError(c.t, json.NewDecoder(response.Body).Decode(&receipt))
 	return verdictOfReceipt(&receipt)
 }
 
@@ -262,7 +256,7 @@ func (c *caller) bySDK(call *tableCall) (verdict, answer string) {
 	folders := client.Directories{Dir: c.project, Project: c.project, Home: c.home}
 	sender := client.Sender{Key: c.key, Directories: folders, Texts: call.texts()}
 	recorder, err := c.region.OpenSession(c.t.Context(), call.id, sender)
-	failOn(c.t, err)
+	check.NoError(c.t, err)
 
 	run := func(context.Context) error { return nil }
 	receipt, err := recorder.Do(c.t.Context(), client.Action{Tool: call.Tool, Input: call.Input}, run)

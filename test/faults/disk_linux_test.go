@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // diskCalls are the system calls that [disk] understands. With "?", strace accepts that a processor lacks the call.
@@ -103,7 +105,7 @@ type disk map[string]link
 // scanDisk returns the files below root, as durable.
 func scanDisk(t *testing.T, root string) disk {
 	d := disk{}
-	must(t, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+	check.NoError(t, filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
 		if err == nil {
 			d[path] = link{inode: &inode{isDir: entry.IsDir()}}
 		}

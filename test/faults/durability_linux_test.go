@@ -59,7 +59,7 @@ func TestDurability(t *testing.T) {
 	program.Watch(t)
 
 	dir, err := filepath.EvalSymlinks(t.TempDir()) // strace prints real paths
-	must(t, err)
+	check.NoError(t, err)
 	past := &week{t: t, dir: dir}
 	past.passSixDays()
 
@@ -90,7 +90,7 @@ func TestDurability(t *testing.T) {
 // traceWorkload runs this test again under strace. It returns the trace, and the number of marks in the output.
 func traceWorkload(t *testing.T, dir string) (trace string, marks int) {
 	self, err := os.Executable()
-	must(t, err)
+	check.NoError(t, err)
 
 	file := filepath.Join(t.TempDir(), "trace")
 	cmd := exec.CommandContext(t.Context(), "strace", "-f", "-qq", "-y", "--seccomp-bpf", "-s", "8192", "-o", file,
@@ -102,7 +102,7 @@ func traceWorkload(t *testing.T, dir string) (trace string, marks int) {
 	}
 
 	text, err := os.ReadFile(file)
-	must(t, err)
+	check.NoError(t, err)
 	return string(text), strings.Count(string(out), "DURABLE|")
 }
 

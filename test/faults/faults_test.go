@@ -22,6 +22,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/program"
 )
 
@@ -223,7 +224,7 @@ func beginRun(t *testing.T, dir string, s scenario) straced {
 
 	t.Cleanup(func() {
 		if !t.Failed() {
-			must(t, os.RemoveAll(dir))
+			check.NoError(t, os.RemoveAll(dir))
 		}
 	})
 
@@ -238,13 +239,13 @@ func beginRun(t *testing.T, dir string, s scenario) straced {
 	if s.peer != "" {
 		copyHome(t, s.peer, r.path("peer"))
 		voter, err := Aged{}.start(t.Context(), r.path("peer"))
-		must(t, err)
-		t.Cleanup(func() { must(t, voter.Close()) })
+		check.NoError(t, err)
+		t.Cleanup(func() { check.NoError(t, voter.Close()) })
 		aged.Join = voter.Addresses()
 	}
 
 	text, err := json.Marshal(aged)
-	must(t, err)
+	check.NoError(t, err)
 	r.env = append(os.Environ(), agedVariable+"="+string(text))
 	return r
 }

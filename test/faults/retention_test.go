@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // retentionScenarios creates the homes of a voter that is about to prune, and of two members that need a state sync.
@@ -24,8 +25,8 @@ func retentionScenarios(t *testing.T, dir string) []scenario {
 	// Three tiles are due on the seventh day. The archive has only two, so the third must stay.
 	voter := Aged{Keep: 2, Archive: w.path("lagging"), First: 2 * ledger.TileWidth}
 	copyHome(t, w.path("voter"), w.path("pruned"))
-	must(t, voter.with(t.Context(), w.path("pruned"), func(n agedNode) error {
-		must(t, voter.work(t.Context(), n, busyDay, &w.out))
+	check.NoError(t, voter.with(t.Context(), w.path("pruned"), func(n agedNode) error {
+		check.NoError(t, voter.work(t.Context(), n, busyDay, &w.out))
 		w.backUp(n.Node, "complete")
 		return nil
 	}))
@@ -62,7 +63,7 @@ func (w *week) checkFindsALoss(voter Aged) {
 	copyHome(w.t, w.path("pruned"), w.path("loser"))
 	copyHome(w.t, voter.Archive, w.path("damaged"))
 	voter.Archive = w.path("damaged")
-	must(w.t, os.Remove(filepath.Join(voter.Archive, "tile", "entries", "001")))
+	check.NoError(w.t, os.Remove(filepath.Join(voter.Archive, "tile", "entries", "001")))
 
 	if err := voter.Check(w.t.Context(), w.path("loser"), w.dir, w.acked()); !errors.Is(err, merkle.ErrPruned) {
 		w.t.Fatalf("check a node whose archive lacks a pruned tile: got %v, want %v", err, merkle.ErrPruned)

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // week makes the homes of a region that is seven days old, in one folder.
@@ -35,10 +36,10 @@ func (w *week) passSixDays() (awaySize int64) {
 	ctx := w.t.Context()
 	days := []int{busyDay, busyDay, busyDay, 1, 1, 1}
 	voter := Aged{DaysAgo: len(days)}
-	must(w.t, agedFederation().WriteDataDir(w.path("voter"), "a", 0))
+	check.NoError(w.t, agedFederation().WriteDataDir(w.path("voter"), "a", 0))
 	n, err := voter.start(ctx, w.path("voter"))
-	must(w.t, err)
-	defer func() { must(w.t, n.Close()) }()
+	check.NoError(w.t, err)
+	defer func() { check.NoError(w.t, n.Close()) }()
 
 	w.admitMember(n, w.path("new"))
 	copyHome(w.t, w.path("new"), w.path("away"))
@@ -47,13 +48,13 @@ func (w *week) passSixDays() (awaySize int64) {
 		if day > 0 {
 			n.env.Advance(nodetest.Day)
 		}
-		must(w.t, voter.work(ctx, n, proofs, &w.out))
+		check.NoError(w.t, voter.work(ctx, n, proofs, &w.out))
 
 		switch day {
 		case 0:
 			awaySize = w.size()
 			member := Aged{DaysAgo: voter.DaysAgo, Join: n.Addresses(), Size: awaySize}
-			must(w.t, member.Victim(ctx, w.path("away"), io.Discard))
+			check.NoError(w.t, member.Victim(ctx, w.path("away"), io.Discard))
 		case 1:
 			w.backUp(n.Node, "lagging")
 		}
@@ -67,41 +68,34 @@ func (w *week) admitMember(voter agedNode, dir string) {
 	key := fsmtest.Key("member")
 	batch := grant.Batch{Add: []grant.Item{{Role: grant.ReadReplica, Key: key.Public()}}}
 	proof := fed.Operator("a", voter.env.Wall().UnixMilli()).Sign(action.AccessGrant, batch.Data(fed.Document, "a"), "")
-	must(w.t, voter.record(w.t.Context(), [][]byte{proof.Canonical()}, &w.out))
+	check.NoError(w.t, voter.record(w.t.Context(), [][]byte{proof.Canonical()}, &w.out))
 
 	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "member", Region: "a", Role: datadir.RoleMember})
-	must(w.t, err)
-	must(w.t, os.Mkdir(dir, 0o700))
-	must(w.t, key.Save(filepath.Join(dir, datadir.FileNodeKey)))
-	must(w.t, os.WriteFile(filepath.Join(dir, datadir.FileNode), identity, 0o600))
-	must(w.t, os.WriteFile(filepath.Join(dir, datadir.FileDocument), fed.Document.Canonical(), 0o600))
+	check.NoError(w.t, err)
+	check.NoError(w.t, os.Mkdir(dir, 0o700))
+	check.NoError(w.t, key.Save(filepath.Join(dir, datadir.FileNodeKey)))
+	check.NoError(w.t, os.WriteFile(filepath.Join(dir, datadir.FileNode), identity, 0o600))
+	check.NoError(w.t, os.WriteFile(filepath.Join(dir, datadir.FileDocument), fed.Document.Canonical(), 0o600))
 }
 
 func (w *week) backUp(n *node.Node, name string) {
 	source, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
-	must(w.t, err)
+	check.NoError(w.t, err)
 	defer source.Close()
 
 	report, err := backup.Run(w.t.Context(), backup.Config{Source: source, Dir: backup.Dir(w.path(name))})
-	must(w.t, errors.Join(err, report.Err()))
+	check.NoError(w.t, errors.Join(err, report.Err()))
 }
 
 func (w *week) acked() []Acked {
 	acked, err := readAcked(bytes.NewReader(w.out.Bytes()))
-	must(w.t, err)
+	check.NoError(w.t, err)
 	return acked
 }
 
 func (w *week) size() int64 {
 	acked := w.acked()
 	return acked[len(acked)-1].Index + 1
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // copyHome uses cp, which keeps sparse files sparse.

@@ -56,8 +56,8 @@ type newRegion struct {
 
 func (w workload) runNewRegion() {
 	fed, err := setup.OpenFederation("durable", setup.Shape{Voters: 1}, "a")
-	must(w.t, err)
-	must(w.t, fed.Write(w.path("fresh/federation")))
+	check.NoError(w.t, err)
+	check.NoError(w.t, fed.Write(w.path("fresh/federation")))
 	markDurable("creating a federation", "fresh")
 
 	r := newRegion{workload: w, voter: w.startNode(founder), operator: client.Operator(fed.Keys["operators/a.key"])}
@@ -65,7 +65,7 @@ func (w workload) runNewRegion() {
 	markDurable("an election", founder+"/"+datadir.FileBootstrap)
 
 	r.client, err = client.New(client.Config{URLs: []string{r.voter.HTTPAddress()}})
-	must(w.t, err)
+	check.NoError(w.t, err)
 	defer r.client.Close()
 
 	session := r.openSession()
@@ -75,7 +75,7 @@ func (w workload) runNewRegion() {
 
 	r.erase(session)
 	r.addVoter()
-	must(w.t, r.voter.Close())
+	check.NoError(w.t, r.voter.Close())
 	markDurable("stopping a voter", founder)
 }
 
@@ -92,7 +92,7 @@ func (w workload) startNode(name string, join ...string) *node.Node {
 	cfg.Raft.LeaseTimeout = 0
 
 	n, err := start(w.t.Context(), cfg)
-	must(w.t, err)
+	check.NoError(w.t, err)
 	return n
 }
 
@@ -101,11 +101,11 @@ func (r newRegion) openSession() (session string) {
 	session = "session-" + uuid.NewString()
 	attachment := attachmentOf(session)
 	data, err := pci.FromGo(map[string]any{"region": "a", "session": session, "reason": attachment})
-	must(r.t, err)
+	check.NoError(r.t, err)
 
 	payload := &client.Payload{Action: action.SessionOpen, Data: data, StateHash: new(string)}
 	proof, err := r.client.Complete(r.t.Context(), payload, client.Sender{Key: fsmtest.Key(session), AgentID: session})
-	must(r.t, err)
+	check.NoError(r.t, err)
 
 	r.accepted(r.client.Submit(r.t.Context(), proof.Submission()))
 	markStored("a receipt", founder+"/raft/wal", session)
@@ -165,25 +165,25 @@ func (r newRegion) addVoter() {
 	change := operate.VoterChange{Joins: &operate.NewVoter{Name: "replica", Key: key}}
 	r.accepted(change.Action().Submit(ctx, r.client, r.operator))
 	operator := &operate.Operator{Client: r.client}
-	must(r.t, operator.Await(ctx, change))
+	check.NoError(r.t, operator.Await(ctx, change))
 
 	// A majority of two includes both.
 	session := r.openSession()
 	markStored("a receipt of two voters", "second/home/raft/wal", session)
 	markStored("a receipt of two voters", "second/home/texts", attachmentOf(session))
-	must(r.t, second.Close())
+	check.NoError(r.t, second.Close())
 	markDurable("stopping an added voter", "second")
 }
 
 // createReplica creates the data directory of a read replica, and returns its key.
 func (w workload) createReplica(name string, doc *federation.Document) federation.Key {
 	created, _, err := datadir.LockNew(w.path(name))
-	must(w.t, err)
+	check.NoError(w.t, err)
 	markDurable("creating a node key", name)
 
-	must(w.t, created.SaveMember(datadir.Identity{Version: 1, Name: "replica", Region: "a", Role: datadir.RoleMember}, doc))
+	check.NoError(w.t, created.SaveMember(datadir.Identity{Version: 1, Name: "replica", Region: "a", Role: datadir.RoleMember}, doc))
 	markDurable("joining a region", name)
-	must(w.t, created.Unlock())
+	check.NoError(w.t, created.Unlock())
 	return created.NodeKey.Public()
 }
 
@@ -192,8 +192,8 @@ func (w workload) createReplica(name string, doc *federation.Document) federatio
 func (w workload) pruneAndSync() {
 	ctx := w.t.Context()
 	voter := Aged{Keep: 2, Archive: w.path("lagging"), First: 2 * ledger.TileWidth}
-	must(w.t, voter.with(ctx, w.path("voter"), func(n agedNode) error {
-		must(w.t, voter.work(ctx, n, busyDay, &w.out))
+	check.NoError(w.t, voter.with(ctx, w.path("voter"), func(n agedNode) error {
+		check.NoError(w.t, voter.work(ctx, n, busyDay, &w.out))
 		markDurable("pruning", "voter/state.snapshots")
 
 		w.backUp(n.Node, "complete")
@@ -203,7 +203,7 @@ func (w workload) pruneAndSync() {
 	markDurable("stopping a pruned voter", "voter")
 
 	// Without its archive, the voter cannot send the pruned entries.
-	must(w.t, Aged{}.with(ctx, w.path("voter"), func(n agedNode) error {
+	check.NoError(w.t, Aged{}.with(ctx, w.path("voter"), func(n agedNode) error {
 		replica := Aged{Keep: retention.All, Join: n.Addresses(), First: 3 * ledger.TileWidth, Size: w.size()}
 		return replica.Victim(ctx, w.path("away"), io.Discard)
 	}))
@@ -215,27 +215,27 @@ func (w workload) restore() {
 	w.createReplica("restored", agedFederation().Document)
 	options := recovery.RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(err error) { w.t.Error(err) }}
 	_, err := recovery.RestoreOrSalvage(w.t.Context(), w.path("restored"), backup.Dir(w.path("complete")), options)
-	must(w.t, err)
+	check.NoError(w.t, err)
 	markDurable("a restore", "restored")
 
 	recovery, err := recovery.OpenRecovery(w.t.Context(), recovery.RecoveryConfig{Home: w.path("restored")})
-	must(w.t, err)
-	must(w.t, recovery.Commit(w.t.Context(), client.Operator(agedFederation().Operator("a", 0).Key)))
-	must(w.t, recovery.Close())
+	check.NoError(w.t, err)
+	check.NoError(w.t, recovery.Commit(w.t.Context(), client.Operator(agedFederation().Operator("a", 0).Key)))
+	check.NoError(w.t, recovery.Close())
 	markDurable("recovering a region", "restored")
 }
 
 // governCalls puts a result and a denial into the outbox of a new workstation.
 func (w workload) governCalls() {
 	home, err := homedir.Open(w.path("workstation"))
-	must(w.t, err)
+	check.NoError(w.t, err)
 	defer home.Store.Close()
 	markDurable("setting up a workstation", "workstation")
 
 	governor := govern.New(home)
 	ask := func(command string, want effect.Verdict) *govern.Call {
 		input, err := pci.FromGo(map[string]any{"command": command})
-		must(w.t, err)
+		check.NoError(w.t, err)
 
 		call := &govern.Call{Agent: "claude-code", Session: "s", ID: uuid.NewString(), Tool: "Bash", Input: input}
 		if got := governor.Before(w.t.Context(), call); got.Verdict != want {
@@ -245,12 +245,12 @@ func (w workload) governCalls() {
 	}
 
 	// After the record, the governor stores what it learned from the result, without a sync.
-	must(w.t, governor.After(w.t.Context(), ask("ls recorded-call", effect.Allow), govern.Result{}))
+	check.NoError(w.t, governor.After(w.t.Context(), ask("ls recorded-call", effect.Allow), govern.Result{}))
 	markStored("recording a result", "workstation/calls.db-wal", "recorded-call")
 
 	ask("rm -rf /", effect.Deny)
 	markDurable("a denial", "workstation")
 
-	must(w.t, memory.OfPerson(home, w.path("project")).Link(w.t.Context(), ""))
+	check.NoError(w.t, memory.OfPerson(home, w.path("project")).Link(w.t.Context(), ""))
 	markDurable("changing a setting", "workstation")
 }

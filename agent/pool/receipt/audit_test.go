@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // standIn is a llama-server whose model is a hash function. A token is a byte, and 0 ends an answer.
@@ -157,7 +158,7 @@ func (m standIn) chat(w *httptest.ResponseRecorder, q *standInRequest) {
 func (m standIn) open(t testing.TB) *Server {
 	t.Helper()
 	s, err := Open(t.Context(), &http.Client{Transport: m}, "http://llama/v1", "sha256:1")
-	must(t, err)
+	check.NoError(t, err)
 	return s
 }
 
@@ -168,9 +169,9 @@ func ask(members string) string {
 func TestVerdicts(t *testing.T) {
 	auditor, other := standIn{}.open(t), standIn{rounding: 0.05}
 	samples, err := other.open(t).Samples(t.Context(), quiet)
-	must(t, err)
+	check.NoError(t, err)
 	calibration, err := auditor.Calibrate(t.Context(), samples, quiet)
-	must(t, err)
+	check.NoError(t, err)
 	each := func(change func(*Token)) func(*Receipt) {
 		return func(r *Receipt) {
 			for i := range r.Tokens {
@@ -311,7 +312,7 @@ func TestDictatedAnswers(t *testing.T) {
 	} {
 		r := &Receipt{Path: chatPath, Request: ask(`,"temperature":0`), Prompt: tokenize("<hello>"), Tokens: c.hidden}
 		_, err := s.Prepare(r)
-		must(t, err)
+		check.NoError(t, err)
 		for _, letter := range c.text {
 			token := entry{Top: m.top(r.prefix(len(r.Tokens)))}.token()
 			if letter != '.' {
@@ -322,7 +323,7 @@ func TestDictatedAnswers(t *testing.T) {
 		}
 
 		r.Text, err = s.spell(t.Context(), r.prefix(len(r.Tokens))[len(r.Prompt)+len(c.hidden):])
-		must(t, err)
+		check.NoError(t, err)
 		if got := audit(t, s, r, 8, &Calibration{Mean: 0.1, Deviation: 0.06}); got.Verdict != c.want {
 			t.Errorf("it dictates %s: got %+v, want %s", name, got, c.want)
 		}
@@ -348,8 +349,8 @@ func TestHonestAnswers(t *testing.T) {
 	}
 
 	_, sent := serve(t, s, "call", ask(`,"temperature":0,"stream":true`))
-	must(t, s.Finish(t.Context(), r, sent[:len(sent)/2]))
-	must(t, r.Covers("call", chatPath, []byte(r.Request), sent[:len(sent)/2]))
+	check.NoError(t, s.Finish(t.Context(), r, sent[:len(sent)/2]))
+	check.NoError(t, r.Covers("call", chatPath, []byte(r.Request), sent[:len(sent)/2]))
 	if got := audit(t, s, r, 100, nil); got.Verdict != Exact || r.Ended {
 		t.Errorf("an interrupted stream: got %+v, ended %v, want exact without an end", got, r.Ended)
 	}
@@ -362,7 +363,7 @@ func TestWhatAnAuditorLacks(t *testing.T) {
 		t.Errorf("without a calibration: got %+v, want not auditable, with the difference", got)
 	}
 
-	must(t, s.Store(home, &Calibration{Mean: 0.1}))
+	check.NoError(t, s.Store(home, &Calibration{Mean: 0.1}))
 	if got := audit(t, s, r, 8, s.Stored(home)); got.Verdict != Tolerated {
 		t.Errorf("with a stored calibration: got %+v, want within tolerance", got)
 	}
@@ -371,7 +372,7 @@ func TestWhatAnAuditorLacks(t *testing.T) {
 	}
 
 	samples, err := s.Samples(t.Context(), quiet)
-	must(t, err)
+	check.NoError(t, err)
 	if _, err := s.Calibrate(t.Context(), samples, quiet); err == nil {
 		t.Error("a server was calibrated against itself")
 	}
@@ -422,7 +423,7 @@ func TestParse(t *testing.T) {
 
 	r.Text += strings.Repeat("a", BytesMax-len(text))
 	_, err := Parse(sign(t, r))
-	must(t, err)
+	check.NoError(t, err)
 	r.Text += "a"
 	if _, err := r.Sign(pci.NewKeyFromSeed([32]byte{1})); err == nil {
 		t.Error("signed a receipt above the limit")

@@ -8,21 +8,15 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 func quiet(int, int) {}
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func sign(t testing.TB, r *Receipt) []byte {
 	t.Helper()
 	text, err := r.Sign(pci.NewKeyFromSeed([32]byte{1}))
-	must(t, err)
+	check.NoError(t, err)
 	return text
 }
 
@@ -31,30 +25,30 @@ func serve(t testing.TB, s *Server, call, request string) (*Receipt, []byte) {
 	t.Helper()
 	r := &Receipt{Consumer: "agent", Call: call, Model: "small", Path: chatPath, Request: request}
 	body, err := s.Prepare(r)
-	must(t, err)
+	check.NoError(t, err)
 	post, err := http.NewRequestWithContext(t.Context(), http.MethodPost, s.URL+chatPath, bytes.NewReader(body))
-	must(t, err)
+	check.NoError(t, err)
 	post.Header["Idempotency-Key"] = nil // see Server.call
 	response, err := s.Client.Do(post)
-	must(t, err)
+	check.NoError(t, err)
 	defer response.Body.Close()
 
 	sent, err := io.ReadAll(response.Body)
-	must(t, err)
+	check.NoError(t, err)
 	if err := s.Finish(t.Context(), r, sent); err != nil {
 		t.Errorf("the receipt for %s has no tokens: %v\nanswer: %q", request, err, readAnswer(sent).text)
 	}
 
 	r, err = Parse(sign(t, r))
-	must(t, err)
-	must(t, r.Covers(call, chatPath, []byte(request), sent))
+	check.NoError(t, err)
+	check.NoError(t, r.Covers(call, chatPath, []byte(request), sent))
 	return r, sent
 }
 
 func audit(t *testing.T, s *Server, r *Receipt, positions int, c *Calibration) Result {
 	t.Helper()
 	got, err := s.Audit(t.Context(), sign(t, r), positions, c, quiet)
-	must(t, err)
+	check.NoError(t, err)
 	return got
 }
 
@@ -68,6 +62,6 @@ func editToken(t *testing.T, s *Server, honest *Receipt) *Receipt {
 	token.ID = token.Top[slices.IndexFunc(token.Top[:], func(c Candidate) bool { return c.ID != token.ID })].ID
 	var err error
 	r.Text, err = s.spell(t.Context(), r.prefix(len(r.Tokens))[len(r.Prompt):])
-	must(t, err)
+	check.NoError(t, err)
 	return &r
 }

@@ -34,13 +34,13 @@ func llama(t *testing.T, file, flags string, f func(*Server)) {
 	t.Helper()
 	file = filepath.Join(os.Getenv("BIZRA_MODELS"), file+".gguf")
 	weights, err := os.ReadFile(file)
-	must(t, err)
+	check.NoError(t, err)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	must(t, l.Close())
+	check.NoError(t, err)
+	check.NoError(t, l.Close())
 	server := exec.CommandContext(t.Context(), "llama-server", append(strings.Fields(flags),
 		"-m", file, "--host", "127.0.0.1", "--port", strconv.Itoa(l.Addr().(*net.TCPAddr).Port), "-t", "1", "-c", "1024", "-np", "1")...)
-	must(t, server.Start())
+	check.NoError(t, server.Start())
 	defer func() { _, _ = server.Process.Kill(), server.Wait() }()
 
 	var s *Server
@@ -103,7 +103,7 @@ func TestRealModel(t *testing.T) {
 	llama(t, "135M-q8", "-ub 16 -fa off", func(s *Server) {
 		var err error
 		samples, err = s.Samples(t.Context(), quiet)
-		must(t, err)
+		check.NoError(t, err)
 		provide(s, "honest, flash attention off", 24, Tolerated)
 	})
 	llama(t, "135M-q8", "-ub 16 -ctk q8_0 -ctv q8_0", func(s *Server) {
@@ -119,7 +119,7 @@ func TestRealModel(t *testing.T) {
 		}
 
 		c, err := s.Calibrate(t.Context(), samples[:min(len(samples), *answersMax)], quiet)
-		must(t, err)
+		check.NoError(t, err)
 		table := fmt.Sprintf("calibration: %+v, threshold for 8 positions %.3f\n\n", *c, c.Threshold(8)) +
 			"| provider | answers | exact | within tolerance | differs | difference |\n|---|---|---|---|---|---|\n"
 		for _, row := range append(rows, edited) {

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/fsm/store/storetest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // openHeld opens a store that writes behind. Each operation on a file of a series gets its result from disk.
@@ -27,8 +28,8 @@ func openHeld(t *testing.T, fs vfs.FS) (st *pebblestore.Store, disk chan error) 
 	opts.WriteBehind = true
 
 	st, err := pebblestore.Open("/home/state", opts)
-	noErrors(t, err)
-	noErrors(t, st.Commit([]store.Write{{Key: []byte("changed"), Value: []byte("old")}, {Key: []byte("deleted")}}))
+	check.NoError(t, err)
+	check.NoError(t, st.Commit([]store.Write{{Key: []byte("changed"), Value: []byte("old")}, {Key: []byte("deleted")}}))
 	return st, disk
 }
 
@@ -63,7 +64,7 @@ func TestEveryReadSeesAPendingCommit(t *testing.T) {
 		fs := newCrashableMem()
 		st, disk := openHeld(t, fs)
 		writes := largeCommit()
-		noErrors(t, st.Commit(writes))
+		check.NoError(t, st.Commit(writes))
 		clear(writes[1].Value) // the caller may reuse its slices
 		wantLargeCommit(t, st)
 
@@ -72,29 +73,29 @@ func TestEveryReadSeesAPendingCommit(t *testing.T) {
 			close(disk)
 		}()
 		snapshot, err := st.Snapshot()
-		noErrors(t, err)
+		check.NoError(t, err)
 		wantLargeCommit(t, snapshot)
-		noErrors(t, snapshot.Close(), st.Close())
+		check.NoError(t, snapshot.Close(), st.Close())
 	})
 }
 
 func TestSyncCoversAPendingCommit(t *testing.T) {
 	fs := newCrashableMem()
 	st, disk := openHeld(t, fs)
-	noErrors(t, st.Commit(largeCommit()))
+	check.NoError(t, st.Commit(largeCommit()))
 	close(disk)
-	noErrors(t, st.Sync())
+	check.NoError(t, st.Sync())
 
 	crashed, err := open(fs.CrashClone(vfs.CrashCloneCfg{}), "/home/state")
-	noErrors(t, err)
+	check.NoError(t, err)
 	wantLargeCommit(t, crashed)
-	noErrors(t, crashed.Close(), st.Close())
+	check.NoError(t, crashed.Close(), st.Close())
 }
 
 func TestAFailedPendingCommitFailsTheStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		st, disk := openHeld(t, newCrashableMem())
-		noErrors(t, st.Commit(largeCommit()))
+		check.NoError(t, st.Commit(largeCommit()))
 
 		go func() {
 			synctest.Wait()

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/fsm/store/storetest"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // workload commits numbered batches. Batch n writes its number under "last", and widthMax keys with values whose
@@ -356,15 +357,15 @@ func TestCheckpointIsDurableBeforeItsFormatFile(t *testing.T) {
 		}
 		return nil
 	})), "/home/state")
-	noErrors(t, err)
+	check.NoError(t, err)
 
 	w := &workload{store: st}
-	noErrors(t, w.commit(), st.Checkpoint("/home/checkpoint"), st.Close())
+	check.NoError(t, w.commit(), st.Checkpoint("/home/checkpoint"), st.Close())
 	if crashed == nil {
 		t.Fatal("the checkpoint did not rename its format file: update this test")
 	}
 
-	noErrors(t, vfs.CopyAcrossFS(fs, format, crashed, format))
+	check.NoError(t, vfs.CopyAcrossFS(fs, format, crashed, format))
 	if last, err := afterCrash(crashed, "/home/checkpoint"); err != nil || last != 1 {
 		t.Errorf("after a crash the checkpoint holds %d batches, %v, want 1", last, err)
 	}

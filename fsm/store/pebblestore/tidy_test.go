@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/fsm/store/storetest"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // windowOrigin is the first record of a window, as after a state sync.
@@ -95,18 +96,11 @@ func readWindow(r store.Reader) (span store.Span, err error) {
 	return span, nil
 }
 
-func noErrors(t *testing.T, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // named counts the files of the store whose names contain part.
 func named(t *testing.T, fs vfs.FS, part string) int {
 	t.Helper()
 	names, err := fs.List("/state")
-	noErrors(t, err)
+	check.NoError(t, err)
 	return strings.Count(strings.Join(names, " "), part)
 }
 
@@ -122,7 +116,7 @@ func recovers(t *testing.T, fs vfs.FS, synced uint64, after string) {
 		if w.End < synced {
 			t.Fatalf("after %s the records end at %d, but %d were synced", after, w.End, synced)
 		}
-		noErrors(t, w.move(20, keep), w.Tidy(t.Context()), w.Close())
+		check.NoError(t, w.move(20, keep), w.Tidy(t.Context()), w.Close())
 		synced = w.End
 	}
 
@@ -184,8 +178,8 @@ func TestCrashWhilePackingAndCutting(t *testing.T) {
 		}
 		return nil
 	})), "/state", 300)
-	noErrors(t, err)
-	noErrors(t, slide(t, w, &synced), w.Close())
+	check.NoError(t, err)
+	check.NoError(t, slide(t, w, &synced), w.Close())
 
 	if removedPacked == 0 {
 		t.Fatal("no segment was packed and then cut: the test tested nothing")
@@ -208,7 +202,7 @@ func TestDiskFillsWhilePackingAndCutting(t *testing.T) {
 			}
 			return nil
 		})), "/state", 300)
-		noErrors(t, err)
+		check.NoError(t, err)
 
 		left.Store(room)
 		var synced atomic.Uint64
@@ -234,18 +228,18 @@ func TestCutFreesAnIdleDisk(t *testing.T) {
 			return nil
 		}))}
 		w, err := openWindow(fs, "/state", 1000)
-		noErrors(t, err)
-		noErrors(t, w.move(2000, 2000))
+		check.NoError(t, err)
+		check.NoError(t, w.move(2000, 2000))
 		all := named(t, fs, "series-")
 
 		lasting, err := w.Snapshot()
-		noErrors(t, err)
+		check.NoError(t, err)
 		lasting.AllowCuts()
 		old, err := w.Snapshot()
-		noErrors(t, err, w.move(0, 300))
+		check.NoError(t, err, w.move(0, 300))
 		<-time.After(time.Minute)
 		_, err = readWindow(old)
-		noErrors(t, err, old.Close())
+		check.NoError(t, err, old.Close())
 		synctest.Wait()
 		left := named(t, fs, "series-")
 		if left > all/4 || fs.open.Load() > int64(left) || named(t, fs, ".pack") > 0 {
@@ -256,13 +250,13 @@ func TestCutFreesAnIdleDisk(t *testing.T) {
 		if got := len(storetest.Records(t, lasting, nil, nil)); got != 1+2*300 || !errors.Is(err, merkle.ErrPruned) {
 			t.Fatalf("a snapshot that allows cuts has %d records, want 601; reading a cut one: %v", got, err)
 		}
-		noErrors(t, lasting.Close())
+		check.NoError(t, lasting.Close())
 
 		// The end of a snapshot must not delete what a crash would bring back.
 		old, err = w.Snapshot()
-		noErrors(t, err, w.move(0, 299), w.Sync(), w.move(0, 200))
+		check.NoError(t, err, w.move(0, 299), w.Sync(), w.move(0, 200))
 		synctest.Wait()
-		noErrors(t, old.Close())
+		check.NoError(t, old.Close())
 		synctest.Wait()
 		if got := named(t, fs, "series-"); got != left {
 			t.Fatalf("%d of %d segments are left before the cut is durable", got, left)
@@ -273,7 +267,7 @@ func TestCutFreesAnIdleDisk(t *testing.T) {
 		if named(t, fs, ".packed") == 0 || named(t, fs, "series-") >= left {
 			t.Error("a minute later and with room, the store has not packed and deleted segments")
 		}
-		noErrors(t, w.Close())
+		check.NoError(t, w.Close())
 	})
 }
 
@@ -281,7 +275,7 @@ func TestCutFreesAnIdleDisk(t *testing.T) {
 func TestReadersBesidePackingAndCutting(t *testing.T) {
 	fs := vfs.NewMem()
 	w, err := openWindow(fs, "/state", 300)
-	noErrors(t, err)
+	check.NoError(t, err)
 
 	const rounds = 40
 	for round := range rounds {
@@ -291,23 +285,23 @@ func TestReadersBesidePackingAndCutting(t *testing.T) {
 		writer.Go(func() { errWrite = errors.Join(w.move(40, 100), w.move(40, 100), w.Tidy(t.Context())) })
 
 		snap, err := w.Snapshot()
-		noErrors(t, err, w.Checkpoint(fmt.Sprint("/", round)))
+		check.NoError(t, err, w.Checkpoint(fmt.Sprint("/", round)))
 		_, err = readWindow(snap)
-		noErrors(t, err, snap.Close())
+		check.NoError(t, err, snap.Close())
 		for n := first; round > 0 && n < first+80; n++ {
 			if _, err := w.Get(storetest.Series()[0].AppendKey(nil, n)); !errors.Is(err, merkle.ErrPruned) {
-				noErrors(t, err)
+				check.NoError(t, err)
 			}
 		}
 
 		writer.Wait()
-		noErrors(t, errWrite)
+		check.NoError(t, errWrite)
 	}
-	noErrors(t, w.Close())
+	check.NoError(t, w.Close())
 
 	for round := range rounds {
 		copied, err := openWindow(fs, fmt.Sprint("/", round), 300)
-		noErrors(t, err)
-		noErrors(t, copied.Close())
+		check.NoError(t, err)
+		check.NoError(t, copied.Close())
 	}
 }

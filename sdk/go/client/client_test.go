@@ -80,13 +80,6 @@ func newClient(t *testing.T, s *script, cfg client.Config) *client.Client {
 	return c
 }
 
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
 var errRefused = &net.OpError{Op: "dial", Net: "tcp", Err: errors.New("connection refused")}
 
 const statusJSON = `{"node":"a-1","a member of a later version":1}`

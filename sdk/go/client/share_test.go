@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 const roundTrip = 10 * time.Millisecond
@@ -85,7 +86,7 @@ func newCrowd(t *testing.T) *crowd {
 	transport.RegisterProtocol("http", node)
 
 	cfg := client.Config{URLs: []string{"http://one"}, HTTPClient: &http.Client{Transport: transport}, RetriesMax: 2}
-	return &crowd{t: t, node: node, client: must(client.New(cfg))}
+	return &crowd{t: t, node: node, client: check.Must(client.New(cfg))}
 }
 
 func (c *crowd) accept(ctx context.Context, proof string) {
@@ -114,7 +115,7 @@ func (c *crowd) result(proof string) string {
 func TestABadProofAffectsNoOtherCall(t *testing.T) {
 	sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{9})}
 	payload := &client.Payload{Action: "session.open", Data: mustParse(t, `{"session":"s","reason":"why"}`)}
-	getsOtherDigest := string(must(client.Complete(payload, sender, client.Context{})).Submission())
+	getsOtherDigest := string(check.Must(client.Complete(payload, sender, client.Context{})).Submission())
 
 	for _, proof := range []string{
 		"malformed", "refused texts", "throttled", "over quota", "garbled", "two answers", "reset", "firewall",

@@ -15,26 +15,19 @@ import (
 
 const copied = "one two three four five six seven eight nine ten eleven twelve"
 
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
 func TestWhichReportsCount(t *testing.T) {
 	check.E2E(t)
 	ctx := t.Context()
-	node := must(nodetest.Start(ctx))
+	node := check.Must(nodetest.Start(ctx))
 	t.Cleanup(func() { _ = node.Stop() })
-	region := must(client.New(client.Config{URLs: []string{node.URL}}))
+	region := check.Must(client.New(client.Config{URLs: []string{node.URL}}))
 	defer region.Close()
 
 	operator := client.Operator(node.Operator)
 	register := func(id, owner string, approver bool) client.Sender {
-		key := must(pci.GenerateKey())
+		key := check.Must(pci.GenerateKey())
 		agent := operate.Agent{ID: id, Type: pci.AgentPAT, Owner: owner, Key: key.Public(), Approver: approver}
-		must(operate.RegisterAgent(agent).Submit(ctx, region, operator))
+		check.Must(operate.RegisterAgent(agent).Submit(ctx, region, operator))
 		return client.Sender{Key: key, AgentID: id}
 	}
 
@@ -42,9 +35,9 @@ func TestWhichReportsCount(t *testing.T) {
 	want := func(after string, reports, passages, published int) {
 		t.Helper()
 		check.Eventually(t, check.Patience, "the index catches up", func() bool {
-			return must(region.Entries(ctx, operate.ReportQuery(1), "")).Behind == nil
+			return check.Must(region.Entries(ctx, operate.ReportQuery(1), "")).Behind == nil
 		})
-		got := must(search.Round(ctx))
+		got := check.Must(search.Round(ctx))
 		if got.Reports != reports || len(got.Passages) != passages || got.Published != published {
 			t.Fatalf("after %s: %d reports, %d passages, %d published, want %d, %d and %d",
 				after, got.Reports, len(got.Passages), got.Published, reports, passages, published)
@@ -53,18 +46,18 @@ func TestWhichReportsCount(t *testing.T) {
 	want("no report", 0, 0, 0)
 
 	for i := range 4 {
-		must(region.Report(ctx, fmt.Sprint(i), copied, register(fmt.Sprint("ada-", i), "ada", true)))
+		check.Must(region.Report(ctx, fmt.Sprint(i), copied, register(fmt.Sprint("ada-", i), "ada", true)))
 	}
 	want("reports by four keys of one owner", 4, 0, 0)
 
 	receipt, err := region.Report(ctx, "4", copied, register("bot", "bob", false))
-	if _, denied := errors.AsType[*pci.Reject](err); !denied || len(must(region.Attachments(ctx, receipt.Digest, ""))) > 0 {
+	if _, denied := errors.AsType[*pci.Reject](err); !denied || len(check.Must(region.Attachments(ctx, receipt.Digest, ""))) > 0 {
 		t.Fatalf("an agent's report gave %v, want a denial that keeps no text", err)
 	}
 	want("an agent's report", 4, 0, 0)
 
 	bob := register("bob", "bob", true)
-	must(region.Report(ctx, "4", copied, bob))
+	check.Must(region.Report(ctx, "4", copied, bob))
 	watching, stop := context.WithTimeout(ctx, check.Patience)
 	defer stop()
 	var watched operate.FinderResult
@@ -76,23 +69,23 @@ func TestWhichReportsCount(t *testing.T) {
 		t.Fatalf("after a second owner's report, Watch gave %+v, want one passage published", watched)
 	}
 
-	must(region.Report(ctx, "4", copied, bob))
+	check.Must(region.Report(ctx, "4", copied, bob))
 	want("the same report again", 6, 1, 0)
 	search.ExpireRepeatInterval()
 	want("an hour", 6, 1, 1)
 
 	check.Eventually(t, check.Patience, "the node lists the passage", func() bool {
-		known := must(region.Passages(ctx, []string{fmt.Sprintf("%x", search.Sender.Key.Public())}))
+		known := check.Must(region.Passages(ctx, []string{fmt.Sprintf("%x", search.Sender.Key.Public())}))
 		return len(known) == 1 && known[0].Asks && known[0].Reports == 5
 	})
 
-	must(operate.Erase(operate.Erasure{AgentID: "ada-0"}).Submit(ctx, region, operator))
+	check.Must(operate.Erase(operate.Erasure{AgentID: "ada-0"}).Submit(ctx, region, operator))
 	want("an erasure", 5, 1, 1)
-	must(operate.RevokeAgent("bob", "lied").Submit(ctx, region, operator))
+	check.Must(operate.RevokeAgent("bob", "lied").Submit(ctx, region, operator))
 	want("a revocation", 3, 0, 0)
 
 	for i := range operate.ReportsPerOwnerMax + 1 {
-		must(region.Report(ctx, fmt.Sprint("flood-", i), "flood", operator))
+		check.Must(region.Report(ctx, fmt.Sprint("flood-", i), "flood", operator))
 	}
 	want("a flood", 3+operate.ReportsPerOwnerMax, 0, 0)
 }

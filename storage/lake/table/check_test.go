@@ -18,6 +18,8 @@ import (
 	"github.com/apache/arrow-go/v18/arrow/memory"
 	"github.com/apache/iceberg-go"
 	ice "github.com/apache/iceberg-go/table"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // A victim is a table with one file, which has the indexes 1000 to 1002.
@@ -28,20 +30,20 @@ type victim struct {
 }
 
 func newVictim(t *testing.T) victim {
-	table := must(folder(t).Create(t.Context(), name, schema, map[string]string{
+	table := check.Must(folder(t).Create(t.Context(), name, schema, map[string]string{
 		"size":                 "1000",
 		ice.WriteDeleteModeKey: ice.WriteModeMergeOnRead,
 	}))
-	check(t, grow(t.Context(), table, 1, 1, 1))
-	return victim{t, table, must(table.plan(t.Context()))[0].File}
+	check.NoError(t, grow(t.Context(), table, 1, 1, 1))
+	return victim{t, table, check.Must(table.plan(t.Context()))[0].File}
 }
 
 func (v victim) replace(file, old, with string) {
-	content := must(os.ReadFile(file))
+	content := check.Must(os.ReadFile(file))
 	if !bytes.Contains(content, []byte(old)) {
 		v.Fatalf("%s does not contain %q", file, old)
 	}
-	check(v.T, os.WriteFile(file, bytes.ReplaceAll(content, []byte(old), []byte(with)), 0o600))
+	check.NoError(v.T, os.WriteFile(file, bytes.ReplaceAll(content, []byte(old), []byte(with)), 0o600))
 }
 
 func (v victim) edit(old, with string) { v.replace(v.ice.MetadataLocation(), old, with) }
@@ -49,29 +51,29 @@ func (v victim) edit(old, with string) { v.replace(v.ice.MetadataLocation(), old
 // describe replaces the file's entry in the manifest.
 func (v victim) describe(days int, rows, longer int64, change func(*iceberg.DataFileBuilder)) {
 	day := v.file.Partition()[iceberg.PartitionDataIDStart].(iceberg.Date) + iceberg.Date(days)
-	b := must(iceberg.NewDataFileBuilder(v.ice.Spec(), iceberg.EntryContentData, v.file.FilePath(), iceberg.ParquetFile,
+	b := check.Must(iceberg.NewDataFileBuilder(v.ice.Spec(), iceberg.EntryContentData, v.file.FilePath(), iceberg.ParquetFile,
 		map[int]any{iceberg.PartitionDataIDStart: day}, map[int]string{iceberg.PartitionDataIDStart: "date"}, nil, rows, v.file.FileSizeBytes()+longer))
 	change(b)
 	tx := v.ice.NewTransaction()
-	check(v.T, tx.Delete(v.Context(), iceberg.AlwaysTrue{}, nil))
-	check(v.T, tx.AddDataFiles(v.Context(), []iceberg.DataFile{b.Build()}, nil, ice.WithoutDuplicateCheck()))
-	must(tx.Commit(v.Context()))
+	check.NoError(v.T, tx.Delete(v.Context(), iceberg.AlwaysTrue{}, nil))
+	check.NoError(v.T, tx.AddDataFiles(v.Context(), []iceberg.DataFile{b.Build()}, nil, ice.WithoutDuplicateCheck()))
+	check.Must(tx.Commit(v.Context()))
 }
 
 // list replaces the manifest's entry in the list.
 func (v victim) list(rows, longer int64, day string) {
 	s := v.ice.CurrentSnapshot()
-	m := must(s.Manifests(must(v.ice.FS(v.Context()))))[0]
+	m := check.Must(s.Manifests(check.Must(v.ice.FS(v.Context()))))[0]
 	b := iceberg.NewManifestFile(2, m.FilePath(), m.Length()+longer, m.PartitionSpecID(), s.SnapshotID).SequenceNum(1, 1).AddedFiles(1).AddedRows(rows)
 	if day != "" {
 		b.Partitions([]iceberg.FieldSummary{{LowerBound: new([]byte(day)), UpperBound: new([]byte(day))}})
 	}
 
 	var list bytes.Buffer
-	check(v.T, iceberg.WriteManifestList(2, &list, s.SnapshotID, nil, &s.SequenceNumber, 0, []iceberg.ManifestFile{
+	check.NoError(v.T, iceberg.WriteManifestList(2, &list, s.SnapshotID, nil, &s.SequenceNumber, 0, []iceberg.ManifestFile{
 		b.Build(),
 	}))
-	check(v.T, os.WriteFile(s.ManifestList, list.Bytes(), 0o600))
+	check.NoError(v.T, os.WriteFile(s.ManifestList, list.Bytes(), 0o600))
 }
 
 func long(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil, n) }
@@ -111,14 +113,14 @@ func TestMisleadingMetadataIsRefused(t *testing.T) {
 		},
 		"key in capitals": {func(v victim) { v.edit(`"current-snapshot-id"`, `"Current-Snapshot-Id"`) }, "wrong case"},
 		"huge": {
-			func(v victim) { check(v.T, os.Truncate(v.ice.MetadataLocation(), metadataBytesMax+1)) }, "more than",
+			func(v victim) { check.NoError(v.T, os.Truncate(v.ice.MetadataLocation(), metadataBytesMax+1)) }, "more than",
 		},
 		"outside": {func(v victim) { v.edit(`/metadata/snap-`, `/../a/metadata/snap-`) }, "outside"},
 		"link": {
-			func(v victim) { check(v.T, os.Symlink("/dev/zero", v.Location()+"/metadata/v9.metadata.json")) }, "link",
+			func(v victim) { check.NoError(v.T, os.Symlink("/dev/zero", v.Location()+"/metadata/v9.metadata.json")) }, "link",
 		},
 		"delete file": {func(v victim) {
-			must(v.ice.Delete(v.Context(), iceberg.EqualTo(iceberg.Reference("idx"), int64(1001)), nil))
+			check.Must(v.ice.Delete(v.Context(), iceberg.EqualTo(iceberg.Reference("idx"), int64(1001)), nil))
 		}, "delete file"},
 	} {
 		t.Run(attack, func(t *testing.T) {
@@ -129,7 +131,7 @@ func TestMisleadingMetadataIsRefused(t *testing.T) {
 				err = table.Check(t.Context())
 			}
 			if c.says == "" {
-				check(t, err)
+				check.NoError(t, err)
 			} else if !errors.Is(err, ErrMisleading) || !strings.Contains(strings.ReplaceAll(err.Error(), v.Location(), ""), c.says) {
 				t.Errorf("got %v, want ErrMisleading with %q", err, c.says)
 			}
@@ -141,14 +143,14 @@ func TestEnginesFindTheSameVersion(t *testing.T) {
 	ctx, v := t.Context(), newVictim(t)
 	dir := v.Location() + "/metadata/"
 	for _, twin := range []string{"v02.metadata.json", "v2.gz.metadata.json"} {
-		check(t, os.WriteFile(dir+twin, nil, 0o600))
+		check.NoError(t, os.WriteFile(dir+twin, nil, 0o600))
 	}
 
-	loaded := must(v.lake.Load(ctx, name, schema))
-	check(t, grow(ctx, v.Table, 1))
-	check(t, loaded.CheckLocation(ctx, false))
+	loaded := check.Must(v.lake.Load(ctx, name, schema))
+	check.NoError(t, grow(ctx, v.Table, 1))
+	check.NoError(t, loaded.CheckLocation(ctx, false))
 	synctest.Test(t, func(t *testing.T) {
-		point := func(hint string) { check(t, os.WriteFile(dir+"version-hint.text", []byte(hint), 0o600)) }
+		point := func(hint string) { check.NoError(t, os.WriteFile(dir+"version-hint.text", []byte(hint), 0o600)) }
 		for _, hint := range []string{"4", "x", "02", "", "1"} {
 			point(hint)
 			if loaded.CheckLocation(t.Context(), false) == nil {
@@ -156,16 +158,16 @@ func TestEnginesFindTheSameVersion(t *testing.T) {
 			}
 		}
 		time.AfterFunc(time.Second+hintPause/2, func() { point("2") }) // as an export that has just committed
-		check(t, loaded.CheckLocation(t.Context(), false))
+		check.NoError(t, loaded.CheckLocation(t.Context(), false))
 	})
 
-	whole := must(v.lake.Create(ctx, name, schema, nil))
+	whole := check.Must(v.lake.Create(ctx, name, schema, nil))
 	v.replace(whole.ice.MetadataLocation(), v.Location(), "/elsewhere")
-	if moved := must(v.lake.Load(ctx, name, schema)); moved.CheckLocation(ctx, false) == nil || moved.CheckLocation(ctx, true) != nil {
+	if moved := check.Must(v.lake.Load(ctx, name, schema)); moved.CheckLocation(ctx, false) == nil || moved.CheckLocation(ctx, true) != nil {
 		t.Error("a table that names files elsewhere must pass only as a moved one")
 	}
 
-	check(t, os.WriteFile(dir+"v4.metadata.json.gz", nil, 0o600))
+	check.NoError(t, os.WriteFile(dir+"v4.metadata.json.gz", nil, 0o600))
 	if _, err := v.lake.Load(ctx, name, schema); err == nil {
 		t.Error("a newer version that Spark would read was ignored")
 	}
@@ -181,13 +183,13 @@ func TestNothingOutsideIsChanged(t *testing.T) {
 			v.edit(`"size":`, fmt.Sprintf(`%q:%q,"size":`, ice.WriteMetadataPathKey, outside))
 		},
 		"link": func(v victim, outside string) {
-			check(v.T, errors.Join(os.RemoveAll(filepath.Dir(v.file.FilePath())), os.Symlink(outside, filepath.Dir(v.file.FilePath()))))
+			check.NoError(v.T, errors.Join(os.RemoveAll(filepath.Dir(v.file.FilePath())), os.Symlink(outside, filepath.Dir(v.file.FilePath()))))
 		},
 	} {
 		v, outside := newVictim(t), t.TempDir()
-		check(t, os.WriteFile(outside+"/precious", nil, 0o600))
+		check.NoError(t, os.WriteFile(outside+"/precious", nil, 0o600))
 		do(v, outside)
-		err := grow(t.Context(), must(v.lake.Create(t.Context(), name, schema, nil)), 1)
+		err := grow(t.Context(), check.Must(v.lake.Create(t.Context(), name, schema, nil)), 1)
 		if count(outside, "") != 1 || count(outside, "precious") != 1 {
 			t.Errorf("%s: an append changed another folder, and returned %v", attack, err)
 		}
@@ -196,9 +198,9 @@ func TestNothingOutsideIsChanged(t *testing.T) {
 
 func TestLongStringsGetNoFalseBounds(t *testing.T) {
 	schema := arrow.NewSchema(append(schema.Fields()[:2], arrow.Field{Name: "tool", Type: arrow.BinaryTypes.String}), nil)
-	table := must(folder(t).Create(t.Context(), name, schema, map[string]string{ice.ParquetRowGroupLimitKey: "2"}))
+	table := check.Must(folder(t).Create(t.Context(), name, schema, map[string]string{ice.ParquetRowGroupLimitKey: "2"}))
 	long := strings.Repeat("x", 5000)
-	check(t, table.Append(t.Context(), func(yield func(arrow.RecordBatch, error) bool) {
+	check.NoError(t, table.Append(t.Context(), func(yield func(arrow.RecordBatch, error) bool) {
 		b := array.NewRecordBuilder(memory.DefaultAllocator, schema)
 		for _, tool := range []string{"m", "n", "a" + long, "z" + long, "b" + long, "m", "m", "y" + long} {
 			b.Field(0).AppendEmptyValue()
@@ -208,20 +210,20 @@ func TestLongStringsGetNoFalseBounds(t *testing.T) {
 		yield(b.NewRecordBatch(), nil)
 	}, nil))
 
-	check(t, table.Check(t.Context()))
+	check.NoError(t, table.Check(t.Context()))
 }
 
 func TestPathThatIsNoURLIsRefused(t *testing.T) {
 	for _, path := range []string{"my lake", "a#b", "a?b", "100%", "bücher"} {
 		dir := t.TempDir()
-		_, err := must(Open(t.Context(), dir+"/"+path, nil)).Create(t.Context(), name, schema, nil)
+		_, err := check.Must(Open(t.Context(), dir+"/"+path, nil)).Create(t.Context(), name, schema, nil)
 		if err == nil || !strings.Contains(err.Error(), "choose a path") || count(dir, "") != 0 {
 			t.Errorf("a lake in %q: %v, want a refusal and no file", path, err)
 		}
-		check(t, errors.Join(os.Mkdir(dir+"/"+path, 0o700), os.Symlink(path, dir+"/link"))) // as the error advises
-		table := whole(t, must(Open(t.Context(), dir+"/link", nil)))
-		check(t, grow(t.Context(), table, 1))
-		check(t, errors.Join(table.CheckLocation(t.Context(), false), table.Check(t.Context())))
+		check.NoError(t, errors.Join(os.Mkdir(dir+"/"+path, 0o700), os.Symlink(path, dir+"/link"))) // as the error advises
+		table := whole(t, check.Must(Open(t.Context(), dir+"/link", nil)))
+		check.NoError(t, grow(t.Context(), table, 1))
+		check.NoError(t, errors.Join(table.CheckLocation(t.Context(), false), table.Check(t.Context())))
 	}
 }
 

@@ -19,6 +19,8 @@ import (
 	"time"
 
 	iceio "github.com/apache/iceberg-go/io"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 // faulty passes each change of a store through step.
@@ -123,7 +125,7 @@ func testFailureAtEveryStep(t *testing.T, open func(*testing.T) *Lake) {
 			t.Fatalf("the append returned %v, and the table has %d rows", err, got)
 		}
 
-		check(t, grow(t.Context(), table, 1))
+		check.NoError(t, grow(t.Context(), table, 1))
 		whole(t, sound)
 		return err
 	})
@@ -132,8 +134,8 @@ func testFailureAtEveryStep(t *testing.T, open func(*testing.T) *Lake) {
 func TestFailureAtEveryStepOfMaintenance(t *testing.T) {
 	atEveryStep(t, folder, func(t *testing.T, sound, failing *Lake) (err error) {
 		synctest.Test(t, func(t *testing.T) {
-			check(t, grow(t.Context(), inBubble(t, sound), 1, 2, 1))
-			table := must(failing.Load(t.Context(), name, schema))
+			check.NoError(t, grow(t.Context(), inBubble(t, sound), 1, 2, 1))
+			table := check.Must(failing.Load(t.Context(), name, schema))
 			if err = table.compact(t.Context()); err == nil {
 				<-time.After(3 * snapshotAge)
 				err = table.expire(t.Context())
@@ -152,14 +154,14 @@ func TestEverythingIsSyncedBeforeTheCommit(t *testing.T) {
 	whole(t, l)
 	var mu sync.Mutex
 	var log []string
-	table := must(watched(l, func(op, name string, do func() error) error {
+	table := check.Must(watched(l, func(op, name string, do func() error) error {
 		mu.Lock()
 		log = append(log, op+" "+name)
 		mu.Unlock()
 		return do()
 	}).Create(t.Context(), name, schema, nil))
 
-	check(t, grow(t.Context(), table, 1, 2))
+	check.NoError(t, grow(t.Context(), table, 1, 2))
 	commit := slices.Index(log, "publish "+table.ice.MetadataLocation())
 	created := 0
 	for i, line := range log[:commit] {
@@ -181,7 +183,7 @@ func TestEverythingIsSyncedBeforeTheCommit(t *testing.T) {
 
 func TestOneFileIsOpenHoweverManyDays(t *testing.T) {
 	var open, created atomic.Int64
-	table := must(watched(folder(t), func(op, name string, do func() error) error {
+	table := check.Must(watched(folder(t), func(op, name string, do func() error) error {
 		if data := strings.HasSuffix(name, ".parquet"); data && op == "close" {
 			open.Add(-1)
 		} else if data && op == "create" {
@@ -193,7 +195,7 @@ func TestOneFileIsOpenHoweverManyDays(t *testing.T) {
 		return do()
 	}).Create(t.Context(), name, schema, nil))
 
-	check(t, grow(t.Context(), table, rand.Perm(20)...))
+	check.NoError(t, grow(t.Context(), table, rand.Perm(20)...))
 	if created.Load() != 20 {
 		t.Errorf("%d files for 20 days", created.Load())
 	}
@@ -201,10 +203,10 @@ func TestOneFileIsOpenHoweverManyDays(t *testing.T) {
 
 func TestWriterThatStoodStillIsNotToldItCommitted(t *testing.T) {
 	l := folder(t)
-	table := must(watched(l, func(op, file string, do func() error) error {
+	table := check.Must(watched(l, func(op, file string, do func() error) error {
 		if op == "publish" && strings.HasSuffix(file, "/v2.metadata.json") {
 			for other := whole(t, l); size(other) < versionsKept+2; {
-				check(t, grow(t.Context(), other, 1))
+				check.NoError(t, grow(t.Context(), other, 1))
 			}
 		}
 		return do()
@@ -216,10 +218,10 @@ func TestWriterThatStoodStillIsNotToldItCommitted(t *testing.T) {
 
 func TestKill(t *testing.T) {
 	if dir := os.Getenv("LAKE_TO_WRITE"); dir != "" {
-		for table := must(must(Open(t.Context(), dir, nil)).Create(t.Context(), name, schema, map[string]string{"history.expire.max-snapshot-age-ms": "1"})); ; {
-			check(t, grow(t.Context(), table, 1, 2))
+		for table := check.Must(check.Must(Open(t.Context(), dir, nil)).Create(t.Context(), name, schema, map[string]string{"history.expire.max-snapshot-age-ms": "1"})); ; {
+			check.NoError(t, grow(t.Context(), table, 1, 2))
 			fmt.Fprintln(os.Stdout, size(table))
-			check(t, table.Maintain(t.Context()))
+			check.NoError(t, table.Maintain(t.Context()))
 		}
 	}
 
@@ -227,12 +229,12 @@ func TestKill(t *testing.T) {
 	for range 20 {
 		child := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestKill$")
 		child.Env, child.Stderr = append(os.Environ(), "LAKE_TO_WRITE="+l.catalog.(files).root), os.Stderr
-		out := bufio.NewReader(must(child.StdoutPipe()))
-		check(t, child.Start())
+		out := bufio.NewReader(check.Must(child.StdoutPipe()))
+		check.NoError(t, child.Start())
 		var told int
-		must(fmt.Fscanln(out, &told))
+		check.Must(fmt.Fscanln(out, &told))
 		<-time.After(rand.N(100 * time.Millisecond))
-		check(t, child.Process.Kill())
+		check.NoError(t, child.Process.Kill())
 		for err := error(nil); err == nil; {
 			_, err = fmt.Fscanln(out, &told)
 		}

@@ -24,6 +24,8 @@ import (
 	"github.com/apache/arrow-go/v18/arrow/memory"
 	"github.com/apache/iceberg-go"
 	ice "github.com/apache/iceberg-go/table"
+
+	"github.com/bizra/bizra/test/kit/check"
 )
 
 var (
@@ -34,20 +36,6 @@ var (
 		{Name: "effects", Type: arrow.ListOf(arrow.BinaryTypes.String), Nullable: true},
 	}, nil)
 )
-
-func must[T any](value T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return value
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func size(t *Table) int { return iceberg.Properties(t.Properties()).GetInt("size", 0) }
 
@@ -87,15 +75,15 @@ func rows(ctx context.Context, t *Table) (all []int64, err error) {
 // returns it.
 func whole(t *testing.T, l *Lake) *Table {
 	t.Helper()
-	table := must(l.Create(t.Context(), name, schema, nil))
-	got := must(rows(t.Context(), table))
+	table := check.Must(l.Create(t.Context(), name, schema, nil))
+	got := check.Must(rows(t.Context(), table))
 	for i := range max(len(got), size(table)) {
 		if len(got) != size(table) || got[i] != int64(i) {
 			t.Fatalf("the table has the size %d and the rows %v", size(table), got)
 		}
 	}
 
-	hint := must(l.catalog.(files).store(t.Context()).ReadFile(table.Location() + "/metadata/version-hint.text"))
+	hint := check.Must(l.catalog.(files).store(t.Context()).ReadFile(table.Location() + "/metadata/version-hint.text"))
 	if !strings.HasSuffix(table.ice.MetadataLocation(), "/v"+string(hint)+".metadata.json") {
 		t.Fatalf("the hint is %q, but the newest version is %s", hint, table.ice.MetadataLocation())
 	}
@@ -104,10 +92,10 @@ func whole(t *testing.T, l *Lake) *Table {
 
 // inBubble creates the table without zstd, whose pooled channels must not pass into or out of a synctest bubble.
 func inBubble(t *testing.T, l *Lake) *Table {
-	return must(l.Create(t.Context(), name, schema, map[string]string{ice.ParquetCompressionKey: "uncompressed"}))
+	return check.Must(l.Create(t.Context(), name, schema, map[string]string{ice.ParquetCompressionKey: "uncompressed"}))
 }
 
-func folder(t *testing.T) *Lake { return must(Open(t.Context(), t.TempDir()+"/new/lake", nil)) }
+func folder(t *testing.T) *Lake { return check.Must(Open(t.Context(), t.TempDir()+"/new/lake", nil)) }
 
 func count(dir, suffix string) (n int) {
 	filepath.WalkDir(dir, func(path string, d fs.DirEntry, _ error) error {
@@ -128,14 +116,14 @@ func testBasics(t *testing.T, l *Lake) {
 	}
 
 	table, stale := whole(t, l), whole(t, l)
-	check(t, grow(ctx, table, 1, 1, 2, 2, 1, 3, 3)) // a day comes again
+	check.NoError(t, grow(ctx, table, 1, 1, 2, 2, 1, 3, 3)) // a day comes again
 	if err := grow(ctx, stale, 1); !errors.Is(err, ErrConflict) {
 		t.Errorf("an append to an old version: %v, want ErrConflict", err)
 	}
-	if got, files := size(whole(t, l)), len(must(table.plan(ctx))); got != 7 || files != 4 {
+	if got, files := size(whole(t, l)), len(check.Must(table.plan(ctx))); got != 7 || files != 4 {
 		t.Errorf("%d rows in %d files, want 7 in 4", got, files)
 	}
-	if got := must(l.List(ctx)); !slices.Equal(got, []Name{name}) {
+	if got := check.Must(l.List(ctx)); !slices.Equal(got, []Name{name}) {
 		t.Errorf("List = %v, want %v", got, name)
 	}
 	if _, err := l.Create(ctx, name, arrow.NewSchema(schema.Fields()[:2], nil), nil); !errors.Is(err, ErrSchema) {
@@ -147,7 +135,7 @@ func testBasics(t *testing.T, l *Lake) {
 
 	broken := errors.New("the source broke")
 	err := table.Append(ctx, func(yield func(arrow.RecordBatch, error) bool) {
-		for batch := range table.read(ctx, must(table.plan(ctx))) {
+		for batch := range table.read(ctx, check.Must(table.plan(ctx))) {
 			yield(batch, nil)
 		}
 		yield(nil, broken)
@@ -165,7 +153,7 @@ func testWritersAtOnce(t *testing.T, l *Lake) {
 		tables, results := make([]*Table, writers), make([]error, writers)
 		var group sync.WaitGroup
 		for i := range writers {
-			group.Go(func() { tables[i] = must(l.Create(t.Context(), name, schema, nil)) })
+			group.Go(func() { tables[i] = check.Must(l.Create(t.Context(), name, schema, nil)) })
 		}
 
 		group.Wait()
@@ -199,7 +187,7 @@ func (r *refusing) CommitTable(
 
 func TestLibraryDoesNotRetry(t *testing.T) {
 	l := &Lake{catalog: &refusing{catalog: folder(t).catalog}}
-	table := must(l.Create(t.Context(), name, schema, map[string]string{ice.CommitNumRetriesKey: "4"}))
+	table := check.Must(l.Create(t.Context(), name, schema, map[string]string{ice.CommitNumRetriesKey: "4"}))
 	if err := grow(t.Context(), table, 1); !errors.Is(err, ErrConflict) {
 		t.Errorf("a refused commit: %v, want ErrConflict", err)
 	}
@@ -207,10 +195,10 @@ func TestLibraryDoesNotRetry(t *testing.T) {
 
 func TestHintIsRepaired(t *testing.T) {
 	l := folder(t)
-	check(t, grow(t.Context(), whole(t, l), 1))
+	check.NoError(t, grow(t.Context(), whole(t, l), 1))
 	for _, hint := range []string{"", "1", "99", "\x00"} {
-		check(t, os.WriteFile(whole(t, l).Location()+"/metadata/version-hint.text", []byte(hint), 0o600))
-		if size(must(l.Load(t.Context(), name, schema))) != 1 || size(whole(t, l)) != 1 {
+		check.NoError(t, os.WriteFile(whole(t, l).Location()+"/metadata/version-hint.text", []byte(hint), 0o600))
+		if size(check.Must(l.Load(t.Context(), name, schema))) != 1 || size(whole(t, l)) != 1 {
 			t.Errorf("the hint %q hid a commit", hint)
 		}
 	}
@@ -218,10 +206,10 @@ func TestHintIsRepaired(t *testing.T) {
 
 func TestCopyIsReadButNotWritten(t *testing.T) {
 	l, dir := folder(t), t.TempDir()+"/moved"
-	check(t, grow(t.Context(), whole(t, l), 1, 2))
-	check(t, os.Rename(l.catalog.(files).root, dir))
-	l = must(Open(t.Context(), dir, nil))
-	if got := must(rows(t.Context(), must(l.Load(t.Context(), name, schema)))); len(got) != 2 {
+	check.NoError(t, grow(t.Context(), whole(t, l), 1, 2))
+	check.NoError(t, os.Rename(l.catalog.(files).root, dir))
+	l = check.Must(Open(t.Context(), dir, nil))
+	if got := check.Must(rows(t.Context(), check.Must(l.Load(t.Context(), name, schema)))); len(got) != 2 {
 		t.Errorf("the moved table has the rows %v, want two", got)
 	}
 	if _, err := l.Create(t.Context(), name, schema, nil); err == nil {
@@ -231,32 +219,32 @@ func TestCopyIsReadButNotWritten(t *testing.T) {
 
 func TestDeleteFilesCount(t *testing.T) {
 	ctx, l := t.Context(), folder(t)
-	table := must(l.Create(ctx, name, schema, map[string]string{ice.WriteDeleteModeKey: ice.WriteModeMergeOnRead}))
-	check(t, grow(ctx, table, 1, 1))
-	table.ice = must(table.ice.Delete(ctx, iceberg.EqualTo(iceberg.Reference("idx"), int64(1)), nil))
-	check(t, errors.Join(grow(ctx, table, 1, 1), grow(ctx, table, 1, 1)))
+	table := check.Must(l.Create(ctx, name, schema, map[string]string{ice.WriteDeleteModeKey: ice.WriteModeMergeOnRead}))
+	check.NoError(t, grow(ctx, table, 1, 1))
+	table.ice = check.Must(table.ice.Delete(ctx, iceberg.EqualTo(iceberg.Reference("idx"), int64(1)), nil))
+	check.NoError(t, errors.Join(grow(ctx, table, 1, 1), grow(ctx, table, 1, 1)))
 	for _, files := range []int{3, 2} {
-		tasks := must(table.plan(ctx))
-		if got := must(rows(ctx, table)); len(tasks) != files || len(tasks[0].DeleteFiles) != 1 || !slices.Equal(got, []int64{0, 2, 3, 4, 5}) {
+		tasks := check.Must(table.plan(ctx))
+		if got := check.Must(rows(ctx, table)); len(tasks) != files || len(tasks[0].DeleteFiles) != 1 || !slices.Equal(got, []int64{0, 2, 3, 4, 5}) {
 			t.Fatalf("rows %v in %d files, want all but 1 in %d files, the first with a delete file",
 				got, len(tasks), files)
 		}
-		check(t, table.compact(ctx))
+		check.NoError(t, table.compact(ctx))
 	}
 }
 
 func TestStatisticsHideNoFile(t *testing.T) {
 	ctx, l := t.Context(), folder(t)
 	table := whole(t, l)
-	check(t, grow(ctx, table, 1))
+	check.NoError(t, grow(ctx, table, 1))
 	s := table.ice.CurrentSnapshot()
-	m := must(s.Manifests(must(table.ice.FS(ctx))))[0]
+	m := check.Must(s.Manifests(check.Must(table.ice.FS(ctx))))[0]
 	empty := iceberg.NewManifestFile(2, m.FilePath(), m.Length(), m.PartitionSpecID(), s.SnapshotID).SequenceNum(1, 1).AddedFiles(0).ExistingFiles(0).Build()
-	f := must(os.Create(s.ManifestList))
+	f := check.Must(os.Create(s.ManifestList))
 	defer f.Close()
 
-	check(t, iceberg.WriteManifestList(2, f, s.SnapshotID, nil, &s.SequenceNumber, 0, []iceberg.ManifestFile{empty}))
-	if got, err := rows(ctx, must(l.Load(ctx, name, schema))); err == nil || !strings.Contains(err.Error(), "hide the file") {
+	check.NoError(t, iceberg.WriteManifestList(2, f, s.SnapshotID, nil, &s.SequenceNumber, 0, []iceberg.ManifestFile{empty}))
+	if got, err := rows(ctx, check.Must(l.Load(ctx, name, schema))); err == nil || !strings.Contains(err.Error(), "hide the file") {
 		t.Errorf("a manifest that is called empty: rows %v and error %v, want an error that names the file", got, err)
 	}
 }
@@ -269,14 +257,14 @@ func TestManyCommitsStayBounded(t *testing.T) {
 		old, young := table.Location()+"/data/old.orphan", table.Location()+"/data/young.orphan"
 		var readers []*Table
 		for i := range 70 {
-			check(t, grow(ctx, table, 1+i/40))
+			check.NoError(t, grow(ctx, table, 1+i/40))
 			if i == 0 {
-				check(t, errors.Join(os.WriteFile(old, nil, 0o600), os.WriteFile(young, nil, 0o600), os.Chtimes(young, time.Now(), time.Now())))
+				check.NoError(t, errors.Join(os.WriteFile(old, nil, 0o600), os.WriteFile(young, nil, 0o600), os.Chtimes(young, time.Now(), time.Now())))
 			}
 			readers = append(readers, &Table{l, table.ice, table.clock})
-			check(t, table.Maintain(ctx))
+			check.NoError(t, table.Maintain(ctx))
 			if i >= 4 { // replaced at most an hour ago
-				must(rows(ctx, readers[i-4]))
+				check.Must(rows(ctx, readers[i-4]))
 			}
 			<-time.After(snapshotAge / 4)
 		}
@@ -326,7 +314,7 @@ func TestMemoryDoesNotGrowWithRows(t *testing.T) {
 		}
 	}
 
-	check(t, table.Append(t.Context(), func(yield func(arrow.RecordBatch, error) bool) {
+	check.NoError(t, table.Append(t.Context(), func(yield func(arrow.RecordBatch, error) bool) {
 		b, text := array.NewRecordBuilder(memory.DefaultAllocator, schema), make([]byte, 1024)
 		for range batches {
 			for range batchRows {
@@ -345,7 +333,7 @@ func TestMemoryDoesNotGrowWithRows(t *testing.T) {
 	}, nil))
 
 	for _, err := range table.Scan(t.Context()) {
-		check(t, err)
+		check.NoError(t, err)
 		measure("a scan")
 	}
 
@@ -358,7 +346,7 @@ func TestS3MustHonorTheCondition(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer server.Close()
 	t.Setenv("AWS_ENDPOINT_URL", server.URL)
-	l := must(Open(t.Context(), "s3://bucket/lake", map[string]string{
+	l := check.Must(Open(t.Context(), "s3://bucket/lake", map[string]string{
 		"s3.access-key-id":     "id",
 		"s3.secret-access-key": "hunter2",
 	}))
@@ -374,7 +362,7 @@ func TestS3ConflictIsKnownByItsStatus(t *testing.T) {
 			w.WriteHeader(status)
 		}))
 		t.Cleanup(server.Close)
-		l := must(Open(t.Context(), "s3://bucket", map[string]string{
+		l := check.Must(Open(t.Context(), "s3://bucket", map[string]string{
 			"s3.endpoint":          server.URL,
 			"s3.access-key-id":     "id",
 			"s3.secret-access-key": "hunter2",
