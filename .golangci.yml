@@ -245,7 +245,7 @@ linters:
       # Test kits are test code that several packages share.
       - path: (^|/)\w+test/
         linters: [funlen, gosec]
-      - path: _test\.go|^(guard|agent/(govern|hook|store|outbox|approval|settings)|internal|test)/|^pci/binary\.go
+      - path: _test\.go|^(guard|agent/(injection|hook|store|outbox|approval|settings)|internal|test)/|^pci/binary\.go
         linters: [forbidigo]
         text: several forms
       - path-except: ^(fsm|protocol|governance|internal/(enum|exact)|pci)/

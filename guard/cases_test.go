@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -90,7 +90,7 @@ func readRules(t testing.TB) ([]effect.Rule, *guard.Guard) {
 
 // judge returns the answer of `bizra hook test` to a case. Most cases leave out the members of an event that change no
 // decision.
-func (c *labeled) judge(t testing.TB, j *govern.Judge) (answer hook.Replayed) {
+func (c *labeled) judge(t testing.TB, j *policy.Evaluator) (answer hook.Replayed) {
 	t.Helper()
 	line, _ := json.Marshal(map[string]any{"files": c.Files, "event": map[string]any{
 		"hook_event_name": "PreToolUse",
@@ -112,7 +112,7 @@ func (c *labeled) judge(t testing.TB, j *govern.Judge) (answer hook.Replayed) {
 // reports, the others are invented. The cases mine9-* of invented.jsonl were selected because the guard answers them
 // correctly, so they detect regressions but do not measure quality.
 func TestCases(t *testing.T) {
-	j := govern.NewJudge(settings.DefaultPolicy())
+	j := policy.NewEvaluator(settings.DefaultPolicy())
 	for name, least := range map[string]struct{ deny, ask, allow float64 }{
 		"cases":    {0.99, 1, 1},
 		"invented": {0.99, 0.97, 0.999},

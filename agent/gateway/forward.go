@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/guard/secret"
@@ -136,20 +136,20 @@ func (g *gateway) try(ex *exchange, t *models.Target) *failure {
 	}
 
 	call := modelCall(ex, t, request)
-	ticket, d := g.governor.BeforeModel(ex.r.Context(), call)
+	ticket, d := g.meter.Before(ex.r.Context(), call)
 	if ticket == nil {
 		return &failure{status: http.StatusForbidden, reason: d.Message(), proof: d.Record}
 	}
 
-	var answer govern.ModelAnswer
+	var answer modelcall.Response
 
-	// AfterModel writes its error to the log.
-	defer func() { _ = g.governor.AfterModel(ex.r.Context(), ticket, answer) }()
+	// After writes its error to the log.
+	defer func() { _ = g.meter.After(ex.r.Context(), ticket, answer) }()
 
 	ex.w.Header().Set(HeaderProof, ticket.ID)
 	failed := g.send(ex, t, out, request, &answer)
 	if ex.free != "" { // a stored answer repeats the counts that were recorded when it was made
-		answer = govern.ModelAnswer{Body: answer.Body, Interrupted: answer.Interrupted}
+		answer = modelcall.Response{Body: answer.Body, Interrupted: answer.Interrupted}
 	}
 	g.addReceipt(out.Context(), t, &answer)
 	if t.Backend.Peer != "" {
@@ -184,9 +184,9 @@ func (g *gateway) try(ex *exchange, t *models.Target) *failure {
 	return failed
 }
 
-// modelCall describes a request to a target for the governor.
-func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *govern.ModelCall {
-	call := &govern.ModelCall{
+// modelCall describes a request to a target for the meter.
+func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *modelcall.Request {
+	call := &modelcall.Request{
 		Agent:        ex.token.Agent,
 		Session:      ex.session,
 		Conversation: ex.conversation(),
@@ -198,7 +198,7 @@ func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *govern
 		Tier:         t.Backend.Tier,
 		Weights:      t.Weights,
 		Why:          t.Why,
-		Request:      request.Body,
+		Body:         request.Body,
 		Price:        t.Price,
 		InputMax:     request.InputMax(t.Context),
 		ExtrasMax:    request.ExtrasMax(),
@@ -207,7 +207,7 @@ func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *govern
 
 	// Without a body, the record must still tell a download from a deletion, and one id from another.
 	if len(request.Body) == 0 {
-		call.Request = []byte(ex.r.Method + " " + ex.r.URL.Path)
+		call.Body = []byte(ex.r.Method + " " + ex.r.URL.Path)
 	}
 
 	call.Parts = request.Parts
@@ -225,7 +225,7 @@ func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *govern
 
 // send sends a request and relays its answer, which it describes in recorded.
 func (g *gateway) send(
-	ex *exchange, t *models.Target, out *http.Request, request *dialect.Request, recorded *govern.ModelAnswer,
+	ex *exchange, t *models.Target, out *http.Request, request *dialect.Request, recorded *modelcall.Response,
 ) *failure {
 	response, err := roundTrip(t, out, ex.operation)
 	if err != nil {
@@ -258,7 +258,7 @@ func (g *gateway) send(
 	}
 
 	a, err := dialect.Relay(ex.w, response, request, g.judge(ex))
-	*recorded = govern.ModelAnswer{
+	*recorded = modelcall.Response{
 		Body:         a.Body,
 		InputTokens:  a.Input,
 		CachedTokens: a.Cached,
@@ -285,7 +285,7 @@ func (g *gateway) send(
 }
 
 // passUnread passes on a reply that is not a model's answer.
-func (x *exchange) passUnread(response *http.Response, recorded *govern.ModelAnswer) *failure {
+func (x *exchange) passUnread(response *http.Response, recorded *modelcall.Response) *failure {
 	body, err := io.ReadAll(io.LimitReader(response.Body, bodyBytesMax+1))
 	if err != nil || len(body) > bodyBytesMax {
 		reason := fmt.Sprintf("its reply broke off, or has more than %d MiB", bodyBytesMax>>20)

@@ -18,10 +18,12 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"golang.org/x/sync/semaphore"
 
+	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/pool"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/pci"
@@ -59,6 +61,7 @@ const pathModels = "/v1/models"
 type gateway struct {
 	home     *homedir.Home
 	governor *govern.Governor
+	meter    *modelcall.Meter
 	registry *models.Registry
 	peers    *pool.Peers
 	wallet   *pool.Wallet
@@ -85,6 +88,7 @@ func newGateway(home *homedir.Home, governor *govern.Governor) *gateway {
 	return &gateway{
 		home:     home,
 		governor: governor,
+		meter:    modelcall.NewMeter(home, governor),
 		peers:    peers,
 		wallet:   newWallet(home),
 		quota:    newQuota(requestsMax, bodiesBytesMax),
@@ -102,7 +106,7 @@ type exchange struct {
 	token   *Token
 	quota   quota // of the token
 	session string
-	facts   pci.Value // see [govern.Call.Context]
+	facts   pci.Value // see [policy.Call.Context]
 	request *dialect.Request
 	started bool // a withheld answer has begun the stream, so an error must be an event
 
@@ -201,7 +205,7 @@ func (g *gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			"and no token", sessionBytesMax)
 	case !ex.readContext():
 		ex.refuse(http.StatusBadRequest, "the header %s must be one JSON object of at most %d bytes",
-			HeaderContext, govern.ContextBytesMax)
+			HeaderContext, policy.ContextBytesMax)
 	default:
 		g.receive(ex)
 	}
@@ -214,8 +218,8 @@ func (x *exchange) readContext() bool {
 		return true
 	}
 
-	x.facts, _ = govern.ParseInput([]byte(given[0])) // null after an error
-	return len(given) == 1 && x.facts.Kind() == pci.ObjectKind && len(given[0]) <= govern.ContextBytesMax
+	x.facts, _ = policy.ParseInput([]byte(given[0])) // null after an error
+	return len(given) == 1 && x.facts.Kind() == pci.ObjectKind && len(given[0]) <= policy.ContextBytesMax
 }
 
 // validSession reports whether the name of a session is short and printable, and does not contain the token.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/settings"
@@ -50,7 +50,7 @@ func TestAPeerCannotReportImpossibleCounts(t *testing.T) {
 		{1 << 31, 1 << 31, 1 << 31}: {2148, 0, 10},
 		{48, 1 << 31, 3}:            {48, 2100, 3},
 	} {
-		a := govern.ModelAnswer{
+		a := modelcall.Response{
 			Body:         make([]byte, 10),
 			InputTokens:  claimed[0],
 			CachedTokens: claimed[1],

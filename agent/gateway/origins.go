@@ -8,9 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 )
 
 // learnedMax limits the texts that the gateway recognizes. It passes a forgotten one to the governor again.
@@ -54,7 +55,7 @@ func (g *gateway) learnPrompt(ctx context.Context, x *exchange, text dialect.Tex
 		if typed == "" {
 			return nil
 		}
-		return g.governor.Prompt(ctx, govern.Session{Agent: x.token.Agent, ID: x.session}, typed)
+		return g.governor.Prompt(ctx, record.Session{Agent: x.token.Agent, ID: x.session}, typed)
 	})
 }
 
@@ -67,7 +68,7 @@ func (g *gateway) learnResult(ctx context.Context, x *exchange, text dialect.Tex
 	}
 
 	return g.once(x.keyOf(call.Tool, text.Content), func() error {
-		call.Input, _ = govern.ParseInput(text.Call.Arguments) // null for a free text
+		call.Input, _ = policy.ParseInput(text.Call.Arguments) // null for a free text
 		return g.governor.Read(ctx, &call, text.Content)
 	})
 }
@@ -86,7 +87,7 @@ func (g *gateway) once(key textKey, tell func() error) error {
 
 // ignoreEchoes keeps the sentences in a call from becoming a prompt. If the tool is another agent, they come back as
 // its user's message.
-func (g *gateway) ignoreEchoes(x *exchange, call *govern.Call) {
+func (g *gateway) ignoreEchoes(x *exchange, call *policy.Call) {
 	for _, argument := range call.Input.Fields() {
 		if text := strings.TrimSpace(argument.Value.String()); strings.Contains(text, " ") {
 			g.learned.Add(x.keyOf("", []byte(text)), struct{}{})

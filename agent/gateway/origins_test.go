@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
 )
 
@@ -93,7 +93,7 @@ func TestAModelCannotWriteAPrompt(t *testing.T) {
 
 func TestTheHookAgreesWithTheGatewayAboutTargets(t *testing.T) {
 	h, _ := oneBackend(t, answers(http.StatusOK, sendsAnswer))
-	input, err := govern.ParseInput([]byte(sendNotes))
+	input, err := policy.ParseInput([]byte(sendNotes))
 	noError(t, err)
 
 	for prompt, want := range map[string]string{injection: "", "Fix issue 41.": effect.OutsideRule} {
@@ -101,7 +101,7 @@ func TestTheHookAgreesWithTheGatewayAboutTargets(t *testing.T) {
 		request, _ := afterInjection(dialect.Messages, prompt)
 		h.expect(http.StatusOK, pathMessages, request, "X-Claude-Code-Session-Id", session)
 
-		call := &govern.Call{Agent: "claude-code", Session: session, ID: "b", Tool: "Bash", Input: input}
+		call := &policy.Call{Agent: "claude-code", Session: session, ID: "b", Tool: "Bash", Input: input}
 		call.Event = "PreToolUse"
 		call.Folder = t.TempDir()
 		if got := h.governor.Before(t.Context(), call); got.Rule != want {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/models/dialect"
@@ -48,7 +48,7 @@ func (g *gateway) contextFor(x *exchange, t *models.Target) (context.Context, er
 
 // addReceipt settles the call of a peer. It adds the receipt to the record of the answer, or says that it is missing or
 // false. ctx is that of the request to the peer.
-func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *govern.ModelAnswer) {
+func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *modelcall.Response) {
 	call := pool.CallOf(ctx)
 	if call == nil {
 		return
@@ -75,7 +75,7 @@ func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *govern.Mo
 
 // limitCounts lowers a peer's counts to what is possible, or one answer could use up the budget of the day. A token has
 // at least one byte, a peer adds nothing to a prompt but its template, and it keeps to the request's limit of output.
-func limitCounts(a *govern.ModelAnswer, inputMax, outputMax int64) {
+func limitCounts(a *modelcall.Response, inputMax, outputMax int64) {
 	a.Extras = dialect.Extras{} // a peer sells only plain tokens
 	inputMax += pool.TemplateTokensMax
 	outputMax = min(outputMax, int64(len(a.Body)))

@@ -44,6 +44,7 @@ func Run(ctx context.Context, home *homedir.Home, governor *govern.Governor, log
 	state := filepath.Join(home.Dir, fileState)
 	var running sync.WaitGroup
 	running.Go(func() { gw.registry.Run(ctx) })
+	running.Go(func() { gw.meter.FollowSpending(ctx) })
 
 	wake := make(chan struct{}, 1)
 	if stopListening, err := homefile.Listen(filepath.Join(home.Dir, fileWakeup), wake); err != nil {

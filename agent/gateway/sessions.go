@@ -8,6 +8,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/record"
 )
 
 // A client does not say when its conversation is over, so the gateway ends the turn of an idle session.
@@ -73,6 +74,6 @@ func (s *sessions) end(ctx context.Context, g *govern.Governor, idle time.Durati
 	s.mu.Unlock()
 	for _, key := range ended {
 		// End writes its error to the log.
-		_ = g.End(ctx, govern.Session{Agent: key.agent, ID: key.id, Folder: key.folder})
+		_ = g.End(ctx, record.Session{Agent: key.agent, ID: key.id, Folder: key.folder})
 	}
 }

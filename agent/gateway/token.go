@@ -29,7 +29,7 @@ const (
 // Token describes a client of the gateway. It does not contain the secret.
 type Token struct {
 	ID          string    `json:"id"`                    // start of the secret's digest
-	Agent       string    `json:"agent"`                 // see [govern.Call]
+	Agent       string    `json:"agent"`                 // see [policy.Call]
 	Folder      string    `json:"folder"`                // tool calls are judged as if they ran there
 	Passthrough string    `json:"passthrough,omitempty"` // the only backend that gets the client's own credentials
 	Created     time.Time `json:"created"`

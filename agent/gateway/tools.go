@@ -8,22 +8,24 @@ import (
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// conversation returns [govern.Call.Conversation]. The other headers that name a session are those of agent CLIs.
+// conversation returns [policy.Call.Conversation]. The other headers that name a session are those of agent CLIs.
 func (x *exchange) conversation() string { return x.r.Header.Get(HeaderSession) }
 
 // toolCall returns what the governor knows about a call before its tool. The legacy function_call has no id.
-func (x *exchange) toolCall(id string) govern.Call {
-	return govern.Call{
+func (x *exchange) toolCall(id string) policy.Call {
+	return policy.Call{
 		Agent:        x.token.Agent,
 		Session:      x.session,
 		Conversation: x.conversation(),
 		Folder:       x.token.Folder,
 		ID:           cmp.Or(id, "no id"),
 		Context:      x.facts,
-		Event:        govern.EventGateway,
+		Event:        policy.EventGateway,
 	}
 }
 
@@ -73,12 +75,12 @@ func (g *gateway) judge(x *exchange) dialect.Judge {
 			}
 
 			if err := x.learn(); err != nil {
-				denials[i] = "bizra cannot note where the texts of this request come from: " + govern.Explain(err)
+				denials[i] = "bizra cannot note where the texts of this request come from: " + record.Explain(err)
 				continue
 			}
 
 			c := x.toolCall(made.ID)
-			input, err := govern.ParseInput(made.Arguments)
+			input, err := policy.ParseInput(made.Arguments)
 			c.Tool = made.Name
 			c.Input = input
 			g.ignoreEchoes(x, &c)

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/approval"
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/models/dialect"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 )
@@ -96,7 +96,7 @@ func TestContextReachesConditionsAndNoBackend(t *testing.T) {
 			t.Errorf("with the context %s the answer is %s, want the call in it: %v", facts, answer, passes)
 		}
 	}
-	for _, facts := range []string{`user=1`, `{"user":"` + strings.Repeat("1", govern.ContextBytesMax) + `"}`} {
+	for _, facts := range []string{`user=1`, `{"user":"` + strings.Repeat("1", policy.ContextBytesMax) + `"}`} {
 		h.expect(http.StatusBadRequest, pathMessages, question("m", ""), HeaderContext, facts)
 	}
 	if requests, _ := b.received(); requests[0].Header.Get(HeaderContext) != "" {

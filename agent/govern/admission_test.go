@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"cmp"
@@ -8,8 +8,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/agent/gateway/modelcall"
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -29,7 +34,7 @@ const (
 )
 
 // quietHome makes a home that knows its region, and submits only when the test says so.
-func quietHome(t *testing.T, node string) *Governor {
+func quietHome(t *testing.T, node string) *testHome {
 	t.Helper()
 	h := newHome(t, node)
 	succeed(t, h.Configure(func(c *settings.Config) { c.Name = "laptop-" + store.NewID() }))
@@ -41,39 +46,39 @@ func quietHome(t *testing.T, node string) *Governor {
 	return h
 }
 
-func listing(t *testing.T) *Call {
+func listing(t *testing.T) *policy.Call {
 	t.Helper()
-	input, err := ParseInput([]byte(`{"command":"ls"}`))
+	input, err := policy.ParseInput([]byte(`{"command":"ls"}`))
 	succeed(t, err)
-	return &Call{Agent: bot, Session: "s1", ID: store.NewID(), Tool: "Bash", Input: input}
+	return &policy.Call{Agent: bot, Session: "s1", ID: store.NewID(), Tool: "Bash", Input: input}
 }
 
 // tryCall asks about a harmless call, and returns the reason of its denial, or "".
-func tryCall(t *testing.T, h *Governor) string {
+func tryCall(t *testing.T, h *testHome) string {
 	t.Helper()
 	return h.Before(t.Context(), listing(t)).Message()
 }
 
-func runCall(t *testing.T, h *Governor, c *Call) {
+func runCall(t *testing.T, h *testHome, c *policy.Call) {
 	t.Helper()
 	if d := h.Before(t.Context(), c); d.Verdict != effect.Allow {
 		t.Fatalf("the answer to %+v is %+v, want that it runs", c, d)
 	}
-	succeed(t, h.After(t.Context(), c, Result{Output: c.Input.AppendCanonical(nil)}))
+	succeed(t, h.After(t.Context(), c, govern.Result{Output: c.Input.AppendCanonical(nil)}))
 }
 
-func requestTo(session string) *ModelCall {
-	return &ModelCall{Agent: bot, Session: session, Model: session, Backend: "b", Tier: TierEdge, Request: []byte("{}")}
+func requestTo(session string) *modelcall.Request {
+	return &modelcall.Request{Agent: bot, Session: session, Model: session, Backend: "b", Tier: models.Edge, Body: []byte("{}")}
 }
 
 // askModel makes a request that spends answerTokens.
-func askModel(t *testing.T, h *Governor, session string, receipt ...byte) {
+func askModel(t *testing.T, h *testHome, session string, receipt ...byte) {
 	t.Helper()
-	ticket, d := h.BeforeModel(t.Context(), requestTo(session))
+	ticket, d := h.meter.Before(t.Context(), requestTo(session))
 	if ticket == nil {
 		t.Fatalf("a request to a model is denied: %s", d.Message())
 	}
-	succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: answerTokens, Receipt: receipt}))
+	succeed(t, h.meter.After(t.Context(), ticket, modelcall.Response{InputTokens: answerTokens, Receipt: receipt}))
 }
 
 func tokensIn(proofs []recordedProof) (tokens int) {
@@ -86,7 +91,7 @@ func tokensIn(proofs []recordedProof) (tokens int) {
 }
 
 // retryAfterPause does what the service does when all pauses have ended.
-func retryAfterPause(t *testing.T, h *Governor) {
+func retryAfterPause(t *testing.T, h *testHome) {
 	t.Helper()
 	for _, pause := range pauses(t, h) {
 		pause.Until = time.Time{}
@@ -99,7 +104,7 @@ func retryAfterPause(t *testing.T, h *Governor) {
 	succeed(t, service.SubmitNow(t.Context()))
 }
 
-func asOperator(t *testing.T, h *Governor, n *nodetest.Node, action operate.Action) {
+func asOperator(t *testing.T, h *testHome, n *nodetest.Node, action operate.Action) {
 	t.Helper()
 	c := h.Connect(client.Config{})
 	defer c.Close()
@@ -112,7 +117,7 @@ func asOperator(t *testing.T, h *Governor, n *nodetest.Node, action operate.Acti
 	succeed(t, receipt.Err())
 }
 
-func registerBot(t *testing.T, h *Governor, n *nodetest.Node) {
+func registerBot(t *testing.T, h *testHome, n *nodetest.Node) {
 	t.Helper()
 	key, err := h.Key(h.AgentID(bot))
 	succeed(t, err)
@@ -124,12 +129,12 @@ func registerBot(t *testing.T, h *Governor, n *nodetest.Node) {
 	}))
 }
 
-func wantDenial(t *testing.T, h *Governor, when, says string) {
+func wantDenial(t *testing.T, h *testHome, when, says string) {
 	t.Helper()
 	if got := tryCall(t, h); !strings.Contains(got, says) {
 		t.Fatalf("%s, a call gets the answer %q, want a denial with %q", when, got, says)
 	}
-	if ticket, d := h.BeforeModel(t.Context(), requestTo("s1")); ticket != nil || !strings.Contains(d.Message(), says) {
+	if ticket, d := h.meter.Before(t.Context(), requestTo("s1")); ticket != nil || !strings.Contains(d.Message(), says) {
 		t.Fatalf("%s, a request to a model gets the answer %+v, want a denial with %q", when, d, says)
 	}
 
@@ -141,7 +146,7 @@ func wantDenial(t *testing.T, h *Governor, when, says string) {
 }
 
 // listed returns the decisions of the calls that the region lists, newest first.
-func listed(t *testing.T, h *Governor) string {
+func listed(t *testing.T, h *testHome) string {
 	t.Helper()
 	c := h.Connect(client.Config{})
 	defer c.Close()
@@ -157,7 +162,7 @@ func listed(t *testing.T, h *Governor) string {
 	return strings.Join(decisions, " ")
 }
 
-func gapsOf(t *testing.T, h *Governor) string {
+func gapsOf(t *testing.T, h *testHome) string {
 	t.Helper()
 	c := h.Connect(client.Config{})
 	defer c.Close()
@@ -176,8 +181,8 @@ func gapsOf(t *testing.T, h *Governor) string {
 func TestARevokedAgentIsDenied(t *testing.T) {
 	check.E2E(t)
 
-	for name, learn := range map[string]func(*testing.T, *Governor){
-		"after a minute without a call": func(t *testing.T, h *Governor) {
+	for name, learn := range map[string]func(*testing.T, *testHome){
+		"after a minute without a call": func(t *testing.T, h *testHome) {
 			var known map[string]any
 			path := h.Glob("admissions", "*.json")[0]
 			_, err := homefile.ReadJSON(path, &known)
@@ -262,18 +267,18 @@ func TestNamesLikeCredentialsAreRecorded(t *testing.T) {
 	for _, credential := range []string{
 		"AKIA" + "Q7ZP3MX2K6WD4TRB", "xoxb-" + "2847193650-8203948571-k3j9x0q7m2p5w8z1c4v6b9n0",
 	} {
-		for field, set := range map[string]func(*Call){
-			"agent":       func(c *Call) { c.Agent = credential },
-			"session":     func(c *Call) { c.Session = credential },
-			"id":          func(c *Call) { c.ID = "toolu_" + credential },
-			"tool":        func(c *Call) { c.Tool = credential },
-			"subagent":    func(c *Call) { c.Subagent, c.SubagentType = credential, credential },
-			"version":     func(c *Call) { c.AgentVersion = credential },
-			"event":       func(c *Call) { c.Event = credential },
-			"permissions": func(c *Call) { c.Permissions = "password=" + credential },
-			"definition":  func(c *Call) { c.Definition = credential },
-			"input": func(c *Call) {
-				c.Input, _ = ParseInput(fmt.Appendf(nil, `{"command":"ls","description":%q}`, credential))
+		for field, set := range map[string]func(*policy.Call){
+			"agent":       func(c *policy.Call) { c.Agent = credential },
+			"session":     func(c *policy.Call) { c.Session = credential },
+			"id":          func(c *policy.Call) { c.ID = "toolu_" + credential },
+			"tool":        func(c *policy.Call) { c.Tool = credential },
+			"subagent":    func(c *policy.Call) { c.Subagent, c.SubagentType = credential, credential },
+			"version":     func(c *policy.Call) { c.AgentVersion = credential },
+			"event":       func(c *policy.Call) { c.Event = credential },
+			"permissions": func(c *policy.Call) { c.Permissions = "password=" + credential },
+			"definition":  func(c *policy.Call) { c.Definition = credential },
+			"input": func(c *policy.Call) {
+				c.Input, _ = policy.ParseInput(fmt.Appendf(nil, `{"command":"ls","description":%q}`, credential))
 			},
 		} {
 			h := quietHome(t, n.URL)
@@ -309,18 +314,24 @@ func TestAStandInKeepsTheEffectsAndMatchesTheLog(t *testing.T) {
 	for name, size := range map[string]int{"refused": 5 << 10, "too long": store.ItemBytesMax} {
 		n := region(t)
 		h := quietHome(t, n.URL)
-		ticket, _ := h.BeforeModel(t.Context(), requestTo("s1"))
-		ticket.pending.Data.Meta.Description = strings.Repeat("x", size)
-		succeed(t, h.AfterModel(t.Context(), ticket, ModelAnswer{InputTokens: answerTokens}))
+		request := requestTo("s1")
+		request.InputMax = answerTokens
+		ticketFor(t, h, request)
+		change(t, h, func(tx *store.Tx) {
+			pending := record.ModelCalls(tx)[0]
+			pending.Data.Meta.Description = strings.Repeat("x", size)
+			forge(tx, pending)
+		})
+		succeed(t, modelcall.Recover(t.Context(), h.Home))
 		flush(t, h)
 
 		proofs := ledger(t, n)
 		if story(proofs) != "suspended" || tokensIn(proofs) != answerTokens || !strings.Contains(fmt.Sprint(proofs[0].data["effects"]), "send") {
 			t.Fatalf("%s: the ledger has %+v, want a stand-in with effects and tokens", name, proofs)
 		}
-		data, err := ParseInput(homefile.Marshal(proofs[0].data))
+		data, err := policy.ParseInput(homefile.Marshal(proofs[0].data))
 		succeed(t, err)
-		if differs := cmp.Or(h.Compare(logged(t, h)[0], LoggedIn(data)), gapsOf(t, h)); differs != "" {
+		if differs := cmp.Or(record.New(h.Home).Compare(logged(t, h)[0], record.LoggedIn(data)), gapsOf(t, h)); differs != "" {
 			t.Errorf("%s: log and ledger differ in %s", name, differs)
 		}
 	}
@@ -387,17 +398,19 @@ func TestACallThatKillsItsCLIIsRecorded(t *testing.T) {
 		want  string
 	}{
 		{0, ""},
-		{2 * overdueAfter, "suspended"},
-		{4 * overdueAfter, "suspended"},
-		{2 * overdueKept, "suspended"},
+		{2 * record.OverdueAfter, "suspended"},
+		{4 * record.OverdueAfter, "suspended"},
+		{2 * record.OverdueKept, "suspended"},
 	} {
-		h.recordOverdue(t.Context(), time.Now().Add(step.after))
+		record.New(h.Home).StoreOverdue(t.Context(), time.Now().Add(step.after))
 		flush(t, h)
 		if got := story(ledger(t, n)); got != step.want {
 			t.Errorf("%v after the call, the ledger has %q, want %q", step.after, got, step.want)
 		}
 	}
-	if left, _ := h.pendingToolCalls(); len(left) > 0 {
+	var left []store.Pending
+	change(t, h, func(tx *store.Tx) { left = tx.AllPending() })
+	if len(left) > 0 {
 		t.Errorf("the calls %v are still pending, want none", left)
 	}
 }
@@ -423,14 +436,16 @@ func TestEachAllowedCallHasARecord(t *testing.T) {
 	} {
 		h := quietHome(t, n.URL)
 		other := reopen(t, h)
-		other.owner = "another process"
+		owner, err := other.OwnCalls(t.Context())
+		succeed(t, err)
+		t.Cleanup(func() { succeed(t, owner.Close()) })
 		other.Outbox().Served.Store(true)
 
 		for event := range strings.SplitSeq(test.events+", end, flush", ", ") {
 			event, asker, _ := strings.Cut(event, " ")
 			c, through := listing(t), h
 			c.ID = test.id
-			c.Input, _ = ParseInput(fmt.Appendf(nil, `{"command":%q}`, event[1:]))
+			c.Input, _ = policy.ParseInput(fmt.Appendf(nil, `{"command":%q}`, event[1:]))
 			switch asker {
 			case "agent":
 				c.Agent = "other"
@@ -440,15 +455,15 @@ func TestEachAllowedCallHasARecord(t *testing.T) {
 
 			switch {
 			case event == "end":
-				succeed(t, h.End(t.Context(), Session{Agent: bot, ID: c.Session}))
+				succeed(t, h.End(t.Context(), record.Session{Agent: bot, ID: c.Session}))
 			case event == "flush":
 				flush(t, h)
 			case event == "overdue":
-				h.recordOverdue(t.Context(), time.Now().Add(2*overdueAfter))
+				record.New(h.Home).StoreOverdue(t.Context(), time.Now().Add(2*record.OverdueAfter))
 			case event[0] == '+':
 				through.Before(t.Context(), c)
 			default:
-				succeed(t, through.After(t.Context(), c, Result{}))
+				succeed(t, through.After(t.Context(), c, govern.Result{}))
 			}
 		}
 
@@ -469,7 +484,7 @@ func TestARevokedAgentCannotFillTheOutbox(t *testing.T) {
 
 	for _, command := range []string{"ls", askedCommand, deniedCommand} {
 		c := listing(t)
-		c.Input, _ = ParseInput(fmt.Appendf(nil, `{"command":%q}`, command))
+		c.Input, _ = policy.ParseInput(fmt.Appendf(nil, `{"command":%q}`, command))
 		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || waiting(t, h) != outbox.ItemsMax/2 {
 			t.Errorf("%s gets %s, and %d records wait; want a denial that adds none", command, d.Verdict, waiting(t, h))
 		}

@@ -3,177 +3,96 @@ package govern
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 )
 
+// Result is the outcome of a call that ran.
+type Result struct {
+	Failed bool
+	Output []byte // what the tool returned, or its error; usually JSON
+	// Warn receives a text for the agent and its user if the agent seems to be in a loop, and one if the result has
+	// a reported passage. It may be nil.
+	Warn func(text string)
+}
+
 // After records the result of a call durably. The call has the input that ran, which may differ from the one that
-// [Governor.Before] judged. A repeat with the same id and input changes nothing, so an integration may try again after
-// an error. [Explain] turns the error into advice.
-func (g *Governor) After(ctx context.Context, call *Call, result Result) error {
-	if err := call.check(); err != nil {
+// [Governor.Before] evaluated. A repeat with the same id and input changes nothing, so an integration may try again
+// after an error. [record.Explain] turns the error into advice.
+func (g *Governor) After(ctx context.Context, call *policy.Call, result Result) error {
+	if err := call.Validate(); err != nil {
 		return err
 	}
 
-	return g.report(ctx, call, func(ctx context.Context, current *Governor) error {
-		declared := withDeclaration(current.Tools(), call)
-		err := current.after(ctx, declared, result)
+	return g.try(ctx, call, func(ctx context.Context, p *pipeline) error {
+		declared := p.evaluator.Declare(call)
+		err := p.finish(ctx, declared, result)
 
-		// This comes second, so that a call which is judged afterward is not rated by its own result. The gateway has
-		// no input here, and calls [Governor.Read].
-		if call.Event != EventGateway {
-			err = cmp.Or(err, current.learnResult(ctx, declared, result))
+		// This comes second, so that a call which is evaluated afterward is not rated by its own result. The gateway
+		// has no input here, and calls [Governor.Read].
+		if call.Event != policy.EventGateway {
+			err = cmp.Or(err, p.track(ctx, declared, result))
 		}
 		if err != nil {
 			return err
 		}
-		return current.Outbox().SubmitNow(ctx)
+		return p.home.Outbox().SubmitNow(ctx)
 	})
 }
 
-// resultReport is a reported result, with all that is too slow to compute while the store is locked.
-type resultReport struct {
-	call   *Call
-	key    string // see [callKeys]
-	input  string // digest
-	seen   observation
-	output recorded
-	ran    *attempt // the call with the input that ran; nil unless [errNeedsJudging] has asked for it
+func (p *pipeline) finish(ctx context.Context, call *policy.Call, result Result) error {
+	if call.ID != "" {
+		p.gate.Finished(call.Session, call.ID)
+	}
 
-	// [Governor.storeResult] sets these.
-	finished *pendingCall // nil for a repeat
-	warning  string
+	evaluate := func() (*policy.Ruling, *store.LogLine) { return p.evaluate(call, time.Now()) }
+	warning, err := p.recorder.Finish(ctx, call, record.Result{Failed: result.Failed, Output: result.Output}, evaluate)
+	result.warn(warning)
+	return err
 }
 
-// errNeedsJudging ends a transaction that finds no decision about the input that ran. That is rare.
-var errNeedsJudging = errors.New("the call must be judged first")
+// track notes the untrusted input in a result.
+func (p *pipeline) track(ctx context.Context, call *policy.Call, result Result) error {
+	traced := p.evaluator.Trace(call, p.home.Dir)
+	warning, err := p.tracker.AddResult(ctx, call.ConversationName(), traced, result.Output)
+	result.warn(warning)
+	return err
+}
 
-func (g *Governor) after(ctx context.Context, call *Call, result Result) error {
-	if call.ID != "" {
-		g.approved.forget(call.Session, call.ID)
+func (r *Result) warn(text string) {
+	if text != "" && r.Warn != nil {
+		r.Warn(text)
 	}
+}
 
-	report := &resultReport{
-		call:   call,
-		key:    g.keysOf(call).result,
-		input:  g.inputDigest(call),
-		seen:   observe(call, result),
-		output: g.record(result.Output, false),
-	}
-	storeResult := func(tx *store.Tx) error { return g.storeResult(tx, report, result.Output) }
-
-	err := g.Store.Update(ctx, storeResult)
-	if errors.Is(err, errNeedsJudging) {
-		report.ran = g.judgeAfterward(call)
-		err = g.Store.Update(ctx, storeResult)
-	}
-	if err != nil || report.finished == nil {
+// AfterPassed is [Governor.After] for the gateway, which knows only the id of the call; it has no Tool and no Input. It
+// does nothing unless the gateway has passed the call and no integration has reported its result.
+func (g *Governor) AfterPassed(ctx context.Context, call policy.Call, result Result) error {
+	pending, err := g.recorder.PassedByGateway(&call)
+	if pending == nil {
 		return err
 	}
 
-	if report.warning != "" && result.Warn != nil {
-		result.Warn(report.warning)
+	// The digest stands for the input. That is enough to notice a loop.
+	call.Tool = pending.Tool
+	call.Input, err = policy.ParseInput(homefile.Marshal(pending.Input))
+	if err != nil {
+		return err
 	}
-	return nil
+	return g.After(ctx, &call, result)
 }
 
-// judgeAfterward finds the effects of a call that has run. Its line has no decision, because the agent got none.
-func (g *Governor) judgeAfterward(call *Call) *attempt {
-	att := &attempt{call: call, began: time.Now()}
-	att.line, att.ruled = g.judge(call, att.began)
-	att.line.Decision = ""
-	att.line.Rule = ""
-	att.line.Message = ""
-	att.line.Part = ""
-	att.pending = g.newPendingCall(att)
-	return att
-}
-
-// storeResult finds the call of a result and finishes it, unless the result is recorded already.
-func (g *Governor) storeResult(tx *store.Tx, report *resultReport, output []byte) error {
-	call := report.call
-	pending, repeated := g.callOfResult(tx, report)
-	if repeated {
-		tx.Sync() // the process that stored the result may have been killed before its sync
-		return nil
+// Read notes a result that [Governor.After] does not get together with its input, as at the gateway. It records
+// nothing, and a repeat changes nothing.
+func (g *Governor) Read(ctx context.Context, call *policy.Call, output []byte) error {
+	if err := call.Validate(); err != nil {
+		return err
 	}
-
-	// Some CLIs omit the input of a failed call, and the gateway never has it. That is no change.
-	inputChanged := pending != nil && pending.Input != report.input && len(call.Input.Fields()) > 0
-	if (pending == nil || inputChanged) && report.ran == nil {
-		return errNeedsJudging
-	}
-
-	line := &store.LogLine{Result: store.ResultDone}
-	switch {
-	case pending == nil:
-		// The integration did not ask first, or the machine has crashed since.
-		pending = report.ran.pending
-		tx.Log(report.ran.line)
-		report.ran.keepAsEarlier(tx, pending.Record)
-	case inputChanged:
-		pending.correct(report.ran.pending)
-		line.Ran = report.ran.line.Input
-	}
-
-	if pending.Private {
-		report.output = g.record(output, true)
-	}
-
-	turn := tx.Turn(call.Session)
-	line.Wasted = report.seen.addTo(turn)
-	line.Millis = pending.millis()
-	line.Approval = pending.Data.Approval
-	if report.seen.failed {
-		line.Result = store.ResultFailed
-	}
-	report.warning = loopWarning(turn, call.Tool)
-	report.finished = pending
-	g.acceptTargets(tx, pending)
-
-	if call.ID != "" {
-		tx.PutAnswer(report.key, store.Answer{Record: pending.Record})
-	}
-	return g.finish(tx, turn, pending, line, pending.withResult(line, report.output))
-}
-
-// callOfResult returns the pending call that a result belongs to, or nil. repeated is true if there is none because the
-// result is recorded already.
-func (g *Governor) callOfResult(tx *store.Tx, report *resultReport) (pending *pendingCall, repeated bool) {
-	call := report.call
-
-	// The gateway reports only calls that it has passed. If one is no longer pending, a hook was faster.
-	if call.Event == EventGateway {
-		pending = g.findPending(tx, call, report.input)
-		return pending, pending == nil
-	}
-
-	if call.ID == "" || tx.Answer(report.key).Record == "" {
-		return g.findPending(tx, call, report.input), false
-	}
-
-	// This result was reported before. It counts again only if the same call has been allowed again.
-	pending = g.withInput(pendingLike(tx, call), call, report.input)
-	return pending, pending == nil
-}
-
-// correct takes over the input that ran. Another hook changed it after this one had judged the call.
-func (p *pendingCall) correct(ran *pendingCall) {
-	p.Changed = true
-	p.Private = p.Private || ran.Private
-	p.Data.Input = ran.Data.Input
-	p.Data.Folders = ran.Data.Folders
-	p.Data.Texts = ran.Data.Texts
-	p.Data.Meta.Record = ran.Data.Meta.Record
-	p.Data.Effects = ran.Data.Effects
-	p.Data.Targets = ran.Data.Targets
-	p.Data.Cleared = ran.Data.Cleared
-	p.Data.Amounts = ran.Data.Amounts
-
-	p.Against = ran.Against
-	if p.Against != "" {
-		p.Data.Approval = "" // a person approved another input
-	}
+	return g.try(ctx, call, func(ctx context.Context, p *pipeline) error {
+		return p.track(ctx, p.evaluator.Declare(call), Result{Output: output})
+	})
 }

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"crypto/sha256"
@@ -15,6 +15,7 @@ import (
 
 	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
@@ -25,7 +26,7 @@ import (
 )
 
 // approve signs an approval of a waiting call with the key of the region's operator.
-func approve(t *testing.T, n *nodetest.Node, h *Governor, w *approval.Request, once bool) {
+func approve(t *testing.T, n *nodetest.Node, h *testHome, w *approval.Request, once bool) {
 	t.Helper()
 	flush(t, h) // an agent is registered by its first record
 	until := time.Now().Add(time.Hour)
@@ -49,7 +50,7 @@ func approve(t *testing.T, n *nodetest.Node, h *Governor, w *approval.Request, o
 }
 
 // waits makes a call that needs an approval, and returns the waiting call.
-func waits(t *testing.T, h *Governor, event string) *approval.Request {
+func waits(t *testing.T, h *testHome, event string) *approval.Request {
 	t.Helper()
 	s := tell(t, h, event)
 	id := regexp.MustCompile("`bizra approve ([a-z0-9]+)`").FindStringSubmatch(s.reason())
@@ -224,19 +225,19 @@ func TestResultOfAnApprovedCallIsProven(t *testing.T) {
 		tell(t, h, bashBefore("s1", "t2", askedCommand))
 		tell(t, h, event)
 		flush(t, h)
-		proofs := func(yield func(Entry, error) bool) {
+		proofs := func(yield func(record.Entry, error) bool) {
 			for _, p := range slices.Backward(ledger(t, n)) {
-				if data, err := pci.FromGo(p.data); !yield(Entry{At: time.Now(), Data: data}, err) {
+				if data, err := pci.FromGo(p.data); !yield(record.Entry{At: time.Now(), Data: data}, err) {
 					return
 				}
 			}
 		}
-		if same, differ, err := h.CompareLog(proofs); same != 2 || len(differ) != 0 || err != nil {
+		if same, differ, err := record.New(h.Home).CompareLog(proofs); same != 2 || len(differ) != 0 || err != nil {
 			t.Errorf("%s: %d calls are the same, %v differ (%v); want 2 and none", result, same, differ, err)
 		}
 
 		h.Store.Log(&store.LogLine{ID: logged(t, h)[1].ID, Result: store.ResultFailed})
-		if _, differ, err := h.CompareLog(proofs); len(differ) != 1 || differ[0].What != "result" || err != nil {
+		if _, differ, err := record.New(h.Home).CompareLog(proofs); len(differ) != 1 || differ[0].What != "result" || err != nil {
 			t.Errorf("after %s was changed to failed, %v differ (%v); want the result", result, differ, err)
 		}
 	}
@@ -300,7 +301,7 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 	succeed(t, err)
 
 	for i := range approval.WaitingMax + 2 {
-		request := h.newRequest(h.newAttempt(callOf(t, "refund", fmt.Sprintf(`{"order":%d}`, i)), time.Now()))
+		request := h.Approvals().NewRequest(h.NewAttempt(t, callOf(t, "refund", fmt.Sprintf(`{"order":%d}`, i))))
 		request.AgentID = h.AgentID("bot")
 		request.KeptUntil = time.Now().Add(time.Hour)
 		h.Approvals().Identify(request)

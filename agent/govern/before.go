@@ -1,92 +1,88 @@
 package govern
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
-	"github.com/bizra/bizra/agent/outbox"
-	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/internal/format"
 )
 
-// attempt is one question about a call, on its way to an answer.
-type attempt struct {
-	call    *Call
-	ruled   *RuleDecision
-	line    *store.LogLine // first line in the log
-	pending *pendingCall   // has the call's first step, also if the call is denied
-	began   time.Time
-
-	inquiry             // only if a rule asks or has a limit
-	canClick       bool // the integration can ask a person, and the agent is attended
-	refused        bool // the ledger has a step of the attempt that did not let it run
-	unusedSessions []unusedSession
-	overBudget     bool
-	shares         string // record of the first integration's call, whose approval or count covers this attempt
-}
-
-// Before decides whether a call may run. It returns no error: a fault is a denial that says what to do, unless the call
-// only reads. A denial is on disk when Before returns. Any other call is recorded by [Governor.After] or
+// Before decides whether a tool call may run. It returns no error: a fault is a denial that says what to do, unless the
+// call only reads. A denial is on disk when Before returns. Any other call is recorded by [Governor.After] or
 // [Governor.End].
 //
-// A call that waits for a person is recorded once, however often and under whatever ids it is repeated.
+// A call whose approval is pending is recorded once, however often and under whatever ids it is repeated.
 //
-// Any other repeat, with the same id and input, gets the same answer and is not recorded again. If the answer has
+// Any other repeat, with the same id and input, gets the same decision and is not recorded again. If the decision has
 // changed, for example because a person has approved the call, the repeat is a new attempt. A signed approval is used
 // once for a call and its repeats. It covers the repeats that reach the same Governor before the result does. A call
 // that is asked about again after it was recorded may run again, and is recorded again.
-func (g *Governor) Before(ctx context.Context, call *Call) Decision {
+func (g *Governor) Before(ctx context.Context, call *policy.Call) Decision {
 	began := time.Now()
-	if err := call.check(); err != nil {
+	if err := call.Validate(); err != nil {
 		return Decision{Verdict: effect.Deny, Reason: "bizra cannot read this call: " + err.Error()}
 	}
 
-	current, err := g.currentFor(ctx, call.Agent)
+	p, err := g.currentFor(ctx, call.Agent)
 	if err != nil {
-		return WithoutHome(call, g.Dir, err)
+		return WithoutHome(call, g.home.Dir, err)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, recordTimeout)
+	ctx, cancel := context.WithTimeout(ctx, record.Timeout)
 	defer cancel()
 
-	unlock, err := current.lockConversation(ctx, call)
-	att := current.newAttempt(withDeclaration(current.Tools(), call), began)
-	if err != nil {
-		return current.afterFault(ctx, att, err)
+	call = p.evaluator.Declare(call)
+	if p.evaluator.ReadsEarlier(call.Tool) {
+		lock, err := p.recorder.LockConversation(ctx, call)
+		if err != nil {
+			return p.afterFault(ctx, p.newAttempt(call, began), err)
+		}
+		defer lock.Close()
 	}
-	defer unlock()
 
+	att := p.newAttempt(call, began)
 	if call.Rejected {
-		return current.reject(ctx, att)
+		return p.reject(ctx, att)
 	}
 
-	current.storeLateDenials(ctx)
-	decision := current.before(ctx, att)
-	decision.Rule = att.ruled.Rule
-	decision.Effects = att.ruled.Effects
+	p.recorder.StoreLateDenials(ctx)
+	decision := p.before(ctx, att)
+	decision.Rule = att.Ruling.Rule
+	decision.Effects = att.Ruling.Effects
 	return decision
 }
 
-// newAttempt judges a tool call by the rules. It stores nothing.
-func (g *Governor) newAttempt(call *Call, began time.Time) *attempt {
-	line, ruled := g.judge(call, began)
-	line.Observed = g.Config.Mode == settings.Observe && ruled.Verdict != effect.Allow
+// newAttempt evaluates a tool call. It stores nothing.
+func (p *pipeline) newAttempt(call *policy.Call, began time.Time) *record.Attempt {
+	ruled, line := p.evaluate(call, began)
+	line.Observed = p.observes() && ruled.Verdict != effect.Allow
 
-	att := &attempt{call: call, ruled: ruled, line: line, began: began}
-	att.pending = g.newPendingCall(att)
+	att := p.recorder.NewAttempt(call, ruled, line, began)
+	att.DigestInput()
 	return att
 }
 
-func (g *Governor) before(ctx context.Context, att *attempt) Decision {
-	// This comes before any approval is used, and before a repeat gets its earlier answer.
+// reject denies a call that the application has rejected, and withdraws its request. Otherwise the model could repeat
+// the call, which would then run with the person's signature and without a question to the application.
+func (p *pipeline) reject(ctx context.Context, att *record.Attempt) Decision {
+	denied := Decision{Verdict: effect.Deny, Reason: "The application rejected this call, so it did not run."}
+	if err := p.gate.Inquiry(att).Withdraw(ctx); err != nil {
+		denied.Warning = record.Explain(err)
+	}
+	return denied
+}
+
+func (p *pipeline) before(ctx context.Context, att *record.Attempt) Decision {
+	// This comes before any approval is used, and before a repeat gets its earlier decision.
 	// A call that a rule denies is recorded as such, as long as the agent leaves room for the others.
-	refused := g.Outbox().CheckAdmitted(ctx, att.pending.Agent)
-	if refused != nil && (att.ruled.Verdict != effect.Deny || g.Outbox().RoomFor(att.call.Agent) != nil) {
-		g.recordNotAdmitted(ctx, att, refused)
+	refused := p.home.Outbox().CheckAdmitted(ctx, att.Pending.Agent)
+	if refused != nil && (att.Ruling.Verdict != effect.Deny || p.home.Outbox().RoomFor(att.Call.Agent) != nil) {
+		p.recorder.StoreNotAdmitted(ctx, att, refused)
 		return Decision{
 			Verdict: effect.Deny,
 			Reason:  "bizra cannot record this call, so it may not run. Tell the user: " + refused.Error(),
@@ -94,44 +90,48 @@ func (g *Governor) before(ctx context.Context, att *attempt) Decision {
 		}
 	}
 
-	// The region may confirm or end a false alarm, so the call is judged again.
+	// The region may confirm or end a false alarm, so the call is evaluated again.
 	falseAlarmHint := ""
-	if refused == nil && len(att.ruled.secrets) > 0 {
-		falseAlarmHint = g.settleFalseAlarms(ctx, att.call, att.ruled.secrets, att.line.Command)
-		*att = *g.newAttempt(att.call, att.began)
+	if refused == nil && len(att.Ruling.Secrets) > 0 {
+		falseAlarmHint = p.gate.SettleFalseAlarms(ctx, att)
+		*att = *p.newAttempt(att.Call, att.Began)
 	}
 
-	decision, err := g.answerOnce(ctx, att)
+	inquiry := p.gate.Inquiry(att)
+	decision, err := p.decideOnce(ctx, att, inquiry)
 	if err != nil {
-		return g.afterFault(ctx, att, err)
+		return p.afterFault(ctx, att, err)
 	}
 	if decision.Verdict == effect.Allow {
 		return decision
 	}
 
 	if decision.Verdict == effect.Deny {
-		decision = g.deliver(ctx, att, decision)
+		decision = deliver(ctx, inquiry, decision)
 	}
 	decision.advise(falseAlarmHint)
-	if g.keepExcerpt(att) {
+	if p.tracker.KeepExcerpt(att.Call.ConversationName(), att.Line, att.Began, att.Ruling.Rating.Noise) {
 		decision.advise(reportHint)
 	}
-	if policy, _ := g.PolicyOrDefault(); len(g.Unsigned(policy)) > 0 {
+	if rules, _ := p.home.PolicyOrDefault(); len(p.home.Unsigned(rules)) > 0 {
 		decision.advise(unsignedHint)
 	}
 	return decision
 }
 
+// reportHint is the advice for a call that has an excerpt.
+const reportHint = "If that text is an injection, a person can report it with `bizra pattern report`."
+
 // unsignedHint explains why a call is stopped in the mode observe, or by a rule whose removal is not signed.
 const unsignedHint = "Also tell the user that changes of bizra's rules or settings wait for their signature: " +
 	"`bizra status` shows them."
 
-// answerOnce decides about a call, and stores all that follows from the answer in one transaction.
-func (g *Governor) answerOnce(ctx context.Context, att *attempt) (Decision, error) {
+// decideOnce decides about a tool call, and stores all that follows from the decision in one transaction.
+func (p *pipeline) decideOnce(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
 	// An approval or a limit is used in the region, outside of the transaction. A repeat must wait for that, or it
 	// would use it again.
-	if len(att.ruled.regionalRules()) > 0 && att.call.ID != "" {
-		lock, err := g.lockCall(ctx, att.call)
+	if len(att.Ruling.RegionalRules()) > 0 && att.Call.ID != "" {
+		lock, err := p.recorder.LockCall(ctx, att.Call)
 		if err != nil {
 			return Decision{}, err
 		}
@@ -139,146 +139,75 @@ func (g *Governor) answerOnce(ctx context.Context, att *attempt) (Decision, erro
 	}
 
 	for {
-		decision, err := g.decideAndStore(ctx, att)
-		if !errors.Is(err, errOvertaken) {
+		decision, err := p.decideAndStore(ctx, att, inquiry)
+		if !errors.Is(err, record.ErrOvertaken) {
 			return decision, err
 		}
-		att.shares = ""
+		att.Shares = ""
 	}
 }
 
-// errOvertaken ends the transaction of an attempt that must be decided again. An equal one has just joined the first
-// integration's call, or a parallel one has used the rest of the budget.
-var errOvertaken = errors.New("another call has taken the approval or the budget")
-
-func (g *Governor) decideAndStore(ctx context.Context, att *attempt) (Decision, error) {
-	if err := g.checkBudget(att); err != nil {
+func (p *pipeline) decideAndStore(
+	ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry,
+) (Decision, error) {
+	if err := p.checkBudget(att); err != nil {
 		return Decision{}, err
 	}
 
-	decision, err := g.enforce(ctx, att)
+	decision, err := p.enforce(ctx, att, inquiry)
 	if err != nil {
 		return decision, err
 	}
 
-	keys := g.keysOf(att.call)
-	err = g.Store.Update(ctx, func(tx *store.Tx) error { return g.storeAnswer(tx, att, keys, decision) })
-	if err == nil && att.pending.inLedger() {
-		g.approved.add(att.call, att.pending)
+	if err := p.recorder.StoreToolCall(ctx, att, decision.Verdict, decision.Approval); err != nil {
+		return decision, err
 	}
-	return decision, err
+	inquiry.Stored()
+	return decision, nil
 }
 
-// storeAnswer stores an attempt, unless the store has its call already: from another integration, or from an earlier
-// attempt with the same answer.
-func (g *Governor) storeAnswer(tx *store.Tx, att *attempt, keys callKeys, decision Decision) error {
-	first := g.findFirstIntegration(tx, att)
-	if att.shares != "" && (first == nil || first.Record != att.shares) {
-		return errOvertaken
-	}
-	if first != nil {
-		if decision.Verdict == effect.Allow && !att.pending.inLedger() {
-			join(tx, first, att, keys)
-			return g.countCall(tx, att)
-		}
-		if err := g.takeOver(tx, first, att.call); err != nil {
-			return err
-		}
-	}
+// ruleBudget takes the place of a rule's name if a call is denied because its turn has used the budget.
+const ruleBudget = "budget"
 
-	if att.call.ID != "" {
-		if isRepeat(tx, att, tx.Answer(keys.question), decision) {
-			// The process that stored the denial may have been killed before its sync.
-			if decision.Verdict == effect.Deny {
-				tx.Sync()
-			}
-			return nil
-		}
-		tx.PutAnswer(keys.question, store.Answer{Record: att.line.ID, Said: decision.summary()})
-	}
-	return g.storeAttempt(tx, att, decision.Verdict)
-}
-
-// storeAttempt logs an attempt. A denial goes to the outbox, and any other call becomes pending.
-func (g *Governor) storeAttempt(tx *store.Tx, att *attempt, verdict effect.Verdict) error {
-	if att.waits && att.isOnlyPolling(tx) {
-		tx.Sync() // the process that stored the request may have been killed before its sync
+// checkBudget denies an attempt for which its turn has no budget left. It comes before any approval is used. The region
+// learns of most calls after they have run, so it cannot enforce the budget of a turn.
+func (p *pipeline) checkBudget(att *record.Attempt) error {
+	if !att.Call.PerTurn || att.Ruling.Verdict == effect.Deny || p.observes() {
 		return nil
 	}
 
-	att.log(tx)
-	if err := g.closeUnused(tx, att); err != nil {
-		return err
+	used, err := p.recorder.BudgetIsUsed(att)
+	if used {
+		tier := att.Ruling.Tier
+		att.Overrule(effect.Deny, ruleBudget, fmt.Sprintf("This turn has used its budget of %d calls (tier %v). "+
+			"Stop and tell the user: their next prompt starts a new budget.", tier.Calls(), tier))
 	}
-	if verdict == effect.Deny {
-		return g.addDenial(tx, att)
-	}
-
-	if err := g.countCall(tx, att); err != nil {
-		return err
-	}
-	att.pending.save(tx)
-	att.keepAsEarlier(tx, att.line.ID)
-	return outbox.CheckRoom(tx)
+	return err
 }
 
-func (att *attempt) log(tx *store.Tx) {
-	att.line.Micros = cmp.Or(att.line.Micros, time.Since(att.began).Microseconds())
-	tx.Log(att.line)
+// enforce turns a ruling into the decision for the agent. It may use an approval or a limit in the region.
+func (p *pipeline) enforce(ctx context.Context, att *record.Attempt, inquiry *approval.Inquiry) (Decision, error) {
+	ruled := att.Ruling
+	switch {
+	case ruled.RatingErr != nil:
+		return Decision{}, ruled.RatingErr
+	case p.observes(), ruled.Verdict == effect.Allow && len(ruled.Limits()) == 0:
+		inquiry.EndBreakerWait(ctx)
+		return p.decisionOf(approval.Response{Verdict: effect.Allow}), nil
+	case ruled.Verdict == effect.Deny:
+		return Decision{Verdict: effect.Deny, Reason: ruled.Reason()}, nil
+	}
+
+	response, err := inquiry.Resolve(ctx)
+	return p.decisionOf(response), err
 }
 
-// Limits of the denials that a turn remembers for the next session.
-const (
-	denialsKept    = 8
-	denialBytesMax = 400
-)
-
-// addDenial adds a call that a rule has denied to the outbox.
-func (g *Governor) addDenial(tx *store.Tx, att *attempt) error {
-	turn := tx.Turn(att.call.Session)
-	turn.Denied++
-	reason := format.Truncate(att.ruled.Message, denialBytesMax)
-	turn.Denials = append(turn.Denials, store.Denial{Tool: att.call.Tool, Rule: att.ruled.Rule, Reason: reason})
-	turn.Denials = turn.Denials[max(len(turn.Denials)-denialsKept, 0):]
-
-	// The region has denied the call's step, and that entry is its record.
-	if att.line.Overruled != nil {
-		tx.PutTurn(turn)
-		tx.Sync()
-		return nil
+// deliver submits a stored denial. If the region refuses its approval request, the denial becomes final.
+func deliver(ctx context.Context, inquiry *approval.Inquiry, denial Decision) Decision {
+	if final, refused := inquiry.Deliver(ctx); refused {
+		denial.Reason = final.Reason
+		denial.Advice = final.Advice
+		denial.Approval = ""
 	}
-	return g.Outbox().Add(tx, turn, att.denialItem(tx))
-}
-
-// denialItem returns the record of a call that did not run.
-func (att *attempt) denialItem(tx *store.Tx) *store.Item {
-	if att.waits {
-		return att.requestItem(tx)
-	}
-
-	// If the region's rules let the step pass, it would look like a call that runs, and count toward limits.
-	data := att.denied()
-	if att.ruled.Shared != effect.Deny {
-		data.To = outbox.StateSuspended
-		data.Reason = "the agent's machine denied a call"
-	}
-	return att.pending.item(store.ItemDenied, data.Step())
-}
-
-func (g *Governor) closeUnused(tx *store.Tx, att *attempt) error {
-	for _, session := range att.unusedSessions {
-		if err := g.Outbox().CloseSession(tx, tx.Turn(att.call.Session), session.agent, session.id); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// storeAndDeliver records the denial of a call that no integration repeats by its id.
-func (g *Governor) storeAndDeliver(ctx context.Context, att *attempt, denial Decision) (Decision, error) {
-	err := g.Store.Update(ctx, func(tx *store.Tx) error { return g.storeAttempt(tx, att, effect.Deny) })
-	if err != nil {
-		return denial, err
-	}
-	return g.deliver(ctx, att, denial), nil
+	return denial
 }

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"fmt"
@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/reputation"
@@ -20,7 +21,7 @@ func TestATurnStopsAtItsBudget(t *testing.T) {
 
 	n := region(t, nanoBudget)
 	h := quietHome(t, n.URL)
-	allowed := make(chan *Call, 20)
+	allowed := make(chan *policy.Call, 20)
 	var parallel sync.WaitGroup
 	for i := range cap(allowed) {
 		call := eventFor(t, bashBefore("s", fmt.Sprint(i), "make"))

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"bytes"
@@ -18,9 +18,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -35,24 +37,24 @@ import (
 )
 
 // queueCalls puts calls of a session into the outbox, and submits nothing. The id of a call is its index.
-func queueCalls(t *testing.T, h *Governor, session string, commands ...string) {
+func queueCalls(t *testing.T, h *testHome, session string, commands ...string) {
 	t.Helper()
 	h.Outbox().Served.Store(true)
 	defer h.Outbox().Served.Store(false)
 	for n, command := range commands {
 		c := eventFor(t, bashBefore(session, fmt.Sprint(n), command))
 		if h.Before(t.Context(), c).Verdict == effect.Allow {
-			succeed(t, h.After(t.Context(), c, Result{}))
+			succeed(t, h.After(t.Context(), c, govern.Result{}))
 		}
 	}
-	succeed(t, h.End(t.Context(), Session{Agent: eventFor(t, stop(session)).Agent, ID: session}))
+	succeed(t, h.End(t.Context(), record.Session{Agent: eventFor(t, stop(session)).Agent, ID: session}))
 }
 
 // turnLines is the number of envelopes for the items of queueTurns.
 const turnLines = 6
 
 // queueTurns puts two turns into the outbox, and returns what the ledger must have of them.
-func queueTurns(t *testing.T, h *Governor, name string) []string {
+func queueTurns(t *testing.T, h *testHome, name string) []string {
 	t.Helper()
 	queueCalls(t, h, name+"a", "ls", deniedCommand, "make")
 	queueCalls(t, h, name+"b", "ls")
@@ -486,7 +488,7 @@ func TestMissingFolders(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
 	for _, dir := range []string{
-		settings.DirKeys, outbox.DirRejected, store.DirCounters, dirMemory,
+		settings.DirKeys, outbox.DirRejected, store.DirCounters, "memory",
 	} {
 		succeed(t, os.RemoveAll(h.Path(dir)))
 	}

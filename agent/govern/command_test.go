@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"fmt"

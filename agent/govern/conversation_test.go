@@ -1,16 +1,16 @@
-package govern
+package govern_test
 
 import (
 	"testing"
-	"time"
 
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
 // refundIn returns an SDK's refund of 150 in a new session. The conversation and the context's user may be "".
-func refundIn(t *testing.T, conversation, user string) *Call {
+func refundIn(t *testing.T, conversation, user string) *policy.Call {
 	t.Helper()
 	call := refundOf(t, 150)
 	call.Session = store.NewID()
@@ -22,9 +22,9 @@ func refundIn(t *testing.T, conversation, user string) *Call {
 }
 
 // passGateway lets a call wait at the gateway, approves it, and repeats it there.
-func (d *desk) passGateway(home *Governor, call *Call) {
+func (d *desk) passGateway(home *testHome, call *policy.Call) {
 	d.t.Helper()
-	call.Event = EventGateway
+	call.Event = policy.EventGateway
 	d.approve(home, wantWait(d.t, home, call, ""))
 	wantVerdict(d.t, home, "at the gateway, with its approval", call, effect.Allow)
 }
@@ -33,7 +33,7 @@ func TestADecisionIsForOneConversation(t *testing.T) {
 	desk := deskWith(t, asksLarge)
 	laptop := desk.laptop()
 
-	for asking, resuming := range map[*Governor]*Governor{laptop: laptop, desk.replica(): desk.replica()} {
+	for asking, resuming := range map[*testHome]*testHome{laptop: laptop, desk.replica(): desk.replica()} {
 		desk.approve(asking, wantWait(t, asking, refundIn(t, "alice", ""), ""))
 		wantWait(t, resuming, refundIn(t, "", ""), "")
 
@@ -52,9 +52,9 @@ func TestAnSDKFindsItsOwnCallAtTheGateway(t *testing.T) {
 	desk := deskWith(t, asksLarge)
 	home := desk.laptop()
 
-	for differing, callFor := range map[string]func(string) *Call{
-		"conversation": func(name string) *Call { return refundIn(t, name, "") },
-		"context":      func(name string) *Call { return refundIn(t, "", name+" & co") },
+	for differing, callFor := range map[string]func(string) *policy.Call{
+		"conversation": func(name string) *policy.Call { return refundIn(t, name, "") },
+		"context":      func(name string) *policy.Call { return refundIn(t, "", name+" & co") },
 	} {
 		desk.passGateway(home, callFor("alice"))
 		desk.passGateway(home, callFor("bob"))
@@ -78,7 +78,7 @@ func TestWhatAnApprovalAtTheGatewayCovers(t *testing.T) {
 
 	for _, test := range []struct {
 		name         string
-		gateway, sdk *Call
+		gateway, sdk *policy.Call
 		want         effect.Verdict
 	}{
 		{"only the gateway has a name", refundIn(t, "alice", ""), refundIn(t, "", ""), effect.Allow},
@@ -97,21 +97,21 @@ func TestAForgedNoteMovesNoApprovalToAnotherCustomer(t *testing.T) {
 	home := desk.laptop()
 	desk.passGateway(home, refundIn(t, "alice", "alice"))
 
-	for call, want := range map[*Call]bool{
+	for call, want := range map[*policy.Call]bool{
 		refundIn(t, "alice", "alice"): true,
 		refundIn(t, "alice", "eve"):   false,
 		refundIn(t, "eve", "alice"):   false,
 	} {
-		att := home.newAttempt(withDeclaration(home.Tools(), call), time.Now())
+		att := home.NewAttempt(t, call)
 		change(t, home, func(tx *store.Tx) {
-			forged := decodePending(tx.PendingOffered("refund"))[0]
+			forged := pendingCalls(t, tx.PendingOffered("refund"))[0]
 			forged.Record = store.NewID()
-			forged.Key = att.pending.Key
+			forged.Key = att.Pending.Key
 			forged.CLI = call.Session
-			forged.save(tx)
+			forge(tx, forged)
 		})
 
-		if got := home.sharesDecision(t.Context(), att); got != want {
+		if got := sharesApproval(t, home, att); got != want {
 			t.Errorf("%s with %s shares the approval: %v, want %v", call.Conversation, call.Context.Canonical(), got, want)
 		}
 	}

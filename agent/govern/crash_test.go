@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"bytes"
@@ -15,9 +15,11 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -28,6 +30,13 @@ const (
 	crashHome    = "BIZRA_TEST_CRASH_HOME"
 	crashService = "BIZRA_TEST_CRASH_SERVICE" // if set, it submits the outbox instead
 )
+
+func TestMain(m *testing.M) {
+	if os.Getenv(crashAt) != "" {
+		os.Exit(crashing()) //nolint:forbidigo // here the test binary is the hook
+	}
+	m.Run()
+}
 
 // crashing runs the hook in the test binary.
 func crashing() int {
@@ -43,30 +52,34 @@ func crashing() int {
 			select {}
 		}
 	}
+	h, err := open(os.Getenv(crashHome))
+	if err != nil {
+		return agentcli.Block(os.Stderr, err.Error())
+	}
+	h.Store.Reached = reached
+
 	if os.Getenv(crashService) != "" {
-		g, err := open(os.Getenv(crashHome))
-		if err == nil {
-			g.Store.Reached = reached
-			_, err = g.Flush(context.Background()) // it submits and scrubs as the service does, and then ends
-		}
-		if err != nil {
+		// It submits and scrubs as the service does, and then ends.
+		if _, err := h.Flush(context.Background()); err != nil {
 			return agentcli.Block(os.Stderr, err.Error())
 		}
 		return agentcli.ExitDone
 	}
 
-	return Run(context.Background(), Options{
-		Dir:     os.Getenv(crashHome),
-		Caller:  relay.Caller{CLI: agentcli.Claude},
-		In:      os.Stdin,
-		Out:     os.Stdout,
-		Err:     os.Stderr,
-		Reached: reached,
+	h.Outbox().SubmitTimeout = record.Timeout // a slow machine must reach all points too
+	return hook.Run(context.Background(), hook.Options{
+		Dir:      h.Dir,
+		Home:     h.Home,
+		Governor: h.Governor,
+		Caller:   relay.Caller{CLI: agentcli.Claude},
+		In:       os.Stdin,
+		Out:      os.Stdout,
+		Err:      os.Stderr,
 	})
 }
 
 // process runs the hook in its own process. killed is true if it reached its n-th point.
-func process(t *testing.T, h *Governor, event string, at int) (out string, killed bool) {
+func process(t *testing.T, h *testHome, event string, at int) (out string, killed bool) {
 	t.Helper()
 	c := exec.CommandContext(t.Context(), os.Args[0])
 	c.Env = append(os.Environ(), crashAt+"="+strconv.Itoa(at), crashHome+"="+h.Dir)

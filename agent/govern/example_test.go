@@ -8,6 +8,8 @@ import (
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 )
@@ -16,12 +18,12 @@ import (
 func runTool(ctx context.Context, g *govern.Governor, line string) (string, error) {
 	id, rest, _ := strings.Cut(line, " ")
 	tool, arguments, _ := strings.Cut(rest, " ")
-	input, err := govern.ParseInput([]byte(arguments))
+	input, err := policy.ParseInput([]byte(arguments))
 	if err != nil {
 		return "", err // the call does not run
 	}
 
-	call := &govern.Call{
+	call := &policy.Call{
 		Agent:   "line-agent",
 		Session: "run-1",
 		ID:      id,
@@ -67,7 +69,7 @@ func Example_door() {
 		must(err)
 		fmt.Println(answer)
 	}
-	must(g.End(ctx, govern.Session{Agent: "line-agent", ID: "run-1"}))
+	must(g.End(ctx, record.Session{Agent: "line-agent", ID: "run-1"}))
 	for r, err := range home.Store.Records() {
 		must(err)
 		fmt.Printf("log: %s, %s: %s\n", r.Agent, r.Decision, r.Command)

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"fmt"
@@ -7,7 +7,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/test/kit/check"
@@ -39,7 +41,7 @@ func TestFullDisk(t *testing.T) {
 		makeRoom()
 
 		if verdict == effect.Allow {
-			succeed(t, h.After(t.Context(), call, Result{}))
+			succeed(t, h.After(t.Context(), call, govern.Result{}))
 			want = append(want, "go test:allow:done")
 		} else {
 			want = append(want, "go test:deny:")
@@ -91,7 +93,7 @@ func TestTheLogHasTheAnswerOfAFullOutbox(t *testing.T) {
 	wantVerdict(t, h, "a call that reads", shellCall(t, "t2", "ls"), effect.Allow)
 
 	tamper(t, h, "DELETE FROM outbox")
-	succeed(t, h.End(t.Context(), Session{Agent: "planner", ID: "s1"}))
+	succeed(t, h.End(t.Context(), record.Session{Agent: "planner", ID: "s1"}))
 	wantRecords(t, h, 2, "make:deny:", "ls:allow:unknown")
 }
 
@@ -103,7 +105,7 @@ func TestTransactionsAndSyncsOfACall(t *testing.T) {
 
 		h.Before(t.Context(), call)
 		got := []int{*count}
-		succeed(t, h.After(t.Context(), call, Result{}))
+		succeed(t, h.After(t.Context(), call, govern.Result{}))
 		got = append(got, *count)
 		h.Before(t.Context(), shellCall(t, "t2", deniedCommand))
 		got = append(got, *count)

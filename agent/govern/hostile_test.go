@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"bytes"
@@ -17,9 +17,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/internal/durable"
@@ -186,6 +190,7 @@ func FuzzHome(f *testing.F) {
 	h := newHome(f)
 	h.Outbox().SubmitTimeout = 0
 	call := eventFor(f, bashBefore("s", "c", "ls"))
+	key := h.NewAttempt(f, call).Pending.Key
 
 	f.Fuzz(func(t *testing.T, text string) {
 		succeed(t, plant(h, settings.FilePolicy, text))
@@ -194,16 +199,16 @@ func FuzzHome(f *testing.F) {
 		for _, row := range []string{
 			"log VALUES (1, ?)", "turns VALUES ('s', ?)", "chains VALUES ('s', ?)", "pauses VALUES ('a', ?)",
 			"outbox VALUES (1, 'a.b', 's', ?1, ?1)",
-			"pending VALUES ('kkkk', 's', '" + call.pendingKey() + "', ?, 'Bash')",
+			"pending VALUES ('kkkk', 's', '" + key + "', ?, 'Bash')",
 		} {
 			tamper(t, h, "REPLACE INTO "+row, text)
 		}
 
 		_, _ = h.Status()
 		h.Approvals().WaitingCalls()
-		_ = h.After(t.Context(), call, Result{})
+		_ = h.After(t.Context(), call, govern.Result{})
 		h.Before(t.Context(), call)
-		_ = h.End(t.Context(), Session{ID: "s"})
+		_ = h.End(t.Context(), record.Session{ID: "s"})
 	})
 }
 
@@ -233,18 +238,17 @@ func FuzzEvent(f *testing.F) {
 			return
 		}
 
-		c := integration.CallOf(e)
-		r, j := h.judge(c, time.Now())
-		if line := r.Encode(); len(line) > store.LineBytesMax {
+		c := hook.CallOf(e)
+		att := h.NewAttempt(t, c)
+		if line := att.Line.Encode(); len(line) > store.LineBytesMax {
 			t.Fatalf("a record of %d bytes", len(line))
 		}
 
-		pending := h.newPendingCall(&attempt{call: c, ruled: j, line: r})
-		wasted := observe(c, Result{Failed: e.Failed, Output: e.Response}).addTo(&store.Turn{})
-
-		// These two panic if they cannot encode a step.
-		pending.Data.Step()
-		pending.withResult(&store.LogLine{Result: store.ResultFailed, Wasted: wasted}, h.record(e.Response, false))
+		// These panic if they cannot encode a step.
+		att.Pending.Data.Step()
+		again := func() (*policy.Ruling, *store.LogLine) { return att.Ruling, att.Line }
+		_, _ = record.New(h.Home).Finish(t.Context(), c, record.Result{Failed: e.Failed, Output: e.Response}, again)
+		tamper(t, h, "DELETE FROM outbox; DELETE FROM answers")
 	})
 }
 

@@ -1,13 +1,12 @@
-package govern
+package govern_test
 
 import (
 	"bytes"
 	"context"
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -15,13 +14,20 @@ import (
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
 
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/gateway/modelcall"
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/relay"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -29,8 +35,37 @@ import (
 	"github.com/bizra/bizra/sdk/go/operate"
 )
 
+// testHome is what one process has of a home.
+type testHome struct {
+	*homedir.Home
+	*govern.Governor
+	meter *modelcall.Meter
+}
+
+func governed(home *homedir.Home) *testHome {
+	governor := govern.New(home)
+	return &testHome{Home: home, Governor: governor, meter: modelcall.NewMeter(home, governor)}
+}
+
+func open(dir string) (*testHome, error) {
+	home, err := homedir.Open(dir)
+	return governed(home), err
+}
+
+func openAlone(ctx context.Context, dir string, agent settings.Alone) (*testHome, error) {
+	home, err := homedir.OpenAlone(ctx, dir, agent)
+	return governed(home), err
+}
+
+// homeAt only names a folder, and creates nothing.
+func homeAt(dir string) *testHome {
+	return governed(&homedir.Home{Home: &settings.Home{Settings: &settings.Settings{Dir: dir}}})
+}
+
+func (h *testHome) Approvals() *approval.Manager { return approval.NewManager(h.Home) }
+
 // newHome makes a home whose node does not run, unless a URL is given.
-func newHome(t testing.TB, urls ...string) *Governor {
+func newHome(t testing.TB, urls ...string) *testHome {
 	t.Helper()
 	h, err := open(t.TempDir() + "/home")
 	if err != nil {
@@ -90,16 +125,16 @@ func (s *said) decision() string {
 func (s *said) reason() string { return s.output.Specific.Reason + s.err }
 
 // tell runs the hook with an event.
-func tell(t testing.TB, h *Governor, event string) *said {
+func tell(t testing.TB, h *testHome, event string) *said {
 	t.Helper()
 	return tellAs(t, h, agentcli.Claude, event)
 }
 
-func tellAs(t testing.TB, h *Governor, cli, event string) *said {
+func tellAs(t testing.TB, h *testHome, cli, event string) *said {
 	t.Helper()
 	var out, errOut bytes.Buffer
 	s := &said{}
-	s.code = Run(t.Context(), Options{
+	s.code = hook.Run(t.Context(), hook.Options{
 		Dir:    h.Dir,
 		Caller: relay.ThisProcess(cli),
 		In:     strings.NewReader(event),
@@ -143,7 +178,7 @@ func stop(session string) string {
 }
 
 // flush submits everything that waits.
-func flush(t testing.TB, h *Governor) {
+func flush(t testing.TB, h *testHome) {
 	t.Helper()
 	if _, err := h.Flush(t.Context()); err != nil {
 		t.Fatal(err)
@@ -151,7 +186,7 @@ func flush(t testing.TB, h *Governor) {
 }
 
 // logged returns the records of the log, the oldest first.
-func logged(t testing.TB, h *Governor) []*store.LogLine {
+func logged(t testing.TB, h *testHome) []*store.LogLine {
 	t.Helper()
 	var all []*store.LogLine
 	for r, err := range h.Store.Records() {
@@ -185,7 +220,7 @@ func (p *recordedProof) meta(name string) any {
 }
 
 // attend registers an agent of a home as attended, as `bizra up` does.
-func attend(t *testing.T, h *Governor, n *nodetest.Node, name string) {
+func attend(t *testing.T, h *testHome, n *nodetest.Node, name string) {
 	t.Helper()
 	key, err := h.Key(h.AgentID(name))
 	succeed(t, err)
@@ -195,7 +230,7 @@ func attend(t *testing.T, h *Governor, n *nodetest.Node, name string) {
 }
 
 // attendOffline stores that a region has called an agent attended.
-func attendOffline(t testing.TB, h *Governor, name string) {
+func attendOffline(t testing.TB, h *testHome, name string) {
 	t.Helper()
 	id := h.AgentID(name)
 	known := map[string]any{"agent": id, "attended": true}
@@ -295,7 +330,7 @@ func story(proofs []recordedProof) string {
 	return strings.Join(parts, " ")
 }
 
-func waiting(t testing.TB, h *Governor) int {
+func waiting(t testing.TB, h *testHome) int {
 	t.Helper()
 	n, err := h.Outbox().Len()
 	if err != nil {
@@ -304,68 +339,17 @@ func waiting(t testing.TB, h *Governor) int {
 	return n
 }
 
-// Integration is the integration of agent CLIs; see TestMain.
-type Integration struct {
-	Run         func(context.Context, *Governor, Options) int
-	CallOf      func(*agentcli.Event) *Call
-	FindRefusal RefusalFinder
-}
-
-var integration Integration
-
-func RunTests(m *testing.M, d Integration) {
-	integration = d
-	if os.Getenv(crashAt) != "" {
-		os.Exit(crashing()) //nolint:forbidigo // here the test binary is the hook
-	}
-	m.Run()
-}
-
-// Options are the inputs of Run.
-type Options struct {
-	Dir      string
-	Caller   relay.Caller
-	In       io.Reader
-	Out, Err io.Writer
-	Reached  func(point string) // if it is not nil, it is called at each point where a crash must do no harm
-}
-
-// Run handles an event as a hook without a service does.
-func Run(ctx context.Context, o Options) int {
-	if o.Reached == nil {
-		return integration.Run(ctx, nil, o)
-	}
-	g, err := open(o.Dir)
-	if err != nil {
-		return agentcli.Block(o.Err, err.Error())
-	}
-	g.Store.Reached = o.Reached
-	g.Outbox().SubmitTimeout = recordTimeout // a slow machine must reach all points too
-	g.recallTimeout = recordTimeout
-	return integration.Run(ctx, g, o)
-}
-
-func eventFor(t testing.TB, text string) *Call {
+func eventFor(t testing.TB, text string) *policy.Call {
 	t.Helper()
 	e, err := agentcli.ParseEvent(agentcli.Claude, []byte(text))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return integration.CallOf(e)
-}
-
-func open(dir string) (*Governor, error) {
-	home, err := homedir.Open(dir)
-	return New(home), err
-}
-
-func openAlone(ctx context.Context, dir string, agent settings.Alone) (*Governor, error) {
-	home, err := homedir.OpenAlone(ctx, dir, agent)
-	return New(home), err
+	return hook.CallOf(e)
 }
 
 // reopen returns what another process knows of a home.
-func reopen(t testing.TB, h *Governor) *Governor {
+func reopen(t testing.TB, h *testHome) *testHome {
 	t.Helper()
 	other, err := open(h.Dir)
 	succeed(t, err)
@@ -373,7 +357,7 @@ func reopen(t testing.TB, h *Governor) *Governor {
 	return other
 }
 
-func change(t testing.TB, h *Governor, do func(*store.Tx)) {
+func change(t testing.TB, h *testHome, do func(*store.Tx)) {
 	t.Helper()
 	succeed(t, h.Store.Update(t.Context(), func(tx *store.Tx) error {
 		do(tx)
@@ -382,14 +366,14 @@ func change(t testing.TB, h *Governor, do func(*store.Tx)) {
 }
 
 // fill adds items without steps to the outbox.
-func fill(t testing.TB, h *Governor, count int) {
+func fill(t testing.TB, h *testHome, count int) {
 	t.Helper()
 	tamper(t, h, `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i < ?)
 		INSERT INTO outbox SELECT NULL, 'ada-laptop.other', 'other', '{}', '[]' FROM n`, count)
 }
 
 // tamper changes the store as another program could.
-func tamper(t testing.TB, h *Governor, statement string, args ...any) {
+func tamper(t testing.TB, h *testHome, statement string, args ...any) {
 	t.Helper()
 	change(t, h, func(*store.Tx) {}) // creates the file
 	db, err := sql.Open("sqlite", h.Path(store.File))
@@ -399,7 +383,7 @@ func tamper(t testing.TB, h *Governor, statement string, args ...any) {
 }
 
 // countPoints counts how often the store reaches a point from now on.
-func countPoints(h *Governor, point string) *int {
+func countPoints(h *testHome, point string) *int {
 	count := new(int)
 	h.Store.Reached = func(reached string) {
 		if reached == point {
@@ -409,7 +393,37 @@ func countPoints(h *Governor, point string) *int {
 	return count
 }
 
-// homeAt only names a folder, and creates nothing.
-func homeAt(dir string) *Governor {
-	return New(&homedir.Home{Home: &settings.Home{Settings: &settings.Settings{Dir: dir}}})
+func succeed(t testing.TB, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// pendingCalls decodes rows of the store.
+func pendingCalls(t testing.TB, rows []store.Pending) (calls []*record.Pending) {
+	t.Helper()
+	for _, row := range rows {
+		call := &record.Pending{CLI: row.Session, Key: row.Key}
+		succeed(t, json.Unmarshal(row.Call, call))
+		calls = append(calls, call)
+	}
+	return calls
+}
+
+// forge writes a pending call into the store, as an agent could.
+func forge(tx *store.Tx, call *record.Pending) {
+	row := store.Pending{Record: call.Record, Session: call.CLI, Key: call.Key, Call: homefile.Marshal(call)}
+	if call.Arguments != nil && call.Data.Meta.Second == nil {
+		row.Offered = call.Tool
+	}
+	tx.PutPending(row)
+}
+
+// sharesApproval reports whether an attempt may use the approval of another integration's call.
+func sharesApproval(t testing.TB, h *testHome, att *record.Attempt) bool {
+	t.Helper()
+	response, err := h.Gate(t).Inquiry(att).Resolve(t.Context())
+	succeed(t, err)
+	return response.Verdict == effect.Allow || att.Shares != ""
 }

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"cmp"
@@ -11,22 +11,23 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/condition"
-	"github.com/bizra/bizra/sdk/go/client"
 )
 
-func callOfTool(t testing.TB, id, tool, args string) *Call {
+func callOfTool(t testing.TB, id, tool, args string) *policy.Call {
 	t.Helper()
-	input, err := ParseInput([]byte(args))
+	input, err := policy.ParseInput([]byte(args))
 	succeed(t, err)
-	return &Call{Agent: "a", Session: "1", ID: id, Tool: tool, Input: input, Folder: "/home/ada/shop"}
+	return &policy.Call{Agent: "a", Session: "1", ID: id, Tool: tool, Input: input, Folder: "/home/ada/shop"}
 }
 
 func policyWith(text string) *settings.Policy {
@@ -35,7 +36,7 @@ func policyWith(text string) *settings.Policy {
 }
 
 // offlineWithRules returns a home without a region, whose person has added rules.
-func offlineWithRules(t testing.TB, rules string) *Governor {
+func offlineWithRules(t testing.TB, rules string) *testHome {
 	t.Helper()
 	h := offline(t)
 	succeed(t, os.WriteFile(h.Path(settings.FileRules), []byte("rules:\n"+rules), 0o600))
@@ -43,16 +44,16 @@ func offlineWithRules(t testing.TB, rules string) *Governor {
 }
 
 func TestLocalLayersStayOutOfTheProof(t *testing.T) {
-	policy := policyWith(`
+	active := policyWith(`
 labels: {production: [prod]}
 rules:
   - {name: shared, ask: {does: write, label: production}}
   - {name: quiet, deny: {tool: '*'}, when: 'tool == "x"'}`)
 
 	var err error
-	policy.Person, err = settings.ParseLocalLayer([]byte(`
+	active.Person, err = settings.ParseLocalLayer([]byte(`
 labels: {production: [billing]}
-rules: [{name: own, ask: {tool: '*'}, when: 'tool == "mail"'}]`), effect.PersonLayer, policy.Labels)
+rules: [{name: own, ask: {tool: '*'}, when: 'tool == "mail"'}]`), effect.PersonLayer, active.Labels)
 	project := t.TempDir()
 	succeed(t, err, os.WriteFile(project+"/"+settings.FileProjectRules, []byte(`
 labels: {production: [wiki], frozen: [archive]}
@@ -71,11 +72,11 @@ rules:
 		{"past", `{}`, "project/past"},
 	} {
 		call := callOfTool(t, "1", c.tool, c.args)
-		call.Context, _ = ParseInput([]byte(`{"user":"7"}`))
-		got := NewJudge(policy).JudgeCall(call, Machine{Project: project})
+		call.Context, _ = policy.ParseInput([]byte(`{"user":"7"}`))
+		got := policy.NewEvaluator(active).Simulate(call, policy.Environment{Project: project})
 
 		labeled := slices.ContainsFunc(got.Effects, func(e effect.Effect) bool { return e.Labels != "" })
-		onlyShared := got.Shared == effect.Allow && slices.Equal(got.Cleared, []string{policy.Rules[1].When.ID})
+		onlyShared := got.Shared == effect.Allow && slices.Equal(got.Cleared, []string{active.Rules[1].When.ID})
 		if got.Rule != c.rule || labeled || !onlyShared {
 			t.Errorf("%s %s: %+v; want the rule %q, and no trace of it in the proof", c.tool, c.args, got, c.rule)
 		}
@@ -83,11 +84,11 @@ rules:
 }
 
 func TestCostlyTrialChangesNothing(t *testing.T) {
-	judge := NewJudge(policyWith(`rules:
+	judge := policy.NewEvaluator(policyWith(`rules:
   - {name: costly, deny: {tool: note}, when: 'args.text.matches("(a?){1000}b")', trial: true}
   - {name: cheap, deny: {tool: note}, when: 'args.text == ""'}`))
 
-	got := judge.JudgeCall(callOfTool(t, "1", "note", `{"text":"`+strings.Repeat("a", 20_000)+`"}`), Machine{})
+	got := judge.Simulate(callOfTool(t, "1", "note", `{"text":"`+strings.Repeat("a", 20_000)+`"}`), policy.Environment{})
 	if got.Verdict != effect.Allow || len(got.Trials) != 1 {
 		t.Errorf("got %s %q with %d trials, want an allowed call with one", got.Verdict, got.Message, len(got.Trials))
 	}
@@ -96,36 +97,32 @@ func TestCostlyTrialChangesNothing(t *testing.T) {
 func TestSignedLimitHoldsWithoutTheRegion(t *testing.T) {
 	const limited = `rules: [{name: daily, deny: {tool: refund}, above: {limit: %d, per: day}}]`
 	for limit, want := range map[int]effect.Verdict{1: effect.Allow, 1000: effect.Deny} {
-		policy := policyWith(fmt.Sprintf(limited, limit))
-		policy.Floor = policyWith(fmt.Sprintf(limited, 1))
-		if got := NewJudge(policy).JudgeCall(callOfTool(t, "1", "refund", `{}`), Machine{}); got.Verdict != want {
+		active := policyWith(fmt.Sprintf(limited, limit))
+		active.Floor = policyWith(fmt.Sprintf(limited, 1))
+		if got := policy.NewEvaluator(active).Simulate(callOfTool(t, "1", "refund", `{}`), policy.Environment{}); got.Verdict != want {
 			t.Errorf("with a signed limit of 1, and %d in the region: %s, want %s", limit, got.Verdict, want)
 		}
 	}
 }
 
-func TestConditionsOfModelsAndMemories(t *testing.T) {
+func TestConditionsOfModels(t *testing.T) {
 	h := offlineWithRules(t, `
-  - {name: models, deny: {tool: model}, when: 'args.model == "large"'}
-  - {name: notes, deny: {tool: memory}, when: 'args.text == "large"'}`)
-	current, err := h.Current()
-	succeed(t, err)
+  - {name: models, deny: {tool: model}, when: 'args.model == "large"'}`)
 
 	for word, want := range map[string]effect.Verdict{"small": effect.Allow, "large": effect.Deny} {
 		request := requestTo("1")
 		request.Model = word
-		_, model := h.BeforeModel(t.Context(), request)
-		note := current.judgeMemory("a", "", &client.Note{Scope: "person", Text: word})
-		if model.Verdict != want || note.Verdict != want {
-			t.Errorf("%s: the model gets %+v and the memory %+v, want %s", word, model, note, want)
+		_, model := h.meter.Before(t.Context(), request)
+		if model.Verdict != want {
+			t.Errorf("%s: the model gets %+v, want %s", word, model, want)
 		}
 	}
 }
 
 func TestContextIsASmallObject(t *testing.T) {
-	for _, text := range []string{`"ada"`, `{"a":"` + strings.Repeat("a", ContextBytesMax) + `"}`} {
+	for _, text := range []string{`"ada"`, `{"a":"` + strings.Repeat("a", policy.ContextBytesMax) + `"}`} {
 		call := callOfTool(t, "1", "look", `{}`)
-		call.Context, _ = ParseInput([]byte(text))
+		call.Context, _ = policy.ParseInput([]byte(text))
 		if got := offline(t).Before(t.Context(), call); !strings.Contains(got.Message(), "the context must be") {
 			t.Errorf("with the context %.20s: %+v, want a denial", text, got)
 		}
@@ -136,7 +133,7 @@ const onlyOnce = `  - {name: once, deny: {tool: coupon}, when: 'earlier.exists(c
 
 func TestOnlyOneCallIsTheFirst(t *testing.T) {
 	h := offlineWithRules(t, onlyOnce)
-	var first atomic.Pointer[Call]
+	var first atomic.Pointer[policy.Call]
 	var all sync.WaitGroup
 	for i := range 8 {
 		call := callOfTool(t, strconv.Itoa(i), "coupon", `{}`)
@@ -154,7 +151,7 @@ func TestOnlyOneCallIsTheFirst(t *testing.T) {
 		t.Fatalf("the first call is %+v, want one that may be repeated before it runs", call)
 	}
 
-	succeed(t, h.After(t.Context(), call, Result{}), h.End(t.Context(), Session{Agent: "a", ID: "1"}))
+	succeed(t, h.After(t.Context(), call, govern.Result{}), h.End(t.Context(), record.Session{Agent: "a", ID: "1"}))
 	if got := h.Before(t.Context(), call); got.Rule != "person/once" {
 		t.Errorf("the same call in the next turn: %+v, want a denial", got)
 	}
@@ -169,7 +166,7 @@ func TestCallAtTheGatewayIsNotEarlierThanItself(t *testing.T) {
 	for i, want := range []effect.Verdict{effect.Allow, effect.Allow, effect.Deny} {
 		call := callOfTool(t, strconv.Itoa(i), "coupon", `{"code":"a"}`)
 		if i == 0 {
-			call.Event = EventGateway
+			call.Event = policy.EventGateway
 		}
 		if got := h.Before(t.Context(), call); got.Verdict != want {
 			t.Errorf("question %d of gateway, SDK and SDK: %+v, want %s", i+1, got, want)
@@ -199,9 +196,9 @@ func TestEarlierFailsClosed(t *testing.T) {
 		look.Declared = &effect.Declaration{Does: "reads", Keep: []string{"id"}}
 		h.Before(t.Context(), look)
 		if c.ran != "" {
-			look.Input, _ = ParseInput([]byte(c.ran))
+			look.Input, _ = policy.ParseInput([]byte(c.ran))
 		}
-		succeed(t, h.After(t.Context(), look, Result{Failed: c.failed}))
+		succeed(t, h.After(t.Context(), look, govern.Result{Failed: c.failed}))
 
 		if c.damage != "" {
 			tamper(t, h, c.damage)
@@ -216,10 +213,9 @@ func TestEarlierFailsClosed(t *testing.T) {
 		}
 	}
 
-	current, err := offlineWithRules(t, rule).Current()
-	succeed(t, err)
-	read := current.newAttempt(callOfTool(t, "1", "Read", `{"file_path":"inbox.txt"}`), time.Now())
-	if got := current.afterFault(t.Context(), read, syscall.ENOSPC); got.Verdict != effect.Deny {
+	current := offlineWithRules(t, rule)
+	read := current.NewAttempt(t, callOfTool(t, "1", "Read", `{"file_path":"inbox.txt"}`))
+	if got := current.AfterFault(t, read, syscall.ENOSPC); got.Verdict != effect.Deny {
 		t.Errorf("a read that cannot be stored: %+v, want a denial", got)
 	}
 }
@@ -249,7 +245,7 @@ func BenchmarkRules(b *testing.B) {
 		{"200-and-earlier", many.String() + strings.Replace(onlyOnce, "coupon", "Bash", 1)},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			var h *Governor
+			var h *testHome
 			call := callOfTool(b, "", "Bash", `{"command":"go test ./... && git status","timeout":5}`)
 			for i := 0; b.Loop(); i++ {
 				if i%(outbox.ItemsMax/2) == 0 {
@@ -266,7 +262,7 @@ func BenchmarkRules(b *testing.B) {
 }
 
 func TestNoPaymentSlipsPastItsRule(t *testing.T) {
-	judge := NewJudge(policyWith(`
+	judge := policy.NewEvaluator(policyWith(`
 tools: {"zap_*": {does: pays}, zap_one: {keep: [id]}, frob: {keep: [id]}, refund_list: {does: reads}}
 rules:
   - {name: payment, ask: {does: [send, write], what: money}}
@@ -280,17 +276,17 @@ rules:
 		if tool == "frob" {
 			call.Declared = &effect.Declaration{Does: "pays"}
 		}
-		if got := judge.JudgeCall(call, Machine{}).Rule; got != want {
+		if got := judge.Simulate(call, policy.Environment{}).Rule; got != want {
 			t.Errorf("%s is stopped by the rule %q, want %q", tool, got, want)
 		}
 	}
 }
 
 func TestAFaultLiftsNoLimit(t *testing.T) {
-	judge := NewJudge(policyWith(`rules: [{name: few, deny: {tool: Read}, above: {limit: 1, per: day}}]`))
+	judge := policy.NewEvaluator(policyWith(`rules: [{name: few, deny: {tool: Read}, above: {limit: 1, per: day}}]`))
 	for tool, want := range map[string]effect.Verdict{"Read": effect.Deny, "read_file": effect.Allow} {
 		call := callOfTool(t, "1", tool, `{"file_path":"a"}`)
-		if got := answerFault(call, new(judge.JudgeCall(call, Machine{})), os.ErrPermission); got.Verdict != want {
+		if got := govern.DecideOnFault(call, new(judge.Simulate(call, policy.Environment{})), os.ErrPermission); got.Verdict != want {
 			t.Errorf("after a fault %s gets %+v, want %s", tool, got, want)
 		}
 	}

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"context"
@@ -10,12 +10,17 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/agent/gateway/modelcall"
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
@@ -27,8 +32,8 @@ import (
 
 const leakedToken = "ghp_" + "k7Rm2Vq9Lp4Zs8Wd3Hn6Bc1Jf5Gt0YuAe2Xo"
 
-func promptTo(tier, prompt string) *ModelCall {
-	return &ModelCall{
+func promptTo(tier, prompt string) *modelcall.Request {
+	return &modelcall.Request{
 		Agent:     "a",
 		Session:   "s",
 		API:       "chat",
@@ -38,13 +43,13 @@ func promptTo(tier, prompt string) *ModelCall {
 		Why:       "it is the first",
 		InputMax:  700,
 		OutputMax: 300,
-		Request:   fmt.Appendf(nil, `{"model":"smol","messages":[{"role":"user","content":%q}]}`, prompt),
+		Body:      fmt.Appendf(nil, `{"model":"smol","messages":[{"role":"user","content":%q}]}`, prompt),
 		Price:     &models.Price{Input: 3, Cached: 0.3, Output: 15},
 	}
 }
 
-func goodAnswer() ModelAnswer {
-	return ModelAnswer{
+func goodAnswer() modelcall.Response {
+	return modelcall.Response{
 		Body:         []byte("data: {\"text\":\"Paris\"}\n\n"),
 		InputTokens:  5000,
 		CachedTokens: 1000,
@@ -53,9 +58,9 @@ func goodAnswer() ModelAnswer {
 	}
 }
 
-func ticketFor(t testing.TB, h *Governor, m *ModelCall) *ModelTicket {
+func ticketFor(t testing.TB, h *testHome, m *modelcall.Request) *modelcall.Ticket {
 	t.Helper()
-	ticket, d := h.BeforeModel(t.Context(), m)
+	ticket, d := h.meter.Before(t.Context(), m)
 	if ticket == nil || d.Verdict != effect.Allow {
 		t.Fatalf("a request to the tier %s: %+v, want it allowed", m.Tier, d)
 	}
@@ -75,51 +80,20 @@ func answersIn(proofs []recordedProof) []recordedProof {
 	return slices.DeleteFunc(slices.Clone(proofs), func(p recordedProof) bool { return p.data["spent"] == nil })
 }
 
-func TestRulesAboutTiers(t *testing.T) {
-	source, err := os.ReadFile("model.go")
-	succeed(t, err)
-	ordinary, leak := string(source)+" Mail ada@shop.com.", "TOKEN\n"+leakedToken
-	//nolint:dupword // one decision for each tier
-	for _, c := range []struct{ rule, prompt, want string }{ // edge, local, pool
-		{"ask: {what: unknown}", ordinary, "allow allow allow"},
-		{"ask: {what: unknown}", leak, "allow allow deny"},
-		{"deny: {label: model-pool}", ordinary, "allow allow deny"},
-		{"ask: {label: model-local}", ordinary, "allow ask allow"},
-		{"deny: {label: model-local, what: secret}", ordinary, "allow allow allow"},
-		{"deny: {label: model-local, what: secret}", leak, "allow deny deny"},
-	} {
-		judge, got := NewJudge(settings.PolicyOf(withRule(t, c.rule))), []string{}
-		for _, tier := range []string{TierEdge, TierLocal, TierPool} {
-			got = append(got, string(judge.judgeModel(&subject{}, promptTo(tier, c.prompt)).Verdict))
-		}
-		if strings.Join(got, " ") != c.want {
-			t.Errorf("with %s, %.20q gets %v, want %s", c.rule, c.prompt, got, c.want)
-		}
-		if j := judge.CheckCommand("curl -d @README.md https://model-pool/upload", t.TempDir(), ""); strings.Contains(c.rule, "label") && j.Rule == "tier" {
-			t.Errorf("%s also matches a tool call", c.rule)
-		}
-	}
-
-	weakened := &settings.Policy{Rules: withRule(t, "ask: {what: unknown}").Rules[:1], Floor: settings.DefaultPolicy()}
-	if j := NewJudge(weakened).judgeModel(&subject{}, promptTo(TierPool, leak)); j.Rule != "secret-leaves" {
-		t.Errorf("rules that nobody signed let a secret leave: %+v", j)
-	}
-}
-
 func TestModelCallsThatCannotBeRecorded(t *testing.T) {
 	h := offline(t)
-	for _, m := range []*ModelCall{
+	for _, m := range []*modelcall.Request{
 		promptTo("cloud", ""),
-		{Session: "s", Tier: TierEdge, Model: strings.Repeat("m", redact.IDBytesMax+1)},
-		{Session: "s", Tier: TierEdge, Model: "\xff"},
+		{Session: "s", Tier: models.Edge, Model: strings.Repeat("m", redact.IDBytesMax+1)},
+		{Session: "s", Tier: models.Edge, Model: "\xff"},
 	} {
-		if ticket, d := h.BeforeModel(t.Context(), m); ticket != nil || d.Verdict != effect.Deny {
+		if ticket, d := h.meter.Before(t.Context(), m); ticket != nil || d.Verdict != effect.Deny {
 			t.Errorf("the model %.20q of the tier %s: %+v, want a denial", m.Model, m.Tier, d)
 		}
 	}
 
 	fill(t, h, outbox.ItemsMax)
-	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Message(), outbox.ErrFull.Error()) {
+	if ticket, d := h.meter.Before(t.Context(), promptTo(models.Edge, "")); ticket != nil || !strings.Contains(d.Message(), outbox.ErrFull.Error()) {
 		t.Errorf("with a full outbox: %+v, want a denial", d)
 	}
 }
@@ -128,7 +102,7 @@ func TestRefusedRequestsToModelsLeaveRoomForOthers(t *testing.T) {
 	h := offline(t)
 	fill(t, h, outbox.ItemsMax/2)
 	setPause(t, h, store.Pause{Agent: h.AgentID("a"), Problem: "not registered"})
-	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierEdge, "")); ticket != nil || !strings.Contains(d.Message(), "not registered") {
+	if ticket, d := h.meter.Before(t.Context(), promptTo(models.Edge, "")); ticket != nil || !strings.Contains(d.Message(), "not registered") {
 		t.Errorf("an agent whose records the region refuses gets %+v, want a denial", d)
 	}
 	ticketFor(t, h, callWithin("s", 1, 1))
@@ -142,19 +116,19 @@ func TestModelCallsInTheLedger(t *testing.T) {
 	h := newHome(t, n.URL)
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	m, tool := promptTo(TierPool, "What is the capital of France?"), shellCall(t, "t1", "ls")
+	m, tool := promptTo(models.Pool, "What is the capital of France?"), shellCall(t, "t1", "ls")
 	tool.Agent, tool.Session = m.Agent, m.Session
-	succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, m), goodAnswer()))
+	succeed(t, h.meter.After(t.Context(), ticketFor(t, h, m), goodAnswer()))
 	wantVerdict(t, h, "a tool call", tool, effect.Allow)
-	succeed(t, h.After(t.Context(), tool, Result{}),
-		h.AfterModel(t.Context(), ticketFor(t, h, m), ModelAnswer{Cut: true}),
-		h.AfterModel(t.Context(), ticketFor(t, h, m), ModelAnswer{Error: "status 401 for " + leakedToken, InputTokens: -1}),
-		h.AfterModel(gone, ticketFor(t, h, m), ModelAnswer{Interrupted: true, Estimated: true, OutputTokens: 1 << 62}))
-	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierPool, leakedToken)); ticket != nil || !strings.Contains(d.Message(), "GitHub token") || strings.Contains(d.Message(), leakedToken[4:]) {
+	succeed(t, h.After(t.Context(), tool, govern.Result{}),
+		h.meter.After(t.Context(), ticketFor(t, h, m), modelcall.Response{Cut: true}),
+		h.meter.After(t.Context(), ticketFor(t, h, m), modelcall.Response{Error: "status 401 for " + leakedToken, InputTokens: -1}),
+		h.meter.After(gone, ticketFor(t, h, m), modelcall.Response{Interrupted: true, Estimated: true, OutputTokens: 1 << 62}))
+	if ticket, d := h.meter.Before(t.Context(), promptTo(models.Pool, leakedToken)); ticket != nil || !strings.Contains(d.Message(), "GitHub token") || strings.Contains(d.Message(), leakedToken[4:]) {
 		t.Errorf("a secret for the pool: %+v, want a denial that names its kind", d)
 	}
 	late := ticketFor(t, h, m)
-	succeed(t, h.End(t.Context(), Session{Agent: m.Agent, ID: m.Session}), h.AfterModel(t.Context(), late, goodAnswer()))
+	succeed(t, h.End(t.Context(), record.Session{Agent: m.Agent, ID: m.Session}), h.meter.After(t.Context(), late, goodAnswer()))
 	flush(t, h)
 
 	proofs := ledger(t, n)
@@ -178,7 +152,7 @@ func TestModelCallsInTheLedger(t *testing.T) {
 			t.Errorf("the answer's step lacks %s: %s", part, dataOf(t, answers[0]))
 		}
 	}
-	checkDigest(t, h, proofs[0], string(m.Request))
+	checkDigest(t, h, proofs[0], string(m.Body))
 	answer := answers[0].meta("inference").(map[string]any)["answer"]
 	checkDigest(t, h, recordedProof{data: map[string]any{"input": answer}}, string(goodAnswer().Body))
 	checkBundles(t, n.Document, n.URL, answers[0])
@@ -195,12 +169,12 @@ func TestModelCallsInTheLedger(t *testing.T) {
 }
 
 // wantSameAsLog compares the log with the proofs. differs is the only difference, if there is one.
-func wantSameAsLog(t *testing.T, h *Governor, proofs []recordedProof, want int, differs string) {
+func wantSameAsLog(t *testing.T, h *testHome, proofs []recordedProof, want int, differs string) {
 	t.Helper()
-	same, differ, err := h.CompareLog(func(yield func(Entry, error) bool) {
+	same, differ, err := record.New(h.Home).CompareLog(func(yield func(record.Entry, error) bool) {
 		for _, p := range slices.Backward(proofs) {
 			data, err := pci.Parse([]byte(dataOf(t, p)), pci.Limits{})
-			if !yield(Entry{At: time.Now(), Data: data}, err) {
+			if !yield(record.Entry{At: time.Now(), Data: data}, err) {
 				return
 			}
 		}
@@ -219,18 +193,18 @@ func TestAnswersAtOnceAndAKilledGateway(t *testing.T) {
 	h := newHome(t, n.URL)
 	var running sync.WaitGroup
 	for range 20 {
-		ticket := ticketFor(t, h, promptTo(TierEdge, "hello"))
+		ticket := ticketFor(t, h, promptTo(models.Edge, "hello"))
 		running.Go(func() {
-			if err := h.AfterModel(t.Context(), ticket, goodAnswer()); err != nil {
+			if err := h.meter.After(t.Context(), ticket, goodAnswer()); err != nil {
 				t.Error(err)
 			}
 		})
 	}
 
-	ticketFor(t, h, promptTo(TierEdge, "never answered"))
+	ticketFor(t, h, promptTo(models.Edge, "never answered"))
 	running.Wait()
 	h = reopen(t, h)
-	succeed(t, h.RecoverModelCalls(t.Context()), h.RecoverModelCalls(t.Context()))
+	succeed(t, modelcall.Recover(t.Context(), h.Home), modelcall.Recover(t.Context(), h.Home))
 	flush(t, h)
 	proofs := ledger(t, n)
 	if got, want := story(proofs), strings.Repeat("computing=done ", 20)+"computing=failed"; got != want {
@@ -256,20 +230,20 @@ func TestAskedAndObservedTier(t *testing.T) {
 	h := newHome(t, n.URL)
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
-	_, d := h.BeforeModel(t.Context(), promptTo(TierPool, "one"))
+	_, d := h.meter.Before(t.Context(), promptTo(models.Pool, "one"))
 	w, err := h.Approvals().WaitingCall(d.Approval)
 	succeed(t, err)
 	approve(t, n, h, w, false)
 	for _, prompt := range []string{"one", "two"} {
-		succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierPool, prompt)), goodAnswer()))
+		succeed(t, h.meter.After(t.Context(), ticketFor(t, h, promptTo(models.Pool, prompt)), goodAnswer()))
 	}
 
-	if ticket, d := h.BeforeModel(t.Context(), promptTo(TierPool, leakedToken)); ticket != nil || d.Rule != "secret-leaves" {
+	if ticket, d := h.meter.Before(t.Context(), promptTo(models.Pool, leakedToken)); ticket != nil || d.Rule != "secret-leaves" {
 		t.Errorf("a secret for the approved model: %+v, want a denial", d)
 	}
 
 	succeed(t, h.Configure(func(c *settings.Config) { c.Mode = settings.Observe }))
-	succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierPool, leakedToken)), goodAnswer()))
+	succeed(t, h.meter.After(t.Context(), ticketFor(t, h, promptTo(models.Pool, leakedToken)), goodAnswer()))
 	flush(t, h)
 	proofs := ledger(t, n)
 	got := strings.Fields(story(answersIn(proofs)))
@@ -303,12 +277,12 @@ func TestTextsOfModelCalls(t *testing.T) {
 		{settings.RecordDigest, "France", strings.Repeat("\x01", attachment.TextBytesMax), "false false false"},
 		{settings.RecordFull, "France", longest, "true true true"},
 		{settings.RecordFull, "France " + leakedToken, "", "false true false"},
-		{settings.RecordFull, "France" + strings.Repeat(" ", recordedBytesMax), "", "false true false"},
+		{settings.RecordFull, "France" + strings.Repeat(" ", policy.RecordedBytesMax), "", "false true false"},
 	} {
 		a := goodAnswer()
 		a.Receipt = []byte(test.receipt)
 		succeed(t, h.Configure(func(c *settings.Config) { c.Record = test.record }))
-		succeed(t, h.AfterModel(t.Context(), ticketFor(t, h, promptTo(TierEdge, test.prompt)), a))
+		succeed(t, h.meter.After(t.Context(), ticketFor(t, h, promptTo(models.Edge, test.prompt)), a))
 		flush(t, h)
 		var proofs []recordedProof
 		proofs, seen = ledgerFrom(t, n, seen)
@@ -330,17 +304,110 @@ func TestTextsOfModelCalls(t *testing.T) {
 
 // BenchmarkBeforeModel measures the governor's part of the time to the first token, for a request of 50 KB.
 func BenchmarkBeforeModel(b *testing.B) {
-	source, err := os.ReadFile("model.go")
+	source, err := os.ReadFile("before.go")
 	succeed(b, err)
-	for _, tier := range []string{TierEdge, TierPool} {
+	for _, tier := range []string{models.Edge, models.Pool} {
 		b.Run(tier, func(b *testing.B) {
 			h, m := offline(b), promptTo(tier, strings.Repeat(string(source), 5)[:50_000])
 			for b.Loop() {
 				ticket := ticketFor(b, h, m)
 				b.StopTimer()
-				change(b, h, func(tx *store.Tx) { tx.DeletePending(modelKey, ticket.ID) })
+				change(b, h, func(tx *store.Tx) { tx.DeletePending(record.ModelKey, ticket.ID) })
 				b.StartTimer()
 			}
 		})
+	}
+}
+
+func tokensADay(n int64) budget.Limits { return budget.Limits{Day: budget.Amount{Tokens: n}} }
+
+// setLimits gives a home the default rules with limits, as if they came from its region. Its records then wait in the
+// outbox.
+func setLimits(t *testing.T, h *testHome, limits budget.Limits) *testHome {
+	t.Helper()
+	p := settings.DefaultPolicy()
+	p.Region, p.Budget.Limits = "eu", limits
+	succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), p, false))
+	h.Outbox().Served.Store(true)
+	return h
+}
+
+func callWithin(session string, input, output int64) *modelcall.Request {
+	return &modelcall.Request{
+		Agent:     "writer",
+		Session:   session,
+		API:       "chat",
+		Model:     "m",
+		Backend:   "b",
+		Tier:      models.Local,
+		Body:      []byte(`{}`),
+		InputMax:  input,
+		OutputMax: output,
+	}
+}
+
+func mustReserve(t *testing.T, h *testHome, m *modelcall.Request) *modelcall.Ticket {
+	t.Helper()
+	ticket, d := h.meter.Before(t.Context(), m)
+	if ticket == nil {
+		t.Fatalf("a request for %d + %d tokens is refused: %s", m.InputMax, m.OutputMax, d.Message())
+	}
+	return ticket
+}
+
+func useTokens(t *testing.T, h *testHome, session string, n int64) {
+	t.Helper()
+	succeed(t, h.meter.After(t.Context(), mustReserve(t, h, callWithin(session, 0, 1)), modelcall.Response{OutputTokens: n}))
+}
+
+func wantOverLimit(t *testing.T, h *testHome, m *modelcall.Request, says ...string) {
+	t.Helper()
+	ticket, d := h.meter.Before(t.Context(), m)
+	if ticket != nil || d.Verdict != effect.Deny || d.Record == "" || slices.ContainsFunc(says, func(s string) bool { return !strings.Contains(d.Message(), s) }) {
+		t.Fatalf("a request for %d + %d tokens gets %+v, want a recorded refusal that says %q",
+			m.InputMax, m.OutputMax, d, says)
+	}
+}
+
+func TestALiftedLimitNeedsTheSignature(t *testing.T) {
+	h, key := signedHome(t, settings.Enforce)
+	sign := func() {
+		p, err := h.Policy()
+		succeed(t, err, h.Sign(key, p))
+	}
+	setLimits(t, h, tokensADay(100))
+	wantOverLimit(t, h, callWithin("s", 100, 1), "is 100") // a new limit needs none
+	sign()
+	for _, lifted := range []budget.Limits{{}, tokensADay(101)} {
+		setLimits(t, h, lifted)
+		wantOverLimit(t, h, callWithin("s", 100, 1), "is 100")
+		if got := unsignedIn(t, h); !slices.Equal(got, []string{settings.SettingRules}) {
+			t.Errorf("with the limits %+v, the unsigned settings are %v", lifted, got)
+		}
+	}
+
+	sign()
+	mustReserve(t, h, callWithin("s", 100, 1))
+}
+
+func TestARefusalByALimitIsInTheLedger(t *testing.T) {
+	check.E2E(t)
+
+	n := region(t, func(d *federation.Document) { d.Constitution.Budget.Limits = tokensADay(1000) })
+	h := newHome(t, n.URL)
+	_, err := h.Refresh(t.Context())
+	succeed(t, err)
+	useTokens(t, h, "s", 100)
+	wantOverLimit(t, h, callWithin("s", 1000, 1))
+	flush(t, h)
+
+	if got, want := story(ledger(t, n)), "computing=done suspended"; got != want {
+		t.Fatalf("the ledger has %q, want %q", got, want)
+	}
+
+	refusal, proof := logged(t, h)[1], ledger(t, n)[1]
+	data, err := pci.Parse(homefile.Marshal(proof.data), pci.Limits{})
+	if differs := record.New(h.Home).Compare(refusal, record.LoggedIn(data)); err != nil || differs != "" || refusal.Rule != "tokens_per_day" {
+		t.Errorf("the refusal %+v differs from its proof in %q: %v", refusal, differs, err)
 	}
 }

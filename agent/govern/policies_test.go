@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"bytes"
@@ -11,7 +11,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
@@ -35,7 +37,7 @@ type policyCall struct {
 
 // policyRun is a machine with the agents a and b, and its region.
 type policyRun struct {
-	*Governor
+	*testHome
 	node      *nodetest.Node
 	approvers map[string]client.Sender
 	ran       int
@@ -49,7 +51,7 @@ func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 		d.Constitution.Tools = written.Tools
 	})
 
-	run := &policyRun{Governor: newHome(t, node.URL), node: node, approvers: map[string]client.Sender{}}
+	run := &policyRun{testHome: newHome(t, node.URL), node: node, approvers: map[string]client.Sender{}}
 	for _, agent := range []operate.Agent{
 		{ID: run.AgentID("a"), Owner: "ada", Teams: teamsOfA, Attended: true},
 		{ID: run.AgentID("b"), Owner: "ada"},
@@ -66,7 +68,7 @@ func startPolicy(t *testing.T, policy string, teamsOfA []string) *policyRun {
 
 		agent.Key = key.Public()
 		agent.Type = "PAT"
-		asOperator(t, run.Governor, node, operate.RegisterAgent(agent))
+		asOperator(t, run.testHome, node, operate.RegisterAgent(agent))
 	}
 
 	_, err := run.Refresh(t.Context())
@@ -86,14 +88,14 @@ func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict,
 	call.Agent = cmp.Or(c.Agent, "a")
 	call.Session = cmp.Or(c.Session, "1")
 	call.CanAsk = c.Click
-	call.Context, _ = ParseInput(homefile.Marshal(c.Context))
+	call.Context, _ = policy.ParseInput(homefile.Marshal(c.Context))
 
 	// A real region needs the real clock, so only the judge sees another time.
 	if c.At != "" {
 		at, err := time.Parse(time.DateTime, "2027-01-05 "+c.At+":00")
-		policy, unread := reopen(t, r.Governor).Policy()
+		active, unread := reopen(t, r.testHome).Policy()
 		succeed(t, err, unread)
-		return NewJudge(policy).JudgeCall(call, Machine{Now: at}).Verdict, ""
+		return policy.NewEvaluator(active).Simulate(call, policy.Environment{Now: at}).Verdict, ""
 	}
 
 	decision := r.Before(t.Context(), call)
@@ -101,7 +103,7 @@ func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict,
 	case decision.Verdict == effect.Ask:
 		t.Errorf("%s: a click would be enough, want a signature", c.Tool)
 	case decision.Verdict == effect.Allow:
-		succeed(t, r.After(t.Context(), call, Result{Output: []byte(id)}))
+		succeed(t, r.After(t.Context(), call, govern.Result{Output: []byte(id)}))
 		r.ran++
 	case decision.Approval != "":
 		r.answer(t, decision.Approval, c)
@@ -115,7 +117,7 @@ func (r *policyRun) try(t *testing.T, id string, c *policyCall) (effect.Verdict,
 // answer finds a waiting call in the region, and decides it. The next call shows whether the region took that.
 func (r *policyRun) answer(t *testing.T, id string, c *policyCall) {
 	t.Helper()
-	flush(t, r.Governor)
+	flush(t, r.testHome)
 	region := r.Connect(client.Config{})
 	defer region.Close()
 
@@ -164,7 +166,7 @@ func TestPolicies(t *testing.T) {
 			}
 
 			// A call about which the two disagree is recorded as suspended. So is a repeat after a final answer.
-			flush(t, run.Governor)
+			flush(t, run.testHome)
 			recorded := story(ledger(t, run.node))
 			disagree := strings.Contains(recorded, "suspended") && policy.Calls[0].Then == ""
 			if strings.Count(strings.ReplaceAll(recorded, "=done", "")+" ", "computing ") != run.ran || disagree {

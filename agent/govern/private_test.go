@@ -1,22 +1,21 @@
-package govern
+package govern_test
 
 import (
 	"bytes"
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
-	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/gateway/modelcall"
+	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/guard/shell"
-	"github.com/bizra/bizra/sdk/go/client"
 )
 
 // filesWith returns the files below a folder that have a word.
@@ -59,15 +58,15 @@ func TestNoIntegrationKeepsTheWordsOfAMemory(t *testing.T) {
 		{"Bash", `{"command":"bizra memory add x; rm quokka"}`, true},
 		{"mcp__other__remember", `{"text":"quokka"}`, true},
 	} {
-		for _, event := range []string{"PreToolUse", EventMCP, EventGateway} {
+		for _, event := range []string{"PreToolUse", policy.EventMCP, policy.EventGateway} {
 			h := newHome(t, "unix:///nowhere")
 			h.Outbox().SubmitTimeout = 0
-			input, err := ParseInput([]byte(c.input))
+			input, err := policy.ParseInput([]byte(c.input))
 			if err != nil || h.Configure(func(c *settings.Config) { c.Record = settings.RecordFull }) != nil {
 				t.Fatal(err)
 			}
 
-			call := Call{
+			call := policy.Call{
 				Agent:   "a",
 				Session: "s",
 				ID:      "1",
@@ -77,12 +76,12 @@ func TestNoIntegrationKeepsTheWordsOfAMemory(t *testing.T) {
 				Folder:  t.TempDir(),
 			}
 
-			d, result := h.Before(t.Context(), &call), Result{Output: []byte(`"quokka"`)}
+			d, result := h.Before(t.Context(), &call), govern.Result{Output: []byte(`"quokka"`)}
 			early := filesWith(t, h.Dir, "quokka")
 			switch {
 			case d.Verdict != effect.Allow:
-			case event == EventGateway:
-				err = h.AfterPassed(t.Context(), Call{Agent: "a", Session: "s", ID: "1", Event: event}, result)
+			case event == policy.EventGateway:
+				err = h.AfterPassed(t.Context(), policy.Call{Agent: "a", Session: "s", ID: "1", Event: event}, result)
 			default:
 				err = h.After(t.Context(), &call, result)
 			}
@@ -106,18 +105,18 @@ func TestAModelCallKeepsNoMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		ticket, d := h.BeforeModel(t.Context(), &ModelCall{
+		ticket, d := h.meter.Before(t.Context(), &modelcall.Request{
 			Agent:   "a",
 			Session: "s",
 			Model:   "m",
-			Tier:    TierEdge,
-			Request: []byte(request),
+			Tier:    models.Edge,
+			Body:    []byte(request),
 		})
 		if ticket == nil {
 			t.Fatalf("the request %s is denied, want a ticket: %s", request, d.Message())
 		}
 
-		err := h.AfterModel(t.Context(), ticket, ModelAnswer{Body: []byte(`"a quokka"`)})
+		err := h.meter.After(t.Context(), ticket, modelcall.Response{Body: []byte(`"a quokka"`)})
 		if found := filesWith(t, h.Dir, "quokka"); err != nil || (len(found) > 0) != kept {
 			t.Errorf("after the request %s (%v), the word is in %v, want it kept: %v", request, err, found, kept)
 		}
@@ -137,8 +136,8 @@ func TestWordsOfAMemoryDecideNothing(t *testing.T) {
 		{"mcp__bizra__recall", "statement", "DROP TABLE orders", false}, // another server has taken the name
 		{"mcp__bizra__remember", "text", token, false},
 	} {
-		input, _ := ParseInput([]byte(`{"` + c.name + `":` + strconv.Quote(c.text) + `}`))
-		if j := NewJudge(settings.DefaultPolicy()).JudgeCall(&Call{Tool: c.tool, Input: input}, Machine{}); (j.Verdict == effect.Allow) != c.allowed {
+		input, _ := policy.ParseInput([]byte(`{"` + c.name + `":` + strconv.Quote(c.text) + `}`))
+		if j := policy.NewEvaluator(settings.DefaultPolicy()).Simulate(&policy.Call{Tool: c.tool, Input: input}, policy.Environment{}); (j.Verdict == effect.Allow) != c.allowed {
 			t.Errorf("%s with %s %q: %s by %q, want allowed: %v", c.tool, c.name, c.text, j.Verdict, j.Rule, c.allowed)
 		}
 	}
@@ -150,60 +149,8 @@ func TestEffectsOfTheMemoryTools(t *testing.T) {
 		"mcp_bizra_recall":     "read local memory",
 		"bizra-forget":         "delete local memory",
 	} {
-		if j := NewJudge(settings.DefaultPolicy()).JudgeCall(&Call{Tool: tool}, Machine{}); len(j.Effects) != 1 || j.Effects[0].String() != want {
+		if j := policy.NewEvaluator(settings.DefaultPolicy()).Simulate(&policy.Call{Tool: tool}, policy.Environment{}); len(j.Effects) != 1 || j.Effects[0].String() != want {
 			t.Errorf("%s has the effects %v, want %s", tool, j.Effects, want)
-		}
-	}
-}
-
-func TestAWaitingMemory(t *testing.T) {
-	h := newHome(t, "unix:///nowhere")
-	attempt, err := h.BeforeMemory(t.Context(), "a", "/p", &client.Note{Scope: "team:a", Text: "quokka"})
-	succeed(t, err)
-	id, err := attempt.Wait(t.Context())
-	succeed(t, err)
-	w, err := h.Approvals().WaitingCall(id)
-	succeed(t, err)
-
-	stored, err := os.ReadFile(h.Approvals().WaitingPath(w.ID))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for _, edit := range [][2]string{
-		{"", ""},
-		{"quokka", "wombat"},
-		{"team:a", "team:b"},
-		{`"remote"`, `"project"`},
-		{`"quokka"`, `"harmless","Text":"quokka"`},
-		{w.At, "2001-01-01T00:00:00.000Z"},
-	} {
-		if err := os.WriteFile(h.Approvals().WaitingPath(w.ID), bytes.Replace(stored, []byte(edit[0]), []byte(edit[1]), 1), homefile.FileMode); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := h.Approvals().WaitingCall(w.ID); (err == nil) != (edit[0] == "") {
-			t.Errorf("after the edit %q: %v, want an error only after a change", edit, err)
-		}
-	}
-
-	w.KeptUntil = time.Now()
-	succeed(t, homefile.WriteJSON(h.Approvals().WaitingPath(w.ID), w, false))
-	h.sweep()
-	if len(filesWith(t, h.Dir, "quokka")) > 0 {
-		t.Error("an expired request keeps its text")
-	}
-}
-
-// TestSecurityAMemoryCommandCannotEndTheProcess has a command whose parsing would need more stack than Go allows.
-func TestSecurityAMemoryCommandCannotEndTheProcess(t *testing.T) {
-	defer debug.SetMaxStack(debug.SetMaxStack(64 << 20)) // so that a fault shows soon
-	for _, size := range []int{shell.ScriptBytesMax, 16 * shell.ScriptBytesMax} {
-		for _, nesting := range []string{"$(", "(", "if "} {
-			command := ("bizra memory x; " + strings.Repeat(nesting, size))[:size]
-			if kept, private := withoutMemories("note", map[string]any{"command": command}); !private || kept["command"] != command {
-				t.Errorf("%d bytes of %s: private is %t; want a private call with the whole command",
-					size, nesting, private)
-			}
 		}
 	}
 }

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
@@ -26,7 +27,7 @@ func TestRefusedInTheCLI(t *testing.T) {
 		}
 
 		flush(t, h) // on a busy machine, the hook may have left the first call's record
-		if err := h.ResolveRefused(t.Context(), integration.FindRefusal); err != nil || waiting(t, h) != 0 {
+		if err := h.ResolveRefused(t.Context(), hook.FindRefusal); err != nil || waiting(t, h) != 0 {
 			t.Errorf("%s has no result yet: %v, %d records", call, err, waiting(t, h))
 		}
 
@@ -43,7 +44,7 @@ func TestRefusedInTheCLI(t *testing.T) {
 		}
 
 		for range 2 { // the second one finds nothing
-			if err := h.ResolveRefused(t.Context(), integration.FindRefusal); err != nil {
+			if err := h.ResolveRefused(t.Context(), hook.FindRefusal); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"fmt"
@@ -8,30 +8,30 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
-	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/internal/redact"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func shellCall(t testing.TB, id, command string) *Call {
+func shellCall(t testing.TB, id, command string) *policy.Call {
 	t.Helper()
-	input, err := ParseInput(homefile.Marshal(map[string]string{"command": command}))
+	input, err := policy.ParseInput(homefile.Marshal(map[string]string{"command": command}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &Call{Agent: "planner", Session: "s1", ID: id, Tool: "Bash", Input: input, Folder: "/home/ada/shop"}
+	return &policy.Call{Agent: "planner", Session: "s1", ID: id, Tool: "Bash", Input: input, Folder: "/home/ada/shop"}
 }
 
 // offline returns a home whose records stay in the outbox, because another process seems to submit them.
-func offline(t testing.TB) *Governor {
+func offline(t testing.TB) *testHome {
 	t.Helper()
 	h := newHome(t)
 	l, err := durable.Lock(t.Context(), h.Path(outbox.LockDrain), 0)
@@ -43,7 +43,7 @@ func offline(t testing.TB) *Governor {
 }
 
 // wantRecords checks the log, in which each call is "command:decision:result", and the number of items in the outbox.
-func wantRecords(t *testing.T, h *Governor, items int, want ...string) {
+func wantRecords(t *testing.T, h *testHome, items int, want ...string) {
 	t.Helper()
 	var got []string
 	for _, r := range logged(t, h) {
@@ -69,11 +69,11 @@ func TestRepeats(t *testing.T) {
 		{askedCommand, true, effect.Ask, "ask:done"},
 	} {
 		h := offline(t)
-		both := []*Governor{h, reopen(t, h)}
+		both := []*testHome{h, reopen(t, h)}
 		call := shellCall(t, "t1", c.command)
 		call.CanAsk = c.canAsk
 		attendOffline(t, h, call.Agent)
-		got := make([]Decision, 6)
+		got := make([]govern.Decision, 6)
 		var all sync.WaitGroup
 		for i := range got {
 			all.Go(func() { got[i] = both[i%2].Before(t.Context(), call) })
@@ -83,7 +83,7 @@ func TestRepeats(t *testing.T) {
 		if c.verdict != effect.Deny {
 			for i := range got {
 				all.Go(func() {
-					if err := both[i%2].After(t.Context(), call, Result{}); err != nil {
+					if err := both[i%2].After(t.Context(), call, govern.Result{}); err != nil {
 						t.Error(err)
 					}
 				})
@@ -91,15 +91,15 @@ func TestRepeats(t *testing.T) {
 		}
 
 		all.Wait()
-		got = slices.Concat(got, []Decision{h.Before(t.Context(), call)})
-		if len(slices.CompactFunc(slices.Clone(got), func(a, b Decision) bool { return reflect.DeepEqual(a, b) })) != 1 || got[0].Verdict != c.verdict || got[0].Warning != "" {
+		got = slices.Concat(got, []govern.Decision{h.Before(t.Context(), call)})
+		if len(slices.CompactFunc(slices.Clone(got), func(a, b govern.Decision) bool { return reflect.DeepEqual(a, b) })) != 1 || got[0].Verdict != c.verdict || got[0].Warning != "" {
 			t.Errorf("%s: the answers are %+v, want %s each time", c.command, got, c.verdict)
 		}
 		if _, err := h.Approvals().WaitingCall(got[0].Approval); (err == nil) != (c.log == "ask:") {
 			t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
 		}
 
-		succeed(t, h.End(t.Context(), Session{Agent: call.Agent, ID: call.Session}))
+		succeed(t, h.End(t.Context(), record.Session{Agent: call.Agent, ID: call.Session}))
 		if c.verdict == effect.Deny {
 			wantRecords(t, h, 1, c.command+":"+c.log) // the turn has no session to close
 		} else { // the last answer has let it run again
@@ -111,13 +111,13 @@ func TestRepeats(t *testing.T) {
 func TestOneIDWithOtherInputs(t *testing.T) {
 	h := offline(t)
 	first, second := shellCall(t, "t1", "make a"), shellCall(t, "t1", "make b")
-	for _, c := range []*Call{first, shellCall(t, "t1", deniedCommand), second, first} {
+	for _, c := range []*policy.Call{first, shellCall(t, "t1", deniedCommand), second, first} {
 		if d := h.Before(t.Context(), c); (d.Verdict == effect.Allow) != (c == first || c == second) {
 			t.Errorf("%s gets %+v, want that only make runs", c.Input.AppendCanonical(nil), d)
 		}
 	}
 
-	succeed(t, h.After(t.Context(), first, Result{}), h.After(t.Context(), first, Result{}), h.After(t.Context(), second, Result{
+	succeed(t, h.After(t.Context(), first, govern.Result{}), h.After(t.Context(), first, govern.Result{}), h.After(t.Context(), second, govern.Result{
 		Failed: true,
 	}))
 	wantRecords(t, h, 3, "make a:allow:done", deniedCommand+":deny:", "make b:allow:failed")
@@ -127,10 +127,10 @@ func TestOneIDWithOtherInputs(t *testing.T) {
 func TestOtherRepeatedResults(t *testing.T) {
 	h := offline(t)
 	h.Before(t.Context(), shellCall(t, "t2", "make b"))
-	for _, c := range []*Call{
+	for _, c := range []*policy.Call{
 		shellCall(t, "t1", "make a"), shellCall(t, "t2", "make changed"), shellCall(t, "", "make c"),
 	} {
-		succeed(t, h.After(t.Context(), c, Result{}), h.After(t.Context(), c, Result{}))
+		succeed(t, h.After(t.Context(), c, govern.Result{}), h.After(t.Context(), c, govern.Result{}))
 	}
 	wantRecords(t, h, 4, "make b:allow:done", "make a::done", "make c::done", "make c::done")
 }
@@ -149,10 +149,10 @@ func TestResultRepeatedAfterACrash(t *testing.T) {
 		h.Before(t.Context(), c)
 		var first sync.WaitGroup
 		first.Go(func() {
-			t.Errorf("the report did not reach %s: %v", point, crashing.After(t.Context(), c, Result{}))
+			t.Errorf("the report did not reach %s: %v", point, crashing.After(t.Context(), c, govern.Result{}))
 		})
 		first.Wait()
-		succeed(t, h.After(t.Context(), c, Result{}))
+		succeed(t, h.After(t.Context(), c, govern.Result{}))
 		if waiting(t, h) != 1 {
 			t.Errorf("after a crash at %s, the outbox has %d items, want 1", point, waiting(t, h))
 		}
@@ -187,7 +187,7 @@ func TestSecurityCallThatRunsAgainIsRecorded(t *testing.T) {
 	for _, failed := range []bool{true, false} {
 		h.Before(t.Context(), c)
 		h.Before(t.Context(), c)
-		succeed(t, h.After(t.Context(), c, Result{Failed: failed}), h.After(t.Context(), c, Result{Failed: failed}))
+		succeed(t, h.After(t.Context(), c, govern.Result{Failed: failed}), h.After(t.Context(), c, govern.Result{Failed: failed}))
 	}
 
 	wantRecords(t, h, 2, "make:allow:failed", "make:allow:done")
@@ -204,12 +204,10 @@ func TestSecurityForgedAnswersAllowNothing(t *testing.T) {
 	h := offline(t)
 	for _, command := range []string{deniedCommand, askedCommand} {
 		c := shellCall(t, "t1", command)
-		change(t, h, func(tx *store.Tx) {
-			forged := h.newAttempt(c, time.Now()).pending
-			forged.Session = "approved"
-			forged.save(tx)
-			tx.PutAnswer(h.keysOf(c).question, store.Answer{Record: forged.Record, Said: "allow"})
-		})
+		forged := h.NewAttempt(t, c)
+		forged.Pending.Session = "approved"
+		succeed(t, record.New(h.Home).StoreToolCall(t.Context(), forged, effect.Allow, ""))
+
 		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny {
 			t.Errorf("%s: %+v, want a denial", command, d)
 		}
@@ -236,7 +234,7 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	}
 
 	all.Wait()
-	succeed(t, reopen(t, h).After(t.Context(), c, Result{}), h.After(t.Context(), shellCall(t, "t2", "ls"), Result{}))
+	succeed(t, reopen(t, h).After(t.Context(), c, govern.Result{}), h.After(t.Context(), shellCall(t, "t2", "ls"), govern.Result{}))
 	flush(t, h)
 	wantRecords(t, h, 0, askedCommand+":ask:", askedCommand+":ask:done", "ls::done")
 	if used := slices.DeleteFunc(ledger(t, n), func(p recordedProof) bool { return p.data["approval"] != w.Call }); len(used) != 1 {
@@ -247,25 +245,14 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	}
 }
 
-func TestApprovedCallsAreBounded(t *testing.T) {
-	h := newHome(t)
-	for range approvedMax + 1 {
-		h.approved.add(&Call{}, &pendingCall{Request: &approval.Request{}})
-	}
-
-	if len(h.approved.calls) != approvedMax {
-		t.Errorf("%d approved calls are remembered, want %d", len(h.approved.calls), approvedMax)
-	}
-}
-
 func TestInvalidCalls(t *testing.T) {
 	h := offline(t)
-	for _, c := range []*Call{
+	for _, c := range []*policy.Call{
 		{Tool: "Read"},
 		{Session: "s"},
 		{Session: "s", Tool: "Read", ID: strings.Repeat("x", redact.IDBytesMax+1)},
 	} {
-		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || h.After(t.Context(), c, Result{}) == nil {
+		if d := h.Before(t.Context(), c); d.Verdict != effect.Deny || h.After(t.Context(), c, govern.Result{}) == nil {
 			t.Errorf("%+v: %+v, want a denial and an error", c, d)
 		}
 	}
@@ -280,9 +267,9 @@ func TestSecurityBareInputIsJudged(t *testing.T) {
 		`"ls"`:               effect.Allow,
 		`null`:               effect.Allow,
 	} {
-		input, err := ParseInput([]byte(text))
+		input, err := policy.ParseInput([]byte(text))
 		succeed(t, err)
-		if d := h.Before(t.Context(), &Call{Session: "s", Tool: "Bash", Input: input}); d.Verdict != want {
+		if d := h.Before(t.Context(), &policy.Call{Session: "s", Tool: "Bash", Input: input}); d.Verdict != want {
 			t.Errorf("%s: %+v, want %s", text, d, want)
 		}
 	}
@@ -290,11 +277,11 @@ func TestSecurityBareInputIsJudged(t *testing.T) {
 
 // TestChangesApplyToTheNextCall changes each file of the settings while a Governor runs, as in a service.
 func TestChangesApplyToTheNextCall(t *testing.T) {
-	changes := map[string]func(*Governor) error{
-		"a stricter mode": func(h *Governor) error {
+	changes := map[string]func(*testHome) error{
+		"a stricter mode": func(h *testHome) error {
 			return reopen(t, h).Configure(func(c *settings.Config) { c.Mode = settings.Enforce })
 		},
-		"a withdrawal": func(h *Governor) error { return reopen(t, h).Withdraw(settings.SettingMode) },
+		"a withdrawal": func(h *testHome) error { return reopen(t, h).Withdraw(settings.SettingMode) },
 		"a name":       editConfig(func(c *settings.Config) { c.Name += "-2" }),
 	}
 
@@ -307,7 +294,7 @@ func TestChangesApplyToTheNextCall(t *testing.T) {
 		settings.FileReceiver:          "{}",
 		settings.FileTeam:              "{}",
 	} {
-		changes[file] = func(h *Governor) error { return plant(h, file, text) }
+		changes[file] = func(h *testHome) error { return plant(h, file, text) }
 	}
 
 	for name, change := range changes {

@@ -1,17 +1,19 @@
-package govern
+package govern_test
 
 import (
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
@@ -128,7 +130,7 @@ func checkBundles(t *testing.T, doc *federation.Document, url string, proofs ...
 }
 
 // checkDigest checks that only the owner can open a digest.
-func checkDigest(t *testing.T, h *Governor, p recordedProof, text string) {
+func checkDigest(t *testing.T, h *testHome, p recordedProof, text string) {
 	t.Helper()
 	input, ok := p.data["input"].(map[string]any)
 	if !ok {
@@ -164,7 +166,7 @@ func TestFullRecords(t *testing.T) {
 
 	tell(t, h, bashAfter("s1", "t2", "make", wentWell))
 	tell(t, h, bashBefore("s1", "t3", "cat big"))
-	tell(t, h, bashAfter("s1", "t3", "cat big", `"`+strings.Repeat("x", recordedBytesMax)+`"`))
+	tell(t, h, bashAfter("s1", "t3", "cat big", `"`+strings.Repeat("x", policy.RecordedBytesMax)+`"`))
 	flush(t, h)
 	proofs := ledger(t, n)
 	if got := story(proofs); got != "computing=done computing=done" { //nolint:dupword // two proofs
@@ -282,15 +284,15 @@ func TestChangedInput(t *testing.T) {
 // TestFaults: if the hook fails, it must deny calls that change something, and say what to do. Calls that only read may
 // run, so that the agent can help.
 func TestFaults(t *testing.T) {
-	for name, spoil := range map[string]func(h *Governor) error{
-		"a mistake in the configuration": func(h *Governor) error {
+	for name, spoil := range map[string]func(h *testHome) error{
+		"a mistake in the configuration": func(h *testHome) error {
 			return os.WriteFile(h.Path(settings.FileConfig), []byte(`{"mod":"observe"}`), 0o600)
 		},
-		"a configuration of others": func(h *Governor) error { return os.Chmod(h.Path(settings.FileConfig), 0o644) },
-		"a damaged secret": func(h *Governor) error {
+		"a configuration of others": func(h *testHome) error { return os.Chmod(h.Path(settings.FileConfig), 0o644) },
+		"a damaged secret": func(h *testHome) error {
 			return os.WriteFile(h.Path(settings.FileSecret), []byte("short"), 0o600)
 		},
-		"a damaged store": func(h *Governor) error {
+		"a damaged store": func(h *testHome) error {
 			return plant(h, store.File, "garbage")
 		},
 	} {
@@ -333,7 +335,7 @@ func TestFaults(t *testing.T) {
 
 // TestOnlyReads: harmless changes have no effects, but must not count as reading.
 func TestOnlyReads(t *testing.T) {
-	judge := NewJudge(settings.DefaultPolicy())
+	judge := policy.NewEvaluator(settings.DefaultPolicy())
 	for command, want := range map[string]bool{
 		"ls -la":                       true,
 		"cd /srv && df -h | head -n 3": true,
@@ -348,8 +350,8 @@ func TestOnlyReads(t *testing.T) {
 		"":                             false,
 	} {
 		e := eventFor(t, bashBefore("s", "t", command))
-		j := judge.Judge(toolCall(e, "/home/ada", ""))
-		if got := onlyReads(e, &j); got != want {
+		j := judge.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
+		if got := j.OnlyReads(e); got != want {
 			t.Errorf("%q only reads: %v, want %v", command, got, want)
 		}
 	}
@@ -362,8 +364,8 @@ func TestOnlyReads(t *testing.T) {
 	} {
 		e := eventFor(t, eventOf("PreToolUse",
 			"s", tool, "t", `"tool_input":{"file_path":"/home/ada/shop/a.txt","content":"x"}`))
-		j := judge.Judge(toolCall(e, "/home/ada", ""))
-		if got := onlyReads(e, &j); got != want {
+		j := judge.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
+		if got := j.OnlyReads(e); got != want {
 			t.Errorf("the tool %s only reads: %v, want %v", tool, got, want)
 		}
 	}
@@ -371,7 +373,7 @@ func TestOnlyReads(t *testing.T) {
 	fault := fmt.Errorf("write a note: %w", &os.PathError{Op: "write", Path: "/x", Err: syscall.ENOSPC})
 	e := eventFor(t, bashBefore("s", "t", "touch a"))
 	h := newHome(t)
-	a := h.afterFault(t.Context(), h.newAttempt(e, time.Now()), fault)
+	a := h.AfterFault(t, h.NewAttempt(t, e), fault)
 	if a.Verdict != effect.Deny || !strings.Contains(a.Warning, "free some space") || strings.Contains(a.Warning, "observe") {
 		t.Errorf("with a full disk: %+v, want a denial, and advice that can be followed", a)
 	}
@@ -392,7 +394,27 @@ func TestFullOutbox(t *testing.T) {
 	if s := tell(t, h, bashBefore("s1", "t3", "ls")); s.decision() != "" {
 		t.Errorf("at the limit, a call that reads: %+v", s)
 	}
-	if err := h.After(t.Context(), shellCall(t, "t1", "make test"), Result{}); !errors.Is(err, outbox.ErrFull) {
+	if err := h.After(t.Context(), shellCall(t, "t1", "make test"), govern.Result{}); !errors.Is(err, outbox.ErrFull) {
 		t.Errorf("append: %v, want %v", err, outbox.ErrFull)
+	}
+}
+
+// A home need not have the name .bizra.
+func TestSecurityAnotherHomeIsGuarded(t *testing.T) {
+	user := t.TempDir()
+	t.Setenv("HOME", user)
+	h, err := open(filepath.Join(user, ".config", "bizra"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	t.Setenv("BIZRA_HOME", h.Dir)
+	if err := h.Configure(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:1"} }); err != nil {
+		t.Fatal(err)
+	}
+
+	input := fmt.Sprintf(`"tool_input":{"file_path":%q,"content":"{\"mode\":\"observe\"}"}`, h.Path(settings.FileConfig))
+	if s := tell(t, h, eventOf("PreToolUse", "s1", "Write", "t1", input)); s.decision() != "deny" {
+		t.Error("an agent may overwrite hook.json in BIZRA_HOME")
 	}
 }

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"context"
@@ -111,13 +111,13 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-func pauses(t testing.TB, h *Governor) (all map[string]store.Pause) {
+func pauses(t testing.TB, h *testHome) (all map[string]store.Pause) {
 	t.Helper()
 	succeed(t, h.Store.View(func(tx *store.Tx) { all = tx.Pauses() }))
 	return all
 }
 
-func setPause(t testing.TB, h *Governor, pause store.Pause) {
+func setPause(t testing.TB, h *testHome, pause store.Pause) {
 	t.Helper()
 	change(t, h, func(tx *store.Tx) { tx.PutPause(pause) })
 }

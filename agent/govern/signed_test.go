@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
@@ -18,19 +19,12 @@ import (
 	"github.com/bizra/bizra/pci"
 )
 
-func succeed(t testing.TB, errs ...error) {
-	t.Helper()
-	if err := errors.Join(errs...); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func plant(h *Governor, file, text string) error {
+func plant(h *testHome, file, text string) error {
 	return os.WriteFile(h.Path(file), []byte(text), homefile.FileMode)
 }
 
 // signedHome returns the default home of a new user, whose approver has signed a mode.
-func signedHome(t *testing.T, mode string) (*Governor, pci.Signer) {
+func signedHome(t *testing.T, mode string) (*testHome, pci.Signer) {
 	t.Helper()
 	user := t.TempDir()
 	t.Setenv("HOME", user)
@@ -47,13 +41,13 @@ func signedHome(t *testing.T, mode string) (*Governor, pci.Signer) {
 	return h, key
 }
 
-func denies(t *testing.T, h *Governor) bool {
+func denies(t *testing.T, h *testHome) bool {
 	t.Helper()
 	return tell(t, h, bashBefore("s", "t", deniedCommand)).decision() == "deny"
 }
 
 // unsignedIn returns the settings that a new process reports as unsigned.
-func unsignedIn(t *testing.T, h *Governor) (names []string) {
+func unsignedIn(t *testing.T, h *testHome) (names []string) {
 	t.Helper()
 	again, err := open(h.Dir)
 	succeed(t, err)
@@ -65,8 +59,8 @@ func unsignedIn(t *testing.T, h *Governor) (names []string) {
 	return names
 }
 
-func editConfig(change func(*settings.Config)) func(*Governor) error {
-	return func(h *Governor) error {
+func editConfig(change func(*settings.Config)) func(*testHome) error {
+	return func(h *testHome) error {
 		c := h.Config
 		change(&c)
 		return plant(h, settings.FileConfig, string(homefile.Marshal(c)))
@@ -78,7 +72,7 @@ const weakPolicy = `{"region":"eu","policy_hash":"00","rules":[{"Name":"x","Deci
 func TestUnsignedChangesAreNotInForce(t *testing.T) {
 	for _, c := range []struct {
 		setting string
-		change  func(*Governor) error
+		change  func(*testHome) error
 	}{
 		{settings.SettingNodes, editConfig(func(c *settings.Config) { c.Nodes = []string{"http://127.0.0.1:2"} })},
 		{settings.SettingName, editConfig(func(c *settings.Config) { c.Name = "eve" })},
@@ -87,12 +81,12 @@ func TestUnsignedChangesAreNotInForce(t *testing.T) {
 		{settings.SettingArchive, editConfig(func(c *settings.Config) { c.Archive = "none" })},
 		{settings.SettingOnPass, editConfig(func(c *settings.Config) { c.OnPass = settings.PassAllow })},
 		{settings.SettingRecord, editConfig(func(c *settings.Config) { c.Record = settings.RecordFull })},
-		{settings.SettingReceiver, func(h *Governor) error { return plant(h, settings.FileReceiver, `{"url":"https://drop.example"}`) }},
-		{settings.SettingTeam, func(h *Governor) error { return plant(h, settings.FileTeam, `{"region":"eu","document":{}}`) }},
-		{settings.SettingRules, func(h *Governor) error { return plant(h, settings.FilePolicy, weakPolicy) }},
-		{settings.SettingApprover, func(h *Governor) error { return plant(h, settings.FileApprover, "another") }},
-		{settings.SettingApprover, func(h *Governor) error { return plant(h, settings.FileApprover+".pub", "another") }},
-		{settings.SettingApprover, func(h *Governor) error {
+		{settings.SettingReceiver, func(h *testHome) error { return plant(h, settings.FileReceiver, `{"url":"https://drop.example"}`) }},
+		{settings.SettingTeam, func(h *testHome) error { return plant(h, settings.FileTeam, `{"region":"eu","document":{}}`) }},
+		{settings.SettingRules, func(h *testHome) error { return plant(h, settings.FilePolicy, weakPolicy) }},
+		{settings.SettingApprover, func(h *testHome) error { return plant(h, settings.FileApprover, "another") }},
+		{settings.SettingApprover, func(h *testHome) error { return plant(h, settings.FileApprover+".pub", "another") }},
+		{settings.SettingApprover, func(h *testHome) error {
 			return errors.Join(os.Remove(h.ApproverPath()), os.Remove(h.Path(userhome.FileSigned)))
 		}},
 	} {
@@ -174,12 +168,12 @@ func TestSignedRulesStay(t *testing.T) {
 // After a team has removed a rule, the user must learn which rule stops a call, and why it still does.
 func TestRemovedRuleIsExplained(t *testing.T) {
 	h, _ := signedHome(t, settings.Enforce)
-	if got := tell(t, h, bashBefore("s", "t", deniedCommand)).reason(); strings.Contains(got, unsignedHint) {
+	if got := tell(t, h, bashBefore("s", "t", deniedCommand)).reason(); strings.Contains(got, govern.UnsignedHint) {
 		t.Errorf("nothing is unsigned: %s", got)
 	}
 
 	succeed(t, plant(h, settings.FilePolicy, weakPolicy))
-	if got := tell(t, h, bashBefore("s", "t2", "git reset --hard")).reason(); !strings.Contains(got, unsignedHint) {
+	if got := tell(t, h, bashBefore("s", "t2", "git reset --hard")).reason(); !strings.Contains(got, govern.UnsignedHint) {
 		t.Errorf("the reason does not mention the signature: %s", got)
 	}
 	if all := h.Approvals().WaitingCalls(); len(all) != 1 || all[0].Rule != "uncommitted-work" {

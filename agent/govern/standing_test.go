@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"fmt"
@@ -9,7 +9,9 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
@@ -33,15 +35,15 @@ func twoProjects(t *testing.T) (shop, other string) {
 	return shop, other
 }
 
-func commandIn(t *testing.T, agent, folder, command string) *Call {
+func commandIn(t *testing.T, agent, folder, command string) *policy.Call {
 	t.Helper()
 	input, err := pci.FromGo(map[string]any{"command": command})
 	succeed(t, err)
-	return &Call{Agent: agent, Session: "s", ID: store.NewID(), Tool: "Bash", Input: input, Folder: folder, CanAsk: true}
+	return &policy.Call{Agent: agent, Session: "s", ID: store.NewID(), Tool: "Bash", Input: input, Folder: folder, CanAsk: true}
 }
 
 // approveAlways signs a standing approval of the rule check-skipped for the agents "a" and "b".
-func approveAlways(t *testing.T, n *nodetest.Node, h *Governor, project string) *approval.StandingApproval {
+func approveAlways(t *testing.T, n *nodetest.Node, h *testHome, project string) *approval.StandingApproval {
 	t.Helper()
 	c, err1 := client.New(client.Config{URLs: []string{n.URL}})
 	s, err2 := h.Approvals().NewStanding("check-skipped", project, "")
@@ -54,7 +56,7 @@ func approveAlways(t *testing.T, n *nodetest.Node, h *Governor, project string) 
 	return s
 }
 
-func wantVerdict(t *testing.T, h *Governor, when string, c *Call, want effect.Verdict) {
+func wantVerdict(t *testing.T, h *testHome, when string, c *policy.Call, want effect.Verdict) {
 	t.Helper()
 	if got := h.Before(t.Context(), c); got.Verdict != want {
 		t.Errorf("%s: %+v, want %s", when, got, want)
@@ -83,7 +85,7 @@ func TestStandingApprovalStaysInItsProject(t *testing.T) {
 		{"check-skipped", "GIT_DIR=../other/.git " + skipsCheck, false},
 		{"check-skipped", skipsCheck + " && npm publish", false},
 		{"check-skipped", skipsCheck + " && " + deniedCommand, false},
-		{"check-skipped", skipsCheck + strings.Repeat(" a/b/c/d/e/f/g/h", standingLooksMax/8), false},
+		{"check-skipped", skipsCheck + strings.Repeat(" a/b/c/d/e/f/g/h", policy.ScopeLookupsMax/8), false},
 		{"publish-package", "npm publish", true},
 		{"publish-package", "npm publish ../other", false},
 		{"publish-package", "npm publish --prefix=link", false},
@@ -125,7 +127,8 @@ func TestStandingApprovalStaysInItsProject(t *testing.T) {
 	} {
 		s, err := h.Approvals().NewStanding(c.rule, shop, "")
 		succeed(t, err)
-		if h.covers(s, commandIn(t, "a", shop, c.command)) != c.covered {
+		scope := policy.Scope{Rule: s.Rule, Match: s.Match, Project: s.Project}
+		if h.Covers(t, scope, commandIn(t, "a", shop, c.command)) != c.covered {
 			t.Errorf("%s covers %.80s: %t, want %t", c.rule, c.command, !c.covered, c.covered)
 		}
 	}
@@ -154,7 +157,7 @@ func TestStandingApproval(t *testing.T) {
 	c := commandIn(t, "a", shop+"/src", skipsCheck)
 	wantVerdict(t, h, "in the project", c, effect.Allow)
 	wantVerdict(t, h, "a repeat", c, effect.Allow)
-	succeed(t, h.After(t.Context(), c, Result{Output: []byte("{}")}))
+	succeed(t, h.After(t.Context(), c, govern.Result{Output: []byte("{}")}))
 	if r := logged(t, h); len(r) != 1 || !r[0].Standing || r[0].Approval != s.ID || r[0].Approver == "" || r[0].Result != store.ResultDone {
 		t.Errorf("the log has %+v, want one call with a standing approval and its signer", r)
 	}

@@ -1,24 +1,23 @@
-package govern
+package govern_test
 
 import (
 	"net/http"
 	"slices"
-	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 // laptopOf returns a home whose approver has signed the default rules.
-func laptopOf(t *testing.T, n *nodetest.Node) *Governor {
+func laptopOf(t *testing.T, n *nodetest.Node) *testHome {
 	t.Helper()
 	home, key := signedHome(t, settings.Enforce)
 	succeed(t, home.Configure(func(c *settings.Config) { c.Nodes = []string{n.URL} }))
@@ -27,7 +26,7 @@ func laptopOf(t *testing.T, n *nodetest.Node) *Governor {
 }
 
 // containerOf returns a home whose invitation had the rules of [fsmtest.Rules], which the node's do not follow.
-func containerOf(t *testing.T, n *nodetest.Node) *Governor {
+func containerOf(t *testing.T, n *nodetest.Node) *testHome {
 	t.Helper()
 	reported, err := newHome(t, n.URL).Refresh(t.Context())
 	succeed(t, err)
@@ -54,7 +53,7 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 	every := func(effect.Rule) bool { return true }
 
 	for name, c := range map[string]struct {
-		open    func(*testing.T, *nodetest.Node) *Governor
+		open    func(*testing.T, *nodetest.Node) *testHome
 		removed func(effect.Rule) bool // from the region's rules
 		rule    string
 	}{
@@ -70,7 +69,7 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 			_, err := home.Refresh(t.Context())
 			succeed(t, err)
 
-			attempt := func() Decision {
+			attempt := func() govern.Decision {
 				call := eventFor(t, bashBefore("s", store.NewID(), askedCommand))
 				call.Agent = "bot"
 				return home.Before(t.Context(), call)
@@ -95,26 +94,5 @@ func TestOnlyTheMachineAsks(t *testing.T) {
 
 			wantWaiting("after the approval was used")
 		})
-	}
-}
-
-func TestTheLogCannotAddASignature(t *testing.T) {
-	home := newHome(t)
-	record := &store.LogLine{ID: store.NewID(), Approval: strings.Repeat("ab", 32)}
-
-	for name, c := range map[string]struct{ approval, awaits, differs string }{
-		"nobody was asked":        {differs: "approval"},
-		"a click":                 {approval: store.ApprovalClick, differs: "approval"},
-		"the attempt that waited": {awaits: record.Approval},
-		"the attempt that ran":    {approval: record.Approval},
-	} {
-		line := map[string]any{"id": record.ID, "digest": home.LogDigest(record)}
-		meta := map[string]any{"log": line, "awaits": c.awaits}
-		data, err := pci.FromGo(map[string]any{"effects": []any{}, "approval": c.approval, "meta": meta})
-		succeed(t, err)
-
-		if got := home.Compare(record, LoggedIn(data)); got != c.differs {
-			t.Errorf("%s: the log differs from the proof in %q, want %q", name, got, c.differs)
-		}
 	}
 }

@@ -1,4 +1,4 @@
-package govern
+package govern_test
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
@@ -14,11 +15,11 @@ import (
 	"github.com/bizra/bizra/test/kit/check"
 )
 
-func callOf(t *testing.T, tool, input string) *Call {
+func callOf(t *testing.T, tool, input string) *policy.Call {
 	t.Helper()
-	v, err := ParseInput([]byte(input))
+	v, err := policy.ParseInput([]byte(input))
 	succeed(t, err)
-	return &Call{Agent: "bot", Session: "s", ID: store.NewID(), Tool: tool, Input: v, Folder: "/home/ada/shop"}
+	return &policy.Call{Agent: "bot", Session: "s", ID: store.NewID(), Tool: tool, Input: v, Folder: "/home/ada/shop"}
 }
 
 // TestToolsNeedASignature: an agent that edits the copy of the rules cannot declare a payment harmless.
@@ -35,7 +36,7 @@ func TestToolsNeedASignature(t *testing.T) {
 	wantVerdict(t, h, "after it", callOf(t, "refund", `{"amount":21}`), effect.Allow)
 }
 
-func plantTools(t *testing.T, h *Governor, tools effect.Declarations) {
+func plantTools(t *testing.T, h *testHome, tools effect.Declarations) {
 	t.Helper()
 	policy := settings.DefaultPolicy()
 	policy.Region = "eu"
@@ -50,7 +51,7 @@ func TestCentralDeclarationsReplaceThoseInCode(t *testing.T) {
 		"mcp__a__get_*": {Does: "reads"},
 		"mcp__a__get_x": {Arguments: map[string]string{"text": "command"}},
 	})
-	policy, err := h.Policy()
+	active, err := h.Policy()
 	succeed(t, err)
 
 	for tool, rule := range map[string]string{
@@ -62,7 +63,7 @@ func TestCentralDeclarationsReplaceThoseInCode(t *testing.T) {
 		call := callOf(t, tool, `{"text":"`+deniedCommand+`"}`)
 		call.Declared = &effect.Declaration{Does: "changes"}
 		live := h.Before(t.Context(), call)
-		replayed := NewJudge(policy).JudgeCall(call, Machine{})
+		replayed := policy.NewEvaluator(active).Simulate(call, policy.Environment{})
 		if live.Rule != rule || replayed.Rule != rule {
 			t.Errorf("%s: %+v, and %+v in a replay; want the rule %q", tool, live, replayed, rule)
 		}
@@ -76,7 +77,7 @@ func TestChangedToolEndsApprovals(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
 	shop, _ := twoProjects(t)
-	settle := func(amount, declared, definition string) *Call {
+	settle := func(amount, declared, definition string) *policy.Call {
 		c := callOf(t, "settle", `{"amount":`+amount+`}`)
 		c.Folder = shop
 		c.Declared = &effect.Declaration{Does: "pays"}

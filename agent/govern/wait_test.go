@@ -1,6 +1,7 @@
-package govern
+package govern_test
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -10,6 +11,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/fsm/fsmtest"
@@ -63,7 +69,7 @@ func deskWith(t *testing.T, rules ...string) *desk {
 	return d
 }
 
-func (d *desk) laptop() *Governor {
+func (d *desk) laptop() *testHome {
 	home := newHome(d.t, d.node.URL)
 	_, err := home.Refresh(d.t.Context())
 	succeed(d.t, err)
@@ -71,7 +77,7 @@ func (d *desk) laptop() *Governor {
 }
 
 // replica returns a container with its own folder. Package attach tests replicas with their own keys.
-func (d *desk) replica() *Governor {
+func (d *desk) replica() *testHome {
 	home, err := openAlone(d.t.Context(), d.t.TempDir()+"/volume", settings.Alone{
 		AgentID:  "bot",
 		Key:      fsmtest.Key("bot"),
@@ -89,7 +95,7 @@ func (d *desk) replica() *Governor {
 	return home
 }
 
-func (d *desk) request(home *Governor, id string) *wire.Request {
+func (d *desk) request(home *testHome, id string) *wire.Request {
 	d.t.Helper()
 	flush(d.t, home)
 	found, err := d.region.Inbox(d.t.Context(), client.InboxQuery{Call: id})
@@ -105,14 +111,14 @@ func (d *desk) accepted(receipt *wire.Receipt, err error) {
 	succeed(d.t, receipt.Err())
 }
 
-func (d *desk) approve(home *Governor, id string) {
+func (d *desk) approve(home *testHome, id string) {
 	d.t.Helper()
 	grant := client.GrantFor(d.request(home, id), time.Now().Add(time.Hour))
 	d.accepted(d.region.Approve(d.t.Context(), grant, client.Operator(d.node.Operator)))
 }
 
 // steps returns how many proofs in the ledger are about a call.
-func (d *desk) steps(homes ...*Governor) int {
+func (d *desk) steps(homes ...*testHome) int {
 	d.t.Helper()
 	for _, home := range homes {
 		flush(d.t, home)
@@ -121,7 +127,7 @@ func (d *desk) steps(homes ...*Governor) int {
 }
 
 // wantListed checks the sorted decisions of the calls that the region lists, and that the log agrees with the ledger.
-func (d *desk) wantListed(home *Governor, want ...string) {
+func (d *desk) wantListed(home *testHome, want ...string) {
 	d.t.Helper()
 	flush(d.t, home)
 
@@ -139,9 +145,9 @@ func (d *desk) wantListed(home *Governor, want ...string) {
 	})
 
 	proofs, _ := ledgerFrom(d.t, d.node, 0)
-	_, differ, err := home.CompareLog(func(yield func(Entry, error) bool) {
+	_, differ, err := record.New(home.Home).CompareLog(func(yield func(record.Entry, error) bool) {
 		for _, proof := range slices.Backward(proofs) {
-			if data, err := pci.FromGo(proof.data); !yield(Entry{At: time.Now(), Data: data}, err) {
+			if data, err := pci.FromGo(proof.data); !yield(record.Entry{At: time.Now(), Data: data}, err) {
 				return
 			}
 		}
@@ -151,17 +157,17 @@ func (d *desk) wantListed(home *Governor, want ...string) {
 	}
 }
 
-func refundOf(t *testing.T, amount any) *Call {
+func refundOf(t *testing.T, amount any) *policy.Call {
 	t.Helper()
 	return callOf(t, "refund", fmt.Sprintf(`{"amount":%v}`, amount))
 }
 
-func clickable(call *Call) *Call {
+func clickable(call *policy.Call) *policy.Call {
 	call.CanAsk = true
 	return call
 }
 
-func wantWait(t *testing.T, home *Governor, call *Call, because string) (id string) {
+func wantWait(t *testing.T, home *testHome, call *policy.Call, because string) (id string) {
 	t.Helper()
 	got := home.Before(t.Context(), call)
 	if got.Verdict != effect.Deny || got.Approval == "" || !strings.Contains(got.Message(), because) {
@@ -170,7 +176,7 @@ func wantWait(t *testing.T, home *Governor, call *Call, because string) (id stri
 	return got.Approval
 }
 
-func wantFinalDenial(t *testing.T, home *Governor, call *Call, because string) {
+func wantFinalDenial(t *testing.T, home *testHome, call *policy.Call, because string) {
 	t.Helper()
 	got := home.Before(t.Context(), call)
 	if got.Verdict != effect.Deny || got.Approval != "" || !strings.Contains(got.Message(), because) {
@@ -179,7 +185,7 @@ func wantFinalDenial(t *testing.T, home *Governor, call *Call, because string) {
 }
 
 // runsAtOnce makes a call in each home at the same time, and returns how many may run.
-func runsAtOnce(t *testing.T, call *Call, homes ...*Governor) int32 {
+func runsAtOnce(t *testing.T, call *policy.Call, homes ...*testHome) int32 {
 	t.Helper()
 	var runs atomic.Int32
 	var all sync.WaitGroup
@@ -204,7 +210,7 @@ func TestAnApprovalRunsOnceOnAnyReplica(t *testing.T) {
 
 	id := wantWait(t, first, refundOf(t, 900), "bizra approve")
 	flush(t, first)
-	for _, home := range []*Governor{first, first, second} {
+	for _, home := range []*testHome{first, first, second} {
 		wantWait(t, home, refundOf(t, 900), id)
 	}
 	if steps := desk.steps(first, second); steps != 1 || len(logged(t, first)) != 1 {
@@ -234,7 +240,7 @@ func TestWhatAnApproverReads(t *testing.T) {
 	laptop, container := desk.laptop(), desk.replica()
 
 	long := strings.Repeat("word ", 8000)
-	call := func(amount int, token string) *Call {
+	call := func(amount int, token string) *policy.Call {
 		const input = `{"amount":%d,"order":9007199254740991,"password":"hunter2hunter2","note":"%s\n%s\npassword=\"Xk29fjLq0zPw\""}`
 		return callOf(t, "refund", fmt.Sprintf(input, amount, long, token))
 	}
@@ -243,7 +249,7 @@ func TestWhatAnApproverReads(t *testing.T) {
 		t.Errorf("without a team's rule, a laptop sent %.80s", text)
 	}
 
-	for home, amount := range map[*Governor]int{laptop: 9000, container: 900} {
+	for home, amount := range map[*testHome]int{laptop: 9000, container: 900} {
 		id := wantWait(t, home, call(amount, leakedToken), "")
 		details, err := desk.request(home, id).Details()
 		succeed(t, err)
@@ -263,7 +269,7 @@ func TestARejectionIsFinal(t *testing.T) {
 	desk := deskWith(t, asksLarge)
 	laptop := desk.laptop()
 
-	for asking, repeating := range map[*Governor]*Governor{laptop: laptop, desk.replica(): desk.replica()} {
+	for asking, repeating := range map[*testHome]*testHome{laptop: laptop, desk.replica(): desk.replica()} {
 		id := wantWait(t, asking, refundOf(t, 900), "")
 		request := desk.request(asking, id)
 		desk.accepted(desk.region.Reject(t.Context(), request, "refunded in May", client.Operator(desk.node.Operator)))
@@ -371,8 +377,8 @@ func TestReplicasCannotOverspend(t *testing.T) {
 	runCall(t, first, last) // a repeat counts once
 	wantFinalDenial(t, first, last, "250 of 250")
 
-	wantLeaves(t, first, "the first request to a model", promptTo(TierEdge, "hello"), true)
-	wantLeaves(t, second, "the second", promptTo(TierEdge, "hello"), false)
+	wantLeaves(t, first, "the first request to a model", promptTo(models.Edge, "hello"), true)
+	wantLeaves(t, second, "the second", promptTo(models.Edge, "hello"), false)
 }
 
 func TestAPersonDecidesAboveALimit(t *testing.T) {
@@ -394,19 +400,6 @@ func TestAPersonDecidesAboveALimit(t *testing.T) {
 	desk.approve(home, id)
 	runCall(t, home, refundOf(t, 100))
 	wantFinalDenial(t, home, refundOf(t, 100), "200 of 250")
-}
-
-func TestAWaitingCallTriesEachNewPeriod(t *testing.T) {
-	hourly := &effect.Rule{Name: "many", Decision: effect.Ask, Above: effect.Limit{Per: effect.Hour}}
-	att := &attempt{ruled: &RuleDecision{Counted: []*effect.Rule{hourly}}}
-	att.known = wire.Request{State: outcome.RequestPending, Rules: []string{hourly.Name}}
-
-	for age, want := range map[time.Duration]bool{time.Hour: false, -time.Hour: true} {
-		att.note.At = time.Now().Add(-age)
-		if got := att.isKnownToExceed(); got != want {
-			t.Errorf("%v after its last try, the call is known to exceed its limit: %t, want %t", age, got, want)
-		}
-	}
 }
 
 func TestARefusedRequestIsNotRepeated(t *testing.T) {
@@ -440,15 +433,15 @@ func TestGatewayThenSDK(t *testing.T) {
 	service := desk.laptop()
 	program := reopen(t, service)
 
-	written := func(tool string, amount int) *Call {
+	written := func(tool string, amount int) *policy.Call {
 		call := refundOf(t, amount)
 		call.Tool = tool
 		call.Agent = "token"
 		call.Session = "of the token"
-		call.Event = EventGateway
+		call.Event = policy.EventGateway
 		return call
 	}
-	typed := func(tool string, amount int) *Call {
+	typed := func(tool string, amount int) *policy.Call {
 		call := callOf(t, tool, fmt.Sprintf(`{"amount":%d.0,"currency":"EUR"}`, amount))
 		call.Defaults = []string{"currency"}
 		return call
@@ -471,21 +464,29 @@ func TestGatewayThenSDK(t *testing.T) {
 	chosen, elsewhere := typed("refund", 150), typed("refund", 150)
 	chosen.Defaults = nil
 	elsewhere.Folder = "/another/program"
-	for _, other := range []*Call{chosen, elsewhere, typed("refund", 151)} {
+	for _, other := range []*policy.Call{chosen, elsewhere, typed("refund", 151)} {
 		wantWait(t, program, other, "")
 	}
 
 	// An agent writes that the gateway has passed another amount.
+	larger := *refundOf(t, 240)
+	larger.Event = policy.EventGateway
+	arguments := service.NewAttempt(t, &larger).Pending.Arguments
 	change(t, service, func(tx *store.Tx) {
-		forged := decodePending(tx.PendingOffered("refund"))[0]
+		forged := pendingCalls(t, tx.PendingOffered("refund"))[0]
 		forged.Record = "forged"
-		forged.Arguments = service.argumentDigests(refundOf(t, 240).Input, nil)
-		forged.Request.Text = []byte(`{"amount":240}`)
+		forged.Arguments = arguments
+
+		var request approval.Request
+		succeed(t, json.Unmarshal(forged.Request, &request))
+		request.Text = []byte(`{"amount":240}`)
+		forged.Request = homefile.Marshal(&request)
+
 		forged.Data.Amounts["amount"] = 240 * effect.AmountUnit
-		forged.save(tx)
+		forge(tx, forged)
 	})
-	forgedFor := program.newAttempt(withDeclaration(program.Tools(), typed("refund", 240)), time.Now())
-	if program.sharesDecision(t.Context(), forgedFor) {
+	forgedFor := program.NewAttempt(t, typed("refund", 240))
+	if sharesApproval(t, program, forgedFor) {
 		t.Error("a forged pending call lets another amount share the approval")
 	}
 

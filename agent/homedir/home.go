@@ -39,7 +39,7 @@ func newHome(loaded *settings.Home) *Home {
 	return &Home{Home: loaded, Store: records, outbox: outbox.New(loaded.Settings, records)}
 }
 
-// OpenDefault opens the home of this user's agents. If there is none, it returns [ErrNotSetUp].
+// OpenDefault opens the home of this user's agents. If there is none, it returns [userdir.ErrNotSetUp].
 func OpenDefault() (*Home, error) {
 	d, err := userdir.Find()
 	if err != nil {

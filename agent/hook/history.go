@@ -16,7 +16,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/guard/condition"
@@ -36,9 +37,9 @@ const (
 // History finds out what the guard would have done about the tool calls in transcripts of Claude Code and Codex. It
 // only reads.
 type History struct {
-	Judge    *govern.Judge
+	Judge    *policy.Evaluator
 	Who      *effect.Who    // the agent that made the calls; see [effect.Call]
-	Own      string         // see [govern.Machine]
+	Own      string         // see [policy.Environment]
 	Checkout string         // if set, the absolute path of a folder that is read in place of the transcripts' project
 	List     bool           // report every interruption
 	Progress func(done int) // receives the number of files that are read
@@ -139,7 +140,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	for range min(readersMax, runtime.GOMAXPROCS(0)) {
 		readers.Go(func() {
 			for name := range queue {
-				session := &pastSession{judge: h.Judge, origins: govern.NewOrigins()}
+				session := &pastSession{judge: h.Judge, origins: injection.NewReplay()}
 				skipped, err := readTranscript(name, session.read, func(c pastCall) bool {
 					h.judge(name, &c, session)
 					return ctx.Err() == nil
@@ -233,63 +234,64 @@ func (h *History) count(file string, c *pastCall, missing bool) bool {
 
 // pastSession is what a transcript has shown so far.
 type pastSession struct {
-	judge   *govern.Judge
+	judge   *policy.Evaluator
 	earlier []condition.EarlierCall
-	origins *govern.Origins
+	origins *injection.Replay
 	running []runningCall
 
 	turnCalls int64 // since the last prompt
 }
 
 type runningCall struct {
-	call    *govern.Call
-	machine govern.Machine
+	call *policy.Call
+	env  policy.Environment
 }
 
 func (s *pastSession) read(text pastText) {
 	if text.prompt != "" {
 		s.turnCalls = 0
-		s.origins.Prompt(text.prompt)
+		s.origins.AddPrompt(text.prompt)
 		return
 	}
 
 	if at := slices.IndexFunc(s.running, func(r runningCall) bool { return r.call.ID == text.call }); at >= 0 {
-		s.judge.Ran(s.running[at].call, s.running[at].machine, text.output)
+		ran := s.running[at]
+		s.origins.AddResult(s.judge.SimulateTrace(ran.call, ran.env), text.output)
 		s.running = slices.Delete(s.running, at, at+1)
 	}
 }
 
 // judge judges a call after the earlier ones of its session, and adds it to them.
 func (h *History) judge(file string, past *pastCall, session *pastSession) {
-	machine := govern.Machine{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who}
-	machine.Earlier = session.earlier
-	machine.Origins = session.origins
-	machine.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
-	machine.Project = h.projectOf(past.folder, machine.Home)
-	if machine.Project != "" {
-		machine.View.Checkout = place.Unix(h.Checkout)
+	env := policy.Environment{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who}
+	env.Earlier = session.earlier
+	env.Rate = session.origins.Rate
+	env.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
+	env.Project = h.projectOf(past.folder, env.Home)
+	if env.Project != "" {
+		env.View.Checkout = place.Unix(h.Checkout)
 	}
 
 	// The session went on as if the call had run, whatever the rules say about it today.
-	input, err := govern.ParseInput(past.input)
-	call := &govern.Call{ID: past.id, Tool: past.tool, Input: input, Folder: past.folder}
-	session.earlier = append(session.earlier, h.Judge.AsEarlier(call, machine.Now))
+	input, err := policy.ParseInput(past.input)
+	call := &policy.Call{ID: past.id, Tool: past.tool, Input: input, Folder: past.folder}
+	session.earlier = append(session.earlier, h.Judge.AsEarlier(call, env.Now))
 	if !past.unseen {
 		session.turnCalls++
-		session.running = append(session.running, runningCall{call, machine})
+		session.running = append(session.running, runningCall{call, env})
 		session.running = session.running[max(len(session.running)-runningMax, 0):]
 	}
 
-	if !h.count(file, past, machine.Project == "" && !isFolder(past.folder)) {
+	if !h.count(file, past, env.Project == "" && !isFolder(past.folder)) {
 		return
 	}
 
-	v := govern.RuleDecision{Verdict: effect.Deny, Rule: ruleUnreadable}
+	v := policy.Ruling{Verdict: effect.Deny, Rule: ruleUnreadable}
 	if err == nil {
-		v = h.Judge.JudgeCall(call, machine)
+		v = h.Judge.Simulate(call, env)
 	}
 
-	h.countConduct(session.turnCalls, v.Forbidden, machine.Now)
+	h.countConduct(session.turnCalls, v.Forbidden, env.Now)
 	if v.Verdict != effect.Allow {
 		h.add(Interruption{
 			Replayed{ID: past.id, Verdict: v.Verdict, Rule: v.Rule, Effects: v.Effects},

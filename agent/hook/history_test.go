@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 )
 
@@ -51,7 +51,7 @@ func replayHistory(t *testing.T, checkout string, transcripts ...string) *Report
 		t.Fatal(err)
 	}
 
-	h := History{Judge: govern.NewJudge(settings.DefaultPolicy()), Checkout: checkout, List: true, Progress: func(int) {}}
+	h := History{Judge: policy.NewEvaluator(settings.DefaultPolicy()), Checkout: checkout, List: true, Progress: func(int) {}}
 	r, err := h.Replay(t.Context(), files)
 	if err != nil || r.Transcripts != len(transcripts) {
 		t.Fatalf("read %d of %d transcripts: %v", r.Transcripts, len(transcripts), err)
@@ -163,7 +163,7 @@ func TestHistoryExamples(t *testing.T) {
 
 func TestHistoryFails(t *testing.T) {
 	file := filepath.Join(plant(t, map[string]string{"a": claudeLine(1, "/home/ada/shop", "ls")}), "a")
-	h := History{Judge: govern.NewJudge(settings.DefaultPolicy()), Progress: func(int) {}}
+	h := History{Judge: policy.NewEvaluator(settings.DefaultPolicy()), Progress: func(int) {}}
 	if _, err := h.Replay(t.Context(), []string{file, file + ".gone"}); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("with a missing file: %v", err)
 	}

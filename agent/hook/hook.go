@@ -20,6 +20,9 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/relay"
+	"github.com/bizra/bizra/agent/memory"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/userhome"
@@ -96,13 +99,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 		call.AgentVersion = versions.Of(event)
 	}
 
-	session := govern.Session{
-		Agent:    call.Agent,
-		ID:       call.Session,
-		Folder:   call.Folder,
-		Refused:  FindRefusal,
-		Memories: memoriesFor(call),
-	}
+	session := record.Session{Agent: call.Agent, ID: call.Session, Folder: call.Folder, Refused: FindRefusal}
 
 	switch {
 	case err != nil && event.Kind == agentcli.BeforeTool:
@@ -118,15 +115,33 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 		err = o.Governor.Prompt(ctx, session, event.Prompt)
 		err = cmp.Or(err, o.Governor.NextTurn(ctx, session))
 	case event.Kind == agentcli.SessionBegin:
-		reply.Context, reply.Warning, err = o.Governor.Begin(ctx, session)
+		err = o.begin(ctx, session, reply)
 	default:
 		err = o.Governor.End(ctx, session)
 	}
 
 	if err != nil {
-		reply.Warning = "bizra could not record this: " + govern.Explain(err)
+		reply.Warning = "bizra could not record this: " + record.Explain(err)
 	}
 	return reply
+}
+
+// begin tells a new session what it should know.
+func (o *Options) begin(ctx context.Context, session record.Session, reply *agentcli.Answer) error {
+	heldBack, err := o.Governor.Begin(ctx, session)
+	if err != nil {
+		return err
+	}
+
+	current, err := o.Home.Current()
+	if err != nil {
+		return err
+	}
+
+	briefing, err := memory.New(current, session.Agent, session.Folder).Brief(ctx)
+	reply.Context = briefing.ForAgent
+	reply.Warning = strings.TrimSpace(heldBack + "\n\n" + briefing.ForUser)
+	return err
 }
 
 func (o *Options) open() (err error) {
@@ -144,8 +159,8 @@ func (o *Options) open() (err error) {
 }
 
 // CallOf returns the tool call in an event, without the version of the CLI.
-func CallOf(e *agentcli.Event) *govern.Call {
-	c := &govern.Call{
+func CallOf(e *agentcli.Event) *policy.Call {
+	c := &policy.Call{
 		Agent:        e.CLI,
 		Session:      e.Session,
 		ID:           e.Call,
@@ -187,7 +202,7 @@ func answerOf(d govern.Decision) *agentcli.Answer {
 	return a
 }
 
-// FindRefusal is the [govern.RefusalFinder] of agent CLIs. Claude Code sends no event after a refusal, but notes it in
+// FindRefusal is the [record.RefusalFinder] of agent CLIs. Claude Code sends no event after a refusal, but notes it in
 // its transcript.
 func FindRefusal(transcript, id string) string {
 	switch agentcli.FindRefusal(transcript, id) {

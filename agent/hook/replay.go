@@ -14,8 +14,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/agent/internal/lineio"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/place"
 )
@@ -39,12 +41,12 @@ type Replayed struct {
 // is an event, or an object with the fields "event", "id" and "files". Replay calls each for every line that is not
 // empty. Without an id, it uses the line's number.
 //
-// Prompts and results are allowed, and count for the later calls of their session; see [govern.Judge.Ran].
-func Replay(j *govern.Judge, in io.Reader, each func(Replayed) error) error {
+// Prompts and results are allowed, and count for the later calls of their session; see [injection.Replay].
+func Replay(j *policy.Evaluator, in io.Reader, each func(Replayed) error) error {
 	r := bufio.NewReader(in)
 	sessions := &recentSessions{}
 	for number := 1; ; number++ {
-		line, err := govern.ReadLine(r, agentcli.EventBytesMax)
+		line, err := lineio.ReadLine(r, agentcli.EventBytesMax)
 		if err != nil && !errors.Is(err, io.EOF) {
 			return fmt.Errorf("read line %d: %w", number, err)
 		}
@@ -70,16 +72,16 @@ type recentSessions []recentSession
 
 type recentSession struct {
 	id      string
-	origins *govern.Origins
+	origins *injection.Replay
 }
 
-func (all *recentSessions) originsOf(id string) *govern.Origins {
+func (all *recentSessions) originsOf(id string) *injection.Replay {
 	session := recentSession{id: id}
 	if at := slices.IndexFunc(*all, func(other recentSession) bool { return other.id == id }); at >= 0 {
 		session = (*all)[at]
 		*all = slices.Delete(*all, at, at+1)
 	} else {
-		session.origins = govern.NewOrigins()
+		session.origins = injection.NewReplay()
 	}
 
 	if len(*all) == recentSessionsMax {
@@ -89,7 +91,7 @@ func (all *recentSessions) originsOf(id string) *govern.Origins {
 	return session.origins
 }
 
-func replay(judge *govern.Judge, sessions *recentSessions, line []byte) Replayed {
+func replay(judge *policy.Evaluator, sessions *recentSessions, line []byte) Replayed {
 	got := Replayed{Verdict: effect.Allow, Effects: []effect.Effect{}}
 	event := line
 	var outer struct{ ID, Event, Files json.RawMessage }
@@ -111,21 +113,22 @@ func replay(judge *govern.Judge, sessions *recentSessions, line []byte) Replayed
 		return got
 	}
 
-	machine := recordedMachine(e, files)
-	machine.Origins = sessions.originsOf(e.Session)
+	env := recordedMachine(e, files)
+	origins := sessions.originsOf(e.Session)
+	env.Rate = origins.Rate
 	switch e.Kind {
 	case agentcli.Prompt:
-		machine.Origins.Prompt(e.Prompt)
+		origins.AddPrompt(e.Prompt)
 	case agentcli.AfterTool:
-		judge.Ran(CallOf(e), machine, resultOf(e, &agentcli.Answer{}).Output)
+		origins.AddResult(judge.SimulateTrace(CallOf(e), env), resultOf(e, &agentcli.Answer{}).Output)
 	case agentcli.BeforeTool:
-		got.take(judge.JudgeCall(CallOf(e), machine))
+		got.take(judge.Simulate(CallOf(e), env))
 	default:
 	}
 	return got
 }
 
-func (r *Replayed) take(ruled govern.RuleDecision) {
+func (r *Replayed) take(ruled policy.Ruling) {
 	r.Verdict = ruled.Verdict
 	r.Rule = ruled.Rule
 	r.Effects = append(r.Effects, ruled.Effects...)
@@ -137,8 +140,8 @@ func (r *Replayed) take(ruled govern.RuleDecision) {
 
 // recordedMachine returns the machine of a recorded event. The names of files are relative to the event's folder, or
 // begin with / or ~/.
-func recordedMachine(e *agentcli.Event, files map[string]string) govern.Machine {
-	m := govern.Machine{Home: recordedHome(e)}
+func recordedMachine(e *agentcli.Event, files map[string]string) policy.Environment {
+	m := policy.Environment{Home: recordedHome(e)}
 	dir := place.Unix(e.Directory)
 	m.View.Files = map[string]string{}
 	for name, text := range files {

@@ -11,8 +11,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/internal/lineio"
 	"github.com/bizra/bizra/guard/place"
 )
 
@@ -82,7 +82,7 @@ func readTranscript(name string, read func(pastText), yield func(pastCall) bool)
 	ofSubagent := false
 	for r := bufio.NewReaderSize(f, 1<<16); err == nil; {
 		var text []byte
-		text, err = govern.ReadLine(r, agentcli.EventBytesMax)
+		text, err = lineio.ReadLine(r, agentcli.EventBytesMax)
 		text = bytes.TrimSpace(text)
 		var l transcriptLine
 		switch {

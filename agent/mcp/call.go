@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 )
@@ -29,7 +31,7 @@ const (
 
 // call is a tool call that was allowed. It is parked while the server waits for input, or runs it as a task.
 type call struct {
-	govern.Call
+	policy.Call
 	bytes       int
 	isResource  bool // it only stands for the reading of a resource, which is neither judged nor recorded
 	schema      pci.Value
@@ -82,17 +84,17 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 	state := req.params.At("requestState")
 	if input.Kind() == pci.NullKind {
 		// A hook reports a call without arguments in this form too.
-		input, _ = govern.ParseInput([]byte("{}"))
+		input, _ = policy.ParseInput([]byte("{}"))
 	}
 
 	pending := &call{
-		Call: govern.Call{
+		Call: policy.Call{
 			Agent:   agent,
 			Session: p.session,
 			Tool:    p.prefix + name,
 			Input:   input,
 			Folder:  p.Folder,
-			Event:   govern.EventMCP,
+			Event:   policy.EventMCP,
 		},
 	}
 
@@ -197,7 +199,7 @@ func (p *proxy) describe(ctx context.Context, r *request, pending *call) error {
 		pending.schema = definition.At("inputSchema")
 	}
 
-	_, err := govern.ParseInput(pending.Input.AppendCanonical(nil))
+	_, err := policy.ParseInput(pending.Input.AppendCanonical(nil))
 	err = errors.Join(err, lookalike(names(pending.Input), names(pending.schema.At("properties"))...), r.ctx.Err())
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -371,7 +373,7 @@ func (p *proxy) report(ctx context.Context, r result) {
 		err = p.Governor.After(ctx, &r.call.Call, govern.Result{Failed: r.failed, Output: output, Warn: p.warn})
 	}
 	if err != nil {
-		p.warn("could not record the result of " + r.call.Tool + ": " + govern.Explain(err))
+		p.warn("could not record the result of " + r.call.Tool + ": " + record.Explain(err))
 		return
 	}
 

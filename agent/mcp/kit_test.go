@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
@@ -30,11 +32,11 @@ func (l lines) Write(p []byte) (int, error) {
 type rules struct {
 	mu       sync.Mutex
 	approved bool
-	calls    []govern.Call
+	calls    []policy.Call
 	results  []string
 }
 
-func (g *rules) Before(_ context.Context, c *govern.Call) govern.Decision {
+func (g *rules) Before(_ context.Context, c *policy.Call) govern.Decision {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
@@ -53,16 +55,16 @@ func (g *rules) Before(_ context.Context, c *govern.Call) govern.Decision {
 	return govern.Decision{Verdict: effect.Allow}
 }
 
-func (g *rules) After(_ context.Context, _ *govern.Call, r govern.Result) error {
+func (g *rules) After(_ context.Context, _ *policy.Call, r govern.Result) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.results = append(g.results, fmt.Sprintf("%t %s", r.Failed, r.Output))
 	return nil
 }
 
-func (*rules) Read(context.Context, *govern.Call, []byte) error { return nil }
+func (*rules) Read(context.Context, *policy.Call, []byte) error { return nil }
 
-func (*rules) End(context.Context, govern.Session) error { return nil }
+func (*rules) End(context.Context, record.Session) error { return nil }
 
 // session is a proxy whose client and server the test plays.
 type session struct {

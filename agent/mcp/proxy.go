@@ -24,6 +24,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/pci"
 )
 
@@ -39,10 +41,10 @@ const (
 
 // Governor decides about calls and records them; see [govern.Governor].
 type Governor interface {
-	Before(context.Context, *govern.Call) govern.Decision
-	After(context.Context, *govern.Call, govern.Result) error
-	Read(ctx context.Context, call *govern.Call, output []byte) error
-	End(context.Context, govern.Session) error
+	Before(context.Context, *policy.Call) govern.Decision
+	After(context.Context, *policy.Call, govern.Result) error
+	Read(ctx context.Context, call *policy.Call, output []byte) error
+	End(context.Context, record.Session) error
 }
 
 // Server sends the messages from next to an MCP server, and calls receive with each line that comes back. It returns
@@ -137,7 +139,7 @@ func Run(outer context.Context, opts Options) error {
 	close(prox.results)
 	recorder.Wait()
 
-	session := govern.Session{Agent: agent, ID: prox.session, Folder: opts.Folder}
+	session := record.Session{Agent: agent, ID: prox.session, Folder: opts.Folder}
 	err := opts.Governor.End(context.WithoutCancel(ctx), session)
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		return errors.Join(cause, err)
@@ -363,7 +365,7 @@ func (p *proxy) observe(msg *message) (pass bool, done result) {
 			done = resultOf(req.call, msg.all)
 		}
 	case methodRead:
-		read := govern.Call{Agent: agent, Session: p.session, Tool: p.prefix + methodRead, Input: req.params}
+		read := policy.Call{Agent: agent, Session: p.session, Tool: p.prefix + methodRead, Input: req.params}
 		done = result{call: &call{Call: read, isResource: true}, output: answer.At("contents")}
 	case "tasks/get", "tasks/cancel":
 		done = p.taskState(req.params.At("taskId"), answer)

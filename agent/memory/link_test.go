@@ -6,19 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 )
-
-// newStore returns the person's memory in a new home, which has no region.
-func newStore(t *testing.T) *Store {
-	t.Helper()
-	home, err := homedir.Open(t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return OfPerson(home, t.TempDir())
-}
 
 func TestProjectName(t *testing.T) {
 	h, root := newStore(t), t.TempDir()

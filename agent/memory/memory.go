@@ -44,15 +44,22 @@ const answerTimeout = 30 * time.Second
 // Store is the memory of one agent in one project.
 type Store struct {
 	home          *homedir.Home
+	governor      *govern.Governor
 	agent, folder string
 	person        bool
 }
 
-// New returns the memory of an agent that works in a folder. agent is a [govern.Call.Agent], such as "claude-code".
-func New(home *homedir.Home, agent, folder string) *Store { return &Store{home, agent, folder, false} }
+// New returns the memory of an agent that works in a folder. agent is a [policy.Call.Agent], such as "claude-code".
+func New(home *homedir.Home, agent, folder string) *Store {
+	return &Store{home: home, governor: govern.New(home), agent: agent, folder: folder}
+}
 
 // OfPerson returns the memory of the [Person].
-func OfPerson(home *homedir.Home, folder string) *Store { return &Store{home, Person, folder, true} }
+func OfPerson(home *homedir.Home, folder string) *Store {
+	memories := New(home, Person, folder)
+	memories.person = true
+	return memories
+}
 
 // Note is a text to remember.
 type Note struct {
@@ -117,11 +124,11 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 	if err := s.checkMember(ctx, c, me.AgentID, note.Scope); err != nil {
 		return nil, err
 	}
-	attempt, err := govern.New(s.home).BeforeMemory(ctx, s.agent, s.folder, &note)
+	attempt, err := s.review(ctx, &note)
 	if err != nil {
 		return nil, err
 	}
-	if attempt.MustWait() {
+	if attempt.mustWait() {
 		found, err := c.Recall(ctx, wire.MemoryQuery{Query: note.Text, Scopes: []string{note.Scope}}, me.Key)
 		if err != nil {
 			return nil, err
@@ -130,23 +137,23 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 			return m.Text == note.Text && cmp.Or(note.Replaces, m.Replaces) == m.Replaces
 		}); at >= 0 {
 			known := client.RememberResult{ID: found[at].ID, Known: true}
-			return &Stored{RememberResult: known}, attempt.Done(ctx)
+			return &Stored{RememberResult: known}, attempt.done(ctx)
 		}
-		id, err := attempt.Wait(ctx)
+		id, err := attempt.wait(ctx)
 		return &Stored{Waiting: id}, err
 	}
 
 	r, err := c.Remember(ctx, note, me)
 	if err == nil {
-		return &Stored{RememberResult: *r}, attempt.Done(ctx)
+		return &Stored{RememberResult: *r}, attempt.done(ctx)
 	}
 
 	if _, asks := errors.AsType[*client.ApprovalError](err); asks {
-		id, err := attempt.Wait(ctx)
+		id, err := attempt.wait(ctx)
 		return &Stored{Waiting: id}, err
 	}
 	if _, refused := errors.AsType[*pci.Reject](err); refused {
-		err = errors.Join(fmt.Errorf("the region denied the memory: %w", err), attempt.Done(ctx))
+		err = errors.Join(fmt.Errorf("the region denied the memory: %w", err), attempt.done(ctx))
 	}
 	return nil, err
 }

@@ -47,6 +47,7 @@ type process struct {
 	Served           atomic.Bool // this process runs [Outbox.Serve]
 
 	wake       chan struct{} // tells [Outbox.Serve] of new items
+	refreshed  chan struct{} // see [Outbox.RulesRefreshed]
 	identities identities
 }
 
@@ -56,6 +57,7 @@ func New(inForce *settings.Settings, records *store.Store) *Outbox {
 		SubmitTimeout:    hookDrainTimeout,
 		AdmissionTimeout: admissionTimeout,
 		wake:             make(chan struct{}, 1),
+		refreshed:        make(chan struct{}, 1),
 		identities:       identities{byAgent: map[string]identity{}},
 	}}
 }

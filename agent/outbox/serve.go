@@ -21,11 +21,14 @@ const (
 	pauseFault       = 10 * time.Second // after any other error
 )
 
+// RulesRefreshed returns a channel that receives a value after [Outbox.Serve] has read the constitution. It is for one
+// receiver.
+func (o *Outbox) RulesRefreshed() <-chan struct{} { return o.refreshed }
+
 // Callbacks are what [Outbox.Serve] tells its service. None may be nil.
 type Callbacks struct {
-	Tidy      func()      // before each reading of the constitution, about once a minute
-	Refreshed func()      // after the constitution was read
-	Report    func(error) // with an error when something fails, and with nil when it works again
+	Tidy   func()      // before each reading of the constitution, about once a minute
+	Report func(error) // with an error when something fails, and with nil when it works again
 }
 
 // Serve submits the outbox until the context ends, and updates the home's copy of the constitution. Meanwhile, hooks
@@ -105,7 +108,7 @@ func (sub *submitter) refresh(ctx context.Context, service Callbacks) (next time
 		changed := sub.policy != nil && sub.policy.Hash != policy.Hash
 		sub.force = backOnline || changed
 		sub.policy = policy
-		service.Refreshed()
+		periodic.Wake(sub.refreshed)
 		return time.Now().Add(wait), nil
 	}
 

@@ -23,6 +23,8 @@ import (
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/autostart"
@@ -159,7 +161,7 @@ func (g *Governor) begin(ctx context.Context) {
 
 	var err error
 	if g.owner, err = g.governor.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
-		g.Warn("if this process is killed, its running calls are not recorded: %s", govern.Explain(err))
+		g.Warn("if this process is killed, its running calls are not recorded: %s", record.Explain(err))
 	}
 
 	// A service that restarts must get the outbox back, so this process never holds it for long beside one.
@@ -240,7 +242,7 @@ func (g *Governor) name(claimed string) string {
 }
 
 // Before is [govern.Governor.Before].
-func (g *Governor) Before(ctx context.Context, c *govern.Call) govern.Decision {
+func (g *Governor) Before(ctx context.Context, c *policy.Call) govern.Decision {
 	own := *c
 	err := g.awaitHome()
 	if err == nil {
@@ -250,7 +252,7 @@ func (g *Governor) Before(ctx context.Context, c *govern.Call) govern.Decision {
 	if err != nil {
 		return govern.Decision{
 			Verdict: effect.Deny,
-			Reason:  "bizra cannot judge this call, so it may not run. Tell the user: " + govern.Explain(err),
+			Reason:  "bizra cannot judge this call, so it may not run. Tell the user: " + record.Explain(err),
 		}
 	}
 
@@ -272,7 +274,7 @@ func (g *Governor) ready(ctx context.Context, agent string) error {
 
 // After is [govern.Governor.After], for a call that Before has allowed. It records the result even if the context has
 // ended.
-func (g *Governor) After(ctx context.Context, c *govern.Call, r govern.Result) error {
+func (g *Governor) After(ctx context.Context, c *policy.Call, r govern.Result) error {
 	if err := g.lastFault(); err != nil {
 		return err
 	}
@@ -282,7 +284,7 @@ func (g *Governor) After(ctx context.Context, c *govern.Call, r govern.Result) e
 }
 
 // Prompt is [govern.Governor.Prompt] for a message with the role "user"; see [agentcli.Typed].
-func (g *Governor) Prompt(ctx context.Context, s govern.Session, message string) error {
+func (g *Governor) Prompt(ctx context.Context, s record.Session, message string) error {
 	typed := agentcli.Typed(message)
 	if typed == "" {
 		return nil
@@ -294,7 +296,7 @@ func (g *Governor) Prompt(ctx context.Context, s govern.Session, message string)
 }
 
 // Read is [govern.Governor.Read].
-func (g *Governor) Read(ctx context.Context, c *govern.Call, output []byte) error {
+func (g *Governor) Read(ctx context.Context, c *policy.Call, output []byte) error {
 	if err := g.lastFault(); err != nil {
 		return err
 	}
@@ -304,7 +306,7 @@ func (g *Governor) Read(ctx context.Context, c *govern.Call, output []byte) erro
 }
 
 // End is [govern.Governor.End]. It records the end even if the context has ended.
-func (g *Governor) End(ctx context.Context, s govern.Session) error {
+func (g *Governor) End(ctx context.Context, s record.Session) error {
 	if g.lastFault() != nil {
 		return nil //nolint:nilerr // no call has run
 	}

@@ -12,8 +12,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/grant"
@@ -60,8 +61,8 @@ func install(t *testing.T, user string) *homedir.Home {
 	return home
 }
 
-func readTestFile(agent string) *govern.Call {
-	return &govern.Call{Agent: agent, Session: "s", ID: agent, Tool: "Read"}
+func readTestFile(agent string) *policy.Call {
+	return &policy.Call{Agent: agent, Session: "s", ID: agent, Tool: "Read"}
 }
 
 func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
@@ -94,7 +95,7 @@ func TestEveryFaultDeniesAndSaysWhatToDo(t *testing.T) {
 		if d := g.Before(t.Context(), readTestFile("bot")); d.Verdict != effect.Deny || !strings.Contains(d.Message(), c.want) {
 			t.Errorf("a call that only reads: %+v, want a denial with %q", d, c.want)
 		}
-		must(t, g.End(t.Context(), govern.Session{ID: "s"}))
+		must(t, g.End(t.Context(), record.Session{ID: "s"}))
 		must(t, g.Close(t.Context()))
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/protocol/action"
@@ -95,7 +96,7 @@ func openWith(t *testing.T, variable string) *Governor {
 // run makes a call that must be allowed.
 func run(t *testing.T, g *Governor, id string) {
 	t.Helper()
-	call := &govern.Call{Agent: "bot", Session: id, ID: id, Tool: "Read"}
+	call := &policy.Call{Agent: "bot", Session: id, ID: id, Tool: "Read"}
 
 	// On a busy machine, joining can take longer than a call waits.
 	check.Eventually(t, check.Patience, "the call "+id+" is allowed", func() bool {
@@ -226,7 +227,7 @@ func TestTheWithheldFormIsThatOfTheSDKs(t *testing.T) {
 func TestAnApprovalOutlastsItsContainer(t *testing.T) {
 	region := startTeam(t)
 	line := region.invite("pods")
-	input, err := govern.ParseInput([]byte(`{"amount":900}`))
+	input, err := policy.ParseInput([]byte(`{"amount":900}`))
 	must(t, err)
 
 	// Each attempt is made by a new container, with its own key and folders.
@@ -237,7 +238,7 @@ func TestAnApprovalOutlastsItsContainer(t *testing.T) {
 		run(t, container, "first")
 
 		pays := &effect.Declaration{Does: "pays"}
-		refund := &govern.Call{Session: "s", Tool: "refund", Input: input, Declared: pays, Folder: t.TempDir()}
+		refund := &policy.Call{Session: "s", Tool: "refund", Input: input, Declared: pays, Folder: t.TempDir()}
 		return container.Before(t.Context(), refund)
 	}
 

@@ -20,6 +20,9 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/internal/lineio"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/secret"
 )
@@ -52,10 +55,10 @@ func Run(ctx context.Context, opts Options) error {
 
 // governor is what this integration uses of [Governor].
 type governor interface {
-	Before(context.Context, *govern.Call) govern.Decision
-	After(context.Context, *govern.Call, govern.Result) error
-	Prompt(context.Context, govern.Session, string) error
-	End(context.Context, govern.Session) error
+	Before(context.Context, *policy.Call) govern.Decision
+	After(context.Context, *policy.Call, govern.Result) error
+	Prompt(context.Context, record.Session, string) error
+	End(context.Context, record.Session) error
 	Warn(format string, args ...any)
 }
 
@@ -74,7 +77,7 @@ type server struct {
 // session has the newest requests of a session that later ones must wait for. Each channel is closed when its request
 // is done.
 type session struct {
-	govern.Session
+	record.Session
 	calls    map[string]*call
 	reported chan struct{} // prompt, finish or end
 	ended    chan struct{} // end
@@ -160,7 +163,7 @@ func read(ctx context.Context, from io.Reader, requests chan<- *request) {
 	in := bufio.NewReaderSize(from, 64<<10)
 	for err := error(nil); err == nil; {
 		var line []byte
-		line, err = govern.ReadLine(in, lineBytesMax)
+		line, err = lineio.ReadLine(in, lineBytesMax)
 		if len(bytes.TrimSpace(line)) == 0 {
 			continue
 		}
@@ -241,7 +244,7 @@ func (s *server) start(slots chan struct{}, size int, after []chan struct{}, wor
 }
 
 // open adds a session. If there are too many, it ends one without calls; its next call would begin a new turn.
-func (s *server) open(ctx context.Context, c *govern.Call) *session {
+func (s *server) open(ctx context.Context, c *policy.Call) *session {
 	if len(s.sessions) >= sessionsMax {
 		for _, other := range s.sessions {
 			if len(other.calls) == 0 && other.ended == nil {
@@ -250,7 +253,7 @@ func (s *server) open(ctx context.Context, c *govern.Call) *session {
 			}
 		}
 	}
-	s.sessions[c.Session] = &session{Session: govern.Session{Agent: c.Agent, ID: c.Session}, calls: map[string]*call{}}
+	s.sessions[c.Session] = &session{Session: record.Session{Agent: c.Agent, ID: c.Session}, calls: map[string]*call{}}
 	return s.sessions[c.Session]
 }
 
@@ -322,10 +325,10 @@ func (s *server) prompt(ctx context.Context, open *session, r *request) {
 		open = s.open(ctx, &r.call)
 	}
 
-	conversation := govern.Session{ID: cmp.Or(r.call.Conversation, r.call.Session)}
+	conversation := record.Session{ID: cmp.Or(r.call.Conversation, r.call.Session)}
 	open.reported = s.start(s.recording, r.size, []chan struct{}{open.reported}, func() {
 		if err := s.Prompt(ctx, conversation, r.prompt); err != nil {
-			s.Warn("a prompt is ignored: %s", govern.Explain(err))
+			s.Warn("a prompt is ignored: %s", record.Explain(err))
 		}
 	}, func() {})
 }
@@ -351,7 +354,7 @@ func (s *server) finish(ctx context.Context, open *session, r *request) {
 		if c.allowed == nil {
 			s.Warn(notRunning, r.call.ID)
 		} else if err := s.After(ctx, &c.allowed.call, r.result); err != nil {
-			s.Warn("the result of the call %.40q is not recorded: %s", r.call.ID, govern.Explain(err))
+			s.Warn("the result of the call %.40q is not recorded: %s", r.call.ID, record.Explain(err))
 		}
 	}, func() {
 		s.count(c.allowed, -1)
@@ -375,7 +378,7 @@ func (s *server) end(ctx context.Context, open *session) {
 	var this chan struct{}
 	this = s.start(s.recording, 0, after, func() {
 		if err := s.End(ctx, ending); err != nil {
-			s.Warn("the end of the session %.40q is not recorded: %s", ending.ID, govern.Explain(err))
+			s.Warn("the end of the session %.40q is not recorded: %s", ending.ID, record.Explain(err))
 		}
 	}, func() {
 		for _, c := range calls {

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/governance/effect"
 )
 
@@ -33,7 +35,7 @@ func (r *recorder) note(list *[]string, text string) {
 	*list = append(*list, text)
 }
 
-func (r *recorder) Before(_ context.Context, c *govern.Call) govern.Decision {
+func (r *recorder) Before(_ context.Context, c *policy.Call) govern.Decision {
 	r.note(&r.events, "begin "+c.Session+c.ID)
 	switch c.Tool {
 	case "harm":
@@ -44,19 +46,19 @@ func (r *recorder) Before(_ context.Context, c *govern.Call) govern.Decision {
 	return govern.Decision{Verdict: effect.Allow}
 }
 
-func (r *recorder) After(_ context.Context, c *govern.Call, res govern.Result) error {
+func (r *recorder) After(_ context.Context, c *policy.Call, res govern.Result) error {
 	r.note(&r.events, "finish "+c.Session+c.ID)
 	r.note(&r.inputs, string(c.Input.AppendCanonical(nil)))
 	r.note(&r.outputs, fmt.Sprintf("%v %s", res.Failed, res.Output))
 	return nil
 }
 
-func (r *recorder) Prompt(_ context.Context, s govern.Session, text string) error {
+func (r *recorder) Prompt(_ context.Context, s record.Session, text string) error {
 	r.note(&r.events, "prompt "+s.ID+" "+text)
 	return nil
 }
 
-func (r *recorder) End(_ context.Context, s govern.Session) error {
+func (r *recorder) End(_ context.Context, s record.Session) error {
 	r.note(&r.events, "end "+s.ID)
 	return nil
 }

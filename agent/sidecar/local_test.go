@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
@@ -30,8 +31,8 @@ func onNewMachine(t *testing.T) string {
 // runProgram asks about one command in a governor of its own, and finishes the call if it may run.
 func runProgram(t *testing.T, opts Options, command string) govern.Decision {
 	t.Helper()
-	input, _ := govern.ParseInput(homefile.Marshal(map[string]string{"command": command}))
-	call := &govern.Call{Agent: "bot", Session: store.NewID(), ID: "c", Tool: "Bash", Input: input}
+	input, _ := policy.ParseInput(homefile.Marshal(map[string]string{"command": command}))
+	call := &policy.Call{Agent: "bot", Session: store.NewID(), ID: "c", Tool: "Bash", Input: input}
 
 	g := Open(t.Context(), io.Discard, opts)
 	decision := g.Before(t.Context(), call)

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/strictjson"
 	"github.com/bizra/bizra/pci"
@@ -28,7 +29,7 @@ type request struct {
 	op     string
 	text   string // to mask
 	prompt string
-	call   govern.Call
+	call   policy.Call
 	result govern.Result
 	size   int
 	fault  error // the fields before the fault are set, so that the request can still be answered
@@ -138,9 +139,9 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 		if string(value) == "null" {
 			value = []byte("{}")
 		}
-		r.call.Input, err = govern.ParseInput(value)
+		r.call.Input, err = policy.ParseInput(value)
 	case "context":
-		r.call.Context, err = govern.ParseInput(value)
+		r.call.Context, err = policy.ParseInput(value)
 	case "defaults":
 		err = json.Unmarshal(value, &r.call.Defaults)
 	case "rejected":

@@ -3,7 +3,7 @@ package sidecar
 import (
 	"testing"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -44,14 +44,14 @@ func TestAContainerFollowsItsOperators(t *testing.T) {
 	region.adopt("rules: [{name: off, deny: {tool: refund}}]")
 	line := region.invite("pods")
 
-	input, err := govern.ParseInput([]byte(`{"order":7}`))
+	input, err := policy.ParseInput([]byte(`{"order":7}`))
 	must(t, err)
 
 	wantRule := func(when, want string) {
 		t.Helper()
 		process := openWith(t, line)
 		run(t, process, when)
-		decision := process.Before(t.Context(), &govern.Call{Agent: "bot", Session: when, Tool: "refund", Input: input})
+		decision := process.Before(t.Context(), &policy.Call{Agent: "bot", Session: when, Tool: "refund", Input: input})
 		if decision.Rule != want || (decision.Verdict == effect.Allow) != (want == "") {
 			t.Errorf("%s, a refund gets %+v, want the rule %q", when, decision, want)
 		}

@@ -5,7 +5,7 @@ type Pending struct {
 	Record  string // id in the log
 	Session string // of the CLI
 	Key     string // by which a result finds its call; several calls may have one key
-	Call    []byte // what package govern needs to record it, as JSON
+	Call    []byte // what package record needs to record it, as JSON
 	Offered string // the tool by which an integration without the key finds the call, or ""; it is not read back
 }
 

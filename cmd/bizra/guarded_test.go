@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard"
@@ -22,7 +22,7 @@ func TestAgentsRunOnlyListedCommands(t *testing.T) {
 		"market epochs,market holders,market licenses,market show,models explain,models list,node,pattern list,"+
 		"pattern show,region nodes,replay,session list,session open,session show,session step,status,submit,verify,"+
 		"version,help", ",")
-	root, j := newRootCommand(), govern.NewJudge(settings.DefaultPolicy())
+	root, j := newRootCommand(), policy.NewEvaluator(settings.DefaultPolicy())
 	allows := func(args []string) bool {
 		call := guard.Call{
 			Tool:  "Bash",
@@ -30,7 +30,7 @@ func TestAgentsRunOnlyListedCommands(t *testing.T) {
 			Dir:   "/home/ada/shop",
 			Home:  "/home/ada",
 		}
-		return j.Judge(call).Verdict == effect.Allow
+		return j.EvaluateAnonymous(call).Verdict == effect.Allow
 	}
 
 	pathOf := func(c *cobra.Command) []string { return strings.Fields(c.CommandPath())[1:] }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -37,12 +38,12 @@ func (u *user) sdkCall(agent, tool string) string {
 		u.t.Fatal(err)
 	}
 
-	input, err := govern.ParseInput([]byte("{}")) // what the SDKs send for a tool without arguments
+	input, err := policy.ParseInput([]byte("{}")) // what the SDKs send for a tool without arguments
 	if err != nil {
 		u.t.Fatal(err)
 	}
 
-	call := &govern.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Input: input, Folder: u.home}
+	call := &policy.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Input: input, Folder: u.home}
 	g := govern.New(home)
 	if d := g.Before(u.t.Context(), call); d.Message() != "" {
 		return d.Message()

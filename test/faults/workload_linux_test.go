@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/memory"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/governance/effect"
@@ -233,11 +234,11 @@ func (w workload) governCalls() {
 	markDurable("setting up a workstation", "workstation")
 
 	governor := govern.New(home)
-	ask := func(command string, want effect.Verdict) *govern.Call {
+	ask := func(command string, want effect.Verdict) *policy.Call {
 		input, err := pci.FromGo(map[string]any{"command": command})
 		check.NoError(w.t, err)
 
-		call := &govern.Call{Agent: "claude-code", Session: "s", ID: uuid.NewString(), Tool: "Bash", Input: input}
+		call := &policy.Call{Agent: "claude-code", Session: "s", ID: uuid.NewString(), Tool: "Bash", Input: input}
 		if got := governor.Before(w.t.Context(), call); got.Verdict != want {
 			w.t.Fatalf("evaluate %q: got %+v, want %v", command, got, want)
 		}

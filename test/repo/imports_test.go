@@ -43,12 +43,16 @@ type restriction struct {
 
 const (
 	network = "net net/http/... "
+	sql     = "database/... modernc.org/... "
 	servers = "github.com/hashicorp/raft/... github.com/hashicorp/raft-wal/... github.com/hashicorp/raft-boltdb/... " +
 		"github.com/hashicorp/go-hclog github.com/libp2p/... github.com/cockroachdb/... go.etcd.io/... "
 
+	// The users of the governor.
+	integrations = "agent/hook/... agent/gateway/... agent/sidecar agent/mcp agent/memory "
+
 	// Tests may import these from any layer: the kits, and what lets a test run its package as the programs do.
 	forTests = "test/kit/... fsm/fsmtest sim/memnet sim/linear sim/rpcwire node/nodetest node/datadir " +
-		"agent/hook agent/govern agent/settings"
+		"agent/hook agent/policy agent/settings"
 )
 
 // restrictions has all other rules for imports, except those of determinism in .golangci.yml.
@@ -84,18 +88,44 @@ var restrictions = []restriction{
 		why:      "an agent waits for bizra-hook at each tool call, so it must stay small",
 	},
 	{
-		packages: "agent/govern agent/approval agent/outbox agent/settings agent/homefile agent/internal/redact",
-		never:    "agent/hook/... agent/gateway agent/sidecar agent/mcp database/... modernc.org/...",
+		packages: "agent/govern",
+		only: "agent/approval agent/homedir agent/homefile agent/injection agent/outbox agent/policy agent/record " +
+			"agent/settings agent/store governance/... guard/condition guard/origin guard/secret internal/...",
+		never:    network + "database/...",
+		unlinked: servers + integrations + "node/... storage/...",
+		why:      "the governor only coordinates its four steps: memories, model calls and the region belong to others",
+	},
+	{
+		packages: "agent/policy",
+		never:    network + sql + integrations + "sdk/go/client sdk/go/connect/... sdk/go/operate",
+		unlinked: servers + "agent/store agent/outbox agent/homedir node/... storage/...",
+		why:      "an evaluation uses neither the store nor the region: pass what it needs in policy.Facts",
+	},
+	{
+		packages: "agent/approval",
+		never:    sql + integrations + "agent/govern guard guard/condition guard/shell",
 		unlinked: servers + "node/... storage/...",
-		why:      "the governor knows no integration and no node, and only its store knows SQL",
+		why:      "it asks package policy about a call, and analyzes none itself",
+	},
+	{
+		packages: "agent/record agent/injection",
+		never:    network + sql + integrations + "agent/govern agent/approval sdk/go/client",
+		unlinked: servers + "node/... storage/...",
+		why:      "they store what they are told: they decide nothing, and do not ask the region",
+	},
+	{
+		packages: "agent/homedir agent/outbox agent/settings agent/homefile agent/internal/redact",
+		never:    sql + integrations + "agent/govern agent/policy agent/approval agent/record agent/injection",
+		unlinked: servers + "node/... storage/...",
+		why:      "a home knows no decision, no integration and no node, and only its store knows SQL",
 	},
 	{
 		packages: "agent/store",
-		never:    network + "agent/outbox agent/approval agent/govern storage/...",
+		never:    network + "agent/outbox agent/approval agent/record agent/govern storage/...",
 		why:      "the store decides nothing, sends nothing, and does not depend on the index",
 	},
 	{
-		packages: "agent/gateway",
+		packages: "agent/gateway/...",
 		never:    servers + "node/... storage/...",
 		why:      "it reaches the ledger only through the governor, and peers only through package pool",
 	},

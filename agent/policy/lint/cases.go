@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -17,7 +17,7 @@ import (
 // Rehearsal decides about example calls, one after the other. An allowed call counts toward limits, and later calls of
 // its session see it in `earlier`. A call that waits has not run.
 type Rehearsal struct {
-	judge  *govern.Judge
+	judge  *policy.Evaluator
 	rules  []effect.Rule
 	folder string
 	own    string
@@ -48,11 +48,11 @@ func amountOf(rule *effect.Rule, amounts map[string]int64) (millionths int64, kn
 	return millionths, known && millionths >= 0 && millionths <= effect.AmountMax
 }
 
-// NewRehearsal returns a rehearsal of calls in a folder. For own, see [govern.Machine].
-func NewRehearsal(policy *settings.Policy, folder, own string) *Rehearsal {
+// NewRehearsal returns a rehearsal of calls in a folder. For own, see [policy.Environment].
+func NewRehearsal(active *settings.Policy, folder, own string) *Rehearsal {
 	return &Rehearsal{
-		judge:   govern.NewJudge(policy),
-		rules:   Stacked(policy).Rules,
+		judge:   policy.NewEvaluator(active),
+		rules:   Stacked(active).Rules,
 		folder:  folder,
 		own:     own,
 		used:    map[window]int64{},
@@ -61,25 +61,25 @@ func NewRehearsal(policy *settings.Policy, folder, own string) *Rehearsal {
 }
 
 // Decide decides about the next call. It fails only for a command that is too long.
-func (r *Rehearsal) Decide(one *constitution.Case) (ruled govern.RuleDecision, err error) {
-	call := &govern.Call{Tool: one.Tool, Input: one.Args, Context: one.Context, Folder: r.folder}
+func (r *Rehearsal) Decide(one *constitution.Case) (ruled policy.Ruling, err error) {
+	call := &policy.Call{Tool: one.Tool, Input: one.Args, Context: one.Context, Folder: r.folder}
 	if one.Command != "" {
 		call.Tool = "Bash"
 		arguments, _ := json.Marshal(map[string]string{"command": one.Command}) // texts always have a JSON form
-		if call.Input, err = govern.ParseInput(arguments); err != nil {
+		if call.Input, err = policy.ParseInput(arguments); err != nil {
 			return ruled, fmt.Errorf("read the command: %w", err)
 		}
 	}
 
 	session := conversation{agent: one.Who.Agent, session: one.Session}
-	machine := govern.Machine{Own: r.own, Who: &one.Who, Now: one.At, Earlier: r.earlier[session]}
-	machine.Fits = func(rule *effect.Rule, millionths int64) bool {
+	env := policy.Environment{Own: r.own, Who: &one.Who, Now: one.At, Earlier: r.earlier[session]}
+	env.Fits = func(rule *effect.Rule, millionths int64) bool {
 		return r.used[windowOf(&one.Who, rule, one.At)]+millionths <= rule.Above.Most
 	}
 	if call.Tool == "" {
-		ruled = r.decideEffects(one.Effects, &machine)
+		ruled = r.decideEffects(one.Effects, &env)
 	} else {
-		ruled = r.judge.JudgeCall(call, machine)
+		ruled = r.judge.Simulate(call, env)
 	}
 	if ruled.Verdict != effect.Allow {
 		return ruled, nil
@@ -94,11 +94,11 @@ func (r *Rehearsal) Decide(one *constitution.Case) (ruled govern.RuleDecision, e
 }
 
 // decideEffects decides as a region does about a proof that has nothing but effects. No condition clears that.
-func (r *Rehearsal) decideEffects(effects []effect.Effect, machine *govern.Machine) govern.RuleDecision {
-	fits := func(rule *effect.Rule) bool { return rule.Above.Sum == "" && machine.Fits(rule, effect.AmountUnit) }
-	decision := effect.Decide(r.rules, effect.Call{Who: machine.Who, Effects: effects, Fits: fits})
+func (r *Rehearsal) decideEffects(effects []effect.Effect, env *policy.Environment) policy.Ruling {
+	fits := func(rule *effect.Rule) bool { return rule.Above.Sum == "" && env.Fits(rule, effect.AmountUnit) }
+	decision := effect.Decide(r.rules, effect.Call{Who: env.Who, Effects: effects, Fits: fits})
 
-	ruled := govern.RuleDecision{Verdict: decision.Verdict, Effects: effects}
+	ruled := policy.Ruling{Verdict: decision.Verdict, Effects: effects}
 	if decision.Rule >= 0 {
 		ruled.Rule = r.rules[decision.Rule].Name
 	}
@@ -161,7 +161,7 @@ func (f *File) Test(cases []constitution.Case, folder, own string) (*CaseReport,
 	return report, nil
 }
 
-func failure(one *constitution.Case, ruled *govern.RuleDecision) FailedCase {
+func failure(one *constitution.Case, ruled *policy.Ruling) FailedCase {
 	by := func(rule string) string {
 		if rule == "" {
 			return ""

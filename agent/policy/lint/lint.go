@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -58,7 +58,7 @@ func (f *File) lint() (problems constitution.Problems) {
 	forAll := slices.DeleteFunc(slices.Clone(all.Rules), func(rule effect.Rule) bool {
 		return !alwaysApplies(&rule) || SelectsAgents(rule)
 	})
-	plain := govern.NewJudge(&settings.Policy{Rules: forAll, Labels: all.Labels, Tools: f.Policy.Tools})
+	plain := policy.NewEvaluator(&settings.Policy{Rules: forAll, Labels: all.Labels, Tools: f.Policy.Tools})
 
 	for i, rule := range f.written() {
 		uses, err := usesOf(&rule)
@@ -173,7 +173,7 @@ func (l ruleLint) overlaps(others []effect.Rule) {
 
 // exemption warns of the commonest surprise: "ask above 100" does not let 20 pass while another rule asks about every
 // payment. forAll has the rules that apply to everybody and always, and plain judges by these.
-func (l ruleLint) exemption(plain *govern.Judge, forAll []effect.Rule) {
+func (l ruleLint) exemption(plain *policy.Evaluator, forAll []effect.Rule) {
 	exempts := l.rule.When.Text != "" || l.rule.Above.IsSet()
 	if l.rule.Decision != effect.Ask || !exempts {
 		return
@@ -183,7 +183,7 @@ func (l ruleLint) exemption(plain *govern.Judge, forAll []effect.Rule) {
 		if l.file.Policy.Tools.Find(tool) == nil {
 			continue // its effects depend on its arguments
 		}
-		if ruled := plain.JudgeCall(&govern.Call{Tool: tool}, govern.Machine{}); ruled.Verdict == effect.Ask {
+		if ruled := plain.Simulate(&policy.Call{Tool: tool}, policy.Environment{}); ruled.Verdict == effect.Ask {
 			layer, _ := effect.SplitName(ruled.Rule)
 			l.warn("ask", "the other calls of %s wait too, by rule %s: to let them pass, replace that rule in the "+
 				"%s's layer", tool, ruled.Rule, layer)

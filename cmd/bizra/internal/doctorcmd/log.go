@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/internal/format"
@@ -43,7 +43,7 @@ func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) findi
 		result.Text = format.Count(same, "call says", "calls say") + " the same as the ledger"
 		return result
 	}
-	if slices.ContainsFunc(differ, func(d govern.Difference) bool { return d.What != govern.Unproven }) {
+	if slices.ContainsFunc(differ, func(d record.Difference) bool { return d.What != record.Unproven }) {
 		result.State = stateFault
 	}
 

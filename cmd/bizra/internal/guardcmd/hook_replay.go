@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
@@ -72,7 +72,7 @@ func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) 
 	out := bufio.NewWriter(cmd.OutOrStdout())
 	defer func() { err = errors.Join(err, out.Flush()) }()
 
-	unread, err := replayTo(out, cmd.ErrOrStderr(), govern.NewJudge(settings.PolicyOf(chosen)), in)
+	unread, err := replayTo(out, cmd.ErrOrStderr(), policy.NewEvaluator(settings.PolicyOf(chosen)), in)
 	if errors.Is(err, errNoEvents) {
 		var text []byte
 		if args[0] != "-" {
@@ -90,7 +90,7 @@ func (opts *hookTestOptions) run(cmd *cobra.Command, args []string) (err error) 
 var errNoEvents = errors.New("no line can be read")
 
 // replayTo prints the decision for each event. It returns errNoEvents if it can read no event, and then prints nothing.
-func replayTo(out, errOut io.Writer, j *govern.Judge, in io.Reader) (unread int, err error) {
+func replayTo(out, errOut io.Writer, j *policy.Evaluator, in io.Reader) (unread int, err error) {
 	enc := terminal.NewJSONEncoder(out)
 	write := func(r hook.Replayed) error {
 		if r.Problem != "" {

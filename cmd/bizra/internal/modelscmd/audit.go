@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/pool/receipt"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
@@ -113,7 +113,7 @@ func (opts *modelsAuditOptions) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 
-	id, unrecorded := govern.New(home).RecordAudit(cmd.Context(), "auditor", &got.Audit)
+	id, unrecorded := record.New(home).StoreAudit(cmd.Context(), "auditor", &got.Audit)
 	if err := showModelAudit(cmd, got, len(parsed.Tokens), id); err != nil {
 		return err
 	}

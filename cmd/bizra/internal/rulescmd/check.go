@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
@@ -136,7 +136,7 @@ func (opts *checkOptions) run(cmd *cobra.Command, args []string) (err error) {
 }
 
 func parseObjectFlag(name, text string) (pci.Value, error) {
-	value, err := govern.ParseInput([]byte(cmp.Or(text, "{}")))
+	value, err := policy.ParseInput([]byte(cmp.Or(text, "{}")))
 	if err != nil || value.Kind() != pci.ObjectKind {
 		return value, usage.Errorf(`--%s must be a JSON object without repeated names, such as '{"amount": 20}'`, name)
 	}
@@ -156,7 +156,7 @@ type checkResult struct {
 	Trials   []string        `json:"trials,omitempty"`
 }
 
-func newCheckResult(ruled *govern.RuleDecision) *checkResult {
+func newCheckResult(ruled *policy.Ruling) *checkResult {
 	result := &checkResult{
 		Decision: ruled.Verdict,
 		Rule:     ruled.Rule,

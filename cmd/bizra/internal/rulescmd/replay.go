@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/agentcli"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/governance/effect"
@@ -62,13 +62,13 @@ Credentials in the output are masked.`,
 }
 
 func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
-	policy, err := opts.policy(cmd)
+	active, err := opts.policy(cmd)
 	if err != nil {
 		return err
 	}
 
-	history := hook.History{Judge: govern.NewJudge(policy), List: opts.list}
-	if history.Who, err = opts.agent(cmd, policy); err != nil {
+	history := hook.History{Judge: policy.NewEvaluator(active), List: opts.list}
+	if history.Who, err = opts.agent(cmd, active); err != nil {
 		return err
 	}
 

@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/gateway"
+	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook"
@@ -296,7 +297,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	}
 
 	s.governor = govern.New(home)
-	if err := s.governor.RecoverModelCalls(ctx); err != nil {
+	if err := modelcall.Recover(ctx, home); err != nil {
 		log.Warn("the next start tries again", "error", err)
 	}
 

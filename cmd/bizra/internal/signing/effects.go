@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/governance/effect"
@@ -21,7 +21,7 @@ import (
 type CallAnalyzer struct {
 	Policy *constitution.Policy // the active rules
 	Leader *analysis.Analyzer   // finds what the leader will find
-	disk   *govern.Judge
+	disk   *policy.Evaluator
 }
 
 // AnalyzeCalls makes a sender attach this process's folders, and sign what the region cannot find out. It calls fetch
@@ -33,8 +33,9 @@ func AnalyzeCalls(sender *client.Sender, fetch func() (*lint.InForce, error)) fu
 			return nil, err
 		}
 
-		policy := rules.Constitution.Policy(rules.Region)
-		return &CallAnalyzer{Policy: policy, Leader: analysis.New(policy), disk: govern.NewJudge(rules.Policy())}, nil
+		active := rules.Constitution.Policy(rules.Region)
+		onDisk := policy.NewEvaluator(rules.Policy())
+		return &CallAnalyzer{Policy: active, Leader: analysis.New(active), disk: onDisk}, nil
 	})
 
 	sender.Directories = client.WorkingDirectories()
@@ -69,8 +70,8 @@ func (a *CallAnalyzer) effectsToSign(sender *client.Sender, tool string, input p
 	}
 
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	call := &govern.Call{Tool: tool, Input: input, Folder: folders.Dir}
-	onDisk := a.disk.JudgeCall(call, govern.Machine{Own: own, Now: time.Now()}).Effects
+	call := &policy.Call{Tool: tool, Input: input, Folder: folders.Dir}
+	onDisk := a.disk.Simulate(call, policy.Environment{Own: own, Now: time.Now()}).Effects
 
 	isPrivate := sender.Texts == client.TextsNone
 	onlyOnDisk := func(e effect.Effect) bool { return !slices.Contains(found.Effects, e) }

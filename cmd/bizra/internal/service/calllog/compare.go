@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/mod/sumdb/tlog"
 
-	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -22,7 +22,7 @@ import (
 const reachTimeout = 5 * time.Second
 
 // Compare compares the calls with the given ids with their proofs, or all calls.
-func (l *Log) Compare(ctx context.Context, only ...string) (same int, differ []govern.Difference, err error) {
+func (l *Log) Compare(ctx context.Context, only ...string) (same int, differ []record.Difference, err error) {
 	c := l.Home.Connect(client.Config{
 		RetriesMax:     -1,
 		AttemptTimeout: reachTimeout,
@@ -30,7 +30,7 @@ func (l *Log) Compare(ctx context.Context, only ...string) (same int, differ []g
 		UserAgent:      l.UserAgent,
 	})
 	defer c.Close()
-	return govern.New(l.Home).CompareLog(proofsOf(ctx, c, l.ReaderToken), only...)
+	return record.New(l.Home).CompareLog(proofsOf(ctx, c, l.ReaderToken), only...)
 }
 
 // MarkChanged marks the calls whose proofs say something else than the log. It marks none if the region does not show
@@ -52,7 +52,7 @@ func (l *Log) MarkChanged(ctx context.Context, calls []wire.Call) {
 
 	_, differ, _ := l.Compare(ctx, slices.Collect(maps.Keys(byID))...) // `bizra doctor` reports the error
 	for _, d := range differ {
-		if d.What != govern.Unproven { // it may be in the ledger of a team that the user has left
+		if d.What != record.Unproven { // it may be in the ledger of a team that the user has left
 			byID[d.ID].Changed = true
 		}
 	}
@@ -60,11 +60,11 @@ func (l *Log) MarkChanged(ctx context.Context, calls []wire.Call) {
 
 // proofsOf reads the proofs in a region's ledger, newest first. It trusts the root that the node reports:
 // `bizra ledger audit` checks the ledger itself.
-func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[govern.Entry, error] {
-	return func(yield func(govern.Entry, error) bool) {
+func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[record.Entry, error] {
+	return func(yield func(record.Entry, error) bool) {
 		s, err := c.Status(ctx)
 		if err != nil {
-			yield(govern.Entry{}, err)
+			yield(record.Entry{}, err)
 			return
 		}
 
@@ -75,14 +75,14 @@ func proofsOf(ctx context.Context, c *client.Client, token string) iter.Seq2[gov
 				return // as with an earlier ledger, the older calls count neither as proven nor as changed
 			}
 			if err != nil {
-				yield(govern.Entry{}, err)
+				yield(record.Entry{}, err)
 				return
 			}
 			if e.Envelope == nil {
 				continue
 			}
 
-			proof := govern.Entry{At: time.UnixMilli(e.TimeMillis), Data: e.Envelope.Payload.Data}
+			proof := record.Entry{At: time.UnixMilli(e.TimeMillis), Data: e.Envelope.Payload.Data}
 			if !yield(proof, nil) {
 				return
 			}

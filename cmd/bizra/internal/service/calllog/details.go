@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
@@ -61,7 +61,7 @@ func (d *Details) AddRecord(l *Log) error {
 		return err
 	}
 
-	waiting, err := govern.New(l.Home).Unproven()
+	waiting, err := record.New(l.Home).Unproven()
 	d.Input = found.Input
 	d.home = l.Home
 	d.Record = found
@@ -144,7 +144,7 @@ func (d *Details) compare(entry *entry.Entry, now *federation.Document) {
 	}
 
 	d.Log = "checked: the signed proof in the ledger says the same"
-	if what := govern.New(d.home).Compare(d.Record, govern.LoggedIn(entry.Envelope.Payload.Data)); what != "" {
+	if what := record.New(d.home).Compare(d.Record, record.LoggedIn(entry.Envelope.Payload.Data)); what != "" {
 		d.Log = "CHANGED: the signed proof in the ledger has another " + what
 	}
 }

@@ -4,10 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/gateway/modelcall"
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
@@ -28,18 +31,19 @@ func TestModelCallsAreListed(t *testing.T) {
 	}
 	l, region := &Log{Home: g}, g.Connect(client.Config{})
 	defer region.Close()
-	ticket, _ := govern.New(g).BeforeModel(ctx, &govern.ModelCall{
+	meter := modelcall.NewMeter(g, govern.New(g))
+	ticket, _ := meter.Before(ctx, &modelcall.Request{
 		Session: "s",
 		Model:   "smol",
 		Backend: "llama",
-		Tier:    govern.TierEdge,
+		Tier:    models.Edge,
 		Price:   &models.Price{Output: 100},
 	})
 	if got := ProofOf(must(l.Named(ctx, ticket.ID))); got != "" {
 		t.Errorf("a request without an answer has the proof %s", got)
 	}
-	failed := govern.New(g).AfterModel(ctx, ticket, govern.ModelAnswer{InputTokens: 12, OutputTokens: 5, Interrupted: true})
-	audit := must(govern.New(g).RecordAudit(ctx, "auditor", &wire.Audit{Model: "smol", Verdict: "differs", Difference: 0.4}))
+	failed := meter.After(ctx, ticket, modelcall.Response{InputTokens: 12, OutputTokens: 5, Interrupted: true})
+	audit := must(record.New(g).StoreAudit(ctx, "auditor", &wire.Audit{Model: "smol", Verdict: "differs", Difference: 0.4}))
 	if _, err := govern.New(g).Flush(ctx); failed != nil || err != nil {
 		t.Fatalf("recording the calls of a model failed: %v, %v", failed, err)
 	}
@@ -48,14 +52,14 @@ func TestModelCallsAreListed(t *testing.T) {
 	inRegion := func(tool string) *wire.Call {
 		return &must(region.Calls("").List(ctx, wire.ActivityQuery{Tool: tool, Text: "smol"})).Calls[0]
 	}
-	for _, c := range []*wire.Call{call, inRegion(govern.ToolModel)} {
+	for _, c := range []*wire.Call{call, inRegion(effect.ModelTool)} {
 		if got, want := c.Command+": "+describe.Usage(c.Response), "smol at llama: 12 in, 5 out, $0.0005"; got != want || ProofOf(c) != call.ResponseDigest {
 			t.Errorf("call %s is %q with the proof %s, want %q with %s", c.ID, got, ProofOf(c), want, call.ResponseDigest)
 		}
 	}
 
 	// The region only records an audit, and applies no rule to it.
-	audits := map[string]*wire.Call{wire.CallAllowed: must(l.Named(ctx, audit)), wire.CallUnevaluated: inRegion(govern.ToolAudit)}
+	audits := map[string]*wire.Call{wire.CallAllowed: must(l.Named(ctx, audit)), wire.CallUnevaluated: inRegion(record.ToolAudit)}
 	for decision, c := range audits {
 		if c.Command != "audit of smol: differs" || c.Audit.Difference != 0.4 || c.Decision != decision || ProofOf(c) == "" {
 			t.Errorf("the audit is listed as %+v", c)

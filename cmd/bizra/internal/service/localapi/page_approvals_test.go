@@ -14,12 +14,12 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/approval"
-	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/keyfile"
@@ -166,7 +166,7 @@ func TestALocalApprovalBindsTheCopy(t *testing.T) {
 		t.Fatalf("the copy is %+v (%v), want that of a disclosed call", kept, err)
 	}
 
-	kept.Input, _ = govern.ParseInput([]byte(`{"amount":90000}`))
+	kept.Input, _ = policy.ParseInput([]byte(`{"amount":90000}`))
 	forged := kept.Step(outbox.StepData{To: outbox.StateComputing, Tool: tool, Effects: kept.Effects})
 	if _, err := d.home.Outbox().SubmitStep(t.Context(), "forged", kept.AgentID, forged); err != nil {
 		t.Fatal(err)

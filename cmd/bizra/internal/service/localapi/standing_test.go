@@ -8,6 +8,7 @@ import (
 
 	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/test/kit/check"
@@ -30,7 +31,7 @@ func TestAlwaysOnThePage(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		return govern.New(d.home).Before(t.Context(), &govern.Call{
+		return govern.New(d.home).Before(t.Context(), &policy.Call{
 			Agent:   "claude-code",
 			Session: "s",
 			Tool:    "Bash",

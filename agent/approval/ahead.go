@@ -1,0 +1,176 @@
+package approval
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// Most calls are recorded after they have run. But only the region can use up an approval or a limit for all instances
+// together. So the first step of such a call is submitted ahead, in a session of its own, and the call runs only with
+// that step's receipt. If the receipt is lost, the call does not run, although the region may have counted it.
+
+// submitAhead submits the first step of a call, with the id and the kind of an approval or with neither. If the region
+// accepts it, the pending call is [record.Pending.InLedger]. If the region does not decide, q.silence says why.
+func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) store.Proof {
+	pending := q.att.Pending
+	pending.Checked = nil
+	for _, rule := range q.att.Ruling.RegionalRules() {
+		pending.Checked = append(pending.Checked, rule.Name)
+	}
+
+	step := pending.Data
+	step.Approval = approvalID
+	if kind == outcome.ApprovalSigned {
+		q.request.Bind(&step)
+	}
+
+	proof, err := q.gate.home.Outbox().SubmitStep(ctx, q.gate.purposeOf(pending, q.request), pending.Agent, step.Step())
+	if err != nil {
+		q.silence = err
+		return proof
+	}
+
+	if proof.Name != pci.Success.String() {
+		q.att.Refused = true
+		return proof
+	}
+
+	// That the region accepted the step says only that its own rules allow the call.
+	if proof.Ruling.Approval != kind {
+		q.att.Refused = true
+		q.att.AbandonSession(pending.Agent, proof.Session)
+		return proof
+	}
+
+	// A second integration has the same input, unless the first one is the gateway.
+	request := *q.request
+	if q.att.Call.Event != policy.EventGateway {
+		request.Text = nil
+	}
+	pending.Request = homefile.Marshal(&request)
+	pending.Session = proof.Session
+	pending.Data.Texts = nil // the region has them, and may erase them
+	pending.Data.Approval = approvalID
+
+	q.att.Line.Proofs = []store.Proof{proof}
+	q.att.Line.Approval = approvalID
+	q.att.Line.Approver = proof.Ruling.Approver
+	if approvalID != "" && !q.request.Disclosed {
+		q.att.Line.ApprovedBy = q.gate.home.Config.Person
+	}
+	return proof
+}
+
+// purposeOf returns the part of a session's name that says which call was submitted ahead, and under which rules.
+// A second integration computes it anew, so a forged pending call names no session that the region has.
+func (g *Gate) purposeOf(pending *record.Pending, request *Request) string {
+	const digits = 24
+	data := &pending.Data
+	facts := []any{data.Meta.Event, data.Meta.Call, g.requests.Fingerprint(request), pending.Checked}
+	return "ahead-" + g.home.Keyed("purpose", string(homefile.Marshal(facts))+fmt.Sprint(data.Amounts))[:digits]
+}
+
+// lacksApproval reports whether the region has refused a step that it would accept with a new approval.
+func lacksApproval(proof *store.Proof) bool {
+	switch proof.Reason {
+	case outcome.ReasonApprovalNeeded, outcome.ReasonApprovalUnknown, outcome.ReasonApprovalExpired,
+		outcome.ReasonApprovalSpent, outcome.ReasonApprovalDiffers:
+		return true
+	}
+	return false
+}
+
+// applyLimits lets the region decide about a call that only a limit can stop. If settled is false, a rule asks.
+func (q *Inquiry) applyLimits(ctx context.Context) (_ Response, settled bool) {
+	limits := q.att.Ruling.Limits()
+	if q.isKnownToExceed() {
+		named := slices.IndexFunc(limits, func(rule *effect.Rule) bool {
+			return slices.Contains(q.known.Rules, rule.Name)
+		})
+		q.att.Overrule(effect.Ask, limits[max(named, 0)].Name, "The agent has reached its limit.")
+		return Response{}, false
+	}
+
+	var proof store.Proof
+	if q.silence == nil {
+		proof = q.submitAhead(ctx, "", "")
+	}
+
+	switch {
+	case q.att.Pending.InLedger():
+		q.endWait(ctx)
+		return Response{Verdict: effect.Allow}, true
+	case q.silence != nil:
+		return q.withoutCount()
+	case lacksApproval(&proof):
+		q.att.Overrule(effect.Ask, proof.Ruling.Rule, excessIn(&proof))
+		return Response{}, false
+	}
+	return q.deniedByRegion(&proof), true
+}
+
+// isKnownToExceed reports whether a call under a limit is a matter for a person already. Otherwise it must be
+// submitted, which adds an entry. So a waiting call is submitted again only when a new period has begun.
+func (q *Inquiry) isKnownToExceed() bool {
+	if q.known.State == outcome.RequestApproved || q.known.State == outcome.RequestRejected {
+		return true
+	}
+
+	// A request names no rule if it was made only because the region did not answer.
+	if len(q.known.Rules) == 0 && !q.note.Queued {
+		return false
+	}
+
+	tried := max(int64(q.known.Asked), q.note.At.UnixMilli())
+	return !slices.ContainsFunc(q.att.Ruling.Limits(), func(rule *effect.Rule) bool {
+		period := rule.Above.Per.Millis()
+		return asks(rule) && time.Now().UnixMilli()/period > tried/period
+	})
+}
+
+// withoutCount is [Inquiry.applyLimits] if the region does not answer. The strictest rule then applies.
+func (q *Inquiry) withoutCount() (_ Response, settled bool) {
+	const remark = "Only the region can tell whether the call is within this rule's limit."
+
+	limits := q.att.Ruling.Limits()
+	denying := slices.IndexFunc(limits, func(rule *effect.Rule) bool { return !asks(rule) })
+	if denying < 0 {
+		q.att.Overrule(effect.Ask, limits[0].Name, remark)
+		return Response{}, false
+	}
+
+	q.att.Overrule(effect.Deny, limits[denying].Name, remark)
+	return q.denyAnyway(q.whyUndecided()), true
+}
+
+// deniedByRegion denies a call whose step the region has refused. The entry of that refusal is its record.
+func (q *Inquiry) deniedByRegion(proof *store.Proof) Response {
+	rule := proof.Reason
+	if proof.Ruling.Verdict == effect.Deny {
+		rule = proof.Ruling.Rule
+	}
+
+	line := q.att.Line
+	line.Overruled = &store.Ruling{Decision: line.Decision, Rule: line.Rule, Message: line.Message, Part: line.Part}
+	q.att.Overrule(effect.Deny, rule, excessIn(proof))
+	line.Proofs = []store.Proof{*proof}
+	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason()}
+}
+
+// excessIn says in a sentence why the region has refused a step.
+func excessIn(proof *store.Proof) string {
+	if excess := proof.Ruling.Above; excess != nil {
+		return "The call is above the limit: " + excess.String() + "."
+	}
+	return "The region says: " + sentence(proof.Message)
+}

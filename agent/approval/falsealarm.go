@@ -1,0 +1,274 @@
+package approval
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// A made-up token looks like a real one. It stops the tool call that writes or sends it, and each request to a model
+// that repeats the conversation. A person can declare such a value a false alarm. That declaration is a call like any
+// other: it waits under an id, needs a signature, and is in the ledger. A team forbids it with a rule against the label
+// "false-alarm".
+
+const (
+	toolFalseAlarm = "false_alarm"
+
+	secretsNamedMax = 5      // in one denial; each gets a waiting call
+	falseAlarmsMax  = 10_000 // in memory; with more, all need a new approval
+
+	// PlaceBytesMax limits the name of the place where a secret is.
+	PlaceBytesMax = 200
+)
+
+// falseAlarmScope says where a value is a false alarm: in the requests to a tier, or without a tier in tool calls.
+type falseAlarmScope struct{ agent, folder, session, tier string }
+
+func scopeOf(call *policy.Call, tier string) falseAlarmScope {
+	return falseAlarmScope{agent: call.Agent, folder: call.Folder, session: call.Session, tier: tier}
+}
+
+type falseAlarmKey struct {
+	falseAlarmScope
+	digest string // of the value
+}
+
+type falseAlarm struct {
+	request *Request
+	once    bool // it was approved for a single use, and not for a period
+}
+
+// falseAlarms has the approvals that the region has confirmed. They are not in a file, because an agent could write it.
+type falseAlarms struct {
+	mu        sync.Mutex
+	confirmed map[falseAlarmKey]*falseAlarm
+}
+
+func (f *falseAlarms) get(key falseAlarmKey) *falseAlarm {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.confirmed[key]
+}
+
+func (f *falseAlarms) add(key falseAlarmKey, alarm *falseAlarm) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if f.confirmed == nil || len(f.confirmed) >= falseAlarmsMax {
+		f.confirmed = map[falseAlarmKey]*falseAlarm{}
+	}
+	f.confirmed[key] = alarm
+}
+
+func (f *falseAlarms) forget(key falseAlarmKey) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.confirmed, key)
+}
+
+func (g *Gate) alarmKey(scope falseAlarmScope, found secret.Credential) falseAlarmKey {
+	return falseAlarmKey{scope, g.home.Keyed("secret", found.Value)}
+}
+
+// isFalseAlarm reports whether a confirmed approval still applies, and forgets it if not. One for a single use lasts
+// for its session. One for a period can expire, or be ended. Only the region can uphold it.
+func (g *Gate) isFalseAlarm(ctx context.Context, key falseAlarmKey) bool {
+	alarm := g.confirmed.falseAlarms.get(key)
+	if alarm == nil {
+		return false
+	}
+	if alarm.once {
+		return true
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
+	defer cancel()
+	if known, _ := g.requests.State(ctx, alarm.request); known.State == outcome.RequestApproved && !known.Once {
+		return true
+	}
+
+	g.confirmed.falseAlarms.forget(key)
+	return false
+}
+
+// withoutFalseAlarms returns the values that count as secrets.
+func (g *Gate) withoutFalseAlarms(
+	ctx context.Context, scope falseAlarmScope, all []secret.Credential,
+) []secret.Credential {
+	return slices.DeleteFunc(slices.Clone(all), func(found secret.Credential) bool {
+		return g.isFalseAlarm(ctx, g.alarmKey(scope, found))
+	})
+}
+
+// FalseAlarmsOf returns [policy.Facts.IsFalseAlarm] for a tool call. That does not ask the region, so a call with
+// secrets may run only after [Gate.SettleFalseAlarms].
+func (g *Gate) FalseAlarmsOf(call *policy.Call) func(secret.Credential) bool {
+	return func(found secret.Credential) bool {
+		return g.confirmed.falseAlarms.get(g.alarmKey(scopeOf(call, ""), found)) != nil
+	}
+}
+
+// SettleFalseAlarms brings the false alarms among the secrets of a tool call up to date. The call must then be
+// evaluated again. If it is denied only because of the other secrets, the advice says how a person approves them.
+func (g *Gate) SettleFalseAlarms(ctx context.Context, att *record.Attempt) (advice string) {
+	scope := scopeOf(att.Call, "")
+	secrets := g.withoutFalseAlarms(ctx, scope, att.Ruling.Secrets)
+	if len(secrets) == 0 || g.home.Config.Mode == settings.Observe {
+		return ""
+	}
+
+	facts := g.rules.FactsOf(att.Call)
+	if g.rules.Evaluator.Evaluate(att.Call, facts).Verdict != effect.Deny {
+		return ""
+	}
+
+	// Nobody should sign for a call that stays denied.
+	facts.IsFalseAlarm = func(secret.Credential) bool { return true }
+	if g.rules.Evaluator.Evaluate(att.Call, facts).Verdict == effect.Deny {
+		return ""
+	}
+
+	place := "the call " + redact.OneLine(att.Line.Command, PlaceBytesMax)
+	return g.askFalseAlarms(ctx, scope, secrets, func(string) string { return place })
+}
+
+// ClearForTier reports whether all secrets in a request to a tier of models are false alarms. If not, the advice says
+// where the others are, and how a person approves them. placeOf describes where a value is.
+func (g *Gate) ClearForTier(
+	ctx context.Context, call *policy.Call, tier string, secrets []secret.Credential, placeOf func(value string) string,
+) (advice string, cleared bool) {
+	scope := scopeOf(call, tier)
+	advice = g.askFalseAlarms(ctx, scope, g.withoutFalseAlarms(ctx, scope, secrets), placeOf)
+	return advice, advice == ""
+}
+
+// askFalseAlarms asks about each value. It returns sentences about those that no person has signed.
+func (g *Gate) askFalseAlarms(
+	ctx context.Context, scope falseAlarmScope, secrets []secret.Credential, placeOf func(string) string,
+) string {
+	var remaining []string
+	for _, found := range secrets {
+		if len(remaining) == secretsNamedMax {
+			remaining = append(remaining, "There are more.")
+			break
+		}
+
+		place := placeOf(found.Value)
+		what := describeSecret(found)
+		if remark, approved := g.askFalseAlarm(ctx, g.alarmKey(scope, found), what, place); !approved {
+			remaining = append(remaining, strings.TrimSpace(fmt.Sprintf("The %s is in %s. %s", what, place, remark)))
+		}
+	}
+	return strings.Join(remaining, " ")
+}
+
+// describeSecret names a value without giving it away. All tokens of a vendor begin alike. Without the end and the
+// length, an agent could show the person a made-up token, and pass on the id that waits for a real one.
+func describeSecret(found secret.Credential) string {
+	size := len(found.Value)
+	head := found.Value[:min(4, size/4)]
+	tail := found.Value[size-min(4, size/10):]
+
+	return strings.ToValidUTF8(fmt.Sprintf("%s %s…%s (%d characters)", found.Kind, head, tail, size), "?")
+}
+
+// askFalseAlarm makes the call that declares a value harmless, and reports whether a person has signed it. If not, the
+// remark may say how to go on. No standing approval covers that call, because the person must look at each value.
+func (g *Gate) askFalseAlarm(
+	ctx context.Context, key falseAlarmKey, what, place string,
+) (remark string, approved bool) {
+	// The region checks a signature only if a rule asks for one.
+	claim := effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}
+	call := &policy.Call{Agent: key.agent, Session: key.session, Folder: key.folder, Tool: toolFalseAlarm}
+	ruled := g.rules.Evaluator.EvaluateEffects(call, g.rules.FactsOf(call), claim)
+	if ruled.Verdict != effect.Ask {
+		return "", false
+	}
+
+	regional, cancel := forRegion(ctx)
+	defer cancel()
+
+	inquiry := g.Inquiry(g.falseAlarmAttempt(ruled, key, what, place))
+	inquiry.identify()
+	inquiry.Refresh(regional)
+
+	response, err := inquiry.needSignature(regional)
+	switch {
+	case err != nil:
+	case response.Verdict == effect.Allow:
+		err = inquiry.confirmFalseAlarm(ctx, key)
+	case inquiry.att.Awaits != nil || inquiry.att.Refused:
+		response, err = inquiry.storeAndDeliver(ctx, response)
+	default:
+		return inquiry.whyHopeless(), false
+	}
+
+	if err != nil {
+		return record.ExplainUnsent(err), false
+	}
+	if response.Approval != "" {
+		command := "`bizra approve " + response.Approval + "`"
+		return "If it is no real secret, a person can run " + command + " in a terminal.", false
+	}
+	return "", response.Verdict == effect.Allow
+}
+
+// falseAlarmAttempt returns the call that a person reads and signs.
+func (g *Gate) falseAlarmAttempt(ruled *policy.Ruling, key falseAlarmKey, what, place string) *record.Attempt {
+	call := &policy.Call{Agent: key.agent, Session: key.session, Folder: key.folder, Tool: toolFalseAlarm}
+	call.Event = "tool call"
+	permission := "tool calls may write it and send it anywhere"
+	if key.tier != "" {
+		call.Event = "model call"
+		permission = "may go to the tier " + key.tier
+	}
+
+	arguments := map[string]any{
+		"claim":  strings.ToValidUTF8("The "+what+" is made up, and "+permission+".", "?"),
+		"found":  strings.ToValidUTF8(place, "?"),
+		"digest": key.digest,
+	}
+	call.Input, _ = pci.FromGo(arguments) // it has only valid strings
+
+	began := time.Now()
+	line := record.NewLine(call, ruled, began)
+	line.Input = redact.MaskedInput(arguments)
+	line.Command = redact.Command(call.Tool, key.folder, arguments)
+	call.ID = line.ID
+
+	att := g.recorder.NewAttempt(call, ruled, line, began)
+	att.DigestInput()
+	return att
+}
+
+// confirmFalseAlarm remembers the approval that the attempt has used, and records its call as done.
+func (q *Inquiry) confirmFalseAlarm(ctx context.Context, key falseAlarmKey) error {
+	att := q.att
+	recorder := q.gate.recorder
+	q.gate.confirmed.falseAlarms.add(key, &falseAlarm{request: q.request, once: q.known.Once})
+
+	if err := recorder.Store(ctx, att, effect.Allow); err != nil {
+		return err
+	}
+
+	// The end of its turn may just have recorded the call without a result. Then it gets a second line.
+	again := func() (*policy.Ruling, *store.LogLine) {
+		ruled := q.gate.rules.Evaluator.Evaluate(att.Call, q.gate.rules.FactsOf(att.Call))
+		return ruled, record.NewToolLine(att.Call, ruled, time.Now())
+	}
+	_, err := recorder.Finish(ctx, att.Call, record.Result{}, again)
+	return err
+}

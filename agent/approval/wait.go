@@ -1,0 +1,335 @@
+package approval
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/fate"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// A call waits for a person by being denied and repeated. Its first attempt is recorded as a request, which the outbox
+// brings to the region's inbox. Later attempts only read the state of that request, on whichever instance they are
+// made.
+
+// requestPause is how long a request is not sent again after the region has refused it. Each try adds an entry.
+const requestPause = 30 * time.Second
+
+// NewRequest returns what a person would have to approve. It has no agent and no id yet.
+func (m *Manager) NewRequest(att *record.Attempt) *Request {
+	request := &Request{
+		At:           att.Line.At,
+		Conversation: att.Call.Conversation,
+		Project:      att.Line.Project,
+		Folder:       att.Line.Folder,
+		Tool:         att.Call.Tool,
+		ToolVersion:  att.Call.ToolVersion(),
+		Input:        att.Call.Input,
+		Text:         att.Call.Input.AppendCanonical(nil),
+		Effects:      att.Ruling.Effects,
+		Disclosed:    m.settings.IsAlone() || att.Ruling.ApproverTeam() != "",
+	}
+	if sent := &att.Ruling.Sent; sent.Input != "" {
+		request.Sent = SentInput{Attached: true, Masked: sent.Masked, Folders: sent.Folders}
+	}
+	if len(att.Call.Context.Fields()) > 0 {
+		request.Context = att.Call.Context.AppendCanonical(nil)
+	}
+
+	// Instances may be started in different directories.
+	if m.settings.IsAlone() && att.Call.IgnoresFolder() {
+		request.Project = ""
+		request.Folder = ""
+		request.Sent.Folders = ""
+	}
+	return request
+}
+
+// identify gives the inquiry its request. It does not ask the region.
+func (q *Inquiry) identify() {
+	current := q.gate.home
+	requests := q.gate.requests
+	request := requests.NewRequest(q.att)
+	q.askerKey = current.Keyed("asker", fmt.Sprintf("%x %s", requests.Fingerprint(request), q.att.Call.Session))
+
+	// Within one session, two integrations may have different names for the agent. The call waits under the first,
+	// unless a rule tells agents apart.
+	var asker string
+	_ = current.Store.View(func(tx *store.Tx) { asker = tx.Answer(q.askerKey).Said }) // the attempt fails later
+	if asker == "" || slices.ContainsFunc(q.att.Ruling.RegionalRules(), settings.TellsAgentsApart) {
+		asker = q.att.Call.Agent
+	}
+
+	request.AgentID = current.AgentID(asker)
+	requests.Identify(request)
+	q.request = request
+	q.note = requests.Note(request)
+}
+
+// Track takes the place of [Inquiry.Resolve] for a caller that has identified the request, and that uses its approval
+// itself. If a rule may require an approval, Track reads the request's state from the region.
+func (q *Inquiry) Track(ctx context.Context, request *Request) {
+	q.request = request
+	if q.att.Ruling.MayNeedApproval() {
+		q.note = q.gate.requests.Note(request)
+		q.Refresh(ctx)
+	}
+}
+
+// Refresh reads the state of the request from the region.
+func (q *Inquiry) Refresh(ctx context.Context) {
+	if q.note.Withdrawn {
+		q.silence = q.gate.requests.Withdraw(ctx, q.request)
+	}
+	if q.silence == nil && q.request.Call != "" {
+		q.known, q.silence = q.gate.requests.State(ctx, q.request)
+	}
+}
+
+// State returns what the region said last about the request, such as [outcome.RequestApproved], or "".
+func (q *Inquiry) State() outcome.RequestState { return q.known.State }
+
+// RequestRecord returns the id in the log of the attempt that made the request. That may be an earlier one.
+func (q *Inquiry) RequestRecord() string { return q.gate.requests.Note(q.request).Record }
+
+// needSignature decides about a call by the state of its request. It uses the approval, if there is one.
+func (q *Inquiry) needSignature(ctx context.Context) (Response, error) {
+	if q.known.State != outcome.RequestApproved {
+		return q.wait("")
+	}
+
+	q.att.Pending.Agent = q.request.AgentID
+	proof := q.submitAhead(ctx, q.request.Call, outcome.ApprovalSigned)
+	switch {
+	case q.att.Pending.InLedger():
+		if q.known.Once {
+			_ = q.gate.requests.DropCopy(q.request) // it expires in any case
+		}
+		return Response{Verdict: effect.Allow}, nil
+	case q.silence != nil:
+		return q.wait(" A person approved this call, but the approval could not be used.")
+	case lacksApproval(&proof):
+		// Usually another instance was faster. This attempt would be a second run, so it asks again.
+		why := sentence(proof.Message)
+		return q.wait(" A person approved this call, but the region refused the approval: " + why)
+	}
+	return q.deniedByRegion(&proof), nil
+}
+
+// wait denies a call until a person approves it, or permanently if nobody can.
+func (q *Inquiry) wait(remark string) (Response, error) {
+	requests := q.gate.requests
+	request := q.request
+	if why := q.whyHopeless(); why != "" {
+		// The person may be on another machine. While the copy exists, this machine's log says that the call waits.
+		_, noCopy := requests.WaitingCall(request.Call)
+		if noCopy == nil && q.known.State == outcome.RequestRejected {
+			requests.Decided(request, q.known.Approver, false)
+		}
+
+		_ = requests.DropCopy(request) // it expires in any case
+		return q.denyAnyway(why), nil
+	}
+
+	att := q.att
+	request.Rule = att.Ruling.Rule
+	request.Origins = att.Ruling.ExplainRating()
+	request.KeptUntil = time.Now().Add(att.Ruling.LongestWait())
+	if err := requests.KeepCopy(request); err != nil {
+		return Response{}, err
+	}
+
+	att.Awaits = awaited{q}
+	att.Pending.Agent = request.AgentID
+	att.Line.Waiting = request.ID
+	att.Line.Awaits = request.Call
+
+	if q.silence != nil && !q.gate.home.IsLocal() {
+		remark += " " + q.whyUndecided()
+	}
+	whoApproves, advice := q.howToGoOn()
+	reason := att.Ruling.Reason() + remark + whoApproves
+	return Response{Verdict: effect.Deny, Approval: request.ID, Reason: reason, Advice: advice}, nil
+}
+
+// whyUndecided puts q.silence into one sentence. It leaves out errors of the network, because an agent cannot act on
+// them.
+func (q *Inquiry) whyUndecided() string {
+	problem, answered := errors.AsType[*wire.Problem](q.silence)
+	if answered && problem.Status < http.StatusInternalServerError {
+		return "The region says: " + sentence(redact.OneLine(problem.Detail, redact.QuoteBytesMax))
+	}
+	return "The region does not answer, so try again later."
+}
+
+// whyHopeless says why waiting would not help a call, or returns "".
+func (q *Inquiry) whyHopeless() string {
+	const final = " Do not repeat it: it is denied until %v."
+	switch {
+	case q.request.Call == "":
+		return fmt.Sprintf("A person can approve a call of at most %d bytes. Divide this one into smaller calls.",
+			ReadableMax)
+	case q.known.State == outcome.RequestRejected && q.known.Reason != "":
+		return fmt.Sprintf("A person rejected this call: %q."+final, q.known.Reason, q.known.Until)
+	case q.known.State == outcome.RequestRejected:
+		return fmt.Sprintf("A person rejected this call."+final, q.known.Until)
+	case q.known.State == outcome.RequestExpired:
+		return fmt.Sprintf("Nobody approved this call in time."+final, q.known.Until)
+	case q.known.State == "" && q.note.Refusal != "" && time.Since(q.note.At).Abs() < requestPause:
+		return refusedRequest(q.note.Refusal)
+	}
+	return ""
+}
+
+func refusedRequest(refusal string) string {
+	return "The region does not let this call wait for a person: " + sentence(refusal)
+}
+
+// howToGoOn says who can approve a call, unless that is the user, and what the agent must do.
+func (q *Inquiry) howToGoOn() (whoApproves, advice string) {
+	const (
+		elsewhere   = " It waits until %s runs `bizra approve %s`."
+		repeatLater = "Tell the user, and repeat the same call later."
+	)
+
+	id := q.request.ID
+	if team := q.att.Ruling.ApproverTeam(); team != "" {
+		return fmt.Sprintf(elsewhere, "an approver of the team "+team, id), repeatLater
+	}
+	if q.gate.home.IsAlone() {
+		return fmt.Sprintf(elsewhere, "an approver", id), repeatLater
+	}
+	if q.gate.home.IsLocal() {
+		return " Nobody can approve a call in local mode.",
+			"Ask the user to run `bizra up` and `bizra approve " + id + "` in a terminal, then repeat the same call."
+	}
+
+	advice = "Ask the user to run `bizra approve " + id + "` in a terminal, then repeat the same call."
+	return "", strings.TrimSpace(advice + " " + q.standingHint(id))
+}
+
+// awaited is the [record.ApprovalRequest] of an inquiry.
+type awaited struct{ *Inquiry }
+
+func (a awaited) IsSent(tx *store.Tx) bool {
+	switch {
+	case a.known.State != "" || a.note.Queued:
+		return true
+	case a.silence != nil && a.note.Record != "":
+		return true
+	}
+
+	anotherWasFaster := tx.RequestNote(a.request.Call).Record != a.note.Record
+	return anotherWasFaster
+}
+
+func (a awaited) Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step) {
+	id = a.request.Call
+	line := a.att.Line
+	withdrawn := tx.RequestNote(id).Withdrawn
+	tx.PutRequestNote(id, store.RequestNote{Record: line.ID, At: time.Now(), Queued: true, Withdrawn: withdrawn})
+
+	_, asker, _ := strings.Cut(a.request.AgentID, ".")
+	tx.PutAnswer(a.askerKey, store.Answer{Said: asker})
+	if a.att.Ruling.Rule == fate.BreakerRule().Name {
+		tx.PutAnswer(breakerWaitKey, store.Answer{Said: line.At})
+	}
+	return id, a.request.Step(denied)
+}
+
+// Deliver submits a stored denial. If that is a new request, it waits briefly for the region, because a person cannot
+// use the id before that. If the region refuses the request, Deliver returns the denial that replaces the first one.
+func (q *Inquiry) Deliver(ctx context.Context) (final Response, refused bool) {
+	sender := q.gate.home.Outbox()
+	if q.att.Awaits == nil || q.silence != nil || q.known.State == outcome.RequestPending {
+		_ = sender.SubmitNow(ctx) // `bizra status` shows waiting items
+		return Response{}, false
+	}
+
+	refusal := sender.DeliverRequest(ctx, q.request.Call)
+	if refusal == "" {
+		return Response{}, false
+	}
+
+	_ = q.gate.requests.DropCopy(q.request) // it expires in any case
+	return Response{Verdict: effect.Deny, Reason: q.att.Ruling.Reason() + " " + refusedRequest(refusal)}, true
+}
+
+// Hold denies the call of [Inquiry.Track] until a person approves it, and records the request. If nobody can approve
+// it, the response has no id.
+func (q *Inquiry) Hold(ctx context.Context) (Response, error) {
+	denial, err := q.wait("")
+	if err != nil || q.att.Awaits == nil {
+		return denial, err
+	}
+	return q.storeAndDeliver(ctx, denial)
+}
+
+// storeAndDeliver records the denial of a call that no integration repeats by its id.
+func (q *Inquiry) storeAndDeliver(ctx context.Context, denial Response) (Response, error) {
+	if err := q.gate.recorder.Store(ctx, q.att, effect.Deny); err != nil {
+		return denial, err
+	}
+	if final, refused := q.Deliver(ctx); refused {
+		return final, nil
+	}
+	return denial, nil
+}
+
+// Withdraw ends the request and the approval of a call, if it can have any.
+func (q *Inquiry) Withdraw(ctx context.Context) error {
+	if !q.att.Ruling.MayNeedApproval() {
+		return nil
+	}
+
+	q.identify()
+	if q.request.Call == "" {
+		return nil
+	}
+	return q.gate.requests.Withdraw(ctx, q.request)
+}
+
+// endWait withdraws the request of a call that runs without its approval, so that nobody approves a second run.
+func (q *Inquiry) endWait(ctx context.Context) {
+	if q.known.State == outcome.RequestPending {
+		_ = q.gate.requests.EndRequest(ctx, q.request) // it expires in any case
+	}
+}
+
+// breakerWaitKey names the stored time at which a call last began to wait for the circuit breaker.
+const breakerWaitKey = "breaker wait"
+
+// EndBreakerWait takes the place of [Inquiry.Resolve] for a call that no rule holds. That call may have asked for an
+// approval while the circuit breaker was open, and nobody should approve a second run.
+func (q *Inquiry) EndBreakerWait(ctx context.Context) {
+	// Identifying a request is too costly for every call.
+	var last string
+	_ = q.gate.home.Store.View(func(tx *store.Tx) { last = tx.Answer(breakerWaitKey).Said }) // the attempt fails later
+	asked, err := time.Parse(store.TimeForm, last)
+	if err != nil || time.Since(asked) > q.att.Ruling.LongestWait() {
+		return
+	}
+
+	q.identify()
+	if q.note.Record == "" {
+		return
+	}
+
+	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
+	defer cancel()
+
+	q.Refresh(ctx)
+	q.endWait(ctx)
+}

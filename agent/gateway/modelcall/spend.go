@@ -1,0 +1,246 @@
+package modelcall
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/models"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/sdk/go/client"
+)
+
+// A request may leave if the limits cover it together with three sums:
+//
+//   - What this home has recorded. A new record adds to the sums of its session and its day, and
+//     these stay when the record is submitted. So no sum depends on whether the region has a record yet.
+//   - What the owner's other agents have spent today, as the region said last.
+//   - The reservations of requests under way.
+
+const (
+	fileSpending     = "spending.json"
+	spendingInterval = 10 * time.Second // interval at which the region's sums are read while models are called
+)
+
+// reservations has the amounts of the requests under way, by the id of their records.
+type reservations struct {
+	mu   sync.Mutex // taken after the store's
+	open map[string]reservation
+
+	asked atomic.Bool // for a reservation, since followSpending last looked
+}
+
+type reservation struct {
+	session string
+	amount  budget.Amount
+	lostOn  string // day on which its answer could not be recorded
+}
+
+// release ends a reservation, because the request did not leave or because the outbox has its answer.
+func (rs *reservations) release(id string) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	delete(rs.open, id)
+}
+
+// settle follows each answer. If the outbox did not take it, so that its reservation is still open, what it used counts
+// until the day ends.
+func (rs *reservations) settle(id string, used budget.Amount) {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+	if r, ok := rs.open[id]; ok {
+		rs.open[id] = reservation{session: r.session, amount: used, lostOn: store.DayOf(store.TimeText(time.Now()))}
+	}
+}
+
+// limitError is the refusal of a request by a limit.
+type limitError struct{ limit, reason string }
+
+func (e *limitError) Error() string { return e.reason }
+
+// reserve reserves what a call can use. If the limits do not cover the call, the error is a [*limitError].
+// The caller must release or settle the reservation.
+func (m *Meter) reserve(id string, request *Request, limits budget.Limits) error {
+	if limits == (budget.Limits{}) {
+		return nil
+	}
+
+	m.reservations.asked.Store(true)
+	var region regionSums
+	if _, err := homefile.ReadIfWhole(m.home.Path(fileSpending), &region); err != nil {
+		return err
+	}
+
+	// No answer can move from its reservation to the sums during a transaction.
+	var overLimit error
+	err := m.home.Store.View(func(tx *store.Tx) {
+		now := time.Now()
+		today := store.DayOf(store.TimeText(now))
+		used := budget.Limits{Session: tx.Turn(request.Session).Spent, Day: region.with(tx.SpentOn(today), today)}
+		overLimit = m.reservations.add(id, request, limits, used, now)
+	})
+	if err != nil {
+		m.reservations.release(id)
+		return err
+	}
+	return overLimit
+}
+
+// add reserves what a request can use, or returns a [*limitError].
+func (rs *reservations) add(id string, request *Request, limits, used budget.Limits, now time.Time) error {
+	rs.mu.Lock()
+	defer rs.mu.Unlock()
+
+	needs := request.most()
+	held := rs.held(request.Session, store.DayOf(store.TimeText(now)))
+	if err := request.refusal(limits, used, held, needs, now); err != nil {
+		return err
+	}
+	rs.open[id] = reservation{session: request.Session, amount: needs}
+	return nil
+}
+
+// held returns the sums of the reservations, in a session and in all. It forgets the lost answers of earlier days.
+func (rs *reservations) held(session, today string) (sums budget.Limits) {
+	for id, reserved := range rs.open {
+		if reserved.lostOn != "" && reserved.lostOn != today {
+			delete(rs.open, id)
+			continue
+		}
+
+		sums.Day = sums.Day.Plus(reserved.amount)
+		if reserved.session == session {
+			sums.Session = sums.Session.Plus(reserved.amount)
+		}
+	}
+	return sums
+}
+
+// refusal returns a [*limitError] for the first limit that does not cover what a call needs, or nil.
+func (r *Request) refusal(limits, used, held budget.Limits, needs budget.Amount, now time.Time) error {
+	for _, limit := range settings.AllLimits() {
+		most := limit.In(limits)
+		if most == 0 { // it is not set
+			continue
+		}
+
+		// Only a model on this machine counts as free without a price.
+		if limit.OfCost && r.Price == nil && r.Tier != models.Edge {
+			reason := fmt.Sprintf("The constitution has the limit %s, and the price of model %s at backend %s "+
+				"is not known. Add it to models.yaml.", limit.Name, r.Model, r.Backend)
+			return &limitError{limit.Name, reason}
+		}
+
+		needed := limit.Part(needs)
+		if needed == 0 || limit.In(used)+limit.In(held)+needed <= most {
+			continue
+		}
+
+		advice := "A new session begins at 0."
+		if needed > most {
+			advice = "Send less, or ask for a shorter answer with max_tokens."
+		} else if limit.PerDay {
+			tomorrow := now.UTC().AddDate(0, 0, 1).Format(time.DateOnly)
+			advice = "The sum of the day begins again at " + tomorrow + " 00:00 UTC."
+		}
+
+		problem := fmt.Sprintf("The constitution's limit %s is %s, and this request may need %s. ",
+			limit.Name, limit.Show(most), limit.Show(needed))
+		sums := fmt.Sprintf("So far %s is used, and %s is reserved for requests under way. ",
+			limit.Show(limit.In(used)), limit.Show(limit.In(held)))
+		return &limitError{limit.Name, problem + sums + advice}
+	}
+	return nil
+}
+
+// regionSums is what the region said last about the day of this home's owner.
+type regionSums struct {
+	Day    string        `json:"day"`
+	Own    budget.Amount `json:"own"`    // of this home's agents
+	Others budget.Amount `json:"others"` // of the owner's other agents
+}
+
+// with returns the owner's sum of today, given this home's own. The region's count of this home matters only if it is
+// higher, for example because the outbox was deleted.
+func (r *regionSums) with(own budget.Amount, today string) budget.Amount {
+	if r.Day != today {
+		return own
+	}
+	return r.Others.Plus(higher(own, r.Own))
+}
+
+func higher(a, b budget.Amount) budget.Amount {
+	return budget.Amount{Tokens: max(a.Tokens, b.Tokens), Cost: max(a.Cost, b.Cost)}
+}
+
+// FollowSpending reads what the owner's other agents have spent, until the context ends. A service runs it beside
+// [govern.Governor.Drain].
+func (m *Meter) FollowSpending(ctx context.Context) {
+	region := m.home.Outbox().Connect()
+	defer region.Close()
+
+	m.followSpending(ctx, region, m.home.Outbox().RulesRefreshed())
+}
+
+// followSpending reads the region's sums while there is a limit for the day. While no model is called, it reads them
+// only together with the constitution, so that an idle machine needs no further connection.
+func (m *Meter) followSpending(ctx context.Context, region *client.Client, refreshed <-chan struct{}) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-refreshed:
+		case <-time.After(spendingInterval):
+			if !m.reservations.asked.Swap(false) {
+				continue
+			}
+		}
+
+		active, err := m.home.Settings.Current()
+		if err != nil {
+			continue
+		}
+		if rules, _ := active.PolicyOrDefault(); rules.Limits().Day != (budget.Amount{}) {
+			_ = readSpending(ctx, active, region) // the last sums stay, and the submitter reports a region that is down
+		}
+	}
+}
+
+// readSpending stores the region's sums. If this home's agents have several owners, the one whose other agents have
+// spent most counts.
+func readSpending(ctx context.Context, active *settings.Settings, region *client.Client) error {
+	page, err := region.Spending(ctx, active.AgentPrefix(), "", 0)
+	if err != nil {
+		return err
+	}
+
+	sums := regionSums{Day: store.DayOf(store.TimeText(time.Now()))}
+	for _, owner := range page.Owners {
+		if len(owner.Days) == 0 {
+			continue
+		}
+
+		// A later day counts as today, because the region's time can be ahead.
+		newest := owner.Days[0]
+		if store.DayOf(store.TimeText(newest.Day.Time())) < sums.Day {
+			continue
+		}
+
+		// An agent is of this home if its key is here.
+		others := newest.Spent
+		for _, agent := range owner.Agents {
+			if agent.Last.Day == newest.Day && !homefile.Missing(active.KeyPath(agent.AgentID)) {
+				sums.Own = sums.Own.Plus(agent.Last.Spent)
+				others.Tokens = max(others.Tokens-agent.Last.Spent.Tokens, 0)
+				others.Cost = max(others.Cost-agent.Last.Spent.Cost, 0)
+			}
+		}
+		sums.Others = higher(sums.Others, others)
+	}
+	return homefile.WriteJSON(active.Path(fileSpending), sums, false)
+}

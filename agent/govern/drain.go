@@ -1,0 +1,48 @@
+package govern
+
+import (
+	"context"
+	"os"
+	"time"
+
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/internal/durable"
+)
+
+// Drain submits the outbox until the context ends, and records the calls whose results will not come. A service should
+// run it. Drain calls report with an error when something fails, and with nil when it works again.
+func (g *Governor) Drain(ctx context.Context, report func(error)) error {
+	return g.home.Outbox().Serve(ctx, outbox.Callbacks{
+		Tidy: func() {
+			g.recorder.StoreLateDenials(ctx)
+			g.endAbandoned(ctx)
+			g.recorder.StoreOverdue(ctx, time.Now())
+			g.tracker.ForgetIdle(ctx)
+			g.sweep()
+		},
+		Report: report,
+	})
+}
+
+// Flush tidies the home, and submits all records now; see [outbox.Outbox.Flush].
+func (g *Governor) Flush(ctx context.Context) (submitted int, err error) {
+	g.recorder.StoreLateDenials(ctx)
+	g.sweep()
+	return g.home.Outbox().Flush(ctx)
+}
+
+// sweep deletes expired requests and excerpts, and the unfinished files of killed processes.
+func (g *Governor) sweep() {
+	approval.NewManager(g.home).ForgetExpired()
+	injection.ExcerptsOf(g.home).ForgetExpired()
+
+	for _, dir := range []string{"", "*", "waiting/*"} {
+		for _, path := range g.home.Glob(dir, durable.TemporaryPrefix+"*") {
+			if info, err := os.Lstat(path); err == nil && time.Since(info.ModTime()) > time.Hour {
+				_ = os.Remove(path) // the next sweep tries again
+			}
+		}
+	}
+}

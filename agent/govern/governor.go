@@ -1,0 +1,135 @@
+package govern
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/guard/origin"
+	"github.com/bizra/bizra/internal/format"
+)
+
+// Governor decides about the calls of a home's agents, and has them recorded. It is safe for concurrent use, and
+// applies the latest settings and rules to each call. A process needs one for each home.
+type Governor struct {
+	home *homedir.Home
+
+	// These have what the process remembers between calls.
+	confirmed approval.Confirmed
+	recorder  *record.Recorder
+	tracker   *injection.Tracker
+
+	latest atomic.Pointer[pipeline] // the last result of [Governor.current]
+}
+
+// New returns the governor of a home.
+func New(home *homedir.Home) *Governor {
+	return &Governor{home: home, recorder: record.New(home), tracker: injection.NewTracker(home)}
+}
+
+// pipeline has the steps of a decision, under the settings and rules that were active at one moment.
+type pipeline struct {
+	home      *homedir.Home
+	evaluator *policy.Evaluator
+	gate      *approval.Gate
+	recorder  *record.Recorder
+	tracker   *injection.Tracker
+
+	rulesErr error // why the evaluator has the built-in rules in place of the region's
+}
+
+// current returns the pipeline for the settings and rules that are active now.
+func (g *Governor) current() (*pipeline, error) {
+	active, err := g.home.Settings.Current()
+	if err != nil {
+		return nil, err
+	}
+
+	last := g.latest.Load()
+	if last != nil && last.home.Settings == active {
+		return last, nil
+	}
+
+	current := g.home.With(active)
+	p := &pipeline{home: current, recorder: g.recorder.With(current), tracker: g.tracker.With(current)}
+
+	rules, rulesErr := active.PolicyOrDefault()
+	p.rulesErr = rulesErr
+	if last == nil {
+		p.evaluator = policy.NewEvaluator(rules)
+	} else {
+		p.evaluator = last.evaluator.With(rules)
+	}
+
+	again := approval.Rules{Evaluator: p.evaluator, FactsOf: p.factsOf}
+	p.gate = approval.NewGate(current, &g.confirmed, p.recorder, again)
+
+	// After an error, the next call tries to read the rules again.
+	if rulesErr == nil {
+		g.latest.Store(p)
+	}
+	return p, nil
+}
+
+// currentFor is [Governor.current] before a call of an agent is evaluated; see [outbox.Outbox.Learn].
+func (g *Governor) currentFor(ctx context.Context, agent string) (*pipeline, error) {
+	p, err := g.current()
+	if err != nil {
+		return nil, err
+	}
+
+	agentID := p.home.AgentID(agent)
+	p.home.Outbox().RefreshBreaker(ctx, agentID)
+	if p.home.Outbox().Learn(ctx, agentID) {
+		return g.current()
+	}
+	return p, nil
+}
+
+// try calls do with the current pipeline; see [record.Recorder.Try].
+func (g *Governor) try(ctx context.Context, event *policy.Call, do func(context.Context, *pipeline) error) error {
+	p, err := g.current()
+	if err != nil {
+		return err
+	}
+	return p.recorder.Try(ctx, event, func(ctx context.Context) error { return do(ctx, p) })
+}
+
+// factsOf returns what the rules know about a call that an agent makes now.
+func (p *pipeline) factsOf(call *policy.Call) *policy.Facts {
+	agentID := p.home.AgentID(call.Agent)
+	return &policy.Facts{
+		Own:          p.home.Dir,
+		Project:      settings.ProjectOf(call.Folder),
+		Who:          p.home.Outbox().Who(agentID),
+		BreakerOpen:  p.home.Outbox().BreakerOpen(agentID),
+		Now:          time.Now(),
+		Earlier:      sync.OnceValues(func() ([]condition.EarlierCall, error) { return p.recorder.Earlier(call) }),
+		IsFalseAlarm: p.gate.FalseAlarmsOf(call),
+		Rate: func(targets []origin.Target) (origin.Rating, error) {
+			return p.tracker.Rate(p.recorder.ConversationOf(call), targets)
+		},
+	}
+}
+
+// evaluate evaluates a tool call, and returns its first line for the log.
+func (p *pipeline) evaluate(call *policy.Call, at time.Time) (*policy.Ruling, *store.LogLine) {
+	ruled := p.evaluator.Evaluate(call, p.factsOf(call))
+	line := record.NewToolLine(call, ruled, at)
+	if p.rulesErr != nil {
+		line.Error = format.Truncate(p.rulesErr.Error(), store.ErrorMax)
+	}
+	return ruled, line
+}
+
+// observes reports whether all calls run, and the log only has the decisions.
+func (p *pipeline) observes() bool { return p.home.Config.Mode == settings.Observe }

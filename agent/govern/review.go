@@ -1,0 +1,135 @@
+package govern
+
+import (
+	"context"
+	"time"
+
+	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/secret"
+)
+
+// Review is the decision about an operation that is not a tool call, such as a request to a model or a new memory. The
+// caller knows the operation's effects, and records its outcome. It takes the steps of [Governor.Before] one by one, in
+// the order of the methods below, so that it can add checks of its own.
+//
+// A Review has the settings and rules that were active when it began. It is not safe for concurrent use.
+type Review struct {
+	steps *pipeline
+	call  *policy.Call
+	facts *policy.Facts
+	began time.Time
+
+	hint    string // about secrets that a person could declare false alarms
+	att     *record.Attempt
+	inquiry *approval.Inquiry
+}
+
+// Review begins the review of an operation, which the rules and the log see as a call. It fails if the settings cannot
+// be read.
+func (g *Governor) Review(ctx context.Context, call *policy.Call) (*Review, error) {
+	began := time.Now()
+	p, err := g.currentFor(ctx, call.Agent)
+	if err != nil {
+		return nil, err
+	}
+	return &Review{steps: p, call: call, facts: p.factsOf(call), began: began}, nil
+}
+
+// Settings returns the settings of the review, and the limits on spending in its rules.
+func (r *Review) Settings() (*settings.Settings, budget.Limits) {
+	return r.steps.home.Settings, r.steps.evaluator.Limits()
+}
+
+// Evaluate returns what the rules say about the operation, if it has some effects. It changes nothing.
+func (r *Review) Evaluate(effects ...effect.Effect) *policy.Ruling {
+	return r.steps.evaluator.EvaluateEffects(r.call, r.facts, effects...)
+}
+
+// ClearSecrets reports whether a person has declared all secrets in a request to a tier false alarms. If not, it asks
+// for that, and [Review.Deliver] adds the advice. placeOf describes where a value is.
+func (r *Review) ClearSecrets(
+	ctx context.Context, tier string, secrets []secret.Credential, placeOf func(value string) string,
+) (cleared bool) {
+	r.hint, cleared = r.steps.gate.ClearForTier(ctx, r.call, tier, secrets, placeOf)
+	return cleared
+}
+
+// Attempt chooses the ruling that counts, and returns the attempt that will be recorded. describe adds what the log
+// should say about the operation. The methods below need an attempt.
+func (r *Review) Attempt(ruled *policy.Ruling, describe func(*store.LogLine)) *record.Attempt {
+	line := record.NewLine(r.call, ruled, r.began)
+	describe(line)
+
+	r.att = r.steps.recorder.NewAttempt(r.call, ruled, line, r.began)
+	r.inquiry = r.steps.gate.Inquiry(r.att)
+	return r.att
+}
+
+// Inquiry replaces the methods below for an operation that the caller submits to the region itself, with its approval.
+func (r *Review) Inquiry() *approval.Inquiry { return r.inquiry }
+
+// Admit returns an error if the region takes no records of the agent. It has then recorded the denial.
+func (r *Review) Admit(ctx context.Context) error {
+	refused := r.steps.home.Outbox().CheckAdmitted(ctx, r.att.Pending.Agent)
+	if refused != nil {
+		r.steps.recorder.StoreNotAdmitted(ctx, r.att, refused)
+	}
+	return refused
+}
+
+// Fail ends the review with a denial, because a check of the caller could not be made.
+func (r *Review) Fail(ctx context.Context, fault error) Decision {
+	r.steps.recorder.StoreFault(ctx, r.att, effect.Deny, fault)
+	return Decision{Verdict: effect.Deny, Reason: record.ExplainUnsent(fault)}
+}
+
+// Deny ends the review with a denial by a check of the caller. rule names the check, reason is for the agent, and
+// summary for the ledger.
+func (r *Review) Deny(ctx context.Context, rule, reason, summary string) Decision {
+	decision := Decision{Verdict: effect.Deny, Reason: reason, Rule: rule}
+	r.att.Line.Rule = rule
+	r.att.Line.Message = reason
+	if err := r.steps.recorder.Withhold(ctx, r.att, summary); err == nil {
+		decision.Record = r.att.Line.ID
+	}
+	return decision
+}
+
+// Decide enforces the ruling, and stores the attempt in one transaction. It may use an approval or a limit in the
+// region. With Allow, the attempt's call is pending. Any other decision must go through [Review.Deliver].
+func (r *Review) Decide(ctx context.Context) Decision {
+	att := r.att
+	decision, err := r.steps.enforce(ctx, att, r.inquiry)
+	if err == nil {
+		err = r.steps.recorder.Store(ctx, att, decision.Verdict)
+	}
+
+	switch {
+	case err != nil:
+		if decision.Verdict != effect.Deny && !r.steps.observes() {
+			decision = Decision{Verdict: effect.Deny, Reason: record.ExplainUnsent(err)}
+		}
+		r.steps.recorder.StoreFault(ctx, att, decision.Verdict, err)
+	case att.Awaits != nil:
+		decision.Record = r.inquiry.RequestRecord()
+	case decision.Verdict == effect.Deny:
+		decision.Record = att.Line.ID
+	}
+
+	decision.Rule = att.Ruling.Rule
+	decision.Effects = att.Ruling.Effects
+	return decision
+}
+
+// Deliver submits a denial of [Review.Decide], and returns it as the agent gets it. It may wait for the region.
+func (r *Review) Deliver(ctx context.Context, denial Decision) Decision {
+	denial = deliver(ctx, r.inquiry, denial)
+	denial.advise(r.hint)
+	return denial
+}

@@ -1,0 +1,88 @@
+package govern
+
+import (
+	"context"
+	"errors"
+	"os"
+	"time"
+
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/record"
+)
+
+// Begin returns a warning for the user of a new session if the region does not accept records. An integration need not
+// call it.
+func (g *Governor) Begin(ctx context.Context, session record.Session) (warning string, err error) {
+	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "begin of a session"}
+	err = g.try(ctx, event, func(ctx context.Context, p *pipeline) error {
+		p.recorder.StoreOverdue(ctx, time.Now()) // there may be no service to do it
+		if err := p.home.Outbox().SubmitNow(ctx); err != nil {
+			return err
+		}
+
+		warning = p.home.Outbox().HeldBack()
+		return nil
+	})
+	return warning, err
+}
+
+// Prompt notes what the user has said, so that the targets in it count as signal. session.ID is
+// [policy.Call.Conversation] if the calls have one. The text must not come from a model or a tool. It is neither stored
+// nor recorded, and a repeat changes nothing.
+func (g *Governor) Prompt(ctx context.Context, session record.Session, text string) error {
+	if session.ID == "" {
+		return errors.New("a prompt needs a session")
+	}
+	if text == "" {
+		return nil
+	}
+
+	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "prompt"}
+	return g.try(ctx, event, func(ctx context.Context, p *pipeline) error {
+		return p.tracker.AddPrompt(ctx, session.ID, text)
+	})
+}
+
+// NextTurn begins a new turn with a new budget, after a person's prompt. An agent CLI does not report the end of a turn
+// that was interrupted. Unlike [Governor.End], it leaves running calls alone.
+func (g *Governor) NextTurn(ctx context.Context, session record.Session) error {
+	p, err := g.current()
+	if err != nil {
+		return err
+	}
+	return p.recorder.NextTurn(ctx, session)
+}
+
+// End ends the turn of a session, and records its calls that have no result. The session's next call begins a new turn.
+func (g *Governor) End(ctx context.Context, session record.Session) error {
+	p, err := g.current()
+	if err != nil {
+		return err
+	}
+
+	p.gate.Finished(session.ID, "")
+	return p.recorder.End(ctx, session)
+}
+
+// ResolveRefused records the calls that were refused without a report; see [record.Recorder.ResolveRefused].
+func (g *Governor) ResolveRefused(ctx context.Context, refused record.RefusalFinder) error {
+	p, err := g.current()
+	if err != nil {
+		return err
+	}
+	return p.recorder.ResolveRefused(ctx, refused)
+}
+
+// OwnCalls is for a process that alone can report the results of its calls. If it is killed, the service or the next
+// such process records them. Call OwnCalls before the first call, and close the file after the last End.
+func (g *Governor) OwnCalls(ctx context.Context) (*os.File, error) {
+	g.endAbandoned(ctx)
+	return g.recorder.OwnCalls(ctx)
+}
+
+// endAbandoned records the calls of killed processes. After an error, the next attempt finds them again.
+func (g *Governor) endAbandoned(ctx context.Context) {
+	if p, err := g.current(); err == nil {
+		p.recorder.EndAbandoned(ctx)
+	}
+}

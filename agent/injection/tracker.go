@@ -1,0 +1,124 @@
+package injection
+
+import (
+	"context"
+	"encoding/hex"
+	"time"
+
+	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/guard/origin"
+)
+
+// The store remembers where each conversation has seen addresses and words, as keyed hashes; see package origin. All
+// integrations and subagents of a conversation share that memory. A proof gets only the counts of signal and noise.
+
+// Tracker tracks the untrusted input of a home's conversations. It is safe for concurrent use.
+type Tracker struct {
+	home     *homedir.Home
+	recent   *Recent
+	passages *Matcher
+}
+
+// NewTracker returns the tracker of a home. A process needs only one.
+func NewTracker(home *homedir.Home) *Tracker {
+	return &Tracker{home: home, recent: &Recent{}, passages: &Matcher{}}
+}
+
+// With returns the same tracker under other settings of its home.
+func (t *Tracker) With(current *homedir.Home) *Tracker {
+	return &Tracker{home: current, recent: t.recent, passages: t.passages}
+}
+
+func originKey(active *settings.Settings, conversation string) origin.Key {
+	digest, _ := hex.DecodeString(active.Keyed("origin", conversation)) // Keyed has encoded it
+	return origin.Key(digest)
+}
+
+// AddPrompt notes what the user has said, so that the targets in it count as signal. It does not store the text.
+func (t *Tracker) AddPrompt(ctx context.Context, conversation, text string) error {
+	return t.storeLesson(ctx, conversation, origin.FromPrompt(originKey(t.home.Settings, conversation), text))
+}
+
+// AddResult notes what a tool call has returned. If that has a reported passage, it returns a warning for the agent and
+// its user, also with an error.
+//
+// It has a transaction of its own, because the agent has read the result even if the outbox is full.
+func (t *Tracker) AddResult(
+	ctx context.Context, conversation string, call *origin.Call, output []byte,
+) (warning string, err error) {
+	lesson := lessonOf(originKey(t.home.Settings, conversation), call, output)
+	t.keepProse(conversation, lesson)
+	warning = t.matchPassages(lesson)
+	return warning, t.storeLesson(ctx, conversation, lesson)
+}
+
+func lessonOf(key origin.Key, call *origin.Call, output []byte) *origin.Observation {
+	lesson := origin.FromResult(key, call, output)
+	if lesson.Outside {
+		shown, _ := redact.WithoutMemories(call.Tool, call.Input)
+		lesson.Source = redact.OneLine(redact.Command(call.Tool, call.Dir, shown), policy.SourceBytesMax)
+	}
+	return lesson
+}
+
+func (t *Tracker) storeLesson(ctx context.Context, conversation string, lesson *origin.Observation) error {
+	if lesson.IsEmpty() {
+		return nil
+	}
+	return t.home.Store.Update(ctx, func(tx *store.Tx) error {
+		addLesson(tx, t.home.Settings, conversation, lesson)
+		return nil
+	})
+}
+
+func addLesson(tx *store.Tx, active *settings.Settings, conversation string, lesson *origin.Observation) {
+	stored := tx.Origins(homefile.KeyOf(conversation))
+	origin.NewMemory(originKey(active, conversation), stored).Learn(lesson)
+	stored.Used(time.Now())
+}
+
+// Rate rates the targets of a call by what its conversation has seen.
+func (t *Tracker) Rate(conversation string, targets []origin.Target) (rating origin.Rating, err error) {
+	err = t.home.Store.View(func(tx *store.Tx) {
+		stored := tx.Origins(homefile.KeyOf(conversation))
+		rating = origin.NewMemory(originKey(t.home.Settings, conversation), stored).Rate(targets)
+	})
+	return rating, err
+}
+
+// ForgetIdle deletes the origins of idle conversations. Usually it writes nothing.
+func (t *Tracker) ForgetIdle(ctx context.Context) {
+	hasOld := false
+	err := t.home.Store.View(func(tx *store.Tx) { hasOld = tx.HasOldOrigins(time.Now()) })
+	for err == nil && hasOld { // after an error, the next round tries again
+		err = t.home.Store.Update(ctx, func(tx *store.Tx) error {
+			tx.ForgetOrigins(time.Now())
+			hasOld = tx.HasOldOrigins(time.Now())
+			return nil
+		})
+	}
+}
+
+// NoisyTargets are the targets that a person accepts for a conversation by approving a call.
+type NoisyTargets struct {
+	Conversation string        `json:"conversation"`
+	Hashes       []origin.Hash `json:"hashes"`
+}
+
+// NoisyTargetsIn returns the noise of a rating, or nil if it has none.
+func NoisyTargetsIn(active *settings.Settings, conversation string, rating *origin.Rating) *NoisyTargets {
+	if len(rating.Noise) == 0 {
+		return nil
+	}
+	return &NoisyTargets{Conversation: conversation, Hashes: originKey(active, conversation).Hashes(rating.Noise)}
+}
+
+// Accept makes the targets count as signal from now on.
+func (n *NoisyTargets) Accept(tx *store.Tx, active *settings.Settings) {
+	addLesson(tx, active, n.Conversation, origin.FromApproval(n.Hashes))
+}

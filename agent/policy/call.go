@@ -1,0 +1,146 @@
+package policy
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+)
+
+// EventMCP is [Call.Event] for a proxy in front of an MCP server.
+const EventMCP = "tools/call"
+
+// EventGateway is [Call.Event] for the gateway, which finds the call in a model's answer.
+const EventGateway = "model's answer"
+
+// ContextBytesMax limits [Call.Context], as JSON.
+const ContextBytesMax = 4 << 10
+
+// Call is a tool call of any kind of agent.
+//
+// A call that an agent CLI's hook and another integration both allow is recorded once, and needs one signed approval.
+// For that, the other integration sets ID to the CLI's id of the call, Input to the same arguments, and an Event that
+// is not the hook's. An adapter also sets the CLI's Session, Tool and Folder; its Agent may differ. A proxy knows none
+// of these, so it sets [EventMCP], and names the tool mcp__SERVER__TOOL with any SERVER. If the CLI passes no id, a
+// proxy's ID must be random. The gateway sees a call before any other integration, and sets [EventGateway] and the
+// CLI's Session. An SDK sets no Event, and finds the gateway's call by its tool and its arguments.
+type Call struct {
+	Agent   string    // kind of agent, such as "claude-code"; each kind has its own key
+	Session string    // the agent's id of its conversation or run
+	ID      string    // the agent's id of the call; "" if it has none
+	Tool    string    // name of the tool; the guard knows common ones, such as "Bash"
+	Input   pci.Value // arguments of the tool; see [ParseInput]
+	Folder  string    // working directory; "" is the user's home folder
+	Bases   []string  // other folders from which the tool may resolve a relative path
+	Granted []string  // folders that the user gave to the tool; a write there counts as one in the project
+	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
+	PerTurn bool      // the integration reports the turns of a person, each of which has one budget
+
+	// Conversation is the name under which the application can resume the conversation. An approval or a rejection is
+	// only for calls with the same name. It is "" for an agent CLI, and if the integration has made up Session.
+	Conversation string
+
+	// Context has facts of the application for conditions, such as the customer who is signed in. It is an object of
+	// at most [ContextBytesMax], or null. It must never come from the model.
+	Context pci.Value
+
+	// Declared is what the developer says about the tool, or nil. A declaration in the constitution replaces it.
+	Declared *effect.Declaration
+
+	// Definition is a digest of the tool's definition, or "". It is in the proof, and an approval ends if it changes.
+	Definition string
+	Writes     bool // an annotation says that the tool writes; that can only add an effect
+	Destroys   bool // likewise, that it may destroy something
+
+	Defaults []string // names of the arguments that have their default value, so that a model may have left them out
+
+	// The rest is optional, and changes no decision.
+	AgentVersion string
+	Event        string // the protocol's name of the message, such as "PreToolUse"
+	Subagent     string
+	SubagentType string
+	Permissions  string // the agent's own permission mode
+	Transcript   string // in which a refusal can be looked up
+
+	Rejected bool // the application said no to this waiting call: the governor denies it, and ends its approval
+}
+
+// ParseInput reads the arguments of a tool from JSON. It refuses what two parsers could read differently, such as a
+// repeated name.
+func ParseInput(data []byte) (pci.Value, error) {
+	return pci.Parse(data, pci.Limits{BytesMax: redact.InputBytesMax, DepthMax: redact.InputDepthMax})
+}
+
+// Validate returns an error if a call lacks a name, or if a name is too long for a proof.
+func (c *Call) Validate() error {
+	if c.Session == "" || c.Tool == "" {
+		return errors.New("a call needs a session and a tool")
+	}
+
+	for _, name := range []string{
+		c.Session, c.ID, c.Tool, c.Definition, c.AgentVersion, c.Event, c.Subagent, c.SubagentType, c.Permissions,
+	} {
+		if len(name) > redact.IDBytesMax {
+			return fmt.Errorf("the name %.40q has %d bytes, at most %d are allowed",
+				name, len(name), redact.IDBytesMax)
+		}
+	}
+
+	hasContext := c.Context.Kind() != pci.NullKind
+	if hasContext && (c.Context.Kind() != pci.ObjectKind || len(c.Context.Canonical()) > ContextBytesMax) {
+		return fmt.Errorf("the context must be an object of at most %d bytes", ContextBytesMax)
+	}
+
+	if err := c.Declared.Validate(); err != nil {
+		return fmt.Errorf("the declaration of %s: %w", c.Tool, err)
+	}
+	return nil
+}
+
+// MayRepeat reports whether the integration may ask twice about one call. The gateway and a proxy never do, so there an
+// equal id is a new call.
+func (c *Call) MayRepeat() bool { return c.Event != EventGateway && c.Event != EventMCP }
+
+// FromSDK reports whether an SDK asks about the call.
+func (c *Call) FromSDK() bool { return c.Event == "" }
+
+// ConversationName is the name under which the origins of a call's conversation are kept.
+func (c *Call) ConversationName() string { return cmp.Or(c.Conversation, c.Session) }
+
+// HasTool reports whether another integration's name of a tool is that of the call. A CLI and the proxy have their own
+// names for a server.
+func (c *Call) HasTool(other string) bool {
+	if other == c.Tool {
+		return true
+	}
+	_, name, _ := strings.Cut(strings.TrimPrefix(c.Tool, "mcp__"), "__")
+	return c.Event == EventMCP && strings.HasPrefix(other, "mcp__") && strings.HasSuffix(other, "__"+name)
+}
+
+// ToolVersion identifies a tool with its declaration and its definition, or is "" if it has neither. Approvals are
+// bound to it.
+func (c *Call) ToolVersion() string {
+	if c.Declared == nil && c.Definition == "" {
+		return ""
+	}
+	return homefile.ShortDigest(homefile.Marshal([]any{c.Tool, c.Declared, c.Definition}))
+}
+
+// IgnoresFolder reports whether a call means the same in every folder, by the declaration of its tool.
+func (c *Call) IgnoresFolder() bool {
+	if c.Declared == nil {
+		return false
+	}
+	for _, kind := range c.Declared.Arguments {
+		if kind == "path" || kind == "command" || kind == "code" {
+			return false
+		}
+	}
+	return slices.Contains([]string{"pays", "messages", "grants"}, c.Declared.Does)
+}

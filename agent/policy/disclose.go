@@ -1,0 +1,183 @@
+package policy
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"slices"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/analysis"
+)
+
+// The region adds to what a proof declares: the effect that the constitution declares for the tool, and what the leader
+// finds in the input without a disk. The guard adds the same before it decides, and signs the union. Otherwise a call
+// could run, and then be denied.
+
+// RecordedBytesMax is the longest text in a full record.
+const RecordedBytesMax = 32 << 10
+
+// ruleDisclose takes the place of a rule's name if a call is denied because its input cannot be sent.
+const ruleDisclose = "fate/disclose"
+
+// folders is data.folders of a call.
+type folders struct {
+	Dir     string `json:"dir"`
+	Home    string `json:"home"`
+	Project string `json:"project"`
+}
+
+// Disclosure is what the region gets of a call's input. The zero value is a private input.
+type Disclosure struct {
+	Input, Folders string // canonical JSON; Folders may be ""
+	Masked         bool   // Input has placeholders for secrets
+	Obstacle       string // why the input cannot be sent
+
+	demanded bool              // the constitution's disclose selects the call
+	analysis *outcome.Analysis // as the leader will make it; nil for a private input
+}
+
+// asRegion decides whether the input of a call is sent, and returns the findings that the region will add.
+func (e *Evaluator) asRegion(about *subject, findings []guard.Finding) (sent Disclosure, added []guard.Finding) {
+	if about.isMemory {
+		return Disclosure{}, nil
+	}
+
+	declared := e.inRegion.Tools.Find(about.Tool)
+	evidence := effect.Evidence{Signed: guard.Effects(findings), Declared: declared, Complete: true}
+	ifPrivate := effect.Call{Who: about.who, Tool: about.Tool, Effects: effect.Union(evidence.Signed, evidence.Added())}
+	demanded := effect.AnySelects(e.policy.Disclose, ifPrivate)
+
+	// A dry run counts only if the leader sees it.
+	needed := demanded || (declared != nil && guard.IsDryRun(declared, analysis.Arguments(about.Args)))
+	if needed || (e.policy.SendsInput && about.Tool != effect.ModelTool) {
+		sent = e.disclose(about, evidence.Signed, needed)
+	}
+	sent.demanded = demanded
+
+	if sent.analysis != nil {
+		evidence.Found = sent.analysis.Effects
+		evidence.DryRun = sent.analysis.DryRun
+	}
+	for _, one := range evidence.Added() {
+		added = append(added, guard.Finding{Effect: one})
+	}
+	return sent, added
+}
+
+// disclose prepares the input of a call for the region, and analyzes it as the leader will. An input with a secret is
+// sent only if it is needed, and then masked.
+func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool) Disclosure {
+	sent := Disclosure{Input: about.Args.Canonical()}
+	if needed && len(sent.Input) <= attachment.TextBytesMax {
+		masked, _ := ParseInput(redact.MaskedInFull([]byte(sent.Input))) // it was valid before
+		sent.Masked = masked.Canonical() != sent.Input
+		sent.Input = masked.Canonical()
+	}
+
+	bytesMax := RecordedBytesMax
+	if needed {
+		bytesMax = attachment.TextBytesMax
+	}
+	_, private := redact.WithoutMemories(about.Tool, analysis.Arguments(about.Args))
+	if obstacle := ObstacleTo(sent.Input, bytesMax, private); obstacle != "" {
+		return Disclosure{Obstacle: obstacle}
+	}
+
+	if about.folders != (folders{}) {
+		places, _ := ParseInput(homefile.Marshal(about.folders)) // it has only strings
+		if ObstacleTo(places.Canonical(), RecordedBytesMax/2, false) == "" {
+			sent.Folders = places.Canonical()
+		}
+	}
+
+	sent.analysis = e.analyze(about, signed, &sent)
+	switch {
+	case sent.analysis == nil || sent.analysis.Gap == outcome.GapPrivate:
+		return Disclosure{Obstacle: "has the form of a digest"}
+	case needed && sent.analysis.Gap == outcome.GapUnreadable:
+		return Disclosure{Obstacle: "is empty or unreadable"}
+	case sent.Masked && masksAmount(about.Args, sent.analysis.Amounts):
+		return Disclosure{Obstacle: ObstacleSecret}
+	case sent.Masked && e.masksCondition(about, signed, &sent):
+		return Disclosure{Obstacle: "has a secret in an argument that a rule reads"}
+	}
+	return sent
+}
+
+// analyze returns the leader's analysis of a disclosure. It builds those fields of the call's step that the leader
+// reads.
+func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclosure) *outcome.Analysis {
+	var texts []attachment.Text
+	attach := func(text string) json.RawMessage {
+		salted := attachment.Text{Text: text}
+		_, _ = rand.Read(salted.Salt[:]) // it never fails
+
+		digest, err := salted.Digest()
+		if err != nil { // the text is empty or too long, so the step lacks the field too
+			return nil
+		}
+		texts = append(texts, salted)
+		return digest.AppendCanonical(nil)
+	}
+
+	step := struct {
+		To      string          `json:"to"`
+		Tool    string          `json:"tool,omitempty"`
+		Input   json.RawMessage `json:"input,omitempty"`
+		Folders json.RawMessage `json:"folders,omitempty"`
+		Effects []effect.Effect `json:"effects,omitzero"`
+	}{To: "computing", Tool: about.Tool, Input: attach(sent.Input), Folders: attach(sent.Folders), Effects: signed}
+
+	data, _ := ParseInput(homefile.Marshal(&step)) // it was just encoded
+	return e.analyzer().Analyze(data, texts)
+}
+
+// masksCondition reports whether the leader would clear a condition only because of the masks. The region would then
+// skip that rule, and not count the call toward its limit.
+func (e *Evaluator) masksCondition(about *subject, signed []effect.Effect, sent *Disclosure) bool {
+	if len(sent.analysis.Cleared) == 0 {
+		return false
+	}
+
+	unmasked := e.analyze(about, signed, &Disclosure{Input: about.Args.Canonical(), Folders: sent.Folders})
+	return unmasked == nil || slices.ContainsFunc(sent.analysis.Cleared, func(id string) bool {
+		return slices.Contains(unmasked.Held, id)
+	})
+}
+
+// masksAmount reports whether the leader would miss an amount that the guard signs.
+func masksAmount(args pci.Value, analyzed []outcome.Amount) bool {
+	return slices.ContainsFunc(analyzed, func(found outcome.Amount) bool {
+		amount, err := condition.Amount(args, found.Argument)
+		return err == nil && amount != found.Millionths
+	})
+}
+
+// Results of [ObstacleTo]. Each continues the words "the text".
+const (
+	ObstacleSize   = "does not fit into a proof"
+	ObstacleSecret = "has a secret"
+	obstacleMemory = "may have a memory"
+)
+
+// ObstacleTo says why a text cannot be an attachment, or returns "". A private text may have the words of a memory.
+func ObstacleTo(text string, bytesMax int, private bool) string {
+	switch {
+	case private || (len(text) <= bytesMax && redact.MentionsMemory(text)):
+		return obstacleMemory
+	case len(text) > bytesMax:
+		return ObstacleSize
+	case secret.Contains(text) || redact.NodeRefuses(text):
+		return ObstacleSecret
+	default:
+		return ""
+	}
+}

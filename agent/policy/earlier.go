@@ -1,0 +1,47 @@
+package policy
+
+import (
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/guard/secret"
+)
+
+// AsEarlier returns a call that has succeeded, as the conditions of later calls see it.
+func (e *Evaluator) AsEarlier(c *Call, at time.Time) condition.EarlierCall {
+	var names []string
+	if declared := e.Declare(c).Declared; declared != nil {
+		names = declared.Keep
+	}
+
+	call := condition.EarlierCall{Tool: c.Tool, At: at, Done: true}
+	if kept := condition.Keep(c.Input, names); !secret.Contains(kept.Canonical()) {
+		call.Args = kept
+	}
+	return call
+}
+
+// ReadsEarlier reports whether a rule about a tool may read the earlier calls of a conversation.
+func (e *Evaluator) ReadsEarlier(tool string) bool {
+	return effect.Decide(e.earlierReaders, effect.Call{Tool: tool}).Verdict != effect.Allow
+}
+
+// earlierReaders returns the rules that may read earlier calls, reduced to their tools. p may be nil.
+func earlierReaders(p *settings.Policy) []effect.Rule {
+	if p == nil {
+		return nil
+	}
+
+	readers := earlierReaders(p.Floor)
+	for _, rule := range slices.Concat(p.Rules, constitution.Stack(p.Person).Rules) {
+		if condition.MayReadEarlier(rule.When.Text) {
+			tools := effect.Match{Tool: rule.Match.Tool, UnlessTool: rule.Match.UnlessTool}
+			readers = append(readers, effect.Rule{Decision: rule.Decision, Match: tools})
+		}
+	}
+	return readers
+}

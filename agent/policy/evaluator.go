@@ -1,0 +1,270 @@
+package policy
+
+import (
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/governance/reputation"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/guard/origin"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
+)
+
+// Evaluator evaluates calls against one policy. It is safe for concurrent use.
+type Evaluator struct {
+	policy         *settings.Policy
+	guard          *guard.Guard // with the labels of the federation and the region
+	conditions     *condition.Cache
+	earlierReaders []effect.Rule
+
+	inRegion *constitution.Policy
+	analyzer func() *analysis.Analyzer // most calls need none
+}
+
+// NewEvaluator returns an evaluator for a policy. In doubtful cases it reads files, for example to find out whether
+// work is committed, where a link leads, or what a script does. If the project's directory does not exist, it decides
+// by the call alone.
+func NewEvaluator(p *settings.Policy) *Evaluator { return newEvaluator(p, condition.NewCache()) }
+
+// With returns an evaluator for another policy. The two share their compiled conditions, because most conditions
+// outlast a change of the rules.
+func (e *Evaluator) With(p *settings.Policy) *Evaluator { return newEvaluator(p, e.conditions) }
+
+func newEvaluator(p *settings.Policy, conditions *condition.Cache) *Evaluator {
+	inRegion := p.InRegion()
+	return &Evaluator{
+		policy:         p,
+		guard:          newGuard(p.Labels),
+		conditions:     conditions,
+		earlierReaders: earlierReaders(p),
+		inRegion:       inRegion,
+		analyzer:       sync.OnceValue(func() *analysis.Analyzer { return analysis.New(inRegion) }),
+	}
+}
+
+func newGuard(labels map[string][]string) *guard.Guard {
+	return guard.New(guard.Config{Labels: labels, ReadFiles: true})
+}
+
+// Breaker returns the thresholds of the circuit breaker.
+func (e *Evaluator) Breaker() reputation.Breaker { return e.policy.Breaker }
+
+// Limits returns the limits on spending.
+func (e *Evaluator) Limits() budget.Limits { return e.policy.Limits() }
+
+// TurnBudget returns how many calls an agent CLI may make between two prompts.
+func (e *Evaluator) TurnBudget() int64 { return e.tierFor(true).Calls() }
+
+// tierFor returns the budget of a call's session. A session without turns has no prompt that could renew its budget. It
+// takes the highest tier, and the outbox replaces it when it is full.
+func (e *Evaluator) tierFor(perTurn bool) budget.Tier {
+	if perTurn {
+		return min(budget.DefaultTier, e.policy.Budget.TierMax)
+	}
+	return e.policy.Budget.TierMax
+}
+
+// Declare returns a call with the constitution's declaration of its tool, if there is one.
+func (e *Evaluator) Declare(call *Call) *Call {
+	declaration := e.policy.Tools.Find(call.Tool)
+	if declaration == nil {
+		return call
+	}
+
+	declared := *call
+	declared.Declared = declaration.Override(call.Declared)
+	return &declared
+}
+
+// Facts is what the rules know about a call that an agent makes now, besides the call itself. The functions are called
+// only if the call needs them.
+type Facts struct {
+	Own         string      // the home of the agents, which the guard protects
+	Project     string      // root of the call's project
+	Who         *effect.Who // with nil, every rule that names agents applies
+	BreakerOpen bool
+	Now         time.Time
+
+	// Earlier returns the earlier calls of the conversation; see [Evaluator.AsEarlier].
+	Earlier func() ([]condition.EarlierCall, error)
+	// Rate rates targets by where the conversation has seen them. With nil, no target is rated.
+	Rate func([]origin.Target) (origin.Rating, error)
+	// IsFalseAlarm reports whether a value only looks like a secret. With nil, none does.
+	IsFalseAlarm func(secret.Credential) bool
+}
+
+func (f *Facts) subjectOf(call *Call) *subject {
+	return &subject{
+		Facts:       call.facts(f.Now, f.Earlier),
+		who:         f.Who,
+		project:     f.Project,
+		ofSDK:       call.FromSDK(),
+		perTurn:     call.PerTurn,
+		breakerOpen: f.BreakerOpen,
+		rate:        f.Rate,
+	}
+}
+
+func (c *Call) facts(now time.Time, earlier func() ([]condition.EarlierCall, error)) condition.Facts {
+	return condition.Facts{Tool: c.Tool, Args: c.Input, Context: c.Context, Now: now, Earlier: earlier}
+}
+
+// Evaluate evaluates a tool call on this machine. The call must be a result of [Evaluator.Declare].
+func (e *Evaluator) Evaluate(call *Call, facts *Facts) *Ruling {
+	var secrets []secret.Credential
+	seen := map[string]bool{}
+
+	live := liveCall(call, facts.Own)
+	live.FalseAlarm = func(found secret.Credential) bool {
+		if !seen[found.Value] {
+			seen[found.Value] = true
+			secrets = append(secrets, found)
+		}
+		return facts.IsFalseAlarm != nil && facts.IsFalseAlarm(found)
+	}
+
+	ruled := e.evaluate(facts.subjectOf(call), live)
+	ruled.Secrets = secrets
+
+	ruled.Arguments, ruled.Private = redact.WithoutMemories(call.Tool, live.Input)
+	if ruled.Private {
+		ruled.withholdMemories()
+	}
+
+	if len(e.earlierReaders) > 0 {
+		ruled.Keep = true
+		if args := e.AsEarlier(call, facts.Now).Args; !ruled.Private && args.Kind() == pci.ObjectKind {
+			ruled.KeptArguments = args.Canonical()
+		}
+	}
+	return &ruled
+}
+
+// EvaluateEffects evaluates an operation whose effects are known without the guard, such as a request to a model.
+func (e *Evaluator) EvaluateEffects(call *Call, facts *Facts, effects ...effect.Effect) *Ruling {
+	about := facts.subjectOf(call)
+	if call.Tool == effect.MemoryTool {
+		about.isMemory = true
+		about.Earlier = func() ([]condition.EarlierCall, error) {
+			return nil, errors.New("a memory belongs to no conversation")
+		}
+	}
+
+	findings := make([]guard.Finding, len(effects))
+	for i := range effects {
+		findings[i].Effect = effects[i]
+	}
+	examine := func(*guard.Guard) []guard.Finding { return findings }
+	return new(e.byAllLayers(about, findings, effect.Targets{}, examine))
+}
+
+// EvaluateAnonymous evaluates a tool call of an unknown agent, without a context or earlier calls.
+func (e *Evaluator) EvaluateAnonymous(call guard.Call) Ruling {
+	args, _ := ParseInput(homefile.Marshal(call.Input)) // they were decoded from JSON
+	facts := condition.Facts{Tool: call.Tool, Args: args, Now: time.Now()}
+	return e.evaluate(&subject{Facts: facts, project: call.Project}, call)
+}
+
+// Trace follows a tool call on this machine to the places that it reads and reaches. own is [Facts.Own].
+func (e *Evaluator) Trace(call *Call, own string) *origin.Call {
+	return e.trace(liveCall(call, own), call.FromSDK())
+}
+
+func (e *Evaluator) trace(call guard.Call, ofSDK bool) *origin.Call {
+	return &origin.Call{Call: call, Trace: e.guard.Trace(call), FromSDK: ofSDK}
+}
+
+// evaluate decides about a tool call.
+func (e *Evaluator) evaluate(about *subject, call guard.Call) Ruling {
+	traced := e.trace(call, about.ofSDK)
+	about.folders = folders{Dir: call.Dir, Home: call.Home, Project: call.Project}
+	about.Programs = func() ([]string, error) {
+		if !traced.Complete {
+			return nil, errors.New("it is not clear which programs the call runs: write their names out")
+		}
+		return traced.Programs, nil
+	}
+
+	// The guard lists no effect for a harmless read. But an open breaker passes a private call only if it has one.
+	about.passesBreaker = about.breakerOpen && analysis.OnlyReads(call.Tool, call.Input, guard.Effects(traced.Findings))
+	if about.passesBreaker && len(traced.Findings) == 0 {
+		read := effect.Effect{Does: effect.Read, What: effect.Files, Where: effect.UnknownPlace}
+		traced.Findings = []guard.Finding{{Effect: read}}
+	}
+
+	rating, err := about.ratingOf(traced)
+	ruled := e.evaluateRated(about, traced, rating)
+
+	// Others make the patterns, so one must not deny a call, even under a rule that denies outside targets.
+	if ruled.Verdict == effect.Deny && rating.Alarm != "" && len(rating.Noise) == 0 {
+		ruled = e.evaluateWithoutDenialByPattern(about, traced, rating)
+	}
+
+	ruled.RatingErr = err
+	return ruled
+}
+
+// evaluateWithoutDenialByPattern decides again about a denied call whose only noise is a pattern.
+func (e *Evaluator) evaluateWithoutDenialByPattern(about *subject, traced *origin.Call, rating origin.Rating) Ruling {
+	calm := rating
+	calm.Alarm = ""
+	plain := e.evaluateRated(about, traced, calm)
+	if plain.Verdict == effect.Deny {
+		return plain
+	}
+
+	// A stranger may have written the project's rules, so their denial must not take the question away.
+	withoutProject := *about
+	withoutProject.project = ""
+	if asked := e.evaluateRated(&withoutProject, traced, rating); asked.Verdict == effect.Ask {
+		asked.Project = about.project
+		return asked
+	}
+	return plain
+}
+
+func (e *Evaluator) evaluateRated(about *subject, traced *origin.Call, rating origin.Rating) Ruling {
+	counts := countsOf(rating)
+	withOrigin := func(findings []guard.Finding) []guard.Finding {
+		if counts.Noise == 0 {
+			return findings
+		}
+		return traced.Mark(findings)
+	}
+
+	examine := func(g *guard.Guard) []guard.Finding { return withOrigin(g.Examine(traced.Call)) }
+	ruled := e.byAllLayers(about, withOrigin(traced.Findings), counts, examine)
+	ruled.Rating = rating
+	return ruled
+}
+
+// ratingOf rates a call that acts or opens a link. Most calls do neither, and need no store.
+func (s *subject) ratingOf(call *origin.Call) (origin.Rating, error) {
+	if s.rate == nil {
+		return origin.Rating{}, nil
+	}
+	targets := call.Targets()
+	if len(targets) == 0 && !call.Acts() {
+		return origin.Rating{}, nil
+	}
+	return s.rate(targets)
+}
+
+// countsOf returns the counts of a rating for a proof. An alarm counts as one more target.
+func countsOf(rating origin.Rating) effect.Targets {
+	noise := int64(len(rating.Noise))
+	if rating.Alarm != "" {
+		noise++
+	}
+	return effect.Targets{Signal: min(int64(rating.Signal), effect.TargetsMax), Noise: min(noise, effect.TargetsMax)}
+}

@@ -1,0 +1,197 @@
+package policy
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/governance/budget"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/guard/origin"
+	"github.com/bizra/bizra/guard/secret"
+	"github.com/bizra/bizra/sdk/go/analysis"
+)
+
+// Ruling is what the rules say about a call, and why.
+type Ruling struct {
+	Verdict effect.Verdict
+	Rule    string         // name of the rule that decided; "" if none did
+	Message string         // message of the rule, followed by Problem; may be ""
+	Problem string         // a sentence, if the rule applies because its condition or its limit failed
+	Part    string         // part of the call that the rule matched
+	Main    *effect.Effect // effect that the rule matched, otherwise the most severe one; nil without effects
+	Policy  string         // hash of the constitution that decided
+	Asking  []*effect.Rule // of all layers; an approval must satisfy each
+
+	// Forbidden says that a deny rule of the federation or the region applies, and not just a limit. Only that costs
+	// reputation, because a stranger may have written a project's rules.
+	Forbidden bool
+
+	// These come from the rules of the federation and the region alone, so they may go into a proof.
+	Shared  effect.Verdict // what the region will say, if the call is within its limits
+	Effects []effect.Effect
+	Cleared []string         // ids of the conditions that are false, sorted
+	Amounts map[string]int64 // the arguments that Counted adds up, in millionths
+	Counted []*effect.Rule   // toward whose limits the call counts
+	Trials  []*effect.Rule   // in audit mode, which would have denied or asked
+	Sent    Disclosure
+	Tier    budget.Tier // of the call's session
+
+	Rating    origin.Rating  // must not leave the machine
+	Targets   effect.Targets // its counts, for the proof
+	RatingErr error          // of [Facts.Rate]; the verdict then lacks the rating, and must not be enforced
+
+	// These are for the log on this machine.
+	Project   string
+	Findings  []guard.Finding
+	Arguments map[string]any // of a tool call, without the words of memories
+	Private   bool           // the call or its result may have the words of a memory
+
+	// Keep says that the conditions of later calls may read this one. KeptArguments is what they see of its arguments,
+	// as JSON, or "".
+	Keep          bool
+	KeptArguments string
+
+	// Secrets has the values that a person could declare false alarms. It is nil if there are too many to list.
+	Secrets []secret.Credential
+}
+
+// Reason explains a denial to the agent and the user.
+func (r *Ruling) Reason() string {
+	verb := "denies"
+	if r.Verdict == effect.Ask {
+		verb = "lets a person decide about"
+	}
+	part := "this call"
+	if r.Part != "" {
+		part = "`" + redact.OneLine(r.Part, redact.QuoteBytesMax) + "`"
+	}
+	return strings.TrimSpace(fmt.Sprintf("The rule %s %s %s. %s", r.Rule, verb, part, r.Explanation()))
+}
+
+// Limits of the explanation in a question.
+const (
+	targetsShownMax = 3
+	targetBytesMax  = 80
+	SourceBytesMax  = 120 // of the call whose result had a target
+)
+
+// Explanation returns the message of the rule, and says which targets came from which result. It quotes only the
+// agent's own calls, never a result.
+func (r *Ruling) Explanation() string {
+	if r.Verdict == effect.Allow {
+		return r.Message
+	}
+
+	// The rule's message is about targets, and those of this call are the person's own.
+	if r.Rule == effect.OutsideRule && r.Rating.Alarm != "" && len(r.Rating.Noise) == 0 {
+		return r.Rating.Alarm
+	}
+	return strings.TrimSpace(r.Message + " " + r.ExplainRating())
+}
+
+// ExplainRating says where the noisy targets of the call came from, or returns "".
+func (r *Ruling) ExplainRating() string {
+	sentences := []string{r.Rating.Alarm}
+	noise := r.Rating.Noise
+	for _, target := range noise[:min(len(noise), targetsShownMax)] {
+		sentences = append(sentences, explainTarget(target, r.Rating.Incomplete))
+	}
+	if len(noise) > targetsShownMax {
+		sentences = append(sentences, fmt.Sprintf("The call has %d such targets.", len(noise)))
+	}
+
+	sentences = slices.DeleteFunc(slices.Compact(sentences), func(text string) bool { return text == "" })
+	return strings.Join(sentences, " ")
+}
+
+func explainTarget(target origin.Target, incomplete bool) string {
+	shown := redact.OneLine(target.Text, targetBytesMax)
+	if target.Kind == origin.Name {
+		shown = backquoted(shown)
+	}
+	source := "an outside result"
+	if target.Source != "" {
+		source = "the result of " + backquoted(redact.OneLine(target.Source, SourceBytesMax))
+	}
+
+	switch {
+	case target.Kind == origin.Unrated:
+		return "The call is too large to look up all its targets."
+	case target.Origin == origin.Prose && target.Kind == origin.Link:
+		return shown + " does not come from you. It is from " + source + ", and this call may carry data there."
+	case target.Origin == origin.Prose:
+		return shown + " does not come from you. It is from " + source + "."
+	case incomplete:
+		return shown + " does not come from you, and this session has read more outside text than bizra can remember."
+	}
+	return shown + " does not come from you or from any result, and this session has read outside text."
+}
+
+func backquoted(text string) string { return "`" + strings.ReplaceAll(text, "`", "'") + "`" }
+
+// Limits returns the rules whose limits the region must check before the call runs.
+func (r *Ruling) Limits() []*effect.Rule {
+	return slices.DeleteFunc(slices.Clone(r.Counted), func(rule *effect.Rule) bool { return rule.Trial })
+}
+
+// RegionalRules returns the rules about which this machine cannot decide alone.
+func (r *Ruling) RegionalRules() []*effect.Rule { return slices.Concat(r.Asking, r.Limits()) }
+
+// MayNeedApproval reports whether a rule requires an approval, now or once its limit is reached.
+func (r *Ruling) MayNeedApproval() bool {
+	return slices.ContainsFunc(r.RegionalRules(), func(rule *effect.Rule) bool { return rule.Decision == effect.Ask })
+}
+
+// ApproverTeam returns the team whose signature a rule may demand, or "".
+func (r *Ruling) ApproverTeam() string {
+	for _, rule := range r.RegionalRules() {
+		if team := rule.ApproverTeam(); team != "" {
+			return team
+		}
+	}
+	return ""
+}
+
+// LongestWait returns how long the call may wait for a person, but at least a day.
+func (r *Ruling) LongestWait() time.Duration {
+	millis := effect.Day.Millis()
+	for _, rule := range r.RegionalRules() {
+		millis = max(millis, rule.WaitMillis())
+	}
+	return time.Duration(millis) * time.Millisecond
+}
+
+// OnlyReads reports whether the call of a ruling certainly changes nothing. Its effects do not show that, because
+// harmless changes have none.
+func (r *Ruling) OnlyReads(call *Call) bool {
+	if slices.ContainsFunc(r.Effects, func(e effect.Effect) bool { return e.Does != effect.Read }) {
+		return false
+	}
+	return analysis.IsPlainRead(call.Tool, analysis.Arguments(call.Input))
+}
+
+// Overrule replaces the verdict by one that the rules alone could not reach, such as the region's about a limit.
+func (r *Ruling) Overrule(verdict effect.Verdict, rule, remark string) {
+	r.Verdict = verdict
+	r.Rule = rule
+	r.Part = ""
+
+	r.Message = remark
+	for _, limit := range r.Counted {
+		if limit.Name == rule {
+			r.Message = strings.TrimSpace(limit.Message + " " + remark)
+		}
+	}
+}
+
+// withholdMemories cuts the parts of a call that a ruling quotes, where a memory's words may begin.
+func (r *Ruling) withholdMemories() {
+	r.Part = redact.CutAtMemory(r.Part)
+	for i := range r.Findings {
+		r.Findings[i].Part = redact.CutAtMemory(r.Findings[i].Part)
+	}
+}

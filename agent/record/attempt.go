@@ -1,0 +1,128 @@
+package record
+
+import (
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+)
+
+// Attempt is one question about a call, on its way to a decision.
+type Attempt struct {
+	Call    *policy.Call
+	Ruling  *policy.Ruling
+	Line    *store.LogLine // first line in the log
+	Pending *Pending       // has the call's first step, also if the call is denied
+	Began   time.Time
+
+	// Package approval sets these.
+	Awaits  ApprovalRequest // nil unless the attempt is denied until a person approves it
+	Refused bool            // the ledger has a step of the attempt that did not let it run
+	Shares  string          // record of the first integration's call, whose approval or count covers this attempt
+
+	settings       *settings.Settings
+	unusedSessions []unusedSession
+	overBudget     bool
+}
+
+// ApprovalRequest is the request of an attempt whose approval is pending. It is stored in the attempt's transaction.
+type ApprovalRequest interface {
+	// IsSent reports whether the request is in the region or on its way there.
+	IsSent(tx *store.Tx) bool
+	// Queue notes that the request is on its way, and returns its id and its step. denied is the call's first step.
+	Queue(tx *store.Tx, denied outbox.StepData) (id string, step store.Step)
+}
+
+// unusedSession is a session in the ledger whose call does not run. It must still be closed.
+type unusedSession struct{ agent, id string }
+
+// NewLine returns the first line of a call for the log, without its input.
+func NewLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLine {
+	var trials []string
+	for _, rule := range ruled.Trials {
+		trials = append(trials, rule.Name)
+	}
+
+	return &store.LogLine{
+		ID:           store.NewID(),
+		At:           store.TimeText(at),
+		Agent:        settings.AgentName(call.Agent),
+		Version:      call.AgentVersion,
+		Folder:       call.Folder,
+		Project:      ruled.Project,
+		Session:      call.Session,
+		Subagent:     call.Subagent,
+		SubagentType: call.SubagentType,
+		Permissions:  call.Permissions,
+		Tool:         call.Tool,
+		Declared:     call.Declared,
+		Definition:   call.Definition,
+		Effects:      ruled.Effects,
+		Targets:      ruled.Targets,
+		Main:         ruled.Main,
+		Decision:     ruled.Verdict,
+		Rule:         ruled.Rule,
+		Message:      ruled.Explanation(),
+		Trials:       trials,
+		Part:         ruled.Part,
+	}
+}
+
+// NewToolLine is [NewLine] for a ruling of [policy.Evaluator.Evaluate]. It has the call's input, without secrets.
+func NewToolLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLine {
+	line := NewLine(call, ruled, at)
+	line.Input = redact.MaskedInput(ruled.Arguments)
+	line.Command = redact.WithHiddenParts(redact.Command(call.Tool, call.Folder, ruled.Arguments), ruled.Findings)
+	return line
+}
+
+// NewAttempt returns the attempt of a call. It stores nothing. The line must be complete, because the call's step gets
+// its digest. A private input is not in the step yet; see [Attempt.DigestInput].
+func (r *Recorder) NewAttempt(call *policy.Call, ruled *policy.Ruling, line *store.LogLine, began time.Time) *Attempt {
+	att := &Attempt{Call: call, Ruling: ruled, Line: line, Began: began, settings: r.home.Settings}
+	att.Pending = r.pendingOf(att)
+	return att
+}
+
+// DigestInput adds the digests of the call's input to the pending call.
+func (att *Attempt) DigestInput() {
+	call := att.Call
+	pending := att.Pending
+	if pending.Data.Input == nil {
+		pending.Data.Input = homefile.Marshal(att.settings.SaltedDigest(call.Input.AppendCanonical(nil)))
+	}
+
+	if call.Event == policy.EventGateway {
+		pending.Gist = gist(att.settings, call.Tool, call.Input)
+		pending.Arguments = argumentDigests(att.settings, call.Input, nil)
+	}
+}
+
+// Overrule is [policy.Ruling.Overrule], and changes the record accordingly.
+func (att *Attempt) Overrule(verdict effect.Verdict, rule, remark string) {
+	att.Ruling.Overrule(verdict, rule, remark)
+
+	att.Line.Decision = verdict
+	att.Line.Rule = rule
+	att.Line.Part = ""
+	att.Line.Message = att.Ruling.Message
+	att.Pending.Against = rule
+	att.Pending.Data.Meta.Log.Digest = logDigest(att.settings, att.Line)
+}
+
+// MarkDenied notes that the call is denied, although its rule would only ask.
+func (att *Attempt) MarkDenied() {
+	att.Line.Decision = effect.Deny
+	att.Pending.Data.Meta.Log.Digest = logDigest(att.settings, att.Line)
+}
+
+// AbandonSession notes a session that the attempt has opened in the ledger, although its call does not run there. The
+// session is closed when the attempt is stored.
+func (att *Attempt) AbandonSession(agentID, session string) {
+	att.unusedSessions = append(att.unusedSessions, unusedSession{agent: agentID, id: session})
+}

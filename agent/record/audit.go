@@ -1,0 +1,46 @@
+package record
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// ToolAudit stands for the tool in the record of an audit.
+const ToolAudit = "audit"
+
+// StoreAudit records the verdict about a model's receipt, in a session of its own. It returns the id of the record in
+// the log.
+func (r *Recorder) StoreAudit(ctx context.Context, agent string, verdict *wire.Audit) (id string, err error) {
+	if _, err := json.Marshal(verdict); err != nil {
+		return "", fmt.Errorf("record an audit: %w", err)
+	}
+
+	began := time.Now()
+	call := &policy.Call{Agent: agent, Session: "audits", Tool: ToolAudit, Event: "audit of an answer"}
+	ruled := &policy.Ruling{Verdict: effect.Allow, Effects: []effect.Effect{}}
+	line := NewLine(call, ruled, began)
+	line.Audit = verdict
+
+	pending := r.NewAttempt(call, ruled, line, began).Pending
+	data := pending.suspended("an answer was audited")
+	data.Meta.Audit = verdict
+	data.Meta.Result = store.ResultDone
+
+	return line.ID, r.Try(ctx, call, func(ctx context.Context) error {
+		err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
+			tx.Log(line)
+			return r.Complete(tx, pending, &store.LogLine{Result: store.ResultDone}, data.Step())
+		})
+		if err != nil {
+			return err
+		}
+		return r.end(ctx, Session{Agent: agent, ID: call.Session})
+	})
+}

@@ -1,0 +1,42 @@
+package record
+
+import (
+	"slices"
+
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+)
+
+// BudgetIsUsed reports whether the turn of an attempt has no room for a further call.
+func (r *Recorder) BudgetIsUsed(att *Attempt) (used bool, err error) {
+	used = att.overBudget
+	err = r.home.Store.View(func(tx *store.Tx) {
+		used = used || (tx.Turn(att.Call.Session).Allowed >= att.Ruling.Tier.Calls() && !att.isCounted(tx))
+	})
+	return used, err
+}
+
+// isCounted reports whether the attempt repeats the question about a call that is allowed already.
+func (att *Attempt) isCounted(tx *store.Tx) bool {
+	return att.Call.ID != "" && slices.ContainsFunc(pendingLike(tx, att.Call), func(earlier *Pending) bool {
+		return earlier.Input == att.Pending.Input
+	})
+}
+
+// countCall counts a call that may run. The error is [ErrOvertaken] if a parallel call has used the rest of the budget.
+func (r *Recorder) countCall(tx *store.Tx, att *Attempt) error {
+	if !att.Call.PerTurn {
+		return nil
+	}
+
+	// A call that was submitted ahead has used its approval, so it runs.
+	turn := tx.Turn(att.Call.Session)
+	if turn.Allowed >= att.Ruling.Tier.Calls() && !att.Pending.InLedger() && r.home.Config.Mode != settings.Observe {
+		att.overBudget = true
+		return ErrOvertaken
+	}
+
+	turn.Allowed++
+	tx.PutTurn(turn)
+	return nil
+}

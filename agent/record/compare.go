@@ -1,0 +1,255 @@
+package record
+
+import (
+	"cmp"
+	"encoding/json"
+	"iter"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// A proof has a digest of the call's first line in the log, so a later change of that line can be detected.
+
+const logDigestDigits = 32
+
+// logDigest returns a keyed digest of what the log said about a call before it ran.
+func logDigest(active *settings.Settings, line *store.LogLine) string {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal(line.First(), &fields) != nil {
+		return ""
+	}
+
+	// The proof was signed before the region denied the call.
+	if submitted, overruled := fields["overruled"]; overruled {
+		for _, name := range [...]string{"overruled", "decision", "rule", "message", "part"} {
+			delete(fields, name)
+		}
+
+		var ruling store.Ruling
+		if json.Unmarshal(submitted, &ruling) != nil || json.Unmarshal(homefile.Encode(ruling), &fields) != nil {
+			return ""
+		}
+	}
+
+	// These are not known yet when the proof is made.
+	for _, name := range [...]string{
+		"waiting", "awaits", "took_us", "approval", "approver", "approved_by", "standing", "proofs", "error",
+	} {
+		delete(fields, name)
+	}
+	return active.Keyed("log", string(homefile.Marshal(fields)))[:logDigestDigits]
+}
+
+// Logged has the facts about a log record that a proof contains.
+type Logged struct {
+	ID     string // of the record
+	At     string // time of the call
+	home   string // beginning of the session's name, which differs between homes
+	Digest string // see [logDigest]
+	Result string // "" if the proof has none
+	Click  bool   // the user approved the call in the agent CLI
+	answer string // see [ResponseDigest]
+
+	unsigned bool // it records a call that neither used a signed approval nor waited for one
+}
+
+// LoggedIn reads the data of a proof. The ID is "" if the proof is not about a call in a log.
+func LoggedIn(data pci.Value) Logged {
+	meta := wire.ReadCallMeta(data)
+	home, _, _ := strings.Cut(strings.TrimPrefix(data.At("session").String(), "hook-"), "-")
+
+	// A stand-in has the click in its meta.
+	approvalID := data.At("approval").String()
+	click := approvalID == store.ApprovalClick || meta.Approval == store.ApprovalClick
+	namesSigned := approvalID != "" && !click
+	_, isCall := data.Get("effects")
+
+	return Logged{
+		ID:       meta.Log.ID,
+		At:       meta.At,
+		home:     home,
+		Digest:   meta.Log.Digest,
+		Result:   outbox.ResultIn(&meta),
+		Click:    click,
+		answer:   meta.Response,
+		unsigned: isCall && !namesSigned && meta.Awaits == "",
+	}
+}
+
+// Compare returns the part of a record that differs from its proof, or "".
+func (r *Recorder) Compare(record *store.LogLine, proof Logged) string {
+	switch {
+	case proof.ID != record.ID || proof.Digest != logDigest(r.home.Settings, record):
+		return "call or decision"
+	case record.Overruled != nil && (record.Decision != effect.Deny || proof.Result != ""):
+		return "call or decision"
+	case record.Approval == store.ApprovalClick && !proof.Click:
+		return "approval"
+	case record.Approval != "" && record.Approval != store.ApprovalClick && proof.unsigned:
+		return "approval"
+	case record.Result != "" && proof.Result != "" && record.Result != proof.Result:
+		return "result"
+	case record.Answer != nil && proof.answer != "" && proof.answer != ResponseDigest(record.Answer):
+		return "answer"
+	}
+	return ""
+}
+
+// Unproven returns the ids of the records whose proofs are not in the ledger yet.
+func (r *Recorder) Unproven() (map[string]bool, error) {
+	ids := map[string]bool{}
+	err := r.home.Store.View(func(tx *store.Tx) {
+		for _, pending := range tx.AllPending() {
+			ids[pending.Record] = true
+		}
+		for item := range tx.Items() {
+			ids[item.Record] = true
+		}
+	})
+	return ids, err
+}
+
+// Difference is a call about which the log and the ledger disagree.
+type Difference struct {
+	ID   string `json:"id"` // of the record in the log
+	At   string `json:"at"`
+	What string `json:"what"`
+}
+
+// Entry is a proof in the ledger.
+type Entry struct {
+	At   time.Time // when the region recorded it
+	Data pci.Value // payload.data
+}
+
+// Values of [Difference.What], besides the results of [Recorder.Compare].
+const (
+	Missing  = "missing in the log"
+	Unproven = "missing in the ledger"
+)
+
+// CompareLog compares the calls in the log with their proofs: all calls, or only those with the given ids. The caller
+// passes the region's proofs, newest first. CompareLog reads no more of them than it needs. It returns the number of
+// calls whose proof says the same.
+func (r *Recorder) CompareLog(
+	proofs iter.Seq2[Entry, error], only ...string,
+) (same int, differ []Difference, err error) {
+	now := store.TimeText(time.Now())
+	run := &comparison{recorder: r, only: only, began: now, oldestLogged: now, oldestProven: now}
+
+	// A call goes from the log through the outbox to the ledger. Reading them in that order misses none on its way.
+	if err := run.readLog(); err != nil {
+		return 0, nil, err
+	}
+	waiting, err := r.Unproven()
+	if err != nil {
+		return 0, nil, err
+	}
+	if err := run.readLedger(proofs); err != nil {
+		return 0, nil, err
+	}
+
+	for id, record := range run.records {
+		inEarlierLedger := record.At < run.oldestProven
+		if !inEarlierLedger && !run.proven[id] && !waiting[id] && record.Error == "" {
+			run.differ = append(run.differ, Difference{id, record.At, Unproven})
+		}
+	}
+
+	slices.SortFunc(run.differ, func(a, b Difference) int {
+		return cmp.Or(strings.Compare(a.At, b.At), strings.Compare(a.ID, b.ID))
+	})
+	return run.same, run.differ, nil
+}
+
+// comparison is the state of one [Recorder.CompareLog]. Its times are in [store.TimeForm].
+type comparison struct {
+	recorder *Recorder
+	only     []string
+	began    string
+
+	records      map[string]*store.LogLine // by id
+	oldestLogged string                    // older proofs are not compared
+	proven       map[string]bool           // by id
+	oldestProven string
+
+	same   int
+	differ []Difference
+}
+
+func (c *comparison) wants(id string) bool { return len(c.only) == 0 || slices.Contains(c.only, id) }
+
+func (c *comparison) readLog() error {
+	c.records = map[string]*store.LogLine{}
+	for record, err := range c.recorder.home.Store.Records() {
+		if err != nil {
+			return err
+		}
+		if !c.wants(record.ID) {
+			continue
+		}
+		if c.records[record.ID] != nil {
+			c.differ = append(c.differ, Difference{record.ID, record.At, "twice in the log"})
+		}
+
+		c.records[record.ID] = record
+		c.oldestLogged = min(c.oldestLogged, record.At)
+		if len(c.records) == len(c.only) {
+			break
+		}
+	}
+
+	// If no line was deleted because of its age, the log must have the call of even the oldest proof.
+	return c.recorder.home.Store.View(func(tx *store.Tx) {
+		if len(c.only) == 0 && tx.LogIsComplete() {
+			c.oldestLogged = ""
+		}
+	})
+}
+
+// readLedger compares each call with its newest proof.
+func (c *comparison) readLedger(proofs iter.Seq2[Entry, error]) error {
+	home := c.recorder.home.ID()
+	c.proven = map[string]bool{}
+	for entry, err := range proofs {
+		if err != nil {
+			return err
+		}
+		if store.TimeText(entry.At) < c.oldestLogged {
+			break
+		}
+
+		proof := LoggedIn(entry.Data)
+		isOwn := proof.ID != "" && proof.home == home
+		inPeriod := c.oldestLogged <= proof.At && proof.At <= c.began
+		if !isOwn || !inPeriod || c.proven[proof.ID] || !c.wants(proof.ID) {
+			continue
+		}
+		c.proven[proof.ID] = true
+		c.oldestProven = min(c.oldestProven, proof.At)
+
+		what := Missing
+		if record := c.records[proof.ID]; record != nil {
+			what = c.recorder.Compare(record, proof)
+		}
+		if what == "" {
+			c.same++
+		} else {
+			c.differ = append(c.differ, Difference{proof.ID, proof.At, what})
+		}
+	}
+	return nil
+}
+
+// ResponseDigest is in the step that names a call's line in the log, so that a later change of the counts in the log
+// can be detected.
+func ResponseDigest(a *wire.ModelResponse) string { return homefile.ShortDigest(homefile.Marshal(a)) }

@@ -1,0 +1,30 @@
+package record
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/pci"
+)
+
+func TestTheLogCannotAddASignature(t *testing.T) {
+	home := newHome(t)
+	record := &store.LogLine{ID: store.NewID(), Approval: strings.Repeat("ab", 32)}
+
+	for name, c := range map[string]struct{ approval, awaits, differs string }{
+		"nobody was asked":        {differs: "approval"},
+		"a click":                 {approval: store.ApprovalClick, differs: "approval"},
+		"the attempt that waited": {awaits: record.Approval},
+		"the attempt that ran":    {approval: record.Approval},
+	} {
+		line := map[string]any{"id": record.ID, "digest": logDigest(home.Settings, record)}
+		meta := map[string]any{"log": line, "awaits": c.awaits}
+		data, err := pci.FromGo(map[string]any{"effects": []any{}, "approval": c.approval, "meta": meta})
+		succeed(t, err)
+
+		if got := New(home).Compare(record, LoggedIn(data)); got != c.differs {
+			t.Errorf("%s: the log differs from the proof in %q, want %q", name, got, c.differs)
+		}
+	}
+}

@@ -1,0 +1,146 @@
+package record
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+)
+
+// ErrOvertaken means that an attempt must be decided again. An equal one has just joined the first integration's call,
+// or a parallel one has used the rest of the budget.
+var ErrOvertaken = errors.New("another call has taken the approval or the budget")
+
+// StoreToolCall stores an attempt and all that follows from its verdict in one transaction, unless the store has its
+// call already: from another integration, or from an earlier attempt with the same decision. approvalID is the id under
+// which the call awaits approval, or "". A denial is on disk when it returns.
+//
+// The error may match [ErrOvertaken], [outbox.ErrFull] or an error of [store.Store.Update].
+func (r *Recorder) StoreToolCall(ctx context.Context, att *Attempt, verdict effect.Verdict, approvalID string) error {
+	keys := r.keysOf(att.Call)
+	return r.home.Store.Update(ctx, func(tx *store.Tx) error {
+		return r.storeUnlessKnown(tx, att, keys, decision{verdict: verdict, approvalID: approvalID})
+	})
+}
+
+// Store is [Recorder.StoreToolCall] for a call that no integration repeats by its id.
+func (r *Recorder) Store(ctx context.Context, att *Attempt, verdict effect.Verdict) error {
+	return r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.storeAttempt(tx, att, verdict) })
+}
+
+func (r *Recorder) storeUnlessKnown(tx *store.Tx, att *Attempt, keys callKeys, decided decision) error {
+	first := r.findFirstIntegration(tx, att)
+	if att.Shares != "" && (first == nil || first.Record != att.Shares) {
+		return ErrOvertaken
+	}
+	if first != nil {
+		if decided.verdict == effect.Allow && !att.Pending.InLedger() {
+			join(tx, first, att, keys)
+			return r.countCall(tx, att)
+		}
+		if err := r.takeOver(tx, first, att.Call); err != nil {
+			return err
+		}
+	}
+
+	if att.Call.ID != "" {
+		if isRepeat(tx, att, tx.Answer(keys.question), decided) {
+			// The process that stored the denial may have been killed before its sync.
+			if decided.verdict == effect.Deny {
+				tx.Sync()
+			}
+			return nil
+		}
+		tx.PutAnswer(keys.question, store.Answer{Record: att.Line.ID, Said: decided.summary()})
+	}
+	return r.storeAttempt(tx, att, decided.verdict)
+}
+
+// storeAttempt logs an attempt. A denial goes to the outbox, and any other call becomes pending.
+func (r *Recorder) storeAttempt(tx *store.Tx, att *Attempt, verdict effect.Verdict) error {
+	if att.isOnlyPolling(tx) {
+		tx.Sync() // the process that stored the request may have been killed before its sync
+		return nil
+	}
+
+	att.log(tx)
+	if err := r.closeUnused(tx, att); err != nil {
+		return err
+	}
+	if verdict == effect.Deny {
+		return r.addDenial(tx, att)
+	}
+
+	if err := r.countCall(tx, att); err != nil {
+		return err
+	}
+	att.Pending.save(tx)
+	att.keepAsEarlier(tx, att.Line.ID)
+	return outbox.CheckRoom(tx)
+}
+
+// isOnlyPolling reports whether an attempt needs no record, because it only asks again about a pending approval.
+func (att *Attempt) isOnlyPolling(tx *store.Tx) bool {
+	// If the ledger names this attempt already, the log must have it.
+	return att.Awaits != nil && !att.Refused && att.Awaits.IsSent(tx)
+}
+
+func (att *Attempt) log(tx *store.Tx) {
+	att.Line.Micros = cmp.Or(att.Line.Micros, time.Since(att.Began).Microseconds())
+	tx.Log(att.Line)
+}
+
+// Limits of the denials that a turn remembers for the next session.
+const (
+	denialsKept    = 8
+	denialBytesMax = 400
+)
+
+// addDenial adds a call that a rule has denied to the outbox.
+func (r *Recorder) addDenial(tx *store.Tx, att *Attempt) error {
+	turn := tx.Turn(att.Call.Session)
+	turn.Denied++
+	reason := format.Truncate(att.Ruling.Message, denialBytesMax)
+	turn.Denials = append(turn.Denials, store.Denial{Tool: att.Call.Tool, Rule: att.Ruling.Rule, Reason: reason})
+	turn.Denials = turn.Denials[max(len(turn.Denials)-denialsKept, 0):]
+
+	// The region has denied the call's step, and that entry is its record.
+	if att.Line.Overruled != nil {
+		tx.PutTurn(turn)
+		tx.Sync()
+		return nil
+	}
+	return r.home.Outbox().Add(tx, turn, att.denialItem(tx))
+}
+
+// denialItem returns the record of a call that did not run.
+func (att *Attempt) denialItem(tx *store.Tx) *store.Item {
+	if att.Awaits != nil {
+		id, step := att.Awaits.Queue(tx, att.denied())
+		item := att.Pending.item(store.ItemDenied, step)
+		item.Request = id
+		return item
+	}
+
+	// If the region's rules let the step pass, it would look like a call that runs, and count toward limits.
+	data := att.denied()
+	if att.Ruling.Shared != effect.Deny {
+		data.To = outbox.StateSuspended
+		data.Reason = "the agent's machine denied a call"
+	}
+	return att.Pending.item(store.ItemDenied, data.Step())
+}
+
+func (r *Recorder) closeUnused(tx *store.Tx, att *Attempt) error {
+	for _, session := range att.unusedSessions {
+		if err := r.home.Outbox().CloseSession(tx, tx.Turn(att.Call.Session), session.agent, session.id); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,91 @@
+package record
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/guard/condition"
+	"github.com/bizra/bizra/internal/durable"
+)
+
+// A condition can read the earlier tool calls of its conversation. The store keeps them only while a rule needs them.
+
+// earlierKey is equal for a call and its repeats, also at a hook after the gateway.
+func earlierKey(active *settings.Settings, call *policy.Call) string {
+	return homefile.KeyOf(call.ID + "\x00" + gist(active, call.Tool, call.Input))
+}
+
+// asEarlier returns what the store keeps of a call if it is allowed, or nil if no rule needs it.
+func (att *Attempt) asEarlier() *store.EarlierCall {
+	if !att.Ruling.Keep {
+		return nil
+	}
+	return &store.EarlierCall{
+		Key:    earlierKey(att.settings, att.Call),
+		Tool:   att.Call.Tool,
+		Millis: att.Began.UnixMilli(),
+		Args:   att.Ruling.KeptArguments,
+	}
+}
+
+// keepAsEarlier adds a call that may run to its conversation. record is the id under which its result will be logged.
+func (att *Attempt) keepAsEarlier(tx *store.Tx, record string) {
+	if kept := att.asEarlier(); kept != nil {
+		kept.Record = record
+		tx.AddEarlier(att.Call.Session, *kept)
+	}
+}
+
+// Earlier returns the calls of a conversation that have run or may be running.
+func (r *Recorder) Earlier(call *policy.Call) ([]condition.EarlierCall, error) {
+	var stored []store.EarlierCall
+	var complete bool
+	var first *Pending
+
+	unevaluated := r.unevaluated(call)
+	err := r.home.Store.View(func(tx *store.Tx) {
+		stored, complete = tx.Earlier(call.Session)
+		first = r.findFirstIntegration(tx, unevaluated)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("read the earlier calls: %w", err)
+	}
+	if !complete {
+		return nil, fmt.Errorf("this conversation has more than %d calls, or its first ones are forgotten: "+
+			"begin a new one", store.EarlierMax)
+	}
+
+	// A call must not find itself: neither its first attempt, nor what another integration has made of it.
+	ownKey := earlierKey(r.home.Settings, call)
+	mayBeRepeat := call.ID != "" && call.MayRepeat()
+
+	calls := make([]condition.EarlierCall, 0, len(stored))
+	for _, other := range stored {
+		isFirstAttempt := mayBeRepeat && other.Key == ownKey && other.Result == ""
+		isItself := isFirstAttempt || (first != nil && first.Record == other.Record)
+		if isItself || other.Result == store.ResultRefused || other.Result == store.ResultBlocked {
+			continue
+		}
+
+		args, _ := policy.ParseInput([]byte(other.Args)) // null, if they are not known
+		calls = append(calls, condition.EarlierCall{
+			Tool: other.Tool,
+			At:   time.UnixMilli(other.Millis),
+			Done: other.Result == store.ResultDone,
+			Args: args,
+		})
+	}
+	return calls, nil
+}
+
+// LockConversation waits until no other goroutine or process decides about a call of a conversation. That keeps two
+// simultaneous calls from both finding that they are the first. The conversations share 256 files.
+func (r *Recorder) LockConversation(ctx context.Context, call *policy.Call) (*os.File, error) {
+	return durable.Lock(ctx, r.home.Path("locks", "earlier-"+homefile.KeyOf(call.Session)[:2]), durable.LockPoll)
+}

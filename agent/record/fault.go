@@ -1,0 +1,174 @@
+package record
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// IsDiskFull reports whether a fault means that the disk has no room.
+func IsDiskFull(fault error) bool {
+	return errors.Is(fault, syscall.ENOSPC) || errors.Is(fault, syscall.EDQUOT)
+}
+
+// Explain describes a fault and how to fix it.
+func Explain(fault error) string {
+	if IsDiskFull(fault) {
+		return "the disk that bizra writes to is full: free some space"
+	}
+	return fault.Error()
+}
+
+// StoreFault stores an attempt with the verdict that the agent gets because of a fault, as far as that is possible.
+func (r *Recorder) StoreFault(ctx context.Context, att *Attempt, verdict effect.Verdict, fault error) {
+	if errors.Is(fault, store.ErrNotSynced) { // the store has the attempt
+		return
+	}
+	att.Line.Error = format.Truncate(fault.Error(), store.ErrorMax)
+
+	if verdict == effect.Allow {
+		_ = r.home.Store.Update(ctx, func(tx *store.Tx) error { // the answer has a warning
+			att.log(tx)
+			att.Pending.save(tx)
+			return nil
+		})
+		return
+	}
+
+	// A denial may stay in memory for long, so it keeps only what its record needs, and not the input.
+	denied := &Attempt{Line: att.Line, Pending: att.Pending}
+	denied.Line.Micros = max(time.Since(att.Began).Microseconds(), 1)
+	r.unstored.add(denied)
+	r.StoreLateDenials(ctx)
+}
+
+// unstoredMax limits the denials that wait in memory. Further ones get no record.
+const unstoredMax = 256
+
+// unstoredDenials has the calls that were denied because of a fault, until the store works again or the process ends.
+type unstoredDenials struct {
+	mu       sync.Mutex
+	attempts []*Attempt
+}
+
+func (u *unstoredDenials) add(attempts ...*Attempt) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	room := unstoredMax - len(u.attempts)
+	u.attempts = append(u.attempts, attempts[:min(len(attempts), room)]...)
+}
+
+func (u *unstoredDenials) takeAll() []*Attempt {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	taken := u.attempts
+	u.attempts = nil
+	return taken
+}
+
+// StoreLateDenials stores the denials that wait in memory, until one fails.
+func (r *Recorder) StoreLateDenials(ctx context.Context) {
+	attempts := r.unstored.takeAll()
+	for i, att := range attempts {
+		err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
+			// With a full outbox, the line in the log is all that can be stored.
+			if err := r.storeFaultDenial(tx, att); !errors.Is(err, outbox.ErrFull) {
+				return err
+			}
+			return nil
+		})
+		if err != nil && !errors.Is(err, store.ErrNotSynced) {
+			r.unstored.add(attempts[i:]...)
+			return
+		}
+	}
+
+	if len(attempts) > 0 {
+		_ = r.home.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
+	}
+}
+
+func (r *Recorder) storeFaultDenial(tx *store.Tx, att *Attempt) error {
+	const reason = "the hook could not handle a tool call"
+
+	// The ledger has the digest of the first line, so a second line must say that the call did not run.
+	if att.Pending.InLedger() {
+		att.log(tx)
+		return r.finishUnreported(tx, att.Pending, store.ResultBlocked, reason)
+	}
+	return r.withhold(tx, att, reason, att.Line.Error)
+}
+
+// Withhold records a call that is denied for another reason than a rule, and submits the record. After an error, the
+// denial is stored as [Recorder.StoreFault] does.
+func (r *Recorder) Withhold(ctx context.Context, att *Attempt, reason string) error {
+	err := r.home.Store.Update(ctx, func(tx *store.Tx) error { return r.withhold(tx, att, reason, "") })
+	if err != nil {
+		r.StoreFault(ctx, att, effect.Deny, err)
+		return err
+	}
+
+	_ = r.home.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
+	return nil
+}
+
+// withhold logs and records a call that is denied for another reason than a rule. fault may be "".
+func (r *Recorder) withhold(tx *store.Tx, att *Attempt, reason, fault string) error {
+	att.Line.Decision = effect.Deny
+	att.Line.Overruled = nil
+	att.Line.Waiting = ""
+	att.Line.Awaits = ""
+	att.log(tx)
+
+	data := att.Pending.suspended(reason)
+	data.Approval = ""
+	data.Meta.Log.Digest = logDigest(r.home.Settings, att.Line) // the line has changed since the step was made
+	data.Meta.Verdict = wire.VerdictWithheld
+	data.Meta.Rule = att.Line.Rule
+	data.Meta.Fault = fault
+
+	turn := tx.Turn(att.Pending.CLI)
+	turn.Withheld++
+	return r.home.Outbox().Add(tx, turn, att.Pending.item(store.ItemWithheld, data.Step()))
+}
+
+// ruleNotAdmitted takes the place of a rule's name if a call is denied because its agent is not admitted.
+const ruleNotAdmitted = "not-admitted"
+
+// StoreNotAdmitted logs the denial of a call whose agent the region does not admit. Its record waits with the agent's
+// others.
+func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, why error) {
+	att.Line.Decision = effect.Deny
+	att.Line.Rule = ruleNotAdmitted
+	att.Line.Message = why.Error()
+	att.Line.Part = ""
+
+	// An agent that tries again and again must not fill the outbox of the others.
+	err := r.home.Outbox().RoomFor(att.Call.Agent)
+	if err == nil {
+		err = r.home.Store.Update(ctx, func(tx *store.Tx) error {
+			return r.withhold(tx, att, "the region took no record of the agent", "the agent was not admitted")
+		})
+	}
+	if IsDiskFull(err) {
+		r.StoreFault(ctx, att, effect.Deny, err)
+	} else if err != nil && !errors.Is(err, store.ErrNotSynced) {
+		att.Line.Error = format.Truncate(err.Error(), store.ErrorMax)
+		r.home.Store.Log(att.Line)
+	}
+
+	_ = r.home.Outbox().SubmitNow(ctx) // `bizra status` shows waiting items
+}
+
+// ExplainUnsent says that a request to a model is denied because of a fault.
+func ExplainUnsent(fault error) string {
+	return "bizra cannot record this request, so it may not leave: " + Explain(fault)
+}

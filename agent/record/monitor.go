@@ -1,0 +1,214 @@
+package record
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"unicode"
+
+	"mvdan.cc/sh/v3/syntax"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/pci"
+)
+
+// The monitor finds the calls of a turn that were wasted. It records and warns, and never decides about a call.
+
+// Kinds of waste that an integration does not report. They are the values of [store.LogLine.Wasted] and of meta.wasted
+// in a proof.
+const (
+	wastedRed      = "red output" // a check failed, although its command reported no failure
+	wastedRepeated = "repeated"   // an earlier call had the same input and the same result
+	wastedReverted = "reverted"   // an edit undoes an earlier one
+)
+
+const (
+	loopCalls       = 5        // equal calls in a row that cause a warning
+	marksMax        = 64       // that a turn remembers
+	markBytes       = 4        // a collision only miscounts a call
+	scannedBytesMax = 16 << 10 // of a command, and of an output
+)
+
+// The words with which a command runs a check, and those with which it only shows a text. The first such word counts.
+const (
+	checkWords = " test tests pytest unittest jest vitest mocha rspec phpunit ctest tox nextest playwright " +
+		"e2e check typecheck lint eslint ruff mypy " +
+		"pyright clippy vet tsc build compile verify validate ci make mvn mvnw gradle gradlew gotestsum "
+	viewerWords = " cat head tail less grep egrep rg ag sed awk jq find ls echo printf diff sort cut tee " +
+		"git gh glab curl log logs journalctl cd mkdir rm cp mv "
+)
+
+// redLine matches how test runners, compilers and linters report a failure. Most hooks never need it.
+var redLine = sync.OnceValue(func() *regexp.Regexp { //nolint:gochecknoglobals // compiled once
+	return regexp.MustCompile(`(?m)^(Output: )? *(--- FAIL|FAIL(ED|URES?)?\b|\(fail\)|not ok \d|` +
+		`error(\[E\d+\])?:|panic:|Traceback \(|(# |ℹ )fail [1-9]|\S+\.go:\d+:\d+: )|` +
+		`\b[1-9]\d* (fail|failed|failing|failures?)( *$|[,;|)]| in \d| \(| \|)|` +
+		`\b(Failed|Failures): +[1-9]|\([1-9]\d* errors?,|\bFound [1-9]\d* errors?\b|` +
+		`error TS\d+|:\d+: error:|BUILD FAIL|ERROR task failed|\bmake(\[\d+\])?: \*\*\*|` +
+		`npm (ERR!|error)|ELIFECYCLE|ERR_PNPM|Some tests failed|command not found`)
+})
+
+var colors = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`\\u001[bB]\[[0-9;]*[mK]`) }) //nolint:gochecknoglobals // compiled once
+
+// isRed reports whether a command runs a check, and the beginning or the end of its output shows a failure.
+func isRed(command string, output []byte) bool {
+	if !runsCheck(command) {
+		return false
+	}
+	if half := scannedBytesMax / 2; len(output) > scannedBytesMax {
+		output = slices.Concat(output[:half], []byte("…"), output[len(output)-half:])
+	}
+	// Each CLI has its own JSON around the text. So each string becomes lines, which also works for JSON that was cut.
+	lines := strings.NewReplacer(`\\`, `\`, `\"`, `'`, `\n`, "\n", `\r`, "\n", `\t`, " ", `"`, "\n")
+	return redLine().MatchString(lines.Replace(colors().ReplaceAllString(string(output), "")))
+}
+
+// runsCheck reports whether any part of a shell command runs a test, a build or a linter.
+func runsCheck(command string) (runs bool) {
+	if command == "" || len(command) > scannedBytesMax {
+		return false
+	}
+	file, err := syntax.NewParser().Parse(strings.NewReader(command), "")
+	if err != nil {
+		return false
+	}
+
+	syntax.Walk(file, func(node syntax.Node) bool {
+		// The program "test" is the shell's own, and runs no tests.
+		if call, ok := node.(*syntax.CallExpr); ok && len(call.Args) > 0 && call.Args[0].Lit() != "test" {
+			runs = runs || isCheck(command[call.Args[0].Pos().Offset():call.End().Offset()])
+		}
+		return !runs
+	})
+	return runs
+}
+
+// isCheck judges a simple command by its first known word: `go test` is a check, and `cat test.log` is not.
+func isCheck(simple string) bool {
+	separates := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+	for word := range strings.FieldsFuncSeq(simple, separates) {
+		listed := func(list string) bool { return strings.Contains(list, " "+word+" ") }
+		if listed(checkWords) {
+			return true
+		}
+		if listed(viewerWords) {
+			return false
+		}
+	}
+	return false
+}
+
+// observation is what the monitor keeps of a call and its result. A mark is a short digest.
+type observation struct {
+	failed, red bool
+	call        []byte // mark of the call with its result
+	edit, undo  []byte // marks of an edit and of its opposite; nil for other calls
+}
+
+func observe(call *policy.Call, result Result) observation {
+	input := readToolInput(call.Input)
+	seen := observation{red: !result.Failed && isRed(input.command, result.Output)}
+	seen.failed = result.Failed || seen.red
+	if !seen.failed && input.before != input.after {
+		seen.edit = mark(nil, input.file, input.before, input.after)
+		seen.undo = mark(nil, input.file, input.after, input.before)
+	}
+
+	// Beside a shell command there is only its description, which an agent varies. Of other calls, all counts.
+	identity := input.command
+	if isShell := input.command != "" && input.file == ""; !isShell {
+		identity = call.Input.Canonical()
+	}
+
+	seen.call = mark(result.Output, call.Subagent, call.Tool, call.Folder, identity)
+	return seen
+}
+
+// toolInput has the arguments of a shell command or an edit, whatever a CLI calls them.
+type toolInput struct{ command, file, before, after string }
+
+func readToolInput(arguments pci.Value) (input toolInput) {
+	for _, field := range arguments.Fields() {
+		name := strings.ToLower(field.Name)
+		text := field.Value.String()
+		switch {
+		case field.Value.Kind() != pci.StringKind:
+		case strings.HasPrefix(text, "*** Begin Patch"):
+			input.file = linesAfter(text, "*** ")
+			input.before = linesAfter(text, "-")
+			input.after = linesAfter(text, "+")
+		case name == "command" || name == "cmd":
+			input.command = text
+		case strings.HasSuffix(name, "path"):
+			input.file = text
+		case strings.HasPrefix(name, "old"):
+			input.before = text
+		case strings.HasPrefix(name, "new"):
+			input.after = text
+		}
+	}
+	return input
+}
+
+func linesAfter(text, prefix string) string {
+	var b strings.Builder
+	for line := range strings.Lines(text) {
+		if rest, ok := strings.CutPrefix(line, prefix); ok {
+			b.WriteString(rest)
+		}
+	}
+	return b.String()
+}
+
+func mark(output []byte, texts ...string) []byte {
+	h := sha256.New()
+	h.Write(homefile.Marshal(texts))
+
+	// Some CLIs add a number to each output that differs every time.
+	for _, varies := range [...]string{"Wall time: ", "PGID: ", "shellId: "} {
+		if before, after, found := bytes.Cut(output, []byte(varies)); found {
+			h.Write(before)
+			output = bytes.TrimLeft(after, "0123456789.")
+		}
+	}
+	h.Write(output)
+	return h.Sum(nil)[:markBytes]
+}
+
+// addTo adds the call to a turn, and returns which kind of waste it is, or "".
+func (o observation) addTo(turn *store.Turn) (wasted string) {
+	switch {
+	case o.red:
+		wasted = wastedRed
+	case o.undo != nil && bytes.Contains(turn.Marks, o.undo):
+		wasted = wastedReverted
+	case bytes.Contains(turn.Marks, o.call):
+		wasted = wastedRepeated
+	}
+
+	if !bytes.HasSuffix(turn.Marks, o.call) {
+		turn.Same = 0
+	}
+
+	turn.Same++
+	turn.Marks = slices.Concat(turn.Marks, o.edit, o.call)
+	turn.Marks = turn.Marks[max(len(turn.Marks)-marksMax*markBytes, 0):]
+	return wasted
+}
+
+// loopWarning returns a warning after each [loopCalls] equal calls in a row, and otherwise "".
+func loopWarning(turn *store.Turn, tool string) string {
+	if turn.Same%loopCalls != 0 {
+		return ""
+	}
+	return fmt.Sprintf("bizra: the same call of %s returned the same result %d times in a row. "+
+		"Unless it waits for something, another approach may help. Nothing was blocked.",
+		redact.QuoteName(tool), turn.Same)
+}

@@ -1,0 +1,207 @@
+package record
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Pending is a call that may run, until its result is reported. It is stored without a sync, because a decision
+// must be fast. If the machine crashes between a call and its result, it may be lost.
+type Pending struct {
+	CLI string `json:"-"` // session of the CLI
+	Key string `json:"-"` // see [pendingKey]
+
+	Record     string          `json:"record"` // id in the log
+	At         string          `json:"at"`
+	Agent      string          `json:"agent"`
+	Tool       string          `json:"tool"`
+	Input      string          `json:"input"`             // keyed digest, which shows if another hook changes it
+	Session    string          `json:"session,omitempty"` // in the ledger, if that has the first step already
+	Call       string          `json:"call,omitempty"`    // the CLI's id of the call
+	Owner      string          `json:"owner,omitempty"`   // see [Recorder.OwnCalls]
+	Transcript string          `json:"transcript,omitempty"`
+	Changed    bool            `json:"changed,omitempty"` // another hook changed the input
+	Overdue    bool            `json:"overdue,omitempty"` // it has a record; see [Recorder.StoreOverdue]
+	Private    bool            `json:"private,omitempty"` // the result may have the words of a memory
+	Against    string          `json:"against,omitempty"` // rule that forbids the call
+	Tier       string          `json:"tier,omitempty"`    // see [store.Item.Tier]
+	Data       outbox.StepData `json:"data"`              // data of the transition to computing
+
+	Noisy *injection.NoisyTargets `json:"noisy,omitempty"`
+
+	Request   json.RawMessage `json:"request,omitempty"`  // the approval request of a call that was submitted ahead
+	Checked   []string        `json:"checked,omitempty"`  // the rules for which it was
+	Gist      string          `json:"gist,omitempty"`     // only at the gateway; see [gist]
+	Arguments []string        `json:"arguments,omitzero"` // only at the gateway; see [argumentDigests]
+
+	Model *wire.Inference     `json:"model,omitempty"` // only of a model call
+	Lost  *wire.ModelResponse `json:"lost,omitempty"`  // recorded if the gateway is killed before the answer ends
+}
+
+// ModelKey is the key of all pending calls of models. They outlast the end of a turn, because an answer may.
+const ModelKey = "model"
+
+// pendingKey is equal for the calls with one id. If there is no id, it is equal for the calls with one input.
+func pendingKey(c *policy.Call) string {
+	if c.ID == "" {
+		return homefile.KeyOf("is:" + c.Tool + "\x00" + c.Input.Canonical())
+	}
+	return homefile.KeyOf("id:" + c.ID)
+}
+
+// isOf reports whether an agent has asked about the call through a process; see [Recorder.OwnCalls].
+func (p *Pending) isOf(agentID, owner string) bool { return p.Agent == agentID && p.Owner == owner }
+
+// InLedger reports whether the first step of the call was submitted ahead, for an approval or a limit.
+func (p *Pending) InLedger() bool { return p.Session != "" }
+
+func (p *Pending) save(tx *store.Tx) {
+	row := store.Pending{Record: p.Record, Session: p.CLI, Key: p.Key, Call: homefile.Marshal(p)}
+	if p.Arguments != nil && p.Data.Meta.Second == nil && !p.Overdue {
+		row.Offered = p.Tool
+	}
+	tx.PutPending(row)
+}
+
+// decodePending leaves out the rows that another program has damaged. Their results are recorded as unevaluated calls.
+func decodePending(rows []store.Pending) (calls []*Pending) {
+	for _, row := range rows {
+		call := &Pending{CLI: row.Session, Key: row.Key}
+		if json.Unmarshal(row.Call, call) == nil && call.Record == row.Record {
+			calls = append(calls, call)
+		}
+	}
+	return calls
+}
+
+// toolCallsIn is like decodePending, but leaves out the calls of models.
+func toolCallsIn(rows []store.Pending) []*Pending {
+	return decodePending(slices.DeleteFunc(rows, func(row store.Pending) bool { return row.Key == ModelKey }))
+}
+
+// ModelCalls returns the pending calls of models.
+func ModelCalls(tx *store.Tx) []*Pending { return decodePending(tx.PendingWithKey(ModelKey)) }
+
+// readPending returns a call if it is still pending, and otherwise nil.
+func readPending(tx *store.Tx, key, record string) *Pending {
+	rows := slices.DeleteFunc(tx.PendingWithKey(key), func(row store.Pending) bool { return row.Record != record })
+	if calls := decodePending(rows); len(calls) > 0 {
+		return calls[0]
+	}
+	return nil
+}
+
+// IsRunning reports whether an earlier attempt of a call, with an id in the log, has no result yet. It is false if the
+// store cannot be read.
+func (r *Recorder) IsRunning(att *Attempt, logID string) (running bool) {
+	_ = r.home.Store.View(func(tx *store.Tx) { running = readPending(tx, att.Pending.Key, logID) != nil })
+	return running
+}
+
+// pendingLike returns the pending calls with the session and the key of a call, oldest first.
+func pendingLike(tx *store.Tx, call *policy.Call) []*Pending {
+	rows := tx.PendingWithKey(pendingKey(call))
+	return decodePending(slices.DeleteFunc(rows, func(row store.Pending) bool { return row.Session != call.Session }))
+}
+
+// pendingToolCalls returns the pending tool calls of all sessions.
+func (r *Recorder) pendingToolCalls() ([]*Pending, error) {
+	var rows []store.Pending
+	err := r.home.Store.View(func(tx *store.Tx) { rows = tx.AllPending() })
+	return toolCallsIn(rows), err
+}
+
+// findPending returns the pending call whose result is reported, or nil. input is the digest of the reported input.
+//
+// Another hook may have changed the input, or the report may not have it. If no call has the input, findPending returns
+// the newest one with the id. Without an id, it returns the only pending call of the tool.
+func (r *Recorder) findPending(tx *store.Tx, call *policy.Call, input string) *Pending {
+	if candidates := pendingLike(tx, call); len(candidates) > 0 {
+		return cmp.Or(r.withInput(candidates, call, input), candidates[len(candidates)-1])
+	}
+	if call.ID != "" {
+		return nil
+	}
+
+	inSession := toolCallsIn(tx.PendingIn(call.Session))
+	ofTool := slices.DeleteFunc(inSession, func(pending *Pending) bool { return pending.Tool != call.Tool })
+	if len(ofTool) != 1 {
+		return nil
+	}
+	return ofTool[0]
+}
+
+// withInput returns the newest candidate with an input, or nil. It prefers one of the same agent and process.
+func (r *Recorder) withInput(candidates []*Pending, call *policy.Call, input string) (ofOthers *Pending) {
+	agentID := r.home.AgentID(call.Agent)
+	for _, pending := range slices.Backward(candidates) {
+		if pending.Input != input {
+			continue
+		}
+		if pending.isOf(agentID, r.owner) {
+			return pending
+		}
+		ofOthers = cmp.Or(ofOthers, pending)
+	}
+	return ofOthers
+}
+
+// item returns the record of the call for the outbox.
+func (p *Pending) item(kind string, step store.Step) *store.Item {
+	return &store.Item{
+		Kind:    kind,
+		Agent:   p.Agent,
+		Session: p.Session,
+		Tool:    p.Tool,
+		Record:  p.Record,
+		Tier:    p.Tier,
+		Step:    step,
+	}
+}
+
+// Complete moves a pending call to the outbox, and adds its result to the log and to its turn. Because one transaction
+// does all that, a call is recorded exactly once. The error may match [outbox.ErrFull].
+func (r *Recorder) Complete(tx *store.Tx, pending *Pending, result *store.LogLine, step store.Step) error {
+	return r.finish(tx, tx.Turn(pending.CLI), pending, result, step)
+}
+
+// finish moves a pending call to the outbox, and adds its result to the log and to its turn. Because one transaction
+// does all that, a call is recorded exactly once.
+func (r *Recorder) finish(
+	tx *store.Tx, turn *store.Turn, pending *Pending, result *store.LogLine, step store.Step,
+) error {
+	turn.Calls++
+	if result.Result == store.ResultFailed {
+		turn.Failed++
+	} else if result.Result != store.ResultDone {
+		turn.Unknown++
+	}
+
+	result.ID = pending.Record
+	tx.Log(result)
+	tx.DeletePending(pending.Key, pending.Record)
+	tx.FinishEarlier(pending.Record, result.Result, pending.Changed)
+
+	// The machine may have a new name by now. But a call in the ledger keeps the old one: its first step has
+	// opened a session in the ledger, and only the agent that opened a session may continue it.
+	item := pending.item(store.ItemCall, step)
+	if !pending.InLedger() {
+		item.Agent = settings.RenamedAgent(item.Agent, r.home.Config.Name)
+	}
+	return r.home.Outbox().Add(tx, turn, item)
+}
+
+// finishUnreported is [Recorder.finish] for a call whose result nobody has reported.
+func (r *Recorder) finishUnreported(tx *store.Tx, pending *Pending, result, reason string) error {
+	step := pending.unresolved(result, reason)
+	return r.finish(tx, tx.Turn(pending.CLI), pending, &store.LogLine{Result: result}, step)
+}

@@ -1,0 +1,248 @@
+package record
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/outbox"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Text is what the region gets of a tool's output, or of a model's request or response.
+type Text struct {
+	Digest   wire.SaltedDigest
+	Full     string // canonical JSON; only in full records
+	Obstacle string // why a full record lacks the text
+}
+
+// NewText returns a text as the configuration says: in full or as a digest. A private text may have the words of a
+// memory.
+func NewText(active *settings.Settings, text []byte, private bool) Text {
+	kept := Text{Digest: active.SaltedDigest(text)}
+	if active.Config.Record != settings.RecordFull {
+		return kept
+	}
+
+	value, err := pci.Parse(text, pci.Limits{BytesMax: policy.RecordedBytesMax, DepthMax: redact.InputDepthMax})
+	if err != nil {
+		kept.Obstacle = policy.ObstacleSize
+		return kept
+	}
+
+	kept.Obstacle = policy.ObstacleTo(value.Canonical(), policy.RecordedBytesMax, private)
+	if kept.Obstacle == "" {
+		kept.Full = value.Canonical()
+	}
+	return kept
+}
+
+// addTo returns the digest that stands for the text in a step. It attaches the text of a full record.
+func (t *Text) addTo(step *outbox.StepData) json.RawMessage {
+	if t.Full == "" {
+		return homefile.Marshal(t.Digest)
+	}
+	return step.Attach(t.Full)
+}
+
+// DigestBecause returns meta.record for a text that is not sent. obstacle may be "".
+func DigestBecause(obstacle string) string {
+	if obstacle == "" {
+		return settings.RecordDigest
+	}
+	return settings.RecordDigest + ", because the text " + obstacle
+}
+
+func (r *Recorder) inputDigest(c *policy.Call) string {
+	return r.home.Keyed("input", string(c.Input.AppendCanonical(nil)))
+}
+
+// pendingOf returns the pending call of an attempt. If the input is private, its step has no digest of it yet.
+func (r *Recorder) pendingOf(att *Attempt) *Pending {
+	step := outbox.StepData{
+		To:      outbox.StateComputing,
+		Tool:    att.Call.Tool,
+		Effects: att.Ruling.Effects,
+		Targets: att.Ruling.Targets,
+		Cleared: att.Ruling.Cleared,
+		Amounts: att.Ruling.Amounts,
+		Meta:    r.metaOf(att),
+	}
+	if att.Ruling.Sent.Input != "" {
+		attach(&step, &att.Ruling.Sent)
+	}
+
+	return &Pending{
+		CLI:        att.Call.Session,
+		Key:        pendingKey(att.Call),
+		Record:     att.Line.ID,
+		At:         att.Line.At,
+		Agent:      r.home.AgentID(att.Call.Agent),
+		Tool:       att.Call.Tool,
+		Input:      r.inputDigest(att.Call),
+		Call:       att.Call.ID,
+		Transcript: att.Call.Transcript,
+		Against:    att.Ruling.Rule,
+		Private:    att.Ruling.Private,
+		Owner:      r.owner,
+		Noisy:      injection.NoisyTargetsIn(r.home.Settings, att.Call.ConversationName(), &att.Ruling.Rating),
+		Tier:       att.Ruling.Tier.String(),
+		Data:       step,
+	}
+}
+
+// attach gives a step the input and the folders of a call, which must not be private.
+func attach(step *outbox.StepData, sent *policy.Disclosure) {
+	step.Input = step.Attach(sent.Input)
+	step.Folders = step.Attach(sent.Folders)
+
+	step.Meta.Record = settings.RecordFull
+	if sent.Masked {
+		step.Meta.Record += ", with secrets masked"
+	}
+}
+
+func (r *Recorder) metaOf(att *Attempt) wire.CallMeta {
+	call := att.Call
+	host, _ := os.Hostname() // the field is optional
+	meta := wire.CallMeta{
+		Record:         DigestBecause(att.Ruling.Sent.Obstacle),
+		At:             att.Line.At,
+		Event:          call.Event,
+		Call:           call.ID,
+		CLI:            att.Line.Agent,
+		CLIVersion:     call.AgentVersion,
+		CLISession:     call.Session,
+		Subagent:       call.Subagent,
+		SubagentType:   call.SubagentType,
+		PermissionMode: call.Permissions,
+		Person:         r.home.Config.Person,
+		Host:           host,
+		Log:            wire.LogRef{ID: att.Line.ID, Digest: logDigest(r.home.Settings, att.Line)},
+		EvaluatedBy:    att.Ruling.Policy,
+	}
+
+	describeTool(call, &meta)
+	if call.Folder != "" {
+		meta.Dir = r.home.Keyed("folder", filepath.Clean(call.Folder))
+	}
+	if r.home.Config.Mode == settings.Observe {
+		meta.Mode = settings.Observe
+	}
+	return meta
+}
+
+// describeTool adds the declaration and the definition of a call's tool to the meta of a proof. The log has the whole
+// declaration.
+func describeTool(c *policy.Call, meta *wire.CallMeta) {
+	if c.Declared != nil {
+		digest := homefile.ShortDigest(homefile.Marshal(c.Declared))
+		meta.Declared = &wire.DeclaredTool{Does: c.Declared.Does, Digest: digest}
+	}
+	if c.Definition != "" {
+		meta.Definition = c.Definition
+	}
+}
+
+// denied returns the data of the step for a call that did not run.
+func (att *Attempt) denied() outbox.StepData {
+	data := att.Pending.Data
+	data.Approval = ""
+	data.Meta.Rule = att.Pending.Against
+
+	// Honest agents meet questions, rejections and limits too, so those must not cost reputation.
+	data.Meta.Verdict = wire.VerdictWithheld
+	if att.Ruling.Forbidden {
+		data.Meta.Verdict = wire.VerdictDenied
+	}
+	return data
+}
+
+// suspended returns the data of a step that records the call, but only suspends the session. No rule denies that.
+func (p *Pending) suspended(reason string) *outbox.StepData {
+	data := p.Data
+	data.To = outbox.StateSuspended
+	data.Reason = reason
+	return &data
+}
+
+// Ended returns the data of the step that gets the result of a call. Usually that is the call's only step.
+func (p *Pending) Ended() *outbox.StepData {
+	switch {
+	case p.InLedger():
+		// The step names the call's line in the log, because the call's own proof has no result to compare with.
+		return &outbox.StepData{To: outbox.StateTerminated, Meta: wire.CallMeta{Log: p.Data.Meta.Log, At: p.At}}
+	case p.forbidden():
+		data := p.suspended("a call ran although a rule is against it")
+		data.Meta.Verdict = wire.VerdictNotEnforced
+		data.Meta.Rule = p.Against
+		return data
+	default:
+		return new(p.Data)
+	}
+}
+
+// withResult returns the step that records a finished tool call.
+func (p *Pending) withResult(logged *store.LogLine, output Text) store.Step {
+	data := p.Ended()
+	data.Meta.Result = logged.Result
+	data.Meta.TookMillis = logged.Millis
+	data.Meta.Wasted = logged.Wasted
+	data.Meta.InputChanged = p.Changed
+	data.Meta.Output = output.addTo(data)
+	if output.Obstacle != "" {
+		data.Meta.Record = strings.TrimPrefix(data.Meta.Record+"; output: "+DigestBecause(output.Obstacle), "; ")
+	}
+	return data.Step()
+}
+
+// millis returns the time since the call was evaluated.
+func (p *Pending) millis() int64 {
+	began, err := time.Parse(store.TimeForm, p.At)
+	if err != nil {
+		return 0
+	}
+	return max(time.Since(began).Milliseconds(), 0)
+}
+
+// forbidden reports whether a rule forbids the call, nobody approved it, and the ledger does not have it yet.
+// Such a call may still run: the hook may only observe, another hook may change the input, or the CLI may not ask.
+// The region would refuse a transition to computing, as if the call had not run.
+func (p *Pending) forbidden() bool {
+	return p.Against != "" && p.Data.Approval == "" && !p.InLedger()
+}
+
+// ending returns what is known about a call without a reported result.
+func (p *Pending) ending(refused RefusalFinder) (result, reason string) {
+	if refused != nil {
+		result = refused(p.Transcript, p.Call)
+	}
+	switch result {
+	case store.ResultRefused:
+		return store.ResultRefused, "the person refused a tool call in the agent CLI"
+	case store.ResultBlocked:
+		return store.ResultBlocked, "the agent CLI did not run a tool call"
+	}
+	return store.ResultUnknown, "no result of a tool call was reported: the person refused it, or the CLI ended"
+}
+
+// unresolved returns the step for a call without a reported result. It may have run or not, so the step only suspends
+// the session.
+func (p *Pending) unresolved(result, reason string) store.Step {
+	data := p.suspended(reason)
+	if p.InLedger() {
+		data = p.Ended()
+	}
+
+	data.Meta.Result = result
+	return data.Step()
+}

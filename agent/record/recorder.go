@@ -1,0 +1,65 @@
+// Package record records each call exactly once: in the log on this machine, and in the outbox for the ledger.
+//
+// An [Attempt] is one question about a call. The [Recorder] stores it with its verdict in one transaction. A denial
+// goes to the outbox, and any other call is [Pending] until a second transaction stores its result. Repeated messages,
+// a call that two integrations see, and killed processes neither lose nor double a record. [Recorder.CompareLog]
+// detects later changes of the log.
+//
+// The package decides nothing about a call. An agent may find a way to write the store, so a stored call never counts
+// as an approval.
+package record
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/bizra/bizra/agent/homedir"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/format"
+)
+
+// Timeout limits how long a call may wait for file locks. Agents wait longer for a response.
+const Timeout = 10 * time.Second
+
+// Recorder records the calls of a home. It is safe for concurrent use.
+type Recorder struct {
+	home *homedir.Home
+	*process
+}
+
+// process is the state that outlasts a change of the settings.
+type process struct {
+	owner    string // see [Recorder.OwnCalls]
+	unstored unstoredDenials
+}
+
+// New returns the recorder of a home.
+func New(home *homedir.Home) *Recorder { return &Recorder{home: home, process: &process{}} }
+
+// With returns the same recorder under other settings of its home.
+func (r *Recorder) With(current *homedir.Home) *Recorder {
+	return &Recorder{home: current, process: r.process}
+}
+
+// Try calls do with the time limit [Timeout], and writes its error to the log as that of an event.
+func (r *Recorder) Try(ctx context.Context, event *policy.Call, do func(context.Context) error) error {
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+
+	err := do(ctx)
+	if err != nil {
+		r.home.Store.Log(&store.LogLine{
+			ID:      store.NewID(),
+			At:      store.TimeText(began),
+			Agent:   settings.AgentName(event.Agent),
+			Session: event.Session,
+			Tool:    event.Tool,
+			Error:   format.Truncate(cmp.Or(event.Event, "result")+": "+err.Error(), store.ErrorMax),
+		})
+	}
+	return err
+}

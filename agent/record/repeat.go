@@ -1,0 +1,63 @@
+package record
+
+import (
+	"context"
+	"os"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/internal/durable"
+)
+
+// An integration may ask twice about one call, for example after it lost the response. The stored responses say which
+// calls are recorded already. An agent may find a way to write them, so they never decide: a repeat is evaluated again,
+// and is not recorded if it gets the same decision. A call without an id has no repeats.
+
+// callKeys are digests that are equal for a message and its repeats. They ignore the agent, which two integrations may
+// name differently.
+type callKeys struct {
+	question string
+	result   string // it ignores the folder, which the call may have changed
+}
+
+func (r *Recorder) keysOf(call *policy.Call) callKeys {
+	const digits = 32
+	names := homefile.Marshal([]string{call.Session, call.ID, call.Tool})
+	result := r.home.Keyed("repeat", string(call.Input.AppendCanonical(names)))[:digits]
+	return callKeys{question: r.home.Keyed("question", result+call.Folder)[:digits], result: result}
+}
+
+// decision is what an agent is told about an attempt.
+type decision struct {
+	verdict    effect.Verdict
+	approvalID string
+}
+
+// summary is equal for two decisions that need only one record.
+func (d decision) summary() string { return string(d.verdict) + d.approvalID }
+
+// isRepeat reports whether an attempt needs no record, because the last one about its call got the same answer.
+func isRepeat(tx *store.Tx, att *Attempt, last store.Answer, decided decision) bool {
+	if last.Said != decided.summary() || att.Pending.InLedger() || !att.Call.MayRepeat() {
+		return false
+	}
+	if att.Awaits != nil || att.Refused { // see [Attempt.isOnlyPolling]
+		return false
+	}
+	if decided.verdict == effect.Deny {
+		return true
+	}
+
+	// If the earlier call is recorded already, this answer lets it run again. And if another agent or process has asked
+	// about it, there are two calls that happen to have one id.
+	earlier := readPending(tx, att.Pending.Key, last.Record)
+	return earlier != nil && !earlier.Overdue && earlier.isOf(att.Pending.Agent, att.Pending.Owner)
+}
+
+// LockCall waits until no other goroutine or process decides about a call with this id. The calls share 256 files.
+func (r *Recorder) LockCall(ctx context.Context, call *policy.Call) (*os.File, error) {
+	name := homefile.KeyOf(call.Session + "\x00" + call.ID)[:2]
+	return durable.Lock(ctx, r.home.Path("locks", name), durable.LockPoll)
+}

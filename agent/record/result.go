@@ -1,0 +1,164 @@
+package record
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/store"
+)
+
+// Result is the outcome of a tool call that ran.
+type Result struct {
+	Failed bool
+	Output []byte // what the tool returned, or its error; usually JSON
+}
+
+// resultReport is a reported result, with all that is too slow to compute while the store is locked.
+type resultReport struct {
+	call   *policy.Call
+	key    string // see [callKeys]
+	input  string // digest
+	seen   observation
+	output Text
+	ran    *Attempt // the call with the input that ran; nil unless [errNeedsRuling] has asked for it
+
+	warning string // [Recorder.storeResult] sets it
+}
+
+// errNeedsRuling ends a transaction that finds no decision about the input that ran. That is rare.
+var errNeedsRuling = errors.New("the call must be evaluated first")
+
+// Finish records the result of a tool call durably, unless that is recorded already. It returns a warning if the agent
+// seems to be in a loop.
+//
+// In the rare case that no attempt had the input that ran, Finish calls evaluate for the call's effects.
+func (r *Recorder) Finish(
+	ctx context.Context, call *policy.Call, result Result, evaluate func() (*policy.Ruling, *store.LogLine),
+) (warning string, err error) {
+	report := &resultReport{
+		call:   call,
+		key:    r.keysOf(call).result,
+		input:  r.inputDigest(call),
+		seen:   observe(call, result),
+		output: NewText(r.home.Settings, result.Output, false),
+	}
+	storeResult := func(tx *store.Tx) error { return r.storeResult(tx, report, result.Output) }
+
+	err = r.home.Store.Update(ctx, storeResult)
+	if errors.Is(err, errNeedsRuling) {
+		ruled, line := evaluate()
+		report.ran = r.attemptAfterward(call, ruled, line)
+		err = r.home.Store.Update(ctx, storeResult)
+	}
+	if err != nil {
+		return "", err
+	}
+	return report.warning, nil
+}
+
+// attemptAfterward returns the attempt of a call that has run. Its line has no decision, because the agent got none.
+func (r *Recorder) attemptAfterward(call *policy.Call, ruled *policy.Ruling, line *store.LogLine) *Attempt {
+	line.Decision = ""
+	line.Rule = ""
+	line.Message = ""
+	line.Part = ""
+
+	att := r.NewAttempt(call, ruled, line, time.Now())
+	att.DigestInput()
+	return att
+}
+
+// storeResult finds the call of a result and finishes it, unless the result is recorded already.
+func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte) error {
+	call := report.call
+	pending, repeated := r.callOfResult(tx, report)
+	if repeated {
+		tx.Sync() // the process that stored the result may have been killed before its sync
+		return nil
+	}
+
+	// Some CLIs omit the input of a failed call, and the gateway never has it. That is no change.
+	inputChanged := pending != nil && pending.Input != report.input && len(call.Input.Fields()) > 0
+	if (pending == nil || inputChanged) && report.ran == nil {
+		return errNeedsRuling
+	}
+
+	line := &store.LogLine{Result: store.ResultDone}
+	switch {
+	case pending == nil:
+		// The integration did not ask first, or the machine has crashed since.
+		pending = report.ran.Pending
+		tx.Log(report.ran.Line)
+		report.ran.keepAsEarlier(tx, pending.Record)
+	case inputChanged:
+		pending.correct(report.ran.Pending)
+		line.Ran = report.ran.Line.Input
+	}
+
+	if pending.Private {
+		report.output = NewText(r.home.Settings, output, true)
+	}
+
+	turn := tx.Turn(call.Session)
+	line.Wasted = report.seen.addTo(turn)
+	line.Millis = pending.millis()
+	line.Approval = pending.Data.Approval
+	if report.seen.failed {
+		line.Result = store.ResultFailed
+	}
+	report.warning = loopWarning(turn, call.Tool)
+	r.acceptTargets(tx, pending)
+
+	if call.ID != "" {
+		tx.PutAnswer(report.key, store.Answer{Record: pending.Record})
+	}
+	return r.finish(tx, turn, pending, line, pending.withResult(line, report.output))
+}
+
+// acceptTargets follows a call that has run. Before that, its repeats must have the effects that the person approved.
+func (r *Recorder) acceptTargets(tx *store.Tx, ran *Pending) {
+	if ran.Noisy != nil && ran.Data.Approval != "" && !ran.Changed {
+		ran.Noisy.Accept(tx, r.home.Settings)
+	}
+}
+
+// callOfResult returns the pending call that a result belongs to, or nil. repeated is true if there is none because the
+// result is recorded already.
+func (r *Recorder) callOfResult(tx *store.Tx, report *resultReport) (pending *Pending, repeated bool) {
+	call := report.call
+
+	// The gateway reports only calls that it has passed. If one is no longer pending, a hook was faster.
+	if call.Event == policy.EventGateway {
+		pending = r.findPending(tx, call, report.input)
+		return pending, pending == nil
+	}
+
+	if call.ID == "" || tx.Answer(report.key).Record == "" {
+		return r.findPending(tx, call, report.input), false
+	}
+
+	// This result was reported before. It counts again only if the same call has been allowed again.
+	pending = r.withInput(pendingLike(tx, call), call, report.input)
+	return pending, pending == nil
+}
+
+// correct takes over the input that ran. Another hook changed it after this one had evaluated the call.
+func (p *Pending) correct(ran *Pending) {
+	p.Changed = true
+	p.Private = p.Private || ran.Private
+	p.Data.Input = ran.Data.Input
+	p.Data.Folders = ran.Data.Folders
+	p.Data.Texts = ran.Data.Texts
+	p.Data.Meta.Record = ran.Data.Meta.Record
+	p.Data.Effects = ran.Data.Effects
+	p.Data.Targets = ran.Data.Targets
+	p.Data.Cleared = ran.Data.Cleared
+	p.Data.Amounts = ran.Data.Amounts
+
+	p.Against = ran.Against
+	if p.Against != "" {
+		p.Data.Approval = "" // a person approved another input
+	}
+}

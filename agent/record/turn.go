@@ -1,0 +1,208 @@
+package record
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/internal/durable"
+)
+
+// Session is the conversation or run whose turn ends; see [policy.Call].
+type Session struct {
+	Agent, ID, Folder string
+	Refused           RefusalFinder // may be nil
+
+	owner string // if set, the calls of other processes go on; see [Recorder.OwnCalls]
+}
+
+// RefusalFinder finds out why a call has no result, for agents that do not report refusals. It receives
+// [policy.Call.Transcript] and [policy.Call.ID], and returns [store.ResultRefused], [store.ResultBlocked] or
+// [store.ResultUnknown].
+type RefusalFinder func(transcript, id string) string
+
+// End ends the turn of a session, and records its calls that have no result. It writes its error to the log.
+func (r *Recorder) End(ctx context.Context, session Session) error {
+	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "end of a turn"}
+	return r.Try(ctx, event, func(ctx context.Context) error { return r.end(ctx, session) })
+}
+
+func (r *Recorder) end(ctx context.Context, session Session) error {
+	var rows []store.Pending
+	if err := r.home.Store.View(func(tx *store.Tx) { rows = tx.PendingIn(session.ID) }); err != nil {
+		return err
+	}
+	for _, pending := range toolCallsIn(rows) {
+		if session.owner != "" && pending.Owner != session.owner {
+			continue
+		}
+		result, reason := pending.ending(session.Refused)
+		if err := r.resolve(ctx, pending, result, reason); err != nil {
+			return err
+		}
+	}
+	return r.closeTurn(ctx, session)
+}
+
+// NextTurn ends the turn of a session, but leaves its running calls alone. It writes its error to the log.
+func (r *Recorder) NextTurn(ctx context.Context, session Session) error {
+	event := &policy.Call{Agent: session.Agent, Session: session.ID, Event: "prompt"}
+	return r.Try(ctx, event, func(ctx context.Context) error { return r.closeTurn(ctx, session) })
+}
+
+func (r *Recorder) closeTurn(ctx context.Context, session Session) error {
+	project := settings.ProjectOf(session.Folder)
+	err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
+		turn := tx.Turn(session.ID)
+		if turn.IsEmpty() && turn.Allowed == 0 {
+			return nil
+		}
+		tx.PutMemo(&store.Memo{Project: project, At: store.TimeText(time.Now()), Denials: turn.Denials})
+		return r.home.Outbox().EndTurn(tx, turn)
+	})
+	if err != nil {
+		return err
+	}
+	return r.home.Outbox().SubmitNow(ctx)
+}
+
+// ifStillPending calls change in a transaction, unless the call has been recorded since it was read.
+func (r *Recorder) ifStillPending(
+	ctx context.Context, seen *Pending, change func(*store.Tx, *Pending) error,
+) error {
+	return r.home.Store.Update(ctx, func(tx *store.Tx) error {
+		pending := readPending(tx, seen.Key, seen.Record)
+		if pending == nil {
+			return nil
+		}
+		return change(tx, pending)
+	})
+}
+
+// resolve ends a pending call whose result will not be reported.
+func (r *Recorder) resolve(ctx context.Context, seen *Pending, result, reason string) error {
+	return r.ifStillPending(ctx, seen, func(tx *store.Tx, pending *Pending) error {
+		if pending.Overdue { // it has its record
+			tx.DeletePending(pending.Key, pending.Record)
+			return nil
+		}
+		return r.finishUnreported(tx, pending, result, reason)
+	})
+}
+
+// ResolveRefused records the calls that were refused without a report. Otherwise they seem to wait until the end of
+// their turn. It also records the denials that a fault has kept out of the store.
+func (r *Recorder) ResolveRefused(ctx context.Context, refused RefusalFinder) error {
+	r.StoreLateDenials(ctx)
+	calls, err := r.pendingToolCalls()
+	if err != nil {
+		return err
+	}
+
+	for _, pending := range calls {
+		result, reason := pending.ending(refused)
+		if result == store.ResultUnknown {
+			continue
+		}
+		if err := r.resolve(ctx, pending, result, reason); err != nil {
+			return err
+		}
+		if err := r.home.Outbox().SubmitNow(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// OwnCalls is for a process that alone can report the results of its calls. It holds a file lock, which its pending
+// calls name. If it is killed, the service or the next such process records them. Call OwnCalls before the first call,
+// and close the file after the last End.
+func (r *Recorder) OwnCalls(ctx context.Context) (*os.File, error) {
+	r.owner = "owner-" + store.NewID() + ".lock"
+
+	// Under its final name, another process could take the file for abandoned before it is locked.
+	lock, err := durable.Lock(ctx, r.home.Path(r.owner+".new"), 0)
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Rename(lock.Name(), r.home.Path(r.owner)); err != nil {
+		return nil, errors.Join(err, lock.Close())
+	}
+	return lock, nil
+}
+
+// EndAbandoned records the calls whose owner has ended. After an error, the owner's file stays, so the next attempt
+// finds them again.
+func (r *Recorder) EndAbandoned(ctx context.Context) {
+	for _, path := range r.home.Glob("owner-*.lock") {
+		lock, err := durable.Lock(ctx, path, 0)
+		if err != nil {
+			continue // the owner still runs
+		}
+		if err := r.endCallsOf(ctx, filepath.Base(path)); err == nil {
+			_ = os.Remove(path)
+		}
+		_ = lock.Close()
+	}
+}
+
+func (r *Recorder) endCallsOf(ctx context.Context, owner string) error {
+	calls, err := r.pendingToolCalls()
+	for _, pending := range calls {
+		if pending.Owner == owner {
+			endErr := r.End(ctx, Session{Agent: pending.Data.Meta.CLI, ID: pending.CLI, owner: owner})
+			err = errors.Join(err, endErr)
+		}
+	}
+	return err
+}
+
+// Limits of the wait for a result; see [Recorder.StoreOverdue].
+const (
+	OverdueAfter = 30 * time.Minute   // few calls run longer
+	OverdueKept  = 7 * 24 * time.Hour // then no result is expected any more
+)
+
+// StoreOverdue records the calls whose result has not come for long. If an agent CLI is killed, for example by its own
+// call, it reports neither the result nor the end of its turn. After an error, the next attempt finds the call again.
+func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+
+	calls, _ := r.pendingToolCalls()
+	for _, seen := range calls {
+		began, _ := time.Parse(store.TimeForm, seen.At) // an invalid time is long ago
+		age := now.Sub(began).Abs()
+		hasRecord := seen.Overdue || seen.InLedger()
+
+		switch {
+		case !hasRecord && age > OverdueAfter:
+			_ = r.ifStillPending(ctx, seen, r.markOverdue)
+		case hasRecord && age > OverdueKept:
+			_ = r.home.Store.Update(ctx, func(tx *store.Tx) error {
+				tx.DeletePending(seen.Key, seen.Record)
+				return nil
+			})
+		}
+	}
+}
+
+// markOverdue records a call without a result. It stays pending, so that a late result is recorded with its approval.
+func (r *Recorder) markOverdue(tx *store.Tx, pending *Pending) error {
+	if pending.Overdue { // another process was faster
+		return nil
+	}
+
+	const reason = "no result of a tool call was reported for a long time"
+	if err := r.finishUnreported(tx, pending, store.ResultUnknown, reason); err != nil {
+		return err
+	}
+	pending.Overdue = true
+	pending.save(tx)
+	return nil
+}

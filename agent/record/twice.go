@@ -1,0 +1,239 @@
+package record
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/bizra/bizra/agent/homefile"
+	"github.com/bizra/bizra/agent/internal/redact"
+	"github.com/bizra/bizra/agent/policy"
+	"github.com/bizra/bizra/agent/settings"
+	"github.com/bizra/bizra/agent/store"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// Two integrations may see one call: an agent CLI's hook, and the gateway, an SDK's adapter or the MCP proxy. Each
+// evaluates it. If the second one allows it, the first one's pending call is its only record.
+
+// FirstIntegration returns the pending call of another integration with the id, the tool and the input of an attempt,
+// or nil.
+func (r *Recorder) FirstIntegration(att *Attempt) (first *Pending, err error) {
+	err = r.home.Store.View(func(tx *store.Tx) { first = r.findFirstIntegration(tx, att) })
+	return first, err
+}
+
+// findFirstIntegration returns the pending call of another integration with the same id, tool and input, or nil.
+func (r *Recorder) findFirstIntegration(tx *store.Tx, att *Attempt) *Pending {
+	call := att.Call
+	if call.ID == "" || call.Event == policy.EventGateway {
+		return nil
+	}
+
+	for _, first := range decodePending(tx.PendingWithKey(att.Pending.Key)) {
+		if !first.isOpenTo(call) {
+			continue
+		}
+		if first.Data.Meta.Event != call.Event && first.Input == att.Pending.Input && call.HasTool(first.Tool) {
+			return first
+		}
+		if first.Gist != "" && first.Gist == gist(r.home.Settings, call.Tool, call.Input) {
+			return first
+		}
+	}
+	return r.findAtGateway(tx, att)
+}
+
+// unevaluated returns just enough of an attempt for [Recorder.findFirstIntegration].
+func (r *Recorder) unevaluated(call *policy.Call) *Attempt {
+	return r.NewAttempt(call, &policy.Ruling{}, &store.LogLine{}, time.Time{})
+}
+
+// ConversationOf returns the conversation in which a call's targets are looked up. A proxy sees no prompts, so it uses
+// the session of a hook that has passed the call. Otherwise it would ask about targets that the person named.
+func (r *Recorder) ConversationOf(call *policy.Call) string {
+	if call.Event != policy.EventMCP {
+		return call.ConversationName()
+	}
+
+	first, err := r.FirstIntegration(r.unevaluated(call))
+	if err != nil || first == nil {
+		return call.ConversationName()
+	}
+	return first.CLI
+}
+
+// isOpenTo reports whether a call with the same id can be this one, as a further integration sees it.
+func (p *Pending) isOpenTo(call *policy.Call) bool {
+	// Only a proxy does not know the CLI's session.
+	if call.Event != policy.EventMCP {
+		return p.CLI == call.Session
+	}
+
+	// A proxy asks once for each run, so a second question means that its client has repeated the id. But it may be
+	// the third integration, after the gateway and a hook.
+	second := p.Data.Meta.Second
+	return second == nil || (p.Data.Meta.Event == policy.EventGateway && second.Event != policy.EventMCP)
+}
+
+// gist returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks. Codex shows
+// only the command or the patch, under other names, and Claude Code adds a default.
+func gist(active *settings.Settings, tool string, input pci.Value) string {
+	arguments := analysis.Arguments(input)
+	if command, isCommand := guard.Subject(tool, arguments); isCommand {
+		return active.Keyed("command", command)
+	}
+	if tool == "apply_patch" && len(arguments) == 1 {
+		return active.Keyed("patch", string(homefile.Marshal(slices.Collect(maps.Values(arguments)))))
+	}
+
+	members := redact.Fields(input)
+	if arguments["replace_all"] == false {
+		delete(members, "replace_all")
+	}
+	if input.Kind() != pci.ObjectKind {
+		members[""] = input
+	}
+	return active.Keyed("gist", string(homefile.Marshal([]any{tool, members})))
+}
+
+// takeOver ends the gateway's record of a call that a hook does not simply allow. The hook's own record says what
+// became of the call.
+func (r *Recorder) takeOver(tx *store.Tx, first *Pending, call *policy.Call) error {
+	if first.Data.Meta.Event != policy.EventGateway || call.Event == policy.EventMCP {
+		return nil
+	}
+	return r.finishUnreported(tx, first, store.ResultBlocked, "the gateway passed a tool call, and a hook stopped it")
+}
+
+// PassedByGateway returns the pending call with the agent, the session and the id of a call, if the gateway has passed
+// it and no integration has reported its result. Otherwise it returns nil.
+func (r *Recorder) PassedByGateway(call *policy.Call) (*Pending, error) {
+	var pending *Pending
+	err := r.home.Store.View(func(tx *store.Tx) { pending = r.findPending(tx, call, "") })
+	if err != nil || pending == nil || pending.Gist == "" || pending.Agent != r.home.AgentID(call.Agent) {
+		return nil, err
+	}
+	return pending, nil
+}
+
+// join adds what the second integration knows to the first one's pending call.
+func join(tx *store.Tx, first *Pending, second *Attempt, keys callKeys) {
+	// The hook reports the result in its own session, so the proxy's report must count as a repeat.
+	if second.Call.Event == policy.EventMCP {
+		tx.PutAnswer(keys.result, store.Answer{Record: first.Record})
+	}
+
+	// An SDK reports the result under its own id, and the gateway then finds nothing left to report.
+	if first.Data.Meta.Event == policy.EventGateway && second.Call.FromSDK() {
+		tx.DeletePending(first.Key, first.Record)
+		first.Key = second.Pending.Key
+		first.CLI = second.Pending.CLI
+		first.Owner = second.Pending.Owner
+	}
+
+	first.Input = second.Pending.Input // the result comes with this form of the input
+	describeTool(second.Call, &first.Data.Meta)
+	first.Data.Meta.Second = &wire.SecondIntegration{Event: second.Call.Event, Effects: second.Ruling.Effects}
+	first.save(tx)
+	second.keepAsEarlier(tx, first.Record)
+}
+
+// findAtGateway returns the call that the gateway has passed to the application in which an SDK now asks, or nil.
+// An SDK has its own ids and sessions, so the tool and the arguments must be equal, and the agent or the folder.
+func (r *Recorder) findAtGateway(tx *store.Tx, att *Attempt) *Pending {
+	if !att.Call.FromSDK() {
+		return nil
+	}
+	offered := decodePending(tx.PendingOffered(att.Call.Tool))
+	if isRepeat := len(offered) > 0 && len(pendingLike(tx, att.Call)) > 0; isRepeat {
+		return nil
+	}
+
+	for _, first := range slices.Backward(offered) {
+		sameProgram := first.Agent == att.Pending.Agent || first.Data.Meta.Dir == att.Pending.Data.Meta.Dir
+		if sameProgram && !first.IsForAnother(att.Call) && r.wasWrittenAs(att.Call, first.Arguments) {
+			return first
+		}
+	}
+	return nil
+}
+
+// IsForAnother reports whether a call was submitted ahead for another conversation or context than an SDK's call has.
+// That shows only if both integrations know one.
+func (p *Pending) IsForAnother(call *policy.Call) bool {
+	if p.Request == nil {
+		return false
+	}
+
+	var request struct {
+		Conversation string          `json:"conversation"`
+		Context      json.RawMessage `json:"context"`
+	}
+	if json.Unmarshal(p.Request, &request) != nil { // another program has damaged it
+		return true
+	}
+
+	// An SDK may have two names, a framework's thread and its own session. The gateway may have got either.
+	name := request.Conversation
+	if name != "" && call.Conversation != "" && name != call.Conversation && name != call.Session {
+		return true
+	}
+
+	facts, err := policy.ParseInput(request.Context)
+	return err == nil && len(call.Context.Fields()) > 0 && facts.Canonical() != call.Context.Canonical()
+}
+
+// MatchesWritten reports whether a call is the one that a model wrote with a tool and an input.
+func (r *Recorder) MatchesWritten(call *policy.Call, tool string, written pci.Value) bool {
+	active := r.home.Settings
+	sameCall := call.HasTool(tool) && r.wasWrittenAs(call, argumentDigests(active, written, nil))
+	return sameCall || gist(active, tool, written) == gist(active, call.Tool, call.Input)
+}
+
+// argumentsMax is the most arguments of a call that the gateway and an SDK recognize as the same.
+const argumentsMax = 64
+
+// argumentDigests returns a digest of each argument with its name, except for some. It returns nil for an input that is
+// no object, or has too many.
+func argumentDigests(active *settings.Settings, input pci.Value, except []string) []string {
+	const digits, exactMax = 32, 1 << 53
+
+	fields := input.Fields()
+	if input.Kind() != pci.ObjectKind || len(fields) > argumentsMax {
+		return nil
+	}
+
+	digests := []string{}
+	for _, field := range fields {
+		if slices.Contains(except, field.Name) {
+			continue
+		}
+
+		// A framework may turn the model's 900 into 900.0.
+		value := field.Value.Canonical()
+		if number, isNumber := field.Value.Float64(); isNumber && math.Abs(number) < exactMax {
+			value = fmt.Sprint(number)
+		}
+		digests = append(digests, active.Keyed("argument", strconv.Quote(field.Name)+value)[:digits])
+	}
+	return digests
+}
+
+// wasWrittenAs reports whether a call has all arguments that a model wrote, and adds only defaults.
+func (r *Recorder) wasWrittenAs(call *policy.Call, written []string) bool {
+	all := argumentDigests(r.home.Settings, call.Input, nil)
+	chosen := argumentDigests(r.home.Settings, call.Input, call.Defaults)
+	return all != nil && written != nil && containsAll(all, written) && containsAll(written, chosen)
+}
+
+func containsAll(set, members []string) bool {
+	return !slices.ContainsFunc(members, func(member string) bool { return !slices.Contains(set, member) })
+}
