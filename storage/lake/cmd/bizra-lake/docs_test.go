@@ -3,10 +3,10 @@ package main
 import (
 	"testing"
 
+	"github.com/bizra/bizra/storage/lake/cmd/bizra-lake/internal/root"
 	"github.com/bizra/bizra/test/kit/manual"
 )
 
 func TestCLIDocument(t *testing.T) {
-	root := new(command).commands()
-	manual.CheckPart(t, "../../../../docs/reference/commands.md", "bizra-lake", manual.Commands(root))
+	manual.CheckPart(t, "../../../../docs/reference/commands.md", "bizra-lake", manual.Commands(root.NewCmdRoot(version)))
 }

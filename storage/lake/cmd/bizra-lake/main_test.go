@@ -12,6 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/storage/lake/cmd/bizra-lake/internal/root"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -74,7 +75,7 @@ func TestCommands(t *testing.T) {
 		{"export lake --every 999ms", 2, "at least 1s"},
 	} {
 		var out strings.Builder
-		if code := run(t.Context(), strings.Fields(c.args), &out, &out); code != c.code || !strings.Contains(out.String(), c.says) {
+		if code := root.Run(t.Context(), version, strings.Fields(c.args), &out, &out); code != c.code || !strings.Contains(out.String(), c.says) {
 			t.Errorf("bizra-lake %s: exit code %d, output:\n%swant %d and %q", c.args, code, &out, c.code, c.says)
 		}
 	}

@@ -1,0 +1,213 @@
+// Package root implements the commands of bizra-lake. It reads flags and prints results; package lake does the work.
+package root
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/internal/userhome"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/storage/lake"
+	"github.com/bizra/bizra/storage/lake/table"
+	"github.com/bizra/bizra/storage/userfile"
+)
+
+const (
+	nodeDefault = "http://127.0.0.1:8420"
+	retriesMax  = 5 // of a request; few, so that the user soon sees that no node runs
+)
+
+// command has the flags and streams of one run.
+type command struct {
+	lake.Config
+
+	version     string
+	out, errOut io.Writer
+
+	nodes      []string
+	backup     string
+	federation string
+	options    []string
+	every      time.Duration
+	metrics    string
+	only       string // the value of --table
+}
+
+// Run runs the program with these arguments and streams, prints any error, and returns the exit code.
+func Run(ctx context.Context, version string, args []string, out, errOut io.Writer) int {
+	c := &command{version: version, out: out, errOut: errOut}
+	root := c.commands()
+	root.SetArgs(args)
+	root.SetOut(out)
+	cmd, err := root.ExecuteContextC(ctx)
+	if err == nil {
+		return 0
+	}
+
+	fmt.Fprintln(errOut, "bizra-lake:", err)
+	switch {
+	case usage.Is(err), !cmd.SilenceUsage, cmd == root:
+		return 2
+	case errors.Is(err, lake.ErrInvalid), errors.Is(err, lake.ErrOtherLedger), errors.Is(err, audit.ErrInvalid):
+		return 3
+	}
+
+	return 1
+}
+
+// NewCmdRoot returns `bizra-lake` with its subcommands, for the reference manual. Use [Run] to run it.
+func NewCmdRoot(version string) *cobra.Command { return (&command{version: version}).commands() }
+
+// commands returns the tree of commands, whose flags set the fields of c.
+func (c *command) commands() *cobra.Command {
+	root := &cobra.Command{
+		Use:           "bizra-lake",
+		Version:       c.version,
+		SilenceErrors: true,
+		SilenceUsage:  true,
+		Long: `bizra-lake keeps a region's ledger as an Apache Iceberg table, which DuckDB and Spark can read.
+
+LAKE is a folder, s3://bucket/prefix, or the http(s) address of a REST catalog.
+Exit codes: 0 success, 1 failure, 2 wrong usage, 3 the table or the ledger is not valid.`,
+	}
+
+	export := &cobra.Command{
+		Use:   "export LAKE",
+		Short: "Append a region's attested entries to its table",
+		RunE:  c.with(c.export),
+		Long: `export checks the entries of a node or a backup against their certificate, ` +
+			`and appends the new ones to the table
+LAKE/FEDERATION/REGION. You can interrupt it at any moment. Whoever can read the lake can read every entry.`,
+		Example: "  bizra-lake export lake\n" +
+			"  bizra-lake export s3://audit/lake --federation federation.json --every 1m",
+	}
+
+	verify := &cobra.Command{
+		Use:   "verify LAKE --federation FILE",
+		Short: "Check that no row was dropped, added or changed",
+		RunE:  c.with(c.verify),
+		Long: `verify checks each table of the federation: its certificate, ` +
+			`the root of its entries, and every column. It names the first
+row that differs. With --node or --backup, it also says how far the table is behind, and can name every changed entry.`,
+		Example: "  bizra-lake verify lake --federation ~/.bizra-dev/federation.json",
+	}
+
+	root.AddCommand(export, verify)
+
+	f := root.PersistentFlags()
+	f.StringSliceVar(&c.nodes, "node", nil,
+		"URL of a node, or of several nodes of one region (default for export: "+
+			"$BIZRA_NODE, else the service of \"bizra up\", else "+nodeDefault+")")
+	f.StringVar(&c.backup, "backup", "", "directory of a backup, to read instead of a node")
+	f.StringVar(&c.federation, "federation", "",
+		"federation document that you trust (file); without it, the first export trusts the node")
+	f.StringArrayVar(&c.options, "option", nil,
+		"KEY=VALUE for the store or the catalog, such as s3.endpoint=http://127.0.0.1:8333; may be repeated")
+	f.StringVar(&c.Token, "token", "",
+		"token with the role reader, from \"bizra token create\" (default: $BIZRA_TOKEN)")
+	root.MarkFlagsMutuallyExclusive("node", "backup")
+
+	f = export.Flags()
+	f.DurationVar(&c.every, "every", 0, "run again after each interval, until the command is stopped")
+	f.StringVar(&c.metrics, "metrics", "",
+		"with --every: serve Prometheus metrics at this address, such as 127.0.0.1:9464")
+
+	verify.Flags().StringVar(&c.only, "table", "", "check only this table, such as eu")
+	verify.Flags().BoolVar(&c.Moved, "moved", false,
+		"the lake is a copy: check its own files, which an engine reads only if it is told so too")
+	return root
+}
+
+// with checks the options, and opens what they name before it runs a command.
+func (c *command) with(do func(ctx context.Context, location string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) (err error) {
+		cmd.SilenceUsage = true // later errors are not those of the command line
+		exports := cmd.Name() == "export"
+		given := cmd.Flags().Changed
+		switch {
+		case len(args) != 1:
+			return usage.Errorf("name one lake: a folder, s3://bucket/prefix, or the address of a REST catalog")
+		case c.federation == "" && (given("federation") || !exports):
+			return usage.Errorf("--federation is missing or empty: name the federation document that you trust")
+		case c.every < time.Second && (given("every") || given("metrics")):
+			return usage.Errorf("--every must be at least 1s, and --metrics needs it")
+		}
+
+		options, err := c.lakeOptions()
+		if err != nil {
+			return err
+		}
+
+		if c.federation != "" {
+			c.Document, err = userfile.ReadDocument(c.federation)
+		}
+		if err := cmp.Or(err, c.openSource(exports)); err != nil {
+			return err
+		}
+		if c.Lake, err = table.Open(cmd.Context(), args[0], options); err != nil {
+			return err
+		}
+		if f, ok := c.errOut.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+			// The next line of output overwrites the progress.
+			c.Progress = func(done, total int64) { fmt.Fprintf(f, "\x1b[K%d of %d entries\r", done, total) }
+		}
+		return do(cmd.Context(), args[0])
+	}
+}
+
+// lakeOptions parses the values of --option.
+func (c *command) lakeOptions() (map[string]string, error) {
+	options := map[string]string{}
+	for _, o := range c.options {
+		key, value, ok := strings.Cut(o, "=")
+		options[key] = value
+		if !ok {
+			return nil, usage.Errorf("each --option must be KEY=VALUE")
+		}
+	}
+
+	return options, nil
+}
+
+func (c *command) openSource(needed bool) (err error) {
+	c.Token = cmp.Or(c.Token, os.Getenv("BIZRA_TOKEN"))
+	if c.backup != "" {
+		c.Source = backup.Dir(c.backup)
+		_, err = os.Stat(c.backup)
+		return err
+	}
+
+	if c.nodes == nil && needed {
+		node := nodeDefault
+		home, _ := userhome.Dir()
+		if _, err := os.Stat(filepath.Join(home, "node.sock")); err == nil && home != "" {
+			node = "unix://" + filepath.Join(home, "node.sock")
+		}
+		c.nodes = strings.Split(cmp.Or(os.Getenv("BIZRA_NODE"), node), ",")
+	}
+
+	if c.nodes != nil {
+		c.Source, err = client.New(client.Config{
+			URLs:       c.nodes,
+			RetriesMax: retriesMax,
+			Stale:      true,
+			UserAgent:  "bizra-lake/" + c.version,
+			Token:      c.Token,
+		})
+	}
+
+	return usage.Mark(err)
+}
