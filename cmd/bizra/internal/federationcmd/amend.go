@@ -86,8 +86,7 @@ func (opts *amendOptions) amend(
 	next, newKeys, err = setup.Amend(was, amendment)
 	if errors.Is(err, setup.ErrNoChange) {
 		return nil, nil, usage.Errorf("%w: give --constitution, --add-operator, --remove-operator, "+
-			"--operators-needed, "+
-			"--recovery-key, --new-keys, --remove-region, --market-supply or --market-resource",
+			"--operators-needed, --recovery-key, --new-keys, --remove-region, --market-supply or --market-resource",
 			err)
 	}
 	return next, newKeys, err

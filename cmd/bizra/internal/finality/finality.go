@@ -35,8 +35,7 @@ func (opts *WaitOptions) AddWaitFlags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&opts.wait, "wait", wire.FinalityCommitted,
 		"what to wait for: committed (on a majority of the region's disks), attested (checked and signed by a quorum "+
 			"of the regions) or root (anchored up to the root of the tree)")
-	option.Restrict(cmd, "wait", &opts.wait,
-		"it must be committed, attested or root",
+	option.Restrict(cmd, "wait", &opts.wait, "it must be committed, attested or root",
 		option.OneOf(wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot))
 	AddTimeoutFlag(cmd, &opts.timeout)
 }
@@ -45,8 +44,8 @@ func (opts *WaitOptions) AddWaitFlags(cmd *cobra.Command) {
 func AddTimeoutFlag(cmd *cobra.Command, timeout *time.Duration) {
 	cmd.Flags().DurationVar(timeout, "timeout", waitDefault,
 		"how long to wait; for the root, "+waitRootDefault.String()+" unless it is given")
-	option.Restrict(cmd, "timeout",
-		timeout, fmt.Sprintf("it must be above 0 and at most %v", waitMax), option.Between(1, waitMax))
+	option.Restrict(cmd, "timeout", timeout, fmt.Sprintf("it must be above 0 and at most %v", waitMax),
+		option.Between(1, waitMax))
 }
 
 // Waiter waits until receipts have a finality. It is not safe for concurrent use.

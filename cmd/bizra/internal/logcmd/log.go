@@ -78,8 +78,7 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 	if opts.folder != "" {
 		if opts.WantsRegion() {
 			return f, usage.Errorf("--folder: a region does not know folders: leave out --node, " +
-				"and unset BIZRA_NODE; " +
-				"after a login, add --context none")
+				"and unset BIZRA_NODE; after a login, add --context none")
 		}
 		f.Folder, err = filepath.Abs(opts.folder)
 	}

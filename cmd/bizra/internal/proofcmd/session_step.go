@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -18,8 +17,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
-	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/toolcall"
 	"github.com/bizra/bizra/governance/budget"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/market"
@@ -226,7 +223,7 @@ func (s *submission) rules() []effect.Rule {
 	if err != nil {
 		return nil
 	}
-	return analyzer.Policy.Rules
+	return analyzer.Rules()
 }
 
 // approvalAdvice says how a denied call can get its approval. It returns "" if the receipt says enough.
@@ -304,9 +301,7 @@ func (s *submission) approve(cmd *cobra.Command, keyFile string, a client.Action
 	return grant.Call, err
 }
 
-const approvalLasts = 5 * time.Minute // longer than the clocks of client and region may differ
-
-// grant returns an approval for one use of a call. It must also name the effects that the region will add.
+// grant returns an approval for one use of a call.
 func (s *submission) grant(ctx context.Context, id string, call client.Action) (client.Grant, error) {
 	analyzer, err := s.analyzer()
 	if err != nil {
@@ -320,25 +315,7 @@ func (s *submission) grant(ctx context.Context, id string, call client.Action) (
 	if err != nil {
 		return client.Grant{}, err
 	}
-
-	data := proof.Payload.Data
-	found := analyzer.Leader.Analyze(data, proof.Attachments)
-	predicted, err := fsm.JudgeStep(toolcall.Context{Policy: analyzer.Policy, Analysis: found}, data)
-	if err != nil {
-		return client.Grant{}, err
-	}
-
-	grant := client.Grant{
-		Call:    fmt.Sprintf("%x", proof.Digest()), // unique, and never submitted
-		AgentID: s.Sender.ID(),
-		Effects: effect.Union(effect.ReadList(pci.ReadObject(data)), predicted.Added),
-		Until:   time.Now().Add(approvalLasts),
-		Once:    true,
-	}
-	if found != nil && call.Input != nil {
-		grant.Binding = proof.Binding()
-	}
-	return grant, nil
+	return analyzer.Approval(proof, s.Sender.ID(), call.Input != nil)
 }
 
 // action returns the action that the command line describes.

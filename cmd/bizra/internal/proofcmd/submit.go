@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/finality"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
+	"github.com/bizra/bizra/cmd/bizra/internal/predict"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -158,7 +159,7 @@ type submission struct {
 	person *receiptPrinter // nil if the receipts are JSON
 	bar    *terminal.Progress
 
-	analyzer func() (*signing.CallAnalyzer, error)
+	analyzer func() (*predict.Analyzer, error)
 
 	until *finality.Waiter
 	held  []client.BatchResult // outcomes to print when they are attested
@@ -305,7 +306,7 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 		}
 	}
 
-	sub.analyzer = signing.AnalyzeCalls(&sub.Sender, func() (*lint.InForce, error) {
+	sub.analyzer = predict.Attach(&sub.Sender, func() (*lint.InForce, error) {
 		if doc != nil && sub.SignOnly {
 			return &lint.InForce{Constitution: &doc.Constitution, Region: &constitution.Layer{}}, nil
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
+	"github.com/bizra/bizra/cmd/bizra/internal/predict"
 	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
-	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/governance/budget"
@@ -139,7 +139,7 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*c
 
 	if payload, err := client.ParsePayload(text); err == nil {
 		sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{})} // the proof is never submitted
-		signing.AnalyzeCalls(&sender, func() (*lint.InForce, error) { return rules, nil })
+		predict.Attach(&sender, func() (*lint.InForce, error) { return rules, nil })
 		proof, err := client.Complete(payload, sender, client.Context{})
 		return proof, claims, err
 	}

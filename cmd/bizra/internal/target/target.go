@@ -211,8 +211,7 @@ func (opts *Options) streamKey(cmd *cobra.Command) (_ *pci.PrivateKey, err error
 		return mine.LoginKey()
 	case opts.Identity != nil:
 		return nil, usage.Errorf("a connection to a multiaddr needs a private key, " +
-			"and an SSH agent does not reveal it: " +
-			"run `bizra login`, or name an http:// URL with --node")
+			"and an SSH agent does not reveal it: run `bizra login`, or name an http:// URL with --node")
 	default:
 		return pci.GenerateKey()
 	}

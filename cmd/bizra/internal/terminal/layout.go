@@ -10,8 +10,6 @@ import (
 	"unicode/utf8"
 )
 
-// Output for people fits the terminal and loses nothing. Pipes get every line whole.
-
 // Layout aligns the columns of a text, which tabs separate, and fits it to a terminal. With a width of 0, it only
 // aligns.
 func Layout(text string, width int) string {
