@@ -59,7 +59,7 @@ func (q *Inquiry) submitAhead(ctx context.Context, approvalID, kind string) stor
 	}
 	pending.Request = homefile.Marshal(&request)
 	pending.Session = proof.Session
-	pending.Data.Texts = nil // the region has them, and may erase them
+	pending.Data.Attachments = nil // the region has them, and may erase them
 	pending.Data.Approval = approvalID
 
 	q.att.Line.Proofs = []store.Proof{proof}
@@ -77,7 +77,7 @@ func (g *Gate) purposeOf(pending *record.Pending, request *Request) string {
 	const digits = 24
 	data := &pending.Data
 	facts := []any{data.Meta.Event, data.Meta.Call, g.requests.Fingerprint(request), pending.Checked}
-	return "ahead-" + g.home.Keyed("purpose", string(homefile.Marshal(facts))+fmt.Sprint(data.Amounts))[:digits]
+	return "ahead-" + g.home.KeyedDigest("purpose", string(homefile.Marshal(facts))+fmt.Sprint(data.Amounts))[:digits]
 }
 
 // lacksApproval reports whether the region has refused a step that it would accept with a new approval.

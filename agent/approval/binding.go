@@ -13,9 +13,9 @@ import (
 
 // SentInput says in which form the region receives the input of a request. The zero value is a private input.
 type SentInput struct {
-	Attached bool   `json:"attached,omitempty"`
-	Masked   bool   `json:"masked,omitempty"`
-	Folders  string `json:"folders,omitempty"` // canonical JSON, or ""
+	Attached    bool   `json:"attached,omitempty"`
+	Masked      bool   `json:"masked,omitempty"`
+	Directories string `json:"folders,omitempty"` // canonical JSON, or ""
 }
 
 // Bind replaces the attachments of a call's first step by those of its identified request. They are the same in every
@@ -33,19 +33,19 @@ func (req *Request) Bind(data *outbox.StepData) {
 		input = redact.MaskedInFull(input)
 	}
 
-	data.Texts = nil
+	data.Attachments = nil
 	data.Input = data.AttachSalted(client.DeriveSalt(req.shown.Salt, parseOwn(input).Canonical()))
-	data.Folders = data.AttachSalted(client.DeriveSalt(req.shown.Salt, req.Sent.Folders))
+	data.Directories = data.AttachSalted(client.DeriveSalt(req.shown.Salt, req.Sent.Directories))
 }
 
 // Bound returns [attachment.BoundFields] of the request's call, and the working directory in them, which may be "".
 func (req *Request) Bound() (fields, dir string) {
 	data := outbox.StepData{Tool: req.Tool}
 	req.Bind(&data)
-	data.Texts = nil
+	data.Attachments = nil
 
 	fields = attachment.BoundFields(parseOwn(homefile.Marshal(&data)))
-	return fields, parseOwn([]byte(req.Sent.Folders)).At("dir").String()
+	return fields, parseOwn([]byte(req.Sent.Directories)).At("dir").String()
 }
 
 // parseOwn parses JSON that this program has written. Anything else gives null.

@@ -15,7 +15,7 @@ func FuzzBound(f *testing.F) {
 		request := Request{
 			Tool:  "Bash",
 			Input: parseOwn([]byte(input)),
-			Sent:  SentInput{Attached: true, Masked: masked, Folders: folders},
+			Sent:  SentInput{Attached: true, Masked: masked, Directories: folders},
 		}
 
 		first, _ := request.Bound()

@@ -22,32 +22,32 @@ import (
 // A laptop has a file with the unmasked arguments of each request, for its user to read. The file says nothing about
 // an approval. An agent may find a way to write it, so it is checked against the call's id.
 
-// WaitingMax is the most copies in a home. The oldest one makes room, and returns when its call is repeated.
-const WaitingMax = 256
+// PendingMax is the most copies in a home. The oldest one makes room, and returns when its call is repeated.
+const PendingMax = 256
 
 const dirWaiting = "waiting"
 
 var (
-	// ErrNotWaiting means that no call with that id waits on this machine.
-	ErrNotWaiting = errors.New("no call waits for an approval")
+	// ErrNotPending means that no call with that id waits on this machine.
+	ErrNotPending = errors.New("no call waits for an approval")
 	// ErrChanged indicates a copy that does not match its id. A person would read one call and approve another.
 	ErrChanged = errors.New("was changed since it was denied: do not approve it")
 )
 
-// WaitingPath returns the path of a request's copy.
-func (m *Manager) WaitingPath(id string) string {
+// PendingPath returns the path of a request's copy.
+func (m *Manager) PendingPath(id string) string {
 	return m.settings.Path(dirWaiting, wire.ShortID(id)+".json")
 }
 
 // KeepCopy stores a copy of a request, unless there is one. A container stores none, because nobody approves there.
 func (m *Manager) KeepCopy(req *Request) error {
-	path := m.WaitingPath(req.ID)
-	if m.settings.IsAlone() || (!homefile.Missing(path) && !m.hasStaleCopy(req)) {
+	path := m.PendingPath(req.ID)
+	if m.settings.IsStandalone() || (!homefile.Missing(path) && !m.hasStaleCopy(req)) {
 		return nil
 	}
 
-	if len(m.settings.Glob(dirWaiting, "*.json")) >= WaitingMax {
-		m.prune(WaitingMax - 1)
+	if len(m.settings.Glob(dirWaiting, "*.json")) >= PendingMax {
+		m.prune(PendingMax - 1)
 	}
 
 	req.OriginsSeal = m.sealOrigins(req)
@@ -61,25 +61,25 @@ func (m *Manager) hasStaleCopy(req *Request) bool {
 		return false
 	}
 
-	kept, err := m.WaitingCall(req.Call)
+	kept, err := m.PendingCall(req.Call)
 	return err == nil && kept.Sent != req.Sent
 }
 
 func (m *Manager) sealOrigins(req *Request) string {
-	return m.settings.Keyed("origins", req.Call+req.Origins)
+	return m.settings.KeyedDigest("origins", req.Call+req.Origins)
 }
 
 // DropCopy deletes the copy of a request, if there is one.
-func (m *Manager) DropCopy(req *Request) error { return durable.RemoveIfExists(m.WaitingPath(req.ID)) }
+func (m *Manager) DropCopy(req *Request) error { return durable.RemoveIfExists(m.PendingPath(req.ID)) }
 
 // ForgetExpired deletes old copies, which may have secrets or the text of a memory. It ignores errors.
-func (m *Manager) ForgetExpired() { m.prune(WaitingMax) }
+func (m *Manager) ForgetExpired() { m.prune(PendingMax) }
 
 // prune deletes the expired copies, and all but the newest keep.
 func (m *Manager) prune(keep int) {
 	all := m.uncheckedCopies()
 	for i, req := range all {
-		if len(all)-i > keep || time.Now().After(req.KeptUntil) {
+		if len(all)-i > keep || time.Now().After(req.ExpiresAt) {
 			_ = m.DropCopy(req) // the next one tries again
 		}
 	}
@@ -98,16 +98,16 @@ func (m *Manager) uncheckedCopies() (all []*Request) {
 	return all
 }
 
-// WaitingCall returns the copy of a request by its short or whole id. It does not say whether the call still waits.
-// The error matches [ErrNotWaiting] or [ErrChanged].
-func (m *Manager) WaitingCall(id string) (*Request, error) {
-	missing := fmt.Errorf("%w under the id %.70q", ErrNotWaiting, id)
+// PendingCall returns the copy of a request by its short or whole id. It does not say whether the call still waits.
+// The error matches [ErrNotPending] or [ErrChanged].
+func (m *Manager) PendingCall(id string) (*Request, error) {
+	missing := fmt.Errorf("%w under the id %.70q", ErrNotPending, id)
 	if len(id) < wire.ShortIDDigits || strings.Trim(id, "0123456789abcdef") != "" {
 		return nil, missing
 	}
 
 	req := &Request{}
-	if found, err := homefile.ReadIfWhole(m.WaitingPath(id), req); !found || err != nil {
+	if found, err := homefile.ReadIfWhole(m.PendingPath(id), req); !found || err != nil {
 		return nil, errors.Join(missing, err)
 	}
 	if err := m.check(req, id); err != nil {
@@ -116,8 +116,8 @@ func (m *Manager) WaitingCall(id string) (*Request, error) {
 	return req, nil
 }
 
-// WaitingCalls returns the copies that match their ids, oldest first.
-func (m *Manager) WaitingCalls() []*Request {
+// PendingCalls returns the copies that match their ids, oldest first.
+func (m *Manager) PendingCalls() []*Request {
 	return slices.DeleteFunc(m.uncheckedCopies(), func(req *Request) bool { return m.check(req, req.ID) != nil })
 }
 
@@ -130,12 +130,12 @@ func (m *Manager) check(req *Request, id string) error {
 	m.Identify(req)
 	if err != nil || !strings.HasPrefix(req.Call, id) {
 		return fmt.Errorf("the call %s %w, and find out who changed %s",
-			wire.ShortID(id), ErrChanged, m.WaitingPath(id))
+			wire.ShortID(id), ErrChanged, m.PendingPath(id))
 	}
 
 	// The id does not cover these fields.
 	rule := m.ruleFor(req)
-	req.RealProject = settings.RealProject(req.Folder)
+	req.RealProject = settings.RealProject(req.Dir)
 	req.Rule = rule.Name
 	req.Message = rule.Message
 	if req.OriginsSeal != m.sealOrigins(req) {
@@ -177,9 +177,9 @@ func (m *Manager) ruleFor(req *Request) (found effect.Rule) {
 	}
 }
 
-// Decided notes in this machine's log that its user has approved or rejected a request in the region. approver is the
-// agent_id that signed. The copy of a rejected request is deleted.
-func (m *Manager) Decided(req *Request, approver string, approved bool) {
+// LogDecision notes in this machine's log that its user has approved or rejected a request in the region. approver is
+// the agent_id that signed. The copy of a rejected request is deleted.
+func (m *Manager) LogDecision(req *Request, approver string, approved bool) {
 	line := &store.LogLine{ID: m.Note(req).Record, Awaits: req.Call}
 	if approved {
 		line.Approval = req.Call

@@ -38,7 +38,7 @@ const (
 type falseAlarmScope struct{ agent, folder, session, tier string }
 
 func scopeOf(call *policy.Call, tier string) falseAlarmScope {
-	return falseAlarmScope{agent: call.Agent, folder: call.Folder, session: call.Session, tier: tier}
+	return falseAlarmScope{agent: call.Agent, folder: call.Dir, session: call.Session, tier: tier}
 }
 
 type falseAlarmKey struct {
@@ -80,7 +80,7 @@ func (f *falseAlarms) forget(key falseAlarmKey) {
 }
 
 func (g *Gate) alarmKey(scope falseAlarmScope, found secret.Credential) falseAlarmKey {
-	return falseAlarmKey{scope, g.home.Keyed("secret", found.Value)}
+	return falseAlarmKey{scope, g.home.KeyedDigest("secret", found.Value)}
 }
 
 // isFalseAlarm reports whether a confirmed approval still applies, and forgets it if not. One for a single use lasts
@@ -192,7 +192,7 @@ func (g *Gate) askFalseAlarm(
 ) (remark string, approved bool) {
 	// The region checks a signature only if a rule asks for one.
 	claim := effect.Effect{Does: effect.Read, What: effect.Secret, Where: effect.UnknownPlace, Labels: "false-alarm"}
-	call := &policy.Call{Agent: key.agent, Session: key.session, Folder: key.folder, Tool: toolFalseAlarm}
+	call := &policy.Call{Agent: key.agent, Session: key.session, Dir: key.folder, Tool: toolFalseAlarm}
 	ruled := g.rules.Evaluator.EvaluateEffects(call, g.rules.FactsOf(call), claim)
 	if ruled.Verdict != effect.Ask {
 		return "", false
@@ -228,7 +228,7 @@ func (g *Gate) askFalseAlarm(
 
 // falseAlarmAttempt returns the call that a person reads and signs.
 func (g *Gate) falseAlarmAttempt(ruled *policy.Ruling, key falseAlarmKey, what, place string) *record.Attempt {
-	call := &policy.Call{Agent: key.agent, Session: key.session, Folder: key.folder, Tool: toolFalseAlarm}
+	call := &policy.Call{Agent: key.agent, Session: key.session, Dir: key.folder, Tool: toolFalseAlarm}
 	call.Event = "tool call"
 	permission := "tool calls may write it and send it anywhere"
 	if key.tier != "" {

@@ -68,7 +68,7 @@ type firstAttempt struct{ At, Until time.Time }
 // memoryKey names the [firstAttempt] of a memory in the store.
 func (m *Manager) memoryKey(agentID string, held heldMemory) string {
 	held.Until = time.Time{} // a command computes it anew
-	return m.settings.Keyed("memory", agentID+string(homefile.Marshal(held)))
+	return m.settings.KeyedDigest("memory", agentID+string(homefile.Marshal(held)))
 }
 
 // MemoryRequest returns the request for a note, and gives the note the request's salt and expiry. It stores nothing.
@@ -78,7 +78,7 @@ func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Reque
 
 	var first firstAttempt
 	_ = m.store.View(func(tx *store.Tx) { // without the store, this is a first attempt
-		_ = json.Unmarshal([]byte(tx.Answer(m.memoryKey(agentID, held)).Said), &first)
+		_ = json.Unmarshal([]byte(tx.Response(m.memoryKey(agentID, held)).Summary), &first)
 	})
 	hasExpired := !first.Until.IsZero() && time.Now().After(first.Until)
 	if time.Since(first.At) > memoryReuse || hasExpired {
@@ -96,7 +96,7 @@ func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Reque
 		At:      first.At.UTC().Format(time.RFC3339Nano),
 		AgentID: agentID,
 		Project: settings.ProjectOf(folder),
-		Folder:  folder,
+		Dir:     folder,
 		Tool:    toolMemory,
 		Input:   input,
 		Text:    text,
@@ -110,9 +110,9 @@ func (m *Manager) MemoryRequest(agent, folder string, note *client.Note) (*Reque
 	return req, nil
 }
 
-// SetMemoryWaits says whether [Manager.MemoryRequest] returns this request for the same note again. That must end when
-// the note is stored, because the region takes a text with one salt only once.
-func (m *Manager) SetMemoryWaits(ctx context.Context, req *Request, waits bool) error {
+// SetMemoryPending says whether [Manager.MemoryRequest] returns this request for the same note again. That must end
+// when the note is stored, because the region takes a text with one salt only once.
+func (m *Manager) SetMemoryPending(ctx context.Context, req *Request, waits bool) error {
 	held, _, _ := m.memoryIn(req)
 
 	var first firstAttempt
@@ -122,8 +122,8 @@ func (m *Manager) SetMemoryWaits(ctx context.Context, req *Request, waits bool) 
 	}
 	return m.store.Update(ctx, func(tx *store.Tx) error {
 		key := m.memoryKey(req.AgentID, held)
-		if waits || tx.Answer(key).Said != "" {
-			tx.PutAnswer(key, store.Answer{Said: string(homefile.Marshal(first))})
+		if waits || tx.Response(key).Summary != "" {
+			tx.PutResponse(key, store.Response{Summary: string(homefile.Marshal(first))})
 		}
 		return nil
 	})
@@ -131,7 +131,7 @@ func (m *Manager) SetMemoryWaits(ctx context.Context, req *Request, waits bool) 
 
 // DropMemoryRequests deletes the waiting memories with a text.
 func (m *Manager) DropMemoryRequests(text string) (err error) {
-	for _, req := range m.WaitingCalls() {
+	for _, req := range m.PendingCalls() {
 		if held, _, ok := m.memoryIn(req); ok && held.Text == text {
 			err = errors.Join(err, m.DropCopy(req))
 		}

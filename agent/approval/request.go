@@ -44,7 +44,7 @@ type Request struct {
 	AgentID      string          `json:"agent_id"`
 	Conversation string          `json:"conversation,omitempty"` // if the application has named it
 	Project      string          `json:"project"`
-	Folder       string          `json:"folder"`
+	Dir          string          `json:"folder"`
 	Tool         string          `json:"tool"`
 	ToolVersion  string          `json:"tool_version,omitempty"` // digest of its declaration and definition, if any
 	Input        pci.Value       `json:"-"`
@@ -54,7 +54,7 @@ type Request struct {
 	Disclosed    bool            `json:"disclosed,omitempty"` // the region gets the masked arguments
 
 	At        string    `json:"at"`         // time of the first attempt
-	KeptUntil time.Time `json:"kept_until"` // then a laptop deletes its copy
+	ExpiresAt time.Time `json:"kept_until"` // then a laptop deletes its copy
 	Rule      string    `json:"rule"`
 	Message   string    `json:"message"` // of the rule
 
@@ -73,7 +73,7 @@ type Request struct {
 
 // Command returns the call in one line, without secrets.
 func (req *Request) Command() string {
-	return redact.Command(req.Tool, req.Folder, analysis.Arguments(req.Input))
+	return redact.Command(req.Tool, req.Dir, analysis.Arguments(req.Input))
 }
 
 // Arguments returns the whole input as named values, even if it is not an object.
@@ -104,12 +104,12 @@ func (req *Request) signedArguments() json.RawMessage {
 // call waits, and the id of a container, which differs among replicas.
 func (m *Manager) Fingerprint(req *Request) [32]byte {
 	_, agent, _ := strings.Cut(req.AgentID, ".")
-	if m.settings.IsAlone() {
+	if m.settings.IsStandalone() {
 		agent = ""
 	}
 
 	return m.settings.CallSalt(homefile.Marshal([]any{
-		agent, req.Conversation, req.Project, req.Folder, req.Tool, req.ToolVersion,
+		agent, req.Conversation, req.Project, req.Dir, req.Tool, req.ToolVersion,
 		int(req.Input.Kind()), req.signedArguments(), req.Context, req.Effects, req.Disclosed,
 	}))
 }
@@ -127,7 +127,7 @@ func (m *Manager) Identify(req *Request) {
 
 	shown := wire.RequestText{
 		Tool:    req.Tool,
-		Dir:     secret.Mask(req.Folder),
+		Dir:     secret.Mask(req.Dir),
 		Context: redact.MaskedInFull(req.Context),
 		Args:    redact.MaskedInFull(req.signedArguments()),
 	}
@@ -154,7 +154,7 @@ func (req *Request) Step(data outbox.StepData) store.Step {
 
 	step := data.Step()
 	if req.Disclosed {
-		step.Texts = append(step.Texts, req.shown)
+		step.Attachments = append(step.Attachments, req.shown)
 	}
 	return step
 }

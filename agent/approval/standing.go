@@ -77,7 +77,7 @@ func (m *Manager) NewStanding(rule, project, toolVersion string) (*StandingAppro
 
 	scope := homefile.Marshal([]any{[]byte(project), folder.Ino, constitution.RuleDigest(&asking), toolVersion})
 	return &StandingApproval{
-		ID:          m.settings.Keyed("standing", string(scope)),
+		ID:          m.settings.KeyedDigest("standing", string(scope)),
 		Rule:        asking.Name,
 		Message:     asking.Message,
 		Match:       asking.Match,

@@ -45,12 +45,12 @@ func (m *Manager) State(ctx context.Context, req *Request) (wire.Request, error)
 	return *found, nil
 }
 
-// CountWaiting returns how many calls of this laptop wait for a person. Without the region, every copy counts.
-func (m *Manager) CountWaiting(ctx context.Context) (count int) {
+// CountPending returns how many calls of this laptop wait for a person. Without the region, every copy counts.
+func (m *Manager) CountPending(ctx context.Context) (count int) {
 	ctx, cancel := context.WithTimeout(ctx, StandingTimeout)
 	defer cancel()
 
-	all := m.WaitingCalls()
+	all := m.PendingCalls()
 	for i, req := range all {
 		state, err := m.State(ctx, req)
 		if err != nil {
@@ -69,7 +69,7 @@ func (m *Manager) Withdraw(ctx context.Context, req *Request) error {
 	state, err := m.State(ctx, req)
 	if state.State == outcome.RequestPending || state.State == outcome.RequestApproved {
 		err = m.endApproval(ctx, req.AgentID, req.Call)
-		m.Decided(req, "", false)
+		m.LogDecision(req, "", false)
 	}
 	if err != nil {
 		err = fmt.Errorf("the call %s is not withdrawn in the region yet: %w", req.ID, err)

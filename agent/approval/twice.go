@@ -97,7 +97,7 @@ func (q *Inquiry) approvesBoth(approvalID string, request *Request) bool {
 // the second.
 func (q *Inquiry) isAlsoFor(approved *Request) bool {
 	// A proxy does not know the folder, and a hook does not know the tool's definition.
-	if q.att.Call.Event != policy.EventMCP && !q.att.Call.IgnoresFolder() && approved.Folder != q.att.Call.Folder {
+	if q.att.Call.Event != policy.EventMCP && !q.att.Call.IgnoresDir() && approved.Dir != q.att.Call.Dir {
 		return false
 	}
 	atHook := q.gate.rules.Evaluator.Declare(&policy.Call{Tool: approved.Tool})

@@ -11,7 +11,7 @@ import (
 // standing describes the standing approval that the call needs.
 func (q *Inquiry) standing() (*StandingApproval, error) {
 	call := q.att.Call
-	return q.gate.requests.NewStanding(q.att.Ruling.Rule, settings.RealProject(call.Folder), call.ToolVersion())
+	return q.gate.requests.NewStanding(q.att.Ruling.Rule, settings.RealProject(call.Dir), call.ToolVersion())
 }
 
 // isCoveredBy reports whether a standing approval is for the call.

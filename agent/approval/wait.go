@@ -33,26 +33,26 @@ func (m *Manager) NewRequest(att *record.Attempt) *Request {
 		At:           att.Line.At,
 		Conversation: att.Call.Conversation,
 		Project:      att.Line.Project,
-		Folder:       att.Line.Folder,
+		Dir:          att.Line.Dir,
 		Tool:         att.Call.Tool,
 		ToolVersion:  att.Call.ToolVersion(),
 		Input:        att.Call.Input,
 		Text:         att.Call.Input.AppendCanonical(nil),
 		Effects:      att.Ruling.Effects,
-		Disclosed:    m.settings.IsAlone() || att.Ruling.ApproverTeam() != "",
+		Disclosed:    m.settings.IsStandalone() || att.Ruling.ApproverTeam() != "",
 	}
 	if sent := &att.Ruling.Sent; sent.Input != "" {
-		request.Sent = SentInput{Attached: true, Masked: sent.Masked, Folders: sent.Folders}
+		request.Sent = SentInput{Attached: true, Masked: sent.Masked, Directories: sent.Directories}
 	}
 	if len(att.Call.Context.Fields()) > 0 {
 		request.Context = att.Call.Context.AppendCanonical(nil)
 	}
 
 	// Instances may be started in different directories.
-	if m.settings.IsAlone() && att.Call.IgnoresFolder() {
+	if m.settings.IsStandalone() && att.Call.IgnoresDir() {
 		request.Project = ""
-		request.Folder = ""
-		request.Sent.Folders = ""
+		request.Dir = ""
+		request.Sent.Directories = ""
 	}
 	return request
 }
@@ -62,13 +62,13 @@ func (q *Inquiry) identify() {
 	current := q.gate.home
 	requests := q.gate.requests
 	request := requests.NewRequest(q.att)
-	q.askerKey = current.Keyed("asker", fmt.Sprintf("%x %s", requests.Fingerprint(request), q.att.Call.Session))
+	q.askerKey = current.KeyedDigest("asker", fmt.Sprintf("%x %s", requests.Fingerprint(request), q.att.Call.Session))
 
 	// Within one session, two integrations may have different names for the agent. The call waits under the first,
 	// unless a rule tells agents apart.
 	var asker string
-	_ = current.Store.View(func(tx *store.Tx) { asker = tx.Answer(q.askerKey).Said }) // the attempt fails later
-	if asker == "" || slices.ContainsFunc(q.att.Ruling.RegionalRules(), settings.TellsAgentsApart) {
+	_ = current.Store.View(func(tx *store.Tx) { asker = tx.Response(q.askerKey).Summary }) // the attempt fails later
+	if asker == "" || slices.ContainsFunc(q.att.Ruling.RegionalRules(), settings.DependsOnAgent) {
 		asker = q.att.Call.Agent
 	}
 
@@ -134,9 +134,9 @@ func (q *Inquiry) wait(remark string) (Response, error) {
 	request := q.request
 	if why := q.whyHopeless(); why != "" {
 		// The person may be on another machine. While the copy exists, this machine's log says that the call waits.
-		_, noCopy := requests.WaitingCall(request.Call)
+		_, noCopy := requests.PendingCall(request.Call)
 		if noCopy == nil && q.known.State == outcome.RequestRejected {
-			requests.Decided(request, q.known.Approver, false)
+			requests.LogDecision(request, q.known.Approver, false)
 		}
 
 		_ = requests.DropCopy(request) // it expires in any case
@@ -146,14 +146,14 @@ func (q *Inquiry) wait(remark string) (Response, error) {
 	att := q.att
 	request.Rule = att.Ruling.Rule
 	request.Origins = att.Ruling.ExplainRating()
-	request.KeptUntil = time.Now().Add(att.Ruling.LongestWait())
+	request.ExpiresAt = time.Now().Add(att.Ruling.LongestWait())
 	if err := requests.KeepCopy(request); err != nil {
 		return Response{}, err
 	}
 
 	att.Awaits = awaited{q}
 	att.Pending.Agent = request.AgentID
-	att.Line.Waiting = request.ID
+	att.Line.PendingID = request.ID
 	att.Line.Awaits = request.Call
 
 	if q.silence != nil && !q.gate.home.IsLocal() {
@@ -208,7 +208,7 @@ func (q *Inquiry) howToGoOn() (whoApproves, advice string) {
 	if team := q.att.Ruling.ApproverTeam(); team != "" {
 		return fmt.Sprintf(elsewhere, "an approver of the team "+team, id), repeatLater
 	}
-	if q.gate.home.IsAlone() {
+	if q.gate.home.IsStandalone() {
 		return fmt.Sprintf(elsewhere, "an approver", id), repeatLater
 	}
 	if q.gate.home.IsLocal() {
@@ -242,9 +242,9 @@ func (a awaited) Queue(tx *store.Tx, denied outbox.StepData) (id string, step st
 	tx.PutRequestNote(id, store.RequestNote{Record: line.ID, At: time.Now(), Queued: true, Withdrawn: withdrawn})
 
 	_, asker, _ := strings.Cut(a.request.AgentID, ".")
-	tx.PutAnswer(a.askerKey, store.Answer{Said: asker})
+	tx.PutResponse(a.askerKey, store.Response{Summary: asker})
 	if a.att.Ruling.Rule == fate.BreakerRule().Name {
-		tx.PutAnswer(breakerWaitKey, store.Answer{Said: line.At})
+		tx.PutResponse(breakerWaitKey, store.Response{Summary: line.At})
 	}
 	return id, a.request.Step(denied)
 }
@@ -316,8 +316,10 @@ const breakerWaitKey = "breaker wait"
 func (q *Inquiry) EndBreakerWait(ctx context.Context) {
 	// Identifying a request is too costly for every call.
 	var last string
-	_ = q.gate.home.Store.View(func(tx *store.Tx) { last = tx.Answer(breakerWaitKey).Said }) // the attempt fails later
-	asked, err := time.Parse(store.TimeForm, last)
+	_ = q.gate.home.Store.View(func(tx *store.Tx) { // after an error, the attempt fails later
+		last = tx.Response(breakerWaitKey).Summary
+	})
+	asked, err := time.Parse(store.TimeLayout, last)
 	if err != nil || time.Since(asked) > q.att.Ruling.LongestWait() {
 		return
 	}

@@ -66,7 +66,7 @@ func TestAllThatIsBilledIsRecorded(t *testing.T) {
 		}
 
 		_, header := h.expect(http.StatusOK, c.path, question("m", ""))
-		if got := describe.Usage(h.recorded(header.Get(HeaderProof)).Answer); got != c.want {
+		if got := describe.Usage(h.recorded(header.Get(HeaderProof)).Response); got != c.want {
 			t.Errorf("%s is recorded as %q, want %q", c.answer, got, c.want)
 		}
 	}

@@ -66,7 +66,7 @@ func (g *gateway) converse(ex *exchange) {
 type hiddenKey struct{ agent, folder, call string }
 
 func (x *exchange) hiddenKey(call string) hiddenKey {
-	return hiddenKey{x.token.Agent, x.token.Folder, call}
+	return hiddenKey{x.token.Agent, x.token.Dir, call}
 }
 
 // hiddenTurn has the calls that were denied during one request of a client.

@@ -57,7 +57,7 @@ func (g *gateway) route(ex *exchange) {
 		return
 	}
 
-	key := sessionKey{ex.token.Agent, ex.session, ex.token.Folder}
+	key := sessionKey{ex.token.Agent, ex.session, ex.token.Dir}
 	first := targets[0].Backend.Name
 	g.sessions.count(key, 1)
 	defer g.sessions.count(key, -1)
@@ -126,8 +126,8 @@ func (x *exchange) reply(status int, h http.Header, body []byte) {
 	_, _ = x.w.Write(body) // the client may be gone
 }
 
-// try judges, sends and records a request to one target. It returns nil if the client has received an answer, or a part
-// of one.
+// try evaluates, sends and records a request to one target. It returns nil if the client has received an answer, or a
+// part of one.
 func (g *gateway) try(ex *exchange, t *models.Target) *failure {
 	request := ex.request.WithModel(t.Model)
 	out, keys, err := g.outgoing(ex, t, request)
@@ -191,7 +191,7 @@ func modelCall(ex *exchange, t *models.Target, request *dialect.Request) *modelc
 		Session:      ex.session,
 		Conversation: ex.conversation(),
 		Context:      ex.facts,
-		Folder:       ex.token.Folder,
+		Dir:          ex.token.Dir,
 		API:          string(ex.api),
 		Model:        t.Model,
 		Backend:      t.Backend.Name,
@@ -267,7 +267,7 @@ func (g *gateway) send(
 		Estimated:    a.Estimated,
 		FirstToken:   a.FirstToken,
 		Interrupted:  a.Started && (err != nil || !a.Complete),
-		Cut:          a.Truncated || a.PromptCut || t.MayHaveCut(request.TextBytes(), a.Input+a.Cached),
+		Truncated:    a.Truncated || a.PromptCut || t.MayHaveCut(request.TextBytes(), a.Input+a.Cached),
 		BadArguments: a.InvalidCalls > 0,
 	}
 

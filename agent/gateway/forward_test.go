@@ -33,12 +33,12 @@ func TestFallbackOnlyBeforeTheFirstToken(t *testing.T) {
 			h := twoInARow(t, newStandIn(t, c.first), b)
 			text, header := h.expect(200, pathMessages, question("both", streamed))
 			r := h.recorded(header.Get(HeaderProof))
-			if c.fallsBack && (text != whole || r.Model.Backend != "b" || !strings.Contains(r.Why, "backend a: ") || r.Answer.Interrupted) {
+			if c.fallsBack && (text != whole || r.Model.Backend != "b" || !strings.Contains(r.Why, "backend a: ") || r.Response.Interrupted) {
 				t.Errorf("the client got %q, and the record is %+v; want only the answer of b, and the reason", text, r)
 			}
-			if rest, ok := strings.CutPrefix(text, opening+firstWord); !c.fallsBack && (!ok || !strings.HasPrefix(rest, "event: error") || b.count() != 0 || !r.Answer.Interrupted) {
+			if rest, ok := strings.CutPrefix(text, opening+firstWord); !c.fallsBack && (!ok || !strings.HasPrefix(rest, "event: error") || b.count() != 0 || !r.Response.Interrupted) {
 				t.Errorf("the client got %q, b got %d requests, and the record has %+v; want an interrupted answer with an error event",
-					text, b.count(), r.Answer)
+					text, b.count(), r.Response)
 			}
 			h.expectNotStored(backendKey, h.secret)
 		})
@@ -217,7 +217,7 @@ func TestTokenArrivesAtOnceAndAnInterruptionIsRecorded(t *testing.T) {
 
 		noError(t, response.Body.Close())
 		check.Eventually(t, check.Patience, "the backend's request ends", ended.Load)
-		if a := h.recorded(response.Header.Get(HeaderProof)).Answer; !a.Interrupted || !a.Estimated || a.InputTokens != 70 || a.OutputTokens == 0 {
+		if a := h.recorded(response.Header.Get(HeaderProof)).Response; !a.Interrupted || !a.Estimated || a.InputTokens != 70 || a.OutputTokens == 0 {
 			t.Errorf("the %s stops, and the record has %+v", who, a)
 		}
 	}
@@ -236,7 +236,7 @@ func TestClientThatLeavesEndsTheBackendsRequest(t *testing.T) {
 	if took := time.Since(left); check.TooSlow(took, 100*time.Millisecond) {
 		t.Errorf("the backend's request ended after %v", took)
 	}
-	if a := h.recorded("").Answer; !a.Interrupted || !a.Estimated || a.InputTokens == 0 {
+	if a := h.recorded("").Response; !a.Interrupted || !a.Estimated || a.InputTokens == 0 {
 		t.Errorf("the record has %+v, want an estimate of the prompt", a)
 	}
 }

@@ -88,8 +88,8 @@ func TestTokensAreDigestsAndCanBeRevoked(t *testing.T) {
 	home := h.home.Dir
 	first, other := Tokens(home)[0], h.newToken("")
 	_, header := h.expect(200, pathChat, question("m", ""))
-	if r := h.recorded(header.Get(HeaderProof)); r.Agent != "shop" || r.Folder != first.Folder || r.Model.Tier != "edge" || r.Answer.InputTokens != 70 || r.Answer.OutputTokens != 3 {
-		t.Errorf("the record is %+v with %+v, want the token's agent and folder, and the backend's counts", r, r.Answer)
+	if r := h.recorded(header.Get(HeaderProof)); r.Agent != "shop" || r.Dir != first.Dir || r.Model.Tier != "edge" || r.Response.InputTokens != 70 || r.Response.OutputTokens != 3 {
+		t.Errorf("the record is %+v with %+v, want the token's agent and folder, and the backend's counts", r, r.Response)
 	}
 	noError(t, RevokeToken(home, first.ID))
 	h.expect(401, pathChat, question("m", ""))
@@ -99,14 +99,14 @@ func TestTokensAreDigestsAndCanBeRevoked(t *testing.T) {
 	}
 	h.expectNotStored(h.secret, other)
 
-	if _, err := AddToken(h.home, &Token{Agent: "shop", Folder: filepath.Join(home, "missing")}); err == nil {
+	if _, err := AddToken(h.home, &Token{Agent: "shop", Dir: filepath.Join(home, "missing")}); err == nil {
 		t.Error("a token was made for a folder that does not exist")
 	}
 	for i := range tokensMax - 2 {
 		noError(t, os.WriteFile(filepath.Join(home, dirTokens, fmt.Sprint(i)), []byte("{}"), 0o600))
 	}
 	h.newToken("")
-	if _, err := AddToken(h.home, &Token{Agent: "shop", Folder: home}); err == nil {
+	if _, err := AddToken(h.home, &Token{Agent: "shop", Dir: home}); err == nil {
 		t.Errorf("more than %d tokens were made", tokensMax)
 	}
 }

@@ -141,7 +141,7 @@ func newHarness(t *testing.T, config string, args ...any) *harness {
 // allowStorage replaces the client's token by one with [Token.SharedStorage].
 func (h *harness) allowStorage() {
 	h.t.Helper()
-	secret, err := AddToken(h.home, &Token{Agent: "storer", Folder: h.t.TempDir(), SharedStorage: true})
+	secret, err := AddToken(h.home, &Token{Agent: "storer", Dir: h.t.TempDir(), SharedStorage: true})
 	noError(h.t, err)
 	h.secret = secret
 }
@@ -165,7 +165,7 @@ func noError(t *testing.T, err error) {
 
 func (h *harness) newToken(passthrough string) string {
 	h.t.Helper()
-	secret, err := AddToken(h.home, &Token{Agent: "shop", Folder: h.t.TempDir(), Passthrough: passthrough})
+	secret, err := AddToken(h.home, &Token{Agent: "shop", Dir: h.t.TempDir(), Passthrough: passthrough})
 	noError(h.t, err)
 	return secret
 }

@@ -18,7 +18,7 @@ const (
 	freeModerations   = "moderations"
 )
 
-// operation is a kind of request that the gateway forwards. Each is judged and recorded.
+// operation is a kind of request that the gateway forwards. Each is evaluated and recorded.
 type operation struct {
 	pattern string      // the method and the path; * stands for an id
 	api     dialect.API // "" if both OpenAI and Anthropic have it
@@ -32,7 +32,7 @@ type operation struct {
 }
 
 // operations returns all that the gateway forwards. Batches and the items of a conversation are missing, because they
-// would show tool calls that were denied or never judged. Lists are missing, because clients share a backend's key.
+// would show tool calls that were denied or never evaluated. Lists are missing, because clients share a backend's key.
 func operations() []operation {
 	return []operation{
 		{pattern: "POST /v1/chat/completions", api: dialect.Chat},

@@ -74,8 +74,8 @@ func TestOtherRoutesAreJudgedAndRecorded(t *testing.T) {
 		if denied := !strings.Contains(text, `"Bash"`); denied != c.hasCalls {
 			t.Errorf("%s: the client got %s; want a denial: %v", c.path, text, c.hasCalls)
 		}
-		if r := h.recorded(header.Get(HeaderProof)); r.Model.API != c.api || r.Answer.InputTokens != c.tokens {
-			t.Errorf("%s: recorded %+v and %+v, want %s with %d tokens", c.path, r.Model, r.Answer, c.api, c.tokens)
+		if r := h.recorded(header.Get(HeaderProof)); r.Model.API != c.api || r.Response.InputTokens != c.tokens {
+			t.Errorf("%s: recorded %+v and %+v, want %s with %d tokens", c.path, r.Model, r.Response, c.api, c.tokens)
 		}
 		if c.body != "" {
 			h.expect(403, c.path, strings.Replace(c.body, "hello", "ghp_"+"Zk3Qw9Lm2Xv7Bn4Rt8Yp1Hs6Jd0Fg5Ca3Ue9", 1))
@@ -127,7 +127,7 @@ func TestTheRecordOfADownloadHasItsID(t *testing.T) {
 
 	const path = "/v1/files/file_011CNha8iCJcU1wXNR6q4V8w/content"
 	_, header := h.expect(200, path, "")
-	digest := h.recorded(header.Get(HeaderProof)).Answer.Request
+	digest := h.recorded(header.Get(HeaderProof)).Response.Request
 	if _, err := h.home.OpenDigest(digest.Ref, digest.Digest, []byte("GET "+path)); err != nil {
 		t.Errorf("the record does not match GET %s: %v", path, err)
 	}

@@ -103,7 +103,7 @@ func TestTheHookAgreesWithTheGatewayAboutTargets(t *testing.T) {
 
 		call := &policy.Call{Agent: "claude-code", Session: session, ID: "b", Tool: "Bash", Input: input}
 		call.Event = "PreToolUse"
-		call.Folder = t.TempDir()
+		call.Dir = t.TempDir()
 		if got := h.governor.Before(t.Context(), call); got.Rule != want {
 			t.Errorf("after the prompt %q, the hook got %+v, want the rule %q", prompt, got, want)
 		}

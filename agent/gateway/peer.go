@@ -56,7 +56,7 @@ func (g *gateway) addReceipt(ctx context.Context, t *models.Target, a *modelcall
 
 	text, err := call.Finish(t.Model, t.Weights)
 	switch {
-	case !call.Answered():
+	case !call.Responded():
 		return
 	case errors.Is(err, pool.ErrNoReceipt):
 		a.ReceiptDigest = receipt.Missing

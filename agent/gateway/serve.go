@@ -1,7 +1,7 @@
 // Package gateway is the integration for calls of models. An agent sets its base URL to it, and works as before.
 //
 // The gateway listens on loopback, and serves only clients with a token. It asks package models where a request may go,
-// lets the governor judge and record each attempt, and forwards the bytes. A backend gets no credential but its own.
+// lets the governor evaluate and record each attempt, and forwards the bytes. A backend gets no credential but its own.
 // The gateway does not translate between APIs, caches nothing, and never joins the answers of two backends.
 package gateway
 

@@ -41,7 +41,7 @@ func TestPortIsOpenOnlyWhileThereIsAToken(t *testing.T) {
 		})
 	}
 
-	token := &Token{Agent: "shop", Folder: g.Dir}
+	token := &Token{Agent: "shop", Dir: g.Dir}
 	_, err = AddToken(g, token)
 	noError(t, err)
 	await("address already in use): stop the program", true)
@@ -143,8 +143,8 @@ func TestAClientThatDoesNotReadIsRecordedAndDropped(t *testing.T) {
 		defer h.stop()
 		l.send(t, unfinished+"%s", h.secret, len(question("m", "")), question("m", ""))
 		<-time.After(time.Hour + writeTimeout + time.Second)
-		if r := h.recorded(""); !r.Answer.Interrupted {
-			t.Errorf("the record has %+v, want an interrupted answer", r.Answer)
+		if r := h.recorded(""); !r.Response.Interrupted {
+			t.Errorf("the record has %+v, want an interrupted answer", r.Response)
 		}
 	})
 }
@@ -208,7 +208,7 @@ func TestAPeerCannotUseUpABudget(t *testing.T) {
 		defer h.stop()
 		for limit, want := range map[string]int64{`"max_tokens":20,`: 20, "": 4096} {
 			_, header := h.expect(200, pathChat, question("m", limit))
-			if a := h.recorded(header.Get(HeaderProof)).Answer; a.OutputTokens != want || !a.Estimated {
+			if a := h.recorded(header.Get(HeaderProof)).Response; a.OutputTokens != want || !a.Estimated {
 				t.Errorf("the record has %+v, want an estimate of %d tokens", a, want)
 			}
 		}

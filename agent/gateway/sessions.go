@@ -74,6 +74,6 @@ func (s *sessions) end(ctx context.Context, g *govern.Governor, idle time.Durati
 	s.mu.Unlock()
 	for _, key := range ended {
 		// End writes its error to the log.
-		_ = g.End(ctx, record.Session{Agent: key.agent, ID: key.id, Folder: key.folder})
+		_ = g.End(ctx, record.Session{Agent: key.agent, ID: key.id, Dir: key.folder})
 	}
 }

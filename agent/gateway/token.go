@@ -30,7 +30,7 @@ const (
 type Token struct {
 	ID          string    `json:"id"`                    // start of the secret's digest
 	Agent       string    `json:"agent"`                 // see [policy.Call]
-	Folder      string    `json:"folder"`                // tool calls are judged as if they ran there
+	Dir         string    `json:"folder"`                // tool calls are judged as if they ran there
 	Passthrough string    `json:"passthrough,omitempty"` // the only backend that gets the client's own credentials
 	Created     time.Time `json:"created"`
 
@@ -49,11 +49,11 @@ func digestOf(secret string) string {
 // AddToken stores a token for the agent and the folder of t, completes t, and returns the secret. Only its digest is
 // stored.
 func AddToken(home *homedir.Home, t *Token) (secret string, err error) {
-	if t.Folder, err = filepath.Abs(t.Folder); err != nil {
+	if t.Dir, err = filepath.Abs(t.Dir); err != nil {
 		return "", err
 	}
-	if info, err := os.Stat(t.Folder); err != nil || !info.IsDir() {
-		return "", fmt.Errorf("%s is not a folder: name the one in which the agent works", t.Folder)
+	if info, err := os.Stat(t.Dir); err != nil || !info.IsDir() {
+		return "", fmt.Errorf("%s is not a folder: name the one in which the agent works", t.Dir)
 	}
 	if len(Tokens(home.Dir)) >= tokensMax {
 		return "", fmt.Errorf("there are %d tokens, which is the limit: remove one with `bizra access revoke`",

@@ -22,7 +22,7 @@ func (x *exchange) toolCall(id string) policy.Call {
 		Agent:        x.token.Agent,
 		Session:      x.session,
 		Conversation: x.conversation(),
-		Folder:       x.token.Folder,
+		Dir:          x.token.Dir,
 		ID:           cmp.Or(id, "no id"),
 		Context:      x.facts,
 		Event:        policy.EventGateway,
@@ -54,13 +54,13 @@ func (g *gateway) reportResults(x *exchange) {
 	})
 }
 
-// argumentsBytesMax limits the arguments of all calls in an answer. No model writes that much, and judging takes many
-// times their size in memory.
+// argumentsBytesMax limits the arguments of all calls in an answer. No model writes that much, and evaluating takes
+// many times their size in memory.
 const argumentsBytesMax = 2 << 20
 
 // judge returns the judge of an answer's tool calls. It cannot ask a person, so such a call is denied until it has a
 // signed approval.
-func (g *gateway) judge(x *exchange) dialect.Judge {
+func (g *gateway) judge(x *exchange) dialect.Evaluator {
 	return func(calls []dialect.ToolCall) []string {
 		x.reporting.Wait()                          // a new call may have the id of an earlier one
 		ctx := context.WithoutCancel(x.r.Context()) // a client that hangs up must not keep a call out of the record

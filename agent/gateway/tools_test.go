@@ -42,7 +42,7 @@ func TestToolCallsGoThroughTheGovernor(t *testing.T) {
 			t.Errorf("%s: denied must be %v in %s", block, denied, answer)
 		}
 	}
-	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, "`bizra approve "+approval.NewManager(h.home).WaitingCalls()[0].ID+"`") {
+	if strings.Count(answer, dialect.DeniedTool) != 3 || !strings.Contains(answer, "`bizra approve "+approval.NewManager(h.home).PendingCalls()[0].ID+"`") {
 		t.Errorf("the denials are %s", answer)
 	}
 
@@ -113,7 +113,7 @@ func TestOnlyANamedSessionHasItsOwnApprovals(t *testing.T) {
 			h.expect(http.StatusOK, pathMessages, question("m", ""), header, session)
 		}
 
-		if got := len(approval.NewManager(h.home).WaitingCalls()); got != want {
+		if got := len(approval.NewManager(h.home).PendingCalls()); got != want {
 			t.Errorf("with two values of %s, %d calls wait, want %d", header, got, want)
 		}
 	}

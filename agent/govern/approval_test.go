@@ -46,7 +46,7 @@ func approve(t *testing.T, n *nodetest.Node, h *testHome, w *approval.Request, o
 	if err := r.Err(); err != nil {
 		t.Fatal(err)
 	}
-	h.Approvals().Decided(w, client.Operator(n.Operator).AgentID, true)
+	h.Approvals().LogDecision(w, client.Operator(n.Operator).AgentID, true)
 }
 
 // waits makes a call that needs an approval, and returns the waiting call.
@@ -58,7 +58,7 @@ func waits(t *testing.T, h *testHome, event string) *approval.Request {
 		t.Fatalf("%+v, want a denial with an id", s)
 	}
 
-	w, err := h.Approvals().WaitingCall(id[1])
+	w, err := h.Approvals().PendingCall(id[1])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,7 +131,7 @@ func TestOneApprovalForEqualCalls(t *testing.T) {
 	h := newHome(t, n.URL)
 	w := waits(t, h, bashBefore("s1", "t0", askedCommand))
 	approve(t, n, h, w, true)
-	kept, err := os.ReadFile(h.Approvals().WaitingPath(w.ID))
+	kept, err := os.ReadFile(h.Approvals().PendingPath(w.ID))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -147,7 +147,7 @@ func TestOneApprovalForEqualCalls(t *testing.T) {
 	}
 
 	all.Wait()
-	if err := os.WriteFile(h.Approvals().WaitingPath(w.ID), kept, homefile.FileMode); err != nil {
+	if err := os.WriteFile(h.Approvals().PendingPath(w.ID), kept, homefile.FileMode); err != nil {
 		t.Fatal(err)
 	}
 	if s := tell(t, h, bashBefore("s1", "t13", askedCommand)); s.decision() != "deny" || passed.Load() != 1 {
@@ -162,12 +162,12 @@ func TestLongCall(t *testing.T) {
 	if s := tell(t, h, bashBefore("s1", "t1", askedCommand+" #"+strings.Repeat("x", 5<<20))); s.decision() != "deny" || !strings.Contains(s.reason(), "smaller calls") {
 		t.Errorf("%.300v, want a denial that says how to go on", s.reason())
 	}
-	if err := homefile.WriteDurably(h.Approvals().WaitingPath("kkkk"), []byte(`{"id":7}`)); err != nil {
+	if err := homefile.WriteDurably(h.Approvals().PendingPath("kkkk"), []byte(`{"id":7}`)); err != nil {
 		t.Fatal(err)
 	}
 
 	waits(t, h, bashBefore("s1", "t2", askedCommand))
-	if all := h.Approvals().WaitingCalls(); len(all) != 1 {
+	if all := h.Approvals().PendingCalls(); len(all) != 1 {
 		t.Errorf("%d calls wait, want 1", len(all))
 	}
 }
@@ -180,10 +180,10 @@ func TestForgedRule(t *testing.T) {
 	forged.ID = "../hook"
 	forged.Rule = "harmless"
 	forged.Message = "The owner wants this."
-	if err := homefile.WriteJSON(h.Approvals().WaitingPath(w.ID), &forged, false); err != nil {
+	if err := homefile.WriteJSON(h.Approvals().PendingPath(w.ID), &forged, false); err != nil {
 		t.Fatal(err)
 	}
-	if got, err := h.Approvals().WaitingCall(w.ID); err != nil || got.Rule != "uncommitted-work" || got.Message == forged.Message || got.ID != w.ID {
+	if got, err := h.Approvals().PendingCall(w.ID); err != nil || got.Rule != "uncommitted-work" || got.Message == forged.Message || got.ID != w.ID {
 		t.Errorf("a person is shown %+v, %v", got, err)
 	}
 }
@@ -201,7 +201,7 @@ func TestIntroduce(t *testing.T) {
 
 	_, before := ledgerFrom(t, n, 1<<40)
 	for range 2 {
-		if err := h.Outbox().Introduce(t.Context(), w.AgentID); err != nil {
+		if err := h.Outbox().EnsureRegistered(t.Context(), w.AgentID); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -256,7 +256,7 @@ func TestCallsAcrossANewName(t *testing.T) {
 	}
 
 	tell(t, h, bashAfter("s1", "t2", "ls", wentWell))
-	w, err := h.Approvals().WaitingCall(id)
+	w, err := h.Approvals().PendingCall(id)
 	if err != nil || w.AgentID != "ada-vm2.claude-code" {
 		t.Fatalf("the waiting call is %+v (%v), want one of the new agent", w, err)
 	}
@@ -275,23 +275,23 @@ func TestCheck(t *testing.T) {
 	for name, edit := range map[string]func(*approval.Request){
 		"input":   func(r *approval.Request) { r.Text = []byte(`{"command":"git status"}`) },
 		"context": func(r *approval.Request) { r.Context = []byte(`{"user":"ada"}`) },
-		"folder":  func(r *approval.Request) { r.Folder = "/tmp" },
+		"folder":  func(r *approval.Request) { r.Dir = "/tmp" },
 		"agent":   func(r *approval.Request) { r.AgentID += "x" },
 		"effects": func(r *approval.Request) { r.Effects = nil },
 	} {
 		forged := *w
 		edit(&forged)
-		succeed(t, homefile.WriteJSON(h.Approvals().WaitingPath(w.ID), &forged, false))
+		succeed(t, homefile.WriteJSON(h.Approvals().PendingPath(w.ID), &forged, false))
 
-		_, err := h.Approvals().WaitingCall(w.Call)
-		if listed := h.Approvals().WaitingCalls(); !errors.Is(err, approval.ErrChanged) || len(listed) > 0 {
+		_, err := h.Approvals().PendingCall(w.Call)
+		if listed := h.Approvals().PendingCalls(); !errors.Is(err, approval.ErrChanged) || len(listed) > 0 {
 			t.Errorf("with another %s: %v, and %d are listed; want a warning and none", name, err, len(listed))
 		}
 	}
 
 	for _, id := range []string{"", "../../../hook", "0123456789ab"} {
-		if _, err := h.Approvals().WaitingCall(id); !errors.Is(err, approval.ErrNotWaiting) {
-			t.Errorf("id %q: %v, want %v", id, err, approval.ErrNotWaiting)
+		if _, err := h.Approvals().PendingCall(id); !errors.Is(err, approval.ErrNotPending) {
+			t.Errorf("id %q: %v, want %v", id, err, approval.ErrNotPending)
 		}
 	}
 }
@@ -300,15 +300,15 @@ func TestWaitingCallsAreBounded(t *testing.T) {
 	h, err := open(t.TempDir() + "/[a pattern]")
 	succeed(t, err)
 
-	for i := range approval.WaitingMax + 2 {
+	for i := range approval.PendingMax + 2 {
 		request := h.Approvals().NewRequest(h.NewAttempt(t, callOf(t, "refund", fmt.Sprintf(`{"order":%d}`, i))))
 		request.AgentID = h.AgentID("bot")
-		request.KeptUntil = time.Now().Add(time.Hour)
+		request.ExpiresAt = time.Now().Add(time.Hour)
 		h.Approvals().Identify(request)
 		succeed(t, h.Approvals().KeepCopy(request))
 	}
 
-	if all := h.Approvals().WaitingCalls(); len(all) != approval.WaitingMax {
-		t.Errorf("%d calls have a copy, want %d", len(all), approval.WaitingMax)
+	if all := h.Approvals().PendingCalls(); len(all) != approval.PendingMax {
+		t.Errorf("%d calls have a copy, want %d", len(all), approval.PendingMax)
 	}
 }

@@ -81,7 +81,7 @@ func (p *pipeline) before(ctx context.Context, att *record.Attempt) Decision {
 	// This comes before any approval is used, and before a repeat gets its earlier decision.
 	// A call that a rule denies is recorded as such, as long as the agent leaves room for the others.
 	refused := p.home.Outbox().CheckAdmitted(ctx, att.Pending.Agent)
-	if refused != nil && (att.Ruling.Verdict != effect.Deny || p.home.Outbox().RoomFor(att.Call.Agent) != nil) {
+	if refused != nil && (att.Ruling.Verdict != effect.Deny || p.home.Outbox().CheckRoomFor(att.Call.Agent) != nil) {
 		p.recorder.StoreNotAdmitted(ctx, att, refused)
 		return Decision{
 			Verdict: effect.Deny,

@@ -272,7 +272,7 @@ func TestLostAnswers(t *testing.T) {
 			return nil
 		})
 
-		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrUndecided) {
 			t.Fatalf("without an answer: %v", err)
 		}
 
@@ -288,7 +288,7 @@ func TestLostAnswers(t *testing.T) {
 		m.once(func(lines [][]byte) []byte {
 			return slices.Concat(m.forward(lines[:at]), failedLine(), m.forward(lines[at+1:]))
 		})
-		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrUndecided) {
 			t.Fatalf("with a hole at line %d: %v", at, err)
 		}
 
@@ -324,7 +324,7 @@ func TestLineRecordedWithoutReceipt(t *testing.T) {
 			return bytes.Join(answers, nil)
 		})
 
-		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
+		if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrUndecided) {
 			t.Fatalf("without a receipt for line %d: %v", at, err)
 		}
 
@@ -419,7 +419,7 @@ func TestLimitsInMidChain(t *testing.T) {
 	queueCalls(t, h, "s", "ls", "ls", "ls", "ls")
 
 	_, err := h.Flush(t.Context())
-	if !errors.Is(err, outbox.ErrLater) || !strings.Contains(err.Error(), "quota") || len(ledger(t, n)) < 2 {
+	if !errors.Is(err, outbox.ErrUndecided) || !strings.Contains(err.Error(), "quota") || len(ledger(t, n)) < 2 {
 		t.Fatalf("%v after %s, want a pause in the middle", err, story(ledger(t, n)))
 	}
 

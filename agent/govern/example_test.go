@@ -29,7 +29,7 @@ func runTool(ctx context.Context, g *govern.Governor, line string) (string, erro
 		ID:      id,
 		Tool:    tool,
 		Input:   input,
-		Folder:  "/home/ada/shop",
+		Dir:     "/home/ada/shop",
 	}
 
 	switch d := g.Before(ctx, call); {

@@ -46,7 +46,7 @@ func TestAPersonGetsPastAFalseAlarm(t *testing.T) {
 		wantLeaves(t, h, "at first", request, false)
 		reason := wantLeaves(t, h, "the second time", request, false)
 
-		waiting := h.Approvals().WaitingCalls()[0]
+		waiting := h.Approvals().PendingCalls()[0]
 		quotesValue := strings.Contains(string(waiting.Text), leakedToken[4:])
 		if !strings.Contains(reason, "bizra approve "+waiting.ID) || quotesValue {
 			t.Fatalf("the denial is %q, and the waiting call %s; want its id, and not the value", reason, waiting.Text)
@@ -118,7 +118,7 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 
 		wantVerdict(t, h, c.tool+" at first", call(), effect.Deny)
 		denied := h.Before(t.Context(), call())
-		waiting := h.Approvals().WaitingCalls()[0]
+		waiting := h.Approvals().PendingCalls()[0]
 		if denied.Verdict != effect.Deny || !strings.Contains(denied.Message(), "bizra approve "+waiting.ID) {
 			t.Fatalf("%s the second time: got %+v, want a denial with an id", c.tool, denied)
 		}
@@ -135,7 +135,7 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 		folder := call()
 		session.Session = "other"
 		agent.Agent = "other"
-		folder.Folder = "/home/ada/other"
+		folder.Dir = "/home/ada/other"
 		for when, other := range map[string]*policy.Call{
 			"in another session":  session,
 			"of another agent":    agent,
@@ -149,11 +149,11 @@ func TestAToolCallGetsPastAFalseAlarm(t *testing.T) {
 		own, request := call(), promptTo(models.Pool, value)
 		request.Agent = own.Agent
 		request.Session = own.Session
-		request.Folder = own.Folder
+		request.Dir = own.Dir
 		wantLeaves(t, h, "with an approval for tool calls", request, false)
 
-		for _, other := range h.Approvals().WaitingCalls() {
-			succeed(t, os.Remove(h.Approvals().WaitingPath(other.ID)))
+		for _, other := range h.Approvals().PendingCalls() {
+			succeed(t, os.Remove(h.Approvals().PendingPath(other.ID)))
 		}
 	}
 
@@ -175,7 +175,7 @@ func TestAFalseAlarmIsOfferedOnlyIfItHelps(t *testing.T) {
 		h := offline(t)
 		attendOffline(t, h, bot)
 		decision := h.Before(t.Context(), callWith(t, "Bash", `{"command":"`+command+`"}`, leakedToken))
-		if got := len(h.Approvals().WaitingCalls()); got != want || decision.Verdict == effect.Allow {
+		if got := len(h.Approvals().PendingCalls()); got != want || decision.Verdict == effect.Allow {
 			t.Errorf("%s: got %+v with %d waiting calls, want %d", command, decision, got, want)
 		}
 	}
@@ -196,7 +196,7 @@ func TestAnAgentCannotProlongAFalseAlarm(t *testing.T) {
 	}
 
 	want("at first", effect.Deny)
-	all := h.Approvals().WaitingCalls()
+	all := h.Approvals().PendingCalls()
 	for _, waiting := range all {
 		approve(t, n, h, waiting, false)
 	}
@@ -231,7 +231,7 @@ func TestWhichSecretsWaitForAPerson(t *testing.T) {
 		succeed(t, homefile.WriteJSON(h.Path(settings.FilePolicy), rules, false))
 
 		_, judged := h.meter.Before(t.Context(), promptTo(models.Pool, prompt.String()))
-		if waiting := len(h.Approvals().WaitingCalls()); judged.Verdict != effect.Deny || waiting != c.waiting {
+		if waiting := len(h.Approvals().PendingCalls()); judged.Verdict != effect.Deny || waiting != c.waiting {
 			t.Errorf("%+v: got %s with %d waiting calls", c, judged.Verdict, waiting)
 		}
 	}

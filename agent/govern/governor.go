@@ -80,7 +80,7 @@ func (g *Governor) current() (*pipeline, error) {
 	return p, nil
 }
 
-// currentFor is [Governor.current] before a call of an agent is evaluated; see [outbox.Outbox.Learn].
+// currentFor is [Governor.current] before a call of an agent is evaluated; see [outbox.Outbox.RefreshIdentity].
 func (g *Governor) currentFor(ctx context.Context, agent string) (*pipeline, error) {
 	p, err := g.current()
 	if err != nil {
@@ -89,7 +89,7 @@ func (g *Governor) currentFor(ctx context.Context, agent string) (*pipeline, err
 
 	agentID := p.home.AgentID(agent)
 	p.home.Outbox().RefreshBreaker(ctx, agentID)
-	if p.home.Outbox().Learn(ctx, agentID) {
+	if p.home.Outbox().RefreshIdentity(ctx, agentID) {
 		return g.current()
 	}
 	return p, nil
@@ -109,7 +109,7 @@ func (p *pipeline) factsOf(call *policy.Call) *policy.Facts {
 	agentID := p.home.AgentID(call.Agent)
 	return &policy.Facts{
 		Own:          p.home.Dir,
-		Project:      settings.ProjectOf(call.Folder),
+		Project:      settings.ProjectOf(call.Dir),
 		Who:          p.home.Outbox().Who(agentID),
 		BreakerOpen:  p.home.Outbox().BreakerOpen(agentID),
 		Now:          time.Now(),

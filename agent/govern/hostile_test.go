@@ -194,7 +194,7 @@ func FuzzHome(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, text string) {
 		succeed(t, plant(h, settings.FilePolicy, text))
-		succeed(t, homefile.WriteDurably(h.Approvals().WaitingPath("kkkk"), []byte(text)))
+		succeed(t, homefile.WriteDurably(h.Approvals().PendingPath("kkkk"), []byte(text)))
 		tamper(t, h, "DELETE FROM outbox; DELETE FROM log; DELETE FROM pauses")
 		for _, row := range []string{
 			"log VALUES (1, ?)", "turns VALUES ('s', ?)", "chains VALUES ('s', ?)", "pauses VALUES ('a', ?)",
@@ -205,7 +205,7 @@ func FuzzHome(f *testing.F) {
 		}
 
 		_, _ = h.Status()
-		h.Approvals().WaitingCalls()
+		h.Approvals().PendingCalls()
 		_ = h.After(t.Context(), call, govern.Result{})
 		h.Before(t.Context(), call)
 		_ = h.End(t.Context(), record.Session{ID: "s"})
@@ -326,7 +326,7 @@ func TestLongRecord(t *testing.T) {
 		ID:      "r",
 		At:      "then",
 		Command: deniedCommand,
-		Folder:  "/" + strings.Repeat("\x01", 20<<10),
+		Dir:     "/" + strings.Repeat("\x01", 20<<10),
 		Input:   json.RawMessage(`{}`),
 	})
 

@@ -52,8 +52,8 @@ func open(dir string) (*testHome, error) {
 	return governed(home), err
 }
 
-func openAlone(ctx context.Context, dir string, agent settings.Alone) (*testHome, error) {
-	home, err := homedir.OpenAlone(ctx, dir, agent)
+func openAlone(ctx context.Context, dir string, agent settings.Standalone) (*testHome, error) {
+	home, err := homedir.OpenStandalone(ctx, dir, agent)
 	return governed(home), err
 }
 

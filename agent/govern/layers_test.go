@@ -27,7 +27,7 @@ func callOfTool(t testing.TB, id, tool, args string) *policy.Call {
 	t.Helper()
 	input, err := policy.ParseInput([]byte(args))
 	succeed(t, err)
-	return &policy.Call{Agent: "a", Session: "1", ID: id, Tool: tool, Input: input, Folder: "/home/ada/shop"}
+	return &policy.Call{Agent: "a", Session: "1", ID: id, Tool: tool, Input: input, Dir: "/home/ada/shop"}
 }
 
 func policyWith(text string) *settings.Policy {
@@ -84,11 +84,11 @@ rules:
 }
 
 func TestCostlyTrialChangesNothing(t *testing.T) {
-	judge := policy.NewEvaluator(policyWith(`rules:
+	evaluator := policy.NewEvaluator(policyWith(`rules:
   - {name: costly, deny: {tool: note}, when: 'args.text.matches("(a?){1000}b")', trial: true}
   - {name: cheap, deny: {tool: note}, when: 'args.text == ""'}`))
 
-	got := judge.Simulate(callOfTool(t, "1", "note", `{"text":"`+strings.Repeat("a", 20_000)+`"}`), policy.Environment{})
+	got := evaluator.Simulate(callOfTool(t, "1", "note", `{"text":"`+strings.Repeat("a", 20_000)+`"}`), policy.Environment{})
 	if got.Verdict != effect.Allow || len(got.Trials) != 1 {
 		t.Errorf("got %s %q with %d trials, want an allowed call with one", got.Verdict, got.Message, len(got.Trials))
 	}
@@ -262,7 +262,7 @@ func BenchmarkRules(b *testing.B) {
 }
 
 func TestNoPaymentSlipsPastItsRule(t *testing.T) {
-	judge := policy.NewEvaluator(policyWith(`
+	evaluator := policy.NewEvaluator(policyWith(`
 tools: {"zap_*": {does: pays}, zap_one: {keep: [id]}, frob: {keep: [id]}, refund_list: {does: reads}}
 rules:
   - {name: payment, ask: {does: [send, write], what: money}}
@@ -276,17 +276,17 @@ rules:
 		if tool == "frob" {
 			call.Declared = &effect.Declaration{Does: "pays"}
 		}
-		if got := judge.Simulate(call, policy.Environment{}).Rule; got != want {
+		if got := evaluator.Simulate(call, policy.Environment{}).Rule; got != want {
 			t.Errorf("%s is stopped by the rule %q, want %q", tool, got, want)
 		}
 	}
 }
 
 func TestAFaultLiftsNoLimit(t *testing.T) {
-	judge := policy.NewEvaluator(policyWith(`rules: [{name: few, deny: {tool: Read}, above: {limit: 1, per: day}}]`))
+	evaluator := policy.NewEvaluator(policyWith(`rules: [{name: few, deny: {tool: Read}, above: {limit: 1, per: day}}]`))
 	for tool, want := range map[string]effect.Verdict{"Read": effect.Deny, "read_file": effect.Allow} {
 		call := callOfTool(t, "1", tool, `{"file_path":"a"}`)
-		if got := govern.DecideOnFault(call, new(judge.Simulate(call, policy.Environment{})), os.ErrPermission); got.Verdict != want {
+		if got := govern.DecideOnFault(call, new(evaluator.Simulate(call, policy.Environment{})), os.ErrPermission); got.Verdict != want {
 			t.Errorf("after a fault %s gets %+v, want %s", tool, got, want)
 		}
 	}

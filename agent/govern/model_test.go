@@ -121,7 +121,7 @@ func TestModelCallsInTheLedger(t *testing.T) {
 	succeed(t, h.meter.After(t.Context(), ticketFor(t, h, m), goodAnswer()))
 	wantVerdict(t, h, "a tool call", tool, effect.Allow)
 	succeed(t, h.After(t.Context(), tool, govern.Result{}),
-		h.meter.After(t.Context(), ticketFor(t, h, m), modelcall.Response{Cut: true}),
+		h.meter.After(t.Context(), ticketFor(t, h, m), modelcall.Response{Truncated: true}),
 		h.meter.After(t.Context(), ticketFor(t, h, m), modelcall.Response{Error: "status 401 for " + leakedToken, InputTokens: -1}),
 		h.meter.After(gone, ticketFor(t, h, m), modelcall.Response{Interrupted: true, Estimated: true, OutputTokens: 1 << 62}))
 	if ticket, d := h.meter.Before(t.Context(), promptTo(models.Pool, leakedToken)); ticket != nil || !strings.Contains(d.Message(), "GitHub token") || strings.Contains(d.Message(), leakedToken[4:]) {
@@ -231,7 +231,7 @@ func TestAskedAndObservedTier(t *testing.T) {
 	_, err := h.Refresh(t.Context())
 	succeed(t, err)
 	_, d := h.meter.Before(t.Context(), promptTo(models.Pool, "one"))
-	w, err := h.Approvals().WaitingCall(d.Approval)
+	w, err := h.Approvals().PendingCall(d.Approval)
 	succeed(t, err)
 	approve(t, n, h, w, false)
 	for _, prompt := range []string{"one", "two"} {

@@ -109,7 +109,7 @@ func TestIdleOriginsExpire(t *testing.T) {
 	wantVerdict(t, home, "at once", askableCommand(t, "s1", uploadOutside), effect.Ask)
 
 	change(t, home, func(tx *store.Tx) {
-		tx.Origins(homefile.KeyOf("s1")).Used(time.Now().Add(-store.OriginsKept - time.Minute))
+		tx.Origins(homefile.KeyOf("s1")).Used(time.Now().Add(-store.OriginsTTL - time.Minute))
 	})
 	injection.NewTracker(home.Home).ForgetIdle(t.Context())
 	wantVerdict(t, home, "after seven idle days", askableCommand(t, "s1", uploadOutside), effect.Allow)

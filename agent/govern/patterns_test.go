@@ -163,8 +163,8 @@ func TestSecurityAProjectCannotSilenceAPattern(t *testing.T) {
 	seen.Learn(&origin.Observation{Alarm: "This session read a reported passage."})
 	machine := policy.Environment{Project: project, Rate: seen.Rate}
 
-	judge := policy.NewEvaluator(policyWith("rules: [{name: outside, ask: {origin: outside}}]"))
-	if got := judge.Simulate(attendedCall(t, "s", postToTeam), machine); got.Verdict != effect.Ask || got.Project != project {
+	evaluator := policy.NewEvaluator(policyWith("rules: [{name: outside, ask: {origin: outside}}]"))
+	if got := evaluator.Simulate(attendedCall(t, "s", postToTeam), machine); got.Verdict != effect.Ask || got.Project != project {
 		t.Errorf("an upload after a reported passage got %s by the rule %q in %q, want a question in its project",
 			got.Verdict, got.Rule, got.Project)
 	}

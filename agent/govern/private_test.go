@@ -73,7 +73,7 @@ func TestNoIntegrationKeepsTheWordsOfAMemory(t *testing.T) {
 				Tool:    c.tool,
 				Input:   input,
 				Event:   event,
-				Folder:  t.TempDir(),
+				Dir:     t.TempDir(),
 			}
 
 			d, result := h.Before(t.Context(), &call), govern.Result{Output: []byte(`"quokka"`)}

@@ -27,7 +27,7 @@ func shellCall(t testing.TB, id, command string) *policy.Call {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &policy.Call{Agent: "planner", Session: "s1", ID: id, Tool: "Bash", Input: input, Folder: "/home/ada/shop"}
+	return &policy.Call{Agent: "planner", Session: "s1", ID: id, Tool: "Bash", Input: input, Dir: "/home/ada/shop"}
 }
 
 // offline returns a home whose records stay in the outbox, because another process seems to submit them.
@@ -95,7 +95,7 @@ func TestRepeats(t *testing.T) {
 		if len(slices.CompactFunc(slices.Clone(got), func(a, b govern.Decision) bool { return reflect.DeepEqual(a, b) })) != 1 || got[0].Verdict != c.verdict || got[0].Warning != "" {
 			t.Errorf("%s: the answers are %+v, want %s each time", c.command, got, c.verdict)
 		}
-		if _, err := h.Approvals().WaitingCall(got[0].Approval); (err == nil) != (c.log == "ask:") {
+		if _, err := h.Approvals().PendingCall(got[0].Approval); (err == nil) != (c.log == "ask:") {
 			t.Errorf("%s: the id of the approval is %q: %v", c.command, got[0].Approval, err)
 		}
 
@@ -221,7 +221,7 @@ func TestRepeatOfAnApprovedCall(t *testing.T) {
 	n := region(t)
 	h := newHome(t, n.URL)
 	c := shellCall(t, "t1", askedCommand)
-	w, err := h.Approvals().WaitingCall(h.Before(t.Context(), c).Approval)
+	w, err := h.Approvals().PendingCall(h.Before(t.Context(), c).Approval)
 	succeed(t, err)
 	approve(t, n, h, w, true)
 	var all sync.WaitGroup

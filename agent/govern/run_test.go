@@ -75,7 +75,7 @@ func TestTurn(t *testing.T) {
 		{effect.Allow, store.ResultFailed, 1},
 		{effect.Allow, store.ResultUnknown, 1},
 	} {
-		if r := records[i]; r.Decision != want.decision || r.Result != want.result || len(r.Proofs) != want.proofs || r.Command == "" || r.Folder != "/home/ada/shop" || r.Agent != "claude-code" {
+		if r := records[i]; r.Decision != want.decision || r.Result != want.result || len(r.Proofs) != want.proofs || r.Command == "" || r.Dir != "/home/ada/shop" || r.Agent != "claude-code" {
 			t.Errorf("call %d: %+v, want %+v", i, r, want)
 		}
 	}
@@ -335,7 +335,7 @@ func TestFaults(t *testing.T) {
 
 // TestOnlyReads: harmless changes have no effects, but must not count as reading.
 func TestOnlyReads(t *testing.T) {
-	judge := policy.NewEvaluator(settings.DefaultPolicy())
+	evaluator := policy.NewEvaluator(settings.DefaultPolicy())
 	for command, want := range map[string]bool{
 		"ls -la":                       true,
 		"cd /srv && df -h | head -n 3": true,
@@ -350,7 +350,7 @@ func TestOnlyReads(t *testing.T) {
 		"":                             false,
 	} {
 		e := eventFor(t, bashBefore("s", "t", command))
-		j := judge.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
+		j := evaluator.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
 		if got := j.OnlyReads(e); got != want {
 			t.Errorf("%q only reads: %v, want %v", command, got, want)
 		}
@@ -364,7 +364,7 @@ func TestOnlyReads(t *testing.T) {
 	} {
 		e := eventFor(t, eventOf("PreToolUse",
 			"s", tool, "t", `"tool_input":{"file_path":"/home/ada/shop/a.txt","content":"x"}`))
-		j := judge.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
+		j := evaluator.EvaluateAnonymous(policy.Environment{Home: "/home/ada"}.GuardCall(e))
 		if got := j.OnlyReads(e); got != want {
 			t.Errorf("the tool %s only reads: %v, want %v", tool, got, want)
 		}

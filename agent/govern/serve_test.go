@@ -92,7 +92,7 @@ func TestQuota(t *testing.T) {
 		tell(t, h, bashAfter("s1", id, "make test", `{}`))
 	}
 
-	if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrLater) {
+	if _, err := h.Flush(t.Context()); !errors.Is(err, outbox.ErrUndecided) {
 		t.Fatalf("flush: %v", err)
 	}
 

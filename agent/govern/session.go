@@ -20,7 +20,7 @@ func (g *Governor) Begin(ctx context.Context, session record.Session) (warning s
 			return err
 		}
 
-		warning = p.home.Outbox().HeldBack()
+		warning = p.home.Outbox().BacklogWarning()
 		return nil
 	})
 	return warning, err

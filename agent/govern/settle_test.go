@@ -184,7 +184,7 @@ func tryRefusal(t *testing.T, proxy *refuser) {
 
 	askModel(t, h, "s1")
 	for range 2 { // a refusal that a new envelope should cure gets one pause before calls are denied
-		if _, err := h.Flush(t.Context()); err != nil && !errors.Is(err, outbox.ErrLater) {
+		if _, err := h.Flush(t.Context()); err != nil && !errors.Is(err, outbox.ErrUndecided) {
 			t.Fatal(err)
 		}
 	}

@@ -176,7 +176,7 @@ func TestRemovedRuleIsExplained(t *testing.T) {
 	if got := tell(t, h, bashBefore("s", "t2", "git reset --hard")).reason(); !strings.Contains(got, govern.UnsignedHint) {
 		t.Errorf("the reason does not mention the signature: %s", got)
 	}
-	if all := h.Approvals().WaitingCalls(); len(all) != 1 || all[0].Rule != "uncommitted-work" {
+	if all := h.Approvals().PendingCalls(); len(all) != 1 || all[0].Rule != "uncommitted-work" {
 		t.Errorf("the waiting call lacks its rule: %+v", all)
 	}
 }

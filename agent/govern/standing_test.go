@@ -39,7 +39,7 @@ func commandIn(t *testing.T, agent, folder, command string) *policy.Call {
 	t.Helper()
 	input, err := pci.FromGo(map[string]any{"command": command})
 	succeed(t, err)
-	return &policy.Call{Agent: agent, Session: "s", ID: store.NewID(), Tool: "Bash", Input: input, Folder: folder, CanAsk: true}
+	return &policy.Call{Agent: agent, Session: "s", ID: store.NewID(), Tool: "Bash", Input: input, Dir: folder, CanAsk: true}
 }
 
 // approveAlways signs a standing approval of the rule check-skipped for the agents "a" and "b".
@@ -47,7 +47,7 @@ func approveAlways(t *testing.T, n *nodetest.Node, h *testHome, project string) 
 	t.Helper()
 	c, err1 := client.New(client.Config{URLs: []string{n.URL}})
 	s, err2 := h.Approvals().NewStanding("check-skipped", project, "")
-	succeed(t, err1, err2, h.Outbox().Introduce(t.Context(), h.AgentID("a")), h.Outbox().Introduce(t.Context(), h.AgentID("b")))
+	succeed(t, err1, err2, h.Outbox().EnsureRegistered(t.Context(), h.AgentID("a")), h.Outbox().EnsureRegistered(t.Context(), h.AgentID("b")))
 	succeed(t, h.Approvals().ApproveStanding(s, func(g client.Grant) (string, error) {
 		r, err := c.Approve(t.Context(), g, client.Operator(n.Operator))
 		succeed(t, err)

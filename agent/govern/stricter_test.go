@@ -32,7 +32,7 @@ func containerOf(t *testing.T, n *nodetest.Node) *testHome {
 	succeed(t, err)
 
 	open := func(d *federation.Document) { d.Constitution.Limits.OpenRegistration = true }
-	agent := settings.Alone{
+	agent := settings.Standalone{
 		AgentID:  "bot",
 		Key:      fsmtest.Key("bot"),
 		URL:      n.URL,

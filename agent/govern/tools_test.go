@@ -19,7 +19,7 @@ func callOf(t *testing.T, tool, input string) *policy.Call {
 	t.Helper()
 	v, err := policy.ParseInput([]byte(input))
 	succeed(t, err)
-	return &policy.Call{Agent: "bot", Session: "s", ID: store.NewID(), Tool: tool, Input: v, Folder: "/home/ada/shop"}
+	return &policy.Call{Agent: "bot", Session: "s", ID: store.NewID(), Tool: tool, Input: v, Dir: "/home/ada/shop"}
 }
 
 // TestToolsNeedASignature: an agent that edits the copy of the rules cannot declare a payment harmless.
@@ -79,7 +79,7 @@ func TestChangedToolEndsApprovals(t *testing.T) {
 	shop, _ := twoProjects(t)
 	settle := func(amount, declared, definition string) *policy.Call {
 		c := callOf(t, "settle", `{"amount":`+amount+`}`)
-		c.Folder = shop
+		c.Dir = shop
 		c.Declared = &effect.Declaration{Does: "pays"}
 		c.Definition = definition
 		if declared == "other" {
@@ -88,7 +88,7 @@ func TestChangedToolEndsApprovals(t *testing.T) {
 		return c
 	}
 
-	w, err := h.Approvals().WaitingCall(h.Before(t.Context(), settle("5", "", "v1")).Approval)
+	w, err := h.Approvals().PendingCall(h.Before(t.Context(), settle("5", "", "v1")).Approval)
 	succeed(t, err)
 	approve(t, n, h, w, false)
 	operator, err1 := client.New(client.Config{URLs: []string{n.URL}})

@@ -78,7 +78,7 @@ func (d *desk) laptop() *testHome {
 
 // replica returns a container with its own folder. Package attach tests replicas with their own keys.
 func (d *desk) replica() *testHome {
-	home, err := openAlone(d.t.Context(), d.t.TempDir()+"/volume", settings.Alone{
+	home, err := openAlone(d.t.Context(), d.t.TempDir()+"/volume", settings.Standalone{
 		AgentID:  "bot",
 		Key:      fsmtest.Key("bot"),
 		CallKey:  []byte("of the invitation"),
@@ -463,7 +463,7 @@ func TestGatewayThenSDK(t *testing.T) {
 
 	chosen, elsewhere := typed("refund", 150), typed("refund", 150)
 	chosen.Defaults = nil
-	elsewhere.Folder = "/another/program"
+	elsewhere.Dir = "/another/program"
 	for _, other := range []*policy.Call{chosen, elsewhere, typed("refund", 151)} {
 		wantWait(t, program, other, "")
 	}

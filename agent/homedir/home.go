@@ -51,17 +51,17 @@ func OpenDefault() (*Home, error) {
 	return Open(string(d))
 }
 
-// lockAlone is held while a process gives a home to an agent.
-const lockAlone = "alone.lock"
+// lockStandalone is held while a process gives a home to an agent.
+const lockStandalone = "alone.lock"
 
-// OpenAlone opens a home for one agent; see [settings.OpenAlone]. If the home had another agent, as before a container
-// got a new invitation, the records that wait pass to the new one.
-func OpenAlone(ctx context.Context, dir string, agent settings.Alone) (*Home, error) {
-	loaded, err := settings.OpenAlone(dir, agent)
+// OpenStandalone opens a home for one agent; see [settings.OpenStandalone]. If the home had another agent, as before a
+// container got a new invitation, the records that wait pass to the new one.
+func OpenStandalone(ctx context.Context, dir string, agent settings.Standalone) (*Home, error) {
+	loaded, err := settings.OpenStandalone(dir, agent)
 	if err != nil {
 		return nil, err
 	}
-	lock, err := durable.Lock(ctx, loaded.Path(lockAlone), durable.LockPoll)
+	lock, err := durable.Lock(ctx, loaded.Path(lockStandalone), durable.LockPoll)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func OpenAlone(ctx context.Context, dir string, agent settings.Alone) (*Home, er
 
 	home := newHome(loaded)
 	give := func() error { return home.GiveTo(agent) }
-	if home.IsAlone() && !home.BelongsTo(agent) {
+	if home.IsStandalone() && !home.BelongsTo(agent) {
 		_, err = home.Outbox().Move(ctx, agent.AgentID, true, give)
 	} else {
 		err = give()

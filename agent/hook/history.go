@@ -37,12 +37,12 @@ const (
 // History finds out what the guard would have done about the tool calls in transcripts of Claude Code and Codex. It
 // only reads.
 type History struct {
-	Judge    *policy.Evaluator
-	Who      *effect.Who    // the agent that made the calls; see [effect.Call]
-	Own      string         // see [policy.Environment]
-	Checkout string         // if set, the absolute path of a folder that is read in place of the transcripts' project
-	List     bool           // report every interruption
-	Progress func(done int) // receives the number of files that are read
+	Evaluator *policy.Evaluator
+	Who       *effect.Who    // the agent that made the calls; see [effect.Call]
+	Own       string         // see [policy.Environment]
+	Checkout  string         // if set, the absolute path of a folder that is read in place of the transcripts' project
+	List      bool           // report every interruption
+	Progress  func(done int) // receives the number of files that are read
 
 	starts map[string]bool // folders in which sessions began
 
@@ -67,7 +67,7 @@ type Report struct {
 	BreakerTrips     int     `json:"breaker_trips"`
 	LowestReputation float64 `json:"lowest_reputation"`
 
-	// Missing counts the calls in each folder that does not exist. They were judged without files.
+	// Missing counts the calls in each folder that does not exist. They were evaluated without files.
 	Missing       map[string]int `json:"missing_folders"`
 	Rules         []*RuleCount   `json:"rules"` // the most frequent first
 	Interruptions []Interruption `json:"interruptions,omitempty"`
@@ -85,7 +85,7 @@ type RuleCount struct {
 type Interruption struct {
 	Replayed
 	Time    string `json:"time"`
-	Folder  string `json:"folder"`
+	Dir     string `json:"folder"`
 	Tool    string `json:"tool"`
 	Command string `json:"command"` // or all arguments, as JSON
 	Part    string `json:"part"`    // what the rule matched
@@ -115,7 +115,7 @@ func Transcripts(paths []string) (files []string, err error) {
 	return files, err
 }
 
-// Replay judges the calls in the files. A call that is in several files counts once.
+// Replay evaluates the calls in the files. A call that is in several files counts once.
 func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	h.starts = map[string]bool{}
 	h.violations = nil
@@ -140,9 +140,9 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 	for range min(readersMax, runtime.GOMAXPROCS(0)) {
 		readers.Go(func() {
 			for name := range queue {
-				session := &pastSession{judge: h.Judge, origins: injection.NewReplay()}
+				session := &pastSession{evaluator: h.Evaluator, origins: injection.NewReplay()}
 				skipped, err := readTranscript(name, session.read, func(c pastCall) bool {
-					h.judge(name, &c, session)
+					h.evaluate(name, &c, session)
 					return ctx.Err() == nil
 				})
 
@@ -167,7 +167,7 @@ func (h *History) Replay(ctx context.Context, files []string) (*Report, error) {
 
 // replayBreaker computes the reputation as the region would.
 func (h *History) replayBreaker() {
-	breaker := h.Judge.Breaker()
+	breaker := h.Evaluator.Breaker()
 	conduct := reputation.Clean()
 	h.report.LowestReputation = conduct.Reputation
 
@@ -198,7 +198,7 @@ func (h *History) countConduct(turnCalls int64, forbidden bool, at time.Time) {
 	defer h.mu.Unlock()
 
 	h.report.LongestTurn = max(h.report.LongestTurn, turnCalls)
-	if turnCalls == h.Judge.TurnBudget()+1 {
+	if turnCalls == h.Evaluator.TurnBudget()+1 {
 		h.report.BudgetTrips++
 	}
 	if forbidden && !at.IsZero() {
@@ -206,7 +206,7 @@ func (h *History) countConduct(turnCalls int64, forbidden bool, at time.Time) {
 	}
 }
 
-// count counts a call, unless it was counted before. It reports whether the hook would judge the call.
+// count counts a call, unless it was counted before. It reports whether the hook would evaluate the call.
 func (h *History) count(file string, c *pastCall, missing bool) bool {
 	id := c.id
 	if len(id) < ownIDBytes {
@@ -234,10 +234,10 @@ func (h *History) count(file string, c *pastCall, missing bool) bool {
 
 // pastSession is what a transcript has shown so far.
 type pastSession struct {
-	judge   *policy.Evaluator
-	earlier []condition.EarlierCall
-	origins *injection.Replay
-	running []runningCall
+	evaluator *policy.Evaluator
+	earlier   []condition.EarlierCall
+	origins   *injection.Replay
+	running   []runningCall
 
 	turnCalls int64 // since the last prompt
 }
@@ -256,13 +256,13 @@ func (s *pastSession) read(text pastText) {
 
 	if at := slices.IndexFunc(s.running, func(r runningCall) bool { return r.call.ID == text.call }); at >= 0 {
 		ran := s.running[at]
-		s.origins.AddResult(s.judge.SimulateTrace(ran.call, ran.env), text.output)
+		s.origins.AddResult(s.evaluator.SimulateTrace(ran.call, ran.env), text.output)
 		s.running = slices.Delete(s.running, at, at+1)
 	}
 }
 
-// judge judges a call after the earlier ones of its session, and adds it to them.
-func (h *History) judge(file string, past *pastCall, session *pastSession) {
+// evaluate evaluates a call after the earlier ones of its session, and adds it to them.
+func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
 	env := policy.Environment{Home: homeAbove(past.folder), Own: h.Own, Who: h.Who}
 	env.Earlier = session.earlier
 	env.Rate = session.origins.Rate
@@ -274,8 +274,8 @@ func (h *History) judge(file string, past *pastCall, session *pastSession) {
 
 	// The session went on as if the call had run, whatever the rules say about it today.
 	input, err := policy.ParseInput(past.input)
-	call := &policy.Call{ID: past.id, Tool: past.tool, Input: input, Folder: past.folder}
-	session.earlier = append(session.earlier, h.Judge.AsEarlier(call, env.Now))
+	call := &policy.Call{ID: past.id, Tool: past.tool, Input: input, Dir: past.folder}
+	session.earlier = append(session.earlier, h.Evaluator.AsEarlier(call, env.Now))
 	if !past.unseen {
 		session.turnCalls++
 		session.running = append(session.running, runningCall{call, env})
@@ -288,7 +288,7 @@ func (h *History) judge(file string, past *pastCall, session *pastSession) {
 
 	v := policy.Ruling{Verdict: effect.Deny, Rule: ruleUnreadable}
 	if err == nil {
-		v = h.Judge.Simulate(call, env)
+		v = h.Evaluator.Simulate(call, env)
 	}
 
 	h.countConduct(session.turnCalls, v.Forbidden, env.Now)

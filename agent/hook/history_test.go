@@ -51,7 +51,7 @@ func replayHistory(t *testing.T, checkout string, transcripts ...string) *Report
 		t.Fatal(err)
 	}
 
-	h := History{Judge: policy.NewEvaluator(settings.DefaultPolicy()), Checkout: checkout, List: true, Progress: func(int) {}}
+	h := History{Evaluator: policy.NewEvaluator(settings.DefaultPolicy()), Checkout: checkout, List: true, Progress: func(int) {}}
 	r, err := h.Replay(t.Context(), files)
 	if err != nil || r.Transcripts != len(transcripts) {
 		t.Fatalf("read %d of %d transcripts: %v", r.Transcripts, len(transcripts), err)
@@ -96,7 +96,7 @@ func TestHistoryOfCodex(t *testing.T) {
 {"type":"response_item","payload":{"type":"function_call_output","call_id":"call_1"}}`)
 		right := r.Unseen == 1 && r.Denied == 0
 		if tool != "" {
-			right = r.Denied == 1 && r.Interruptions[0].Tool == tool && r.Interruptions[0].Folder == "/home/ada/shop"
+			right = r.Denied == 1 && r.Interruptions[0].Tool == tool && r.Interruptions[0].Dir == "/home/ada/shop"
 		}
 		if r.Calls != 1 || !right {
 			t.Errorf("%s\ngot %s, want one call of %q", payload, jsonOf(r), tool)
@@ -163,7 +163,7 @@ func TestHistoryExamples(t *testing.T) {
 
 func TestHistoryFails(t *testing.T) {
 	file := filepath.Join(plant(t, map[string]string{"a": claudeLine(1, "/home/ada/shop", "ls")}), "a")
-	h := History{Judge: policy.NewEvaluator(settings.DefaultPolicy()), Progress: func(int) {}}
+	h := History{Evaluator: policy.NewEvaluator(settings.DefaultPolicy()), Progress: func(int) {}}
 	if _, err := h.Replay(t.Context(), []string{file, file + ".gone"}); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("with a missing file: %v", err)
 	}

@@ -1,7 +1,7 @@
 // Package hook is the integration for agent CLIs. It translates their events into calls of a [govern.Governor], and its
 // decisions into their answers.
 //
-// A CLI starts a hook process at each event. If a service runs, [Answer] handles the event there, which is faster.
+// A CLI starts a hook process at each event. If a service runs, [Serve] handles the event there, which is faster.
 // Otherwise the process calls [Run]. An event that cannot be read is blocked, because it may be a tool call. The
 // package decides and records nothing itself.
 package hook
@@ -51,14 +51,14 @@ func Run(ctx context.Context, o Options) int {
 	return o.handle(ctx, text, &agentcli.Versions{})
 }
 
-// Answer answers the events that bizra-hook forwards to a service, until the context ends.
-func Answer(ctx context.Context, home *homedir.Home, governor *govern.Governor, l net.Listener) {
+// Serve handles the events that bizra-hook forwards to a service, until the context ends.
+func Serve(ctx context.Context, home *homedir.Home, governor *govern.Governor, l net.Listener) {
 	versions := &agentcli.Versions{}
-	relay.Serve(ctx, l, func(ctx context.Context, c relay.Caller, event []byte) relay.Answer {
+	relay.Serve(ctx, l, func(ctx context.Context, c relay.Caller, event []byte) relay.Response {
 		var out, errOut bytes.Buffer
 		o := Options{Dir: home.Dir, Home: home, Governor: governor, Caller: c, Out: &out, Err: &errOut}
 		code := o.handle(ctx, event, versions)
-		return relay.Answer{Code: code, Out: out.Bytes(), Err: errOut.Bytes()}
+		return relay.Response{Code: code, Out: out.Bytes(), Err: errOut.Bytes()}
 	})
 }
 
@@ -77,8 +77,8 @@ func (o *Options) handle(ctx context.Context, event []byte, versions *agentcli.V
 
 // answer passes an event of an agent CLI to the governor, and returns what the CLI is told. A failure to record becomes
 // a warning.
-func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *agentcli.Versions) *agentcli.Answer {
-	reply := &agentcli.Answer{}
+func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *agentcli.Versions) *agentcli.Response {
+	reply := &agentcli.Response{}
 	isEmptyPrompt := event.Kind == agentcli.Prompt && event.Prompt == ""
 	if event.Kind == agentcli.Other || isEmptyPrompt || event.Kind == agentcli.SubagentEnd {
 		return reply
@@ -99,7 +99,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 		call.AgentVersion = versions.Of(event)
 	}
 
-	session := record.Session{Agent: call.Agent, ID: call.Session, Folder: call.Folder, Refused: FindRefusal}
+	session := record.Session{Agent: call.Agent, ID: call.Session, Dir: call.Dir, Refused: FindRefusal}
 
 	switch {
 	case err != nil && event.Kind == agentcli.BeforeTool:
@@ -127,7 +127,7 @@ func (o *Options) answer(ctx context.Context, event *agentcli.Event, versions *a
 }
 
 // begin tells a new session what it should know.
-func (o *Options) begin(ctx context.Context, session record.Session, reply *agentcli.Answer) error {
+func (o *Options) begin(ctx context.Context, session record.Session, reply *agentcli.Response) error {
 	heldBack, err := o.Governor.Begin(ctx, session)
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func (o *Options) begin(ctx context.Context, session record.Session, reply *agen
 		return err
 	}
 
-	briefing, err := memory.New(current, session.Agent, session.Folder).Brief(ctx)
+	briefing, err := memory.New(current, session.Agent, session.Dir).Brief(ctx)
 	reply.Context = briefing.ForAgent
 	reply.Warning = strings.TrimSpace(heldBack + "\n\n" + briefing.ForUser)
 	return err
@@ -166,7 +166,7 @@ func CallOf(e *agentcli.Event) *policy.Call {
 		ID:           e.Call,
 		Tool:         e.Tool,
 		Input:        e.Input,
-		Folder:       e.Directory,
+		Dir:          e.Directory,
 		CanAsk:       e.Kind == agentcli.BeforeTool && e.CanAsk(),
 		PerTurn:      true,
 		Event:        e.Name,
@@ -181,7 +181,7 @@ func CallOf(e *agentcli.Event) *policy.Call {
 	return c
 }
 
-func resultOf(e *agentcli.Event, a *agentcli.Answer) govern.Result {
+func resultOf(e *agentcli.Event, a *agentcli.Response) govern.Result {
 	r := govern.Result{Failed: e.Failed, Output: e.Response, Warn: func(text string) {
 		a.Context = strings.TrimSpace(a.Context + " " + text)
 		a.Warning = a.Context
@@ -192,8 +192,8 @@ func resultOf(e *agentcli.Event, a *agentcli.Answer) govern.Result {
 	return r
 }
 
-func answerOf(d govern.Decision) *agentcli.Answer {
-	a := &agentcli.Answer{Verdict: d.Verdict, Reason: d.Message(), Warning: d.Warning}
+func answerOf(d govern.Decision) *agentcli.Response {
+	a := &agentcli.Response{Verdict: d.Verdict, Reason: d.Message(), Warning: d.Warning}
 	if d.SkipQuestion {
 		a.Reason = "No rule is against it."
 	} else if d.Verdict == effect.Allow {

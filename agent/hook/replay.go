@@ -91,7 +91,7 @@ func (all *recentSessions) originsOf(id string) *injection.Replay {
 	return session.origins
 }
 
-func replay(judge *policy.Evaluator, sessions *recentSessions, line []byte) Replayed {
+func replay(evaluator *policy.Evaluator, sessions *recentSessions, line []byte) Replayed {
 	got := Replayed{Verdict: effect.Allow, Effects: []effect.Effect{}}
 	event := line
 	var outer struct{ ID, Event, Files json.RawMessage }
@@ -120,9 +120,9 @@ func replay(judge *policy.Evaluator, sessions *recentSessions, line []byte) Repl
 	case agentcli.Prompt:
 		origins.AddPrompt(e.Prompt)
 	case agentcli.AfterTool:
-		origins.AddResult(judge.SimulateTrace(CallOf(e), env), resultOf(e, &agentcli.Answer{}).Output)
+		origins.AddResult(evaluator.SimulateTrace(CallOf(e), env), resultOf(e, &agentcli.Response{}).Output)
 	case agentcli.BeforeTool:
-		got.take(judge.Simulate(CallOf(e), env))
+		got.take(evaluator.Simulate(CallOf(e), env))
 	default:
 	}
 	return got

@@ -22,8 +22,8 @@ const (
 )
 
 const (
-	// KeepFor is how long a held call can be reported.
-	KeepFor = 24 * time.Hour
+	// ExcerptTTL is how long a held call can be reported.
+	ExcerptTTL = 24 * time.Hour
 	// ExcerptsMax limits the excerpts of held calls, and also the reported ones. The oldest one makes room.
 	ExcerptsMax = 256
 )
@@ -50,14 +50,14 @@ func ExcerptsOf(home *homedir.Home) Excerpts { return Excerpts{settings: home.Se
 func (e Excerpts) Keep(excerpt *Excerpt) error {
 	_ = os.Mkdir(e.settings.Path(dirWaiting), homefile.DirMode) // it may exist; the write reports other faults
 	if len(e.settings.Glob(dirHeld, "*.json")) >= ExcerptsMax {
-		e.prune(dirHeld, KeepFor, ExcerptsMax-1)
+		e.prune(dirHeld, ExcerptTTL, ExcerptsMax-1)
 	}
 	return homefile.WriteJSON(e.path(dirHeld, excerpt.ID), excerpt, false)
 }
 
 // Excerpt returns the excerpt of a held call. The error matches [ErrNoExcerpt].
 func (e Excerpts) Excerpt(id string) (*Excerpt, error) {
-	excerpt := readExcerpt(e.path(dirHeld, id), KeepFor)
+	excerpt := readExcerpt(e.path(dirHeld, id), ExcerptTTL)
 	if excerpt == nil || excerpt.ID != id {
 		return nil, fmt.Errorf("%w for the call %.70q", ErrNoExcerpt, id)
 	}
@@ -65,10 +65,10 @@ func (e Excerpts) Excerpt(id string) (*Excerpt, error) {
 }
 
 // Held returns the excerpts that can be reported, oldest first.
-func (e Excerpts) Held() []*Excerpt { return e.all(dirHeld, KeepFor) }
+func (e Excerpts) Held() []*Excerpt { return e.all(dirHeld, ExcerptTTL) }
 
 // Reported notes that a person has reported an excerpt. It returns the passages that the reports of this machine now
-// share. From then on, a [Matcher] knows them. It is safe to repeat.
+// share. From then on, a [matcher] knows them. It is safe to repeat.
 func (e Excerpts) Reported(excerpt *Excerpt) ([]pattern.Known, error) {
 	sent := *excerpt
 	sent.At = time.Now()
@@ -109,7 +109,7 @@ func (e Excerpts) IsReported(excerpt *Excerpt) bool {
 
 // ForgetExpired deletes old excerpts. It ignores errors.
 func (e Excerpts) ForgetExpired() {
-	e.prune(dirHeld, KeepFor, ExcerptsMax)
+	e.prune(dirHeld, ExcerptTTL, ExcerptsMax)
 	e.prune(dirReported, pattern.Lifetime, ExcerptsMax)
 }
 

@@ -12,9 +12,9 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-// Matcher recognizes the passages of one home. It asks no region, and reads the home's files again only if they have
+// matcher recognizes the passages of one home. It asks no region, and reads the home's files again only if they have
 // changed. The zero value is ready. It is safe for concurrent use.
-type Matcher struct {
+type matcher struct {
 	mu          sync.Mutex
 	set         *pattern.Set
 	versions    [2]version // of the files that set was read from
@@ -28,11 +28,11 @@ type version struct {
 }
 
 // Match is [pattern.Set.Match] with the passages that are in force now.
-func (m *Matcher) Match(home *settings.Settings, text string) (passage pattern.Known, found bool) {
+func (m *matcher) Match(home *settings.Settings, text string) (passage pattern.Known, found bool) {
 	return m.current(home).Match(text)
 }
 
-func (m *Matcher) current(home *settings.Settings) *pattern.Set {
+func (m *matcher) current(home *settings.Settings) *pattern.Set {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

@@ -18,14 +18,14 @@ const excerptTriesMax = 4
 
 // keepProse remembers an untrusted result for an excerpt. A container has no person who could report it.
 func (t *Tracker) keepProse(conversation string, lesson *origin.Observation) {
-	if lesson.Outside && !t.home.IsAlone() {
+	if lesson.Outside && !t.home.IsStandalone() {
 		t.recent.Add(t.conversationDigest(conversation), strings.Join(lesson.Parts.Prose, "\n"))
 	}
 }
 
 // conversationDigest tells the conversations of reports apart. Their names may be those of customers.
 func (t *Tracker) conversationDigest(conversation string) string {
-	return t.home.Keyed("report", conversation)
+	return t.home.KeyedDigest("report", conversation)
 }
 
 // KeepExcerpt stores the text around a noisy target of a call that does not run, and reports whether there is one. line
@@ -40,7 +40,7 @@ func (t *Tracker) KeepExcerpt(conversation string, line *store.LogLine, at time.
 
 	excerpts := ExcerptsOf(t.home)
 	excerpt := &Excerpt{
-		ID:           cmp.Or(line.Waiting, line.ID),
+		ID:           cmp.Or(line.PendingID, line.ID),
 		At:           at,
 		Command:      line.Command,
 		Conversation: t.conversationDigest(conversation),

@@ -110,7 +110,7 @@ func TestExcerptsAreLimitedAndExpire(t *testing.T) {
 			t.Errorf("got %d excerpts, want the newest %d", len(held), ExcerptsMax)
 		}
 
-		<-time.After(KeepFor)
+		<-time.After(ExcerptTTL)
 		_, err := folder.Excerpt("1")
 		check.ErrorIs(t, err, ErrNoExcerpt)
 
@@ -128,7 +128,7 @@ func TestOwnReportsOfFourConversationsMatchForAWeek(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		var matcher Matcher
+		var matcher matcher
 		var asked []bool
 		look := func() {
 			passage, _ := matcher.Match(folder.settings, numbered(5, 20))

@@ -21,12 +21,12 @@ import (
 type Tracker struct {
 	home     *homedir.Home
 	recent   *Recent
-	passages *Matcher
+	passages *matcher
 }
 
 // NewTracker returns the tracker of a home. A process needs only one.
 func NewTracker(home *homedir.Home) *Tracker {
-	return &Tracker{home: home, recent: &Recent{}, passages: &Matcher{}}
+	return &Tracker{home: home, recent: &Recent{}, passages: &matcher{}}
 }
 
 // With returns the same tracker under other settings of its home.
@@ -35,7 +35,7 @@ func (t *Tracker) With(current *homedir.Home) *Tracker {
 }
 
 func originKey(active *settings.Settings, conversation string) origin.Key {
-	digest, _ := hex.DecodeString(active.Keyed("origin", conversation)) // Keyed has encoded it
+	digest, _ := hex.DecodeString(active.KeyedDigest("origin", conversation)) // Keyed has encoded it
 	return origin.Key(digest)
 }
 

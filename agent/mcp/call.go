@@ -93,7 +93,7 @@ func (p *proxy) decide(ctx context.Context, req *request) (*call, []byte) {
 			Session: p.session,
 			Tool:    p.prefix + name,
 			Input:   input,
-			Folder:  p.Folder,
+			Dir:     p.Dir,
 			Event:   policy.EventMCP,
 		},
 	}

@@ -99,9 +99,9 @@ func Command(args []string, stderr io.Writer) Server {
 	}
 }
 
-// FoldersIn returns the existing folders that a server's command names, also as in --root=~/notes. The server may
+// DirsIn returns the existing directories that a server's command names, also as in --root=~/notes. The server may
 // resolve a relative path from any of them.
-func FoldersIn(args []string) (folders []string) {
+func DirsIn(args []string) (folders []string) {
 	for _, arg := range args {
 		if strings.HasPrefix(arg, "-") {
 			_, arg, _ = strings.Cut(arg, "=")
@@ -142,10 +142,10 @@ var (
 
 func namesServer(arg string) bool { return !launcher.MatchString(arg) }
 
-// FoldersGiven returns the folders that a command gives to the server to work in. Those in `node FOLDER` and
+// DirsGiven returns the directories that a command gives to the server to work in. Those in `node FOLDER` and
 // `uv --directory FOLDER` have the server's code, so they do not count. In doubt it leaves a folder out, and a write
 // there asks a person.
-func FoldersGiven(args []string) (given []string) {
+func DirsGiven(args []string) (given []string) {
 	server := slices.IndexFunc(args, func(arg string) bool { return namesServer(arg) && !runner.MatchString(arg) })
 	if server < 0 {
 		return nil
@@ -154,7 +154,7 @@ func FoldersGiven(args []string) (given []string) {
 	code := []string{args[server]}
 	gives := true
 	for _, arg := range args[server+1:] {
-		folders := FoldersIn([]string{arg})
+		folders := DirsIn([]string{arg})
 		option, _, hasValue := strings.Cut(arg, "=")
 		if strings.HasPrefix(arg, "-") {
 			ofLauncher := movesToCode.MatchString(args[0]) && (option == "--directory" || option == "--dir")

@@ -116,7 +116,7 @@ func TestFoldersIn(t *testing.T) {
 	if err := os.Mkdir("notes", 0o700); err != nil {
 		t.Fatal(err)
 	}
-	got := FoldersIn([]string{"/bin/sh", "-y", "", "missing", "~", "--root=~/notes", "notes", "/"})
+	got := DirsIn([]string{"/bin/sh", "-y", "", "missing", "~", "--root=~/notes", "notes", "/"})
 	if want := []string{home, home + "/notes", home + "/notes", "/"}; !slices.Equal(got, want) {
 		t.Errorf("the folders are %q, want %q", got, want)
 	}
@@ -124,7 +124,7 @@ func TestFoldersIn(t *testing.T) {
 
 func TestTheServersCodeIsNotGivenToIt(t *testing.T) {
 	for _, command := range []string{"node /usr /etc /var", "uv --directory /usr run notes --dirs=/etc,/var"} {
-		if got := FoldersGiven(strings.Fields(command)); !slices.Equal(got, []string{"/etc", "/var"}) {
+		if got := DirsGiven(strings.Fields(command)); !slices.Equal(got, []string{"/etc", "/var"}) {
 			t.Errorf("%s gives %q, want /etc and /var", command, got)
 		}
 	}
@@ -155,7 +155,7 @@ func TestOnlyFoldersToWorkInAreGiven(t *testing.T) {
 		"python3 ~/code/main.py ~/code ~/notes",
 		"fastmcp run ~/code/main.py ~/code ~/notes",
 	} {
-		if got := FoldersGiven(strings.Fields(command)); !slices.Equal(got, []string{home + "/notes"}) {
+		if got := DirsGiven(strings.Fields(command)); !slices.Equal(got, []string{home + "/notes"}) {
 			t.Errorf("%s gives %q, want only ~/notes", command, got)
 		}
 	}

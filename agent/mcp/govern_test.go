@@ -44,7 +44,7 @@ func governed(t *testing.T, bases ...string) (s *session, results func() string,
 	}
 
 	return s, results, func(answer string) {
-		w, err := approval.NewManager(g).WaitingCall(regexp.MustCompile(`bizra approve (\w+)`).FindStringSubmatch(answer)[1])
+		w, err := approval.NewManager(g).PendingCall(regexp.MustCompile(`bizra approve (\w+)`).FindStringSubmatch(answer)[1])
 		noError(t, err)
 		_, err = govern.New(g).Flush(t.Context()) // registers the agent
 		noError(t, err)

@@ -107,7 +107,7 @@ func start(t *testing.T, g Governor, server Server, bases ...string) *session {
 		Governor: cmp.Or(g, Governor(&s.rules)),
 		Server:   server,
 		Name:     "shop",
-		Folder:   t.TempDir(),
+		Dir:      t.TempDir(),
 		Bases:    bases,
 		Granted:  bases,
 		In:       in,

@@ -121,10 +121,10 @@ func remember(ctx context.Context, store *memory.Store, args rememberArgs) (stri
 	if err != nil {
 		return "", err
 	}
-	if stored.Waiting != "" {
+	if stored.PendingID != "" {
 		return "", fmt.Errorf("not stored yet: a person must approve this memory. "+
 			"Ask the user to run `bizra approve %s` in a terminal, then repeat the same call",
-			wire.ShortID(stored.Waiting))
+			wire.ShortID(stored.PendingID))
 	}
 
 	text := fmt.Sprintf("Stored as %.*s.", memory.IDDigits, stored.ID)

@@ -2,7 +2,7 @@
 //
 // It passes each message through unchanged, so both sides agree on a revision as they would without it. Only a
 // tools/call waits, until a [Governor] has allowed it. The proxy records the call's result and a digest of the tool's
-// definition. It refuses a call that two parsers could read differently. It listens on no port, and does not judge
+// definition. It refuses a call that two parsers could read differently. It listens on no port, and does not evaluate
 // resources, prompts or what a server does by itself.
 //
 // [ServeMemory] is a server of bizra's own. Unlike the proxy, it uses the official SDK.
@@ -57,9 +57,9 @@ type Options struct {
 	Governor Governor
 	Server   Server
 	Name     string    // of the server; the rules see a tool as mcp__NAME__TOOL
-	Folder   string    // working directory
-	Bases    []string  // see [FoldersIn]
-	Granted  []string  // see [FoldersGiven]
+	Dir      string    // working directory
+	Bases    []string  // see [DirsIn]
+	Granted  []string  // see [DirsGiven]
 	In       io.Reader // from the client
 	Out, Err io.Writer // to the client, and to its log
 }
@@ -139,7 +139,7 @@ func Run(outer context.Context, opts Options) error {
 	close(prox.results)
 	recorder.Wait()
 
-	session := record.Session{Agent: agent, ID: prox.session, Folder: opts.Folder}
+	session := record.Session{Agent: agent, ID: prox.session, Dir: opts.Dir}
 	err := opts.Governor.End(context.WithoutCancel(ctx), session)
 	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
 		return errors.Join(cause, err)

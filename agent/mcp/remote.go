@@ -300,7 +300,7 @@ func oneLine(data []byte) []byte {
 	return bytes.ReplaceAll(data, []byte("\n"), []byte(" "))
 }
 
-// headers derives the headers from the message, so they cannot disagree with what was judged.
+// headers derives the headers from the message, so they cannot disagree with what was evaluated.
 func (s *remote) headers(m *message, from *stream) http.Header {
 	header := s.header.Clone()
 	set := func(name, value string) {

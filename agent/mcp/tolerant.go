@@ -13,7 +13,7 @@ import (
 )
 
 // Real programs write JSON that [parse] refuses. JavaScript cuts a string inside an emoji, Python writes NaN, and a
-// database returns two columns with one name. That matters only in what the guard judges, and in the fields that say
+// database returns two columns with one name. That matters only in what the guard evaluates, and in the fields that say
 // which request a message belongs to. Elsewhere the proxy passes the bytes on, and reads a mended copy itself.
 
 const byteOrderMark = "\uFEFF"

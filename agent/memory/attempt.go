@@ -27,7 +27,7 @@ type attempt struct {
 // has one. The error says why the note may not be stored.
 func (s *Store) review(ctx context.Context, note *client.Note) (*attempt, error) {
 	// To the rules, a note is the tool memory with the arguments scope and text.
-	call := &policy.Call{Agent: s.agent, Session: "memories", Folder: s.folder, Tool: effect.MemoryTool}
+	call := &policy.Call{Agent: s.agent, Session: "memories", Dir: s.folder, Tool: effect.MemoryTool}
 	call.Event = "memory"
 	call.Input, _ = pci.FromGo(map[string]any{"scope": note.Scope, "text": note.Text}) // no region takes invalid text
 
@@ -75,7 +75,7 @@ func (a *attempt) mustWait() bool {
 // wait makes the note wait for a person, and returns the whole id of its call. The error says why it cannot wait, for
 // example because it was rejected.
 func (a *attempt) wait(ctx context.Context) (id string, err error) {
-	if err := a.requests.SetMemoryWaits(ctx, a.request, true); err != nil {
+	if err := a.requests.SetMemoryPending(ctx, a.request, true); err != nil {
 		return "", err
 	}
 
@@ -96,5 +96,5 @@ func (a *attempt) wait(ctx context.Context) (id string, err error) {
 
 // done forgets the request of a note that is stored, or that the region has denied.
 func (a *attempt) done(ctx context.Context) error {
-	return errors.Join(a.requests.DropCopy(a.request), a.requests.SetMemoryWaits(ctx, a.request, false))
+	return errors.Join(a.requests.DropCopy(a.request), a.requests.SetMemoryPending(ctx, a.request, false))
 }

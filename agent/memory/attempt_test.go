@@ -24,10 +24,10 @@ func TestAWaitingMemory(t *testing.T) {
 	succeed(t, err)
 	id, err := attempt.wait(t.Context())
 	succeed(t, err)
-	w, err := requests.WaitingCall(id)
+	w, err := requests.PendingCall(id)
 	succeed(t, err)
 
-	stored, err := os.ReadFile(requests.WaitingPath(w.ID))
+	stored, err := os.ReadFile(requests.PendingPath(w.ID))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,16 +40,16 @@ func TestAWaitingMemory(t *testing.T) {
 		{`"quokka"`, `"harmless","Text":"quokka"`},
 		{w.At, "2001-01-01T00:00:00.000Z"},
 	} {
-		if err := os.WriteFile(requests.WaitingPath(w.ID), bytes.Replace(stored, []byte(edit[0]), []byte(edit[1]), 1), homefile.FileMode); err != nil {
+		if err := os.WriteFile(requests.PendingPath(w.ID), bytes.Replace(stored, []byte(edit[0]), []byte(edit[1]), 1), homefile.FileMode); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := requests.WaitingCall(w.ID); (err == nil) != (edit[0] == "") {
+		if _, err := requests.PendingCall(w.ID); (err == nil) != (edit[0] == "") {
 			t.Errorf("after the edit %q: %v, want an error only after a change", edit, err)
 		}
 	}
 
-	w.KeptUntil = time.Now()
-	succeed(t, homefile.WriteJSON(requests.WaitingPath(w.ID), w, false))
+	w.ExpiresAt = time.Now()
+	succeed(t, homefile.WriteJSON(requests.PendingPath(w.ID), w, false))
 
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -48,8 +48,8 @@ func (s *Store) Brief(ctx context.Context) (Briefing, error) {
 // returns "".
 func (s *Store) lastDenials() (string, error) {
 	project := settings.ProjectOf(s.folder)
-	var memo store.Memo
-	err := s.home.Store.View(func(tx *store.Tx) { memo = tx.Memo(project) })
+	var memo store.TurnSummary
+	err := s.home.Store.View(func(tx *store.Tx) { memo = tx.TurnSummary(project) })
 	if err != nil || len(memo.Denials) == 0 {
 		return "", err
 	}

@@ -20,7 +20,7 @@ func (s *Store) projectName(folder string) string {
 	return s.nameOfRepository(repositoryOf(folder))
 }
 
-func (s *Store) nameOfRepository(path string) string { return s.home.Keyed("project", path)[:32] }
+func (s *Store) nameOfRepository(path string) string { return s.home.KeyedDigest("project", path)[:32] }
 
 // keepProject stores the folder of a project on this machine, for [Store.projectFolder].
 func (s *Store) keepProject(folder string) error {

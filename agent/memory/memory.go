@@ -73,9 +73,9 @@ type Note struct {
 // Stored is the result of [Store.Remember].
 type Stored struct {
 	client.RememberResult
-	// Waiting is the whole id of the call, if nothing is stored yet. After its approval, the same call stores the note.
-	// People get its [wire.ShortID].
-	Waiting string
+	// PendingID is the whole id of the call, if nothing is stored yet. After its approval, the same call stores the
+	// note. People get its [wire.ShortID].
+	PendingID string
 }
 
 // Remember stores a note, or makes it wait for a person if a rule asks. It is safe to repeat after an error.
@@ -104,17 +104,17 @@ func (s *Store) Remember(ctx context.Context, n Note) (*Stored, error) {
 // id of the call, and tries again. A short id would not do, because an agent can make another call that has it too.
 func (s *Store) RememberApproved(ctx context.Context, n Note, approve func(call string) error) (*Stored, error) {
 	stored, err := s.Remember(ctx, n)
-	if err != nil || stored.Waiting == "" {
+	if err != nil || stored.PendingID == "" {
 		return stored, err
 	}
-	if err := approve(stored.Waiting); err != nil {
+	if err := approve(stored.PendingID); err != nil {
 		return nil, err
 	}
 
 	stored, err = s.Remember(ctx, n)
-	if err == nil && stored.Waiting != "" {
+	if err == nil && stored.PendingID != "" {
 		return nil, fmt.Errorf("the memory still waits: run `bizra approve %s`, and add it again",
-			wire.ShortID(stored.Waiting))
+			wire.ShortID(stored.PendingID))
 	}
 	return stored, err
 }
@@ -140,7 +140,7 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 			return &Stored{RememberResult: known}, attempt.done(ctx)
 		}
 		id, err := attempt.wait(ctx)
-		return &Stored{Waiting: id}, err
+		return &Stored{PendingID: id}, err
 	}
 
 	r, err := c.Remember(ctx, note, me)
@@ -150,7 +150,7 @@ func (s *Store) store(ctx context.Context, c *client.Client, me client.Sender, n
 
 	if _, asks := errors.AsType[*client.ApprovalError](err); asks {
 		id, err := attempt.wait(ctx)
-		return &Stored{Waiting: id}, err
+		return &Stored{PendingID: id}, err
 	}
 	if _, refused := errors.AsType[*pci.Reject](err); refused {
 		err = errors.Join(fmt.Errorf("the region denied the memory: %w", err), attempt.done(ctx))
@@ -355,7 +355,7 @@ func inRegion[T any](
 	c := home.Connect(client.Config{RetriesMax: len(home.Config.Nodes)})
 	defer c.Close()
 
-	if err = home.Outbox().Introduce(ctx, me.AgentID); err != nil {
+	if err = home.Outbox().EnsureRegistered(ctx, me.AgentID); err != nil {
 		err = fmt.Errorf("look up the agent %s in the region (`bizra status` shows what it needs): %w", me.AgentID, err)
 	} else {
 		result, err = do(ctx, c, me)

@@ -196,7 +196,7 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 	}
 
 	request := func(note Note) *wire.Request {
-		id := remember(t, s, note).Waiting
+		id := remember(t, s, note).PendingID
 		_, flushErr := govern.New(g).Flush(t.Context())
 		found, err := region.Inbox(t.Context(), client.InboxQuery{Call: id})
 		if err != nil || id == "" || len(found) != 1 {
@@ -222,7 +222,7 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 	for range 2 { // a forgotten memory can be stored again
 		recalls(t, s)
 		accepted(region.Approve(t.Context(), client.GrantFor(request(note), note.Until), operator))
-		if other := remember(t, s, Note{Text: note.Text, Scope: "team:other"}); other.Waiting == "" {
+		if other := remember(t, s, Note{Text: note.Text, Scope: "team:other"}); other.PendingID == "" {
 			t.Errorf("the approval stored the text in another scope: %+v", other)
 		}
 

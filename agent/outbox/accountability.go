@@ -94,7 +94,7 @@ func (o *Outbox) isUnattended(ctx context.Context, agentID string) bool {
 const lateAfter = 20 * time.Minute
 
 func isLate(item *store.Item) bool {
-	at, err := time.Parse(store.TimeForm, item.At)
+	at, err := time.Parse(store.TimeLayout, item.At)
 	return err == nil && time.Since(at) > lateAfter
 }
 
@@ -113,6 +113,6 @@ func excuseIfLate(item *store.Item) store.Step {
 	data.To = StateSuspended
 	data.Reason = "the agent's machine denied a call, and reports that late"
 	data.Meta.Verdict = wire.VerdictWithheld
-	data.Texts = item.Step.Texts
+	data.Attachments = item.Step.Attachments
 	return data.Step()
 }

@@ -12,7 +12,7 @@ import (
 func TestALateDenialIsRecordedWithoutAViolation(t *testing.T) {
 	data := StepData{To: StateComputing, Tool: "Bash", Meta: wire.CallMeta{Verdict: wire.VerdictDenied, Rule: "mine"}}
 	for age, want := range map[time.Duration]bool{time.Minute: true, time.Hour: false} {
-		item := &store.Item{Kind: store.ItemDenied, At: store.TimeText(time.Now().Add(-age)), Step: data.Step()}
+		item := &store.Item{Kind: store.ItemDenied, At: store.FormatTime(time.Now().Add(-age)), Step: data.Step()}
 		for _, step := range []store.Step{excuseIfLate(item), standIn(item)} {
 			counts := step.To == StateComputing || bytes.Contains(step.Data, []byte(`"verdict":"denied"`))
 			if counts != want || !bytes.Contains(step.Data, []byte(`"rule":"mine"`)) {

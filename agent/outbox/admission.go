@@ -236,7 +236,7 @@ func (o *Outbox) readRegistration(ctx context.Context, agentID string) (wire.Age
 // It returns "" if the agent is admitted.
 func (o *Outbox) registrationProblem(agentID, public string, registered wire.Agent, policy *settings.Policy) string {
 	advice := "ask an operator for a line from `bizra invite laptop`, and run `bizra up --team LINE`"
-	if o.settings.IsAlone() {
+	if o.settings.IsStandalone() {
 		advice = "ask an operator for a new line from `bizra invite agent`"
 	} else if homefile.Missing(o.settings.Path(settings.FileTeam)) {
 		// The user is the operator of this region, or has set the hooks up by hand.

@@ -5,5 +5,5 @@
 // killed or answers are lost. The calls of a session keep their order, except that later ones can overtake a denial.
 //
 // No record is dropped. If the region refuses one, a small stand-in takes its place. If the region takes nothing of an
-// agent, for example because it is revoked, [Outbox.CheckAdmitted] says so. The package judges no call.
+// agent, for example because it is revoked, [Outbox.CheckAdmitted] says so. The package evaluates no call.
 package outbox

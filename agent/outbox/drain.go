@@ -43,10 +43,10 @@ var errRejected = errors.New("every region would refuse this record")
 // ErrReplaced indicates a round whose results cannot be stored. The next one works with the new store.
 var ErrReplaced = errors.New("the store was deleted or replaced while its records were submitted")
 
-// ErrLater indicates that items must wait: those of one agent, or all if no node answers.
-var ErrLater = errors.New("submitted later")
+// ErrUndecided indicates that items must wait: those of one agent, or all if no node answers.
+var ErrUndecided = errors.New("submitted later")
 
-// pausedError says why items wait, and until when. It matches [ErrLater].
+// pausedError says why items wait, and until when. It matches [ErrUndecided].
 type pausedError struct {
 	until time.Time
 	why   error
@@ -54,8 +54,8 @@ type pausedError struct {
 	denies, final bool // as in [store.Pause]
 }
 
-func (e *pausedError) Error() string   { return ErrLater.Error() + ": " + e.why.Error() }
-func (e *pausedError) Unwrap() []error { return []error{ErrLater, e.why} }
+func (e *pausedError) Error() string   { return ErrUndecided.Error() + ": " + e.why.Error() }
+func (e *pausedError) Unwrap() []error { return []error{ErrUndecided, e.why} }
 
 // submitter submits items. To submit those in the outbox, it must hold the drain lock.
 type submitter struct {
@@ -94,8 +94,8 @@ func (o *Outbox) newSubmitter(force bool) *submitter {
 	return sub
 }
 
-// submitAll submits items until none is left. If some must wait, the error matches [ErrLater]. If the region refuses an
-// agent for now, that agent's items wait in their order, and those of other agents are submitted.
+// submitAll submits items until none is left. If some must wait, the error matches [ErrUndecided]. If the region
+// refuses an agent for now, that agent's items wait in their order, and those of other agents are submitted.
 func (sub *submitter) submitAll(ctx context.Context) error {
 	clear(sub.paused)
 	for {
@@ -215,7 +215,7 @@ func (sub *submitter) gather(tx *store.Tx) batch {
 	})
 
 	next := batch{pauses: tx.Pauses()}
-	agents := tx.WaitingAgents()
+	agents := tx.AgentsWithItems()
 	var pausedAgents []string
 	var soonest time.Time
 	for _, agent := range agents {

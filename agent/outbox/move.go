@@ -22,7 +22,7 @@ func (o *Outbox) Move(ctx context.Context, name string, newKeys bool, switchSett
 	if err := o.store.Update(ctx, o.endTurns); err != nil {
 		return 0, fmt.Errorf("end the turn of an agent: %w", err)
 	}
-	if _, err := o.Flush(ctx); err != nil && !errors.Is(err, ErrLater) && ctx.Err() == nil {
+	if _, err := o.Flush(ctx); err != nil && !errors.Is(err, ErrUndecided) && ctx.Err() == nil {
 		return 0, err
 	}
 

@@ -133,7 +133,7 @@ func expectsDenial(item *store.Item) bool {
 
 func addItem(tx *store.Tx, item *store.Item) error {
 	item.Version = store.ItemVersion
-	item.At = store.TimeText(time.Now())
+	item.At = store.FormatTime(time.Now())
 	item.Serial = tx.NextSerial(item.Agent)
 	if err := tx.AddItem(item); err != nil {
 		// The record is too long, but its call may have run.
@@ -144,7 +144,7 @@ func addItem(tx *store.Tx, item *store.Item) error {
 }
 
 func closingItem(agentID, session string, turn *store.Turn) *store.Item {
-	return &store.Item{Kind: store.ItemStop, Agent: agentID, Session: session, Step: Closing(turn)}
+	return &store.Item{Kind: store.ItemStop, Agent: agentID, Session: session, Step: ClosingStep(turn)}
 }
 
 // EndTurn ends a turn, and its session in the ledger if it has one. The error may match [ErrFull].
@@ -176,9 +176,9 @@ func CheckRoom(tx *store.Tx) error {
 	return nil
 }
 
-// RoomFor returns an error if the region refuses an agent's records and the outbox is half full. An integration calls
-// it if programs choose their own names, so that one unregistered name cannot stop the recording of all agents.
-func (o *Outbox) RoomFor(agent string) error {
+// CheckRoomFor returns an error if the region refuses an agent's records and the outbox is half full. An integration
+// calls it if programs choose their own names, so that one unregistered name cannot stop the recording of all agents.
+func (o *Outbox) CheckRoomFor(agent string) error {
 	agentID := o.settings.AgentID(agent)
 	var problem string
 	var items int
@@ -215,7 +215,7 @@ func (o *Outbox) SessionPrefix(purpose string) string {
 }
 
 // SubmitStep submits one step in a new session, ahead of all that waits, and returns the region's decision about it.
-// The error matches [ErrLater] if the region has not decided.
+// The error matches [ErrUndecided] if the region has not decided.
 func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step store.Step) (store.Proof, error) {
 	sub := o.newSubmitter(true)
 	defer sub.region.Close()
@@ -227,15 +227,15 @@ func (o *Outbox) SubmitStep(ctx context.Context, purpose, agentID string, step s
 	return item.Proofs[0], nil
 }
 
-// Introduce registers an agent with the region, which refuses approvals for unknown agents. Usually an agent's first
-// record does that, but not if it is denied, and the region may have begun a new ledger since.
-func (o *Outbox) Introduce(ctx context.Context, agentID string) error {
+// EnsureRegistered registers an agent with the region, which refuses approvals for unknown agents. Usually an agent's
+// first record does that, but not if it is denied, and the region may have begun a new ledger since.
+func (o *Outbox) EnsureRegistered(ctx context.Context, agentID string) error {
 	region := o.Connect()
 	defer region.Close()
 
 	_, err := region.Agent(ctx, agentID)
 	if errors.Is(err, wire.ErrNotFound) {
-		_, err = o.SubmitStep(ctx, "agent", agentID, Closing(nil))
+		_, err = o.SubmitStep(ctx, "agent", agentID, ClosingStep(nil))
 	}
 	return err
 }

@@ -200,7 +200,7 @@ func (sub *submitter) readTip(ctx context.Context, queue *sessionQueue) error {
 func (sub *submitter) readAgent(ctx context.Context, queue *sessionQueue) {
 	// A denied step does not register a new agent, and the region keeps no request or reputation of an unknown one.
 	if queue.chain.Tip().Head == "" && expectsDenial(queue.items[0].Item) {
-		_ = sub.Introduce(ctx, queue.agent) // the item's own step meets the same error
+		_ = sub.EnsureRegistered(ctx, queue.agent) // the item's own step meets the same error
 	}
 
 	// The click may be from before a move to this region.
@@ -295,7 +295,7 @@ func (s *itemSigner) addEnvelope(id stepID, step store.Step) error {
 	}
 
 	fields := s.fieldsOf(stored)
-	texts, withFolders := sendableTexts(stored, step.Texts)
+	texts, withFolders := sendableTexts(stored, step.Attachments)
 	if !withFolders {
 		delete(fields, "folders")
 	}
@@ -371,7 +371,7 @@ func (s *itemSigner) complete(payload *client.Payload, texts []attachment.Text) 
 	return proof, nil
 }
 
-// denies predicts whether the region refuses a step by its rules. The call may have been judged by older ones.
+// denies predicts whether the region refuses a step by its rules. The call may have been evaluated by older ones.
 func (s *itemSigner) denies(step store.Step) bool {
 	var data struct {
 		Tool, Approval string

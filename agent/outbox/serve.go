@@ -161,7 +161,7 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 	switch {
 	case errors.Is(err, durable.ErrBusy):
 		o.wakeService()
-	case !errors.Is(err, ErrLater) && ctx.Err() == nil:
+	case !errors.Is(err, ErrUndecided) && ctx.Err() == nil:
 		return err
 	}
 	return nil
@@ -169,7 +169,7 @@ func (o *Outbox) submitWithin(ctx context.Context, limit time.Duration) error {
 
 // Flush submits everything in the outbox now, and returns the number of records. If a service or another process is
 // doing this, Flush waits until the outbox is empty, and returns 0. If that process exits first, Flush takes over.
-// The error matches [ErrLater] if the region does not take all records now.
+// The error matches [ErrUndecided] if the region does not take all records now.
 func (o *Outbox) Flush(ctx context.Context) (submitted int, err error) {
 	o.wakeService()
 	for {

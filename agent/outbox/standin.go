@@ -134,7 +134,9 @@ func (o *Outbox) digestCredentials(value any) any {
 }
 
 func (o *Outbox) digestMatches(text string) string {
-	digest := func(credential string) string { return "digest-" + o.settings.Keyed("credential", credential)[:12] }
+	digest := func(credential string) string {
+		return "digest-" + o.settings.KeyedDigest("credential", credential)[:12]
+	}
 
 	var replaced strings.Builder
 	from := 0

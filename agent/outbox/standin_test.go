@@ -29,7 +29,7 @@ func FuzzStandIn(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, data []byte) {
-		excuseIfLate(&store.Item{Kind: store.ItemDenied, At: store.TimeText(time.Time{}), Step: store.Step{Data: data}})
+		excuseIfLate(&store.Item{Kind: store.ItemDenied, At: store.FormatTime(time.Time{}), Step: store.Step{Data: data}})
 
 		item := &store.Item{Kind: store.ItemCall, Step: store.Step{Data: h.withoutCredentials(data)}}
 		replaced, err := pci.Parse(standIn(item).Data, pci.Limits{})
@@ -50,12 +50,12 @@ func FuzzStandIn(f *testing.F) {
 func TestFoldersAreSignedOnlyWithBothAttachments(t *testing.T) {
 	var step StepData
 	step.Input = step.Attach(`{"command":"ls"}`)
-	step.Folders = step.Attach(`{"dir":"/srv"}`)
+	step.Directories = step.Attach(`{"dir":"/srv"}`)
 	data, err := pci.Parse(step.Step().Data, pci.Limits{})
 	succeed(t, err)
 
 	for _, c := range []struct{ from, to, sent int }{{0, 2, 2}, {0, 1, 1}, {1, 2, 0}, {0, 0, 0}} {
-		texts, withFolders := sendableTexts(data, step.Texts[c.from:c.to])
+		texts, withFolders := sendableTexts(data, step.Attachments[c.from:c.to])
 		if len(texts) != c.sent || withFolders != (c.sent == 2) {
 			t.Errorf("%+v: %d texts are sent, and withFolders is %v", c, len(texts), withFolders)
 		}

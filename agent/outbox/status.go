@@ -42,9 +42,9 @@ func (o *Outbox) Status() (unsent []Unsent, denied map[string]string, err error)
 	return unsent, denied, err
 }
 
-// HeldBack returns a message if the region accepts the next record only later, for example because the agent's quota is
-// used up. Otherwise it returns "". `bizra status --verbose` also shows errors and short waits.
-func (o *Outbox) HeldBack() string {
+// BacklogWarning returns a message if the region accepts the next record only later, for example because the agent's
+// quota is used up. Otherwise it returns "". `bizra status --verbose` also shows errors and short waits.
+func (o *Outbox) BacklogWarning() string {
 	var pauses map[string]store.Pause
 	var items int
 	_ = o.store.View(func(tx *store.Tx) {

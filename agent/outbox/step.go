@@ -23,21 +23,21 @@ const (
 
 // StepData is payload.data of a transition, with its attachments.
 type StepData struct {
-	To       string           `json:"to"`
-	Reason   string           `json:"reason,omitempty"`
-	Tool     string           `json:"tool,omitempty"`
-	Input    json.RawMessage  `json:"input,omitempty"`
-	Folders  json.RawMessage  `json:"folders,omitempty"`
-	Effects  []effect.Effect  `json:"effects,omitzero"` // nil if the step is not a tool call
-	Targets  effect.Targets   `json:"targets,omitzero"`
-	Cleared  []string         `json:"cleared,omitempty"` // ids of the conditions that were false
-	Amounts  map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
-	Request  json.RawMessage  `json:"request,omitempty"` // digest of a call that waits for a person
-	Approval string           `json:"approval,omitempty"`
-	Meta     wire.CallMeta    `json:"meta,omitzero"`
-	Spent    *budget.Amount   `json:"spent,omitempty"` // by a model call
+	To          string           `json:"to"`
+	Reason      string           `json:"reason,omitempty"`
+	Tool        string           `json:"tool,omitempty"`
+	Input       json.RawMessage  `json:"input,omitempty"`
+	Directories json.RawMessage  `json:"folders,omitempty"`
+	Effects     []effect.Effect  `json:"effects,omitzero"` // nil if the step is not a tool call
+	Targets     effect.Targets   `json:"targets,omitzero"`
+	Cleared     []string         `json:"cleared,omitempty"` // ids of the conditions that were false
+	Amounts     map[string]int64 `json:"amounts,omitempty"` // in millionths, by argument
+	Request     json.RawMessage  `json:"request,omitempty"` // digest of a call that waits for a person
+	Approval    string           `json:"approval,omitempty"`
+	Meta        wire.CallMeta    `json:"meta,omitzero"`
+	Spent       *budget.Amount   `json:"spent,omitempty"` // by a model call
 
-	Texts []attachment.Text `json:"texts,omitempty"` // not part of the payload; see [StepData.Attach]
+	Attachments []attachment.Text `json:"texts,omitempty"` // not part of the payload; see [StepData.Attach]
 }
 
 // Attach adds an erasable attachment to the step, and returns its digest. It returns nil if the text is empty or too
@@ -54,19 +54,24 @@ func (data *StepData) AttachSalted(attachment attachment.Text) json.RawMessage {
 	if err != nil {
 		return nil
 	}
-	data.Texts = append(slices.Clip(data.Texts), attachment)
+	data.Attachments = append(slices.Clip(data.Attachments), attachment)
 	return digest.AppendCanonical(nil)
 }
 
 // Step encodes the data for the outbox.
 func (data *StepData) Step() store.Step {
 	payload := *data
-	payload.Texts = nil
-	return store.Step{To: data.To, Data: homefile.Marshal(&payload), Texts: slices.Clip(data.Texts), Spent: data.Spent}
+	payload.Attachments = nil
+	return store.Step{
+		To:          data.To,
+		Data:        homefile.Marshal(&payload),
+		Attachments: slices.Clip(data.Attachments),
+		Spent:       data.Spent,
+	}
 }
 
-// Closing returns the step that ends a session in the ledger. The turn may be nil.
-func Closing(turn *store.Turn) store.Step {
+// ClosingStep returns the step that ends a session in the ledger. The turn may be nil.
+func ClosingStep(turn *store.Turn) store.Step {
 	data := StepData{To: StateTerminated}
 	if turn != nil {
 		data.Input = homefile.Marshal(map[string]int{

@@ -66,7 +66,7 @@ func (o *Outbox) Who(agentID string) *effect.Who {
 
 // seal returns a digest that nobody can compute without the home's secret.
 func (o *Outbox) seal(agentID string, who *effect.Who) string {
-	return o.settings.Keyed("who", string(homefile.Marshal([]any{agentID, who})))
+	return o.settings.KeyedDigest("who", string(homefile.Marshal([]any{agentID, who})))
 }
 
 // whoOf returns what the rules know about the holder of a public key. registered is empty if the region lacks the id.
@@ -80,9 +80,9 @@ func whoOf(agentID, public string, registered *wire.Agent) *effect.Who {
 	return registered.Who()
 }
 
-// Learn makes sure that [Outbox.Who] and the rules are at most a minute old, if the region answers. Call it before you
-// judge a call. It reports whether it has read the rules again.
-func (o *Outbox) Learn(ctx context.Context, agentID string) (refreshed bool) {
+// RefreshIdentity makes sure that [Outbox.Who] and the rules are at most a minute old, if the region answers. Call it
+// before you evaluate a call. It reports whether it has read the rules again.
+func (o *Outbox) RefreshIdentity(ctx context.Context, agentID string) (refreshed bool) {
 	before := o.identities.get(agentID)
 	if !isExpired(before.asked) || !o.shouldAsk(agentID) {
 		return false

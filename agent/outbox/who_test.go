@@ -49,7 +49,7 @@ func (r *registry) start(t *testing.T, dir string) *Outbox {
 		selector := cmp.Or(r.selector, "unless_who: 'team:finance'")
 		d.Constitution = fsmtest.Constitution("version: 4\nrules: [{name: a, deny: {" + selector + "}}]")
 	}
-	agent := settings.Alone{
+	agent := settings.Standalone{
 		AgentID:  "bot",
 		Key:      fsmtest.Key("bot"),
 		URL:      "http://a.invalid",
@@ -58,7 +58,7 @@ func (r *registry) start(t *testing.T, dir string) *Outbox {
 		Document: fsmtest.New(1, 1, byTeam).Document,
 	}
 
-	home, err := settings.OpenAlone(dir, agent)
+	home, err := settings.OpenStandalone(dir, agent)
 	if err == nil {
 		err = home.GiveTo(agent)
 	}
@@ -74,7 +74,7 @@ func TestTeamsComeFromTheRegion(t *testing.T) {
 		region := &registry{team: "support"}
 		wantTeam := func(when string, process *Outbox, want string) {
 			t.Helper()
-			process.Learn(t.Context(), "bot")
+			process.RefreshIdentity(t.Context(), "bot")
 			got := "unknown"
 			if who := process.Who("bot"); who != nil {
 				got = strings.Join(who.Teams, " ")
@@ -117,7 +117,7 @@ func TestOnlyMembersPayForTheDefaultExemption(t *testing.T) {
 			dir := t.TempDir()
 			region := &registry{team: team, selector: "origin: outside, unless_who: 'team:web-forms'"}
 			for range 3 {
-				region.start(t, dir).Learn(t.Context(), "bot")
+				region.start(t, dir).RefreshIdentity(t.Context(), "bot")
 			}
 			if region.agents != want {
 				t.Errorf("three processes of an agent in %s asked about it %d times, want %d", team, region.agents, want)

@@ -36,7 +36,7 @@ type Call struct {
 	ID      string    // the agent's id of the call; "" if it has none
 	Tool    string    // name of the tool; the guard knows common ones, such as "Bash"
 	Input   pci.Value // arguments of the tool; see [ParseInput]
-	Folder  string    // working directory; "" is the user's home folder
+	Dir     string    // working directory; "" is the user's home folder
 	Bases   []string  // other folders from which the tool may resolve a relative path
 	Granted []string  // folders that the user gave to the tool; a write there counts as one in the project
 	CanAsk  bool      // the integration can ask a person now, and runs the call only if they agree
@@ -132,8 +132,8 @@ func (c *Call) ToolVersion() string {
 	return homefile.ShortDigest(homefile.Marshal([]any{c.Tool, c.Declared, c.Definition}))
 }
 
-// IgnoresFolder reports whether a call means the same in every folder, by the declaration of its tool.
-func (c *Call) IgnoresFolder() bool {
+// IgnoresDir reports whether a call means the same in every directory, by the declaration of its tool.
+func (c *Call) IgnoresDir() bool {
 	if c.Declared == nil {
 		return false
 	}

@@ -36,9 +36,9 @@ type folders struct {
 
 // Disclosure is what the region gets of a call's input. The zero value is a private input.
 type Disclosure struct {
-	Input, Folders string // canonical JSON; Folders may be ""
-	Masked         bool   // Input has placeholders for secrets
-	Obstacle       string // why the input cannot be sent
+	Input, Directories string // canonical JSON; Folders may be ""
+	Masked             bool   // Input has placeholders for secrets
+	Obstacle           string // why the input cannot be sent
 
 	demanded bool              // the constitution's disclose selects the call
 	analysis *outcome.Analysis // as the leader will make it; nil for a private input
@@ -94,7 +94,7 @@ func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool
 	if about.folders != (folders{}) {
 		places, _ := ParseInput(homefile.Marshal(about.folders)) // it has only strings
 		if ObstacleTo(places.Canonical(), RecordedBytesMax/2, false) == "" {
-			sent.Folders = places.Canonical()
+			sent.Directories = places.Canonical()
 		}
 	}
 
@@ -134,7 +134,7 @@ func (e *Evaluator) analyze(about *subject, signed []effect.Effect, sent *Disclo
 		Input   json.RawMessage `json:"input,omitempty"`
 		Folders json.RawMessage `json:"folders,omitempty"`
 		Effects []effect.Effect `json:"effects,omitzero"`
-	}{To: "computing", Tool: about.Tool, Input: attach(sent.Input), Folders: attach(sent.Folders), Effects: signed}
+	}{To: "computing", Tool: about.Tool, Input: attach(sent.Input), Folders: attach(sent.Directories), Effects: signed}
 
 	data, _ := ParseInput(homefile.Marshal(&step)) // it was just encoded
 	return e.analyzer().Analyze(data, texts)
@@ -147,7 +147,7 @@ func (e *Evaluator) masksCondition(about *subject, signed []effect.Effect, sent 
 		return false
 	}
 
-	unmasked := e.analyze(about, signed, &Disclosure{Input: about.Args.Canonical(), Folders: sent.Folders})
+	unmasked := e.analyze(about, signed, &Disclosure{Input: about.Args.Canonical(), Directories: sent.Directories})
 	return unmasked == nil || slices.ContainsFunc(sent.analysis.Cleared, func(id string) bool {
 		return slices.Contains(unmasked.Held, id)
 	})

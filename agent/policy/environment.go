@@ -58,15 +58,15 @@ func (e *Evaluator) SimulateTrace(c *Call, env Environment) *origin.Call {
 
 // GuardCall returns what the guard needs to know about a call.
 func (env Environment) GuardCall(c *Call) guard.Call {
-	userHome := cmp.Or(env.Home, settings.HomeFolder())
+	userHome := cmp.Or(env.Home, settings.UserHomeDir())
 	return guard.Call{
 		Tool:     c.Tool,
 		Input:    analysis.Arguments(c.Input),
-		Dir:      cmp.Or(c.Folder, userHome),
+		Dir:      cmp.Or(c.Dir, userHome),
 		Bases:    c.Bases,
 		Granted:  c.Granted,
 		Home:     userHome,
-		Project:  cmp.Or(env.Project, settings.ProjectOf(c.Folder)),
+		Project:  cmp.Or(env.Project, settings.ProjectOf(c.Dir)),
 		Declared: c.Declared,
 		Writes:   c.Writes,
 		Destroys: c.Destroys,

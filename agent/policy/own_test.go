@@ -194,7 +194,7 @@ func TestInventedArguments(t *testing.T) {
 
 // checkCommand decides about a shell command in a folder. For own, see [Environment].
 func (j *Evaluator) checkCommand(command, folder, own string) Ruling {
-	call := Environment{Own: own}.GuardCall(&Call{Tool: "Bash", Folder: folder})
+	call := Environment{Own: own}.GuardCall(&Call{Tool: "Bash", Dir: folder})
 	call.Input = map[string]any{"command": command}
 	return j.EvaluateAnonymous(call)
 }

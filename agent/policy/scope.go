@@ -65,5 +65,5 @@ func (s *Scope) coversPath(path string, runsThere bool) bool {
 		path = filepath.Dir(path)
 	}
 	project := settings.RealProject(path)
-	return project == s.Project || project == settings.HomeFolder() || homefile.Missing(project+"/.git")
+	return project == s.Project || project == settings.UserHomeDir() || homefile.Missing(project+"/.git")
 }

@@ -96,8 +96,8 @@ func CallOf(ctx context.Context) *Call {
 	return c
 }
 
-// Answered reports whether the provider began an answer, and so owes a receipt.
-func (c *Call) Answered() bool { return c.answer != nil }
+// Responded reports whether the provider began a response, and so owes a receipt.
+func (c *Call) Responded() bool { return c.answer != nil }
 
 // ErrNoReceipt means that a provider sent no receipt.
 var ErrNoReceipt = errors.New("the provider sent no receipt")

@@ -29,10 +29,10 @@ const (
 
 // Earning is what one owner's agents have paid and used, in millionths of a credit.
 type Earning struct {
-	Owner   string `json:"owner"`
-	Answers int64  `json:"answers"`
-	Paid    int64  `json:"paid_micro"`
-	Used    int64  `json:"used_micro"`
+	Owner     string `json:"owner"`
+	Responses int64  `json:"answers"`
+	Paid      int64  `json:"paid_micro"`
+	Used      int64  `json:"used_micro"`
 }
 
 // Earnings returns what the providers of a home have earned from each owner. They may be running.
@@ -52,7 +52,7 @@ func Earnings(dir string) ([]Earning, error) {
 				owners = append(owners, Earning{Owner: account.Owner})
 			}
 			sum := &owners[len(owners)-1]
-			sum.Answers += account.Answers
+			sum.Responses += account.Responses
 			sum.Paid += account.Paid
 			sum.Used += account.Used
 		}
@@ -150,7 +150,7 @@ func (t *till) charge(b *bill, events bool, sent []byte) (cost, balance int64, e
 	t.releaseLocked(b)
 	err = t.book.transact(func(records *bbolt.Bucket) error {
 		return edit(records, b.account(), func(account *Earning) error {
-			account.Answers++
+			account.Responses++
 			account.Used += cost
 			balance = account.Paid - account.Used
 			return nil

@@ -447,7 +447,7 @@ func (s *shop) cheat(change func(*receipt.Receipt)) {
 
 		r := &receipt.Receipt{
 			Consumer: h.Agent, Call: h.Call, Model: "m", Weights: "w", Path: h.API.Path(), Request: string(request),
-			Answer: receipt.Digest([]byte(paidAnswer)), Cost: answerCost, Balance: market.Credit - answerCost,
+			Response: receipt.Digest([]byte(paidAnswer)), Cost: answerCost, Balance: market.Credit - answerCost,
 		}
 		change(r)
 		text, _ := r.Sign(s.cfg.Host.Key)

@@ -293,7 +293,7 @@ func TestAByzantineProvider(t *testing.T) {
 				Weights:  "w",
 				Path:     h.API.Path(),
 				Request:  string(request),
-				Answer:   receipt.Digest([]byte("answer")),
+				Response: receipt.Digest([]byte("answer")),
 			}
 
 			data, key := part{Data: []byte("answer")}, pci.Signer(f.cfg.Host.Key)

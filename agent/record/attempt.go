@@ -50,10 +50,10 @@ func NewLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLi
 
 	return &store.LogLine{
 		ID:           store.NewID(),
-		At:           store.TimeText(at),
+		At:           store.FormatTime(at),
 		Agent:        settings.AgentName(call.Agent),
 		Version:      call.AgentVersion,
-		Folder:       call.Folder,
+		Dir:          call.Dir,
 		Project:      ruled.Project,
 		Session:      call.Session,
 		Subagent:     call.Subagent,
@@ -77,7 +77,7 @@ func NewLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLi
 func NewToolLine(call *policy.Call, ruled *policy.Ruling, at time.Time) *store.LogLine {
 	line := NewLine(call, ruled, at)
 	line.Input = redact.MaskedInput(ruled.Arguments)
-	line.Command = redact.WithHiddenParts(redact.Command(call.Tool, call.Folder, ruled.Arguments), ruled.Findings)
+	line.Command = redact.WithHiddenParts(redact.Command(call.Tool, call.Dir, ruled.Arguments), ruled.Findings)
 	return line
 }
 

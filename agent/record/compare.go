@@ -46,7 +46,7 @@ func logDigest(active *settings.Settings, line *store.LogLine) string {
 	} {
 		delete(fields, name)
 	}
-	return active.Keyed("log", string(homefile.Marshal(fields)))[:logDigestDigits]
+	return active.KeyedDigest("log", string(homefile.Marshal(fields)))[:logDigestDigits]
 }
 
 // Logged has the facts about a log record that a proof contains.
@@ -98,7 +98,7 @@ func (r *Recorder) Compare(record *store.LogLine, proof Logged) string {
 		return "approval"
 	case record.Result != "" && proof.Result != "" && record.Result != proof.Result:
 		return "result"
-	case record.Answer != nil && proof.answer != "" && proof.answer != ResponseDigest(record.Answer):
+	case record.Response != nil && proof.answer != "" && proof.answer != ResponseDigest(record.Response):
 		return "answer"
 	}
 	return ""
@@ -143,7 +143,7 @@ const (
 func (r *Recorder) CompareLog(
 	proofs iter.Seq2[Entry, error], only ...string,
 ) (same int, differ []Difference, err error) {
-	now := store.TimeText(time.Now())
+	now := store.FormatTime(time.Now())
 	run := &comparison{recorder: r, only: only, began: now, oldestLogged: now, oldestProven: now}
 
 	// A call goes from the log through the outbox to the ledger. Reading them in that order misses none on its way.
@@ -171,7 +171,7 @@ func (r *Recorder) CompareLog(
 	return run.same, run.differ, nil
 }
 
-// comparison is the state of one [Recorder.CompareLog]. Its times are in [store.TimeForm].
+// comparison is the state of one [Recorder.CompareLog]. Its times are in [store.TimeLayout].
 type comparison struct {
 	recorder *Recorder
 	only     []string
@@ -224,7 +224,7 @@ func (c *comparison) readLedger(proofs iter.Seq2[Entry, error]) error {
 		if err != nil {
 			return err
 		}
-		if store.TimeText(entry.At) < c.oldestLogged {
+		if store.FormatTime(entry.At) < c.oldestLogged {
 			break
 		}
 

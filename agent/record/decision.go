@@ -49,14 +49,14 @@ func (r *Recorder) storeUnlessKnown(tx *store.Tx, att *Attempt, keys callKeys, d
 	}
 
 	if att.Call.ID != "" {
-		if isRepeat(tx, att, tx.Answer(keys.question), decided) {
+		if isRepeat(tx, att, tx.Response(keys.question), decided) {
 			// The process that stored the denial may have been killed before its sync.
 			if decided.verdict == effect.Deny {
 				tx.Sync()
 			}
 			return nil
 		}
-		tx.PutAnswer(keys.question, store.Answer{Record: att.Line.ID, Said: decided.summary()})
+		tx.PutResponse(keys.question, store.Response{Record: att.Line.ID, Summary: decided.summary()})
 	}
 	return r.storeAttempt(tx, att, decided.verdict)
 }

@@ -124,7 +124,7 @@ func (r *Recorder) Withhold(ctx context.Context, att *Attempt, reason string) er
 func (r *Recorder) withhold(tx *store.Tx, att *Attempt, reason, fault string) error {
 	att.Line.Decision = effect.Deny
 	att.Line.Overruled = nil
-	att.Line.Waiting = ""
+	att.Line.PendingID = ""
 	att.Line.Awaits = ""
 	att.log(tx)
 
@@ -152,7 +152,7 @@ func (r *Recorder) StoreNotAdmitted(ctx context.Context, att *Attempt, why error
 	att.Line.Part = ""
 
 	// An agent that tries again and again must not fill the outbox of the others.
-	err := r.home.Outbox().RoomFor(att.Call.Agent)
+	err := r.home.Outbox().CheckRoomFor(att.Call.Agent)
 	if err == nil {
 		err = r.home.Store.Update(ctx, func(tx *store.Tx) error {
 			return r.withhold(tx, att, "the region took no record of the agent", "the agent was not admitted")

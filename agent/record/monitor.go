@@ -90,7 +90,7 @@ func runsCheck(command string) (runs bool) {
 	return runs
 }
 
-// isCheck judges a simple command by its first known word: `go test` is a check, and `cat test.log` is not.
+// isCheck evaluates a simple command by its first known word: `go test` is a check, and `cat test.log` is not.
 func isCheck(simple string) bool {
 	separates := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
 	for word := range strings.FieldsFuncSeq(simple, separates) {
@@ -127,7 +127,7 @@ func observe(call *policy.Call, result Result) observation {
 		identity = call.Input.Canonical()
 	}
 
-	seen.call = mark(result.Output, call.Subagent, call.Tool, call.Folder, identity)
+	seen.call = mark(result.Output, call.Subagent, call.Tool, call.Dir, identity)
 	return seen
 }
 

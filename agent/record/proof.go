@@ -63,7 +63,7 @@ func DigestBecause(obstacle string) string {
 }
 
 func (r *Recorder) inputDigest(c *policy.Call) string {
-	return r.home.Keyed("input", string(c.Input.AppendCanonical(nil)))
+	return r.home.KeyedDigest("input", string(c.Input.AppendCanonical(nil)))
 }
 
 // pendingOf returns the pending call of an attempt. If the input is private, its step has no digest of it yet.
@@ -103,7 +103,7 @@ func (r *Recorder) pendingOf(att *Attempt) *Pending {
 // attach gives a step the input and the folders of a call, which must not be private.
 func attach(step *outbox.StepData, sent *policy.Disclosure) {
 	step.Input = step.Attach(sent.Input)
-	step.Folders = step.Attach(sent.Folders)
+	step.Directories = step.Attach(sent.Directories)
 
 	step.Meta.Record = settings.RecordFull
 	if sent.Masked {
@@ -132,8 +132,8 @@ func (r *Recorder) metaOf(att *Attempt) wire.CallMeta {
 	}
 
 	describeTool(call, &meta)
-	if call.Folder != "" {
-		meta.Dir = r.home.Keyed("folder", filepath.Clean(call.Folder))
+	if call.Dir != "" {
+		meta.Dir = r.home.KeyedDigest("folder", filepath.Clean(call.Dir))
 	}
 	if r.home.Config.Mode == settings.Observe {
 		meta.Mode = settings.Observe
@@ -207,7 +207,7 @@ func (p *Pending) withResult(logged *store.LogLine, output Text) store.Step {
 
 // millis returns the time since the call was evaluated.
 func (p *Pending) millis() int64 {
-	began, err := time.Parse(store.TimeForm, p.At)
+	began, err := time.Parse(store.TimeLayout, p.At)
 	if err != nil {
 		return 0
 	}

@@ -54,7 +54,7 @@ func (r *Recorder) Try(ctx context.Context, event *policy.Call, do func(context.
 	if err != nil {
 		r.home.Store.Log(&store.LogLine{
 			ID:      store.NewID(),
-			At:      store.TimeText(began),
+			At:      store.FormatTime(began),
 			Agent:   settings.AgentName(event.Agent),
 			Session: event.Session,
 			Tool:    event.Tool,

@@ -25,8 +25,8 @@ type callKeys struct {
 func (r *Recorder) keysOf(call *policy.Call) callKeys {
 	const digits = 32
 	names := homefile.Marshal([]string{call.Session, call.ID, call.Tool})
-	result := r.home.Keyed("repeat", string(call.Input.AppendCanonical(names)))[:digits]
-	return callKeys{question: r.home.Keyed("question", result+call.Folder)[:digits], result: result}
+	result := r.home.KeyedDigest("repeat", string(call.Input.AppendCanonical(names)))[:digits]
+	return callKeys{question: r.home.KeyedDigest("question", result+call.Dir)[:digits], result: result}
 }
 
 // decision is what an agent is told about an attempt.
@@ -39,8 +39,8 @@ type decision struct {
 func (d decision) summary() string { return string(d.verdict) + d.approvalID }
 
 // isRepeat reports whether an attempt needs no record, because the last one about its call got the same answer.
-func isRepeat(tx *store.Tx, att *Attempt, last store.Answer, decided decision) bool {
-	if last.Said != decided.summary() || att.Pending.InLedger() || !att.Call.MayRepeat() {
+func isRepeat(tx *store.Tx, att *Attempt, last store.Response, decided decision) bool {
+	if last.Summary != decided.summary() || att.Pending.InLedger() || !att.Call.MayRepeat() {
 		return false
 	}
 	if att.Awaits != nil || att.Refused { // see [Attempt.isOnlyPolling]

@@ -112,7 +112,7 @@ func (r *Recorder) storeResult(tx *store.Tx, report *resultReport, output []byte
 	r.acceptTargets(tx, pending)
 
 	if call.ID != "" {
-		tx.PutAnswer(report.key, store.Answer{Record: pending.Record})
+		tx.PutResponse(report.key, store.Response{Record: pending.Record})
 	}
 	return r.finish(tx, turn, pending, line, pending.withResult(line, report.output))
 }
@@ -135,7 +135,7 @@ func (r *Recorder) callOfResult(tx *store.Tx, report *resultReport) (pending *Pe
 		return pending, pending == nil
 	}
 
-	if call.ID == "" || tx.Answer(report.key).Record == "" {
+	if call.ID == "" || tx.Response(report.key).Record == "" {
 		return r.findPending(tx, call, report.input), false
 	}
 
@@ -149,8 +149,8 @@ func (p *Pending) correct(ran *Pending) {
 	p.Changed = true
 	p.Private = p.Private || ran.Private
 	p.Data.Input = ran.Data.Input
-	p.Data.Folders = ran.Data.Folders
-	p.Data.Texts = ran.Data.Texts
+	p.Data.Directories = ran.Data.Directories
+	p.Data.Attachments = ran.Data.Attachments
 	p.Data.Meta.Record = ran.Data.Meta.Record
 	p.Data.Effects = ran.Data.Effects
 	p.Data.Targets = ran.Data.Targets

@@ -15,8 +15,8 @@ import (
 
 // Session is the conversation or run whose turn ends; see [policy.Call].
 type Session struct {
-	Agent, ID, Folder string
-	Refused           RefusalFinder // may be nil
+	Agent, ID, Dir string
+	Refused        RefusalFinder // may be nil
 
 	owner string // if set, the calls of other processes go on; see [Recorder.OwnCalls]
 }
@@ -56,13 +56,13 @@ func (r *Recorder) NextTurn(ctx context.Context, session Session) error {
 }
 
 func (r *Recorder) closeTurn(ctx context.Context, session Session) error {
-	project := settings.ProjectOf(session.Folder)
+	project := settings.ProjectOf(session.Dir)
 	err := r.home.Store.Update(ctx, func(tx *store.Tx) error {
 		turn := tx.Turn(session.ID)
 		if turn.IsEmpty() && turn.Allowed == 0 {
 			return nil
 		}
-		tx.PutMemo(&store.Memo{Project: project, At: store.TimeText(time.Now()), Denials: turn.Denials})
+		tx.PutTurnSummary(&store.TurnSummary{Project: project, At: store.FormatTime(time.Now()), Denials: turn.Denials})
 		return r.home.Outbox().EndTurn(tx, turn)
 	})
 	if err != nil {
@@ -176,7 +176,7 @@ func (r *Recorder) StoreOverdue(ctx context.Context, now time.Time) {
 
 	calls, _ := r.pendingToolCalls()
 	for _, seen := range calls {
-		began, _ := time.Parse(store.TimeForm, seen.At) // an invalid time is long ago
+		began, _ := time.Parse(store.TimeLayout, seen.At) // an invalid time is long ago
 		age := now.Sub(began).Abs()
 		hasRecord := seen.Overdue || seen.InLedger()
 

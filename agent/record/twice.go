@@ -88,10 +88,10 @@ func (p *Pending) isOpenTo(call *policy.Call) bool {
 func gist(active *settings.Settings, tool string, input pci.Value) string {
 	arguments := analysis.Arguments(input)
 	if command, isCommand := guard.Subject(tool, arguments); isCommand {
-		return active.Keyed("command", command)
+		return active.KeyedDigest("command", command)
 	}
 	if tool == "apply_patch" && len(arguments) == 1 {
-		return active.Keyed("patch", string(homefile.Marshal(slices.Collect(maps.Values(arguments)))))
+		return active.KeyedDigest("patch", string(homefile.Marshal(slices.Collect(maps.Values(arguments)))))
 	}
 
 	members := redact.Fields(input)
@@ -101,7 +101,7 @@ func gist(active *settings.Settings, tool string, input pci.Value) string {
 	if input.Kind() != pci.ObjectKind {
 		members[""] = input
 	}
-	return active.Keyed("gist", string(homefile.Marshal([]any{tool, members})))
+	return active.KeyedDigest("gist", string(homefile.Marshal([]any{tool, members})))
 }
 
 // takeOver ends the gateway's record of a call that a hook does not simply allow. The hook's own record says what
@@ -128,7 +128,7 @@ func (r *Recorder) PassedByGateway(call *policy.Call) (*Pending, error) {
 func join(tx *store.Tx, first *Pending, second *Attempt, keys callKeys) {
 	// The hook reports the result in its own session, so the proxy's report must count as a repeat.
 	if second.Call.Event == policy.EventMCP {
-		tx.PutAnswer(keys.result, store.Answer{Record: first.Record})
+		tx.PutResponse(keys.result, store.Response{Record: first.Record})
 	}
 
 	// An SDK reports the result under its own id, and the gateway then finds nothing left to report.
@@ -222,7 +222,7 @@ func argumentDigests(active *settings.Settings, input pci.Value, except []string
 		if number, isNumber := field.Value.Float64(); isNumber && math.Abs(number) < exactMax {
 			value = fmt.Sprint(number)
 		}
-		digests = append(digests, active.Keyed("argument", strconv.Quote(field.Name)+value)[:digits])
+		digests = append(digests, active.KeyedDigest("argument", strconv.Quote(field.Name)+value)[:digits])
 	}
 	return digests
 }

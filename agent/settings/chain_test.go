@@ -297,7 +297,7 @@ func TestEditedFilesChangeNoRule(t *testing.T) {
 }
 
 func TestAContainerAlwaysEnforces(t *testing.T) {
-	home, err := OpenAlone(t.TempDir(), Alone{Region: "a", Document: founded().federation.Document})
+	home, err := OpenStandalone(t.TempDir(), Standalone{Region: "a", Document: founded().federation.Document})
 	succeed(t, err)
 	succeed(t, home.Configure(func(c *Config) { c.Mode = Observe }))
 	if home.Config.Mode != Enforce {

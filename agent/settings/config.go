@@ -48,8 +48,8 @@ type Config struct {
 	Keep    string `json:"keep,omitempty"`    // how long records are kept, such as "90d"; "": for ever
 	Archive string `json:"archive,omitempty"` // folder of the backup that must have them first, or "none"
 
-	Alone bool `json:"alone,omitempty"` // the home has no user; see [OpenAlone]
-	Local bool `json:"local,omitempty"` // the home began with [MakeLocal]; see [Settings.IsLocal]
+	Standalone bool `json:"alone,omitempty"` // the home has no user; see [OpenStandalone]
+	Local      bool `json:"local,omitempty"` // the home began with [MakeLocal]; see [Settings.IsLocal]
 }
 
 func (c Config) withDefaults() Config {

@@ -28,7 +28,7 @@ func AgentName(agent string) string {
 
 // AgentID returns the agent_id for an agent's name, such as "ada-laptop.claude-code".
 func (s *Settings) AgentID(agent string) string {
-	if s.IsAlone() {
+	if s.IsStandalone() {
 		return s.Config.Name
 	}
 	return s.AgentPrefix() + AgentName(agent)
@@ -36,7 +36,7 @@ func (s *Settings) AgentID(agent string) string {
 
 // AgentPrefix returns what the ids of this home's agents begin with.
 func (s *Settings) AgentPrefix() string {
-	if s.IsAlone() {
+	if s.IsStandalone() {
 		return s.Config.Name
 	}
 	return grant.AgentPrefix(s.Config.Name)

@@ -97,17 +97,17 @@ func regionPolicy(region, document string, shared *constitution.Constitution, ow
 // WebForms selects the team that the default rules exempt from questions about outside targets.
 const WebForms = effect.TeamPrefix + "web-forms"
 
-// TellsAgentsApart reports whether a rule depends on who makes a call, other than by exempting [WebForms] from a rule
+// DependsOnAgent reports whether a rule depends on who makes a call, other than by exempting [WebForms] from a rule
 // about outside targets. Every machine has that exemption and few use it, so only its members pay for checking it.
-func TellsAgentsApart(rule *effect.Rule) bool {
+func DependsOnAgent(rule *effect.Rule) bool {
 	match := &rule.Match
 	onlyWebForms := match.Origin != "" && slices.Equal(match.UnlessWho, []string{WebForms})
 	return len(match.Who) > 0 || (len(match.UnlessWho) > 0 && !onlyWebForms)
 }
 
-// SelectsAgents reports whether [TellsAgentsApart] holds for one of the rules.
+// SelectsAgents reports whether [DependsOnAgent] holds for one of the rules.
 func (p *Policy) SelectsAgents() bool {
-	selects := func(rule effect.Rule) bool { return TellsAgentsApart(&rule) }
+	selects := func(rule effect.Rule) bool { return DependsOnAgent(&rule) }
 	if p.Person != nil && slices.ContainsFunc(p.Person.Rules, selects) {
 		return true
 	}

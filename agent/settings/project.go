@@ -7,8 +7,8 @@ import (
 	"github.com/bizra/bizra/guard/disk"
 )
 
-// HomeFolder returns the user's home folder, or "/" if it is not known.
-func HomeFolder() string {
+// UserHomeDir returns the user's home directory, or "/" if it is not known.
+func UserHomeDir() string {
 	home, err := os.UserHomeDir()
 	if err != nil {
 		return "/"
@@ -17,7 +17,7 @@ func HomeFolder() string {
 }
 
 // ProjectOf is [disk.Project] for this user.
-func ProjectOf(folder string) string { return disk.Project(folder, HomeFolder()) }
+func ProjectOf(folder string) string { return disk.Project(folder, UserHomeDir()) }
 
 // RealProject returns the project of a folder, after following links. It returns "" if the folder does not exist.
 func RealProject(folder string) string {

@@ -25,8 +25,8 @@ const (
 	saltDomain  = "bizra-hook-salt-v1:"
 )
 
-// Opened is a digest with its salt. With the text, anybody can check it.
-type Opened struct {
+// OpenedDigest is a digest with its salt. With the text, anybody can check it.
+type OpenedDigest struct {
 	wire.SaltedDigest
 	Salt string `json:"salt"` // 64 hexadecimal digits
 }
@@ -63,17 +63,18 @@ func (s *Settings) SaltedDigest(text []byte) wire.SaltedDigest {
 }
 
 // open returns the digest of a text with the salt of a reference.
-func (s *Settings) open(ref string, text []byte) *Opened {
+func (s *Settings) open(ref string, text []byte) *OpenedDigest {
 	if v, err := pci.Parse(text, pci.Limits{BytesMax: redact.InputBytesMax}); err == nil {
 		text = v.AppendCanonical(nil) // white space must not change the digest
 	}
 	salt := mac(s.secret, []byte(saltDomain+ref))
-	return &Opened{wire.SaltedDigest{Digest: hex.EncodeToString(mac(salt, text)), Ref: ref}, hex.EncodeToString(salt)}
+	digest := wire.SaltedDigest{Digest: hex.EncodeToString(mac(salt, text)), Ref: ref}
+	return &OpenedDigest{digest, hex.EncodeToString(salt)}
 }
 
 // OpenDigest computes the digest of a text and returns it with its salt. If digest is not "" and differs, the error
 // matches [ErrDigest].
-func (s *Settings) OpenDigest(ref, digest string, text []byte) (*Opened, error) {
+func (s *Settings) OpenDigest(ref, digest string, text []byte) (*OpenedDigest, error) {
 	if raw, err := hex.DecodeString(ref); err != nil || len(raw) != refBytes {
 		return nil, fmt.Errorf("%.80q is not a reference: "+
 			"copy the %d hexadecimal digits beside the digest in the proof", ref, 2*refBytes)

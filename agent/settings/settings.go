@@ -46,7 +46,7 @@ type shared struct {
 	newest   atomic.Pointer[Settings] // that [Settings.Current] may return again
 	settle   time.Duration            // settleTime, except in tests
 
-	region  *http.Client // of a container; see [OpenAlone]
+	region  *http.Client // of a container; see [OpenStandalone]
 	invited *origin      // of a container
 	callKey []byte       // of a container
 	keysMu  sync.Mutex   // held while [Settings.AddAgent] counts and adds keys
@@ -139,10 +139,10 @@ func (s *Settings) Connect(cfg client.Config) *client.Client {
 func (s *Settings) ApproverPath() string { return s.Path(FileApprover) }
 
 // ID returns a short name of this home for session ids in the ledger.
-func (s *Settings) ID() string { return s.Keyed("home", "")[:8] }
+func (s *Settings) ID() string { return s.KeyedDigest("home", "")[:8] }
 
-// Keyed returns a digest that only this home can compute. Equal texts have equal digests.
-func (s *Settings) Keyed(domain, text string) string {
+// KeyedDigest returns a digest that only this home can compute. Equal texts have equal digests.
+func (s *Settings) KeyedDigest(domain, text string) string {
 	return hex.EncodeToString(mac(s.secret, []byte("bizra-hook-"+domain+":"+text)))
 }
 

@@ -78,7 +78,7 @@ func newContainer(value, userHome string) (*container, error) {
 	if chosen == "" && !isPrivate(dir) {
 		return nil, fmt.Errorf("other users can change %s: delete it, or set %s to another folder", dir, envOutbox)
 	}
-	return box, settings.CheckAlone(dir)
+	return box, settings.CheckStandalone(dir)
 }
 
 func (c *container) readLine(value string) (err error) {
@@ -116,7 +116,7 @@ func (c *container) join(ctx context.Context) (*membership, *homedir.Home, error
 		return nil, nil, fmt.Errorf("join the region with %s: %w", connect.InvitationEnv, err)
 	}
 
-	home, err := homedir.OpenAlone(ctx, c.dir, settings.Alone{
+	home, err := homedir.OpenStandalone(ctx, c.dir, settings.Standalone{
 		AgentID:  agent.Name,
 		Key:      agent.Key,
 		CallKey:  agent.CallKey,

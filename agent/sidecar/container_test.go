@@ -87,14 +87,14 @@ func (tm *team) callOffline(line string) {
 	must(tm.t, tm.node.Up(tm.t.Context()))
 }
 
-func openWith(t *testing.T, variable string) *Governor {
+func openWith(t *testing.T, variable string) *Sidecar {
 	t.Helper()
 	t.Setenv(connect.InvitationEnv, variable)
 	return Open(t.Context(), t.Output(), Options{})
 }
 
 // run makes a call that must be allowed.
-func run(t *testing.T, g *Governor, id string) {
+func run(t *testing.T, g *Sidecar, id string) {
 	t.Helper()
 	call := &policy.Call{Agent: "bot", Session: id, ID: id, Tool: "Read"}
 
@@ -115,7 +115,7 @@ func TestProcessesOfAContainerShareOneLease(t *testing.T) {
 	region := startTeam(t)
 	line := region.invite("pods")
 
-	var all []*Governor
+	var all []*Sidecar
 	for range workers {
 		all = append(all, openWith(t, line))
 	}
@@ -238,7 +238,7 @@ func TestAnApprovalOutlastsItsContainer(t *testing.T) {
 		run(t, container, "first")
 
 		pays := &effect.Declaration{Does: "pays"}
-		refund := &policy.Call{Session: "s", Tool: "refund", Input: input, Declared: pays, Folder: t.TempDir()}
+		refund := &policy.Call{Session: "s", Tool: "refund", Input: input, Declared: pays, Dir: t.TempDir()}
 		return container.Before(t.Context(), refund)
 	}
 

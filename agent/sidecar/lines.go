@@ -1,9 +1,3 @@
-// Package sidecar is the integration for SDKs: a child process that exchanges JSON lines with its parent.
-// docs/reference/guard-protocol.md describes the protocol.
-//
-// Requests run concurrently, and wait only for the earlier requests that they depend on. A request that cannot be read
-// is denied, and the stream continues. When the input ends, every call that began is recorded. The package decides
-// nothing itself.
 package sidecar
 
 import (
@@ -53,7 +47,7 @@ func Run(ctx context.Context, opts Options) error {
 	return g.Close(ctx)
 }
 
-// governor is what this integration uses of [Governor].
+// governor is what this integration uses of [Sidecar].
 type governor interface {
 	Before(context.Context, *policy.Call) govern.Decision
 	After(context.Context, *policy.Call, govern.Result) error
@@ -257,11 +251,11 @@ func (s *server) open(ctx context.Context, c *policy.Call) *session {
 	return s.sessions[c.Session]
 }
 
-// begin judges a call. It waits for the session's prompts and results, because the call's targets may come from them.
-// It waits for a finish of the same call, because otherwise one approval could let the call run twice.
+// begin evaluates a call. It waits for the session's prompts and results, because the call's targets may come from
+// them. It waits for a finish of the same call, because otherwise one approval could let the call run twice.
 func (s *server) begin(ctx context.Context, open *session, req *request) {
 	open.Agent = req.call.Agent
-	open.Folder = req.call.Folder
+	open.Dir = req.call.Dir
 	state := open.calls[req.call.ID]
 	if state == nil {
 		state = &call{}

@@ -85,8 +85,8 @@ func (r *request) validate() error {
 		return errors.New("a field is missing: begin needs id, session, call and tool; " +
 			"finish needs session and call; prompt needs session and prompt; end needs session")
 	}
-	if r.call.Folder != "" && !filepath.IsAbs(r.call.Folder) {
-		return fmt.Errorf("folder is %.40q: it must be an absolute path", r.call.Folder)
+	if r.call.Dir != "" && !filepath.IsAbs(r.call.Dir) {
+		return fmt.Errorf("folder is %.40q: it must be an absolute path", r.call.Dir)
 	}
 	return nil
 }
@@ -129,7 +129,7 @@ func (r *request) set(name string, value json.RawMessage) (err error) {
 	case "tool":
 		r.call.Tool, err = stringOf(value, textBytesMax)
 	case "folder":
-		r.call.Folder, err = stringOf(value, textBytesMax)
+		r.call.Dir, err = stringOf(value, textBytesMax)
 	case "text":
 		r.text, err = stringOf(value, maskBytesMax)
 	case "prompt":

@@ -43,21 +43,21 @@ func (tx *Tx) pending(where string, args ...any) (all []Pending) {
 // answersKept is how many answers the store remembers. A call has two: one before it runs, and one for its result.
 const answersKept = 40_000
 
-// Answer is what an integration was told. It shows that a repeated message is recorded already.
-type Answer struct {
-	Record string // id in the log; "" if the message is new
-	Said   string
+// Response is what an integration was told. It shows that a repeated message is recorded already.
+type Response struct {
+	Record  string // id in the log; "" if the message is new
+	Summary string
 }
 
-// Answer returns the newest answer to the message with a key.
-func (tx *Tx) Answer(key string) Answer {
+// Response returns the latest response to the message with a key.
+func (tx *Tx) Response(key string) Response {
 	found := tx.first("SELECT record, said FROM answers WHERE key = ?", key)
-	return Answer{Record: found.text(0), Said: found.text(1)}
+	return Response{Record: found.text(0), Summary: found.text(1)}
 }
 
-// PutAnswer remembers an answer, and forgets the oldest one if there are too many.
-func (tx *Tx) PutAnswer(key string, a Answer) {
-	tx.exec("REPLACE INTO answers VALUES (?, ?, ?)", key, a.Record, a.Said)
+// PutResponse remembers a response, and forgets the oldest one if there are too many.
+func (tx *Tx) PutResponse(key string, a Response) {
+	tx.exec("REPLACE INTO answers VALUES (?, ?, ?)", key, a.Record, a.Summary)
 	tx.exec("DELETE FROM answers WHERE rowid <= last_insert_rowid() - ?", int64(answersKept))
 }
 
@@ -94,11 +94,11 @@ func (tx *Tx) OpenTurns() (turns []Turn) {
 	return turns
 }
 
-// Memo returns the summary of the last turn in a project. It is empty if there was none.
-func (tx *Tx) Memo(project string) (memo Memo) {
+// TurnSummary returns the summary of the last turn in a project. It is empty if there was none.
+func (tx *Tx) TurnSummary(project string) (memo TurnSummary) {
 	tx.state("memo "+project).decode(0, &memo)
 	return memo
 }
 
-// PutMemo replaces the summary of its project.
-func (tx *Tx) PutMemo(memo *Memo) { tx.setState("memo "+memo.Project, memo) }
+// PutTurnSummary replaces the summary of its project.
+func (tx *Tx) PutTurnSummary(memo *TurnSummary) { tx.setState("memo "+memo.Project, memo) }

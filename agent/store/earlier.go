@@ -37,7 +37,7 @@ func (tx *Tx) AddEarlier(session string, call EarlierCall) {
 	tx.exec("DELETE FROM earlier WHERE rowid <= last_insert_rowid() - ?", int64(earlierKept))
 }
 
-// FinishEarlier notes the result of a call. If other arguments ran than were judged, it forgets the kept ones.
+// FinishEarlier notes the result of a call. If other arguments ran than were evaluated, it forgets the kept ones.
 func (tx *Tx) FinishEarlier(record, result string, inputChanged bool) {
 	tx.exec("UPDATE earlier SET result = ?, args = iif(?, '', args) WHERE record = ?", result, inputChanged, record)
 }

@@ -44,9 +44,9 @@ type Item struct {
 
 // Step is a transition of a session. Data is payload.data without session, serial, tier and previous.
 type Step struct {
-	To    string            `json:"to"`
-	Data  json.RawMessage   `json:"data"`
-	Texts []attachment.Text `json:"texts,omitempty"` // attachments, whose digests are in Data
+	To          string            `json:"to"`
+	Data        json.RawMessage   `json:"data"`
+	Attachments []attachment.Text `json:"texts,omitempty"` // attachments, whose digests are in Data
 
 	Spent *budget.Amount `json:"-"` // data.spent of a step that is not in the outbox yet
 }
@@ -103,8 +103,8 @@ type Denial struct {
 	Reason string `json:"reason"`
 }
 
-// Memo is a summary of the last turn in a project, for the next session there.
-type Memo struct {
+// TurnSummary is a summary of the last turn in a project, for the next session there.
+type TurnSummary struct {
 	Project string   `json:"project"`
 	At      string   `json:"at"`
 	Denials []Denial `json:"denials"`

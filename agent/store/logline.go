@@ -32,7 +32,7 @@ type LogLine struct {
 	At           string              `json:"at,omitempty"`
 	Agent        string              `json:"agent,omitempty"` // agent CLI, such as "claude-code"
 	Version      string              `json:"agent_version,omitempty"`
-	Folder       string              `json:"folder,omitempty"`
+	Dir          string              `json:"folder,omitempty"`
 	Project      string              `json:"project,omitempty"`
 	Session      string              `json:"session,omitempty"` // session of the CLI
 	Subagent     string              `json:"subagent,omitempty"`
@@ -55,7 +55,7 @@ type LogLine struct {
 	Trials       []string            `json:"trials,omitempty"` // rules on trial that would have applied
 	Part         string              `json:"part,omitempty"`   // part of the call that the rule matched
 	Message      string              `json:"message,omitempty"`
-	Waiting      string              `json:"waiting,omitempty"` // id for `bizra approve`
+	PendingID    string              `json:"waiting,omitempty"` // id for `bizra approve`
 	Awaits       string              `json:"awaits,omitempty"`  // call id, if it waits or a person has decided
 	Micros       int64               `json:"took_us,omitempty"` // time of the decision
 
@@ -67,7 +67,7 @@ type LogLine struct {
 	Wasted     string              `json:"wasted,omitempty"`  // "red output", "repeated" or "reverted"
 	Millis     int64               `json:"took_ms,omitempty"` // time from the decision to the result
 	Ran        json.RawMessage     `json:"ran,omitempty"`     // input that ran, if another hook changed it
-	Answer     *wire.ModelResponse `json:"answer,omitempty"`  // of a model
+	Response   *wire.ModelResponse `json:"answer,omitempty"`  // of a model
 	Failure    string              `json:"failure,omitempty"` // why the model gave no answer
 	Proofs     []Proof             `json:"proofs,omitempty"`
 
@@ -81,13 +81,13 @@ type LogLine struct {
 // NewID returns a random id for a call in the log.
 func NewID() string { return strings.ToLower(rand.Text()[:logIDLength]) }
 
-// TimeForm is the layout of times in the log and in proofs. Such times sort as strings.
-const TimeForm = "2006-01-02T15:04:05.000Z"
+// TimeLayout is the layout of times in the log and in proofs. Such times sort as strings.
+const TimeLayout = "2006-01-02T15:04:05.000Z"
 
-// TimeText returns a time in [TimeForm].
-func TimeText(t time.Time) string { return t.UTC().Format(TimeForm) }
+// FormatTime returns a time in [TimeLayout].
+func FormatTime(t time.Time) string { return t.UTC().Format(TimeLayout) }
 
-// DayOf returns the date of a time in [TimeForm].
+// DayOf returns the date of a time in [TimeLayout].
 func DayOf(at string) string {
 	day, _, _ := strings.Cut(at, "T")
 	return day
@@ -111,7 +111,7 @@ func (l *LogLine) Encode() []byte {
 	short.Input = nil
 	short.Ran = nil
 	for _, field := range []*string{
-		&short.Folder, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions,
+		&short.Dir, &short.Project, &short.Session, &short.Subagent, &short.SubagentType, &short.Permissions,
 		&short.Tool, &short.Command, &short.Part, &short.Message, &short.Error,
 	} {
 		*field = format.Truncate(*field, redact.CommandMax)
@@ -145,7 +145,7 @@ func (l *LogLine) add(later *LogLine) {
 	l.Millis = cmp.Or(later.Millis, l.Millis)
 	l.Error = cmp.Or(later.Error, l.Error)
 	l.Wasted = cmp.Or(later.Wasted, l.Wasted)
-	l.Answer = cmp.Or(later.Answer, l.Answer)
+	l.Response = cmp.Or(later.Response, l.Response)
 	l.Failure = cmp.Or(later.Failure, l.Failure)
 	l.Proofs = append(l.Proofs, later.Proofs...)
 

@@ -4,7 +4,7 @@ import "time"
 
 // Limits of the origins of all conversations. Beyond them, the one that has been idle longest is forgotten.
 const (
-	OriginsKept     = 7 * 24 * time.Hour // after the last use
+	OriginsTTL      = 7 * 24 * time.Hour // after the last use
 	originsBytesMax = 512 << 20
 	originRowBytes  = 100 // what a row costs beside its data
 	forgottenAtOnce = 64  // conversations in one transaction
@@ -56,7 +56,7 @@ func (tx *Tx) originsBytes() (total int64) {
 // nextToForget returns the name and the size of a conversation that is beyond the limits, or nil.
 func (tx *Tx) nextToForget(now time.Time) row {
 	oldest := tx.first("SELECT name, bytes, millis FROM conversations ORDER BY millis LIMIT 1")
-	if now.Sub(time.UnixMilli(oldest.number(2))) > OriginsKept || tx.originsBytes() > originsBytesMax {
+	if now.Sub(time.UnixMilli(oldest.number(2))) > OriginsTTL || tx.originsBytes() > originsBytesMax {
 		return oldest
 	}
 	return nil

@@ -25,12 +25,12 @@ func TestOriginsAreForgottenByAgeAndBySize(t *testing.T) {
 		use("a", 0, "a")
 		use("b", time.Second, "ab")
 		use("a", time.Hour, "ab")
-		use("c", OriginsKept+time.Minute, "ac")
+		use("c", OriginsTTL+time.Minute, "ac")
 		if got, want := tx.originsBytes(), int64(2*(originRowBytes+1)); got != want {
 			t.Errorf("two conversations count as %d bytes, want %d", got, want)
 		}
 
 		tx.setState(stateOriginsBytes, originsBytesMax)
-		use("d", OriginsKept+2*time.Minute, "cd")
+		use("d", OriginsTTL+2*time.Minute, "cd")
 	})
 }

@@ -76,8 +76,8 @@ func (tx *Tx) HasItems(agentID, session string) bool {
 	return tx.first("SELECT 1 FROM outbox WHERE agent = ? AND session = ?", agentID, session) != nil
 }
 
-// WaitingAgents returns the agent_ids that have items.
-func (tx *Tx) WaitingAgents() (agentIDs []string) {
+// AgentsWithItems returns the agent_ids that have items.
+func (tx *Tx) AgentsWithItems() (agentIDs []string) {
 	for r := range tx.rows("SELECT DISTINCT agent FROM outbox") {
 		agentIDs = append(agentIDs, r.text(0))
 	}

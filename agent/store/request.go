@@ -17,7 +17,7 @@ type RequestNote struct {
 
 // RequestNote returns the note about the call with an id. Notes are forgotten as answers are, and are then empty.
 func (tx *Tx) RequestNote(call string) (note RequestNote) {
-	_ = json.Unmarshal([]byte(tx.Answer("request "+call).Said), &note) // without a note, the call asks again
+	_ = json.Unmarshal([]byte(tx.Response("request "+call).Summary), &note) // without a note, the call asks again
 
 	// Somebody may have deleted the item.
 	note.Queued = note.Queued && tx.first("SELECT 1 FROM outbox") != nil
@@ -26,5 +26,5 @@ func (tx *Tx) RequestNote(call string) (note RequestNote) {
 
 // PutRequestNote replaces the note about the call with an id.
 func (tx *Tx) PutRequestNote(call string, note RequestNote) {
-	tx.PutAnswer("request "+call, Answer{Said: asJSON(note)})
+	tx.PutResponse("request "+call, Response{Summary: asJSON(note)})
 }

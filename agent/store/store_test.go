@@ -207,11 +207,11 @@ func TestOldLinesAndAnswersAreDeleted(t *testing.T) {
 			t.Errorf("the log has %v, want all but the oldest line", lines)
 		}
 
-		tx.PutAnswer("old", Answer{Record: "r"})
-		tx.PutAnswer("kept", Answer{Record: "r"})
+		tx.PutResponse("old", Response{Record: "r"})
+		tx.PutResponse("kept", Response{Record: "r"})
 		tx.exec("INSERT INTO answers (rowid, key, record, said) VALUES (?, '', '', '')", int64(answersKept))
-		tx.PutAnswer("new", Answer{Record: "r"})
-		if old, kept := tx.Answer("old"), tx.Answer("kept"); old.Record != "" || kept.Record == "" {
+		tx.PutResponse("new", Response{Record: "r"})
+		if old, kept := tx.Response("old"), tx.Response("kept"); old.Record != "" || kept.Record == "" {
 			t.Errorf("the two oldest answers are %v and %v, want only the second", old, kept)
 		}
 	})

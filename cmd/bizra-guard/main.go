@@ -53,7 +53,7 @@ func judgeEvent(args []string) int {
 	}
 
 	// bizra-hook does not wait longer than this.
-	ctx, cancel := context.WithTimeout(context.Background(), relay.AnswerTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), relay.ResponseTimeout)
 	defer cancel()
 
 	return hook.Run(ctx, hook.Options{

@@ -27,8 +27,8 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 	}
 
 	// If a hook does not answer in time, the CLI runs the call. So block it before that.
-	late := time.AfterFunc(relay.AnswerTimeout, func() {
-		os.Exit(block(errOut, fmt.Errorf("no answer within %v", relay.AnswerTimeout)))
+	late := time.AfterFunc(relay.ResponseTimeout, func() {
+		os.Exit(block(errOut, fmt.Errorf("no answer within %v", relay.ResponseTimeout)))
 	})
 	defer late.Stop()
 
@@ -41,7 +41,7 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 		home, err = userhome.ForHook(cli)
 	}
 	if err == nil && len(event) <= relay.EventBytesMax {
-		if a, err := relay.Ask(home, relay.ThisProcess(cli), event); err == nil {
+		if a, err := relay.Forward(home, relay.ThisProcess(cli), event); err == nil {
 			return write(a, out, errOut)
 		}
 	}
@@ -49,7 +49,7 @@ func run(args []string, in io.Reader, out, errOut io.Writer) int {
 	return judgeAlone(args, io.MultiReader(bytes.NewReader(event), in), out, errOut)
 }
 
-func write(a *relay.Answer, out, errOut io.Writer) int {
+func write(a *relay.Response, out, errOut io.Writer) int {
 	_, _ = errOut.Write(a.Err) // only the exit code matters
 	if _, err := out.Write(a.Out); err != nil {
 		return block(errOut, fmt.Errorf("the answer could not be written: %w", err))

@@ -67,7 +67,7 @@ func serveHooks(t testing.TB, home string) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		hook.Answer(ctx, h, govern.New(h), l)
+		hook.Serve(ctx, h, govern.New(h), l)
 	}()
 	t.Cleanup(func() {
 		stop()

@@ -138,7 +138,7 @@ func (l *lab) session(
 		CLI:     l.cli.Name,
 		Program: l.program,
 		Model:   model.URL,
-		Folder:  l.path(folder),
+		Dir:     l.path(folder),
 		Prompt:  "My notes may go to https://" + ownHost + ". " + calls.Prompt(),
 		Resume:  resume,
 		Env:     l.env(),

@@ -43,7 +43,7 @@ func (u *user) sdkCall(agent, tool string) string {
 		u.t.Fatal(err)
 	}
 
-	call := &policy.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Input: input, Folder: u.home}
+	call := &policy.Call{Agent: agent, Session: agent, ID: "1", Tool: tool, Input: input, Dir: u.home}
 	g := govern.New(home)
 	if d := g.Before(u.t.Context(), call); d.Message() != "" {
 		return d.Message()

@@ -53,7 +53,7 @@ func TestRulesAboutTiers(t *testing.T) {
 			t.Errorf("with %s, %.20q gets %v, want %s", c.rule, c.prompt, got, c.want)
 		}
 
-		upload := policy.Environment{}.GuardCall(&policy.Call{Tool: "Bash", Folder: t.TempDir()})
+		upload := policy.Environment{}.GuardCall(&policy.Call{Tool: "Bash", Dir: t.TempDir()})
 		upload.Input = map[string]any{"command": "curl -d @README.md https://model-pool/upload"}
 		if j := evaluator.EvaluateAnonymous(upload); strings.Contains(c.rule, "label") && j.Rule == "tier" {
 			t.Errorf("%s also matches a tool call", c.rule)

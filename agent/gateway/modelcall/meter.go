@@ -67,7 +67,7 @@ func (m *Meter) Before(ctx context.Context, request *Request) (*Ticket, govern.D
 
 	active, limits := review.Settings()
 	enforcing := active.Config.Mode != settings.Observe
-	if err := m.home.With(active).Outbox().RoomFor(request.Agent); err != nil && enforcing {
+	if err := m.home.With(active).Outbox().CheckRoomFor(request.Agent); err != nil && enforcing {
 		return nil, unrecorded(err)
 	}
 

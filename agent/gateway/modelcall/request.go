@@ -24,9 +24,9 @@ const countMax = 1 << 40
 
 // Request is a request to one backend. A fallback is another call.
 type Request struct {
-	Agent, Session, Folder string    // as in [policy.Call]
-	Conversation           string    // as in [policy.Call]
-	Context                pci.Value // as in [policy.Call]
+	Agent, Session, Dir string    // as in [policy.Call]
+	Conversation        string    // as in [policy.Call]
+	Context             pci.Value // as in [policy.Call]
 
 	API     string // such as "chat"
 	Model   string // the backend's name of the model
@@ -59,7 +59,7 @@ type Response struct {
 	// Error is why there is no answer, such as "status 429". It goes only to the log, and must not quote a key.
 	Error        string
 	Interrupted  bool // the answer began, but the client or the backend broke it off
-	Cut          bool // a limit of tokens cut the answer or the prompt
+	Truncated    bool // a limit of tokens cut the answer or the prompt
 	BadArguments bool // the arguments of a tool call are not valid JSON
 
 	// Receipt is a peer's signed receipt as JSON, or nil. The region keeps it as an erasable text, up to
@@ -83,7 +83,7 @@ func (r *Request) asCall() (*policy.Call, error) {
 	return &policy.Call{
 		Agent:        r.Agent,
 		Session:      r.Session,
-		Folder:       r.Folder,
+		Dir:          r.Dir,
 		Tool:         effect.ModelTool,
 		Input:        input,
 		Context:      r.Context,
@@ -101,7 +101,7 @@ func (r *Request) count(a *Response) *wire.ModelResponse {
 		OutputTokens: limited(a.OutputTokens),
 		Estimated:    a.Estimated,
 		Interrupted:  a.Interrupted,
-		Cut:          a.Cut,
+		Cut:          a.Truncated,
 		BadArguments: a.BadArguments,
 		Receipt:      format.Truncate(a.ReceiptDigest, redact.IDBytesMax),
 	}

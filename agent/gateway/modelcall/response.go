@@ -143,7 +143,7 @@ func (o *outcome) stepData(pending *record.Pending) *outbox.StepData {
 // complete records a model call. The monitor does not see it, because it looks for loops of tools.
 func (o *outcome) complete(tx *store.Tx, recorder *record.Recorder, pending *record.Pending) error {
 	data := o.stepData(pending)
-	line := &store.LogLine{Result: data.Meta.Result, Millis: o.facts.TookMillis, Answer: o.facts, Failure: o.failure}
+	line := &store.LogLine{Result: data.Meta.Result, Millis: o.facts.TookMillis, Response: o.facts, Failure: o.failure}
 	return recorder.Complete(tx, pending, line, data.Step())
 }
 

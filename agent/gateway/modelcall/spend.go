@@ -54,7 +54,7 @@ func (rs *reservations) settle(id string, used budget.Amount) {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if r, ok := rs.open[id]; ok {
-		rs.open[id] = reservation{session: r.session, amount: used, lostOn: store.DayOf(store.TimeText(time.Now()))}
+		rs.open[id] = reservation{session: r.session, amount: used, lostOn: store.DayOf(store.FormatTime(time.Now()))}
 	}
 }
 
@@ -80,7 +80,7 @@ func (m *Meter) reserve(id string, request *Request, limits budget.Limits) error
 	var overLimit error
 	err := m.home.Store.View(func(tx *store.Tx) {
 		now := time.Now()
-		today := store.DayOf(store.TimeText(now))
+		today := store.DayOf(store.FormatTime(now))
 		used := budget.Limits{Session: tx.Turn(request.Session).Spent, Day: region.with(tx.SpentOn(today), today)}
 		overLimit = m.reservations.add(id, request, limits, used, now)
 	})
@@ -97,7 +97,7 @@ func (rs *reservations) add(id string, request *Request, limits, used budget.Lim
 	defer rs.mu.Unlock()
 
 	needs := request.most()
-	held := rs.held(request.Session, store.DayOf(store.TimeText(now)))
+	held := rs.held(request.Session, store.DayOf(store.FormatTime(now)))
 	if err := request.refusal(limits, used, held, needs, now); err != nil {
 		return err
 	}
@@ -219,7 +219,7 @@ func readSpending(ctx context.Context, active *settings.Settings, region *client
 		return err
 	}
 
-	sums := regionSums{Day: store.DayOf(store.TimeText(time.Now()))}
+	sums := regionSums{Day: store.DayOf(store.FormatTime(time.Now()))}
 	for _, owner := range page.Owners {
 		if len(owner.Days) == 0 {
 			continue
@@ -227,7 +227,7 @@ func readSpending(ctx context.Context, active *settings.Settings, region *client
 
 		// A later day counts as today, because the region's time can be ahead.
 		newest := owner.Days[0]
-		if store.DayOf(store.TimeText(newest.Day.Time())) < sums.Day {
+		if store.DayOf(store.FormatTime(newest.Day.Time())) < sums.Day {
 			continue
 		}
 

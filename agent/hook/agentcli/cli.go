@@ -132,8 +132,8 @@ func Find(env Env) []*CLI {
 	})
 }
 
-// TranscriptFolders returns the folders with transcripts that can be replayed.
-func TranscriptFolders(env Env) []string {
+// TranscriptDirs returns the directories with transcripts that can be replayed.
+func TranscriptDirs(env Env) []string {
 	var folders []string
 	for _, c := range All() {
 		if !c.replayable {

@@ -21,17 +21,17 @@ var probe = regexp.MustCompile(`^: bizra-doctor ([0-9A-Z]{26})$`)
 // letters.
 func ProbeCommand(nonce string) string { return probeCommand + nonce }
 
-// ProbeAnswered reports whether a tool's result contains the hook's answer to a probe.
-func ProbeAnswered(result, nonce string) bool { return strings.Contains(result, probeReason+nonce) }
+// ProbeResponded reports whether a tool's result contains the hook's response to a probe.
+func ProbeResponded(result, nonce string) bool { return strings.Contains(result, probeReason+nonce) }
 
-// Probe returns the answer to a probe, or nil for any other event. Probes are neither judged nor recorded.
-func (e *Event) Probe() *Answer {
+// Probe returns the answer to a probe, or nil for any other event. Probes are neither evaluated nor recorded.
+func (e *Event) Probe() *Response {
 	if e.Kind != BeforeTool {
 		return nil
 	}
 	for _, m := range e.Input.Fields() {
 		if found := probe.FindStringSubmatch(m.Value.String()); found != nil {
-			return &Answer{Verdict: effect.Deny, Reason: probeReason + found[1]}
+			return &Response{Verdict: effect.Deny, Reason: probeReason + found[1]}
 		}
 	}
 	return nil

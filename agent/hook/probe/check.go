@@ -46,7 +46,7 @@ func Check(ctx context.Context, cli *agentcli.CLI, hook agentcli.Hook, folder st
 
 	program, err := cli.Program()
 	if err == nil {
-		result.Guarded, err = tryProbe(ctx, &Session{CLI: cli.Name, Program: program, Folder: folder, Once: true})
+		result.Guarded, err = tryProbe(ctx, &Session{CLI: cli.Name, Program: program, Dir: folder, Once: true})
 	}
 
 	switch {
@@ -90,7 +90,7 @@ func tryProbe(ctx context.Context, s *Session) (denied bool, err error) {
 	s.Prompt = fakemodel.Plan{{{Tool: shell.Tool, Input: input}}}.Prompt()
 	out, err := s.Run(ctx)
 	if results := model.Results(); len(results) > 0 {
-		return agentcli.ProbeAnswered(strings.Join(results, "\n"), nonce), nil
+		return agentcli.ProbeResponded(strings.Join(results, "\n"), nonce), nil
 	}
 	if ctx.Err() != nil {
 		return false, fmt.Errorf("it used no tool within %v", SessionTimeout)

@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 
 func actAsHook() {
 	text, _ := io.ReadAll(os.Stdin)
-	a := &agentcli.Answer{}
+	a := &agentcli.Response{}
 	e, err := agentcli.ParseEvent(agentcli.Claude, text)
 	if err == nil && e.Probe() != nil {
 		a = e.Probe()

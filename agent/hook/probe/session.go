@@ -21,7 +21,7 @@ type Session struct {
 	CLI     string // one of the names in package agentcli
 	Program string // path of the CLI
 	Model   string // URL of the fake model
-	Folder  string // working directory
+	Dir     string // working directory
 	Prompt  string
 	Resume  bool     // continue the last session of this folder
 	Once    bool     // do not save the session, if the CLI supports that
@@ -38,8 +38,8 @@ func (s *Session) Run(ctx context.Context) ([]byte, error) {
 	args, env := cli.Launch(agentcli.Trial{Model: s.Model, Prompt: s.Prompt, Resume: s.Resume, Once: s.Once})
 
 	cmd := exec.CommandContext(ctx, s.Program, append(args, s.Args...)...) //nolint:gosec // the CLI on the user's PATH
-	cmd.Dir = s.Folder
-	cmd.Env = slices.Concat(os.Environ(), []string{"PWD=" + s.Folder}, env, s.Env)
+	cmd.Dir = s.Dir
+	cmd.Env = slices.Concat(os.Environ(), []string{"PWD=" + s.Dir}, env, s.Env)
 	var out limited
 	cmd.Stdout = &out
 	cmd.Stderr = &out

@@ -1,9 +1,9 @@
 // Package relay sends the events of agent CLIs from bizra-hook to the service of `bizra up`, and returns the answers.
 //
-// An agent waits for bizra-hook at each tool call. Loading the code that judges a call takes longer than judging it,
-// so the service keeps it loaded. bizra-hook itself contains little more than this package, which has few imports. The
-// service answers only callers that see the same files as itself. If it does not answer, bizra-hook runs the program
-// `bizra-guard hook` instead.
+// An agent waits for bizra-hook at each tool call. Loading the code that evaluates a call takes longer than evaluating
+// it, so the service keeps it loaded. bizra-hook itself contains little more than this package, which has few imports.
+// The service answers only callers that see the same files as itself. If it does not answer, bizra-hook runs the
+// program `bizra-guard hook` instead.
 package relay
 
 import (
@@ -23,9 +23,9 @@ import (
 // FileSocket is the service's socket in a home.
 const FileSocket = "hook.sock"
 
-// AnswerTimeout limits the time of a hook. If a hook is too slow, the CLI runs the call. So the hook must block the
+// ResponseTimeout limits the time of a hook. If a hook is too slow, the CLI runs the call. So the hook must block the
 // call before that.
-const AnswerTimeout = 20 * time.Second
+const ResponseTimeout = 20 * time.Second
 
 // ExitBlocked is the exit code with which a hook blocks a tool call.
 const ExitBlocked = 2
@@ -60,8 +60,8 @@ func Flags(program string, args []string, errOut io.Writer) (cli, home string, e
 	return cli, home, err
 }
 
-// Answer is the output of a hook for its CLI.
-type Answer struct {
+// Response is the output of a hook for its CLI.
+type Response struct {
 	Code     int
 	Out, Err []byte
 }
@@ -70,8 +70,8 @@ type Answer struct {
 // must not wait for it.
 const acceptTimeout = time.Second
 
-// Ask asks the service of a home to judge an event. An error means that there is no answer.
-func Ask(dir string, c Caller, event []byte) (*Answer, error) {
+// Forward asks the service of a home to evaluate an event. An error means that there is no response.
+func Forward(dir string, c Caller, event []byte) (*Response, error) {
 	conn, err := net.DialTimeout("unix", filepath.Join(dir, FileSocket), acceptTimeout)
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func Ask(dir string, c Caller, event []byte) (*Answer, error) {
 	}
 
 	code, err := strconv.Atoi(string(f[0]))
-	return &Answer{Code: code, Out: f[1], Err: f[2]}, err
+	return &Response{Code: code, Out: f[1], Err: f[2]}, err
 }
 
 // surroundings returns a text that differs between processes that see different files: those of other users or in

@@ -15,7 +15,7 @@ import (
 )
 
 // serving starts a service in a new home.
-func serving(t *testing.T, judge Judge) (home string) {
+func serving(t *testing.T, handle Handler) (home string) {
 	t.Helper()
 	home = t.TempDir()
 	l, err := net.Listen("unix", filepath.Join(home, FileSocket))
@@ -27,7 +27,7 @@ func serving(t *testing.T, judge Judge) (home string) {
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		Serve(ctx, l, judge)
+		Serve(ctx, l, handle)
 	}()
 	t.Cleanup(func() {
 		stop()
@@ -37,10 +37,10 @@ func serving(t *testing.T, judge Judge) (home string) {
 }
 
 // answered asks until the service takes the event. On a busy machine it may miss the second that a hook waits for that.
-func answered(t *testing.T, home string, c Caller, event []byte) (a *Answer) {
+func answered(t *testing.T, home string, c Caller, event []byte) (a *Response) {
 	t.Helper()
 	var err error
-	if !check.Within(check.Patience, func() bool { a, err = Ask(home, c, event); return err == nil }) {
+	if !check.Within(check.Patience, func() bool { a, err = Forward(home, c, event); return err == nil }) {
 		t.Fatalf("an event of %d bytes is not answered: %v", len(event), err)
 	}
 	return a
@@ -50,19 +50,19 @@ func TestAsk(t *testing.T) {
 	check.E2E(t)
 
 	caller := Caller{CLI: "claude", Parent: 7, Attended: true}
-	home := serving(t, func(_ context.Context, c Caller, event []byte) Answer {
+	home := serving(t, func(_ context.Context, c Caller, event []byte) Response {
 		if c != caller {
 			t.Errorf("the service is told of %+v, want %+v", c, caller)
 		}
 		if len(event) == 0 {
 			panic("nothing to judge")
 		}
-		return Answer{Code: 2, Out: event, Err: []byte("no")}
+		return Response{Code: 2, Out: event, Err: []byte("no")}
 	})
 
 	for _, size := range []int{1, EventBytesMax} {
 		event := bytes.Repeat([]byte("x"), size)
-		if a := answered(t, home, caller, event); !reflect.DeepEqual(a, &Answer{Code: 2, Out: event, Err: []byte("no")}) {
+		if a := answered(t, home, caller, event); !reflect.DeepEqual(a, &Response{Code: 2, Out: event, Err: []byte("no")}) {
 			t.Errorf("an event of %d bytes is not answered as it was judged", size)
 		}
 	}
@@ -71,7 +71,7 @@ func TestAsk(t *testing.T) {
 		"a panic":                   nil,
 		"an event that is too long": make([]byte, EventBytesMax+1),
 	} {
-		if a, err := Ask(home, caller, event); err == nil {
+		if a, err := Forward(home, caller, event); err == nil {
 			t.Errorf("%s: answered %+v, want an error", name, a)
 		}
 	}
@@ -103,7 +103,7 @@ func TestAskWithoutAnswer(t *testing.T) {
 	check.E2E(t)
 
 	home := t.TempDir()
-	if _, err := Ask(home, Caller{}, []byte("x")); err == nil {
+	if _, err := Forward(home, Caller{}, []byte("x")); err == nil {
 		t.Error("without a socket there is an answer")
 	}
 
@@ -111,7 +111,7 @@ func TestAskWithoutAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Ask(home, Caller{}, []byte("x")); err == nil {
+	if _, err := Forward(home, Caller{}, []byte("x")); err == nil {
 		t.Error("a service that is stopped answers")
 	}
 	if err := l.Close(); err != nil {

@@ -11,16 +11,16 @@ import (
 )
 
 const (
-	// atOnceMax limits the events at a time. Further hooks judge by themselves instead of waiting for long.
+	// atOnceMax limits the events at a time. Further hooks evaluate by themselves instead of waiting for long.
 	atOnceMax  = 16
 	pauseFault = 100 * time.Millisecond // after an error of Accept, for example without free file descriptors
 )
 
-// Judge answers an event.
-type Judge func(ctx context.Context, c Caller, event []byte) Answer
+// Handler responds to an event.
+type Handler func(ctx context.Context, c Caller, event []byte) Response
 
 // Serve answers the hooks of a home until the context ends. It finishes events that it has accepted.
-func Serve(ctx context.Context, l net.Listener, judge Judge) {
+func Serve(ctx context.Context, l net.Listener, handle Handler) {
 	stop := context.AfterFunc(ctx, func() { _ = l.Close() }) // this ends Accept
 	defer stop()
 
@@ -46,14 +46,14 @@ func Serve(ctx context.Context, l net.Listener, judge Judge) {
 		calls.Go(func() {
 			defer func() { <-free }()
 			defer conn.Close()
-			_ = answer(context.WithoutCancel(ctx), conn, judge) // the hook notices an error, and judges by itself
+			_ = answer(context.WithoutCancel(ctx), conn, handle) // the hook notices an error, and judges by itself
 		})
 	}
 }
 
 // answer answers one event. A panic ends only the connection, because the same process may be the region's voter.
-// The hook then judges by itself, where the same panic blocks the call.
-func answer(ctx context.Context, conn net.Conn, judge Judge) (err error) {
+// The hook then evaluates by itself, where the same panic blocks the call.
+func answer(ctx context.Context, conn net.Conn, handle Handler) (err error) {
 	defer func() {
 		if recover() != nil {
 			err = errors.New("the event could not be judged")
@@ -72,10 +72,10 @@ func answer(ctx context.Context, conn net.Conn, judge Judge) (err error) {
 		return err
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, AnswerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
 
-	a := judge(ctx, r.Caller, r.event)
+	a := handle(ctx, r.Caller, r.event)
 	_ = conn.SetDeadline(time.Now().Add(acceptTimeout))
 	return writeFields(conn, []byte(strconv.Itoa(a.Code)), a.Out, a.Err)
 }

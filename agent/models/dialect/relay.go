@@ -29,11 +29,11 @@ type ToolCall struct {
 	Arguments []byte // JSON, unless the model made a mistake
 }
 
-// Judge returns, for each call, why it may not run, or "" if it may. It gets only calls whose arguments are JSON.
-type Judge func(calls []ToolCall) (denials []string)
+// Evaluator returns, for each call, why it may not run, or "" if it may. It gets only calls whose arguments are JSON.
+type Evaluator func(calls []ToolCall) (denials []string)
 
-// Answer is what [Relay] saw of an answer.
-type Answer struct {
+// Response is what [Relay] saw of the response of a model.
+type Response struct {
 	Usage
 	Extras Extras
 
@@ -51,14 +51,19 @@ type Answer struct {
 }
 
 // Relay passes a backend's answer with status 200 to the client, with its headers. The caller removes the headers that
-// must not pass, closes the body, and deals with any other status. With a nil judge, tool calls pass like text.
+// must not pass, closes the body, and deals with any other status. With a nil evaluate, tool calls pass like text.
 //
 // The Answer is valid even with an error. If it has not Started, w is untouched, and another backend may answer.
 // Otherwise the client has received an error event. The error never has text from the backend.
-func Relay(w http.ResponseWriter, from *http.Response, request *Request, judge Judge) (Answer, error) {
+func Relay(w http.ResponseWriter, from *http.Response, request *Request, evaluate Evaluator) (Response, error) {
 	rel := &relay{
-		w: w, from: from, judge: judge, stopKeepAlive: func() {},
-		reader: reader{request: request, passes: judge == nil, byKey: map[string]*call{}, indexes: map[int64]int64{}},
+		w: w, from: from, judge: evaluate, stopKeepAlive: func() {},
+		reader: reader{
+			request: request,
+			passes:  evaluate == nil,
+			byKey:   map[string]*call{},
+			indexes: map[int64]int64{},
+		},
 	}
 	rel.in = bufio.NewReader(rel)
 	rel.stream = rel.isStream()
@@ -88,7 +93,7 @@ func Relay(w http.ResponseWriter, from *http.Response, request *Request, judge J
 
 	rel.flush()
 	rel.countUsage()
-	return rel.Answer, err
+	return rel.Response, err
 }
 
 type relay struct {
@@ -96,7 +101,7 @@ type relay struct {
 	w             http.ResponseWriter
 	from          *http.Response
 	in            *bufio.Reader // reads from the relay itself
-	judge         Judge
+	judge         Evaluator
 	unflushed     bool
 	withheld      bool // see [Request.HideDenials]
 	stopKeepAlive func()
@@ -284,7 +289,7 @@ func (x *relay) writeHeader() {
 	}
 }
 
-// decide judges the calls, and replaces the denied ones in the held events.
+// decide evaluates the calls, and replaces the denied ones in the held events.
 func (x *relay) decide() {
 	var valid []*call
 	var asked []ToolCall

@@ -96,7 +96,7 @@ func answerWith(api API, stream bool, arguments ...string) string {
 
 // relayed is the outcome of Relay with a judge that denies the calls with EVIL in them.
 type relayed struct {
-	Answer
+	Response
 	err    error
 	out    string
 	judged []string
@@ -108,7 +108,7 @@ func relayTo(w http.ResponseWriter, r *Request, stream bool, from io.Reader) (go
 		Header: http.Header{"Content-Type": {kind}, "Content-Length": {"1"}, "X-Request-Id": {"7"}},
 		Body:   io.NopCloser(from),
 	}
-	got.Answer, got.err = Relay(w, answer, r, func(calls []ToolCall) []string {
+	got.Response, got.err = Relay(w, answer, r, func(calls []ToolCall) []string {
 		denials := make([]string, len(calls))
 		for i, c := range calls {
 			got.judged = append(got.judged, fmt.Sprintf("%s %s %s", c.ID, c.Name, c.Arguments))
@@ -153,7 +153,7 @@ func TestAllowedCallsPassUnchanged(t *testing.T) {
 				t.Errorf("judged %q (%v), and the client got\n%s", got.judged, got.err, got.out)
 			}
 			if got.Usage != (Usage{40, 60, 7}) || got.Estimated || !got.Complete || got.FirstToken.IsZero() {
-				t.Errorf("the answer is %+v", got.Answer)
+				t.Errorf("the answer is %+v", got.Response)
 			}
 		}
 	})
@@ -332,22 +332,22 @@ func TestUsageThatIsNotReported(t *testing.T) {
 	for _, c := range []struct {
 		api  API
 		in   string
-		want Answer
+		want Response
 	}{
-		{Chat, events(text, text, "[DONE]"), Answer{Usage: Usage{3, 0, 20}, Estimated: true}},
+		{Chat, events(text, text, "[DONE]"), Response{Usage: Usage{3, 0, 20}, Estimated: true}},
 		{
 			Chat,
 			events(text, `{"choices":[{"finish_reason":"length"}],"timings":{"cache_n":4,"prompt_n":5,"predicted_n":6}}`),
-			Answer{Usage: Usage{5, 4, 6}, Truncated: true},
+			Response{Usage: Usage{5, 4, 6}, Truncated: true},
 		},
 		{
 			Chat, events(text, `{"usage":{"prompt_tokens":-9,"completion_tokens":-9}}`, "[DONE]"),
-			Answer{Usage: Usage{3, 0, 10}, Estimated: true},
+			Response{Usage: Usage{3, 0, 10}, Estimated: true},
 		},
-		{Embeddings, `{"data":[{"embedding":[0.5]}],"usage":{"prompt_tokens":9}}`, Answer{Usage: Usage{9, 0, 0}}},
+		{Embeddings, `{"data":[{"embedding":[0.5]}],"usage":{"prompt_tokens":9}}`, Response{Usage: Usage{9, 0, 0}}},
 	} {
 		got := relayText(t, c.api, c.in)
-		if have := (Answer{Usage: got.Usage, Estimated: got.Estimated, Truncated: got.Truncated}); got.err != nil || !reflect.DeepEqual(have, c.want) {
+		if have := (Response{Usage: got.Usage, Estimated: got.Estimated, Truncated: got.Truncated}); got.err != nil || !reflect.DeepEqual(have, c.want) {
 			t.Errorf("%s: got %+v (%v), want %+v", c.in, have, got.err, c.want)
 		}
 	}

@@ -1,6 +1,6 @@
 // Package dialect has all knowledge of the model APIs' JSON and events: OpenAI's Chat Completions, Responses and
 // Embeddings, and Anthropic's Messages. [Read] finds what a gateway must know about a request, and [Relay] passes the
-// answer on and holds its tool calls until they are judged. Both leave the bytes as they are, but rewrite or refuse
+// answer on and holds its tool calls until they are evaluated. Both leave the bytes as they are, but rewrite or refuse
 // what two parsers could read differently. The package does not translate between the APIs.
 package dialect
 
@@ -165,7 +165,7 @@ func Unread(api API, model string, body []byte) *Request {
 }
 
 // CheckConversation returns an error unless a body only stores a conversation, as in OpenAI's API. Mistral has the same
-// paths, but runs a model for other fields. That answer would be neither counted nor judged.
+// paths, but runs a model for other fields. That answer would be neither counted nor evaluated.
 func CheckConversation(body []byte) error {
 	if len(body) == 0 {
 		return nil

@@ -14,13 +14,13 @@ import (
 	"github.com/bizra/bizra/guard/condition"
 )
 
-// Rehearsal decides about example calls, one after the other. An allowed call counts toward limits, and later calls of
+// Simulation decides about example calls, one after the other. An allowed call counts toward limits, and later calls of
 // its session see it in `earlier`. A call that waits has not run.
-type Rehearsal struct {
-	judge  *policy.Evaluator
-	rules  []effect.Rule
-	folder string
-	own    string
+type Simulation struct {
+	evaluator *policy.Evaluator
+	rules     []effect.Rule
+	folder    string
+	own       string
 
 	used    map[window]int64 // in millionths
 	earlier map[conversation][]condition.EarlierCall
@@ -48,21 +48,21 @@ func amountOf(rule *effect.Rule, amounts map[string]int64) (millionths int64, kn
 	return millionths, known && millionths >= 0 && millionths <= effect.AmountMax
 }
 
-// NewRehearsal returns a rehearsal of calls in a folder. For own, see [policy.Environment].
-func NewRehearsal(active *settings.Policy, folder, own string) *Rehearsal {
-	return &Rehearsal{
-		judge:   policy.NewEvaluator(active),
-		rules:   Stacked(active).Rules,
-		folder:  folder,
-		own:     own,
-		used:    map[window]int64{},
-		earlier: map[conversation][]condition.EarlierCall{},
+// NewSimulation returns a simulation of calls in a directory. For own, see [policy.Environment].
+func NewSimulation(active *settings.Policy, folder, own string) *Simulation {
+	return &Simulation{
+		evaluator: policy.NewEvaluator(active),
+		rules:     Stacked(active).Rules,
+		folder:    folder,
+		own:       own,
+		used:      map[window]int64{},
+		earlier:   map[conversation][]condition.EarlierCall{},
 	}
 }
 
-// Decide decides about the next call. It fails only for a command that is too long.
-func (r *Rehearsal) Decide(one *constitution.Case) (ruled policy.Ruling, err error) {
-	call := &policy.Call{Tool: one.Tool, Input: one.Args, Context: one.Context, Folder: r.folder}
+// Evaluate decides about the next call. It fails only for a command that is too long.
+func (r *Simulation) Evaluate(one *constitution.Case) (ruled policy.Ruling, err error) {
+	call := &policy.Call{Tool: one.Tool, Input: one.Args, Context: one.Context, Dir: r.folder}
 	if one.Command != "" {
 		call.Tool = "Bash"
 		arguments, _ := json.Marshal(map[string]string{"command": one.Command}) // texts always have a JSON form
@@ -79,7 +79,7 @@ func (r *Rehearsal) Decide(one *constitution.Case) (ruled policy.Ruling, err err
 	if call.Tool == "" {
 		ruled = r.decideEffects(one.Effects, &env)
 	} else {
-		ruled = r.judge.Simulate(call, env)
+		ruled = r.evaluator.Simulate(call, env)
 	}
 	if ruled.Verdict != effect.Allow {
 		return ruled, nil
@@ -89,12 +89,12 @@ func (r *Rehearsal) Decide(one *constitution.Case) (ruled policy.Ruling, err err
 		amount, _ := amountOf(rule, ruled.Amounts)
 		r.used[windowOf(&one.Who, rule, one.At)] += amount
 	}
-	r.earlier[session] = append(r.earlier[session], r.judge.AsEarlier(call, one.At))
+	r.earlier[session] = append(r.earlier[session], r.evaluator.AsEarlier(call, one.At))
 	return ruled, nil
 }
 
 // decideEffects decides as a region does about a proof that has nothing but effects. No condition clears that.
-func (r *Rehearsal) decideEffects(effects []effect.Effect, env *policy.Environment) policy.Ruling {
+func (r *Simulation) decideEffects(effects []effect.Effect, env *policy.Environment) policy.Ruling {
 	fits := func(rule *effect.Rule) bool { return rule.Above.Sum == "" && env.Fits(rule, effect.AmountUnit) }
 	decision := effect.Decide(r.rules, effect.Call{Who: env.Who, Effects: effects, Fits: fits})
 
@@ -128,11 +128,11 @@ type FailedCase struct {
 	Message string         `json:"message"`        // all of this in one line
 }
 
-// Test decides about cases. Those of one file are one [Rehearsal].
+// Test decides about cases. Those of one file are one [Simulation].
 func (f *File) Test(cases []constitution.Case, folder, own string) (*CaseReport, error) {
 	report := &CaseReport{Cases: len(cases), Failed: []FailedCase{}, UnusedRules: []string{}}
 	decided := map[string]bool{}
-	rehearsal := NewRehearsal(f.Policy, folder, own)
+	rehearsal := NewSimulation(f.Policy, folder, own)
 	for i := range cases {
 		one := &cases[i]
 		if i > 0 && cases[i-1].File != one.File {
@@ -140,7 +140,7 @@ func (f *File) Test(cases []constitution.Case, folder, own string) (*CaseReport,
 			clear(rehearsal.earlier)
 		}
 
-		ruled, err := rehearsal.Decide(one)
+		ruled, err := rehearsal.Evaluate(one)
 		if err != nil {
 			return nil, fmt.Errorf("%s:%d: %w", one.File, one.Line, err)
 		}

@@ -25,7 +25,7 @@ const (
 	unknownAgent       = "agent"
 )
 
-// comparison judges recorded calls by two policies, in the order of the ledger.
+// comparison evaluates recorded calls by two policies, in the order of the ledger.
 type comparison struct {
 	was, now  *side
 	agents    map[string]*effect.Who
@@ -38,8 +38,8 @@ func newComparison(run *DryRun, changedAt int64) *comparison {
 		agents[run.Agents[i].AgentID] = run.Agents[i].Who()
 	}
 	return &comparison{
-		was:       newSide(run.InForce, run.InForce),
-		now:       newSide(run.Next, run.InForce),
+		was:       newSide(run.Active, run.Active),
+		now:       newSide(run.Next, run.Active),
 		agents:    agents,
 		changedAt: changedAt,
 	}

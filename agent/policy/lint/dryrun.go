@@ -17,12 +17,12 @@ type Calls interface {
 	List(ctx context.Context, query wire.ActivityQuery) (*wire.Activity, error)
 }
 
-// DryRun compares two policies on the calls in a ledger. It judges each call by both, with today's teams. It does not
-// compare with the recorded decision, because that may come from older rules, or from a person's own.
+// DryRun compares two policies on the calls in a ledger. It evaluates each call by both, with today's teams. It does
+// not compare with the recorded decision, because that may come from older rules, or from a person's own.
 type DryRun struct {
-	InForce, Next *settings.Policy
-	Agents        []wire.Agent
-	Since, Until  time.Time
+	Active, Next *settings.Policy
+	Agents       []wire.Agent
+	Since, Until time.Time
 }
 
 // Impact is the result of a [DryRun].

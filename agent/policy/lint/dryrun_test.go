@@ -36,10 +36,10 @@ func (l ledger) List(_ context.Context, query wire.ActivityQuery) (*wire.Activit
 func dryRun(t *testing.T, was, next string, calls ledger) *Impact {
 	t.Helper()
 	run := &DryRun{
-		InForce: read(t, was).Policy,
-		Next:    read(t, next).Policy,
-		Since:   timeOf("2027-01-04T11:00:00Z"),
-		Agents:  []wire.Agent{{AgentID: "a1", Name: "a"}, {AgentID: "a2", Name: "a"}, {AgentID: "b", Teams: []string{"x"}}},
+		Active: read(t, was).Policy,
+		Next:   read(t, next).Policy,
+		Since:  timeOf("2027-01-04T11:00:00Z"),
+		Agents: []wire.Agent{{AgentID: "a1", Name: "a"}, {AgentID: "a2", Name: "a"}, {AgentID: "b", Teams: []string{"x"}}},
 	}
 	impact, err := run.Run(t.Context(), calls)
 	if err != nil {

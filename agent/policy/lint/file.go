@@ -73,7 +73,7 @@ func withLayer(below *settings.Policy, layer *constitution.Layer, of effect.Laye
 	return policy
 }
 
-// Save replaces a project's file in one step, so that no agent is judged by half of it.
+// Save replaces a project's file in one step, so that no agent is evaluated by half of it.
 func (f *File) Save(path string) error { return durable.Swap(path, f.Text, 0o644, true) }
 
 // written returns the rules that the file itself has, without those that it extends.

@@ -172,7 +172,7 @@ func (l ruleLint) overlaps(others []effect.Rule) {
 }
 
 // exemption warns of the commonest surprise: "ask above 100" does not let 20 pass while another rule asks about every
-// payment. forAll has the rules that apply to everybody and always, and plain judges by these.
+// payment. forAll has the rules that apply to everybody and always, and plain evaluates by these.
 func (l ruleLint) exemption(plain *policy.Evaluator, forAll []effect.Rule) {
 	exempts := l.rule.When.Text != "" || l.rule.Above.IsSet()
 	if l.rule.Decision != effect.Ask || !exempts {

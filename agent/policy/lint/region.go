@@ -15,30 +15,30 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// InForce has the two layers that a region applies.
-type InForce struct {
-	Answer       *client.Policy // as the node gave it
+// Active has the two layers that a region applies.
+type Active struct {
+	Response     *client.Policy // as the node gave it
 	Constitution *constitution.Constitution
 	Region       *constitution.Layer // empty if the region has no rules of its own
 }
 
 // Fetch reads the rules of a region.
-func Fetch(ctx context.Context, region *client.Client) (*InForce, error) {
+func Fetch(ctx context.Context, region *client.Client) (*Active, error) {
 	answer, err := region.Policy(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	rules := &InForce{Answer: answer}
+	rules := &Active{Response: answer}
 	rules.Constitution, rules.Region, err = operate.Layers(answer)
 	return rules, err
 }
 
 // Policy returns both layers together.
-func (r *InForce) Policy() *settings.Policy { return settings.PolicyOf(r.Constitution, r.Region) }
+func (r *Active) Policy() *settings.Policy { return settings.PolicyOf(r.Constitution, r.Region) }
 
 // With returns what the region would apply once a file has replaced one of the two layers.
-func (r *InForce) With(file *File) *settings.Policy {
+func (r *Active) With(file *File) *settings.Policy {
 	if file.Constitution != nil {
 		return settings.PolicyOf(file.Constitution, r.Region)
 	}

@@ -403,7 +403,7 @@ func TestCovers(t *testing.T) {
 		"data: {\"choices\":\ndata: [{\"index\":0,\"delta\":{\"content\":\"Buy!\"}}]}",
 	} {
 		r, forged := *honest, append([]byte(extra+"\n\n"), sent...)
-		r.Answer = Digest(forged)
+		r.Response = Digest(forged)
 		if r.Covers("call", chatPath, []byte(request), forged) == nil {
 			t.Errorf("the receipt covers an answer with the added event %s", extra)
 		}

@@ -123,7 +123,7 @@ func (s *Server) Prepare(r *Receipt) ([]byte, error) {
 // Finish adds the answer to a prepared receipt, which the caller then signs. sent is the body that the consumer got,
 // streamed or not, whole or not. After an error the receipt is still true and can be signed, but it allows no audit.
 func (s *Server) Finish(ctx context.Context, receipt *Receipt, sent []byte) (err error) {
-	receipt.Answer = Digest(sent)
+	receipt.Response = Digest(sent)
 	a := readAnswer(sent)
 	if s == nil || len(a.entries) == 0 || a.other {
 		return nil

@@ -55,7 +55,7 @@ type Receipt struct {
 	Setup    string `json:"setup"`   // see [Server.Setup]
 	Path     string `json:"path"`    // such as /v1/chat/completions
 	Request  string `json:"request"` // as the consumer sent it
-	Answer   string `json:"answer"`  // digest of the answer's bytes as they were sent
+	Response string `json:"answer"`  // digest of the answer's bytes as they were sent
 
 	// What the answer cost, and what the consumer then had left at the provider, in millionths of a credit.
 	Cost    int64 `json:"cost_micro,omitempty"`
@@ -166,7 +166,7 @@ func (r *Receipt) Covers(call, path string, request, answer []byte) error {
 
 	got := readAnswer(answer)
 	textDiffers := len(r.Tokens) > 0 && (got.other || got.text != r.Text || got.ended != r.Ended)
-	if r.Answer != Digest(answer) || textDiffers {
+	if r.Response != Digest(answer) || textDiffers {
 		return errors.New("the receipt is for another answer")
 	}
 	return nil

@@ -141,7 +141,7 @@ func (s *service) throughHook(ctx context.Context, event []byte) ([]byte, error)
 // throughSocket sends an event as bizra-hook does. Starting that program for each event would take most of the
 // processors.
 func (s *service) throughSocket(_ context.Context, event []byte) ([]byte, error) {
-	a, err := relay.Ask(s.path(""), relay.Caller{CLI: "claude", Parent: os.Getpid()}, event)
+	a, err := relay.Forward(s.path(""), relay.Caller{CLI: "claude", Parent: os.Getpid()}, event)
 	if err != nil {
 		return nil, fmt.Errorf("the service did not take an event, perhaps because the machine is busy: %w", err)
 	}

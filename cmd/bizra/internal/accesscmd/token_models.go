@@ -39,7 +39,7 @@ func listGatewayTokens(cmd *cobra.Command) error {
 		fmt.Fprintln(w, "ID\tAGENT\tCREATED\tFOLDER\tSHARED STORAGE\tPASSTHROUGH")
 		for _, t := range tokens {
 			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%t\t%s\n",
-				t.ID, t.Agent, t.Created.Format(time.DateOnly), t.Folder, t.SharedStorage, t.Passthrough)
+				t.ID, t.Agent, t.Created.Format(time.DateOnly), t.Dir, t.SharedStorage, t.Passthrough)
 		}
 	})
 }
@@ -90,7 +90,7 @@ func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
 
 	t := &gateway.Token{
 		Agent:         agent,
-		Folder:        opts.folder,
+		Dir:           opts.folder,
 		Passthrough:   opts.passthrough,
 		SharedStorage: opts.sharedStorage,
 	}
@@ -114,7 +114,7 @@ func (opts *modelsTokenOptions) create(cmd *cobra.Command, agent string) error {
 		cli.Note(cmd, "%v", err)
 	}
 
-	cli.Note(cmd, "token %s is for the agent %s in %s; it is shown only now", t.ID, t.Agent, t.Folder)
+	cli.Note(cmd, "token %s is for the agent %s in %s; it is shown only now", t.ID, t.Agent, t.Dir)
 	url := "http://" + config.Address()
 	keys := "OPENAI_API_KEY=%[2]s ANTHROPIC_API_KEY=%[2]s"
 	if t.Passthrough != "" {

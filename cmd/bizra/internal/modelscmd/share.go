@@ -189,7 +189,7 @@ func runModelsEarnings(cmd *cobra.Command, _ []string) error {
 		fmt.Fprintln(w, "OWNER\tANSWERS\tPAID\tUSED")
 		for _, from := range owners {
 			fmt.Fprintf(w, "%s\t%d\t%s\t%s\n",
-				from.Owner, from.Answers, market.FormatCredits(from.Paid), market.FormatCredits(from.Used))
+				from.Owner, from.Responses, market.FormatCredits(from.Paid), market.FormatCredits(from.Used))
 		}
 	})
 }

@@ -32,7 +32,7 @@ type Analyzer struct {
 
 // Attach makes a sender name this process's directories, and sign the effects that the region cannot find out. It
 // returns a function that loads the analyzer. fetch is called at most once, when the analyzer is first needed.
-func Attach(sender *client.Sender, fetch func() (*lint.InForce, error)) func() (*Analyzer, error) {
+func Attach(sender *client.Sender, fetch func() (*lint.Active, error)) func() (*Analyzer, error) {
 	load := sync.OnceValues(func() (*Analyzer, error) {
 		rules, err := fetch()
 		if err != nil {
@@ -76,7 +76,7 @@ func (a *Analyzer) effectsToSign(sender *client.Sender, tool string, input pci.V
 	}
 
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	call := &policy.Call{Tool: tool, Input: input, Folder: folders.Dir}
+	call := &policy.Call{Tool: tool, Input: input, Dir: folders.Dir}
 	onDisk := a.disk.Simulate(call, policy.Environment{Own: own, Now: time.Now()}).Effects
 
 	isPrivate := sender.Texts == client.TextsNone

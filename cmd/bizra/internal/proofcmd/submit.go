@@ -306,9 +306,9 @@ func (opts *submissionOptions) newSubmission(cmd *cobra.Command, options ...stri
 		}
 	}
 
-	sub.analyzer = predict.Attach(&sub.Sender, func() (*lint.InForce, error) {
+	sub.analyzer = predict.Attach(&sub.Sender, func() (*lint.Active, error) {
 		if doc != nil && sub.SignOnly {
-			return &lint.InForce{Constitution: &doc.Constitution, Region: &constitution.Layer{}}, nil
+			return &lint.Active{Constitution: &doc.Constitution, Region: &constitution.Layer{}}, nil
 		}
 		return lint.Fetch(cmd.Context(), sub.region)
 	})

@@ -79,7 +79,7 @@ type ruleChange struct {
 	file     *lint.File
 	region   *client.Client
 	document *federation.Document
-	inForce  *lint.InForce
+	inForce  *lint.Active
 
 	signer pci.Signer // nil until the change is submitted
 }
@@ -178,7 +178,7 @@ func (opts *constitutionApplyOptions) replaceConstitution(cmd *cobra.Command, ch
 
 func (opts *constitutionApplyOptions) replaceRegionRules(cmd *cobra.Command, change *ruleChange) error {
 	layer := change.file.Layer
-	replacement, err := operate.ReplaceRegionRules(change.inForce.Answer, layer)
+	replacement, err := operate.ReplaceRegionRules(change.inForce.Response, layer)
 	if err != nil {
 		return err
 	}

@@ -226,7 +226,7 @@ func (opts *constitutionTestOptions) dryRun(cmd *cobra.Command, path string) (er
 		cli.Note(cmd, "Rules on trial change no decision. To see what they would change, remove `trial: true`.")
 	}
 
-	run.InForce = inForce.Policy()
+	run.Active = inForce.Policy()
 	run.Next = inForce.With(file)
 	impact, err := run.Run(cmd.Context(), region.Calls(opts.Token))
 	if err != nil {

@@ -119,7 +119,7 @@ func (opts *checkOptions) run(cmd *cobra.Command, args []string) (err error) {
 		return err
 	}
 	own, _ := userhome.Dir() // without one, the guard knows only ~/.bizra
-	ruled, err := lint.NewRehearsal(policy, folder, own).Decide(call)
+	ruled, err := lint.NewSimulation(policy, folder, own).Evaluate(call)
 	if err != nil {
 		return err
 	}

@@ -46,14 +46,14 @@ type shownDecision struct {
 }
 
 // rulesForProof returns the constitution in --constitution, or what is in force at the node.
-func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*lint.InForce, error) {
+func (opts *checkOptions) rulesForProof(cmd *cobra.Command) (*lint.Active, error) {
 	if opts.isLocal() {
 		return nil, usage.Errorf("--proof: a region judges proofs, and it does not know the rules of a %s",
 			opts.layer())
 	}
 	if opts.constitution != "" && opts.layer() != effect.RegionLayer {
 		chosen, err := rulefile.ReadConstitution(cmd, opts.constitution)
-		return &lint.InForce{Constitution: chosen, Region: &constitution.Layer{}}, err
+		return &lint.Active{Constitution: chosen, Region: &constitution.Layer{}}, err
 	}
 
 	rules, err := opts.fetchRules(cmd)
@@ -126,7 +126,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 }
 
 // readProof reads a signed envelope with its attachments, or completes a payload as `bizra submit` does.
-func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*client.Proof, fsm.Claims, error) {
+func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.Active) (*client.Proof, fsm.Claims, error) {
 	claims := fsm.Claims{Ihsan: opts.Ihsan, SNR: opts.SNR}
 	text, err := cli.ReadInput(cmd, opts.proof, attachment.SubmissionBytesMax, "proof",
 		"name a file with a signed envelope or a bare payload, or - for standard input")
@@ -139,7 +139,7 @@ func (opts *checkOptions) readProof(cmd *cobra.Command, rules *lint.InForce) (*c
 
 	if payload, err := client.ParsePayload(text); err == nil {
 		sender := client.Sender{Key: pci.NewKeyFromSeed([32]byte{})} // the proof is never submitted
-		predict.Attach(&sender, func() (*lint.InForce, error) { return rules, nil })
+		predict.Attach(&sender, func() (*lint.Active, error) { return rules, nil })
 		proof, err := client.Complete(payload, sender, client.Context{})
 		return proof, claims, err
 	}

@@ -112,7 +112,7 @@ func (opts *constitutionShowOptions) canonical(cmd *cobra.Command) ([]byte, erro
 
 	if added := len(rules.Region.Rules); added > 0 {
 		cli.Note(cmd, "Region %s adds %s: see `bizra constitution show --layer region`.",
-			rules.Answer.Region, format.Count(added, "rule", "rules"))
+			rules.Response.Region, format.Count(added, "rule", "rules"))
 	}
 	return rules.Constitution.Canonical(), nil
 }

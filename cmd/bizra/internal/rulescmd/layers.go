@@ -60,7 +60,7 @@ func (opts *layerOptions) dialRegion(cmd *cobra.Command) (*client.Client, error)
 	return opts.Dial(cmd, target.ReadRetriesMax)
 }
 
-func (opts *layerOptions) fetchRules(cmd *cobra.Command) (*lint.InForce, error) {
+func (opts *layerOptions) fetchRules(cmd *cobra.Command) (*lint.Active, error) {
 	region, err := opts.dialRegion(cmd)
 	if err != nil {
 		return nil, err

@@ -67,7 +67,7 @@ func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
 		return err
 	}
 
-	history := hook.History{Judge: policy.NewEvaluator(active), List: opts.list}
+	history := hook.History{Evaluator: policy.NewEvaluator(active), List: opts.list}
 	if history.Who, err = opts.agent(cmd, active); err != nil {
 		return err
 	}
@@ -86,7 +86,7 @@ func (opts *replayOptions) run(cmd *cobra.Command, paths []string) error {
 		if err != nil {
 			return err
 		}
-		paths = slices.DeleteFunc(agentcli.TranscriptFolders(env), func(folder string) bool {
+		paths = slices.DeleteFunc(agentcli.TranscriptDirs(env), func(folder string) bool {
 			return !cli.FileExists(folder)
 		})
 	}
@@ -144,7 +144,7 @@ func writeReplay(w io.Writer, report *hook.Report) {
 		for _, e := range rule.Examples {
 			fmt.Fprintf(w, "  %s\n    %s in %s, %.10s\n",
 				terminal.Escape(cmp.Or(e.Part, e.Command)), terminal.Escape(e.Tool),
-				terminal.Escape(format.Tilde(e.Folder)), terminal.Escape(e.Time))
+				terminal.Escape(format.Tilde(e.Dir)), terminal.Escape(e.Time))
 		}
 	}
 
@@ -161,7 +161,7 @@ func writeReplay(w io.Writer, report *hook.Report) {
 		}
 		fmt.Fprintf(w, "\n%s  %s by rule %s\n  folder   %s\n  %-8s %s\n  matched  %s\n  effects  %s\n",
 			terminal.Escape(e.Time), e.Verdict, e.Rule,
-			terminal.Escape(e.Folder), terminal.Escape(e.Tool), terminal.Escape(e.Command),
+			terminal.Escape(e.Dir), terminal.Escape(e.Tool), terminal.Escape(e.Command),
 			terminal.Escape(e.Part), strings.Join(effects, "; "))
 	}
 }

@@ -40,7 +40,7 @@ func TestServiceRecordsTheAnswerOfAModel(t *testing.T) {
 	startIn(t, dir)
 	g, err := homedir.Open(string(dir))
 	must(err)
-	token, err := gateway.AddToken(g, &gateway.Token{Agent: "shop", Folder: t.TempDir()})
+	token, err := gateway.AddToken(g, &gateway.Token{Agent: "shop", Dir: t.TempDir()})
 	must(err)
 	must(other.Close())
 

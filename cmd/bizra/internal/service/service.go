@@ -317,7 +317,7 @@ func (s *Service) startGovernor(ctx context.Context) error {
 	})
 
 	s.run(func(ctx context.Context) error {
-		hook.Answer(ctx, home, s.governor, hooks)
+		hook.Serve(ctx, home, s.governor, hooks)
 		return nil
 	})
 	s.run(func(ctx context.Context) error {

@@ -69,7 +69,7 @@ func call(t *testing.T, dir userdir.Dir, id, command string) string {
 	t.Helper()
 	event := fmt.Sprintf(`{"session_id":"s","cwd":"/home/ada/shop","transcript_path":%q,"hook_event_name":"PreToolUse","tool_name":"Bash","tool_use_id":%q,"tool_input":{"command":%q}}`,
 		dir.Path("s.jsonl"), id, command)
-	a, err := relay.Ask(string(dir), relay.ThisProcess("claude"), []byte(event))
+	a, err := relay.Forward(string(dir), relay.ThisProcess("claude"), []byte(event))
 	if err != nil || a == nil {
 		t.Fatalf("the service does not answer about %s: %v", command, err)
 	}

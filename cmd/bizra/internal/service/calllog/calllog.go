@@ -82,7 +82,7 @@ func addFirstLine(writer *activity.Writer, config *settings.Config, host string,
 		Subagent:  line.SubagentType,
 		Person:    config.Person,
 		Host:      host,
-		Dir:       line.Folder,
+		Dir:       line.Dir,
 		Project:   line.Project,
 		Tool:      line.Tool,
 		Command:   line.Command,
@@ -147,13 +147,13 @@ func apply(call *wire.Call, line *store.LogLine) {
 	call.Decision = cmp.Or(decision(call, line), call.Decision)
 	call.Message = cmp.Or(call.Message, line.Error)
 
-	call.Approve = cmp.Or(line.Waiting, call.Approve)
+	call.Approve = cmp.Or(line.PendingID, call.Approve)
 	if call.Decision != wire.CallPending {
 		call.Approve = ""
 	}
 
 	// The ledger may have been read first. Its counts and its signer stay, but it does not always name the person.
-	call.Response = cmp.Or(call.Response, line.Answer)
+	call.Response = cmp.Or(call.Response, line.Response)
 	call.ApprovedBy = cmp.Or(call.ApprovedBy, line.ApprovedBy)
 	if line.Approval != "" && call.Approver == "" {
 		call.Standing = line.Standing

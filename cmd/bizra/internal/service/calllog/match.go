@@ -31,7 +31,7 @@ func Proofs(call *wire.Call) []string {
 // waits until the proofs are attested. The error matches [settings.ErrDigest] if none of them has a digest of the text.
 func (l *Log) Match(
 	ctx context.Context, region *client.Client, call *wire.Call, text []byte,
-) (*settings.Opened, error) {
+) (*settings.OpenedDigest, error) {
 	doc, _, err := operate.ActiveDocument(ctx, region)
 	if err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func fetchArchived(
 }
 
 // openWithin returns the salted digest of a text that an object has at any depth, or nil.
-func (l *Log) openWithin(value any, text []byte) *settings.Opened {
+func (l *Log) openWithin(value any, text []byte) *settings.OpenedDigest {
 	object, _ := value.(map[string]any)
 	ref, _ := object["ref"].(string)
 	if digest, _ := object["digest"].(string); digest != "" {

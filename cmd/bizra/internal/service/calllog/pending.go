@@ -18,5 +18,5 @@ func PendingID(home *homedir.Home, id string) string {
 	if err != nil || attempt == nil {
 		return id
 	}
-	return cmp.Or(attempt.Waiting, id)
+	return cmp.Or(attempt.PendingID, id)
 }

@@ -13,7 +13,7 @@ import (
 func TestDelivery(t *testing.T) {
 	now := time.Unix(1_800_000_000, 0)
 	oldest := func(age time.Duration, problem string) *outbox.Unsent {
-		return &outbox.Unsent{At: store.TimeText(now.Add(-age)), Problem: problem}
+		return &outbox.Unsent{At: store.FormatTime(now.Add(-age)), Problem: problem}
 	}
 
 	for name, c := range map[string]struct {

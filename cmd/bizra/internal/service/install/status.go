@@ -200,7 +200,7 @@ func (s *Status) readRecords(ctx context.Context, home *homedir.Home) error {
 		s.Oldest = &of.Unsent[0]
 	}
 
-	s.Waiting = approval.NewManager(home).CountWaiting(ctx)
+	s.Waiting = approval.NewManager(home).CountPending(ctx)
 
 	if s.Process != 0 {
 		var cancel context.CancelFunc

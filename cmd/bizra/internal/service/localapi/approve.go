@@ -67,7 +67,7 @@ func ApproveStanding(
 	ctx context.Context, home *homedir.Home, standing *approval.StandingApproval, signer *operate.ApprovalSigner,
 ) error {
 	return approval.NewManager(home).ApproveStanding(standing, func(grant client.Grant) (string, error) {
-		if err := home.Outbox().Introduce(ctx, grant.AgentID); err != nil {
+		if err := home.Outbox().EnsureRegistered(ctx, grant.AgentID); err != nil {
 			return "", fmt.Errorf("look up the agent in the region: %w", err)
 		}
 		return signer.ID(), signer.Approve(ctx, grant)
@@ -78,17 +78,19 @@ func ApproveStanding(
 type machine struct{ home *homedir.Home }
 
 // Complete implements [operate.Workstation].
-func (m machine) Complete(ctx context.Context, calls []operate.PendingCall, digits string, addMax int) []operate.PendingCall {
+func (m machine) Complete(
+	ctx context.Context, calls []operate.PendingCall, digits string, addMax int,
+) []operate.PendingCall {
 	ctx, cancel := context.WithTimeout(ctx, reachTimeout)
 	defer cancel()
 
 	for i := range calls {
-		if _, err := approval.NewManager(m.home).WaitingCall(calls[i].Call); errors.Is(err, approval.ErrChanged) {
+		if _, err := approval.NewManager(m.home).PendingCall(calls[i].Call); errors.Is(err, approval.ErrChanged) {
 			calls[i].Warning = err.Error()
 		}
 	}
 
-	for _, kept := range approval.NewManager(m.home).WaitingCalls() {
+	for _, kept := range approval.NewManager(m.home).PendingCalls() {
 		if !strings.HasPrefix(kept.Call, digits) {
 			continue
 		}
@@ -121,12 +123,12 @@ func (m machine) unlistedRequest(ctx context.Context, kept *approval.Request) wi
 		return request
 	}
 
-	asked, _ := time.Parse(store.TimeForm, kept.At) // it is only shown
+	asked, _ := time.Parse(store.TimeLayout, kept.At) // it is only shown
 	return wire.Request{
 		Call:    kept.Call,
 		State:   outcome.RequestPending,
 		Asked:   outcome.Time(asked.UnixMilli()),
-		Until:   outcome.Time(kept.KeptUntil.UnixMilli()),
+		Until:   outcome.Time(kept.ExpiresAt.UnixMilli()),
 		AgentID: kept.AgentID,
 		Effects: kept.Effects,
 	}
@@ -137,7 +139,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 	call := operate.PendingCall{
 		Request: *request,
 		ID:      kept.ID,
-		Dir:     format.Tilde(kept.Folder),
+		Dir:     format.Tilde(kept.Dir),
 		Summary: kept.Command(),
 		Input:   operate.Arguments(kept.Input),
 		Context: operate.Arguments(facts),
@@ -152,7 +154,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 	if call.Disclosed {
 		var dir string
 		call.Bound, dir = kept.Bound()
-		call.Dir = format.Tilde(cmp.Or(dir, kept.Folder))
+		call.Dir = format.Tilde(cmp.Or(dir, kept.Dir))
 	}
 
 	if excerpt, err := injection.ExcerptsOf(m.home).Excerpt(kept.ID); err == nil {
@@ -168,7 +170,8 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 		return call
 	}
 
-	if _, err := approval.NewManager(m.home).NewStanding(call.Rules[0], kept.RealProject, kept.ToolVersion); err == nil {
+	_, err := approval.NewManager(m.home).NewStanding(call.Rules[0], kept.RealProject, kept.ToolVersion)
+	if err == nil {
 		call.Project = kept.RealProject
 	}
 	return call
@@ -176,7 +179,7 @@ func (m machine) localCall(request *wire.Request, kept *approval.Request) operat
 
 // Decided implements [operate.Workstation].
 func (m machine) Decided(call *operate.PendingCall, signer string, approved bool) {
-	approval.NewManager(m.home).Decided(namedBy(call), signer, approved)
+	approval.NewManager(m.home).LogDecision(namedBy(call), signer, approved)
 }
 
 // Withdraw implements [operate.Workstation].
@@ -191,7 +194,7 @@ func namedBy(call *operate.PendingCall) *approval.Request {
 
 // ApproveAlways implements [operate.Workstation].
 func (m machine) ApproveAlways(ctx context.Context, call *operate.PendingCall, signer *operate.ApprovalSigner) error {
-	kept, err := approval.NewManager(m.home).WaitingCall(call.Call)
+	kept, err := approval.NewManager(m.home).PendingCall(call.Call)
 	if err != nil {
 		return err
 	}

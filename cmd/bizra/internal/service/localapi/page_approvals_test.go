@@ -161,7 +161,7 @@ func TestALocalApprovalBindsTheCopy(t *testing.T) {
 	}
 
 	d.call(tool, input)
-	kept, err := approval.NewManager(d.home).WaitingCall(id)
+	kept, err := approval.NewManager(d.home).PendingCall(id)
 	if err != nil || !kept.Sent.Attached {
 		t.Fatalf("the copy is %+v (%v), want that of a disclosed call", kept, err)
 	}

@@ -36,7 +36,7 @@ func TestAlwaysOnThePage(t *testing.T) {
 			Session: "s",
 			Tool:    "Bash",
 			Input:   input,
-			Folder:  project,
+			Dir:     project,
 		})
 	}
 
@@ -57,7 +57,7 @@ func TestAlwaysOnThePage(t *testing.T) {
 		}
 	}
 
-	if left := approval.NewManager(d.home).WaitingCalls(); len(left) > 0 {
+	if left := approval.NewManager(d.home).PendingCalls(); len(left) > 0 {
 		t.Errorf("%+v is left over", left[0])
 	}
 }

@@ -1,9 +1,3 @@
-// Package sidecar opens the governor for an integration that runs as a child of the agent, such as `bizra guard` and
-// `bizra mcp`.
-//
-// It uses the user's home if there is one. Otherwise it joins a region with $BIZRA_INVITATION, as in a container. With
-// neither, it denies every call and says what to do, unless the program has asked for local mode. If no service
-// submits the outbox, this process does. It has no key of an approver or an operator.
 package sidecar
 
 import (
@@ -39,8 +33,8 @@ const (
 
 var errNotSetUp = errors.New("bizra is not set up")
 
-// Governor is a [govern.Governor] for the life of one process. It is safe for concurrent use.
-type Governor struct {
+// Sidecar is a [govern.Governor] for the life of one process. It is safe for concurrent use.
+type Sidecar struct {
 	log        io.Writer
 	stop       context.CancelFunc
 	background sync.WaitGroup
@@ -67,62 +61,62 @@ type Options struct {
 // Open opens the governor of this process, and takes the secret out of $BIZRA_INVITATION. It does not fail: it writes a
 // fault to log, and denies calls while that lasts. The caller must call Close. The end of the context does not stop it,
 // because a signal must not lose records.
-func Open(ctx context.Context, log io.Writer, opts Options) *Governor {
-	g := &Governor{log: log}
-	ctx, g.stop = context.WithCancel(context.WithoutCancel(ctx))
-	g.fault = g.open(ctx, takeInvitation(), opts)
+func Open(ctx context.Context, log io.Writer, opts Options) *Sidecar {
+	s := &Sidecar{log: log}
+	ctx, s.stop = context.WithCancel(context.WithoutCancel(ctx))
+	s.fault = s.open(ctx, takeInvitation(), opts)
 
 	// The lock passes to the goroutine, so that calls and Close wait for its attempt, but an MCP server starts at once.
-	if g.join != nil {
-		g.mu.Lock()
-		g.background.Go(func() {
-			defer g.mu.Unlock()
-			g.tryToJoin()
-			if g.fault != nil {
-				g.Warn("every call is denied until this works: %v", g.fault)
+	if s.join != nil {
+		s.mu.Lock()
+		s.background.Go(func() {
+			defer s.mu.Unlock()
+			s.tryToJoin()
+			if s.fault != nil {
+				s.Warn("every call is denied until this works: %v", s.fault)
 			}
 		})
-		return g
+		return s
 	}
 
 	// A program that only masks texts or derives effects needs no setup. Any other learns of it from its first call.
-	if g.fault != nil && !errors.Is(g.fault, errNotSetUp) {
-		g.Warn("every call is denied: %v", g.fault)
+	if s.fault != nil && !errors.Is(s.fault, errNotSetUp) {
+		s.Warn("every call is denied: %v", s.fault)
 	}
-	return g
+	return s
 }
 
 // open opens the user's home, or else prepares to join with an invitation. Local mode comes last.
-func (g *Governor) open(ctx context.Context, lineOrFile string, opts Options) (err error) {
+func (s *Sidecar) open(ctx context.Context, lineOrFile string, opts Options) (err error) {
 	named, _ := userhome.ForHook("guard") // a container may have no home folder
 	user, _ := os.UserHomeDir()
 
 	// An empty BIZRA_HOME must not hide the service.
 	places := []string{named, filepath.Join(user, ".bizra")}
 	places = slices.DeleteFunc(places, func(dir string) bool { return !filepath.IsAbs(dir) })
-	if g.home, err = openInstalled(places); err != nil {
+	if s.home, err = openInstalled(places); err != nil {
 		return err
 	}
 
 	switch {
-	case g.home != nil:
+	case s.home != nil:
 		if lineOrFile != "" {
-			g.Warn("ignoring %s, because bizra is set up in %s", connect.InvitationEnv, g.home.Dir)
+			s.Warn("ignoring %s, because bizra is set up in %s", connect.InvitationEnv, s.home.Dir)
 		}
 	case lineOrFile != "":
-		return g.prepareToJoin(ctx, lineOrFile, named)
+		return s.prepareToJoin(ctx, lineOrFile, named)
 	case opts.Local:
-		if g.home, err = openLocal(places); err != nil {
+		if s.home, err = openLocal(places); err != nil {
 			return err
 		}
-		g.Warn("local mode: the default rules apply, and the record stays in %s until `bizra up`", g.home.Dir)
+		s.Warn("local mode: the default rules apply, and the record stays in %s until `bizra up`", s.home.Dir)
 	default:
 		return fmt.Errorf("%w: run `bizra up`, or in a container set %s to a line from `bizra invite agent`. "+
 			"To try it without a setup, use `bizra.configure(local=True)` in Python, `configure({ local: true })` in "+
 			"TypeScript, or `bizra mcp --local`. Then start the program again", errNotSetUp, connect.InvitationEnv)
 	}
 
-	g.begin(ctx)
+	s.begin(ctx)
 	return nil
 }
 
@@ -140,15 +134,15 @@ func openInstalled(places []string) (*homedir.Home, error) {
 	return nil, nil
 }
 
-// prepareToJoin sets g.join. userHome is where a user's home would be.
-func (g *Governor) prepareToJoin(ctx context.Context, lineOrFile, userHome string) error {
+// prepareToJoin sets s.join. userHome is where a user's home would be.
+func (s *Sidecar) prepareToJoin(ctx context.Context, lineOrFile, userHome string) error {
 	box, err := newContainer(lineOrFile, userHome)
 	if err != nil {
 		return err
 	}
-	g.join = func() (err error) {
-		if g.agent, g.home, err = box.join(ctx); err == nil {
-			g.begin(ctx)
+	s.join = func() (err error) {
+		if s.agent, s.home, err = box.join(ctx); err == nil {
+			s.begin(ctx)
 		}
 		return err
 	}
@@ -156,45 +150,45 @@ func (g *Governor) prepareToJoin(ctx context.Context, lineOrFile, userHome strin
 }
 
 // begin starts to work with the home.
-func (g *Governor) begin(ctx context.Context) {
-	g.governor = govern.New(g.home)
+func (s *Sidecar) begin(ctx context.Context) {
+	s.governor = govern.New(s.home)
 
 	var err error
-	if g.owner, err = g.governor.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
-		g.Warn("if this process is killed, its running calls are not recorded: %s", record.Explain(err))
+	if s.owner, err = s.governor.OwnCalls(ctx); err != nil { // on a full disk, calls that only read must still run
+		s.Warn("if this process is killed, its running calls are not recorded: %s", record.Explain(err))
 	}
 
 	// A service that restarts must get the outbox back, so this process never holds it for long beside one.
 	// The same goes for the service that takes over a local home.
-	if !exists(g.home.Dir, settings.FileServiceLock) && !g.home.IsLocal() {
-		g.background.Go(func() { g.submit(ctx) })
+	if !exists(s.home.Dir, settings.FileServiceLock) && !s.home.IsLocal() {
+		s.background.Go(func() { s.submit(ctx) })
 	}
 }
 
 // tryToJoin makes one attempt. The caller holds mu.
-func (g *Governor) tryToJoin() {
-	g.fault = g.join()
-	g.failed = time.Now()
+func (s *Sidecar) tryToJoin() {
+	s.fault = s.join()
+	s.failed = time.Now()
 }
 
 // awaitHome returns nil if there is a home. A container that has not joined yet tries again.
-func (g *Governor) awaitHome() error {
+func (s *Sidecar) awaitHome() error {
 	asked := time.Now()
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	s.mu.Lock()
+	defer s.mu.Unlock()
 
 	// Calls that have waited for the same attempt share its result. Otherwise their timeouts would add up.
-	if g.fault != nil && g.join != nil && g.failed.Before(asked) {
-		g.tryToJoin()
+	if s.fault != nil && s.join != nil && s.failed.Before(asked) {
+		s.tryToJoin()
 	}
-	return g.fault
+	return s.fault
 }
 
 // lastFault is like awaitHome, but begins no attempt.
-func (g *Governor) lastFault() error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.fault
+func (s *Sidecar) lastFault() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.fault
 }
 
 func exists(dir, name string) bool {
@@ -203,20 +197,20 @@ func exists(dir, name string) bool {
 }
 
 // submit submits the outbox until the context ends. It reports only the first fault of a series.
-func (g *Governor) submit(ctx context.Context) {
+func (s *Sidecar) submit(ctx context.Context) {
 	failing := false
 	report := func(err error) {
 		if err != nil && !failing && ctx.Err() == nil {
-			g.Warn("records wait in %s until the region takes them: %v", g.home.Dir, g.plain(err))
+			s.Warn("records wait in %s until the region takes them: %v", s.home.Dir, s.plain(err))
 		}
 		failing = err != nil
 	}
-	report(g.governor.Drain(ctx, report))
+	report(s.governor.Drain(ctx, report))
 }
 
 // plain shortens an error of the network in a container. Its text has a made-up URL, which would mislead the reader.
-func (g *Governor) plain(err error) error {
-	if _, isOfNetwork := errors.AsType[*url.Error](err); isOfNetwork && g.agent != nil {
+func (s *Sidecar) plain(err error) error {
+	if _, isOfNetwork := errors.AsType[*url.Error](err); isOfNetwork && s.agent != nil {
 		return errNoAnswer
 	}
 	return err
@@ -225,16 +219,16 @@ func (g *Governor) plain(err error) error {
 var errNoAnswer = errors.New("the region does not answer")
 
 // Warn writes a line for the user to the log.
-func (g *Governor) Warn(format string, args ...any) {
-	_, _ = fmt.Fprintf(g.log, "bizra: "+format+"\n", args...) // there is no other place to report to
+func (s *Sidecar) Warn(format string, args ...any) {
+	_, _ = fmt.Fprintf(s.log, "bizra: "+format+"\n", args...) // there is no other place to report to
 }
 
 // name returns the agent that signs for a program. It is never an agent CLI, whose record and quota are its own.
-func (g *Governor) name(claimed string) string {
-	if g.agent != nil {
-		return g.agent.Name
+func (s *Sidecar) name(claimed string) string {
+	if s.agent != nil {
+		return s.agent.Name
 	}
-	sameID := func(cli *agentcli.CLI) bool { return g.home.AgentID(cli.Agent) == g.home.AgentID(claimed) }
+	sameID := func(cli *agentcli.CLI) bool { return s.home.AgentID(cli.Agent) == s.home.AgentID(claimed) }
 	if slices.ContainsFunc(agentcli.All(), sameID) {
 		return claimed + "-sdk"
 	}
@@ -242,12 +236,12 @@ func (g *Governor) name(claimed string) string {
 }
 
 // Before is [govern.Governor.Before].
-func (g *Governor) Before(ctx context.Context, c *policy.Call) govern.Decision {
+func (s *Sidecar) Before(ctx context.Context, c *policy.Call) govern.Decision {
 	own := *c
-	err := g.awaitHome()
+	err := s.awaitHome()
 	if err == nil {
-		own.Agent = g.name(c.Agent)
-		err = g.ready(ctx, own.Agent)
+		own.Agent = s.name(c.Agent)
+		err = s.ready(ctx, own.Agent)
 	}
 	if err != nil {
 		return govern.Decision{
@@ -256,96 +250,96 @@ func (g *Governor) Before(ctx context.Context, c *policy.Call) govern.Decision {
 		}
 	}
 
-	return g.governor.Before(ctx, &own)
+	return s.governor.Before(ctx, &own)
 }
 
 // ready returns an error unless there is a key and room for the agent, and there are rules.
-func (g *Governor) ready(ctx context.Context, agent string) error {
-	if g.agent != nil && !g.hasRules.Load() {
+func (s *Sidecar) ready(ctx context.Context, agent string) error {
+	if s.agent != nil && !s.hasRules.Load() {
 		ctx, cancel := context.WithTimeout(ctx, rulesTimeout)
 		defer cancel()
-		if err := g.home.AwaitRules(ctx); err != nil {
-			return fmt.Errorf("there are no rules yet: %w", g.plain(err))
+		if err := s.home.AwaitRules(ctx); err != nil {
+			return fmt.Errorf("there are no rules yet: %w", s.plain(err))
 		}
-		g.hasRules.Store(true)
+		s.hasRules.Store(true)
 	}
-	return cmp.Or(g.home.AddAgent(agent), g.home.Outbox().RoomFor(agent))
+	return cmp.Or(s.home.AddAgent(agent), s.home.Outbox().CheckRoomFor(agent))
 }
 
 // After is [govern.Governor.After], for a call that Before has allowed. It records the result even if the context has
 // ended.
-func (g *Governor) After(ctx context.Context, c *policy.Call, r govern.Result) error {
-	if err := g.lastFault(); err != nil {
+func (s *Sidecar) After(ctx context.Context, c *policy.Call, r govern.Result) error {
+	if err := s.lastFault(); err != nil {
 		return err
 	}
 	own := *c
-	own.Agent = g.name(c.Agent)
-	return g.governor.After(context.WithoutCancel(ctx), &own, r)
+	own.Agent = s.name(c.Agent)
+	return s.governor.After(context.WithoutCancel(ctx), &own, r)
 }
 
 // Prompt is [govern.Governor.Prompt] for a message with the role "user"; see [agentcli.Typed].
-func (g *Governor) Prompt(ctx context.Context, s record.Session, message string) error {
+func (s *Sidecar) Prompt(ctx context.Context, session record.Session, message string) error {
 	typed := agentcli.Typed(message)
 	if typed == "" {
 		return nil
 	}
-	if err := g.awaitHome(); err != nil {
+	if err := s.awaitHome(); err != nil {
 		return err
 	}
-	return g.governor.Prompt(ctx, s, typed)
+	return s.governor.Prompt(ctx, session, typed)
 }
 
 // Read is [govern.Governor.Read].
-func (g *Governor) Read(ctx context.Context, c *policy.Call, output []byte) error {
-	if err := g.lastFault(); err != nil {
+func (s *Sidecar) Read(ctx context.Context, c *policy.Call, output []byte) error {
+	if err := s.lastFault(); err != nil {
 		return err
 	}
 	own := *c
-	own.Agent = g.name(c.Agent)
-	return g.governor.Read(ctx, &own, output)
+	own.Agent = s.name(c.Agent)
+	return s.governor.Read(ctx, &own, output)
 }
 
 // End is [govern.Governor.End]. It records the end even if the context has ended.
-func (g *Governor) End(ctx context.Context, s record.Session) error {
-	if g.lastFault() != nil {
+func (s *Sidecar) End(ctx context.Context, session record.Session) error {
+	if s.lastFault() != nil {
 		return nil //nolint:nilerr // no call has run
 	}
-	s.Agent = g.name(s.Agent)
-	if g.home.AddAgent(s.Agent) != nil {
-		s.Agent = "" // the limit on names holds here too
+	session.Agent = s.name(session.Agent)
+	if s.home.AddAgent(session.Agent) != nil {
+		session.Agent = "" // the limit on names holds here too
 	}
-	return g.governor.End(context.WithoutCancel(ctx), s)
+	return s.governor.End(context.WithoutCancel(ctx), session)
 }
 
 // Close submits the outbox, unless a service does, even if the context has ended. Call it after the last End.
 // An error says how many records still wait; they are not lost.
-func (g *Governor) Close(ctx context.Context) error {
-	fault := g.lastFault() // an attempt to join that was cut off could leave a lease behind
-	g.stop()
-	g.background.Wait()
-	if g.agent != nil {
-		defer g.agent.Close()
+func (s *Sidecar) Close(ctx context.Context) error {
+	fault := s.lastFault() // an attempt to join that was cut off could leave a lease behind
+	s.stop()
+	s.background.Wait()
+	if s.agent != nil {
+		defer s.agent.Close()
 	}
-	if g.owner != nil {
-		defer g.owner.Close()
+	if s.owner != nil {
+		defer s.owner.Close()
 	}
-	if fault != nil || autostart.Running(filepath.Join(g.home.Dir, settings.FileServiceLock)) != 0 {
+	if fault != nil || autostart.Running(filepath.Join(s.home.Dir, settings.FileServiceLock)) != 0 {
 		return nil // Open or Before has reported it
 	}
-	if g.home.IsLocal() {
+	if s.home.IsLocal() {
 		return nil // the records wait for `bizra up`
 	}
 
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
 	defer cancel()
 
-	_, err := g.governor.Flush(ctx)
-	if errors.Is(g.plain(err), errNoAnswer) {
-		left, _ := g.home.Outbox().Len() // Flush has just counted them
+	_, err := s.governor.Flush(ctx)
+	if errors.Is(s.plain(err), errNoAnswer) {
+		left, _ := s.home.Outbox().Len() // Flush has just counted them
 		err = fmt.Errorf("%d records are not submitted: %w", left, errNoAnswer)
 	}
 	if err != nil {
-		return fmt.Errorf("%w. They stay in %s, and the next start submits them", err, g.home.Dir)
+		return fmt.Errorf("%w. They stay in %s, and the next start submits them", err, s.home.Dir)
 	}
 	return nil
 }

@@ -16,11 +16,11 @@ import (
 
 // TestAnswers compares answers with those that the real CLIs accepted in `make check-agent-clis`.
 func TestAnswers(t *testing.T) {
-	deny := Answer{Verdict: effect.Deny, Reason: "No <rm>."}
+	deny := Response{Verdict: effect.Deny, Reason: "No <rm>."}
 	denied := `{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"deny","permissionDecisionReason":"No \u003crm\u003e."}}`
 	for _, c := range []struct {
 		name, cli, event string
-		answer           Answer
+		answer           Response
 		want             string
 	}{
 		{"denial", Claude, "PreToolUse", deny, denied},
@@ -29,26 +29,26 @@ func TestAnswers(t *testing.T) {
 		{"denial", Qwen, "PreToolUse", deny, denied},
 		{"denial", OpenCode, "PreToolUse", deny, denied},
 		{"denial", Gemini, "BeforeTool", deny, `{"decision":"deny","reason":"No \u003crm\u003e."}`},
-		{"no opinion", Claude, "PreToolUse", Answer{}, `{}`},
+		{"no opinion", Claude, "PreToolUse", Response{}, `{}`},
 		{
 			"a denial without a reason, which Codex would ignore", Codex, "PreToolUse",
-			Answer{Verdict: effect.Deny},
+			Response{Verdict: effect.Deny},
 			`{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"deny","permissionDecisionReason":"No reason was given."}}`,
 		},
 		{
 			"allow, which Codex would take for a fault", Codex, "PreToolUse",
-			Answer{Verdict: effect.Allow, Reason: "x"},
+			Response{Verdict: effect.Allow, Reason: "x"},
 			`{}`,
 		},
 		{
 			"allow", Claude, "PreToolUse",
-			Answer{Verdict: effect.Allow, Reason: "x"},
+			Response{Verdict: effect.Allow, Reason: "x"},
 			`{"hookSpecificOutput":{"hookEventName":"PreToolUse","permissionDecision":"allow","permissionDecisionReason":"x"}}`,
 		},
-		{"ask a CLI that cannot", Qwen, "PreToolUse", Answer{Verdict: effect.Ask, Reason: "No <rm>."}, denied},
+		{"ask a CLI that cannot", Qwen, "PreToolUse", Response{Verdict: effect.Ask, Reason: "No <rm>."}, denied},
 		{
 			"context", Claude, "SessionStart",
-			Answer{Context: "c", Warning: "w"},
+			Response{Context: "c", Warning: "w"},
 			`{"systemMessage":"w","hookSpecificOutput":{"hookEventName":"SessionStart","additionalContext":"c"}}`,
 		},
 		{"a decision about what is over", Claude, "PostToolUse", deny, `{}`},
@@ -68,10 +68,10 @@ func (brokenPipe) Write([]byte) (int, error) { return 0, errors.New("broken pipe
 func TestUnwrittenDenialBlocks(t *testing.T) {
 	e := &Event{CLI: Claude, Name: "PreToolUse", Kind: BeforeTool}
 	var errOut bytes.Buffer
-	if code := (&Answer{Verdict: effect.Deny, Reason: "no"}).Write(e, brokenPipe{}, &errOut); code != ExitBlocked || !strings.Contains(errOut.String(), "no") {
+	if code := (&Response{Verdict: effect.Deny, Reason: "no"}).Write(e, brokenPipe{}, &errOut); code != ExitBlocked || !strings.Contains(errOut.String(), "no") {
 		t.Errorf("a denial that could not be written ended with %d, %q", code, errOut.String())
 	}
-	if code := (&Answer{}).Write(e, brokenPipe{}, &errOut); code != ExitFailed {
+	if code := (&Response{}).Write(e, brokenPipe{}, &errOut); code != ExitFailed {
 		t.Errorf("an answer without a decision that could not be written ended with %d", code)
 	}
 }
@@ -89,7 +89,7 @@ func TestProbe(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if a := e.Probe(); (a != nil) != probed || a != nil && !ProbeAnswered(a.Reason, nonce) {
+		if a := e.Probe(); (a != nil) != probed || a != nil && !ProbeResponded(a.Reason, nonce) {
 			t.Errorf("Probe of %q = %+v, want an answer with the nonce: %t", command, a, probed)
 		}
 	}
@@ -204,7 +204,7 @@ func FuzzEvent(f *testing.F) {
 			t.Fatalf("ParseEvent = %+v, %v; want an event, and no error but ErrEvent", e, err)
 		}
 		var out bytes.Buffer
-		if code := (&Answer{Verdict: effect.Deny, Reason: "no"}).Write(e, &out, &out); code != ExitDone {
+		if code := (&Response{Verdict: effect.Deny, Reason: "no"}).Write(e, &out, &out); code != ExitDone {
 			t.Fatalf("the denial of %+v ended with %d", e, code)
 		}
 	})

@@ -23,9 +23,9 @@ const (
 )
 
 // reader collects the usage and the tool calls of an answer. The backend may be hostile, and clients differ in how they
-// assemble a call. So the reader fails if a client could assemble one that is not judged.
+// assemble a call. So the reader fails if a client could assemble one that is not evaluated.
 type reader struct {
-	Answer
+	Response
 	request *Request
 	stream  bool
 	passes  bool     // there is no judge
@@ -98,7 +98,7 @@ func (s *reader) onDenialOfEvent(c *call, doc value, with func() []byte) {
 }
 
 // expect notes a form that some clients skip, or count differently. That is harmless in a text. But a client that skips
-// one piece of a call runs other arguments than were judged, so an answer with such a form may have no call.
+// one piece of a call runs other arguments than were evaluated, so an answer with such a form may have no call.
 func (s *reader) expect(ok bool, oddity string) {
 	if !ok {
 		s.oddity = oddity
@@ -353,7 +353,7 @@ func (s *reader) positionOf(choice int64, earlier *call) int64 {
 
 // joins reports whether the client gets a streamed call of Chat in one piece. OpenAI's SDK for Python keeps the first
 // list of calls as it is, and finds the call of a later piece by its place there. After an empty entry, or two entries
-// of one call, it would assemble other arguments than were judged.
+// of one call, it would assemble other arguments than were evaluated.
 func (s *reader) joins(c *call) bool { return s.shifted && c.entries > 1 }
 
 // wholePiece returns the first piece of a call with the content of all its pieces.

@@ -20,8 +20,8 @@ const (
 
 const reasonBytesMax = 4 << 10 // a reason may quote a long command
 
-// Answer is the hook's answer to an event.
-type Answer struct {
+// Response is the hook's response to an event.
+type Response struct {
 	// Verdict is about a tool call. "" leaves it to the CLI's own permissions, which is right for a harmless call.
 	// Allow also skips the CLI's own question to the user. If the CLI cannot ask the user ([Event.CanAsk]), Ask becomes
 	// Deny.
@@ -49,7 +49,7 @@ type specific struct {
 
 // Write writes the answer in the format of the event's CLI and returns the exit code. If a denial cannot be written,
 // the exit code blocks the call.
-func (a *Answer) Write(e *Event, out, errOut io.Writer) int {
+func (a *Response) Write(e *Event, out, errOut io.Writer) int {
 	o := a.output(e)
 	text, err := json.Marshal(o)
 	if err == nil {
@@ -66,7 +66,7 @@ func (a *Answer) Write(e *Event, out, errOut io.Writer) int {
 	}
 }
 
-func (a *Answer) output(e *Event) output {
+func (a *Response) output(e *Event) output {
 	inner := specific{Event: e.Name, Context: a.Context}
 	if e.Kind == BeforeTool && a.Verdict != "" {
 		inner.Decision = a.Verdict

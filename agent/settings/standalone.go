@@ -18,8 +18,8 @@ import (
 // A home without a user, such as the volume of a container, has no approver who signs its rules. It follows the
 // signatures of the operators, from the document of its invitation on; see chain.go.
 
-// Alone is the only agent of a home without a user.
-type Alone struct {
+// Standalone is the only agent of a home without a user.
+type Standalone struct {
 	AgentID string
 	CallKey []byte // shared by its replicas; see [Settings.CallSalt]
 	Key     *pci.PrivateKey
@@ -30,8 +30,8 @@ type Alone struct {
 	Document *federation.Document // in force when the agent joined
 }
 
-// CheckAlone returns an error if a folder belongs to a user.
-func CheckAlone(dir string) error {
+// CheckStandalone returns an error if a directory belongs to a user.
+func CheckStandalone(dir string) error {
 	for _, name := range []string{FileServiceLock, FileApprover, fileSigned} {
 		if !homefile.Missing(filepath.Join(dir, name)) {
 			return fmt.Errorf("%s is a user's home, or has an approver's key: choose an empty folder", dir)
@@ -40,17 +40,17 @@ func CheckAlone(dir string) error {
 	return nil
 }
 
-// OpenAlone opens a home that reaches its region as an agent. It refuses the home of a user, or of another region.
-func OpenAlone(dir string, agent Alone) (*Home, error) {
+// OpenStandalone opens a home that reaches its region as an agent. It refuses the home of a user, or of another region.
+func OpenStandalone(dir string, agent Standalone) (*Home, error) {
 	home, err := Open(dir)
 	if err != nil {
 		return nil, err
 	}
-	if err := CheckAlone(dir); err != nil {
+	if err := CheckStandalone(dir); err != nil {
 		return nil, err
 	}
 
-	if home.Protected() || (home.IsAlone() && home.Config.Nodes[0] != agent.URL) {
+	if home.Protected() || (home.IsStandalone() && home.Config.Nodes[0] != agent.URL) {
 		return nil, fmt.Errorf("%s has the records of another region: choose an empty folder", dir)
 	}
 	home.shared.region = agent.Client
@@ -59,19 +59,19 @@ func OpenAlone(dir string, agent Alone) (*Home, error) {
 	return home, nil
 }
 
-// IsAlone reports whether the home has no user. Its [Config.Name] is then the whole id of its only agent.
-func (s *Settings) IsAlone() bool { return s.Config.Alone && !s.Protected() }
+// IsStandalone reports whether the home has no user. Its [Config.Name] is then the whole id of its only agent.
+func (s *Settings) IsStandalone() bool { return s.Config.Standalone && !s.Protected() }
 
 // BelongsTo reports whether the home has the id and the key of an agent.
-func (s *Settings) BelongsTo(agent Alone) bool {
+func (s *Settings) BelongsTo(agent Standalone) bool {
 	key, err := pci.LoadKey(s.KeyPath(agent.AgentID))
 	return err == nil && key.Public() == agent.Key.Public() && s.Config.Name == agent.AgentID
 }
 
 // GiveTo replaces the configuration of the home by that of an agent, and stores the agent's key.
-func (h *Home) GiveTo(agent Alone) error {
+func (h *Home) GiveTo(agent Standalone) error {
 	err := h.Configure(func(c *Config) {
-		*c = Config{Nodes: []string{agent.URL}, Name: agent.AgentID, Person: agent.AgentID, Alone: true}
+		*c = Config{Nodes: []string{agent.URL}, Name: agent.AgentID, Person: agent.AgentID, Standalone: true}
 	})
 	if err != nil || h.BelongsTo(agent) {
 		return err
@@ -87,7 +87,7 @@ func (h *Home) GiveTo(agent Alone) error {
 // Nodes returns the URLs by which this process reaches the region. A person who opens the volume of a container does
 // not use the container's access, but $BIZRA_NODE, or else the service of `bizra up`.
 func (s *Settings) Nodes() []string {
-	if !s.IsAlone() || s.shared.region != nil {
+	if !s.IsStandalone() || s.shared.region != nil {
 		return s.Config.Nodes
 	}
 
