@@ -20,7 +20,9 @@ const attestVersion = 1
 // EncodeVote returns the [attestation.VoteCommand] for another region's signed checkpoint, under a version of the
 // federation document. proof shows that the checkpoint extends the region's lock.
 func EncodeVote(origin string, document int64, note []byte, proof tlog.TreeProof) []byte {
-	return encodeAttest(kindVote, &attestation.VoteCommand{Origin: origin, Document: document, Note: note, Proof: proof})
+	return encodeAttest(kindVote, &attestation.VoteCommand{
+		Origin: origin, Document: document, Note: note, Proof: proof,
+	})
 }
 
 // EncodeCertify returns the [attestation.CertifyCommand] for an own seal. The caller must have verified the note.

@@ -411,7 +411,7 @@ func (m *Machine) append(entry *entry.Entry, c *change) (Receipt, error) {
 
 	entry.AheadMillis = entry.TimeMillis - m.clock
 
-	// No mirror could get past an entry that [Parse] refuses. The ledger checks the size, with the same limit.
+	// No mirror could get past an entry that [entry.Parse] refuses. The ledger checks the size, with the same limit.
 	var err error
 	if m.written, err = entry.AppendChecked(m.written[:0]); err != nil {
 		return Receipt{}, fmt.Errorf("append entry %d: %w", entry.Index, err)

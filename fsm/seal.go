@@ -175,8 +175,8 @@ func (m *Machine) ApplyEntries(entries [][]byte) error {
 	return m.ApplyParsed(parsed, entries)
 }
 
-// ApplyParsed is [Machine.ApplyEntries] for parsed entries: parsed[i] is the result of [Parse] or
-// [ParseForReplay] for entries[i].
+// ApplyParsed is [Machine.ApplyEntries] for parsed entries: parsed[i] is the result of [entry.Parse] or
+// [entry.ParseForReplay] for entries[i].
 func (m *Machine) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
 	if m.stopped != nil {
 		return m.stopped

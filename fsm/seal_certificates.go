@@ -23,7 +23,9 @@ func (m *Machine) ApplyCertificate(signed []byte) (*attestation.Result, error) {
 		return nil, m.stopped
 	}
 
-	res := &attestation.Result{Kind: attestation.KindCertificate, Origin: m.cfg.Region, Refusal: attestation.RefusedSeal}
+	res := &attestation.Result{
+		Kind: attestation.KindCertificate, Origin: m.cfg.Region, Refusal: attestation.RefusedSeal,
+	}
 	c, err := checkpoint.ParseUnverified(signed)
 	if err != nil {
 		return res, nil //nolint:nilerr // a malformed note is a refusal, not a fault of this replica

@@ -153,7 +153,9 @@ func (l Ledgers) DocumentText(digest [32]byte) ([]byte, error) {
 
 // lockOn returns this region's lock on an origin.
 func (l Ledgers) lockOn(origin string) (checkpoint.TreeHead, error) {
-	lock, err := query(l, l.Region, func(v *fsm.View) (*attestation.Lock, error) { return v.Attestation().Lock(origin) })
+	lock, err := query(l, l.Region, func(v *fsm.View) (*attestation.Lock, error) {
+		return v.Attestation().Lock(origin)
+	})
 	if err != nil {
 		return checkpoint.TreeHead{}, err
 	}

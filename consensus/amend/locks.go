@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// The handover of locks is this protocol's view change; fsm/attestation/handover.go says why it is needed. After a region
-// has adopted a document, it
+// The handover of locks is this protocol's view change; fsm/attestation/handover.go says why it is needed. After a
+// region has adopted a document, it
 //
 //  1. publishes its locks in a report, like PBFT's VIEW-CHANGE message;
 //  2. waits for a quorum of reports, and takes over their locks. There is no primary, so each region computes its own
@@ -284,7 +284,9 @@ func (h *handover) hasSoundReport(complete int) bool {
 }
 
 // selectLocks returns how to move the locks on the given origins, and the origins that stay pending.
-func (l Ledgers) selectLocks(h *handover, origins []string) (moves []attestation.LockMove, pending []string, err error) {
+func (l Ledgers) selectLocks(
+	h *handover, origins []string,
+) (moves []attestation.LockMove, pending []string, err error) {
 	for _, origin := range origins {
 		lock, err := l.lockOn(origin)
 		if err != nil {

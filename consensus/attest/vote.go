@@ -137,7 +137,11 @@ func (m *Machine) recordEvidence(r *region) {
 		return
 	}
 	r.accused = proposal{1, m.now}
-	m.emit(Propose{Command: fsm.EncodeEvidence(r.name, r.evidence), Statement: attestation.KindEvidence, Origin: r.name})
+	m.emit(Propose{
+		Command:   fsm.EncodeEvidence(r.name, r.evidence),
+		Statement: attestation.KindEvidence,
+		Origin:    r.name,
+	})
 }
 
 // voteByMirror finds the next seal to vote for in the mirror, and its checkpoint. Votes are cast in order, so that each

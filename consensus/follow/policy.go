@@ -38,7 +38,9 @@ func (c *Mirror) peers() []peer.ID {
 
 // lock returns the lock of this node's region on the mirrored one.
 func (c *Mirror) lock() (checkpoint.TreeHead, error) {
-	lock, err := fsm.Query(c.set.cfg.Own, func(own *fsm.View) (*attestation.Lock, error) { return own.Attestation().Lock(c.region) })
+	lock, err := fsm.Query(c.set.cfg.Own, func(own *fsm.View) (*attestation.Lock, error) {
+		return own.Attestation().Lock(c.region)
+	})
 	if err != nil {
 		return checkpoint.TreeHead{}, err
 	}

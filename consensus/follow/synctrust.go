@@ -48,7 +48,9 @@ func (c *Mirror) inform(ctx context.Context, client *certificate.Client) error {
 // allowVouchers calls [certificate.Client.ForVote] for this mirror.
 func (c *Mirror) allowVouchers(ctx context.Context, client *certificate.Client) error {
 	cfg := &c.set.cfg
-	lock, err := fsm.Query(cfg.Own, func(own *fsm.View) (*attestation.Lock, error) { return own.Attestation().Lock(c.region) })
+	lock, err := fsm.Query(cfg.Own, func(own *fsm.View) (*attestation.Lock, error) {
+		return own.Attestation().Lock(c.region)
+	})
 	if err != nil {
 		return err
 	}

@@ -94,7 +94,9 @@ func (s *Service) answer(ctx context.Context, req *request) (*response, error) {
 }
 
 // Proof returns a verified consistency proof between two tree heads of an origin, from any voter that has both.
-func (s *Service) Proof(ctx context.Context, origin string, a, b checkpoint.TreeHead) (proof tlog.TreeProof, found bool) {
+func (s *Service) Proof(
+	ctx context.Context, origin string, a, b checkpoint.TreeHead,
+) (proof tlog.TreeProof, found bool) {
 	s.askAll(ctx, &request{Origin: origin, Heads: [2]checkpoint.TreeHead{a, b}}, func(_ []string, res *response) bool {
 		if !found && checkpoint.Consistent(a, b, res.Proof) {
 			proof = res.Proof

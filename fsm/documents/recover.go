@@ -53,7 +53,8 @@ func (c *Chain) checkAbandoned(ex *module.Exec, a *entry.RecoverAction) error {
 		return err
 	}
 	if a.Entries != ex.Index || a.Root != root {
-		return module.DenyUnrecorded(pci.RejectSchema, "the ledger has %d entries with root %x, but the proof names %d with root %x",
+		return module.DenyUnrecorded(pci.RejectSchema,
+			"the ledger has %d entries with root %x, but the proof names %d with root %x",
 			ex.Index, root[:], a.Entries, a.Root[:])
 	}
 

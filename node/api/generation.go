@@ -10,8 +10,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// A position in the ledger is only valid in one generation: see [documents.Generations]. Each answer from the ledger names
-// its generation, and each route that takes a position takes the generation too.
+// A position in the ledger is only valid in one generation: see [documents.Generations]. Each answer from the ledger
+// names its generation, and each route that takes a position takes the generation too.
 
 const generationForm = `(0|[1-9][0-9]{0,17}-[0-9]{1,18})`
 

@@ -93,7 +93,9 @@ func inclusion(v view, a args) (*wire.Inclusion, error) {
 }
 
 // bundle uses the newest certificate, because anyone with the document in force can verify it.
-func (s *Server) bundle(r *http.Request, a args) (*reply, error) {
+func (s *Server) bundle(
+	r *http.Request, a args,
+) (*reply, error) {
 	return s.readWaiting(r, a, func(v view, w *waitFor) (any, bool, error) {
 		e, err := v.entry(a)
 		if err != nil {
@@ -133,7 +135,9 @@ func (v view) expiredBundle(r *http.Request, w *waitFor, session string) (json.R
 }
 
 // bundle returns the bundle of an entry. With a state, it is the bundle of a session.
-func (v view) bundle(r *http.Request, seal *entry.Seal, index int64, state *entry.SessionProof) (json.RawMessage, error) {
+func (v view) bundle(
+	r *http.Request, seal *entry.Seal, index int64, state *entry.SessionProof,
+) (json.RawMessage, error) {
 	if err := v.mayShow(r, index); err != nil {
 		return nil, err
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // StoredMemory returns the memory that the entry stored. ok is false if it stored none. The memory's id is the digest
-// of the envelope, its author is the sender, and [View.Memory] has its owner.
+// of the envelope, its author is the sender, and the region's state has its owner.
 func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
 	if !e.Accepted(action.MemoryStore) {
 		return s, false

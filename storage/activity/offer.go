@@ -23,7 +23,9 @@ func (x *Index) Offer(proof *pci.Envelope, analysis *outcome.Analysis, r *fsm.Re
 		return
 	}
 
-	e := &entry.Entry{Kind: entry.KindProof, Region: r.Region, Index: r.Index, TimeMillis: r.TimeMillis, Envelope: proof}
+	e := &entry.Entry{
+		Kind: entry.KindProof, Region: r.Region, Index: r.Index, TimeMillis: r.TimeMillis, Envelope: proof,
+	}
 	e.Analysis = analysis
 	e.AheadMillis = r.AheadMillis
 	e.Outcome.Code = r.Code

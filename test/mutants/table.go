@@ -40,8 +40,12 @@ func mutants() []mutant {
 			tests: []string{"./fsm", "-run", "Vote|Lock"},
 		},
 		{
-			name:  "5. only people restart a lock: a new generation begins without one",
-			edits: []edit{{"fsm/attestation/lock.go", "kept = checkpoint.KeptHead(now.Keeps)", "kept = checkpoint.TreeHead{}"}},
+			name: "5. only people restart a lock: a new generation begins without one",
+			edits: []edit{{
+				"fsm/attestation/lock.go",
+				"kept = checkpoint.KeptHead(now.Keeps)",
+				"kept = checkpoint.TreeHead{}",
+			}},
 			tests: []string{"./fsm", "-run", "Vote|Lock"},
 		},
 		{
