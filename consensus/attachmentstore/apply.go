@@ -43,7 +43,7 @@ func ExtensionBytes(texts []attachment.Text) (size int) {
 }
 
 // Apply stores the attachments of a Raft entry that the state machine has applied, given its receipts. They are durable
-// in Texts only after [Store.Sync].
+// in [Log.Attachments] only after [Store.Sync].
 func (l *Log) Apply(log *raft.Log, receipts []fsm.Receipt) error {
 	block, _ := recorded(log.Extensions, receipts)
 	l.noteApplied(log.Index, block)

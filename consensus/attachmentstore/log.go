@@ -24,7 +24,7 @@ var ErrReleased = errors.New("the attachments of the Raft entry were released")
 // Log is a Raft log store whose entries carry attachments in their extensions. An attachment takes three steps:
 //
 //  1. [Log.StoreLogs] stages it in a synced file. The underlying log gets only its place.
-//  2. [Log.Apply] copies it to Texts if its proof got a ledger entry. That copy is not synced; see [Log.Restore].
+//  2. [Log.Apply] copies it to Attachments if its proof got a ledger entry. That copy is not synced; see [Log.Restore].
 //  3. [Log.Release] overwrites the staged copy, once a Raft snapshot covers the entry.
 //
 // It is safe for concurrent use.
@@ -37,7 +37,7 @@ type Log struct {
 	released uint64 // the Raft entries up to this index have no staged attachments
 
 	mu      sync.Mutex
-	applied map[uint64]entryRange // by Raft index: where its attachments are in Texts
+	applied map[uint64]entryRange // by Raft index: where its records are in Attachments
 }
 
 // entryRange is an inclusive range of ledger entries. It is empty if first > last.

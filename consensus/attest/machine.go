@@ -87,7 +87,7 @@ type own struct {
 	received    int64     // entries covered by the latest certificate that was received but not yet applied
 	seals       []*sealed // signed but not certified, oldest first, at most fsm.UncertifiedSealsMax
 	proposed    proposal  // of a certificate
-	needsKeys   bool      // the region gives no votes, see [fsm.View.NeedsKeys]
+	needsKeys   bool      // the region gives no votes, see [documents.View.NeedsKeys]
 }
 
 // sealed is a checkpoint of this region that is not certified yet.

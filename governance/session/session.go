@@ -96,7 +96,7 @@ func Unopened(st Step) Session {
 
 func (st *Step) tip(state State) Tip { return Tip{Hash: st.Digest, State: state, Index: st.Index} }
 
-// Node returns the node that the step makes, with the given state. The caller adds Via, Data and Judged.
+// Node returns the node that the step makes, with the given state. The caller adds Via, Data and Evaluation.
 func (st *Step) Node(state State) *Node {
 	n := &Node{
 		Index:      st.Index,

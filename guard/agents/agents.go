@@ -29,18 +29,18 @@ type CLI struct {
 	Package string // name that npx runs, without its scope
 
 	// Dir has the user's settings, and is relative to the home. If DirVariable is set, its value takes the place
-	// of the home and of Replaces, the leading part of Folder.
+	// of the home and of Replaces, the leading part of Dir.
 	Dir            string
 	DirVariable    string
 	Replaces       string
 	OtherVariables []string // further variables that give the CLI other settings
 
-	UserHook    string // file that gets the hook, relative to Folder
+	UserHook    string // file that gets the hook, relative to Dir
 	ProjectHook string // the same for one project, relative to it
 	ManagedHook string // the same for all users of a machine; "" if the CLI has no such file
 	MacDir      string // takes the place of ManagedHook's directory on macOS; may be ""
 
-	UserSettings    []string // further files that decide what the agent may do, relative to Folder
+	UserSettings    []string // further files that decide what the agent may do, relative to Dir
 	ProjectSettings []string // the same, relative to a project
 	Credentials     []string // relative to the home
 	SecretSettings  string   // one of the Credentials that also has settings, such as MCP servers; may be ""

@@ -49,7 +49,7 @@ func IsBlocked(decision string) bool {
 // Call is one action of an agent, or one that it was not allowed to do: a tool call, or an action of a program that
 // uses an SDK.
 //
-// A region knows only what agents sign. It does not know Folder, Project, Command and Part: only the agent's own
+// A region knows only what agents sign. It does not know Dir, Project, Command and Part: only the agent's own
 // machine has them.
 type Call struct {
 	ID     string `json:"id"`     // index of the call's entry, or an id in the log of this machine
@@ -117,7 +117,7 @@ type Call struct {
 	// A call of a model has the tool "model", and an audit of a response has the tool "audit".
 	Inference      *Inference     `json:"inference,omitempty"`
 	Response       *ModelResponse `json:"answered,omitempty"`      // missing until the response has ended
-	ResponseDigest string         `json:"answer_digest,omitempty"` // digest of the proof that has Answered
+	ResponseDigest string         `json:"answer_digest,omitempty"` // digest of the proof that has Response
 	Audit          *Audit         `json:"audit,omitempty"`
 }
 
