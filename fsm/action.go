@@ -18,10 +18,8 @@ import (
 	"github.com/bizra/bizra/protocol/pattern"
 )
 
-// Limits of payload.data.
-const (
-	wordsBytesMax = 1024
-)
+// wordsBytesMax limits a field of payload.data that names one of a few values.
+const wordsBytesMax = 1024
 
 // parsedAction is the parsed payload.data of a proof. Only the fields for its name are set.
 type parsedAction struct {
@@ -61,7 +59,7 @@ type handler struct {
 }
 
 // handlerOf is the table of handlers. It returns the zero handler for an unknown action.
-func handlerOf(name string) handler { //nolint:funlen // one row for each action
+func handlerOf(name string) handler {
 	switch name {
 	case action.SessionOpen:
 		return handler{(*parsedAction).readOpen, (*Machine).applySessionStep}

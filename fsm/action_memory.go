@@ -32,14 +32,14 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 // judgeMemory applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
 // An approval that the memory names must be valid even if no rule asks, see [Machine.judgeFate].
 func (m *Machine) judgeMemory(eval *evaluation) error {
-	w := &eval.act.call
+	signed := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
-	verdict := w.ApplyRules(m.policy.applied.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
-	eval.violation = w.Forbidden
+	verdict := signed.ApplyRules(m.policy.applied.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
+	eval.violation = signed.Forbidden
 
 	// A memory could carry what misled the agent into later sessions.
 	if eval.standing.BreakerOpen() && verdict != effect.Deny {
-		w.Hold(fate.BreakerRule(), &eval.out.Details)
+		signed.Hold(fate.BreakerRule(), &eval.out.Details)
 		verdict = effect.Ask
 	}
 
@@ -48,11 +48,11 @@ func (m *Machine) judgeMemory(eval *evaluation) error {
 		return limits.err
 	case verdict == effect.Deny:
 		return module.Deny(pci.RejectFateViolation, reasonFateRule)
-	case verdict == effect.Ask && !w.Approval.Given:
+	case verdict == effect.Ask && !signed.Approval.Given:
 		return m.requireApproval(eval)
-	case !w.Approval.Given:
+	case !signed.Approval.Given:
 		return nil
-	case w.Approval.Call != *w.Request:
+	case signed.Approval.Call != *signed.Request:
 		return module.Deny(pci.RejectFateViolation, outcome.ReasonApprovalDiffers)
 	}
 	return approvals.Spend(m.exec(), eval.attempt())

@@ -29,9 +29,9 @@ func (a *parsedAction) posesAsCall() bool {
 		return false
 	}
 
-	w := &a.call
-	involvesPerson := w.Approval.Given || w.Approval.Click || w.Request != nil
-	return len(w.Effects) > 0 || w.Tool != "" || len(w.Amounts) > 0 || involvesPerson
+	signed := &a.call
+	involvesPerson := signed.Approval.Given || signed.Approval.Click || signed.Request != nil
+	return len(signed.Effects) > 0 || signed.Tool != "" || len(signed.Amounts) > 0 || involvesPerson
 }
 
 // judgeFate is the FATE gate. It scores only tool calls, because other transitions have nothing to measure.
@@ -168,15 +168,15 @@ func JudgeStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	}
 
 	var step StepDecision
-	w := &act.call
-	facts := w.Establish(&call, &step.Details, func(rule *effect.Rule) *outcome.Excess {
-		return w.Excess(&rule.Above, 0)
+	signed := &act.call
+	facts := signed.Establish(&call, &step.Details, func(rule *effect.Rule) *outcome.Excess {
+		return signed.Excess(&rule.Above, 0)
 	})
-	step.Targets = w.Rating()
+	step.Targets = signed.Rating()
 	step.Fate = new(fate.Evaluate(&facts, call.Policy.FateMin))
 
 	step.Reason = finalDenial(step.Fate)
-	needsApproval := !step.Fate.Passed || w.Request != nil || w.Approval.Given
+	needsApproval := !step.Fate.Passed || signed.Request != nil || signed.Approval.Given
 	if step.Reason == "" && needsApproval {
 		step.Reason = outcome.ReasonApprovalNeeded
 	}

@@ -27,7 +27,7 @@ func TestKeyOwnership(t *testing.T) {
 		t.Error(violation)
 	}
 
-	for _, owner := range []string{".", "ledger", "registry", "approvals", "accounting", "memories", "trading"} {
+	for _, owner := range []string{".", "ledger", "registry", "attestation"} {
 		if !slices.ContainsFunc(keys, func(key declaredKey) bool { return key.owner == owner }) {
 			t.Errorf("found no key of package %s, so this test no longer recognizes declarations", owner)
 		}

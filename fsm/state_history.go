@@ -9,9 +9,12 @@ import (
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/ntu"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // For each session, the store has the index of the entry that changed it last, and the session's record under that
@@ -248,6 +251,28 @@ func addParents(merged map[shortHead]bool, merge *entry.Entry) error {
 		merged[shorten(p)] = true
 	}
 	return nil
+}
+
+// SessionState is a session with its NTU state and its budget.
+type SessionState struct {
+	session.Session
+	NTU    *ntu.State // nil before the first reported result
+	Failed int64      // number of reported failures
+	Budget outcome.Budget
+}
+
+func (r *sessionRecord) state(con *constitution.Constitution) (*SessionState, error) {
+	s := &SessionState{Session: r.Session, Failed: r.Failed, Budget: r.budget(con)}
+	if len(r.Unit) > 0 {
+		u, err := r.unit()
+		if err != nil {
+			return nil, fmt.Errorf("read the unit of session %q: %w", r.Session.ID, err)
+		}
+		state := u.State()
+		s.NTU = &state
+	}
+
+	return s, nil
 }
 
 // Session returns the session with an id, or [ErrNotFound].
