@@ -54,7 +54,7 @@ func (a *parsedAction) changesRegion() bool {
 type handler struct {
 	// read parses payload.data without looking at the state. It reports mistakes with [pci.Object.Failf].
 	read func(*parsedAction, *pci.Object)
-	// apply writes the action's changes to scratch, after [Machine.judge] has checked its sender.
+	// apply writes the action's changes to scratch, after [Machine.evaluate] has checked its sender.
 	apply func(*Machine, *evaluation) error
 }
 
@@ -88,7 +88,7 @@ func handlerOf(name string) handler {
 	case action.RegionRules:
 		return handler{(*parsedAction).readRegionRules, (*Machine).replaceRegionRules}
 	case action.AttachmentErase:
-		return handler{(*parsedAction).readErase, (*Machine).eraseTexts}
+		return handler{(*parsedAction).readErase, (*Machine).eraseAttachments}
 	case action.RegionConfirm:
 		return handler{(*parsedAction).readConfirm, (*Machine).confirmCheckpoint}
 	case action.RegionRecover:

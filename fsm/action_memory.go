@@ -26,12 +26,12 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 	if err := memories.Store(m.exec(), &eval.sender.Agent, eval.env.Digest(), &eval.act.memory); err != nil {
 		return err
 	}
-	return m.judgeMemory(eval)
+	return m.checkMemoryRules(eval)
 }
 
-// judgeMemory applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
-// An approval that the memory names must be valid even if no rule asks, see [Machine.judgeFate].
-func (m *Machine) judgeMemory(eval *evaluation) error {
+// checkMemoryRules applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
+// An approval that the memory names must be valid even if no rule asks, see [Machine.checkFate].
+func (m *Machine) checkMemoryRules(eval *evaluation) error {
 	signed := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}
 	verdict := signed.ApplyRules(m.policy.applied.Rules, new(eval.sender.Agent.Who()), &eval.out.Details, limits.count)
@@ -65,7 +65,7 @@ func (m *Machine) forgetMemory(eval *evaluation) (err error) {
 	return err
 }
 
-func (m *Machine) eraseTexts(eval *evaluation) error {
+func (m *Machine) eraseAttachments(eval *evaluation) error {
 	return memories.Erase(m.exec(), &eval.act.erase)
 }
 

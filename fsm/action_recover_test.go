@@ -117,7 +117,7 @@ func TestRecoveryIsRefused(t *testing.T) {
 			if rec := r.offer(proof, next.Document.Canonical()); rec.Code != c.code || rec.HasEntry != c.entry {
 				t.Errorf("%v, entry %v: %s; want %v, entry %v", rec.Code, rec.HasEntry, rec.Message(), c.code, c.entry)
 			}
-			if g := r.m.InForce().Regions[0].Generation; g != 0 {
+			if g := r.m.ActiveDocument().Regions[0].Generation; g != 0 {
 				t.Errorf("generation %d is in force", g)
 			}
 		})
@@ -145,7 +145,7 @@ func (r *rig) decided(next *fsmtest.Federation) (adopted bool) {
 	}
 
 	r.apply(fsm.EncodeDocumentStep(r.now, &step, next.Document.Canonical()))
-	if adopted = r.m.InForce().Digest() == v.Digest; adopted {
+	if adopted = r.m.ActiveDocument().Digest() == v.Digest; adopted {
 		r.fed = next
 	}
 	return adopted

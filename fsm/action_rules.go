@@ -35,7 +35,7 @@ func (m *Machine) replaceRegionRules(eval *evaluation) error {
 
 // loadPolicy puts the rules of the document in force together with those of the region.
 func (m *Machine) loadPolicy() error {
-	policy := &documentInForce{
+	policy := &activeDocument{
 		digest:     m.doc.Digest(),
 		doc:        m.doc,
 		policyHash: m.limits.PolicyHash,
@@ -60,7 +60,7 @@ func (m *Machine) loadPolicy() error {
 
 	policy.applied = m.constitution.Policy(layer)
 	m.policy = policy
-	m.inForce.Store(policy)
+	m.active.Store(policy)
 	return nil
 }
 

@@ -68,7 +68,7 @@ func (m *Machine) applySession(eval *evaluation) error {
 	if err := current.CheckHeads(step); err != nil {
 		return err
 	}
-	if err := m.judgeFate(eval); err != nil {
+	if err := m.checkFate(eval); err != nil {
 		return err
 	}
 

@@ -295,7 +295,7 @@ func (c *chooser) operates(action string) map[string]any {
 	case "region.rules":
 		return c.r.layerData("- {name: few, ask: {does: run}, above: {limit: 1, per: hour}}")
 	case "region.confirm":
-		return inMarket("document", fmt.Sprintf("%x", c.r.m.InForce().Digest()), "origin", "b", "replaces", "",
+		return inMarket("document", fmt.Sprintf("%x", c.r.m.ActiveDocument().Digest()), "origin", "b", "replaces", "",
 			"checkpoint", fmt.Sprint(c.count(), ":", key))
 	case "region.voter":
 		return inMarket("op", rapid.SampledFrom([]string{"add", "remove", "transfer"}).Draw(c.rt, "op"), "node", key, "name", c.text(80))

@@ -70,7 +70,7 @@ func TestAdoption(t *testing.T) {
 	if !rec.Accepted() || !rec.HasEntry || rec.Index != opened.Index+1 {
 		t.Fatalf("adoption: %+v", rec)
 	}
-	if d := r.m.InForce(); d.Version != 2 || d.Digest() != next.Document.Digest() {
+	if d := r.m.ActiveDocument(); d.Version != 2 || d.Digest() != next.Document.Digest() {
 		t.Fatalf("version %d is in force", d.Version)
 	}
 
@@ -95,7 +95,7 @@ func TestAdoption(t *testing.T) {
 	r.want(pci.Success, a.Sign("session.open", open("s2"), ""))
 
 	// The same proof again gives its first receipt, and changes nothing.
-	if again := r.offer(proof, next.Document.Canonical()); !again.Repeated || again.Index != rec.Index || r.m.InForce().Version != 2 {
+	if again := r.offer(proof, next.Document.Canonical()); !again.Repeated || again.Index != rec.Index || r.m.ActiveDocument().Version != 2 {
 		t.Fatalf("adopted again: %+v", again)
 	}
 
@@ -140,7 +140,7 @@ func TestAdoption(t *testing.T) {
 	}
 
 	r.open() // after a restart it is in force as well
-	if r.m.InForce().Version != 3 {
+	if r.m.ActiveDocument().Version != 3 {
 		t.Error("a restart lost the document")
 	}
 }
@@ -260,7 +260,7 @@ func TestAdoptionRefused(t *testing.T) {
 				t.Fatalf("got %v %q, entry %v; want %v %q, entry %v",
 					rec.Code, rec.Reason, rec.HasEntry, c.code, c.says, c.entry)
 			}
-			if r.m.InForce().Version != 1 || r.size() > before && !c.entry {
+			if r.m.ActiveDocument().Version != 1 || r.size() > before && !c.entry {
 				t.Fatal("a refused document changed something")
 			}
 
@@ -450,7 +450,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 			if c.takes < r.size() {
 				return
 			}
-			if root, err := m.StateRoot(); err != nil || m.InForce().Version != 3 {
+			if root, err := m.StateRoot(); err != nil || m.ActiveDocument().Version != 3 {
 				t.Fatal(err)
 			} else if own, err := r.m.StateRoot(); err != nil || own != root {
 				t.Fatalf("another state: %x and %x, %v", own, root, err)
@@ -482,7 +482,7 @@ func TestEntriesAcrossAnAdoption(t *testing.T) {
 	}
 	defer m.Close()
 
-	if err := m.ApplyEntries(entries); err != nil || m.InForce().Version != 3 {
+	if err := m.ApplyEntries(entries); err != nil || m.ActiveDocument().Version != 3 {
 		t.Fatal(err)
 	}
 	if err := m.OfferDocument(make([]byte, federation.DocumentBytesMax+1)); !errors.Is(err, documents.ErrUntrusted) {

@@ -37,7 +37,7 @@ func TestStepsTowardADocument(t *testing.T) {
 	if rec := approval(next, action.FederationAdopt); rec.Reason != "needs-quorum" {
 		t.Fatalf("adoption by one region: %+v", rec)
 	}
-	if rec := approval(next, action.FederationApprove); !rec.Accepted() || r.m.InForce().Version != 1 {
+	if rec := approval(next, action.FederationApprove); !rec.Accepted() || r.m.ActiveDocument().Version != 1 {
 		t.Fatalf("approval: %+v", rec)
 	}
 	if c, err := r.view().Documents().Choice(); err != nil || len(c.Approvals) != 1 || c.Approvals[0].Digest != next.Document.Digest() {
@@ -251,7 +251,7 @@ func TestStepsTowardADocument(t *testing.T) {
 	}
 
 	r.fed = other
-	if d := r.m.InForce(); d.Digest() != second {
+	if d := r.m.ActiveDocument(); d.Digest() != second {
 		t.Fatalf("version %d is in force", d.Version)
 	}
 	if c, err := r.view().Documents().Choice(); err != nil || c.Round() != 0 || len(c.Approvals) > 0 {

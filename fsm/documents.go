@@ -81,14 +81,14 @@ func (m *Machine) stepDocument(payload []byte) error {
 // appendStep appends the entry of a step that was taken. next is the document that it adopts, or nil.
 func (m *Machine) appendStep(step *entry.DocumentStep, next *federation.Document, logTime int64) error {
 	m.adopting = next
-	if err := m.putInForce(logTime); err != nil {
+	if err := m.activateDocument(logTime); err != nil {
 		return err
 	}
 	return m.appendOwn(entry.KindDocument, logTime, entry.Outcome{Step: step})
 }
 
-// putInForce puts the document in force that the current entry adopts, if there is one.
-func (m *Machine) putInForce(logTime int64) error {
+// activateDocument puts the document in force that the current entry adopts, if there is one.
+func (m *Machine) activateDocument(logTime int64) error {
 	next := m.adopting
 	m.adopting = nil
 	if next == nil {
@@ -150,18 +150,18 @@ func (m *Machine) OfferDocument(canonical []byte) error {
 	return nil
 }
 
-// Holds returns the digest of [Config.Own], which a peer need not send. ok is false if Own is nil.
-func (m *Machine) Holds() (digest [32]byte, ok bool) {
+// OwnDocumentDigest returns the digest of [Config.Own], which a peer need not send. ok is false if Own is nil.
+func (m *Machine) OwnDocumentDigest() (digest [32]byte, ok bool) {
 	if m.cfg.Own == nil {
 		return digest, false
 	}
 	return m.cfg.Own.Digest(), true
 }
 
-// InForce returns the federation document in force, or nil before genesis. Any goroutine may call it. It may already
-// return a document whose entry is not committed yet.
-func (m *Machine) InForce() *federation.Document {
-	if d := m.inForce.Load(); d != nil {
+// ActiveDocument returns the active federation document, or nil before genesis. Any goroutine may call it. It may
+// already return a document whose entry is not committed yet.
+func (m *Machine) ActiveDocument() *federation.Document {
+	if d := m.active.Load(); d != nil {
 		return d.doc
 	}
 	return nil

@@ -13,21 +13,21 @@ import (
 // hexOf is [hex.EncodeToString] with one allocation instead of two for a hash.
 func hexOf(b []byte) string { return string(hex.AppendEncode(make([]byte, 0, 64), b)) }
 
-// receiptOf returns the receipt of the entry's proof. inForce may be nil.
-func receiptOf(e *entry.Entry, inForce *documentInForce) Receipt {
+// receiptOf returns the receipt of the entry's proof. active may be nil.
+func receiptOf(e *entry.Entry, active *activeDocument) Receipt {
 	out := &e.Outcome
 	rec := Receipt{
 		Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: out.Code, Reason: out.Reason,
 		Region: e.Region, HasEntry: true, Index: e.Index, TimeMillis: e.TimeMillis, Action: e.Envelope.Payload.Action,
 		AgentID: e.Envelope.Sender.AgentID, Details: out.Details, AheadMillis: e.AheadMillis,
 	}
-	if inForce == nil {
+	if active == nil {
 		return rec
 	}
 
-	con := &inForce.doc.Constitution
+	con := &active.doc.Constitution
 	if out.Reason == reasonPolicy {
-		rec.PolicyHash = inForce.policyHash
+		rec.PolicyHash = active.policyHash
 	}
 
 	claims := &e.Envelope.Metadata
@@ -41,8 +41,8 @@ func receiptOf(e *entry.Entry, inForce *documentInForce) Receipt {
 	}
 
 	// The message of a rule is known only while the constitution that judged the proof is in force.
-	if out.Ruling != nil && inForce.policyHash == e.Envelope.Payload.PolicyHash {
-		rec.RuleMessage = ruleMessage(inForce.applied.Rules, out.Ruling)
+	if out.Ruling != nil && active.policyHash == e.Envelope.Payload.PolicyHash {
+		rec.RuleMessage = ruleMessage(active.applied.Rules, out.Ruling)
 		if rec.Action == action.MemoryStore && out.Reason == outcome.ReasonApprovalNeeded {
 			s := memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data))
 			rec.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."

@@ -56,7 +56,7 @@ func (m *Machine) checkAnalysis(eval *evaluation) error {
 
 // Policy returns the active policy, or nil before genesis. Any goroutine may call it.
 func (m *Machine) Policy() *constitution.Policy {
-	if active := m.inForce.Load(); active != nil {
+	if active := m.active.Load(); active != nil {
 		return active.applied
 	}
 	return nil

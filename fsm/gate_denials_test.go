@@ -64,7 +64,7 @@ func TestAnUnreadableTallyStopsTheMachine(t *testing.T) {
 	}
 }
 
-func TestJudgeStepPredictsDenials(t *testing.T) {
+func TestEvaluateStepPredictsDenials(t *testing.T) {
 	const notJudged = "effects-not-judged"
 	con := fsmtest.Constitution("version: 4\nrules:\n" + refundsLimit)
 	amounts := func(n int64) map[string]any { return map[string]any{"amount": n * effect.AmountUnit} }
@@ -91,7 +91,7 @@ func TestJudgeStepPredictsDenials(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := fsm.JudgeStep(toolcall.Context{Policy: con.Policy(nil), ClaimedSNR: 1}, data); err != nil || got.Reason != c.reason {
+		if got, err := fsm.EvaluateStep(toolcall.Context{Policy: con.Policy(nil), ClaimedSNR: 1}, data); err != nil || got.Reason != c.reason {
 			t.Errorf("%s: got the reason %q, %v; want %q", name, got.Reason, err, c.reason)
 		}
 	}

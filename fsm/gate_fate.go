@@ -34,8 +34,8 @@ func (a *parsedAction) posesAsCall() bool {
 	return len(signed.Effects) > 0 || signed.Tool != "" || len(signed.Amounts) > 0 || involvesPerson
 }
 
-// judgeFate is the FATE gate. It scores only tool calls, because other transitions have nothing to measure.
-func (m *Machine) judgeFate(eval *evaluation) error {
+// checkFate is the FATE gate. It scores only tool calls, because other transitions have nothing to measure.
+func (m *Machine) checkFate(eval *evaluation) error {
 	if eval.act.posesAsCall() {
 		return module.Deny(pci.RejectFateViolation, reasonEffectsState)
 	}
@@ -149,9 +149,9 @@ type StepDecision struct {
 	Message         string // Reason as a sentence
 }
 
-// JudgeStep applies the FATE gate to payload.data of a session.transition, without a ledger. So no limit counts as
+// EvaluateStep applies the FATE gate to payload.data of a session.transition, without a ledger. So no limit counts as
 // used, and no signed approval as valid. The error is a [*pci.Reject] if the data is malformed.
-func JudgeStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
+func EvaluateStep(call toolcall.Context, data pci.Value) (StepDecision, error) {
 	fields := pci.ReadObject(data)
 	act := parsedAction{name: action.SessionTransition}
 	act.readStep(fields)

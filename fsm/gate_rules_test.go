@@ -26,7 +26,7 @@ func computing(session string, effects []effect.Effect, more ...any) map[string]
 	return to(session, "computing", append(more, "effects", asMembers(effects))...)
 }
 
-func TestRulesJudgeStepsIntoComputing(t *testing.T) {
+func TestRulesEvaluateStepsIntoComputing(t *testing.T) {
 	r := newRig(t, fsmtest.New(1, 3, fsmtest.Rules))
 	a := r.attended("alice")
 	head := r.walk(a, "s", "active").Head

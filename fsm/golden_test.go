@@ -607,7 +607,7 @@ func (g *golden) summary() string {
 
 	var b strings.Builder
 	fmt.Fprintf(&b, "state version %d\ncommands %d, sha256 %x\nreceipts sha256 %x\n",
-		fsm.NewestStateVersion, g.commands, g.log.Sum(nil), g.receipts.Sum(nil))
+		fsm.LatestStateVersion, g.commands, g.log.Sum(nil), g.receipts.Sum(nil))
 	var codes []pci.Code
 	for c := range g.codes {
 		codes = append(codes, c)

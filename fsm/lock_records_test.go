@@ -86,7 +86,7 @@ func TestReportIsCompleteOnlyAfterAFinishedHandover(t *testing.T) {
 func wantDueLocks(t *testing.T, m *fsm.Machine, locks string) {
 	t.Helper()
 	want := `{"complete":true,"locks":{` + locks + `},"pending":[]}`
-	got, err := fsm.Query(m, func(v *fsm.View) ([32]byte, error) { return v.DueReport(m.InForce().Version) })
+	got, err := fsm.Query(m, func(v *fsm.View) ([32]byte, error) { return v.DueReport(m.ActiveDocument().Version) })
 	if err != nil || got != federation.DigestOf([]byte(want)) {
 		t.Errorf("DueReport = %x, %v; want the digest of %s", got, err, want)
 	}

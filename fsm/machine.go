@@ -73,7 +73,7 @@ type Machine struct {
 
 	// [Machine.reload] resets these three.
 	loadedState
-	rulesInForce
+	activeRules
 	currentCall
 
 	buffers
@@ -99,13 +99,13 @@ type loadedState struct {
 	pending map[string]bool
 }
 
-// rulesInForce follows from the state version and the federation document in force. It is zero before genesis.
-type rulesInForce struct {
+// activeRules follows from the state version and the federation document in force. It is zero before genesis.
+type activeRules struct {
 	version      *StateVersion
 	doc          *federation.Document
 	region       *federation.Region
 	constitution *constitution.Constitution
-	policy       *documentInForce
+	policy       *activeDocument
 	limits       pci.Thresholds
 }
 
@@ -129,7 +129,7 @@ type buffers struct {
 
 // published is what views read, on any goroutine.
 type published struct {
-	inForce   atomic.Pointer[documentInForce]
+	active    atomic.Pointer[activeDocument]
 	committed atomic.Pointer[marketAt] // as of the last commit
 	lastHead  atomic.Pointer[headAt]
 }
@@ -188,7 +188,7 @@ func (m *Machine) reload() (err error) {
 	m.loadedState = loadedState{sessions: newSessionCache(), pending: map[string]bool{}}
 	m.registry = registry.New(&m.head.Access, approvals.ForgetAccount)
 	m.accounts = accounting.New(&m.head.SelfRegistered)
-	m.rulesInForce = rulesInForce{}
+	m.activeRules = activeRules{}
 	m.currentCall = currentCall{}
 
 	if m.log, err = ledger.Open(m.st); err != nil {
@@ -237,7 +237,7 @@ func (m *Machine) loadDocument() (err error) {
 	if m.version, err = m.cfg.stateVersion(m.head.StateVersion, ""); err != nil {
 		return err
 	}
-	if was := m.inForce.Load(); was != nil && was.digest == m.head.DocumentDigest {
+	if was := m.active.Load(); was != nil && was.digest == m.head.DocumentDigest {
 		return m.adopt(was.doc)
 	}
 
@@ -265,8 +265,8 @@ func (m *Machine) parseDocument(text []byte) (*federation.Document, error) {
 	return federation.Parse(text)
 }
 
-// documentInForce is the parsed document in force. Parsing one takes long, mostly because of the constitution's rules.
-type documentInForce struct {
+// activeDocument is the parsed document in force. Parsing one takes long, mostly because of the constitution's rules.
+type activeDocument struct {
 	digest     [32]byte
 	doc        *federation.Document
 	policyHash string

@@ -71,7 +71,7 @@ func Predict(
 	}
 	decision.HashDiffers = claims.PolicyHash != "" && claims.PolicyHash != decision.PolicyHash
 	if actionName == action.SessionTransition {
-		step, err := JudgeStep(toolcall.Context{
+		step, err := EvaluateStep(toolcall.Context{
 			Policy:     policy.Policy(layer),
 			Analysis:   analysis,
 			Who:        claims.Who,

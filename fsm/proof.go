@@ -147,7 +147,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 	eval.out.Targets = eval.act.call.Rating()
 
 	accessBefore := m.head.Access
-	err = m.judge(eval)
+	err = m.evaluate(eval)
 	if err != nil {
 		m.head.Access = accessBefore // the head is not part of scratch
 	}
@@ -187,7 +187,7 @@ func (m *Machine) decide(eval *evaluation, res *Result) (limited bool, err error
 		return false, err
 	default:
 		m.scratch.Merge()
-		if err := m.putInForce(eval.at.Log); err != nil {
+		if err := m.activateDocument(eval.at.Log); err != nil {
 			return false, err
 		}
 		m.reportVoters(eval.act, res)
@@ -319,9 +319,9 @@ func (m *Machine) findSender(eval *evaluation) (sender, error) {
 	return sender{Sender: agent}, err
 }
 
-// judge runs the gates whose denials make an entry. Then it applies the action to scratch. Its denials have a reason
+// evaluate runs the gates whose denials make an entry. Then it applies the action to scratch. Its denials have a reason
 // from reasons.go.
-func (m *Machine) judge(eval *evaluation) error {
+func (m *Machine) evaluate(eval *evaluation) error {
 	if err := m.checkClaims(eval); err != nil {
 		return err
 	}

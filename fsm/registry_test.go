@@ -280,7 +280,7 @@ func FuzzApply(f *testing.F) {
 		fed.Agent("x", start).Sign("session.transition", to("s", "active"), strings.Repeat("0", 64)).Canonical(),
 	}))
 	f.Add(fsm.EncodeGenesis(start, fed.Document.Canonical()))
-	f.Add(fsm.EncodeRaise(start, fsm.NewestStateVersion+1, "1.0.0"))
+	f.Add(fsm.EncodeRaise(start, fsm.LatestStateVersion+1, "1.0.0"))
 	next := fed.Next(fsmtest.Stricter)
 	f.Add(fsm.EncodeAdopt(start, fed.Operator("a", start).Sign(action.FederationAdopt, next.Adopts(), "").Canonical(), next.Document.Canonical()))
 	f.Add(fsm.EncodeDocumentStep(start, &entry.DocumentStep{Step: entry.StepPrepare, Version: 2, Round: 1}, nil))

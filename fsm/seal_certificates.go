@@ -74,8 +74,8 @@ func (v *View) CertifiedSize() (int64, error) {
 	return s.Size, nil
 }
 
-// NewestCertificate returns the newest certificate of the region's ledger and its seal, or a nil seal if there is none.
-func (v *View) NewestCertificate() (*entry.Seal, []byte, error) {
+// LatestCertificate returns the newest certificate of the region's ledger and its seal, or a nil seal if there is none.
+func (v *View) LatestCertificate() (*entry.Seal, []byte, error) {
 	next, err := v.Attestation().Certified()
 	if err != nil || next == 0 {
 		return nil, nil, err
@@ -89,7 +89,7 @@ func (v *View) NewestCertificate() (*entry.Seal, []byte, error) {
 // certificate alone, as in a federation of one region. The document in force does not tell, because it may be newer
 // than the certificate.
 func (v *View) AttestedSize() (int64, error) {
-	seal, note, err := v.NewestCertificate()
+	seal, note, err := v.LatestCertificate()
 	signatures := bytes.Count(note, []byte("\n— "))
 	if err != nil || signatures < 2 {
 		return 0, err

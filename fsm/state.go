@@ -8,9 +8,9 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 )
 
-// NewestStateVersion is the newest state version that this program knows. The genesis entry of a ledger names the
+// LatestStateVersion is the newest state version that this program knows. The genesis entry of a ledger names the
 // version in force, and later entries can raise it.
-const NewestStateVersion = 4
+const LatestStateVersion = 4
 
 // head is the part of the state that every entry changes.
 type head struct {

@@ -21,7 +21,7 @@ type StateVersion struct {
 
 // KnownStateVersions returns the state versions that this program can execute, oldest first and without gaps. It must
 // keep every released version, because re-executing a ledger from its first entry needs them all.
-func KnownStateVersions() []StateVersion { return []StateVersion{{Number: NewestStateVersion}} }
+func KnownStateVersions() []StateVersion { return []StateVersion{{Number: LatestStateVersion}} }
 
 // check refuses an action that this version no longer has.
 func (v *StateVersion) check(name string) error {
@@ -72,12 +72,12 @@ func (c *Config) stateVersion(version int64, program string) (*StateVersion, err
 	}
 }
 
-// EncodeGenesis returns the command that creates the ledger with a federation document, under [NewestStateVersion].
+// EncodeGenesis returns the command that creates the ledger with a federation document, under [LatestStateVersion].
 func EncodeGenesis(stampMillis int64, document []byte) []byte {
 	return mustEncode(command{
 		Kind:        kindGenesis,
 		StampMillis: stampMillis,
-		Payload:     append(binary.AppendVarint(nil, NewestStateVersion), document...),
+		Payload:     append(binary.AppendVarint(nil, LatestStateVersion), document...),
 	})
 }
 

@@ -17,7 +17,7 @@ import (
 // nextVersions are the rules of a program that knows one more version. That version forbids branches.
 func nextVersions() []fsm.StateVersion {
 	return append(fsm.KnownStateVersions(), fsm.StateVersion{
-		Number:  fsm.NewestStateVersion + 1,
+		Number:  fsm.LatestStateVersion + 1,
 		Retired: []string{"session.branch"},
 	})
 }
@@ -52,17 +52,17 @@ func (r *rig) raised(to int64) {
 }
 
 func TestStateVersionIsRaised(t *testing.T) {
-	const next = fsm.NewestStateVersion + 1
+	const next = fsm.LatestStateVersion + 1
 	r := newRig(t, fsmtest.New(1, 3))
 	r.restart(nextVersions())
 	a := r.registered("alice")
 	r.want(pci.Success, r.branched(a, "before"))
 	late := r.branched(a, "late")
 	size := r.size()
-	for _, version := range []int64{0, -1, fsm.NewestStateVersion - 1, fsm.NewestStateVersion, next + 1} {
+	for _, version := range []int64{0, -1, fsm.LatestStateVersion - 1, fsm.LatestStateVersion, next + 1} {
 		r.apply(fsm.EncodeRaise(r.now, version, "9.1.0"))
 		if r.size() != size {
-			t.Fatalf("a step from version %d to %d made an entry", fsm.NewestStateVersion, version)
+			t.Fatalf("a step from version %d to %d made an entry", fsm.LatestStateVersion, version)
 		}
 	}
 	r.raised(next)
@@ -93,7 +93,7 @@ func TestStateVersionIsRaised(t *testing.T) {
 
 // TestAProgramThatIsTooOldStopsBeforeTheRaise: a newer program then continues from there.
 func TestAProgramThatIsTooOldStopsBeforeTheRaise(t *testing.T) {
-	const next = fsm.NewestStateVersion + 1
+	const next = fsm.LatestStateVersion + 1
 	r := newRig(t, fsmtest.New(1, 3))
 	a := r.registered("alice")
 	size := r.size()

@@ -37,9 +37,9 @@ type View struct {
 	lastHead   *atomic.Pointer[headAt]
 	proofIndex *proofIndex
 	sealed     *sealed
-	doc        *documentInForce // when the view was opened; nil before genesis
-	market     *marketAt        // when the view was opened; nil if it had not been computed
-	done       func()           // called once the view is closed; may be nil
+	doc        *activeDocument // when the view was opened; nil before genesis
+	market     *marketAt       // when the view was opened; nil if it had not been computed
+	done       func()          // called once the view is closed; may be nil
 }
 
 // View opens a view of the current state. Any goroutine may call it.
@@ -54,7 +54,7 @@ func (m *Machine) Viewer() func(st store.Store) (*View, error) {
 		lastHead:   &m.lastHead,
 		proofIndex: m.proofIndex,
 		sealed:     &m.sealed,
-		doc:        m.inForce.Load(),
+		doc:        m.active.Load(),
 		market:     m.committed.Load(),
 	}
 	return v.on

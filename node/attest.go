@@ -150,7 +150,7 @@ func (n *Node) certificateReceived(l attest.NewCertificate) {
 // node may have it.
 func (n *Node) restoreCertificate() {
 	err := n.Read(func(v *fsm.View) error {
-		seal, note, err := v.NewestCertificate()
+		seal, note, err := v.LatestCertificate()
 		if err == nil && seal != nil {
 			n.certificates.Add(attest.NewCertificate{Origin: n.home.Identity.Region, Size: seal.Size, Note: note})
 		}

@@ -203,8 +203,8 @@ type Memo struct {
 // MemberState is the state of a member, with what the rest of the node reads from it.
 type MemberState interface {
 	readreplica.State
-	// InForce is [fsm.Machine.InForce], ProveCertified [fsm.Machine.ProveCertified].
-	InForce() *federation.Document
+	// ActiveDocument is [fsm.Machine.ActiveDocument], ProveCertified [fsm.Machine.ProveCertified].
+	ActiveDocument() *federation.Document
 	ProveCertified(sessionID string) (*entry.SessionProof, error)
 }
 

@@ -59,7 +59,7 @@ const (
 func TestKeptHomes(t *testing.T) {
 	check.E2E(t)
 
-	present := filepath.Join(keptDir, fmt.Sprintf("state-%d.tar.gz", fsm.NewestStateVersion))
+	present := filepath.Join(keptDir, fmt.Sprintf("state-%d.tar.gz", fsm.LatestStateVersion))
 	if *keepHome {
 		makeKept(t, present)
 	}

@@ -37,7 +37,7 @@ type sharedMachine struct {
 
 type readableMachine interface {
 	readindex.Machine
-	InForce() *federation.Document
+	ActiveDocument() *federation.Document
 	ProveCertified(sessionID string) (*entry.SessionProof, error)
 }
 
@@ -113,7 +113,7 @@ func (s *state) setCurrent(o *sharedMachine, size int64) *sharedMachine {
 
 // reportDocument calls adoptDocument if the document in force has changed.
 func (o *sharedMachine) reportDocument() {
-	if d := o.machine.InForce(); d != nil && d != o.reported {
+	if d := o.machine.ActiveDocument(); d != nil && d != o.reported {
 		o.reported = d
 		o.owner.node.adoptDocument(d)
 	}

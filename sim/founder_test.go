@@ -232,7 +232,7 @@ func (w *testbed) certifiedOfA(t *testing.T) (c *checkpoint.Checkpoint) {
 	w.attested(t, time.Minute, "a", w.submit(t, "a", 3))
 	w.quiet(t, 10*time.Second)
 	check.NoError(t, w.Nodes("a")[0].Running().Read(func(v *fsm.View) error {
-		_, note, err := v.NewestCertificate()
+		_, note, err := v.LatestCertificate()
 		check.NoError(t, err)
 		c, _, err = certificate.Verify(note, w.Fed.Document)
 		return err

@@ -165,7 +165,7 @@ func (w *testbed) certifyUnaudited(t *testing.T) (certified *checkpoint.Checkpoi
 	w.quiet(t, 10*time.Second)
 
 	check.NoError(t, w.Leader("a").Read(func(v *fsm.View) error {
-		_, note, err := v.NewestCertificate()
+		_, note, err := v.LatestCertificate()
 		check.NoError(t, err)
 		certified, _, err = certificate.Verify(note, w.Fed.Document)
 		return err
@@ -329,7 +329,7 @@ func (i *impostor) show(byRegion map[string]*handLedger) {
 	handlers := map[string]network.StreamHandler{}
 	for reader, side := range byRegion {
 		access := p2p.NewAccess(p2p.AccessConfig{Region: side.region})
-		check.NoError(side.t, access.SetDocument(side.m.InForce()))
+		check.NoError(side.t, access.SetDocument(side.m.ActiveDocument()))
 		i.servers = append(i.servers, follow.Serve(follow.ServerConfig{
 			Host: i, Access: access, Region: side.region, Logger: slog.New(slog.DiscardHandler),
 			Source: follow.Source{

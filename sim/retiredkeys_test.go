@@ -86,7 +86,7 @@ func TestVotesOnAForgedChainDoNotCountOnTheTrueOne(t *testing.T) {
 	check.E2E(t)
 
 	withForgedChainInB(t, func(t *testing.T, w *testbed, a *impostor, side *sideLedger) {
-		forged := side.m.InForce()
+		forged := side.m.ActiveDocument()
 		side.apply(fsm.EncodeTakeLocks(forged.Version, nil))
 
 		for i, victim := range []string{"c", "d"} {
@@ -125,7 +125,7 @@ func withForgedChainInB(t *testing.T, run func(*testing.T, *testbed, *impostor, 
 		w.awaitHandover(t, "a", "c", "d")
 
 		for range 2 {
-			active := side.m.InForce()
+			active := side.m.ActiveDocument()
 			next := active.Next()
 			next.Constitution.Thresholds.IhsanMin += 0.001
 			commit := federation.Vote{Version: next.Version, Round: 1, Commit: true, Digest: next.Digest()}
@@ -144,7 +144,7 @@ func withForgedChainInB(t *testing.T, run func(*testing.T, *testbed, *impostor, 
 		w.cutOff(false, "a", "b")
 		<-time.After(5 * time.Minute)
 
-		if w.Nodes("b")[0].Running().Document().Digest() != side.m.InForce().Digest() {
+		if w.Nodes("b")[0].Running().Document().Digest() != side.m.ActiveDocument().Digest() {
 			t.Fatal("b has not adopted the forged document")
 		}
 		run(t, w, a, side)

@@ -75,7 +75,7 @@ func (w *testbed) versionStatus(t *testing.T, n *world.Node) outcome.StateVersio
 // TestRollingUpgrade upgrades a federation node by node. A region uses the next state version once all its voters and a
 // quorum of the regions know it. Nodes that are late are named before. Later they stop, and say what to do.
 func TestRollingUpgrade(t *testing.T) {
-	const next = fsm.NewestStateVersion + 1
+	const next = fsm.LatestStateVersion + 1
 	change := func(c *world.Config) {
 		c.OwnLedgers, c.ReadReplicas = true, 1
 	}
@@ -95,7 +95,7 @@ func TestRollingUpgrade(t *testing.T) {
 		w.upgradeRegion(t, "a")
 		w.upgradeRegion(t, "b")
 		w.quiet(t, 2*time.Minute)
-		if s := w.versionStatus(t, w.Leader("a")); s.Active != fsm.NewestStateVersion || s.Known != next || !slices.Equal(s.WaitsFor, []string{"region c", "region d"}) {
+		if s := w.versionStatus(t, w.Leader("a")); s.Active != fsm.LatestStateVersion || s.Known != next || !slices.Equal(s.WaitsFor, []string{"region c", "region d"}) {
 			t.Errorf("with two regions of four: %+v", s)
 		}
 

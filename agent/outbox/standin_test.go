@@ -40,7 +40,7 @@ func FuzzStandIn(f *testing.F) {
 		step, err := pci.FromGo(fields)
 		succeed(t, err)
 
-		verdict, err := fsm.JudgeStep(toolcall.Context{Policy: rules.Policy(nil), ClaimedSNR: 1}, step)
+		verdict, err := fsm.EvaluateStep(toolcall.Context{Policy: rules.Policy(nil), ClaimedSNR: 1}, step)
 		if err != nil || verdict.Reason != "" {
 			t.Errorf("the stand-in of %q gets %+v (%v), want that it passes", data, verdict, err)
 		}

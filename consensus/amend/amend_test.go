@@ -159,7 +159,7 @@ func (w *world) proof(v federation.Vote) (list []federation.Endorsement) {
 // step lets a region take the next step, with what it knows of the others: all, or something older.
 func (w *world) step(name string, late, stale bool) {
 	r := w.honest[name]
-	if r.Machine.InForce().Version > 1 {
+	if r.Machine.ActiveDocument().Version > 1 {
 		return
 	}
 
@@ -173,7 +173,7 @@ func (w *world) step(name string, late, stale bool) {
 
 	for _, other := range w.names() {
 		all := w.history[other]
-		if w.honest[other].Machine.InForce().Version > 1 {
+		if w.honest[other].Machine.ActiveDocument().Version > 1 {
 			if !stale {
 				f.Decided = w.decision(other)
 			}
@@ -237,7 +237,7 @@ func (w *world) text(digest [32]byte) []byte {
 // adopted returns the digests of the documents that honest regions have adopted, and how many regions have.
 func (w *world) adopted() (digests [][32]byte, regions int) {
 	for _, name := range w.names() {
-		if d := w.honest[name].Machine.InForce(); d.Version == 2 {
+		if d := w.honest[name].Machine.ActiveDocument(); d.Version == 2 {
 			digests = append(digests, d.Digest())
 		}
 	}
@@ -257,7 +257,7 @@ func TestRegionsChooseOneDocument(t *testing.T) {
 			names := w.names()
 			for range 120 {
 				name := names[r.IntN(len(names))]
-				if r.IntN(12) == 0 && w.honest[name].Machine.InForce().Version == 1 {
+				if r.IntN(12) == 0 && w.honest[name].Machine.ActiveDocument().Version == 1 {
 					w.approve(name, w.next[r.IntN(len(w.next))])
 				} else {
 					w.step(name, r.IntN(4) == 0, true)
@@ -269,7 +269,7 @@ func TestRegionsChooseOneDocument(t *testing.T) {
 			}
 
 			for _, name := range names {
-				if w.honest[name].Machine.InForce().Version == 1 {
+				if w.honest[name].Machine.ActiveDocument().Version == 1 {
 					w.approve(name, w.next[0])
 				}
 			}

@@ -75,7 +75,7 @@ func newCluster(t *testing.T, regions int, changes ...func(*federation.Document)
 		}
 
 		c.regions[name] = &leader{Region: r, driver: &amend.Driver{
-			Ledgers:    amend.Ledgers{Region: name, Document: r.Machine.InForce, Read: read},
+			Ledgers:    amend.Ledgers{Region: name, Document: r.Machine.ActiveDocument, Read: read},
 			FetchProof: c.fetchProof,
 			CosignKey:  func() (pci.Signer, error) { return c.fed.Cosign[name], nil },
 			Log:        slog.New(slog.DiscardHandler),
@@ -151,9 +151,9 @@ func (c *cluster) adopt(next *fsmtest.Federation) {
 		if l.offline || !was.SameLedger(next.Document, name) {
 			continue
 		}
-		if taken, err := l.View().Attestation().LocksTaken(); err != nil || !taken || l.Machine.InForce().Version != next.Document.Version {
+		if taken, err := l.View().Attestation().LocksTaken(); err != nil || !taken || l.Machine.ActiveDocument().Version != next.Document.Version {
 			c.t.Fatalf("region %s has version %d, want %d. It has taken over the locks: %v, %v",
-				name, l.Machine.InForce().Version, next.Document.Version, taken, err)
+				name, l.Machine.ActiveDocument().Version, next.Document.Version, taken, err)
 		}
 	}
 }

@@ -46,7 +46,7 @@ func (c *cluster) grow(size int64) ledger.View {
 	b := c.regions["b"]
 	b.Now += 600_000 // a new sender repeats the nonces of the last one
 	operator := c.fed.Operator("b", b.Now)
-	operator.Follow(b.Machine.InForce())
+	operator.Follow(b.Machine.ActiveDocument())
 	for b.Machine.Size() < size {
 		b.Accept(operator.Register("b", c.fed.Agent(fmt.Sprint("agent-", b.Machine.Size()), b.Now)))
 	}
@@ -161,7 +161,7 @@ func TestFormerVoterCannotForgeAReport(t *testing.T) {
 	for _, l := range []*leader{thief, thief, a, a, a} { // adopt, report, take over
 		l.driver.Poll(t.Context(), l)
 	}
-	if got := thief.Machine.InForce().Version; got != 2 {
+	if got := thief.Machine.ActiveDocument().Version; got != 2 {
 		t.Fatalf("the thief's ledger has version %d, want 2", got)
 	}
 	if c.vote("a", other, 30) == "" {
@@ -245,7 +245,7 @@ func TestDriversReadmitOnlyTheLockedLedger(t *testing.T) {
 		})
 		c.settle()
 
-		if adopted := c.regions["a"].Machine.InForce().Version == 2; adopted != truthful {
+		if adopted := c.regions["a"].Machine.ActiveDocument().Version == 2; adopted != truthful {
 			t.Errorf("the document is truthful: %v, and was adopted: %v", truthful, adopted)
 		}
 	}
@@ -274,7 +274,7 @@ func TestReportsFromLaterDocuments(t *testing.T) {
 		a.driver.Poll(t.Context(), a)
 	}
 	c.fed = third
-	if got := a.Machine.InForce().Version; got != third.Document.Version {
+	if got := a.Machine.ActiveDocument().Version; got != third.Document.Version {
 		t.Fatalf("region a has version %d, want %d", got, third.Document.Version)
 	}
 	if c.vote("a", other, 30) == "" {

@@ -55,9 +55,9 @@ func TestAnUnverifiedMirrorEndsNoHandover(t *testing.T) {
 				c.settle()
 
 				a := c.regions["a"]
-				if taken, err := a.View().Attestation().LocksTaken(); err != nil || taken != want || a.Machine.InForce().Version != 2 {
+				if taken, err := a.View().Attestation().LocksTaken(); err != nil || taken != want || a.Machine.ActiveDocument().Version != 2 {
 					t.Errorf("region a has version %d, and has taken over the locks: %t (%v); want 2 and %t",
-						a.Machine.InForce().Version, taken, err, want)
+						a.Machine.ActiveDocument().Version, taken, err, want)
 				}
 			}
 

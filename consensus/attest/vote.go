@@ -208,7 +208,7 @@ func (m *Machine) advanceLock(origin *region, mirror *fsm.View) error {
 		return nil
 	}
 
-	seal, _, err := mirror.NewestCertificate()
+	seal, _, err := mirror.LatestCertificate()
 	if err != nil || seal == nil || seal.Size <= origin.lock.Size {
 		return err
 	}

@@ -86,7 +86,7 @@ func TestFollowersGoThroughAdoptions(t *testing.T) {
 				o.adopt(func(d *federation.Document) { d.Constitution.Rules = nil }).grow(3).seal()
 				pass(time.Second)
 				sameAs(t, o, r.replica)
-				if d := r.replica.InForce(); d.Version != 4 || r.f.Status().Diverged != "" || n.opened("v1") != 1 {
+				if d := r.replica.ActiveDocument(); d.Version != 4 || r.f.Status().Diverged != "" || n.opened("v1") != 1 {
 					t.Fatalf("version %d is in force after %d streams: %+v", d.Version, n.opened("v1"), r.f.Status())
 				}
 

@@ -38,8 +38,8 @@ type Replica interface {
 	ApplyParsed(parsed []*entry.Entry, entries [][]byte) error
 	ApplySeal(s *entry.Seal) error
 	OfferDocument(canonical []byte) error
-	// Holds returns the digest of the document that the replica already has.
-	Holds() (digest [32]byte, ok bool)
+	// OwnDocumentDigest returns the digest of the document that the replica already has.
+	OwnDocumentDigest() (digest [32]byte, ok bool)
 	Size() int64
 	View() (*fsm.View, error)
 }

@@ -128,7 +128,7 @@ func (v *verifier) verifySeal(ctx context.Context, doc *federation.Document) (si
 	var note []byte
 	err = fsm.WithView(v.replica, func(mirror *fsm.View) error {
 		var err1, err2 error
-		certified, note, err1 = mirror.NewestCertificate()
+		certified, note, err1 = mirror.LatestCertificate()
 		last, err2 = mirror.LastSeal()
 		return errors.Join(err1, err2)
 	})

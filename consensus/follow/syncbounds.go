@@ -37,7 +37,7 @@ func (f *Follower) bounds() (b bounds, err error) {
 
 // ownCertificate returns what a replica of this node's region is bound to: its latest certified checkpoint.
 func ownCertificate(v *fsm.View) (checkpoint.TreeHead, error) {
-	seal, _, err := v.NewestCertificate()
+	seal, _, err := v.LatestCertificate()
 	if err != nil || seal == nil {
 		return checkpoint.TreeHead{}, err
 	}

@@ -74,7 +74,7 @@ func (o *agingOrigin) handler() handler {
 // certificate implements [MirrorsConfig.Certificate].
 func (o *agingOrigin) certificate(string) (size int64, note []byte) {
 	_ = fsm.WithView(o.m, func(v *fsm.View) error {
-		seal, signed, err := v.NewestCertificate()
+		seal, signed, err := v.LatestCertificate()
 		if seal != nil {
 			size = seal.Size
 			note = signed

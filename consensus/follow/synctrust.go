@@ -87,7 +87,7 @@ func (a *syncAttempt) verifyAgain(ctx context.Context) error {
 	}
 
 	err = fsm.WithView(imported, func(v *fsm.View) error {
-		_, note, err := v.NewestCertificate()
+		_, note, err := v.LatestCertificate()
 		if err := errors.Join(err, client.FollowLedger(v.Documents())); err != nil {
 			return err
 		}

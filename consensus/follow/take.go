@@ -71,7 +71,7 @@ func leaveReason(err error) *fault {
 func (f *Follower) request() *requestBody {
 	b := &requestBody{Region: f.cfg.Region, From: f.at.size, SealsFrom: max(f.at.size, f.at.sealedSize+1)}
 	b.PrefersSnapshot = f.prefersSnapshot()
-	if digest, ok := f.cfg.Replica.Holds(); ok {
+	if digest, ok := f.cfg.Replica.OwnDocumentDigest(); ok {
 		b.Holds = digest[:]
 	}
 	if f.cfg.once {

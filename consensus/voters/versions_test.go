@@ -35,7 +35,7 @@ func (r *versionRaft) RaiseVersion(version int64, _ string) error {
 }
 
 func TestWhenTheNextVersionIsActivated(t *testing.T) {
-	const now, next = fsm.NewestStateVersion, fsm.NewestStateVersion + 1
+	const now, next = fsm.LatestStateVersion, fsm.LatestStateVersion + 1
 	a := testregion.New(t, fsmtest.New(4, 3), "a")
 	voters := a.Document().Regions[0].Voters
 	quorum := map[string]int64{"b": next, "c": next}

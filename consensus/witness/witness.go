@@ -174,7 +174,7 @@ func (w *Client) ask(ctx context.Context, x *witness) error {
 
 // newest returns the next request for a witness, or nil if there is nothing new.
 func (w *Client) newest(view *fsm.View, to *witness) (req *request, err error) {
-	seal, cert, err := view.NewestCertificate()
+	seal, cert, err := view.LatestCertificate()
 	if err != nil || seal == nil {
 		return nil, err
 	}

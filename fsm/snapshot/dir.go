@@ -125,7 +125,7 @@ func (f *Dir) Update(ctx context.Context, state fsm.ViewOpener) ([]Info, error) 
 			return nil, err
 		}
 
-		seal, _, err := view.NewestCertificate()
+		seal, _, err := view.LatestCertificate()
 		if err != nil || seal == nil || !isDue(list, seal) {
 			return list, err
 		}

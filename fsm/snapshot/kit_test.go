@@ -39,7 +39,7 @@ type origin struct {
 
 func newOrigin(t testing.TB) *origin {
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration, fsmtest.Lenient, fsmtest.Market, fsmtest.ShortHistory)
-	versions := append(fsm.KnownStateVersions(), fsm.StateVersion{Number: fsm.NewestStateVersion + 1})
+	versions := append(fsm.KnownStateVersions(), fsm.StateVersion{Number: fsm.LatestStateVersion + 1})
 	o := &origin{
 		t: t, st: newStore(), fed: fed, folder: NewDir(t.TempDir()), now: 20_000 * fsmtest.DayMillis,
 		cfg:   fsm.Config{Region: "a", Own: fed.Document, StateVersions: versions},
@@ -62,7 +62,7 @@ func newAged(t testing.TB) *origin {
 	o.walk("long", 170)
 	o.submit(o.operator, action.AttachmentErase, map[string]any{"region": "a", "session": "expired"}, "")
 	o.adopt()
-	o.apply(fsm.EncodeRaise(o.now, fsm.NewestStateVersion+1, "test"))
+	o.apply(fsm.EncodeRaise(o.now, fsm.LatestStateVersion+1, "test"))
 	o.walk("reused", 20)
 
 	for range 4 {

@@ -310,7 +310,7 @@ func (r *Relay) anchor(ctx context.Context) error {
 
 	// The view is closed before the request, because the parent may answer slowly.
 	err := fsm.WithView(r.cfg.State, func(v *fsm.View) error {
-		seal, note, err := v.NewestCertificate()
+		seal, note, err := v.LatestCertificate()
 		if err != nil || seal == nil || seal.Size <= c.last.Size || seal.Document != c.document {
 			return err
 		}

@@ -52,7 +52,7 @@ func (s *Status) Bundle(v *fsm.View, index int64) (*certificate.Bundle, error) {
 		entry, err := v.Include(index, s.Parent.RootSize)
 		return s.chain.Bundle(entry), err
 	}
-	seal, _, err := v.NewestCertificate()
+	seal, _, err := v.LatestCertificate()
 	if err != nil {
 		return nil, err
 	}

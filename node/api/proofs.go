@@ -118,7 +118,7 @@ func (v view) entryBundle(r *http.Request, w *waitFor, index int64) (json.RawMes
 		return v.rootBundle(r, w.below, index, nil)
 	}
 
-	seal, _, err := v.NewestCertificate()
+	seal, _, err := v.LatestCertificate()
 	if err != nil || seal == nil || seal.Size <= index {
 		return nil, cmp.Or(err, errNotAttested)
 	}

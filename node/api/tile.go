@@ -34,7 +34,7 @@ func cached(control string) map[string]string { return map[string]string{"Cache-
 
 func (s *Server) checkpoint(r *http.Request, _ args) (*reply, error) {
 	return s.workView(r.Context(), Stale, func(_ context.Context, v view) (*reply, error) {
-		seal, note, err := v.NewestCertificate()
+		seal, note, err := v.LatestCertificate()
 		if err != nil {
 			return nil, fmt.Errorf("read the checkpoint: %w", err)
 		}

@@ -387,7 +387,7 @@ func (r *Recovery) updateReport() error {
 	}
 
 	root, err := v.Ledger().Root(r.machine.Size())
-	doc := r.machine.InForce()
+	doc := r.machine.ActiveDocument()
 	r.Report.Federation = doc.Name
 	r.Report.Region = r.home.Identity.Region
 	if len(doc.Regions) == 1 {
@@ -436,7 +436,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	var next *federation.Document // nil if the other regions choose it
 	if r.Report.Generation > 0 {
 		var err error
-		if next, err = nextGeneration(r.home, r.machine.InForce()); err != nil {
+		if next, err = nextGeneration(r.home, r.machine.ActiveDocument()); err != nil {
 			return err
 		}
 	}
@@ -559,9 +559,10 @@ func (r *Recovery) replaceLostVoter(survivor federation.Key, operator client.Sen
 
 // sign returns the canonical form of an operator's proof.
 func (r *Recovery) sign(operator client.Sender, action string, data map[string]any) ([]byte, error) {
+	doc := r.machine.ActiveDocument()
 	if len(r.cosigners) > 0 {
 		signed := &federation.Cosigners{AtMillis: time.Now().UnixMilli()}
-		if err := r.machine.InForce().Cosign(r.home.Identity.Region, action, data, signed, r.cosigners...); err != nil {
+		if err := doc.Cosign(r.home.Identity.Region, action, data, signed, r.cosigners...); err != nil {
 			return nil, err
 		}
 	}
@@ -572,7 +573,7 @@ func (r *Recovery) sign(operator client.Sender, action string, data map[string]a
 	}
 
 	proof, err := client.Complete(&client.Payload{Action: action, Data: v, StateHash: new(string)}, operator,
-		client.Context{PolicyHash: r.machine.InForce().Constitution.PolicyHash(), Region: r.home.Identity.Region})
+		client.Context{PolicyHash: doc.Constitution.PolicyHash(), Region: r.home.Identity.Region})
 	if err != nil {
 		return nil, err
 	}

@@ -560,7 +560,7 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 func (rp *Reporter) addMirrorCertificate(status *wire.RegionStatus, mirror *follow.Mirror) {
 	var note []byte
 	_ = mirror.Read(func(v *fsm.View) (err error) {
-		_, note, err = v.NewestCertificate()
+		_, note, err = v.LatestCertificate()
 		return err
 	})
 

@@ -100,7 +100,7 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 
 	err = a.run(ctx)
 	a.report.Entries = a.machine.Size()
-	a.report.Document = a.machine.InForce()
+	a.report.Document = a.machine.ActiveDocument()
 	return a.report, err
 }
 
@@ -199,9 +199,9 @@ func (a *audit) continueFrom(ctx context.Context, earlier *fsm.View, size int64)
 	if err != nil {
 		return err
 	}
-	if first.Region != a.report.Region || a.machine.InForce().Name != a.report.Federation {
+	if first.Region != a.report.Region || a.machine.ActiveDocument().Name != a.report.Federation {
 		return fmt.Errorf("audit: this directory has an audit of region %q of federation %q: use another directory",
-			first.Region, a.machine.InForce().Name)
+			first.Region, a.machine.ActiveDocument().Name)
 	}
 	if size > a.tree.N {
 		return notValid("an earlier audit executed %d entries, but the node's newest certificate covers only %d: "+
@@ -372,7 +372,7 @@ func (a *audit) next(ctx context.Context) (note []byte, size int64, err error) {
 // certified compares a certificate with the result of the entries up to its size. The document of that time only shows
 // that the history is consistent: [audit.trusted] decides whether to trust it.
 func (a *audit) certified(served []byte, size int64) error {
-	verified, err := certificate.NewClient(a.machine.InForce()).Verify(served)
+	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(served)
 	if err != nil {
 		return notValid("the certificate of %d entries: %w", size, err)
 	}
@@ -427,7 +427,7 @@ func (a *audit) certified(served []byte, size int64) error {
 
 // recheck checks the certificate once more if there are no new entries.
 func (a *audit) recheck() error {
-	verified, err := certificate.NewClient(a.machine.InForce()).Verify(a.served)
+	verified, err := certificate.NewClient(a.machine.ActiveDocument()).Verify(a.served)
 	if err != nil {
 		return notValid("the newest certificate, of %d entries: %w", a.tree.N, err)
 	}
@@ -460,10 +460,10 @@ func (a *audit) trusted() error {
 	if d == nil {
 		return nil
 	}
-	if a.machine.InForce().Version < d.Version {
+	if a.machine.ActiveDocument().Version < d.Version {
 		return notValid("version %d of the federation document is in force in the ledger, "+
 			"but the given one has version %d: use the version in force, or a node that is up to date",
-			a.machine.InForce().Version, d.Version)
+			a.machine.ActiveDocument().Version, d.Version)
 	}
 
 	light := certificate.NewClient(d)

@@ -13,7 +13,7 @@ func FuzzBundle(f *testing.F) {
 	genesis := entry.Entry{
 		Kind:    entry.KindGenesis,
 		Region:  "a",
-		Outcome: entry.Outcome{Document: 1, StateVersion: fsm.NewestStateVersion},
+		Outcome: entry.Outcome{Document: 1, StateVersion: fsm.LatestStateVersion},
 	}
 
 	text := genesis.AppendCanonical(nil)

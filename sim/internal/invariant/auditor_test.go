@@ -89,7 +89,7 @@ func TestTheAuditorFinds(t *testing.T) {
 		{
 			"an attested ledger that does not re-execute", Reexecution, "re-execution refuses",
 			func(t *testing.T, w *fixture, _ *entry.Seal) {
-				w.Auditor.StateVersions = []fsm.StateVersion{{Number: fsm.NewestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
+				w.Auditor.StateVersions = []fsm.StateVersion{{Number: fsm.LatestStateVersion, Retired: []string{"session.open"}}} // not the region's rules
 				w.Auditor.reexecution.replicas = map[string]*fsm.Machine{}
 			},
 		},

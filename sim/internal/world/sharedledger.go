@@ -150,7 +150,13 @@ func (l *sharedLedger) advance(
 		return from, err
 	}
 
-	l.at = &snapshot{key: key, st: st, view: l.machine.Viewer(), size: l.machine.Size(), document: l.machine.InForce()}
+	l.at = &snapshot{
+		key:      key,
+		st:       st,
+		view:     l.machine.Viewer(),
+		size:     l.machine.Size(),
+		document: l.machine.ActiveDocument(),
+	}
 	surplus := max(0, len(l.recent)+1-snapshotsMax)
 	l.recent = slices.Delete(l.recent, 0, surplus)
 	l.recent = append(l.recent, l.at)
@@ -286,7 +292,9 @@ func (c *sharedMirror) OfferDocument(canonical []byte) error {
 	return nil
 }
 
-func (c *sharedMirror) Holds() (digest [32]byte, ok bool) { return c.ledger.cfg.Own.Digest(), true }
+func (c *sharedMirror) OwnDocumentDigest() (digest [32]byte, ok bool) {
+	return c.ledger.cfg.Own.Digest(), true
+}
 
 func (c *sharedMirror) Size() int64 {
 	c.mu.Lock()
@@ -382,7 +390,7 @@ func (s *sharedState) Certify(signed []byte) (err error) {
 	return err
 }
 
-func (s *sharedState) InForce() *federation.Document {
+func (s *sharedState) ActiveDocument() *federation.Document {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.at.document

@@ -46,7 +46,7 @@ func record(t testing.TB, versions ...*fsmtest.Federation) *Node {
 	node.note = region.Certify(node.seal)
 	region.Apply(fsm.EncodeCertify(node.seal.Number, node.note))
 
-	node.Last = region.Machine.InForce()
+	node.Last = region.Machine.ActiveDocument()
 	node.View = region.View()
 	if node.Last.Digest() != region.Document().Digest() {
 		t.Fatalf("version %d is in force, want %d", node.Last.Version, region.Document().Version)

@@ -29,7 +29,7 @@ func (r *Region) Adopt(change func(*federation.Document)) {
 	}
 
 	r.Apply(fsm.EncodeDocumentStep(r.Now, step, next.Document.Canonical()))
-	if got := r.Machine.InForce().Version; got != step.Version {
+	if got := r.Machine.ActiveDocument().Version; got != step.Version {
 		r.t.Fatalf("region %s has version %d after the decision, want %d", r.Name, got, step.Version)
 	}
 	r.Fed = next

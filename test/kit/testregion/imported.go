@@ -13,7 +13,7 @@ import (
 // has none of the later entries.
 func Imported(t testing.TB, region string, origin *fsm.Machine) *fsm.Machine {
 	t.Helper()
-	cfg := fsm.Config{Region: region, Own: origin.InForce()}
+	cfg := fsm.Config{Region: region, Own: origin.ActiveDocument()}
 	st := store.NewMemory(fsm.Series()...)
 
 	must(t, fsm.WithView(origin, func(v *fsm.View) error {

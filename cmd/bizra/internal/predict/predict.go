@@ -105,7 +105,7 @@ const approvalLasts = 5 * time.Minute // longer than the clocks of client and re
 func (a *Analyzer) Approval(proof *client.Proof, agentID string, hasInput bool) (client.Grant, error) {
 	data := proof.Payload.Data
 	found := a.leader.Analyze(data, proof.Attachments)
-	predicted, err := fsm.JudgeStep(toolcall.Context{Policy: a.policy, Analysis: found}, data)
+	predicted, err := fsm.EvaluateStep(toolcall.Context{Policy: a.policy, Analysis: found}, data)
 	if err != nil {
 		return client.Grant{}, err
 	}

@@ -65,7 +65,7 @@ func describeProgram(version string) aboutProgram {
 		Platform:     runtime.GOOS + "/" + runtime.GOARCH,
 		Kernel:       "unknown",
 		Processors:   runtime.NumCPU(),
-		StateVersion: fsm.NewestStateVersion,
+		StateVersion: fsm.LatestStateVersion,
 	}
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
