@@ -25,13 +25,22 @@ func withRoles() (api.Config, map[auth.Role]string) {
 	return api.Config{Origin: origin, Access: new(auth.Control)}, secrets
 }
 
-const readerToken = "bizra_reader"
+const (
+	readerToken  = "bizra_reader"
+	revokedToken = "bizra_revoked"
+)
+
+var revokedLogin = fsmtest.Key("login-revoked")
 
 func loginKey(role auth.Role) *pci.PrivateKey { return fsmtest.Key("login-" + role.String()) }
 
 func (f *fake) OpenRegistration() bool { return !f.closed }
 
 func (f *fake) Token(secret string) (auth.Identity, error) {
+	if secret == revokedToken {
+		return auth.Identity{}, auth.ErrEnded
+	}
+
 	role, err := auth.ParseRole(strings.TrimPrefix(secret, "bizra_"))
 	if err != nil {
 		return auth.Identity{}, auth.ErrUnknown
@@ -45,6 +54,7 @@ func (f *fake) Token(secret string) (auth.Identity, error) {
 var logins = map[[32]byte]string{
 	loginKey(auth.Reader).Public():   readerToken,
 	loginKey(auth.Operator).Public(): "bizra_operator",
+	revokedLogin.Public():            revokedToken,
 }
 
 func (f *fake) Login(key [32]byte) (auth.Identity, error) { return f.Token(logins[key]) }

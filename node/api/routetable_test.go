@@ -34,5 +34,8 @@ func RouteRoles() map[string]auth.Role {
 
 // ContextOfConn returns the context of a connection's requests.
 func ContextOfConn(ctx context.Context, c net.Conn) context.Context {
-	return withPeerKey(ctx, c)
+	return connContext(ctx, c)
 }
+
+// PrivateConn returns c as a connection to the private socket.
+func PrivateConn(c net.Conn) net.Conn { return privateConn{c} }

@@ -42,8 +42,9 @@ type peerConn struct {
 	key [32]byte
 }
 
-func (c peerConn) RemoteKey() []byte { return c.key[:] }
-func (peerConn) Network() string     { return "libp2p" }
+func (c peerConn) RemoteKey() []byte  { return c.key[:] }
+func (peerConn) Network() string      { return "libp2p" }
+func (peerConn) RemoteAddr() net.Addr { return &net.UnixAddr{} }
 
 // firstFlush ends a stream when it has sent something.
 type firstFlush struct {
