@@ -77,12 +77,16 @@ func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*wire.Re
 // withSource identifies a client by its address, so that only a client that sends bad signatures is rejected. Local
 // agents share an address and are not identified. It also passes on the client's token.
 func withSource(ctx context.Context) context.Context {
-	ctx = submit.WithToken(ctx, api.TokenOf(ctx))
-	address := api.ClientAddress(ctx)
-	if address == "" {
+	sender := auth.FromContext(ctx)
+	if sender == nil {
 		return ctx
 	}
-	return submit.WithSource(ctx, address)
+
+	ctx = submit.WithToken(ctx, sender.ForwardedToken())
+	if sender.Address() == "" {
+		return ctx
+	}
+	return submit.WithSource(ctx, sender.Address())
 }
 
 func apiError(err error) error {

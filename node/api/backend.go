@@ -42,11 +42,7 @@ const (
 //   - A context's error: the outcome is unknown.
 //   - Any other error is a fault of the node. Its text is not sent to the client.
 type Backend interface {
-	// Login and Token are those of [auth.Grants].
-	Login(key [32]byte) (auth.Identity, error)
-	Token(secret string) (auth.Identity, error)
-	// OpenRegistration reports whether anybody may register an agent.
-	OpenRegistration() bool
+	auth.Directory
 	// Submit submits envelopes unchanged, and returns an outcome for each in order. An error applies to all of them.
 	Submit(ctx context.Context, raw [][]byte) ([]ProofResult, error)
 	// Adopt submits the envelope that adopts or approves a federation document, and the document. Both are canonical

@@ -79,7 +79,7 @@ func TestWhichStreamedProofsNeedARole(t *testing.T) {
 func TestATokenIsForwardedOnlyWithProofsThatNeedIt(t *testing.T) {
 	var forwarded []string
 	f := &fake{submit: func(ctx context.Context, _ [][]byte) ([]api.ProofResult, error) {
-		forwarded = append(forwarded, api.TokenOf(ctx))
+		forwarded = append(forwarded, auth.FromContext(ctx).ForwardedToken())
 		return []api.ProofResult{receipt(pci.Success, knownDigest)}, nil
 	}}
 	cfg, secrets := withRoles()

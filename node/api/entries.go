@@ -296,7 +296,7 @@ func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.
 			shown.Claims.Observation = &observation
 		}
 
-		if v.maySeeSpending(r, shown.AgentID) {
+		if v.maySeeSpending(principalOf(r), shown.AgentID) {
 			shown.Claims.SpentTokens, _ = data.At("spent", "tokens").Int64()
 		}
 		shown.Claims.TookMillis = report.TookMillis
@@ -304,7 +304,7 @@ func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.
 	}
 
 	// The added effects come from the input, so they are as private as the signed ones.
-	if v.mayShow(r, entry.Index) != nil {
+	if v.mayShow(principalOf(r), entry.Index) != nil {
 		shown.Receipt.Added = nil
 		return shown
 	}
@@ -361,7 +361,7 @@ func (s *Server) activeSessions(r *http.Request, a args) (*reply, error) {
 
 		// This needs a new view, because the index may be ahead of the first one.
 		page := new(wire.ActiveSessions)
-		return page, s.withView(ctx, Stale, func(v view) error {
+		return page, withView(ctx, s.backend, Stale, func(v view) error {
 			// The index is pruned after the ledger.
 			list = slices.DeleteFunc(list, func(one wire.ActiveSession) bool { return one.Latest < v.first })
 			page.Sessions, page.Next = pageOf(list, a, itself, func(last, _ *wire.ActiveSession) int64 {

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -62,7 +63,7 @@ type stream struct {
 	server     *Server
 	to         *http.ResponseController
 	w          http.ResponseWriter
-	who        viewer
+	who        *auth.Principal
 	kinds      []string
 	next       int64  // next entry to send
 	generation string // in which next is valid
@@ -74,12 +75,15 @@ type stream struct {
 var errSlow = errors.New("the client has disconnected or reads too slowly")
 
 func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*stream, error) {
+	who := principalOf(r)
+	_ = identifyViewer(r.Context(), who) // others get receipts with less in them
+
 	st := &stream{
 		server:     s,
 		readyAt:    time.Now(),
 		to:         http.NewResponseController(w),
 		w:          w,
-		who:        s.viewerOf(r),
+		who:        who,
 		kinds:      eventKinds(),
 		next:       a.number(fromParam, -1),
 		generation: a[wire.GenerationParam],
@@ -245,7 +249,7 @@ func (st *stream) follow(v view) error {
 
 // receipts writes the receipts of the next entries. It closes the view before they are sent.
 func (st *stream) receipts(ctx context.Context) (more bool, err error) {
-	err = st.server.withView(ctx, Stale, func(v view) error {
+	err = withView(ctx, st.server.backend, Stale, func(v view) error {
 		if err := st.follow(v); err != nil || !st.wants(wire.EventReceipt) || st.next >= v.size {
 			return err
 		}

@@ -88,12 +88,12 @@ func (s *Server) memory(r *http.Request, a args) (*reply, error) {
 	})
 }
 
-// fromMemories calls read with the size of a current ledger, and with the result of [Server.memoryReader].
+// fromMemories calls read with the size of a current ledger, and with the result of [view.memoryReader].
 func (s *Server) fromMemories(
 	r *http.Request, read func(ctx context.Context, size int64, a *registry.Agent) (any, error),
 ) (*reply, error) {
 	return s.workView(r.Context(), Linearizable, func(ctx context.Context, v view) (*reply, error) {
-		agent, err := s.memoryReader(r, v)
+		agent, err := v.memoryReader(ctx, principalOf(r))
 		if err != nil {
 			return nil, err
 		}
@@ -161,29 +161,25 @@ func (m *memoryReads) take(a *registry.Agent, allMax int) (release func(), err e
 
 // memoryReader returns the agent whose scopes a request may read, or nil if it may read all.
 // The token of an agent's key limits the request even if its connection has the role reader, as on a laptop.
-func (s *Server) memoryReader(r *http.Request, v view) (*registry.Agent, error) {
-	who, _ := r.Context().Value(viewerKey{}).(viewer)
-	if who.reader {
-		if _, err := s.identify(r, auth.Reader); err == nil || bearerToken(r) == "" {
-			return nil, nil //nolint:nilnil // a reader
-		}
-		who.key = s.provenKey(r)
+func (v view) memoryReader(ctx context.Context, who *auth.Principal) (*registry.Agent, error) {
+	if who.Has(auth.Reader) && (!who.HasToken() || who.VerifyToken(ctx) == nil) {
+		return nil, nil //nolint:nilnil // a reader
 	}
 
-	if who.key != nil {
+	if who.Key() != nil {
 		d, err := v.Document()
 		if err != nil {
 			return nil, err
 		}
 
 		// An operator's key takes nothing away from a reader. Alone, it reads nothing.
-		if region, ok := d.Region(v.Region()); ok && region.IsOperator(*who.key) && who.reader {
+		if region, ok := d.Region(v.Region()); ok && region.IsOperator(*who.Key()) && who.Has(auth.Reader) {
 			return nil, nil //nolint:nilnil // as a reader
 		}
-		if a, err := v.activeAgent(*who.key); !errors.Is(err, fsm.ErrNotFound) {
+		if a, err := v.activeAgent(*who.Key()); !errors.Is(err, fsm.ErrNotFound) {
 			return a, err
 		}
 	}
 
-	return nil, who.refusal("Only readers and registered agents that are not revoked may read memories. " + provesKey)
+	return nil, refusal(who, "Only readers and registered agents that are not revoked may read memories. "+provesKey)
 }

@@ -27,8 +27,9 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 		})
 	}
 
-	c, err1 := connect(inside{handler: mux})
-	own, err2 := connect(inside{handler: mux, asNode: true})
+	asNode := func(r *http.Request) (*auth.Principal, error) { return s.resolver.Internal(r.URL.Path), nil }
+	c, err1 := connect(inside{handler: mux, principal: asVisitor})
+	own, err2 := connect(inside{handler: mux, principal: asNode})
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
@@ -55,10 +56,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 			method: http.MethodPost,
 			path:   "/approvals/",
 			role:   auth.Operator,
-			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
-				pages.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), baseRoleKey{}, s.baseRole(r))))
-				return nil
-			},
+			serve:  serveWith(pages),
 		}))
 	}
 
@@ -71,11 +69,10 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
 				// The page may have needed no credential. Its contents may, and their requests carry no cookie.
 				if s.control().SessionOf(r) != "" {
-					r, _ = s.authorize(r, auth.Reader) // after a refusal, the page shows less
+					_ = principalOf(r).Authorize(r.Context(), auth.Reader) // after a refusal, the page shows less
 				}
 
-				// This also copies the request, which is needed because the pages have their own patterns.
-				r = r.WithContext(context.WithValue(r.Context(), baseRoleKey{}, s.baseRole(r)))
+				r = r.WithContext(r.Context()) // a copy, because the pages have their own patterns
 				if r.Header.Get("Accept") == wire.MediaEvents && pageRole(pattern) != auth.Anybody {
 					return s.streamPage(w, r, pages)
 				}
@@ -91,6 +88,15 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 	}
 
 	return nil
+}
+
+// asVisitor returns the principal of a page's request for its contents.
+func asVisitor(r *http.Request) (*auth.Principal, error) {
+	visitor := principalOf(r)
+	if visitor == nil {
+		return nil, errors.New("a page has read without the context of its request")
+	}
+	return visitor.Delegate(r.URL.Path, bearerToken(r)), nil
 }
 
 // asRead serves a POST as a GET with a body. A search is posted only to keep its words out of logs. As a GET it can
@@ -159,7 +165,8 @@ func (find InMemory) RoundTrip(r *http.Request) (*http.Response, error) {
 // inside sends requests to a handler in this process.
 type inside struct {
 	handler http.Handler
-	asNode  bool // the requests have the role agent, whoever asked for the page
+	// principal returns the sender of a request. If it is nil, the handler sees a client on its own machine.
+	principal func(*http.Request) (*auth.Principal, error)
 }
 
 func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -169,9 +176,12 @@ func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	var ctx context.Context = withoutValues{r.Context()}
-	if t.asNode {
-		ctx = context.WithValue(context.WithValue(ctx, callerKey{}, nil), baseRoleKey{}, auth.Agent)
-		ctx = context.WithValue(ctx, senderKey{}, nil) // all visitors share the answer
+	if t.principal != nil {
+		sender, err := t.principal(r)
+		if err != nil {
+			return nil, err
+		}
+		ctx = auth.NewContext(ctx, sender)
 	}
 
 	t.handler.ServeHTTP(a, r.Clone(ctx))
@@ -192,17 +202,11 @@ func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
 	}, nil
 }
 
-// withoutValues is a context that hides the connection of the page's request. That connection must count as busy until
-// the page is written.
+// withoutValues is a context that hides the principal and the connection of the page's request. That connection must
+// count as busy until the page is written.
 type withoutValues struct{ context.Context }
 
-func (c withoutValues) Value(key any) any {
-	switch key.(type) {
-	case callerKey, baseRoleKey, senderKey:
-		return c.Context.Value(key)
-	}
-	return nil
-}
+func (withoutValues) Value(any) any { return nil }
 
 type insideAnswer struct {
 	header http.Header

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -50,6 +51,19 @@ func failed(err error) *failure {
 	if f, ok := errors.AsType[*failure](err); ok {
 		return f
 	}
+	if denied, ok := errors.AsType[*auth.DeniedError](err); ok {
+		if denied.Unauthenticated {
+			return unauthorized("%s", denied.Detail)
+		}
+		return failf(http.StatusForbidden, "%s", denied.Detail)
+	}
+	if errors.Is(err, auth.ErrProvider) {
+		err = &Unavailable{
+			Reason: "This token cannot be checked now, because the OpenID provider does not answer",
+			Err:    err,
+		}
+	}
+
 	if r, ok := errors.AsType[*pci.Reject](err); ok {
 		return rejected(r)
 	}

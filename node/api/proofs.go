@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
@@ -29,19 +30,21 @@ func (v view) entry(a args) (*entry.Entry, error) {
 }
 
 // receipt returns the receipt of an entry that has a proof, as a viewer may see it.
-func (v view) receipt(e *entry.Entry, who viewer) (*wire.Receipt, error) {
+func (v view) receipt(e *entry.Entry, who *auth.Principal) (*wire.Receipt, error) {
 	size, err := v.AttestedSize()
 	receipt := new(v.ReceiptOf(e)).Public(size)
 
 	// The added effects come from the input, so they are as private as the signed ones.
-	if len(receipt.Added) > 0 && v.mayShowTo(who, e.Index) != nil {
+	if len(receipt.Added) > 0 && v.mayShow(who, e.Index) != nil {
 		receipt.Added = nil
 	}
 	return receipt, err
 }
 
 func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
-	who := s.viewerOf(r)
+	who := principalOf(r)
+	_ = identifyViewer(r.Context(), who) // others get a receipt with less in it
+
 	return s.readWaiting(r, a, func(v view, w *waitFor) (any, bool, error) {
 		e, err := v.entry(a)
 		if err != nil {
@@ -110,7 +113,7 @@ func (s *Server) bundle(
 // entryBundle returns the bundle of an entry under the newest certificate, or under the root's.
 func (v view) entryBundle(r *http.Request, w *waitFor, index int64) (json.RawMessage, error) {
 	if w.finality != "" {
-		if err := v.mayShow(r, index); err != nil { // do not wait in vain
+		if err := v.mayShow(principalOf(r), index); err != nil { // do not wait in vain
 			return nil, err
 		}
 	}
@@ -138,7 +141,7 @@ func (v view) expiredBundle(r *http.Request, w *waitFor, session string) (json.R
 func (v view) bundle(
 	r *http.Request, seal *entry.Seal, index int64, state *entry.SessionProof,
 ) (json.RawMessage, error) {
-	if err := v.mayShow(r, index); err != nil {
+	if err := v.mayShow(principalOf(r), index); err != nil {
 		return nil, err
 	}
 
@@ -209,7 +212,7 @@ func (s *Server) stateBundle(r *http.Request, session string) (text json.RawMess
 	}
 
 	// The proof may be newer than the caller's view. A new view has its certificate.
-	err = s.withView(r.Context(), Stale, func(v view) (err error) {
+	err = withView(r.Context(), s.backend, Stale, func(v view) (err error) {
 		text, err = v.bundle(r, &proof.Seal, proof.Index, proof)
 		return err
 	})
@@ -228,7 +231,7 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 		if err != nil {
 			return nil, err
 		}
-		shows, err := v.textFilter(r, e)
+		shows, err := v.textFilter(principalOf(r), e)
 		if err != nil {
 			return nil, err
 		}

@@ -9,7 +9,7 @@ import (
 
 const peerParam = "peer"
 
-// purgeRoute must not become a POST. It has no signature, and [Server.needsNoCredential] expects one in a POST.
+// purgeRoute must not become a POST. It has no signature, and package auth expects one in a POST.
 func (s *Server) purgeRoute() route {
 	return route{
 		method: http.MethodDelete,

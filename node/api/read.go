@@ -51,8 +51,8 @@ type view struct {
 }
 
 // withView calls read with a view of the state, and closes the view.
-func (s *Server) withView(ctx context.Context, c Consistency, read func(v view) error) (err error) {
-	state, err := s.backend.View(ctx, c)
+func withView(ctx context.Context, backend Backend, c Consistency, read func(v view) error) (err error) {
+	state, err := backend.View(ctx, c)
 	if err != nil {
 		return fmt.Errorf("open a %v view: %w", c, err)
 	}
@@ -73,7 +73,7 @@ func (s *Server) withView(ctx context.Context, c Consistency, read func(v view) 
 func (s *Server) fromView(
 	ctx context.Context, c Consistency, read func(ctx context.Context, v view) (*reply, error),
 ) (rep *reply, err error) {
-	err = s.withView(ctx, c, func(v view) (err error) {
+	err = withView(ctx, s.backend, c, func(v view) (err error) {
 		if err := v.checkGeneration(ctx); err != nil {
 			return err
 		}

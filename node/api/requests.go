@@ -71,13 +71,13 @@ const (
 	seesAll
 )
 
-// callingAgent returns the active agent whose key a viewer has proved. found is false if there is none.
-func (v view) callingAgent(who viewer) (agent *registry.Agent, found bool, err error) {
-	if who.key == nil {
+// agentWithKey returns the active agent with a key, which may be nil. found is false if there is none.
+func (v view) agentWithKey(key *[32]byte) (agent *registry.Agent, found bool, err error) {
+	if key == nil {
 		return nil, false, nil
 	}
 
-	agent, err = v.activeAgent(*who.key)
+	agent, err = v.activeAgent(*key)
 	if errors.Is(err, fsm.ErrNotFound) {
 		return nil, false, nil
 	}
@@ -99,14 +99,14 @@ func (s *Server) inbox(r *http.Request, a args) (*reply, error) {
 		filter.After = account + "-z"
 	}
 
-	who, _ := r.Context().Value(viewerKey{}).(viewer)
+	who := principalOf(r)
 	return s.readEntries(r, a.consistency(), func(v view) (*reply, error) {
 		sees, err := v.sightOfInbox(who, filter.Approver)
 		if err != nil {
 			return nil, err
 		}
 		if sees == seesNothing {
-			return nil, who.refusal("Only readers may list all calls that ask for approval. " +
+			return nil, refusal(who, "Only readers may list all calls that ask for approval. "+
 				"An approver and its owner's agents may list those of that approver, once an operator has accepted it.")
 		}
 
@@ -147,17 +147,17 @@ func (s *Server) inboxPage(v view, filter approvals.RequestFilter, countMax int,
 	return page, nil
 }
 
-func (v view) sightOfInbox(who viewer, approverKey *[32]byte) (sight, error) {
-	if who.reader {
+func (v view) sightOfInbox(who *auth.Principal, approverKey *[32]byte) (sight, error) {
+	if who.Has(auth.Reader) {
 		return seesAll, nil
 	}
 
-	caller, found, err := v.callingAgent(who)
+	caller, found, err := v.agentWithKey(who.Key())
 	if !found {
 		return seesNothing, err
 	}
 
-	approver, found, err := v.callingAgent(viewer{key: approverKey})
+	approver, found, err := v.agentWithKey(approverKey)
 	switch {
 	case !found || !approver.Approver || caller.Payer() != approver.Owner:
 		return seesNothing, err
@@ -171,7 +171,7 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 	var call [32]byte
 	pci.DecodeHex(call[:], a[callParam]) // the route has checked it
 
-	who, _ := r.Context().Value(viewerKey{}).(viewer)
+	who := principalOf(r)
 	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
 		asked, err := v.Approvals().Request(a[idParam], call, time.Now().UnixMilli())
 		if errors.Is(err, fsm.ErrNotFound) {
@@ -187,18 +187,18 @@ func (s *Server) oneRequest(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 		if sees == seesNothing {
-			return nil, who.refusal("Only readers, its approvers and its agent may see this call. " + provesKey)
+			return nil, refusal(who, "Only readers, its approvers and its agent may see this call. "+provesKey)
 		}
 		return jsonReply(s.showRequest(asked, sees))
 	})
 }
 
-func (v view) sightOfRequest(who viewer, asked *approvals.Request) (sight, error) {
-	if who.reader {
+func (v view) sightOfRequest(who *auth.Principal, asked *approvals.Request) (sight, error) {
+	if who.Has(auth.Reader) {
 		return seesAll, nil
 	}
 
-	caller, found, err := v.callingAgent(who)
+	caller, found, err := v.agentWithKey(who.Key())
 	if !found {
 		return seesNothing, err
 	}

@@ -31,7 +31,7 @@ func TestRequestRate(t *testing.T) {
 		from := func(address string) *httptest.ResponseRecorder {
 			r := httptest.NewRequest(http.MethodGet, "/healthz", nil)
 			w := httptest.NewRecorder()
-			s.Handler().ServeHTTP(w, r.WithContext(withAddress(r.Context(), connFrom{
+			s.Handler().ServeHTTP(w, r.WithContext(connContext(r.Context(), connFrom{
 				from: net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(address), 1)),
 			})))
 			return w

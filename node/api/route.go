@@ -25,7 +25,7 @@ type route struct {
 	errors []int          // statuses of problem documents, besides those that every route can return
 	// decides is true if the response is a receipt. Its status then depends on the receipt's code.
 	decides bool
-	// role is the least role that a request needs; see [Server.authorize].
+	// role is the least role that a request needs; see [auth.Principal.Authorize].
 	role auth.Role
 	// showsEntries is true if the response has more for readers and for an entry's agent: see [view.mayShow].
 	showsEntries bool

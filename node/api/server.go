@@ -29,6 +29,7 @@ type Server struct {
 	bundles  *sharedLimit  // bytes
 	bundling chan struct{} // one slot for each bundle that is being read
 	conns    *netutil.ConnLimit
+	resolver *auth.Resolver
 	limiter  *auth.Limiter // nil without a limit
 	waits    places
 	looking  chan struct{} // one slot for each waiting request that looks at the state
@@ -72,6 +73,9 @@ func New(backend Backend, cfg Config) (*Server, error) {
 		server.limiter = auth.NewLimiter(cfg.RequestsPerSecond)
 	}
 
+	server.resolver = newResolver(backend, &cfg)
+	server.resolver.Charge = func(id auth.Identity) error { return server.take("the login or token of " + id.Name) }
+
 	mux, err := server.handler()
 	if err != nil {
 		return nil, err
@@ -93,15 +97,6 @@ func New(backend Backend, cfg Config) (*Server, error) {
 	}
 
 	return server, nil
-}
-
-func connContext(ctx context.Context, c net.Conn) context.Context {
-	if _, ok := netutil.UnwrapConn(c).(privateConn); ok {
-		ctx = context.WithValue(ctx, callerKey{}, auth.Identity{Name: "the private socket", Role: auth.Operator})
-	}
-
-	ctx = withConnectTime(ctx, c)
-	return netutil.WithConn(withAddress(withPeerKey(ctx, c), c), c)
 }
 
 // Handler returns the handler for tests and for other servers. The limits on connections do not apply.

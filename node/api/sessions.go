@@ -77,7 +77,7 @@ func (s *Server) history(r *http.Request, a args) (*reply, error) {
 		list, err := v.History(a[idParam], a.number(fromParam, 0), a.limit()+1)
 		nodes, next := pageOf(list, a, nodeOf, func(_, first *fsm.Step) *int64 { return &first.Number })
 		for i := range nodes {
-			if nodes[i].Reason != "" && v.mayShow(r, nodes[i].Index) != nil {
+			if nodes[i].Reason != "" && v.mayShow(principalOf(r), nodes[i].Index) != nil {
 				nodes[i].Reason = wire.ReasonWithheld
 			}
 		}
@@ -101,7 +101,7 @@ func (s *Server) trace(r *http.Request, a args) (*reply, error) {
 
 		// The sums include the steps of every agent that may take part in the session.
 		state, err := v.Session(a[idParam])
-		if err != nil || !v.maySeeSpending(r, append([]string{state.Opener}, state.Agents...)...) {
+		if err != nil || !v.maySeeSpending(principalOf(r), append([]string{state.Opener}, state.Agents...)...) {
 			withholdTokens(trace)
 		}
 		return trace, nil

@@ -2,7 +2,6 @@ package api
 
 import (
 	"context"
-	"net/http"
 	"sync"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -35,16 +34,14 @@ func newSharedLimit(size int64, what string, turned prometheus.Counter) *sharedL
 
 // take takes an amount for the sender of a request, or returns the refusal.
 func (l *sharedLimit) take(ctx context.Context, amount int64) (release func(), err error) {
-	from, _ := ctx.Value(senderKey{}).(sender)
-	if l.common.take(from.address, amount) {
-		return func() { l.common.release(from.address, amount) }, nil
+	payer := auth.FromContext(ctx).Payer()
+	address := payer.Address()
+	if l.common.take(address, amount) {
+		return func() { l.common.release(address, amount) }, nil
 	}
 
-	if from.credential != nil {
-		name := from.credential()
-		if name != "" && l.reserve.take(name, amount) {
-			return func() { l.reserve.release(name, amount) }, nil
-		}
+	if account := payer.Account(ctx); account != "" && l.reserve.take(account, amount) {
+		return func() { l.reserve.release(account, amount) }, nil
 	}
 
 	l.turned.Inc()
@@ -86,55 +83,4 @@ func (p *pool) release(name string, amount int64) {
 	if p.held[name] == 0 {
 		delete(p.held, name)
 	}
-}
-
-// sender says whose shares a request uses.
-type sender struct {
-	address string // see [ClientAddress]
-	// credential calls [Server.credentialName]. That may verify a signature, and few requests need the reserve.
-	credential func() string
-}
-
-type senderKey struct{}
-
-// withSender adds the sender to a request. The requests with which a page reads its contents have that of the page.
-func (s *Server) withSender(r *http.Request) *http.Request {
-	ctx := r.Context()
-	if ctx.Value(senderKey{}) != nil {
-		return r
-	}
-
-	from := sender{
-		address:    ClientAddress(ctx),
-		credential: sync.OnceValue(func() string { return s.credentialName(r) }),
-	}
-	return r.WithContext(context.WithValue(ctx, senderKey{}, from))
-}
-
-// credentialName names the holder of a request's login, token or key. It returns "" for a stranger. All agents of an
-// owner have one name, so more keys bring no more shares.
-func (s *Server) credentialName(r *http.Request) string {
-	if id, err := s.loginOf(r); err == nil {
-		return "login of " + id.Name
-	}
-
-	id, err := s.identify(r, auth.Agent)
-	if err == nil {
-		return "token of " + id.Name
-	}
-
-	key := s.provenKey(r)
-	if key == nil {
-		return ""
-	}
-
-	name := ""
-	_ = s.withView(r.Context(), Stale, func(v view) error { // after an error, the sender counts as a stranger
-		agent, err := v.activeAgent(*key)
-		if err == nil {
-			name = "agents of " + agent.Payer()
-		}
-		return err
-	})
-	return name
 }

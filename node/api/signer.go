@@ -3,14 +3,11 @@ package api
 import (
 	"context"
 	"errors"
-	"net"
 	"net/http"
-	"net/url"
 	"strings"
 
 	"github.com/bizra/bizra/consensus/submit"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -18,39 +15,6 @@ import (
 )
 
 // What an operator or an approver signed also needs a login or a token with that role, however it reaches the node.
-
-type (
-	tokenKey   struct{} // token of a request whose proofs need a role
-	peerKeyKey struct{} // public key of the libp2p peer of a connection
-)
-
-// TokenOf returns the token of a request whose proofs need a role, or "". A member must pass it on, because voters
-// check it again. A login cannot be passed on.
-func TokenOf(ctx context.Context) string {
-	token, _ := ctx.Value(tokenKey{}).(string)
-	return token
-}
-
-func withToken(r *http.Request) *http.Request {
-	return r.WithContext(context.WithValue(r.Context(), tokenKey{}, bearerToken(r)))
-}
-
-func overLibp2p(r *http.Request) bool { return r.Context().Value(peerKeyKey{}) != nil }
-
-func withPeerKey(ctx context.Context, c net.Conn) context.Context {
-	if peer, ok := netutil.UnwrapConn(c).(interface{ RemoteKey() []byte }); ok {
-		return context.WithValue(ctx, peerKeyKey{}, peer.RemoteKey())
-	}
-	return ctx
-}
-
-// peerKey returns the 32 bytes of the key with which a libp2p peer has connected, or nil.
-func peerKey(r *http.Request) []byte {
-	if key, _ := r.Context().Value(peerKeyKey{}).([]byte); len(key) == 32 {
-		return key
-	}
-	return nil
-}
 
 // roleForProof returns the role that the sender of a proof needs. The state machine accepts an operator's key only with
 // an operator's id.
@@ -69,7 +33,8 @@ func roleForProof(e *pci.Envelope) auth.Role {
 
 // checkSender returns an error if the sender's role does not allow the proof. The signature is checked later.
 func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request, error) {
-	if bearerToken(r) == "" && s.needsNoCredential(r, auth.Operator) { // nothing to check, and nothing to pass on
+	sender := principalOf(r)
+	if !sender.HasToken() && sender.NeedsNoCredential(auth.Operator) { // nothing to check, and nothing to pass on
 		return r, nil
 	}
 
@@ -81,46 +46,47 @@ func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request,
 	if err != nil {
 		return r, err
 	}
-	return s.checkRole(r, e)
+	return r, authorizeProof(r.Context(), s.backend, sender, e)
 }
 
-func (s *Server) checkRole(r *http.Request, e *pci.Envelope) (*http.Request, error) {
+// authorizeProof returns an error unless the sender has the role that a proof needs.
+func authorizeProof(ctx context.Context, backend Backend, sender *auth.Principal, e *pci.Envelope) error {
 	role := roleForProof(e)
 	if role == auth.Anybody {
-		return r, nil
+		return nil
 	}
 
-	r = withToken(r)
+	sender.ForwardToken()
 	about := []any{"action", e.Payload.Action, "signer_key", hexOf(e.Sender.PublicKey)}
-	if role == auth.Approver && peerKey(r) != nil {
-		name, err := s.laptopOf(r.Context(), [32]byte(peerKey(r)), e.Sender.PublicKey)
+	if peer := sender.PeerKey(); role == auth.Approver && peer != nil {
+		name, err := workstationOf(ctx, backend, *peer, e.Sender.PublicKey)
 		if err == nil {
-			s.logAccess(r, auth.Identity{Name: "agent " + name, Role: role}, role, about...)
+			sender.LogAccess(ctx, auth.Identity{Name: "agent " + name, Role: role}, role, about...)
 		}
 		if !errors.Is(err, fsm.ErrNotFound) {
-			return r, err
+			return err
 		}
 	}
-	return s.authorize(r, role, about...)
+	return sender.Authorize(ctx, role, about...)
 }
 
-// laptopOf returns the id of a peer that may send an approver's proofs without a token, or [fsm.ErrNotFound]. An
+// workstationOf returns the id of a peer that may send an approver's proofs without a token, or [fsm.ErrNotFound]. An
 // operator must have registered both for the same owner. The peer's key then replaces the token,
 // so it must not be an approver's itself.
-func (s *Server) laptopOf(ctx context.Context, peer, signer [32]byte) (id string, err error) {
-	err = s.withView(ctx, Stale, func(v view) error {
-		laptop, err := v.activeAgent(peer)
+func workstationOf(ctx context.Context, backend Backend, peer, signer [32]byte) (id string, err error) {
+	err = withView(ctx, backend, Stale, func(v view) error {
+		workstation, err := v.activeAgent(peer)
 		if err != nil {
 			return err
 		}
 		approver, err := v.activeAgent(signer)
-		id = laptop.ID
+		id = workstation.ID
 		if err != nil {
 			return err
 		}
 
-		isPlainAgent := !laptop.Approver && !laptop.SelfRegistered
-		isOwnersApprover := approver.Approver && approver.Owner == laptop.Owner
+		isPlainAgent := !workstation.Approver && !workstation.SelfRegistered
+		isOwnersApprover := approver.Approver && approver.Owner == workstation.Owner
 		if !isPlainAgent || !isOwnersApprover {
 			return fsm.ErrNotFound
 		}
@@ -139,9 +105,15 @@ type StreamSender struct {
 // StreamCheck returns the same check for proofs that come by libp2p's protocol for submissions. It works without a
 // [Server]. The context must come from [submit.WithDecoded].
 func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender, []byte) *pci.Reject {
-	s := &Server{cfg: cfg.withDefaults(), backend: backend}
+	cfg = cfg.withDefaults()
+	resolver := newResolver(backend, &cfg)
+
 	return func(ctx context.Context, from StreamSender, submission []byte) *pci.Reject {
-		err := s.checkStream(ctx, from, submission)
+		if from.ReadReplica && cfg.Open {
+			return nil
+		}
+
+		err := checkStream(ctx, backend, resolver, from, submission)
 		if reject, ok := errors.AsType[*pci.Reject](err); ok || err == nil {
 			return reject
 		}
@@ -154,39 +126,23 @@ func StreamCheck(backend Backend, cfg Config) func(context.Context, StreamSender
 	}
 }
 
-func (s *Server) checkStream(ctx context.Context, from StreamSender, submission []byte) error {
-	if from.ReadReplica && s.cfg.Open {
-		return nil
-	}
-
+func checkStream(
+	ctx context.Context, backend Backend, resolver *auth.Resolver, from StreamSender, submission []byte,
+) error {
 	envelope, err := submit.DecodedFrom(ctx).Add(submission)
 	if err != nil || roleForProof(envelope) == auth.Anybody {
 		return err
 	}
 
-	r := &http.Request{
+	sender, err := resolver.Resolve(auth.Request{
+		Conn:       auth.Conn{Libp2p: true, PeerKey: new(from.Key)},
+		Token:      strings.TrimSpace(from.Token),
 		Method:     http.MethodPost,
-		URL:        &url.URL{Path: "/v1/proofs"},
+		Path:       "/v1/proofs",
 		RemoteAddr: "libp2p",
-		Header:     http.Header{"Authorization": {"Bearer " + from.Token}},
-	}
-	r, err = s.admitLogin(r.WithContext(context.WithValue(ctx, peerKeyKey{}, from.Key[:])))
+	})
 	if err != nil {
 		return err
 	}
-
-	_, err = s.checkRole(r, envelope)
-	return err
-}
-
-type addressKey struct{}
-
-func withAddress(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, addressKey{}, netutil.RemoteName(c.RemoteAddr()))
-}
-
-// ClientAddress returns the [netutil.RemoteName] of the address that a request came from. Behind a proxy, it is the proxy's.
-func ClientAddress(ctx context.Context) string {
-	address, _ := ctx.Value(addressKey{}).(string)
-	return address
+	return authorizeProof(ctx, backend, sender, envelope)
 }

@@ -32,7 +32,7 @@ func (s *Server) spendingRoute() route {
 
 func (s *Server) spending(r *http.Request, a args) (*reply, error) {
 	return s.workView(r.Context(), a.consistency(), func(_ context.Context, v view) (*reply, error) {
-		only, err := v.visibleOwner(r)
+		only, err := v.visibleOwner(principalOf(r))
 		if err != nil {
 			return nil, err
 		}
@@ -63,26 +63,25 @@ func (s *Server) spending(r *http.Request, a args) (*reply, error) {
 }
 
 // visibleOwner returns the only owner whose sums the sender of a request may see, or "" if it may see all.
-func (v view) visibleOwner(r *http.Request) (string, error) {
-	who, _ := r.Context().Value(viewerKey{}).(viewer)
-	if who.reader {
+func (v view) visibleOwner(who *auth.Principal) (string, error) {
+	if who.Has(auth.Reader) {
 		return "", nil
 	}
-	if who.key != nil {
-		if a, err := v.activeAgent(*who.key); err == nil {
+	if who.Key() != nil {
+		if a, err := v.activeAgent(*who.Key()); err == nil {
 			return a.Payer(), nil
 		} else if !errors.Is(err, fsm.ErrNotFound) {
 			return "", err
 		}
 	}
 
-	return "", who.refusal("Only readers and an owner's agents may see what it has spent. " + provesKey)
+	return "", refusal(who, "Only readers and an owner's agents may see what it has spent. "+provesKey)
 }
 
 // maySeeSpending reports whether the sender of a request may see what all of some agents have spent. Every route must
 // ask before it returns a number of tokens or a cost.
-func (v view) maySeeSpending(r *http.Request, agentIDs ...string) bool {
-	only, err := v.visibleOwner(r)
+func (v view) maySeeSpending(who *auth.Principal, agentIDs ...string) bool {
+	only, err := v.visibleOwner(who)
 	if err != nil {
 		return false
 	}

@@ -264,7 +264,8 @@ func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
 		return nil, err
 	}
 
-	return s.oneProof(withToken(r).Context(), false, func(ctx context.Context) (*wire.Receipt, error) {
+	principalOf(r).ForwardToken()
+	return s.oneProof(r.Context(), false, func(ctx context.Context) (*wire.Receipt, error) {
 		return s.backend.Adopt(ctx, envelope, document)
 	})
 }

@@ -120,7 +120,7 @@ func anchorOf(a *children.Anchor) wire.Anchor {
 }
 
 func (s *Server) link(r *http.Request, a args) (*reply, error) {
-	key := s.provenKey(r)
+	key := principalOf(r).Key()
 	if key == nil {
 		return nil, unauthorized("This request needs a key token that the child's region has signed for %s with "+
 			"its cosign key. Check both clocks.",
@@ -243,7 +243,7 @@ func (v view) rootBundle(
 	r *http.Request, standing *anchor.Status, index int64, prove func() (*entry.SessionProof, error),
 ) (json.RawMessage, error) {
 	covered, err := standing.Size(v.View)
-	err = cmp.Or(err, v.mayShow(r, index))
+	err = cmp.Or(err, v.mayShow(principalOf(r), index))
 	if err != nil || covered <= index {
 		return nil, cmp.Or(err, errNotAtRoot)
 	}

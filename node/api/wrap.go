@@ -49,54 +49,64 @@ func (s *Server) wrap(rt *route) http.Handler {
 	})
 }
 
-// respond writes the response. An error becomes a problem document, or leads a person to the login page.
+// respond writes the response. It returns the cause of a failure, for the log.
 func (s *Server) respond(w http.ResponseWriter, r *http.Request, id string, rt *route) (cause error) {
-	held, r := newLease(w, s.withSender(r))
-	defer held.end()
-
-	r, a, err := s.admit(r, rt)
-	var rep *reply
-	switch {
-	case err != nil:
-	case rt.serve != nil:
-		err = rt.serve(held, r, a)
-	default:
-		rep, err = s.answer(r, id, rt, a)
-		if rep != nil && rep.release != nil {
-			defer rep.release()
-		}
-
-		// The handler may have waited, so the credential is checked again.
-		err = cmp.Or(held.check(), err)
-	}
-
+	sender, err := s.resolve(r)
 	if err != nil {
-		f := failed(err)
-		fromBrowser := strings.Contains(r.Header.Get("Accept"), "text/html")
-		if rt.serve != nil && f.Status == http.StatusUnauthorized && fromBrowser {
-			http.Redirect(w, r, auth.LoginPath+"?next="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
-			return nil
-		}
-		rep = f.reply(id)
-		cause = f.cause
+		return writeFailure(w, r, id, rt, err)
 	}
 
-	if rep == nil {
-		return nil // the route has written the response
+	ctx, stop := sender.Watch(r.Context())
+	defer stop()
+	r = r.WithContext(auth.NewContext(ctx, sender))
+
+	a, err := s.admit(r, rt)
+	if err != nil {
+		return writeFailure(w, r, id, rt, err)
+	}
+
+	if rt.serve != nil {
+		if err := rt.serve(leasedWriter{w, ctx, sender}, r, a); err != nil {
+			return writeFailure(w, r, id, rt, err)
+		}
+		return nil
+	}
+
+	rep, err := s.answer(r, id, rt, a)
+	if rep != nil && rep.release != nil {
+		defer rep.release()
+	}
+
+	// The handler may have waited, so the credential is checked again.
+	if err := cmp.Or(sender.Recheck(ctx), err); err != nil {
+		return writeFailure(w, r, id, rt, err)
 	}
 
 	// A proxy's cache would give a public response to those without a credential.
-	if rest, ok := strings.CutPrefix(rep.header["Cache-Control"], "public"); ok && held.held() {
+	if rest, ok := strings.CutPrefix(rep.header["Cache-Control"], "public"); ok && sender.Revocable() {
 		rep.header = maps.Clone(rep.header)
 		rep.header["Cache-Control"] = "private" + rest
 	}
 
 	if len(rep.body) > leaseWriteBytes {
-		w = patientWriter{held}
+		w = patientWriter{leasedWriter{w, ctx, sender}}
 	}
 
 	rep.write(w, r.Method == http.MethodHead)
-	return cause
+	return nil
+}
+
+// writeFailure writes an error as a problem document, or leads a person to the login page. It returns the cause.
+func writeFailure(w http.ResponseWriter, r *http.Request, id string, rt *route, err error) (cause error) {
+	f := failed(err)
+	fromBrowser := strings.Contains(r.Header.Get("Accept"), "text/html")
+	if rt.serve != nil && f.Status == http.StatusUnauthorized && fromBrowser {
+		http.Redirect(w, r, auth.LoginPath+"?next="+url.QueryEscape(r.URL.RequestURI()), http.StatusSeeOther)
+		return nil
+	}
+
+	f.reply(id).write(w, r.Method == http.MethodHead)
+	return f.cause
 }
 
 // patientWriter postpones the connection's deadline for as long as the client reads.
@@ -184,30 +194,21 @@ func (s *Server) answer(r *http.Request, id string, rt *route, a args) (rep *rep
 	return rt.handle(r, a)
 }
 
-// admit checks a request before it is handled: the sender's rate and role, the host name, and the parameters.
-func (s *Server) admit(r *http.Request, rt *route) (*http.Request, args, error) {
-	if err := s.checkRate(r); err != nil {
-		return r, nil, err
-	}
+// admit checks a request before it is handled: the host name, the parameters, and the sender's role.
+func (s *Server) admit(r *http.Request, rt *route) (args, error) {
 	if err := s.checkHost(r); err != nil {
-		return r, nil, err
-	}
-
-	r, err := s.admitLogin(r)
-	if err != nil {
-		return r, nil, err
+		return nil, err
 	}
 
 	a, err := rt.read(r)
-	switch {
-	case err != nil:
-	case rt.showsEntries:
-		r, err = s.admitViewer(r, rt)
-	default:
-		r, err = s.authorize(r, rt.role)
+	if err != nil {
+		return nil, err
 	}
 
-	return r, a, err
+	if rt.showsEntries {
+		return a, s.admitViewer(r.Context(), principalOf(r), rt.role)
+	}
+	return a, principalOf(r).Authorize(r.Context(), rt.role)
 }
 
 func checkMethod(r *http.Request, method string) *failure {

@@ -1,8 +1,3 @@
-// Package auth finds out who sent a request, and the role of this person or program.
-//
-// [Grants] knows the logins and tokens that the region's ledger records. A [Control] knows the people of an OpenID
-// Connect provider, by their tokens and cookies. Neither stores sessions, and neither needs a leader. Package api
-// decides what each role may do.
 package auth
 
 import (

@@ -15,7 +15,7 @@ func (connFromTCP) RemoteAddr() net.Addr { return &net.TCPAddr{} }
 
 func TestAnOldConnectionEndsAfterItsResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := httptest.NewRequestWithContext(withConnectTime(t.Context(), connFromTCP{}), http.MethodGet, "/", nil)
+		r := httptest.NewRequestWithContext(connContext(t.Context(), connFromTCP{}), http.MethodGet, "/", nil)
 		for i, want := range []string{"", "close"} {
 			<-time.After(connectionAgeMax)
 			w := httptest.NewRecorder()

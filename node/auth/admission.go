@@ -1,8 +1,3 @@
-// Package auth is a region's side of package enroll: it answers peers that join, wait, or renew a lease.
-//
-// Anybody may ask, and learns only about its own key. A proof reaches Raft's log only if the ledger knows its signer,
-// and if it is about the caller. The ledger decides, so every node gives the same answer, however often it is asked.
-// With open membership, the package also admits nodes of its own machine. It never makes a voter.
 package auth
 
 import (
@@ -37,7 +32,7 @@ const (
 
 const askOperator = "ask an operator to run `bizra invite member`, and paste the line that it prints"
 
-// AdmissionNode is the part of a running node that a [AdmissionServer] needs.
+// AdmissionNode is the part of a running node that an [AdmissionServer] needs.
 type AdmissionNode interface {
 	Document() *federation.Document
 	Read(fn func(*fsm.View) error) error
@@ -45,7 +40,7 @@ type AdmissionNode interface {
 	Submit(ctx context.Context, raw [][]byte) ([]submit.Result, error)
 }
 
-// AdmissionConfig configures a [AdmissionServer].
+// AdmissionConfig configures an [AdmissionServer].
 type AdmissionConfig struct {
 	Node   AdmissionNode
 	Region string
@@ -55,7 +50,11 @@ type AdmissionConfig struct {
 	Open pci.Signer
 }
 
-// AdmissionServer answers applications. It is safe for concurrent use.
+// AdmissionServer responds to peers that join, wait for acceptance, or renew a lease. It is safe for concurrent use.
+//
+// Anybody may ask, and learns only about its own key. A proof reaches Raft's log only if the ledger knows its signer,
+// and if it is about the caller. The ledger decides, so every node responds alike, however often it is asked. With open
+// membership, the server also admits nodes of its own machine. It never makes a voter.
 type AdmissionServer struct {
 	cfg    AdmissionConfig
 	doubts *rate.Limiter
