@@ -25,8 +25,8 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
@@ -63,7 +63,8 @@ func startLinked(t *testing.T, name string, parent *linked, interval time.Durati
 	cfg.Dir, cfg.Logger = t.TempDir(), slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	cfg.Change = func(d *federation.Document) { d.Name = name }
 	cfg.Configure = func(n *world.Node, c *node.Config) {
-		c.HTTP, c.API = node.HTTPInMemory, api.Config{Access: new(auth.Control)}
+		c.HTTP = node.HTTPInMemory
+		nodetest.RequireCredentials(c)
 		if parent := l.parent; parent != nil && n.Votes {
 			c.Parent = anchor.Parent{Interval: interval, Transport: api.InMemory(parent.forChildren)}
 			for _, v := range parent.Voters("a") {

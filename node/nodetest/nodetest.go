@@ -19,6 +19,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/node/ui"
@@ -165,3 +166,9 @@ func (n *Node) Down() error {
 
 // Stop stops the node and deletes its files.
 func (n *Node) Stop() error { return errors.Join(n.Down(), os.RemoveAll(n.dir)) }
+
+// RequireCredentials configures a node to give no role to a request without a credential, even with open registration.
+func RequireCredentials(cfg *node.Config) {
+	cfg.API.Open = false
+	cfg.API.Access = new(auth.Control)
+}
