@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/gossip/patterns"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"

@@ -8,6 +8,6 @@
 // [Node.Failed].
 //
 // The package reads the configuration, constructs the parts and connects them. The protocols and their decisions are in
-// fsm, p2p, gossip and the packages under consensus. Package node/datadir has the node's data directory, node/status has
+// fsm, p2p, gossip and the packages under consensus. Package node/datadir has the node's data directory, node/internal/status has
 // readiness, status and metrics, and node/recovery works on the home of a node that is not running.
 package node

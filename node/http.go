@@ -23,7 +23,7 @@ import (
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/datadir"
-	"github.com/bizra/bizra/node/webhook"
+	"github.com/bizra/bizra/node/internal/webhook"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/trace"
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/storage/memoryindex"

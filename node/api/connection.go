@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/netutil"
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 )
 
 // connectionAgeMax is how long a client may reuse a TCP connection. A load balancer chooses a node for each connection,

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/progress"
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
 )

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 )
 
 const leaseWriteBytes = 64 << 10 // a long response is written in pieces of this size, with a check before each

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

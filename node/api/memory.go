@@ -12,7 +12,7 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/registry"
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/memory"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/memoryindex"

@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"

@@ -3,7 +3,7 @@ package api
 import (
 	"net/http"
 
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/sdk/wire"
 )
 

@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 )
 
 // pageRole returns the role that a page needs. A page reads its contents through the API, whose routes check the

@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/node/ui"
 )
 

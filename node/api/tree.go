@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/fsm/children"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/anchor"
-	"github.com/bizra/bizra/node/auth"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"

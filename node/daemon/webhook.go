@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/node/webhook"
+	"github.com/bizra/bizra/node/internal/webhook"
 )
 
 // webhooksMax limits the receivers, because each reads the waiting calls by itself.

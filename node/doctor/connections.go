@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/node/status"
+	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire"
 )

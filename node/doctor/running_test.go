@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/node/status"
+	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"

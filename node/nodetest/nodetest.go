@@ -19,8 +19,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node"
-	"github.com/bizra/bizra/node/auth"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/node/retention"
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/pci"

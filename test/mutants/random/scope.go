@@ -25,8 +25,8 @@ func guarantees() []guarantee {
 			consensus/attest/vote`},
 		{"replay protection", `fsm/gate_replay pci/gates`},
 		{"roles", `fsm/proof fsm/registry/sender fsm/registry/access fsm/registry/join
-			protocol/grant/grant node/auth/role node/auth/grants
-			node/api/rights node/api/viewer`},
+			protocol/grant/grant node/internal/auth/role node/internal/auth/grants
+			node/internal/auth/principal node/internal/auth/resolver node/api/rights node/api/viewer`},
 		{"approvals", `fsm/approvals/approval fsm/approvals/approver fsm/approvals/decide fsm/approvals/request
 			fsm/approvals/spend fsm/toolcall/rules`},
 		{"state sync", `fsm/snapshot_import fsm/snapshot_verification fsm/snapshot/import protocol/certificate/voucher
