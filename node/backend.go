@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/node/internal/auth"
+	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -218,6 +219,7 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 		}
 	}
 
+	s.Findings = status.Diagnose(s, time.Now())
 	return s, nil
 }
 

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -100,8 +100,8 @@ func TestLogTimeThatIsAheadIsReported(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := ui.Problems(status); !slices.ContainsFunc(got, func(p ui.Problem) bool {
-		return strings.HasPrefix(p.Title, "Log time is")
+	if got := status.Findings; !slices.ContainsFunc(got, func(p wire.Finding) bool {
+		return strings.HasPrefix(p.Text, "Log time is")
 	}) {
 		t.Errorf("the problems are %+v, want log time among them", got)
 	}

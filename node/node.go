@@ -355,7 +355,10 @@ func (n *Node) startStatus() error {
 }
 
 // NotReady returns the reason why the node cannot serve, or "" if it can.
-func (n *Node) NotReady() string { return n.status.NotReady() }
+func (n *Node) NotReady() string {
+	_, reason := n.status.NotReady()
+	return reason
+}
 
 const (
 	readyTimeout = 2 * time.Minute
@@ -381,7 +384,7 @@ func AwaitReady(ctx context.Context, nodes ...*Node) error {
 	return nil
 }
 
-// Status returns the node's status as it sees it.
+// Status returns the node's status as it sees it. It asks no other node, so it has no findings.
 func (n *Node) Status() (*wire.Status, error) {
 	s, err := n.status.Status()
 	s.Parent = n.relay.ParentStatus()

@@ -6,11 +6,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -38,10 +40,11 @@ func TestAClonedVoterIsNamedAndStops(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.ContainsFunc(ui.Problems(s), func(p ui.Problem) bool {
-		return p.Urgent() && strings.Contains(p.Title, original.Name()+", at "+first+" and at "+second)
+	findings := status.Diagnose(s, time.Now())
+	if !slices.ContainsFunc(findings, func(p wire.Finding) bool {
+		return p.Severity == wire.SeverityFault && strings.Contains(p.Text, original.Name()+", at "+first+" and at "+second)
 	}) {
-		t.Errorf("no problem names both addresses: %+v", ui.Problems(s))
+		t.Errorf("no problem names both addresses: %+v", findings)
 	}
 
 	families, err := observer.registry.Gather()

@@ -6,10 +6,12 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/sec"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 
 	"github.com/bizra/bizra/pci"
@@ -18,14 +20,22 @@ import (
 // ProbeTimeout is how long [Probe] tries.
 const ProbeTimeout = 3 * time.Second
 
+// Causes of a failure of [Probe].
+var (
+	ErrNoAddress  = errors.New("its address is not known")
+	ErrPortClosed = errors.New("nothing listens at its address")
+	ErrWrongPeer  = errors.New("another node has its address")
+)
+
 // Probe opens a new connection to a peer, with a new random key, and returns the address that worked. An existing
 // connection does not show whether the peer still accepts new ones.
+// The error matches [ErrNoAddress], [ErrPortClosed] or [ErrWrongPeer] if the cause is known.
 func Probe(ctx context.Context, id peer.ID, addresses []string) (address string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, ProbeTimeout)
 	defer cancel()
 
 	if len(addresses) == 0 {
-		return "", errors.New("its address is not known")
+		return "", ErrNoAddress
 	}
 
 	to, err := parseListenAll(addresses)
@@ -45,13 +55,37 @@ func Probe(ctx context.Context, id peer.ID, addresses []string) (address string,
 	defer h.Close()
 
 	if err := h.Connect(ctx, peer.AddrInfo{ID: id, Addrs: to}); err != nil {
-		return "", errors.New(truncate(describeDialError(err), reasonBytesMax))
+		return "", &dialError{text: truncate(describeDialError(err), reasonBytesMax), cause: causeOfDialError(err)}
 	}
 
 	for _, c := range h.Network().ConnsToPeer(id) {
 		return c.RemoteMultiaddr().String(), nil
 	}
 	return "", fmt.Errorf("%v closed the connection at once", id)
+}
+
+// dialError is a failed connection. Its text names each address that was tried.
+type dialError struct {
+	text  string
+	cause error // one of the errors of [Probe], or nil
+}
+
+func (e *dialError) Error() string { return e.text }
+func (e *dialError) Unwrap() error { return e.cause }
+
+// causeOfDialError returns the error of [Probe] that explains an error of libp2p, or nil.
+func causeOfDialError(err error) error {
+	_, wrongPeer := errors.AsType[sec.ErrPeerIDMismatch](err)
+
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return ErrPortClosed
+	case errors.Is(err, swarm.ErrNoAddresses):
+		return ErrNoAddress
+	case wrongPeer && !errors.Is(err, syscall.EHOSTUNREACH): // a Docker bridge leads to this node itself
+		return ErrWrongPeer
+	}
+	return nil
 }
 
 // clearDialBackoff resets libp2p's own backoff for a peer. That one grows to minutes, and the caller decides when to

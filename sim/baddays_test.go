@@ -18,7 +18,6 @@ import (
 	deadline "github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -104,9 +103,9 @@ func (d *badDay) wantProblem(at *world.Node, want string) {
 	status, err := region.Status(d.t.Context())
 	check.NoError(d.t, err)
 
-	problems := ui.Problems(status)
+	problems := status.Findings
 	if !strings.Contains(fmt.Sprint(problems), want) || (want == "" && len(problems) > 0) {
-		d.t.Errorf("%s names the problems %q, want %q", at.Name(), problems, want)
+		d.t.Errorf("%s names the problems %+v, want %q", at.Name(), problems, want)
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/sim/internal/world"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -72,8 +71,8 @@ func (l *linked) problemsOf(n *world.Node) (titles []string) {
 	l.t.Helper()
 	status, err := l.reader(n).Status(l.t.Context())
 	l.must(err)
-	for _, problem := range ui.Problems(status) {
-		titles = append(titles, problem.Title)
+	for _, problem := range status.Findings {
+		titles = append(titles, problem.Text)
 	}
 	return titles
 }

@@ -5,35 +5,32 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/bizra/bizra/node/internal/status"
-	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// link is what lies between the examined node and a voter.
-type link int
+// link is what lies between the examined node and a voter. It is also the code of a finding.
+type link string
 
 const (
-	linkOpen       link = iota
-	linkNoWayBack       // the voter answers, but cannot open a connection to the node
-	linkNoWayThere      // the voter answers, but the node cannot open a connection to it
-	linkSlow            // the voter accepts a connection, but does not answer in time
-	linkDenied          // the voter does not accept the node's key
-	linkClosed          // the voter's machine answers, and nothing listens
-	linkStranger        // another node listens
-	linkNoAddress
-	linkDead // nothing comes back
+	linkOpen       link = "link-open"
+	linkNoWayBack  link = "no-way-back"  // the voter answers, but cannot open a connection to the node
+	linkNoWayThere link = "no-way-there" // the voter answers, but the node cannot open a connection to it
+	linkSlow       link = "link-slow"    // the voter accepts a connection, but does not answer in time
+	linkDenied     link = wire.ProbeDenied
+	linkClosed     link = wire.ProbePortClosed
+	linkStranger   link = wire.ProbeWrongPeer
+	linkNoAddress  link = wire.ProbeNoAddress
+	linkDead       link = "link-dead" // nothing comes back
 )
 
-// linkOf finds the state of a link. The faults have crossed the network, so only their texts are left.
+// linkOf finds the state of a link.
 func linkOf(s *wire.Status, v *wire.VoterReachability) link {
 	connects := v.To.Fault == ""
-	answers := !strings.HasPrefix(v.From.Fault, status.NotAsked)
+	answers := v.From.Cause != wire.ProbeNotAsked
 	late := slices.ContainsFunc(s.Voters, func(o wire.VoterStatus) bool { return o.PeerID == v.PeerID && o.Silent })
-	says := func(text string) bool { return strings.Contains(v.To.Fault, text) }
 
 	switch {
-	case strings.Contains(v.From.Fault, p2p.ErrCallRefused.Error()):
+	case v.From.Cause == wire.ProbeDenied:
 		return linkDenied
 	case connects && !answers, answers && late:
 		return linkSlow
@@ -43,11 +40,11 @@ func linkOf(s *wire.Status, v *wire.VoterReachability) link {
 		return linkNoWayBack
 	case answers:
 		return linkNoWayThere
-	case says("connection refused"):
+	case v.To.Cause == wire.ProbePortClosed:
 		return linkClosed
-	case says("address is not known"):
+	case v.To.Cause == wire.ProbeNoAddress:
 		return linkNoAddress
-	case says("peer id mismatch") && !says("no route to host"): // a Docker bridge leads to the node itself
+	case v.To.Cause == wire.ProbeWrongPeer:
 		return linkStranger
 	default:
 		return linkDead
@@ -75,7 +72,7 @@ func (c *checker) connections(found *facts) {
 
 	// One broken network is more likely than several broken machines.
 	if len(dead) > 1 && len(dead) == len(found.voters) && found.readErr != nil {
-		c.add("connections", Fault, own.Node+" is cut off: nothing comes back from "+strings.Join(dead, ", "),
+		c.fail("connections", "cut-off", own.Node+" is cut off: nothing comes back from "+strings.Join(dead, ", "),
 			"Check the network and the firewall of "+own.Node+", in both directions. Then check those machines.")
 		return
 	}
@@ -83,31 +80,31 @@ func (c *checker) connections(found *facts) {
 	isMember := own.Role == wire.RoleReadReplica
 	if isMember && len(reached) > 0 {
 		text := own.Node + " reaches " + strings.Join(reached, ", ") + "; a member needs one voter, and no open port"
-		c.add("connections", OK, text, "")
+		c.pass("connections", text)
 	}
 
 	for _, v := range found.voters {
 		state := linkOf(own, &v)
-		text, do := describe(own, &v, state)
+		text, advice := describeLink(own, &v, state)
 		switch {
 		case isMember && state.works():
 		case isMember && found.readErr == nil:
 			// A firewall may hide voters from a member on purpose, but a closed port is news for the operator.
 			if state == linkClosed {
-				c.add("connections", Warning, text, do)
+				c.warn("connections", string(state), text, advice)
 			}
 		case state == linkOpen:
-			c.add("connections", OK, text, do)
+			c.pass("connections", text)
 		case state.works():
-			c.add("connections", Warning, text, do)
+			c.warn("connections", string(state), text, advice)
 		default:
-			c.add("connections", Fault, text, do)
+			c.fail("connections", string(state), text, advice)
 		}
 	}
 }
 
-// describe says what the state of a link means, and what to do.
-func describe(s *wire.Status, v *wire.VoterReachability, state link) (text, do string) {
+// describeLink says what the state of a link means, and what to do.
+func describeLink(s *wire.Status, v *wire.VoterReachability, state link) (text, advice string) {
 	switch state {
 	case linkOpen:
 		return fmt.Sprintf("%s and %s reach each other, at %s/p2p/%s and %s/p2p/%s",
@@ -136,7 +133,7 @@ func describe(s *wire.Status, v *wire.VoterReachability, state link) (text, do s
 	}
 }
 
-func oneWay(from, to, fault string) (text, do string) {
+func oneWay(from, to, fault string) (text, advice string) {
 	return from + " cannot connect to " + to + ": " + fault,
 		"They work over a connection that is open already, but a restart may part them. Open the port of " + to +
 			", or give it --announce with an address that works."

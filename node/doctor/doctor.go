@@ -37,68 +37,61 @@ const (
 	certificateSoon = wire.ExpiryWarningPeriod
 )
 
-// The values of [Finding.State].
-const (
-	OK      = "ok"
-	Hint    = "hint"    // it works, and could be safer
-	Warning = "warning" // it works, but somebody should look at it
-	Fault   = "FAULT"
-)
-
-// Finding is the result of one check.
-type Finding struct {
-	Where string `json:"where"` // a node, or another thing that was checked
-	Check string `json:"check"` // a part of it
-	State string `json:"state"`
-	Text  string `json:"text"`
-	Do    string `json:"do,omitempty"`
-}
-
 // Local checks the node that these options start on this machine, and then, if it is running, what [Running] checks.
-// where names the node in the findings.
-func Local(ctx context.Context, where string, given *daemon.Options) ([]Finding, error) {
-	c := &checker{where: where}
+func Local(ctx context.Context, given *daemon.Options) ([]wire.Finding, error) {
+	c := new(checker)
 	settled, err := given.Settle()
 	var cfg node.Config
 	if err == nil {
 		cfg, err = settled.Config()
 	}
 	if err != nil {
-		c.add("options", Fault, err.Error(), "Correct it, and check again.")
+		c.fail("options", "options-invalid", err.Error(), "Correct it, and check again.")
 		return c.findings, nil
 	}
 
-	c.add("options", OK, "valid", "")
+	c.pass("options", "valid")
 	err = c.local(ctx, &cfg)
 	return c.findings, err
 }
 
-// Running checks a running node and its region. where names the node in the findings. The client must not be one for
-// stale reads.
-func Running(ctx context.Context, where string, to *client.Client) []Finding {
-	c := &checker{where: where}
+// Running checks a running node and its region. The client must not be one for stale reads.
+func Running(ctx context.Context, to *client.Client) []wire.Finding {
+	c := new(checker)
 	c.running(ctx, to)
 	return c.findings
 }
 
 // checker collects the findings about one node.
 type checker struct {
-	where    string
-	findings []Finding
+	findings []wire.Finding
 }
 
-func (c *checker) add(check, state, text, do string) {
-	c.findings = append(c.findings, Finding{Where: c.where, Check: check, State: state, Text: text, Do: do})
+// pass adds the finding of a check that has found nothing wrong.
+func (c *checker) pass(subject, text string) { c.add(subject, "", wire.SeverityOK, text, "") }
+
+func (c *checker) warn(subject, code, text, advice string) {
+	c.add(subject, code, wire.SeverityWarning, text, advice)
+}
+
+func (c *checker) fail(subject, code, text, advice string) {
+	c.add(subject, code, wire.SeverityFault, text, advice)
+}
+
+func (c *checker) add(subject, code string, severity wire.Severity, text, advice string) {
+	c.findings = append(c.findings, wire.Finding{
+		Code: code, Severity: severity, Subject: subject, Text: text, Advice: advice,
+	})
 }
 
 func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	h, err := datadir.Open(cfg.Home)
 	if err != nil {
-		c.add("home", Fault, err.Error(), "")
+		c.fail("home", "data-dir-unusable", err.Error(), "")
 		return nil
 	}
 
-	c.add("home", OK, fmt.Sprintf("of %s, %s of region %s", h.Identity.Name, h.Identity.Role, h.Identity.Region), "")
+	c.pass("home", fmt.Sprintf("of %s, %s of region %s", h.Identity.Name, h.Identity.Role, h.Identity.Region))
 	c.disk(cfg)
 	c.certificate(cfg.TLS)
 	running, err := datadir.InUse(cfg.Home)
@@ -108,7 +101,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	if !running {
 		c.files()
 		c.ports(cfg)
-		c.add("node", Warning, "it is not running, so clocks, versions and connections were not checked",
+		c.warn("node", "not-running", "it is not running, so clocks, versions and connections were not checked",
 			"Start it, and check again.")
 		return nil
 	}
@@ -119,7 +112,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 		return err
 	}
 	if _, err := os.Lstat(socket); err != nil {
-		c.add("node", Warning, "its home has no socket, so clocks, versions and connections were not checked",
+		c.warn("node", "no-socket", "its home has no socket, so clocks, versions and connections were not checked",
 			"Wait until it has started, or check it with --node.")
 		return nil
 	}
@@ -137,13 +130,13 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 func (c *checker) files() {
 	switch n := filelimit.Limit(); {
 	case n < filelimit.Min:
-		c.add("files", Fault, fmt.Sprintf("only %d may be open, and a node needs %d", n, filelimit.Min),
+		c.fail("files", "file-limit", fmt.Sprintf("only %d may be open, and a node needs %d", n, filelimit.Min),
 			"Run `ulimit -n 65536`, or set LimitNOFILE in its systemd unit.")
 	case n < filesWanted:
-		c.add("files", Warning, fmt.Sprintf("%d may be open, so the node takes few HTTP connections", n),
+		c.warn("files", "file-limit", fmt.Sprintf("%d may be open, so the node takes few HTTP connections", n),
 			"Run `ulimit -n 65536`, or set LimitNOFILE in its systemd unit.")
 	default:
-		c.add("files", OK, format.Number(int64(n))+" may be open", "")
+		c.pass("files", format.Number(int64(n))+" may be open")
 	}
 }
 
@@ -158,15 +151,15 @@ func (c *checker) disk(cfg *node.Config) {
 	text := fmt.Sprintf("%s free, a synced write takes %v", format.Bytes(free.Bytes), took.Round(10*time.Microsecond))
 	switch {
 	case err != nil:
-		c.add("disk", Fault, err.Error(), "Check the disk and its permissions.")
+		c.fail("disk", "disk-unusable", err.Error(), "Check the disk and its permissions.")
 	case free.Bytes < cfg.Raft.DiskFreeMin:
-		c.add("disk", Fault, text,
+		c.fail("disk", "disk-full", text,
 			"Make room: with less than "+format.Bytes(cfg.Raft.DiskFreeMin)+
 				", the node accepts no proofs while it is the leader.")
 	case took > syncSlow:
-		c.add("disk", Warning, text, "Use a faster disk: each proof waits for such a write on most voters.")
+		c.warn("disk", "disk-slow", text, "Use a faster disk: each proof waits for such a write on most voters.")
 	default:
-		c.add("disk", OK, text, "")
+		c.pass("disk", text)
 	}
 }
 
@@ -219,11 +212,11 @@ func (c *checker) ports(cfg *node.Config) {
 	}
 
 	if err != nil {
-		c.add("ports", Fault, err.Error(),
+		c.fail("ports", "port-in-use", err.Error(),
 			"Stop the program that uses the port, or choose another with --listen or --http.")
 		return
 	}
-	c.add("ports", OK, "free", "")
+	c.pass("ports", "free")
 }
 
 // certificate checks the certificate for HTTPS.
@@ -234,7 +227,7 @@ func (c *checker) certificate(cfg *tls.Config) {
 
 	cert, err := cfg.GetCertificate(nil)
 	if err != nil {
-		c.add("certificate", Fault, err.Error(), "Replace the files.")
+		c.fail("certificate", "certificate-unusable", err.Error(), "Replace the files.")
 		return
 	}
 
@@ -244,14 +237,14 @@ func (c *checker) certificate(cfg *tls.Config) {
 	const replace = "Replace the file. The node uses the new one at once."
 	switch {
 	case left < 0:
-		c.add("certificate", Fault, "it expired on "+leaf.NotAfter.Format(time.DateOnly)+", so clients refuse it",
+		c.fail("certificate", "expired", "it expired on "+leaf.NotAfter.Format(time.DateOnly)+", so clients refuse it",
 			replace)
 	case time.Now().Before(leaf.NotBefore):
-		c.add("certificate", Fault, "it is valid only from "+leaf.NotBefore.Format(time.DateTime),
+		c.fail("certificate", "not-yet-valid", "it is valid only from "+leaf.NotBefore.Format(time.DateTime),
 			"Correct the clock of this machine, or the certificate.")
 	case left < certificateSoon:
-		c.add("certificate", Warning, until, replace)
+		c.warn("certificate", "expires", until, replace)
 	default:
-		c.add("certificate", OK, until, "")
+		c.pass("certificate", until)
 	}
 }

@@ -18,13 +18,14 @@ func TestDoctorOfACertificate(t *testing.T) {
 	for name, c := range map[string]struct {
 		from, until time.Time
 		err         error
-		state, says string
+		state       wire.Severity
+		says        string
 	}{
-		"good":         {now.Add(-day), now.Add(90 * day), nil, OK, "valid until"},
-		"ends soon":    {now.Add(-day), now.Add(certificateSoon - time.Hour), nil, Warning, "valid until"},
-		"expired":      {now.Add(-9 * day), now.Add(-day), nil, Fault, "it expired on"},
-		"begins later": {now.Add(day), now.Add(90 * day), nil, Fault, "it is valid only from"},
-		"unreadable":   {now, now, errors.New("open tls.key: permission denied"), Fault, "permission denied"},
+		"good":         {now.Add(-day), now.Add(90 * day), nil, wire.SeverityOK, "valid until"},
+		"ends soon":    {now.Add(-day), now.Add(certificateSoon - time.Hour), nil, wire.SeverityWarning, "valid until"},
+		"expired":      {now.Add(-9 * day), now.Add(-day), nil, wire.SeverityFault, "it expired on"},
+		"begins later": {now.Add(day), now.Add(90 * day), nil, wire.SeverityFault, "it is valid only from"},
+		"unreadable":   {now, now, errors.New("open tls.key: permission denied"), wire.SeverityFault, "permission denied"},
 	} {
 		check := &checker{}
 		check.certificate(&tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -35,7 +36,7 @@ func TestDoctorOfACertificate(t *testing.T) {
 		}
 
 		f := check.findings[0]
-		if f.State != c.state || !strings.Contains(f.Text, c.says) || (f.Do == "") != (c.state == OK) {
+		if f.Severity != c.state || !strings.Contains(f.Text, c.says) || (f.Advice == "") != (c.state == wire.SeverityOK) {
 			t.Errorf("%s: %+v, want %s, %q, and what to do", name, f, c.state, c.says)
 		}
 	}
@@ -49,7 +50,7 @@ func TestDoctorNamesOtherVersions(t *testing.T) {
 		{PeerID: "3", Name: "eu-3", Region: "eu", Version: "v2"},
 		{PeerID: "4", Name: "us-1", Region: "us", Version: "v0"},
 	}})
-	if len(c.findings) != 1 || c.findings[0].State != Warning || c.findings[0].Text != "eu-1, eu-3: v2; eu-2: v1" {
+	if len(c.findings) != 1 || c.findings[0].Severity != wire.SeverityWarning || c.findings[0].Text != "eu-1, eu-3: v2; eu-2: v1" {
 		t.Errorf("the findings are %+v", c.findings)
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 const (
@@ -44,7 +44,7 @@ func (c *checker) running(ctx context.Context, to *client.Client) {
 		found, err = examine(ctx, to)
 	}
 	if err != nil {
-		c.add("node", Fault, err.Error(), adviceForNode(err))
+		c.fail("node", "node-unreachable", err.Error(), adviceForNode(err))
 		return
 	}
 
@@ -93,21 +93,23 @@ func collect(ctx context.Context, to *client.Client) (*facts, error) {
 
 // judge turns facts into findings.
 func (c *checker) judge(f *facts) {
-	network := checker{where: c.where}
+	var network checker
 	network.connections(f)
-	causeKnown := slices.ContainsFunc(network.findings, func(found Finding) bool { return found.State == Fault })
+	causeKnown := slices.ContainsFunc(network.findings, func(found wire.Finding) bool {
+		return found.Severity == wire.SeverityFault
+	})
 
-	problems := ui.Problems(f.status)
-	for _, p := range problems {
+	allCanWait := true
+	for _, found := range f.status.Findings {
 		// The status alone cannot tell a voter that is down from one that is out of reach, so its advice is a guess.
-		guess, isGuess := strings.CutSuffix(p.Do, ui.AskDoctor)
-		if isGuess && causeKnown {
-			guess = seeConnections
+		if found.Inconclusive && causeKnown {
+			found.Advice = seeConnections
+			found.Inconclusive = false
 		}
-		c.add("region", problemState(p), p.Title+". "+p.Text, guess)
+		c.findings = append(c.findings, found)
+		allCanWait = allCanWait && found.Severity.Compare(wire.SeverityWarning) < 0
 	}
 
-	allCanWait := len(problems) == 0 || problems[0].CanWait() // the most urgent is first
 	if allCanWait && f.readErr == nil {
 		c.voters(f.status)
 	}
@@ -126,7 +128,7 @@ func (c *checker) reads(f *facts, causeKnown bool) {
 	s := f.status
 	if f.readErr == nil {
 		took := f.readTook.Milliseconds()
-		c.add("reads", OK, fmt.Sprintf("%s is up to date; a majority confirmed that in %d ms", s.Node, took), "")
+		c.pass("reads", fmt.Sprintf("%s is up to date; a majority confirmed that in %d ms", s.Node, took))
 		return
 	}
 
@@ -137,36 +139,37 @@ func (c *checker) reads(f *facts, causeKnown bool) {
 
 	text := s.Node + " answers only stale reads: " + f.readErr.Error()
 	switch {
-	case !s.Ready && (causeKnown || lacks == 0): // the region's problems say why
+	case !s.Ready && (causeKnown || lacks == 0): // the status's findings say why
 	case causeKnown:
-		c.add("reads", Fault, text, seeConnections)
+		c.fail("reads", "reads-fail", text, seeConnections)
 	case lacks > 0:
-		c.add("reads", Fault, s.Node+" is "+format.Count(lacks, "entry", "entries")+" behind, so reads fail there",
+		c.fail("reads", "node-behind",
+			s.Node+" is "+format.Count(lacks, "entry", "entries")+" behind, so reads fail there",
 			"Check again soon. If the number does not shrink, its link or its disk is too slow.")
 	default:
-		c.add("reads", Fault, text, "Check again soon. If it lasts, run `bizra doctor` on each voter.")
+		c.fail("reads", "reads-fail", text, "Check again soon. If it lasts, run `bizra doctor` on each voter.")
 	}
 }
 
-// growth predicts the size of the node's home. The region's problems say if that needs a person.
+// growth predicts the size of the node's home. The status's findings say if that needs a person.
 func (c *checker) growth(s *wire.Status) {
 	if s.Disk != nil && s.Disk.GrowthBytes != nil && !s.Disk.Low {
-		c.add("growth", OK, ui.DiskText(s.Disk), "")
+		c.pass("growth", describe.Disk(s.Disk))
 	}
 	if s.Retention.KeepDays > 0 && s.Retention.WaitsFor == "" {
-		c.add("pruning", OK, "keeps "+ui.RetentionText(s), "")
+		c.pass("pruning", "keeps "+describe.Retention(s))
 	}
 }
 
 // records warns of machines whose records have not arrived.
 func (c *checker) records(s *wire.Status) {
 	if len(s.Gaps) > 0 {
-		c.add("records", Warning, "some are missing from "+format.Count(len(s.Gaps), "machine", "machines"),
+		c.warn("records", "records-missing", "some are missing from "+format.Count(len(s.Gaps), "machine", "machines"),
 			"Run `bizra doctor` on the machines that `bizra status` names.")
 	}
 }
 
-// clocks confirms that the clocks agree. If they do not, the region's problems name the wrong one.
+// clocks confirms that the clocks agree. If they do not, the status's findings name the wrong one.
 func (c *checker) clocks(s *wire.Status) {
 	var most wire.VoterStatus
 	for _, v := range s.Voters {
@@ -177,8 +180,8 @@ func (c *checker) clocks(s *wire.Status) {
 	}
 
 	apart := max(abs(most.ClockMillis), abs(s.ClockMillis))
-	if most.Name != "" && apart <= ui.ClockOffMax.Milliseconds() {
-		c.add("clocks", OK, fmt.Sprintf("at most %d ms between %s and %s", apart, s.Node, most.Name), "")
+	if most.Name != "" && apart <= wire.ClockSkewMax.Milliseconds() {
+		c.pass("clocks", fmt.Sprintf("at most %d ms between %s and %s", apart, s.Node, most.Name))
 	}
 }
 
@@ -214,11 +217,11 @@ func (c *checker) voters(s *wire.Status) {
 	}
 
 	if n > 2 {
-		c.add("region", OK, fmt.Sprintf("%s is ready; voters: %d", s.Region, n), "")
+		c.pass("region", fmt.Sprintf("%s is ready; voters: %d", s.Region, n))
 		return
 	}
 
-	// For a server, [ui.Problems] has this warning already.
+	// For a server, the status has this warning already.
 	if !p2p.OnLoopback(s.Addresses) {
 		return
 	}
@@ -227,15 +230,8 @@ func (c *checker) voters(s *wire.Status) {
 	if n == 2 {
 		which = "one of its 2 voters"
 	}
-	c.add("region", Warning, s.Region+" is ready, but stops when "+which+" is down",
+	c.warn("region", "few-voters", s.Region+" is ready, but stops when "+which+" is down",
 		"Add voters until it has three: `bizra invite voter`.")
-}
-
-func problemState(p ui.Problem) string {
-	if p.Urgent() {
-		return Fault
-	}
-	return Warning
 }
 
 func abs(n int64) int64 { return max(n, -n) }
@@ -250,7 +246,7 @@ func (c *checker) versions(s *wire.Status, peers *wire.Peers) {
 	}
 
 	if len(nodes) == 1 {
-		c.add("versions", OK, "all nodes run "+s.Program, "")
+		c.pass("versions", "all nodes run "+s.Program)
 		return
 	}
 
@@ -260,6 +256,6 @@ func (c *checker) versions(s *wire.Status, peers *wire.Peers) {
 	}
 
 	slices.Sort(parts)
-	c.add("versions", Warning, strings.Join(parts, "; "),
+	c.warn("versions", "versions-differ", strings.Join(parts, "; "),
 		"Install the same version on all nodes. New rules come into force only after that.")
 }

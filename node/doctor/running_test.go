@@ -9,9 +9,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/bizra/bizra/node/internal/status"
-	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -37,12 +37,12 @@ func healthyFacts(node string) *facts {
 	return f
 }
 
-// lose makes the last voters silent, and gives new connections to them a fault.
-func (f *facts) lose(count int, fault string) {
+// lose makes the last voters silent, and gives new connections to them a fault with a cause.
+func (f *facts) lose(count int, fault, cause string) {
 	for i := 1; i <= count; i++ {
 		v := &f.voters[len(f.voters)-i]
-		v.To.Fault = fault
-		v.From.Fault = status.NotAsked + timedOut
+		v.To = wire.ProbeResult{Fault: fault, Cause: cause}
+		v.From = wire.ProbeResult{Fault: timedOut, Cause: wire.ProbeNotAsked}
 		f.status.Voters[3-i].Silent = f.status.Role == wire.RoleVoter
 	}
 }
@@ -58,74 +58,77 @@ func TestVerdicts(t *testing.T) {
 	for _, c := range []struct {
 		name, asked string
 		change      func(*facts)
-		worst       string
+		worst       wire.Severity
 		says, never string // patterns
 	}{
-		{"healthy", "a-1", func(*facts) {}, OK, "ok reads.*\nok clocks", ""},
+		{"healthy", "a-1", func(*facts) {}, wire.SeverityOK, "ok reads.*\nok clocks", ""},
 		{"member behind NAT", "m", func(f *facts) {
 			for i := range f.voters {
 				f.voters[i].From.Fault = timedOut
 			}
-		}, OK, "m reaches a-1, a-2, a-3;", "Open the port"},
-		{"member with one voter", "m", func(f *facts) { f.lose(2, timedOut) }, OK, "m reaches a-1;", ""},
+		}, wire.SeverityOK, "m reaches a-1, a-2, a-3;", "Open the port"},
+		{"member with one voter", "m", func(f *facts) { f.lose(2, timedOut, "") }, wire.SeverityOK, "m reaches a-1;", ""},
 		{"member whose voter has no leader", "m", func(f *facts) {
-			f.lose(2, timedOut)
+			f.lose(2, timedOut, "")
 			f.readErr = errors.New("no leader")
-		}, Fault, "m answers only stale reads", "is ready"},
-		{"member sees a stopped voter", "m", func(f *facts) { f.lose(1, "connection refused") }, Warning, "Start a-3", ""},
+		}, wire.SeverityFault, "m answers only stale reads", "is ready"},
+		{"member sees a stopped voter", "m", func(f *facts) { f.lose(1, "any wording", wire.ProbePortClosed) }, wire.SeverityWarning, "Start a-3", ""},
 		{"member revoked", "m", func(f *facts) {
-			f.stall("the region refuses this member: " + p2p.ErrAccessRevoked.Error())
+			f.stall("any wording")
+			f.status.ReasonCode = "access-refused"
 			for i := range f.voters {
-				f.voters[i].From.Fault = status.NotAsked + p2p.ErrAccessRevoked.Error()
+				f.voters[i].From = wire.ProbeResult{Fault: "any wording", Cause: wire.ProbeDenied}
 			}
-		}, Fault, "m has no access.*bizra invite member", "Wait|firewall|bandwidth"},
-		{"voter behind NAT", "a-1", func(f *facts) { f.voters[1].To.Fault = timedOut }, Warning, "Open the port of a-3", "Start"},
-		{"itself behind NAT", "a-1", func(f *facts) { f.voters[1].From.Fault = timedOut }, Warning, "Open the port of a-1", "Start"},
-		{"voter stopped", "a-1", func(f *facts) { f.lose(1, "connection refused") }, Fault, "nothing listens.*Start a-3", "network"},
-		{"address taken", "a-1", func(f *facts) { f.lose(1, "peer id mismatch") }, Fault, "another node has the address of a-3", "network"},
-		{"no address", "a-1", func(f *facts) { f.lose(1, "its address is not known") }, Fault, "Start a-3 with --join", "network"},
-		{"partition", "a-1", func(f *facts) { f.lose(1, timedOut) }, Fault, "from a-3.*both directions", "Start|cut off"},
-		{"full link", "a-1", func(f *facts) { f.lose(1, "") }, Fault, "a-3 runs.*bandwidth", "Start"},
+		}, wire.SeverityFault, "m has no access.*bizra invite member", "Wait|firewall|bandwidth"},
+		{"voter behind NAT", "a-1", func(f *facts) { f.voters[1].To.Fault = timedOut }, wire.SeverityWarning, "Open the port of a-3", "Start"},
+		{"itself behind NAT", "a-1", func(f *facts) { f.voters[1].From.Fault = timedOut }, wire.SeverityWarning, "Open the port of a-1", "Start"},
+		{"voter stopped", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbePortClosed) }, wire.SeverityFault, "nothing listens.*Start a-3", "network"},
+		{"address taken", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbeWrongPeer) }, wire.SeverityFault, "another node has the address of a-3", "network"},
+		{"no address", "a-1", func(f *facts) { f.lose(1, "any wording", wire.ProbeNoAddress) }, wire.SeverityFault, "Start a-3 with --join", "network"},
+		{"partition", "a-1", func(f *facts) { f.lose(1, timedOut, "") }, wire.SeverityFault, "from a-3.*both directions", "Start|cut off"},
+		{"full link", "a-1", func(f *facts) { f.lose(1, "", "") }, wire.SeverityFault, "a-3 runs.*bandwidth", "Start"},
 		{"cut off", "a-1", func(f *facts) {
-			f.lose(2, timedOut)
+			f.lose(2, timedOut, "")
 			f.stall("no leader")
-		}, Fault, "a-1 is cut off.*firewall of a-1", "Start"},
+		}, wire.SeverityFault, "a-1 is cut off.*firewall of a-1", "Start"},
 		{"majority stopped", "a-1", func(f *facts) {
-			f.lose(2, "connection refused")
+			f.lose(2, "any wording", wire.ProbePortClosed)
 			f.stall("no leader")
-		}, Fault, "Start a-2.*\n.*Start a-3", "cut off"},
-		{"late heartbeats", "a-1", func(f *facts) { f.stall("no leader") }, Fault, "a-1 hears no leader.*its link", "Start"},
+		}, wire.SeverityFault, "Start a-2.*\n.*Start a-3", "cut off"},
+		{"late heartbeats", "a-1", func(f *facts) { f.stall("no leader") }, wire.SeverityFault, "a-1 hears no leader.*its link", "Start"},
 		{"voter behind", "a-1", func(f *facts) {
 			f.status.Voters[2].Entries = 40
 			f.status.Voters[2].BehindMillis = 60_000
-		}, Fault, "a-3 is 60 entries behind.*Stop no other", "Start"},
+		}, wire.SeverityFault, "a-3 is 60 entries behind.*Stop no other", "Start"},
 		{"itself behind", "a-1", func(f *facts) {
 			f.status.Ledger.Size = 40
 			f.readErr = errors.New(timedOut)
-		}, Fault, "a-1 is 60 entries behind.*its link", "is ready"},
-		{"slow disk", "m", func(f *facts) { f.status.Voters[1].WriteMillis = 2000 }, Warning, "disk of a-2 is slow", ""},
-		{"wrong clock", "a-1", func(f *facts) { f.status.Voters[2].ClockMillis = 9000 }, Warning, "clock of a-3 is wrong", "ok clocks"},
-		{"own clock", "m", func(f *facts) { f.status.ClockMillis = -9000 }, Warning, "clock of m is wrong", "ok clocks"},
-		{"log time", "a-1", func(f *facts) { f.status.Ledger.AheadMillis = 600_000 }, Warning, "Log time is .* ahead", "is wrong"},
+		}, wire.SeverityFault, "a-1 is 60 entries behind.*its link", "is ready"},
+		{"slow disk", "m", func(f *facts) { f.status.Voters[1].WriteMillis = 2000 }, wire.SeverityWarning, "disk of a-2 is slow", ""},
+		{"wrong clock", "a-1", func(f *facts) { f.status.Voters[2].ClockMillis = 9000 }, wire.SeverityWarning, "clock of a-3 is wrong", "ok clocks"},
+		{"own clock", "m", func(f *facts) { f.status.ClockMillis = -9000 }, wire.SeverityWarning, "clock of m is wrong", "ok clocks"},
+		{"log time", "a-1", func(f *facts) { f.status.Ledger.AheadMillis = 600_000 }, wire.SeverityNotice, "Log time is .* ahead", "is wrong"},
 		{"cycle", "m", func(f *facts) {
 			f.status.Parent = &wire.ParentStatus{Error: "this region is its own ancestor"}
-		}, Warning, "cannot anchor.*its own ancestor", ""},
-		{"mirror in step", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 500}), OK, "is ready", ""},
-		{"mirror behind", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 90_000}), Warning, "9 entries behind.*the link", ""},
-		{"mirror paused", "a-1", mirror(wire.RegionStatus{Reason: "no room", AgeMillis: 90_000}), Warning, "not follow region b.*no room", ""},
-		{"mirror early", "a-1", mirror(wire.RegionStatus{EarlyUntil: "noon"}), Warning, "clock of region b is ahead", "link"},
+		}, wire.SeverityWarning, "cannot anchor.*its own ancestor", ""},
+		{"mirror in step", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 500}), wire.SeverityOK, "is ready", ""},
+		{"mirror behind", "a-1", mirror(wire.RegionStatus{LagEntries: 9, AgeMillis: 90_000}), wire.SeverityWarning, "9 entries behind.*the link", ""},
+		{"mirror paused", "a-1", mirror(wire.RegionStatus{Reason: "no room", AgeMillis: 90_000}), wire.SeverityWarning, "not follow region b.*no room", ""},
+		{"mirror early", "a-1", mirror(wire.RegionStatus{EarlyUntil: "noon"}), wire.SeverityWarning, "clock of region b is ahead", "link"},
 	} {
 		f := healthyFacts(c.asked)
 		c.change(f)
+		f.status.Findings = status.Diagnose(f.status, time.Now())
+
 		var check checker
 		check.judge(f)
 
 		var report strings.Builder
-		worst := OK
+		worst := wire.SeverityOK
 		for _, found := range check.findings {
-			fmt.Fprintln(&report, found.State, found.Check, found.Text, found.Do)
-			if found.State != OK && worst != Fault {
-				worst = found.State
+			fmt.Fprintln(&report, found.Severity, found.Subject, found.Text, found.Detail, found.Advice)
+			if found.Severity.Compare(worst) > 0 {
+				worst = found.Severity
 			}
 		}
 

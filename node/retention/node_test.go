@@ -22,13 +22,14 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/anchor"
 	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/retention"
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -92,13 +93,13 @@ func (v voter) expect(after string, first int64, waitsFor string) {
 	if got := v.status().Ledger.First; got != first || kept.WaitsFor != waitsFor {
 		v.t.Fatalf("%s: the first entry is %d, with %+v; want %d, waiting for %q", after, got, kept, first, waitsFor)
 	}
-	v.t.Logf("%s: %s", after, ui.RetentionText(v.status()))
+	v.t.Logf("%s: %s", after, describe.Retention(v.status()))
 }
 
 func (v voter) expectProblem(title string) {
 	v.t.Helper()
-	problems := ui.Problems(v.status())
-	if !slices.ContainsFunc(problems, func(p ui.Problem) bool { return strings.HasPrefix(p.Title, title) }) {
+	problems := status.Diagnose(v.status(), time.Now())
+	if !slices.ContainsFunc(problems, func(p wire.Finding) bool { return strings.HasPrefix(p.Text, title) }) {
 		v.t.Errorf("the problems are %+v, want %q", problems, title)
 	}
 }

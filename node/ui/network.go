@@ -23,7 +23,7 @@ const membersShownMax = 100
 
 type networkPage struct {
 	*wire.Status  // nil if the node does not answer
-	Problems      []Problem
+	Findings      []wire.Finding
 	Working       bool // the region records proofs
 	Quorum, Spare int  // regions that a certificate needs, and that may still fail
 	Figures       []figure
@@ -63,7 +63,7 @@ type nodeRow struct {
 
 func (h *Handler) network(req *request) (*content, error) {
 	s := req.state
-	page := &networkPage{Problems: h.problems(req), Laptop: h.cfg.Document != "", Flags: req.logFlags}
+	page := &networkPage{Findings: h.findings(req), Laptop: h.cfg.Document != "", Flags: req.logFlags}
 	shown := &content{page: "network", title: "Network", data: page}
 	if s.err != nil {
 		return shown, nil //nolint:nilerr // the page lists this as a problem
@@ -78,7 +78,7 @@ func (h *Handler) network(req *request) (*content, error) {
 	page.Open = n.OpenMembership
 	page.Quorum = s.Attestation.Needed + 1
 	page.Spare = s.Signing() - page.Quorum
-	page.Working = s.Raft.Leader != "" || !slices.ContainsFunc(page.Problems, Problem.Urgent)
+	page.Working = s.Raft.Leader != "" || !hasFault(page.Findings)
 	page.Own = &regionRow{}
 	page.Rows = []*regionRow{page.Own}
 	for _, r := range n.Regions {
@@ -135,7 +135,7 @@ func (s *regionView) regionRow(n wire.NetworkRegion) *regionRow {
 		row.Voters = 0
 		row.VotersAlive = 0
 		row.Members = 0
-	case time.Duration(status.LagMillis)*time.Millisecond > behindMax:
+	case time.Duration(status.LagMillis)*time.Millisecond > wire.MirrorLagMax:
 		row.State = "behind"
 		row.Class = "wait"
 	}
@@ -207,7 +207,7 @@ func (p *networkPage) voterRow(voter wire.VoterStatus, peer *wire.Peer) nodeRow 
 
 	if voter.FreeBytes > 0 {
 		row.Disk = format.Bytes(voter.FreeBytes)
-		row.DiskLow = p.Disk != nil && voter.FreeBytes < diskLowTimes*p.Disk.MinBytes
+		row.DiskLow = p.Disk != nil && voter.FreeBytes < p.Disk.WarnBytes()
 	}
 
 	return row
@@ -259,7 +259,7 @@ func gone(p *wire.Peer) bool { return p.State == "suspect" || p.State == "left" 
 func (r *nodeRow) setSkew(ahead int64) {
 	off := (time.Duration(ahead) * time.Millisecond).Abs()
 	r.Skew = cmp.Or(millis(float64(off.Milliseconds())), "0 ms")
-	r.Skewed = off > ClockOffMax
+	r.Skewed = off > wire.ClockSkewMax
 	if ahead != 0 {
 		r.Skew = map[bool]string{true: "+", false: "−"}[ahead > 0] + r.Skew
 	}

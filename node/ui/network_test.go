@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -100,6 +101,8 @@ func troubledSite(t *testing.T, regions, members int) *site {
 			ClockMillis: new(int64(3)),
 		})
 	}
+
+	s.Findings = status.Diagnose(s, time.Now())
 
 	mux := http.NewServeMux()
 	for path, v := range map[string]any{

@@ -187,15 +187,18 @@ func (h *Handler) load() {
 	h.version = hex.EncodeToString(sum.Sum(nil)[:6])
 	own, _ := fs.Glob(files, "templates/*.html")
 	funcs := template.FuncMap{
-		"prose":       prose,
-		"number":      number,
-		"capital":     format.Capitalize,
-		"sessionPath": sessionPath,
-		"score":       describe.Score,
-		"fate":        describe.Fate,
-		"budget":      describe.Budget,
-		"amounts":     describe.Amounts,
-		"cleared":     describe.Cleared,
+		"prose":         prose,
+		"number":        number,
+		"capital":       format.Capitalize,
+		"sessionPath":   sessionPath,
+		"score":         describe.Score,
+		"fate":          describe.Fate,
+		"budget":        describe.Budget,
+		"amounts":       describe.Amounts,
+		"cleared":       describe.Cleared,
+		"urgency":       describe.Urgency,
+		"advice":        describe.Advice,
+		"severityClass": severityClass,
 	}
 	base := template.New("").Funcs(docsFuncs()).Funcs(funcs)
 	shared := template.Must(base.ParseFS(files, "templates/shared/*.html"))
@@ -262,7 +265,7 @@ type frame struct {
 	Offset                      int      // of the time zone, in minutes
 	Waiting                     badge
 	SignedIn                    bool
-	Problems                    []Problem
+	Findings                    []wire.Finding
 	Behind                      *wire.IndexLag // nil unless the page shows an old answer of the index
 	FirstEntry                  int64          // where the page's lists begin, if the node has pruned
 	Data                        any
@@ -272,7 +275,7 @@ type frame struct {
 func (f *frame) Wide() bool { return len(f.Section.Tabs) > 0 }
 
 // Urgent reports whether a problem needs a person now.
-func (f *frame) Urgent() bool { return len(f.Problems) > 0 && f.Problems[0].When == now }
+func (f *frame) Urgent() bool { return hasFault(f.Findings) }
 
 func (h *Handler) newRequest(r *http.Request) *request {
 	req := &request{
@@ -352,7 +355,7 @@ func (h *Handler) render(r *http.Request, v view) (data []byte, status int) {
 
 	_, offset := q.now.Zone()
 	f.Offset = offset / 60
-	f.Problems = h.problems(q)
+	f.Findings = h.findings(q)
 	f.Waiting = h.badgeOf(q, shown.page)
 	if q.state.err == nil {
 		f.Place = q.state.Region

@@ -24,14 +24,18 @@ type Status struct {
 	Addresses    []string       `json:"addresses"` // multiaddrs with /p2p
 	HTTP         string         `json:"http,omitempty"`
 	Ready        bool           `json:"ready"`
-	Reason       string         `json:"reason,omitempty"`  // why it is not ready
-	Removed      bool           `json:"removed,omitempty"` // operators removed it from the voters
-	Started      string         `json:"started"`           // RFC 3339
+	Reason       string         `json:"reason,omitempty"`      // why it is not ready
+	ReasonCode   string         `json:"reason_code,omitempty"` // the same for programs, such as `no-leader`
+	Removed      bool           `json:"removed,omitempty"`     // operators removed it from the voters
+	Started      string         `json:"started"`               // RFC 3339
 	Document     DocumentStatus `json:"document"`
 	Raft         RaftStatus     `json:"raft"`
 	Voters       []VoterStatus  `json:"voters"`
 	Ledger       LedgerStatus   `json:"ledger"`
 	OpenBreakers []string       `json:"open_breakers,omitempty"` // at most 100 agents whose circuit breaker is open
+
+	// Findings lists what needs attention, the most severe first.
+	Findings []Finding `json:"findings,omitempty"`
 
 	// Gaps lists at most 100 machines whose records have been missing for more than ten minutes and less than a day.
 	Gaps []outcome.Numbering `json:"gaps,omitempty"`
@@ -63,6 +67,12 @@ type Status struct {
 const (
 	ExpiresCertificate = "certificate" // for HTTPS
 	ExpiresInvitation  = "invitation"  // of a read replica
+)
+
+// Limits beyond which a [Status] has a finding.
+const (
+	ClockSkewMax = time.Second // between nodes; a leader whose clock is 2 s off gives up leadership
+	MirrorLagMax = time.Minute // of a mirror behind its region
 )
 
 // ExpiryWarningPeriod is how long before an [Expiry] a node begins to warn.
@@ -106,6 +116,9 @@ type DiskStatus struct {
 	// FullOn is the day (UTC, YYYY-MM-DD) on which only min_bytes will be free, if that is within a hundred years.
 	FullOn string `json:"full_on,omitempty"`
 }
+
+// WarnBytes returns the free space below which a disk counts as filling up.
+func (d *DiskStatus) WarnBytes() int64 { return 4 * d.MinBytes }
 
 // What pruning can wait for; see [RetentionStatus].
 const (
@@ -305,7 +318,18 @@ type VoterReachability struct {
 type ProbeResult struct {
 	Address string `json:"address,omitempty"`
 	Fault   string `json:"fault,omitempty"`
+	// the cause of the fault, if it is known: no-address, port-closed, wrong-peer, not-asked or denied
+	Cause string `json:"cause,omitempty"`
 }
+
+// Values of [ProbeResult.Cause].
+const (
+	ProbeNoAddress  = "no-address"  // no address of the other node is known
+	ProbePortClosed = "port-closed" // its machine responds, but nothing listens
+	ProbeWrongPeer  = "wrong-peer"  // another node listens
+	ProbeNotAsked   = "not-asked"   // the voter has not tried to connect, because the request to it failed
+	ProbeDenied     = "denied"      // the same, because the voter does not accept this node's key
+)
 
 // Peer is a node that the responding node knows.
 type Peer struct {

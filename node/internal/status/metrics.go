@@ -133,7 +133,10 @@ func (rp *Reporter) RegisterGauges(
 		}))
 	set.GaugeFunc("fsm_state_version_waits", "Nodes and regions that the next state version waits for, on the leader.",
 		version(func(v outcome.StateVersionStatus) int64 { return int64(len(v.WaitsFor)) }))
-	set.Flag("node_ready", "1 while the node can serve.", func() bool { return rp.NotReady() == "" })
+	set.Flag("node_ready", "1 while the node can serve.", func() bool {
+		code, _ := rp.NotReady()
+		return code == ""
+	})
 	set.Flag("node_reload_failed", "1 if the node could not apply its configuration at the last SIGHUP.",
 		rp.ReloadFailed.Load)
 	set.GaugeFuncs("node_expiry_timestamp_seconds",

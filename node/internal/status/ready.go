@@ -16,15 +16,29 @@ import (
 	"github.com/bizra/bizra/p2p"
 )
 
+// Values of [wire.Status.ReasonCode].
+const (
+	codeStopped         = "stopped"
+	codeNotBootstrapped = "not-bootstrapped"
+	codeNoLeader        = "no-leader"
+	codeRemoved         = "removed"
+	codeAccessRefused   = "access-refused"
+	codeNotFollowing    = "not-following"
+	codeSyncing         = "syncing"
+	codeLedgerEmpty     = "ledger-empty"
+	codeCatchingUp      = "catching-up"
+	codeOutOfDate       = "out-of-date"
+)
+
 const noLedgerYet = "the ledger has no entries yet"
 
 // memberAgeMax is how old a ready member's knowledge of its region may be. An idle region confirms it every 5 s.
 const memberAgeMax = 30 * time.Second
 
-// NotReady returns the reason why the node cannot serve, or "" if it can.
-func (rp *Reporter) NotReady() string {
+// NotReady returns why the node cannot serve, as a code and for people. Both are "" if it can.
+func (rp *Reporter) NotReady() (code, reason string) {
 	if err := rp.Failure(); err != nil {
-		return "this node has stopped: " + err.Error()
+		return codeStopped, "this node has stopped: " + err.Error()
 	}
 	if r := rp.Roster.Raft(); r != nil {
 		return rp.voterNotReady(r)
@@ -33,44 +47,49 @@ func (rp *Reporter) NotReady() string {
 	s, open := rp.Member.Status()
 	switch {
 	case s.SyncText() != "":
-		return "this member starts from a snapshot; " + s.SyncText()
+		return codeSyncing, "this member starts from a snapshot; " + s.SyncText()
 	case !open || !s.Following:
 		if why := rp.PeerManager.Refusal(); why != "" {
-			return "the region refuses this member: " + why
+			return codeAccessRefused, "the region refuses this member: " + why
 		}
-		return "this member does not follow a node of its region yet"
+		return codeNotFollowing, "this member does not follow a node of its region yet"
 	case rp.ledgerSize() == 0:
-		return noLedgerYet
+		return codeLedgerEmpty, noLedgerYet
 	case !s.CaughtUp:
-		return fmt.Sprintf("this member is still applying earlier entries of its region: it has %d of %d",
+		return codeCatchingUp, fmt.Sprintf(
+			"this member is still applying earlier entries of its region: it has %d of %d",
 			s.Size, s.Size+s.LagEntries)
 	case s.Age > memberAgeMax:
-		return "this member is out of date: the node that it follows has no leader, or the link to it is too slow"
+		return codeOutOfDate, "this member is out of date: the node that it follows has no leader, " +
+			"or the link to it is too slow"
 	}
 
-	return ""
+	return "", ""
 }
 
-func (rp *Reporter) voterNotReady(r *region.Region) string {
+func (rp *Reporter) voterNotReady(r *region.Region) (code, reason string) {
 	switch err := r.Failed(); {
 	case err != nil:
-		return "this voter has stopped: " + err.Error()
+		return codeStopped, "this voter has stopped: " + err.Error()
 	case r.Phase() == region.PhaseBootstrap:
-		return "the region is not bootstrapped yet: not all of its bootstrap voters have started" + rp.missingVoters()
+		return codeNotBootstrapped, "the region is not bootstrapped yet: not all of its bootstrap voters have started" +
+			rp.missingVoters()
 	case rp.Roster.Removed(r):
-		return voters.ErrRemoved.Error()
+		return codeRemoved, voters.ErrRemoved.Error()
 	case r.LeaderID() == "":
-		return "the region has no leader as far as this node knows" + cmp.Or(rp.missingVoters(), rp.replacedHint())
+		return codeNoLeader, "the region has no leader as far as this node knows" +
+			cmp.Or(rp.missingVoters(), rp.replacedHint())
 	case r.Status().CommitIndex == 0:
 		// Heartbeats arrive at once, but Raft entries up to 10 s later, because the leader retries less often while a
 		// voter is down.
-		return "this voter has not received any entries from the region since it started"
+		return codeCatchingUp, "this voter has not received any entries from the region since it started"
 	case rp.ledgerSize() == 0:
-		return noLedgerYet
+		return codeLedgerEmpty, noLedgerYet
 	case !rp.CaughtUp():
-		return fmt.Sprintf("this voter is still applying earlier entries of its region: it has %d", rp.ledgerSize())
+		return codeCatchingUp, fmt.Sprintf("this voter is still applying earlier entries of its region: it has %d",
+			rp.ledgerSize())
 	}
-	return ""
+	return "", ""
 }
 
 // ledgerSize returns the number of entries in the ledger, or 0 if it cannot be read.
@@ -92,9 +111,14 @@ func (rp *Reporter) LogWaiting() {
 	}
 
 	rp.waitsChecked = now
-	reason := rp.NotReady()
-	about, _, _ := strings.Cut(reason, missingVotersPrefix) // the text about missing voters changes with every attempt
-	if reason != "" {
+	code, reason := rp.NotReady()
+	about := reason
+
+	// These reasons say why each missing voter is out of reach, which changes with every attempt.
+	if code == codeNotBootstrapped || code == codeNoLeader {
+		about = code
+	}
+	if code != "" {
 		for _, id := range rp.unreached() {
 			about += string(id)
 		}
@@ -115,8 +139,6 @@ func (rp *Reporter) unreached() (ids []peer.ID) {
 	return ids
 }
 
-const missingVotersPrefix = "; waiting for "
-
 // missingVoters names the unreached voters with their addresses, or returns "" if there are none.
 func (rp *Reporter) missingVoters() string {
 	ids := rp.unreached()
@@ -128,7 +150,7 @@ func (rp *Reporter) missingVoters() string {
 		list = append(list, rp.PeerText(raft.ServerID(id.String())))
 	}
 	slices.Sort(list)
-	return missingVotersPrefix + strings.Join(list, ", ")
+	return "; waiting for " + strings.Join(list, ", ")
 }
 
 // replacedHint suggests why a voter that is connected to all others may have no leader.

@@ -144,7 +144,6 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 		Role:       wire.RoleReadReplica,
 		Addresses:  p2p.FullAddresses(rp.Host),
 		HTTP:       rp.HTTPAddress(),
-		Reason:     rp.NotReady(),
 		Started:    rp.Started.UTC().Format(time.RFC3339),
 		Voters:     []wire.VoterStatus{},
 		Document: wire.DocumentStatus{
@@ -155,7 +154,8 @@ func (rp *Reporter) Status() (*wire.Status, error) {
 		},
 	}
 
-	status.Ready = status.Reason == ""
+	status.ReasonCode, status.Reason = rp.NotReady()
+	status.Ready = status.ReasonCode == ""
 	status.ReloadFailed = rp.ReloadFailed.Load()
 	status.WordsOnly = rp.WordsOnly()
 	status.Expiries = rp.expiries()
@@ -321,9 +321,9 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 		var outbound sync.WaitGroup
 		outbound.Go(func() { v.To = reach(ctx, p, rp.PeerManager.Peer(p).Addresses) })
 		r, err := rp.Asker.Probe(ctx, p)
-		v.From = wire.ProbeResult(r)
+		v.From = wire.ProbeResult{Address: r.Address, Fault: r.Fault}
 		if err != nil {
-			v.From.Fault = NotAsked + err.Error()
+			v.From = notAsked(err)
 		}
 		outbound.Wait()
 		return v
@@ -332,8 +332,14 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 	return &wire.Reachability{Voters: voters}
 }
 
-// NotAsked begins the fault of a connection that a voter has not tried, because the request to it failed.
-const NotAsked = "it could not be asked: "
+// notAsked returns the result of a connection that a voter has not tried, because the request to it failed.
+func notAsked(err error) wire.ProbeResult {
+	result := wire.ProbeResult{Fault: "it could not be asked: " + err.Error(), Cause: wire.ProbeNotAsked}
+	if errors.Is(err, p2p.ErrCallRefused) {
+		result.Cause = wire.ProbeDenied
+	}
+	return result
+}
 
 // reach tries a new connection to a voter.
 func reach(ctx context.Context, p peer.ID, addresses []string) wire.ProbeResult {
@@ -349,10 +355,20 @@ func reach(ctx context.Context, p peer.ID, addresses []string) wire.ProbeResult 
 		address, err = p2p.Probe(ctx, p, tcp)
 	}
 
-	if err != nil {
-		return wire.ProbeResult{Fault: err.Error()}
+	if err == nil {
+		return wire.ProbeResult{Address: address}
 	}
-	return wire.ProbeResult{Address: address}
+
+	result := wire.ProbeResult{Fault: err.Error()}
+	switch {
+	case errors.Is(err, p2p.ErrPortClosed):
+		result.Cause = wire.ProbePortClosed
+	case errors.Is(err, p2p.ErrNoAddress):
+		result.Cause = wire.ProbeNoAddress
+	case errors.Is(err, p2p.ErrWrongPeer):
+		result.Cause = wire.ProbeWrongPeer
+	}
+	return result
 }
 
 // vital is what another voter says about itself.

@@ -22,16 +22,25 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
 	"github.com/bizra/bizra/internal/format"
-	nodedoctor "github.com/bizra/bizra/node/doctor"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // doctorTimeout limits the comparison of the log with the ledger.
 const doctorTimeout = 5 * time.Minute
 
-// The checks of agent CLIs report in the same form as those of a node.
-type finding = nodedoctor.Finding
+// finding is a result with the node or the directory that it is about.
+type finding struct {
+	Where string `json:"where"`
+	wire.Finding
+}
 
-const stateOK, stateWarning, stateFault = nodedoctor.OK, nodedoctor.Warning, nodedoctor.Fault
+// locate adds to findings what they are about.
+func locate(where string, findings ...wire.Finding) (located []finding) {
+	for _, found := range findings {
+		located = append(located, finding{where, found})
+	}
+	return located
+}
 
 type doctorOptions struct {
 	target.Options
@@ -91,15 +100,20 @@ func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
 
 	// Only this machine knows of records that have not left it, so a login does not replace this check.
 	if dir, err := userdir.Find(); err == nil && dir.Has(settings.FileConfig) && !named && len(opts.cli) == 0 {
-		findings = append(findings, checkDelivery(cmd, dir))
+		findings = append(findings, finding{string(dir), checkDelivery(cmd, dir)})
 	}
 	return report(cmd, findings)
 }
 
-func checkDelivery(cmd *cobra.Command, dir userdir.Dir) finding {
+func checkDelivery(cmd *cobra.Command, dir userdir.Dir) wire.Finding {
 	status, err := install.ReadStatus(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk))
 	if err != nil {
-		return finding{Where: string(dir), Check: "records", State: stateWarning, Text: "not checked: " + err.Error()}
+		return wire.Finding{
+			Code:     "not-checked",
+			Severity: wire.SeverityWarning,
+			Subject:  "records",
+			Text:     "not checked: " + err.Error(),
+		}
 	}
 	return status.Delivery(time.Now())
 }
@@ -112,7 +126,7 @@ func report(cmd *cobra.Command, findings []finding) error {
 
 	faults := 0
 	for _, f := range findings {
-		if f.State == stateFault {
+		if f.Severity == wire.SeverityFault {
 			faults++
 		}
 	}
@@ -127,7 +141,7 @@ func writeFindings(w io.Writer, findings []finding) {
 	where := ""
 	width := 0
 	for _, f := range findings {
-		width = max(width, len(f.Check))
+		width = max(width, len(f.Subject))
 	}
 
 	for _, f := range findings {
@@ -135,10 +149,27 @@ func writeFindings(w io.Writer, findings []finding) {
 			where = f.Where
 			fmt.Fprintln(w, terminal.Escape(format.Tilde(where)))
 		}
-		fmt.Fprintf(w, "  %-7s  %-*s  %s\n", f.State, width, f.Check, terminal.Escape(f.Text))
-		if f.Do != "" {
-			fmt.Fprintf(w, "  %-7s  %-*s  %s\n", "", width, "", terminal.Escape(f.Do))
+
+		text := f.Text
+		if f.Detail != "" {
+			text += ". " + f.Detail
 		}
+		fmt.Fprintf(w, "  %-7s  %-*s  %s\n", label(f.Severity), width, f.Subject, terminal.Escape(text))
+		if f.Advice != "" {
+			fmt.Fprintf(w, "  %-7s  %-*s  %s\n", "", width, "", terminal.Escape(f.Advice))
+		}
+	}
+}
+
+// label returns the word for a severity in the first column.
+func label(severity wire.Severity) string {
+	switch severity {
+	case wire.SeverityFault:
+		return "FAULT"
+	case wire.SeverityNotice:
+		return string(wire.SeverityWarning)
+	default:
+		return terminal.Escape(string(severity))
 	}
 }
 
@@ -168,7 +199,8 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 	}
 
 	for i := range checks {
-		findings = append(findings, findingOf(&checks[i]), sandboxFinding(&checks[i]))
+		check := &checks[i]
+		findings = append(findings, locate(check.Folder, hookFinding(check), sandboxFinding(check))...)
 	}
 
 	if len(opts.cli) > 0 || !servicedir.HasRegion(dir) {
@@ -182,35 +214,38 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 
 	ctx, cancel := cli.WithTimeout(cmd, doctorTimeout)
 	defer cancel()
-	return append(findings, checkLog(ctx, cmd, g)), nil
+	return append(findings, finding{g.Dir, checkLog(ctx, cmd, g)}), nil
 }
 
-func sandboxFinding(r *install.FolderCheck) finding {
-	f := finding{
-		Where: r.Folder,
-		Check: r.CLI + " sandbox",
-		State: nodedoctor.Hint,
-		Text:  r.Sandbox.Text,
-		Do:    r.Sandbox.Advice,
+func sandboxFinding(check *install.FolderCheck) wire.Finding {
+	found := wire.Finding{
+		Severity: wire.SeverityOK,
+		Subject:  check.CLI + " sandbox",
+		Text:     check.Sandbox.Text,
+		Advice:   check.Sandbox.Advice,
 	}
-	if r.Sandbox.On {
-		f.State = stateOK
+	if !check.Sandbox.On {
+		found.Code = "sandbox-off"
+		found.Severity = wire.SeverityHint
 	}
-	return f
+	return found
 }
 
-func findingOf(r *install.FolderCheck) finding {
-	f := finding{Where: r.Folder, Check: r.CLI, State: stateOK, Text: "guarded", Do: r.Advice}
+func hookFinding(check *install.FolderCheck) wire.Finding {
+	found := wire.Finding{Severity: wire.SeverityWarning, Subject: check.CLI, Text: "guarded", Advice: check.Advice}
 	switch {
-	case !r.Guarded:
-		f.State = stateFault
-		f.Text = "not guarded: " + r.Fault
-	case r.How == probe.Read:
-		f.State = stateWarning
-		f.Text = "guarded by its settings, not proven: " + r.Fault
-	case r.Advice != "":
-		f.State = stateWarning
+	case !check.Guarded:
+		found.Code = "not-guarded"
+		found.Severity = wire.SeverityFault
+		found.Text = "not guarded: " + check.Fault
+	case check.How == probe.Read:
+		found.Code = "hook-unproven"
+		found.Text = "guarded by its settings, not proven: " + check.Fault
+	case check.Advice != "":
+		found.Code = "hook-needs-attention"
+	default:
+		found.Severity = wire.SeverityOK
 	}
 
-	return f
+	return found
 }

@@ -21,30 +21,34 @@ import (
 const differencesShown = 5
 
 // checkLog compares the log of this machine with the proofs in the ledger.
-func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) finding {
-	result := finding{Where: home.Dir, Check: "log", State: stateWarning}
+func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) wire.Finding {
+	result := wire.Finding{Code: "not-checked", Severity: wire.SeverityWarning, Subject: "log"}
 	same, differ, err := callview.LocalLog(cmd, home).Compare(ctx)
 	p, ok := errors.AsType[*wire.Problem](err)
 	forbidden := ok && (p.Status == http.StatusUnauthorized || p.Status == http.StatusForbidden)
 	if forbidden {
 		result.Text = "not compared with the ledger, because the region shows it only to its readers"
-		result.Do = "set BIZRA_TOKEN to a reader token; `bizra log show ID` checks a single call without one"
+		result.Advice = "set BIZRA_TOKEN to a reader token; `bizra log show ID` checks a single call without one"
 		return result
 	}
 
 	if err != nil {
 		result.Text = "not compared with the ledger: " + err.Error()
-		result.Do = "run `bizra status`"
+		result.Advice = "run `bizra status`"
 		return result
 	}
 
 	if len(differ) == 0 {
-		result.State = stateOK
+		result.Code = ""
+		result.Severity = wire.SeverityOK
 		result.Text = format.Count(same, "call says", "calls say") + " the same as the ledger"
 		return result
 	}
+
+	result.Code = "log-unproven"
 	if slices.ContainsFunc(differ, func(d record.Difference) bool { return d.What != record.Unproven }) {
-		result.State = stateFault
+		result.Code = "log-differs"
+		result.Severity = wire.SeverityFault
 	}
 
 	var list []string
@@ -58,9 +62,9 @@ func checkLog(ctx context.Context, cmd *cobra.Command, home *homedir.Home) findi
 
 	result.Text = format.Count(len(differ), "call is", "calls are") + " not as in the ledger: " +
 		strings.Join(list, ", ")
-	result.Do = "find out who changed " + format.Tilde(home.Dir) + "/" + store.File
-	if result.State == stateWarning {
-		result.Do = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, " +
+	result.Advice = "find out who changed " + format.Tilde(home.Dir) + "/" + store.File
+	if result.Severity == wire.SeverityWarning {
+		result.Advice = "if they were not recorded by a team that you left, nor reported twice by the agent CLI, " +
 			"somebody added them to " + format.Tilde(home.Dir) + "/" + store.File
 	}
 	return result

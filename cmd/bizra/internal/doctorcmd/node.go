@@ -14,7 +14,7 @@ import (
 )
 
 // checkNode checks a node on this machine, or the node in --node.
-func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]doctor.Finding, error) {
+func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]finding, error) {
 	if len(folders) > 0 {
 		return nil, usage.Errorf("%s: folders are for a check of agent CLIs, not for a check of a node", folders[0])
 	}
@@ -26,7 +26,9 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]do
 		if option.Given(cmd, "data-dir") {
 			_ = given.Flags().Set("data-dir", opts.home)
 		}
-		return doctor.Local(cmd.Context(), cmp.Or(opts.config, opts.home), given)
+
+		findings, err := doctor.Local(cmd.Context(), given)
+		return locate(cmp.Or(opts.config, opts.home), findings...), err
 	}
 
 	nodes, err := opts.Targets()
@@ -38,7 +40,7 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]do
 	if err != nil {
 		return nil, err
 	}
-	return doctor.Running(cmd.Context(), nodes[0], to), nil
+	return locate(nodes[0], doctor.Running(cmd.Context(), to)...), nil
 }
 
 // daemonOptions returns the default options of a node, whose remarks a command prints.

@@ -10,9 +10,9 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 type purgeOptions struct {
@@ -56,7 +56,7 @@ func (opts *purgeOptions) purge(cmd *cobra.Command, node *client.Client, args []
 	}
 
 	question := fmt.Sprintf("Delete %s on node %s? It cannot be undone.",
-		terminal.Escape(ui.SetAsideText(status.SetAside[at])), terminal.Escape(status.Node))
+		terminal.Escape(describe.SetAside(status.SetAside[at])), terminal.Escape(status.Node))
 	unattended := usage.Errorf("nothing was deleted: run this in a terminal, or add --yes")
 	if ok, err := cli.Agree(cmd, opts.yes, question, unattended); err != nil || !ok {
 		return err
@@ -67,5 +67,5 @@ func (opts *purgeOptions) purge(cmd *cobra.Command, node *client.Client, args []
 		return err
 	}
 	return cli.Showf(cmd, deleted, "deleted %s on node %s\n",
-		terminal.Escape(ui.SetAsideText(*deleted)), terminal.Escape(status.Node))
+		terminal.Escape(describe.SetAside(*deleted)), terminal.Escape(status.Node))
 }

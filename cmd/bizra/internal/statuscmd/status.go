@@ -19,7 +19,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -90,8 +89,9 @@ func printStatus(out io.Writer, status *wire.Status) {
 		ready = "NOT READY: " + status.Reason
 	}
 
-	for _, p := range ui.Problems(status) {
-		fmt.Fprintf(out, "%s: %s. %s\n", p.When, terminal.Escape(p.Title), terminal.Escape(p.Do))
+	for _, found := range status.Findings {
+		fmt.Fprintf(out, "%s: %s. %s\n",
+			describe.Urgency(found.Severity), terminal.Escape(found.Text), terminal.Escape(describe.Advice(found)))
 	}
 
 	// The first column has the same width with and without missing votes.
@@ -120,10 +120,10 @@ func printStatus(out io.Writer, status *wire.Status) {
 	if status.Disk != nil {
 		printDisk(columns, status)
 	}
-	fmt.Fprintf(columns, "keeps\t%s\n", terminal.Escape(ui.RetentionText(status)))
+	fmt.Fprintf(columns, "keeps\t%s\n", terminal.Escape(describe.Retention(status)))
 	for _, aside := range status.SetAside {
 		fmt.Fprintf(columns, "set aside\t%s; delete with %s\n",
-			terminal.Escape(ui.SetAsideText(aside)), terminal.Escape(ui.PurgeCommand(aside)))
+			terminal.Escape(describe.SetAside(aside)), terminal.Escape(describe.PurgeCommand(aside)))
 	}
 
 	printVoters(columns, status)
@@ -169,7 +169,7 @@ func printLedger(w io.Writer, s *wire.Status) {
 
 func printDisk(w io.Writer, s *wire.Status) {
 	d := s.Disk
-	free := ui.DiskText(d)
+	free := describe.Disk(d)
 	switch {
 	case d.Low && d.FreeBytes >= d.MinBytes:
 		free += fmt.Sprintf("; LOW: only %d free inodes, so it accepts no proofs while it is the leader",

@@ -18,7 +18,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/cmd/bizra/internal/workstation"
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -88,7 +87,7 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 
 	writeRecords(line, status)
 	if status.Disk != nil && status.Disk.GrowthBytes != nil && !status.DiskFull {
-		line("disk", "%s", ui.DiskText(status.Disk))
+		line("disk", "%s", describe.Disk(status.Disk))
 	}
 	if status.Keeps != "" {
 		line("keeps", "%s", terminal.Escape(status.Keeps))

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/format"
-	"github.com/bizra/bizra/node/doctor"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 const (
@@ -16,11 +16,11 @@ const (
 	deliveryStuck = 24 * time.Hour   // a laptop may be offline for a journey
 )
 
-// Delivery judges whether the records of this machine reach their region.
-func (s *Status) Delivery(now time.Time) doctor.Finding {
-	finding := func(state, text, do string) doctor.Finding {
+// Delivery checks whether the records of this machine reach their region.
+func (s *Status) Delivery(now time.Time) wire.Finding {
+	finding := func(code string, severity wire.Severity, text, advice string) wire.Finding {
 		text = strings.ReplaceAll(text, "\n", "; ")
-		return doctor.Finding{Where: s.Home, Check: "records", State: state, Text: text, Do: do}
+		return wire.Finding{Code: code, Severity: severity, Subject: "records", Text: text, Advice: advice}
 	}
 
 	var waited time.Duration
@@ -33,33 +33,38 @@ func (s *Status) Delivery(now time.Time) doctor.Finding {
 	}
 
 	waiting := format.Count(s.Unsent, "record waits", "records wait")
-	late := doctor.Warning
+	late := wire.SeverityWarning
 	if waited > deliveryStuck {
-		late = doctor.Fault
+		late = wire.SeverityFault
 	}
 
 	switch {
 	case s.Stopped && s.Unsent == 0:
-		return finding(doctor.OK, "none waits, and `bizra down` has stopped the service", "")
+		return finding("", wire.SeverityOK, "none waits, and `bizra down` has stopped the service", "")
 	case s.Process == 0:
-		return finding(late, waiting+", and the service does not run", "run `bizra up`")
+		return finding("service-stopped", late, waiting+", and the service does not run", "run `bizra up`")
 	case len(s.Denied) > 0:
 		agent := slices.Min(slices.Collect(maps.Keys(s.Denied)))
-		return finding(doctor.Fault, "all calls of "+agent+" are denied, because "+s.Denied[agent],
+		return finding("calls-denied", wire.SeverityFault,
+			"all calls of "+agent+" are denied, because "+s.Denied[agent],
 			"waiting does not help; `bizra status` lists all such agents")
 	case s.Problem != "" && s.Joined:
-		return finding(late, waiting+", and region "+s.Region+" takes none: "+s.Problem,
+		return finding("region-unreachable", late,
+			waiting+", and region "+s.Region+" takes none: "+s.Problem,
 			"none is lost; check this machine's network or VPN, and then ask the region's operators")
 	case s.Problem != "":
-		return finding(late, waiting+", and the service takes none: "+s.Problem, "run `"+s.Log+"`")
+		return finding("service-unreachable", late,
+			waiting+", and the service takes none: "+s.Problem, "run `"+s.Log+"`")
 	case waited > deliverySlow:
-		return finding(late, waiting+", the oldest for "+format.Duration(waited)+": "+cmp.Or(why, "they leave slowly"),
+		return finding("delivery-slow", late,
+			waiting+", the oldest for "+format.Duration(waited)+": "+cmp.Or(why, "they leave slowly"),
 			"none is lost, and the region answers; check again whether the number shrinks")
 	case len(s.OpenBreakers) > 0:
 		agent := s.OpenBreakers[0]
-		return finding(doctor.Warning, "they reach region "+s.Region+", which has opened the circuit breaker of "+agent,
+		return finding("breaker-open", wire.SeverityWarning,
+			"they reach region "+s.Region+", which has opened the circuit breaker of "+agent,
 			"check its denied calls with `bizra log`, then run `bizra agent reset "+agent+"`")
 	default:
-		return finding(doctor.OK, "they reach region "+s.Region, "")
+		return finding("", wire.SeverityOK, "they reach region "+s.Region, "")
 	}
 }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/node/doctor"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestDelivery(t *testing.T) {
@@ -17,20 +17,21 @@ func TestDelivery(t *testing.T) {
 	}
 
 	for name, c := range map[string]struct {
-		status      Status
-		state, says string
+		status   Status
+		severity wire.Severity
+		says     string
 	}{
-		"on their way": {Status{Process: 1, Unsent: 2, Oldest: oldest(time.Second, "")}, doctor.OK, "they reach"},
-		"switched off": {Status{Stopped: true}, doctor.OK, "none waits"},
-		"no service":   {Status{Unsent: 2}, doctor.Warning, "bizra up"},
-		"offline":      {Status{Process: 1, Joined: true, Problem: "no voter answers"}, doctor.Warning, "network"},
-		"own region":   {Status{Process: 1, Problem: "stopped", Log: "journalctl"}, doctor.Warning, "journalctl"},
-		"held back":    {Status{Process: 1, Unsent: 2, Oldest: oldest(time.Hour, "quota")}, doctor.Warning, "quota"},
-		"for days":     {Status{Process: 1, Unsent: 2, Oldest: oldest(48*time.Hour, "")}, doctor.Fault, "2 records wait"},
-		"revoked":      {Status{Process: 1, Problem: "refused", Denied: map[string]string{"ada": "revoked"}}, doctor.Fault, "revoked"},
+		"on their way": {Status{Process: 1, Unsent: 2, Oldest: oldest(time.Second, "")}, wire.SeverityOK, "they reach"},
+		"switched off": {Status{Stopped: true}, wire.SeverityOK, "none waits"},
+		"no service":   {Status{Unsent: 2}, wire.SeverityWarning, "bizra up"},
+		"offline":      {Status{Process: 1, Joined: true, Problem: "no voter answers"}, wire.SeverityWarning, "network"},
+		"own region":   {Status{Process: 1, Problem: "stopped", Log: "journalctl"}, wire.SeverityWarning, "journalctl"},
+		"held back":    {Status{Process: 1, Unsent: 2, Oldest: oldest(time.Hour, "quota")}, wire.SeverityWarning, "quota"},
+		"for days":     {Status{Process: 1, Unsent: 2, Oldest: oldest(48*time.Hour, "")}, wire.SeverityFault, "2 records wait"},
+		"revoked":      {Status{Process: 1, Problem: "refused", Denied: map[string]string{"ada": "revoked"}}, wire.SeverityFault, "revoked"},
 	} {
-		if got := c.status.Delivery(now); got.State != c.state || !strings.Contains(got.Text+got.Do, c.says) {
-			t.Errorf("%s: the finding is %+v, want %s and %q", name, got, c.state, c.says)
+		if got := c.status.Delivery(now); got.Severity != c.severity || !strings.Contains(got.Text+got.Advice, c.says) {
+			t.Errorf("%s: the finding is %+v, want %s and %q", name, got, c.severity, c.says)
 		}
 	}
 }

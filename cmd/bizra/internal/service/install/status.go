@@ -15,9 +15,9 @@ import (
 	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
-	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
 const (
@@ -163,7 +163,7 @@ func (s *Status) askNode(ctx context.Context, c *client.Client) {
 	}
 	s.Disk = n.Disk
 	if n.Retention.KeepDays > 0 {
-		s.Keeps = ui.RetentionText(n)
+		s.Keeps = describe.Retention(n)
 	}
 }
 

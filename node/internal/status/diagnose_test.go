@@ -1,4 +1,4 @@
-package ui_test
+package status_test
 
 import (
 	"slices"
@@ -6,15 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/node/ui"
+	"github.com/bizra/bizra/node/internal/status"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/test/kit/check"
 )
 
 // TestWhatNeedsAPerson: a checkpoint that waits for a moment is not a problem, but missing regions are.
 func TestWhatNeedsAPerson(t *testing.T) {
-	check.E2E(t)
-
 	heard := time.Now().UTC().Format(time.RFC3339)
 	for _, c := range []struct {
 		what    string
@@ -43,8 +40,8 @@ func TestWhatNeedsAPerson(t *testing.T) {
 		}
 
 		got := ""
-		if list := ui.Problems(s); len(list) > 0 {
-			got = list[0].Title
+		if list := status.Diagnose(s, time.Now()); len(list) > 0 {
+			got = list[0].Text
 		}
 		if got != c.want {
 			t.Errorf("%s: the first problem is %q, want %q", c.what, got, c.want)
@@ -54,8 +51,6 @@ func TestWhatNeedsAPerson(t *testing.T) {
 
 // TestNoFalseAlarm: the first problem is the one that the operator must solve.
 func TestNoFalseAlarm(t *testing.T) {
-	check.E2E(t)
-
 	for _, c := range []struct {
 		what   string
 		status wire.Status
@@ -88,8 +83,8 @@ func TestNoFalseAlarm(t *testing.T) {
 	} {
 		c.status.Region, c.status.Node = "a", "a-1"
 		got := ""
-		if list := ui.Problems(&c.status); len(list) > 0 {
-			got = list[0].Title
+		if list := status.Diagnose(&c.status, time.Now()); len(list) > 0 {
+			got = list[0].Text
 		}
 		if got != c.want {
 			t.Errorf("%s: the first problem is %q, want %q", c.what, got, c.want)
@@ -99,8 +94,6 @@ func TestNoFalseAlarm(t *testing.T) {
 
 // TestProblemsSayWhatToDo: each kind of problem has its own title and says what to do.
 func TestProblemsSayWhatToDo(t *testing.T) {
-	check.E2E(t)
-
 	for _, c := range []struct {
 		change func(s *wire.Status, other *wire.RegionStatus)
 		want   string
@@ -108,7 +101,13 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 		{func(s *wire.Status, _ *wire.RegionStatus) {
 			s.Ready = false
 			s.Reason = "it catches up"
+			s.ReasonCode = "catching-up"
 		}, "a-1 is not ready"},
+		{func(s *wire.Status, _ *wire.RegionStatus) {
+			s.Ready = false
+			s.Reason = "any wording"
+			s.ReasonCode = "access-refused"
+		}, "a-1 has no access"},
 		{func(s *wire.Status, _ *wire.RegionStatus) { s.Disk.Low = true }, "The disk of a-1 is full"},
 		{
 			func(s *wire.Status, _ *wire.RegionStatus) { s.Disk.FullOn = "2001-02-03" },
@@ -180,20 +179,18 @@ func TestProblemsSayWhatToDo(t *testing.T) {
 		}
 
 		s.Raft.Leader = "a-1"
-		if list := ui.Problems(s); len(list) != 0 {
+		if list := status.Diagnose(s, time.Now()); len(list) != 0 {
 			t.Fatalf("a region without trouble has the problems %+v", list)
 		}
 
 		c.change(s, &s.Regions[0])
-		if list := ui.Problems(s); len(list) != 1 || list[0].Title != c.want || list[0].Do == "" {
-			t.Errorf("%+v, want one problem, %q, with an advice", list, c.want)
+		if list := status.Diagnose(s, time.Now()); len(list) != 1 || list[0].Text != c.want || list[0].Advice == "" || list[0].Code == "" {
+			t.Errorf("%+v, want one problem, %q, with a code and advice", list, c.want)
 		}
 	}
 }
 
 func TestFewVotersAreAProblemOnlyOnServers(t *testing.T) {
-	check.E2E(t)
-
 	for _, c := range []struct {
 		address      string
 		voters, want int
@@ -204,7 +201,7 @@ func TestFewVotersAreAProblemOnlyOnServers(t *testing.T) {
 		{"/ip4/127.0.0.1/tcp/4420", 1, 0},
 	} {
 		voters := slices.Repeat([]wire.VoterStatus{{Suffrage: wire.RoleVoter}}, c.voters)
-		got := ui.Problems(&wire.Status{Ready: true, Addresses: []string{c.address}, Voters: voters})
+		got := status.Diagnose(&wire.Status{Ready: true, Addresses: []string{c.address}, Voters: voters}, time.Now())
 		if len(got) != c.want {
 			t.Errorf("%d voters at %s have the problems %v, want %d", c.voters, c.address, got, c.want)
 		}

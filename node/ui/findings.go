@@ -1,0 +1,44 @@
+package ui
+
+import (
+	"errors"
+	"strings"
+
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// findings lists what needs attention, the most severe first. The node finds it, unless it does not respond.
+func (h *Handler) findings(q *request) []wire.Finding {
+	if q.state.err == nil {
+		return q.state.Findings
+	}
+
+	return []wire.Finding{{
+		Code:     "node-unreachable",
+		Severity: wire.SeverityFault,
+		Subject:  "region",
+		Text:     "The region does not answer",
+		Detail: "Agents are still guarded on their machines, and their records wait there. " +
+			format.Capitalize(reasonOf(q.state.err)),
+		Advice: h.cfg.Unreachable,
+	}}
+}
+
+// hasFault reports whether the first of a list of findings is a fault.
+func hasFault(findings []wire.Finding) bool {
+	return len(findings) > 0 && findings[0].Severity == wire.SeverityFault
+}
+
+// severityClass returns the CSS class of a severity.
+func severityClass(severity wire.Severity) string {
+	return map[wire.Severity]string{wire.SeverityFault: "stop", wire.SeverityWarning: "wait"}[severity]
+}
+
+func reasonOf(err error) string {
+	text := err.Error()
+	if p, ok := errors.AsType[*wire.Problem](err); ok && p.Detail != "" {
+		text = p.Detail
+	}
+	return strings.TrimSuffix(text, ".") + "."
+}
