@@ -231,7 +231,8 @@ type unreachable struct {
 }
 
 func (u *unreachable) Error() string {
-	return fmt.Sprintf("%v does not answer (%s)", u.peer, describeDialError(u.err))
+	why, _ := describeDialError(u.err)
+	return fmt.Sprintf("%v does not answer (%s)", u.peer, why)
 }
 
 func (u *unreachable) Unwrap() error { return u.err }

@@ -55,7 +55,8 @@ func Probe(ctx context.Context, id peer.ID, addresses []string) (address string,
 	defer h.Close()
 
 	if err := h.Connect(ctx, peer.AddrInfo{ID: id, Addrs: to}); err != nil {
-		return "", &dialError{text: truncate(describeDialError(err), reasonBytesMax), cause: causeOfDialError(err)}
+		text, _ := describeDialError(err)
+		return "", &dialError{text: truncate(text, reasonBytesMax), cause: causeOfDialError(err)}
 	}
 
 	for _, c := range h.Network().ConnsToPeer(id) {
@@ -97,13 +98,13 @@ func clearDialBackoff(h host.Host, p peer.ID) {
 }
 
 // describeDialError returns one line with every address that was tried and why it failed.
-func describeDialError(err error) string {
+func describeDialError(err error) (line string, namesAddresses bool) {
 	dial, ok := errors.AsType[*swarm.DialError](err)
 	if !ok {
-		return err.Error()
+		return err.Error(), false
 	}
 	if errors.Is(dial.Cause, swarm.ErrNoAddresses) {
-		return "its address is not known here"
+		return "its address is not known here", false
 	}
 
 	var causes []string
@@ -121,7 +122,7 @@ func describeDialError(err error) string {
 	}
 
 	if len(causes) == 0 {
-		return "none of its addresses can be dialed from here"
+		return "none of its addresses can be dialed from here", false
 	}
-	return strings.Join(causes, "; ")
+	return strings.Join(causes, "; "), true
 }

@@ -17,6 +17,7 @@ import (
 	basichost "github.com/libp2p/go-libp2p/p2p/host/basic"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
 	"github.com/libp2p/go-libp2p/x/rate"
 	ma "github.com/multiformats/go-multiaddr"
@@ -135,11 +136,16 @@ func NewHost(cfg Config) (host.Host, error) {
 	return listenOn(h, listen)
 }
 
-// listenOn makes a new host listen on all addresses, or closes it. It passes one address at a time, because libp2p
-// ignores addresses that fail if one of them works.
+// listenOn makes a new host listen on all addresses, or closes it.
 func listenOn(h host.Host, listen []ma.Multiaddr) (host.Host, error) {
+	// Listen of the interface ignores addresses that fail if one of them works, and keeps only the text of an error.
+	listener, ok := h.Network().(*swarm.Swarm)
+	if !ok {
+		return nil, errors.Join(fmt.Errorf("host: a network of type %T cannot listen", h.Network()), h.Close())
+	}
+
 	for _, a := range listen {
-		if err := h.Network().Listen(a); err != nil {
+		if err := listener.AddListenAddr(a); err != nil {
 			err = fmt.Errorf("host: listen on %s: %w; is another node running there?", a, err)
 			return nil, errors.Join(err, h.Close())
 		}

@@ -132,9 +132,10 @@ type peerState struct {
 
 	surplusSince time.Time // zero while the connection is needed; see closeSurplus
 
-	dialFailures int // in a row
-	nextDial     time.Time
-	dialError    string // why the peer is not connected
+	dialFailures          int // in a row
+	nextDial              time.Time
+	dialError             string // why the peer is not connected
+	dialErrorHasAddresses bool
 
 	handshakeAt       time.Time // zero before the handshake of the current connection
 	handshakeFailures int
@@ -449,11 +450,14 @@ func (k *PeerManager) dial(p peer.ID) func(*peerState) {
 			// The peer may close the connection before the handshake, and the notification may come late.
 			s.nextDial = time.Now().Add(k.timing.redial(s.dialFailures + 1))
 			s.dialError = ""
+			s.dialErrorHasAddresses = false
 			return
 		}
 		s.dialFailures++
 		s.nextDial = time.Now().Add(k.timing.redial(s.dialFailures))
-		s.dialError = truncate(describeDialError(err), reasonBytesMax)
+		why, namesAddresses := describeDialError(err)
+		s.dialError = truncate(why, reasonBytesMax)
+		s.dialErrorHasAddresses = namesAddresses
 	}
 }
 

@@ -17,6 +17,8 @@ type PeerStatus struct {
 	Addresses     []string // known addresses, best first
 	LatencyMillis float64
 	Reason        string // why a wanted peer is not connected, or what is wrong with the connection
+	// ReasonHasAddresses is true if Reason names each address that was tried.
+	ReasonHasAddresses bool
 }
 
 const peersShownMax = 4096
@@ -136,6 +138,7 @@ func (k *PeerManager) Peer(id peer.ID) PeerStatus {
 		st.Reason = s.connError
 	} else if ok {
 		st.Reason = s.dialError
+		st.ReasonHasAddresses = s.dialErrorHasAddresses
 	}
 
 	return st

@@ -1,8 +1,10 @@
 package p2p
 
 import (
+	"errors"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -16,23 +18,39 @@ func TestReach(t *testing.T) {
 
 	one := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP}})
 	other := newHostWith(t, Config{Key: fsmtest.Key("other"), Listen: []string{onTCP, onQUIC}})
+	third := newHostWith(t, Config{Key: fsmtest.Key("third"), Listen: []string{onQUIC}})
 	addresses := func(h host.Host) []string { return texts(h.Addrs()) }
 	nobody := "/ip4/127.0.0.1/tcp/1"
 	for name, c := range map[string]struct {
 		addresses []string
 		fault     string
+		cause     error
 	}{
-		"it listens": {append([]string{nobody}, addresses(other)...), ""},
+		"it listens": {append([]string{nobody}, addresses(other)...), "", nil},
 		"only QUIC": {
-			slices.DeleteFunc(addresses(other), func(a string) bool { return !strings.Contains(a, "quic") }), "",
+			slices.DeleteFunc(addresses(other), func(a string) bool { return !strings.Contains(a, "quic") }), "", nil,
 		},
-		"nobody listens":          {[]string{nobody}, "refused"},
-		"another node has it now": {addresses(one), "peer id mismatch"},
-		"no address":              {nil, "its address is not known"},
+		"nobody listens":          {[]string{nobody}, "refused", ErrPortClosed},
+		"another node has it now": {addresses(one), "peer id mismatch", ErrWrongPeer},
+		"another node, over QUIC": {texts(third.Addrs()), "peer id mismatch", ErrWrongPeer},
+		"no address":              {nil, "its address is not known", ErrNoAddress},
 	} {
 		at, err := Probe(t.Context(), other.ID(), c.addresses)
 		if c.fault == "" && (err != nil || !slices.Contains(c.addresses, at) || at == nobody) || c.fault != "" && (err == nil || !strings.Contains(err.Error(), c.fault)) {
 			t.Errorf("%s: %q, %v; want %q", name, at, err, c.fault)
 		}
+		if !errors.Is(err, c.cause) {
+			t.Errorf("%s: %v, want an error that matches %v", name, err, c.cause)
+		}
+	}
+}
+
+func TestAnAddressInUseHasItsErrno(t *testing.T) {
+	check.E2E(t)
+
+	first := newHostWith(t, Config{Key: fsmtest.Key("one"), Listen: []string{onTCP, onQUIC}})
+	for _, address := range texts(first.Addrs()) {
+		_, err := NewHost(Config{Key: fsmtest.Key("other"), Listen: []string{address}})
+		check.ErrorIs(t, err, syscall.EADDRINUSE)
 	}
 }

@@ -298,6 +298,7 @@ func (f *Follower) leave(id peer.ID, err error) error {
 	f.metrics.left.WithLabelValues(why.reason).Inc()
 	f.set(func(s *FollowerStatus) {
 		s.LastError = fmt.Sprintf("%v: %s", id, cut(why.Error()))
+		s.Denied = errors.Is(why, p2p.ErrCallRefused)
 		if why.lie() {
 			s.Refused = s.LastError
 		}

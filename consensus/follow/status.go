@@ -21,6 +21,7 @@ type FollowerStatus struct {
 	// Age is how long ago, at most, the replica had everything that its region had committed; a year if it never had.
 	Age        time.Duration
 	LastError  string    // why the last peer was left
+	Denied     bool      // that peer does not accept this node for the protocol
 	Refused    string    // the last wrong thing that a peer sent since the replica advanced
 	EarlyUntil time.Time // when the next entry of a foreign ledger can be accepted; zero unless it is early
 	Diverged   string    // why the follower stopped, if the replica has diverged

@@ -168,8 +168,7 @@ func (f *wireFailure) err() error {
 			RetryAfter: min(time.Duration(max(f.RetryAfterMillis, 1))*time.Millisecond, time.Minute),
 		}
 		if f.Code == failNoRoom {
-			over.Cause = fmt.Errorf("%w: %s",
-				region.ErrDiskLow, strings.TrimPrefix(detail, region.ErrDiskLow.Error()+": "))
+			over.Cause = diskLowError(detail)
 		}
 		return over
 	case failTooLarge:
@@ -180,6 +179,12 @@ func (f *wireFailure) err() error {
 		return fmt.Errorf("%w: the contacted node answered: %s", region.ErrUnknownOutcome, detail)
 	}
 }
+
+// diskLowError is [region.ErrDiskLow] in the words of the node that has refused a proof.
+type diskLowError string
+
+func (e diskLowError) Error() string { return string(e) }
+func (diskLowError) Unwrap() error   { return region.ErrDiskLow }
 
 func exchange(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) (*submitResponse, error) {
 	var response submitResponse

@@ -10,6 +10,7 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"syscall"
 
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/node"
@@ -98,7 +99,7 @@ func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*no
 	}
 
 	n, err := node.Start(ctx, cfg)
-	if err != nil && known && strings.Contains(err.Error(), "in use") {
+	if known && errors.Is(err, syscall.EADDRINUSE) {
 		return nil, fmt.Errorf("node %s needs %s and %s, and another program uses one of them: "+
 			"stop that program, or delete %s to get new ports (%w)",
 			name, at.Listen, at.HTTP, p.path, err)

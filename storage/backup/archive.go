@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	"filippo.io/torchwood"
 	"golang.org/x/mod/sumdb/tlog"
@@ -72,9 +71,11 @@ func (d Dir) Covers(
 		return reached, context.Cause(ctx)
 	case err != nil:
 		// The ledger is sound, so the error must not say or match that it is not valid.
-		cause := strings.TrimPrefix(err.Error(), audit.ErrInvalid.Error()+": ")
+		if invalid, ok := errors.AsType[*audit.InvalidError](err); ok {
+			err = invalid.Cause
+		}
 		return reached, fmt.Errorf("the archive needs a repair (%s): run `bizra ledger backup --all --out %s` with "+
-			"this node", cause, d)
+			"this node", err.Error(), d)
 	case reached < to:
 		return reached, fmt.Errorf("the archive has only %d entries: run `bizra ledger backup --out %s`",
 			certified.Size, d)

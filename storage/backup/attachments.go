@@ -101,8 +101,8 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 
 		// A cursor that does not advance would keep this loop running forever.
 		if *page.Next <= next {
-			return fmt.Errorf("%w: the node listed texts from entry %d on, and then from entry %d on",
-				audit.ErrInvalid, next, *page.Next)
+			return invalidf("the node listed texts from entry %d on, and then from entry %d on",
+				next, *page.Next)
 		}
 		next = *page.Next
 	}
@@ -252,8 +252,8 @@ func (r *run) appendText(block []byte, t *wire.EntryAttachment) ([]byte, error) 
 
 	text := attachment.Text{Text: t.Text}
 	if !pci.DecodeHex(text.Salt[:], t.Salt) || !signs(e, &text) {
-		return nil, fmt.Errorf("%w: entry %d does not have the digest of a text that the node gave for it",
-			audit.ErrInvalid, t.Index)
+		return nil, invalidf("entry %d does not have the digest of a text that the node gave for it",
+			t.Index)
 	}
 
 	return attachmentstore.AppendRecord(block, &attachmentstore.Record{

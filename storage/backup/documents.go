@@ -33,16 +33,16 @@ func (r *run) verify(ctx context.Context, claimed *checkpoint.Checkpoint) (verif
 		light := certificate.NewClient(anchor)
 		err := light.Follow(ctx, r.Source, claimed.Document)
 		if errors.Is(err, certificate.ErrAdoption) || errors.Is(err, wire.ErrNotFound) {
-			return verified, fmt.Errorf("%w: the node does not show how its document follows version %d: %w",
-				audit.ErrInvalid, anchor.Version, err)
+			return verified, invalidf("the node does not show how its document follows version %d: %w",
+				anchor.Version, err)
 		}
 		if err != nil {
 			return verified, err
 		}
 
 		if verified, err = light.Verify(r.served); err != nil {
-			return verified, fmt.Errorf("%w: the newest certificate, of %d entries: %w",
-				audit.ErrInvalid, claimed.Size, err)
+			return verified, invalidf("the newest certificate, of %d entries: %w",
+				claimed.Size, err)
 		}
 	}
 	return verified, nil
@@ -82,7 +82,7 @@ type documents struct {
 func (d *documents) text(digest [32]byte) ([]byte, error) {
 	text, err := d.source.DocumentText(d.ctx, fmt.Sprintf("%x", digest))
 	if err == nil && federation.DigestOf(text) != digest {
-		err = fmt.Errorf("%w: the text of federation document %x has another digest", audit.ErrInvalid, digest)
+		err = invalidf("the text of federation document %x has another digest", digest)
 	}
 	return text, err
 }
@@ -96,7 +96,7 @@ func (d *documents) take(index int64, data []byte) error {
 
 	e, err := entry.Parse(data)
 	if err != nil {
-		return fmt.Errorf("%w: entry %d: %w", audit.ErrInvalid, index, err)
+		return invalidf("entry %d: %w", index, err)
 	}
 	digest, names := e.NeedsDocument()
 	if !names {

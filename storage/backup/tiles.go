@@ -73,7 +73,7 @@ func (d Dir) wider(t tlog.Tile) tlog.Tile {
 func (d Dir) tilePath(t tlog.Tile) string { return d.path(torchwood.TilePath(t)) }
 
 func (d Dir) damagedTile(t tlog.Tile, why error) error {
-	return fmt.Errorf("%w: %s is damaged: %w", audit.ErrInvalid, d.tilePath(t), why)
+	return invalidf("%s is damaged: %w", d.tilePath(t), why)
 }
 
 // readTile reads the file of exactly this tile.
@@ -122,4 +122,9 @@ func Compress(tile []byte) []byte {
 	_, _ = writer.Write(tile)
 	_ = writer.Close()
 	return packed.Bytes()
+}
+
+// invalidf returns an [*audit.InvalidError].
+func invalidf(format string, args ...any) error {
+	return &audit.InvalidError{Cause: fmt.Errorf(format, args...)}
 }

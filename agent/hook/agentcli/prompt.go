@@ -6,8 +6,8 @@ import "strings"
 func (e *Event) readPrompt(m fields) {
 	source, _ := m.text("source")
 	if e.Subagent == "" && (source == "" || source == "user" || source == "sdk") {
-		message, _ := m.text("prompt") // what is no text names no target
-		e.Prompt = Typed(message)
+		prompt, _ := m.text("prompt") // what is no text names no target
+		e.Prompt = Typed(prompt)
 	}
 }
 
@@ -15,7 +15,7 @@ func (e *Event) readPrompt(m fields) {
 // summaries and reports of subagents, which may repeat a stranger's text.
 //
 // It drops everything from the first known mark on, because that text could forge the mark's end.
-func Typed(message string) string {
+func Typed(prompt string) string {
 	for _, mark := range []string{
 		// Claude Code
 		"<system-reminder", "<task-notification", "<teammate-message", "<channel ", "<bash-stdout", "<bash-stderr",
@@ -27,7 +27,7 @@ func Typed(message string) string {
 		// Frameworks
 		"<tool_response", "<tool_result", "<function_results", "Here is a summary of the conversation",
 	} {
-		message, _, _ = strings.Cut(message, mark)
+		prompt, _, _ = strings.Cut(prompt, mark)
 	}
-	return strings.TrimSpace(message)
+	return strings.TrimSpace(prompt)
 }

@@ -546,7 +546,7 @@ func (rp *Reporter) Regions() []wire.RegionStatus {
 			status.Reason = st.SyncText()
 		case !st.Following:
 			status.Reason = st.LastError
-			status.Denied = strings.Contains(st.LastError, p2p.ErrCallRefused.Error())
+			status.Denied = st.Denied
 		}
 
 		list = append(list, status)

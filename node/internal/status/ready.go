@@ -181,7 +181,7 @@ func addressText(p p2p.PeerStatus) string {
 		return "its address is not known here: start it with --join"
 	case p.Connected || p.Reason == "":
 		return "at " + p.Addresses[0]
-	case strings.HasPrefix(p.Reason, "/"): // the reason includes the addresses
+	case p.ReasonHasAddresses:
 		return p.Reason
 	default:
 		return "at " + p.Addresses[0] + ": " + p.Reason

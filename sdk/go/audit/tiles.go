@@ -313,6 +313,15 @@ func (h *hashTiles) SaveTiles(tiles []tlog.Tile, data [][]byte) {
 // ErrInvalid is wrapped by every error that shows a fault in a ledger.
 var ErrInvalid = errors.New("the ledger is not valid")
 
+// InvalidError is a fault in a ledger. It matches [ErrInvalid] and its cause.
+type InvalidError struct{ Cause error }
+
+// Error implements error.
+func (e *InvalidError) Error() string { return ErrInvalid.Error() + ": " + e.Cause.Error() }
+
+// Unwrap returns [ErrInvalid] and the cause.
+func (e *InvalidError) Unwrap() []error { return []error{ErrInvalid, e.Cause} }
+
 func notValid(format string, args ...any) error {
-	return fmt.Errorf("%w: %w", ErrInvalid, fmt.Errorf(format, args...))
+	return &InvalidError{Cause: fmt.Errorf(format, args...)}
 }
