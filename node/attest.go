@@ -60,8 +60,8 @@ func (n *Node) startAttest(r *region.Region) error {
 		return err
 	}
 
-	n.attest.Store(driver)
-	if s := n.seals.Load(); s != nil {
+	n.voter.attester.Store(driver)
+	if s := n.voter.seals.Load(); s != nil {
 		if number, ok := s.Agreed(); ok {
 			driver.Agreed(number)
 		}
@@ -77,14 +77,14 @@ func (n *Node) onAlarm(a attest.Alarm) {
 
 // onSealAgreed is called when a majority of the voters has the same result for a seal.
 func (n *Node) onSealAgreed(number int64) {
-	if d := n.attest.Load(); d != nil {
+	if d := n.voter.attester.Load(); d != nil {
 		d.Agreed(number)
 	}
 }
 
 // onMirrorSealed is called when the mirror of a region's ledger has one more seal, or has been opened.
 func (n *Node) onMirrorSealed(origin string, _ *entry.Seal) {
-	if d := n.attest.Load(); d != nil {
+	if d := n.voter.attester.Load(); d != nil {
 		d.Executed(origin)
 	}
 }
@@ -98,7 +98,7 @@ func (n *Node) onCheckpoint(origin string, signed checkpoint.Checkpoint) {
 
 // onMirrorRefused is called when a region sends entries that fail verification or re-execution.
 func (n *Node) onMirrorRefused(r *follow.Refusal) {
-	if d := n.attest.Load(); d != nil {
+	if d := n.voter.attester.Load(); d != nil {
 		d.Diverged(r)
 	}
 }
@@ -172,7 +172,7 @@ func (n *Node) startCertificatePoll() {
 	fetcher := &attester.CertificateFetcher{
 		Cache: n.certificates, Host: n.host, Document: n.Document, Open: n.cfg.Memo.OpenStatement,
 		OnCertificate: func(cert attest.NewCertificate, message []byte) {
-			if d := n.attest.Load(); d != nil {
+			if d := n.voter.attester.Load(); d != nil {
 				d.Received(message)
 			}
 			n.certificateReceived(cert)
@@ -207,7 +207,7 @@ func (n *Node) logKey() (pci.Signer, error) {
 	return keys.Log, err
 }
 
-func (n *Node) runsRaft() bool { return n.region.Load() != nil }
+func (n *Node) runsRaft() bool { return n.voter.raft.Load() != nil }
 
 func (n *Node) cosignKey() (pci.Signer, error) { return n.cosignKeyIn(n.Document()) }
 
@@ -231,7 +231,7 @@ func (n *Node) startRelay() (err error) {
 
 // upstream implements [anchor.Config.Upstream].
 func (n *Node) upstream() (from peer.ID, voter bool) {
-	if n.region.Load() != nil {
+	if n.voter.raft.Load() != nil {
 		return n.queue.RaftLeader(), true
 	}
 	if all := n.roster.OtherVoters(); n.nearestVoter() == "" && len(all) > 0 {
@@ -320,12 +320,12 @@ func (n *Node) regionVersions() map[string]int64 {
 }
 
 func (n *Node) leads() bool {
-	r := n.region.Load()
+	r := n.voter.raft.Load()
 	return r != nil && r.IsLeader()
 }
 
 func (n *Node) attestationReceived(payload []byte) {
-	if d := n.attest.Load(); d != nil {
+	if d := n.voter.attester.Load(); d != nil {
 		d.Received(payload)
 		return
 	}

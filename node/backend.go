@@ -143,7 +143,7 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 }
 
 func (b backend) Texts(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
-	voter := b.n.region.Load()
+	voter := b.n.voter.raft.Load()
 	if voter == nil {
 		return nil, 0, &api.Unavailable{Reason: "only voters store texts, and this node is not one: ask a voter"}
 	}
@@ -213,7 +213,7 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 	}
 
 	b.n.status.AddVitals(ctx, s)
-	if b.n.region.Load() == nil { // a member learns of the parent from a voter
+	if b.n.voter.raft.Load() == nil { // a member learns of the parent from a voter
 		if standing, err := b.n.relay.Status(ctx); err == nil {
 			s.Parent = standing.Parent
 		}

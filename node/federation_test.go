@@ -151,7 +151,7 @@ func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 
 	var file []byte
 	check.Eventually(t, check.Patience, "the page has the evidence", func() bool {
-		_, _ = a.region.Load().Attest(t.Context(), fsm.EncodeEvidence("b", evidence)) // the download shows whether it worked
+		_, _ = a.voter.raft.Load().Attest(t.Context(), fsm.EncodeEvidence("b", evidence)) // the download shows whether it worked
 		res, err := http.Get(a.HTTPAddress() + "/network/evidence/b")
 		if err != nil {
 			t.Fatal(err)

@@ -77,7 +77,7 @@ func (n *Node) startHTTP() (err error) {
 // hasVote reports whether Raft counts this node's vote, as far as the node knows.
 func (n *Node) hasVote() bool {
 	status, err := n.status.Status()
-	if err != nil || n.region.Load() == nil {
+	if err != nil || n.voter.raft.Load() == nil {
 		return false
 	}
 
@@ -237,7 +237,7 @@ func (n *Node) startActivity() (*activity.Index, error) {
 func (n *Node) startMemories() *memoryindex.Follower {
 	f := memoryindex.NewFollower(n.home.Path(datadir.FileMemory), memoryindex.Options{Embed: n.cfg.Embeddings, Log: n.log}, n.state,
 		func() memoryindex.Attachments {
-			if r := n.region.Load(); r != nil {
+			if r := n.voter.raft.Load(); r != nil {
 				return r
 			}
 			return nil

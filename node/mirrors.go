@@ -28,7 +28,7 @@ func (n *Node) isStandby() bool { return !n.leads() && follow.UsesStandbys(len(n
 
 // mirrorOf returns the mirror of another region's ledger, or nil.
 func (n *Node) mirrorOf(region string) *follow.Mirror {
-	if copies := n.mirrors.Load(); copies != nil {
+	if copies := n.voter.mirrors.Load(); copies != nil {
 		return copies.Of(region)
 	}
 	return nil
@@ -81,7 +81,7 @@ func (n *Node) startMirrors() {
 		Logger:      n.log,
 	})
 
-	n.mirrors.Store(copies)
+	n.voter.mirrors.Store(copies)
 	copies.SetStandby(n.isStandby()) // leadership may have changed in the meantime
 }
 
@@ -130,7 +130,7 @@ func (n *Node) newestCertificate(region string) (size int64, note []byte) {
 
 // pace implements submit.Config.Pace.
 func (n *Node) pace() float64 {
-	copies := n.mirrors.Load()
+	copies := n.voter.mirrors.Load()
 	if copies == nil {
 		return 0
 	}
@@ -138,7 +138,7 @@ func (n *Node) pace() float64 {
 }
 
 func (n *Node) mirrorSource(region string) (follow.Source, bool) {
-	if c := n.mirrors.Load(); c != nil {
+	if c := n.voter.mirrors.Load(); c != nil {
 		return c.Source(region)
 	}
 	return follow.Source{}, false
@@ -153,10 +153,10 @@ func (n *Node) restartMirrors(was *federation.Document) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	if n.ctx.Err() != nil || n.seals.Load() == nil {
+	if n.ctx.Err() != nil || n.voter.seals.Load() == nil {
 		return // this node is closing, or does not mirror yet
 	}
-	if old := n.mirrors.Swap(nil); old != nil {
+	if old := n.voter.mirrors.Swap(nil); old != nil {
 		if err := old.Close(); err != nil {
 			n.log.Warn("cannot close the mirrors of other ledgers", "error", err)
 		}
@@ -217,7 +217,7 @@ func (n *Node) freeSpace() (region.DiskSpace, error) {
 }
 
 func (n *Node) foreignVoters() map[peer.ID]p2p.ForeignVoter {
-	if c := n.mirrors.Load(); c != nil {
+	if c := n.voter.mirrors.Load(); c != nil {
 		return c.Voters()
 	}
 	return nil

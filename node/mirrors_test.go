@@ -51,7 +51,7 @@ func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 	dir, _ := newHome(t)
 	n := startNode(t, dir)
 	awaitReady(t, n)
-	if n.mirrors.Load() != nil || n.status.Regions() != nil || n.foreignVoters() != nil {
+	if n.voter.mirrors.Load() != nil || n.status.Regions() != nil || n.foreignVoters() != nil {
 		t.Error("there are mirrors of no region")
 	}
 	closeNode(t, n)

@@ -83,26 +83,19 @@ type Node struct {
 	asker     *voters.StatusClient
 	voteCheck *voters.VoteCheck
 	twins     *voters.Twins
-	seals     atomic.Pointer[voters.Seals] // nil on a member
-	// withheld is like seals, but compares the unpublished ones; see [fsm.View.WithheldAt]. It is nil on a member.
-	withheld atomic.Pointer[voters.Seals]
-	voters   atomic.Pointer[voters.Voters] // nil on a member
 
 	router       *gossip.Router
 	liveness     *members.Service
 	patterns     *patterns.Store
-	attest       atomic.Pointer[attester.Driver] // nil on a member
 	certificates *attester.CertificateCache
 	versions     voters.Versions
 	chooser      *amend.Driver
 
-	region   atomic.Pointer[region.Region]  // nil on a member
+	voter    voter                          // empty on a read replica
 	member   readreplica.Replica            // has no state on a voter
-	mirrors  atomic.Pointer[follow.Mirrors] // nil on a member, and if there are no other regions
 	activity atomic.Pointer[activity.Index] // nil without an index of calls
 	memories *memoryindex.Follower          // nil without an HTTP listener
 
-	starting   sync.Mutex // held while Raft starts, so that closeReplica can wait for it
 	mu         sync.Mutex
 	stopMember func() error // under mu; nil on a voter
 
@@ -165,7 +158,7 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		Region:   opened.Identity.Region,
 		State:    n.state,
 		Document: n.Document,
-		Raft:     n.region.Load,
+		Raft:     n.voter.raft.Load,
 		Changes:  func() p2p.VoterChanges { return n.access.OwnVoterChanges() },
 	}
 
@@ -338,8 +331,8 @@ func (n *Node) startStatus() error {
 		Chooser:     n.chooser,
 		Router:      n.router,
 		Liveness:    n.liveness,
-		Voters:      n.voters.Load,
-		Mirrors:     n.mirrors.Load,
+		Voters:      n.voter.membership.Load,
+		Mirrors:     n.voter.mirrors.Load,
 		Attest:      n.AttestStatus,
 		Twins:       n.twins,
 		Logger:      n.log,
@@ -473,7 +466,7 @@ func (n *Node) ReadMirror(origin string, fn func(*fsm.View) error) error {
 
 // RaftStatus returns the status of the node's Raft. On a member it only has the number of entries.
 func (n *Node) RaftStatus() region.ReplicaStatus {
-	if r := n.region.Load(); r != nil {
+	if r := n.voter.raft.Load(); r != nil {
 		return r.Status()
 	}
 	return region.ReplicaStatus{Entries: n.feed.Size()}
@@ -482,7 +475,7 @@ func (n *Node) RaftStatus() region.ReplicaStatus {
 // AttestStatus returns the status of attestation. On a member, it only has the certificates and evidence that arrived
 // by gossip.
 func (n *Node) AttestStatus() attest.MachineStatus {
-	if d := n.attest.Load(); d != nil {
+	if d := n.voter.attester.Load(); d != nil {
 		return d.Status()
 	}
 	return n.certificates.Status(n.Document(), n.home.Identity.Region)

@@ -25,7 +25,7 @@ import (
 
 // pollChooser calls [amend.Driver.Poll] on a voter, and returns the delay until the next call.
 func (n *Node) pollChooser() time.Duration {
-	if r := n.region.Load(); r != nil {
+	if r := n.voter.raft.Load(); r != nil {
 		return n.chooser.Poll(n.ctx, r)
 	}
 	return amend.IdleInterval
@@ -76,7 +76,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 		if err != nil {
 			return nil, err
 		}
-		if d := n.attest.Load(); d != nil {
+		if d := n.voter.attester.Load(); d != nil {
 			// The state comes from a snapshot.
 			d.Restored()
 		}
@@ -110,7 +110,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 // onLeading is called when this node gains or loses leadership.
 func (n *Node) onLeading(leading bool) {
 	n.metrics.Leading.Set(instrument.Bool(leading))
-	if c := n.mirrors.Load(); c != nil {
+	if c := n.voter.mirrors.Load(); c != nil {
 		c.SetStandby(!leading && follow.UsesStandbys(len(n.Document().Regions)))
 	}
 	if leading {
@@ -136,16 +136,16 @@ func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
 
 // startRaft starts Raft unless the node is closing. A region must not be closed while it starts.
 func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bool {
-	n.starting.Lock()
-	defer n.starting.Unlock()
+	n.voter.starting.Lock()
+	defer n.voter.starting.Unlock()
 
-	if n.region.Load() != nil {
+	if n.voter.raft.Load() != nil {
 		return false // another call has started it
 	}
 
 	err := context.Cause(n.ctx)
 	if err == nil {
-		n.region.Store(r)
+		n.voter.raft.Store(r)
 		err = start(n.ctx)
 	}
 	if err != nil {
@@ -158,26 +158,8 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 func (n *Node) onApplied(_ uint64, res *fsm.Result) {
 	n.metrics.Applied(res)
 	n.feed.Advance(max(n.feed.Size(), res.Size), res.Seal != nil)
-	if s := n.seals.Load(); s != nil && res.Seal != nil {
-		s.Sealed()
-	}
-	if s := n.withheld.Load(); s != nil && res.Withheld != nil {
-		s.Sealed()
-	}
-	if d := n.attest.Load(); d != nil {
-		d.Applied(res)
-	}
-
+	n.voter.applied(res)
 	n.patterns.ShareResult(n.ctx, res)
-	if v := n.voters.Load(); v != nil {
-		if res.VotersChanged {
-			v.Changed()
-		}
-		if res.Transfer != nil {
-			v.Transfer(*res.Transfer)
-		}
-	}
-
 	callHook(n.cfg.Hooks.Applied, res)
 }
 
@@ -243,11 +225,11 @@ func (n *Node) startDuties(replica *region.Region) error {
 		Logger:     n.log,
 	}
 
-	n.seals.Store(voters.NewSeals(compare))
+	n.voter.seals.Store(voters.NewSeals(compare))
 	compare.Read = voters.WithheldReader(n.readStale)
 	compare.Ask = n.asker.Withheld
 	compare.OnAgreed = func(int64) {}
-	n.withheld.Store(voters.NewSeals(compare))
+	n.voter.withheld.Store(voters.NewSeals(compare))
 	if n.cfg.Alone {
 		return n.startAttest(replica)
 	}
@@ -260,7 +242,7 @@ func (n *Node) startDuties(replica *region.Region) error {
 		Keys:          n.regionKeys,
 		Configuration: replica.Configuration,
 	}
-	n.voters.Store(voters.New(voters.Config{
+	n.voter.membership.Store(voters.New(voters.Config{
 		Region:   replica,
 		Read:     voters.LinearizableReader(replica),
 		Stale:    n.readStale,
@@ -299,7 +281,7 @@ func (n *Node) serveKeys() error {
 // becomeVoter turns this member into a voter, after the leader has sent the region's keys. It sets the member's
 // state aside and starts Raft, which gets all entries again.
 func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
-	if n.region.Load() != nil {
+	if n.voter.raft.Load() != nil {
 		return nil // repeated call
 	}
 	if err := n.stopFollowing(); err != nil {
@@ -354,7 +336,7 @@ func (n *Node) refreshPeers() time.Duration {
 		n.peers.VotersChanged()
 	}
 
-	if n.region.Load() == nil {
+	if n.voter.raft.Load() == nil {
 		return peersIdleInterval
 	}
 	if n.cfg.Alone && n.caughtUp.Load() {

@@ -179,7 +179,7 @@ func (s *state) Prune(ctx context.Context, first int64) error {
 // archived implements [retention.Hold] for the backup.
 func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
 	var texts backup.AttachmentReader
-	if voter := n.region.Load(); voter != nil {
+	if voter := n.voter.raft.Load(); voter != nil {
 		// A member may have become a voter since this round began, or since its options were checked.
 		if !n.cfg.Keep.Prunes(true) {
 			return from, fsm.ErrNoState
@@ -259,7 +259,7 @@ func (n *Node) trimIndex(ctx context.Context, first int64) error {
 
 // trimTexts deletes the texts of pruned entries.
 func (n *Node) trimTexts(ctx context.Context, first int64) error {
-	if voter := n.region.Load(); voter != nil {
+	if voter := n.voter.raft.Load(); voter != nil {
 		return voter.PruneAttachments(ctx, first)
 	}
 	return nil

@@ -4,12 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/consensus/follow"
@@ -44,7 +41,7 @@ func (n *Node) startServices() (err error) {
 		Known:    n.newestVersion(),
 		Release:  n.cfg.Version,
 		State:    n.state,
-		Raft:     n.versionRaft,
+		Raft:     n.voter.versionRaft,
 		Document: n.Document,
 		Regions:  n.regionVersions,
 		Name:     n.roster.Name,
@@ -68,7 +65,7 @@ func (n *Node) startServices() (err error) {
 		Read:                 n.readStale,
 		Wall:                 n.cfg.Env.Wall,
 		Recoveries:           n.recoveries,
-		Acknowledged:         n.acknowledged,
+		Acknowledged:         n.voter.acknowledged,
 		Twins:                n.twins,
 		CommitLatencyBuckets: n.history.Commits,
 		Addresses:            func(p peer.ID) []string { return n.peers.Peer(p).Addresses },
@@ -79,7 +76,7 @@ func (n *Node) startServices() (err error) {
 
 	n.closers.Add(srv.Close)
 
-	n.closers.Add(readindex.Serve(n.host, n.access, n.readRaft).Close)
+	n.closers.Add(readindex.Serve(n.host, n.access, n.voter.readRaft).Close)
 	n.closers.Add(follow.Serve(follow.ServerConfig{
 		Host:    n.host,
 		Access:  n.access,
@@ -93,7 +90,7 @@ func (n *Node) startServices() (err error) {
 	n.queue, err = submit.New(submit.Config{
 		Host:       n.host,
 		Access:     n.access,
-		Region:     n.proposer,
+		Region:     n.voter.proposer,
 		Voters:     n.roster.OtherVoters,
 		Recorded:   n.firstReceipt,
 		Committed:  n.metrics.Committed,
@@ -114,7 +111,7 @@ func (n *Node) startServices() (err error) {
 		Host:         n.host,
 		State:        n.state,
 		Feed:         n.feed,
-		Raft:         n.readRaft,
+		Raft:         n.voter.readRaft,
 		Leader:       n.queue.RaftLeader,
 		Voters:       n.roster.OtherVoters,
 		NearestVoter: n.nearestVoter,
@@ -158,23 +155,11 @@ func (n *Node) permit() func(context.Context, submit.Sender, []byte) *pci.Reject
 func (n *Node) closeReplica() error {
 	// The node's context has ended, so startRaft and startVoterDuties start nothing new. Wait for what they are
 	// starting, because closing Raft during its start would leave stores open.
-	for _, mu := range []*sync.Mutex{&n.starting, &n.mu} {
+	for _, mu := range []*sync.Mutex{&n.voter.starting, &n.mu} {
 		mu.Lock()
 		mu.Unlock() //nolint:staticcheck,gocritic // only waits
 	}
-	return errors.Join(closeIfSet(&n.attest), closeIfSet(&n.mirrors), closeIfSet(&n.voters), closeIfSet(&n.seals),
-		closeIfSet(&n.withheld),
-		n.stopFollowing(), closeIfSet(&n.region))
-}
-
-func closeIfSet[T any, P interface {
-	*T
-	io.Closer
-}](p *atomic.Pointer[T]) error {
-	if part := P(p.Load()); part != nil {
-		return part.Close()
-	}
-	return nil
+	return errors.Join(n.voter.closeDuties(), n.stopFollowing(), closeIfSet(&n.voter.raft))
 }
 
 // Submit submits signed proofs to the region.
@@ -219,30 +204,6 @@ func (n *Node) checkFitsParent(document []byte) *pci.Reject {
 		entry.ChildRegionsMax, entry.ChildDocumentBytesMax)}
 }
 
-// proposer returns this node's Raft, or nil on a member.
-func (n *Node) proposer() submit.Region {
-	if r := n.region.Load(); r != nil {
-		return r
-	}
-	return nil
-}
-
-// readRaft returns this node's Raft, or nil on a member.
-func (n *Node) readRaft() readindex.Raft {
-	if r := n.region.Load(); r != nil {
-		return r
-	}
-	return nil
-}
-
-// versionRaft returns this node's Raft, or nil on a member.
-func (n *Node) versionRaft() voters.VersionRaft {
-	if r := n.region.Load(); r != nil {
-		return r
-	}
-	return nil
-}
-
 // newestVersion returns the newest state version that this program knows.
 func (n *Node) newestVersion() int64 {
 	known := n.cfg.StateVersions
@@ -263,13 +224,6 @@ func (n *Node) screen(calls []*pci.Envelope) (submit.Screening, error) {
 	})
 }
 
-func (n *Node) acknowledged(p peer.ID) uint64 {
-	if r := n.region.Load(); r != nil {
-		return r.Acknowledged(raft.ServerID(p.String()))
-	}
-	return 0
-}
-
 func (n *Node) readStale(_ context.Context, fn func(voters.StateView) error) error {
 	return n.Read(func(v *fsm.View) error { return fn(v) })
 }
@@ -284,7 +238,7 @@ func (n *Node) recoveries() (times int64) {
 // onStatus is called with each status from another node of the region.
 func (n *Node) onStatus(from peer.ID, s *voters.NodeStatus) {
 	n.versions.Observe(from, s)
-	if n.region.Load() == nil {
+	if n.voter.raft.Load() == nil {
 		return // a member learns of a recovery from the ledger
 	}
 	if err := n.voteCheck.CheckStatus(from, s); err != nil {
@@ -294,7 +248,7 @@ func (n *Node) onStatus(from peer.ID, s *voters.NodeStatus) {
 
 // age returns how long ago this node last had everything that its region committed.
 func (n *Node) age() time.Duration {
-	if r := n.region.Load(); r != nil {
+	if r := n.voter.raft.Load(); r != nil {
 		return n.roster.Age(r)
 	}
 	return n.member.Age()

@@ -219,7 +219,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 		"op":     "remove",
 		"node":   federation.Key(gone.home.NodeKey.Public()).String(),
 	})
-	if !check.Within(check.Patience, func() bool { return len(nodes[0].region.Load().Configuration().Servers) == 2 }) {
+	if !check.Within(check.Patience, func() bool { return len(nodes[0].voter.raft.Load().Configuration().Servers) == 2 }) {
 		t.Fatal("it is still in Raft's configuration")
 	}
 	submit("agent.register", map[string]any{

@@ -1,0 +1,104 @@
+package node
+
+import (
+	"errors"
+	"io"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/attester"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/readindex"
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/submit"
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm"
+)
+
+// voter has the parts that only a voter runs. On a read replica, all are nil.
+//
+// They start one after another while the node already serves, also when a read replica is promoted. Raft comes first,
+// and applies entries before the duties exist. So each part has its own pointer.
+type voter struct {
+	starting sync.Mutex // held while Raft starts, so that closeReplica can wait for it
+	raft     atomic.Pointer[region.Region]
+
+	// The duties; see [Node.startVoterDuties].
+	seals      atomic.Pointer[voters.Seals]
+	withheld   atomic.Pointer[voters.Seals]   // compares the unpublished seals; see [fsm.View.WithheldAt]
+	membership atomic.Pointer[voters.Voters]  // stays nil with [Config.Alone]
+	mirrors    atomic.Pointer[follow.Mirrors] // nil while there are no other regions
+	attester   atomic.Pointer[attester.Driver]
+}
+
+// applied passes a result of the state machine to the duties that have started.
+func (v *voter) applied(res *fsm.Result) {
+	if seals := v.seals.Load(); seals != nil && res.Seal != nil {
+		seals.Sealed()
+	}
+	if withheld := v.withheld.Load(); withheld != nil && res.Withheld != nil {
+		withheld.Sealed()
+	}
+	if driver := v.attester.Load(); driver != nil {
+		driver.Applied(res)
+	}
+
+	if membership := v.membership.Load(); membership != nil {
+		if res.VotersChanged {
+			membership.Changed()
+		}
+		if res.Transfer != nil {
+			membership.Transfer(*res.Transfer)
+		}
+	}
+}
+
+// closeDuties closes everything but Raft, which the duties use.
+func (v *voter) closeDuties() error {
+	return errors.Join(closeIfSet(&v.attester), closeIfSet(&v.mirrors), closeIfSet(&v.membership),
+		closeIfSet(&v.seals), closeIfSet(&v.withheld))
+}
+
+func closeIfSet[T any, P interface {
+	*T
+	io.Closer
+}](p *atomic.Pointer[T]) error {
+	if part := P(p.Load()); part != nil {
+		return part.Close()
+	}
+	return nil
+}
+
+// proposer returns this node's Raft, or nil on a read replica.
+func (v *voter) proposer() submit.Region {
+	if r := v.raft.Load(); r != nil {
+		return r
+	}
+	return nil
+}
+
+// readRaft returns this node's Raft, or nil on a read replica.
+func (v *voter) readRaft() readindex.Raft {
+	if r := v.raft.Load(); r != nil {
+		return r
+	}
+	return nil
+}
+
+// versionRaft returns this node's Raft, or nil on a read replica.
+func (v *voter) versionRaft() voters.VersionRaft {
+	if r := v.raft.Load(); r != nil {
+		return r
+	}
+	return nil
+}
+
+func (v *voter) acknowledged(p peer.ID) uint64 {
+	if r := v.raft.Load(); r != nil {
+		return r.Acknowledged(raft.ServerID(p.String()))
+	}
+	return 0
+}
