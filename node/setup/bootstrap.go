@@ -1,9 +1,3 @@
-// Package setup makes the files that a federation, a region or a member starts from: documents, keys and homes.
-//
-// [NewFederation] bootstraps a federation, and [Amend] makes the next version of its
-// document. [Invite] and [NewMember] admit a member. A document is checked before it is written, a key is never
-// overwritten, and a folder that could not be filled is removed again. The package uses no network: package operate
-// proposes a document to a running region.
 package setup
 
 import (

@@ -1,11 +1,3 @@
-// Package setup starts a region from one server and one operator, without a copied file.
-//
-// [Wait] is the server's side: it makes a node key, and waits for the holder of its line. [Founder] is that operator's
-// side, and sends only public keys. The region then begins a federation, or asks to join one, where an [Acceptor]
-// proposes it. A server makes the region's keys only for a login, so a wiped server never signs a second history with
-// the old ones. Each side can be interrupted at any point, and continues when it is called again.
-//
-// The package does not run the node, and cannot recognize an old image of a lone voter's disk.
 package setup
 
 import (

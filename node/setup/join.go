@@ -1,8 +1,3 @@
-// Package setup makes the home of a node that joins a region over the network, as `bizra node --join` does.
-//
-// The node makes its own key, and uses an invitation or a region's open membership. A future voter waits here until
-// operators accept it. A refusal leaves nothing behind, an interrupted attempt can be repeated, and a finished home
-// needs neither the region nor a valid invitation to start again. The package does not start the node.
 package setup
 
 import (

@@ -1,5 +1,5 @@
-// Package status reports on a running node: whether it is ready and why not, the status documents of the HTTP API, and
-// the node's metrics.
+// Package status reports on a running node: whether it is ready and why not, what needs attention, the status
+// documents of the HTTP API, and the node's metrics.
 //
 // It only reads from the node's parts. Nothing here changes the ledger or decides a vote.
 package status
