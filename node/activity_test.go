@@ -53,7 +53,7 @@ func TestCallsGoToTheReceiverOfLogs(t *testing.T) {
 
 	dir := fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration).DataDir(t, "a", 0)
 	n, err := Start(t.Context(), Config{
-		Home:     dir,
+		DataDir:  dir,
 		HTTP:     "127.0.0.1:0",
 		API:      api.Config{Open: true},
 		Activity: filepath.Join(dir, datadir.FileActivity),

@@ -37,7 +37,7 @@ func TestRegionKeysInAnAgent(t *testing.T) {
 	}
 	socket := filepath.Join(t.TempDir(), "agent.sock")
 	t.Setenv("SSH_AUTH_SOCK", socket)
-	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", API: api.Config{Open: true}, Version: "test"})
+	n, err := Start(t.Context(), Config{DataDir: dir, HTTP: "127.0.0.1:0", API: api.Config{Open: true}, Version: "test"})
 	if err != nil {
 		t.Fatal(err)
 	}

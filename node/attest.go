@@ -29,7 +29,7 @@ import (
 // startAttest starts the attestation of all regions. A federation of one region needs it too, because its seals wait
 // for certificates.
 func (n *Node) startAttest(r *region.Region) error {
-	own := n.home.Identity.Region
+	own := n.dataDir.Identity.Region
 	driver, err := attester.New(attester.Config{
 		Attest: attest.Config{
 			Region:       own,
@@ -39,7 +39,7 @@ func (n *Node) startAttest(r *region.Region) error {
 			Open:         n.cfg.Memo.OpenStatement,
 			OnCheckpoint: n.onCheckpoint,
 		},
-		SlowKeys: func() bool { return n.home.KeysInAgent(n.Document()) },
+		SlowKeys: func() bool { return n.dataDir.KeysInAgent(n.Document()) },
 		Host:     n.host,
 		Access:   n.access,
 		Leading:  r.IsLeader,
@@ -136,11 +136,11 @@ func (s attestViews) Mirror(origin string, fn func(*fsm.View) error) error {
 // certificateReceived stores a verified certificate if it is the region's newest.
 func (n *Node) certificateReceived(l attest.NewCertificate) {
 	callHook(n.cfg.Hooks.Certificate, l)
-	if !n.certificates.Add(l) || l.Origin != n.home.Identity.Region {
+	if !n.certificates.Add(l) || l.Origin != n.dataDir.Identity.Region {
 		return
 	}
-	n.member.Expect(l.Size)
-	if err := n.member.RecordCertificate(); err != nil {
+	n.readReplica.Expect(l.Size)
+	if err := n.readReplica.RecordCertificate(); err != nil {
 		n.failUnlessClosing(err)
 	}
 	n.feed.Notify() // wakes requests that wait for finality
@@ -152,7 +152,7 @@ func (n *Node) restoreCertificate() {
 	err := n.Read(func(v *fsm.View) error {
 		seal, note, err := v.LatestCertificate()
 		if err == nil && seal != nil {
-			n.certificates.Add(attest.NewCertificate{Origin: n.home.Identity.Region, Size: seal.Size, Note: note})
+			n.certificates.Add(attest.NewCertificate{Origin: n.dataDir.Identity.Region, Size: seal.Size, Note: note})
 		}
 		return err
 	})
@@ -196,7 +196,7 @@ func (n *Node) startCertificatePoll() {
 	})
 }
 
-func (n *Node) regionKeys() (voters.RegionKeys, error) { return n.home.RegionKeys(n.Document()) }
+func (n *Node) regionKeys() (voters.RegionKeys, error) { return n.dataDir.RegionKeys(n.Document()) }
 
 // logKey implements [discover.Source.LogKey].
 func (n *Node) logKey() (pci.Signer, error) {
@@ -212,14 +212,14 @@ func (n *Node) runsRaft() bool { return n.voter.raft.Load() != nil }
 func (n *Node) cosignKey() (pci.Signer, error) { return n.cosignKeyIn(n.Document()) }
 
 func (n *Node) cosignKeyIn(d *federation.Document) (pci.Signer, error) {
-	keys, err := n.home.RegionKeys(d)
+	keys, err := n.dataDir.RegionKeys(d)
 	return keys.Cosign, err
 }
 
 // startRelay anchors the region's certificates in its parent. A node without a parent only answers other nodes.
 func (n *Node) startRelay() (err error) {
 	n.relay, err = anchor.Start(anchor.Config{
-		Parent: n.cfg.Parent, Federation: n.Document().Name, Region: n.home.Identity.Region, State: n.state,
+		Parent: n.cfg.Parent, Federation: n.Document().Name, Region: n.dataDir.Identity.Region, State: n.state,
 		CosignKey: n.cosignKeyIn, Leading: n.leads, Upstream: n.upstream, Exchange: anchor.ExchangePatterns(n.patterns),
 		Host: n.host, Access: n.access, Metrics: n.registry, Log: n.log,
 	})
@@ -244,7 +244,7 @@ func (n *Node) upstream() (from peer.ID, voter bool) {
 func (n *Node) startGossip() (err error) {
 	doc := n.Document()
 	n.router, err = gossip.New(n.host, n.access, gossip.Config{
-		Federation: doc.Name, Regions: len(doc.Regions), Voter: n.home.Votes(), Alone: n.cfg.Alone,
+		Federation: doc.Name, Regions: len(doc.Regions), Voter: n.dataDir.Votes(), Alone: n.cfg.Alone,
 		Share: n.cfg.Memo.Share, Metrics: n.registry, Logger: n.log,
 	})
 	if err != nil {
@@ -265,7 +265,7 @@ func (n *Node) startGossip() (err error) {
 		Logger:    n.log,
 		Open:      n.cfg.Memo.OpenPattern,
 		OnAdded:   n.cfg.Hooks.Pattern,
-		Region:    n.home.Identity.Region,
+		Region:    n.dataDir.Identity.Region,
 		Document:  n.Document,
 		Wall:      n.cfg.Env.Wall,
 		CosignKey: n.cosignKey,

@@ -94,13 +94,13 @@ func apiError(err error) error {
 	var over *region.OverloadedError
 	switch {
 	case errors.As(err, &over) && errors.Is(err, region.ErrDiskLow):
-		return &api.Unavailable{Reason: over.Reason(), RetryAfter: over.RetryAfter, Err: err}
+		return &api.UnavailableError{Reason: over.Reason(), RetryAfter: over.RetryAfter, Err: err}
 	case errors.As(err, &over):
-		return &api.Overloaded{Reason: over.Reason(), RetryAfter: over.RetryAfter}
+		return &api.OverloadedError{Reason: over.Reason(), RetryAfter: over.RetryAfter}
 	case errors.Is(err, p2p.ErrBusy) && errors.Is(err, region.ErrNotCommitted):
-		return &api.Overloaded{Reason: "the voters get too many proofs from other nodes"}
+		return &api.OverloadedError{Reason: "the voters get too many proofs from other nodes"}
 	case errors.Is(err, region.ErrUnknownOutcome):
-		return &api.Unavailable{
+		return &api.UnavailableError{
 			Reason: "the proof may have been committed: send the same envelope again to find out, which is safe",
 			Err:    err,
 		}
@@ -109,7 +109,7 @@ func apiError(err error) error {
 		errors.Is(err, region.ErrClosed), errors.Is(err, region.ErrFailed),
 		errors.Is(err, fsm.ErrNoState), errors.Is(err, readindex.ErrNoLeader), errors.Is(err, voters.ErrRemoved),
 		errors.Is(err, readindex.ErrLedgerDiffers):
-		return &api.Unavailable{Reason: err.Error(), Err: err}
+		return &api.UnavailableError{Reason: err.Error(), Err: err}
 	case errors.Is(err, submit.ErrTooLarge):
 		return &pci.Reject{Code: pci.RejectSchema, Detail: err.Error()}
 	default:
@@ -131,7 +131,7 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 	// An empty ledger would answer every read with "not found", which clients take as final.
 	size, err := v.Ledger().Size()
 	if err == nil && size == 0 {
-		err = &api.Unavailable{
+		err = &api.UnavailableError{
 			Reason: "this node's ledger has no entries yet, because the node or its region is still starting",
 		}
 	}
@@ -142,10 +142,10 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 	return v, nil
 }
 
-func (b backend) Texts(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
+func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	voter := b.n.voter.raft.Load()
 	if voter == nil {
-		return nil, 0, &api.Unavailable{Reason: "only voters store texts, and this node is not one: ask a voter"}
+		return nil, 0, &api.UnavailableError{Reason: "only voters store texts, and this node is not one: ask a voter"}
 	}
 	records, next, err := voter.AttachmentsFrom(first, last, bytesMax)
 	if err != nil {
@@ -191,7 +191,7 @@ func (b backend) Witnessed(body []byte) [][]byte { return b.n.witnesses.Lines(bo
 func (b backend) AnchorStatus(ctx context.Context) (*anchor.Status, error) {
 	s, err := b.n.relay.Status(ctx)
 	if err != nil {
-		return nil, &api.Unavailable{
+		return nil, &api.UnavailableError{
 			Reason: "this node does not know yet whether its region has a parent, because no voter has answered",
 			Err:    err,
 		}
@@ -201,7 +201,7 @@ func (b backend) AnchorStatus(ctx context.Context) (*anchor.Status, error) {
 
 func (b backend) Ready(context.Context) error {
 	if reason := b.n.NotReady(); reason != "" {
-		return &api.Unavailable{Reason: reason, RetryAfter: time.Second}
+		return &api.UnavailableError{Reason: reason, RetryAfter: time.Second}
 	}
 	return nil
 }
@@ -212,7 +212,7 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 		return s, err
 	}
 
-	b.n.status.AddVitals(ctx, s)
+	b.n.status.AddVoterStatus(ctx, s)
 	if b.n.voter.raft.Load() == nil { // a member learns of the parent from a voter
 		if standing, err := b.n.relay.Status(ctx); err == nil {
 			s.Parent = standing.Parent
@@ -239,8 +239,8 @@ func (b backend) Pattern(_ context.Context, digest [32]byte) (*wire.PatternRecor
 
 func (b backend) Changed() <-chan struct{} { return b.n.feed.Changed() }
 
-func (b backend) Outlook(context.Context) (*wire.EventSnapshot, error) {
-	o, err := b.n.status.Outlook()
+func (b backend) EventSnapshot(context.Context) (*wire.EventSnapshot, error) {
+	o, err := b.n.status.EventSnapshot()
 	return o, apiError(err)
 }
 

@@ -23,18 +23,18 @@ func TestAPIErrors(t *testing.T) {
 		region.ErrClockOff,
 		region.ErrClosed, region.ErrFailed, fsm.ErrNoState, readindex.ErrNoLeader, voters.ErrRemoved,
 	} {
-		var un *api.Unavailable
+		var un *api.UnavailableError
 		if got := apiError(fmt.Errorf("deep: %w", err)); !errors.As(got, &un) || un.Reason == "" {
 			t.Errorf("%v became %v", err, got)
 		}
 	}
 
-	var over *api.Overloaded
+	var over *api.OverloadedError
 	if got := apiError(fmt.Errorf("deep: %w", &region.OverloadedError{RetryAfter: 2})); !errors.As(got, &over) || over.RetryAfter != 2 {
 		t.Errorf("an overload became %v", got)
 	}
 
-	var un *api.Unavailable
+	var un *api.UnavailableError
 	if got := apiError(&region.OverloadedError{Cause: region.ErrDiskLow, RetryAfter: 2}); !errors.As(got, &un) || un.RetryAfter != 2 {
 		t.Errorf("a full disk became %v", got)
 	}

@@ -56,10 +56,10 @@ func BenchmarkLoopbackCertificate(b *testing.B) {
 	for _, r := range fed.Document.Regions {
 		for i := range fed.Nodes[r.Name] {
 			n, err := Start(b.Context(), Config{
-				Home:   fed.DataDir(b, r.Name, i),
-				Listen: []string{"/ip4/127.0.0.1/tcp/0"},
-				Join:   join,
-				Hooks:  watch(r.Name),
+				DataDir: fed.DataDir(b, r.Name, i),
+				Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
+				Join:    join,
+				Hooks:   watch(r.Name),
 			})
 			if err != nil {
 				b.Fatal(err)

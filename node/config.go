@@ -48,7 +48,7 @@ const (
 
 // Config configures a node. Everything else is in its home.
 type Config struct {
-	Home     string
+	DataDir  string
 	Listen   []string // multiaddrs; without any, the node only dials out
 	Announce []string // addresses that other nodes get instead of the listen addresses
 
@@ -152,7 +152,7 @@ func (c Config) validate() error {
 	if c.Alone && len(c.Listen)+len(c.Join) > 0 {
 		return errors.New("node: with Alone, Listen and Join must be empty")
 	}
-	if c.Home == "" {
+	if c.DataDir == "" {
 		return errors.New("node: Home is missing")
 	}
 	if files := filelimit.Limit(); files < filelimit.Min {
@@ -168,16 +168,16 @@ func (c Config) validate() error {
 // Env does not cover Raft's storage. Config.Raft.OpenLog opens Raft's log, and Raft's other files are always in the
 // home.
 type Env interface {
-	// OpenHome reads and locks the home of a node that is about to run.
-	OpenHome(dir string) (*datadir.Home, error)
+	// OpenDataDir reads and locks the home of a node that is about to run.
+	OpenDataDir(dir string) (*datadir.DataDir, error)
 	// NewHost connects the node to its network.
 	NewHost(cfg p2p.Config) (host.Host, error)
 	// OpenStore opens the store in a directory, or creates it.
 	OpenStore(dir string, o pebblestore.Options) (store.Store, error)
 	// RemoveStore removes a store if it exists.
 	RemoveStore(dir string) error
-	// BookPath returns the file of the address book, or "" to keep it in memory.
-	BookPath(h *datadir.Home) string
+	// AddressBookPath returns the file of the address book, or "" to keep it in memory.
+	AddressBookPath(h *datadir.DataDir) string
 	// Registry returns the registry for the node's metrics. Nodes with the same registry share them.
 	Registry() instrument.Registry
 	// Wall returns the time of the wall clock, which may be wrong. Delays always use package time.
@@ -196,12 +196,12 @@ type Memo struct {
 	Frames        *follow.FrameCache                                            // [follow.Config.Frames]
 
 	// These two replace a state machine and its store by a position in a ledger that several nodes share.
-	OpenMirror      func(dir string, cfg fsm.Config) (follow.MirrorReplica, error) // [follow.OpenMirror]
-	OpenMemberState func(dir string, cfg fsm.Config) (MemberState, error)          // [OpenMemberState]
+	OpenMirror           func(dir string, cfg fsm.Config) (follow.MirrorReplica, error) // [follow.OpenMirror]
+	OpenReadReplicaState func(dir string, cfg fsm.Config) (ReadReplicaState, error)     // [OpenReadReplicaState]
 }
 
-// MemberState is the state of a member, with what the rest of the node reads from it.
-type MemberState interface {
+// ReadReplicaState is the state of a member, with what the rest of the node reads from it.
+type ReadReplicaState interface {
 	readreplica.State
 	// ActiveDocument is [fsm.Machine.ActiveDocument], ProveCertified [fsm.Machine.ProveCertified].
 	ActiveDocument() *federation.Document
@@ -213,13 +213,13 @@ func OSEnv() Env { return osEnv{} }
 
 type osEnv struct{}
 
-func (osEnv) OpenHome(dir string) (*datadir.Home, error) { return datadir.Lock(dir) }
-func (osEnv) NewHost(cfg p2p.Config) (host.Host, error)  { return p2p.NewHost(cfg) }
+func (osEnv) OpenDataDir(dir string) (*datadir.DataDir, error) { return datadir.Lock(dir) }
+func (osEnv) NewHost(cfg p2p.Config) (host.Host, error)        { return p2p.NewHost(cfg) }
 
-func (osEnv) RemoveStore(dir string) error    { return os.RemoveAll(dir) }
-func (osEnv) Registry() instrument.Registry   { return prometheus.NewRegistry() }
-func (osEnv) Wall() time.Time                 { return time.Now() }
-func (osEnv) BookPath(h *datadir.Home) string { return h.Path(datadir.FilePeers) }
+func (osEnv) RemoveStore(dir string) error              { return os.RemoveAll(dir) }
+func (osEnv) Registry() instrument.Registry             { return prometheus.NewRegistry() }
+func (osEnv) Wall() time.Time                           { return time.Now() }
+func (osEnv) AddressBookPath(h *datadir.DataDir) string { return h.Path(datadir.FilePeers) }
 
 func (osEnv) OpenStore(dir string, o pebblestore.Options) (store.Store, error) {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
@@ -235,8 +235,8 @@ func (f *storedMember) Certify(signed []byte) error {
 	return err
 }
 
-// OpenMemberState opens a member's state in a store. It closes the store if that fails; otherwise Close does.
-func OpenMemberState(st store.Store, cfg fsm.Config) (MemberState, error) {
+// OpenReadReplicaState opens a member's state in a store. It closes the store if that fails; otherwise Close does.
+func OpenReadReplicaState(st store.Store, cfg fsm.Config) (ReadReplicaState, error) {
 	m, err := fsm.Open(st, cfg)
 	if err != nil {
 		return nil, errors.Join(err, st.Close())

@@ -22,7 +22,7 @@ func TestLowDiskIsShown(t *testing.T) {
 	check.E2E(t)
 
 	dir, fed := newHome(t)
-	n, err := Start(t.Context(), Config{Home: dir, HTTP: "127.0.0.1:0", API: api.Config{Open: true}, Raft: region.Config{
+	n, err := Start(t.Context(), Config{DataDir: dir, HTTP: "127.0.0.1:0", API: api.Config{Open: true}, Raft: region.Config{
 		DiskFreeMin: 1 << 50,
 		FreeSpace:   func(string) (region.DiskSpace, error) { return region.DiskSpace{Bytes: 1 << 30, Files: 1 << 20}, nil },
 	}})

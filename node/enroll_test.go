@@ -31,7 +31,7 @@ func TestOpenMembershipNeedsLoopback(t *testing.T) {
 		{Config{Listen: []string{here}, HTTP: ":8420"}, false},
 		{Config{Listen: []string{here}, HTTP: "192.0.2.1:8420"}, false},
 	} {
-		c.cfg.Home, c.cfg.OpenMembership = "home", fsmtest.Key("operator")
+		c.cfg.DataDir, c.cfg.OpenMembership = "home", fsmtest.Key("operator")
 		if err := c.cfg.validate(); (err == nil) != c.open {
 			t.Errorf("listen %v, announce %v, HTTP %q: %v",
 				c.cfg.Listen, c.cfg.Announce, c.cfg.HTTP, err)
@@ -76,8 +76,8 @@ func TestAMemberOfAnotherFederationIsTold(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		who := datadir.Identity{Version: 1, Name: "member", Region: "a", Role: datadir.RoleMember, Enrolled: true}
-		if err := errors.Join(h.SaveMember(who, d), h.Unlock()); err != nil {
+		who := datadir.Identity{Version: 1, Name: "member", Region: "a", Role: datadir.RoleReadReplica, Enrolled: true}
+		if err := errors.Join(h.SaveReadReplica(who, d), h.Unlock()); err != nil {
 			t.Fatal(err)
 		}
 		check.Eventually(t, check.Patience, fmt.Sprint("the home is refused: ", refused), func() bool { // a slow answer lets it start

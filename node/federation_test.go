@@ -86,7 +86,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Errorf("status of the other region: got %+v, want a, with votes for all entries and no faults", r)
 	}
 
-	o, err := backend{a}.Outlook(t.Context())
+	o, err := backend{a}.EventSnapshot(t.Context())
 	if err != nil || len(o.Attested) != 2 || o.Attested[0].Region != "a" || o.Attested[0].Size < size || o.Attested[1].Region != "b" || o.Local.Local || len(o.Alarms) != 0 {
 		t.Errorf("outlook: got %+v, %v, want a and b certified, without alarms", o, err)
 	}
@@ -96,7 +96,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		t.Errorf("peers: got %+v, %v, want only b-1, connected", p, err)
 	}
 
-	a.workers.Go(func() { a.status.KeepHistory(a.ctx, a.registry) }) // as a node with the HTTP API does
+	a.workers.Go(func() { a.status.RecordHistory(a.ctx, a.registry) }) // as a node with the HTTP API does
 	check.Eventually(t, check.Patience, "both certificates have the other region as cosigner, and there are latencies", func() bool {
 		n := a.status.Network(false)
 		return slices.Equal(n.Regions[0].Cosigners, []string{"b"}) && slices.Equal(n.Regions[1].Cosigners, []string{"a"}) && n.Regions[0].Attested >= size &&
@@ -122,10 +122,10 @@ func TestEvidenceCanBeCheckedOffline(t *testing.T) {
 	t.Parallel()
 	fed := fsmtest.New(2, 1)
 	a, err := Start(t.Context(), Config{
-		Home:   fed.DataDir(t, "a", 0),
-		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
-		HTTP:   "127.0.0.1:0",
-		API:    api.Config{Open: true},
+		DataDir: fed.DataDir(t, "a", 0),
+		Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
+		HTTP:    "127.0.0.1:0",
+		API:     api.Config{Open: true},
 	})
 	if err != nil {
 		t.Fatal(err)

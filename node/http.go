@@ -50,7 +50,7 @@ func (n *Node) startHTTP() (err error) {
 	cfg.Traces = n.traces
 	cfg.Log = n.log
 	cfg.Votes = n.hasVote
-	cfg.Origin = checkpoint.Origin(n.home.Document.Name, n.home.Identity.Region)
+	cfg.Origin = checkpoint.Origin(n.dataDir.Document.Name, n.dataDir.Identity.Region)
 	if n.cfg.HTTP == HTTPInMemory {
 		cfg.Registry = prometheus.NewRegistry() // simulated nodes share theirs
 		return n.serveHTTP(cfg)
@@ -70,7 +70,7 @@ func (n *Node) startHTTP() (err error) {
 	}
 
 	// The history reads the status, which has the listener's address. So it must start after the listener.
-	n.workers.Go(func() { n.status.KeepHistory(n.ctx, n.registry) })
+	n.workers.Go(func() { n.status.RecordHistory(n.ctx, n.registry) })
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (n *Node) serveHTTP(cfg api.Config) (err error) {
 
 	if n.cfg.Socket {
 		// Some file systems have no sockets. That is not worth stopping a voter.
-		if private, err := api.ListenPrivate(n.home.Path(datadir.FileSocket)); err != nil {
+		if private, err := api.ListenPrivate(n.dataDir.Path(datadir.FileSocket)); err != nil {
 			n.log.Warn("the node runs without its private socket, so commands here need a login", "error", err)
 		} else {
 			serve(func() error { return n.api.Serve(private) })
@@ -220,7 +220,7 @@ func (n *Node) startActivity() (*activity.Index, error) {
 
 	exporter, err := otlp.New(n.ctx, index, otlp.Config{
 		Receiver: n.cfg.Logs,
-		Region:   n.home.Identity.Region,
+		Region:   n.dataDir.Identity.Region,
 		Version:  n.cfg.Version,
 		Log:      n.log,
 		Metrics:  n.registry,
@@ -235,7 +235,8 @@ func (n *Node) startActivity() (*activity.Index, error) {
 
 // startMemories starts to follow the ledger into the index of memories.
 func (n *Node) startMemories() *memoryindex.Follower {
-	f := memoryindex.NewFollower(n.home.Path(datadir.FileMemory), memoryindex.Options{Embed: n.cfg.Embeddings, Log: n.log}, n.state,
+	options := memoryindex.Options{Embed: n.cfg.Embeddings, Log: n.log}
+	f := memoryindex.NewFollower(n.dataDir.Path(datadir.FileMemory), options, n.state,
 		func() memoryindex.Attachments {
 			if r := n.voter.raft.Load(); r != nil {
 				return r
@@ -250,7 +251,7 @@ func (n *Node) startMemories() *memoryindex.Follower {
 
 func (n *Node) startWebhooks() error {
 	for _, receiver := range n.cfg.Webhooks {
-		file := n.home.Path(fmt.Sprintf(datadir.FileWebhook, receiver.ID()))
+		file := n.dataDir.Path(fmt.Sprintf(datadir.FileWebhook, receiver.ID()))
 		cfg := webhook.Config{Receiver: receiver, State: n.state, Leads: n.leads, File: file, Log: n.log}
 		n.workers.Go(func() { webhook.Run(n.ctx, cfg) })
 	}
@@ -265,8 +266,8 @@ func (n *Node) startTraces() error {
 	exporter, err := otlp.NewTraceExporter(n.traces, otlp.Config{
 		Metrics:  n.registry,
 		Receiver: n.cfg.Traces,
-		Region:   n.home.Identity.Region,
-		Node:     n.home.Identity.Name,
+		Region:   n.dataDir.Identity.Region,
+		Node:     n.dataDir.Identity.Name,
 		Version:  n.cfg.Version,
 		Log:      n.log,
 	})

@@ -54,8 +54,8 @@ const (
 )
 
 // TestKeptHomes opens homes that earlier versions have left, checks them and continues with them. There must be one
-// with the present state version. After a change of the version, `BIZRA_E2E=1 go test ./node -run TestKeptHomes -keep-home` creates
-// it.
+// with the present state version. After a change of the version, `BIZRA_E2E=1 go test ./node -run TestKeptHomes
+// -keep-home` creates it.
 func TestKeptHomes(t *testing.T) {
 	check.E2E(t)
 
@@ -130,7 +130,7 @@ func (k *keeper) step(session, to, head string) fsm.Receipt {
 func startKept(t *testing.T, home string) *Node {
 	t.Helper()
 	n, err := Start(t.Context(), Config{
-		Home: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"},
+		DataDir: home, Listen: []string{"/ip4/127.0.0.1/tcp/0"},
 		Raft: region.Config{SnapshotEntries: 60, TrailingEntries: 20, SealInterval: 100 * time.Millisecond},
 	})
 	if err != nil {

@@ -16,7 +16,7 @@ func TestHiddenEffectsOpenTheBreaker(t *testing.T) {
 	check.E2E(t)
 
 	dir, fed := newHome(t)
-	n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+	n, err := Start(t.Context(), Config{DataDir: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +102,7 @@ func TestStatusListsAtMost100Breakers(t *testing.T) {
 	check.E2E(t)
 
 	dir, fed := newHome(t)
-	n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+	n, err := Start(t.Context(), Config{DataDir: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
 	}

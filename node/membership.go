@@ -19,7 +19,7 @@ func (n *Node) answerApplicant(ctx context.Context, from p2p.AccessRequester) (p
 	if !n.running.Load() {
 		return p2p.AccessResponse{}, errors.New("the node is starting")
 	}
-	return n.admission.Answer(ctx, from)
+	return n.admission.Respond(ctx, from)
 }
 
 // recheckMembers applies the ledger's grants to the node's connections.
@@ -30,13 +30,13 @@ func (n *Node) recheckMembers() {
 
 // startLease keeps the place of a member of a reusable invitation, and frees it when the node closes.
 func (n *Node) startLease() error {
-	if !n.home.Identity.Leased {
+	if !n.dataDir.Identity.Leased {
 		return nil
 	}
 
 	lease := &connect.Lease{
 		Host:       n.host,
-		Key:        n.home.NodeKey,
+		Key:        n.dataDir.NodeKey,
 		Voters:     &leaseVoters{node: n},
 		Invitation: n.cfg.Invitation,
 		Log:        n.log,

@@ -37,7 +37,7 @@ func (n *Node) mirrorOf(region string) *follow.Mirror {
 // readLedger reads this node's state or its mirror of another region's ledger. It returns [follow.ErrNoMirror] if there
 // is no such mirror.
 func (n *Node) readLedger(region string, read func(*fsm.View) error) error {
-	if region == n.home.Identity.Region {
+	if region == n.dataDir.Identity.Region {
 		return n.Read(read)
 	}
 	if c := n.mirrorOf(region); c != nil {
@@ -63,7 +63,7 @@ func (n *Node) startMirrors() {
 		Peers:       n.peers.Foreign,
 		Connected:   n.connected,
 		Own:         n.state,
-		OwnRegion:   n.home.Identity.Region,
+		OwnRegion:   n.dataDir.Identity.Region,
 		AwaitOwn:    n.awaitRegion,
 		Vouchers:    n.mirrorQueries().Vouchers,
 		OnExecuted:  n.onMirrorSealed,
@@ -89,7 +89,7 @@ func (n *Node) startMirrors() {
 func (n *Node) mirrorQueries() *mirrorquery.Service {
 	return &mirrorquery.Service{
 		Host:      n.host,
-		Region:    n.home.Identity.Region,
+		Region:    n.dataDir.Identity.Region,
 		Voters:    n.allVoters,
 		Read:      n.readLedger,
 		ReadAside: n.readAside,
@@ -107,7 +107,7 @@ func (n *Node) awaitRegion(ctx context.Context) error {
 func (n *Node) allVoters() map[peer.ID][]string {
 	voters := map[peer.ID][]string{}
 	for _, id := range n.roster.OtherVoters() {
-		voters[id] = []string{n.home.Identity.Region}
+		voters[id] = []string{n.dataDir.Identity.Region}
 	}
 
 	// A dishonest region can list another one's voter as its own.
@@ -145,7 +145,7 @@ func (n *Node) mirrorSource(region string) (follow.Source, bool) {
 }
 
 func (n *Node) mirrorFolder(region string) string {
-	return n.home.Path(datadir.MirrorFolder(n.Document(), region))
+	return n.dataDir.Path(datadir.MirrorDir(n.Document(), region))
 }
 
 // restartMirrors starts to mirror the regions of a new federation document, if it has other regions than the last one.
@@ -165,7 +165,7 @@ func (n *Node) restartMirrors(was *federation.Document) {
 	now := n.Document()
 	for i := range was.Regions {
 		name := was.Regions[i].Name
-		if folder := datadir.MirrorFolder(was, name); name != n.home.Identity.Region && !was.SameLedger(now, name) {
+		if folder := datadir.MirrorDir(was, name); name != n.dataDir.Identity.Region && !was.SameLedger(now, name) {
 			n.certificates.Forget(name)
 			n.retireMirror(name, folder)
 		}
@@ -213,7 +213,7 @@ func (n *Node) freeSpace() (region.DiskSpace, error) {
 	if measure == nil {
 		measure = region.FreeSpace
 	}
-	return measure(n.home.Dir)
+	return measure(n.dataDir.Dir)
 }
 
 func (n *Node) foreignVoters() map[peer.ID]p2p.ForeignVoter {

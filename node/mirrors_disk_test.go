@@ -72,7 +72,7 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 		}
 	}
 
-	folder := filepath.Join(homeB, datadir.MirrorFolder(fed.Document, "a"))
+	folder := filepath.Join(homeB, datadir.MirrorDir(fed.Document, "a"))
 	tables, err := filepath.Glob(filepath.Join(folder, "MANIFEST-*"))
 	if err != nil || len(tables) == 0 {
 		t.Fatalf("%s holds no store: %v", folder, err)
@@ -87,7 +87,7 @@ func TestVotersMirrorTheOtherRegions(t *testing.T) {
 		t.Errorf("a damaged mirror was used: %+v", st)
 	}
 	b.Prune(t.Context())
-	if aside, _ := filepath.Glob(filepath.Join(homeB, datadir.FolderSetAside, "a@*")); len(aside) != 1 {
+	if aside, _ := filepath.Glob(filepath.Join(homeB, datadir.DirSetAside, "a@*")); len(aside) != 1 {
 		t.Errorf("the stores %q are set aside, want the damaged mirror", aside)
 	}
 

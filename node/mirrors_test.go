@@ -17,7 +17,7 @@ import (
 
 func startNode(t *testing.T, dir string, join ...string) *Node {
 	t.Helper()
-	n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join})
+	n, err := Start(t.Context(), Config{DataDir: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,7 +55,7 @@ func TestAFederationOfOneRegionMirrorsNothing(t *testing.T) {
 		t.Error("there are mirrors of no region")
 	}
 	closeNode(t, n)
-	if _, err := os.Stat(filepath.Join(dir, datadir.FolderMirrors)); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(filepath.Join(dir, datadir.DirMirrors)); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a folder for mirrors: %v", err)
 	}
 }

@@ -49,7 +49,7 @@ import (
 // Node is a running node.
 type Node struct {
 	cfg      Config
-	home     *datadir.Home
+	dataDir  *datadir.DataDir
 	log      *slog.Logger
 	started  time.Time
 	registry instrument.Registry
@@ -57,7 +57,7 @@ type Node struct {
 	status   *status.Reporter
 	history  status.History // empty without the HTTP API
 	pruner   *retention.Pruner
-	meter    *retention.Meter // nil without a real disk
+	meter    *retention.DiskMeter // nil without a real disk
 
 	host      host.Host
 	access    *p2p.Access
@@ -91,13 +91,13 @@ type Node struct {
 	versions     voters.Versions
 	chooser      *amend.Driver
 
-	voter    voter                          // empty on a read replica
-	member   readreplica.Replica            // has no state on a voter
-	activity atomic.Pointer[activity.Index] // nil without an index of calls
-	memories *memoryindex.Follower          // nil without an HTTP listener
+	voter       voter                          // empty on a read replica
+	readReplica readreplica.Replica            // has no state on a voter
+	activity    atomic.Pointer[activity.Index] // nil without an index of calls
+	memories    *memoryindex.Follower          // nil without an HTTP listener
 
-	mu         sync.Mutex
-	stopMember func() error // under mu; nil on a voter
+	mu              sync.Mutex
+	stopReadReplica func() error // under mu; nil on a voter
 
 	ctx              context.Context // ends with Close
 	cancel           context.CancelFunc
@@ -126,14 +126,14 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 		return nil, err
 	}
 
-	opened, err := cfg.Env.OpenHome(cfg.Home)
+	opened, err := cfg.Env.OpenDataDir(cfg.DataDir)
 	if err != nil {
-		return nil, datadir.WithAdvice(cfg.Home, err)
+		return nil, datadir.WithAdvice(cfg.DataDir, err)
 	}
 
 	n = &Node{
 		cfg:          cfg,
-		home:         opened,
+		dataDir:      opened,
 		log:          cfg.Log.With("node", opened.Identity.Name),
 		started:      time.Now(),
 		registry:     cfg.Env.Registry(),
@@ -195,25 +195,25 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 func (n *Node) startHost() (err error) {
 	n.admission = auth.NewAdmissionServer(auth.AdmissionConfig{
 		Node:   n,
-		Region: n.home.Identity.Region,
+		Region: n.dataDir.Identity.Region,
 		Wall:   n.cfg.Env.Wall,
 		Open:   n.cfg.OpenMembership,
 	})
 	n.access = p2p.NewAccess(p2p.AccessConfig{
-		Region:      n.home.Identity.Region,
+		Region:      n.dataDir.Identity.Region,
 		Raft:        n.roster.RaftPeers,
 		Client:      n.roster.IsClient,
 		Ended:       n.roster.Ended,
 		Behind:      func() bool { return !n.running.Load() || n.NotReady() != "" },
 		Foreign:     n.foreignVoters,
 		NoRaft:      func() bool { return !n.runsRaft() },
-		ReadReplica: n.admission.Member,
+		ReadReplica: n.admission.ReadReplica,
 		Directory:   n.cfg.Memo.Directory,
 		Logger:      n.log,
 	})
 
 	n.host, err = n.cfg.Env.NewHost(p2p.Config{
-		Key:      n.home.NodeKey,
+		Key:      n.dataDir.NodeKey,
 		Listen:   n.cfg.Listen,
 		Announce: n.cfg.Announce,
 		Version:  n.cfg.Version,
@@ -231,36 +231,36 @@ func (n *Node) startHost() (err error) {
 
 // loadDocument uses the home's document, or joins the federation to get it.
 func (n *Node) loadDocument(ctx context.Context) error {
-	if n.home.Document == nil {
+	if n.dataDir.Document == nil {
 		if len(n.cfg.Join) == 0 {
 			return fmt.Errorf("%s has no %s: name a node of the federation with --join /ip4/…/tcp/…/p2p/…",
-				n.home.Dir, datadir.FileDocument)
+				n.dataDir.Dir, datadir.FileDocument)
 		}
 
 		joined, err := p2p.Join(ctx, n.host, p2p.JoinConfig{
 			Addresses: n.cfg.Join,
-			Region:    n.home.Identity.Region,
+			Region:    n.dataDir.Identity.Region,
 			Pin:       n.cfg.Pin,
 			Logger:    n.log,
 		})
 		if err != nil {
 			return err
 		}
-		if err := n.home.SaveDocument(joined.Document); err != nil {
+		if err := n.dataDir.SaveDocument(joined.Document); err != nil {
 			return err
 		}
 	}
 
-	pinned, err := n.home.HasDocument(n.cfg.Pin)
+	pinned, err := n.dataDir.HasDocument(n.cfg.Pin)
 	if err != nil {
 		return err
 	}
 	if !pinned {
 		return fmt.Errorf("the federation document of %s has digest %x instead of %x: this is another federation, "+
 			"or another version of its document",
-			n.home.Dir, n.home.Document.Digest(), *n.cfg.Pin)
+			n.dataDir.Dir, n.dataDir.Document.Digest(), *n.cfg.Pin)
 	}
-	return n.access.SetDocument(n.home.Document)
+	return n.access.SetDocument(n.dataDir.Document)
 }
 
 // startKeeper loads the voters that have joined and left since the document.
@@ -270,12 +270,12 @@ func (n *Node) startKeeper() error {
 		return fmt.Errorf("bootstrap addresses: %w", err)
 	}
 
-	startsAsVoter := n.home.Votes()
+	startsAsVoter := n.dataDir.Votes()
 	n.keeper, err = discover.OpenKeeper(discover.KeeperConfig{
 		Host:   n.host,
 		Access: n.access,
 		Source: n.source,
-		Path:   n.home.Path(datadir.FileVoters),
+		Path:   n.dataDir.Path(datadir.FileVoters),
 		Votes:  func() bool { return startsAsVoter || n.runsRaft() },
 		Named:  peer.AddrInfosToIDs(named),
 		OnChange: func() {
@@ -296,7 +296,7 @@ func (n *Node) startKeeper() error {
 func (n *Node) startPeerManager() (err error) {
 	n.peers, err = p2p.NewPeerManager(n.host, n.access, p2p.PeerManagerConfig{
 		Alone:          n.cfg.Alone,
-		BookPath:       n.cfg.Env.BookPath(n.home),
+		BookPath:       n.cfg.Env.AddressBookPath(n.dataDir),
 		Bootstrap:      n.cfg.Join,
 		AccessRequests: n.answerApplicant,
 		Voters:         n.source.Respond,
@@ -313,30 +313,30 @@ func (n *Node) startPeerManager() (err error) {
 
 func (n *Node) startStatus() error {
 	n.status = &status.Reporter{
-		ClockOff:    n.metrics.ClockOff,
-		Program:     n.cfg.Version,
-		Started:     n.started,
-		Home:        n.home,
-		Host:        n.host,
-		HTTPAddress: n.HTTPAddress,
-		Wall:        n.cfg.Env.Wall,
-		Failure:     n.Failure,
-		CaughtUp:    n.caughtUp.Load,
-		State:       n.state,
-		Roster:      n.roster,
-		Member:      &n.member,
-		PeerManager: n.peers,
-		Asker:       n.asker,
-		Versions:    &n.versions,
-		Chooser:     n.chooser,
-		Router:      n.router,
-		Liveness:    n.liveness,
-		Voters:      n.voter.membership.Load,
-		Mirrors:     n.voter.mirrors.Load,
-		Attest:      n.AttestStatus,
-		Twins:       n.twins,
-		Logger:      n.log,
-		WordsOnly:   n.cfg.Embeddings.Failing,
+		ClockOff:     n.metrics.ClockOff,
+		Program:      n.cfg.Version,
+		Started:      n.started,
+		DataDir:      n.dataDir,
+		Host:         n.host,
+		HTTPAddress:  n.HTTPAddress,
+		Wall:         n.cfg.Env.Wall,
+		Failure:      n.Failure,
+		CaughtUp:     n.caughtUp.Load,
+		State:        n.state,
+		Roster:       n.roster,
+		ReadReplica:  &n.readReplica,
+		PeerManager:  n.peers,
+		StatusClient: n.asker,
+		Versions:     &n.versions,
+		Chooser:      n.chooser,
+		Router:       n.router,
+		Liveness:     n.liveness,
+		Voters:       n.voter.membership.Load,
+		Mirrors:      n.voter.mirrors.Load,
+		Attest:       n.AttestStatus,
+		Twins:        n.twins,
+		Logger:       n.log,
+		WordsOnly:    n.cfg.Embeddings.Failing,
 	}
 
 	n.status.TLS = n.cfg.TLS
@@ -396,7 +396,7 @@ func (n *Node) Document() *federation.Document { return n.access.Document() }
 func (n *Node) Metrics() prometheus.Collector { return n.registry }
 
 // Name returns the node's name in its federation.
-func (n *Node) Name() string { return n.home.Identity.Name }
+func (n *Node) Name() string { return n.dataDir.Identity.Name }
 
 // Addresses returns the multiaddrs of the node with /p2p/ID, the most useful first.
 func (n *Node) Addresses() []string { return p2p.FullAddresses(n.host) }
@@ -416,7 +416,7 @@ func (n *Node) Failure() error {
 
 func (n *Node) fail(err error) {
 	n.failOnce.Do(func() {
-		err = datadir.WithAdvice(n.home.Dir, err)
+		err = datadir.WithAdvice(n.dataDir.Dir, err)
 		n.failure = err
 		n.log.Error("this node must stop", "error", err)
 		close(n.failed)
@@ -442,7 +442,7 @@ func (n *Node) Close() error {
 		task.Stop()
 	}
 	n.workers.Wait()
-	return errors.Join(err, n.home.Unlock())
+	return errors.Join(err, n.dataDir.Unlock())
 }
 
 // Methods for programs that run a node in their own process.
@@ -478,7 +478,7 @@ func (n *Node) AttestStatus() attest.MachineStatus {
 	if d := n.voter.attester.Load(); d != nil {
 		return d.Status()
 	}
-	return n.certificates.Status(n.Document(), n.home.Identity.Region)
+	return n.certificates.Status(n.Document(), n.dataDir.Identity.Region)
 }
 
 // LocalStatus reports whether the node can reach other regions.

@@ -32,7 +32,7 @@ func TestCloseWhileStarting(t *testing.T) {
 
 	dir, _ := newHome(t)
 	for round := range 12 {
-		n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+		n, err := Start(t.Context(), Config{DataDir: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 		if err != nil {
 			t.Fatalf("round %d: %v", round, err)
 		}
@@ -53,7 +53,7 @@ func TestCloseWhileStarting(t *testing.T) {
 		}
 	}
 
-	n, err := Start(t.Context(), Config{Home: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+	n, err := Start(t.Context(), Config{DataDir: dir, Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
 	}

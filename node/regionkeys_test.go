@@ -32,9 +32,9 @@ func TestReplayAcrossNewKeys(t *testing.T) {
 	dir := fed.DataDir(t, "a", 0)
 	start := func() *Node {
 		n, err := Start(t.Context(), Config{
-			Home:   dir,
-			Listen: []string{"/ip4/127.0.0.1/tcp/0"},
-			Raft:   region.Config{SealInterval: 50 * time.Millisecond},
+			DataDir: dir,
+			Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
+			Raft:    region.Config{SealInterval: 50 * time.Millisecond},
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -138,9 +138,9 @@ func TestRecoveredRegionSignsNothing(t *testing.T) {
 
 	fed := fsmtest.New(2, 1, fsmtest.OpenRegistration, fsmtest.Unlimited)
 	n, err := Start(t.Context(), Config{
-		Home:   fed.DataDir(t, "a", 0),
-		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
-		Raft:   region.Config{SealInterval: 50 * time.Millisecond},
+		DataDir: fed.DataDir(t, "a", 0),
+		Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
+		Raft:    region.Config{SealInterval: 50 * time.Millisecond},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -41,8 +41,8 @@ func (n *Node) startReplica() error {
 		n.chooseTask.Start(amend.IdleInterval, n.pollChooser)
 	}
 
-	if !n.home.Votes() {
-		return n.startMember()
+	if !n.dataDir.Votes() {
+		return n.startReadReplica()
 	}
 
 	r, err := n.newRegion()
@@ -56,14 +56,14 @@ func (n *Node) startReplica() error {
 
 // newRegion creates the voter's Raft without starting it.
 func (n *Node) newRegion() (*region.Region, error) {
-	own, err := n.home.Region(n.Document())
+	own, err := n.dataDir.Region(n.Document())
 	if err != nil {
 		return nil, err
 	}
 
 	cfg := n.cfg.Raft
 	cfg.Alone = n.cfg.Alone
-	cfg.DataDir = n.home.Dir
+	cfg.DataDir = n.dataDir.Dir
 	cfg.Document = n.Document().Canonical()
 	cfg.Logger = n.log
 	cfg.Network = region.HostNetwork(n.host, n.access)
@@ -85,7 +85,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 
 	cfg.VerifyState = n.state.verify
 	cfg.LosesEntries = n.state.losesEntries
-	cfg.SetAside = func(dir string) error { return n.setAside(n.home.Identity.Region, dir) }
+	cfg.SetAside = func(dir string) error { return n.setAside(n.dataDir.Identity.Region, dir) }
 	cfg.AskPeer = n.asker.Peer
 	cfg.Wall = n.cfg.Env.Wall
 	cfg.OnFailure = n.fail
@@ -171,7 +171,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		return
 	}
 
-	err := n.home.SaveDocument(d)
+	err := n.dataDir.SaveDocument(d)
 	if err == nil {
 		err = n.access.SetDocument(d)
 	}
@@ -237,7 +237,7 @@ func (n *Node) startDuties(replica *region.Region) error {
 	n.workers.Go(func() { n.voteCheck.PollWhileLeaderless(n.ctx, replica.LeaderID) })
 	sender := voters.KeySender{
 		Host:          n.host,
-		Region:        n.home.Identity.Region,
+		Region:        n.dataDir.Identity.Region,
 		Read:          voters.LinearizableReader(replica),
 		Keys:          n.regionKeys,
 		Configuration: replica.Configuration,
@@ -259,14 +259,14 @@ func (n *Node) startDuties(replica *region.Region) error {
 // serveKeys receives the region's keys when this member becomes a voter.
 func (n *Node) serveKeys() error {
 	srv, err := voters.ServeKeys(n.host, n.access, voters.KeysConfig{
-		Region:  n.home.Identity.Region,
+		Region:  n.dataDir.Identity.Region,
 		Read:    n.readStale,
 		Entries: n.feed.Size,
 		History: func() (voters.RaftHistory, error) {
-			return n.roster.History(n.home.Identity.Role == datadir.RoleVoter, n.home.Path(datadir.FolderRaft))
+			return n.roster.History(n.dataDir.Identity.Role == datadir.RoleVoter, n.dataDir.Path(datadir.DirRaft))
 		},
-		Own:          func() (voters.RegionKeys, error) { return n.home.KeysIfPresent(n.Document()) },
-		Store:        func(keys voters.RegionKeys) error { return n.home.SaveRegionKeys(n.Document(), keys) },
+		Own:          func() (voters.RegionKeys, error) { return n.dataDir.KeysIfPresent(n.Document()) },
+		Store:        func(keys voters.RegionKeys) error { return n.dataDir.SaveRegionKeys(n.Document(), keys) },
 		StartAsAdded: n.becomeVoter,
 		Logger:       n.log,
 	})
@@ -289,7 +289,7 @@ func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 		return err
 	}
 
-	if err := n.retireStore(n.home.Identity.Region, n.home.Path(datadir.FolderFollow)); err != nil {
+	if err := n.retireStore(n.dataDir.Identity.Region, n.dataDir.Path(datadir.DirFollow)); err != nil {
 		return err
 	}
 
@@ -326,10 +326,10 @@ const (
 
 // refreshPeers refreshes the roster. A member may have become a voter.
 func (n *Node) refreshPeers() time.Duration {
-	n.status.LogWaiting()
+	n.status.LogReadiness()
 
 	changed := n.newVoters.Swap(false)
-	n.keeper.Expect(n.home.Identity.Region, listedVoters(n.roster.Refresh()))
+	n.keeper.Expect(n.dataDir.Identity.Region, listedVoters(n.roster.Refresh()))
 	n.peers.DisconnectRetired()
 	n.recheckMembers()
 	if changed {
@@ -353,14 +353,14 @@ func (n *Node) nearestVoter() peer.ID {
 	return ""
 }
 
-// startMember opens the state of a node that does not vote, and follows the region's ledger until n.stopMember is
-// called.
-func (n *Node) startMember() error {
+// startReadReplica opens the state of a node that does not vote, and follows the region's ledger until
+// n.stopReadReplica is called.
+func (n *Node) startReadReplica() error {
 	ctx, cancel := context.WithCancel(n.ctx)
-	dir := n.home.Path(datadir.FolderFollow)
-	own := n.home.Identity.Region
-	err := n.member.Open(ctx, readreplica.Config{
-		Open:   func() (readreplica.State, error) { return n.state.openMember(dir) },
+	dir := n.dataDir.Path(datadir.DirFollow)
+	own := n.dataDir.Identity.Region
+	err := n.readReplica.Open(ctx, readreplica.Config{
+		Open:   func() (readreplica.State, error) { return n.state.openReadReplica(dir) },
 		Remove: n.discardMemberState,
 		Follow: follow.Config{
 			Host:        n.host,
@@ -386,7 +386,7 @@ func (n *Node) startMember() error {
 	done := make(chan struct{})
 	n.workers.Go(func() {
 		defer close(done)
-		if err := n.member.Run(ctx); err != nil && ctx.Err() == nil {
+		if err := n.readReplica.Run(ctx); err != nil && ctx.Err() == nil {
 			n.fail(err)
 		}
 	})
@@ -394,10 +394,10 @@ func (n *Node) startMember() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
-	n.stopMember = func() error {
+	n.stopReadReplica = func() error {
 		cancel()
 		<-done
-		return n.member.Close()
+		return n.readReplica.Close()
 	}
 
 	return nil
@@ -405,8 +405,8 @@ func (n *Node) startMember() error {
 
 func (n *Node) stopFollowing() error {
 	n.mu.Lock()
-	stop := n.stopMember
-	n.stopMember = nil
+	stop := n.stopReadReplica
+	n.stopReadReplica = nil
 	n.mu.Unlock()
 	if stop == nil {
 		return nil
@@ -416,7 +416,7 @@ func (n *Node) stopFollowing() error {
 
 // compareWithRegion compares the ledger of a member that follows another member with the region's.
 func (n *Node) compareWithRegion(ctx context.Context) error {
-	if s, open := n.member.Status(); !open || s.Votes || s.Size == 0 || !n.connected(n.nearestVoter()) {
+	if s, open := n.readReplica.Status(); !open || s.Votes || s.Size == 0 || !n.connected(n.nearestVoter()) {
 		return nil
 	}
 	return n.Read(func(v *fsm.View) error { return n.reads.Confirm(ctx, v) })

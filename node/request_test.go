@@ -41,7 +41,7 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 
 	fed := fsmtest.New(1, 1, fsmtest.OpenRegistration)
 	n, err := Start(t.Context(), Config{
-		Home: fed.DataDir(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true},
+		DataDir: fed.DataDir(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true},
 		Webhooks: []webhook.Receiver{{Team: webhook.AllCalls, URL: chat.URL}},
 	})
 	succeed(err)

@@ -23,11 +23,11 @@ const (
 
 // openRetention makes the parts that the status reads.
 func (n *Node) openRetention() error {
-	if err := n.cfg.Keep.CheckArchive(n.cfg.Archive); err != nil && n.home.Votes() {
+	if err := n.cfg.Keep.CheckArchive(n.cfg.Archive); err != nil && n.dataDir.Votes() {
 		return err
 	}
 
-	aside, err := retention.OpenAside(n.home.Path(datadir.FolderSetAside), n.cfg.Env.RemoveStore, n.log)
+	aside, err := retention.OpenAside(n.dataDir.Path(datadir.DirSetAside), n.cfg.Env.RemoveStore, n.log)
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (n *Node) openRetention() error {
 	n.pruner = &retention.Pruner{
 		Keep:        n.cfg.Keep,
 		Archive:     n.cfg.Archive,
-		Journal:     n.home.Path(datadir.FileRetention),
+		Journal:     n.dataDir.Path(datadir.FileRetention),
 		Aside:       aside,
 		Wall:        n.cfg.Env.Wall,
 		HistoryDays: n.historyDays,
@@ -47,7 +47,7 @@ func (n *Node) openRetention() error {
 		return nil // one of many nodes in a process, which share their metrics and have no real disk
 	}
 
-	n.meter = retention.OpenMeter(n.home.Dir)
+	n.meter = retention.OpenDiskMeter(n.dataDir.Dir)
 	set := instrument.New(n.registry, "bizra", nil)
 	n.pruner.RegisterMetrics(set)
 	set.GaugeFunc("disk_used_bytes", "Bytes that the node's home takes.", func() float64 {
@@ -83,7 +83,7 @@ func (n *Node) startRetention() error {
 // allows. It returns what pruning waits for.
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
 	// A voter that has not started Raft yet must not get a member's retention period.
-	votes := n.runsRaft() || n.home.Votes()
+	votes := n.runsRaft() || n.dataDir.Votes()
 	n.pruner.Run(ctx, votes, n.prunedLedgers(votes))
 	return n.pruner.Progress().RetentionStatus
 }
@@ -110,7 +110,7 @@ func (n *Node) addRetention(s *wire.Status) {
 
 	// The pruner's value may be stale: it may not have run yet, or not since the node's role or document changed.
 	s.Retention.KeepDays = 0
-	if n.cfg.Keep.Prunes(n.home.Votes()) {
+	if n.cfg.Keep.Prunes(n.dataDir.Votes()) {
 		s.Retention.KeepDays = max(progress.KeepDays, int(n.cfg.Keep), n.historyDays())
 	}
 
@@ -130,12 +130,12 @@ func (n *Node) addRetention(s *wire.Status) {
 
 // prunedLedgers returns the node's own ledger and its mirrors, without those that nodes share through [Memo].
 func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
-	if !votes && n.cfg.Memo.OpenMemberState != nil {
+	if !votes && n.cfg.Memo.OpenReadReplicaState != nil {
 		return nil
 	}
 
 	ledgers := []retention.Ledger{{
-		Region:    n.home.Identity.Region,
+		Region:    n.dataDir.Identity.Region,
 		State:     n.state,
 		Snapshots: n.snapshots(),
 		Holds: []retention.Hold{
@@ -143,9 +143,9 @@ func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
 			{Name: wire.WaitsForParent, Reached: n.anchored},
 			{Name: wire.WaitsForArchive, Reached: n.archived}, // last, because it reads every entry
 		},
-		FindArchive: n.findArchive,
-		TrimIndex:   n.trimIndex,
-		TrimTexts:   n.trimTexts,
+		FindArchive:     n.findArchive,
+		TrimIndex:       n.trimIndex,
+		TrimAttachments: n.trimTexts,
 	}}
 
 	lacksArchive := votes && n.cfg.Keep.CheckArchive(n.cfg.Archive) != nil

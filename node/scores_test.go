@@ -19,9 +19,9 @@ func TestScoresAreCountedOnce(t *testing.T) {
 	check.E2E(t)
 
 	n, err := Start(t.Context(), Config{
-		Home: fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration).DataDir(t, "a", 0),
-		HTTP: "127.0.0.1:0",
-		API:  api.Config{Open: true},
+		DataDir: fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration).DataDir(t, "a", 0),
+		HTTP:    "127.0.0.1:0",
+		API:     api.Config{Open: true},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -25,7 +25,7 @@ import (
 
 // startServices starts the protocols between the nodes of a region. Raft needs them to bootstrap a region.
 func (n *Node) startServices() (err error) {
-	name := n.home.Identity.Region
+	name := n.dataDir.Identity.Region
 	n.asker = &voters.StatusClient{Host: n.host, Region: name, OnStatus: n.onStatus}
 	n.voteCheck = &voters.VoteCheck{
 		Others:     n.roster.OtherListed,
@@ -67,7 +67,7 @@ func (n *Node) startServices() (err error) {
 		Recoveries:           n.recoveries,
 		Acknowledged:         n.voter.acknowledged,
 		Twins:                n.twins,
-		CommitLatencyBuckets: n.history.Commits,
+		CommitLatencyBuckets: n.history.CommitLatencyBuckets,
 		Addresses:            func(p peer.ID) []string { return n.peers.Peer(p).Addresses },
 	})
 	if err != nil {
@@ -116,8 +116,8 @@ func (n *Node) startServices() (err error) {
 		Voters:       n.roster.OtherVoters,
 		NearestVoter: n.nearestVoter,
 		CanCatchUp:   n.roster.CanCatchUp,
-		Expect:       n.member.Expect,
-		OnDiffers:    n.member.Rebuild,
+		Expect:       n.readReplica.Expect,
+		OnDiffers:    n.readReplica.Rebuild,
 	}
 
 	n.closers.Add(n.certificates.Serve(n.host, n.access, n.Document).Close)
@@ -251,5 +251,5 @@ func (n *Node) age() time.Duration {
 	if r := n.voter.raft.Load(); r != nil {
 		return n.roster.Age(r)
 	}
-	return n.member.Age()
+	return n.readReplica.Age()
 }

@@ -31,7 +31,7 @@ func (n *Node) setAside(region, dir string) error {
 
 // discardMemberState makes room for a member's next state.
 func (n *Node) discardMemberState() error {
-	return n.setAside(n.home.Identity.Region, n.home.Path(datadir.FolderFollow))
+	return n.setAside(n.dataDir.Identity.Region, n.dataDir.Path(datadir.DirFollow))
 }
 
 // discardMirror makes room for the next mirror of a region.
@@ -47,14 +47,14 @@ func (n *Node) retireStore(region, dir string) error {
 
 // retireMirror sets aside the mirror of a ledger that has ended. After a failure, the next start tries again.
 func (n *Node) retireMirror(region, folder string) {
-	if err := n.retireStore(region, n.home.Path(folder)); err != nil {
+	if err := n.retireStore(region, n.dataDir.Path(folder)); err != nil {
 		n.log.Warn("cannot set aside the mirror of a ledger that has ended", "region", region, "error", err)
 	}
 }
 
 // retireEndedMirrors sets aside the mirrors whose ledgers ended while the node was down or starting.
 func (n *Node) retireEndedMirrors() {
-	files, err := os.ReadDir(n.home.Path(datadir.FolderMirrors))
+	files, err := os.ReadDir(n.dataDir.Path(datadir.DirMirrors))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		n.log.Warn("cannot look for mirrors of ledgers that have ended", "error", err)
 	}
@@ -66,8 +66,8 @@ func (n *Node) retireEndedMirrors() {
 			continue
 		}
 
-		folder := filepath.Join(datadir.FolderMirrors, file.Name())
-		if _, isListed := doc.Region(region); !isListed || folder != datadir.MirrorFolder(doc, region) {
+		folder := filepath.Join(datadir.DirMirrors, file.Name())
+		if _, isListed := doc.Region(region); !isListed || folder != datadir.MirrorDir(doc, region) {
 			n.retireMirror(region, folder)
 		}
 	}
@@ -89,7 +89,7 @@ func (n *Node) readAside(ctx context.Context, region string, read func(*fsm.View
 
 // attestedIn implements [retention.Pruner.Attested].
 func (n *Node) attestedIn(region string, v *fsm.View) (int64, error) {
-	if region == n.home.Identity.Region {
+	if region == n.dataDir.Identity.Region {
 		return 0, nil // a replica of the node's own region records each certificate itself
 	}
 	return n.keepMirror(region, v)

@@ -37,7 +37,7 @@ func TestThePrivateSocketIsALogin(t *testing.T) {
 	}
 
 	for _, address := range []string{"", "127.0.0.1:0"} {
-		n, err := Start(t.Context(), Config{Home: dir, HTTP: address, Socket: true})
+		n, err := Start(t.Context(), Config{DataDir: dir, HTTP: address, Socket: true})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -59,24 +59,24 @@ func (s *state) open(dir string) (*sharedMachine, error) {
 	return s.setCurrent(&sharedMachine{StateMachine: stored, machine: stored}, m.Size()), nil
 }
 
-// openMember opens a member's state and makes it the current one.
-func (s *state) openMember(dir string) (readreplica.State, error) {
-	m, err := s.openMemberState(dir)
+// openReadReplica opens a member's state and makes it the current one.
+func (s *state) openReadReplica(dir string) (readreplica.State, error) {
+	m, err := s.openReadReplicaState(dir)
 	if err != nil {
 		return nil, err
 	}
-	return sharedMember{m, s.setCurrent(&sharedMachine{machine: m}, m.Size())}, nil
+	return sharedReadReplica{m, s.setCurrent(&sharedMachine{machine: m}, m.Size())}, nil
 }
 
-func (s *state) openMemberState(dir string) (MemberState, error) {
-	if open := s.node.cfg.Memo.OpenMemberState; open != nil {
+func (s *state) openReadReplicaState(dir string) (ReadReplicaState, error) {
+	if open := s.node.cfg.Memo.OpenReadReplicaState; open != nil {
 		return open(dir, s.machineConfig())
 	}
 	st, err := s.node.cfg.Env.OpenStore(dir, s.storeOptions(0))
 	if err != nil {
 		return nil, err
 	}
-	return OpenMemberState(st, s.machineConfig())
+	return OpenReadReplicaState(st, s.machineConfig())
 }
 
 func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
@@ -93,7 +93,7 @@ func (s *state) storeOptions(memTableBytes int64) pebblestore.Options {
 func (s *state) machineConfig() fsm.Config {
 	n := s.node
 	return fsm.Config{
-		Region:        n.home.Identity.Region,
+		Region:        n.dataDir.Identity.Region,
 		Own:           n.Document(),
 		Observer:      n.metrics.NewLayerTimer(),
 		StateVersions: n.cfg.StateVersions,
@@ -177,17 +177,17 @@ func (s *state) losesEntries(old fsm.ViewOpener) (bool, error) {
 	})
 }
 
-// sharedMember is a member's state whose views are counted. It reports new documents and patterns to the node.
-type sharedMember struct {
-	MemberState
+// sharedReadReplica is a member's state whose views are counted. It reports new documents and patterns to the node.
+type sharedReadReplica struct {
+	ReadReplicaState
 	shared *sharedMachine
 }
 
-func (m sharedMember) View() (*fsm.View, error) { return m.shared.View() }
-func (m sharedMember) Close() error             { return m.shared.Close() }
+func (m sharedReadReplica) View() (*fsm.View, error) { return m.shared.View() }
+func (m sharedReadReplica) Close() error             { return m.shared.Close() }
 
-func (m sharedMember) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
-	if err := m.MemberState.ApplyParsed(parsed, entries); err != nil {
+func (m sharedReadReplica) ApplyParsed(parsed []*entry.Entry, entries [][]byte) error {
+	if err := m.ReadReplicaState.ApplyParsed(parsed, entries); err != nil {
 		return err
 	}
 	m.shared.reportDocument()

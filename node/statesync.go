@@ -11,19 +11,19 @@ import (
 
 // snapshots returns the snapshots of this node's own ledger.
 func (n *Node) snapshots() *snapshot.Dir {
-	folder := datadir.FolderFollow
+	folder := datadir.DirFollow
 	if n.runsRaft() {
-		folder = datadir.FolderState
+		folder = datadir.DirState
 	}
-	return snapshot.NewDir(snapshot.PathOf(n.home.Path(folder)))
+	return snapshot.NewDir(snapshot.PathOf(n.dataDir.Path(folder)))
 }
 
 // memberSync configures state sync for a member. It returns nil if the state has no store of its own.
 func (n *Node) memberSync() *follow.StateSync {
-	if n.cfg.Memo.OpenMemberState != nil {
+	if n.cfg.Memo.OpenReadReplicaState != nil {
 		return nil
 	}
-	return n.stateSync(n.home.Identity.Region, n.home.Path(datadir.FolderFollow), false)
+	return n.stateSync(n.dataDir.Identity.Region, n.dataDir.Path(datadir.DirFollow), false)
 }
 
 // mirrorSync does the same for a voter's mirror.

@@ -31,7 +31,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 	fed := fsmtest.New(1, 1)
 	dir := fed.DataDir(t, "a", 0)
 	leader := p2p.PeerID(fsmtest.Key("a leader that is no bootstrap voter").Public())
-	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "a-2", Region: "a", Role: datadir.RoleMember})
+	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "a-2", Region: "a", Role: datadir.RoleReadReplica})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,7 +45,7 @@ func TestAnAddedVoterThatRestartsHearsItsRegion(t *testing.T) {
 		func() error {
 			return os.WriteFile(filepath.Join(dir, "added"), []byte(`{"senders":["`+leader.String()+`"]}`), 0o600)
 		},
-		func() error { return os.Mkdir(filepath.Join(dir, datadir.FolderRaft), 0o700) },
+		func() error { return os.Mkdir(filepath.Join(dir, datadir.DirRaft), 0o700) },
 	} {
 		if err := step(); err != nil {
 			t.Fatal(err)
@@ -70,7 +70,7 @@ func TestARestartedVoterTellsOfItsOwnCertificate(t *testing.T) {
 
 	dir, _ := newHome(t)
 	told := func(n *Node) bool {
-		return check.Within(check.Patience, func() bool { return n.certificates.Size(n.home.Identity.Region) > 0 })
+		return check.Within(check.Patience, func() bool { return n.certificates.Size(n.dataDir.Identity.Region) > 0 })
 	}
 	n := startNode(t, dir)
 	awaitReady(t, n)
@@ -108,7 +108,7 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 		awaitReady(t, n)
 	}
 
-	dir := nodes[2].home.Dir
+	dir := nodes[2].dataDir.Dir
 	closeNode(t, nodes[2])
 	operator := fed.Operator("a", time.Now().UnixMilli())
 	const batches, batch = 10, 300
@@ -142,9 +142,9 @@ func TestANodeIsReadyWhenItIsUpToDate(t *testing.T) {
 	for _, n := range nodes[2:] {
 		waits.Go(func() {
 			if !check.Within(check.Patience, func() bool { return n.NotReady() == "" }) {
-				t.Errorf("%s is not ready: %s", n.home.Identity.Name, n.NotReady())
+				t.Errorf("%s is not ready: %s", n.dataDir.Identity.Name, n.NotReady())
 			} else if size := n.ledgerSize(); size <= batches*batch {
-				t.Errorf("%s is ready with %d entries, of more than %d", n.home.Identity.Name, size, batches*batch)
+				t.Errorf("%s is ready with %d entries, of more than %d", n.dataDir.Identity.Name, size, batches*batch)
 			}
 		})
 	}
@@ -166,7 +166,7 @@ func memberHome(t *testing.T, fed *fsmtest.Federation, operator *fsmtest.Sender,
 		return err == nil
 	})
 
-	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "member", Region: "a", Role: datadir.RoleMember})
+	identity, err := json.Marshal(datadir.Identity{Version: 1, Name: "member", Region: "a", Role: datadir.RoleReadReplica})
 	err = errors.Join(err, key.Save(filepath.Join(dir, datadir.FileNodeKey)))
 	for name, text := range map[string][]byte{
 		datadir.FileNode:     identity,
@@ -217,7 +217,7 @@ func TestAVoterThatWasRemovedSaysSo(t *testing.T) {
 	submit("region.voter", map[string]any{
 		"region": "a",
 		"op":     "remove",
-		"node":   federation.Key(gone.home.NodeKey.Public()).String(),
+		"node":   federation.Key(gone.dataDir.NodeKey.Public()).String(),
 	})
 	if !check.Within(check.Patience, func() bool { return len(nodes[0].voter.raft.Load().Configuration().Servers) == 2 }) {
 		t.Fatal("it is still in Raft's configuration")

@@ -20,7 +20,7 @@ func TestANodeSaysWhomItWaitsFor(t *testing.T) {
 
 	const nobody = "/ip4/127.0.0.1/tcp/1"
 	fed := fsmtest.New(1, 3, func(d *federation.Document) { d.Regions[0].Voters[1].Addresses = []string{nobody} })
-	n, err := Start(t.Context(), Config{Home: fed.DataDir(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
+	n, err := Start(t.Context(), Config{DataDir: fed.DataDir(t, "a", 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,10 +44,10 @@ func TestAnEmptyLedgerAnswersNoRead(t *testing.T) {
 	check.E2E(t)
 
 	n, err := Start(t.Context(), Config{
-		Home:   fsmtest.New(1, 3).DataDir(t, "a", 0),
-		Listen: []string{"/ip4/127.0.0.1/tcp/0"},
-		HTTP:   HTTPInMemory,
-		API:    api.Config{Open: true},
+		DataDir: fsmtest.New(1, 3).DataDir(t, "a", 0),
+		Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
+		HTTP:    HTTPInMemory,
+		API:     api.Config{Open: true},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -58,15 +58,15 @@ func (w *testbed) inviteNode(t *testing.T, invite grant.Invite) setup.JoinConfig
 	invite.Key = line.Key().Public()
 	w.operateAccess(t, action.AccessInvite, invite.Data(doc, "a"))
 	return setup.JoinConfig{
-		Line: line, Addresses: line.Addresses, Log: slog.New(slog.DiscardHandler),
+		Invitation: line, Addresses: line.Addresses, Log: slog.New(slog.DiscardHandler),
 		NewHost: func(cfg p2p.Config) (host.Host, error) { return w.Net.NewHost(p2p.HostKey(cfg.Key)) },
 	}
 }
 
 // through returns the options with a line that has other addresses.
 func through(addresses []string, cfg setup.JoinConfig) setup.JoinConfig {
-	cfg.Line = new(*cfg.Line)
-	cfg.Line.Addresses = addresses
+	cfg.Invitation = new(*cfg.Invitation)
+	cfg.Invitation.Addresses = addresses
 	cfg.Addresses = addresses
 	return cfg
 }
@@ -151,14 +151,14 @@ func TestABadLineSaysWhyAndLeavesNothing(t *testing.T) {
 	t.Parallel()
 	bubble(t, oneRegionWithAMember, func(t *testing.T, w *testbed) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "short", Role: grant.ReadReplica, ValidMillis: 60_000})
-		cfg.Line.Role = grant.Voter
+		cfg.Invitation.Role = grant.Voter
 		wantTurnedAway(t, cfg, grant.ReasonInvitationRole)
 
-		cfg.Line.Role = grant.ReadReplica
+		cfg.Invitation.Role = grant.ReadReplica
 		<-time.After(time.Minute)
 		wantTurnedAway(t, cfg, grant.ReasonInvitationExpired)
 
-		cfg.Line.Secret[0]++
+		cfg.Invitation.Secret[0]++
 		wantTurnedAway(t, cfg, grant.ReasonInvitationUnknown)
 	})
 }
@@ -265,7 +265,7 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 		}
 		w.wantMember(t, dir)
 
-		cfg.Line.Document[0]++
+		cfg.Invitation.Document[0]++
 		if err := setup.Join(t.Context(), t.TempDir(), cfg); !errors.Is(err, connect.ErrUnreachable) {
 			t.Errorf("with the line of another federation: %v, want no voter to be believed", err)
 		}

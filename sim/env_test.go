@@ -141,7 +141,7 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 		}
 
 		n, started := node.Start(t.Context(), node.Config{
-			Home:    dir,
+			DataDir: dir,
 			Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
 			Join:    join,
 			HTTP:    node.HTTPDisabled, // a simulated node has an API only if its scenario needs one
@@ -170,7 +170,7 @@ func startOnMachine(t *testing.T) func() map[string][]string {
 	}
 
 	key := fsmtest.Key("member")
-	ofMember := start("a", "m", datadir.RoleMember, map[string]*pci.PrivateKey{datadir.FileNodeKey: key}, map[string][]byte{})
+	ofMember := start("a", "m", datadir.RoleReadReplica, map[string]*pci.PrivateKey{datadir.FileNodeKey: key}, map[string][]byte{})
 	return func() map[string][]string {
 		return map[string][]string{
 			"voter":   ownProtocols(ofVoter.host.Mux().Protocols()),

@@ -140,7 +140,7 @@ func TestALostMirrorReturnsWithoutTheFounder(t *testing.T) {
 
 		other := g.Voters("b")[0]
 		check.NoError(t, other.Stop())
-		mirror := filepath.Join(other.Dir, datadir.MirrorFolder(g.Fed.Document, "a"))
+		mirror := filepath.Join(other.Dir, datadir.MirrorDir(g.Fed.Document, "a"))
 		if other.DurableStates()[mirror] == nil {
 			t.Fatal("there is no mirror to lose")
 		}

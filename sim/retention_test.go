@@ -141,11 +141,11 @@ func TestTheMirrorOfAnEndedLedgerIsSetAside(t *testing.T) {
 				// As if the node had been killed between saving the document and moving the mirror.
 				waiting := w.Nodes("b")[0]
 				check.NoError(t, waiting.Stop())
-				stores, err := filepath.Glob(filepath.Join(waiting.Dir, datadir.FolderSetAside, "d@*"))
+				stores, err := filepath.Glob(filepath.Join(waiting.Dir, datadir.DirSetAside, "d@*"))
 				if err != nil || len(stores) != 1 {
 					t.Fatalf("the directory has the stores %q (%v), want one", stores, err)
 				}
-				check.NoError(t, os.Rename(stores[0], filepath.Join(waiting.Dir, datadir.FolderMirrors, "d.mirror")))
+				check.NoError(t, os.Rename(stores[0], filepath.Join(waiting.Dir, datadir.DirMirrors, "d.mirror")))
 				check.NoError(t, waiting.Start(t.Context()))
 				w.quiet(t, 90*time.Second)
 
@@ -177,7 +177,7 @@ func TestSetAsideDataCountAgainstTheirOrigin(t *testing.T) {
 		w.attested(t, time.Minute, "a", w.submit(t, "a", 1))
 
 		// The simulator's stores take no space, so this one gets a file that does not compress.
-		old := filepath.Join(voter.Dir, datadir.FolderSetAside, "a@old")
+		old := filepath.Join(voter.Dir, datadir.DirSetAside, "a@old")
 		check.NoError(t, os.MkdirAll(old, 0o700))
 		check.NoError(t, os.WriteFile(filepath.Join(old, world.ReceivedFile), randomBytes(2*smallBytes), 0o600))
 

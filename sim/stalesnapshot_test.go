@@ -310,7 +310,7 @@ func (w *testbed) wantMirrorsOfASetAside(t *testing.T, regions ...string) {
 // wantSnapshotOfAUnder checks which version of the document the latest snapshot of a's voter names.
 func (w *testbed) wantSnapshotOfAUnder(t *testing.T, version int64) {
 	t.Helper()
-	state := filepath.Join(w.Nodes("a")[0].Dir, datadir.FolderState)
+	state := filepath.Join(w.Nodes("a")[0].Dir, datadir.DirState)
 	list, err := snapshots.NewDir(snapshots.PathOf(state)).List()
 	check.NoError(t, err)
 	if len(list) == 0 || list[len(list)-1].Document != version {

@@ -260,13 +260,13 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	}
 
 	cfg := node.Config{
-		Home:    ts.MkAbs(args[0]),
+		DataDir: ts.MkAbs(args[0]),
 		Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
 		HTTP:    "127.0.0.1:0",
 		Version: "test",
 	}
 
-	cfg.Activity = filepath.Join(cfg.Home, datadir.FileActivity)
+	cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
 
 	// A stall must not change the leader. Long timeouts cost little, because the only voter of a region elects itself
 	// at once.
@@ -292,7 +292,7 @@ func startNode(ts *testscript.TestScript, neg bool, args []string) {
 	ts.Defer(func() { stop(ts, args[1]) })
 	ts.Setenv(args[1], n.HTTPAddress())
 	ts.Setenv(args[1]+"_ADDR", n.Addresses()[0])
-	c, err := client.New(client.Config{URLs: []string{"unix://" + filepath.Join(cfg.Home, datadir.FileSocket)}})
+	c, err := client.New(client.Config{URLs: []string{"unix://" + filepath.Join(cfg.DataDir, datadir.FileSocket)}})
 	ts.Check(err)
 	defer c.Close()
 
@@ -321,7 +321,7 @@ func joinHome(ts *testscript.TestScript, neg bool, args []string) {
 
 	line, err := connect.ParseInvitation(args[1])
 	ts.Check(err)
-	cfg := setup.JoinConfig{Line: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
+	cfg := setup.JoinConfig{Invitation: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
 	ts.Check(setup.Join(context.Background(), ts.MkAbs(args[0]), cfg))
 
 	made, err := datadir.Open(ts.MkAbs(args[0]))

@@ -18,11 +18,11 @@ import (
 
 // withRoles returns a configuration in which strangers have no role, and the [fake]'s token for each role.
 func withRoles() (api.Config, map[auth.Role]string) {
-	secrets := map[auth.Role]string{auth.Anybody: ""}
+	secrets := map[auth.Role]string{auth.Anonymous: ""}
 	for _, role := range auth.Roles() {
 		secrets[role] = "bizra_" + role.String()
 	}
-	return api.Config{Origin: origin, Access: new(auth.Control)}, secrets
+	return api.Config{Origin: origin, SSO: new(auth.SSO)}, secrets
 }
 
 const (
@@ -80,9 +80,9 @@ func TestRoles(t *testing.T) {
 		method, target, body string
 		least                auth.Role
 	}{
-		{"GET", "/healthz", "", auth.Anybody},
-		{"GET", "/v1/policy", "", auth.Anybody},
-		{"POST", "/v1/proofs", proofOf(t, "session.open"), auth.Anybody},
+		{"GET", "/healthz", "", auth.Anonymous},
+		{"GET", "/v1/policy", "", auth.Anonymous},
+		{"POST", "/v1/proofs", proofOf(t, "session.open"), auth.Anonymous},
 		{"GET", "/v1/status", "", auth.Agent},
 		{"GET", "/metrics", "", auth.Agent},
 		{"GET", "/network", "", auth.Agent},
@@ -139,9 +139,9 @@ func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
 		from visitor
 		has  auth.Role
 	}{
-		"a stranger on loopback":         {closed, visitor{}, auth.Anybody},
-		"the token of an operator's key": {closed, visitor{token: tokenOfKey(fed.Operators["a"])}, auth.Anybody},
-		"the token of a login's key":     {closed, visitor{token: tokenOfKey(loginKey(auth.Operator))}, auth.Anybody},
+		"a stranger on loopback":         {closed, visitor{}, auth.Anonymous},
+		"the token of an operator's key": {closed, visitor{token: tokenOfKey(fed.Operators["a"])}, auth.Anonymous},
+		"the token of a login's key":     {closed, visitor{token: tokenOfKey(loginKey(auth.Operator))}, auth.Anonymous},
 		"a node's key":                   {closed, visitor{peer: fsmtest.Key("a-1")}, auth.Agent},
 		"a reader's login":               {closed, visitor{peer: loginKey(auth.Reader)}, auth.Reader},
 		"an operator's login":            {closed, visitor{peer: loginKey(auth.Operator)}, auth.Operator},
@@ -159,7 +159,7 @@ func TestEveryRouteChecksEveryKindOfSender(t *testing.T) {
 
 			// A wrong parameter is refused first. Routes for lower roles may also ask for a certain key.
 			tooMuch := c.has < needs && !refused && w.Code != http.StatusBadRequest
-			tooLittle := c.has >= max(needs, auth.Reader) && needs > auth.Anybody && refused
+			tooLittle := c.has >= max(needs, auth.Reader) && needs > auth.Anonymous && refused
 			if tooMuch || tooLittle {
 				t.Errorf("%s has the role %v, and %s needs %v: %d %.200s", who, c.has, pattern, needs, w.Code, w.Body)
 			}

@@ -61,7 +61,7 @@ func TestAccessTable(t *testing.T) {
 	}{
 		{name: "closed registration", closed: true},
 		{name: "open registration"},
-		{name: "open registration and OpenID Connect", cfg: api.Config{Access: sso}},
+		{name: "open registration and OpenID Connect", cfg: api.Config{SSO: sso}},
 		{name: "--open-http", closed: true, cfg: api.Config{Open: true}},
 	} {
 		node.cfg.Origin = origin
@@ -246,7 +246,7 @@ func requestFor(s *server, pattern string, ids []string) (method, target string)
 }
 
 // readersProvider starts an OpenID provider, and returns the token of a person whom a rule makes a reader.
-func readersProvider(t *testing.T) (_ *auth.Control, token string) {
+func readersProvider(t *testing.T) (_ *auth.SSO, token string) {
 	t.Helper()
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	encode := base64.RawURLEncoding.EncodeToString
@@ -266,7 +266,7 @@ func readersProvider(t *testing.T) (_ *auth.Control, token string) {
 	}))
 	t.Cleanup(provider.Close)
 
-	sso, err := auth.New(&auth.Provider{
+	sso, err := auth.NewSSO(&auth.Provider{
 		Issuer: provider.URL, Client: "bizra", Rules: []auth.Rule{{Role: auth.Reader, Claim: "sub", Value: "ada"}},
 	})
 	if err != nil {

@@ -87,7 +87,7 @@ func (s *Server) withIndex(
 			return nil, err
 		}
 		if s.cfg.Activity.Generation() != state.generations.ID() {
-			return nil, &Unavailable{
+			return nil, &UnavailableError{
 				Reason: "The region was restored, and the index of calls is being compared with its ledger",
 			}
 		}
@@ -109,7 +109,7 @@ func (s *Server) withIndex(
 			err = failf(http.StatusBadRequest,
 				"This search takes too long: choose a shorter period, or search for whole words.")
 		case errors.Is(err, activity.ErrDamaged):
-			err = &Unavailable{Reason: activity.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
+			err = &UnavailableError{Reason: activity.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
 		}
 		if err != nil {
 			return nil, err

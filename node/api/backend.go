@@ -50,9 +50,9 @@ type Backend interface {
 	Adopt(ctx context.Context, envelope, document []byte) (*wire.Receipt, error)
 	// View opens a consistent view of the state. The caller must close it.
 	View(ctx context.Context, c Consistency) (*fsm.View, error)
-	// Texts returns the texts that the region stores beside entries, as [attachmentstore.Store.From] does. It
+	// Attachments returns the texts that the region stores beside entries, as [attachmentstore.Store.From] does. It
 	// reads those of pruned entries from the archive.
-	Texts(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
+	Attachments(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
 	// Snapshots returns the folder with the snapshots of the region's own ledger.
 	Snapshots() *snapshot.Dir
 	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.
@@ -70,8 +70,8 @@ type Backend interface {
 	Network(onlySamples bool) *wire.Network
 	// Reachability tests the connections between this node and the voters of its region, in both directions.
 	Reachability(ctx context.Context) (*wire.Reachability, error)
-	// Outlook returns what event streams report besides receipts. It is called every second for each stream.
-	Outlook(ctx context.Context) (*wire.EventSnapshot, error)
+	// EventSnapshot returns what event streams report besides receipts. It is called every second for each stream.
+	EventSnapshot(ctx context.Context) (*wire.EventSnapshot, error)
 	// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the
 	// first from of them.
 	Patterns(ctx context.Context, f wire.PatternFilter, from, limit int) ([]wire.Pattern, error)
@@ -85,27 +85,27 @@ type Backend interface {
 	Ready(ctx context.Context) error
 }
 
-// Unavailable is returned by a backend that could not decide, for example without a leader. The request may be
+// UnavailableError is returned by a backend that could not decide, for example without a leader. The request may be
 // repeated.
-type Unavailable struct {
+type UnavailableError struct {
 	Reason     string        // what is missing; sent to the client
 	RetryAfter time.Duration // 0: one second
 	Err        error         // for the log
 }
 
-func (u *Unavailable) Error() string {
+func (u *UnavailableError) Error() string {
 	if u.Err != nil {
 		return fmt.Sprintf("unavailable: %s: %v", u.Reason, u.Err)
 	}
 	return "unavailable: " + u.Reason
 }
 
-func (u *Unavailable) Unwrap() error { return u.Err }
+func (u *UnavailableError) Unwrap() error { return u.Err }
 
-// Overloaded is returned by a backend with full queues.
-type Overloaded struct {
+// OverloadedError is returned by a backend with full queues.
+type OverloadedError struct {
 	Reason     string
 	RetryAfter time.Duration // 0: one second
 }
 
-func (o *Overloaded) Error() string { return "overloaded: " + o.Reason }
+func (o *OverloadedError) Error() string { return "overloaded: " + o.Reason }

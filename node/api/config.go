@@ -58,9 +58,9 @@ type Config struct {
 	// There is no limit for addresses of this machine.
 	RequestsPerSecond int
 
-	// Access lets people sign in at an OpenID provider. It may be nil. With it, open registration gives no role to
+	// SSO lets people sign in at an OpenID provider. It may be nil. With it, open registration gives no role to
 	// senders without a credential.
-	Access *auth.Control
+	SSO *auth.SSO
 	// Origin is the origin line without a generation: <federation>/<region>. Key tokens must name it.
 	Origin string
 	// Open gives the role operator to all who reach the HTTP address, and to the members that pass proofs on. Other
@@ -99,7 +99,7 @@ func (c Config) validate() error {
 	if c.Registry == nil {
 		return errors.New("api: Registry is missing")
 	}
-	if c.Open && c.Access != nil {
+	if c.Open && c.SSO != nil {
 		return errors.New("api: Open admits everybody, and Access only people who sign in: choose one")
 	}
 	return nil

@@ -17,7 +17,7 @@ func TestConfig(t *testing.T) {
 		says string
 	}{
 		"no registry":   {api.Config{}, "Registry"},
-		"open, and not": {api.Config{Registry: reg(), Open: true, Access: &auth.Control{}}, "Open"},
+		"open, and not": {api.Config{Registry: reg(), Open: true, SSO: &auth.SSO{}}, "Open"},
 	} {
 		if _, err := api.New(&fake{}, c.cfg); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %v, want an error that names %s", name, err, c.says)

@@ -119,7 +119,7 @@ func resolve(schema object) *jsonschema.Resolved {
 
 // check fails the test if openapi.json does not have a response's status, media type and form.
 func (s *server) check(r *http.Request, w *httptest.ResponseRecorder) {
-	if r.Pattern == "/" || slices.Contains(ui.Paths(), strings.TrimPrefix(r.Pattern, "POST ")) || slices.Contains(auth.Paths(), r.Pattern) || w.Code == http.StatusMethodNotAllowed || r.Method == http.MethodHead {
+	if r.Pattern == "/" || slices.Contains(ui.Paths(), strings.TrimPrefix(r.Pattern, "POST ")) || slices.Contains(auth.LoginPaths(), r.Pattern) || w.Code == http.StatusMethodNotAllowed || r.Method == http.MethodHead {
 		return
 	}
 	if w.Code == http.StatusTemporaryRedirect && w.Header().Get("Location") != r.URL.RequestURI() {

@@ -253,7 +253,7 @@ func (s *Server) addTexts(index int64, fields ...*string) bool {
 		return false
 	}
 
-	records, _, _ := s.backend.Texts(index, index, textsBytesMax)
+	records, _, _ := s.backend.Attachments(index, index, textsBytesMax)
 	for i := range records {
 		digest := attachment.Digest{SHA256: records[i].Text.Sum()}.String()
 		for _, f := range fields {

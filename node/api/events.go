@@ -130,7 +130,7 @@ func (s *Server) openStream(w http.ResponseWriter, r *http.Request, a args) (*st
 // region, so it must ask another node.
 func (s *Server) checkCurrent(ctx context.Context) error {
 	if err := s.backend.Ready(ctx); err != nil {
-		return &Unavailable{Reason: "This node would miss new entries: " + err.Error()}
+		return &UnavailableError{Reason: "This node would miss new entries: " + err.Error()}
 	}
 	return nil
 }
@@ -200,7 +200,7 @@ func (st *stream) look(ctx context.Context) (more bool, err error) {
 		return more, err
 	}
 
-	now, err := st.server.backend.Outlook(ctx)
+	now, err := st.server.backend.EventSnapshot(ctx)
 	if err != nil {
 		return false, temporary(err)
 	}
@@ -214,7 +214,7 @@ func (st *stream) look(ctx context.Context) (more bool, err error) {
 
 // temporary returns nil for errors that may disappear, such as a state that is being replaced.
 func temporary(err error) error {
-	if _, ok := errors.AsType[*Unavailable](err); ok || err == nil {
+	if _, ok := errors.AsType[*UnavailableError](err); ok || err == nil {
 		return nil
 	}
 	return fmt.Errorf("look for events: %w", err)

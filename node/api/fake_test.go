@@ -101,7 +101,7 @@ func (f *fake) Changed() <-chan struct{} {
 
 func (*fake) AnchorStatus(context.Context) (*anchor.Status, error) { return &anchor.Status{}, nil }
 
-func (f *fake) Outlook(context.Context) (*wire.EventSnapshot, error) {
+func (f *fake) EventSnapshot(context.Context) (*wire.EventSnapshot, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	o := f.outlook
@@ -183,7 +183,7 @@ func (f *fake) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
 	defer f.mu.Unlock()
 
 	if f.gone {
-		return nil, &api.Unavailable{Reason: "The state is being replaced"}
+		return nil, &api.UnavailableError{Reason: "The state is being replaced"}
 	}
 	if f.refuse != nil {
 		if err := f.refuse(c); err != nil {
@@ -199,7 +199,7 @@ func (f *fake) View(_ context.Context, c api.Consistency) (*fsm.View, error) {
 	return v, err
 }
 
-func (f *fake) Texts(first, last, _ int64) ([]attachmentstore.Record, int64, error) {
+func (f *fake) Attachments(first, last, _ int64) ([]attachmentstore.Record, int64, error) {
 	return []attachmentstore.Record{{Entry: first, Text: attachment.Text{Text: "why"}}}, last + 1, nil
 }
 

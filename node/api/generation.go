@@ -58,7 +58,7 @@ func (v view) since(held string) (*wire.Restored, error) {
 	}
 	shared, ok := v.generations.Shared(held)
 	if !ok {
-		return nil, &Unavailable{
+		return nil, &UnavailableError{
 			Reason: "This node does not have generation " + held +
 				" of the ledger: it is behind, or the region was restored without it. Ask another node",
 		}

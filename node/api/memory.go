@@ -98,7 +98,7 @@ func (s *Server) fromMemories(
 			return nil, err
 		}
 		if s.cfg.Memories == nil {
-			return nil, &Unavailable{Reason: memoryindex.ErrNoVoter.Error()}
+			return nil, &UnavailableError{Reason: memoryindex.ErrNoVoter.Error()}
 		}
 		release, err := s.recalls.take(agent, s.cfg.RequestsMax/2)
 		if err != nil {
@@ -115,9 +115,9 @@ func (s *Server) fromMemories(
 		case errors.Is(err, memoryindex.ErrPageGone):
 			err = failf(http.StatusConflict, "There is no next page, because %v.", err)
 		case errors.Is(err, memoryindex.ErrNoVoter):
-			err = &Unavailable{Reason: memoryindex.ErrNoVoter.Error()}
+			err = &UnavailableError{Reason: memoryindex.ErrNoVoter.Error()}
 		case err != nil:
-			err = &Unavailable{
+			err = &UnavailableError{
 				Reason: "The index of memories is being built, or cannot be read; the node's log says which",
 				Err:    err,
 			}

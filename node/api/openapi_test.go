@@ -180,7 +180,7 @@ func (d *describer) operation(rt *route, tag string) object {
 	if rt.takes != nil {
 		op["requestBody"] = object{"required": true, "content": d.content(rt.takes)}
 	}
-	if rt.role > auth.Anybody {
+	if rt.role > auth.Anonymous {
 		op["security"] = []object{{}, {"token": []string{}}}
 	}
 	return op
@@ -224,7 +224,7 @@ func (d *describer) responses(rt *route) object {
 		http.StatusBadRequest, http.StatusTooManyRequests, http.StatusInternalServerError,
 		http.StatusServiceUnavailable,
 	}
-	if rt.role > auth.Anybody || rt.decides {
+	if rt.role > auth.Anonymous || rt.decides {
 		always = append(always, http.StatusUnauthorized, http.StatusForbidden)
 	}
 

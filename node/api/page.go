@@ -41,7 +41,7 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 		NoPassphrase: true,
 		RegionPort:   s.cfg.RegionPort,
 		Log:          s.cfg.Log,
-		SignedIn:     func(r *http.Request) bool { return s.control().SessionOf(r) != "" },
+		SignedIn:     func(r *http.Request) bool { return s.sso().SessionOf(r) != "" },
 	})
 	if err != nil {
 		return err
@@ -68,12 +68,12 @@ func (s *Server) addPages(mux *http.ServeMux) error {
 			role:     pageRole(pattern),
 			serve: func(w http.ResponseWriter, r *http.Request, _ args) error {
 				// The page may have needed no credential. Its contents may, and their requests carry no cookie.
-				if s.control().SessionOf(r) != "" {
+				if s.sso().SessionOf(r) != "" {
 					_ = principalOf(r).Authorize(r.Context(), auth.Reader) // after a refusal, the page shows less
 				}
 
 				r = r.WithContext(r.Context()) // a copy, because the pages have their own patterns
-				if r.Header.Get("Accept") == wire.MediaEvents && pageRole(pattern) != auth.Anybody {
+				if r.Header.Get("Accept") == wire.MediaEvents && pageRole(pattern) != auth.Anonymous {
 					return s.streamPage(w, r, pages)
 				}
 				pages.ServeHTTP(w, r)
@@ -110,16 +110,16 @@ func asRead(next http.Handler) http.Handler {
 }
 
 func (s *Server) addLogin(mux *http.ServeMux) error {
-	login, err := auth.NewLogin(s.control(), s.backend.Token)
+	login, err := auth.NewLoginHandler(s.sso(), s.backend.Token)
 	if err != nil {
 		return err
 	}
 
-	for _, pattern := range auth.Paths() {
+	for _, pattern := range auth.LoginPaths() {
 		mux.Handle(pattern, s.wrap(&route{
 			path:     pattern,
 			anyQuery: true,
-			role:     auth.Anybody,
+			role:     auth.Anonymous,
 			serve:    serveWith(login),
 		}))
 	}

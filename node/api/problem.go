@@ -58,7 +58,7 @@ func failed(err error) *failure {
 		return failf(http.StatusForbidden, "%s", denied.Detail)
 	}
 	if errors.Is(err, auth.ErrProvider) {
-		err = &Unavailable{
+		err = &UnavailableError{
 			Reason: "This token cannot be checked now, because the OpenID provider does not answer",
 			Err:    err,
 		}
@@ -67,7 +67,7 @@ func failed(err error) *failure {
 	if r, ok := errors.AsType[*pci.Reject](err); ok {
 		return rejected(r)
 	}
-	if u, ok := errors.AsType[*Unavailable](err); ok {
+	if u, ok := errors.AsType[*UnavailableError](err); ok {
 		f := failf(http.StatusServiceUnavailable,
 			"%s Send the same request again later; this is safe, because a proof is never recorded twice.",
 			sentence(u.Reason))
@@ -76,7 +76,7 @@ func failed(err error) *failure {
 		return f
 	}
 
-	if o, ok := errors.AsType[*Overloaded](err); ok {
+	if o, ok := errors.AsType[*OverloadedError](err); ok {
 		f := failf(http.StatusTooManyRequests, "%s Send the same request again after the time in Retry-After.",
 			sentence(o.Reason))
 		f.retryAfter = orSecond(o.RetryAfter)

@@ -201,7 +201,7 @@ func (s *Server) sessionBundle(r *http.Request, given args) (*reply, error) {
 func (s *Server) stateBundle(r *http.Request, session string) (text json.RawMessage, _ error) {
 	proof, err := s.backend.ProveSession(session)
 	if errors.Is(err, fsm.ErrNoSeal) {
-		err = &Unavailable{
+		err = &UnavailableError{
 			Reason: "this node has received no certificate since it started, so it cannot prove the session's " +
 				"state: ask again after the next certificate, or ask another voter of the region",
 			Err: err,
@@ -236,7 +236,7 @@ func (s *Server) texts(r *http.Request, a args) (*reply, error) {
 			return nil, err
 		}
 
-		records, _, err := s.backend.Texts(e.Index, e.Index, textsBytesMax)
+		records, _, err := s.backend.Attachments(e.Index, e.Index, textsBytesMax)
 		texts := make([]attachment.Text, 0, len(records))
 		for i := range records {
 			if shows(&records[i].Text) {
@@ -257,7 +257,7 @@ func (s *Server) entryTexts(r *http.Request, a args) (*reply, error) {
 			return jsonReply(page, nil)
 		}
 
-		records, next, err := s.backend.Texts(from, min(from+textsEntriesMax, v.size)-1, textsBytesMax)
+		records, next, err := s.backend.Attachments(from, min(from+textsEntriesMax, v.size)-1, textsBytesMax)
 		for i := range records {
 			r := &records[i]
 			page.Attachments = append(page.Attachments, wire.EntryAttachment{

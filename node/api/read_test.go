@@ -154,7 +154,7 @@ func TestConsistency(t *testing.T) {
 	f.refuse = func(c api.Consistency) error {
 		asked = append(asked, c)
 		if c == api.Linearizable {
-			return &api.Unavailable{Reason: "No leader"}
+			return &api.UnavailableError{Reason: "No leader"}
 		}
 		return nil
 	}

@@ -280,8 +280,8 @@ func (s *Server) textOf(index int64, digest [32]byte) (attachment.Text, error) {
 	}
 
 	// A member has no texts, but an agent that polls it must still learn the answer.
-	records, _, err := s.backend.Texts(index, index, textsBytesMax)
-	if _, lacksTexts := errors.AsType[*Unavailable](err); lacksTexts {
+	records, _, err := s.backend.Attachments(index, index, textsBytesMax)
+	if _, lacksTexts := errors.AsType[*UnavailableError](err); lacksTexts {
 		return attachment.Text{}, nil
 	}
 

@@ -16,7 +16,7 @@ import (
 // visitor's role again.
 func pageRole(pattern string) auth.Role {
 	if pattern == "/docs" || pattern == "/static/" {
-		return auth.Anybody
+		return auth.Anonymous
 	}
 	return auth.Agent
 }
@@ -25,7 +25,7 @@ func pageRole(pattern string) auth.Role {
 func newResolver(backend Backend, cfg *Config) *auth.Resolver {
 	return &auth.Resolver{
 		Directory: backend,
-		SSO:       cfg.Access,
+		SSO:       cfg.SSO,
 		Origin:    cfg.Origin,
 		Open:      cfg.Open,
 		Log:       cfg.Log,
@@ -39,8 +39,8 @@ func newResolver(backend Backend, cfg *Config) *auth.Resolver {
 	}
 }
 
-// control returns what knows cookies, and people if there is an OpenID provider.
-func (s *Server) control() *auth.Control { return cmp.Or(s.cfg.Access, new(auth.Control)) }
+// sso returns what knows cookies, and people if there is an OpenID provider.
+func (s *Server) sso() *auth.SSO { return cmp.Or(s.cfg.SSO, new(auth.SSO)) }
 
 // principalOf returns the sender of a request that a route handles.
 func principalOf(r *http.Request) *auth.Principal { return auth.FromContext(r.Context()) }
@@ -62,7 +62,7 @@ func (s *Server) resolve(r *http.Request) (*auth.Principal, error) {
 	return s.resolver.Resolve(auth.Request{
 		Conn:       conn,
 		Token:      bearerToken(r),
-		Cookie:     s.control().SessionOf(r),
+		Cookie:     s.sso().SessionOf(r),
 		Method:     r.Method,
 		Path:       r.URL.Path,
 		RemoteAddr: r.RemoteAddr,
@@ -88,7 +88,7 @@ func (s *Server) checkHost(r *http.Request) error {
 	if !plainLoopback || name == "" || name == "localhost" || net.ParseIP(name) != nil {
 		return nil
 	}
-	if s.control().IsPublicHost(name) {
+	if s.sso().IsPublicHost(name) {
 		return nil
 	}
 	if err := principalOf(r).VerifyToken(r.Context()); err == nil || errors.Is(err, auth.ErrProvider) {

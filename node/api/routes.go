@@ -145,7 +145,7 @@ func (s *Server) sections() []section {
 }
 
 func (s *Server) proofRoutes() []route {
-	submit := post(auth.Anybody, "/v1/proofs", "Submit a proof, or up to 512 proofs, one a line",
+	submit := post(auth.Anonymous, "/v1/proofs", "Submit a proof, or up to 512 proofs, one a line",
 		oneOf{form("envelope"), form("submission")}, wire.Receipt{}, s.submit)
 	submit.takes[wire.MediaNDJSON] = submit.takes[wire.MediaJSON]
 	submit.gives[wire.MediaJSON] = oneOf{wire.Receipt{}, form("packed")}
@@ -302,7 +302,7 @@ func (s *Server) ruleRoutes() []route {
 		wire.Adoption{}, wire.Receipt{}, s.adopt)
 	adopt.decides = true
 	return []route{
-		read(s, auth.Anybody, "/v1/policy", "Get the constitution in force, and the policy_hash to sign", policy),
+		read(s, auth.Anonymous, "/v1/policy", "Get the constitution in force, and the policy_hash to sign", policy),
 		read(s, auth.Agent, "/v1/federation", "Get the federation document in force", federation),
 		ask(s, auth.Agent, "/v1/federation/status",
 			"Get the proposed federation documents, and the progress of the regions in choosing one",
@@ -424,8 +424,8 @@ func (s *Server) nodeRoutes() []route {
 			"Test which voters of the region this node can connect to, and which can connect to it",
 			s.backend.Reachability),
 		s.purgeRoute(),
-		get(auth.Anybody, "/healthz", "Check that the process answers", health{}, s.healthy),
-		get(auth.Anybody, "/readyz", "Check that this node can serve", health{}, s.ready, param{
+		get(auth.Anonymous, "/healthz", "Check that the process answers", health{}, s.healthy),
+		get(auth.Anonymous, "/readyz", "Check that this node can serve", health{}, s.ready, param{
 			in:      inQuery,
 			name:    "as",
 			choices: []string{"voter"},
@@ -440,7 +440,7 @@ func (s *Server) nodeRoutes() []route {
 			anyQuery: true,
 			serve:    serveWith(metrics),
 		},
-		get(auth.Anybody, "/openapi.json", "Get this description", map[string]any{}, s.openapi),
+		get(auth.Anonymous, "/openapi.json", "Get this description", map[string]any{}, s.openapi),
 	}
 }
 

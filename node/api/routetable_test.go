@@ -17,9 +17,9 @@ func RouteRoles() map[string]auth.Role {
 		panic(err)
 	}
 
-	all := map[string]auth.Role{"/": auth.Anybody}
-	for _, pattern := range auth.Paths() {
-		all[pattern] = auth.Anybody
+	all := map[string]auth.Role{"/": auth.Anonymous}
+	for _, pattern := range auth.LoginPaths() {
+		all[pattern] = auth.Anonymous
 	}
 	for _, pattern := range ui.Paths() {
 		all[pattern] = pageRole(pattern)

@@ -141,7 +141,7 @@ func (s *Server) healthy(*http.Request, args) (*reply, error) { return jsonReply
 // ready needs no request slot, because a busy node can still get more work.
 func (s *Server) ready(r *http.Request, a args) (*reply, error) {
 	if s.draining.Load() {
-		return nil, &Unavailable{Reason: "This node is shutting down"}
+		return nil, &UnavailableError{Reason: "This node is shutting down"}
 	}
 
 	ctx, cancel := context.WithTimeout(r.Context(), requestTimeout)
@@ -154,7 +154,7 @@ func (s *Server) ready(r *http.Request, a args) (*reply, error) {
 	}
 
 	if a["as"] == "voter" && (s.cfg.Votes == nil || !s.cfg.Votes()) {
-		return nil, &Unavailable{Reason: "This node has no vote", RetryAfter: time.Second}
+		return nil, &UnavailableError{Reason: "This node has no vote", RetryAfter: time.Second}
 	}
 
 	return jsonReply(health{"ready"}, nil)
@@ -172,7 +172,7 @@ func (s *Server) handler() (*http.ServeMux, error) {
 		}
 	}
 
-	mux.Handle("/", s.wrap(&route{path: "/", anyQuery: true, handle: s.unknown, role: auth.Anybody}))
+	mux.Handle("/", s.wrap(&route{path: "/", anyQuery: true, handle: s.unknown, role: auth.Anonymous}))
 	return mux, nil
 }
 

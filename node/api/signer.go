@@ -28,7 +28,7 @@ func roleForProof(e *pci.Envelope) auth.Role {
 	case action.NeedsOperator(e.Payload.Action), strings.HasPrefix(e.Sender.AgentID, outcome.OperatorPrefix):
 		return auth.Operator
 	}
-	return auth.Anybody
+	return auth.Anonymous
 }
 
 // checkSender returns an error if the sender's role does not allow the proof. The signature is checked later.
@@ -52,7 +52,7 @@ func (s *Server) checkSender(r *http.Request, submission []byte) (*http.Request,
 // authorizeProof returns an error unless the sender has the role that a proof needs.
 func authorizeProof(ctx context.Context, backend Backend, sender *auth.Principal, e *pci.Envelope) error {
 	role := roleForProof(e)
-	if role == auth.Anybody {
+	if role == auth.Anonymous {
 		return nil
 	}
 
@@ -130,7 +130,7 @@ func checkStream(
 	ctx context.Context, backend Backend, resolver *auth.Resolver, from StreamSender, submission []byte,
 ) error {
 	envelope, err := submit.DecodedFrom(ctx).Add(submission)
-	if err != nil || roleForProof(envelope) == auth.Anybody {
+	if err != nil || roleForProof(envelope) == auth.Anonymous {
 		return err
 	}
 

@@ -171,7 +171,7 @@ func TestLoginsWorkBehindALocalProxy(t *testing.T) {
 	provider := httptest.NewServer(http.NotFoundHandler())
 	defer provider.Close()
 
-	control, err := auth.New(&auth.Provider{
+	control, err := auth.NewSSO(&auth.Provider{
 		Issuer: provider.URL, Client: "bizra", Callback: "https://bizra.example/login/callback",
 		Rules: []auth.Rule{{Role: auth.Reader, Claim: "groups", Value: "all"}},
 	})
@@ -179,7 +179,7 @@ func TestLoginsWorkBehindALocalProxy(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s, _ := newServer(t, &fake{}, api.Config{Access: control})
+	s, _ := newServer(t, &fake{}, api.Config{SSO: control})
 	for _, c := range []struct {
 		host, token, path string
 		want              int

@@ -94,14 +94,14 @@ func TestBackendErrors(t *testing.T) {
 		says       string
 	}{
 		"no leader": {
-			fmt.Errorf("x: %w", &api.Unavailable{Reason: "The region has no leader", Err: secret}), 503, "1",
+			fmt.Errorf("x: %w", &api.UnavailableError{Reason: "The region has no leader", Err: secret}), 503, "1",
 			"no leader. Send the same request again",
 		},
 		"no leader, later": {
-			&api.Unavailable{Reason: "Moving", RetryAfter: 1500 * time.Millisecond}, 503, "2", "Moving.",
+			&api.UnavailableError{Reason: "Moving", RetryAfter: 1500 * time.Millisecond}, 503, "2", "Moving.",
 		},
 		"overload": {
-			&api.Overloaded{Reason: "The queue is full", RetryAfter: 3 * time.Second}, 429, "3", "queue is full.",
+			&api.OverloadedError{Reason: "The queue is full", RetryAfter: 3 * time.Second}, 429, "3", "queue is full.",
 		},
 		"too slow": {fmt.Errorf("wait: %w", context.DeadlineExceeded), 503, "1", "may still do so"},
 		"fault":    {secret, 500, "", "log has the cause"},

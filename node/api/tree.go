@@ -42,7 +42,7 @@ func (s *Server) treeRoutes() []route {
 	return []route{
 		get(auth.Agent, "/v1/tree", "Get the region's parent, and list its children, sorted by name", wire.Tree{},
 			s.tree, after(), pageLimit(), consistency()),
-		get(auth.Anybody, "/v1/tree/{child}/{region}",
+		get(auth.Anonymous, "/v1/tree/{child}/{region}",
 			"Get the last anchor and the newest chain of a child's region, with a token of its cosign key", wire.Link{},
 			s.link,
 			param{in: inPath, name: childParam, about: "Name under which the child is registered"},

@@ -40,9 +40,9 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		return cfg, err
 	}
 
-	cfg.Home = o.home
+	cfg.DataDir = o.home
 	makesHome := o.init != "" || len(cfg.Join) > 0
-	if cfg.Home == "" && !makesHome {
+	if cfg.DataDir == "" && !makesHome {
 		return cfg, usage.Errorf(
 			"--data-dir is missing: name the node's home, found a region with --init acme/eu, or join one with --join" +
 				"; to resume a node, repeat the command that first started it")
@@ -59,7 +59,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 	}
 
 	if o.activity {
-		cfg.Activity = filepath.Join(cfg.Home, datadir.FileActivity)
+		cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
 	}
 	if err := checkAddresses(&cfg); err != nil {
 		return cfg, err
@@ -119,7 +119,7 @@ func (o *Options) setRetention(cfg *node.Config) (err error) {
 
 // mayVote reports false if the home, or else the way of joining, shows that the node is a member.
 func mayVote(cfg *node.Config) bool {
-	if h, err := datadir.Open(cfg.Home); err == nil {
+	if h, err := datadir.Open(cfg.DataDir); err == nil {
 		return h.Votes()
 	}
 	if cfg.Invitation != nil {
@@ -228,7 +228,7 @@ func (o *Options) setAccess(cfg *api.Config) (err error) {
 	if cfg.Open {
 		return usage.Errorf("--open-http lets everybody read entries: remove it, or remove --oidc-issuer")
 	}
-	if cfg.Access, err = auth.New(provider); err != nil {
+	if cfg.SSO, err = auth.NewSSO(provider); err != nil {
 		return usage.Errorf("--oidc-issuer, --oidc-client, --oidc-role: %w", err)
 	}
 	return nil

@@ -37,10 +37,10 @@ type Program struct {
 	Version string
 	// NewLog returns the node's log. It is called once the options are known to be valid.
 	NewLog func(slog.Leveler) *slog.Logger
-	// Homes returns the folder for the homes of nodes that join without the option home.
-	Homes func() (string, error)
+	// DataDirs returns the folder for the homes of nodes that join without the option home.
+	DataDirs func() (string, error)
 	// Waiting receives what a node with the option init waits for.
-	Waiting func(setup.Notice)
+	Waiting func(setup.BootstrapNotice)
 }
 
 // Daemon is a node that runs from options.
@@ -53,7 +53,7 @@ type Daemon struct {
 	started     *Options // from all sources, at the start
 	valid       *Options // the last ones without a mistake
 	level       slog.LevelVar
-	control     *auth.Control // nil if the node has started without an OpenID provider
+	control     *auth.SSO // nil if the node has started without an OpenID provider
 	stopProfile func() error
 	stopTuning  func()
 	stopWaiting func() // for readiness
@@ -62,7 +62,7 @@ type Daemon struct {
 // Start starts a node with the given options, and those that [Options.Settle] adds. With the option init or
 // join, it first makes a home if there is none.
 func Start(ctx context.Context, given *Options, program Program) (*Daemon, error) {
-	options, err := given.Settle()
+	options, err := given.Resolve()
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 		return nil, err
 	}
 
-	daemon := &Daemon{given: given, started: options, valid: options, control: cfg.API.Access}
+	daemon := &Daemon{given: given, started: options, valid: options, control: cfg.API.SSO}
 	daemon.level.Set(options.logLevel())
 	cfg.Version = program.Version
 	cfg.Log = program.NewLog(&daemon.level)
@@ -88,7 +88,7 @@ func Start(ctx context.Context, given *Options, program Program) (*Daemon, error
 	if options.init != "" {
 		err = daemon.foundAndStart(ctx, cfg, program)
 	} else {
-		err = daemon.joinAndStart(ctx, cfg, program.Homes)
+		err = daemon.joinAndStart(ctx, cfg, program.DataDirs)
 	}
 	if err != nil {
 		return nil, errors.Join(err, daemon.stopProfile())
@@ -178,14 +178,14 @@ func isFile(path string) bool {
 // enrollment returns the options with which a node asks to join.
 func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
 	asked := setup.JoinConfig{
-		Line:      cfg.Invitation,
-		Addresses: cfg.Join,
-		Pin:       cfg.Pin,
-		Listen:    cfg.Listen,
-		Announce:  cfg.Announce,
-		Waiting:   func(fingerprint string) { o.Note("Waiting to be accepted as %s.", fingerprint) },
-		NewHost:   p2p.NewHost,
-		Log:       cfg.Log,
+		Invitation: cfg.Invitation,
+		Addresses:  cfg.Join,
+		Pin:        cfg.Pin,
+		Listen:     cfg.Listen,
+		Announce:   cfg.Announce,
+		Waiting:    func(fingerprint string) { o.Note("Waiting to be accepted as %s.", fingerprint) },
+		NewHost:    p2p.NewHost,
+		Log:        cfg.Log,
 	}
 	if len(asked.Listen) == 0 {
 		asked.Listen = ListenDefault(PortDefault)
@@ -199,7 +199,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 	asked := d.started.enrollment(&cfg)
 	start := func(dir string) (err error) {
 		cfg := cfg
-		cfg.Home = dir
+		cfg.DataDir = dir
 		d.Enrolled = ""
 		if cfg.Activity != "" {
 			cfg.Activity = filepath.Join(dir, datadir.FileActivity)
@@ -227,15 +227,15 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 		return err
 	}
 
-	if cfg.Home != "" {
-		return start(cfg.Home)
+	if cfg.DataDir != "" {
+		return start(cfg.DataDir)
 	}
 
 	dir, err := homes()
 	if err != nil {
 		return err
 	}
-	return setup.InDefaultHome(dir, asked, start)
+	return setup.InDefaultDataDir(dir, asked, start)
 }
 
 // memberDefaults chooses free ports and a quiet log, unless options set them. A member of a region on loopback stays on

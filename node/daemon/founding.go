@@ -19,22 +19,22 @@ func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Pro
 		return err
 	}
 
-	if cfg.Home == "" {
-		nodes, err := program.Homes()
+	if cfg.DataDir == "" {
+		nodes, err := program.DataDirs()
 		if err != nil {
 			return err
 		}
-		cfg.Home = datadir.Default(nodes)
+		cfg.DataDir = datadir.Default(nodes)
 	}
 	if cfg.Activity != "" {
-		cfg.Activity = filepath.Join(cfg.Home, datadir.FileActivity)
+		cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
 	}
 	if len(cfg.Listen) == 0 {
 		cfg.Listen = ListenDefault(PortDefault)
 	}
 
-	cfg.Listen, err = setup.Wait(ctx, setup.WaitConfig{
-		Dir:        cfg.Home,
+	cfg.Listen, err = setup.AwaitBootstrap(ctx, setup.BootstrapConfig{
+		Dir:        cfg.DataDir,
 		Name:       name,
 		Invitation: cfg.Invitation,
 		Host:       p2p.Config{Listen: cfg.Listen, Announce: cfg.Announce, Version: cfg.Version},

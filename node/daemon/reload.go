@@ -28,7 +28,7 @@ func (d *Daemon) Reload() {
 // apply reads the configuration again. A mistake in it must not keep access that the operator has taken back, so the
 // node then keeps only the rules that are still written down.
 func (d *Daemon) apply() error {
-	now, err := d.given.Settle()
+	now, err := d.given.Resolve()
 	if err == nil {
 		_, err = now.Config()
 	}

@@ -240,9 +240,9 @@ func (o *Options) Check() error {
 	return nil
 }
 
-// Settle returns new options: those that were set, those in the environment, and those in the file of the option
+// Resolve returns new options: those that were set, those in the environment, and those in the file of the option
 // config. The first source that sets an option wins. The error lists all mistakes.
-func (o *Options) Settle() (*Options, error) {
+func (o *Options) Resolve() (*Options, error) {
 	c := NewOptions()
 	c.Note = o.Note
 	var faults []error

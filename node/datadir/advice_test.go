@@ -17,7 +17,7 @@ func TestRootKeepsOutOfHomes(t *testing.T) {
 		refused bool
 	}{{0, 0, false}, {1000, 1000, false}, {0, 54321, true}} {
 		err := checkUser(c.uid, c.owner, "eu-1")
-		if errors.Is(err, ErrForeign) != c.refused || c.refused && !strings.Contains(err.Error(), "sudo -u #54321") {
+		if errors.Is(err, ErrWrongOwner) != c.refused || c.refused && !strings.Contains(err.Error(), "sudo -u #54321") {
 			t.Errorf("user %d and a home of user %d: %v", c.uid, c.owner, err)
 		}
 	}

@@ -24,7 +24,7 @@ func KeyFile(name string, since int64) string {
 
 // RegionKeys returns the keys that a federation document lists for the home's region. The error matches
 // [fs.ErrNotExist] if the home does not have them.
-func (h *Home) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
+func (h *DataDir) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
 	region, err := h.Region(d)
 	if err != nil {
 		return voters.RegionKeys{}, err
@@ -62,7 +62,7 @@ func (h *Home) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
 }
 
 // KeysInAgent reports whether an SSH agent holds a key of the region.
-func (h *Home) KeysInAgent(d *federation.Document) bool {
+func (h *DataDir) KeysInAgent(d *federation.Document) bool {
 	keys, err := h.RegionKeys(d)
 	if err != nil {
 		return false
@@ -79,7 +79,7 @@ func CheckAgent(keys voters.RegionKeys) error {
 
 // KeysIfPresent is RegionKeys for a node that becomes a voter. Missing keys are not an error, because the leader may
 // send them.
-func (h *Home) KeysIfPresent(d *federation.Document) (voters.RegionKeys, error) {
+func (h *DataDir) KeysIfPresent(d *federation.Document) (voters.RegionKeys, error) {
 	keys, err := h.RegionKeys(d)
 	if errors.Is(err, fs.ErrNotExist) {
 		return voters.RegionKeys{}, nil
@@ -88,7 +88,7 @@ func (h *Home) KeysIfPresent(d *federation.Document) (voters.RegionKeys, error) 
 }
 
 // Region returns the home's region in a federation document.
-func (h *Home) Region(d *federation.Document) (*federation.Region, error) {
+func (h *DataDir) Region(d *federation.Document) (*federation.Region, error) {
 	r, ok := d.Region(h.Identity.Region)
 	if !ok {
 		return nil, fmt.Errorf("the federation document has no region %q", h.Identity.Region)
@@ -97,7 +97,7 @@ func (h *Home) Region(d *federation.Document) (*federation.Region, error) {
 }
 
 // SaveRegionKeys writes the region's keys that the leader has sent.
-func (h *Home) SaveRegionKeys(d *federation.Document, keys voters.RegionKeys) error {
+func (h *DataDir) SaveRegionKeys(d *federation.Document, keys voters.RegionKeys) error {
 	r, err := h.Region(d)
 	if err != nil {
 		return err

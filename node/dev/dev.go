@@ -103,7 +103,7 @@ func create(dir, name string, regions, voters int) error {
 	law.Limits.HistoryDays = keepDays
 	law.Finders = []string{fmt.Sprintf("%x", finderKey.Public())}
 
-	shape := setup.Shape{Voters: voters, Operators: 1, Market: marketRules()}
+	shape := setup.Topology{Voters: voters, Operators: 1, Market: marketRules()}
 	created, err := setup.NewFederation(name, law, shape, strings.Split(regionNames, "")[:regions]...)
 	if err != nil {
 		return err
@@ -194,7 +194,7 @@ func (f *Federation) startNodes(ctx context.Context, plan *portPlan, parent []st
 		for _, v := range region.Voters {
 			own := filepath.Join(f.Dir, v.Name)
 			cfg := node.Config{
-				Home:           own,
+				DataDir:        own,
 				Version:        f.Version,
 				Activity:       filepath.Join(own, datadir.FileActivity),
 				Log:            f.Log,

@@ -99,7 +99,7 @@ func (f *Federation) keepMember(ctx context.Context, pause time.Duration) error 
 // ends.
 func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
 	cfg := node.Config{
-		Home:    filepath.Join(f.Dir, dirMember),
+		DataDir: filepath.Join(f.Dir, dirMember),
 		Listen:  []string{"/ip4/" + loopback + "/tcp/0"},
 		Join:    f.Nodes[0].Addresses(),
 		Version: f.Version,
@@ -109,7 +109,7 @@ func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
 		return err
 	}
 	enrollment := setup.JoinConfig{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}
-	if err := setup.Join(ctx, cfg.Home, enrollment); err != nil {
+	if err := setup.Join(ctx, cfg.DataDir, enrollment); err != nil {
 		return fmt.Errorf("join a member: %w", err)
 	}
 
@@ -341,7 +341,9 @@ func (w *worker) send(ctx context.Context, branch, actionName string, data map[s
 func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 	s.as.Key = w.agent.Key
 	s.as.AgentID = w.agent.AgentID
-	s.as.Directories = client.Directories{Dir: "/home/example/shop", Project: "/home/example/shop", Home: "/home/example"}
+	s.as.Directories = client.Directories{
+		Dir: "/home/example/shop", Project: "/home/example/shop", Home: "/home/example",
+	}
 	w.known.StateHash = w.tips[s.branch].Head
 	if s.stale {
 		w.known.StateHash = w.known.Document // on which the session's first call was built

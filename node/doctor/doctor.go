@@ -1,8 +1,8 @@
 // Package doctor finds out what is wrong with a node, and says what to do about it.
 //
-// [Local] checks a node of this machine: its home, disk, certificate and ports. [Running] tests whether any node
-// gets its work done, and looks for the cause if not. A connection that nobody needs is no fault. The package repairs
-// nothing, and writes only a temporary file to time the disk.
+// [CheckLocal] checks a node of this machine: its home, disk, certificate and ports. [CheckRunning] tests whether any
+// node gets its work done, and looks for the cause if not. A connection that nobody needs is no fault. The package
+// repairs nothing, and writes only a temporary file to time the disk.
 package doctor
 
 import (
@@ -37,10 +37,11 @@ const (
 	certificateSoon = wire.ExpiryWarningPeriod
 )
 
-// Local checks the node that these options start on this machine, and then, if it is running, what [Running] checks.
-func Local(ctx context.Context, given *daemon.Options) ([]wire.Finding, error) {
+// CheckLocal checks the node that these options start on this machine, and then, if it is running, what [CheckRunning]
+// checks.
+func CheckLocal(ctx context.Context, given *daemon.Options) ([]wire.Finding, error) {
 	c := new(checker)
-	settled, err := given.Settle()
+	settled, err := given.Resolve()
 	var cfg node.Config
 	if err == nil {
 		cfg, err = settled.Config()
@@ -55,8 +56,8 @@ func Local(ctx context.Context, given *daemon.Options) ([]wire.Finding, error) {
 	return c.findings, err
 }
 
-// Running checks a running node and its region. The client must not be one for stale reads.
-func Running(ctx context.Context, to *client.Client) []wire.Finding {
+// CheckRunning checks a running node and its region. The client must not be one for stale reads.
+func CheckRunning(ctx context.Context, to *client.Client) []wire.Finding {
 	c := new(checker)
 	c.running(ctx, to)
 	return c.findings
@@ -85,7 +86,7 @@ func (c *checker) add(subject, code string, severity wire.Severity, text, advice
 }
 
 func (c *checker) local(ctx context.Context, cfg *node.Config) error {
-	h, err := datadir.Open(cfg.Home)
+	h, err := datadir.Open(cfg.DataDir)
 	if err != nil {
 		c.fail("home", "data-dir-unusable", err.Error(), "")
 		return nil
@@ -94,7 +95,7 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 	c.pass("home", fmt.Sprintf("of %s, %s of region %s", h.Identity.Name, h.Identity.Role, h.Identity.Region))
 	c.disk(cfg)
 	c.certificate(cfg.TLS)
-	running, err := datadir.InUse(cfg.Home)
+	running, err := datadir.InUse(cfg.DataDir)
 	if err != nil {
 		return err
 	}
@@ -142,10 +143,10 @@ func (c *checker) files() {
 
 // disk checks the free space and the time of a durable write.
 func (c *checker) disk(cfg *node.Config) {
-	free, err := region.FreeSpace(cfg.Home)
+	free, err := region.FreeSpace(cfg.DataDir)
 	var took time.Duration
 	if err == nil {
-		took, err = timeSyncs(cfg.Home)
+		took, err = timeSyncs(cfg.DataDir)
 	}
 
 	text := fmt.Sprintf("%s free, a synced write takes %v", format.Bytes(free.Bytes), took.Round(10*time.Microsecond))

@@ -102,8 +102,8 @@ func (n *Node) DataDir() string { return filepath.Join(n.dir, "home") }
 // Up starts the node again after Down, at the same address.
 func (n *Node) Up(ctx context.Context) error {
 	listen := cmp.Or(n.listen, "/ip4/127.0.0.1/tcp/0")
-	cfg := node.Config{Home: n.DataDir(), Listen: []string{listen}, HTTP: n.http, Version: "test"}
-	cfg.Activity = filepath.Join(cfg.Home, datadir.FileActivity)
+	cfg := node.Config{DataDir: n.DataDir(), Listen: []string{listen}, HTTP: n.http, Version: "test"}
+	cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
 	cfg.Raft.HeartbeatTimeout = 100 * time.Millisecond
 	cfg.Raft.ElectionTimeout = 100 * time.Millisecond
 	cfg.Raft.LeaseTimeout = 50 * time.Millisecond
@@ -170,5 +170,5 @@ func (n *Node) Stop() error { return errors.Join(n.Down(), os.RemoveAll(n.dir)) 
 // RequireCredentials configures a node to give no role to a request without a credential, even with open registration.
 func RequireCredentials(cfg *node.Config) {
 	cfg.API.Open = false
-	cfg.API.Access = new(auth.Control)
+	cfg.API.SSO = new(auth.SSO)
 }

@@ -3,7 +3,7 @@
 //   - [Fsck] and [FsckMirror] execute a ledger again and compare the result with the disk. They change nothing.
 //   - [Restore] fills the home of a new member from a backup.
 //   - [Audit] executes a backup, or the ledger of a running node, in a folder of its own.
-//   - [OpenRecovery] continues a region that has lost most of its disks, from one surviving home.
+//   - [Open] continues a region that has lost most of its disks, from one surviving home.
 //   - [Readmission] creates the federation document with which such a region returns to its federation.
 //
 // The package starts no node and no Raft. Only a recovery and an audit use the network, to ask other nodes for their

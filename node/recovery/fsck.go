@@ -16,8 +16,8 @@ import (
 
 // FsckReport is the result of [Fsck].
 type FsckReport struct {
-	Home    string
-	Folder  string // the folder that was checked
+	DataDir string
+	Dir     string // the folder that was checked
 	Applied uint64 // last Raft index; 0 on a member
 	fsm.Rederived
 }
@@ -31,7 +31,7 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 		return report, err
 	}
 
-	report.Home = dir
+	report.DataDir = dir
 	switch half, err := region.SwapUnfinished(dir); {
 	case err != nil:
 		return report, fmt.Errorf("fsck: %w", err)
@@ -41,9 +41,9 @@ func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (repo
 			dir)
 	}
 
-	report.Folder = h.Path(datadir.FolderState)
+	report.Dir = h.Path(datadir.DirState)
 	if !h.Votes() {
-		report.Folder = h.Path(datadir.FolderFollow)
+		report.Dir = h.Path(datadir.DirFollow)
 	}
 
 	err = report.fsck(ctx, fsm.Config{Region: h.Identity.Region, Own: h.Document}, scratch, progress)
@@ -69,20 +69,20 @@ func FsckMirror(
 			regionName, dir)
 	}
 
-	report.Home = dir
-	report.Folder = h.Path(datadir.MirrorFolder(h.Document, regionName))
+	report.DataDir = dir
+	report.Dir = h.Path(datadir.MirrorDir(h.Document, regionName))
 	err = report.fsck(ctx, fsm.Config{Region: regionName, Own: h.Document}, scratch, progress)
 	return report, err
 }
 
 func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch string, progress fsm.Progress) (err error) {
-	if _, err := os.Stat(report.Folder); err != nil {
-		return fmt.Errorf("fsck: %s does not exist, so there is no state yet: %w", report.Folder, err)
+	if _, err := os.Stat(report.Dir); err != nil {
+		return fmt.Errorf("fsck: %s does not exist, so there is no state yet: %w", report.Dir, err)
 	}
 
-	st, err := pebblestore.Open(report.Folder, pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
+	st, err := pebblestore.Open(report.Dir, pebblestore.Options{Series: fsm.Series(), ReadOnly: true})
 	if errors.Is(err, pebblestore.ErrLocked) {
-		return fmt.Errorf("fsck: the node of %s is running; stop it first: %w", report.Home, err)
+		return fmt.Errorf("fsck: the node of %s is running; stop it first: %w", report.DataDir, err)
 	}
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (report *FsckReport) fsck(ctx context.Context, cfg fsm.Config, scratch stri
 		return fmt.Errorf("fsck: %w", err)
 	}
 
-	snapshots := snapshot.NewDir(snapshot.PathOf(report.Folder))
+	snapshots := snapshot.NewDir(snapshot.PathOf(report.Dir))
 	if report.Rederived, err = snapshots.Rederive(ctx, st, again, cfg, progress); err != nil {
 		return fmt.Errorf("fsck: %w", err)
 	}

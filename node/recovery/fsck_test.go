@@ -23,7 +23,7 @@ func TestFsckChangesNothing(t *testing.T) {
 	check.E2E(t)
 
 	dir := fsmtest.New(1, 1).DataDir(t, "a", 0)
-	n, err := node.Start(t.Context(), node.Config{Home: dir})
+	n, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}

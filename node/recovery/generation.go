@@ -17,7 +17,7 @@ import (
 // recovered. The region continues the ledger of this home's voter and keeps the given entries. addresses are those of
 // this voter for other regions. If there are none, those in the document stay.
 func Readmission(
-	h *datadir.Home, inForce *federation.Document, keeps federation.LedgerPrefix, addresses []string,
+	h *datadir.DataDir, inForce *federation.Document, keeps federation.LedgerPrefix, addresses []string,
 ) (*federation.Document, error) {
 	if !h.Votes() {
 		return nil, fmt.Errorf("%s is the home of a member: use that of a voter. If the region has none left, "+
@@ -48,7 +48,7 @@ func Readmission(
 
 // nextGeneration creates the next version of a federation document, in which the home's region continues its ledger as
 // its next generation. It saves the region's new keys in the home. They are used as soon as the document is in force.
-func nextGeneration(h *datadir.Home, was *federation.Document) (*federation.Document, error) {
+func nextGeneration(h *datadir.DataDir, was *federation.Document) (*federation.Document, error) {
 	next := was.Next()
 	own, ok := next.Region(h.Identity.Region)
 	if !ok {

@@ -35,7 +35,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 )
 
-// ErrMajorityAlive is returned by [OpenRecovery] if a majority of the voters still runs.
+// ErrMajorityAlive is returned by [Open] if a majority of the voters still runs.
 var ErrMajorityAlive = errors.New("the region still has a majority of its voters")
 
 const (
@@ -44,22 +44,22 @@ const (
 	recoveryTriesMax   = 8               // to append the recovery entry; the state machine may append due entries first
 )
 
-// RecoveryConfig says which home the region continues with.
-type RecoveryConfig struct {
-	Home string
+// Config says which home the region continues with.
+type Config struct {
+	DataDir string
 
 	// Join has multiaddrs with /p2p/ID of further nodes that may have more entries.
 	// Those in the home's address book are always asked.
 	Join []string
-	// Texts is a directory with the texts of a backup. They are copied to the survivor. It may be "".
-	Texts string
-	Log   *slog.Logger
+	// AttachmentDir is a directory with the texts of a backup. They are copied to the survivor. It may be "".
+	AttachmentDir string
+	Log           *slog.Logger
 }
 
 // Recovery begins a new generation of a region that has lost most of its disks. It uses the home of one surviving
 // voter, or of a member if no voter is left. The home does not change before [Recovery.Commit].
 type Recovery struct {
-	home    *datadir.Home
+	home    *datadir.DataDir
 	raft    *region.Recovery
 	host    host.Host
 	store   store.Store
@@ -74,23 +74,23 @@ type Recovery struct {
 	// kept counts the entries that are certainly committed; the rest of Raft's log may have been overwritten.
 	kept int64
 
-	Report RecoveryReport
+	Report Report
 }
 
-// RecoveryReport says what the region will continue with, and which nodes were asked.
-type RecoveryReport struct {
-	Federation string `json:"federation"`
-	Region     string `json:"region"`
-	Survivor   string `json:"survivor"`
-	Member     bool   `json:"member,omitempty"` // the survivor was no voter, so it has no texts
+// Report says what the region will continue with, and which nodes were asked.
+type Report struct {
+	Federation  string `json:"federation"`
+	Region      string `json:"region"`
+	Survivor    string `json:"survivor"`
+	ReadReplica bool   `json:"member,omitempty"` // the survivor was no voter, so it has no texts
 	// Generation is the next generation. It is 0 if the other regions must approve the region's new keys first.
-	Generation int64          `json:"generation,omitempty"`
-	Own        int64          `json:"own_entries"`
-	Entries    int64          `json:"entries"` // including those from other nodes
-	Root       string         `json:"root"`
-	LogTime    string         `json:"log_time"`   // of the last entry
-	ClockTime  string         `json:"clock_time"` // the same by the region's clock
-	Nodes      []RecoveryNode `json:"nodes"`
+	Generation int64        `json:"generation,omitempty"`
+	Own        int64        `json:"own_entries"`
+	Entries    int64        `json:"entries"` // including those from other nodes
+	Root       string       `json:"root"`
+	LogTime    string       `json:"log_time"`   // of the last entry
+	ClockTime  string       `json:"clock_time"` // the same by the region's clock
+	Nodes      []NodeReport `json:"nodes"`
 	// Unread has the other regions whose copies of this ledger could not be read, with the reasons. They may have more
 	// entries.
 	Unread map[string]string `json:"unread,omitempty"`
@@ -105,8 +105,8 @@ type Holder struct {
 	Role grant.Role `json:"role"`
 }
 
-// RecoveryNode is another node of the region.
-type RecoveryNode struct {
+// NodeReport is another node of the region.
+type NodeReport struct {
 	Name    string `json:"name"` // its peer ID if it never voted
 	Votes   bool   `json:"votes"`
 	Entries int64  `json:"entries"`         // 0 if it did not answer
@@ -115,15 +115,15 @@ type RecoveryNode struct {
 	id peer.ID
 }
 
-// OpenRecovery copies the home's state, adds entries that only other nodes have, and creates the report.
-func OpenRecovery(ctx context.Context, cfg RecoveryConfig) (r *Recovery, err error) {
+// Open copies the home's state, adds entries that only other nodes have, and creates the report.
+func Open(ctx context.Context, cfg Config) (r *Recovery, err error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
-	h, err := datadir.Lock(cfg.Home)
+	h, err := datadir.Lock(cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
 
-	r = &Recovery{home: h, log: cfg.Log, texts: cfg.Texts, closers: closers.List{h.Unlock}}
+	r = &Recovery{home: h, log: cfg.Log, texts: cfg.AttachmentDir, closers: closers.List{h.Unlock}}
 	defer func() {
 		if err != nil {
 			err = errors.Join(fmt.Errorf("recover the region: %w", err), r.Close())
@@ -132,7 +132,7 @@ func OpenRecovery(ctx context.Context, cfg RecoveryConfig) (r *Recovery, err err
 	}()
 
 	if h.Document == nil {
-		return r, fmt.Errorf("%s has no ledger: its node has never reached the region", cfg.Home)
+		return r, fmt.Errorf("%s has no ledger: its node has never reached the region", cfg.DataDir)
 	}
 	if err := r.open(); err != nil {
 		return r, err
@@ -156,7 +156,7 @@ func (r *Recovery) open() (err error) {
 	if r.home.Votes() {
 		r.raft, err = region.OpenRecovery(r.home.Dir, id, copyStore, r.log)
 	} else {
-		r.raft, err = region.OpenReadReplicaRecovery(r.home.Dir, r.home.Path(datadir.FolderFollow), id, copyStore, r.log)
+		r.raft, err = region.OpenReadReplicaRecovery(r.home.Dir, r.home.Path(datadir.DirFollow), id, copyStore, r.log)
 	}
 
 	if err != nil {
@@ -263,8 +263,8 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 func (r *Recovery) findNodes(join []string) (voters int, err error) {
 	at := r.host.Peerstore()
 	add := func(id peer.ID, name string, votes bool) {
-		if id != r.host.ID() && !slices.ContainsFunc(r.Report.Nodes, func(n RecoveryNode) bool { return n.id == id }) {
-			r.Report.Nodes = append(r.Report.Nodes, RecoveryNode{Name: name, Votes: votes, id: id})
+		if id != r.host.ID() && !slices.ContainsFunc(r.Report.Nodes, func(n NodeReport) bool { return n.id == id }) {
+			r.Report.Nodes = append(r.Report.Nodes, NodeReport{Name: name, Votes: votes, id: id})
 		}
 	}
 
@@ -293,7 +293,7 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 	switch {
 	case !r.home.Votes():
 		r.Report.Survivor = r.home.Identity.Name
-		r.Report.Member = true
+		r.Report.ReadReplica = true
 		r.replaces = active[0].NodeKey
 	case r.Report.Survivor == "":
 		return 0, errors.New("this node is no longer a voter of its region: recover the region on a voter")
@@ -324,13 +324,13 @@ func (r *Recovery) findNodes(join []string) (voters int, err error) {
 func (r *Recovery) fetchEntries(ctx context.Context) {
 	r.Report.Unread = map[string]string{}
 	longest := slices.Clone(r.Report.Nodes)
-	slices.SortStableFunc(longest, func(a, b RecoveryNode) int { return cmp.Compare(b.Entries, a.Entries) })
+	slices.SortStableFunc(longest, func(a, b NodeReport) int { return cmp.Compare(b.Entries, a.Entries) })
 	for _, n := range longest {
 		if n.Entries <= r.machine.Size() {
 			break
 		}
 		if err := r.fetchFrom(ctx, n.id); err != nil {
-			i := slices.IndexFunc(r.Report.Nodes, func(is RecoveryNode) bool { return is.id == n.id })
+			i := slices.IndexFunc(r.Report.Nodes, func(is NodeReport) bool { return is.id == n.id })
 			r.Report.Nodes[i].Error = fmt.Sprintf("its entries from %d on were not copied: %v", r.machine.Size(), err)
 		}
 	}
@@ -487,7 +487,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	if err := r.raft.Install(applied); err != nil {
 		return err
 	}
-	return os.RemoveAll(r.home.Path(datadir.FolderFollow))
+	return os.RemoveAll(r.home.Path(datadir.DirFollow))
 }
 
 // begin appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and

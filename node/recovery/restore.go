@@ -40,7 +40,7 @@ type Restored struct {
 }
 
 // Restore makes a backup the state of a new member. It starts from the newest snapshot, if there is one, and executes
-// the entries after it. The member can then follow its region, or the region can continue with it ([OpenRecovery]). If
+// the entries after it. The member can then follow its region, or the region can continue with it ([Open]). If
 // Restore is interrupted, the next call continues.
 //
 // The document of the home, and each trusted one, must have been in force in the ledger.
@@ -58,11 +58,11 @@ func Restore(
 			"restore into the home of a new member",
 			dir)
 	}
-	if _, err := os.Stat(locked.Path(datadir.FolderFollow)); !errors.Is(err, os.ErrNotExist) {
+	if _, err := os.Stat(locked.Path(datadir.DirFollow)); !errors.Is(err, os.ErrNotExist) {
 		return report, errors.Join(err, fmt.Errorf("restore: %s has a ledger already: restore into a new home", dir))
 	}
 
-	storeDir := locked.Path(datadir.FolderRestoring)
+	storeDir := locked.Path(datadir.DirRestoring)
 	trusted = slices.Concat(trusted, []*federation.Document{locked.Document})
 	if locked.Document != nil && !from.All {
 		start := importer{Backup: from, dir: storeDir, region: locked.Identity.Region, trusted: trusted}
@@ -91,7 +91,7 @@ func Restore(
 	}
 
 	// The state gets its final name only now, so that no node starts with a part of it.
-	if err := os.Rename(storeDir, locked.Path(datadir.FolderFollow)); err != nil {
+	if err := os.Rename(storeDir, locked.Path(datadir.DirFollow)); err != nil {
 		return report, fmt.Errorf("restore: %w", err)
 	}
 	return report, durable.SyncDirs(dir)

@@ -52,11 +52,11 @@ func fsck(t *testing.T, dir string) FsckReport {
 // recoverAndRun continues the region from a home, until its node is ready.
 func recoverAndRun(t *testing.T, dir string, operator client.Sender) {
 	t.Helper()
-	recovery, err := OpenRecovery(t.Context(), RecoveryConfig{Home: dir})
+	recovery, err := Open(t.Context(), Config{DataDir: dir})
 	check.NoError(t, err)
 	check.NoError(t, recovery.Commit(t.Context(), operator), recovery.Close())
 
-	n, err := node.Start(t.Context(), node.Config{Home: dir})
+	n, err := node.Start(t.Context(), node.Config{DataDir: dir})
 	check.NoError(t, err)
 	check.NoError(t, node.AwaitReady(t.Context(), n), n.Close())
 	fsck(t, dir)
@@ -73,7 +73,7 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 
 	newHome := func() string {
 		dir := filepath.Join(t.TempDir(), "a-2")
-		check.NoError(t, setup.NewMember(voter.Document, voter.Operator.Public(), dir))
+		check.NoError(t, setup.NewReadReplica(voter.Document, voter.Operator.Public(), dir))
 		return dir
 	}
 	quiet := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(error) {}}

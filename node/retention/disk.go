@@ -25,9 +25,9 @@ const (
 	blockBytes      = 512 // the unit of st_blocks
 )
 
-// Meter measures the size of a home and its growth. It keeps a week of samples in the home, so a restart loses none.
-// It is safe for concurrent use, but only one goroutine may call Measure.
-type Meter struct {
+// DiskMeter measures the size of a home and its growth. It keeps a week of samples in the home, so a restart loses
+// none. It is safe for concurrent use, but only one goroutine may call Measure.
+type DiskMeter struct {
 	dir     string
 	samples []sample // oldest first; owned by Measure
 
@@ -42,9 +42,9 @@ type sample struct {
 	Bytes int64     `json:"bytes"`
 }
 
-// OpenMeter returns the meter of a home. If the earlier samples cannot be read, it starts without them.
-func OpenMeter(dir string) *Meter {
-	meter := &Meter{dir: dir}
+// OpenDiskMeter returns the meter of a home. If the earlier samples cannot be read, it starts without them.
+func OpenDiskMeter(dir string) *DiskMeter {
+	meter := &DiskMeter{dir: dir}
 	text, err := os.ReadFile(filepath.Join(dir, datadir.FileDisk)) //nolint:gosec // in the node's home
 	if err != nil || json.Unmarshal(text, &meter.samples) != nil {
 		meter.samples = nil
@@ -54,12 +54,12 @@ func OpenMeter(dir string) *Meter {
 
 // Measure adds up the home's files. Growth counts only if the node is ready, because one that catches up writes months
 // in minutes. An error means that the samples were not saved.
-func (m *Meter) Measure(now time.Time, ready bool) (err error) {
+func (m *DiskMeter) Measure(now time.Time, ready bool) (err error) {
 	used := folderBytes(m.dir)
 
 	var growth *int64
 	if ready {
-		growth, err = m.record(sample{now.Round(0), used - folderBytes(filepath.Join(m.dir, datadir.FolderRaft))})
+		growth, err = m.record(sample{now.Round(0), used - folderBytes(filepath.Join(m.dir, datadir.DirRaft))})
 	}
 
 	m.mu.Lock()
@@ -72,7 +72,7 @@ func (m *Meter) Measure(now time.Time, ready bool) (err error) {
 }
 
 // record keeps a sample if one is due. It returns the growth in bytes a day, or nil if it is too early to say.
-func (m *Meter) record(now sample) (growth *int64, err error) {
+func (m *DiskMeter) record(now sample) (growth *int64, err error) {
 	// A clock that was set back leaves samples in the future.
 	m.samples = slices.DeleteFunc(m.samples, func(s sample) bool { return s.At.After(now.At) })
 	for len(m.samples) > 1 && now.At.Sub(m.samples[1].At) >= growthSpan {
@@ -91,7 +91,7 @@ func (m *Meter) record(now sample) (growth *int64, err error) {
 	return growth, err
 }
 
-func (m *Meter) save() error {
+func (m *DiskMeter) save() error {
 	text, err := json.Marshal(m.samples)
 	if err != nil {
 		return err
@@ -100,7 +100,7 @@ func (m *Meter) save() error {
 }
 
 // Used returns the bytes of the home at the last measurement.
-func (m *Meter) Used() int64 {
+func (m *DiskMeter) Used() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.used
@@ -108,7 +108,7 @@ func (m *Meter) Used() int64 {
 
 // Forecast adds use, growth and their consequences to a status that has the free space. growingDays is
 // [Progress.GrowingDays].
-func (m *Meter) Forecast(disk *wire.DiskStatus, now time.Time, growingDays int) {
+func (m *DiskMeter) Forecast(disk *wire.DiskStatus, now time.Time, growingDays int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 

@@ -21,14 +21,14 @@ func TestGrowthSurvivesARestart(t *testing.T) {
 	_, _ = rand.Read(data)
 
 	err := errors.Join(
-		OpenMeter(dir).Measure(newYear().Add(-day), false),
-		OpenMeter(dir).Measure(newYear(), true),
+		OpenDiskMeter(dir).Measure(newYear().Add(-day), false),
+		OpenDiskMeter(dir).Measure(newYear(), true),
 		os.WriteFile(filepath.Join(dir, "segment"), data, 0o600),
 		os.Link(filepath.Join(dir, "segment"), filepath.Join(dir, "link")),
-		os.Mkdir(filepath.Join(dir, datadir.FolderRaft), 0o700),
-		os.WriteFile(filepath.Join(dir, datadir.FolderRaft, "log"), data, 0o600),
+		os.Mkdir(filepath.Join(dir, datadir.DirRaft), 0o700),
+		os.WriteFile(filepath.Join(dir, datadir.DirRaft, "log"), data, 0o600),
 	)
-	meter := OpenMeter(dir)
+	meter := OpenDiskMeter(dir)
 	if err := errors.Join(err, meter.Measure(newYear().Add(day/4), true)); err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func TestGrowthSurvivesARestart(t *testing.T) {
 }
 
 func TestGrowthIsThatOfAWeek(t *testing.T) {
-	meter := OpenMeter(t.TempDir())
+	meter := OpenDiskMeter(t.TempDir())
 	var growth *int64
 	for half := range int64(40) {
 		// It grows for ten days, and is then cut once a day.
@@ -69,7 +69,7 @@ func TestForecast(t *testing.T) {
 		"a byte a day":    {1, 0, 0, ""},
 	} {
 		disk := wire.DiskStatus{FreeBytes: 12e6, MinBytes: 2e6}
-		(&Meter{used: 5e6, growth: &c.growth}).Forecast(&disk, newYear(), c.growingDays)
+		(&DiskMeter{used: 5e6, growth: &c.growth}).Forecast(&disk, newYear(), c.growingDays)
 		if disk.SteadyBytes != c.steady || disk.FullOn != c.fullOn {
 			t.Errorf("%s: got %+v, want %d and %q", name, disk, c.steady, c.fullOn)
 		}
@@ -86,7 +86,7 @@ func FuzzSamples(f *testing.F) {
 			t.Fatal(err)
 		}
 
-		meter := OpenMeter(dir)
+		meter := OpenDiskMeter(dir)
 		before := len(meter.samples)
 		_ = meter.Measure(newYear(), true) // not every time that can be read can be written
 		meter.Forecast(&wire.DiskStatus{FreeBytes: 1 << 40}, newYear(), 1)

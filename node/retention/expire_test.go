@@ -176,7 +176,7 @@ func TestWhatPeersHavePrunedStaysUntilItExpiresAndIsArchived(t *testing.T) {
 	live := rig.follow(pruned)
 	live.Archived = func(_ context.Context, from, _ int64) (int64, error) { return from, lacking }
 	live.TrimIndex = func(context.Context, int64) error { return nil }
-	live.TrimTexts = func(_ context.Context, first int64) error {
+	live.TrimAttachments = func(_ context.Context, first int64) error {
 		trimmed = append(trimmed, first)
 		return nil
 	}

@@ -223,7 +223,7 @@ func TestKeepOnAnIdleVoterFreesSpace(t *testing.T) {
 
 	// Packing shrinks the store too, so look for the files with which the series begin.
 	oldestFiles := func() (count int) {
-		_ = filepath.WalkDir(filepath.Join(v.DataDir(), datadir.FolderState), func(path string, _ fs.DirEntry, _ error) error {
+		_ = filepath.WalkDir(filepath.Join(v.DataDir(), datadir.DirState), func(path string, _ fs.DirEntry, _ error) error {
 			count += strings.Count(path, "000000000000000-")
 			return nil
 		})
@@ -243,8 +243,8 @@ func TestACopyOfTheLiveLedgerDoesNotStayAside(t *testing.T) {
 	v.pass(1)
 	v.must(v.Down())
 
-	aside := filepath.Join(v.DataDir(), datadir.FolderSetAside)
-	v.must(os.CopyFS(filepath.Join(aside, "a@copy"), os.DirFS(filepath.Join(v.DataDir(), datadir.FolderState))))
+	aside := filepath.Join(v.DataDir(), datadir.DirSetAside)
+	v.must(os.CopyFS(filepath.Join(aside, "a@copy"), os.DirFS(filepath.Join(v.DataDir(), datadir.DirState))))
 	v.must(os.Mkdir(filepath.Join(aside, "a@damaged"), 0o700))
 	v.must(v.Up(t.Context()))
 	v.pass(1)
@@ -319,7 +319,7 @@ func TestKeepCoversMirrors(t *testing.T) {
 	clock := &nodetest.Clock{Env: node.OSEnv()}
 	must := voter{t: t}.must
 	start := func(region string, keep retention.Keep, join ...string) *node.Node {
-		cfg := node.Config{Home: fed.DataDir(t, region, 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Env: clock}
+		cfg := node.Config{DataDir: fed.DataDir(t, region, 0), Listen: []string{"/ip4/127.0.0.1/tcp/0"}, Join: join, Env: clock}
 		cfg.Raft.SealInterval = 20 * time.Millisecond
 		keeps(keep, retention.NoArchive)(&cfg)
 		n, err := node.Start(t.Context(), cfg)

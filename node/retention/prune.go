@@ -42,9 +42,9 @@ type Ledger struct {
 	FindArchive func(ctx context.Context) error
 	// Archived is the [Hold.Reached] of the archive, for the stores that are set aside. It is nil if none is needed.
 	Archived func(ctx context.Context, from, to int64) (int64, error)
-	// TrimIndex and TrimTexts delete what the node keeps beside the entries before first. They must be idempotent, and
-	// may both be nil.
-	TrimIndex, TrimTexts func(ctx context.Context, first int64) error
+	// TrimIndex and TrimAttachments delete what the node keeps beside the entries before first. They must be
+	// idempotent, and may both be nil.
+	TrimIndex, TrimAttachments func(ctx context.Context, first int64) error
 }
 
 // Hold is something that must have entries before they are deleted.
@@ -252,7 +252,7 @@ func (l *Ledger) cut(ctx context.Context, before, deletable int64) error {
 
 	// A snapshot from the leader can move the first entry beyond what this node may delete. The texts then stay.
 	gone := min(first, before)
-	return errors.Join(l.TrimIndex(ctx, gone), l.TrimTexts(ctx, min(gone, deletable)))
+	return errors.Join(l.TrimIndex(ctx, gone), l.TrimAttachments(ctx, min(gone, deletable)))
 }
 
 func (p *Pruner) noteStep(began time.Time) {

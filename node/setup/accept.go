@@ -45,7 +45,7 @@ func requested(request *wire.Grant) (*federation.Region, error) {
 }
 
 // Plan returns the document that would follow from accepting all requests, or why one of them cannot be accepted.
-func (a *Acceptor) Plan(doc *federation.Document, requests []wire.Grant) (*federation.Document, error) {
+func (a *RegionAcceptor) Plan(doc *federation.Document, requests []wire.Grant) (*federation.Document, error) {
 	for i := range requests {
 		region, err := requested(&requests[i])
 		if err == nil && listedIn(doc, region) == nil {
@@ -59,7 +59,7 @@ func (a *Acceptor) Plan(doc *federation.Document, requests []wire.Grant) (*feder
 }
 
 // withRegion returns the next version of a document. Every operator gets the same one, and so can continue with it.
-func (a *Acceptor) withRegion(was *federation.Document, region federation.Region) (*federation.Document, error) {
+func (a *RegionAcceptor) withRegion(was *federation.Document, region federation.Region) (*federation.Document, error) {
 	_, taken := was.Region(region.Name)
 	if taken && a.Replace != region.Name {
 		return nil, fmt.Errorf("the federation has a region %s with other keys: revoke this request, "+
@@ -88,17 +88,18 @@ type Proposal struct {
 	Others  []string `json:"others"` // the regions that can give them
 }
 
-// Acceptor adds waiting regions to a federation. It keeps nothing that the ledger lacks, so another one can continue.
-type Acceptor struct {
+// RegionAcceptor adds waiting regions to a federation. It keeps nothing that the ledger lacks, so another one can
+// continue.
+type RegionAcceptor struct {
 	Operator *operate.Operator
 	Replace  string // a region whose place a newcomer of the same name may take, with a new ledger
 
-	Reach    func(ctx context.Context, id peer.ID, addresses []string) (string, error) // [p2p.Probe]
-	Note     func(format string, args ...any)                                          // says what it waits for
+	Probe    func(ctx context.Context, id peer.ID, addresses []string) (string, error) // [p2p.Probe]
+	Logf     func(format string, args ...any)                                          // says what it waits for
 	Proposed func(Proposal)                                                            // once for each document
 }
 
-// newcomer is a region that an [Acceptor] is adding.
+// newcomer is a region that an [RegionAcceptor] is adding.
 type newcomer struct {
 	request  string // the name of its grant
 	region   *federation.Region
@@ -109,13 +110,13 @@ type newcomer struct {
 // Accept proposes a region, and returns the document in force once that lists it and has a certificate. It waits for
 // the newcomer, for other regions' operators and for certificates until the context ends. It has the errors of
 // [operate.Operator.Do], and fails if the request ends or its name is taken.
-func (a *Acceptor) Accept(ctx context.Context, request *wire.Grant) (*federation.Document, error) {
+func (a *RegionAcceptor) Accept(ctx context.Context, request *wire.Grant) (*federation.Document, error) {
 	region, err := requested(request)
 	if err != nil {
 		return nil, err
 	}
 
-	who := &newcomer{request: request.Name, region: region, note: withoutRepeats(a.Note)}
+	who := &newcomer{request: request.Name, region: region, note: withoutRepeats(a.Logf)}
 	for {
 		doc, own, err := operate.ActiveDocument(ctx, a.Operator.Client)
 		if err != nil {
@@ -149,7 +150,7 @@ func (a *Acceptor) Accept(ctx context.Context, request *wire.Grant) (*federation
 }
 
 // hasCertificate reports whether a quorum of a document's regions has signed this region's newest certificate.
-func (a *Acceptor) hasCertificate(ctx context.Context, doc *federation.Document) (bool, error) {
+func (a *RegionAcceptor) hasCertificate(ctx context.Context, doc *federation.Document) (bool, error) {
 	status, err := a.Operator.Client.Status(ctx)
 	if err != nil {
 		return false, err
@@ -166,7 +167,7 @@ func (a *Acceptor) hasCertificate(ctx context.Context, doc *federation.Document)
 }
 
 // advance proposes the region if it answers, unless the operator's own region has approved that document already.
-func (a *Acceptor) advance(ctx context.Context, was *federation.Document, own string, who *newcomer) error {
+func (a *RegionAcceptor) advance(ctx context.Context, was *federation.Document, own string, who *newcomer) error {
 	region := who.region
 	if region.Name == own {
 		return fmt.Errorf("%s asks for the name of your own region: revoke the request", who.request)
@@ -217,7 +218,7 @@ func (a *Acceptor) advance(ctx context.Context, was *federation.Document, own st
 }
 
 // isReady reports whether the region's server answers. It fails if the request no longer waits with the same keys.
-func (a *Acceptor) isReady(ctx context.Context, who *newcomer) (bool, error) {
+func (a *RegionAcceptor) isReady(ctx context.Context, who *newcomer) (bool, error) {
 	region := who.region
 	request, err := a.Operator.Client.Grant(ctx, who.request)
 	if err != nil {
@@ -233,7 +234,7 @@ func (a *Acceptor) isReady(ctx context.Context, who *newcomer) (bool, error) {
 	}
 
 	server := region.Voters[0]
-	_, unreachable := a.Reach(ctx, p2p.PeerID(server.NodeKey), server.Addresses)
+	_, unreachable := a.Probe(ctx, p2p.PeerID(server.NodeKey), server.Addresses)
 	if unreachable != nil {
 		who.note("Waiting for the server of %s. It must run, and this machine must reach it at %s.",
 			region.Name, strings.Join(server.Addresses, " or "))

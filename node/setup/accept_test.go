@@ -71,7 +71,7 @@ func (w *world) reach(ctx context.Context, id peer.ID, addresses []string) (stri
 // accept does what `bizra access accept` does.
 func (w *world) accept(operator *operate.Operator, replace string, orgs ...*organization) (job, chan Proposal) {
 	proposals := make(chan Proposal, 16)
-	acceptor := &Acceptor{Operator: operator, Replace: replace, Reach: w.reach, Note: w.t.Logf}
+	acceptor := &RegionAcceptor{Operator: operator, Replace: replace, Probe: w.reach, Logf: w.t.Logf}
 	acceptor.Proposed = func(p Proposal) { proposals <- p }
 	return w.run(func(ctx context.Context) error {
 		for _, org := range orgs {
@@ -206,13 +206,13 @@ func TestRegionRefusesAnOperatorOfItsProposer(t *testing.T) {
 		eu, invited := w.federation(1)
 		us, was := w.apply("us", invited, eu), w.inForce(eu)
 		us.request.Keys["recovery"] = federation.Key(newTestKey().Public()).String()
-		next, err := new(Acceptor).Plan(was, []wire.Grant{us.request})
+		next, err := new(RegionAcceptor).Plan(was, []wire.Grant{us.request})
 		w.must(err)
 		_, err = eu.Propose(t.Context(), was, next)
 		w.must(err)
 
 		w.fails("the server", receive(w, "the end of the server", us.server.result), "other keys")
 		_, err = datadir.Open(us.server.Dir)
-		check.ErrorIs(t, err, datadir.ErrNoHome)
+		check.ErrorIs(t, err, datadir.ErrNotDataDir)
 	})
 }

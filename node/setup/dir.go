@@ -18,15 +18,15 @@ func filesIn(dir string) ([]fs.DirEntry, error) {
 	return slices.DeleteFunc(files, func(f fs.DirEntry) bool { return f.Name() == "lost+found" }), err
 }
 
-// IsUnused reports whether a folder is missing or empty.
-func IsUnused(dir string) bool {
+// IsEmptyDir reports whether a folder is missing or empty.
+func IsEmptyDir(dir string) bool {
 	files, err := filesIn(dir)
 	empty := err == nil && len(files) == 0
 	return errors.Is(err, fs.ErrNotExist) || empty
 }
 
-// FolderName returns the name of a folder, also of ".".
-func FolderName(dir string) string {
+// DirName returns the name of a folder, also of ".".
+func DirName(dir string) string {
 	if absolute, err := filepath.Abs(dir); err == nil {
 		dir = absolute
 	}
@@ -54,7 +54,7 @@ func fillNewDir(dir string, fill func() error) error {
 }
 
 func fillEmptyDir(dir string, fill func() error) error {
-	if !IsUnused(dir) {
+	if !IsEmptyDir(dir) {
 		return fmt.Errorf("%s exists already: name a new folder or an empty one, because keys are never overwritten",
 			dir)
 	}

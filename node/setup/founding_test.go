@@ -28,7 +28,7 @@ func TestFirstLoginFoundsAClosedFederation(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		first, owner := w.machine("acme/eu", nil).start(), w.admin()
 		line := first.line()
-		if info, err := os.Stat(filepath.Join(first.Dir, datadir.FileLoginLine)); err != nil || info.Mode() != 0o600 {
+		if info, err := os.Stat(filepath.Join(first.Dir, datadir.FileFirstLogin)); err != nil || info.Mode() != 0o600 {
 			t.Errorf("the file with the line: %v, %v, want a private file", info, err)
 		}
 
@@ -44,16 +44,16 @@ func TestFirstLoginFoundsAClosedFederation(t *testing.T) {
 		}
 
 		first.stop()
-		_, err = Wait(t.Context(), first.WaitConfig)
+		_, err = AwaitBootstrap(t.Context(), first.BootstrapConfig)
 		w.must(err)
-		for _, name := range []string{datadir.FileFounding, datadir.FileLoginLine, datadir.FileBootstrap} {
+		for _, name := range []string{datadir.FileBootstrapProgress, datadir.FileFirstLogin, datadir.FileBootstrap} {
 			if exists(filepath.Join(first.Dir, name)) {
 				t.Errorf("after a restart the home has %s, with which it could begin again", name)
 			}
 		}
 
 		first.Name.Region = "us"
-		_, err = Wait(t.Context(), first.WaitConfig)
+		_, err = AwaitBootstrap(t.Context(), first.BootstrapConfig)
 		w.fails("--init with another name", err, "has a node of acme/eu")
 		w.fails("a second acme", owner.login(w.machine("acme/us", nil).start().line()), "bizra invite region")
 	})
@@ -74,7 +74,7 @@ func TestFirstLineLastsAnHour(t *testing.T) {
 		w.fails("a login after an hour", owner.login(old), "has expired")
 		owner.checkEmpty()
 
-		fresh, err := connect.ReadInvitation(filepath.Join(first.Dir, datadir.FileLoginLine))
+		fresh, err := connect.ReadInvitation(filepath.Join(first.Dir, datadir.FileFirstLogin))
 		w.must(err)
 		w.must(owner.login(fresh))
 	})
@@ -82,7 +82,7 @@ func TestFirstLineLastsAnHour(t *testing.T) {
 
 func TestFoundingFailsAtEachWrite(t *testing.T) {
 	for _, file := range []string{
-		datadir.FileFounding, datadir.FileLogKey, datadir.FileCosignKey, datadir.FileDocument, datadir.FileBootstrap, datadir.FileNode,
+		datadir.FileBootstrapProgress, datadir.FileLogKey, datadir.FileCosignKey, datadir.FileDocument, datadir.FileBootstrap, datadir.FileNode,
 	} {
 		t.Run(file, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
@@ -95,13 +95,13 @@ func TestFoundingFailsAtEachWrite(t *testing.T) {
 				w.fails("the login", owner.login(line), "has not finished")
 				first.stop()
 				_, err := datadir.Open(first.Dir)
-				check.ErrorIs(t, err, datadir.ErrNoHome)
+				check.ErrorIs(t, err, datadir.ErrNotDataDir)
 
 				// A crash would leave half a file. The line expires meanwhile.
 				w.must(errors.Join(os.RemoveAll(temporary), os.WriteFile(temporary, []byte("half"), 0o600)))
 				<-time.After(2 * lineLifetime)
 				first.start()
-				if file == datadir.FileFounding {
+				if file == datadir.FileBootstrapProgress {
 					line = first.line()
 				}
 
@@ -153,7 +153,7 @@ func TestKeysOfAHalfWipedServerFoundNothing(t *testing.T) {
 		first := w.machine("acme/eu", nil).start()
 		w.must(w.admin().login(first.line()))
 		first.wipe(datadir.FileNodeKey, datadir.FileLogKey, datadir.FileCosignKey, datadir.FileDocument)
-		check.ErrorIs(t, receive(w, "the end of the server", first.start().result), datadir.ErrNoHome)
+		check.ErrorIs(t, receive(w, "the end of the server", first.start().result), datadir.ErrNotDataDir)
 	})
 }
 
@@ -202,7 +202,7 @@ func TestFalseServerGetsNoSecret(t *testing.T) {
 	defer p2p.Serve(impostor, p2p.NewAccess(p2p.AccessConfig{}), p2p.ProtocolBootstrap, p2p.Limits{}, steal).Close()
 
 	address := fmt.Sprintf("%s/p2p/%v", impostor.Addrs()[0], p2p.PeerID(newTestKey().Public()))
-	founder := Founder{Line: &connect.Invitation{Addresses: []string{address}}, NewHost: p2p.NewHost}
+	founder := Bootstrapper{Invitation: &connect.Invitation{Addresses: []string{address}}, NewHost: p2p.NewHost}
 	founder.Store = login.Store(t.TempDir())
 	if _, err := founder.Login(t.Context()); err == nil || !strings.Contains(err.Error(), "cannot reach the server") {
 		t.Errorf("a login at a false server: %v, want that it cannot reach the true one", err)
@@ -231,7 +231,7 @@ func TestLoginRefusesAnotherDocument(t *testing.T) {
 		"name":         func(d *federation.Document, _ *federation.Region) { d.Name = "other" },
 		"rules":        func(d *federation.Document, _ *federation.Region) { d.Constitution.Limits.OpenRegistration = true },
 	} {
-		founder := Founder{Line: &connect.Invitation{Federation: "acme", Region: "eu"}, serverKey: federation.Key{6}}
+		founder := Bootstrapper{Invitation: &connect.Invitation{Federation: "acme", Region: "eu"}, serverKey: federation.Key{6}}
 		req := validRequest(t, federation.Key{1})
 		keys := keyringOf(req.Consents, federation.Key{4}, federation.Key{5})
 		doc, err := firstDocument("acme", req.Constitution, keys.region("eu", founder.serverKey, nil))

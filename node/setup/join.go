@@ -31,10 +31,10 @@ const (
 
 // JoinConfig configures [Join].
 type JoinConfig struct {
-	// Line is an invitation for a member or a voter. Without one, the node asks for open membership.
-	Line      *connect.Invitation
-	Addresses []string  // with /p2p/ID; those of the line, if there is one
-	Pin       *[32]byte // digest that the document must have without a line; may be nil
+	// Invitation is an invitation for a member or a voter. Without one, the node asks for open membership.
+	Invitation *connect.Invitation
+	Addresses  []string  // with /p2p/ID; those of the line, if there is one
+	Pin        *[32]byte // digest that the document must have without a line; may be nil
 
 	// Listen and Announce are the node's options. A future voter reports the resulting addresses.
 	Listen, Announce []string
@@ -45,11 +45,11 @@ type JoinConfig struct {
 	Log     *slog.Logger
 }
 
-// InDefaultHome calls use with a home below root that the same options find again. With a line, that is the home of
-// this machine's server. Otherwise the first address has several, and InDefaultHome takes the next one as long as use
-// returns [datadir.ErrInUse].
-func InDefaultHome(root string, cfg JoinConfig, use func(dir string) error) error {
-	if cfg.Line != nil {
+// InDefaultDataDir calls use with a home below root that the same options find again. With a line, that is the home of
+// this machine's server. Otherwise the first address has several, and InDefaultDataDir takes the next one as long as
+// use returns [datadir.ErrInUse].
+func InDefaultDataDir(root string, cfg JoinConfig, use func(dir string) error) error {
+	if cfg.Invitation != nil {
 		return use(datadir.Default(root))
 	}
 
@@ -69,8 +69,8 @@ func InDefaultHome(root string, cfg JoinConfig, use func(dir string) error) erro
 		homesMax, root)
 }
 
-// Running returns a home of [InDefaultHome] with which a node runs, or "".
-func Running(root string) string {
+// RunningDataDir returns a home of [InDefaultDataDir] with which a node runs, or "".
+func RunningDataDir(root string) string {
 	homes, _ := os.ReadDir(root) // there is none until a node has joined
 	for _, h := range homes {
 		dir := filepath.Join(root, h.Name())
@@ -105,7 +105,7 @@ func Join(ctx context.Context, dir string, cfg JoinConfig) (err error) {
 
 type applicant struct {
 	JoinConfig
-	home    *datadir.Home
+	home    *datadir.DataDir
 	host    host.Host
 	keepKey bool // the ledger may give it a role
 }
@@ -113,14 +113,14 @@ type applicant struct {
 func (a *applicant) hasHome() bool { return a.home.Identity.Role != "" }
 
 // invitation returns the public key of the line.
-func (a *applicant) invitation() string { return federation.Key(a.Line.Key().Public()).String() }
+func (a *applicant) invitation() string { return federation.Key(a.Invitation.Key().Public()).String() }
 
 // isSettled reports whether the home can start without a question to the region.
 func (a *applicant) isSettled() bool {
 	switch {
 	case !a.hasHome():
 		return false
-	case a.Line != nil:
+	case a.Invitation != nil:
 		return a.home.Identity.Invitation == a.invitation()
 	default:
 		return !a.home.Identity.Enrolled || a.home.Votes()
@@ -130,7 +130,7 @@ func (a *applicant) isSettled() bool {
 func (a *applicant) run(ctx context.Context) (err error) {
 	// A future voter listens now, so that a port in use is an error before the invitation is spent.
 	cfg := p2p.Config{Key: a.home.NodeKey}
-	if a.Line != nil && a.Line.Role == grant.Voter {
+	if a.Invitation != nil && a.Invitation.Role == grant.Voter {
 		cfg.Listen = a.Listen
 		cfg.Announce = a.Announce
 	}
@@ -145,13 +145,13 @@ func (a *applicant) run(ctx context.Context) (err error) {
 
 	hasJoined := a.home.Identity.Enrolled || a.home.Votes()
 	switch {
-	case hasJoined && a.Line != nil:
+	case hasJoined && a.Invitation != nil:
 		a.Log.Warn("this node has joined already, and does not use the new invitation; "+
 			"to join as a new node, name an empty folder with --data-dir", "data_dir", a.home.Dir)
 		return nil
 	case hasJoined:
 		return nil
-	case a.Line != nil:
+	case a.Invitation != nil:
 		return a.useLine(ctx)
 	default:
 		return a.askOpenly(ctx)
@@ -166,9 +166,9 @@ func (a *applicant) checkFederation(ctx context.Context) error {
 	if own == nil {
 		return nil
 	}
-	if a.Line != nil && (a.Line.Federation != own.Name || a.Line.Region != a.home.Identity.Region) {
+	if a.Invitation != nil && (a.Invitation.Federation != own.Name || a.Invitation.Region != a.home.Identity.Region) {
 		return fmt.Errorf("%s belongs to %s/%s, and the invitation is for %s/%s: name a new folder with --data-dir",
-			a.home.Dir, own.Name, a.home.Identity.Region, a.Line.Federation, a.Line.Region)
+			a.home.Dir, own.Name, a.home.Identity.Region, a.Invitation.Federation, a.Invitation.Region)
 	}
 
 	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Once: true, Logger: a.Log})
@@ -196,26 +196,26 @@ func (a *applicant) useLine(ctx context.Context) error {
 		}
 	}
 
-	who := newIdentity(admission.AccessStatus, a.Line.Region)
+	who := newIdentity(admission.AccessStatus, a.Invitation.Region)
 	who.Invitation = a.invitation()
-	a.Log.Info("joined "+a.Line.Federation+"/"+a.Line.Region, "name", who.Name, "data_dir", a.home.Dir)
+	a.Log.Info("joined "+a.Invitation.Federation+"/"+a.Invitation.Region, "name", who.Name, "data_dir", a.home.Dir)
 
 	// A restored home keeps its document, and gets the later ones from the ledger. A new one trusts no document
 	// that a voter alone could have made.
-	return a.home.SaveMember(who, cmp.Or(a.home.Document, admission.Finder.SignedDocument()))
+	return a.home.SaveReadReplica(who, cmp.Or(a.home.Document, admission.Finder.SignedDocument()))
 }
 
 // redeem uses the line. A first attempt ends if nobody answers, because a person may have pasted a wrong line. A node
 // that was restarted while it waited goes on waiting.
 func (a *applicant) redeem(ctx context.Context) (*connect.Enrollment, error) {
 	who := grant.Invitee{Key: a.home.NodeKey}
-	if a.Line.Role == grant.Voter {
+	if a.Invitation.Role == grant.Voter {
 		who.Addresses = reportable(p2p.OwnAddresses(a.host))
 	}
 
 	resumes := a.keepKey && !a.hasHome()
 	for {
-		admission, err := connect.Redeem(ctx, a.host, a.Line, who)
+		admission, err := connect.Redeem(ctx, a.host, a.Invitation, who)
 		undecided := errors.Is(err, connect.ErrUndecided)
 		a.keepKey = a.keepKey || undecided
 		if resumes && errors.Is(err, connect.ErrRefused) {
@@ -263,7 +263,7 @@ func (a *applicant) askOpenly(ctx context.Context) error {
 
 		a.keepKey = true
 		if err == nil {
-			return a.home.SaveMember(newIdentity(answer.Status, joined.Region), joined.Document)
+			return a.home.SaveReadReplica(newIdentity(answer.Status, joined.Region), joined.Document)
 		}
 
 		a.Log.Warn("not joined yet; trying again", "error", err)
@@ -278,7 +278,7 @@ func newIdentity(standing p2p.AccessStatus, region string) datadir.Identity {
 		Version:  1,
 		Name:     standing.Name,
 		Region:   region,
-		Role:     datadir.RoleMember,
+		Role:     datadir.RoleReadReplica,
 		Enrolled: true,
 		Leased:   standing.Leased,
 	}

@@ -118,29 +118,29 @@ func (w *world) run(do func(context.Context) error) job {
 // machine does what `bizra node --init` does.
 type machine struct {
 	job
-	WaitConfig
+	BootstrapConfig
 
 	w       *world
-	notices chan Notice
+	notices chan BootstrapNotice
 }
 
 func (w *world) machine(name string, invited *connect.Invitation) *machine {
 	parsed, err := ParseName(name)
 	w.must(err)
-	cfg := WaitConfig{Name: parsed, Invitation: invited, NewHost: w.NewHost, Log: slog.New(slog.DiscardHandler)}
+	cfg := BootstrapConfig{Name: parsed, Invitation: invited, NewHost: w.NewHost, Log: slog.New(slog.DiscardHandler)}
 	cfg.Dir = filepath.Join(w.t.TempDir(), "data")
-	return &machine{WaitConfig: cfg, w: w}
+	return &machine{BootstrapConfig: cfg, w: w}
 }
 
 func (m *machine) start() *machine {
-	m.notices = make(chan Notice, 16)
-	m.Notify = func(n Notice) { m.notices <- n }
+	m.notices = make(chan BootstrapNotice, 16)
+	m.Notify = func(n BootstrapNotice) { m.notices <- n }
 	m.job = m.w.run(func(ctx context.Context) error {
-		if _, err := Wait(ctx, m.WaitConfig); err != nil {
+		if _, err := AwaitBootstrap(ctx, m.BootstrapConfig); err != nil {
 			return err
 		}
 
-		cfg := node.Config{Home: m.Dir, Env: m.w, HTTP: node.HTTPInMemory}
+		cfg := node.Config{DataDir: m.Dir, Env: m.w, HTTP: node.HTTPInMemory}
 		cfg.Raft.DiskFreeMin = -1
 		cfg.Raft.OpenLog = func(dir string) (region.LogBacking, error) {
 			return memoryLog{raft.NewInmemStore()}, os.MkdirAll(dir, 0o700)
@@ -157,7 +157,7 @@ func (m *machine) start() *machine {
 
 func (m *machine) line() *connect.Invitation {
 	m.w.t.Helper()
-	line, err := connect.ParseInvitation(receive(m.w, "a line", m.notices).Line)
+	line, err := connect.ParseInvitation(receive(m.w, "a line", m.notices).Invitation)
 	m.w.must(err)
 	return line
 }
@@ -177,11 +177,11 @@ func (w *world) admin() *admin {
 }
 
 func (a *admin) begin(line *connect.Invitation) job {
-	founder := &Founder{
-		Line:    line,
-		Store:   a.store,
-		NewHost: a.w.NewHost,
-		Waiting: func(fingerprint, _ string) { a.fingerprints <- fingerprint },
+	founder := &Bootstrapper{
+		Invitation: line,
+		Store:      a.store,
+		NewHost:    a.w.NewHost,
+		Waiting:    func(fingerprint, _ string) { a.fingerprints <- fingerprint },
 		Begin: func(req login.Request) (*login.Context, error) {
 			req.OperatorKey = a.keyFile
 			return a.store.Begin(req)

@@ -118,7 +118,7 @@ func (s *server) ask(ctx context.Context, first *claim) error {
 		return err
 	}
 
-	s.Notify(Notice{Name: s.Name, Fingerprint: Fingerprint(s.region(first))})
+	s.Notify(BootstrapNotice{Name: s.Name, Fingerprint: Fingerprint(s.region(first))})
 	return admission.AwaitAccepted(ctx)
 }
 

@@ -38,22 +38,22 @@ const (
 	requestsMax       = 64 // at one time
 )
 
-// WaitConfig configures [Wait].
-type WaitConfig struct {
+// BootstrapConfig configures [AwaitBootstrap].
+type BootstrapConfig struct {
 	Dir        string // the data directory
 	Name       Name
 	Invitation *connect.Invitation // for a region that joins a federation; nil for the first one
 	Host       p2p.Config          // without Key
 	NewHost    func(p2p.Config) (host.Host, error)
-	Notify     func(Notice)
+	Notify     func(BootstrapNotice)
 	Log        *slog.Logger
 }
 
-// Notice says what a server waits for. It has either a line or a fingerprint.
-type Notice struct {
+// BootstrapNotice says what a server waits for. It has either a line or a fingerprint.
+type BootstrapNotice struct {
 	Name
 
-	Line        string    `json:"line,omitempty"` // for `bizra login`; secret
+	Invitation  string    `json:"line,omitempty"` // for `bizra login`; secret
 	File        string    `json:"file,omitempty"` // has the line too
 	Expires     time.Time `json:"expires,omitzero"`
 	Addresses   []string  `json:"addresses,omitempty"`
@@ -84,9 +84,9 @@ func (c *claim) cosignKey() *pci.PrivateKey { return pci.NewKeyFromSeed(c.Cosign
 
 // server is a node without a region.
 type server struct {
-	WaitConfig
+	BootstrapConfig
 
-	home    *datadir.Home
+	home    *datadir.DataDir
 	host    host.Host
 	claimed chan struct{} // closed when a login has set record.Claim
 
@@ -95,13 +95,13 @@ type server struct {
 	refusal error // of the federation, for the login
 }
 
-// Wait makes a data directory the home of a new region's first voter. It returns when an operator has logged in and, if
-// there is an invitation, the federation has adopted the region. If the directory is a home of that region already, it
-// returns at once.
+// AwaitBootstrap makes a data directory the home of a new region's first voter. It returns when an operator has logged
+// in and, if there is an invitation, the federation has adopted the region. If the directory is a home of that region
+// already, it returns at once.
 //
 // listen has the addresses at which the login expects the node, with the ports that the system chose. The error matches
 // [connect.ErrRefused] if the federation refuses the region.
-func Wait(ctx context.Context, cfg WaitConfig) (listen []string, err error) {
+func AwaitBootstrap(ctx context.Context, cfg BootstrapConfig) (listen []string, err error) {
 	if err := cfg.completeName(); err != nil {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func Wait(ctx context.Context, cfg WaitConfig) (listen []string, err error) {
 	}
 	defer func() { err = errors.Join(datadir.WithAdvice(cfg.Dir, err), locked.Unlock()) }()
 
-	srv := &server{WaitConfig: cfg, home: locked, claimed: make(chan struct{})}
+	srv := &server{BootstrapConfig: cfg, home: locked, claimed: make(chan struct{})}
 	if err := srv.checkName(); err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func Wait(ctx context.Context, cfg WaitConfig) (listen []string, err error) {
 }
 
 // completeName takes the federation from the invitation, and refuses a name with which no region can begin.
-func (c *WaitConfig) completeName() error {
+func (c *BootstrapConfig) completeName() error {
 	if line := c.Invitation; line != nil {
 		c.Name.Federation = cmp.Or(c.Name.Federation, line.Federation)
 		if c.Name.Federation != line.Federation {
@@ -171,12 +171,12 @@ func (s *server) load() error {
 		wanted.Invitation = s.Invitation.Key().Public()
 	}
 
-	text, err := os.ReadFile(s.home.Path(datadir.FileFounding))
+	text, err := os.ReadFile(s.home.Path(datadir.FileBootstrapProgress))
 	if err == nil {
 		err = json.Unmarshal(text, &s.record)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("read %s: %w", s.home.Path(datadir.FileFounding), err)
+		return fmt.Errorf("read %s: %w", s.home.Path(datadir.FileBootstrapProgress), err)
 	}
 
 	switch {
@@ -198,7 +198,7 @@ func (s *server) save(next record) error {
 	if err != nil {
 		return err
 	}
-	if err := durable.Replace(s.home.Path(datadir.FileFounding), text); err != nil {
+	if err := durable.Replace(s.home.Path(datadir.FileBootstrapProgress), text); err != nil {
 		return err
 	}
 
@@ -208,8 +208,8 @@ func (s *server) save(next record) error {
 
 func (s *server) forget() error {
 	return errors.Join(
-		durable.RemoveIfExists(s.home.Path(datadir.FileLoginLine)),
-		durable.RemoveIfExists(s.home.Path(datadir.FileFounding)),
+		durable.RemoveIfExists(s.home.Path(datadir.FileFirstLogin)),
+		durable.RemoveIfExists(s.home.Path(datadir.FileBootstrapProgress)),
 		durable.SyncDirs(s.Dir))
 }
 
@@ -258,7 +258,7 @@ func (s *server) found(ctx context.Context) (listen []string, err error) {
 	for _, address := range s.host.Network().ListenAddresses() {
 		listen = append(listen, address.String())
 	}
-	return listen, s.home.SaveFounder(doc, s.Name.Region, first.logKey(), first.cosignKey())
+	return listen, s.home.SaveInitialVoter(doc, s.Name.Region, first.logKey(), first.cosignKey())
 }
 
 func (s *server) region(c *claim) *federation.Region {
@@ -339,12 +339,14 @@ func (s *server) offer(now *record) error {
 		line.Addresses = append(line.Addresses, address+"/p2p/"+s.host.ID().String())
 	}
 
-	file := s.home.Path(datadir.FileLoginLine)
+	file := s.home.Path(datadir.FileFirstLogin)
 	if err := durable.Replace(file, []byte(line.String()+"\n")); err != nil {
 		return err
 	}
 
-	s.Notify(Notice{Name: s.Name, Line: line.String(), File: file, Expires: now.Expires, Addresses: addresses})
+	s.Notify(BootstrapNotice{
+		Name: s.Name, Invitation: line.String(), File: file, Expires: now.Expires, Addresses: addresses,
+	})
 	return nil
 }
 
@@ -364,7 +366,7 @@ func (s *server) handle(_ context.Context, from peer.ID, req *request) (*respons
 		hasSecret := subtle.ConstantTimeCompare(req.Secret[:], s.record.Secret[:]) == 1
 		if !hasSecret || !time.Now().Before(s.record.Expires) {
 			return nil, refuse("this line has expired: the server prints a new one every hour, "+
-				"and keeps it in the file %s of its data directory", datadir.FileLoginLine)
+				"and keeps it in the file %s of its data directory", datadir.FileFirstLogin)
 		}
 		if len(req.Consents) == 0 {
 			return &response{Invitation: s.record.Invitation}, nil

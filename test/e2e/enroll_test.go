@@ -186,7 +186,7 @@ func (r *Region) JoinHome(dir string, at *Node, operator string) {
 		r.t.Fatal(err)
 	}
 
-	cfg := setup.JoinConfig{Line: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
+	cfg := setup.JoinConfig{Invitation: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
 	if err := setup.Join(r.t.Context(), dir, cfg); err != nil {
 		r.t.Fatal(err)
 	}

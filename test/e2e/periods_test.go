@@ -205,7 +205,7 @@ func (p *periods) medianSeconds(sample func() time.Duration) float64 {
 
 // awaitPruning waits until a voter has today's snapshot, and has deleted what the one before allows.
 func (p *periods) awaitPruning(voter *Node) (ledger wire.LedgerStatus) {
-	folder := snapshot.NewDir(snapshot.PathOf(filepath.Join(voter.Home, datadir.FolderState)))
+	folder := snapshot.NewDir(snapshot.PathOf(filepath.Join(voter.Home, datadir.DirState)))
 	Await(p.b, "wait until "+voter.Name+" has pruned", func(ctx context.Context) error {
 		status, statusErr := voter.Status(ctx)
 		kept, listErr := folder.List()

@@ -102,7 +102,7 @@ func (r *Region) grantForAnHour(dir string) {
 		r.t.Fatal(err)
 	}
 
-	err1 = setup.NewMember(doc, key.Public(), dir)
+	err1 = setup.NewReadReplica(doc, key.Public(), dir)
 	nodeKey, err2 := pci.LoadKey(filepath.Join(dir, "node.key"))
 	if err := errors.Join(err1, err2); err != nil {
 		r.t.Fatal(err)

@@ -246,7 +246,7 @@ func (a Aged) checkAside(dir string, acked []Acked) error {
 	}
 
 	// An empty store may have been set aside too, but the last round of pruning has deleted that.
-	folders, err := filepath.Glob(filepath.Join(dir, datadir.FolderSetAside, "*"))
+	folders, err := filepath.Glob(filepath.Join(dir, datadir.DirSetAside, "*"))
 	if err != nil || len(folders) != 1 {
 		return errors.Join(err, fmt.Errorf("the stores %v are set aside, want one", folders))
 	}

@@ -51,7 +51,7 @@ type Acked struct {
 
 func config(home string) node.Config {
 	return node.Config{
-		Home: home, Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
+		DataDir: home, Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Raft: region.Config{
 			HeartbeatTimeout: 100 * time.Millisecond,
 			ElectionTimeout:  100 * time.Millisecond,

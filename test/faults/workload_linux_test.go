@@ -56,7 +56,7 @@ type newRegion struct {
 }
 
 func (w workload) runNewRegion() {
-	fed, err := setup.OpenFederation("durable", setup.Shape{Voters: 1}, "a")
+	fed, err := setup.NewOpenFederation("durable", setup.Topology{Voters: 1}, "a")
 	check.NoError(w.t, err)
 	check.NoError(w.t, fed.Write(w.path("fresh/federation")))
 	markDurable("creating a federation", "fresh")
@@ -182,7 +182,7 @@ func (w workload) createReplica(name string, doc *federation.Document) federatio
 	check.NoError(w.t, err)
 	markDurable("creating a node key", name)
 
-	check.NoError(w.t, created.SaveMember(datadir.Identity{Version: 1, Name: "replica", Region: "a", Role: datadir.RoleMember}, doc))
+	check.NoError(w.t, created.SaveReadReplica(datadir.Identity{Version: 1, Name: "replica", Region: "a", Role: datadir.RoleReadReplica}, doc))
 	markDurable("joining a region", name)
 	check.NoError(w.t, created.Unlock())
 	return created.NodeKey.Public()
@@ -219,7 +219,7 @@ func (w workload) restore() {
 	check.NoError(w.t, err)
 	markDurable("a restore", "restored")
 
-	recovery, err := recovery.OpenRecovery(w.t.Context(), recovery.RecoveryConfig{Home: w.path("restored")})
+	recovery, err := recovery.Open(w.t.Context(), recovery.Config{DataDir: w.path("restored")})
 	check.NoError(w.t, err)
 	check.NoError(w.t, recovery.Commit(w.t.Context(), client.Operator(agedFederation().Operator("a", 0).Key)))
 	check.NoError(w.t, recovery.Close())

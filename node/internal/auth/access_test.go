@@ -113,8 +113,8 @@ func TestRoleOfClaims(t *testing.T) {
 // TestLoginWithToken: a browser keeps the token in a cookie that no script and no other site can use.
 func TestLoginWithToken(t *testing.T) {
 	const secret = "bizra_secret"
-	c := new(Control)
-	h, err := NewLogin(c, func(token string) (Identity, error) {
+	c := new(SSO)
+	h, err := NewLoginHandler(c, func(token string) (Identity, error) {
 		if token != secret {
 			return Identity{}, ErrUnknown
 		}

@@ -21,8 +21,8 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// OpenMembersMax is the most nodes that a node with open membership admits while it runs.
-const OpenMembersMax = 64
+// OpenReadReplicasMax is the most nodes that a node with open membership admits while it runs.
+const OpenReadReplicasMax = 64
 
 // Limits of requests that this node's own state refuses, for all callers together. Each costs a read at the leader.
 const (
@@ -65,7 +65,11 @@ type AdmissionServer struct {
 
 // NewAdmissionServer returns a server.
 func NewAdmissionServer(cfg AdmissionConfig) *AdmissionServer {
-	return &AdmissionServer{cfg: cfg, doubts: rate.NewLimiter(doubtsPerSec, doubtsBurst), openly: map[federation.Key]bool{}}
+	return &AdmissionServer{
+		cfg:    cfg,
+		doubts: rate.NewLimiter(doubtsPerSec, doubtsBurst),
+		openly: map[federation.Key]bool{},
+	}
 }
 
 // refusal is a final answer. After other errors, the caller may ask again.
@@ -81,8 +85,8 @@ func refusef(format string, args ...any) error {
 
 func (s *AdmissionServer) nowMillis() int64 { return s.cfg.Wall().UnixMilli() }
 
-// Member implements [p2p.AccessConfig.ReadReplica].
-func (s *AdmissionServer) Member(id peer.ID) (until time.Time, err error) {
+// ReadReplica implements [p2p.AccessConfig.ReadReplica].
+func (s *AdmissionServer) ReadReplica(id peer.ID) (until time.Time, err error) {
 	key, err := p2p.NodeKey(id)
 	if err != nil {
 		return until, p2p.ErrUnauthorized
@@ -107,8 +111,8 @@ func (s *AdmissionServer) Member(id peer.ID) (until time.Time, err error) {
 	return until, nil
 }
 
-// Answer implements [p2p.PeerManagerConfig.AccessRequests].
-func (s *AdmissionServer) Answer(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
+// Respond implements [p2p.PeerManagerConfig.AccessRequests].
+func (s *AdmissionServer) Respond(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
 	standing, err := s.decide(ctx, from)
 	answer := p2p.AccessResponse{Status: standing, Region: s.cfg.Region}
 	if from.Document {
@@ -260,16 +264,16 @@ func (s *AdmissionServer) grantOpenly(node federation.Key, loopback bool) (proof
 		return nil, refusef("this node admits new members only with an invitation: %s. "+
 			"To join `bizra dev` without one, use an address that it printed, on its own machine", askOperator)
 	}
-	if _, err := s.Member(p2p.PeerID(node)); !errors.Is(err, p2p.ErrUnauthorized) {
+	if _, err := s.ReadReplica(p2p.PeerID(node)); !errors.Is(err, p2p.ErrUnauthorized) {
 		return nil, err
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if !s.openly[node] && len(s.openly) >= OpenMembersMax {
+	if !s.openly[node] && len(s.openly) >= OpenReadReplicasMax {
 		return nil, refusef("this node has admitted %d members without an invitation, "+
-			"and admits no more until it is restarted: %s", OpenMembersMax, askOperator)
+			"and admits no more until it is restarted: %s", OpenReadReplicasMax, askOperator)
 	}
 	s.openly[node] = true
 

@@ -89,8 +89,8 @@ func (r *region) joining(t *testing.T, node, secret string) p2p.AccessRequest {
 // want sends the application of a node of this machine, and checks whether it is a member afterward.
 func (r *region) want(t *testing.T, member bool, node string, asked p2p.AccessRequest) {
 	t.Helper()
-	answer, err := r.server.Answer(t.Context(), p2p.AccessRequester{AccessRequest: asked, ID: idOf(node), Loopback: true})
-	_, notMember := r.server.Member(idOf(node))
+	answer, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: asked, ID: idOf(node), Loopback: true})
+	_, notMember := r.server.ReadReplica(idOf(node))
 	if err != nil || (answer.Refusal == "") != member || (notMember == nil) != member {
 		t.Fatalf("%s got %+v, %v, and the ledger says %v; want a member: %v", node, answer, err, notMember, member)
 	}
@@ -114,12 +114,12 @@ func TestOpenMembership(t *testing.T) {
 	inRegion(t, func(t *testing.T, r *region) {
 		r.server.cfg.Open = r.Fed.Operators["a"]
 		open := p2p.AccessRequest{Open: true}
-		if answer, err := r.server.Answer(t.Context(), p2p.AccessRequester{AccessRequest: open, ID: idOf("far")}); answer.Refusal == "" {
+		if answer, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: open, ID: idOf("far")}); answer.Refusal == "" {
 			t.Errorf("a node of another machine got %+v, %v; want a refusal", answer, err)
 		}
 
-		for i := range OpenMembersMax + 1 { // the first node asks again at the end
-			r.want(t, true, fmt.Sprint(i%OpenMembersMax), open)
+		for i := range OpenReadReplicasMax + 1 { // the first node asks again at the end
+			r.want(t, true, fmt.Sprint(i%OpenReadReplicasMax), open)
 		}
 		r.want(t, false, "one too many", open)
 	})
@@ -131,7 +131,7 @@ func TestUnknownKeysCauseFewReadsAtTheLeader(t *testing.T) {
 			<-time.After(time.Second)
 			answered := 0
 			for range 2 * doubtsBurst {
-				if _, err := r.server.Answer(t.Context(), p2p.AccessRequester{ID: idOf("stranger")}); err == nil {
+				if _, err := r.server.Respond(t.Context(), p2p.AccessRequester{ID: idOf("stranger")}); err == nil {
 					answered++
 				}
 			}
@@ -172,7 +172,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 		defer server.Close()
 		defer pod.Close()
 
-		peers, err := p2p.NewPeerManager(server, access, p2p.PeerManagerConfig{AccessRequests: r.server.Answer})
+		peers, err := p2p.NewPeerManager(server, access, p2p.PeerManagerConfig{AccessRequests: r.server.Respond})
 		if err := errors.Join(err, pod.Connect(t.Context(), peer.AddrInfo{ID: server.ID(), Addrs: server.Addrs()})); err != nil {
 			t.Fatal(err)
 		}
@@ -195,7 +195,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 
 		voter.down.Store(true)
 		<-time.After(time.Hour + time.Second)
-		if _, err := r.server.Member(pod.ID()); err == nil {
+		if _, err := r.server.ReadReplica(pod.ID()); err == nil {
 			t.Fatal("the pod is a member after an hour without a renewal")
 		}
 
@@ -238,7 +238,7 @@ func TestAJoinWithAWrongClockSaysSoAndKeepsItsLine(t *testing.T) {
 			}
 
 			asked := p2p.AccessRequester{AccessRequest: p2p.AccessRequest{Proof: proof.Canonical()}, ID: idOf("node")}
-			answer, err := r.server.Answer(t.Context(), asked)
+			answer, err := r.server.Respond(t.Context(), asked)
 			if !strings.Contains(answer.Refusal, "this machine's clock") || !strings.Contains(answer.Refusal, "2h0m0s") {
 				t.Errorf("a join that is %v ahead got %q, %v; want the clock and its error", ahead, answer.Refusal, err)
 			}

@@ -62,6 +62,6 @@ func holderOf(g *grant.Grant) (Identity, error) {
 	case grant.Operator:
 		return Identity{Name: g.Name, Role: Operator}, nil
 	default:
-		return Identity{Name: g.Name, Role: Anybody}, nil // its role is for another server, such as a gateway
+		return Identity{Name: g.Name, Role: Anonymous}, nil // its role is for another server, such as a gateway
 	}
 }

@@ -65,7 +65,7 @@ func TestAnUnknownRolePrintsItsNumber(t *testing.T) {
 }
 
 func TestAProviderWithoutACallbackHasNoPublicHost(t *testing.T) {
-	if control := (&Control{provider: &provider{}}); control.IsPublicHost("") {
+	if control := (&SSO{provider: &provider{}}); control.IsPublicHost("") {
 		t.Error(`IsPublicHost("") returns true, want false`)
 	}
 }

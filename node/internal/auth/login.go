@@ -28,8 +28,8 @@ const (
 	logoutPath   = "/logout"
 )
 
-// Paths lists the patterns of the login for a [http.ServeMux].
-func Paths() []string { return []string{LoginPath, providerPath, callbackPath, logoutPath} }
+// LoginPaths lists the patterns of the login for a [http.ServeMux].
+func LoginPaths() []string { return []string{LoginPath, providerPath, callbackPath, logoutPath} }
 
 const (
 	loginTimeout  = 10 * time.Minute // time to sign in at the provider
@@ -50,21 +50,21 @@ var loginTemplate string
 // login is the data that a browser keeps while the user signs in at the provider.
 type login struct{ State, Nonce, Verifier, Next string }
 
-// Login is the handler for signing in and out.
-type Login struct {
-	control *Control
+// LoginHandler is the handler for signing in and out.
+type LoginHandler struct {
+	control *SSO
 	tokens  func(secret string) (Identity, error)
 	page    *template.Template
 }
 
-// NewLogin returns the handler of [Paths]. tokens is [Grants.Token].
-func NewLogin(c *Control, tokens func(secret string) (Identity, error)) (http.Handler, error) {
+// NewLoginHandler returns the handler of [LoginPaths]. tokens is [Grants.Token].
+func NewLoginHandler(c *SSO, tokens func(secret string) (Identity, error)) (http.Handler, error) {
 	t, err := template.New("login").Parse(loginTemplate)
 	if err != nil {
 		return nil, fmt.Errorf("read the login page: %w", err)
 	}
 
-	l := &Login{control: c, tokens: tokens, page: t}
+	l := &LoginHandler{control: c, tokens: tokens, page: t}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+LoginPath, func(w http.ResponseWriter, r *http.Request) { l.show(w, r, http.StatusOK, "") })
 	mux.HandleFunc("POST "+LoginPath, l.withToken)
@@ -78,7 +78,7 @@ func NewLogin(c *Control, tokens func(secret string) (Identity, error)) (http.Ha
 }
 
 // show writes the login page. fault says why the user is not signed in.
-func (l *Login) show(w http.ResponseWriter, r *http.Request, status int, fault string) {
+func (l *LoginHandler) show(w http.ResponseWriter, r *http.Request, status int, fault string) {
 	h := w.Header()
 	h.Set("Content-Type", "text/html; charset=utf-8")
 	h.Set("Cache-Control", "no-store")
@@ -105,7 +105,7 @@ func nextOf(path string) string {
 	return path
 }
 
-func (l *Login) withToken(w http.ResponseWriter, r *http.Request) {
+func (l *LoginHandler) withToken(w http.ResponseWriter, r *http.Request) {
 	r.Body = http.MaxBytesReader(w, r.Body, tokenFormMax)
 	token := strings.TrimSpace(r.PostFormValue("token"))
 	if _, err := l.tokens(token); err != nil {
@@ -117,25 +117,27 @@ func (l *Login) withToken(w http.ResponseWriter, r *http.Request) {
 }
 
 // enter stores a credential in the browser and continues.
-func (l *Login) enter(w http.ResponseWriter, r *http.Request, credential string, valid time.Duration, next string) {
+func (l *LoginHandler) enter(
+	w http.ResponseWriter, r *http.Request, credential string, valid time.Duration, next string,
+) {
 	l.setCookie(w, r, l.sessionCookie(r), credential, valid)
 	http.Redirect(w, r, nextOf(next), http.StatusSeeOther) //nolint:gosec // nextOf returns only paths of this host
 }
 
 // secure reports whether the browser uses TLS, to this node or to a proxy in front of it.
-func (c *Control) secure(r *http.Request) bool {
+func (c *SSO) secure(r *http.Request) bool {
 	behindTLSProxy := c.provider != nil && strings.HasPrefix(c.provider.Callback, "https://")
 	return r.TLS != nil || behindTLSProxy
 }
 
-func (l *Login) sessionCookie(r *http.Request) string {
+func (l *LoginHandler) sessionCookie(r *http.Request) string {
 	if l.control.secure(r) {
 		return cookieSecure
 	}
 	return cookiePlain
 }
 
-func (l *Login) setCookie(w http.ResponseWriter, r *http.Request, name, value string, valid time.Duration) {
+func (l *LoginHandler) setCookie(w http.ResponseWriter, r *http.Request, name, value string, valid time.Duration) {
 	// Lax, because the provider sends the browser back from another site.
 	http.SetCookie(w, &http.Cookie{ //nolint:gosec // there is no TLS on loopback
 		Name:     name,
@@ -150,7 +152,7 @@ func (l *Login) setCookie(w http.ResponseWriter, r *http.Request, name, value st
 
 // SessionOf returns the credential in a browser's cookie. It returns "" for requests that may change something, so that
 // no other site can make a browser send one.
-func (c *Control) SessionOf(r *http.Request) string {
+func (c *SSO) SessionOf(r *http.Request) string {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return ""
 	}
@@ -167,13 +169,13 @@ func (c *Control) SessionOf(r *http.Request) string {
 	return cookie.Value
 }
 
-func (l *Login) logout(w http.ResponseWriter, r *http.Request) {
+func (l *LoginHandler) logout(w http.ResponseWriter, r *http.Request) {
 	l.setCookie(w, r, l.sessionCookie(r), "", -time.Second)
 	http.Redirect(w, r, LoginPath, http.StatusSeeOther)
 }
 
 // toProvider sends the browser to the provider.
-func (l *Login) toProvider(w http.ResponseWriter, r *http.Request) {
+func (l *LoginHandler) toProvider(w http.ResponseWriter, r *http.Request) {
 	d, err := l.control.provider.discover(r.Context())
 	if err != nil {
 		l.show(w, r, http.StatusServiceUnavailable,
@@ -200,7 +202,7 @@ func (l *Login) toProvider(w http.ResponseWriter, r *http.Request) {
 	http.Redirect(w, r, target, http.StatusSeeOther) //nolint:gosec // to the provider
 }
 
-func (l *Login) oauth(r *http.Request, d *discovered) oauth2.Config {
+func (l *LoginHandler) oauth(r *http.Request, d *discovered) oauth2.Config {
 	c := d.oauth
 	c.RedirectURL = l.control.provider.Callback
 	if c.RedirectURL == "" {
@@ -213,7 +215,7 @@ func (l *Login) oauth(r *http.Request, d *discovered) oauth2.Config {
 }
 
 // fromProvider handles the browser's return from the provider. It exchanges the code in the request for a token.
-func (l *Login) fromProvider(w http.ResponseWriter, r *http.Request) {
+func (l *LoginHandler) fromProvider(w http.ResponseWriter, r *http.Request) {
 	id, next, err := l.exchange(r)
 	l.setCookie(w, r, cookieLogin, "", -time.Second)
 	if errors.Is(err, ErrProvider) {
@@ -241,7 +243,7 @@ func (l *Login) fromProvider(w http.ResponseWriter, r *http.Request) {
 
 // exchange trades the code in the provider's callback for a session, and returns the page where the login began. The
 // error matches [ErrProvider] if the provider failed, as opposed to refusing the login.
-func (l *Login) exchange(r *http.Request) (id session, next string, err error) {
+func (l *LoginHandler) exchange(r *http.Request) (id session, next string, err error) {
 	endpoints, err := l.control.provider.discover(r.Context())
 	if err != nil {
 		return id, "", err

@@ -106,8 +106,8 @@ func TestNodesShareACookieSecret(t *testing.T) {
 		Rules:        []Rule{{Reader, "sub", "7"}},
 	}
 
-	one, err1 := New(&cfg)
-	other, err2 := New(&cfg)
+	one, err1 := NewSSO(&cfg)
+	other, err2 := NewSSO(&cfg)
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
@@ -121,7 +121,7 @@ func TestNodesShareACookieSecret(t *testing.T) {
 
 	for _, weak := range []string{cfg.CookieSecret[1:], cfg.Secret} {
 		cfg.CookieSecret = weak
-		if _, err := New(&cfg); err == nil {
+		if _, err := NewSSO(&cfg); err == nil {
 			t.Errorf("%q is accepted as the secret for cookies", weak)
 		}
 	}
@@ -129,9 +129,9 @@ func TestNodesShareACookieSecret(t *testing.T) {
 
 // signInAt lets ada sign in, and returns the node's answer to her return from the provider. meanwhile runs while she is
 // there.
-func signInAt(t *testing.T, p *fakeProvider, c *Control, meanwhile func()) *http.Response {
+func signInAt(t *testing.T, p *fakeProvider, c *SSO, meanwhile func()) *http.Response {
 	t.Helper()
-	h, err := NewLogin(c, nil)
+	h, err := NewLoginHandler(c, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -72,7 +72,7 @@ func (p *Principal) Authorize(ctx context.Context, role Role, about ...any) erro
 	case p.identified:
 		p.LogAccess(ctx, p.identity, role, about...)
 	case p.request.PeerKey != nil: // anybody could fill the log, but a peer has a key that the region knows
-		p.LogAccess(ctx, Identity{Role: Anybody}, role, about...)
+		p.LogAccess(ctx, Identity{Role: Anonymous}, role, about...)
 	}
 
 	return p.Check(role)
@@ -139,7 +139,7 @@ func (p *Principal) Check(role Role) error {
 
 // NeedsNoCredential reports whether the request has a role whoever has sent it.
 func (p *Principal) NeedsNoCredential(role Role) bool {
-	if role == Anybody || role <= p.baseRole() {
+	if role == Anonymous || role <= p.baseRole() {
 		return true
 	}
 
@@ -162,7 +162,7 @@ func (p *Principal) baseRole() Role {
 	case p.resolver.isPublic():
 		return Agent
 	}
-	return Anybody
+	return Anonymous
 }
 
 // LogAccess logs that a request which needs a role was evaluated for an identity.

@@ -103,9 +103,9 @@ func (p *fakeProvider) sign(t *testing.T, keyID string, others map[string]any) s
 	return oidctest.SignIDToken(p.key, keyID, oidc.ES256, string(text))
 }
 
-func (p *fakeProvider) control(t *testing.T) *Control {
+func (p *fakeProvider) control(t *testing.T) *SSO {
 	t.Helper()
-	c, err := New(&Provider{
+	c, err := NewSSO(&Provider{
 		Issuer: p.URL,
 		Client: "bizra",
 		Secret: "s",
@@ -189,7 +189,7 @@ func TestWrongProviders(t *testing.T) {
 		{Issuer: "https://x", Rules: rules},
 		{Issuer: "https://x", Client: "c"},
 	} {
-		if _, err := New(&p); err == nil {
+		if _, err := NewSSO(&p); err == nil {
 			t.Errorf("%+v is accepted", p)
 		}
 	}
@@ -200,7 +200,7 @@ func TestLoginAtAProvider(t *testing.T) {
 	p := newFakeProvider(t)
 	const usualInfo = `{"sub":"7"}`
 	p.info = usualInfo
-	h, err := NewLogin(p.control(t), nil)
+	h, err := NewLoginHandler(p.control(t), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -49,7 +49,7 @@ type Resolver struct {
 	Directory Directory
 	// SSO verifies the tokens and cookies of an OpenID provider. It may be nil. With it, open registration gives no
 	// role to senders without a credential.
-	SSO *Control
+	SSO *SSO
 	// Origin is the region that key tokens must name: <federation>/<region>.
 	Origin string
 	// Open gives the role operator to all senders that do not come over libp2p.

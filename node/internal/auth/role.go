@@ -14,11 +14,11 @@ type Role int
 
 // The roles. The zero value may do nothing.
 const (
-	Anybody  Role = iota + 1 // without a credential
-	Agent                    // a program that sends proofs and reads the state of the region
-	Reader                   // also reads what agents sent
-	Approver                 // also sends approvals of calls
-	Operator                 // also sends actions that only operators may sign
+	Anonymous Role = iota + 1 // without a credential
+	Agent                     // a program that sends proofs and reads the state of the region
+	Reader                    // also reads what agents sent
+	Approver                  // also sends approvals of calls
+	Operator                  // also sends actions that only operators may sign
 )
 
 // Roles lists the roles that a [Rule] can give.
@@ -54,26 +54,26 @@ type Identity struct {
 // ErrUnknown indicates an unknown credential.
 var ErrUnknown = errors.New("this node does not know it")
 
-// Control knows the people of an OpenID provider, and the cookies of browsers. The zero value has no provider.
-type Control struct {
+// SSO knows the people of an OpenID provider, and the cookies of browsers. The zero value has no provider.
+type SSO struct {
 	provider *provider // nil without OpenID Connect
 }
 
-// New returns the control for a provider. It does not connect yet.
-func New(p *Provider) (*Control, error) {
+// NewSSO returns the control for a provider. It does not connect yet.
+func NewSSO(p *Provider) (*SSO, error) {
 	checked, err := newProvider(*p)
-	return &Control{provider: checked}, err
+	return &SSO{provider: checked}, err
 }
 
 // SetRules replaces the rules that give roles to people of the provider. Logins that used a rule that is gone end.
-func (c *Control) SetRules(rules []Rule) {
+func (c *SSO) SetRules(rules []Rule) {
 	if c.provider != nil {
 		c.provider.rules.Store(&rules)
 	}
 }
 
 // IsPublicHost reports whether a host name is that of [Provider.Callback], under which people reach the node.
-func (c *Control) IsPublicHost(name string) bool {
+func (c *SSO) IsPublicHost(name string) bool {
 	if c.provider == nil {
 		return false
 	}
@@ -83,7 +83,7 @@ func (c *Control) IsPublicHost(name string) bool {
 
 // Identify returns the person behind a token of the provider or a cookie's value.
 // The error matches [ErrUnknown] or [ErrProvider].
-func (c *Control) Identify(ctx context.Context, credential string) (Identity, error) {
+func (c *SSO) Identify(ctx context.Context, credential string) (Identity, error) {
 	if c.provider == nil {
 		return Identity{}, ErrUnknown
 	}

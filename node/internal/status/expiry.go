@@ -23,7 +23,7 @@ func (rp *Reporter) expiry(what string) (at time.Time, ok bool) {
 	switch {
 	case what == wire.ExpiresInvitation && rp.Roster.Raft() == nil: // a voter needs none
 		held, err := fsm.Query(rp.State, func(v *fsm.View) (*grant.Grant, error) {
-			return v.Registry().GrantByKey(rp.Home.NodeKey.Public())
+			return v.Registry().GrantByKey(rp.DataDir.NodeKey.Public())
 		})
 		if err == nil && held.Role == grant.ReadReplica && held.ExpiresMillis != 0 && !held.Leased {
 			return time.UnixMilli(held.ExpiresMillis), true
@@ -60,7 +60,7 @@ func (rp *Reporter) expiries() (list []wire.Expiry) {
 	return list
 }
 
-// logExpiries warns once a day of what expires soon. Only the caller of [Reporter.LogWaiting] may call it.
+// logExpiries warns once a day of what expires soon. Only the caller of [Reporter.LogReadiness] may call it.
 func (rp *Reporter) logExpiries(now time.Time) {
 	// A member reads the end of its access in the ledger, so it must have one first.
 	if now.Before(rp.expiryCheck) || rp.ledgerSize() == 0 {

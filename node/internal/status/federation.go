@@ -77,8 +77,8 @@ func (a *Alarms) all(st *attest.MachineStatus) []wire.AlarmEvent {
 const evidenceText = "it signed two statements that contradict each other: " +
 	"it gets no votes and cannot vote until it has new keys; its earlier certificates stay valid"
 
-// Outlook returns what event streams report besides receipts.
-func (rp *Reporter) Outlook() (*wire.EventSnapshot, error) {
+// EventSnapshot returns what event streams report besides receipts.
+func (rp *Reporter) EventSnapshot() (*wire.EventSnapshot, error) {
 	st := rp.Attest()
 	o := &wire.EventSnapshot{Alarms: rp.Alarms.all(&st)}
 	if local := rp.localStatus(); local != nil {
@@ -86,7 +86,7 @@ func (rp *Reporter) Outlook() (*wire.EventSnapshot, error) {
 	}
 
 	for i := range st.Regions {
-		if r := &st.Regions[i]; r.Certified > 0 && r.Region != rp.Home.Identity.Region {
+		if r := &st.Regions[i]; r.Certified > 0 && r.Region != rp.DataDir.Identity.Region {
 			o.Attested = append(o.Attested, wire.CertificateEvent{Region: r.Region, Size: r.Certified})
 		}
 	}
@@ -96,7 +96,7 @@ func (rp *Reporter) Outlook() (*wire.EventSnapshot, error) {
 		return nil, err
 	}
 	if size > 0 {
-		o.Attested = append(o.Attested, wire.CertificateEvent{Region: rp.Home.Identity.Region, Size: size})
+		o.Attested = append(o.Attested, wire.CertificateEvent{Region: rp.DataDir.Identity.Region, Size: size})
 	}
 
 	slices.SortFunc(o.Attested, func(x, y wire.CertificateEvent) int { return strings.Compare(x.Region, y.Region) })
@@ -135,9 +135,9 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 
 	// Members never sign, so only a voter can lack its keys.
 	isVoter := rp.Roster.Raft() != nil
-	if _, err := rp.Home.RegionKeys(rp.Roster.Document()); isVoter && err != nil {
+	if _, err := rp.DataDir.RegionKeys(rp.Roster.Document()); isVoter && err != nil {
 		attestation.Unsigned = err.Error()
-	} else if isVoter && rp.Home.KeysInAgent(rp.Roster.Document()) {
+	} else if isVoter && rp.DataDir.KeysInAgent(rp.Roster.Document()) {
 		// Only signing shows whether the SSH agent works.
 		attestation.Unsigned = st.Unsigned
 	}
@@ -145,7 +145,7 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 	status.Local = rp.localStatus()
 	for i := range st.Regions {
 		r := &st.Regions[i]
-		if r.Region == rp.Home.Identity.Region {
+		if r.Region == rp.DataDir.Identity.Region {
 			attestation.Evidence = r.Evidence
 			continue
 		}
@@ -168,7 +168,7 @@ func (rp *Reporter) attestationStatus(status *wire.Status) error {
 	}
 
 	for _, heard := range rp.Router.LocalOnly().Regions {
-		if _, known := rp.Roster.Document().Region(heard.Region); known && heard.Region != rp.Home.Identity.Region {
+		if _, known := rp.Roster.Document().Region(heard.Region); known && heard.Region != rp.DataDir.Identity.Region {
 			of := regionStatusOf(status, heard.Region)
 			of.Heard = instant(heard.Heard)
 			of.Connected = heard.Connected
@@ -310,7 +310,7 @@ func (rp *Reporter) Peers() *wire.Peers {
 // peers joins what connections and gossip say about peers.
 func (rp *Reporter) peers(linked []p2p.PeerStatus, heard []members.Peer) []wire.Peer {
 	names := nodeNames(rp.Roster.ByID())
-	claimed := names.ofMembers(heard, rp.Home.Identity.Name)
+	claimed := names.ofMembers(heard, rp.DataDir.Identity.Name)
 	byID := map[string]*wire.Peer{}
 	of := func(id string) *wire.Peer {
 		if byID[id] == nil {

@@ -83,8 +83,8 @@ type History struct {
 	commits []uint64 // this node's last reading
 }
 
-// Commits returns the counts of this node's commit latency at the last sample.
-func (h *History) Commits() []uint64 {
+// CommitLatencyBuckets returns the counts of this node's commit latency at the last sample.
+func (h *History) CommitLatencyBuckets() []uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return h.commits
@@ -126,10 +126,10 @@ func (h *History) read() (samples []wire.Sample, commit, certificate wire.Latenc
 	return samples, all.commit.latency(), all.certificate.latency()
 }
 
-// KeepHistory takes samples of the node's status and metrics until the context ends. It takes none while the node is
+// RecordHistory takes samples of the node's status and metrics until the context ends. It takes none while the node is
 // not ready. Only the leader can measure the commit latency, so a voter adds the counts of the others to its own.
 // It also watches the clocks.
-func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer) {
+func (rp *Reporter) RecordHistory(ctx context.Context, metrics prometheus.Gatherer) {
 	var clocks clockWatch
 	var certificates []uint64
 	commits := map[peer.ID][]uint64{} // the last reading of each voter
@@ -159,7 +159,7 @@ func (rp *Reporter) KeepHistory(ctx context.Context, metrics prometheus.Gatherer
 		}
 
 		taken.certificate.add(certificate.counts, certificates)
-		taken.commit.add(commit.counts, rp.History.Commits())
+		taken.commit.add(commit.counts, rp.History.CommitLatencyBuckets())
 		was := commits
 		certificates = certificate.counts
 		commits = map[peer.ID][]uint64{}

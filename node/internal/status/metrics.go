@@ -124,9 +124,10 @@ func (rp *Reporter) RegisterGauges(
 		"Regions that get no votes until this region has taken over the locks on them, on the leader.",
 		func() float64 { return float64(rp.Chooser.Pending()) })
 	version := func(of func(outcome.StateVersionStatus) int64) func() float64 { return measure(rp.Versions.Status, of) }
-	set.GaugeFunc("fsm_state_version", "State version in force here.", version(func(v outcome.StateVersionStatus) int64 {
-		return v.Active
-	}))
+	set.GaugeFunc("fsm_state_version", "State version in force here.",
+		version(func(v outcome.StateVersionStatus) int64 {
+			return v.Active
+		}))
 	set.GaugeFunc("fsm_state_version_known", "The newest state version that this program knows.",
 		version(func(v outcome.StateVersionStatus) int64 {
 			return v.Known
@@ -152,7 +153,7 @@ func (rp *Reporter) RegisterGauges(
 	set.GaugeFunc("node_peers_connected", "Peers connected.", func() float64 {
 		return float64(len(rp.Host.Network().Peers()))
 	})
-	free := func() (region.DiskSpace, error) { return region.FreeSpace(rp.Home.Dir) }
+	free := func() (region.DiskSpace, error) { return region.FreeSpace(rp.DataDir.Dir) }
 	set.GaugeFunc("disk_free_bytes", "Bytes free on the file system of the home, -1 if it does not say.",
 		measure(free, func(space region.DiskSpace) int64 { return space.Bytes }))
 	set.GaugeFunc("disk_free_files",

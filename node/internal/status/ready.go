@@ -44,7 +44,7 @@ func (rp *Reporter) NotReady() (code, reason string) {
 		return rp.voterNotReady(r)
 	}
 
-	s, open := rp.Member.Status()
+	s, open := rp.ReadReplica.Status()
 	switch {
 	case s.SyncText() != "":
 		return codeSyncing, "this member starts from a snapshot; " + s.SyncText()
@@ -100,9 +100,9 @@ func (rp *Reporter) ledgerSize() int64 {
 
 const waitCheckInterval = 2 * time.Second
 
-// LogWaiting logs why this node cannot serve if that lasts, when the reason changes, and as a reminder. It also warns
+// LogReadiness logs why this node cannot serve if that lasts, when the reason changes, and as a reminder. It also warns
 // of what expires soon. Only one goroutine may call it.
-func (rp *Reporter) LogWaiting() {
+func (rp *Reporter) LogReadiness() {
 	now := time.Now()
 	w := &rp.waits
 	rp.logExpiries(now)

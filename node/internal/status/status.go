@@ -44,30 +44,30 @@ import (
 
 // Reporter reads the parts of a node. All exported fields are required. It is safe for concurrent use.
 type Reporter struct {
-	Program     string // its version
-	Started     time.Time
-	Home        *datadir.Home
-	Host        host.Host
-	HTTPAddress func() string
-	Wall        func() time.Time
-	Failure     func() error // why the node has stopped, or nil
-	CaughtUp    func() bool  // the voter has applied everything that was committed before it started
-	State       fsm.ViewOpener
-	Roster      *voters.Roster
-	Member      *readreplica.Replica
-	PeerManager *p2p.PeerManager
-	Asker       *voters.StatusClient
-	Twins       *voters.Twins
-	Versions    *voters.Versions
-	Chooser     *amend.Driver
-	Router      *gossip.Router
-	Liveness    *members.Service
-	Voters      func() *voters.Voters  // nil on a member
-	Mirrors     func() *follow.Mirrors // nil on a member, and if there are no other regions
-	Attest      func() attest.MachineStatus
-	WordsOnly   func() bool
-	Logger      *slog.Logger
-	ClockOff    prometheus.Gauge // of [Metrics]
+	Program      string // its version
+	Started      time.Time
+	DataDir      *datadir.DataDir
+	Host         host.Host
+	HTTPAddress  func() string
+	Wall         func() time.Time
+	Failure      func() error // why the node has stopped, or nil
+	CaughtUp     func() bool  // the voter has applied everything that was committed before it started
+	State        fsm.ViewOpener
+	Roster       *voters.Roster
+	ReadReplica  *readreplica.Replica
+	PeerManager  *p2p.PeerManager
+	StatusClient *voters.StatusClient
+	Twins        *voters.Twins
+	Versions     *voters.Versions
+	Chooser      *amend.Driver
+	Router       *gossip.Router
+	Liveness     *members.Service
+	Voters       func() *voters.Voters  // nil on a member
+	Mirrors      func() *follow.Mirrors // nil on a member, and if there are no other regions
+	Attest       func() attest.MachineStatus
+	WordsOnly    func() bool
+	Logger       *slog.Logger
+	ClockOff     prometheus.Gauge // of [Metrics]
 
 	History        *History
 	Certificates   *attester.CertificateCache
@@ -78,7 +78,7 @@ type Reporter struct {
 	ReloadFailed atomic.Bool // the program sets it
 	vitals       probe[vital]
 	reachability probe[wire.VoterReachability]
-	waits        periodic.WaitLog // owned by the caller of LogWaiting
+	waits        periodic.WaitLog // owned by the caller of LogReadiness
 	waitsChecked time.Time        // the same
 	expiryCheck  time.Time        // the same; when logExpiries looks again
 }
@@ -133,12 +133,12 @@ func (rp *Reporter) recordGaps() (machines []outcome.Numbering, err error) {
 func (rp *Reporter) Status() (*wire.Status, error) {
 	doc := rp.inForce()
 	digest := doc.Digest()
-	key := federation.Key(rp.Home.NodeKey.Public())
+	key := federation.Key(rp.DataDir.NodeKey.Public())
 	status := &wire.Status{
 		Program:    rp.Program,
 		Federation: doc.Name,
-		Region:     rp.Home.Identity.Region,
-		Node:       cmp.Or(rp.Roster.Name(rp.Roster.Self), rp.Home.Identity.Name),
+		Region:     rp.DataDir.Identity.Region,
+		Node:       cmp.Or(rp.Roster.Name(rp.Roster.Self), rp.DataDir.Identity.Name),
 		NodeKey:    key.String(),
 		PeerID:     rp.Host.ID().String(),
 		Role:       wire.RoleReadReplica,
@@ -320,7 +320,7 @@ func (rp *Reporter) Reachability(ctx context.Context) *wire.Reachability {
 		v := wire.VoterReachability{PeerID: p.String(), Name: names[p.String()].Name}
 		var outbound sync.WaitGroup
 		outbound.Go(func() { v.To = reach(ctx, p, rp.PeerManager.Peer(p).Addresses) })
-		r, err := rp.Asker.Probe(ctx, p)
+		r, err := rp.StatusClient.Probe(ctx, p)
 		v.From = wire.ProbeResult{Address: r.Address, Fault: r.Fault}
 		if err != nil {
 			v.From = notAsked(err)
@@ -378,9 +378,9 @@ type vital struct {
 	ahead              time.Duration // how far its clock is ahead
 }
 
-// AddVitals adds the status of the other voters to this node's. A member need not reach them all, so it calls none
+// AddVoterStatus adds the status of the other voters to this node's. A member need not reach them all, so it calls none
 // silent.
-func (rp *Reporter) AddVitals(ctx context.Context, s *wire.Status) {
+func (rp *Reporter) AddVoterStatus(ctx context.Context, s *wire.Status) {
 	vitals := rp.askVoters(ctx)
 	votes := s.Role == wire.RoleVoter
 	ahead, _ := clockAhead(vitals, votes)
@@ -443,7 +443,7 @@ func (rp *Reporter) askVital(ctx context.Context, p peer.ID) vital {
 
 	began := time.Now()
 	wall := rp.Wall()
-	s, err := rp.Asker.Status(ctx, p)
+	s, err := rp.StatusClient.Status(ctx, p)
 	if err != nil {
 		return vital{peer: p}
 	}

@@ -93,7 +93,7 @@ func runPod(ctx context.Context, pod *Pod) error {
 	if err := pod.Prepare(ctx); err != nil {
 		return err
 	}
-	running, err := node.Start(ctx, node.Config{Home: pod.Dir, Listen: pod.Host.Listen, Log: pod.Log})
+	running, err := node.Start(ctx, node.Config{DataDir: pod.Dir, Listen: pod.Host.Listen, Log: pod.Log})
 	if err != nil {
 		return err
 	}

@@ -40,7 +40,7 @@ type Pod struct {
 func (p *Pod) Prepare(ctx context.Context) error {
 	own, err := datadir.Open(p.Dir)
 	switch {
-	case errors.Is(err, datadir.ErrNoHome):
+	case errors.Is(err, datadir.ErrNotDataDir):
 		return retry(ctx, p.Log, p.makeHome)
 	case err == nil && own.Identity.Role == datadir.RoleVoter:
 		// With a home, this only deletes what an interrupted founding has left.
@@ -65,18 +65,18 @@ func (p *Pod) makeHome(ctx context.Context) error {
 }
 
 func (p *Pod) found(ctx context.Context) error {
-	publish := func(notice setup.Notice) {
-		if notice.Line == "" {
+	publish := func(notice setup.BootstrapNotice) {
+		if notice.Invitation == "" {
 			return
 		}
 
 		// This fails only when the context ends, and Wait then reports that.
 		_ = retry(ctx, p.Log, func(ctx context.Context) error {
-			return p.Secrets.Change(ctx, secretInvitations, Data{keyFirstLogin: []byte(notice.Line)})
+			return p.Secrets.Change(ctx, secretInvitations, Data{keyFirstLogin: []byte(notice.Invitation)})
 		})
 	}
 
-	_, err := setup.Wait(ctx, setup.WaitConfig{
+	_, err := setup.AwaitBootstrap(ctx, setup.BootstrapConfig{
 		Dir:        p.Dir,
 		Name:       p.Region,
 		Invitation: p.Joins,
@@ -98,13 +98,13 @@ func (p *Pod) join(ctx context.Context, text string) error {
 	}
 
 	return setup.Join(ctx, p.Dir, setup.JoinConfig{
-		Line:      line,
-		Addresses: line.Addresses,
-		Listen:    p.Host.Listen,
-		Announce:  p.Host.Announce,
-		Waiting:   func(fingerprint string) { p.Log.Info("waiting to be accepted", "fingerprint", fingerprint) },
-		NewHost:   p2p.NewHost,
-		Log:       p.Log,
+		Invitation: line,
+		Addresses:  line.Addresses,
+		Listen:     p.Host.Listen,
+		Announce:   p.Host.Announce,
+		Waiting:    func(fingerprint string) { p.Log.Info("waiting to be accepted", "fingerprint", fingerprint) },
+		NewHost:    p2p.NewHost,
+		Log:        p.Log,
 	})
 }
 

@@ -115,13 +115,13 @@ func (s *Setup) found(ctx context.Context) (*login.Context, error) {
 		return nil, err
 	}
 
-	founder := &setup.Founder{
-		Line:    line,
-		Store:   login.Store(s.Dir),
-		Begin:   s.beginLogin,
-		NewHost: p2p.NewHost,
+	founder := &setup.Bootstrapper{
+		Invitation: line,
+		Store:      login.Store(s.Dir),
+		Begin:      s.beginLogin,
+		NewHost:    p2p.NewHost,
 		// Of two Jobs that run at once, only one can add its keys. The other continues with these.
-		Keep: func(own *login.Context) error { return storeLogin(ctx, own, s.Secrets.Add) },
+		SaveKeys: func(own *login.Context) error { return storeLogin(ctx, own, s.Secrets.Add) },
 		Waiting: func(fingerprint, _ string) {
 			s.Log.Info("waiting to be accepted by the federation", "fingerprint", fingerprint)
 		},

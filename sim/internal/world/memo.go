@@ -131,7 +131,7 @@ func (m *memo) functions(on *mount, shareLedgers bool) node.Memo {
 		f.OpenMirror = func(dir string, cfg fsm.Config) (follow.MirrorReplica, error) {
 			return m.openMirror(on, dir, cfg)
 		}
-		f.OpenMemberState = func(dir string, cfg fsm.Config) (node.MemberState, error) {
+		f.OpenReadReplicaState = func(dir string, cfg fsm.Config) (node.ReadReplicaState, error) {
 			return m.openMemberState(on, dir, cfg)
 		}
 	}

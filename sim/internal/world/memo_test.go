@@ -403,12 +403,12 @@ func TestMembersThatShareAreTheSame(t *testing.T) {
 	dice := seeded(t)
 	m := newMemo()
 	cfg := fsm.Config{Region: "a", Own: fed.Document}
-	alone, err := node.OpenMemberState(store.NewMemory(), cfg)
+	alone, err := node.OpenReadReplicaState(store.NewMemory(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	all := []node.MemberState{alone}
+	all := []node.ReadReplicaState{alone}
 	for range 3 {
 		s, err := m.openMemberState(&mount{disk: newDisk()}, "state", cfg)
 		if err != nil {

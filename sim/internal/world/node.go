@@ -125,7 +125,7 @@ func (n *Node) Start(ctx context.Context) error {
 		return region.DiskSpace{Bytes: n.Machine.free(), Files: math.MaxInt64}, nil
 	}
 	cfg := node.Config{
-		Home:          n.Dir,
+		DataDir:       n.Dir,
 		Join:          n.joinAddresses(),
 		Version:       "sim",
 		HTTP:          node.HTTPDisabled,
@@ -204,7 +204,7 @@ type nodeEnv struct {
 
 var _ node.Env = (*nodeEnv)(nil)
 
-func (g *nodeEnv) OpenHome(dir string) (*datadir.Home, error) {
+func (g *nodeEnv) OpenDataDir(dir string) (*datadir.DataDir, error) {
 	n := g.node
 	w := g.node.world
 	document := n.document
@@ -214,9 +214,9 @@ func (g *nodeEnv) OpenHome(dir string) (*datadir.Home, error) {
 		}
 	}
 
-	h := &datadir.Home{
+	h := &datadir.DataDir{
 		Dir:      dir,
-		Identity: datadir.Identity{Version: 1, Name: n.Name(), Region: n.Region, Role: datadir.RoleMember},
+		Identity: datadir.Identity{Version: 1, Name: n.Name(), Region: n.Region, Role: datadir.RoleReadReplica},
 		NodeKey:  n.Key,
 		Document: document,
 	}
@@ -258,9 +258,9 @@ func (g *nodeEnv) OpenStore(dir string, _ pebblestore.Options) (store.Store, err
 	return g.mount.open(dir)
 }
 
-func (g *nodeEnv) RemoveStore(dir string) error  { return g.mount.remove(dir) }
-func (g *nodeEnv) Wall() time.Time               { return time.Now().Add(g.node.Machine.clockOffset()) }
-func (g *nodeEnv) BookPath(*datadir.Home) string { return "" }
+func (g *nodeEnv) RemoveStore(dir string) error            { return g.mount.remove(dir) }
+func (g *nodeEnv) Wall() time.Time                         { return time.Now().Add(g.node.Machine.clockOffset()) }
+func (g *nodeEnv) AddressBookPath(*datadir.DataDir) string { return "" }
 
 // Read calls fn with the state of a running node, if it has one.
 func (n *Node) Read(fn func(*fsm.View) error) error {

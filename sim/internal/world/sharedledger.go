@@ -346,7 +346,7 @@ type sharedState struct {
 }
 
 // openMemberState opens a member's state at its position on disk.
-func (m *memo) openMemberState(on *mount, dir string, cfg fsm.Config) (node.MemberState, error) {
+func (m *memo) openMemberState(on *mount, dir string, cfg fsm.Config) (node.ReadReplicaState, error) {
 	if err := on.check(); err != nil {
 		return nil, err
 	}

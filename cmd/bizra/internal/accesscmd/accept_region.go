@@ -19,11 +19,11 @@ import (
 
 // acceptRegions asks about all requests first, and then adds one region after another.
 func (opts *acceptOptions) acceptRegions(cmd *cobra.Command, operator *operate.Operator, requests ...wire.Grant) error {
-	acceptor := &setup.Acceptor{
+	acceptor := &setup.RegionAcceptor{
 		Operator: operator,
 		Replace:  opts.replace,
-		Reach:    p2p.Probe,
-		Note:     cli.Noter(cmd),
+		Probe:    p2p.Probe,
+		Logf:     cli.Noter(cmd),
 		Proposed: func(p setup.Proposal) { showProposed(cmd, p) },
 	}
 	if err := opts.confirmRegions(cmd, acceptor, requests); err != nil {
@@ -48,7 +48,7 @@ func (opts *acceptOptions) acceptRegions(cmd *cobra.Command, operator *operate.O
 }
 
 func (opts *acceptOptions) confirmRegions(
-	cmd *cobra.Command, acceptor *setup.Acceptor, requests []wire.Grant,
+	cmd *cobra.Command, acceptor *setup.RegionAcceptor, requests []wire.Grant,
 ) error {
 	was, _, err := operate.ActiveDocument(cmd.Context(), acceptor.Operator.Client)
 	if err != nil {

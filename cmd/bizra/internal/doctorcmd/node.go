@@ -27,7 +27,7 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]fi
 			_ = given.Flags().Set("data-dir", opts.home)
 		}
 
-		findings, err := doctor.Local(cmd.Context(), given)
+		findings, err := doctor.CheckLocal(cmd.Context(), given)
 		return locate(cmp.Or(opts.config, opts.home), findings...), err
 	}
 
@@ -40,7 +40,7 @@ func (opts *doctorOptions) checkNode(cmd *cobra.Command, folders []string) ([]fi
 	if err != nil {
 		return nil, err
 	}
-	return locate(nodes[0], doctor.Running(cmd.Context(), to)...), nil
+	return locate(nodes[0], doctor.CheckRunning(cmd.Context(), to)...), nil
 }
 
 // daemonOptions returns the default options of a node, whose remarks a command prints.

@@ -85,8 +85,8 @@ func (opts *bootstrapOptions) addBootstrapFlags(cmd *cobra.Command) {
 }
 
 // shape reads the flags of [bootstrapOptions.addBootstrapFlags].
-func (opts *bootstrapOptions) shape() (setup.Shape, error) {
-	shape := setup.Shape{
+func (opts *bootstrapOptions) shape() (setup.Topology, error) {
+	shape := setup.Topology{
 		Voters:          opts.voters,
 		Operators:       opts.operators,
 		OperatorsNeeded: opts.operatorsNeeded,

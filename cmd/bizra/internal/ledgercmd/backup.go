@@ -185,7 +185,7 @@ func (opts *restoreOptions) run(cmd *cobra.Command, args []string) error {
 		trusted = append(trusted, doc)
 	}
 
-	if setup.IsUnused(opts.home) {
+	if setup.IsEmptyDir(opts.home) {
 		if err := opts.makeHomeFor(cmd, from, opts.home); err != nil {
 			return err
 		}
@@ -252,5 +252,5 @@ func (opts *restoreOptions) makeHomeFor(cmd *cobra.Command, from backup.Dir, hom
 		return err
 	}
 
-	return setup.NewMember(doc, operator.Public(), home)
+	return setup.NewReadReplica(doc, operator.Public(), home)
 }

@@ -23,8 +23,8 @@ func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) er
 		return err
 	}
 
-	founder := &setup.Founder{
-		Line:       line,
+	founder := &setup.Bootstrapper{
+		Invitation: line,
 		Store:      store,
 		Begin:      func(req login.Request) (*login.Context, error) { return opts.begin(cmd, req) },
 		Passphrase: target.OperatorPassphrase,
@@ -66,7 +66,8 @@ func showFounded(cmd *cobra.Command, own *login.Context) error {
 	}
 
 	return cli.Show(cmd, result, func(w io.Writer) {
-		fmt.Fprintf(w, "Founded %s/%s with 1 voter. You are logged in as %s.\n", own.Federation, own.Region, own.Holder())
+		fmt.Fprintf(w, "Founded %s/%s with 1 voter. You are logged in as %s.\n",
+			own.Federation, own.Region, own.Holder())
 		if recovery != "" {
 			fmt.Fprintf(w, "Move %s offline: it has no passphrase, and can replace every operator.\n",
 				format.Tilde(recovery))

@@ -74,8 +74,8 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 	running, err := daemon.Start(cmd.Context(), given, daemon.Program{
 		Version: cli.Version(cmd),
 		NewLog:  func(level slog.Leveler) *slog.Logger { return cli.NewLogger(cmd, level) },
-		Waiting: func(notice setup.Notice) { showWaiting(cmd, notice) },
-		Homes: func() (string, error) {
+		Waiting: func(notice setup.BootstrapNotice) { showWaiting(cmd, notice) },
+		DataDirs: func() (string, error) {
 			user, err := servicedir.FindWritable()
 			return user.Path(userdir.Nodes), err
 		},
@@ -208,16 +208,16 @@ func whileRunning(ctx context.Context, nodes []*node.Node, run func(context.Cont
 }
 
 // showWaiting prints what `bizra node --init` waits for.
-func showWaiting(cmd *cobra.Command, notice setup.Notice) {
+func showWaiting(cmd *cobra.Command, notice setup.BootstrapNotice) {
 	// If nobody reads the output, the operator still finds the line in its file.
 	_ = cli.Show(cmd, notice, func(w io.Writer) {
-		if notice.Line == "" {
+		if notice.Invitation == "" {
 			fmt.Fprintf(w, "Waiting to be accepted by %s as %s.\n", notice.Federation, notice.Fingerprint)
 			return
 		}
 
 		fmt.Fprintf(w, "Waiting for the first operator of %s. By %s, run on your own machine:\n\n  bizra login %s\n\n",
-			notice.Name, notice.Expires.Format("15:04 MST"), notice.Line)
+			notice.Name, notice.Expires.Format("15:04 MST"), notice.Invitation)
 		fmt.Fprintf(w, "The line is secret, and also in %s. It leads to %s; --announce names another address.\n",
 			notice.File, notice.Addresses[0]) // no ~, because the reader of a service's log has another home
 	})

@@ -228,11 +228,11 @@ func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error
 	}
 
 	cli.Note(cmd, "asking the other nodes of the region what they have")
-	recovery, err := recovery.OpenRecovery(cmd.Context(), recovery.RecoveryConfig{
-		Home:  opts.home,
-		Join:  opts.join,
-		Texts: texts,
-		Log:   log,
+	recovery, err := recovery.Open(cmd.Context(), recovery.Config{
+		DataDir:       opts.home,
+		Join:          opts.join,
+		AttachmentDir: texts,
+		Log:           log,
 	})
 	if err != nil {
 		return err
@@ -252,7 +252,7 @@ func (opts *regionRecoverOptions) run(cmd *cobra.Command, _ []string) (err error
 
 // confirmLosses says what the recovery loses. It returns an error unless the user agrees, or has given --yes.
 func (opts *regionRecoverOptions) confirmLosses(
-	cmd *cobra.Command, report *recovery.RecoveryReport, hasTexts bool,
+	cmd *cobra.Command, report *recovery.Report, hasTexts bool,
 ) error {
 	for _, name := range slices.Sorted(maps.Keys(report.Unread)) {
 		cli.Note(cmd,
@@ -261,7 +261,7 @@ func (opts *regionRecoverOptions) confirmLosses(
 			name, report.Unread[name])
 	}
 
-	if report.Member && !hasTexts {
+	if report.ReadReplica && !hasTexts {
 		cli.Note(cmd,
 			"WARNING: only voters have the texts of proofs, so the region continues without any. "+
 				"To keep them, name a backup with --backup")
@@ -292,7 +292,7 @@ func noteHolders(cmd *cobra.Command, holders []recovery.Holder) {
 }
 
 // showRecovered prints the result of a recovery in the home dir, and the next steps.
-func showRecovered(cmd *cobra.Command, report *recovery.RecoveryReport, dir string) error {
+func showRecovered(cmd *cobra.Command, report *recovery.Report, dir string) error {
 	as := fmt.Sprintf(" as generation %d", report.Generation)
 	keys := ""
 	if report.Generation == 0 {
@@ -312,7 +312,7 @@ func showRecovered(cmd *cobra.Command, report *recovery.RecoveryReport, dir stri
 }
 
 // describeRecovery prints the state from which the region would continue.
-func describeRecovery(out io.Writer, r *recovery.RecoveryReport) error {
+func describeRecovery(out io.Writer, r *recovery.Report) error {
 	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
 	fmt.Fprintf(w, "region\t%s of %s\n", r.Region, r.Federation)
 	fmt.Fprintf(w, "continues with\t%d entries, the last of %s\n", r.Entries, describe.LogTime(r.LogTime))

@@ -192,7 +192,7 @@ func (s *Service) startLedger(ctx context.Context) error {
 
 func (s *Service) startVoter(ctx context.Context) error {
 	cfg := node.Config{
-		Home:    s.cfg.Dir.Path(userdir.Region),
+		DataDir: s.cfg.Dir.Path(userdir.Region),
 		Alone:   true,
 		Keep:    s.keep(),
 		Archive: s.home.Config.Archive,

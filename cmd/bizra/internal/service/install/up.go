@@ -369,7 +369,7 @@ func (u *upRun) setRetention() (changed bool, err error) {
 // Without an approver, nobody keeps the operator's key; see [fileSetupKey].
 func (h Config) bootstrapRegion() error {
 	// The region is open, because only this user can reach it.
-	f, err := setup.OpenFederation(userdir.LocalRegion, setup.Shape{Voters: 1}, userdir.LocalRegion)
+	f, err := setup.NewOpenFederation(userdir.LocalRegion, setup.Topology{Voters: 1}, userdir.LocalRegion)
 	if err != nil {
 		return err
 	}
@@ -382,7 +382,7 @@ func (h Config) bootstrapRegion() error {
 	}
 
 	next := h.Dir.Path(userdir.Region + ".new")
-	err = errors.Join(f.Document.Check(), os.RemoveAll(next), f.WriteFirstHome(next), keepSetupKey(f, next))
+	err = errors.Join(f.Document.Check(), os.RemoveAll(next), f.WriteFirstDataDir(next), keepSetupKey(f, next))
 	if err == nil {
 		err = os.Rename(next, h.Dir.Path(userdir.Region))
 	}
@@ -548,7 +548,7 @@ func (u *upRun) raiseKeep(ctx context.Context, r *UpResult) {
 // false if the user does not agree to that.
 func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	if purge {
-		if dir := setup.Running(cfg.Dir.Path(userdir.Nodes)); dir != "" {
+		if dir := setup.RunningDataDir(cfg.Dir.Path(userdir.Nodes)); dir != "" {
 			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
 				"stop that `bizra node` first", format.Tilde(dir))
 		}

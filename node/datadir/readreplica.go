@@ -16,18 +16,18 @@ import (
 )
 
 // LockNew is [Lock] for a folder that may not be a home yet. It then creates the folder and the node's key, and returns
-// a home without an identity, which [Home.SaveMember] completes. fresh is true if this call made the key.
+// a home without an identity, which [DataDir.SaveReadReplica] completes. fresh is true if this call made the key.
 // unfinished has patterns of further files that the caller may have left in the folder.
-func LockNew(dir string, unfinished ...string) (h *Home, fresh bool, err error) {
+func LockNew(dir string, unfinished ...string) (h *DataDir, fresh bool, err error) {
 	h, err = Lock(dir)
-	if !errors.Is(err, ErrNoHome) {
+	if !errors.Is(err, ErrNotDataDir) {
 		return h, false, err
 	}
 	if err := checkUnused(dir, unfinished); err != nil {
 		return nil, false, err
 	}
 
-	h = &Home{Dir: dir}
+	h = &DataDir{Dir: dir}
 	if err := h.takeLock(); err != nil {
 		return nil, false, err
 	}
@@ -62,7 +62,7 @@ func checkUnused(dir string, further []string) error {
 		return fmt.Errorf("make a home: %w", err)
 	}
 
-	expected := []string{fileLock, FileNodeKey, FileNode, FileFounding, FileLoginLine, "lost+found"}
+	expected := []string{fileLock, FileNodeKey, FileNode, FileBootstrapProgress, FileFirstLogin, "lost+found"}
 	if _, err := os.Stat(filepath.Join(dir, FileNodeKey)); err == nil { // otherwise the document is somebody else's
 		expected = slices.Concat(expected, further, []string{FileDocument})
 	}
@@ -74,15 +74,15 @@ func checkUnused(dir string, further []string) error {
 		}
 		if !slices.ContainsFunc(expected, matches) {
 			return fmt.Errorf("%w: %s has no %s, but other files, such as %s: name a node's home, or a new folder",
-				ErrNoHome, dir, FileNode, f.Name())
+				ErrNotDataDir, dir, FileNode, f.Name())
 		}
 	}
 
 	return nil
 }
 
-// SaveMember writes the files of an invited member.
-func (h *Home) SaveMember(who Identity, d *federation.Document) error {
+// SaveReadReplica writes the files of an invited member.
+func (h *DataDir) SaveReadReplica(who Identity, d *federation.Document) error {
 	h.Identity = who
 	identity, err := json.Marshal(who)
 	if err == nil {
@@ -95,7 +95,7 @@ func (h *Home) SaveMember(who Identity, d *federation.Document) error {
 }
 
 // Discard removes the key that [LockNew] made, and the folder if it has nothing else.
-func (h *Home) Discard() error {
+func (h *DataDir) Discard() error {
 	err := errors.Join(os.Remove(h.Path(FileNodeKey)), os.Remove(h.Path(fileLock)))
 	_ = os.Remove(h.Dir) // fails for a mount point
 	return err

@@ -22,21 +22,21 @@ func TestPinAndBusyAddress(t *testing.T) {
 	check.E2E(t)
 
 	dir, fed := newHome(t)
-	if _, err := Start(t.Context(), Config{Home: dir, Pin: &[32]byte{1}}); err == nil || !strings.Contains(err.Error(), "another federation") {
+	if _, err := Start(t.Context(), Config{DataDir: dir, Pin: &[32]byte{1}}); err == nil || !strings.Contains(err.Error(), "another federation") {
 		t.Errorf("a document that is not the pinned one: %v", err)
 	}
 
 	pin := fed.Document.Digest()
-	n, err := Start(t.Context(), Config{Home: dir, Pin: &pin, HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
+	n, err := Start(t.Context(), Config{DataDir: dir, Pin: &pin, HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	other, _ := newHome(t)
-	if _, err := Start(t.Context(), Config{Home: other, HTTP: n.listen.Addr().String()}); err == nil || !strings.Contains(err.Error(), "--http") {
+	if _, err := Start(t.Context(), Config{DataDir: other, HTTP: n.listen.Addr().String()}); err == nil || !strings.Contains(err.Error(), "--http") {
 		t.Errorf("an address that is taken: %v", err)
 	}
-	if _, err := Start(t.Context(), Config{Home: dir}); !errors.Is(err, datadir.ErrInUse) {
+	if _, err := Start(t.Context(), Config{DataDir: dir}); !errors.Is(err, datadir.ErrInUse) {
 		t.Errorf("a home whose node runs: %v", err)
 	}
 	if err := n.Close(); err != nil {
@@ -71,7 +71,7 @@ func TestMetricsAreExported(t *testing.T) {
 		t.Fatalf("only %d metrics are named", len(names))
 	}
 
-	n, err := Start(t.Context(), Config{Home: fsmtest.New(2, 1, fsmtest.Market).DataDir(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
+	n, err := Start(t.Context(), Config{DataDir: fsmtest.New(2, 1, fsmtest.Market).DataDir(t, "a", 0), HTTP: "127.0.0.1:0", API: api.Config{Open: true}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,12 +8,12 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// NewMember creates a key and a home in the region of an operator or a recovery key, for a backup to be restored in.
-// The node has no rights until it uses an invitation, or the region is recovered from it.
-func NewMember(d *federation.Document, operator federation.Key, dir string) error {
+// NewReadReplica creates a key and a home in the region of an operator or a recovery key, for a backup to be restored
+// in. The node has no rights until it uses an invitation, or the region is recovered from it.
+func NewReadReplica(d *federation.Document, operator federation.Key, dir string) error {
 	for _, r := range d.Regions {
 		if r.IsOperator(operator) || r.RecoveryKey == operator {
-			who := datadir.Identity{Version: 1, Name: FolderName(dir), Region: r.Name, Role: datadir.RoleMember}
+			who := datadir.Identity{Version: 1, Name: DirName(dir), Region: r.Name, Role: datadir.RoleReadReplica}
 			h := newHome{who, map[string]*pci.PrivateKey{datadir.FileNodeKey: newKey()}}
 			return fillNewDir(dir, func() error { return h.write(dir, d) })
 		}

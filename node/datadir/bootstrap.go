@@ -11,8 +11,8 @@ import (
 
 // Files of a server that waits to found a region; see package founding.
 const (
-	FileFounding  = "founding.json"
-	FileLoginLine = "first-login" // the line for `bizra login`
+	FileBootstrapProgress = "founding.json"
+	FileFirstLogin        = "first-login" // the line for `bizra login`
 )
 
 // BootstrapText is the content of [FileBootstrap], for people who find it.
@@ -21,7 +21,7 @@ Do not copy it, keep it or put it back: a voter whose disk was lost is replaced 
 `
 
 // Reset gives an unfinished home a new node key. It refuses a folder with a region's keys, which may be the last copy.
-func (h *Home) Reset() (err error) {
+func (h *DataDir) Reset() (err error) {
 	if err := checkUnused(h.Dir, nil); err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func (h *Home) Reset() (err error) {
 }
 
 // replaceKey writes a key file, all or nothing.
-func (h *Home) replaceKey(name string, key *pci.PrivateKey) error {
+func (h *DataDir) replaceKey(name string, key *pci.PrivateKey) error {
 	temporary := h.Path(name + ".new")
 	if err := durable.RemoveIfExists(temporary); err != nil {
 		return err
@@ -46,9 +46,9 @@ func (h *Home) replaceKey(name string, key *pci.PrivateKey) error {
 	return durable.SyncDirs(h.Dir)
 }
 
-// SaveFounder completes the result of [LockNew] as the home of a new region's only voter. If it is interrupted, the
-// folder is no home yet, and the call can be repeated.
-func (h *Home) SaveFounder(d *federation.Document, region string, log, cosign *pci.PrivateKey) error {
+// SaveInitialVoter completes the result of [LockNew] as the home of a new region's only voter. If it is interrupted,
+// the folder is no home yet, and the call can be repeated.
+func (h *DataDir) SaveInitialVoter(d *federation.Document, region string, log, cosign *pci.PrivateKey) error {
 	h.Identity = Identity{Version: homeVersion, Region: region, Role: RoleVoter}
 	listed, err := h.Region(d)
 	if err != nil {

@@ -36,23 +36,23 @@ const (
 
 const patience = time.Minute // for a server that has answered before
 
-// Errors of [Founder.Login]; test with errors.Is.
+// Errors of [Bootstrapper.Login]; test with errors.Is.
 var (
 	ErrKnown   = errors.New("you have a login to a region of this name")
 	ErrRefused = errors.New("the server refuses")
 )
 
-// Founder is the first operator of a region.
-type Founder struct {
-	Line       *connect.Invitation // that the server printed
+// Bootstrapper is the first operator of a region.
+type Bootstrapper struct {
+	Invitation *connect.Invitation // that the server printed
 	Store      login.Store
 	Begin      func(login.Request) (*login.Context, error) // [login.Store.Begin], with the user's choices
 	Passphrase func() ([]byte, error)                      // of an existing operator key
 	NewHost    func(p2p.Config) (host.Host, error)
 	// Waiting is called once the federation has recorded the region's request. resume is a file with the line.
 	Waiting func(fingerprint, resume string)
-	// Keep is for a store that may not last. It must save the new keys, before the server gets them. It may be nil.
-	Keep func(*login.Context) error
+	// SaveKeys is for a store that may not last. It must save the new keys, before the server gets them. It may be nil.
+	SaveKeys func(*login.Context) error
 
 	server    peer.AddrInfo
 	serverKey federation.Key
@@ -64,7 +64,7 @@ type sent struct {
 	Joins   bool    `json:"joins"` // the region joins a federation
 }
 
-// RecoveryKeyFile returns where [Founder.Login] writes the region's recovery key.
+// RecoveryKeyFile returns where [Bootstrapper.Login] writes the region's recovery key.
 func RecoveryKeyFile(c *login.Context) string {
 	return c.Path(c.Federation + "-" + c.Region + "-recovery.key")
 }
@@ -73,8 +73,8 @@ func RecoveryKeyFile(c *login.Context) string {
 // region that joins a federation, that lasts until the others have adopted it. It returns the finished context.
 //
 // After [ErrKnown] and [ErrRefused], no new key is left. After other errors, another call continues with the same keys.
-func (f *Founder) Login(ctx context.Context) (*login.Context, error) {
-	servers, err := p2p.ParseAddresses("", f.Line.Addresses)
+func (f *Bootstrapper) Login(ctx context.Context) (*login.Context, error) {
+	servers, err := p2p.ParseAddresses("", f.Invitation.Addresses)
 	if err != nil || len(servers) != 1 {
 		return nil, connect.ErrInvalidInvitation
 	}
@@ -99,8 +99,8 @@ func (f *Founder) Login(ctx context.Context) (*login.Context, error) {
 		}
 	}
 
-	if f.Keep != nil {
-		if err := f.Keep(own); err != nil {
+	if f.SaveKeys != nil {
+		if err := f.SaveKeys(own); err != nil {
 			return nil, err
 		}
 	}
@@ -121,10 +121,10 @@ func exists(path string) bool {
 }
 
 // origin stands for the invitation of a context. It names the server, because its line changes every hour.
-func (f *Founder) origin() string { return "founding " + f.server.ID.String() }
+func (f *Bootstrapper) origin() string { return "founding " + f.server.ID.String() }
 
 // begun returns the context that an earlier login to this server has begun, or nil.
-func (f *Founder) begun() (own *login.Context, err error) {
+func (f *Bootstrapper) begun() (own *login.Context, err error) {
 	contexts, err := f.Store.List()
 	if err != nil {
 		return nil, err // a damaged context may be one of this region
@@ -132,7 +132,7 @@ func (f *Founder) begun() (own *login.Context, err error) {
 
 	for _, c := range contexts {
 		switch {
-		case c.Federation != f.Line.Federation || c.Region != f.Line.Region:
+		case c.Federation != f.Invitation.Federation || c.Region != f.Invitation.Region:
 		case c.BeganWith(f.origin()):
 			return c, nil
 		case c.Pending():
@@ -151,7 +151,7 @@ func (f *Founder) begun() (own *login.Context, err error) {
 }
 
 // prepare checks the line, and only then makes the keys and stores what it will send. own may be nil.
-func (f *Founder) prepare(ctx context.Context, own *login.Context) (*login.Context, error) {
+func (f *Bootstrapper) prepare(ctx context.Context, own *login.Context) (*login.Context, error) {
 	invited, err := f.checkLine(ctx)
 	if err != nil {
 		return nil, err
@@ -166,8 +166,8 @@ func (f *Founder) prepare(ctx context.Context, own *login.Context) (*login.Conte
 
 	if own == nil {
 		own, err = f.Begin(login.Request{
-			Federation: f.Line.Federation,
-			Region:     f.Line.Region,
+			Federation: f.Invitation.Federation,
+			Region:     f.Invitation.Region,
 			Role:       string(grant.Operator),
 			Invitation: f.origin(),
 		})
@@ -189,7 +189,7 @@ func (f *Founder) prepare(ctx context.Context, own *login.Context) (*login.Conte
 }
 
 // checkLine asks the server whether the line works, and returns the key of the server's invitation.
-func (f *Founder) checkLine(ctx context.Context) (invited federation.Key, err error) {
+func (f *Bootstrapper) checkLine(ctx context.Context) (invited federation.Key, err error) {
 	h, err := f.NewHost(p2p.Config{Key: pci.NewKeyFromSeed(newSeed())})
 	if err != nil {
 		return invited, err
@@ -208,20 +208,20 @@ func (f *Founder) checkLine(ctx context.Context) (invited federation.Key, err er
 	}
 }
 
-func (f *Founder) checkNewFederation() error {
+func (f *Bootstrapper) checkNewFederation() error {
 	contexts, err := f.Store.List()
 	for _, c := range contexts {
-		if c.Federation == f.Line.Federation && c.Region != f.Line.Region {
+		if c.Federation == f.Invitation.Federation && c.Region != f.Invitation.Region {
 			return fmt.Errorf("you have a login to federation %s, and this line would found another of that name. "+
 				"To add a region, run `bizra invite region`, and start the server with --init %s --join LINE",
-				c.Federation, f.Line.Region)
+				c.Federation, f.Invitation.Region)
 		}
 	}
 	return err
 }
 
 // newRequest makes the recovery key, and lets all three keys agree to this server.
-func (f *Founder) newRequest(own *login.Context, invited federation.Key) (*request, error) {
+func (f *Bootstrapper) newRequest(own *login.Context, invited federation.Key) (*request, error) {
 	law, err := constitution.Default()
 	if err != nil {
 		return nil, err
@@ -251,13 +251,13 @@ func (f *Founder) newRequest(own *login.Context, invited federation.Key) (*reque
 
 // ask returns the answer of a waiting server, or the document of one that runs its region. The secret goes only to the
 // holder of the line's node key.
-func (f *Founder) ask(ctx context.Context, h host.Host, req request) (response, *federation.Document, error) {
+func (f *Bootstrapper) ask(ctx context.Context, h host.Host, req request) (response, *federation.Document, error) {
 	var answer response
 	if err := p2p.Connect(network.WithForceDirectDial(ctx, "no backoff"), h, f.server); err != nil {
 		return answer, nil, err
 	}
 
-	req.Secret = f.Line.Secret
+	req.Secret = f.Invitation.Secret
 	err := p2p.Call(ctx, h, f.server.ID, p2p.ProtocolBootstrap, &req, &answer)
 	fault, isFault := errors.AsType[*p2p.RemoteError](err)
 	if isFault && fault.Code == faultRefused {
@@ -267,7 +267,7 @@ func (f *Founder) ask(ctx context.Context, h host.Host, req request) (response, 
 		return answer, nil, err
 	}
 
-	joined, joinErr := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: f.Line.Addresses, Once: true})
+	joined, joinErr := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: f.Invitation.Addresses, Once: true})
 	if joinErr != nil {
 		_ = h.Network().ClosePeer(f.server.ID) // the connection may lead to a process that has ended
 		return answer, nil, err
@@ -276,7 +276,7 @@ func (f *Founder) ask(ctx context.Context, h host.Host, req request) (response, 
 }
 
 // complete sends the stored request, and finishes the context with the region's document.
-func (f *Founder) complete(ctx context.Context, own *login.Context) error {
+func (f *Bootstrapper) complete(ctx context.Context, own *login.Context) error {
 	var stored sent
 	text, err := os.ReadFile(own.Path(fileSent))
 	if err == nil {
@@ -285,7 +285,7 @@ func (f *Founder) complete(ctx context.Context, own *login.Context) error {
 	if err != nil {
 		return fmt.Errorf("read %s: %w", own.Path(fileSent), err)
 	}
-	if err := durable.Replace(own.Path(fileLine), []byte(f.Line.String())); err != nil {
+	if err := durable.Replace(own.Path(fileLine), []byte(f.Invitation.String())); err != nil {
 		return err
 	}
 
@@ -303,7 +303,7 @@ func (f *Founder) complete(ctx context.Context, own *login.Context) error {
 		Region:    own.Region,
 		Name:      holder,
 		Role:      grant.Operator,
-		Addresses: f.Line.Addresses,
+		Addresses: f.Invitation.Addresses,
 	}
 	if err := own.Finish(profile); err != nil {
 		return err
@@ -312,7 +312,9 @@ func (f *Founder) complete(ctx context.Context, own *login.Context) error {
 }
 
 // awaitDocument repeats the request until the server runs a region.
-func (f *Founder) awaitDocument(ctx context.Context, own *login.Context, req request) (*federation.Document, error) {
+func (f *Bootstrapper) awaitDocument(
+	ctx context.Context, own *login.Context, req request,
+) (*federation.Document, error) {
 	key, err := own.LoginKey()
 	if err != nil {
 		return nil, err
@@ -354,9 +356,9 @@ func (f *Founder) awaitDocument(ctx context.Context, own *login.Context, req req
 }
 
 // checkDocument refuses a document that gives anybody else a say in the region.
-func (f *Founder) checkDocument(doc *federation.Document, stored *sent) error {
+func (f *Bootstrapper) checkDocument(doc *federation.Document, stored *sent) error {
 	consents := stored.Request.Consents
-	listed, ok := doc.Region(f.Line.Region)
+	listed, ok := doc.Region(f.Invitation.Region)
 	usesKeys := ok && (listed.IsOperator(consents[grant.OperatorKey].Key) ||
 		listed.IsRecoveryKey(consents[grant.RecoveryKey].Key))
 	if !usesKeys {
@@ -365,9 +367,9 @@ func (f *Founder) checkDocument(doc *federation.Document, stored *sent) error {
 
 	keys := keyringOf(consents, listed.LogKey, listed.CosignKey)
 	wanted := keys.region(listed.Name, f.serverKey, listed.Voters[0].Addresses)
-	asAsked := doc.Name == f.Line.Federation && sameKeys(listed, wanted)
+	asAsked := doc.Name == f.Invitation.Federation && sameKeys(listed, wanted)
 	if !stored.Joins {
-		first, err := firstDocument(f.Line.Federation, stored.Request.Constitution, wanted)
+		first, err := firstDocument(f.Invitation.Federation, stored.Request.Constitution, wanted)
 		asAsked = err == nil && first.Digest() == doc.Digest()
 	}
 

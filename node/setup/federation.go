@@ -29,8 +29,8 @@ const (
 	fileMode = 0o600
 )
 
-// Shape describes the regions to create.
-type Shape struct {
+// Topology describes the regions to create.
+type Topology struct {
 	Voters          int
 	Operators       int
 	OperatorsNeeded int                 // number of operators that must sign a change
@@ -47,13 +47,15 @@ type Federation struct {
 }
 
 // NewFederation bootstraps a federation.
-func NewFederation(name string, law *constitution.Constitution, shape Shape, regions ...string) (*Federation, error) {
+func NewFederation(
+	name string, law *constitution.Constitution, shape Topology, regions ...string,
+) (*Federation, error) {
 	return shape.addTo(&federation.Document{Version: 1, Name: name, Constitution: *law}, regions)
 }
 
-// OpenFederation bootstraps a federation with the built-in constitution that registers unknown agents. Its regions have one
-// operator each.
-func OpenFederation(name string, shape Shape, regions ...string) (*Federation, error) {
+// NewOpenFederation bootstraps a federation with the built-in constitution that registers unknown agents. Its regions
+// have one operator each.
+func NewOpenFederation(name string, shape Topology, regions ...string) (*Federation, error) {
 	law, err := constitution.Default()
 	if err != nil {
 		return nil, err
@@ -64,7 +66,7 @@ func OpenFederation(name string, shape Shape, regions ...string) (*Federation, e
 }
 
 // addTo creates regions with all their keys, adds them to a document, and checks the result.
-func (s Shape) addTo(doc *federation.Document, names []string) (*Federation, error) {
+func (s Topology) addTo(doc *federation.Document, names []string) (*Federation, error) {
 	f := &Federation{Document: doc, Keys: map[string]*pci.PrivateKey{}}
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		doc.Regions = append(doc.Regions, f.newRegion(s, name))
@@ -81,7 +83,7 @@ func (s Shape) addTo(doc *federation.Document, names []string) (*Federation, err
 
 // newRegion returns a region for the federation document. It makes all of the region's keys, and adds its key files and
 // its voters' homes to f.
-func (f *Federation) newRegion(shape Shape, name string) federation.Region {
+func (f *Federation) newRegion(shape Topology, name string) federation.Region {
 	addKey := func(dir, name string) federation.Key {
 		key := newKey()
 		f.Keys[filepath.Join(dir, name+".key")] = key
@@ -168,9 +170,9 @@ func (f *Federation) Write(dir string) error {
 	})
 }
 
-// WriteFirstHome writes only the home of the first voter. It is for a federation of one node whose operator has a key
-// already.
-func (f *Federation) WriteFirstHome(dir string) error { return f.homes[0].write(dir, f.Document) }
+// WriteFirstDataDir writes only the home of the first voter. It is for a federation of one node whose operator has a
+// key already.
+func (f *Federation) WriteFirstDataDir(dir string) error { return f.homes[0].write(dir, f.Document) }
 
 // newHome is the home of a node before it is written.
 type newHome struct {

@@ -45,12 +45,12 @@ const (
 	FileWebhook      = "webhook-%s.posted"  // the waiting calls that a receiver was told of
 	fileLock         = "lock"               // locked while a node runs
 	filePastDocument = "federation-%d.json" // an earlier version of FileDocument
-	FolderFollow     = "follow"             // a member's state
-	FolderRestoring  = "restoring"          // the same, while a backup is being restored
-	FolderState      = "state"              // a voter's state
-	FolderRaft       = "raft"               // a voter's Raft log and votes
-	FolderMirrors    = "mirrors"            // a voter's mirrors of the ledgers of other regions
-	FolderSetAside   = "set-aside"          // stores that the node no longer follows
+	DirFollow        = "follow"             // a member's state
+	DirRestoring     = "restoring"          // the same, while a backup is being restored
+	DirState         = "state"              // a voter's state
+	DirRaft          = "raft"               // a voter's Raft log and votes
+	DirMirrors       = "mirrors"            // a voter's mirrors of the ledgers of other regions
+	DirSetAside      = "set-aside"          // stores that the node no longer follows
 )
 
 const homeVersion = 1
@@ -60,7 +60,7 @@ type Identity struct {
 	Version int    `json:"v"`
 	Name    string `json:"name"`
 	Region  string `json:"region"`
-	Role    string `json:"role"` // RoleVoter or RoleMember, when the home was created
+	Role    string `json:"role"` // RoleVoter or RoleReadReplica, when the home was created
 	// Enrolled is true if the node has made the home itself, with `bizra node --join`.
 	Enrolled bool `json:"enrolled,omitempty"`
 	// Invitation is the public key of the invitation that the node has used, if any.
@@ -71,12 +71,12 @@ type Identity struct {
 
 // Roles of a home.
 const (
-	RoleVoter  = "voter"
-	RoleMember = "member"
+	RoleVoter       = "voter"
+	RoleReadReplica = "member"
 )
 
-// Home is a node's directory.
-type Home struct {
+// DataDir is a node's directory.
+type DataDir struct {
 	Dir      string
 	Identity Identity
 	NodeKey  *pci.PrivateKey
@@ -94,7 +94,7 @@ type Home struct {
 var ErrInUse = errors.New("a node already runs with this home: stop it first, or choose another home")
 
 // Lock opens a home and locks it, so that no other process can run a node with it.
-func Lock(dir string) (*Home, error) {
+func Lock(dir string) (*DataDir, error) {
 	h, err := Open(dir)
 	if err == nil {
 		err = CheckOwner(dir)
@@ -108,7 +108,7 @@ func Lock(dir string) (*Home, error) {
 	return h, nil
 }
 
-func (h *Home) takeLock() (err error) {
+func (h *DataDir) takeLock() (err error) {
 	h.lock, err = vfs.Default.Lock(h.Path(fileLock))
 	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
 		return fmt.Errorf("open home: %w", err)
@@ -132,7 +132,7 @@ func InUse(dir string) (bool, error) {
 }
 
 // Unlock releases the file lock of [Lock].
-func (h *Home) Unlock() error {
+func (h *DataDir) Unlock() error {
 	if h.lock == nil {
 		return nil
 	}
@@ -141,15 +141,15 @@ func (h *Home) Unlock() error {
 	return err
 }
 
-// ErrNoHome is returned for a directory that is not a home.
-var ErrNoHome = errors.New("not a node's home")
+// ErrNotDataDir is returned for a directory that is not a home.
+var ErrNotDataDir = errors.New("not a node's home")
 
 // Path returns the path of a file or folder in the home.
-func (h *Home) Path(name string) string { return filepath.Join(h.Dir, name) }
+func (h *DataDir) Path(name string) string { return filepath.Join(h.Dir, name) }
 
 // Open reads a home and checks that its files are consistent.
-func Open(dir string) (*Home, error) {
-	opened := &Home{Dir: dir}
+func Open(dir string) (*DataDir, error) {
+	opened := &DataDir{Dir: dir}
 	if err := opened.checkNotEmptied(); err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func Open(dir string) (*Home, error) {
 	b, err := readFile(opened.Path(FileNode))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %s has no %s; name a node's home, or make one with `bizra node --init` or --join",
-			ErrNoHome, dir, FileNode)
+			ErrNotDataDir, dir, FileNode)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open home: %w", err)
@@ -188,7 +188,7 @@ func Open(dir string) (*Home, error) {
 }
 
 // checkNotEmptied looks for empty files, which a power failure can leave shortly after the home was copied.
-func (h *Home) checkNotEmptied() error {
+func (h *DataDir) checkNotEmptied() error {
 	for _, name := range []string{FileNode, FileNodeKey, FileLogKey, FileCosignKey, FileDocument} {
 		b, err := readFile(h.Path(name))
 		if err == nil && len(bytes.Trim(b, "\x00")) == 0 {
@@ -211,7 +211,7 @@ func parseIdentity(data []byte) (id Identity, err error) {
 	return id, nil
 }
 
-func (h *Home) loadOptional() error {
+func (h *DataDir) loadOptional() error {
 	b, err := readFile(h.Path(FileDocument))
 	if err == nil {
 		h.Document, err = federation.Parse(b)
@@ -222,7 +222,7 @@ func (h *Home) loadOptional() error {
 	return nil
 }
 
-func (h *Home) check() error {
+func (h *DataDir) check() error {
 	if h.Document == nil {
 		if h.Identity.Role == RoleVoter {
 			return fmt.Errorf(
@@ -246,16 +246,16 @@ func (h *Home) check() error {
 }
 
 // Votes reports whether the node takes part in Raft. It was bootstrapped as a voter or became one later.
-func (h *Home) Votes() bool {
+func (h *DataDir) Votes() bool {
 	if h.Identity.Role == RoleVoter {
 		return true
 	}
-	_, err := os.Stat(h.Path(FolderRaft))
+	_, err := os.Stat(h.Path(DirRaft))
 	return err == nil
 }
 
 // SaveDocument writes a new federation document. It keeps the previous one in a file with its version in the name.
-func (h *Home) SaveDocument(d *federation.Document) error {
+func (h *DataDir) SaveDocument(d *federation.Document) error {
 	if was := h.Document; was != nil && was.Version != d.Version {
 		pastPath := h.Path(fmt.Sprintf(filePastDocument, was.Version))
 		if err := durable.Replace(pastPath, append(was.Canonical(), '\n')); err != nil {
@@ -270,7 +270,7 @@ func (h *Home) SaveDocument(d *federation.Document) error {
 }
 
 // HasDocument reports whether the home's current or an earlier document has this digest. Every document matches nil.
-func (h *Home) HasDocument(digest *[32]byte) (bool, error) {
+func (h *DataDir) HasDocument(digest *[32]byte) (bool, error) {
 	if digest == nil || h.Document.Digest() == *digest {
 		return true, nil
 	}
@@ -304,8 +304,8 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path) //nolint:gosec // a path below the home that the operator named
 }
 
-// ErrForeign is returned if root uses the home of another user.
-var ErrForeign = errors.New("this home belongs to another user")
+// ErrWrongOwner is returned if root uses the home of another user.
+var ErrWrongOwner = errors.New("this home belongs to another user")
 
 // CheckOwner returns an error if root uses the home of another user. That user could not use the files that root
 // creates, and the user's node and hooks would then fail. A home that does not exist yet belongs to the owner of its
@@ -334,7 +334,7 @@ func checkUser(uid int, owner uint32, dir string) error {
 	}
 	return fmt.Errorf("open home: %w, and that user could not use the files that root creates in %s: "+
 		"run the command as that user, with `sudo -u %s`",
-		ErrForeign, dir, name)
+		ErrWrongOwner, dir, name)
 }
 
 // WithAdvice adds advice to an error about a file in the home. It returns other errors unchanged.
@@ -381,15 +381,15 @@ func WithAdvice(home string, err error) error {
 	return err
 }
 
-// MirrorFolder returns the folder of a region's mirror. Each generation has its own, because it has another ledger.
-func MirrorFolder(d *federation.Document, region string) string {
+// MirrorDir returns the folder of a region's mirror. Each generation has its own, because it has another ledger.
+func MirrorDir(d *federation.Document, region string) string {
 	if r, ok := d.Region(region); ok && r.Generation > 0 {
-		return filepath.Join(FolderMirrors, fmt.Sprintf("%s@%d.mirror", region, r.Generation))
+		return filepath.Join(DirMirrors, fmt.Sprintf("%s@%d.mirror", region, r.Generation))
 	}
-	return filepath.Join(FolderMirrors, region+".mirror") // the suffix makes a name of only dots safe
+	return filepath.Join(DirMirrors, region+".mirror") // the suffix makes a name of only dots safe
 }
 
-// MirroredRegion returns the region of a directory in [FolderMirrors]. ok is false if the directory is no mirror.
+// MirroredRegion returns the region of a directory in [DirMirrors]. ok is false if the directory is no mirror.
 func MirroredRegion(name string) (region string, ok bool) {
 	name, ok = strings.CutSuffix(name, ".mirror")
 	region, _, _ = strings.Cut(name, "@")

@@ -123,7 +123,7 @@ func TestHomeKeepsPastDocuments(t *testing.T) {
 // The name of a region must not work as a path, even with dots.
 func TestMirrorsStayInTheirFolder(t *testing.T) {
 	for _, region := range []string{".", "..", "...", "eu"} {
-		if got := filepath.Dir(MirrorFolder(fsmtest.New(1, 1).Document, region)); got != FolderMirrors {
+		if got := filepath.Dir(MirrorDir(fsmtest.New(1, 1).Document, region)); got != DirMirrors {
 			t.Errorf("the copy of %q is in %q", region, got)
 		}
 	}
