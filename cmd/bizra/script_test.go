@@ -13,6 +13,7 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -70,6 +71,7 @@ func must[T any](value T, err error) T {
 //
 //	exits CODE bizra …   the command ends with this code
 //	eventually COMMAND …  the command succeeds before long
+//	initregion FEDERATION/REGION  creates a region with `bizra node --init`; see [initRegion]
 //	startnode HOME NAME [ARG] starts, with --open-http unless $CLOSED is true, the node of a home in the test's process, joining the
 //	                     first one started; its URL is in $NAME, its multiaddr in $NAME_ADDR
 //	stopnode NAME        stops it
@@ -91,6 +93,7 @@ func TestScripts(t *testing.T) {
 		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
 			"exits":      exits,
 			"eventually": eventually,
+			"initregion": initRegion,
 			"startnode":  startNode,
 			"joinhome":   joinHome,
 			"stopnode":   stopNode,
@@ -248,6 +251,59 @@ func field(ts *testscript.TestScript, neg bool, args []string) {
 		ts.Fatalf("the output has no member %s", args[1])
 	}
 	ts.Setenv(args[0], fmt.Sprint(value))
+}
+
+// initRegion creates a region as the guides do, with `bizra node --init` and `bizra login`, and stops its voter. It
+// leaves the data directory REGION-1, operator.key, recovery.key and federation.json. The login is another user's, so
+// the commands of the script have none.
+func initRegion(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: initregion FEDERATION/REGION")
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), nodeReadyTimeout)
+	defer cancel()
+
+	bizra := func(args ...string) *exec.Cmd {
+		cmd := exec.CommandContext(ctx, "bizra", append(args, "--json")...)
+		cmd.Dir = ts.MkAbs(".")
+		cmd.Env = []string{"HOME=" + ts.MkAbs("first-operator"), "GOCOVERDIR=" + ts.Getenv("GOCOVERDIR")}
+		cmd.Stderr = &bytes.Buffer{}
+		return cmd
+	}
+	explain := func(cmd *exec.Cmd, err error) {
+		if err != nil {
+			ts.Fatalf("%v: %v\n%s", cmd.Args, err, cmd.Stderr)
+		}
+	}
+
+	ts.Check(os.Mkdir(ts.MkAbs("first-operator"), 0o700))
+	ts.Check(must(pci.GenerateKey()).Save(ts.MkAbs("operator.key")))
+
+	dataDir := path.Base(args[0]) + "-1"
+	voter := bizra("node", "--init", args[0], "--data-dir", dataDir,
+		"--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0", "--min-free", "0")
+	printed := must(voter.StdoutPipe())
+	ts.Check(voter.Start())
+
+	var notice struct{ Line string }
+	if err := json.NewDecoder(printed).Decode(&notice); err != nil {
+		explain(voter, errors.Join(err, voter.Wait()))
+	}
+
+	login := bizra("login", notice.Line, "--operator-key", "operator.key")
+	out, loginErr := login.Output()
+	explain(voter, errors.Join(voter.Process.Signal(os.Interrupt), voter.Wait()))
+	explain(login, loginErr)
+
+	var created struct {
+		RecoveryKey string `json:"recovery_key"`
+	}
+	ts.Check(json.Unmarshal(out, &created))
+	ts.Check(os.Rename(created.RecoveryKey, ts.MkAbs("recovery.key")))
+
+	document := ts.ReadFile(filepath.Join(dataDir, datadir.FileDocument))
+	ts.Check(os.WriteFile(ts.MkAbs("federation.json"), []byte(document), 0o600))
 }
 
 type nodesOf struct{}

@@ -23,9 +23,9 @@ import (
 
 // NewCmdFederation returns `bizra federation`.
 func NewCmdFederation() *cobra.Command {
-	return cli.Group("federation", "Create, show and change federation documents", "",
-		`  bizra federation new --name demo --regions eu --voters 3 --out demo
-  bizra federation show demo/federation.json`,
+	return cli.Group("federation", "Show and change federation documents", "",
+		`  bizra federation show
+  bizra federation propose --operators-needed 2`,
 		newCmdNew(), newCmdShow(),
 		newCmdChild(),
 		newCmdPropose(), newCmdApprove())

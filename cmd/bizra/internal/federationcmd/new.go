@@ -35,9 +35,10 @@ type federationNewOptions struct {
 func newCmdNew() *cobra.Command {
 	opts := &federationNewOptions{}
 	cmd := &cobra.Command{
-		Use:   "new --name NAME --regions A,B,… --out DIR",
-		Short: "Create a federation: its document, its keys, and a home for each node",
-		Args:  cli.ExactArgs(),
+		Use:    "new --name NAME --regions A,B,… --out DIR",
+		Hidden: true, // people use `bizra node --init`, which creates no key for another machine
+		Short:  "Create a federation: its document, its keys, and a home for each node",
+		Args:   cli.ExactArgs(),
 		Long: `new writes to a new folder:
 
   federation.json        the federation document, which is public
