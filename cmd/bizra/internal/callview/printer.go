@@ -59,7 +59,7 @@ func (p *Printer) List(calls ...wire.Call) error {
 
 	for i := range calls {
 		c := &calls[i]
-		p.Table.Add(c.ID, describe.CallTime(c), cmp.Or(ShortFolder(c.Dir), describe.Machine(c)),
+		p.Table.Add(c.ID, describe.CallTime(c), cmp.Or(ShortDir(c.Dir), describe.Machine(c)),
 			cmp.Or(c.Agent, c.AgentID),
 			describe.Command(c), describe.MainEffect(c), describe.Outcome(c), describe.RulesOf(c))
 	}
@@ -124,8 +124,8 @@ func (p *Printer) Follow(cmd *cobra.Command, from Source, q wire.ActivityQuery, 
 
 const folderShownMax = 20
 
-// ShortFolder shortens the working directory of a call for a table.
-func ShortFolder(path string) string {
+// ShortDir shortens the working directory of a call for a table.
+func ShortDir(path string) string {
 	return terminal.TruncatePath(format.Tilde(path), folderShownMax)
 }
 

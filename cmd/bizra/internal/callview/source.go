@@ -27,8 +27,8 @@ import (
 type Source interface {
 	calllog.Source
 	Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCalls, error)
-	// Named finds a call by a name that a person typed.
-	Named(ctx context.Context, name string) (*wire.Call, error)
+	// Resolve finds a call by a name that a person typed.
+	Resolve(ctx context.Context, name string) (*wire.Call, error)
 }
 
 // SourceOptions select the source of calls: the region that the user named, or else this machine.
@@ -91,15 +91,15 @@ func LocalLog(cmd *cobra.Command, home *homedir.Home) *calllog.Log {
 // nodeCalls are the calls of a region's agents.
 type nodeCalls struct{ *client.Calls }
 
-func (n nodeCalls) Named(ctx context.Context, name string) (*wire.Call, error) {
+func (n nodeCalls) Resolve(ctx context.Context, name string) (*wire.Call, error) {
 	c, err := n.Get(ctx, strings.TrimPrefix(name, calllog.EntryPrefix))
 	return c, target.IfNotFound(err, "the region has no call %q: give the index of its entry, which `bizra log` shows",
 		name)
 }
 
-// NamedCall returns the call with a name, and where it was found. Only this machine knows the ids in its log, so it
+// ResolveCall returns the call with a name, and where it was found. Only this machine knows the ids in its log, so it
 // answers for them even if the user named a node.
-func (opts *SourceOptions) NamedCall(
+func (opts *SourceOptions) ResolveCall(
 	ctx context.Context, cmd *cobra.Command, name string,
 ) (Source, *wire.Call, error) {
 	askUsualSource := func() (Source, *wire.Call, error) {
@@ -108,7 +108,7 @@ func (opts *SourceOptions) NamedCall(
 			return nil, nil, err
 		}
 
-		call, err := from.Named(ctx, name)
+		call, err := from.Resolve(ctx, name)
 		return from, call, err
 	}
 
@@ -124,7 +124,7 @@ func (opts *SourceOptions) NamedCall(
 		return nil, nil, err
 	}
 
-	call, err := local.Named(ctx, name)
+	call, err := local.Resolve(ctx, name)
 	if err != nil {
 		// A region knows the ids of waiting calls too, also those of other machines.
 		if len(name) == wire.ShortIDDigits {
@@ -152,8 +152,8 @@ func (opts *SourceOptions) AddCommands(cmd *cobra.Command, from Source, list []w
 
 const traceTimeout = 3 * time.Second
 
-// TraceOf returns the trace of a session. It is empty if the node has no index, or one that is behind.
-func TraceOf(cmd *cobra.Command, region *client.Client, session string) *wire.Trace {
+// SessionTrace returns the trace of a session. It is empty if the node has no index, or one that is behind.
+func SessionTrace(cmd *cobra.Command, region *client.Client, session string) *wire.Trace {
 	ctx, cancel := context.WithTimeout(cmd.Context(), traceTimeout)
 	defer cancel()
 

@@ -187,7 +187,7 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 		cli.Note(cmd, "checking %s in %s; this can take up to %.0f s",
 			name, terminal.Escape(format.Tilde(folder)), probe.SessionTimeout.Seconds())
 	}
-	checks, err := install.CheckFolders(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk),
+	checks, err := install.CheckHooks(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk),
 		opts.cli, folders, onStart)
 	if err != nil {
 		return nil, err
@@ -200,7 +200,7 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 
 	for i := range checks {
 		check := &checks[i]
-		findings = append(findings, locate(check.Folder, hookFinding(check), sandboxFinding(check))...)
+		findings = append(findings, locate(check.Dir, hookFinding(check), sandboxFinding(check))...)
 	}
 
 	if len(opts.cli) > 0 || !servicedir.HasRegion(dir) {
@@ -217,7 +217,7 @@ func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (f
 	return append(findings, finding{g.Dir, checkLog(ctx, cmd, g)}), nil
 }
 
-func sandboxFinding(check *install.FolderCheck) wire.Finding {
+func sandboxFinding(check *install.HookCheck) wire.Finding {
 	found := wire.Finding{
 		Severity: wire.SeverityOK,
 		Subject:  check.CLI + " sandbox",
@@ -231,7 +231,7 @@ func sandboxFinding(check *install.FolderCheck) wire.Finding {
 	return found
 }
 
-func hookFinding(check *install.FolderCheck) wire.Finding {
+func hookFinding(check *install.HookCheck) wire.Finding {
 	found := wire.Finding{Severity: wire.SeverityWarning, Subject: check.CLI, Text: "guarded", Advice: check.Advice}
 	switch {
 	case !check.Guarded:

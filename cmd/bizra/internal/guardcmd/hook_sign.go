@@ -27,7 +27,7 @@ Do not sign a change that you did not expect: an agent may have made it.`,
 }
 
 func runHookSign(cmd *cobra.Command, home *homedir.Home, _ []string) error {
-	signed, err := install.Sign(cmd.Context(),
+	signed, err := install.SignSettings(cmd.Context(),
 		workstation.InstallConfig(cmd, userdir.Dir(home.Dir), workstation.MustAsk), home)
 	if err != nil {
 		return err

@@ -154,7 +154,7 @@ func writeUp(w io.Writer, result *install.UpResult) {
 		fmt.Fprintf(w, "guarded    %s: every folder of this user\n", strings.Join(result.Guarded, ", "))
 	}
 
-	for _, off := range result.Off {
+	for _, off := range result.HooksDisabled {
 		fmt.Fprintf(w, "           but NOT %s\n", terminal.Escape(off))
 	}
 

@@ -50,7 +50,7 @@ func listWaiting(cmd *cobra.Command, desks operate.Approvers) error {
 		t.Add("ID", "AGENT", "FOLDER", "COMMAND", "RULE", "AGE", "STATE")
 		for i := range calls {
 			call := &calls[i]
-			t.Add(call.ID, call.Agent(), cmp.Or(callview.ShortFolder(call.Dir), "-"), call.Summary,
+			t.Add(call.ID, call.Agent(), cmp.Or(callview.ShortDir(call.Dir), "-"), call.Summary,
 				cmp.Or(strings.Join(call.Rules, ","), "-"), ageOf(call), callview.ApprovalState(call))
 		}
 		t.Fit(terminal.Width(cmd.OutOrStdout()))

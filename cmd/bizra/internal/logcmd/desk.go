@@ -59,7 +59,7 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 
 func (opts *deskOptions) homeDesk(cmd *cobra.Command, home *homedir.Home) *operate.Approver {
 	opts.homeKey = cmp.Or(opts.keyFile, home.ApproverPath())
-	return localapi.HomeDesk(home, opts.homeKey, cli.UserAgent(cmd))
+	return localapi.LocalApprover(home, opts.homeKey, cli.UserAgent(cmd))
 }
 
 // regionDesk returns the desk for a login or a node. Without a key, it only lists.
@@ -75,7 +75,7 @@ func (opts *deskOptions) regionDesk(cmd *cobra.Command, region *client.Client) (
 		opts.loginRole = grant.Role(mine.Role)
 	}
 
-	desk := localapi.RegionDesk(region, opts.regionKey)
+	desk := localapi.RegionApprover(region, opts.regionKey)
 	desk.All = opts.loginRole == grant.Operator // an operator may reject any call
 	desk.Sender, err = opts.Dial(cmd, target.SubmitRetriesMax)
 	return desk, err

@@ -80,7 +80,7 @@ func (opts *logOptions) newLogFilter() (f calllog.Filter, err error) {
 			return f, usage.Errorf("--folder: a region does not know folders: leave out --node, " +
 				"and unset BIZRA_NODE; after a login, add --context none")
 		}
-		f.Folder, err = filepath.Abs(opts.folder)
+		f.Dir, err = filepath.Abs(opts.folder)
 	}
 
 	return f, err
@@ -102,7 +102,7 @@ func (opts *logOptions) run(cmd *cobra.Command, from callview.Source, _ []string
 	}
 
 	opts.NoteSource(cmd)
-	chosen, more, firstEntry, err := calllog.Newest(cmd.Context(), from, query, &filter, opts.limit)
+	chosen, more, firstEntry, err := calllog.Latest(cmd.Context(), from, query, &filter, opts.limit)
 	if err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (opts *logOptions) noteWasted(cmd *cobra.Command, from callview.Source, ses
 	}
 	if c, err := opts.RegionOf(cmd, from); err == nil {
 		defer c.Close()
-		if wasted := describe.Wasted(callview.TraceOf(cmd, c, session)); wasted != "" {
+		if wasted := describe.Wasted(callview.SessionTrace(cmd, c, session)); wasted != "" {
 			cli.Note(cmd, "%s", wasted)
 		}
 	}

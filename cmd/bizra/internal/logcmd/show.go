@@ -56,7 +56,7 @@ anybody can compute that digest, an HMAC-SHA-256. With these two, ID may also be
 				return opts.runOnProofs(cmd, args[0])
 			}
 
-			from, call, err := opts.NamedCall(cmd.Context(), cmd, args[0])
+			from, call, err := opts.ResolveCall(cmd.Context(), cmd, args[0])
 			if err != nil {
 				return err
 			}
@@ -109,7 +109,7 @@ func (opts *logShowOptions) findCall(cmd *cobra.Command, name string) (*client.C
 		return region, &wire.Call{Digest: name}, err
 	}
 
-	from, call, err := opts.NamedCall(cmd.Context(), cmd, name)
+	from, call, err := opts.ResolveCall(cmd.Context(), cmd, name)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -144,7 +144,7 @@ func (opts *logShowOptions) run(cmd *cobra.Command, from callview.Source, c *wir
 
 	if region, err := opts.RegionOf(cmd, from); err == nil {
 		defer region.Close()
-		s.AskRegion(cmd.Context(), region)
+		s.AddAttestation(cmd.Context(), region)
 	}
 	return cli.Show(cmd, s, s.writeTo)
 }

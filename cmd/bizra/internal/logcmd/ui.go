@@ -64,7 +64,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	if local {
 		calls, err := callview.OpenLocal(cmd)
 		if err == nil {
-			cfg := localapi.LocalPages(calls, pageClient(cmd, calls.Home.Nodes()))
+			cfg := localapi.LocalUIConfig(calls, pageClient(cmd, calls.Home.Nodes()))
 			cfg.Approvals = opts.homeDesk(cmd, calls.Home)
 			cfg.NoPassphrase = strings.HasSuffix(opts.keyFile, ".pub")
 			return opts.servePages(cmd, cfg)
@@ -117,7 +117,7 @@ func (opts *uiOptions) servePages(cmd *cobra.Command, cfg ui.Config) error {
 	if opts.loginRole == grant.Approver {
 		first = "/approvals"
 	}
-	return localapi.ServePages(cmd.Context(), cfg, strconv.Itoa(int(opts.port)), first, func(address string) error {
+	return localapi.ServeUI(cmd.Context(), cfg, strconv.Itoa(int(opts.port)), first, func(address string) error {
 		return opts.offer(cmd, address)
 	})
 }

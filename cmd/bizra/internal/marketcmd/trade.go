@@ -56,7 +56,7 @@ func (opts *tradeOptions) trade(
 ) error {
 	signer, err := opts.Signer()
 	if err == nil && signer.Key == nil {
-		err = opts.NeedKey("name the key file of an agent of the owner, such as builder.key")
+		err = opts.RequireKey("name the key file of an agent of the owner, such as builder.key")
 	}
 	if err != nil {
 		return err

@@ -263,7 +263,7 @@ func (opts *memoryAddOptions) run(cmd *cobra.Command, home *homedir.Home, args [
 
 // approveMemory lets the person approve their own memory, as `bizra approve` would.
 func approveMemory(cmd *cobra.Command, home *homedir.Home, id string) error {
-	desk := localapi.HomeDesk(home, home.ApproverPath(), cli.UserAgent(cmd))
+	desk := localapi.LocalApprover(home, home.ApproverPath(), cli.UserAgent(cmd))
 	call, err := desk.Find(cmd.Context(), id)
 	if err != nil {
 		return err

@@ -96,7 +96,7 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 func approveMemories(cmd *cobra.Command, home *homedir.Home) memory.Approve {
 	var key pci.Signer
 	return func(id string, rest []wire.Memory) error {
-		desk := localapi.HomeDesk(home, home.ApproverPath(), cli.UserAgent(cmd))
+		desk := localapi.LocalApprover(home, home.ApproverPath(), cli.UserAgent(cmd))
 		call, err := desk.Find(cmd.Context(), id)
 		if err != nil {
 			return err

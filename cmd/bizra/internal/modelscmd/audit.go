@@ -57,7 +57,7 @@ func (opts *modelsAuditOptions) readModelReceipt(cmd *cobra.Command, home, name 
 		return cli.ReadInput(cmd, name, receipt.BytesMax, "a receipt", "")
 	}
 
-	from, call, err := opts.NamedCall(cmd.Context(), cmd, name)
+	from, call, err := opts.ResolveCall(cmd.Context(), cmd, name)
 	if err != nil {
 		return nil, err
 	}

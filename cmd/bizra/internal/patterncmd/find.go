@@ -79,7 +79,7 @@ func (opts *findOptions) run(cmd *cobra.Command, _ []string) error {
 }
 
 func (opts *findOptions) finder(cmd *cobra.Command) (*operate.PassageFinder, error) {
-	if err := opts.NeedKey("name the key file of the agent that publishes"); err != nil && opts.watch {
+	if err := opts.RequireKey("name the key file of the agent that publishes"); err != nil && opts.watch {
 		return nil, err
 	}
 	signer, err := opts.Signer()

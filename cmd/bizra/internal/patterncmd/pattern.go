@@ -249,7 +249,7 @@ func (opts *publishOptions) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	if err := opts.NeedKey("name the agent's key file"); err != nil {
+	if err := opts.RequireKey("name the agent's key file"); err != nil {
 		return err
 	}
 

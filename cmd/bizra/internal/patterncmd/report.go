@@ -53,11 +53,12 @@ func (opts *reportOptions) run(cmd *cobra.Command, home *homedir.Home, args []st
 	}
 
 	keyFile := cmp.Or(opts.keyFile, home.ApproverPath())
-	signer, err := localapi.HomeDesk(home, keyFile, cli.UserAgent(cmd)).Unlock(cmd.Context(), cli.PassphraseOf(keyFile))
+	signer, err := localapi.LocalApprover(home, keyFile, cli.UserAgent(cmd)).Unlock(cmd.Context(),
+		cli.PassphraseOf(keyFile))
 	if err != nil {
 		return err
 	}
-	sent, err := localapi.Report(cmd.Context(), home, excerpt, signer)
+	sent, err := localapi.ReportExcerpt(cmd.Context(), home, excerpt, signer)
 	if err != nil {
 		return err
 	}

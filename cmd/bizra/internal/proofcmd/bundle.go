@@ -329,7 +329,7 @@ func (opts *bundleOptions) bundleFromBackup(cmd *cobra.Command, args []string) (
 func (opts *bundleOptions) proofOfCall(
 	ctx context.Context, cmd *cobra.Command, name string, wait bool,
 ) (string, error) {
-	from, c, err := opts.NamedCall(ctx, cmd, name)
+	from, c, err := opts.ResolveCall(ctx, cmd, name)
 	if err != nil {
 		return "", err
 	}
@@ -346,7 +346,7 @@ func (opts *bundleOptions) proofOfCall(
 				"call %s is not in the ledger yet: `bizra status --verbose` says what waits, and --wait waits for it",
 				name)
 		}
-		if c, err = from.Named(ctx, name); err != nil {
+		if c, err = from.Resolve(ctx, name); err != nil {
 			return "", err
 		}
 	}

@@ -60,14 +60,14 @@ func newCmdSessionShow() *cobra.Command {
 
 func (opts *sessionShowOptions) read(cmd *cobra.Command, region *client.Client, args []string) (*shownSession, error) {
 	session, err := region.Session(cmd.Context(), args[0])
-	if errors.Is(err, wire.ErrNotFound) && callview.TraceOf(cmd, region, args[0]).Total.Calls > 0 {
+	if errors.Is(err, wire.ErrNotFound) && callview.SessionTrace(cmd, region, args[0]).Total.Calls > 0 {
 		return nil, err // it has expired, and the node says where its entries are
 	}
 	if err != nil {
 		return nil, target.SessionNotFound(args[0], err)
 	}
 
-	trace := callview.TraceOf(cmd, region, session.ID)
+	trace := callview.SessionTrace(cmd, region, session.ID)
 	shown := &shownSession{Session: session, Steps: []shownStep{}, trace: trace}
 	err = target.EachPage(opts.limit, new(opts.from), func(from *int64, limit int) (*int64, error) {
 		page, err := region.History(cmd.Context(), session.ID, *from, limit)

@@ -144,7 +144,7 @@ func (opts *submissionOptions) signsSteps(
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		const keyHelp = "name the agent's key file; `bizra keygen --out agent.key` creates one"
-		if err := opts.NeedKey(keyHelp); err != nil {
+		if err := opts.RequireKey(keyHelp); err != nil {
 			return err
 		}
 

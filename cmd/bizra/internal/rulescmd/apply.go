@@ -232,7 +232,7 @@ func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path str
 		return err
 	}
 	cfg := workstation.InstallConfig(cmd, userdir.Dir(home.Dir), workstation.MustAsk)
-	if err := install.SetOwnRules(cfg, home, file.Text); err != nil {
+	if err := install.SetPersonalRules(cfg, home, file.Text); err != nil {
 		return err
 	}
 	return showStoredRules(cmd, home.Path(settings.FileRules), file)

@@ -1,9 +1,9 @@
 // Package service is the user's service, which `bizra up` installs. It answers the hooks of agent CLIs, submits their
-// records, keeps the index of calls, and sends the calls to a receiver of logs.
+// records, keeps the call index, and sends the calls to a log receiver.
 //
 // It runs the only voter of this machine's region, or connects to the region of a team. It listens on Unix sockets in
-// the user's folder. Its only port is that of the gateway for models, on loopback, while a client has a token. One
-// service runs for each folder. Hooks also work without it, so no call stays unjudged while it is down.
+// the user's directory. Its only port is that of the model gateway, on loopback, while a client has a token. One
+// service runs for each directory. Hooks also work without it, so no call stays unevaluated while it is down.
 package service
 
 import (
@@ -41,7 +41,7 @@ import (
 	"github.com/bizra/bizra/storage/otlp"
 )
 
-// Config configures a service. Everything else is in its folder.
+// Config configures a service. Everything else is in its directory.
 type Config struct {
 	Dir     userdir.Dir // it must have a region; see [userdir.Dir.HasRegion]
 	Version string      // program version
@@ -64,8 +64,8 @@ type Service struct {
 	failure  error // set before failed is closed
 }
 
-// Start starts the service of a folder. It returns when hooks get answers. It waits until the region of this machine is
-// ready, but not for that of a team. The context limits only the start.
+// Start starts the service of a directory. It returns when hooks get answers. It waits until the region of this machine
+// is ready, but not for that of a team. The context limits only the start.
 func Start(ctx context.Context, cfg Config) (*Service, error) {
 	if !servicedir.HasRegion(cfg.Dir) {
 		return nil, fmt.Errorf("%v has no region yet: run `bizra up`", cfg.Dir)
@@ -126,7 +126,7 @@ func (s *Service) openHome(context.Context) (err error) {
 // openIndex makes the service the only writer of the index, and answers queries. It does not wait for the region, so
 // `bizra log` works while that starts.
 func (s *Service) openIndex(ctx context.Context) error {
-	x, release, err := calllog.Own(ctx, s.cfg.Dir)
+	x, release, err := calllog.OpenIndex(ctx, s.cfg.Dir)
 	if err != nil {
 		return err
 	}
@@ -148,10 +148,10 @@ func (s *Service) openIndex(ctx context.Context) error {
 	return err
 }
 
-func (s *Service) search(ctx context.Context, q *calllog.Query) (calllog.Answer, error) {
+func (s *Service) search(ctx context.Context, q *calllog.Query) (calllog.Response, error) {
 	current, err := s.home.Current()
 	if err != nil {
-		return calllog.Answer{}, err
+		return calllog.Response{}, err
 	}
 	if s.recording.Load() {
 		// Without this, the log shows refused calls as waiting until the end of the turn.

@@ -169,7 +169,7 @@ func TestTheLogAsksTheService(t *testing.T) {
 			log := &calllog.Log{Home: g}
 			expect := func(when, result string) {
 				t.Helper()
-				c, err := log.Named(t.Context(), "1")
+				c, err := log.Resolve(t.Context(), "1")
 				if err != nil || c.Command != "ls secrets" || c.Dir != "/home/ada/shop" || c.Result != result {
 					t.Fatalf("%s, the newest call is %+v (%v), want `ls secrets` with the result %q",
 						when, c, err, result)

@@ -76,8 +76,8 @@ func (opts *AgentOptions) Signer() (s client.Sender, err error) {
 	return s, err
 }
 
-// NeedKey returns a usage error if there is neither --key nor a login. what tells the user what to give.
-func (opts *AgentOptions) NeedKey(what string) error {
+// RequireKey returns a usage error if there is neither --key nor a login. what tells the user what to give.
+func (opts *AgentOptions) RequireKey(what string) error {
 	if opts.ContextName() != "" {
 		return nil
 	}

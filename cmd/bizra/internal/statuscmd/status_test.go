@@ -121,7 +121,7 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 		want   string
 	}{
 		"no service": {
-			func(s *install.Status) { s.Process = 0 }, "NOT running: run `bizra up`; `tail log` says why it stopped",
+			func(s *install.Status) { s.PID = 0 }, "NOT running: run `bizra up`; `tail log` says why it stopped",
 		},
 		"no hook": {
 			func(s *install.Status) { s.HookBroken = "/x/bizra-hook" },
@@ -132,7 +132,7 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			func(s *install.Status) { s.Unguarded = []string{"Codex"} }, "NOT Codex: run `bizra up`",
 		},
 		"settings are broken": {
-			func(s *install.Status) { s.Faults = []string{"x cannot have the hook"} },
+			func(s *install.Status) { s.SettingsErrors = []string{"x cannot have the hook"} },
 			"settings   x cannot have the hook",
 		},
 		"nothing is denied": {
@@ -148,12 +148,12 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			s.Federation = "acme"
 			s.Problem = "no node of region eu answers"
 		}, "go to region eu of acme; no node of region eu answers"},
-		"joined, but stopped": {func(s *install.Status) { s.Joined, s.Process = true, 0 }, "when the service runs"},
+		"joined, but stopped": {func(s *install.Status) { s.Joined, s.PID = true, 0 }, "when the service runs"},
 		"records are not sent": {func(s *install.Status) {
-			s.Unsent, s.Oldest = 3, &outbox.Unsent{At: "today", Problem: "unknown\nagent"}
+			s.Unsent, s.OldestUnsent = 3, &outbox.Unsent{At: "today", Problem: "unknown\nagent"}
 		}, "3 records; the oldest is of today: unknown; agent"},
 		"records wait": {func(s *install.Status) {
-			s.Process = 0
+			s.PID = 0
 			s.Unsent = 3
 		}, "3 records, waiting for the service"},
 		"an agent is denied": {
@@ -165,14 +165,14 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			"2 records that the ledger does not have in full; `bizra status --verbose` says where",
 		},
 		"calls need an approval": {
-			func(s *install.Status) { s.Waiting = 2 }, "2 calls for an approval: `bizra approve`",
+			func(s *install.Status) { s.PendingApprovals = 2 }, "2 calls for an approval: `bizra approve`",
 		},
 	} {
 		s := &install.Status{
-			Process: 7,
-			Log:     "tail log",
-			Guarded: []string{"Claude Code"},
-			Region:  userdir.LocalRegion,
+			PID:        7,
+			LogCommand: "tail log",
+			Guarded:    []string{"Claude Code"},
+			Region:     userdir.LocalRegion,
 		}
 
 		show := func() string {

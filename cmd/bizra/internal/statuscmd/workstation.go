@@ -41,8 +41,8 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 	switch {
 	case status.Stopped:
 		line("service", "stopped by `bizra down`; `bizra up` starts it again")
-	case status.Process == 0:
-		line("service", "NOT running: run `bizra up`; `%s` says why it stopped", status.Log)
+	case status.PID == 0:
+		line("service", "NOT running: run `bizra up`; `%s` says why it stopped", status.LogCommand)
 	default:
 		line("service", "running; %s", status.Restarts)
 	}
@@ -63,7 +63,7 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 		line("", "NOT %s: run `bizra up`", strings.Join(status.Unguarded, ", "))
 	}
 
-	for _, c := range status.Off {
+	for _, c := range status.HooksDisabled {
 		line("", "NOT %s; `bizra doctor` checks it", terminal.Escape(c))
 	}
 
@@ -71,7 +71,7 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 		workstation.WriteMCPClients(w, status.MCP)
 	}
 
-	for _, f := range status.Faults {
+	for _, f := range status.SettingsErrors {
 		line("settings", "%s", terminal.Escape(f))
 	}
 
@@ -89,8 +89,8 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 	if status.Disk != nil && status.Disk.GrowthBytes != nil && !status.DiskFull {
 		line("disk", "%s", describe.Disk(status.Disk))
 	}
-	if status.Keeps != "" {
-		line("keeps", "%s", terminal.Escape(status.Keeps))
+	if status.Retention != "" {
+		line("keeps", "%s", terminal.Escape(status.Retention))
 	}
 
 	for _, agentID := range status.OpenBreakers {
@@ -104,19 +104,19 @@ func writeWorkstation(w io.Writer, status *install.Status) {
 // writeBacklog prints what waits, and what has failed in the background.
 func writeBacklog(line terminal.LineFunc, status *install.Status) {
 	switch {
-	case status.Unsent > 0 && status.Process == 0:
+	case status.Unsent > 0 && status.PID == 0:
 		line("unsent", "%s, waiting for the service", format.Count(status.Unsent, "record", "records"))
 	case status.Unsent > 0:
 		line("unsent", "%s; the oldest is of %s: %s",
-			format.Count(status.Unsent, "record", "records"), status.Oldest.At,
-			terminal.Escape(strings.ReplaceAll(cmp.Or(status.Oldest.Problem, "-"), "\n", "; ")))
+			format.Count(status.Unsent, "record", "records"), status.OldestUnsent.At,
+			terminal.Escape(strings.ReplaceAll(cmp.Or(status.OldestUnsent.Problem, "-"), "\n", "; ")))
 	}
 
 	if status.Refused > 0 {
 		line("refused", "%s that the ledger does not have in full; `bizra status --verbose` says where",
 			format.Count(status.Refused, "record", "records"))
 	}
-	if status.WordsOnly {
+	if status.EmbeddingsDown {
 		line("memories",
 			"found by their words alone, because the embedding endpoint fails; "+
 				"the log of the region's voter has its error")
@@ -124,8 +124,8 @@ func writeBacklog(line terminal.LineFunc, status *install.Status) {
 	if status.NoApproval != "" {
 		line("approvals", "off: %s", status.NoApproval)
 	}
-	if status.Waiting > 0 {
-		line("waiting", "%s for an approval: `bizra approve`", format.Count(status.Waiting, "call", "calls"))
+	if status.PendingApprovals > 0 {
+		line("waiting", "%s for an approval: `bizra approve`", format.Count(status.PendingApprovals, "call", "calls"))
 	}
 }
 
@@ -140,13 +140,13 @@ func writeRecords(line terminal.LineFunc, s *install.Status) {
 	switch {
 	case s.Joined && s.Problem != "":
 		line("records", "go to region %s of %s; %s", s.Region, s.Federation, s.Problem)
-	case s.Joined && s.Process == 0: // only the service knows the size of the ledger
+	case s.Joined && s.PID == 0: // only the service knows the size of the ledger
 		line("records", "go to region %s of %s when the service runs", s.Region, s.Federation)
 	case s.Joined:
 		line("records", "go to region %s of %s, %s", s.Region, s.Federation, describe.Entries(s.Entries))
 	case s.Problem != "":
 		line("records", "the region of this machine does not answer: %s", s.Problem)
-	case s.Process != 0:
+	case s.PID != 0:
 		line("records", "%s, only on this machine: committed, not attested", describe.Entries(s.Entries))
 	}
 }

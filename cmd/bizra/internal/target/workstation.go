@@ -24,7 +24,7 @@ func WithHome(
 	}
 }
 
-// UseDataDir makes --data-dir, if given, the home of this process. It returns the folder where the client started it.
+// UseDataDir makes --data-dir, if given, this process's $BIZRA_HOME. It returns the working directory.
 func UseDataDir(home string) (folder string, err error) {
 	folder, err = os.Getwd()
 	if err != nil || home == "" {

@@ -28,7 +28,7 @@ func changeText(c settings.Change) string {
 // WriteProtection prints the lines of a status about the signature of the settings.
 func WriteProtection(line terminal.LineFunc, protected bool, unsigned []settings.Change) {
 	if !protected {
-		line("settings", "%s", install.Unprotected)
+		line("settings", "%s", install.UnprotectedWarning)
 	}
 	for _, c := range unsigned {
 		line("unsigned", "%s", changeText(c))

@@ -22,7 +22,7 @@ import (
 // The file lock [userdir.IndexLock] says who may write the index. The service holds it exclusively while it runs.
 // Commands share it, each for one query, so a command that follows the log changes over when a service starts or stops.
 
-// Route is the path of the service's route that takes a [Query] and returns an [Answer].
+// Route is the path of the service's route that takes a [Query] and returns an [Response].
 const Route = "/v1/calls"
 
 const (
@@ -30,9 +30,9 @@ const (
 	lockPoll   = 50 * time.Millisecond
 )
 
-// Own opens the index for the service. Until release is called, every [Log] asks the service. Own waits for queries
-// that have begun.
-func Own(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func() error, err error) {
+// OpenIndex opens the index for the service. Until release is called, every [Log] asks the service. Own waits for
+// queries that have begun.
+func OpenIndex(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func() error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 
@@ -69,12 +69,12 @@ func open(
 	return x, func() error { return errors.Join(x.Close(), lock.Close()) }, nil
 }
 
-// ErrNoAnswer indicates a service that owns the index and does not answer in time.
-var ErrNoAnswer = errors.New("the service does not answer")
+// ErrNoResponse indicates a service that owns the index and does not respond in time.
+var ErrNoResponse = errors.New("the service does not answer")
 
 // ask asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or
 // busy.
-func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
+func (l *Log) ask(ctx context.Context, q *Query) (Response, error) {
 	dir := userdir.Dir(l.Home.Dir)
 	for within := time.Now().Add(askTimeout); ; {
 		x, release, err := open(ctx, dir, durable.Shared)
@@ -87,11 +87,11 @@ func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 			return searchInMemory(ctx, l.Home, q)
 		}
 		if !errors.Is(err, errLocked) {
-			return Answer{}, err
+			return Response{}, err
 		}
 
 		a, err := askService(ctx, dir, q, within)
-		if !errors.Is(err, ErrNoAnswer) {
+		if !errors.Is(err, ErrNoResponse) {
 			return a, err
 		}
 		if periodic.Sleep(ctx, lockPoll) != nil || time.Now().After(within) {
@@ -102,8 +102,8 @@ func (l *Log) ask(ctx context.Context, q *Query) (Answer, error) {
 
 const problemBytesMax = 4 << 10
 
-// askService sends a query once. If it may succeed later, the error matches [ErrNoAnswer].
-func askService(ctx context.Context, dir userdir.Dir, query *Query, deadline time.Time) (answer Answer, err error) {
+// askService sends a query once. If it may succeed later, the error matches [ErrNoResponse].
+func askService(ctx context.Context, dir userdir.Dir, query *Query, deadline time.Time) (answer Response, err error) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 
@@ -126,13 +126,13 @@ func askService(ctx context.Context, dir userdir.Dir, query *Query, deadline tim
 
 	res, err := socket.RoundTrip(request)
 	if err != nil {
-		return answer, fmt.Errorf("%w (%w)", ErrNoAnswer, err)
+		return answer, fmt.Errorf("%w (%w)", ErrNoResponse, err)
 	}
 	defer res.Body.Close()
 
 	if res.StatusCode == http.StatusOK {
 		if err := json.NewDecoder(res.Body).Decode(&answer); err != nil {
-			return Answer{}, fmt.Errorf("%w (%w)", ErrNoAnswer, err)
+			return Response{}, fmt.Errorf("%w (%w)", ErrNoResponse, err)
 		}
 		return answer, nil
 	}
@@ -143,7 +143,7 @@ func askService(ctx context.Context, dir userdir.Dir, query *Query, deadline tim
 	case http.StatusNotFound:
 		return answer, fmt.Errorf("call %.40q: %w", query.ID, activity.ErrNotFound)
 	case http.StatusServiceUnavailable:
-		return answer, fmt.Errorf("%w (%s)", ErrNoAnswer, problem)
+		return answer, fmt.Errorf("%w (%s)", ErrNoResponse, problem)
 	}
 
 	return answer, errors.New(cmp.Or(string(problem), res.Status))

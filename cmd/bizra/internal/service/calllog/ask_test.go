@@ -20,12 +20,12 @@ func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
 	l := &Log{Home: must(homedir.Open(string(dir)))}
 	l.Home.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Command: "ls", Decision: "allow"})
 	synctest.Test(t, func(t *testing.T) {
-		x, release, err := Own(t.Context(), dir)
+		x, release, err := OpenIndex(t.Context(), dir)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := l.Get(t.Context(), "abcdefgh"); !errors.Is(err, ErrNoAnswer) {
-			t.Errorf("with a silent service, the error is %v, want %v", err, ErrNoAnswer)
+		if _, err := l.Get(t.Context(), "abcdefgh"); !errors.Is(err, ErrNoResponse) {
+			t.Errorf("with a silent service, the error is %v, want %v", err, ErrNoResponse)
 		}
 		if _, err := x.Get(t.Context(), "abcdefgh"); !errors.Is(err, activity.ErrNotFound) {
 			t.Errorf("the Log has written the service's index: %v", err)
@@ -45,12 +45,12 @@ func TestTheServiceWaitsForAQuery(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := Own(t.Context(), dir); !errors.Is(err, errLocked) {
+		if _, _, err := OpenIndex(t.Context(), dir); !errors.Is(err, errLocked) {
 			t.Fatalf("during a query that never ends, the error is %v, want %v", err, errLocked)
 		}
 
 		time.AfterFunc(askTimeout/2, func() { _ = finish() })
-		_, release, err := Own(t.Context(), dir)
+		_, release, err := OpenIndex(t.Context(), dir)
 		if err != nil {
 			t.Fatalf("after the query: %v", err)
 		}
@@ -67,7 +67,7 @@ func TestTheLogIsReadOnAFullDisk(t *testing.T) {
 
 	dir := userdir.Dir(t.TempDir())
 	log := &Log{Home: must(homedir.Open(string(dir)))}
-	index, release, err := Own(t.Context(), dir)
+	index, release, err := OpenIndex(t.Context(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}

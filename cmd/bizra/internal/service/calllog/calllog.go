@@ -1,5 +1,5 @@
 // Package calllog adds the calls of this machine's agents to the index, and searches them. It reads them from the
-// machine's log, because only that has their folders and commands. It does so when somebody asks, so a call costs
+// machine's log, because only that has their directories and commands. It does so when somebody asks, so a call costs
 // nothing here until then.
 //
 // While the service runs, only the service writes the index, and a [Log] asks it. Otherwise a Log updates the index
@@ -26,8 +26,8 @@ const (
 	linesAtATime = 1000 // in one transaction
 )
 
-// Read adds the new lines in the log of a home to the index.
-func Read(ctx context.Context, index *activity.Index, home *homedir.Home) error {
+// UpdateIndex adds the new lines in the log of a home to the index.
+func UpdateIndex(ctx context.Context, index *activity.Index, home *homedir.Home) error {
 	for {
 		lines := 0
 		err := index.Write(ctx, func(writer *activity.Writer) (err error) {
@@ -197,7 +197,7 @@ func decision(call *wire.Call, line *store.LogLine) string {
 	return ""
 }
 
-// Find returns the newest record of the log that matches, or nil. The log does not keep records for ever.
+// Find returns the latest record of the log that matches, or nil. The log does not keep records for ever.
 func Find(h *homedir.Home, matches func(*store.LogLine) bool) (*store.LogLine, error) {
 	for r, err := range h.Store.Records() {
 		if err != nil || matches(r) {

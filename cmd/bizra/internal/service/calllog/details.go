@@ -44,7 +44,7 @@ type Details struct {
 }
 
 // ProofOf returns the digest of the proof that says most about a call, or "" if the ledger does not have it yet.
-// For a request that went to a model, it is the proof of the answer.
+// For a request that went to a model, it is the proof of the response.
 func ProofOf(c *wire.Call) string {
 	// The attempt that uses an approval has a session with this word in its name.
 	left := c.Decision == wire.CallAllowed || strings.Contains(c.Session, "-approved-")
@@ -75,9 +75,9 @@ func (d *Details) AddRecord(l *Log) error {
 	return err
 }
 
-// AskRegion finds out which regions have confirmed the call, and compares its record with its proof.
-// It ignores a region that does not answer.
-func (d *Details) AskRegion(ctx context.Context, region *client.Client) {
+// AddAttestation finds out which regions have confirmed the call, and compares its record with its proof.
+// It ignores a region that does not respond.
+func (d *Details) AddAttestation(ctx context.Context, region *client.Client) {
 	if d.Digest == "" {
 		return
 	}

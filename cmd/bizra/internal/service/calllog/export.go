@@ -47,7 +47,7 @@ func Export(ctx context.Context, x *activity.Index, home *homedir.Home, cfg otlp
 	if err != nil || cfg.Receiver.URL == "" {
 		return err
 	}
-	cfg.Update = func(ctx context.Context) error { return Read(ctx, x, home) }
+	cfg.Update = func(ctx context.Context) error { return UpdateIndex(ctx, x, home) }
 	e, err := otlp.New(ctx, x, cfg)
 	if err == nil {
 		e.Run(ctx)

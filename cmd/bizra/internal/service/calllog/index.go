@@ -31,8 +31,8 @@ type Query struct {
 	Step  time.Duration      `json:"step,omitempty"`
 }
 
-// Answer is the answer to a [Query]. Only the field for its kind is set.
-type Answer struct {
+// Response is the response to a [Query]. Only the field for its kind is set.
+type Response struct {
 	Page   wire.Activity        `json:"page,omitzero"`
 	Call   wire.Call            `json:"call,omitzero"`
 	Agents []wire.AgentCalls    `json:"agents,omitempty"`
@@ -43,9 +43,9 @@ type Answer struct {
 
 // Search adds the new lines of the log to the index, and then answers a query. If the index is damaged, it tries once
 // more with a new one.
-func Search(ctx context.Context, index *activity.Index, home *homedir.Home, query *Query) (answer Answer, err error) {
+func Search(ctx context.Context, index *activity.Index, home *homedir.Home, query *Query) (answer Response, err error) {
 	for range 2 {
-		err = Read(ctx, index, home)
+		err = UpdateIndex(ctx, index, home)
 		if err == nil {
 			answer, err = search(ctx, index, query)
 		}
@@ -63,24 +63,24 @@ func Search(ctx context.Context, index *activity.Index, home *homedir.Home, quer
 
 // searchInMemory answers a query while the disk is full. It reads the whole log each time, and does not know what only
 // the ledger says about a call.
-func searchInMemory(ctx context.Context, home *homedir.Home, q *Query) (Answer, error) {
+func searchInMemory(ctx context.Context, home *homedir.Home, q *Query) (Response, error) {
 	if q.Kind == kindUnsent {
-		return Answer{}, errors.New("the index of calls cannot be written: free some space on its disk")
+		return Response{}, errors.New("the index of calls cannot be written: free some space on its disk")
 	}
 
 	index, err := activity.OpenInMemory(ctx)
 	if err != nil {
-		return Answer{}, err
+		return Response{}, err
 	}
 	defer index.Close()
 
-	if err := Read(ctx, index, home); err != nil {
-		return Answer{}, err
+	if err := UpdateIndex(ctx, index, home); err != nil {
+		return Response{}, err
 	}
 	return search(ctx, index, q)
 }
 
-func search(ctx context.Context, index *activity.Index, query *Query) (answer Answer, err error) {
+func search(ctx context.Context, index *activity.Index, query *Query) (answer Response, err error) {
 	switch query.Kind {
 	case kindList:
 		if query.Calls.Limit < 0 || query.Calls.Limit > wire.PageItemsMax {

@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Log reads the calls of this machine's agents, with their folders and commands.
+// Log reads the calls of this machine's agents, with their directories and commands.
 type Log struct {
 	Home        *homedir.Home
 	UserAgent   string // for requests to the region
@@ -53,8 +53,8 @@ func nameEntry(c *wire.Call) {
 	}
 }
 
-// Named finds a call by a name that a person typed. The name is an id, or a number: 1 is the newest call.
-func (l *Log) Named(ctx context.Context, name string) (*wire.Call, error) {
+// Resolve finds a call by a name that a person typed. The name is an id, or a number: 1 is the latest call.
+func (l *Log) Resolve(ctx context.Context, name string) (*wire.Call, error) {
 	if n, _ := strconv.Atoi(name); n > 0 {
 		a, err := l.List(ctx, wire.ActivityQuery{Limit: min(n, wire.PageItemsMax)})
 		if err != nil {
@@ -92,7 +92,7 @@ func (l *Log) Scores(ctx context.Context, since, until time.Time, step time.Dura
 	return a.Scores, err
 }
 
-// Unsent returns the number of calls that wait for the [Receiver].
+// Unsent returns the number of pending approvals for the [Receiver].
 func (l *Log) Unsent(ctx context.Context) (int64, error) {
 	a, err := l.ask(ctx, &Query{Kind: kindUnsent})
 	return a.Unsent, err

@@ -41,7 +41,7 @@ func TestIDsOfEntries(t *testing.T) {
 	}
 
 	for _, want := range listed {
-		if got := must(l.Named(t.Context(), want.ID)); got.Tool != want.Tool || got.ID != want.ID {
+		if got := must(l.Resolve(t.Context(), want.ID)); got.Tool != want.Tool || got.ID != want.ID {
 			t.Errorf("the id %s names the %s call with the id %s, want the %s one",
 				want.ID, got.Tool, got.ID, want.Tool)
 		}

@@ -22,7 +22,7 @@ import (
 // errPruned means that a text could not be compared with a proof. It does not mean that the text is another one.
 var errPruned = errors.New("the region has pruned the call, and the node finds no copy in an archive")
 
-// Proofs returns the digests of a call's proof and, if it has one, of the proof of its answer.
+// Proofs returns the digests of a call's proof and, if it has one, of the proof of its response.
 func Proofs(call *wire.Call) []string {
 	return slices.Compact([]string{call.Digest, cmp.Or(call.ResponseDigest, call.Digest)})
 }

@@ -39,7 +39,7 @@ func TestModelCallsAreListed(t *testing.T) {
 		Tier:    models.Edge,
 		Price:   &models.Price{Output: 100},
 	})
-	if got := ProofOf(must(l.Named(ctx, ticket.ID))); got != "" {
+	if got := ProofOf(must(l.Resolve(ctx, ticket.ID))); got != "" {
 		t.Errorf("a request without an answer has the proof %s", got)
 	}
 	failed := meter.After(ctx, ticket, modelcall.Response{InputTokens: 12, OutputTokens: 5, Interrupted: true})
@@ -48,7 +48,7 @@ func TestModelCallsAreListed(t *testing.T) {
 		t.Fatalf("recording the calls of a model failed: %v, %v", failed, err)
 	}
 
-	call := must(l.Named(ctx, ticket.ID))
+	call := must(l.Resolve(ctx, ticket.ID))
 	inRegion := func(tool string) *wire.Call {
 		return &must(region.Calls("").List(ctx, wire.ActivityQuery{Tool: tool, Text: "smol"})).Calls[0]
 	}
@@ -59,7 +59,7 @@ func TestModelCallsAreListed(t *testing.T) {
 	}
 
 	// The region only records an audit, and applies no rule to it.
-	audits := map[string]*wire.Call{wire.CallAllowed: must(l.Named(ctx, audit)), wire.CallUnevaluated: inRegion(record.ToolAudit)}
+	audits := map[string]*wire.Call{wire.CallAllowed: must(l.Resolve(ctx, audit)), wire.CallUnevaluated: inRegion(record.ToolAudit)}
 	for decision, c := range audits {
 		if c.Command != "audit of smol: differs" || c.Audit.Difference != 0.4 || c.Decision != decision || ProofOf(c) == "" {
 			t.Errorf("the audit is listed as %+v", c)

@@ -47,7 +47,7 @@ func TestAPrunedProofIsNoFault(t *testing.T) {
 
 	for entry, pruned := range map[int64]bool{5: true, 257: false} {
 		details := Details{Call: &wire.Call{Entry: &entry, Digest: strings.Repeat("ab", 32)}}
-		details.AskRegion(ctx, region)
+		details.AddAttestation(ctx, region)
 		if details.Pruned != pruned || details.Earlier == pruned {
 			t.Errorf("an unknown proof in entry %d has %+v, want Pruned %t", entry, details, pruned)
 		}

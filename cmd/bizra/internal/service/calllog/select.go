@@ -21,11 +21,11 @@ type Source interface {
 type Filter struct {
 	Denied bool           // stopped, or waiting for a person
 	Grep   *regexp.Regexp // matches the command, the rule or the message
-	Folder string         // the call ran in this folder or below it
+	Dir    string         // the call ran in this folder or below it
 }
 
 func (f *Filter) selects(c *wire.Call) bool {
-	if f.Folder != "" && c.Dir != f.Folder && !strings.HasPrefix(c.Dir, strings.TrimSuffix(f.Folder, "/")+"/") {
+	if f.Dir != "" && c.Dir != f.Dir && !strings.HasPrefix(c.Dir, strings.TrimSuffix(f.Dir, "/")+"/") {
 		return false
 	}
 	if f.Denied && !wire.IsBlocked(c.Decision) && c.Decision != wire.CallPending {
@@ -34,9 +34,9 @@ func (f *Filter) selects(c *wire.Call) bool {
 	return f.Grep == nil || f.Grep.MatchString(c.Command) || f.Grep.MatchString(c.Rule) || f.Grep.MatchString(c.Message)
 }
 
-// Newest returns the newest selected calls, oldest first. It returns at most last calls, or all if last is 0.
+// Latest returns the latest selected calls, oldest first. It returns at most last calls, or all if last is 0.
 // more reports whether there are others. The source has pruned the calls before firstEntry.
-func Newest(
+func Latest(
 	ctx context.Context, from Source, q wire.ActivityQuery, filter *Filter, last int,
 ) (chosen []wire.Call, more bool, firstEntry int64, err error) {
 	q.Limit = wire.PageItemsMax
@@ -65,7 +65,7 @@ func Newest(
 const followInterval = 300 * time.Millisecond
 
 // Follow calls each for the selected calls after q.After, until the context ends. If the region was restored from a
-// backup, it calls restored, and continues after the newest call that has survived.
+// backup, it calls restored, and continues after the latest call that has survived.
 func Follow(
 	ctx context.Context,
 	from Source,

@@ -16,19 +16,19 @@ import (
 // checksTimeout limits all checks of folders. Some CLIs are slow, above all at their first start.
 const checksTimeout = 5 * time.Minute
 
-// FolderCheck says whether an agent CLI runs the hook in a folder.
-type FolderCheck struct {
-	Folder string
-	CLI    string // its title
+// HookCheck says whether an agent CLI runs the hook in a directory.
+type HookCheck struct {
+	Dir string
+	CLI string // its title
 	probe.Result
 	Sandbox agentcli.Sandbox
 }
 
-// CheckFolders starts agent CLIs in folders, and checks whether they run the hook there. Without names, it checks all
-// CLIs of the user. It calls begin before each check, one call at a time. The results are sorted by folder.
-func CheckFolders(
+// CheckHooks starts agent CLIs in directories, and checks whether they run the hook there. Without names, it checks all
+// CLIs of the user. It calls begin before each check, one call at a time. The results are sorted by directory.
+func CheckHooks(
 	ctx context.Context, cfg Config, names, folders []string, begin func(cli, folder string),
-) ([]FolderCheck, error) {
+) ([]HookCheck, error) {
 	hook, clis, err := cfg.settingsOf(names)
 	if err != nil {
 		return nil, err
@@ -42,14 +42,14 @@ func CheckFolders(
 		}
 	}
 
-	var results []FolderCheck
+	var results []HookCheck
 	for _, folder := range folders {
 		if folder, err = absoluteFolder(folder); err != nil {
 			return nil, err
 		}
 
 		for _, c := range clis {
-			results = append(results, FolderCheck{Folder: folder, CLI: c.Title, Sandbox: c.Sandbox(hook.Env, folder)})
+			results = append(results, HookCheck{Dir: folder, CLI: c.Title, Sandbox: c.Sandbox(hook.Env, folder)})
 		}
 	}
 
@@ -65,10 +65,10 @@ func CheckFolders(
 				r := &results[j*len(clis)+i]
 				if ctx.Err() == nil {
 					beginning.Lock()
-					begin(r.CLI, r.Folder)
+					begin(r.CLI, r.Dir)
 					beginning.Unlock()
 				}
-				r.Result = probe.Check(ctx, c, hook, r.Folder)
+				r.Result = probe.Check(ctx, c, hook, r.Dir)
 			}
 		})
 	}

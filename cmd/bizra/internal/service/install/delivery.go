@@ -25,9 +25,9 @@ func (s *Status) Delivery(now time.Time) wire.Finding {
 
 	var waited time.Duration
 	var why string
-	if s.Oldest != nil {
-		why = s.Oldest.Problem
-		if at, err := time.Parse(time.RFC3339, s.Oldest.At); err == nil {
+	if s.OldestUnsent != nil {
+		why = s.OldestUnsent.Problem
+		if at, err := time.Parse(time.RFC3339, s.OldestUnsent.At); err == nil {
 			waited = now.Sub(at)
 		}
 	}
@@ -41,7 +41,7 @@ func (s *Status) Delivery(now time.Time) wire.Finding {
 	switch {
 	case s.Stopped && s.Unsent == 0:
 		return finding("", wire.SeverityOK, "none waits, and `bizra down` has stopped the service", "")
-	case s.Process == 0:
+	case s.PID == 0:
 		return finding("service-stopped", late, waiting+", and the service does not run", "run `bizra up`")
 	case len(s.Denied) > 0:
 		agent := slices.Min(slices.Collect(maps.Keys(s.Denied)))
@@ -54,7 +54,7 @@ func (s *Status) Delivery(now time.Time) wire.Finding {
 			"none is lost; check this machine's network or VPN, and then ask the region's operators")
 	case s.Problem != "":
 		return finding("service-unreachable", late,
-			waiting+", and the service takes none: "+s.Problem, "run `"+s.Log+"`")
+			waiting+", and the service takes none: "+s.Problem, "run `"+s.LogCommand+"`")
 	case waited > deliverySlow:
 		return finding("delivery-slow", late,
 			waiting+", the oldest for "+format.Duration(waited)+": "+cmp.Or(why, "they leave slowly"),

@@ -20,14 +20,14 @@ import (
 	"github.com/bizra/bizra/storage/otlp"
 )
 
-// Unprotected says what it means that the user has chosen no passphrase.
-const Unprotected = "NOT protected: without a passphrase, any program of yours can switch the guard off; " +
+// UnprotectedWarning says what it means that the user has chosen no passphrase.
+const UnprotectedWarning = "NOT protected: without a passphrase, any program of yours can switch the guard off; " +
 	"run `bizra up --approver` in a terminal"
 
-// Sign signs the changes of the settings that the user has made by hand, and returns their names.
-func Sign(ctx context.Context, cfg Config, home *homedir.Home) ([]string, error) {
+// SignSettings signs the changes of the settings that the user has made by hand, and returns their names.
+func SignSettings(ctx context.Context, cfg Config, home *homedir.Home) ([]string, error) {
 	if !home.Protected() {
-		return nil, errors.New("your settings are " + Unprotected)
+		return nil, errors.New("your settings are " + UnprotectedWarning)
 	}
 
 	rules, err := home.Policy()
@@ -69,7 +69,7 @@ func SetMode(cfg Config, home *homedir.Home, mode string) error {
 	return err
 }
 
-// SetReceiver makes the service send calls to a receiver of logs, which needs the user's signature. With nil, it sends
+// SetReceiver makes the service send calls to a log receiver, which needs the user's signature. With nil, it sends
 // none.
 func SetReceiver(ctx context.Context, cfg Config, home *homedir.Home, to *otlp.Receiver) (err error) {
 	path := cfg.Dir.Path(settings.FileReceiver)
@@ -101,7 +101,7 @@ func (h Config) settingsKey(home *homedir.Home) (pci.Signer, error) {
 		return nil, settings.ErrOtherApprover
 	}
 
-	key, err := localapi.OpenApprover(home.ApproverPath(), func() ([]byte, error) {
+	key, err := localapi.OpenApproverKey(home.ApproverPath(), func() ([]byte, error) {
 		return h.User.Passphrase("passphrase of " + format.Tilde(home.ApproverPath()) + ": ")
 	})
 	if err != nil {
@@ -168,9 +168,9 @@ func AddBackend(cfg Config, home *homedir.Home, name, tier, address string) erro
 	return cfg.changeSigned(home, save, settings.SettingModels)
 }
 
-// SetOwnRules replaces the person's layer of rules with a valid text. The user signs it, so that no agent can remove
-// a rule.
-func SetOwnRules(cfg Config, home *homedir.Home, text []byte) error {
+// SetPersonalRules replaces the person's layer of rules with a valid text. The user signs it, so that no agent can
+// remove a rule.
+func SetPersonalRules(cfg Config, home *homedir.Home, text []byte) error {
 	return cfg.changeSigned(home, func() error {
 		return errors.Join(durable.Replace(home.Path(settings.FileRules), text), home.Reload())
 	}, settings.SettingOwnRules)

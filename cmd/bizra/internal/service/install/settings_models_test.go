@@ -33,7 +33,7 @@ func TestFaultyFileIsRefusedBeforeThePassphrase(t *testing.T) {
 		if err != nil || errOpen != nil {
 			t.Fatal(err, errOpen)
 		}
-		if _, err := Sign(t.Context(), cfg, g); err == nil || !strings.Contains(err.Error(), ": line 1") {
+		if _, err := SignSettings(t.Context(), cfg, g); err == nil || !strings.Contains(err.Error(), ": line 1") {
 			t.Errorf("signing an invalid %s gives %v, want its line", file, err)
 		}
 

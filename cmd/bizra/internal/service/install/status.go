@@ -27,45 +27,45 @@ const (
 
 // Status describes a user's service and hooks.
 type Status struct {
-	Home       string   `json:"home"`
-	Process    int      `json:"process"`     // id of the service's process; 0 if it does not run
-	Stopped    bool     `json:"stopped"`     // by `bizra down`
-	HookBroken string   `json:"hook_broken"` // program of the hook that is missing or not executable
-	DiskFull   bool     `json:"disk_full,omitempty"`
-	Restarts   string   `json:"restarts"`
-	Log        string   `json:"log"` // command that shows the service's log
-	Guarded    []string `json:"guarded"`
-	Unguarded  []string `json:"unguarded"`                 // CLIs without the hook
-	Faults     []string `json:"settings_faults,omitempty"` // why settings cannot have the hook
-	// Off lists the CLIs with a setting that can turn hooks off in the current folder.
-	Off        []string          `json:"hooks_off,omitempty"`
-	Mode       string            `json:"mode"`
-	Protected  bool              `json:"protected"`          // settings need the approver's signature
-	Unsigned   []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
-	Unproven   string            `json:"unproven,omitempty"` // see [settings.Policy.Unproven]
-	Receiver   string            `json:"receiver,omitempty"` // URL to which calls are exported
-	Region     string            `json:"region"`
-	Federation string            `json:"federation"`
-	Joined     bool              `json:"joined"`               // the region is a team's
-	Entries    int64             `json:"entries"`              // in the region's ledger
-	Problem    string            `json:"problem,omitempty"`    // why the region did not answer
-	WordsOnly  bool              `json:"words_only,omitempty"` // the region's embedding endpoint fails
-	Unsent     int               `json:"unsent"`
-	Oldest     *outbox.Unsent    `json:"oldest_unsent,omitempty"`
+	Home           string   `json:"home"`
+	PID            int      `json:"process"`     // id of the service's process; 0 if it does not run
+	Stopped        bool     `json:"stopped"`     // by `bizra down`
+	HookBroken     string   `json:"hook_broken"` // program of the hook that is missing or not executable
+	DiskFull       bool     `json:"disk_full,omitempty"`
+	Restarts       string   `json:"restarts"`
+	LogCommand     string   `json:"log"` // command that shows the service's log
+	Guarded        []string `json:"guarded"`
+	Unguarded      []string `json:"unguarded"`                 // CLIs without the hook
+	SettingsErrors []string `json:"settings_faults,omitempty"` // why settings cannot have the hook
+	// HooksDisabled lists the CLIs with a setting that can turn hooks off in the current folder.
+	HooksDisabled  []string          `json:"hooks_off,omitempty"`
+	Mode           string            `json:"mode"`
+	Protected      bool              `json:"protected"`          // settings need the approver's signature
+	Unsigned       []settings.Change `json:"unsigned,omitempty"` // changes without it, which are not in force
+	Unproven       string            `json:"unproven,omitempty"` // see [settings.Policy.Unproven]
+	Receiver       string            `json:"receiver,omitempty"` // URL to which calls are exported
+	Region         string            `json:"region"`
+	Federation     string            `json:"federation"`
+	Joined         bool              `json:"joined"`               // the region is a team's
+	Entries        int64             `json:"entries"`              // in the region's ledger
+	Problem        string            `json:"problem,omitempty"`    // why the region did not answer
+	EmbeddingsDown bool              `json:"words_only,omitempty"` // the region's embedding endpoint fails
+	Unsent         int               `json:"unsent"`
+	OldestUnsent   *outbox.Unsent    `json:"oldest_unsent,omitempty"`
 	// Refused counts the records that the region did not take in full.
 	Refused int `json:"refused"`
 	// OpenBreakers has the ids of the agents whose circuit breaker is open.
 	OpenBreakers []string `json:"open_breakers,omitempty"`
 	// Denied says why all calls of an agent are denied, by agent_id.
-	Denied  map[string]string `json:"denied,omitempty"`
-	Waiting int               `json:"waiting"` // calls that wait for an approval
+	Denied           map[string]string `json:"denied,omitempty"`
+	PendingApprovals int               `json:"waiting"` // calls that wait for an approval
 	// NoApproval says why the user's approver key does not count in the team's region, and what to do.
 	NoApproval string      `json:"approvals_off,omitempty"`
 	Calls      []wire.Call `json:"calls"` // the newest
 
 	// Disk and Keeps describe the ledger of this machine. They are empty with a team.
-	Disk  *wire.DiskStatus `json:"disk,omitempty"`
-	Keeps string           `json:"keeps,omitempty"` // empty if nothing is deleted
+	Disk      *wire.DiskStatus `json:"disk,omitempty"`
+	Retention string           `json:"keeps,omitempty"` // empty if nothing is deleted
 
 	MCP []*agentcli.MCPClient `json:"mcp,omitempty"` // clients that have no hook
 }
@@ -78,16 +78,16 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	}
 
 	status := &Status{
-		Home:      string(inst.Dir),
-		Log:       inst.manager.Log(),
-		Process:   inst.Dir.Process(),
-		DiskFull:  inst.Dir.DiskFull(),
-		Region:    userdir.LocalRegion,
-		Guarded:   []string{},
-		Unguarded: []string{},
+		Home:       string(inst.Dir),
+		LogCommand: inst.manager.Log(),
+		PID:        inst.Dir.Process(),
+		DiskFull:   inst.Dir.DiskFull(),
+		Region:     userdir.LocalRegion,
+		Guarded:    []string{},
+		Unguarded:  []string{},
 	}
 
-	status.Stopped = status.Process == 0 && inst.Dir.Has(userdir.Stopped)
+	status.Stopped = status.PID == 0 && inst.Dir.Has(userdir.Stopped)
 	for _, name := range []string{"bizra-guard", "bizra-hook"} {
 		if _, err := exec.LookPath(inst.Dir.Path(userdir.Programs, name)); err != nil && !status.Stopped {
 			status.HookBroken = inst.Dir.Path(userdir.Programs, name)
@@ -104,12 +104,12 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 	for _, c := range clis {
 		switch {
 		case c.fault != nil:
-			status.Faults = append(status.Faults, c.fault.Error())
+			status.SettingsErrors = append(status.SettingsErrors, c.fault.Error())
 			fallthrough
 		case !c.install.Empty():
 			status.Unguarded = append(status.Unguarded, c.Title)
 		case c.off != "":
-			status.Off = append(status.Off, c.Title+" in this folder: "+c.off)
+			status.HooksDisabled = append(status.HooksDisabled, c.Title+" in this folder: "+c.off)
 		default:
 			status.Guarded = append(status.Guarded, c.Title)
 		}
@@ -129,10 +129,10 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		status.Federation = joined.Document.Name
 	}
 
-	if status.Process != 0 {
+	if status.PID != 0 {
 		status.askNode(ctx, inst.client)
 	}
-	if status.Process != 0 && status.Problem == "" {
+	if status.PID != 0 && status.Problem == "" {
 		if status.NoApproval, err = inst.whyNoApproval(ctx, joined); err != nil {
 			return nil, err
 		}
@@ -155,7 +155,7 @@ func (s *Status) askNode(ctx context.Context, c *client.Client) {
 	default:
 		s.Federation = n.Federation
 		s.Entries = n.Ledger.Size
-		s.WordsOnly = n.WordsOnly
+		s.EmbeddingsDown = n.WordsOnly
 	}
 
 	if err != nil || s.Joined {
@@ -163,7 +163,7 @@ func (s *Status) askNode(ctx context.Context, c *client.Client) {
 	}
 	s.Disk = n.Disk
 	if n.Retention.KeepDays > 0 {
-		s.Keeps = describe.Retention(n)
+		s.Retention = describe.Retention(n)
 	}
 }
 
@@ -194,15 +194,15 @@ func (s *Status) readRecords(ctx context.Context, home *homedir.Home) error {
 	to, err := calllog.Receiver(home)
 	s.Receiver = to.URL
 	if err != nil {
-		s.Faults = append(s.Faults, err.Error())
+		s.SettingsErrors = append(s.SettingsErrors, err.Error())
 	}
 	if s.Unsent > 0 {
-		s.Oldest = &of.Unsent[0]
+		s.OldestUnsent = &of.Unsent[0]
 	}
 
-	s.Waiting = approval.NewManager(home).CountPending(ctx)
+	s.PendingApprovals = approval.NewManager(home).CountPending(ctx)
 
-	if s.Process != 0 {
+	if s.PID != 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, callsTimeout)
 		defer cancel()
@@ -210,7 +210,7 @@ func (s *Status) readRecords(ctx context.Context, home *homedir.Home) error {
 
 	calls, err := (&calllog.Log{Home: home}).List(ctx, wire.ActivityQuery{Limit: callsShown})
 	// The status of a service that hangs matters more than its calls.
-	if errors.Is(err, calllog.ErrNoAnswer) {
+	if errors.Is(err, calllog.ErrNoResponse) {
 		return nil
 	}
 	if err == nil {

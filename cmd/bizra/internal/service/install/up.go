@@ -70,9 +70,9 @@ type UpResult struct {
 	MCP  []*agentcli.MCPClient `json:"mcp,omitempty"`
 	Team *Membership           `json:"team,omitempty"`
 
-	Off       []string `json:"-"` // see [Status.Off]
-	Protected bool     `json:"-"` // settings need the approver's signature
-	Changed   bool     `json:"-"` // the programs or the service are new or have changed
+	HooksDisabled []string `json:"-"` // see [Status.Off]
+	Protected     bool     `json:"-"` // settings need the approver's signature
+	Changed       bool     `json:"-"` // the programs or the service are new or have changed
 }
 
 // upRun is one run of [Up].
@@ -486,7 +486,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 	for _, c := range u.clis {
 		r.Guarded = append(r.Guarded, c.Title)
 		if c.off != "" {
-			r.Off = append(r.Off, c.Title+" in this folder: "+c.off)
+			r.HooksDisabled = append(r.HooksDisabled, c.Title+" in this folder: "+c.off)
 		}
 	}
 
@@ -544,8 +544,8 @@ func (u *upRun) raiseKeep(ctx context.Context, r *UpResult) {
 	}
 }
 
-// Down removes the hooks and the service, and unwraps MCP servers. With purge, it also deletes the folder. It reports
-// false if the user does not agree to that.
+// Down removes the hooks and the service, and unwraps MCP servers. With purge, it also deletes the directory. It
+// reports false if the user does not agree to that.
 func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	if purge {
 		if dir := setup.RunningDataDir(cfg.Dir.Path(userdir.Nodes)); dir != "" {

@@ -28,8 +28,8 @@ const (
 	submitRetriesMax = 12 // enough for an election
 )
 
-// RegionDesk returns the desk of a person whose key is in a file. With "" for the path, the desk only lists.
-func RegionDesk(region *client.Client, keyPath string) *operate.Approver {
+// RegionApprover returns an approver whose key is in a file. With "" for the path, it can only list.
+func RegionApprover(region *client.Client, keyPath string) *operate.Approver {
 	desk := &operate.Approver{Region: region}
 	if keyPath == "" {
 		return desk
@@ -39,21 +39,22 @@ func RegionDesk(region *client.Client, keyPath string) *operate.Approver {
 	if public, err := keyfile.PublicKey(keyPath); err == nil {
 		desk.Public = &public
 	}
-	desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return OpenApprover(keyPath, ask) }
+	desk.Open = func(ask operate.Passphrase) (pci.Signer, error) { return OpenApproverKey(keyPath, ask) }
 	return desk
 }
 
-// HomeDesk is [RegionDesk] for the region of this machine's agents. It shows their calls with unmasked arguments.
-func HomeDesk(home *homedir.Home, keyPath, userAgent string) *operate.Approver {
+// LocalApprover is [RegionApprover] for the region of this machine's agents. It shows their calls with unmasked
+// arguments.
+func LocalApprover(home *homedir.Home, keyPath, userAgent string) *operate.Approver {
 	quick := client.Config{RetriesMax: len(home.Nodes()), AttemptTimeout: reachTimeout, UserAgent: userAgent}
-	desk := RegionDesk(home.Connect(quick), keyPath)
+	desk := RegionApprover(home.Connect(quick), keyPath)
 	desk.Sender = home.Connect(client.Config{RetriesMax: submitRetriesMax, UserAgent: userAgent})
 	desk.Workstation = machine{home}
 	return desk
 }
 
-// OpenApprover opens the key that signs approvals. It calls ask for the passphrase.
-func OpenApprover(path string, ask func() ([]byte, error)) (pci.Signer, error) {
+// OpenApproverKey opens the key that signs approvals. It calls ask for the passphrase.
+func OpenApproverKey(path string, ask func() ([]byte, error)) (pci.Signer, error) {
 	key, err := keyfile.OpenProtected(path, ask)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("there is no approver key %s: "+

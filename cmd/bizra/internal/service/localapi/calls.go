@@ -19,9 +19,9 @@ const (
 )
 
 // Searcher answers a query about the calls of this machine.
-type Searcher func(context.Context, *calllog.Query) (calllog.Answer, error)
+type Searcher func(context.Context, *calllog.Query) (calllog.Response, error)
 
-// ServeCalls answers queries on a Unix socket until the context ends. The calls have commands and folders, so the
+// ServeCalls answers queries on a Unix socket until the context ends. The calls have commands and directories, so the
 // socket's permissions are not the only protection: the kernel must confirm that a connection is from this user or from
 // root.
 func ServeCalls(ctx context.Context, l net.Listener, search Searcher, log *slog.Logger) error {

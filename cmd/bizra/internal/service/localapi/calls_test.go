@@ -51,9 +51,9 @@ func TestSecurityCallsNeedAKnownUser(t *testing.T) {
 func TestLimitsOfQueries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		finish := make(chan struct{})
-		h := callsHandler(t.Context(), func(context.Context, *calllog.Query) (calllog.Answer, error) {
+		h := callsHandler(t.Context(), func(context.Context, *calllog.Query) (calllog.Response, error) {
 			<-finish
-			return calllog.Answer{}, nil
+			return calllog.Response{}, nil
 		})
 		expect := func(what, body string, want int) {
 			if w := post(h, body); w.Code != want {
@@ -84,13 +84,13 @@ func FuzzCalls(f *testing.F) {
 		f.Fatal(err)
 	}
 
-	x, release, err := calllog.Own(f.Context(), dir)
+	x, release, err := calllog.OpenIndex(f.Context(), dir)
 	if err != nil {
 		f.Fatal(err)
 	}
 
 	f.Cleanup(func() { _ = release() })
-	h := callsHandler(f.Context(), func(ctx context.Context, q *calllog.Query) (calllog.Answer, error) {
+	h := callsHandler(f.Context(), func(ctx context.Context, q *calllog.Query) (calllog.Response, error) {
 		return calllog.Search(ctx, x, g, q)
 	})
 	for query, want := range map[string]int{
@@ -109,7 +109,7 @@ func FuzzCalls(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, query string) {
-		if w := post(h, query); w.Code == http.StatusOK && json.Unmarshal(w.Body.Bytes(), new(calllog.Answer)) != nil {
+		if w := post(h, query); w.Code == http.StatusOK && json.Unmarshal(w.Body.Bytes(), new(calllog.Response)) != nil {
 			t.Errorf("%s has the answer %s", query, w.Body)
 		}
 	})

@@ -66,7 +66,7 @@ func newApprovalDesk(t *testing.T) *approvalDesk {
 
 	region := h.Connect(client.Config{RetriesMax: -1})
 	t.Cleanup(func() { region.Close() })
-	pages, err := ui.New(ui.Config{Region: region, Approvals: HomeDesk(h, h.ApproverPath(), "")})
+	pages, err := ui.New(ui.Config{Region: region, Approvals: LocalApprover(h, h.ApproverPath(), "")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -320,7 +320,7 @@ func TestListedApprovalsAreMasked(t *testing.T) {
 	d := newApprovalDesk(t)
 	d.call("Bash", `{"command":"NPM_TOKEN=hunter2 npm publish"}`)
 
-	list, err := HomeDesk(d.home, "", "test").Pending(t.Context(), "", 10)
+	list, err := LocalApprover(d.home, "", "test").Pending(t.Context(), "", 10)
 	text := string(homefile.Marshal(list))
 	if err != nil || strings.Contains(text, "hunter2") || !strings.Contains(text, "npm publish") {
 		t.Errorf("the call is listed as %s (%v), want it without the secret", text, err)

@@ -25,9 +25,9 @@ import (
 
 const healthValid = 15 * time.Second
 
-// LocalPages returns the configuration of the pages about this machine's agents. region configures their client for the
-// region.
-func LocalPages(calls *calllog.Log, region client.Config) ui.Config {
+// LocalUIConfig returns the configuration of the pages about this machine's agents. region configures their client for
+// the region.
+func LocalUIConfig(calls *calllog.Log, region client.Config) ui.Config {
 	home := calls.Home
 	dir := userdir.Dir(calls.Home.Dir)
 	cfg := ui.Config{
@@ -87,9 +87,9 @@ func backendsOf(home *homedir.Home) func(context.Context) ([]ui.Backend, error) 
 	}
 }
 
-// ServePages serves pages on a port of 127.0.0.1 until the context ends. It calls offer with an address that admits one
+// ServeUI serves pages on a port of 127.0.0.1 until the context ends. It calls offer with an address that admits one
 // browser, and leads it to the path first.
-func ServePages(ctx context.Context, cfg ui.Config, port, first string, offer func(address string) error) error {
+func ServeUI(ctx context.Context, cfg ui.Config, port, first string, offer func(address string) error) error {
 	pages, err := ui.New(cfg)
 	if err != nil {
 		return err

@@ -18,9 +18,9 @@ type SentReport struct {
 	Own     []pattern.Known `json:"own_passages,omitempty"` // that the reports of this machine now share
 }
 
-// Report signs an excerpt that the person has read, and sends it to the region. Nothing else takes an excerpt off this
-// machine. A repeat counts once.
-func Report(
+// ReportExcerpt signs an excerpt that the person has read, and sends it to the region. Nothing else takes an excerpt
+// off this machine. A repeat counts once.
+func ReportExcerpt(
 	ctx context.Context, home *homedir.Home, excerpt *injection.Excerpt, signer *operate.ApprovalSigner,
 ) (*SentReport, error) {
 	receipt, err := signer.Report(ctx, excerpt.Conversation, excerpt.Text)
@@ -45,6 +45,6 @@ func (m machine) Report(ctx context.Context, call *operate.PendingCall, signer *
 		return errors.New("the text has changed since you read it")
 	}
 
-	_, err = Report(ctx, m.home, excerpt, signer)
+	_, err = ReportExcerpt(ctx, m.home, excerpt, signer)
 	return err
 }

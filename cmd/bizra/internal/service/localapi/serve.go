@@ -1,7 +1,7 @@
 // Package localapi serves the user of this machine: queries about calls on the service's socket, the pages of `bizra
-// ui`, and approvals of calls that wait.
+// ui`, and decisions on pending approvals.
 //
-// Only programs of the same user, and of root, can connect. It decides about no call: package govern does that.
+// Only programs of the same user, and of root, can connect. It evaluates no call: the governor does that.
 package localapi
 
 import (
