@@ -9,6 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
+
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
@@ -23,8 +25,8 @@ func TestAClientCannotUseTheProtocol(t *testing.T) {
 		for hops := range uint8(hopsMax + 1) {
 			request := &submitRequest{Proofs: c.proofs(1), Hops: hops}
 			err := p2p.Call(t.Context(), client, c.Nodes[0].ID(), p2p.ProtocolSubmit, request, new(submitResponse))
-			if !errors.Is(err, p2p.ErrCallRefused) {
-				t.Errorf("a request after %d hops ended with %v, want %v", hops, err, p2p.ErrCallRefused)
+			if !errors.Is(err, network.ErrReset) {
+				t.Errorf("a request after %d hops ended with %v, want %v", hops, err, network.ErrReset)
 			}
 		}
 		if got := len(c.regions[0].calls()); got != 0 {
