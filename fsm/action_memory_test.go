@@ -78,17 +78,17 @@ func (r *rig) refuses(env *pci.Envelope, reason string) fsm.Receipt {
 func (r *rig) forgets(a *fsmtest.Sender, id string, texts ...string) {
 	r.t.Helper()
 	list, err := r.m.Erasures(r.want(pci.Success, forget(a, id)).Index)
-	var got, want []entry.MemoryText
+	var got, want []entry.MemoryAttachment
 	for _, e := range list {
 		got = append(got, e.Memories...)
-		if e.Texts != nil || e.Agent != "" || e.Session != "" {
+		if e.Attachments != nil || e.Agent != "" || e.Session != "" {
 			r.t.Errorf("forgetting erases more than memories: %+v", e)
 		}
 	}
 
 	for _, one := range texts {
 		author, text, _ := strings.Cut(one, ":")
-		want = append(want, entry.MemoryText{Author: author, Text: textSum(text)})
+		want = append(want, entry.MemoryAttachment{Author: author, Text: textSum(text)})
 	}
 
 	if err != nil || !slices.Equal(got, want) {

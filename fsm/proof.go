@@ -35,7 +35,7 @@ type evaluation struct {
 	change  *change        // what the proof changes; nil if nothing
 
 	// These are set only if the sender is an agent.
-	standing   accounting.Standing
+	standing   accounting.AgentState
 	registered bool                 // this proof has registered the agent, whatever its outcome
 	violation  bool                 // a gate found something that costs reputation
 	limited    *outcome.AgentStatus // set if the quota denied the proof

@@ -89,7 +89,7 @@ func TestErasures(t *testing.T) {
 	if err != nil || len(list) != 3 {
 		t.Fatalf("Erasures = %+v, %v; want 3", list, err)
 	}
-	if e := list[0]; len(e.Texts) != 1 || e.Texts[0][0] != 0xab || e.Index != first.Index {
+	if e := list[0]; len(e.Attachments) != 1 || e.Attachments[0][0] != 0xab || e.Index != first.Index {
 		t.Errorf("the first erasure is %+v", e)
 	}
 	if list[1].Session != "s" || list[2].Agent != "alice" {

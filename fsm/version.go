@@ -36,7 +36,7 @@ func (v *StateVersion) check(name string) error {
 // continue with a program that knows the version.
 type VersionError struct {
 	Version        int64  // that the ledger uses from this entry on
-	Oldest, Newest int64  // known to this program
+	Oldest, Latest int64  // known to this program
 	Program        string // a release that knows Version; empty if unknown
 }
 
@@ -51,7 +51,7 @@ func (e *VersionError) Error() string {
 		install = "bizra " + e.Program + " or newer"
 	}
 	return fmt.Sprintf("state version %d comes in force here, and this program knows versions up to %d: "+
-		"install %s and start again; nothing is lost", e.Version, e.Newest, install)
+		"install %s and start again; nothing is lost", e.Version, e.Latest, install)
 }
 
 // Is reports whether target is [ErrStop].
@@ -67,7 +67,7 @@ func (c *Config) stateVersion(version int64, program string) (*StateVersion, err
 	return nil, &VersionError{
 		Version: version,
 		Oldest:  c.StateVersions[0].Number,
-		Newest:  c.StateVersions[len(c.StateVersions)-1].Number,
+		Latest:  c.StateVersions[len(c.StateVersions)-1].Number,
 		Program: program,
 	}
 }

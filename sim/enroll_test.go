@@ -278,7 +278,7 @@ func TestAFutureVoterWaitsAcrossRestarts(t *testing.T) {
 		cfg := w.inviteNode(t, grant.Invite{Name: "fourth", Role: grant.Voter})
 		dir := t.TempDir()
 		shown := ""
-		cfg.Waiting = func(fingerprint string) { shown = fingerprint }
+		cfg.OnWait = func(fingerprint string) { shown = fingerprint }
 
 		ctx, stop := context.WithTimeout(t.Context(), 10*time.Second)
 		defer stop()

@@ -125,7 +125,7 @@ func (m *Manager) PendingCalls() []*Request {
 func (m *Manager) check(req *Request, id string) error {
 	input, err := pci.Parse(req.Text, pci.Limits{BytesMax: redact.InputBytesMax, DepthMax: redact.InputDepthMax})
 	req.Input = input
-	req.AgentID = settings.RenamedAgent(req.AgentID, m.settings.Config.Name)
+	req.AgentID = settings.AgentIDOnMachine(req.AgentID, m.settings.Config.Name)
 
 	m.Identify(req)
 	if err != nil || !strings.HasPrefix(req.Call, id) {

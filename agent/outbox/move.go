@@ -96,7 +96,7 @@ func (o *Outbox) renameAgents(tx *store.Tx, name string) error {
 	}
 
 	for _, item := range slices.Collect(tx.Items()) {
-		item.Agent = settings.RenamedAgent(item.Agent, name)
+		item.Agent = settings.AgentIDOnMachine(item.Agent, name)
 		item.Serial = tx.NextSerial(item.Agent)
 		tx.ReplaceItem(item)
 	}

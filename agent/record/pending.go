@@ -195,7 +195,7 @@ func (r *Recorder) finish(
 	// opened a session in the ledger, and only the agent that opened a session may continue it.
 	item := pending.item(store.ItemCall, step)
 	if !pending.InLedger() {
-		item.Agent = settings.RenamedAgent(item.Agent, r.home.Config.Name)
+		item.Agent = settings.AgentIDOnMachine(item.Agent, r.home.Config.Name)
 	}
 	return r.home.Outbox().Add(tx, turn, item)
 }

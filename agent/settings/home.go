@@ -34,7 +34,7 @@ const (
 	fileNodeSocket = "node.sock" // where the service offers its region
 )
 
-// Home changes the settings of a home. It has those that it read last. Its own methods replace them, so nothing else
+// Home edits the settings of a home, and caches the last version read. Its methods replace that version, so nothing else
 // may use the Home meanwhile.
 type Home struct{ *Settings }
 

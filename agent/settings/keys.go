@@ -109,8 +109,8 @@ func makeKey(path string) (*pci.PrivateKey, error) {
 	return pci.LoadKey(path)
 }
 
-// RenamedAgent returns the agent_id of an agent after its machine got a name.
-func RenamedAgent(agentID, name string) string {
+// AgentIDOnMachine returns the agent_id of an agent after its machine got a name.
+func AgentIDOnMachine(agentID, name string) string {
 	_, agent, hasPrefix := strings.Cut(agentID, ".")
 	if !hasPrefix { // it is the only agent of a container
 		return name

@@ -310,7 +310,7 @@ func (f *forger) outcomes() {
 func (f *forger) digests() {
 	fed, b, key := f.opened()
 	text := attachment.Text{Salt: [32]byte{2}, Text: "😀😀"}
-	b.State, b.Texts = nil, []attachment.Text{text, text}
+	b.State, b.Attachments = nil, []attachment.Text{text, text}
 	digest := string(must(must(text.Digest()).MarshalJSON()))
 	for _, c := range [][]string{
 		{"a text twice, with two digests in an array", ""},

@@ -286,7 +286,7 @@ func (f *forger) statesAndTexts() {
 	seal := r.Seal()
 	withTexts := func(index int64, texts ...attachment.Text) *certificate.Bundle {
 		b := r.Bundle(seal, index, "")
-		b.Texts = texts
+		b.Attachments = texts
 		return b
 	}
 	f.add("the first entry, which has no proof", "", fed, withTexts(0))
@@ -300,7 +300,7 @@ func (f *forger) statesAndTexts() {
 	f.add("a text beside an entry without a proof", "texts", fed, withTexts(0, text))
 
 	f.add("a state", "", fed, r.Bundle(seal, 0, "s1"))
-	stale.Texts = []attachment.Text{text}
+	stale.Attachments = []attachment.Text{text}
 	f.add("a state and a text", "", fed, stale)
 	b := r.Bundle(seal, 0, "s1")
 	b.State.Record = stale.State.Record

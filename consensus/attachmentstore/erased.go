@@ -10,7 +10,7 @@ type erased struct {
 	texts    map[[sha256.Size]byte]struct{}
 	sessions map[string]int64 // attachments of the session before this entry
 	agents   map[string]int64
-	memories map[entry.MemoryText]int64
+	memories map[entry.MemoryAttachment]int64
 }
 
 func erasedBy(list []entry.Erasure) *erased {
@@ -18,12 +18,12 @@ func erasedBy(list []entry.Erasure) *erased {
 		texts:    map[[sha256.Size]byte]struct{}{},
 		sessions: map[string]int64{},
 		agents:   map[string]int64{},
-		memories: map[entry.MemoryText]int64{},
+		memories: map[entry.MemoryAttachment]int64{},
 	}
 
 	for i := range list {
 		one := &list[i]
-		for _, sum := range one.Texts {
+		for _, sum := range one.Attachments {
 			e.texts[sum] = struct{}{}
 		}
 
@@ -49,7 +49,7 @@ func (e *erased) has(f *frame) bool {
 	}
 
 	// Only an attachment outside of a session can be a memory.
-	return len(f.session) == 0 && f.entry < e.memories[entry.MemoryText{Author: string(f.agent), Text: f.sum}]
+	return len(f.session) == 0 && f.entry < e.memories[entry.MemoryAttachment{Author: string(f.agent), Text: f.sum}]
 }
 
 // spares reports whether the erasure can skip a segment, given its [segment.sums]. The sums describe only memories, so

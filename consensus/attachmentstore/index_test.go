@@ -60,7 +60,7 @@ func TestMissing(t *testing.T) {
 	long := strings.Repeat("x", attachment.TextBytesMax)
 	s := open(t, t.TempDir())
 	add(t, s, record(1, "s", "a", "stored"), record(1, "s", "a", long))
-	s.Forbid([]entry.Erasure{{Index: 9, Texts: [][32]byte{record(1, "s", "a", "erased").Text.Sum()}}})
+	s.Forbid([]entry.Erasure{{Index: 9, Attachments: [][32]byte{record(1, "s", "a", "erased").Text.Sum()}}})
 	fresh := encoded(1, "new")
 
 	for name, c := range map[string]struct{ block, want []byte }{

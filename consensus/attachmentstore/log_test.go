@@ -169,7 +169,7 @@ func TestAnErasureCoversLaterProofsOnlyByDigest(t *testing.T) {
 	dir := t.TempDir()
 	log := openLog(t, raft.NewInmemStore(), dir, 0)
 	secret := attachment.Text{Text: "a secret"}
-	log.Attachments.Forbid([]entry.Erasure{{Index: 5, Texts: [][32]byte{secret.Sum()}}, {Index: 6, Session: "s"}})
+	log.Attachments.Forbid([]entry.Erasure{{Index: 5, Attachments: [][32]byte{secret.Sum()}}, {Index: 6, Session: "s"}})
 
 	stage(t, log, 1, secret.Text, "a later reason")
 	check.NoError(t, log.Apply(getLog(t, log, 1), []fsm.Receipt{accepted(7), accepted(8)}))

@@ -98,7 +98,7 @@ func TestErasingAMemory(t *testing.T) {
 		return &attachmentstore.Record{Entry: entry, Session: session, Agent: agent, Text: fact}
 	}
 	add(t, s, by(1, "", "a"), by(2, "", "a"), by(3, "", "b"), by(4, "s", "a"), by(6, "", "a"))
-	erase(t, s, 2, entry.Erasure{Index: 5, Memories: []entry.MemoryText{{Author: "a", Text: fact.Sum()}}})
+	erase(t, s, 2, entry.Erasure{Index: 5, Memories: []entry.MemoryAttachment{{Author: "a", Text: fact.Sum()}}})
 	want(t, s, 1)
 	want(t, s, 2)
 	for _, entry := range []int64{3, 4, 6} {
@@ -114,7 +114,7 @@ func TestForgettingReadsOnlyTheFilesWithTheMemory(t *testing.T) {
 		t.Helper()
 		all = append(all, entry.Erasure{
 			Index:    int64(10 + len(all)),
-			Memories: []entry.MemoryText{{Author: "a", Text: r.Text.Sum()}},
+			Memories: []entry.MemoryAttachment{{Author: "a", Text: r.Text.Sum()}},
 		})
 		erase(t, s, 1, all...)
 	}
@@ -132,7 +132,7 @@ func TestForgettingReadsOnlyTheFilesWithTheMemory(t *testing.T) {
 
 	add(t, s, third)
 	forget(first)
-	all = append(all, entry.Erasure{Index: 11, Texts: [][32]byte{record(3, "s", "a", "step").Text.Sum()}})
+	all = append(all, entry.Erasure{Index: 11, Attachments: [][32]byte{record(3, "s", "a", "step").Text.Sum()}})
 	erase(t, s, 1, all...)
 	if err := os.Remove(filepath.Join(dir, "00000004-4-4")); err != nil { // reading it would fail
 		t.Fatal(err)
@@ -150,7 +150,7 @@ func TestErase(t *testing.T) {
 	add(t, s, record(5, "s1", "alice", "first secret"), record(5, "s1", "alice", "second"))
 	add(t, s, record(6, "s2", "alice", "third"), record(7, "s2", "bob", "fourth"), record(20, "s1", "bob", "late"))
 	want(t, s, 5, "first secret", "second")
-	bySum := entry.Erasure{Index: 8, Texts: [][32]byte{record(5, "", "", "first secret").Text.Sum()}}
+	bySum := entry.Erasure{Index: 8, Attachments: [][32]byte{record(5, "", "", "first secret").Text.Sum()}}
 	bySession := entry.Erasure{Index: 9, Session: "s1"}
 	byAgent := entry.Erasure{Index: 10, Agent: "alice"}
 	erase(t, s, 1, bySum)
@@ -241,7 +241,7 @@ func TestCopies(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	erase(t, from, 1, entry.Erasure{Index: 9, Texts: [][32]byte{record(4, "", "", "erased at the sender").Text.Sum()}})
+	erase(t, from, 1, entry.Erasure{Index: 9, Attachments: [][32]byte{record(4, "", "", "erased at the sender").Text.Sum()}})
 	if holds(t, sent, "erased at the sender") {
 		t.Error("a text is erased and still in a copy of the state")
 	}
@@ -253,7 +253,7 @@ func TestCopies(t *testing.T) {
 	}
 
 	received += "2"
-	to.Forbid([]entry.Erasure{{Index: 9, Texts: [][32]byte{record(3, "", "", "erased meanwhile").Text.Sum()}}})
+	to.Forbid([]entry.Erasure{{Index: 9, Attachments: [][32]byte{record(3, "", "", "erased meanwhile").Text.Sum()}}})
 	if err := to.MoveFrom(received); err != nil {
 		t.Fatal(err)
 	}
@@ -359,7 +359,7 @@ func TestADamagedTextIsErasedToo(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	erase(t, open(t, dir), 1, entry.Erasure{Index: 2, Texts: [][32]byte{secret.Text.Sum()}})
+	erase(t, open(t, dir), 1, entry.Erasure{Index: 2, Attachments: [][32]byte{secret.Text.Sum()}})
 	if holds(t, dir, "swordfish") {
 		t.Error("the rest of a damaged text is still on the disk after its erasure")
 	}

@@ -94,7 +94,7 @@ func (a *Accounts) Flush(outer *kv.Tx) error {
 	return nil
 }
 
-// Trim flushes and empties the cache if it is full. That invalidates each [Standing], so call it between proofs.
+// Trim flushes and empties the cache if it is full. That invalidates each [AgentState], so call it between proofs.
 func (a *Accounts) Trim(outer *kv.Tx) error {
 	if len(a.conducts) < cachedAgentsMax {
 		return nil

@@ -116,13 +116,13 @@ func quotaOf(state store.Getter, agent *registry.Agent, own *conduct, selfRegist
 
 // Exhausted returns the log time at which the agent's quota is renewed, and the reason with which to deny its proofs
 // until then. untilMillis is 0 if the quota is not exhausted.
-func (s *Standing) Exhausted(ex *module.Exec) (untilMillis int64, reason string) {
+func (s *AgentState) Exhausted(ex *module.Exec) (untilMillis int64, reason string) {
 	return s.quota.used.spentUntil(ex.Now.Log, &ex.Doc.Constitution.Limits), s.quota.reason
 }
 
 // Charge counts the size of an agent's entry against its quota. registered is false if the agent has failed to register
 // itself, so that the state has no record of it.
-func (a *Accounts) Charge(ex *module.Exec, standing *Standing, sizeBytes int64, registered bool) error {
+func (a *Accounts) Charge(ex *module.Exec, standing *AgentState, sizeBytes int64, registered bool) error {
 	agent := standing.agent
 	if agent.SelfRegistered {
 		a.selfRegistered.add(ex.Now.Log, sizeBytes)
@@ -139,7 +139,7 @@ func (a *Accounts) Charge(ex *module.Exec, standing *Standing, sizeBytes int64, 
 	return kv.Save(ex.Outer, usageKey(agent.Admitted), &standing.quota.used)
 }
 
-// IsQuotaReason reports whether a reason is that of [Standing.Exhausted].
+// IsQuotaReason reports whether a reason is that of [AgentState.Exhausted].
 func IsQuotaReason(reason string) bool {
 	return reason == reasonQuota || reason == ReasonSharedQuota || reason == reasonInvitationQuota
 }

@@ -36,8 +36,8 @@ func loadReputation(state store.Getter, account string) (*reputation.History, er
 	return &violations, err
 }
 
-// Standing is what the accounts know about the agent of the current proof.
-type Standing struct {
+// AgentState is what the accounts know about the agent of the current proof.
+type AgentState struct {
 	agent      *registry.Agent
 	conduct    *cachedConduct
 	violations *reputation.History
@@ -46,13 +46,13 @@ type Standing struct {
 }
 
 // Load returns the standing of the agent that sent the current proof.
-func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (standing Standing, err error) {
+func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (standing AgentState, err error) {
 	standing.agent = agent
 	if standing.conduct, err = a.conductOf(ex, agent.ID); err != nil {
-		return Standing{}, err
+		return AgentState{}, err
 	}
 	if standing.violations, err = a.reputationOf(ex, agent.Account()); err != nil {
-		return Standing{}, err
+		return AgentState{}, err
 	}
 
 	standing.status = standing.violations.At(ex.Now.Minute(), ex.Doc.Constitution.Breaker)
@@ -61,15 +61,15 @@ func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (standing Standi
 }
 
 // BreakerOpen reports whether the agent's circuit breaker is open.
-func (s *Standing) BreakerOpen() bool { return s.status.Open }
+func (s *AgentState) BreakerOpen() bool { return s.status.Open }
 
 // Status returns the agent's reputation for a receipt.
-func (s *Standing) Status(now module.Time) *outcome.AgentStatus {
+func (s *AgentState) Status(now module.Time) *outcome.AgentStatus {
 	return agentStatus(s.agent, s.status, now)
 }
 
 // CanLoseReputation reports whether another violation in this minute would still count.
-func (s *Standing) CanLoseReputation(now module.Time) bool {
+func (s *AgentState) CanLoseReputation(now module.Time) bool {
 	firstInMinute := s.violations.QuietFrom <= now.Minute()
 	return firstInMinute || s.violations.InMinute < reputation.BurstMax
 }
@@ -84,7 +84,7 @@ func agentStatus(agent *registry.Agent, standing reputation.Status, at module.Ti
 }
 
 // CountProof counts a proof that gets an entry as accepted or denied.
-func (a *Accounts) CountProof(standing *Standing, accepted bool) {
+func (a *Accounts) CountProof(standing *AgentState, accepted bool) {
 	if accepted {
 		standing.conduct.Accepted++
 	} else {
@@ -94,7 +94,7 @@ func (a *Accounts) CountProof(standing *Standing, accepted bool) {
 }
 
 // Penalize records a violation. It survives a denial.
-func (s *Standing) Penalize(ex *module.Exec) error {
+func (s *AgentState) Penalize(ex *module.Exec) error {
 	breaker := ex.Doc.Constitution.Breaker
 	s.violations.Penalize(ex.Now.Minute(), breaker)
 	s.status = s.violations.At(ex.Now.Minute(), breaker)

@@ -19,7 +19,7 @@ import (
 // Memory is the state's record of a memory. The entry that stored it has the rest: see [entry.Entry.StoredMemory].
 type Memory struct {
 	_ struct{} `cbor:",toarray"`
-	entry.MemoryText
+	entry.MemoryAttachment
 	Owner      string // [registry.Agent.Payer] of the author then, so an agent that registered itself cannot choose it
 	Scope      string
 	Replaces   string // id of a memory, or ""
@@ -28,7 +28,7 @@ type Memory struct {
 	Forgotten  int64 // index of the entry that erased it; 0 if none did
 }
 
-func memoryTextKey(t entry.MemoryText) []byte {
+func memoryTextKey(t entry.MemoryAttachment) []byte {
 	return stateMemoryText.Key(string(t.Text[:]) + t.Author)
 }
 
@@ -46,11 +46,11 @@ func loadMemory(ex *module.Exec, id string) (rec Memory, err error) {
 func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory.Store) error {
 	id := hex.EncodeToString(digest[:])
 	rec := Memory{
-		MemoryText: entry.MemoryText{Author: agent.ID, Text: sent.Text},
-		Owner:      agent.Payer(),
-		Scope:      sent.Scope,
-		Replaces:   sent.Replaces,
-		Version:    1,
+		MemoryAttachment: entry.MemoryAttachment{Author: agent.ID, Text: sent.Text},
+		Owner:            agent.Payer(),
+		Scope:            sent.Scope,
+		Replaces:         sent.Replaces,
+		Version:          1,
 	}
 	if !agent.MayUseScope(sent.Scope) {
 		return module.Deny(pci.RejectRoleViolation, reasonMemoryTeam)
@@ -60,7 +60,7 @@ func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory
 	}
 
 	// If two memories shared a text, forgetting one would erase both.
-	used, err := kv.Load(ex.Tx, memoryTextKey(rec.MemoryText), new(string))
+	used, err := kv.Load(ex.Tx, memoryTextKey(rec.MemoryAttachment), new(string))
 	if err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func Store(ex *module.Exec, agent *registry.Agent, digest [32]byte, sent *memory
 	if err := countMemory(ex, rec.Owner); err != nil {
 		return err
 	}
-	if err := kv.Save(ex.Tx, memoryTextKey(rec.MemoryText), id); err != nil {
+	if err := kv.Save(ex.Tx, memoryTextKey(rec.MemoryAttachment), id); err != nil {
 		return err
 	}
 	return kv.Save(ex.Tx, stateMemory.Key(id), &rec)
@@ -141,8 +141,8 @@ func Forget(ex *module.Exec, from *registry.Sender, latest string) (oldest strin
 		if rec.Forgotten == 0 {
 			rec.Forgotten = ex.Index
 			oldest = id
-			erased.Memories = append(erased.Memories, rec.MemoryText)
-			ex.Tx.Delete(memoryTextKey(rec.MemoryText))
+			erased.Memories = append(erased.Memories, rec.MemoryAttachment)
+			ex.Tx.Delete(memoryTextKey(rec.MemoryAttachment))
 			if err := kv.Save(ex.Tx, stateMemory.Key(id), &rec); err != nil {
 				return "", err
 			}

@@ -37,9 +37,9 @@ type Call struct {
 	Approval Approval
 	Request  *[32]byte // id of the call, if it asks for an approval or is a memory
 
-	// PromisesAttachments is true if data.folders is a digest. With it, the sender says that it sends the directories
+	// DeclaresAttachments is true if data.folders is a digest. With it, the sender says that it sends the directories
 	// and the input.
-	PromisesAttachments bool
+	DeclaresAttachments bool
 
 	Spent         budget.Amount
 	Serial        Serial
@@ -93,7 +93,7 @@ func (c *Call) Read(data *pci.Object) {
 
 	// Only the leader reads the folders. They are usually the digest of an attachment.
 	folders, hasFolders := data.Any("folders")
-	_, c.PromisesAttachments = attachment.ParseDigest(folders)
+	_, c.DeclaresAttachments = attachment.ParseDigest(folders)
 	if hasFolders && folders.Kind() != pci.ObjectKind {
 		data.Failf("data.folders must be an object with dir, project and home, or the digest of one")
 	}

@@ -39,8 +39,8 @@ type Program struct {
 	NewLog func(slog.Leveler) *slog.Logger
 	// DataDirs returns the folder for the homes of nodes that join without the option home.
 	DataDirs func() (string, error)
-	// Waiting receives what a node with the option init waits for.
-	Waiting func(setup.BootstrapNotice)
+	// OnWait receives what a node with the option init waits for.
+	OnWait func(setup.BootstrapNotice)
 }
 
 // Daemon is a node that runs from options.
@@ -183,7 +183,7 @@ func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
 		Pin:        cfg.Pin,
 		Listen:     cfg.Listen,
 		Announce:   cfg.Announce,
-		Waiting:    func(fingerprint string) { o.Note("Waiting to be accepted as %s.", fingerprint) },
+		OnWait:     func(fingerprint string) { o.Note("Waiting to be accepted as %s.", fingerprint) },
 		NewHost:    p2p.NewHost,
 		Log:        cfg.Log,
 	}

@@ -39,7 +39,7 @@ func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Pro
 		Invitation: cfg.Invitation,
 		Host:       p2p.Config{Listen: cfg.Listen, Announce: cfg.Announce, Version: cfg.Version},
 		NewHost:    p2p.NewHost,
-		Notify:     program.Waiting,
+		Notify:     program.OnWait,
 		Log:        cfg.Log,
 	})
 	if err != nil {

@@ -49,8 +49,8 @@ type Bootstrapper struct {
 	Begin      func(login.Request) (*login.Context, error) // [login.Store.Begin], with the user's choices
 	Passphrase func() ([]byte, error)                      // of an existing operator key
 	NewHost    func(p2p.Config) (host.Host, error)
-	// Waiting is called once the federation has recorded the region's request. resume is a file with the line.
-	Waiting func(fingerprint, resume string)
+	// OnWait is called once the federation has recorded the region's request. resume is a file with the line.
+	OnWait func(fingerprint, resume string)
 	// SaveKeys is for a store that may not last. It must save the new keys, before the server gets them. It may be nil.
 	SaveKeys func(*login.Context) error
 
@@ -338,7 +338,7 @@ func (f *Bootstrapper) awaitDocument(
 		if answer.Requested && !announced {
 			announced = true
 			region := keyringOf(req.Consents, answer.LogKey, answer.CosignKey).region(own.Region, f.serverKey, nil)
-			f.Waiting(Fingerprint(region), own.Path(fileLine))
+			f.OnWait(Fingerprint(region), own.Path(fileLine))
 			req = request{} // the server has it, and the wait may be long
 		}
 

@@ -38,8 +38,8 @@ type JoinConfig struct {
 
 	// Listen and Announce are the node's options. A future voter reports the resulting addresses.
 	Listen, Announce []string
-	// Waiting is called when a future voter begins to wait for the operators.
-	Waiting func(fingerprint string)
+	// OnWait is called when a future voter begins to wait for the operators.
+	OnWait func(fingerprint string)
 
 	NewHost func(p2p.Config) (host.Host, error)
 	Log     *slog.Logger
@@ -188,7 +188,7 @@ func (a *applicant) useLine(ctx context.Context) error {
 
 	a.keepKey = true
 	if !admission.Accepted {
-		a.Waiting(connect.Fingerprint(a.home.NodeKey.Public()))
+		a.OnWait(connect.Fingerprint(a.home.NodeKey.Public()))
 		if err := admission.AwaitAccepted(ctx); err != nil {
 			// A key that was turned down never counts again, so the next invitation needs a new one.
 			a.keepKey = !errors.Is(err, connect.ErrRefused)

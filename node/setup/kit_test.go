@@ -181,7 +181,7 @@ func (a *admin) begin(line *connect.Invitation) job {
 		Invitation: line,
 		Store:      a.store,
 		NewHost:    a.w.NewHost,
-		Waiting:    func(fingerprint, _ string) { a.fingerprints <- fingerprint },
+		OnWait:     func(fingerprint, _ string) { a.fingerprints <- fingerprint },
 		Begin: func(req login.Request) (*login.Context, error) {
 			req.OperatorKey = a.keyFile
 			return a.store.Begin(req)

@@ -35,7 +35,7 @@ type Bundle struct {
 	Certificate []byte
 	Entry       Included
 	State       *entry.SessionProof // or nil
-	Texts       []attachment.Text   // attachments of the entry's envelope, those that the bundle's maker discloses
+	Attachments []attachment.Text   // attachments of the entry's envelope, those that the bundle's maker discloses
 	// Documents leads from an earlier federation document to the one that the certificate names. The first has no
 	// signatures. It is empty if the certificate names version 1.
 	Documents []entry.Adoption
@@ -66,8 +66,8 @@ func (b *Bundle) Marshal() ([]byte, error) {
 		data = append(pci.AppendString(append(data, `,"root":`...), hex.EncodeToString(p.Root[:])), '}')
 	}
 
-	if len(b.Texts) > 0 {
-		data = attachment.AppendList(append(data, `,"texts":`...), b.Texts)
+	if len(b.Attachments) > 0 {
+		data = attachment.AppendList(append(data, `,"texts":`...), b.Attachments)
 	}
 
 	data = append(data, "}\n"...)
@@ -142,7 +142,7 @@ func ParseBundle(data []byte) (*Bundle, error) {
 		b.State = readState(o.Object("state"), b.Entry.Index)
 	}
 	if o.Has("texts") {
-		b.Texts = attachment.ReadList(o)
+		b.Attachments = attachment.ReadList(o)
 	}
 	if err := o.Done(); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrBundle, err)

@@ -48,11 +48,11 @@ type BundleReport struct {
 	// Above counts the levels of the bundle above the trusted federation. They were not verified, and are not in Path.
 	Above int
 	// Checkpoint is that of the last level. A child can choose any origin line, so only Path names the ledger.
-	Checkpoint *checkpoint.Checkpoint
-	Cosigners  []string // regions, without the origin
-	Entry      *entry.Entry
-	Session    *session.Session  // nil if the bundle does not prove one
-	Texts      []attachment.Text // of the entry's proof, as far as the bundle discloses them
+	Checkpoint  *checkpoint.Checkpoint
+	Cosigners   []string // regions, without the origin
+	Entry       *entry.Entry
+	Session     *session.Session  // nil if the bundle does not prove one
+	Attachments []attachment.Text // of the entry's proof, as far as the bundle discloses them
 }
 
 // Valid reports whether every step holds.
@@ -124,7 +124,7 @@ func VerifyBundleOf(data []byte, doc *federation.Document, expected string) *Bun
 	checks.step("entry", "the region, index and time in the entry",
 		"the certificate's origin line and time, and the position in the tree", checks.entry)
 	checks.step("signature", "the proof's signature over its digest", "the public key in the proof", checks.signature)
-	if len(checks.bundle.Texts) > 0 {
+	if len(checks.bundle.Attachments) > 0 {
 		checks.step("texts", "the texts beside the proof, with the salts of their digests", "the digests in the proof",
 			checks.texts)
 	}
@@ -208,7 +208,7 @@ func (a *audit) path() (string, error) {
 
 	a.report.Entry = nil
 	a.report.Session = nil
-	a.report.Texts = nil
+	a.report.Attachments = nil
 	if a.expected != "" {
 		return "", fmt.Errorf("the entry is in the ledger %s, not in the expected one", found)
 	}
@@ -353,12 +353,12 @@ func (a *audit) texts() (string, error) {
 	if a.report.Entry.Envelope == nil {
 		return "", errors.New("the entry has no proof that they could belong to")
 	}
-	if err := attachment.Check(a.report.Entry.Envelope.Payload.Data, a.bundle.Texts); err != nil {
+	if err := attachment.Check(a.report.Entry.Envelope.Payload.Data, a.bundle.Attachments); err != nil {
 		return "", err
 	}
 
-	a.report.Texts = a.bundle.Texts
-	return fmt.Sprintf("%d texts match the digests that the sender signed", len(a.bundle.Texts)), nil
+	a.report.Attachments = a.bundle.Attachments
+	return fmt.Sprintf("%d texts match the digests that the sender signed", len(a.bundle.Attachments)), nil
 }
 
 func (a *audit) state() (string, error) {

@@ -5,24 +5,24 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// ErasedTextsMax is the most texts that one entry can name.
-const ErasedTextsMax = 256
+// ErasedAttachmentsMax is the most texts that one entry can name.
+const ErasedAttachmentsMax = 256
 
 // Erasure names the texts that an entry erased: those with the given digests, those of memories, or all texts of a
 // session or of an agent.
 type Erasure struct {
-	_        struct{} `cbor:",toarray"`
-	Texts    [][32]byte
-	Session  string
-	Agent    string
-	Memories []MemoryText
+	_           struct{} `cbor:",toarray"`
+	Attachments [][32]byte
+	Session     string
+	Agent       string
+	Memories    []MemoryAttachment
 	// Index is that of the entry. It erases the texts of a memory, a session or an agent only from earlier proofs.
 	Index int64 `cbor:"-"`
 }
 
-// MemoryText names the text of a memory. Anybody can copy a digest, so it names only texts that the author sent outside
+// MemoryAttachment names the text of a memory. Anybody can copy a digest, so it names only texts that the author sent outside
 // of sessions. Those include its attempts that waited for an approval.
-type MemoryText struct {
+type MemoryAttachment struct {
 	Author string
 	Text   [32]byte
 }
@@ -33,12 +33,12 @@ func ReadErasure(data *pci.Object) Erasure {
 	named := 0
 	if data.Has("texts") {
 		named++
-		for _, text := range data.Texts("texts", ErasedTextsMax, 64) {
+		for _, text := range data.Texts("texts", ErasedAttachmentsMax, 64) {
 			var sum [32]byte
 			if !pci.DecodeHex(sum[:], text) {
 				data.Failf("data.texts must hold the sha256 of texts, 64 lower-case hexadecimal digits each")
 			}
-			e.Texts = append(e.Texts, sum)
+			e.Attachments = append(e.Attachments, sum)
 		}
 	}
 
@@ -51,7 +51,7 @@ func ReadErasure(data *pci.Object) Erasure {
 		e.Agent = ReadAgentID(data)
 	}
 
-	emptyList := data.Has("texts") && len(e.Texts) == 0
+	emptyList := data.Has("texts") && len(e.Attachments) == 0
 	if named != 1 || emptyList {
 		data.Failf("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
 	}

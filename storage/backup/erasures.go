@@ -18,7 +18,7 @@ type erasures struct {
 }
 
 type storedMemory struct {
-	text      entry.MemoryText
+	text      entry.MemoryAttachment
 	replaces  string
 	forgotten bool
 }
@@ -34,7 +34,7 @@ func (x *erasures) add(e *entry.Entry) {
 		x.list = append(x.list, erased)
 	} else if s, ok := e.StoredMemory(); ok {
 		x.memories[fmt.Sprintf("%x", e.Envelope.Digest())] = &storedMemory{
-			text:     entry.MemoryText{Author: e.Envelope.Sender.AgentID, Text: s.Text},
+			text:     entry.MemoryAttachment{Author: e.Envelope.Sender.AgentID, Text: s.Text},
 			replaces: s.Replaces,
 		}
 	} else if id, oldest, ok := e.ForgottenMemory(); ok {

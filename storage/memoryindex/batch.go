@@ -146,5 +146,5 @@ func (b *batch) erase(e entry.Erasure) error {
 
 // erases reports whether a text.erase covers a memory that was stored before it.
 func erases(e entry.Erasure, rec *memories.Memory) bool {
-	return rec.Author == e.Agent || slices.Contains(e.Texts, rec.Text)
+	return rec.Author == e.Agent || slices.Contains(e.Attachments, rec.Text)
 }

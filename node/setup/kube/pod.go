@@ -102,7 +102,7 @@ func (p *Pod) join(ctx context.Context, text string) error {
 		Addresses:  line.Addresses,
 		Listen:     p.Host.Listen,
 		Announce:   p.Host.Announce,
-		Waiting:    func(fingerprint string) { p.Log.Info("waiting to be accepted", "fingerprint", fingerprint) },
+		OnWait:     func(fingerprint string) { p.Log.Info("waiting to be accepted", "fingerprint", fingerprint) },
 		NewHost:    p2p.NewHost,
 		Log:        p.Log,
 	})

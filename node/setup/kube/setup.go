@@ -122,7 +122,7 @@ func (s *Setup) found(ctx context.Context) (*login.Context, error) {
 		NewHost:    p2p.NewHost,
 		// Of two Jobs that run at once, only one can add its keys. The other continues with these.
 		SaveKeys: func(own *login.Context) error { return storeLogin(ctx, own, s.Secrets.Add) },
-		Waiting: func(fingerprint, _ string) {
+		OnWait: func(fingerprint, _ string) {
 			s.Log.Info("waiting to be accepted by the federation", "fingerprint", fingerprint)
 		},
 	}

@@ -70,7 +70,7 @@ func Summarize(report *certificate.BundleReport) *Summary {
 	}
 
 	summary.Who = fmt.Sprintf("%s, with key %.8x…", proof.Sender.AgentID, proof.Sender.PublicKey)
-	summary.What = verdict + ": " + request(proof, report.Texts)
+	summary.What = verdict + ": " + request(proof, report.Attachments)
 	return summary
 }
 

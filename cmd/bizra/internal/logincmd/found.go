@@ -29,7 +29,7 @@ func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) er
 		Begin:      func(req login.Request) (*login.Context, error) { return opts.begin(cmd, req) },
 		Passphrase: target.OperatorPassphrase,
 		NewHost:    p2p.NewHost,
-		Waiting: func(fingerprint, resume string) {
+		OnWait: func(fingerprint, resume string) {
 			cli.Note(cmd, "Waiting to be accepted by %s as %s. Tell that to the operator who invited you.\n"+
 				"After Ctrl-C, this continues:  bizra login %s", line.Federation, fingerprint, format.Shell(resume))
 		},

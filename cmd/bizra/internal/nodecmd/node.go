@@ -74,7 +74,7 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 	running, err := daemon.Start(cmd.Context(), given, daemon.Program{
 		Version: cli.Version(cmd),
 		NewLog:  func(level slog.Leveler) *slog.Logger { return cli.NewLogger(cmd, level) },
-		Waiting: func(notice setup.BootstrapNotice) { showWaiting(cmd, notice) },
+		OnWait:  func(notice setup.BootstrapNotice) { showWaiting(cmd, notice) },
 		DataDirs: func() (string, error) {
 			user, err := servicedir.FindWritable()
 			return user.Path(userdir.Nodes), err

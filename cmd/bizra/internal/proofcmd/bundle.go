@@ -206,10 +206,10 @@ func (opts *bundleOptions) withTexts(cmd *cobra.Command, b *certificate.Bundle) 
 	if err != nil {
 		return nil, err
 	}
-	if b.Texts, err = region.Attachments(cmd.Context(), strconv.FormatInt(e.Index, 10), opts.Token); err != nil {
+	if b.Attachments, err = region.Attachments(cmd.Context(), strconv.FormatInt(e.Index, 10), opts.Token); err != nil {
 		return nil, err
 	}
-	if len(b.Texts) == 0 {
+	if len(b.Attachments) == 0 {
 		cli.Note(cmd, "the region has no texts of this proof: there were none, or they were erased")
 	}
 	return b.Marshal()

@@ -42,7 +42,7 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 	entry := found.Entry
 	policy := doc.Constitution.Policy(nil)
 	data := entry.Envelope.Payload.Data
-	result, err := analysis.NewEngine().Replay(policy, data, found.Texts, entry.Analysis)
+	result, err := analysis.NewEngine().Replay(policy, data, found.Attachments, entry.Analysis)
 	if err != nil {
 		found.Steps = append(found.Steps, certificate.Step{
 			Name:    "analysis",
