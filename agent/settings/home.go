@@ -34,8 +34,8 @@ const (
 	fileNodeSocket = "node.sock" // where the service offers its region
 )
 
-// Home edits the settings of a home, and caches the last version read. Its methods replace that version, so nothing else
-// may use the Home meanwhile.
+// Home edits the settings of a home, and caches the last version read. Its methods replace that version, so nothing
+// else may use the Home meanwhile.
 type Home struct{ *Settings }
 
 // Open opens a home. If there is none, it creates one with the default configuration.

@@ -193,7 +193,8 @@ func denyAll(of effect.Layer, mistakes error) *constitution.Layer {
 		Name:     of.Qualify(RuleInvalidFile),
 		Decision: effect.Deny,
 		Match:    effect.Match{Tool: []string{"*"}},
-		Message:  fmt.Sprintf("No call runs until the user corrects %s: %q", file, format.Truncate(first, quotedBytesMax)),
+		Message: fmt.Sprintf("No call runs until the user corrects %s: %q",
+			file, format.Truncate(first, quotedBytesMax)),
 	}}}
 }
 

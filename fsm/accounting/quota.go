@@ -122,21 +122,21 @@ func (s *AgentState) Exhausted(ex *module.Exec) (untilMillis int64, reason strin
 
 // Charge counts the size of an agent's entry against its quota. registered is false if the agent has failed to register
 // itself, so that the state has no record of it.
-func (a *Accounts) Charge(ex *module.Exec, standing *AgentState, sizeBytes int64, registered bool) error {
-	agent := standing.agent
+func (a *Accounts) Charge(ex *module.Exec, state *AgentState, sizeBytes int64, registered bool) error {
+	agent := state.agent
 	if agent.SelfRegistered {
 		a.selfRegistered.add(ex.Now.Log, sizeBytes)
 	}
 	if registered {
-		standing.conduct.Used.add(ex.Now.Log, sizeBytes)
-		a.markDirty(standing.conduct)
+		state.conduct.Used.add(ex.Now.Log, sizeBytes)
+		a.markDirty(state.conduct)
 	}
 	if !sharesInvitation(agent) {
 		return nil
 	}
 
-	standing.quota.used.add(ex.Now.Log, sizeBytes)
-	return kv.Save(ex.Outer, usageKey(agent.Admitted), &standing.quota.used)
+	state.quota.used.add(ex.Now.Log, sizeBytes)
+	return kv.Save(ex.Outer, usageKey(agent.Admitted), &state.quota.used)
 }
 
 // IsQuotaReason reports whether a reason is that of [AgentState.Exhausted].

@@ -46,7 +46,7 @@ func (s *Status) Size(v *fsm.View) (int64, error) {
 	return s.Parent.RootSize, nil
 }
 
-// Bundle returns the bundle of an entry under the root's certificate. The index must be below [Standing.Size].
+// Bundle returns the bundle of an entry under the root's certificate. The index must be below [Status.Size].
 func (s *Status) Bundle(v *fsm.View, index int64) (*certificate.Bundle, error) {
 	if s.Parent != nil {
 		entry, err := v.Include(index, s.Parent.RootSize)

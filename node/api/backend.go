@@ -35,8 +35,8 @@ const (
 //
 // Errors, wrapped or not, have these meanings:
 //   - [*pci.Reject]: the proof was refused.
-//   - [*Unavailable]: nothing was decided; the client may try again.
-//   - [*Overloaded]: the same, because of too many requests.
+//   - [*UnavailableError]: nothing was decided; the client may try again.
+//   - [*OverloadedError]: the same, because of too many requests.
 //   - [fsm.ErrNotFound]: the requested object does not exist yet.
 //   - [merkle.ErrPruned]: the node has deleted it.
 //   - A context's error: the outcome is unknown.

@@ -59,7 +59,7 @@ type Daemon struct {
 	stopWaiting func() // for readiness
 }
 
-// Start starts a node with the given options, and those that [Options.Settle] adds. With the option init or
+// Start starts a node with the given options, and those that [Options.Resolve] adds. With the option init or
 // join, it first makes a home if there is none.
 func Start(ctx context.Context, given *Options, program Program) (*Daemon, error) {
 	options, err := given.Resolve()

@@ -35,7 +35,9 @@ func (v *visitor) Pending(ctx context.Context, id string, countMax int) (operate
 }
 
 // Decide signs a decision about a call that Waiting has returned.
-func (v *visitor) Decide(ctx context.Context, call *operate.PendingCall, d operate.Decision, ask operate.Passphrase) error {
+func (v *visitor) Decide(
+	ctx context.Context, call *operate.PendingCall, d operate.Decision, ask operate.Passphrase,
+) error {
 	return v.desk.Load().Decide(ctx, call, d, ask)
 }
 

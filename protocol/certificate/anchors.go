@@ -19,7 +19,7 @@ const LevelsMax = 8
 type AnchorChain struct {
 	Certificate []byte           // the root's
 	Documents   []entry.Adoption // the root's, see [Bundle]
-	Anchors     []Included       // from the root down. Each contains the certificate under which the next one is included
+	Anchors     []Included       // from the root down; each contains the certificate that covers the next one
 }
 
 // Level is one ledger on the path from the root to an entry.

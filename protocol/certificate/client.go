@@ -45,7 +45,7 @@ type Document struct {
 // Federation returns the document itself.
 func (d Document) Federation() *federation.Document { return d.document }
 
-// Adoption returns the signatures that activate the document, or nil if the client was given the document.
+// Adoption returns the signatures that activated the document, or nil if the client was given the document.
 func (d Document) Adoption() *entry.Adoption { return d.adoption }
 
 // Client is the light client, which alone decides which federation document and which certificates to trust. It

@@ -14,7 +14,7 @@ import (
 var ErrRemoval = errors.New("the recovery key of one region removed the other region, " +
 	"and nothing proves that it never voted: get the newest document from a source that you trust")
 
-// Adoption says how a federation document came in force.
+// Adoption says how a federation document became active.
 type Adoption struct {
 	Version  int64
 	Document []byte               // canonical form
@@ -115,7 +115,7 @@ func (a *Adoption) readDocument(o *pci.Object) {
 	}
 }
 
-// checkAdoptionProof checks that a proof puts next in force after was, by the rules that the region applies. It leaves
+// checkAdoptionProof checks that a proof activates next after was, by the rules that the region applies. It leaves
 // out the rules that depend on the region's state or clock, such as that a removed region has never voted.
 func checkAdoptionProof(was, next *federation.Document, proof *pci.Envelope) error {
 	check := was.CheckSuccessor

@@ -66,7 +66,7 @@ func readRecoverAction(o *pci.Object) *RecoverAction {
 	return &RecoverAction{Survivor: survivor, Entries: entries, Root: root, Kept: kept}
 }
 
-// CheckScope refuses a document that only a quorum of regions, or a recovery, can put in force.
+// CheckScope refuses a document that only a quorum of regions, or a recovery, can activate.
 func (a *DocumentAction) CheckScope(region string, was, next *federation.Document) error {
 	if a.Recovery == nil && !was.SameLedger(next, region) {
 		return fmt.Errorf("region %s would leave, or begin a new ledger", region)
@@ -91,7 +91,7 @@ const (
 type DocumentStep struct {
 	_       struct{} `cbor:",toarray"`
 	Step    string
-	Version int64 // of the document that is chosen: the one after that in force
+	Version int64 // of the document that is chosen: the one after the active one
 	Round   int64 // from 1
 	Digest  [32]byte
 	// Seen is an earlier round in which a quorum prepared this document, or 0. Only a prepare has it.
@@ -170,7 +170,7 @@ func (e *Entry) NeedsDocument() (digest [32]byte, ok bool) {
 	return e.Activates()
 }
 
-// Activates returns the digest of the federation document that the entry puts in force, if there is one.
+// Activates returns the digest of the federation document that the entry activates, if there is one.
 func (e *Entry) Activates() (digest [32]byte, ok bool) {
 	switch {
 	case e.Kind == KindGenesis:
@@ -184,7 +184,7 @@ func (e *Entry) Activates() (digest [32]byte, ok bool) {
 	return digest, false
 }
 
-// Adoption returns how the entry put a document in force: see [Entry.Activates]. It must not be the first entry.
+// Adoption returns how the entry activated a document: see [Entry.Activates]. It must not be the first entry.
 func (e *Entry) Adoption(document []byte) *Adoption {
 	if e.Kind == KindDocument {
 		return &Adoption{Version: e.Outcome.Step.Version, Document: document, Decision: e.Outcome.Step.Decision()}

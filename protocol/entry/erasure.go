@@ -5,23 +5,24 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// ErasedAttachmentsMax is the most texts that one entry can name.
+// ErasedAttachmentsMax is the most attachments that one entry can name.
 const ErasedAttachmentsMax = 256
 
-// Erasure names the texts that an entry erased: those with the given digests, those of memories, or all texts of a
-// session or of an agent.
+// Erasure names the attachments that an entry erased: those with the given digests, those of memories, or all
+// attachments of a session or of an agent.
 type Erasure struct {
 	_           struct{} `cbor:",toarray"`
 	Attachments [][32]byte
 	Session     string
 	Agent       string
 	Memories    []MemoryAttachment
-	// Index is that of the entry. It erases the texts of a memory, a session or an agent only from earlier proofs.
+	// Index is that of the entry. It erases the attachments of a memory, a session or an agent only from earlier
+	// proofs.
 	Index int64 `cbor:"-"`
 }
 
-// MemoryAttachment names the text of a memory. Anybody can copy a digest, so it names only texts that the author sent outside
-// of sessions. Those include its attempts that waited for an approval.
+// MemoryAttachment names the attachment of a memory. Anybody can copy a digest, so it names only attachments that the
+// author sent outside of sessions. Those include its attempts that waited for an approval.
 type MemoryAttachment struct {
 	Author string
 	Text   [32]byte
@@ -59,7 +60,7 @@ func ReadErasure(data *pci.Object) Erasure {
 	return e
 }
 
-// Erasure returns the texts that the entry erased with text.erase. ok is false for other entries; see also
+// Erasure returns the attachments that the entry erased with text.erase. ok is false for other entries; see also
 // [Entry.ForgottenMemory].
 func (e *Entry) Erasure() (erased Erasure, ok bool) {
 	if !e.Accepted(action.AttachmentErase) {

@@ -15,7 +15,7 @@ func (e *Entry) StoredMemory() (s memory.Store, ok bool) {
 	return memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data)), true
 }
 
-// ForgottenMemory returns the ids of the newest and the oldest memory that the entry erased. It also erased the
+// ForgottenMemory returns the ids of the latest and the oldest memory that the entry erased. It also erased the
 // versions between them. ok is false if it erased none.
 func (e *Entry) ForgottenMemory() (newest, oldest string, ok bool) {
 	if !e.Accepted(action.MemoryForget) || e.Outcome.Record == "" {

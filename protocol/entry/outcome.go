@@ -13,9 +13,9 @@ type Outcome struct {
 	Epoch *outcome.Epoch // kind epoch
 	Step  *DocumentStep  // kind document
 
-	DocumentDigest string // genesis: the federation document in force
+	DocumentDigest string // genesis: the active federation document
 	Document       int64  // genesis: its version
-	StateVersion   int64  // genesis and version: the rules in force after it
+	StateVersion   int64  // genesis and version: the rules that are active after it
 	Program        string // version: a release that knows them
 }
 

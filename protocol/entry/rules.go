@@ -10,11 +10,11 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 )
 
-// RegionRules is a region's own layer, with the proof of region.rules that put it in force.
+// RegionRules is a region's own layer, with the proof of region.rules that activated it.
 type RegionRules struct {
 	*constitution.Layer
 	Proof    *pci.Envelope
-	Document [32]byte // digest of the federation document that was in force; it names the operators
+	Document [32]byte // digest of the federation document that was active; it names the operators
 	Previous string   // digest of the proof that this one replaced, or ""
 }
 

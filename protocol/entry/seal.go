@@ -11,7 +11,7 @@ type Seal struct {
 	Root           [32]byte // RFC 6962 root of these entries
 	State          [32]byte // state commitment after these entries
 	TimeMillis     int64    // log time
-	Document       int64    // version of the federation document in force
+	Document       int64    // version of the active federation document
 	DocumentDigest [32]byte
 }
 

@@ -50,7 +50,7 @@ type notifier struct {
 	Config
 	posted   map[string]bool        // by webhook-id
 	recent   map[sender][]time.Time // the posts of the last minute, oldest first
-	newest   int64                  // [fsm.View.NewestRequest] at the last round
+	newest   int64                  // [approvals.View.LatestRequest] at the last round
 	due      time.Time              // of the next round, if no request is new
 	failures int                    // rounds in a row
 }

@@ -125,7 +125,7 @@ func (c *Client) Certificates(ctx context.Context, after int64, limit int) (*wir
 		query("after", number(after), "limit", number(limit)))
 }
 
-// AdoptionText returns a version of the federation document with the signatures that activate it, as a bundle has
+// AdoptionText returns a version of the federation document with the signatures that activated it, as a bundle has
 // them. It verifies nothing. The error is [wire.ErrNotFound] for the region's first version, and for a future one.
 func (c *Client) AdoptionText(ctx context.Context, version int64) ([]byte, error) {
 	text, err := read[json.RawMessage](ctx, c, fmt.Sprint("read version ", version, " of the document"), request{

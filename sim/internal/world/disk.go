@@ -200,8 +200,8 @@ func (l *raftLog) StoreLogs(logs []*raft.Log) error {
 	return l.InmemStore.StoreLogs(logs)
 }
 
-// WritesFirst implements [region.WritesFirst]: a Byzantine region changes its entries when it writes them, so they must
-// not be sent earlier.
+// WritesFirst implements an optional interface of package region: a Byzantine region changes its entries when it writes
+// them, so they must not be sent earlier.
 func (l *raftLog) WritesFirst() bool { return l.node.byzantine.Load() != nil }
 
 func (l *raftLog) DeleteRange(first, last uint64) error {

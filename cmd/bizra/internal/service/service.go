@@ -43,7 +43,7 @@ import (
 
 // Config configures a service. Everything else is in its directory.
 type Config struct {
-	Dir     userdir.Dir // it must have a region; see [userdir.Dir.HasRegion]
+	Dir     userdir.Dir // it must have a region; see [servicedir.HasRegion]
 	Version string      // program version
 	Log     *slog.Logger
 }

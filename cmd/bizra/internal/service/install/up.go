@@ -70,7 +70,7 @@ type UpResult struct {
 	MCP  []*agentcli.MCPClient `json:"mcp,omitempty"`
 	Team *Membership           `json:"team,omitempty"`
 
-	HooksDisabled []string `json:"-"` // see [Status.Off]
+	HooksDisabled []string `json:"-"` // see [Status.HooksDisabled]
 	Protected     bool     `json:"-"` // settings need the approver's signature
 	Changed       bool     `json:"-"` // the programs or the service are new or have changed
 }

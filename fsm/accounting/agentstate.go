@@ -45,19 +45,19 @@ type AgentState struct {
 	quota      quota // before this proof
 }
 
-// Load returns the standing of the agent that sent the current proof.
-func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (standing AgentState, err error) {
-	standing.agent = agent
-	if standing.conduct, err = a.conductOf(ex, agent.ID); err != nil {
+// Load returns the state of the agent that sent the current proof.
+func (a *Accounts) Load(ex *module.Exec, agent *registry.Agent) (state AgentState, err error) {
+	state.agent = agent
+	if state.conduct, err = a.conductOf(ex, agent.ID); err != nil {
 		return AgentState{}, err
 	}
-	if standing.violations, err = a.reputationOf(ex, agent.Account()); err != nil {
+	if state.violations, err = a.reputationOf(ex, agent.Account()); err != nil {
 		return AgentState{}, err
 	}
 
-	standing.status = standing.violations.At(ex.Now.Minute(), ex.Doc.Constitution.Breaker)
-	standing.quota, err = quotaOf(ex.Outer, agent, &standing.conduct.conduct, a.selfRegistered)
-	return standing, err
+	state.status = state.violations.At(ex.Now.Minute(), ex.Doc.Constitution.Breaker)
+	state.quota, err = quotaOf(ex.Outer, agent, &state.conduct.conduct, a.selfRegistered)
+	return state, err
 }
 
 // BreakerOpen reports whether the agent's circuit breaker is open.
@@ -84,13 +84,13 @@ func agentStatus(agent *registry.Agent, standing reputation.Status, at module.Ti
 }
 
 // CountProof counts a proof that gets an entry as accepted or denied.
-func (a *Accounts) CountProof(standing *AgentState, accepted bool) {
+func (a *Accounts) CountProof(state *AgentState, accepted bool) {
 	if accepted {
-		standing.conduct.Accepted++
+		state.conduct.Accepted++
 	} else {
-		standing.conduct.Refused++
+		state.conduct.Refused++
 	}
-	a.markDirty(standing.conduct)
+	a.markDirty(state.conduct)
 }
 
 // Penalize records a violation. It survives a denial.
