@@ -70,7 +70,9 @@ func runModels(cmd *cobra.Command, home *homedir.Home, _ []string) error {
 			return c.Setting != settings.SettingModels
 		}),
 	}
-	if err := gateway.Check(cmd.Context(), userdir.Dir(home.Dir), strings.TrimPrefix(l.Gateway, "http://")); err != nil {
+
+	address := strings.TrimPrefix(l.Gateway, "http://")
+	if err := gateway.Check(cmd.Context(), userdir.Dir(home.Dir), address); err != nil {
 		s.Closed = err.Error()
 	}
 
