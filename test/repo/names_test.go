@@ -2,6 +2,7 @@ package repo
 
 import (
 	"fmt"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -63,4 +64,32 @@ func TestFiguresNameWhatExists(t *testing.T) {
 	})
 
 	expect(t, missingCommands(t, root, "doc.md"), "make test,", "make check-walk,", "WHAT=luck,", "bizra market rob,", "--scenario storm,")
+}
+
+// missingDeclarations checks the links of the form [`Name`](file.go) and [`Type.Method`](file.go) in a document.
+func missingDeclarations(t *testing.T, root, document string) (findings []string) {
+	codeLink := regexp.MustCompile("\\[`(?:(\\w+)\\.)?(\\w+)`\\]\\(([\\w./]+\\.go)\\)")
+	for _, link := range codeLink.FindAllStringSubmatch(read(t, root, document), -1) {
+		receiver, name, file := link[1], link[2], path.Join(path.Dir(document), link[3])
+
+		declaration := `(?m)^(func|type) ` + name + `\b`
+		if receiver != "" {
+			declaration = `(?m)^func \(\w+ \*?` + receiver + `\) ` + name + `\(`
+		}
+
+		if !regexp.MustCompile(declaration).MatchString(read(t, root, file)) {
+			findings = append(findings, fmt.Sprintf("%s links to %s in %s, which does not declare it", document, name, file))
+		}
+	}
+	return findings
+}
+
+func TestArchitectureFollowsTheCode(t *testing.T) {
+	expectNone(t, missingDeclarations(t, repository, "docs/architecture.md"))
+
+	root := plant(t, map[string]string{
+		"docs/a.md": "[`Open`](../a.go) [`Store.Get`](../a.go) [`Store.Put`](../a.go) [`Get`](../a.go)",
+		"a.go":      "package a\n\nfunc Open() {}\n\nfunc (s *Store) Get() {}\n",
+	})
+	expect(t, missingDeclarations(t, root, "docs/a.md"), "links to Put", "links to Get")
 }
