@@ -14,7 +14,6 @@ import (
 	"github.com/bizra/bizra/agent/models/dialect"
 	"github.com/bizra/bizra/agent/pool"
 	"github.com/bizra/bizra/agent/pool/receipt"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -90,8 +89,8 @@ func limitCounts(a *modelcall.Response, inputMax, outputMax int64) {
 func keepReceipt(dir string, data []byte) error {
 	sum := strings.TrimPrefix(receipt.Digest(data), "sha256:")
 	name := time.Now().UTC().Format("20060102T150405.000-") + sum + ".json"
-	dirErr := os.MkdirAll(dir, userdir.DirMode)
-	writeErr := durable.Swap(filepath.Join(dir, name), data, userdir.FileMode, false)
+	dirErr := os.MkdirAll(dir, homedir.DirMode)
+	writeErr := durable.Swap(filepath.Join(dir, name), data, homedir.FileMode, false)
 	files, _ := os.ReadDir(dir) // sorted by name, so by time
 	for _, old := range files[:max(len(files)-receiptsMax, 0)] {
 		_ = os.Remove(filepath.Join(dir, old.Name())) // another request may have removed it

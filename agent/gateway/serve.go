@@ -22,7 +22,6 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/netutil"
 	"github.com/bizra/bizra/internal/periodic"
@@ -111,7 +110,7 @@ func reportState(file, reported, address, problem string) string {
 	now := address + " " + problem
 	switch {
 	case address != "" && now != reported:
-		if err := durable.Swap(file, []byte(now), userdir.FileMode, false); err == nil {
+		if err := durable.Swap(file, []byte(now), homedir.FileMode, false); err == nil {
 			return now
 		}
 	case address == "" && reported != "":
@@ -172,12 +171,12 @@ func (g *gateway) serve(ctx context.Context, l net.Listener, log *slog.Logger) (
 var ErrPortTaken = errors.New("stop the program that uses the port")
 
 // Check returns nil if the gateway of a home listens at an address, and otherwise what to do. It waits for a service
-// that has yet to notice a new token or port. The service itself must not call it; see [userdir.Dir.Process].
-func Check(ctx context.Context, dir userdir.Dir, address string) error {
+// that has yet to notice a new token or port. The service itself must not call it; see [homedir.Dir.Process].
+func Check(ctx context.Context, dir homedir.Dir, address string) error {
 	return awaitState(ctx, dir, address, dir.Process)
 }
 
-func awaitState(ctx context.Context, dir userdir.Dir, address string, service func() int) error {
+func awaitState(ctx context.Context, dir homedir.Dir, address string, service func() int) error {
 	if len(Tokens(string(dir))) == 0 {
 		return errors.New("the gateway is closed until a client has a token: " +
 			"run `bizra token create --role models --name AGENT`")

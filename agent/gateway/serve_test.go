@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -37,7 +37,7 @@ func TestPortIsOpenOnlyWhileThereIsAToken(t *testing.T) {
 			if err == nil {
 				_ = c.Close()
 			}
-			return open == (err == nil) && strings.Contains(fmt.Sprint(awaitState(t.Context(), userdir.Dir(g.Dir), address, func() int { return 1 })), want)
+			return open == (err == nil) && strings.Contains(fmt.Sprint(awaitState(t.Context(), homedir.Dir(g.Dir), address, func() int { return 1 })), want)
 		})
 	}
 

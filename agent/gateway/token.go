@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/durable"
 )
 
@@ -61,7 +60,7 @@ func AddToken(home *homedir.Home, t *Token) (secret string, err error) {
 	}
 
 	agentErr := home.AddAgent(t.Agent)
-	dirErr := durable.MkdirAll(filepath.Join(home.Dir, dirTokens), userdir.DirMode)
+	dirErr := durable.MkdirAll(filepath.Join(home.Dir, dirTokens), homedir.DirMode)
 	if err := errors.Join(agentErr, dirErr); err != nil {
 		return "", err
 	}
@@ -75,7 +74,7 @@ func AddToken(home *homedir.Home, t *Token) (secret string, err error) {
 	}
 
 	defer wakeGateway(home.Dir)
-	return secret, durable.Swap(filepath.Join(home.Dir, dirTokens, digestOf(secret)), text, userdir.FileMode, true)
+	return secret, durable.Swap(filepath.Join(home.Dir, dirTokens, digestOf(secret)), text, homedir.FileMode, true)
 }
 
 // readToken returns the token with a digest, or nil.

@@ -1,9 +1,9 @@
-// Package homedir opens the home, in which the agents of a workstation or a container keep their state: the settings,
-// the store of calls and the outbox.
+// Package homedir locates and opens the home directory, usually ~/.bizra. The agents of a workstation or a container
+// keep their state in it: the settings, the store of calls and the outbox.
 //
-// Several processes may have one home open at the same time. A [Home] has the settings that it read last, and
-// [Home.Current] returns the active ones. The package evaluates and records no call; package govern does that with a
-// Home.
+// A [Dir] names the files, so that the service and the commands agree on them. [Open] returns a [Home], which several
+// processes may have open at the same time. A Home has the settings that it read last, and [Home.Current] returns the
+// active ones. The package evaluates and records no call; package govern does that with a Home.
 package homedir
 
 import (
@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/durable"
 )
 
@@ -39,14 +38,14 @@ func newHome(loaded *settings.Home) *Home {
 	return &Home{Home: loaded, Store: records, outbox: outbox.New(loaded.Settings, records)}
 }
 
-// OpenDefault opens the home of this user's agents. If there is none, it returns [userdir.ErrNotSetUp].
+// OpenDefault opens the home of this user's agents. If there is none, it returns [ErrNotSetUp].
 func OpenDefault() (*Home, error) {
-	d, err := userdir.Find()
+	d, err := Find()
 	if err != nil {
 		return nil, err
 	}
 	if !d.Has(settings.FileConfig) {
-		return nil, userdir.ErrNotSetUp
+		return nil, ErrNotSetUp
 	}
 	return Open(string(d))
 }

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/node/daemon"
 	"github.com/bizra/bizra/node/datadir"
@@ -16,12 +16,12 @@ import (
 func TestPurgeLeavesARunningNodeAlone(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	t.Setenv("BIZRA_HOME", t.TempDir())
-	user, err := userdir.Find()
+	user, err := homedir.Find()
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	running, _, err := datadir.LockNew(user.Path(userdir.Nodes, "joined-1"))
+	running, _, err := datadir.LockNew(user.Path(homedir.Nodes, "joined-1"))
 	if err != nil {
 		t.Fatal(err)
 	}

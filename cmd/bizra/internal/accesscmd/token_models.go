@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/agent/gateway"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/internal/usage"
@@ -29,7 +28,7 @@ type modelsTokenOptions struct {
 }
 
 func listGatewayTokens(cmd *cobra.Command) error {
-	dir, err := userdir.Find()
+	dir, err := homedir.Find()
 	if err != nil {
 		return err
 	}
@@ -45,7 +44,7 @@ func listGatewayTokens(cmd *cobra.Command) error {
 }
 
 func isGatewayToken(id string) bool {
-	dir, err := userdir.Find()
+	dir, err := homedir.Find()
 	return err == nil && slices.ContainsFunc(gateway.Tokens(string(dir)), func(t *gateway.Token) bool {
 		return t.ID == id
 	})

@@ -15,7 +15,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
@@ -117,7 +116,7 @@ func (opts *SourceOptions) ResolveCall(
 	}
 
 	local, err := OpenLocal(cmd)
-	if errors.Is(err, userdir.ErrNotSetUp) {
+	if errors.Is(err, homedir.ErrNotSetUp) {
 		return askUsualSource()
 	}
 	if err != nil {

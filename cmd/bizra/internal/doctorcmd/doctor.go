@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/probe"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
@@ -99,13 +98,13 @@ func (opts *doctorOptions) run(cmd *cobra.Command, folders []string) error {
 	}
 
 	// Only this machine knows of records that have not left it, so a login does not replace this check.
-	if dir, err := userdir.Find(); err == nil && dir.Has(settings.FileConfig) && !named && len(opts.cli) == 0 {
+	if dir, err := homedir.Find(); err == nil && dir.Has(settings.FileConfig) && !named && len(opts.cli) == 0 {
 		findings = append(findings, finding{string(dir), checkDelivery(cmd, dir)})
 	}
 	return report(cmd, findings)
 }
 
-func checkDelivery(cmd *cobra.Command, dir userdir.Dir) wire.Finding {
+func checkDelivery(cmd *cobra.Command, dir homedir.Dir) wire.Finding {
 	status, err := install.ReadStatus(cmd.Context(), workstation.InstallConfig(cmd, dir, workstation.MustAsk))
 	if err != nil {
 		return wire.Finding{
@@ -175,7 +174,7 @@ func label(severity wire.Severity) string {
 
 // checkFolders checks whether the agent CLIs run the hook in folders.
 func (opts *doctorOptions) checkFolders(cmd *cobra.Command, folders []string) (findings []finding, err error) {
-	dir, err := userdir.Find()
+	dir, err := homedir.Find()
 	if err != nil {
 		return nil, err
 	}

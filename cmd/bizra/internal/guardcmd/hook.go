@@ -8,7 +8,6 @@ import (
 	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
@@ -52,7 +51,7 @@ func newCmdHookMode() *cobra.Command {
   bizra log --decision observed`,
 		RunE: target.WithHome(func(cmd *cobra.Command, h *homedir.Home, args []string) error {
 			if len(args) == 1 {
-				cfg := workstation.InstallConfig(cmd, userdir.Dir(h.Dir), workstation.MustAsk)
+				cfg := workstation.InstallConfig(cmd, homedir.Dir(h.Dir), workstation.MustAsk)
 				if err := install.SetMode(cfg, h, args[0]); err != nil {
 					return err
 				}

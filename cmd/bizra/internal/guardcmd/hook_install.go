@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -64,7 +64,7 @@ func (opts *settingsOptions) addSettingsFlags(cmd *cobra.Command) {
 
 // changeSettings adds the hook to the settings of CLIs, or removes it, if the user agrees.
 func (opts *settingsOptions) changeSettings(cmd *cobra.Command, names []string, add bool) error {
-	dir, err := userdir.Find()
+	dir, err := homedir.Find()
 	if err != nil {
 		return err
 	}

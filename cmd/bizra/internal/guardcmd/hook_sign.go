@@ -4,7 +4,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
@@ -28,7 +27,7 @@ Do not sign a change that you did not expect: an agent may have made it.`,
 
 func runHookSign(cmd *cobra.Command, home *homedir.Home, _ []string) error {
 	signed, err := install.SignSettings(cmd.Context(),
-		workstation.InstallConfig(cmd, userdir.Dir(home.Dir), workstation.MustAsk), home)
+		workstation.InstallConfig(cmd, homedir.Dir(home.Dir), workstation.MustAsk), home)
 	if err != nil {
 		return err
 	}

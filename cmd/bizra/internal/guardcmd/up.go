@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
@@ -228,7 +228,7 @@ that "bizra node --join" has made there.`,
 }
 
 func (opts *downOptions) run(cmd *cobra.Command, _ []string) error {
-	dir, err := userdir.Find()
+	dir, err := homedir.Find()
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/bizra/bizra/agent/approval"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
@@ -202,7 +201,7 @@ func pendingID(id string) string {
 // withAdviceOnID says where else to look for an id under which no call waits.
 func withAdviceOnID(err error, args []string) error {
 	notWaiting := errors.Is(err, operate.ErrNotPending)
-	if len(args) == 0 || (!notWaiting && !errors.Is(err, userdir.ErrNotSetUp)) {
+	if len(args) == 0 || (!notWaiting && !errors.Is(err, homedir.ErrNotSetUp)) {
 		return err
 	}
 

@@ -7,7 +7,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
@@ -41,7 +40,7 @@ func (opts *deskOptions) desks(cmd *cobra.Command) (desks operate.Approvers, _ e
 		switch home, err := homedir.OpenDefault(); {
 		case err == nil:
 			desks = append(desks, opts.homeDesk(cmd, home))
-		case !wantsRegion || !errors.Is(err, userdir.ErrNotSetUp):
+		case !wantsRegion || !errors.Is(err, homedir.ErrNotSetUp):
 			return nil, err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
@@ -69,7 +69,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 			cfg.NoPassphrase = strings.HasSuffix(opts.keyFile, ".pub")
 			return opts.servePages(cmd, cfg)
 		}
-		if !errors.Is(err, userdir.ErrNotSetUp) {
+		if !errors.Is(err, homedir.ErrNotSetUp) {
 			return err
 		}
 	}
@@ -94,7 +94,7 @@ func (opts *uiOptions) run(cmd *cobra.Command, _ []string) error {
 	// The user has named no node. If none runs at the default address either, the right advice is `bizra up`.
 	if local {
 		if _, err := cfg.Region.Status(cmd.Context()); target.IsUnreachable(err) {
-			return userdir.ErrNotSetUp
+			return homedir.ErrNotSetUp
 		}
 	}
 

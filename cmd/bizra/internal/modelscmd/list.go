@@ -19,7 +19,6 @@ import (
 	"github.com/bizra/bizra/agent/pool"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
@@ -72,7 +71,7 @@ func runModels(cmd *cobra.Command, home *homedir.Home, _ []string) error {
 	}
 
 	address := strings.TrimPrefix(l.Gateway, "http://")
-	if err := gateway.Check(cmd.Context(), userdir.Dir(home.Dir), address); err != nil {
+	if err := gateway.Check(cmd.Context(), homedir.Dir(home.Dir), address); err != nil {
 		s.Closed = err.Error()
 	}
 
@@ -227,7 +226,7 @@ func (opts *modelsAddOptions) run(cmd *cobra.Command, home *homedir.Home, args [
 		}
 
 		name := cmp.Or(opts.name, s.Name)
-		err = install.AddBackend(workstation.InstallConfig(cmd, userdir.Dir(home.Dir), opts.yes), home, name, opts.tier,
+		err = install.AddBackend(workstation.InstallConfig(cmd, homedir.Dir(home.Dir), opts.yes), home, name, opts.tier,
 			s.Address)
 		if err != nil {
 			return err

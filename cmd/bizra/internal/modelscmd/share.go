@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/pool"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
@@ -111,7 +110,7 @@ func (opts *modelsShareOptions) run(cmd *cobra.Command, args []string) error {
 
 	offer.TokensMax = int64(opts.maxTokens)
 	offer.Timeout = opts.maxTime
-	key, err := pool.OpenKey(userdir.Dir(home.Dir).Path(pool.FileKey))
+	key, err := pool.OpenKey(homedir.Dir(home.Dir).Path(pool.FileKey))
 	if err != nil {
 		return err
 	}

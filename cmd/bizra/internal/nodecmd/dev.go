@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -74,7 +74,7 @@ every program on this machine can read the entries, and any node on it can join 
 	cmd.Flags().IntVar(&opts.regions, "regions", 4, "number of regions; their names are a, b and so on")
 	option.Restrict(cmd, "regions", &opts.regions, "it must be from 1 to 26", option.Between(1, dev.RegionsMax))
 	option.AddVoters(cmd, &opts.voters, "number of voters of each region: 1, 3 or 5")
-	cmd.Flags().StringVar(&opts.dir, "data-dir", "", "folder to keep the data in (default: ~/"+userdir.DevDir+")")
+	cmd.Flags().StringVar(&opts.dir, "data-dir", "", "folder to keep the data in (default: ~/"+homedir.DevDir+")")
 	cmd.Flags().StringVar(&opts.http, "http", "",
 		"address of the first node's HTTP interface; the others take the next ports (default: "+daemon.HTTPDefault+
 			", or the next free port)")
@@ -109,7 +109,7 @@ func (opts *devOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		if err != nil {
 			return fmt.Errorf("%w: name a folder with --data-dir", err)
 		}
-		cfg.Dir = filepath.Join(user, userdir.DevDir)
+		cfg.Dir = filepath.Join(user, homedir.DevDir)
 	}
 
 	// The printed commands must work in any folder.

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/term"
 
-	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/internal/format"
@@ -77,7 +77,7 @@ func runNode(cmd *cobra.Command, given *daemon.Options) (err error) {
 		OnWait:  func(notice setup.BootstrapNotice) { showWaiting(cmd, notice) },
 		DataDirs: func() (string, error) {
 			user, err := servicedir.FindWritable()
-			return user.Path(userdir.Nodes), err
+			return user.Path(homedir.Nodes), err
 		},
 	})
 	if errors.Is(err, context.Canceled) && cmd.Context().Err() != nil {

@@ -9,7 +9,6 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/policy/lint"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
@@ -231,7 +230,7 @@ func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path str
 	if agreed, err := opts.agreesToReplace(cmd, path, policy.Person, file.Layer); !agreed {
 		return err
 	}
-	cfg := workstation.InstallConfig(cmd, userdir.Dir(home.Dir), workstation.MustAsk)
+	cfg := workstation.InstallConfig(cmd, homedir.Dir(home.Dir), workstation.MustAsk)
 	if err := install.SetPersonalRules(cfg, home, file.Text); err != nil {
 		return err
 	}

@@ -14,7 +14,6 @@ import (
 	"github.com/bizra/bizra/agent/hook/fakemodel"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -36,7 +35,7 @@ func TestServiceRecordsTheAnswerOfAModel(t *testing.T) {
 	other, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	must(err)
 	_, port, _ := net.SplitHostPort(other.Addr().String())
-	must(os.WriteFile(dir.Path(settings.FileModels), fmt.Appendf(nil, "port: %s\nbackends: {b: {tier: pool, url: %q, models: {m: {}}}}", port, model.URL), userdir.FileMode))
+	must(os.WriteFile(dir.Path(settings.FileModels), fmt.Appendf(nil, "port: %s\nbackends: {b: {tier: pool, url: %q, models: {m: {}}}}", port, model.URL), homedir.FileMode))
 	startIn(t, dir)
 	g, err := homedir.Open(string(dir))
 	must(err)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -52,7 +52,7 @@ func wantSleep(t *testing.T) {
 }
 
 // certifyCall makes a call, and waits until the ledger has grown and a certificate covers all of it.
-func certifyCall(t *testing.T, dir userdir.Dir, id string) {
+func certifyCall(t *testing.T, dir homedir.Dir, id string) {
 	t.Helper()
 	region, err := client.New(client.Config{URLs: []string{dir.URL()}})
 	succeed(t, err)
@@ -141,7 +141,7 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 	dir := newDir(t)
 	s := startIn(t, dir)
 	makeRoom := fillDisk(t)
-	check.Eventually(t, check.Patience, "the voter has stopped", func() bool { return !dir.Has(userdir.NodeSocket) })
+	check.Eventually(t, check.Patience, "the voter has stopped", func() bool { return !dir.Has(homedir.NodeSocket) })
 
 	answers := map[string]string{}
 	for denied := 0; denied < 5; {
@@ -158,7 +158,7 @@ func TestTheServiceOutlastsAFullDisk(t *testing.T) {
 	}
 
 	makeRoom()
-	check.Eventually(t, check.Patience, "the voter runs again", func() bool { return dir.Has(userdir.NodeSocket) })
+	check.Eventually(t, check.Patience, "the voter runs again", func() bool { return dir.Has(homedir.NodeSocket) })
 	certifyCall(t, dir, "usr")
 
 	log := &calllog.Log{Home: s.home}

@@ -26,7 +26,6 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook"
 	"github.com/bizra/bizra/agent/hook/relay"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/localapi"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
@@ -43,7 +42,7 @@ import (
 
 // Config configures a service. Everything else is in its directory.
 type Config struct {
-	Dir     userdir.Dir // it must have a region; see [servicedir.HasRegion]
+	Dir     homedir.Dir // it must have a region; see [servicedir.HasRegion]
 	Version string      // program version
 	Log     *slog.Logger
 }
@@ -75,7 +74,7 @@ func Start(ctx context.Context, cfg Config) (*Service, error) {
 }
 
 // WithLedger calls use while the user's socket leads to the region. It is for a command that moves the records to
-// another region, so it answers no hooks and submits nothing. The caller must hold the file lock [userdir.ServiceLock].
+// another region, so it answers no hooks and submits nothing. The caller must hold the file lock [homedir.ServiceLock].
 func WithLedger(ctx context.Context, cfg Config, use func() error) error {
 	s, err := start(ctx, cfg, (*Service).openHome, (*Service).openIndex, (*Service).startLedger)
 	if err != nil {
@@ -96,7 +95,7 @@ func start(ctx context.Context, cfg Config, parts ...func(*Service, context.Cont
 }
 
 func (s *Service) lock(context.Context) error {
-	release, err := autostart.Lock(s.cfg.Dir.Path(userdir.ServiceLock))
+	release, err := autostart.Lock(s.cfg.Dir.Path(homedir.ServiceLock))
 	if err == nil {
 		s.closers.Add(release)
 	}
@@ -104,10 +103,10 @@ func (s *Service) lock(context.Context) error {
 }
 
 func (s *Service) noteStart(context.Context) error {
-	if err := shortenLog(s.cfg.Dir.Path(userdir.ServiceLog)); err != nil {
+	if err := shortenLog(s.cfg.Dir.Path(homedir.ServiceLog)); err != nil {
 		s.cfg.Log.Warn("cannot shorten the log file", "error", err)
 	}
-	return durable.RemoveIfExists(s.cfg.Dir.Path(userdir.Stopped))
+	return durable.RemoveIfExists(s.cfg.Dir.Path(homedir.Stopped))
 }
 
 func (s *Service) openHome(context.Context) (err error) {
@@ -141,7 +140,7 @@ func (s *Service) openIndex(ctx context.Context) error {
 		}
 	}
 
-	l, err := api.ListenSocket(s.cfg.Dir.Path(userdir.APISocket))
+	l, err := api.ListenSocket(s.cfg.Dir.Path(homedir.APISocket))
 	if err == nil {
 		s.run(func(ctx context.Context) error { return localapi.ServeCalls(ctx, l, s.search, s.cfg.Log) })
 	}
@@ -172,7 +171,7 @@ func (s *Service) startLedger(ctx context.Context) error {
 		s.run(func(ctx context.Context) error { return s.trim(ctx, int(keep), t != nil) })
 	}
 	if t == nil {
-		s.region = userdir.LocalRegion
+		s.region = homedir.LocalRegion
 		return s.startVoter(ctx)
 	}
 
@@ -183,7 +182,7 @@ func (s *Service) startLedger(ctx context.Context) error {
 	}
 
 	s.closers.Add(stop)
-	l, err := api.ListenSocket(s.cfg.Dir.Path(userdir.NodeSocket))
+	l, err := api.ListenSocket(s.cfg.Dir.Path(homedir.NodeSocket))
 	if err == nil {
 		s.run(func(ctx context.Context) error { return localapi.Serve(ctx, l, tunnel, s.cfg.Log) })
 	}
@@ -192,7 +191,7 @@ func (s *Service) startLedger(ctx context.Context) error {
 
 func (s *Service) startVoter(ctx context.Context) error {
 	cfg := node.Config{
-		DataDir: s.cfg.Dir.Path(userdir.Region),
+		DataDir: s.cfg.Dir.Path(homedir.Region),
 		Alone:   true,
 		Keep:    s.keep(),
 		Archive: s.home.Config.Archive,
@@ -388,5 +387,5 @@ func shortenLog(path string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(os.WriteFile(path+".1", text, userdir.FileMode), os.Truncate(path, 0)) // same mode as the log
+	return errors.Join(os.WriteFile(path+".1", text, homedir.FileMode), os.Truncate(path, 0)) // same mode as the log
 }

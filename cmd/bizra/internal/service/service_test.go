@@ -17,7 +17,6 @@ import (
 	"github.com/bizra/bizra/agent/hook/relay"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/datadir"
@@ -28,28 +27,28 @@ import (
 )
 
 // newDir returns a user's folder with a region. Its path is short enough for sockets.
-func newDir(t *testing.T) userdir.Dir {
+func newDir(t *testing.T) homedir.Dir {
 	t.Helper()
 	path, err := os.MkdirTemp("", "service") //nolint:usetesting // the path of a socket must be short
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(path) })
-	dir := userdir.Dir(path)
+	dir := homedir.Dir(path)
 	g, err := homedir.Open(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	err = errors.Join(g.Configure(func(c *settings.Config) { c.Nodes = []string{dir.URL()} }),
-		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration).WriteDataDir(dir.Path(userdir.Region), "a", 0))
+		fsmtest.New(1, 1, fsmtest.DefaultRules, fsmtest.OpenRegistration).WriteDataDir(dir.Path(homedir.Region), "a", 0))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return dir
 }
 
-func startIn(t *testing.T, dir userdir.Dir) *Service {
+func startIn(t *testing.T, dir homedir.Dir) *Service {
 	t.Helper()
 	s, err := Start(t.Context(), Config{Dir: dir, Version: "test"})
 	if err != nil {
@@ -65,7 +64,7 @@ func startIn(t *testing.T, dir userdir.Dir) *Service {
 }
 
 // call asks the service about a command as bizra-hook does, and returns the answer.
-func call(t *testing.T, dir userdir.Dir, id, command string) string {
+func call(t *testing.T, dir homedir.Dir, id, command string) string {
 	t.Helper()
 	event := fmt.Sprintf(`{"session_id":"s","cwd":"/home/ada/shop","transcript_path":%q,"hook_event_name":"PreToolUse","tool_name":"Bash","tool_use_id":%q,"tool_input":{"command":%q}}`,
 		dir.Path("s.jsonl"), id, command)
@@ -99,7 +98,7 @@ func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if dir.Has(relay.FileSocket) || dir.Has(userdir.NodeSocket) || dir.Has(userdir.APISocket) {
+		if dir.Has(relay.FileSocket) || dir.Has(homedir.NodeSocket) || dir.Has(homedir.APISocket) {
 			t.Error("a closed service has left a socket")
 		}
 	}
@@ -108,12 +107,12 @@ func TestServiceRecordsCallsAcrossARestart(t *testing.T) {
 func TestAFailedStartLeavesNothingRunning(t *testing.T) {
 	check.E2E(t)
 
-	if _, err := Start(t.Context(), Config{Dir: userdir.Dir(t.TempDir())}); err == nil || !strings.Contains(err.Error(), "run `bizra up`") {
+	if _, err := Start(t.Context(), Config{Dir: homedir.Dir(t.TempDir())}); err == nil || !strings.Contains(err.Error(), "run `bizra up`") {
 		t.Errorf("without a region, the error is %v, want the advice to run `bizra up`", err)
 	}
 
 	dir := newDir(t)
-	if err := os.WriteFile(dir.Path(relay.FileSocket), nil, userdir.FileMode); err != nil {
+	if err := os.WriteFile(dir.Path(relay.FileSocket), nil, homedir.FileMode); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := Start(t.Context(), Config{Dir: dir}); err == nil || !strings.Contains(err.Error(), "not a socket") {
@@ -141,7 +140,7 @@ func TestAPartThatFailsStopsTheService(t *testing.T) {
 }
 
 // join makes the user a member of a team whose region does not answer.
-func join(t *testing.T, dir userdir.Dir) {
+func join(t *testing.T, dir homedir.Dir) {
 	t.Helper()
 	doc := fsmtest.New(1, 1).Document
 	joined := &Team{Profile: connect.Profile{Region: doc.Regions[0].Name, Document: doc}}
@@ -155,8 +154,8 @@ func join(t *testing.T, dir userdir.Dir) {
 func TestTheLogAsksTheService(t *testing.T) {
 	check.E2E(t)
 
-	for name, prepare := range map[string]func(*testing.T, userdir.Dir){
-		"own region": func(*testing.T, userdir.Dir) {},
+	for name, prepare := range map[string]func(*testing.T, homedir.Dir){
+		"own region": func(*testing.T, homedir.Dir) {},
 		"team":       join,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -183,7 +182,7 @@ func TestTheLogAsksTheService(t *testing.T) {
 			}
 
 			refusal := `{"message":{"content":[{"type":"tool_result","tool_use_id":"t1"}]},"toolDenialKind":"user-rejected","toolDenialByPerson":true}` + "\n"
-			if err := os.WriteFile(dir.Path("s.jsonl"), []byte(refusal), userdir.FileMode); err != nil {
+			if err := os.WriteFile(dir.Path("s.jsonl"), []byte(refusal), homedir.FileMode); err != nil {
 				t.Fatal(err)
 			}
 			before := filesOf(t, dir)
@@ -200,7 +199,7 @@ func TestTheLogAsksTheService(t *testing.T) {
 }
 
 // filesOf returns the digest of each file in a user's folder, except the index.
-func filesOf(t *testing.T, dir userdir.Dir) map[string]string {
+func filesOf(t *testing.T, dir homedir.Dir) map[string]string {
 	t.Helper()
 	files := map[string]string{}
 	err := fs.WalkDir(os.DirFS(string(dir)), ".", func(name string, f fs.DirEntry, err error) error {

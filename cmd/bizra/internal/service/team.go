@@ -8,8 +8,8 @@ import (
 	"os"
 	"slices"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/connect"
@@ -29,7 +29,7 @@ type Team struct {
 }
 
 // ReadTeam returns the region that a user has joined, or nil.
-func ReadTeam(dir userdir.Dir) (*Team, error) {
+func ReadTeam(dir homedir.Dir) (*Team, error) {
 	profile, err := connect.LoadProfile(dir.Path(settings.FileTeam))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil //nolint:nilnil // the user has joined no region
@@ -46,13 +46,13 @@ func ReadTeam(dir userdir.Dir) (*Team, error) {
 }
 
 // Save stores the team.
-func (t *Team) Save(dir userdir.Dir) error {
+func (t *Team) Save(dir homedir.Dir) error {
 	t.Annotations = map[string]string{settings.AnnotationOwnName: t.OwnName, annotationApprover: t.Approver}
 	return t.Profile.Save(dir.Path(settings.FileTeam))
 }
 
 // CheckTeamSigned returns an error if the user has not signed where the records go.
-func CheckTeamSigned(dir userdir.Dir) error {
+func CheckTeamSigned(dir homedir.Dir) error {
 	g, err := settings.Open(string(dir))
 	changesTeam := func(c settings.Change) bool { return c.Setting == settings.SettingTeam }
 	if err == nil && slices.ContainsFunc(g.Unsigned(nil), changesTeam) {
@@ -82,7 +82,7 @@ func PreviewTeam(ctx context.Context, inv *connect.Invitation, version string) (
 
 // Join redeems the invitation of a [PreviewTeam], with the errors of [connect.Join]. It stores only the workstation's
 // key, with which the same invitation works again. After a refusal, it leaves no new file.
-func (t *Team) Join(ctx context.Context, dir userdir.Dir, version string) error {
+func (t *Team) Join(ctx context.Context, dir homedir.Dir, version string) error {
 	keyFile := settings.TeamKeyFile(t.InvitationID)
 	hadKey := dir.Has(keyFile)
 	key, err := t.key(dir)
@@ -118,7 +118,7 @@ func (t *Team) AddAddress(ctx context.Context, address, version string) error {
 }
 
 // key returns the workstation's key in the team, and creates it if there is none.
-func (t *Team) key(dir userdir.Dir) (*pci.PrivateKey, error) {
+func (t *Team) key(dir homedir.Dir) (*pci.PrivateKey, error) {
 	key, err := settings.LoadOrMakeKey(dir.Path(settings.TeamKeyFile(t.InvitationID)))
 	if err != nil {
 		return nil, fmt.Errorf("get the key of this machine: %w", err)

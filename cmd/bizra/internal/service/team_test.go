@@ -5,8 +5,8 @@ import (
 	"os"
 	"testing"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/sdk/go/connect"
 )
@@ -49,10 +49,10 @@ func TestTheChoiceOfARegionNeedsTheUsersSignature(t *testing.T) {
 }
 
 // signedTeam returns the directory of a user who has signed the choice of a team.
-func signedTeam(t *testing.T, team *Team) userdir.Dir {
+func signedTeam(t *testing.T, team *Team) homedir.Dir {
 	t.Helper()
 	t.Setenv("HOME", t.TempDir())
-	dir := userdir.Dir(t.TempDir())
+	dir := homedir.Dir(t.TempDir())
 	home, err := settings.Open(string(dir))
 	if err != nil {
 		t.Fatal(err)

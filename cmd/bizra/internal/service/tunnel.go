@@ -8,7 +8,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 
-	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
@@ -19,7 +19,7 @@ import (
 //
 // If the region refuses the workstation, a client of the handler gets an error that matches [wire.ErrAccessEnded].
 func (t *Team) OpenTunnel(
-	dir userdir.Dir, version string, log *slog.Logger,
+	dir homedir.Dir, version string, log *slog.Logger,
 ) (proxy http.Handler, stop func() error, err error) {
 	profile := t.Profile
 	if profile.Key, err = t.key(dir); err != nil {

@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
@@ -63,16 +62,16 @@ newest calls. With a login or --node, or if you never ran "bizra up", it shows a
 }
 
 // whyNothingRuns says what to start on a machine where no node answers.
-func whyNothingRuns(home userdir.Dir) error {
+func whyNothingRuns(home homedir.Dir) error {
 	if _, err := os.Stat(servicedir.DefaultDataDir(home)); err == nil {
 		return fmt.Errorf("the node in %s does not run: repeat the `bizra node` command that first started it",
 			format.Tilde(servicedir.DefaultDataDir(home)))
 	}
 
 	if home, _ := target.HomeIfSetUp(); home != nil && home.IsLocal() {
-		return fmt.Errorf("%w, which takes over the record of local mode; `bizra log` shows it", userdir.ErrNotSetUp)
+		return fmt.Errorf("%w, which takes over the record of local mode; `bizra log` shows it", homedir.ErrNotSetUp)
 	}
-	return userdir.ErrNotSetUp
+	return homedir.ErrNotSetUp
 }
 
 func breakerText(agent string) string {

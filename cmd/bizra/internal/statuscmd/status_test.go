@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -15,7 +15,7 @@ import (
 )
 
 func TestStatusOfAStoppedServerSaysHowToStartIt(t *testing.T) {
-	home := userdir.Dir(t.TempDir())
+	home := homedir.Dir(t.TempDir())
 	if err := os.MkdirAll(servicedir.DefaultDataDir(home), 0o700); err != nil {
 		t.Fatal(err)
 	}
@@ -172,7 +172,7 @@ func TestStatusOfALaptopInTrouble(t *testing.T) {
 			PID:        7,
 			LogCommand: "tail log",
 			Guarded:    []string{"Claude Code"},
-			Region:     userdir.LocalRegion,
+			Region:     homedir.LocalRegion,
 		}
 
 		show := func() string {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/callview"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
-func runWorkstationStatus(cmd *cobra.Command, home userdir.Dir) error {
+func runWorkstationStatus(cmd *cobra.Command, home homedir.Dir) error {
 	s, err := install.ReadStatus(cmd.Context(), workstation.InstallConfig(cmd, home, workstation.MustAsk))
 	if err != nil {
 		return err

@@ -20,7 +20,6 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
@@ -96,7 +95,7 @@ func (opts *Options) WantsRegion() bool {
 		return true
 	}
 
-	dir, err := userdir.Find()
+	dir, err := homedir.Find()
 	isSetUp := err == nil && dir.Has(settings.FileConfig)
 	return !isSetUp && serverSocket() != ""
 }
@@ -104,7 +103,7 @@ func (opts *Options) WantsRegion() bool {
 // serverSocket returns the URL of a server on this machine that runs and admits this user, or "".
 func serverSocket() string {
 	sockets := []string{filepath.Join(datadir.PackagedDir, datadir.FileSocket)}
-	if own, err := userdir.Find(); err == nil {
+	if own, err := homedir.Find(); err == nil {
 		sockets = slices.Insert(sockets, 0, filepath.Join(servicedir.DefaultDataDir(own), datadir.FileSocket))
 	}
 	return connect.FindSocket(sockets...)
@@ -112,7 +111,7 @@ func serverSocket() string {
 
 // localNode returns the node for a user who has named none and has no login.
 func localNode() string {
-	if dir, err := userdir.Find(); err == nil && dir.Has(userdir.NodeSocket) {
+	if dir, err := homedir.Find(); err == nil && dir.Has(homedir.NodeSocket) {
 		return dir.URL()
 	}
 	return cmp.Or(serverSocket(), NodeDefault)
@@ -277,7 +276,7 @@ func (opts *Options) explained(err error) error {
 		return nil
 	}
 
-	foundNothing := (IsUnreachable(err) || errors.Is(err, userdir.ErrNotSetUp)) && !opts.WantsRegion()
+	foundNothing := (IsUnreachable(err) || errors.Is(err, homedir.ErrNotSetUp)) && !opts.WantsRegion()
 	_, denied := os.Stat(filepath.Join(datadir.PackagedDir, datadir.FileSocket))
 	if foundNothing && os.IsPermission(denied) {
 		return fmt.Errorf("%w; to reach the server in %s, use sudo or `bizra login`", err, datadir.PackagedDir)
@@ -300,7 +299,7 @@ func (opts *Options) explained(err error) error {
 	start := ": is one running there? Start one"
 	// If the user has named no node, it might be the user's service.
 	if len(opts.NamedNodes()) == 0 {
-		if _, herr := userdir.Find(); herr != nil {
+		if _, herr := homedir.Find(); herr != nil {
 			return herr
 		}
 		start = ": run `bizra up` to start the service of your user, start a node"
@@ -327,8 +326,8 @@ func IsUnreachable(err error) bool {
 }
 
 // WantsWorkstation returns the user's home, and whether a command is about this machine and not about a given node.
-func (opts *Options) WantsWorkstation() (userdir.Dir, bool) {
-	home, err := userdir.Find()
+func (opts *Options) WantsWorkstation() (homedir.Dir, bool) {
+	home, err := homedir.Find()
 	return home, err == nil && !opts.WantsRegion()
 }
 

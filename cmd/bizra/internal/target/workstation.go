@@ -7,7 +7,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/userhome"
 )
 
@@ -36,7 +35,7 @@ func UseDataDir(home string) (folder string, err error) {
 // HomeIfSetUp opens this machine's home. It returns nil without an error if the user has not run `bizra up`.
 func HomeIfSetUp() (*homedir.Home, error) {
 	home, err := homedir.OpenDefault()
-	if errors.Is(err, userdir.ErrNotSetUp) {
+	if errors.Is(err, homedir.ErrNotSetUp) {
 		err = nil
 	}
 	return home, err

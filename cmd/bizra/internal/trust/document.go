@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/datadir"
@@ -88,11 +88,11 @@ func VerifyCommands(path string, doc *federation.Document, node string) (command
 // one level below them, or "".
 func FindDocument(doc *federation.Document) string {
 	dirs := []string{"."}
-	if h, err := userdir.Find(); err == nil {
+	if h, err := homedir.Find(); err == nil {
 		dirs = append(dirs, string(h))
 	}
 	if user, err := os.UserHomeDir(); err == nil {
-		dirs = append(dirs, filepath.Join(user, userdir.DevDir))
+		dirs = append(dirs, filepath.Join(user, homedir.DevDir))
 	}
 
 	for _, dir := range dirs {

@@ -5,8 +5,8 @@ package workstation
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/rulefile"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/install"
@@ -24,7 +24,7 @@ type terminalUser struct {
 const MustAsk = false
 
 // InstallConfig returns the configuration with which package install works for the user of a command.
-func InstallConfig(cmd *cobra.Command, dir userdir.Dir, yes bool) install.Config {
+func InstallConfig(cmd *cobra.Command, dir homedir.Dir, yes bool) install.Config {
 	return install.Config{Dir: dir, Version: cli.Version(cmd), User: terminalUser{cmd: cmd, yes: yes}}
 }
 

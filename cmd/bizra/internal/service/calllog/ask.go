@@ -12,14 +12,14 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/storage/activity"
 )
 
-// The file lock [userdir.IndexLock] says who may write the index. The service holds it exclusively while it runs.
+// The file lock [homedir.IndexLock] says who may write the index. The service holds it exclusively while it runs.
 // Commands share it, each for one query, so a command that follows the log changes over when a service starts or stops.
 
 // Route is the path of the service's route that takes a [Query] and returns an [Response].
@@ -32,7 +32,7 @@ const (
 
 // OpenIndex opens the index for the service. Until release is called, every [Log] asks the service. Own waits for
 // queries that have begun.
-func OpenIndex(ctx context.Context, dir userdir.Dir) (x *activity.Index, release func() error, err error) {
+func OpenIndex(ctx context.Context, dir homedir.Dir) (x *activity.Index, release func() error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 
@@ -43,7 +43,7 @@ func OpenIndex(ctx context.Context, dir userdir.Dir) (x *activity.Index, release
 		}
 		if stopped := periodic.Sleep(ctx, lockPoll); stopped != nil {
 			return nil, nil, fmt.Errorf("%w: end the `bizra log` or `bizra ui` that holds %s (%w)",
-				err, dir.Path(userdir.IndexLock), stopped)
+				err, dir.Path(homedir.IndexLock), stopped)
 		}
 	}
 }
@@ -52,9 +52,9 @@ var errLocked = errors.New("another process writes the index of calls")
 
 // open opens the index if it gets the file lock at once. Otherwise it returns errLocked.
 func open(
-	ctx context.Context, dir userdir.Dir, mode durable.LockMode,
+	ctx context.Context, dir homedir.Dir, mode durable.LockMode,
 ) (x *activity.Index, release func() error, err error) {
-	lock, err := durable.LockAs(ctx, dir.Path(userdir.IndexLock), mode, 0)
+	lock, err := durable.LockAs(ctx, dir.Path(homedir.IndexLock), mode, 0)
 	if errors.Is(err, durable.ErrBusy) {
 		return nil, nil, errLocked
 	}
@@ -75,7 +75,7 @@ var ErrNoResponse = errors.New("the service does not answer")
 // ask asks the service, or the index itself if no service runs. It waits for a service that is starting, stopping or
 // busy.
 func (l *Log) ask(ctx context.Context, q *Query) (Response, error) {
-	dir := userdir.Dir(l.Home.Dir)
+	dir := homedir.Dir(l.Home.Dir)
 	for within := time.Now().Add(askTimeout); ; {
 		x, release, err := open(ctx, dir, durable.Shared)
 		if err == nil {
@@ -103,7 +103,7 @@ func (l *Log) ask(ctx context.Context, q *Query) (Response, error) {
 const problemBytesMax = 4 << 10
 
 // askService sends a query once. If it may succeed later, the error matches [ErrNoResponse].
-func askService(ctx context.Context, dir userdir.Dir, query *Query, deadline time.Time) (answer Response, err error) {
+func askService(ctx context.Context, dir homedir.Dir, query *Query, deadline time.Time) (answer Response, err error) {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 
@@ -120,7 +120,7 @@ func askService(ctx context.Context, dir userdir.Dir, query *Query, deadline tim
 	socket := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", dir.Path(userdir.APISocket))
+			return new(net.Dialer).DialContext(ctx, "unix", dir.Path(homedir.APISocket))
 		},
 	}
 

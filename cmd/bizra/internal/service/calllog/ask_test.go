@@ -8,7 +8,6 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/store"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/test/kit/check"
@@ -16,7 +15,7 @@ import (
 
 // While a service owns the index, a Log never falls back to writing it, even if the service does not answer.
 func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
-	dir := userdir.Dir(t.TempDir())
+	dir := homedir.Dir(t.TempDir())
 	l := &Log{Home: must(homedir.Open(string(dir)))}
 	l.Home.Store.Log(&store.LogLine{ID: "abcdefgh", At: "2026-12-01T10:00:00.000Z", Command: "ls", Decision: "allow"})
 	synctest.Test(t, func(t *testing.T) {
@@ -39,7 +38,7 @@ func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
 }
 
 func TestTheServiceWaitsForAQuery(t *testing.T) {
-	dir := userdir.Dir(t.TempDir())
+	dir := homedir.Dir(t.TempDir())
 	synctest.Test(t, func(t *testing.T) {
 		_, finish, err := open(t.Context(), dir, durable.Shared)
 		if err != nil {
@@ -65,7 +64,7 @@ func TestTheLogIsReadOnAFullDisk(t *testing.T) {
 		return
 	}
 
-	dir := userdir.Dir(t.TempDir())
+	dir := homedir.Dir(t.TempDir())
 	log := &Log{Home: must(homedir.Open(string(dir)))}
 	index, release, err := OpenIndex(t.Context(), dir)
 	if err != nil {

@@ -10,14 +10,13 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/storage/activity"
 	"github.com/bizra/bizra/storage/otlp"
 )
 
 // Receiver returns the receiver of calls. It has no URL if calls are not sent.
 func Receiver(home *homedir.Home) (to otlp.Receiver, err error) {
-	text, err := os.ReadFile(userdir.Dir(home.Dir).Path(settings.FileReceiver))
+	text, err := os.ReadFile(homedir.Dir(home.Dir).Path(settings.FileReceiver))
 	if err == nil && !home.Accepts(settings.SettingReceiver, settings.ReceiverSetting(text)) {
 		return to, nil // `bizra status` shows the unsigned change
 	}

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/node/setup"
@@ -103,7 +103,7 @@ func (u *upRun) register(
 	return nil
 }
 
-func (u *upRun) setupKeyPath() string { return filepath.Join(u.Dir.Path(userdir.Region), fileSetupKey) }
+func (u *upRun) setupKeyPath() string { return filepath.Join(u.Dir.Path(homedir.Region), fileSetupKey) }
 
 // operatorKey returns the operator key of this machine's region. It may ask for the approver's passphrase.
 func (u *upRun) operatorKey() (pci.Signer, error) {

@@ -7,9 +7,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/hook/probe"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/datadir"
 )
@@ -25,7 +25,7 @@ type governed struct {
 // hookIn describes the hook for the settings of this user.
 func (h Config) hookIn() (agentcli.Hook, error) {
 	env, err := agentcli.UserEnv()
-	in := agentcli.Hook{Env: env, Program: h.Dir.Path(userdir.Programs, "bizra-hook")}
+	in := agentcli.Hook{Env: env, Program: h.Dir.Path(homedir.Programs, "bizra-hook")}
 	if !h.Dir.IsDefault() { // the CLI may run without BIZRA_HOME
 		in.Home = string(h.Dir)
 	}

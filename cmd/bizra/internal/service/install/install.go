@@ -16,7 +16,6 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/autostart"
@@ -28,7 +27,7 @@ import (
 
 // Config says for whom a function works.
 type Config struct {
-	Dir     userdir.Dir
+	Dir     homedir.Dir
 	Version string // program version
 	User    User
 }
@@ -144,7 +143,7 @@ func (h Config) installPrograms() (changed bool, err error) {
 	if err != nil {
 		return false, fmt.Errorf("find this program: %w", err)
 	}
-	if err := durable.MkdirAll(h.Dir.Path(userdir.Programs), userdir.DirMode); err != nil {
+	if err := durable.MkdirAll(h.Dir.Path(homedir.Programs), homedir.DirMode); err != nil {
 		return false, fmt.Errorf("make the folder for the programs: %w", err)
 	}
 
@@ -159,7 +158,7 @@ func (h Config) installPrograms() (changed bool, err error) {
 				name, filepath.Base(self))
 		}
 
-		copied, err := copyProgram(from, h.Dir.Path(userdir.Programs, name))
+		copied, err := copyProgram(from, h.Dir.Path(homedir.Programs, name))
 		if err != nil {
 			return changed, fmt.Errorf("install %s: %w", name, err)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/agent/govern"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/internal/autostart"
 	"github.com/bizra/bizra/internal/durable"
@@ -45,7 +45,7 @@ type teamMove struct {
 // planTeam finds out what [UpOptions.Team] or [UpOptions.NoTeam] would change. It writes nothing, and uses no line.
 func (u *upRun) planTeam(ctx context.Context) error {
 	now, readErr := service.ReadTeam(u.Dir)
-	move := &teamMove{from: userdir.LocalRegion}
+	move := &teamMove{from: homedir.LocalRegion}
 	if readErr != nil { // joining and leaving are the ways out of a damaged file
 		move.from = unknownRegion
 	} else if now != nil {
@@ -55,7 +55,7 @@ func (u *upRun) planTeam(ctx context.Context) error {
 	}
 
 	switch {
-	case u.NoTeam && move.from != userdir.LocalRegion:
+	case u.NoTeam && move.from != homedir.LocalRegion:
 		u.move = move
 		return nil
 	case u.Team == "":
@@ -129,7 +129,7 @@ func (u *upRun) agreesToMove(ctx context.Context) (agreed bool, err error) {
 	if err := u.repairAndOpen(ctx); err != nil {
 		return false, err
 	}
-	if u.move.from != userdir.LocalRegion {
+	if u.move.from != homedir.LocalRegion {
 		if agreed, err := u.agreesToDivert(ctx, "the team's region", u.move.target()); err != nil || !agreed {
 			return false, err
 		}
@@ -164,7 +164,7 @@ func (m *teamMove) target() string {
 // makeFolder creates bizra's folder, and uses the line if there is one. A refused line leaves no new folder.
 func (u *upRun) makeFolder(ctx context.Context) error {
 	isNew := !u.Dir.Has()
-	if err := durable.MkdirAll(string(u.Dir), userdir.DirMode); err != nil {
+	if err := durable.MkdirAll(string(u.Dir), homedir.DirMode); err != nil {
 		return fmt.Errorf("create bizra's folder: %w: set %s to a folder that you can write", err, userhome.Env)
 	}
 	if u.move == nil || u.move.to == nil {
@@ -185,7 +185,7 @@ func (u *upRun) makeFolder(ctx context.Context) error {
 // moveToTeam stops the service, moves the records to another region, and starts the service again.
 func (u *upRun) moveToTeam(ctx context.Context) error {
 	move := u.move
-	keyName := userdir.LocalRegion
+	keyName := homedir.LocalRegion
 	save := func() error { return os.Remove(u.Dir.Path(settings.FileTeam)) }
 	if move.to != nil {
 		keyName = move.to.KeyName()
@@ -209,7 +209,7 @@ func (u *upRun) moveToTeam(ctx context.Context) error {
 	if unsent > 0 {
 		u.User.Note("%d records could not be submitted before. They go to %s.", unsent, move.target())
 	}
-	if move.from == userdir.LocalRegion && u.hadRegion {
+	if move.from == homedir.LocalRegion && u.hadRegion {
 		u.User.Note("Earlier memories and proofs stay in this machine's own ledger, " +
 			"which only `bizra up --no-team` opens again.")
 	}
@@ -252,7 +252,7 @@ func (h *installation) agreesToDivert(ctx context.Context, from, to string) (boo
 func (h *installation) moveRecords(
 	ctx context.Context, from, to, name string, change func() error,
 ) (unsent int, err error) {
-	release, err := autostart.Lock(h.Dir.Path(userdir.ServiceLock))
+	release, err := autostart.Lock(h.Dir.Path(homedir.ServiceLock))
 	if err != nil {
 		return 0, err
 	}

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/internal/format"
 )
 
@@ -17,7 +17,7 @@ func (h Config) findMCPClients() ([]*agentcli.MCPClient, error) {
 	if err != nil {
 		return nil, err
 	}
-	return agentcli.FindMCPClients(env, h.Dir.Path(userdir.Programs, "bizra"), string(h.Dir)), nil
+	return agentcli.FindMCPClients(env, h.Dir.Path(homedir.Programs, "bizra"), string(h.Dir)), nil
 }
 
 // offerToWrap returns the clients whose MCP servers the user wants to wrap. [UpOptions.Yes] is no consent to that.
@@ -51,7 +51,7 @@ func (u *upRun) offerToWrap() ([]*agentcli.MCPClient, error) {
 func (h Config) unwrapMCP() error {
 	clients, err := h.findMCPClients()
 	for _, c := range clients {
-		err = errors.Join(err, c.Unwrap(h.Dir.Path(userdir.Programs, "bizra")))
+		err = errors.Join(err, c.Unwrap(h.Dir.Path(homedir.Programs, "bizra")))
 	}
 	return err
 }
@@ -82,7 +82,7 @@ func (h Config) setMemory(on bool) error {
 	}
 
 	for _, c := range clis {
-		err = errors.Join(err, c.SetMemory(env, h.Dir.Path(userdir.Programs, "bizra"), string(h.Dir), on))
+		err = errors.Join(err, c.SetMemory(env, h.Dir.Path(homedir.Programs, "bizra"), string(h.Dir), on))
 	}
 	return err
 }

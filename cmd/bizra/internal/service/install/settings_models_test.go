@@ -8,7 +8,6 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 )
 
 // unaskedUser fails the test if it is asked for the passphrase.
@@ -27,7 +26,7 @@ func (u unaskedUser) Passphrase(string) ([]byte, error) {
 func TestFaultyFileIsRefusedBeforeThePassphrase(t *testing.T) {
 	t.Setenv("HOME", t.TempDir())
 	for _, file := range []string{settings.FileRules, settings.FileModels} {
-		cfg := Config{Dir: userdir.Dir(t.TempDir()), User: unaskedUser{t: t}}
+		cfg := Config{Dir: homedir.Dir(t.TempDir()), User: unaskedUser{t: t}}
 		err := errors.Join(os.WriteFile(cfg.Dir.Path(settings.FileApprover), nil, 0o600), os.WriteFile(cfg.Dir.Path(file), []byte("a: b"), 0o600))
 		g, errOpen := homedir.Open(string(cfg.Dir))
 		if err != nil || errOpen != nil {

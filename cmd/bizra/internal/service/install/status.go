@@ -12,7 +12,6 @@ import (
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/outbox"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -82,15 +81,15 @@ func ReadStatus(ctx context.Context, cfg Config) (*Status, error) {
 		LogCommand: inst.manager.Log(),
 		PID:        inst.Dir.Process(),
 		DiskFull:   inst.Dir.DiskFull(),
-		Region:     userdir.LocalRegion,
+		Region:     homedir.LocalRegion,
 		Guarded:    []string{},
 		Unguarded:  []string{},
 	}
 
-	status.Stopped = status.PID == 0 && inst.Dir.Has(userdir.Stopped)
+	status.Stopped = status.PID == 0 && inst.Dir.Has(homedir.Stopped)
 	for _, name := range []string{"bizra-guard", "bizra-hook"} {
-		if _, err := exec.LookPath(inst.Dir.Path(userdir.Programs, name)); err != nil && !status.Stopped {
-			status.HookBroken = inst.Dir.Path(userdir.Programs, name)
+		if _, err := exec.LookPath(inst.Dir.Path(homedir.Programs, name)); err != nil && !status.Stopped {
+			status.HookBroken = inst.Dir.Path(homedir.Programs, name)
 		}
 	}
 

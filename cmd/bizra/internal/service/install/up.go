@@ -16,7 +16,6 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
 	"github.com/bizra/bizra/internal/autostart"
@@ -174,7 +173,7 @@ func (u *upRun) repairAndOpen(ctx context.Context) (err error) {
 // repair creates what the home lacks. It also forgets an approver whose key is gone, if nothing is guarded: before the
 // first run, or after `bizra down`.
 func (u *upRun) repair() error {
-	idle := (!servicedir.HasRegion(u.Dir) || u.Dir.Has(userdir.Stopped)) && u.Dir.Process() == 0
+	idle := (!servicedir.HasRegion(u.Dir) || u.Dir.Has(homedir.Stopped)) && u.Dir.Process() == 0
 	if idle && !u.Dir.Has(settings.FileApprover) && (!u.Dir.Has(settings.FileConfig) || u.Approver) {
 		signatureErr := settings.ForgetSignature(string(u.Dir))
 		keyErr := durable.RemoveIfExists(u.Dir.Path(settings.FileApprover + ".pub"))
@@ -369,7 +368,7 @@ func (u *upRun) setRetention() (changed bool, err error) {
 // Without an approver, nobody keeps the operator's key; see [fileSetupKey].
 func (h Config) bootstrapRegion() error {
 	// The region is open, because only this user can reach it.
-	f, err := setup.NewOpenFederation(userdir.LocalRegion, setup.Topology{Voters: 1}, userdir.LocalRegion)
+	f, err := setup.NewOpenFederation(homedir.LocalRegion, setup.Topology{Voters: 1}, homedir.LocalRegion)
 	if err != nil {
 		return err
 	}
@@ -381,10 +380,10 @@ func (h Config) bootstrapRegion() error {
 		f.Document.Regions[0].Operators = []federation.Key{public}
 	}
 
-	next := h.Dir.Path(userdir.Region + ".new")
+	next := h.Dir.Path(homedir.Region + ".new")
 	err = errors.Join(f.Document.Check(), os.RemoveAll(next), f.WriteFirstDataDir(next), keepSetupKey(f, next))
 	if err == nil {
-		err = os.Rename(next, h.Dir.Path(userdir.Region))
+		err = os.Rename(next, h.Dir.Path(homedir.Region))
 	}
 	if err != nil {
 		return fmt.Errorf("make the region of this machine: %w", err)
@@ -403,7 +402,7 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 		return nil
 	}
 
-	region := u.Dir.Path(userdir.Region)
+	region := u.Dir.Path(homedir.Region)
 	doc, err := userfile.ReadDocument(filepath.Join(region, datadir.FileDocument))
 	if err != nil || doc.Regions[0].IsOperator(public) {
 		return err
@@ -430,7 +429,7 @@ func (u *upRun) replaceOperator(ctx context.Context) error {
 		return err
 	}
 
-	_, err = u.moveRecords(ctx, userdir.LocalRegion, userdir.LocalRegion, "", again)
+	_, err = u.moveRecords(ctx, homedir.LocalRegion, homedir.LocalRegion, "", again)
 	return err
 }
 
@@ -497,7 +496,7 @@ func (u *upRun) result(ctx context.Context) (r *UpResult, err error) {
 	}
 	if _, err := exec.LookPath("bizra"); err != nil {
 		r.Advice = append(r.Advice, fmt.Sprintf("add %s to your PATH, so that your shell finds `bizra`",
-			format.Tilde(u.Dir.Path(userdir.Programs))))
+			format.Tilde(u.Dir.Path(homedir.Programs))))
 	}
 	if r.MCP, err = u.findMCPClients(); err != nil {
 		return nil, err
@@ -548,7 +547,7 @@ func (u *upRun) raiseKeep(ctx context.Context, r *UpResult) {
 // reports false if the user does not agree to that.
 func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 	if purge {
-		if dir := setup.RunningDataDir(cfg.Dir.Path(userdir.Nodes)); dir != "" {
+		if dir := setup.RunningDataDir(cfg.Dir.Path(homedir.Nodes)); dir != "" {
 			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
 				"stop that `bizra node` first", format.Tilde(dir))
 		}
@@ -582,7 +581,7 @@ func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
 			return false, fmt.Errorf("delete the records: %w", err)
 		}
 	} else if servicedir.HasRegion(cfg.Dir) {
-		if err := os.WriteFile(cfg.Dir.Path(userdir.Stopped), nil, userdir.FileMode); err != nil {
+		if err := os.WriteFile(cfg.Dir.Path(homedir.Stopped), nil, homedir.FileMode); err != nil {
 			return false, fmt.Errorf("note that the service was stopped: %w", err)
 		}
 	}

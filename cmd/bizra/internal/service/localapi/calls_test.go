@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 
 	"github.com/bizra/bizra/agent/homedir"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -78,7 +77,7 @@ func TestLimitsOfQueries(t *testing.T) {
 
 // FuzzCalls sends queries to an empty index.
 func FuzzCalls(f *testing.F) {
-	dir := userdir.Dir(f.TempDir())
+	dir := homedir.Dir(f.TempDir())
 	g, err := homedir.Open(string(dir))
 	if err != nil {
 		f.Fatal(err)

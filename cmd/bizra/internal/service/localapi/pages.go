@@ -13,7 +13,6 @@ import (
 	"github.com/bizra/bizra/agent/models"
 	"github.com/bizra/bizra/agent/pool"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/userdir"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
@@ -29,7 +28,7 @@ const healthValid = 15 * time.Second
 // the region.
 func LocalUIConfig(calls *calllog.Log, region client.Config) ui.Config {
 	home := calls.Home
-	dir := userdir.Dir(calls.Home.Dir)
+	dir := homedir.Dir(calls.Home.Dir)
 	cfg := ui.Config{
 		Region:      home.Connect(region),
 		Calls:       checkedCalls{calls},
@@ -38,8 +37,8 @@ func LocalUIConfig(calls *calllog.Log, region client.Config) ui.Config {
 		Memories:    memory.OfPerson(home, ""),
 		Unreachable: "Run `bizra up`, or `bizra status` to see why.",
 	}
-	if dir.Has(userdir.Region, datadir.FileDocument) && !dir.Has(settings.FileTeam) {
-		cfg.Document = format.Path(dir.Path(userdir.Region, datadir.FileDocument))
+	if dir.Has(homedir.Region, datadir.FileDocument) && !dir.Has(settings.FileTeam) {
+		cfg.Document = format.Path(dir.Path(homedir.Region, datadir.FileDocument))
 	}
 	return cfg
 }

@@ -3,14 +3,14 @@
 package servicedir
 
 import (
-	"github.com/bizra/bizra/agent/userdir"
+	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/node/datadir"
 )
 
-// FindWritable is [userdir.Find] for commands that write to the directory. It returns an error if root uses another
+// FindWritable is [homedir.Find] for commands that write to the directory. It returns an error if root uses another
 // user's directory, because sudo may keep HOME.
-func FindWritable() (userdir.Dir, error) {
-	d, err := userdir.Find()
+func FindWritable() (homedir.Dir, error) {
+	d, err := homedir.Find()
 	if err == nil {
 		err = datadir.CheckOwner(string(d))
 	}
@@ -18,7 +18,7 @@ func FindWritable() (userdir.Dir, error) {
 }
 
 // HasRegion reports whether this machine has a region of its own.
-func HasRegion(d userdir.Dir) bool { return d.Has(userdir.Region, datadir.FileNode) }
+func HasRegion(d homedir.Dir) bool { return d.Has(homedir.Region, datadir.FileNode) }
 
 // DefaultDataDir returns the default data directory of `bizra node`.
-func DefaultDataDir(d userdir.Dir) string { return datadir.Default(d.Path(userdir.Nodes)) }
+func DefaultDataDir(d homedir.Dir) string { return datadir.Default(d.Path(homedir.Nodes)) }

@@ -1,7 +1,4 @@
-// Package userdir finds the folder with all of a user's bizra files, usually ~/.bizra, and names what is in it.
-// The service and the commands agree on their files through this package. It creates no folder: package install does
-// that.
-package userdir
+package homedir
 
 import (
 	"crypto/sha256"
