@@ -181,7 +181,7 @@ func (n *Node) startCertificatePoll() {
 
 	patternFetcher := &patterns.Fetcher{Store: n.patterns, Host: n.host, Access: n.access}
 
-	// The delay varies, because a voter cannot answer all its members at once.
+	// The delay varies, because a voter cannot answer all its read replicas at once.
 	n.certificatesTask.Start(periodic.Vary(certificatesDelay), func() time.Duration {
 		if err := fetcher.Fetch(n.ctx, n.peers.Sources()); err != nil {
 			n.log.Debug("no certificates received", "error", err)

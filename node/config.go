@@ -46,7 +46,7 @@ const (
 	HTTPDisabled = "none"   // there is no API, not even over libp2p
 )
 
-// Config configures a node. Everything else is in its home.
+// Config configures a node. Everything else is in its data directory.
 type Config struct {
 	DataDir  string
 	Listen   []string // multiaddrs; without any, the node only dials out
@@ -68,15 +68,15 @@ type Config struct {
 	Version string      // program version
 
 	// OpenMembership is the key of an operator of the region. With it, the node admits every node of this machine that
-	// asks. A member reads every entry, so this is only for trying things out, and the node must be
-	// [Config.OnLoopback]. Nil: a new member needs an invitation.
+	// asks. A read replica reads every entry, so this is only for trying things out, and the node must be
+	// [Config.OnLoopback]. Nil: a new read replica needs an invitation.
 	OpenMembership pci.Signer
-	// Invitation is the line with which a member joins again after its lease has ended. It may be nil.
+	// Invitation is the line with which a read replica joins again after its lease has ended. It may be nil.
 	Invitation *connect.Invitation
 
 	// Keep says when old entries are deleted, with their certificates, texts and calls. It covers mirrors too.
 	Keep retention.Keep
-	// Archive is the folder of the region's backup, or [retention.NoArchive]. A voter that prunes needs one of them.
+	// Archive is the directory of the region's backup, or [retention.NoArchive]. A voter that prunes needs one of them.
 	Archive string
 
 	// Activity is the file of the index of agents' calls, which the HTTP API searches. "" disables it,
@@ -137,7 +137,7 @@ func (c Config) listensForHTTP() bool {
 	return c.HTTP != "" && c.HTTP != HTTPInMemory && c.HTTP != HTTPDisabled
 }
 
-// archiveFolder returns the folder of the archive, or "" if there is none.
+// archiveFolder returns the directory of the archive, or "" if there is none.
 func (c Config) archiveFolder() string {
 	if c.Archive == retention.NoArchive {
 		return ""
@@ -166,9 +166,9 @@ func (c Config) validate() error {
 // Env provides a node's disk, network and clock. The simulator has its own, and runs the same node otherwise.
 //
 // Env does not cover Raft's storage. Config.Raft.OpenLog opens Raft's log, and Raft's other files are always in the
-// home.
+// data directory.
 type Env interface {
-	// OpenDataDir reads and locks the home of a node that is about to run.
+	// OpenDataDir reads and locks the data directory of a node that is about to run.
 	OpenDataDir(dir string) (*datadir.DataDir, error)
 	// NewHost connects the node to its network.
 	NewHost(cfg p2p.Config) (host.Host, error)
@@ -200,7 +200,7 @@ type Memo struct {
 	OpenReadReplicaState func(dir string, cfg fsm.Config) (ReadReplicaState, error)     // [OpenReadReplicaState]
 }
 
-// ReadReplicaState is the state of a member, with what the rest of the node reads from it.
+// ReadReplicaState is the state of a read replica, with what the rest of the node reads from it.
 type ReadReplicaState interface {
 	readreplica.State
 	// ActiveDocument is [fsm.Machine.ActiveDocument], ProveCertified [fsm.Machine.ProveCertified].
@@ -235,7 +235,8 @@ func (f *storedMember) Certify(signed []byte) error {
 	return err
 }
 
-// OpenReadReplicaState opens a member's state in a store. It closes the store if that fails; otherwise Close does.
+// OpenReadReplicaState opens a read replica's state in a store. It closes the store if that fails; otherwise Close
+// does.
 func OpenReadReplicaState(st store.Store, cfg fsm.Config) (ReadReplicaState, error) {
 	m, err := fsm.Open(st, cfg)
 	if err != nil {

@@ -118,8 +118,8 @@ type Node struct {
 	failure  error // set before failed is closed
 }
 
-// Start starts the node of a home. It returns when the node listens. The node can serve when [Node.NotReady] returns
-// "". In a new region, that happens only after all bootstrap voters have started.
+// Start starts the node of a data directory. It returns when the node listens. The node can serve when [Node.NotReady]
+// returns "". In a new region, that happens only after all bootstrap voters have started.
 func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.validate(); err != nil {
@@ -229,7 +229,7 @@ func (n *Node) startHost() (err error) {
 	return nil
 }
 
-// loadDocument uses the home's document, or joins the federation to get it.
+// loadDocument uses the data directory's document, or joins the federation to get it.
 func (n *Node) loadDocument(ctx context.Context) error {
 	if n.dataDir.Document == nil {
 		if len(n.cfg.Join) == 0 {
@@ -388,8 +388,8 @@ func (n *Node) Status() (*wire.Status, error) {
 	return s, errors.Join(err, digestErr)
 }
 
-// Document returns the newest federation document that the node has, from its ledger or its home. It is nil before the
-// node has joined.
+// Document returns the newest federation document that the node has, from its ledger or its data directory. It is nil
+// before the node has joined.
 func (n *Node) Document() *federation.Document { return n.access.Document() }
 
 // Metrics returns the metrics that /metrics serves.
@@ -464,7 +464,7 @@ func (n *Node) ReadMirror(origin string, fn func(*fsm.View) error) error {
 	return attestViews{n}.Mirror(origin, fn)
 }
 
-// RaftStatus returns the status of the node's Raft. On a member it only has the number of entries.
+// RaftStatus returns the status of the node's Raft. On a read replica it only has the number of entries.
 func (n *Node) RaftStatus() region.ReplicaStatus {
 	if r := n.voter.raft.Load(); r != nil {
 		return r.Status()
@@ -472,8 +472,8 @@ func (n *Node) RaftStatus() region.ReplicaStatus {
 	return region.ReplicaStatus{Entries: n.feed.Size()}
 }
 
-// AttestStatus returns the status of attestation. On a member, it only has the certificates and evidence that arrived
-// by gossip.
+// AttestStatus returns the status of attestation. On a read replica, it only has the certificates and evidence that
+// arrived by gossip.
 func (n *Node) AttestStatus() attest.MachineStatus {
 	if d := n.voter.attester.Load(); d != nil {
 		return d.Status()

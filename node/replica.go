@@ -191,7 +191,7 @@ func (n *Node) adoptDocument(d *federation.Document) {
 
 // onAdvance is called when the size of the ledger changes. sealed is true if there may be a new seal.
 func (n *Node) onAdvance(size int64, sealed bool) {
-	// With its first entries, a new member learns who its neighbors are.
+	// With its first entries, a new read replica learns who its neighbors are.
 	wait := peersInterval
 	if n.feed.Size() == 0 && size > 0 {
 		wait = 0
@@ -256,7 +256,7 @@ func (n *Node) startDuties(replica *region.Region) error {
 	return n.startAttest(replica)
 }
 
-// serveKeys receives the region's keys when this member becomes a voter.
+// serveKeys receives the region's keys when this read replica becomes a voter.
 func (n *Node) serveKeys() error {
 	srv, err := voters.ServeKeys(n.host, n.access, voters.KeysConfig{
 		Region:  n.dataDir.Identity.Region,
@@ -278,8 +278,8 @@ func (n *Node) serveKeys() error {
 	return nil
 }
 
-// becomeVoter turns this member into a voter, after the leader has sent the region's keys. It sets the member's
-// state aside and starts Raft, which gets all entries again.
+// becomeVoter turns this read replica into a voter, after the leader has sent the region's keys. It sets the read
+// replica's state aside and starts Raft, which gets all entries again.
 func (n *Node) becomeVoter(ctx context.Context, senders []raft.ServerID) error {
 	if n.voter.raft.Load() != nil {
 		return nil // repeated call
@@ -324,7 +324,7 @@ const (
 	peersAloneInterval = time.Minute
 )
 
-// refreshPeers refreshes the roster. A member may have become a voter.
+// refreshPeers refreshes the roster. A read replica may have become a voter.
 func (n *Node) refreshPeers() time.Duration {
 	n.status.LogReadiness()
 
@@ -414,7 +414,7 @@ func (n *Node) stopFollowing() error {
 	return stop()
 }
 
-// compareWithRegion compares the ledger of a member that follows another member with the region's.
+// compareWithRegion compares the ledger of a read replica that follows another read replica with the region's.
 func (n *Node) compareWithRegion(ctx context.Context) error {
 	if s, open := n.readReplica.Status(); !open || s.Votes || s.Size == 0 || !n.connected(n.nearestVoter()) {
 		return nil

@@ -56,7 +56,7 @@ func (n *Node) openRetention() error {
 	return nil
 }
 
-// startRetention starts to write snapshots, to prune and to measure the home.
+// startRetention starts to write snapshots, to prune and to measure the data directory.
 func (n *Node) startRetention() error {
 	// Nodes that share their ledgers neither prune nor sync, and thousands of them must not write snapshots.
 	if n.cfg.Memo.OpenMirror != nil {
@@ -82,7 +82,7 @@ func (n *Node) startRetention() error {
 // Prune does now what the node does every minute: it writes the snapshots that are due, and deletes what [Config.Keep]
 // allows. It returns what pruning waits for.
 func (n *Node) Prune(ctx context.Context) wire.RetentionStatus {
-	// A voter that has not started Raft yet must not get a member's retention period.
+	// A voter that has not started Raft yet must not get a read replica's retention period.
 	votes := n.runsRaft() || n.dataDir.Votes()
 	n.pruner.Run(ctx, votes, n.prunedLedgers(votes))
 	return n.pruner.Progress().RetentionStatus
@@ -180,7 +180,7 @@ func (s *state) Prune(ctx context.Context, first int64) error {
 func (n *Node) archived(ctx context.Context, from, to int64) (int64, error) {
 	var texts backup.AttachmentReader
 	if voter := n.voter.raft.Load(); voter != nil {
-		// A member may have become a voter since this round began, or since its options were checked.
+		// A read replica may have become a voter since this round began, or since its options were checked.
 		if !n.cfg.Keep.Prunes(true) {
 			return from, fsm.ErrNoState
 		}

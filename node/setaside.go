@@ -29,7 +29,7 @@ func (n *Node) setAside(region, dir string) error {
 	return n.pruner.Aside.Add(region, dir, n.cfg.Env.Wall())
 }
 
-// discardMemberState makes room for a member's next state.
+// discardMemberState makes room for a read replica's next state.
 func (n *Node) discardMemberState() error {
 	return n.setAside(n.dataDir.Identity.Region, n.dataDir.Path(datadir.DirFollow))
 }

@@ -59,7 +59,7 @@ func (s *state) open(dir string) (*sharedMachine, error) {
 	return s.setCurrent(&sharedMachine{StateMachine: stored, machine: stored}, m.Size()), nil
 }
 
-// openReadReplica opens a member's state and makes it the current one.
+// openReadReplica opens a read replica's state and makes it the current one.
 func (s *state) openReadReplica(dir string) (readreplica.State, error) {
 	m, err := s.openReadReplicaState(dir)
 	if err != nil {
@@ -177,7 +177,8 @@ func (s *state) losesEntries(old fsm.ViewOpener) (bool, error) {
 	})
 }
 
-// sharedReadReplica is a member's state whose views are counted. It reports new documents and patterns to the node.
+// sharedReadReplica is a read replica's state whose views are counted. It reports new documents and patterns to the
+// node.
 type sharedReadReplica struct {
 	ReadReplicaState
 	shared *sharedMachine

@@ -18,7 +18,7 @@ func (n *Node) snapshots() *snapshot.Dir {
 	return snapshot.NewDir(snapshot.PathOf(n.dataDir.Path(folder)))
 }
 
-// memberSync configures state sync for a member. It returns nil if the state has no store of its own.
+// memberSync configures state sync for a read replica. It returns nil if the state has no store of its own.
 func (n *Node) memberSync() *follow.StateSync {
 	if n.cfg.Memo.OpenReadReplicaState != nil {
 		return nil

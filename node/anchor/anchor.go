@@ -99,7 +99,7 @@ type Config struct {
 	CosignKey func(*federation.Document) (pci.Signer, error)
 	Leading   func() bool
 	// Upstream returns the node to ask for the chain, or "", and whether this node votes. A voter asks the leader, and
-	// a member a voter.
+	// a read replica a voter.
 	Upstream func() (from peer.ID, voter bool)
 	// Exchange is other business with the parent. The leader calls it once per interval.
 	Exchange func(context.Context, *Conn) error

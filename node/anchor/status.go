@@ -119,8 +119,8 @@ func (r *Relay) accept(status *Status, data []byte) error {
 	return nil
 }
 
-// Status returns the leader's standing, or the last one that this node got. It fails only on a member that has never
-// got one.
+// Status returns the leader's standing, or the last one that this node got. It fails only on a read replica that has
+// never got one.
 func (r *Relay) Status(ctx context.Context) (*Status, error) {
 	from, voter := r.cfg.Upstream()
 	leading := r.cfg.Leading()

@@ -53,7 +53,7 @@ type Backend interface {
 	// Attachments returns the texts that the region stores beside entries, as [attachmentstore.Store.From] does. It
 	// reads those of pruned entries from the archive.
 	Attachments(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
-	// Snapshots returns the folder with the snapshots of the region's own ledger.
+	// Snapshots returns the directory with the snapshots of the region's own ledger.
 	Snapshots() *snapshot.Dir
 	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.
 	ProveSession(id string) (*entry.SessionProof, error)

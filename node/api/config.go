@@ -63,8 +63,8 @@ type Config struct {
 	SSO *auth.SSO
 	// Origin is the origin line without a generation: <federation>/<region>. Key tokens must name it.
 	Origin string
-	// Open gives the role operator to all who reach the HTTP address, and to the members that pass proofs on. Other
-	// libp2p peers gain nothing. It is for trials, tests, and addresses that only the node's owner can reach.
+	// Open gives the role operator to all who reach the HTTP address, and to the read replicas that pass proofs on.
+	// Other libp2p peers gain nothing. It is for trials, tests, and addresses that only the node's owner can reach.
 	Open bool
 	// RegionPort returns the HTTP port of another region on this host, or "". The pages link to it. It may be nil.
 	RegionPort func(region string) string

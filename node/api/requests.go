@@ -279,7 +279,7 @@ func (s *Server) textOf(index int64, digest [32]byte) (attachment.Text, error) {
 		return attachment.Text{}, nil
 	}
 
-	// A member has no texts, but an agent that polls it must still learn the answer.
+	// A read replica has no texts, but an agent that polls it must still learn the answer.
 	records, _, err := s.backend.Attachments(index, index, textsBytesMax)
 	if _, lacksTexts := errors.AsType[*UnavailableError](err); lacksTexts {
 		return attachment.Text{}, nil

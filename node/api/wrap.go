@@ -231,7 +231,7 @@ func (s *Server) work(ctx context.Context, do func(ctx context.Context) (*reply,
 	}
 	defer release()
 
-	// A member may have to forward the request over a slow link.
+	// A read replica may have to forward the request over a slow link.
 	ctx, cancel := progress.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	return do(ctx)

@@ -117,7 +117,7 @@ func (o *Options) setRetention(cfg *node.Config) (err error) {
 	return err
 }
 
-// mayVote reports false if the home, or else the way of joining, shows that the node is a member.
+// mayVote reports false if the data directory, or else the way of joining, shows that the node is a read replica.
 func mayVote(cfg *node.Config) bool {
 	if h, err := datadir.Open(cfg.DataDir); err == nil {
 		return h.Votes()

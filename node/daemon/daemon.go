@@ -37,7 +37,7 @@ type Program struct {
 	Version string
 	// NewLog returns the node's log. It is called once the options are known to be valid.
 	NewLog func(slog.Leveler) *slog.Logger
-	// DataDirs returns the folder for the homes of nodes that join without the option home.
+	// DataDirs returns the parent of the data directories of nodes that join without the option data-dir.
 	DataDirs func() (string, error)
 	// OnWait receives what a node with the option init waits for.
 	OnWait func(setup.BootstrapNotice)
@@ -46,7 +46,8 @@ type Program struct {
 // Daemon is a node that runs from options.
 type Daemon struct {
 	Node *node.Node
-	// Enrolled is the node's home if the node is a member that has joined without an invitation, and otherwise "".
+	// Enrolled is the node's data directory if the node is a read replica that has joined without an invitation, and
+	// otherwise "".
 	Enrolled string
 
 	given       *Options // on the command line
@@ -60,7 +61,7 @@ type Daemon struct {
 }
 
 // Start starts a node with the given options, and those that [Options.Resolve] adds. With the option init or
-// join, it first makes a home if there is none.
+// join, it first makes a data directory if there is none.
 func Start(ctx context.Context, given *Options, program Program) (*Daemon, error) {
 	options, err := given.Resolve()
 	if err != nil {
@@ -193,8 +194,8 @@ func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
 	return asked
 }
 
-// joinAndStart enrolls the node if it has addresses to join, and starts it. If cfg names no home, the node gets one in
-// the folder that homes returns.
+// joinAndStart enrolls the node if it has addresses to join, and starts it. If cfg names no data directory, the node
+// gets one in the directory that data directories returns.
 func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func() (string, error)) error {
 	asked := d.started.enrollment(&cfg)
 	start := func(dir string) (err error) {
@@ -210,7 +211,7 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 				return err
 			}
 
-			// If the home cannot be opened, node.Start reports the error.
+			// If the data directory cannot be opened, node.Start reports the error.
 			h, err := datadir.Open(dir)
 			joinedOpenly := err == nil && h.Identity.Enrolled && h.Identity.Invitation == ""
 			if joinedOpenly && !h.Votes() {
@@ -238,8 +239,8 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 	return setup.InDefaultDataDir(dir, asked, start)
 }
 
-// memberDefaults chooses free ports and a quiet log, unless options set them. A member of a region on loopback stays on
-// loopback.
+// memberDefaults chooses free ports and a quiet log, unless options set them. A read replica of a region on loopback
+// stays on loopback.
 func (d *Daemon) memberDefaults(cfg *node.Config) {
 	if len(cfg.Listen) == 0 && len(cfg.Announce) == 0 { // an announced address needs a known port
 		cfg.Listen = ListenDefault("0")

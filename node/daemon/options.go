@@ -1,8 +1,8 @@
 // Package daemon runs a node as `bizra node` does: from options on a command line, in the environment and in a file.
 //
 // [Options] reads and checks them, and turns them into a [node.Config]. [Start] also joins a region if the node has no
-// home yet. [Daemon.Reload] applies the options that can change while the node runs, and never keeps access that the
-// operator has taken back. The package handles no signals and prints nothing. A program that builds its own
+// data directory yet. [Daemon.Reload] applies the options that can change while the node runs, and never keeps access
+// that the operator has taken back. The package handles no signals and prints nothing. A program that builds its own
 // configuration needs only package node.
 package daemon
 

@@ -222,8 +222,8 @@ func (s setting) check() error {
 	return nil
 }
 
-// Check looks for mistakes in options from a file. Unlike [Options.Config], it accepts a missing home, and then sets it
-// to ".".
+// Check looks for mistakes in options from a file. Unlike [Options.Config], it accepts a missing data directory, and
+// then sets it to ".".
 func (o *Options) Check() error {
 	home := setting{name: "data-dir", values: []string{"."}}
 	if err := home.put(o.flags); err != nil {
@@ -271,7 +271,7 @@ func (o *Options) Resolve() (*Options, error) {
 	return c, errors.Join(faults...)
 }
 
-// Example returns a configuration file with all options. All except the home are comments.
+// Example returns a configuration file with all options. All except the data directory are comments.
 func Example() string {
 	var b strings.Builder
 	b.WriteString("# Configuration of `bizra node --config FILE`. " +

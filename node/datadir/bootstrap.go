@@ -20,7 +20,8 @@ const BootstrapText = `This home may bootstrap its region, once. The node delete
 Do not copy it, keep it or put it back: a voter whose disk was lost is replaced with "bizra invite voter --replace".
 `
 
-// Reset gives an unfinished home a new node key. It refuses a folder with a region's keys, which may be the last copy.
+// Reset gives an unfinished data directory a new node key. It refuses a directory with a region's keys, which may be
+// the last copy.
 func (h *DataDir) Reset() (err error) {
 	if err := checkUnused(h.Dir, nil); err != nil {
 		return err
@@ -46,8 +47,8 @@ func (h *DataDir) replaceKey(name string, key *pci.PrivateKey) error {
 	return durable.SyncDirs(h.Dir)
 }
 
-// SaveInitialVoter completes the result of [LockNew] as the home of a new region's only voter. If it is interrupted,
-// the folder is no home yet, and the call can be repeated.
+// SaveInitialVoter completes the result of [LockNew] as the data directory of a new region's only voter. If it is
+// interrupted, the data directory is not set up yet, and the call can be repeated.
 func (h *DataDir) SaveInitialVoter(d *federation.Document, region string, log, cosign *pci.PrivateKey) error {
 	h.Identity = Identity{Version: homeVersion, Region: region, Role: RoleVoter}
 	listed, err := h.Region(d)
@@ -74,6 +75,6 @@ func (h *DataDir) SaveInitialVoter(d *federation.Document, region string, log, c
 		return err
 	}
 
-	// This file comes last, because it makes the folder a home.
+	// This file comes last, because it makes the directory a data directory.
 	return durable.Replace(h.Path(FileNode), append(identity, '\n'))
 }

@@ -1,7 +1,7 @@
 // Package datadir reads and writes a node's data directory: its identity, its keys and its federation documents.
 //
-// It names the files and folders, checks that they fit together, and locks the directory while a node runs. It does not
-// open the stores or Raft's log.
+// It names the files and directories, checks that they fit together, and locks the directory while a node runs. It does
+// not open the stores or Raft's log.
 package datadir
 
 import (
@@ -27,7 +27,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// Names of the files in a home.
+// Names of the files in a data directory.
 const (
 	FileNode         = "node.json"      // name, region and role of the node
 	FileNodeKey      = "node.key"       // the node's identity
@@ -55,13 +55,13 @@ const (
 
 const homeVersion = 1
 
-// Identity describes the node of a home.
+// Identity describes the node of a data directory.
 type Identity struct {
 	Version int    `json:"v"`
 	Name    string `json:"name"`
 	Region  string `json:"region"`
 	Role    string `json:"role"` // RoleVoter or RoleReadReplica, when the home was created
-	// Enrolled is true if the node has made the home itself, with `bizra node --join`.
+	// Enrolled is true if the node has made the data directory itself, with `bizra node --join`.
 	Enrolled bool `json:"enrolled,omitempty"`
 	// Invitation is the public key of the invitation that the node has used, if any.
 	Invitation string `json:"invitation,omitempty"`
@@ -69,7 +69,7 @@ type Identity struct {
 	Leased bool `json:"leased,omitempty"`
 }
 
-// Roles of a home.
+// Roles of a data directory.
 const (
 	RoleVoter       = "voter"
 	RoleReadReplica = "member"
@@ -84,16 +84,16 @@ type DataDir struct {
 	// keyfile.
 	Keys   voters.RegionKeys
 	keysMu sync.Mutex // guards Keys while the node runs
-	// Document is nil on a member that has not joined yet.
+	// Document is nil on a read replica that has not joined yet.
 	Document *federation.Document
 
 	lock io.Closer // held while a node runs; nil in the simulator
 }
 
-// ErrInUse is returned if a node is already running with the home.
+// ErrInUse is returned if a node is already running with the data directory.
 var ErrInUse = errors.New("a node already runs with this home: stop it first, or choose another home")
 
-// Lock opens a home and locks it, so that no other process can run a node with it.
+// Lock opens a data directory and locks it, so that no other process can run a node with it.
 func Lock(dir string) (*DataDir, error) {
 	h, err := Open(dir)
 	if err == nil {
@@ -119,7 +119,7 @@ func (h *DataDir) takeLock() (err error) {
 	return nil
 }
 
-// InUse reports whether a node runs with a home.
+// InUse reports whether a node runs with a data directory.
 func InUse(dir string) (bool, error) {
 	lock, err := vfs.Default.Lock(filepath.Join(dir, fileLock))
 	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
@@ -141,13 +141,13 @@ func (h *DataDir) Unlock() error {
 	return err
 }
 
-// ErrNotDataDir is returned for a directory that is not a home.
+// ErrNotDataDir is returned for a directory that is not a data directory.
 var ErrNotDataDir = errors.New("not a node's home")
 
-// Path returns the path of a file or folder in the home.
+// Path returns the path of a file or directory in the data directory.
 func (h *DataDir) Path(name string) string { return filepath.Join(h.Dir, name) }
 
-// Open reads a home and checks that its files are consistent.
+// Open reads a data directory and checks that its files are consistent.
 func Open(dir string) (*DataDir, error) {
 	opened := &DataDir{Dir: dir}
 	if err := opened.checkNotEmptied(); err != nil {
@@ -187,7 +187,7 @@ func Open(dir string) (*DataDir, error) {
 	return opened, nil
 }
 
-// checkNotEmptied looks for empty files, which a power failure can leave shortly after the home was copied.
+// checkNotEmptied looks for empty files, which a power failure can leave shortly after the data directory was copied.
 func (h *DataDir) checkNotEmptied() error {
 	for _, name := range []string{FileNode, FileNodeKey, FileLogKey, FileCosignKey, FileDocument} {
 		b, err := readFile(h.Path(name))
@@ -269,7 +269,8 @@ func (h *DataDir) SaveDocument(d *federation.Document) error {
 	return h.check()
 }
 
-// HasDocument reports whether the home's current or an earlier document has this digest. Every document matches nil.
+// HasDocument reports whether the data directory's current or an earlier document has this digest. Every document
+// matches nil.
 func (h *DataDir) HasDocument(digest *[32]byte) (bool, error) {
 	if digest == nil || h.Document.Digest() == *digest {
 		return true, nil
@@ -304,12 +305,12 @@ func readFile(path string) ([]byte, error) {
 	return os.ReadFile(path) //nolint:gosec // a path below the home that the operator named
 }
 
-// ErrWrongOwner is returned if root uses the home of another user.
+// ErrWrongOwner is returned if root uses the data directory of another user.
 var ErrWrongOwner = errors.New("this home belongs to another user")
 
-// CheckOwner returns an error if root uses the home of another user. That user could not use the files that root
-// creates, and the user's node and hooks would then fail. A home that does not exist yet belongs to the owner of its
-// parent directory.
+// CheckOwner returns an error if root uses the data directory of another user. That user could not use the files that
+// root creates, and the user's node and hooks would then fail. A data directory that does not exist yet belongs to the
+// owner of its parent directory.
 func CheckOwner(dir string) error {
 	info, err := os.Stat(dir)
 	if parent := filepath.Dir(dir); errors.Is(err, fs.ErrNotExist) && parent != dir {
@@ -337,7 +338,7 @@ func checkUser(uid int, owner uint32, dir string) error {
 		ErrWrongOwner, dir, name)
 }
 
-// WithAdvice adds advice to an error about a file in the home. It returns other errors unchanged.
+// WithAdvice adds advice to an error about a file in the data directory. It returns other errors unchanged.
 func WithAdvice(home string, err error) error {
 	file, ok := errors.AsType[*fs.PathError](err)
 	if !ok || !strings.HasPrefix(file.Path, filepath.Clean(home)+string(filepath.Separator)) {
@@ -381,7 +382,7 @@ func WithAdvice(home string, err error) error {
 	return err
 }
 
-// MirrorDir returns the folder of a region's mirror. Each generation has its own, because it has another ledger.
+// MirrorDir returns the directory of a region's mirror. Each generation has its own, because it has another ledger.
 func MirrorDir(d *federation.Document, region string) string {
 	if r, ok := d.Region(region); ok && r.Generation > 0 {
 		return filepath.Join(DirMirrors, fmt.Sprintf("%s@%d.mirror", region, r.Generation))

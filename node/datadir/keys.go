@@ -22,8 +22,8 @@ func KeyFile(name string, since int64) string {
 	return fmt.Sprintf("%s-%d.key", strings.TrimSuffix(name, ".key"), since)
 }
 
-// RegionKeys returns the keys that a federation document lists for the home's region. The error matches
-// [fs.ErrNotExist] if the home does not have them.
+// RegionKeys returns the keys that a federation document lists for the data directory's region. The error matches
+// [fs.ErrNotExist] if the data directory does not have them.
 func (h *DataDir) RegionKeys(d *federation.Document) (voters.RegionKeys, error) {
 	region, err := h.Region(d)
 	if err != nil {
@@ -87,7 +87,7 @@ func (h *DataDir) KeysIfPresent(d *federation.Document) (voters.RegionKeys, erro
 	return keys, cmp.Or(err, CheckAgent(keys))
 }
 
-// Region returns the home's region in a federation document.
+// Region returns the data directory's region in a federation document.
 func (h *DataDir) Region(d *federation.Document) (*federation.Region, error) {
 	r, ok := d.Region(h.Identity.Region)
 	if !ok {

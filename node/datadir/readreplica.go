@@ -15,9 +15,9 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// LockNew is [Lock] for a folder that may not be a home yet. It then creates the folder and the node's key, and returns
-// a home without an identity, which [DataDir.SaveReadReplica] completes. fresh is true if this call made the key.
-// unfinished has patterns of further files that the caller may have left in the folder.
+// LockNew is [Lock] for a directory that may not be a data directory yet. It then creates the directory and the node's
+// key, and returns a data directory without an identity, which [DataDir.SaveReadReplica] completes. fresh is true if
+// this call made the key. unfinished has patterns of further files that the caller may have left in the directory.
 func LockNew(dir string, unfinished ...string) (h *DataDir, fresh bool, err error) {
 	h, err = Lock(dir)
 	if !errors.Is(err, ErrNotDataDir) {
@@ -48,7 +48,7 @@ func LockNew(dir string, unfinished ...string) (h *DataDir, fresh bool, err erro
 	return h, fresh, nil
 }
 
-// checkUnused creates a folder, or checks that it has only the files of an unfinished home.
+// checkUnused creates a directory, or checks that it has only the files of an unfinished data directory.
 func checkUnused(dir string, further []string) error {
 	if err := CheckOwner(dir); err != nil {
 		return err
@@ -81,7 +81,7 @@ func checkUnused(dir string, further []string) error {
 	return nil
 }
 
-// SaveReadReplica writes the files of an invited member.
+// SaveReadReplica writes the files of an invited read replica.
 func (h *DataDir) SaveReadReplica(who Identity, d *federation.Document) error {
 	h.Identity = who
 	identity, err := json.Marshal(who)
@@ -94,13 +94,13 @@ func (h *DataDir) SaveReadReplica(who Identity, d *federation.Document) error {
 	return WithAdvice(h.Dir, err)
 }
 
-// Discard removes the key that [LockNew] made, and the folder if it has nothing else.
+// Discard removes the key that [LockNew] made, and the directory if it has nothing else.
 func (h *DataDir) Discard() error {
 	err := errors.Join(os.Remove(h.Path(FileNodeKey)), os.Remove(h.Path(fileLock)))
 	_ = os.Remove(h.Dir) // fails for a mount point
 	return err
 }
 
-// Default returns the data directory of a server that names none, below the folder of the user's nodes. There is only
-// one, so every command line finds the same node again.
+// Default returns the data directory of a server that names none, below the directory of the user's nodes. There is
+// only one, so every command line finds the same node again.
 func Default(nodes string) string { return filepath.Join(nodes, "server") }

@@ -34,7 +34,7 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
-// Files that this package adds to the federation's folder.
+// Files that this package adds to the federation's directory.
 const (
 	FileAgentKey  = "agent.key" // key of the user's agent in the first region
 	FileMultiaddr = "multiaddr" // address of the first node
@@ -66,7 +66,7 @@ const (
 	RegionsMax = len(regionNames)
 )
 
-// Open returns the document of the federation in a folder. If there is none, it creates one with these numbers of
+// Open returns the document of the federation in a directory. If there is none, it creates one with these numbers of
 // regions and voters.
 func Open(dir string, regions, voters int) (*federation.Document, error) {
 	return open(dir, federationName, regions, voters)
@@ -270,9 +270,9 @@ func (f *Federation) FreeSession(ctx context.Context) (string, error) {
 	}
 }
 
-// register returns the agent whose key is in a file of the federation's folder. At the first call, it creates the key,
-// and the region's operator registers the agent and grants credits to its owner. An empty id means the key's default
-// id.
+// register returns the agent whose key is in a file of the federation's directory. At the first call, it creates the
+// key, and the region's operator registers the agent and grants credits to its owner. An empty id means the key's
+// default id.
 func (f *Federation) register(
 	ctx context.Context, region, id, owner, file string, teams ...string,
 ) (client.Sender, error) {

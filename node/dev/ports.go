@@ -93,7 +93,7 @@ func (p *portPlan) start(ctx context.Context, name string, cfg node.Config) (*no
 	cfg.Listen = []string{at.Listen}
 	cfg.HTTP = at.HTTP
 
-	// A member reads every entry, so strangers may join only a federation of this machine.
+	// A read replica reads every entry, so strangers may join only a federation of this machine.
 	if !cfg.OnLoopback() {
 		cfg.OpenMembership = nil
 	}

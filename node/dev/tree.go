@@ -15,8 +15,8 @@ import (
 // anchorInterval is shorter than a node's default, because somebody waits for the result.
 const anchorInterval = 2 * time.Second
 
-// startChildren starts two federations below the first region, each in a folder of its name. They have as many regions
-// as their parent, with one voter each.
+// startChildren starts two federations below the first region, each in a directory of its name. They have as many
+// regions as their parent, with one voter each.
 func (f *Federation) startChildren(ctx context.Context, plan *portPlan) (err error) {
 	first := f.Document.Regions[0]
 	var urls []string

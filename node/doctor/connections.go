@@ -89,7 +89,7 @@ func (c *checker) connections(found *facts) {
 		switch {
 		case isMember && state.works():
 		case isMember && found.readErr == nil:
-			// A firewall may hide voters from a member on purpose, but a closed port is news for the operator.
+			// A firewall may hide voters from a read replica on purpose, but a closed port is news for the operator.
 			if state == linkClosed {
 				c.warn("connections", string(state), text, advice)
 			}

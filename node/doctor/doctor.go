@@ -1,8 +1,8 @@
 // Package doctor finds out what is wrong with a node, and says what to do about it.
 //
-// [CheckLocal] checks a node of this machine: its home, disk, certificate and ports. [CheckRunning] tests whether any
-// node gets its work done, and looks for the cause if not. A connection that nobody needs is no fault. The package
-// repairs nothing, and writes only a temporary file to time the disk.
+// [CheckLocal] checks a node of this machine: its data directory, disk, certificate and ports. [CheckRunning] tests
+// whether any node gets its work done, and looks for the cause if not. A connection that nobody needs is no fault. The
+// package repairs nothing, and writes only a temporary file to time the disk.
 package doctor
 
 import (
@@ -107,7 +107,8 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 		return nil
 	}
 
-	// The node may run with another --http than these options have. Only the socket certainly belongs to this home.
+	// The node may run with another --http than these options have. Only the socket certainly belongs to this data
+	// directory.
 	socket, err := filepath.Abs(h.Path(datadir.FileSocket))
 	if err != nil {
 		return err

@@ -75,7 +75,7 @@ func collect(ctx context.Context, to *client.Client) (*facts, error) {
 		return nil, err
 	}
 
-	// A member is now connected to all voters in its reach, so its status reports on them.
+	// A read replica is now connected to all voters in its reach, so its status reports on them.
 	found := &facts{voters: reach.Voters}
 	if found.status, err = to.Status(ctx); err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ func (c *checker) reads(f *facts, causeKnown bool) {
 	}
 }
 
-// growth predicts the size of the node's home. The status's findings say if that needs a person.
+// growth predicts the size of the node's data directory. The status's findings say if that needs a person.
 func (c *checker) growth(s *wire.Status) {
 	if s.Disk != nil && s.Disk.GrowthBytes != nil && !s.Disk.Low {
 		c.pass("growth", describe.Disk(s.Disk))

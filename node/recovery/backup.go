@@ -41,8 +41,8 @@ func RestoreOrSalvage(
 	return Restore(ctx, dir, source, trusted...)
 }
 
-// Audit is [audit.Run] with a store in a folder, where the next audit continues. If dir is "", it uses a temporary one.
-// If the source is a backup, Audit also checks its other files, and returns what it contains.
+// Audit is [audit.Run] with a store in a directory, where the next audit continues. If dir is "", it uses a temporary
+// one. If the source is a backup, Audit also checks its other files, and returns what it contains.
 func Audit(
 	ctx context.Context, dir string, cfg audit.Config,
 ) (report audit.Report, contents *backup.Contents, err error) {

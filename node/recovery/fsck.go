@@ -22,9 +22,9 @@ type FsckReport struct {
 	fsm.Rederived
 }
 
-// Fsck executes every entry of a home again, and compares the root, the state and all sessions with those on the
-// disk. The node must not be running. Fsck does not change the home; it writes to a temporary directory below
-// scratch. On a pruned ledger, execution begins at the older snapshot: see [fsm.Rederived].
+// Fsck executes every entry of a data directory again, and compares the root, the state and all sessions with those on
+// the disk. The node must not be running. Fsck does not change the data directory; it writes to a temporary directory
+// below scratch. On a pruned ledger, execution begins at the older snapshot: see [fsm.Rederived].
 func Fsck(ctx context.Context, dir, scratch string, progress fsm.Progress) (report FsckReport, err error) {
 	h, err := datadir.Open(dir)
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 )
 
 // Readmission creates the next version of a federation document, in which a region returns after it lied or was
-// recovered. The region continues the ledger of this home's voter and keeps the given entries. addresses are those of
-// this voter for other regions. If there are none, those in the document stay.
+// recovered. The region continues the ledger of this data directory's voter and keeps the given entries. addresses are
+// those of this voter for other regions. If there are none, those in the document stay.
 func Readmission(
 	h *datadir.DataDir, inForce *federation.Document, keeps federation.LedgerPrefix, addresses []string,
 ) (*federation.Document, error) {
@@ -46,8 +46,9 @@ func Readmission(
 	return next, nil
 }
 
-// nextGeneration creates the next version of a federation document, in which the home's region continues its ledger as
-// its next generation. It saves the region's new keys in the home. They are used as soon as the document is in force.
+// nextGeneration creates the next version of a federation document, in which the data directory's region continues its
+// ledger as its next generation. It saves the region's new keys in the data directory. They are used as soon as the
+// document is in force.
 func nextGeneration(h *datadir.DataDir, was *federation.Document) (*federation.Document, error) {
 	next := was.Next()
 	own, ok := next.Region(h.Identity.Region)

@@ -44,20 +44,21 @@ const (
 	recoveryTriesMax   = 8               // to append the recovery entry; the state machine may append due entries first
 )
 
-// Config says which home the region continues with.
+// Config says which data directory the region continues with.
 type Config struct {
 	DataDir string
 
 	// Join has multiaddrs with /p2p/ID of further nodes that may have more entries.
-	// Those in the home's address book are always asked.
+	// Those in the data directory's address book are always asked.
 	Join []string
 	// AttachmentDir is a directory with the texts of a backup. They are copied to the survivor. It may be "".
 	AttachmentDir string
 	Log           *slog.Logger
 }
 
-// Recovery begins a new generation of a region that has lost most of its disks. It uses the home of one surviving
-// voter, or of a member if no voter is left. The home does not change before [Recovery.Commit].
+// Recovery begins a new generation of a region that has lost most of its disks. It uses the data directory of one
+// surviving voter, or of a read replica if no voter is left. The data directory does not change before
+// [Recovery.Commit].
 type Recovery struct {
 	home    *datadir.DataDir
 	raft    *region.Recovery
@@ -115,7 +116,7 @@ type NodeReport struct {
 	id peer.ID
 }
 
-// Open copies the home's state, adds entries that only other nodes have, and creates the report.
+// Open copies the data directory's state, adds entries that only other nodes have, and creates the report.
 func Open(ctx context.Context, cfg Config) (r *Recovery, err error) {
 	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
 	h, err := datadir.Lock(cfg.DataDir)
@@ -477,7 +478,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 		return r.raft.Install(applied)
 	}
 
-	// The home already has the keys of this document.
+	// The data directory already has the keys of this document.
 	if next != nil {
 		if err := r.home.SaveDocument(next); err != nil {
 			return err
@@ -533,7 +534,7 @@ func (r *Recovery) begin(next *federation.Document, operator client.Sender) (app
 	return 0, fmt.Errorf("the entry with which the region continues is refused: %s", last.Message())
 }
 
-// replaceLostVoter makes a member a voter in place of a lost one.
+// replaceLostVoter makes a read replica a voter in place of a lost one.
 func (r *Recovery) replaceLostVoter(survivor federation.Key, operator client.Sender) error {
 	if r.replaces == (federation.Key{}) {
 		return nil

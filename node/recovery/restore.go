@@ -39,11 +39,11 @@ type Restored struct {
 	First int64 // the first entry that the home has; earlier ones are only in the backup
 }
 
-// Restore makes a backup the state of a new member. It starts from the newest snapshot, if there is one, and executes
-// the entries after it. The member can then follow its region, or the region can continue with it ([Open]). If
-// Restore is interrupted, the next call continues.
+// Restore makes a backup the state of a new read replica. It starts from the newest snapshot, if there is one, and
+// executes the entries after it. The read replica can then follow its region, or the region can continue with it
+// ([Open]). If Restore is interrupted, the next call continues.
 //
-// The document of the home, and each trusted one, must have been in force in the ledger.
+// The document of the data directory, and each trusted one, must have been in force in the ledger.
 func Restore(
 	ctx context.Context, dir string, from Backup, trusted ...*federation.Document,
 ) (report Restored, err error) {

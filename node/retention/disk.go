@@ -25,8 +25,8 @@ const (
 	blockBytes      = 512 // the unit of st_blocks
 )
 
-// DiskMeter measures the size of a home and its growth. It keeps a week of samples in the home, so a restart loses
-// none. It is safe for concurrent use, but only one goroutine may call Measure.
+// DiskMeter measures the size of a data directory and its growth. It keeps a week of samples in the data directory, so
+// a restart loses none. It is safe for concurrent use, but only one goroutine may call Measure.
 type DiskMeter struct {
 	dir     string
 	samples []sample // oldest first; owned by Measure
@@ -36,13 +36,13 @@ type DiskMeter struct {
 	growth *int64
 }
 
-// sample is the size of a home without Raft's log, which grows and shrinks within a limit of its own.
+// sample is the size of a data directory without Raft's log, which grows and shrinks within a limit of its own.
 type sample struct {
 	At    time.Time `json:"at"`
 	Bytes int64     `json:"bytes"`
 }
 
-// OpenDiskMeter returns the meter of a home. If the earlier samples cannot be read, it starts without them.
+// OpenDiskMeter returns the meter of a data directory. If the earlier samples cannot be read, it starts without them.
 func OpenDiskMeter(dir string) *DiskMeter {
 	meter := &DiskMeter{dir: dir}
 	text, err := os.ReadFile(filepath.Join(dir, datadir.FileDisk)) //nolint:gosec // in the node's home
@@ -52,8 +52,8 @@ func OpenDiskMeter(dir string) *DiskMeter {
 	return meter
 }
 
-// Measure adds up the home's files. Growth counts only if the node is ready, because one that catches up writes months
-// in minutes. An error means that the samples were not saved.
+// Measure adds up the data directory's files. Growth counts only if the node is ready, because one that catches up
+// writes months in minutes. An error means that the samples were not saved.
 func (m *DiskMeter) Measure(now time.Time, ready bool) (err error) {
 	used := folderBytes(m.dir)
 
@@ -99,7 +99,7 @@ func (m *DiskMeter) save() error {
 	return durable.Replace(filepath.Join(m.dir, datadir.FileDisk), text)
 }
 
-// Used returns the bytes of the home at the last measurement.
+// Used returns the bytes of the data directory at the last measurement.
 func (m *DiskMeter) Used() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -130,7 +130,7 @@ func (m *DiskMeter) Forecast(disk *wire.DiskStatus, now time.Time, growingDays i
 	}
 }
 
-// folderBytes returns the space that the files in a folder take. It skips those that vanish meanwhile.
+// folderBytes returns the space that the files in a directory take. It skips those that vanish meanwhile.
 func folderBytes(dir string) (sum int64) {
 	_ = fs.WalkDir(os.DirFS(dir), ".", func(_ string, file fs.DirEntry, err error) error {
 		if err == nil && file.Type().IsRegular() {

@@ -13,7 +13,8 @@ import (
 type Keep int
 
 const (
-	// Default is [All] on a voter, because an audit record must not vanish unasked. On a member it is history_days.
+	// Default is [All] on a voter, because an audit record must not vanish unasked. On a read replica it is
+	// history_days.
 	Default Keep = 0
 	// All deletes nothing.
 	All Keep = -1
@@ -22,7 +23,7 @@ const (
 	keepMax Keep = 36_500
 )
 
-// NoArchive is given in place of the archive's folder. It lets a voter delete entries that no backup has.
+// NoArchive is given in place of the archive's directory. It lets a voter delete entries that no backup has.
 const NoArchive = "none"
 
 // ErrNeedsArchive means that a voter was told to delete entries, but not where they are saved.

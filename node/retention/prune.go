@@ -197,7 +197,7 @@ func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 		progress.wait(waitsFor, max(progress.LateDays, days.between(first, target)), why)
 	}
 
-	// A wrong folder must show today, not after months when the first entries are due.
+	// A wrong directory must show today, not after months when the first entries are due.
 	if progress.WaitsFor == "" && own.FindArchive != nil {
 		if err := own.FindArchive(ctx); err != nil {
 			progress.wait(wire.WaitsForArchive, 0, err)

@@ -32,8 +32,8 @@ type Amendment struct {
 	OperatorsNeeded               int
 	RecoveryKey                   string
 	Market                        *MarketChange
-	// NewKeys is a folder for new keys of the region. Files that exist there are used, such as a public key for which
-	// an SSH agent signs.
+	// NewKeys is a directory for new keys of the region. Files that exist there are used, such as a public key for
+	// which an SSH agent signs.
 	NewKeys string
 }
 

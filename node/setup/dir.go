@@ -12,20 +12,20 @@ import (
 	"github.com/bizra/bizra/node/datadir"
 )
 
-// filesIn lists a folder without lost+found, which an empty file system has.
+// filesIn lists a directory without lost+found, which an empty file system has.
 func filesIn(dir string) ([]fs.DirEntry, error) {
 	files, err := os.ReadDir(dir)
 	return slices.DeleteFunc(files, func(f fs.DirEntry) bool { return f.Name() == "lost+found" }), err
 }
 
-// IsEmptyDir reports whether a folder is missing or empty.
+// IsEmptyDir reports whether a directory is missing or empty.
 func IsEmptyDir(dir string) bool {
 	files, err := filesIn(dir)
 	empty := err == nil && len(files) == 0
 	return errors.Is(err, fs.ErrNotExist) || empty
 }
 
-// DirName returns the name of a folder, also of ".".
+// DirName returns the name of a directory, also of ".".
 func DirName(dir string) string {
 	if absolute, err := filepath.Abs(dir); err == nil {
 		dir = absolute
@@ -33,7 +33,7 @@ func DirName(dir string) string {
 	return filepath.Base(dir)
 }
 
-// fillNewDir creates a folder, or takes an empty one, and calls fill. If that fails, it removes what was created.
+// fillNewDir creates a directory, or takes an empty one, and calls fill. If that fails, it removes what was created.
 func fillNewDir(dir string, fill func() error) error {
 	parent := filepath.Dir(filepath.Clean(dir))
 	if err := durable.MkdirAll(parent, 0o755); err != nil { // the umask decides; the folder itself is private
@@ -64,7 +64,7 @@ func fillEmptyDir(dir string, fill func() error) error {
 
 	_ = os.Chmod(dir, dirMode) // fails for a volume that belongs to root; the keys are private anyway
 
-	// Of two commands, only one may fill the folder. The other would delete its keys below.
+	// Of two commands, only one may fill the directory. The other would delete its keys below.
 	claim := filepath.Join(dir, ".filling")
 	if err := durable.Create(claim, nil, fileMode); err != nil {
 		return err

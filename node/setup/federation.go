@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/storage/userfile"
 )
 
-// Folders of the keys that [Federation.Write] keeps apart from the homes.
+// Folders of the keys that [Federation.Write] keeps apart from the data directories.
 const (
 	DirOperators = "operators"
 	DirRecovery  = "recovery"
@@ -82,7 +82,7 @@ func (s Topology) addTo(doc *federation.Document, names []string) (*Federation, 
 }
 
 // newRegion returns a region for the federation document. It makes all of the region's keys, and adds its key files and
-// its voters' homes to f.
+// its voters' data directories to f.
 func (f *Federation) newRegion(shape Topology, name string) federation.Region {
 	addKey := func(dir, name string) federation.Key {
 		key := newKey()
@@ -149,7 +149,7 @@ func newKey() *pci.PrivateKey {
 	return key
 }
 
-// Nodes returns the names of the new voters. They are also the names of their homes.
+// Nodes returns the names of the new voters. They are also the names of their data directories.
 func (f *Federation) Nodes() (names []string) {
 	for _, h := range f.homes {
 		names = append(names, h.Name)
@@ -157,7 +157,7 @@ func (f *Federation) Nodes() (names []string) {
 	return names
 }
 
-// Write fills a new or empty folder with the document, the keys, and a home for each new voter.
+// Write fills a new or empty directory with the document, the keys, and a data directory for each new voter.
 func (f *Federation) Write(dir string) error {
 	return fillNewDir(dir, func() error {
 		for _, h := range f.homes {
@@ -170,11 +170,11 @@ func (f *Federation) Write(dir string) error {
 	})
 }
 
-// WriteFirstDataDir writes only the home of the first voter. It is for a federation of one node whose operator has a
-// key already.
+// WriteFirstDataDir writes only the data directory of the first voter. It is for a federation of one node whose
+// operator has a key already.
 func (f *Federation) WriteFirstDataDir(dir string) error { return f.homes[0].write(dir, f.Document) }
 
-// newHome is the home of a node before it is written.
+// newHome is the data directory of a node before it is written.
 type newHome struct {
 	datadir.Identity
 	keys map[string]*pci.PrivateKey // by file name
@@ -194,7 +194,7 @@ func (h *newHome) write(dir string, doc *federation.Document) error {
 	return nil
 }
 
-// saveKeys writes keys to new files below a folder, and creates the folders that are missing.
+// saveKeys writes keys to new files below a directory, and creates the directories that are missing.
 func saveKeys(dir string, keys map[string]*pci.PrivateKey) error {
 	for name, key := range keys {
 		path := filepath.Join(dir, name)

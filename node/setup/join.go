@@ -31,7 +31,7 @@ const (
 
 // JoinConfig configures [Join].
 type JoinConfig struct {
-	// Invitation is an invitation for a member or a voter. Without one, the node asks for open membership.
+	// Invitation is an invitation for a read replica or a voter. Without one, the node asks for open membership.
 	Invitation *connect.Invitation
 	Addresses  []string  // with /p2p/ID; those of the line, if there is one
 	Pin        *[32]byte // digest that the document must have without a line; may be nil
@@ -45,9 +45,9 @@ type JoinConfig struct {
 	Log     *slog.Logger
 }
 
-// InDefaultDataDir calls use with a home below root that the same options find again. With a line, that is the home of
-// this machine's server. Otherwise the first address has several, and InDefaultDataDir takes the next one as long as
-// use returns [datadir.ErrInUse].
+// InDefaultDataDir calls use with a data directory below root that the same options find again. With a line, that is
+// the data directory of this machine's server. Otherwise the first address has several, and InDefaultDataDir takes the
+// next one as long as use returns [datadir.ErrInUse].
 func InDefaultDataDir(root string, cfg JoinConfig, use func(dir string) error) error {
 	if cfg.Invitation != nil {
 		return use(datadir.Default(root))
@@ -69,7 +69,7 @@ func InDefaultDataDir(root string, cfg JoinConfig, use func(dir string) error) e
 		homesMax, root)
 }
 
-// RunningDataDir returns a home of [InDefaultDataDir] with which a node runs, or "".
+// RunningDataDir returns a data directory of [InDefaultDataDir] with which a node runs, or "".
 func RunningDataDir(root string) string {
 	homes, _ := os.ReadDir(root) // there is none until a node has joined
 	for _, h := range homes {
@@ -83,7 +83,7 @@ func RunningDataDir(root string) string {
 
 func tail(id string) string { return id[len(id)-idTail:] }
 
-// Join makes dir the home of a member, unless it is one already. It has the errors of [connect.Redeem].
+// Join makes dir the data directory of a read replica, unless it is one already. It has the errors of [connect.Redeem].
 func Join(ctx context.Context, dir string, cfg JoinConfig) (err error) {
 	locked, fresh, err := datadir.LockNew(dir)
 	if err != nil {
@@ -115,7 +115,7 @@ func (a *applicant) hasHome() bool { return a.home.Identity.Role != "" }
 // invitation returns the public key of the line.
 func (a *applicant) invitation() string { return federation.Key(a.Invitation.Key().Public()).String() }
 
-// isSettled reports whether the home can start without a question to the region.
+// isSettled reports whether the data directory can start without a question to the region.
 func (a *applicant) isSettled() bool {
 	switch {
 	case !a.hasHome():
@@ -158,9 +158,9 @@ func (a *applicant) run(ctx context.Context) (err error) {
 	}
 }
 
-// checkFederation refuses a home that could never follow the peer, such as one from before `bizra dev` began afresh. A
-// member must be able to start while the peer is down, behind or ahead, so of its documents only another one of the
-// same version counts.
+// checkFederation refuses a data directory that could never follow the peer, such as one from before `bizra dev` began
+// afresh. A read replica must be able to start while the peer is down, behind or ahead, so of its documents only
+// another one of the same version counts.
 func (a *applicant) checkFederation(ctx context.Context) error {
 	own := a.home.Document
 	if own == nil {
@@ -200,8 +200,8 @@ func (a *applicant) useLine(ctx context.Context) error {
 	who.Invitation = a.invitation()
 	a.Log.Info("joined "+a.Invitation.Federation+"/"+a.Invitation.Region, "name", who.Name, "data_dir", a.home.Dir)
 
-	// A restored home keeps its document, and gets the later ones from the ledger. A new one trusts no document
-	// that a voter alone could have made.
+	// A restored data directory keeps its document, and gets the later ones from the ledger. A new one trusts no
+	// document that a voter alone could have made.
 	return a.home.SaveReadReplica(who, cmp.Or(a.home.Document, admission.Finder.SignedDocument()))
 }
 

@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 )
 
-// NewReadReplica creates a key and a home in the region of an operator or a recovery key, for a backup to be restored
-// in. The node has no rights until it uses an invitation, or the region is recovered from it.
+// NewReadReplica creates a key and a data directory in the region of an operator or a recovery key, for a backup to be
+// restored in. The node has no rights until it uses an invitation, or the region is recovered from it.
 func NewReadReplica(d *federation.Document, operator federation.Key, dir string) error {
 	for _, r := range d.Regions {
 		if r.IsOperator(operator) || r.RecoveryKey == operator {

@@ -70,7 +70,7 @@ type record struct {
 	Requested  bool           `json:"requested,omitempty"` // the federation has recorded the request
 }
 
-// claim is the result of the first login. It never changes, and every file of the home follows from it.
+// claim is the result of the first login. It never changes, and every file of the data directory follows from it.
 type claim struct {
 	Consents     map[grant.Purpose]grant.Consent `json:"consents"`
 	Constitution []byte                          `json:"constitution"`
@@ -95,9 +95,9 @@ type server struct {
 	refusal error // of the federation, for the login
 }
 
-// AwaitBootstrap makes a data directory the home of a new region's first voter. It returns when an operator has logged
-// in and, if there is an invitation, the federation has adopted the region. If the directory is a home of that region
-// already, it returns at once.
+// AwaitBootstrap sets up the data directory of a new region's first voter. It returns when an operator
+// has logged in and, if there is an invitation, the federation has adopted the region. If the directory is a data
+// directory of that region already, it returns at once.
 //
 // listen has the addresses at which the login expects the node, with the ports that the system chose. The error matches
 // [connect.ErrRefused] if the federation refuses the region.
@@ -124,7 +124,7 @@ func AwaitBootstrap(ctx context.Context, cfg BootstrapConfig) (listen []string, 
 		}
 	}
 
-	// The record could make this home a second time, so it must be gone before the node votes.
+	// The record could make this data directory a second time, so it must be gone before the node votes.
 	return listen, srv.forget()
 }
 
@@ -148,7 +148,7 @@ func (c *BootstrapConfig) completeName() error {
 	return nil
 }
 
-// checkName refuses the home of another region.
+// checkName refuses the data directory of another region.
 func (s *server) checkName() error {
 	if s.home.Identity.Role == "" {
 		return nil
@@ -213,7 +213,7 @@ func (s *server) forget() error {
 		durable.SyncDirs(s.Dir))
 }
 
-// found listens until the home is complete, and returns where.
+// found listens until the data directory is complete, and returns where.
 func (s *server) found(ctx context.Context) (listen []string, err error) {
 	if err := s.load(); err != nil {
 		return nil, err

@@ -258,7 +258,7 @@ func (s *AdmissionServer) checkLease(v *fsm.View, caller federation.Key, proof *
 	}
 }
 
-// grantOpenly returns the operator's proof that makes a node a member, or nil if it is one.
+// grantOpenly returns the operator's proof that makes a node a read replica, or nil if it is one.
 func (s *AdmissionServer) grantOpenly(node federation.Key, loopback bool) (proof *pci.Envelope, err error) {
 	if s.cfg.Open == nil || !loopback {
 		return nil, refusef("this node admits new members only with an invitation: %s. "+

@@ -62,7 +62,7 @@ func (rp *Reporter) expiries() (list []wire.Expiry) {
 
 // logExpiries warns once a day of what expires soon. Only the caller of [Reporter.LogReadiness] may call it.
 func (rp *Reporter) logExpiries(now time.Time) {
-	// A member reads the end of its access in the ledger, so it must have one first.
+	// A read replica reads the end of its access in the ledger, so it must have one first.
 	if now.Before(rp.expiryCheck) || rp.ledgerSize() == 0 {
 		return
 	}

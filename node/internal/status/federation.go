@@ -234,7 +234,7 @@ const (
 func markSilent(s *wire.Status, now time.Time) {
 	limit := silentAfter
 
-	// Without a connection to another region, a member learns of it only from its digests.
+	// Without a connection to another region, a read replica learns of it only from its digests.
 	if s.Role == wire.RoleReadReplica {
 		limit = digestsMissedMax * gossip.DigestInterval(len(s.Regions)+1)
 	}

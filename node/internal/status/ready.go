@@ -32,7 +32,7 @@ const (
 
 const noLedgerYet = "the ledger has no entries yet"
 
-// memberAgeMax is how old a ready member's knowledge of its region may be. An idle region confirms it every 5 s.
+// memberAgeMax is how old a ready read replica's knowledge of its region may be. An idle region confirms it every 5 s.
 const memberAgeMax = 30 * time.Second
 
 // NotReady returns why the node cannot serve, as a code and for people. Both are "" if it can.

@@ -269,7 +269,8 @@ func (rp *Reporter) readIfOpen(fn func(*fsm.View) error) error {
 	return err
 }
 
-// inForce returns the federation document in force in this node's state or, before the first entry, the home's.
+// inForce returns the federation document in force in this node's state or, before the first entry, the data
+// directory's.
 func (rp *Reporter) inForce() *federation.Document {
 	d, err := fsm.Query(rp.State, (*fsm.View).Document)
 	if err != nil {
@@ -378,8 +379,8 @@ type vital struct {
 	ahead              time.Duration // how far its clock is ahead
 }
 
-// AddVoterStatus adds the status of the other voters to this node's. A member need not reach them all, so it calls none
-// silent.
+// AddVoterStatus adds the status of the other voters to this node's. A read replica need not reach them all, so it
+// calls none silent.
 func (rp *Reporter) AddVoterStatus(ctx context.Context, s *wire.Status) {
 	vitals := rp.askVoters(ctx)
 	votes := s.Role == wire.RoleVoter

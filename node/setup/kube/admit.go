@@ -63,7 +63,7 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 	}
 	a := &admitter{Setup: s, region: own.Region, operator: operator, keyFile: keyFile}
 
-	// The members come after the voters, so that their line names three of these.
+	// The read replicas come after the voters, so that their line names three of these.
 	for _, step := range []func(context.Context) error{a.addVoters, a.inviteMembers, a.addTokens, a.addTestAgent} {
 		if err := step(ctx); err != nil {
 			return err
@@ -140,7 +140,7 @@ func (a *admitter) addVoters(ctx context.Context) error {
 	return a.Secrets.Change(ctx, secretInvitations, used)
 }
 
-// inviteMembers runs even if the release has no members, because the operator's key is offline when it gets some.
+// inviteMembers runs even if the release has no read replicas, because the operator's key is offline when it gets some.
 func (a *admitter) inviteMembers(ctx context.Context) error {
 	_, err := a.invite(ctx, grant.Invite{
 		Name:        "helm-members",

@@ -35,15 +35,15 @@ type Pod struct {
 	Log     *slog.Logger
 }
 
-// Prepare returns when the data directory is a home. If it is one already, Prepare needs neither Kubernetes nor the
-// region. Otherwise it waits for permission to found or for an invitation, until the context ends.
+// Prepare returns when the data directory is set up. If it is already, Prepare needs neither Kubernetes
+// nor the region. Otherwise it waits for permission to found or for an invitation, until the context ends.
 func (p *Pod) Prepare(ctx context.Context) error {
 	own, err := datadir.Open(p.Dir)
 	switch {
 	case errors.Is(err, datadir.ErrNotDataDir):
 		return retry(ctx, p.Log, p.makeHome)
 	case err == nil && own.Identity.Role == datadir.RoleVoter:
-		// With a home, this only deletes what an interrupted founding has left.
+		// With a data directory, this only deletes what an interrupted founding has left.
 		return p.found(ctx)
 	default:
 		return err

@@ -1,9 +1,9 @@
 // Package kube founds a region inside Kubernetes, for the Helm chart.
 //
 // It does what people do with `bizra node --init`, `bizra login` and `bizra invite`, and passes the lines through
-// Secrets. [Pod] makes a voter's home, and [Setup] is the first operator. Both can be interrupted at any point. The
-// keys of nodes and of the region never enter a Secret, and a release founds only once, so lost volumes never begin a
-// second history. The package is no controller: after the founding, only operators change the region.
+// Secrets. [Pod] makes a voter's data directory, and [Setup] is the first operator. Both can be interrupted at any
+// point. The keys of nodes and of the region never enter a Secret, and a release founds only once, so lost volumes
+// never begin a second history. The package is no controller: after the founding, only operators change the region.
 package kube
 
 import (

@@ -15,7 +15,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect/login"
 )
 
-// contextName names the setup's login, and so its folder.
+// contextName names the setup's login, and so its directory.
 const contextName = "setup"
 
 // Setup is the first operator of a release's region.
