@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -66,19 +67,25 @@ func TestAnImportedReplicaContinues(t *testing.T) {
 // decide how a replica gets it that starts from a snapshot.
 func TestEveryKindOfRecordHasARule(t *testing.T) {
 	const (
-		inTheFile  = "keyState keyRecord keyDocument"
+		inTheFile  = "State keyRecord keyText"
 		derived    = "keySession keyActivity keyRow keyStep keyNamed keyEpoch"
-		ofItsSeal  = "keySeal keyFirstSeal keyAttest keyCertificate keyMeta keyImport"
+		ofItsSeal  = "keySeal keyFirstSeal keyCertified keyCertificate keyMeta keyImport"
 		emptyAtIt  = "keyPending keyVerified"
 		onlyVoters = "keyWithheld keyLock keyTaken keyEvidence keyConfirmed"
 	)
 	want := strings.Fields(strings.Join([]string{inTheFile, derived, ofItsSeal, emptyAtIt, onlyVoters}, " "))
 
-	source, err := os.ReadFile("../state.go")
+	ofModules, err := filepath.Glob("../*/keys.go")
 	check.NoError(t, err)
+
 	var got []string
-	for _, match := range regexp.MustCompile(`(key\w+) += '.'`).FindAllSubmatch(source, -1) {
-		got = append(got, string(match[1]))
+	table := regexp.MustCompile(`\b(State|key\w+) += '.'`)
+	for _, name := range append(ofModules, "../keys.go", "../internal/kv/key.go") {
+		source, err := os.ReadFile(name)
+		check.NoError(t, err)
+		for _, match := range table.FindAllSubmatch(source, -1) {
+			got = append(got, string(match[1]))
+		}
 	}
 
 	slices.Sort(got)
