@@ -29,8 +29,8 @@ func (m *Machine) storeMemory(eval *evaluation) error {
 	return m.checkMemoryRules(eval)
 }
 
-// checkMemoryRules applies the rules to a memory. Only a signed approval of exactly this memory answers a rule that asks.
-// An approval that the memory names must be valid even if no rule asks, see [Machine.checkFate].
+// checkMemoryRules applies the rules to a memory. Only a signed approval of exactly this memory satisfies a rule that
+// asks. An approval that the memory names must be valid even if no rule asks, see [Machine.checkFate].
 func (m *Machine) checkMemoryRules(eval *evaluation) error {
 	signed := &eval.act.call
 	limits := limitCounter{machine: m, eval: eval}

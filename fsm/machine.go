@@ -326,7 +326,7 @@ type Result struct {
 	Receipts      []Receipt           // one for each proof, in order
 	Seal          *entry.Seal         // made by this command; nil if the ledger has not grown since the last one
 	Withheld      *entry.Seal         // made instead of Seal, see [View.WithheldAt]
-	Sealed        int64               // of a seal command: entries under the newest seal; below Size if this one was withheld
+	Sealed        int64               // of a seal command: entries under the latest seal; below Size if withheld
 	VotersChanged bool                // an operator changed the voters
 	Transfer      *[32]byte           // node key of the voter to which an operator transfers leadership
 	Attested      *attestation.Result // result of a command of attestation

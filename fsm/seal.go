@@ -202,39 +202,39 @@ func (m *Machine) undo() error {
 }
 
 // reexecute executes an entry again. That must append exactly one entry, with the same bytes as data.
-func (m *Machine) reexecute(e *entry.Entry, data []byte) (err error) {
+func (m *Machine) reexecute(recorded *entry.Entry, data []byte) (err error) {
 	index := m.log.Size()
-	if e.Index != index || e.Region != m.cfg.Region {
+	if recorded.Index != index || recorded.Region != m.cfg.Region {
 		return fmt.Errorf("%w: got entry %d of region %q instead of entry %d of region %q",
-			ErrDiverged, e.Index, e.Region, index, m.cfg.Region)
+			ErrDiverged, recorded.Index, recorded.Region, index, m.cfg.Region)
 	}
-	if e.TimeMillis < m.head.TimeMillis {
+	if recorded.TimeMillis < m.head.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time goes back from %d to %d",
-			ErrDiverged, index, m.head.TimeMillis, e.TimeMillis)
+			ErrDiverged, index, m.head.TimeMillis, recorded.TimeMillis)
 	}
 
-	m.clock = e.ClockMillis()
-	if t := m.head.at(m.clock).Log; t != e.TimeMillis {
+	m.clock = recorded.ClockMillis()
+	if t := m.head.at(m.clock).Log; t != recorded.TimeMillis {
 		return fmt.Errorf("%w: entry %d: log time is %d, but the leader's clock, %d, gives %d",
-			ErrDiverged, index, e.TimeMillis, m.clock, t)
+			ErrDiverged, index, recorded.TimeMillis, m.clock, t)
 	}
 
 	m.replaying = true
 	defer func() { m.replaying = false }()
 
 	switch {
-	case e.Kind == entry.KindGenesis:
-		err = m.reexecuteGenesis(e)
-	case e.Kind == entry.KindVersion:
-		err = m.reexecuteVersion(e)
-	case e.Kind == entry.KindEpoch:
-		err = m.reexecuteEpoch(e)
-	case e.Kind == entry.KindDocument:
-		err = m.reexecuteStep(e)
-	case e.NamesDocument():
-		err = m.reexecuteNaming(e)
+	case recorded.Kind == entry.KindGenesis:
+		err = m.reexecuteGenesis(recorded)
+	case recorded.Kind == entry.KindVersion:
+		err = m.reexecuteVersion(recorded)
+	case recorded.Kind == entry.KindEpoch:
+		err = m.reexecuteEpoch(recorded)
+	case recorded.Kind == entry.KindDocument:
+		err = m.reexecuteStep(recorded)
+	case recorded.NamesDocument():
+		err = m.reexecuteNaming(recorded)
 	default:
-		_, err = m.proof(e.Envelope, e.Analysis, &Result{})
+		_, err = m.proof(recorded.Envelope, recorded.Analysis, &Result{})
 	}
 
 	if err != nil {

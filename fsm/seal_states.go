@@ -188,18 +188,18 @@ func (m *Machine) ProveCertified(sessionID string) (*entry.SessionProof, error) 
 }
 
 // prove proves the state of a session at the newest matching seal. It calls match with the mutex of sealed held.
-func (m *Machine) prove(sessionID string, match func(*entry.Seal) bool) (p *entry.SessionProof, err error) {
+func (m *Machine) prove(sessionID string, match func(*entry.Seal) bool) (proof *entry.SessionProof, err error) {
 	at, done, err := m.sealed.borrow(match)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, done()) }()
 
-	p = &entry.SessionProof{Seal: *at.seal}
-	if _, p.Index, err = at.view.session(sessionID); err != nil {
+	proof = &entry.SessionProof{Seal: *at.seal}
+	if _, proof.Index, err = at.view.session(sessionID); err != nil {
 		return nil, err
 	}
-	if p.Record, err = at.view.snap.Get(kv.Numbered(keyRecord, p.Index)); err != nil {
+	if proof.Record, err = at.view.snap.Get(kv.Numbered(keyRecord, proof.Index)); err != nil {
 		return nil, fmt.Errorf("read the record of session %q: %w", sessionID, err)
 	}
 
@@ -207,18 +207,18 @@ func (m *Machine) prove(sessionID string, match func(*entry.Seal) bool) (p *entr
 	if err != nil {
 		return nil, err
 	}
-	if !a.active(p.Index) {
+	if !a.active(proof.Index) {
 		return nil, fmt.Errorf("%w: the activity map says that session %q has changed since entry %d",
-			ErrDiverged, sessionID, p.Index)
+			ErrDiverged, sessionID, proof.Index)
 	}
 
-	p.Chunk = a.chunks[a.chunkOf(p.Index)].bits
-	p.Path = a.path(p.Index)
-	p.Root = a.root()
-	if p.Rest, err = prefixtree.Root(at.view.snap); err != nil {
+	proof.Chunk = a.chunks[a.chunkOf(proof.Index)].bits
+	proof.Path = a.path(proof.Index)
+	proof.Root = a.root()
+	if proof.Rest, err = prefixtree.Root(at.view.snap); err != nil {
 		return nil, fmt.Errorf("prove session %q: %w", sessionID, err)
 	}
-	return p, nil
+	return proof, nil
 }
 
 // Close closes all views that the machine keeps, after waiting for their readers. It does not close the store. The

@@ -126,33 +126,33 @@ func (m *Machine) writeChange(c *change, index int64, r *row) {
 }
 
 // nodeOf computes the session node that an entry made.
-func nodeOf(e *entry.Entry) (*session.Node, error) {
-	if e.Envelope == nil || e.Outcome.Head == "" {
-		return nil, fmt.Errorf("%w: entry %d did not change a session", ErrDiverged, e.Index)
+func nodeOf(recorded *entry.Entry) (*session.Node, error) {
+	if recorded.Envelope == nil || recorded.Outcome.Head == "" {
+		return nil, fmt.Errorf("%w: entry %d did not change a session", ErrDiverged, recorded.Index)
 	}
 
 	var a parsedAction
-	if err := a.read(e.Envelope, e.Region, true); err != nil {
-		return nil, fmt.Errorf("entry %d: %w", e.Index, err)
+	if err := a.read(recorded.Envelope, recorded.Region, true); err != nil {
+		return nil, fmt.Errorf("entry %d: %w", recorded.Index, err)
 	}
 
-	state, err := sessionStateOf(e)
+	state, err := sessionStateOf(recorded)
 	if err != nil {
 		return nil, err
 	}
 
-	a.step.Index = e.Index
-	a.step.TimeMillis = e.TimeMillis
+	a.step.Index = recorded.Index
+	a.step.TimeMillis = recorded.TimeMillis
 	n := a.step.Node(state)
-	n.Data = session.Hash(pci.DigestOf(e.Envelope.Payload.Data))
-	n.NTU = e.Outcome.NTU
-	n.Fate = e.Outcome.Fate
+	n.Data = session.Hash(pci.DigestOf(recorded.Envelope.Payload.Data))
+	n.NTU = recorded.Outcome.NTU
+	n.Fate = recorded.Outcome.Fate
 
 	from := session.Init
-	if e.OpensSession() {
+	if recorded.OpensSession() {
 		n.Parents = nil // state_hash names the federation document
 	} else {
-		from, _ = session.ParseState(e.Outcome.From) // the machine wrote it
+		from, _ = session.ParseState(recorded.Outcome.From) // the machine wrote it
 	}
 	if n.Type == session.Standard {
 		n.Via, _ = from.PathTo(state, n.Previous) // the step was accepted, so it has a path
