@@ -1,5 +1,5 @@
 // Package servicedir has what commands need to know about the data directories of nodes inside a user's directory. It
-// is apart from package userdir, which links nothing of the server, and from package service, which links all of it.
+// is apart from package homedir, which links nothing of the server, and from package service, which links all of it.
 package servicedir
 
 import (
