@@ -18,8 +18,8 @@ import (
 // in the source of package programs.
 func knownPrograms(t *testing.T) []string {
 	t.Helper()
-	sources, _ := filepath.Glob("programs/*.go") // the patterns are valid
-	tables, _ := filepath.Glob("programs/table/*.txt")
+	sources, _ := filepath.Glob("internal/programs/*.go") // the patterns are valid
+	tables, _ := filepath.Glob("internal/programs/table/*.txt")
 	word := regexp.MustCompile(`\w[\w.-]*`)
 
 	var names []string
