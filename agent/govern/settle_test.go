@@ -122,9 +122,10 @@ const ofOtherActions = `SUCCESS REJECT_QUORUM_FAILED REJECT_ADL_GINI_EXCEEDED RE
 func declaredReasons(t *testing.T) (reasons []string) {
 	t.Helper()
 	machine, _ := filepath.Glob("../../fsm/*.go")
+	modules, _ := filepath.Glob("../../fsm/*/*.go")
 	sessions, _ := filepath.Glob("../../governance/session/*.go")
 
-	for _, path := range slices.Concat(machine, sessions) {
+	for _, path := range slices.Concat(machine, modules, sessions) {
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, 0)
 		succeed(t, err)
 
@@ -140,7 +141,8 @@ func declaredReasons(t *testing.T) (reasons []string) {
 		}
 	}
 
-	if !slices.Contains(reasons, "quota") || !slices.Contains(reasons, "session-exists") {
+	if !slices.Contains(reasons, "quota") || !slices.Contains(reasons, "session-exists") ||
+		!slices.Contains(reasons, "agent-unknown") {
 		t.Fatalf("the source of the state machine has the reasons %v, want all", reasons)
 	}
 	return reasons
