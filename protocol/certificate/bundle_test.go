@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
@@ -23,7 +22,8 @@ import (
 type kept struct {
 	*testregion.Region
 	seal   *entry.Seal
-	last   fsm.Receipt // receipt of the entry in the bundle
+	index  int64  // of the entry in the bundle
+	head   string // of the session after that entry
 	bundle *certificate.Bundle
 }
 
@@ -33,7 +33,7 @@ func newKept(t testing.TB) *kept {
 	_, last := r.Session("alice", "s1")
 	r.Session("bob", "s2")
 	seal := r.Seal()
-	return &kept{r, seal, last, r.Bundle(seal, last.Index, "s1")}
+	return &kept{r, seal, last.Index, last.Head, r.Bundle(seal, last.Index, "s1")}
 }
 
 func (k *kept) text(t testing.TB, change func(*certificate.Bundle)) []byte {
@@ -61,14 +61,14 @@ func TestBundle(t *testing.T) {
 	if !v.Valid() || names(v) != "form holds, document holds, certificate holds, inclusion holds, entry holds, signature holds, state holds" {
 		t.Fatalf("VerifyBundle has the steps %s and error %v, want all seven to hold", names(v), v.Err())
 	}
-	if v.Checkpoint.Size != k.seal.Size || len(v.Cosigners) != 2 || v.Entry.Index != k.last.Index || v.Session.Tips[0].Hash.String() != k.last.Head {
+	if v.Checkpoint.Size != k.seal.Size || len(v.Cosigners) != 2 || v.Entry.Index != k.index || v.Session.Tips[0].Hash.String() != k.head {
 		t.Errorf("verdict %+v", v)
 	}
 
 	for i, want := range []string{
 		"strictly parsed", "the same: version 1", "signed by a, cosigned by b, c: 7 entries", "is entry 3 of 7",
 		"session.transition by alice: accepted, session s1 is active",
-		"is signed by key", "session s1, opened by alice, had the tips " + k.last.Head + " (active)",
+		"is signed by key", "session s1, opened by alice, had the tips " + k.head + " (active)",
 	} {
 		if !strings.Contains(v.Steps[i].Result, want) {
 			t.Errorf("step %s says %q, want %q", v.Steps[i].Name, v.Steps[i].Result, want)
@@ -210,7 +210,7 @@ func TestBundleRefused(t *testing.T) {
 			b.State = must[*entry.SessionProof](t)(other.Machine.ProveSealed("s1"))
 		}), "state"},
 		"the session's entry before": {k.text(t, func(b *certificate.Bundle) {
-			b.Entry = must[certificate.Included](t)(k.View().Include(k.last.Index-1, k.seal.Size))
+			b.Entry = must[certificate.Included](t)(k.View().Include(k.index-1, k.seal.Size))
 		}), "state"},
 	} {
 		v := certificate.VerifyBundle(tt.text, k.Document())

@@ -72,8 +72,8 @@ func TestABundleIsAttestedOnlyIfValidAndCosignedAtEachLevel(t *testing.T) {
 
 func TestHeadsAndAttachmentsMustBelongToTheProof(t *testing.T) {
 	k := newKept(t)
-	otherHead := bytes.Replace(k.bundle.Entry.Data, []byte(k.last.Head), bytes.Repeat([]byte("1"), 64), 1)
-	tree := fsmtest.Sparse{k.last.Index: otherHead}
+	otherHead := bytes.Replace(k.bundle.Entry.Data, []byte(k.head), bytes.Repeat([]byte("1"), 64), 1)
+	tree := fsmtest.Sparse{k.index: otherHead}
 	point := k.seal.Checkpoint()
 	point.Root = tree.Root(point.Size)
 
@@ -84,7 +84,7 @@ func TestHeadsAndAttachmentsMustBelongToTheProof(t *testing.T) {
 		"has no proof that they could belong to": genesis,
 		"is not the digest of its proof": {
 			Certificate: testregion.Certify(t, k.Fed, point),
-			Entry:       certificate.Included{Index: k.last.Index, Data: otherHead, Path: tree.Inclusion(k.last.Index, point.Size)},
+			Entry:       certificate.Included{Index: k.index, Data: otherHead, Path: tree.Inclusion(k.index, point.Size)},
 		},
 	} {
 		err := certificate.VerifyBundle(must[[]byte](t)(bundle.Marshal()), k.Document()).Err()

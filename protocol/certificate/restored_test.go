@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/entry"
@@ -109,11 +108,8 @@ func TestFollowLedgerFailsIfADocumentIsLost(t *testing.T) {
 	r := testregion.New(t, fsmtest.New(2, 1), "a")
 	client := certificate.NewClient(r.Document())
 	r.AdoptNewKeys("b")
+	r.LoseDocument(r.Document().Digest())
 
-	digest := r.Document().Digest()
-	if err := r.Store.Commit([]store.Write{{Key: append([]byte("B"), digest[:]...), Delete: true}}); err != nil {
-		t.Fatal(err)
-	}
 	if err := client.FollowLedger(r.View().Documents()); err == nil {
 		t.Error("follow a ledger that has lost its latest document: got no error, want one")
 	}

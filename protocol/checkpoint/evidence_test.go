@@ -9,12 +9,17 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm/fsmtest"
-	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/protocol/checkpoint"
 )
 
+// tree is the Merkle tree of a ledger.
+type tree interface {
+	Root(size int64) (tlog.Hash, error)
+	ConsistencyProof(oldSize, size int64) (tlog.TreeProof, error)
+}
+
 // signedAt returns the checkpoint note of a ledger at a size.
-func signedAt(t testing.TB, v ledger.View, size int64) []byte {
+func signedAt(t testing.TB, v tree, size int64) []byte {
 	t.Helper()
 	root, err := v.Root(size)
 	if err != nil {
@@ -35,7 +40,7 @@ func signed(t testing.TB, c *checkpoint.Checkpoint) []byte {
 }
 
 // rewritten returns evidence that the first ledger is not a prefix of the second one.
-func rewritten(t testing.TB, first, second ledger.View, m, n int64) *checkpoint.Evidence {
+func rewritten(t testing.TB, first, second tree, m, n int64) *checkpoint.Evidence {
 	t.Helper()
 	proof, err := second.ConsistencyProof(m, n)
 	if err != nil {

@@ -28,11 +28,11 @@ func bypasses(t *testing.T, root string, callers map[string]string) (findings []
 	return findings
 }
 
-// Package fsm cannot import the light client, so its types cannot demand one.
+// The state machine checks single steps and quorums itself, so the types cannot demand a light client.
 func TestNothingBypassesTheLightClient(t *testing.T) {
 	callers := map[string]string{
-		".CheckStep(":          "fsm protocol/certificate",
-		".CheckQuorum(":        "fsm protocol/certificate protocol/federation",
+		".CheckStep(":          "fsm/children protocol/certificate",
+		".CheckQuorum(":        "fsm/children fsm/documents protocol/certificate protocol/federation",
 		"fsm.BeginImport(":     "fsm/snapshot",
 		".RecordVerification(": "consensus/follow",
 		"certificate.Verify(":  "consensus/attest",

@@ -198,3 +198,10 @@ func must(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
+
+// LoseDocument deletes the text of a federation document from the store, as a damaged disk might.
+func (r *Region) LoseDocument(digest [32]byte) {
+	r.t.Helper()
+	key := append([]byte("B"), digest[:]...)
+	must(r.t, r.Store.Commit([]store.Write{{Key: key, Delete: true}}))
+}
