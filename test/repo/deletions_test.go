@@ -13,7 +13,7 @@ import (
 
 // deleters are the functions and methods that can delete a store, entries or texts.
 var deleters = []string{
-	"RemoveAll", "RemoveStore", "removeStore", "Prune", "PruneBefore", "PruneAttachments", "TrimIndex", "TrimTexts", "Purge",
+	"RemoveAll", "RemoveStore", "removeStore", "Prune", "PruneBefore", "PruneAttachments", "TrimIndex", "TrimAttachments", "Purge",
 }
 
 // deletions has the number of uses of deleters in each file of a node, by the reason why they are allowed.
