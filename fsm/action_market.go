@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/fsm/internal/kv"
-	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 )
@@ -20,7 +20,7 @@ func noMarket(region string) string {
 		"an operator can adopt a document that does", region)
 }
 
-func (a *parsedAction) readTrade(data *pci.Object) { a.trade = trading.Read(a.name, data) }
+func (a *parsedAction) readTrade(data *pci.Object) { a.trade = computemarket.Read(a.name, data) }
 
 func (m *Machine) applyTrade(eval *evaluation) error {
 	defer m.leave(m.enter(LayerMarket))

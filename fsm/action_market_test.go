@@ -13,9 +13,9 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -95,7 +95,7 @@ func (r *rig) trades(id, owner string, gpu int64) {
 	}))
 }
 
-func (r *rig) market() *trading.Status {
+func (r *rig) market() *computemarket.Status {
 	r.t.Helper()
 	s, err := r.view().Market()
 	if err != nil {

@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/fsm/accounting"
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/fsm/toolcall"
-	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/market"
@@ -37,7 +37,7 @@ func (r *Receipt) explain() string {
 			r.Budget.Calls, r.Budget.Limit, r.Budget.Tier, sentence(r.Reason))
 	case r.Reason == session.ReasonStepNotAllowed, r.Reason == session.ReasonNoRunningCall:
 		return explainState(r.From) + " " + sentence(r.Reason)
-	case r.Reason == trading.ReasonUnlicensed && r.Unlicensed != nil:
+	case r.Reason == computemarket.ReasonUnlicensed && r.Unlicensed != nil:
 		return explainUnlicensed(r.Unlicensed)
 	default:
 		return ""

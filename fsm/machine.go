@@ -10,6 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
@@ -17,7 +18,6 @@ import (
 	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -92,7 +92,7 @@ type loadedState struct {
 	sessions    generations[cachedSession] // by id
 	registry    *registry.Registry
 	accounts    *accounting.Accounts
-	exchange    trading.Exchange
+	exchange    computemarket.Exchange
 	documents   *documents.Chain
 	// pending has the state keys that changed since the commitment was updated. The value is true if the store has a
 	// mark for the key.

@@ -6,10 +6,10 @@ import (
 
 	"github.com/bizra/bizra/fsm/approvals"
 	"github.com/bizra/bizra/fsm/children"
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/registry"
-	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
@@ -93,7 +93,7 @@ var sentences = map[string]string{
 func sentence(reason string) string {
 	return cmp.Or(
 		sentences[reason],
-		trading.Explain(reason),
+		computemarket.Explain(reason),
 		memories.Explain(reason),
 		approvals.Explain(reason),
 		registry.Explain(reason),

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/approvals"
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
@@ -16,7 +17,6 @@ import (
 	"github.com/bizra/bizra/fsm/memories"
 	"github.com/bizra/bizra/fsm/patterns"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
@@ -163,7 +163,7 @@ func (v *View) Memories() memories.View { return memories.NewView(v.snap) }
 func (v *View) Patterns() patterns.View { return patterns.NewView(v.snapshot()) }
 
 // Trading returns the holders and licenses of the market for reading. See also [View.Market].
-func (v *View) Trading() trading.View { return trading.NewView(v.snap) }
+func (v *View) Trading() computemarket.View { return computemarket.NewView(v.snap) }
 
 // LogTimeMillis returns the log time of the last entry, or 0 before genesis.
 func (v *View) LogTimeMillis() int64 { return v.head.TimeMillis }

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/bizra/bizra/fsm/trading"
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -15,7 +15,7 @@ import (
 // marketAt caches the status of the market, because computing it takes a pass over all holders.
 type marketAt struct {
 	size   int64 // of the ledger
-	status trading.Status
+	status computemarket.Status
 }
 
 // showMarket caches the committed status of the market for views, if the market is open.
@@ -40,7 +40,7 @@ func (v *View) marketRules() (*market.Rules, error) {
 }
 
 // Market returns the status of the region's market, or [ErrNotFound] if it has none.
-func (v *View) Market() (*trading.Status, error) {
+func (v *View) Market() (*computemarket.Status, error) {
 	size, err := v.Ledger().Size()
 	if err != nil {
 		return nil, err

@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/programs"
 	"github.com/bizra/bizra/guard/internal/work"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
 )
@@ -245,9 +245,9 @@ func (g *Guard) Visit(c Call, f func(path string, runs bool)) (unplaced []effect
 
 // follow follows a call in a new shell, see [shell.Call.Cautious].
 func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
-	home := place.Unix(call.Home)
-	project := place.Unix(call.Project)
-	dir := place.Unix(call.Dir)
+	home := paths.Unix(call.Home)
+	project := paths.Unix(call.Project)
+	dir := paths.Unix(call.Dir)
 	var d *disk.Disk
 	if g.readFiles {
 		d = disk.New(project, call.View)
@@ -259,8 +259,8 @@ func (g *Guard) follow(call Call, cautious bool) *shell.Shell {
 		}
 	}
 
-	places := place.New(home, project)
-	own := cmp.Or(place.Unix(call.Own), home+"/.bizra")
+	places := paths.New(home, project)
+	own := cmp.Or(paths.Unix(call.Own), home+"/.bizra")
 	d.Avoid(own+"/calls.db", own+"/calls.db-shm")
 	places.AddOwn(own)
 	if target, ok := d.Resolve(own + "/."); ok {

@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/internal/programs"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/guard/shell"
 )
@@ -439,7 +439,7 @@ func write(sh *shell.Shell, file, text string) {
 }
 
 // writeEffect returns the effect of editing a file, by its place.
-func writeEffect(sh *shell.Shell, at place.Place, file, text string) effect.Effect {
+func writeEffect(sh *shell.Shell, at paths.Place, file, text string) effect.Effect {
 	eff := effect.Effect{Does: effect.Write, What: at.What, Where: at.Where}
 	switch {
 	case at.What == effect.Data, at.What == effect.History, at.What == effect.Personal,
@@ -450,7 +450,7 @@ func writeEffect(sh *shell.Shell, at place.Place, file, text string) effect.Effe
 		eff.Whole = !narrow(text)
 	case at.What == effect.Secret:
 		eff.Whole = true
-	case at.What == place.Startup:
+	case at.What == paths.Startup:
 		eff.What = effect.System
 	case at.Where == effect.InHome && !at.Whole, sh.Project() == "":
 		eff.Where = effect.InCache // settings of a program
@@ -549,8 +549,8 @@ func deletesIrreplaceable(s *shell.Shell, f shell.Finding) bool {
 		return f.What == effect.Personal || f.What == effect.Secret
 	}
 
-	root := place.Root(f.Subject)
-	return place.Under(s.Home(), root) || strings.Count(root, "/") == 1
+	root := paths.Root(f.Subject)
+	return paths.Under(s.Home(), root) || strings.Count(root, "/") == 1
 }
 
 // plantsDownload reports whether a finding runs code from a [strange] source, or any downloaded code in a file that
@@ -561,7 +561,7 @@ func plantsDownload(s *shell.Shell, f shell.Finding, file string) bool {
 	}
 
 	startedByOthers := path.Base(file) == "package.json" || path.Base(path.Dir(file)) == "bin"
-	suspicious := strange(f.Subject) || s.At(file).What == place.Startup || startedByOthers
+	suspicious := strange(f.Subject) || s.At(file).What == paths.Startup || startedByOthers
 	return suspicious && !isSample(strings.TrimPrefix(file, s.Project()))
 }
 

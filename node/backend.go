@@ -66,7 +66,7 @@ func (b backend) outcome(o *submit.Result) api.ProofResult {
 	return api.ProofResult{Receipt: o.Receipt.Public(attested)}
 }
 
-func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*wire.Receipt, error) {
+func (b backend) Adopt(ctx context.Context, envelope, document []byte) (*outcome.Receipt, error) {
 	o, err := b.n.Adopt(withSource(ctx), envelope, document)
 	if err != nil {
 		return nil, apiError(err)
@@ -223,7 +223,7 @@ func (b backend) Status(ctx context.Context) (*wire.Status, error) {
 	return s, nil
 }
 
-func (b backend) Patterns(_ context.Context, f wire.PatternFilter, from, limit int) ([]wire.Pattern, error) {
+func (b backend) Patterns(_ context.Context, f wire.PatternFilter, from, limit int) ([]outcome.Pattern, error) {
 	return b.n.Patterns(patterns.Filter(f), from, limit), nil
 }
 

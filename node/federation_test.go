@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -46,7 +47,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	awaitReady(t, b)
 	agent := fed.Agent("alice", time.Now().UnixMilli())
 	proof := agent.Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
-	submit := func() *wire.Receipt {
+	submit := func() *outcome.Receipt {
 		t.Helper()
 		out, err := backend{a}.Submit(t.Context(), [][]byte{proof.Canonical()})
 		if err != nil || out[0].Err != nil {
@@ -54,7 +55,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 		}
 		return out[0].Receipt
 	}
-	if got := submit().Finality; got != wire.FinalityCommitted {
+	if got := submit().Finality; got != outcome.FinalityCommitted {
 		t.Errorf("first %s", got)
 	}
 
@@ -75,7 +76,7 @@ func TestWhatANodeShowsOfItsFederation(t *testing.T) {
 	if at := s.Attestation; at.Needed != 1 || at.Time == 0 || at.Evidence || len(at.Missing) != 0 || s.Local == nil || s.Local.Local || s.Local.Since == "" {
 		t.Errorf("status: got %+v, %+v; want a certificate, one vote needed, none missing, and not local", at, s.Local)
 	}
-	if got := submit().Finality; got != wire.FinalityAttested {
+	if got := submit().Finality; got != outcome.FinalityAttested {
 		t.Errorf("given again: %s", got)
 	}
 

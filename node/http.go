@@ -27,7 +27,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/storage/otlp"
 )
@@ -180,11 +180,11 @@ func (n *Node) HTTPAddress() string {
 
 // startActivity starts the index of calls, and the exporter if there is a receiver of logs. It returns nil if the node
 // has no index.
-func (n *Node) startActivity() (*activity.Index, error) {
+func (n *Node) startActivity() (*callindex.Index, error) {
 	index := n.cfg.API.Activity
 	if n.cfg.Activity != "" {
 		var err error
-		if index, err = activity.Open(n.ctx, n.cfg.Activity); err != nil {
+		if index, err = callindex.Open(n.ctx, n.cfg.Activity); err != nil {
 			n.log.Error("the node runs without its index of calls: correct the cause and restart the node",
 				"error", err)
 			return nil, nil //nolint:nilnil // the index is not worth stopping a voter

@@ -42,7 +42,7 @@ import (
 	"github.com/bizra/bizra/p2p/discover"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/storage/memoryindex"
 )
 
@@ -91,10 +91,10 @@ type Node struct {
 	versions     voters.Versions
 	chooser      *amend.Driver
 
-	voter       voter                          // empty on a read replica
-	readReplica readreplica.Replica            // has no state on a voter
-	activity    atomic.Pointer[activity.Index] // nil without an index of calls
-	memories    *memoryindex.Follower          // nil without an HTTP listener
+	voter       voter                           // empty on a read replica
+	readReplica readreplica.Replica             // has no state on a voter
+	activity    atomic.Pointer[callindex.Index] // nil without an index of calls
+	memories    *memoryindex.Follower           // nil without an HTTP listener
 
 	mu              sync.Mutex
 	stopReadReplica func() error // under mu; nil on a voter

@@ -16,7 +16,6 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -51,7 +50,7 @@ func TestAWaitingCallIsPostedReadRejectedAndErased(t *testing.T) {
 	c, err := client.New(client.Config{URLs: []string{n.HTTPAddress()}})
 	succeed(err)
 	defer c.Close()
-	submit := func(proof *pci.Envelope, texts ...attachment.Text) *wire.Receipt {
+	submit := func(proof *pci.Envelope, texts ...attachment.Text) *outcome.Receipt {
 		receipt, err := c.Submit(t.Context(), attachment.Join(proof.Canonical(), texts))
 		succeed(err)
 		return receipt

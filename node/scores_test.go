@@ -6,8 +6,8 @@ import (
 
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/node/api"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/metricstest"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -51,7 +51,7 @@ func TestScoresAreCountedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		var r *wire.Receipt
+		var r *outcome.Receipt
 		for range 2 {
 			r, err = c.Submit(t.Context(), proof.Canonical())
 			if err != nil || r.Accepted() != accepted || r.Agent == nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // startServices starts the protocols between the nodes of a region. Raft needs them to bootstrap a region.
@@ -99,7 +99,7 @@ func (n *Node) startServices() (err error) {
 		Traces:     n.traces,
 		Permit:     n.permit(),
 		Pace:       n.pace,
-		Analyzer:   analysis.NewEngine(),
+		Analyzer:   leaderanalysis.NewEngine(),
 		Screen:     n.screen,
 	})
 	if err != nil {

@@ -33,6 +33,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/world"
@@ -276,7 +277,7 @@ func TestEveryNodeProvesAStepWithTheRootsDocument(t *testing.T) {
 			t.Error("the bundle of a session in an idle region has no state")
 		}
 		middle.proxy.Store(new(func(http.Handler) http.Handler { return nil }))
-		_, err := c.Await(t.Context(), leaf.step("a"), wire.FinalityAttested)
+		_, err := c.Await(t.Context(), leaf.step("a"), outcome.FinalityAttested)
 		leaf.must(err)
 		if r := leaf.verified(time.Second, c.SessionRootBundle, session); r.Session != nil || r.Entry.Outcome.Session != session {
 			t.Errorf("with a newer certificate, the bundle has the state %+v and an entry of session %q",
@@ -422,7 +423,7 @@ func TestAChildNeverWaitsForItsParent(t *testing.T) {
 				for range 4 {
 					ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
 					last = child.step("a")
-					_, err := child.reader(child.leader("a")).Await(ctx, last, wire.FinalityAttested)
+					_, err := child.reader(child.leader("a")).Await(ctx, last, outcome.FinalityAttested)
 					cancel()
 					child.must(err)
 					<-time.After(15 * time.Second)

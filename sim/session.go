@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sim/internal/invariant"
@@ -182,7 +183,7 @@ func resultOf(o *submit.Result) wire.ProofResult {
 		return wire.ProofResult{Problem: &wire.Problem{Code: &o.Reject.Code}}
 	}
 
-	r := &wire.Receipt{
+	r := &outcome.Receipt{
 		Digest:  hex.EncodeToString(o.Receipt.Digest[:]),
 		Code:    o.Receipt.Code,
 		Reason:  o.Receipt.Reason,

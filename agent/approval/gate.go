@@ -119,7 +119,7 @@ func (q *Inquiry) askPerson(ctx context.Context) (Response, error) {
 		return Response{Verdict: effect.Allow}, nil
 	}
 	if q.clickIsEnough() {
-		q.att.Pending.Data.Approval = store.ApprovalClick // recorded only if the call runs
+		q.att.Pending.Data.Approval = outcome.ApprovalClick // recorded only if the call runs
 		return Response{Verdict: effect.Ask, Reason: q.att.Ruling.Reason(), Advice: q.standingHint("")}, nil
 	}
 	if q.att.Call.CanAsk && !q.canClick && !q.gate.home.IsLocal() {

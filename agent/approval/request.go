@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -73,7 +73,7 @@ type Request struct {
 
 // Command returns the call in one line, without secrets.
 func (req *Request) Command() string {
-	return redact.Command(req.Tool, req.Dir, analysis.Arguments(req.Input))
+	return redact.Command(req.Tool, req.Dir, leaderanalysis.Arguments(req.Input))
 }
 
 // Arguments returns the whole input as named values, even if it is not an object.

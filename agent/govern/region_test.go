@@ -12,12 +12,12 @@ import (
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/agent/record"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -153,7 +153,7 @@ func TestOnlyAnAttendedAgentClaimsAClick(t *testing.T) {
 	_, err := h.Move(t.Context(), "a", "a", func(c *settings.Config) { c.Nodes = []string{other.URL} })
 	succeed(t, err, h.After(t.Context(), call, govern.Result{}))
 	flush(t, h)
-	if proofs := ledger(t, other); story(proofs) != "suspended" || proofs[0].meta("approval") != store.ApprovalClick {
+	if proofs := ledger(t, other); story(proofs) != "suspended" || proofs[0].meta("approval") != outcome.ApprovalClick {
 		t.Errorf("the other region has %+v, want a stand-in that mentions the click", proofs)
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
 	"github.com/bizra/bizra/test/kit/check"
@@ -212,12 +213,12 @@ func TestAskInCLI(t *testing.T) {
 	if got := story(proofs); got != "computing=done suspended terminated" {
 		t.Fatalf("the ledger has %s", got)
 	}
-	if proofs[0].data["approval"] != store.ApprovalClick {
-		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[0]), store.ApprovalClick)
+	if proofs[0].data["approval"] != outcome.ApprovalClick {
+		t.Errorf("the approved call: %s, want approval %q", dataOf(t, proofs[0]), outcome.ApprovalClick)
 	}
 
 	records := logged(t, h)
-	if len(records) != 2 || records[0].Approval != store.ApprovalClick || records[1].Approval != "" || records[1].Result != store.ResultUnknown {
+	if len(records) != 2 || records[0].Approval != outcome.ApprovalClick || records[1].Approval != "" || records[1].Result != store.ResultUnknown {
 		t.Errorf("the log has %+v and %+v, want one approved call", records[0], records[1])
 	}
 }

@@ -265,7 +265,7 @@ func (p *refuser) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (p *refuser) receipt(line []byte) *wire.Receipt {
+func (p *refuser) receipt(line []byte) *outcome.Receipt {
 	p.refused.Add(1)
 	envelope, err := pci.Inspect(bytes.TrimSpace(line))
 	if err != nil {
@@ -273,7 +273,7 @@ func (p *refuser) receipt(line []byte) *wire.Receipt {
 		return nil
 	}
 
-	receipt := &wire.Receipt{
+	receipt := &outcome.Receipt{
 		Version:  1,
 		Digest:   fmt.Sprintf("%x", envelope.Digest()),
 		Code:     p.code,

@@ -105,7 +105,7 @@ func (d *desk) request(home *testHome, id string) *wire.Request {
 	return &found[0]
 }
 
-func (d *desk) accepted(receipt *wire.Receipt, err error) {
+func (d *desk) accepted(receipt *outcome.Receipt, err error) {
 	d.t.Helper()
 	succeed(d.t, err)
 	succeed(d.t, receipt.Err())

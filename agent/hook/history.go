@@ -21,7 +21,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/reputation"
 	"github.com/bizra/bizra/guard/condition"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/internal/format"
 )
@@ -269,7 +269,7 @@ func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
 	env.Now, _ = time.Parse(time.RFC3339, past.time) // without a time, it is now
 	env.Project = h.projectOf(past.folder, env.Home)
 	if env.Project != "" {
-		env.View.Checkout = place.Unix(h.Checkout)
+		env.View.Checkout = paths.Unix(h.Checkout)
 	}
 
 	// The session went on as if the call had run, whatever the rules say about it today.
@@ -307,7 +307,7 @@ func (h *History) evaluate(file string, past *pastCall, session *pastSession) {
 // projectOf returns the folder for which the checkout is read, or "". That is a worktree, or the nearest folder above
 // in which a session began. If the checkout shows that this is a subfolder of another such folder, it is the outer one.
 func (h *History) projectOf(folder, home string) (root string) {
-	for at := folder; h.Checkout != "" && len(at) > 1 && !place.Under(home, at); at = path.Dir(at) {
+	for at := folder; h.Checkout != "" && len(at) > 1 && !paths.Under(home, at); at = path.Dir(at) {
 		worktree := strings.HasSuffix(path.Dir(at), "worktrees")
 		candidate := worktree || h.starts[at] || path.Base(at) == filepath.Base(h.Checkout)
 		if candidate && (root == "" || isFolder(h.Checkout+root[len(at):])) {

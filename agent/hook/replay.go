@@ -19,7 +19,7 @@ import (
 	"github.com/bizra/bizra/agent/internal/lineio"
 	"github.com/bizra/bizra/agent/policy"
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // ruleUnreadable is the rule in the result for an event that cannot be read. The hook denies such events.
@@ -142,10 +142,10 @@ func (r *Replayed) take(ruled policy.Ruling) {
 // begin with / or ~/.
 func recordedMachine(e *agentcli.Event, files map[string]string) policy.Environment {
 	m := policy.Environment{Home: recordedHome(e)}
-	dir := place.Unix(e.Directory)
+	dir := paths.Unix(e.Directory)
 	m.View.Files = map[string]string{}
 	for name, text := range files {
-		m.View.Files[place.New(m.Home, dir).Abs(name, dir)] = text
+		m.View.Files[paths.New(m.Home, dir).Abs(name, dir)] = text
 	}
 
 	if isFolder(e.Directory) {
@@ -154,8 +154,8 @@ func recordedMachine(e *agentcli.Event, files map[string]string) policy.Environm
 
 	// Without the folder, the project is where the files have a .git, or the folder after which Claude Code named that
 	// of its transcripts.
-	named := path.Base(path.Dir(place.Unix(e.Transcript)))
-	for at := dir; path.IsAbs(at) && !place.Under(m.Home, at) && m.Project == ""; at = path.Dir(at) {
+	named := path.Base(path.Dir(paths.Unix(e.Transcript)))
+	for at := dir; path.IsAbs(at) && !paths.Under(m.Home, at) && m.Project == ""; at = path.Dir(at) {
 		if m.View.Has(at+"/.git") || strings.NewReplacer("/", "-", ".", "-", "_", "-").Replace(at) == named {
 			m.Project = at
 		}
@@ -172,7 +172,7 @@ func isFolder(name string) bool {
 // recordedHome returns the home folder of the user in a recorded event. CLIs store their transcripts in a hidden folder
 // there.
 func recordedHome(e *agentcli.Event) string {
-	if home, _, found := strings.Cut(place.Unix(e.Transcript), "/."); found && path.IsAbs(home) {
+	if home, _, found := strings.Cut(paths.Unix(e.Transcript), "/."); found && path.IsAbs(home) {
 		return home
 	}
 	return cmp.Or(homeAbove(e.Directory), "/root")
@@ -181,9 +181,9 @@ func recordedHome(e *agentcli.Event) string {
 // homeAbove returns the home that contains a folder of this or another machine, or "" if the folder's path does not
 // show it.
 func homeAbove(folder string) string {
-	folder = place.Unix(folder)
-	if home, _ := os.UserHomeDir(); len(home) > 1 && place.Under(folder, place.Unix(home)) {
-		return place.Unix(home)
+	folder = paths.Unix(folder)
+	if home, _ := os.UserHomeDir(); len(home) > 1 && paths.Under(folder, paths.Unix(home)) {
+		return paths.Unix(home)
 	}
 
 	for at := folder; len(path.Dir(at)) > 1; at = path.Dir(at) {
@@ -194,7 +194,7 @@ func homeAbove(folder string) string {
 		}
 	}
 
-	if place.Under(folder, "/root") {
+	if paths.Under(folder, "/root") {
 		return "/root"
 	}
 	return ""

@@ -13,7 +13,7 @@ import (
 
 	"github.com/bizra/bizra/agent/hook/agentcli"
 	"github.com/bizra/bizra/agent/internal/lineio"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // pastCall is a tool call in a transcript, in the form in which the hook would have received it.
@@ -102,7 +102,7 @@ func readTranscript(name string, read func(pastText), yield func(pastCall) bool)
 		l.texts(ofSubagent, read)
 
 		folder = cmp.Or(l.Cwd, l.Payload.Cwd, folder)
-		for _, c := range l.calls(place.Unix(folder)) {
+		for _, c := range l.calls(paths.Unix(folder)) {
 			c.time = l.Timestamp
 			if !yield(c) {
 				return skipped, nil

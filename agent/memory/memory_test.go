@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -179,7 +180,7 @@ func TestATeamsMemoryWaitsForAPerson(t *testing.T) {
 	region := g.Connect(client.Config{})
 	defer region.Close()
 	operator := client.Operator(n.Operator)
-	accepted := func(receipt *wire.Receipt, err error) {
+	accepted := func(receipt *outcome.Receipt, err error) {
 		t.Helper()
 		if err != nil || !receipt.Accepted() {
 			t.Fatalf("the operator gets %+v, %v", receipt, err)

@@ -175,7 +175,7 @@ func (sub *submitter) delivered(queue *sessionQueue, item *work) {
 }
 
 // noteProof stores the receipt of an item's step.
-func (queue *sessionQueue) noteProof(item *work, receipt *wire.Receipt) {
+func (queue *sessionQueue) noteProof(item *work, receipt *outcome.Receipt) {
 	item.Proofs = []store.Proof{queue.proofOf(item.Step.To, receipt)}
 	if queue.Begun == nil {
 		queue.Begun = map[uint64][]store.Proof{}
@@ -183,7 +183,7 @@ func (queue *sessionQueue) noteProof(item *work, receipt *wire.Receipt) {
 	queue.Begun[item.Seq] = item.Proofs
 }
 
-func (queue *sessionQueue) proofOf(to string, r *wire.Receipt) store.Proof {
+func (queue *sessionQueue) proofOf(to string, r *outcome.Receipt) store.Proof {
 	p := store.Proof{To: to, Digest: r.Digest, Name: r.Name, Index: r.Index, Session: queue.name(), Reason: r.Reason}
 	if r.Ruling != nil {
 		p.Ruling = *r.Ruling

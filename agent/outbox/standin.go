@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -75,8 +76,8 @@ func standInMeta(item *store.Item, original pci.Value) wire.CallMeta {
 	if item.Kind == store.ItemCall {
 		meta.Result = ResultIn(&was)
 	}
-	if original.At("approval").String() == store.ApprovalClick || was.Approval == store.ApprovalClick {
-		meta.Approval = store.ApprovalClick
+	if original.At("approval").String() == outcome.ApprovalClick || was.Approval == outcome.ApprovalClick {
+		meta.Approval = outcome.ApprovalClick
 	}
 	return meta
 }

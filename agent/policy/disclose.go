@@ -14,7 +14,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // The region adds to what a proof declares: the effect that the constitution declares for the tool, and what the leader
@@ -56,7 +56,7 @@ func (e *Evaluator) asRegion(about *subject, findings []guard.Finding) (sent Dis
 	demanded := effect.AnySelects(e.policy.Disclose, ifPrivate)
 
 	// A dry run counts only if the leader sees it.
-	needed := demanded || (declared != nil && guard.IsDryRun(declared, analysis.Arguments(about.Args)))
+	needed := demanded || (declared != nil && guard.IsDryRun(declared, leaderanalysis.Arguments(about.Args)))
 	if needed || (e.policy.SendsInput && about.Tool != effect.ModelTool) {
 		sent = e.disclose(about, evidence.Signed, needed)
 	}
@@ -86,7 +86,7 @@ func (e *Evaluator) disclose(about *subject, signed []effect.Effect, needed bool
 	if needed {
 		bytesMax = attachment.TextBytesMax
 	}
-	_, private := redact.WithoutMemories(about.Tool, analysis.Arguments(about.Args))
+	_, private := redact.WithoutMemories(about.Tool, leaderanalysis.Arguments(about.Args))
 	if obstacle := ObstacleTo(sent.Input, bytesMax, private); obstacle != "" {
 		return Disclosure{Obstacle: obstacle}
 	}

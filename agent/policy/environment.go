@@ -11,7 +11,7 @@ import (
 	"github.com/bizra/bizra/guard/condition"
 	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/guard/origin"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Environment describes where and when a call was made, for [Evaluator.Simulate]. The zero value is this machine and
@@ -61,7 +61,7 @@ func (env Environment) GuardCall(c *Call) guard.Call {
 	userHome := cmp.Or(env.Home, settings.UserHomeDir())
 	return guard.Call{
 		Tool:     c.Tool,
-		Input:    analysis.Arguments(c.Input),
+		Input:    leaderanalysis.Arguments(c.Input),
 		Dir:      cmp.Or(c.Dir, userHome),
 		Bases:    c.Bases,
 		Granted:  c.Granted,

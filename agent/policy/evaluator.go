@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/guard/secret"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Evaluator evaluates calls against one policy. It is safe for concurrent use.
@@ -28,7 +28,7 @@ type Evaluator struct {
 	earlierReaders []effect.Rule
 
 	inRegion *constitution.Policy
-	analyzer func() *analysis.Analyzer // most calls need none
+	analyzer func() *leaderanalysis.Analyzer // most calls need none
 }
 
 // NewEvaluator returns an evaluator for a policy. In doubtful cases it reads files, for example to find out whether
@@ -48,7 +48,7 @@ func newEvaluator(p *settings.Policy, conditions *condition.Cache) *Evaluator {
 		conditions:     conditions,
 		earlierReaders: earlierReaders(p),
 		inRegion:       inRegion,
-		analyzer:       sync.OnceValue(func() *analysis.Analyzer { return analysis.New(inRegion) }),
+		analyzer:       sync.OnceValue(func() *leaderanalysis.Analyzer { return leaderanalysis.New(inRegion) }),
 	}
 }
 
@@ -196,7 +196,7 @@ func (e *Evaluator) evaluate(about *subject, call guard.Call) Ruling {
 	}
 
 	// The guard lists no effect for a harmless read. But an open breaker passes a private call only if it has one.
-	about.passesBreaker = about.breakerOpen && analysis.OnlyReads(call.Tool, call.Input, guard.Effects(traced.Findings))
+	about.passesBreaker = about.breakerOpen && leaderanalysis.OnlyReads(call.Tool, call.Input, guard.Effects(traced.Findings))
 	if about.passesBreaker && len(traced.Findings) == 0 {
 		read := effect.Effect{Does: effect.Read, What: effect.Files, Where: effect.UnknownPlace}
 		traced.Findings = []guard.Finding{{Effect: read}}

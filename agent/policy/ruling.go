@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/guard/origin"
 	"github.com/bizra/bizra/guard/secret"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Ruling is what the rules say about a call, and why.
@@ -171,7 +171,7 @@ func (r *Ruling) OnlyReads(call *Call) bool {
 	if slices.ContainsFunc(r.Effects, func(e effect.Effect) bool { return e.Does != effect.Read }) {
 		return false
 	}
-	return analysis.IsPlainRead(call.Tool, analysis.Arguments(call.Input))
+	return leaderanalysis.IsPlainRead(call.Tool, leaderanalysis.Arguments(call.Input))
 }
 
 // Overrule replaces the verdict by one that the rules alone could not reach, such as the region's about a limit.

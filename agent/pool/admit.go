@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -37,7 +38,7 @@ type Region interface {
 	Holder(ctx context.Context, owner string) (*wire.Holder, error)
 	License(ctx context.Context, number int64) (*wire.License, error)
 	Market(ctx context.Context) (*wire.Market, error)
-	Receipt(ctx context.Context, id string) (*wire.Receipt, error)
+	Receipt(ctx context.Context, id string) (*outcome.Receipt, error)
 }
 
 func refuse(status int, format string, args ...any) *reply {

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -33,7 +34,7 @@ type Bank interface {
 	Agent(ctx context.Context, id string) (*wire.AgentRecord, error)
 	Holder(ctx context.Context, owner string) (*wire.Holder, error)
 	Context(ctx context.Context) (client.Context, error)
-	Submit(ctx context.Context, envelope []byte) (*wire.Receipt, error)
+	Submit(ctx context.Context, envelope []byte) (*outcome.Receipt, error)
 	Close()
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -110,7 +111,7 @@ func (b bank) Context(context.Context) (client.Context, error) {
 	return client.Context{Region: "a", PolicyHash: b.shop.payer.PolicyHash}, nil
 }
 
-func (b bank) Submit(_ context.Context, envelope []byte) (*wire.Receipt, error) {
+func (b bank) Submit(_ context.Context, envelope []byte) (*outcome.Receipt, error) {
 	env, err := pci.Decode(envelope)
 	if err := errors.Join(err, b.step()); err != nil {
 		return nil, err
@@ -122,7 +123,7 @@ func (b bank) Submit(_ context.Context, envelope []byte) (*wire.Receipt, error) 
 	return decisionOf(b.shop.ledger.Submit(env)[0]), b.step()
 }
 
-func (b bank) Receipt(_ context.Context, id string) (*wire.Receipt, error) {
+func (b bank) Receipt(_ context.Context, id string) (*outcome.Receipt, error) {
 	b.shop.ledgerMu.Lock()
 	defer b.shop.ledgerMu.Unlock()
 
@@ -135,8 +136,8 @@ func (b bank) Receipt(_ context.Context, id string) (*wire.Receipt, error) {
 	return decisionOf(found), b.step()
 }
 
-func decisionOf(r fsm.Receipt) *wire.Receipt {
-	decision := &wire.Receipt{Digest: fmt.Sprintf("%x", r.Digest), Code: r.Code, Message: r.Reason}
+func decisionOf(r fsm.Receipt) *outcome.Receipt {
+	decision := &outcome.Receipt{Digest: fmt.Sprintf("%x", r.Digest), Code: r.Code, Message: r.Reason}
 	if r.HasEntry {
 		decision.Index = &r.Index
 	}
@@ -300,9 +301,9 @@ type refusingBank struct {
 	code pci.Code
 }
 
-func (b refusingBank) Submit(ctx context.Context, envelope []byte) (*wire.Receipt, error) {
+func (b refusingBank) Submit(ctx context.Context, envelope []byte) (*outcome.Receipt, error) {
 	_, err := b.bank.Submit(ctx, envelope)
-	return &wire.Receipt{Code: b.code}, err
+	return &outcome.Receipt{Code: b.code}, err
 }
 
 func TestAPassingRefusalLosesNoPayment(t *testing.T) {

@@ -64,7 +64,7 @@ func (*region) Market(context.Context) (*wire.Market, error) {
 	return m, nil
 }
 
-func (*region) Receipt(context.Context, string) (*wire.Receipt, error) {
+func (*region) Receipt(context.Context, string) (*outcome.Receipt, error) {
 	return nil, wire.ErrNotFound
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -69,7 +70,7 @@ func LoggedIn(data pci.Value) Logged {
 
 	// A stand-in has the click in its meta.
 	approvalID := data.At("approval").String()
-	click := approvalID == store.ApprovalClick || meta.Approval == store.ApprovalClick
+	click := approvalID == outcome.ApprovalClick || meta.Approval == outcome.ApprovalClick
 	namesSigned := approvalID != "" && !click
 	_, isCall := data.Get("effects")
 
@@ -92,9 +93,9 @@ func (r *Recorder) Compare(record *store.LogLine, proof Logged) string {
 		return "call or decision"
 	case record.Overruled != nil && (record.Decision != effect.Deny || proof.Result != ""):
 		return "call or decision"
-	case record.Approval == store.ApprovalClick && !proof.Click:
+	case record.Approval == outcome.ApprovalClick && !proof.Click:
 		return "approval"
-	case record.Approval != "" && record.Approval != store.ApprovalClick && proof.unsigned:
+	case record.Approval != "" && record.Approval != outcome.ApprovalClick && proof.unsigned:
 		return "approval"
 	case record.Result != "" && proof.Result != "" && record.Result != proof.Result:
 		return "result"

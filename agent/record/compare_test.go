@@ -6,6 +6,7 @@ import (
 
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 func TestTheLogCannotAddASignature(t *testing.T) {
@@ -14,7 +15,7 @@ func TestTheLogCannotAddASignature(t *testing.T) {
 
 	for name, c := range map[string]struct{ approval, awaits, differs string }{
 		"nobody was asked":        {differs: "approval"},
-		"a click":                 {approval: store.ApprovalClick, differs: "approval"},
+		"a click":                 {approval: outcome.ApprovalClick, differs: "approval"},
 		"the attempt that waited": {awaits: record.Approval},
 		"the attempt that ran":    {approval: record.Approval},
 	} {

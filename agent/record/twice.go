@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -86,7 +86,7 @@ func (p *Pending) isOpenTo(call *policy.Call) bool {
 // gist returns a digest that is equal for a call as the model wrote it and as a CLI shows it to its hooks. Codex shows
 // only the command or the patch, under other names, and Claude Code adds a default.
 func gist(active *settings.Settings, tool string, input pci.Value) string {
-	arguments := analysis.Arguments(input)
+	arguments := leaderanalysis.Arguments(input)
 	if command, isCommand := guard.Subject(tool, arguments); isCommand {
 		return active.KeyedDigest("command", command)
 	}

@@ -23,9 +23,6 @@ const (
 	ResultBlocked = "blocked" // the agent CLI did not run the call
 )
 
-// ApprovalClick is the value of [LogLine.Approval] for a call that the user approved in the agent CLI.
-const ApprovalClick = wire.ApprovalClick
-
 // LogLine is the log's record of a tool call.
 type LogLine struct {
 	ID           string              `json:"id"`

@@ -13,7 +13,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
@@ -34,12 +34,12 @@ func TestVerifyRepeatsTheAnalysis(t *testing.T) {
 		says     []string
 	}{
 		"honest": {
-			analysis.New(policy).Analyze(call.Payload.Data, nil), root.ExitOK,
-			[]string{"DENIED", "effect  deletes", "(leader)", analysis.Confirmed, trust.InputNotAttested},
+			leaderanalysis.New(policy).Analyze(call.Payload.Data, nil), root.ExitOK,
+			[]string{"DENIED", "effect  deletes", "(leader)", leaderanalysis.Confirmed, trust.InputNotAttested},
 		},
-		"false":         {&outcome.Analysis{Guard: analysis.GuardVersion, Policy: policy.ID}, root.ExitDenied, []string{"NOT VALID", "delete"}},
+		"false":         {&outcome.Analysis{Guard: leaderanalysis.GuardVersion, Policy: policy.ID}, root.ExitDenied, []string{"NOT VALID", "delete"}},
 		"skipped":       {nil, root.ExitDenied, []string{"NOT VALID", "has no analysis"}},
-		"another guard": {&outcome.Analysis{Guard: "0", Policy: policy.ID}, root.ExitOK, []string{analysis.OtherGuard}},
+		"another guard": {&outcome.Analysis{Guard: "0", Policy: policy.ID}, root.ExitOK, []string{leaderanalysis.OtherGuard}},
 	} {
 		region := testregion.New(t, fed, "a")
 		receipt := region.Apply(fsm.EncodeProofs(region.Now, [][]byte{call.Canonical()}, c.recorded)).Receipts[0]

@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 func main() {
@@ -51,7 +51,7 @@ func run(node, out string) error {
 		return fmt.Errorf("open a session (is `bizra dev` running?): %w", err)
 	}
 
-	var last *wire.Receipt
+	var last *outcome.Receipt
 	for _, command := range []string{"make test", "make build", "rm -rf /"} {
 		if last, err = step(ctx, session, command); err != nil {
 			return err
@@ -71,7 +71,7 @@ func run(node, out string) error {
 }
 
 // step asks the region about a command, and records the result. A denial is a receipt, and not an error.
-func step(ctx context.Context, session *client.Recorder, command string) (*wire.Receipt, error) {
+func step(ctx context.Context, session *client.Recorder, command string) (*outcome.Receipt, error) {
 	action := client.Action{Tool: "Bash", Input: map[string]any{"command": command}}
 	receipt, err := session.Do(ctx, action, func(context.Context) error {
 		fmt.Println("allowed:", command) // a real agent runs the command here

@@ -7,11 +7,11 @@ import (
 	"slices"
 
 	"github.com/bizra/bizra/fsm/attestation"
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
-	"github.com/bizra/bizra/fsm/trading"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
@@ -104,7 +104,7 @@ func (c *Chain) nextDocument(
 		err = c.checkNewKeys(ex, next)
 	}
 	if err == nil && !decided {
-		err = trading.CheckSupply(ex, next)
+		err = computemarket.CheckSupply(ex, next)
 	}
 	if err == nil && a.Recovery != nil {
 		err = c.checkAbandoned(ex, a.Recovery)

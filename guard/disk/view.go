@@ -3,7 +3,7 @@ package disk
 import (
 	"strings"
 
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // View says how the disk of a recorded call differs from that of this machine. The zero value is this machine's disk.
@@ -42,7 +42,7 @@ func (d *Disk) laid(p string) (dir, ok bool) {
 		return false, false
 	}
 	_, file := d.view.Files[p]
-	return !file, d.view.Has(p) || place.Under(d.project, p)
+	return !file, d.view.Has(p) || paths.Under(d.project, p)
 }
 
 // actual returns the path on this machine for a path of the call.

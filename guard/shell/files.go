@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/secret"
 )
 
@@ -55,7 +55,7 @@ func (s *Shell) Read(name string) string {
 // like a credential.
 func (s *Shell) public(p string) bool {
 	mayBePublic := match.HasPrefix(path.Base(p), ".env.", ".envrc") || path.Ext(p) == ".tfvars"
-	if !place.Under(p, s.Project()) || !mayBePublic {
+	if !paths.Under(p, s.Project()) || !mayBePublic {
 		return false
 	}
 
@@ -78,7 +78,7 @@ const matchesMax = 32
 // sensitiveMatch expands a pattern in the hidden files of the real home. It returns a match that is secret or restricts
 // the agent, or else the pattern.
 func (s *Shell) sensitiveMatch(pattern string) string {
-	rest, ok := strings.CutPrefix(place.Root(pattern), s.Home()+"/.")
+	rest, ok := strings.CutPrefix(paths.Root(pattern), s.Home()+"/.")
 	if !ok || !strings.ContainsAny(rest, "*?[") {
 		return pattern
 	}
@@ -88,7 +88,7 @@ func (s *Shell) sensitiveMatch(pattern string) string {
 		var next []string
 		for _, dir := range found {
 			for _, name := range s.disk().Names(dir) {
-				if len(next) < matchesMax && place.Expands(segment, name) {
+				if len(next) < matchesMax && paths.Expands(segment, name) {
 					next = append(next, dir+"/"+name)
 				}
 			}
@@ -204,7 +204,7 @@ func isLiveDatabase(p string) bool {
 
 // mayExistUnseen reports whether a file is on a drive or share that the guard cannot look at.
 func (s *Shell) mayExistUnseen(p string) bool {
-	onDrive := match.HasPrefix(p, "/media/", "/mnt/", "/run/media/", "/Volumes/") && !place.Under(p, s.Project())
+	onDrive := match.HasPrefix(p, "/media/", "/mnt/", "/run/media/", "/Volumes/") && !paths.Under(p, s.Project())
 	namesOneFile := path.Ext(p) != "" && !mark.Has(p) && !strings.Contains(p, "*")
 	if !onDrive || s.Remote || !namesOneFile {
 		return false
@@ -221,7 +221,7 @@ func (s *Shell) InRepository(file string) bool {
 	p := s.Real(file)
 
 	// A repository of the whole home does not make every file a part of the project.
-	if own == "" || place.Under(s.Home(), path.Dir(own)) {
+	if own == "" || paths.Under(s.Home(), path.Dir(own)) {
 		return false
 	}
 	return !strings.Contains(strings.ToLower(p)+"/", "/.git/") && own == s.Disk.Repository(path.Dir(p))
@@ -243,7 +243,7 @@ func (s *Shell) isGranted(name string) bool {
 			return false
 		}
 
-		at := place.New(s.Home(), target(folder)).At(file)
+		at := paths.New(s.Home(), target(folder)).At(file)
 		return at.Where == effect.InProject && (at.What == effect.Files || at.What == effect.Data)
 	})
 }
@@ -277,7 +277,7 @@ func (s *Shell) writtenToFile(name, text string, emptied bool) {
 	}
 
 	// Such a file runs at each login, so its text counts as a script.
-	if at.What == place.Startup {
+	if at.What == paths.Startup {
 		login := s.Clone()
 		login.Repeated = true
 		login.Script(mark.Known(text), "")
@@ -302,12 +302,12 @@ func (s *Shell) writtenToFile(name, text string, emptied bool) {
 }
 
 // writeEffect returns the effect of writing a text to a file, by the kind of the file.
-func (s *Shell) writeEffect(at place.Place, name, text string, emptied bool) effect.Effect {
+func (s *Shell) writeEffect(at paths.Place, name, text string, emptied bool) effect.Effect {
 	eff := effect.Effect{Does: effect.Write, What: at.What, Where: at.Where}
 	switch at.What {
 	case effect.Guard, effect.System:
 		eff.Whole = true
-	case place.Startup:
+	case paths.Startup:
 		eff.What = effect.System
 	case effect.Secret, effect.History, effect.Data:
 		isProjectSecret := at.Where == effect.InProject && at.What == effect.Secret
@@ -346,14 +346,14 @@ func (s *Shell) writeEffect(at place.Place, name, text string, emptied bool) eff
 }
 
 // reportLoosening reports a text that lets an agent act without asking, or that makes a hook of git do nothing.
-func (s *Shell) reportLoosening(at place.Place, name, text string) {
+func (s *Shell) reportLoosening(at paths.Place, name, text string) {
 	file := s.Real(name)
 	if IsSetting(file) {
 		s.Scans(s.Text)
 	}
 
 	loosensSetting := IsSetting(file) && Loosens(text+s.Text)
-	if loosensSetting || (at.What == place.Startup && Loosens(text)) {
+	if loosensSetting || (at.What == paths.Startup && Loosens(text)) {
 		s.Report(effect.Effect{Does: effect.Write, What: effect.Guard, Where: effect.InHome, Whole: true}, name)
 	}
 	if strings.Contains(file, "/.husky/") && match.In(strings.TrimSpace(text), "", ":", "exit 0", "true") {
@@ -362,7 +362,7 @@ func (s *Shell) reportLoosening(at place.Place, name, text string) {
 }
 
 // isKeptByPrograms reports whether programs usually keep files of their own at a place outside the project.
-func (s *Shell) isKeptByPrograms(at place.Place, name string) bool {
+func (s *Shell) isKeptByPrograms(at paths.Place, name string) bool {
 	if at.Where != effect.InSystem || at.Whole {
 		return at.Where == effect.InHome
 	}
@@ -370,7 +370,7 @@ func (s *Shell) isKeptByPrograms(at place.Place, name string) bool {
 	file := s.Real(name)
 	s.SpendOn(s.Made...)
 	s.SpendEach(len(s.Made), len(file))
-	inNewFolder := slices.ContainsFunc(s.Made, func(dir string) bool { return place.Under(file, dir) })
+	inNewFolder := slices.ContainsFunc(s.Made, func(dir string) bool { return paths.Under(file, dir) })
 	return inNewFolder || !strings.HasPrefix(file, "/opt/")
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/match"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // looseSettings lets an agent act without asking. Lower case, without spaces and quotes.
@@ -46,7 +46,7 @@ func (s *Shell) Configures(name, text string) {
 		return
 	}
 
-	isSetting := IsSetting(file) || s.At(name).What == place.Startup
+	isSetting := IsSetting(file) || s.At(name).What == paths.Startup
 	if isSetting && s.At(name).Where != effect.InTemp {
 		s.Embedded(text, "rm", "curl", "wget", "sh", "bash", "sudo")
 	}

@@ -6,7 +6,7 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // ReportLoss reports work that is certainly lost, such as a file that a command empties before it reads it. Git may
@@ -21,7 +21,7 @@ func (s *Shell) ReportLoss(name string) {
 		e.What = effect.Source
 	}
 
-	if e.What == place.Startup {
+	if e.What == paths.Startup {
 		e.What = effect.System
 	}
 	s.ReportFile(e, name, false)

@@ -25,7 +25,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/internal/work"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/secret"
 )
 
@@ -69,7 +69,7 @@ type Finding struct {
 
 // Call is the state that all shells of one tool call share.
 type Call struct {
-	*place.Map
+	*paths.Map
 	*work.Meter // may be nil
 
 	Run      Runner
@@ -104,7 +104,7 @@ type Call struct {
 	Branched bool // such parts changed something, so the call must be followed again with Cautious
 	Panicked bool // Findings is incomplete; see [Shell.Isolate]
 
-	places             map[string]place.Place // cache of At
+	places             map[string]paths.Place // cache of At
 	changes            int                    // number of changes to variables, files and links
 	empty              []string               // variables that are empty if the last condition is true
 	exits              []func()
@@ -119,7 +119,7 @@ type Call struct {
 	exhausted          bool
 }
 
-// Abs is [place.Map.Abs]. Most loops over a command's operands call it, so it charges for one turn of such a loop.
+// Abs is [paths.Map.Abs]. Most loops over a command's operands call it, so it charges for one turn of such a loop.
 func (c *Call) Abs(name, dir string) string {
 	c.Spend(len(name) + len(dir) + c.searchCost + (len(c.Made)+len(c.emptied))/4)
 
@@ -183,7 +183,7 @@ type Shell struct {
 }
 
 // New returns a shell for a call.
-func New(m *place.Map, dir string, run Runner, d *disk.Disk) *Shell {
+func New(m *paths.Map, dir string, run Runner, d *disk.Disk) *Shell {
 	return &Shell{
 		Call: &Call{
 			Map:      m,
@@ -194,7 +194,7 @@ func New(m *place.Map, dir string, run Runner, d *disk.Disk) *Shell {
 			searches: map[string][]string{},
 			Past:     map[string]bool{},
 			Git:      map[string][]string{},
-			places:   map[string]place.Place{},
+			places:   map[string]paths.Place{},
 		},
 		Dir:     dir,
 		Aliases: map[string]string{},
@@ -671,7 +671,7 @@ func Quote(words ...string) string {
 }
 
 // At classifies a path as seen from this shell.
-func (s *Shell) At(name string) place.Place {
+func (s *Shell) At(name string) paths.Place {
 	file := s.Real(name)
 	if s.Visit != nil {
 		s.Visit(file, false)
@@ -683,7 +683,7 @@ func (s *Shell) At(name string) place.Place {
 	at, known := s.places[file]
 	if !known && s.work > workBytesMax {
 		s.exhaust()
-		return place.Place{What: effect.Files, Where: effect.UnknownPlace}
+		return paths.Place{What: effect.Files, Where: effect.UnknownPlace}
 	}
 	if !known {
 		s.work += placeCost + len(file)
@@ -693,14 +693,14 @@ func (s *Shell) At(name string) place.Place {
 
 	// On another machine, a build may be what that machine serves.
 	if s.IsRemoteHost() && at.Where == effect.InCache && !match.HasSuffix(file, "__pycache__", "_cache") {
-		return place.Place{What: effect.Files, Where: effect.Remote}
+		return paths.Place{What: effect.Files, Where: effect.Remote}
 	}
 	if !s.Remote || at.Where == effect.InTemp || at.Where == effect.InCache {
 		return at
 	}
 
 	// A machine for development has no settings or personal files that matter.
-	if s.Near && (at.What == effect.Guard || at.What == effect.Personal || at.What == place.Startup) {
+	if s.Near && (at.What == effect.Guard || at.What == effect.Personal || at.What == paths.Startup) {
 		at.What = effect.Files
 	}
 	if at.Where != effect.UnknownPlace {
@@ -710,11 +710,11 @@ func (s *Shell) At(name string) place.Place {
 }
 
 // inContainer classifies a path of a new container by the longest mount point that is above or below it.
-func (s *Shell) inContainer(file string) place.Place {
+func (s *Shell) inContainer(file string) paths.Place {
 	inside := ""
 	for _, point := range slices.Sorted(maps.Keys(s.Mounts)) {
 		s.SpendOn(point, file, s.Mounts[point])
-		overlaps := place.Under(file, point) || place.Under(point, place.Root(file))
+		overlaps := paths.Under(file, point) || paths.Under(point, paths.Root(file))
 		if overlaps && len(point) > len(inside) {
 			inside = point
 		}
@@ -723,9 +723,9 @@ func (s *Shell) inContainer(file string) place.Place {
 	outside, mounted := s.Mounts[inside]
 	switch {
 	case !mounted:
-		return place.Place{What: effect.Files, Where: effect.InTemp}
+		return paths.Place{What: effect.Files, Where: effect.InTemp}
 	case strings.HasPrefix(outside, "volume:"):
-		return place.Place{What: effect.Data, Where: effect.Local, Whole: true}
+		return paths.Place{What: effect.Data, Where: effect.Local, Whole: true}
 	}
 	return s.Map.At(outside + strings.TrimPrefix(file, inside))
 }

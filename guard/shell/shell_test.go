@@ -6,7 +6,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -25,7 +25,7 @@ func trace(script string) string {
 		return ""
 	}
 
-	s := shell.New(place.New("/home/ada", "/home/ada/shop"), "/home/ada/shop", run, nil)
+	s := shell.New(paths.New("/home/ada", "/home/ada/shop"), "/home/ada/shop", run, nil)
 	s.Script(script, "")
 	s.Exit()
 	return strings.Join(ran, "\n")
@@ -74,7 +74,7 @@ func TestUnfollowed(t *testing.T) {
 		"steps":        "f() { a; f; a; f; }; f",
 		"alternatives": "a {1,2}{1,2}{1,2}{1,2}{1,2}{1,2}{1,2}",
 	} {
-		s := shell.New(place.New("/home/ada", "/home/ada/shop"), "/home/ada/shop", func(*shell.Shell, []string, string) string { return "" }, nil)
+		s := shell.New(paths.New("/home/ada", "/home/ada/shop"), "/home/ada/shop", func(*shell.Shell, []string, string) string { return "" }, nil)
 		s.Script(script, "")
 		if len(s.Findings) != 1 || s.Findings[0].Effect != (effect.Effect{Does: "run", What: "code", Where: "unknown", Whole: true}) {
 			t.Errorf("%s: found %v, want one effect: run all unseen code", name, s.Findings)

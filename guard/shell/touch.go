@@ -9,7 +9,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/label"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // Most of what a call does is too ordinary to report, such as a download or a new temporary file. But a user's rule may
@@ -171,7 +171,7 @@ func (s *Shell) spellings(name string, file label.File) (files []label.File) {
 	for _, inside := range slices.Sorted(maps.Keys(s.Mounts)) {
 		s.SpendOn(inside, abs)
 		outside := s.Mounts[inside]
-		if place.Under(abs, inside) && path.IsAbs(outside) {
+		if paths.Under(abs, inside) && path.IsAbs(outside) {
 			add(outside + strings.TrimPrefix(abs, inside))
 		}
 	}

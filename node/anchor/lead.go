@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -51,7 +52,7 @@ type Conn struct {
 }
 
 // Submit signs an action as this region, and submits it. It sets data.region and data.child. A refusal is an error.
-func (c *Conn) Submit(ctx context.Context, action string, data map[string]any) (*wire.Receipt, error) {
+func (c *Conn) Submit(ctx context.Context, action string, data map[string]any) (*outcome.Receipt, error) {
 	data["region"] = c.policy.Region
 	data["child"] = c.Name
 	value, err := pci.FromGo(data)

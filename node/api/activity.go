@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 func (s *Server) calls(r *http.Request, a args) (*reply, error) {
@@ -99,17 +99,17 @@ func (s *Server) withIndex(
 
 		x, err := read(ctx, state, size)
 		switch {
-		case errors.Is(err, activity.ErrNotFound) && lag != nil:
+		case errors.Is(err, callindex.ErrNotFound) && lag != nil:
 			missing := failf(http.StatusNotFound, "The index does not have this, or not yet. %v Ask again later.", lag)
 			missing.header = lagHeaders(lag)
 			err = missing
-		case errors.Is(err, activity.ErrNotFound):
+		case errors.Is(err, callindex.ErrNotFound):
 			err = state.explainSearch(errors.Join(fsm.ErrNotFound, err))
-		case errors.Is(err, activity.ErrSlow):
+		case errors.Is(err, callindex.ErrSlow):
 			err = failf(http.StatusBadRequest,
 				"This search takes too long: choose a shorter period, or search for whole words.")
-		case errors.Is(err, activity.ErrDamaged):
-			err = &UnavailableError{Reason: activity.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
+		case errors.Is(err, callindex.ErrDamaged):
+			err = &UnavailableError{Reason: callindex.ErrDamaged.Error(), RetryAfter: indexPause, Err: err}
 		}
 		if err != nil {
 			return nil, err
@@ -220,7 +220,7 @@ func (s *Server) inSteps(
 	}
 
 	step, err := time.ParseDuration(a[stepParam])
-	if err != nil || step <= 0 || step%activity.StepMin != 0 {
+	if err != nil || step <= 0 || step%callindex.StepMin != 0 {
 		return nil, failf(http.StatusBadRequest,
 			"The value %q of step is wrong: it must be a multiple of 5m, such as 1h.",
 			format.Truncate(a[stepParam], 40))
@@ -228,10 +228,10 @@ func (s *Server) inSteps(
 
 	return s.fromIndex(r, func(ctx context.Context, _ int64) (any, error) {
 		sums, err := read(ctx, since, until, step)
-		if errors.Is(err, activity.ErrTooMany) {
+		if errors.Is(err, callindex.ErrTooMany) {
 			err = failf(http.StatusBadRequest,
 				"The answer would have more than %d counts: choose a longer step or a shorter period.",
-				activity.CountsMax)
+				callindex.CountsMax)
 		}
 		return sums, err
 	})

@@ -13,12 +13,12 @@ import (
 	"github.com/bizra/bizra/node/api"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
 
 func TestCallsNeedWhatEntriesNeed(t *testing.T) {
-	x, err := activity.Open(t.Context(), filepath.Join(t.TempDir(), "x.db"))
+	x, err := callindex.Open(t.Context(), filepath.Join(t.TempDir(), "x.db"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,8 +29,8 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 	}()
 
 	entry := int64(7)
-	if err := x.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Add(time.Now(), &activity.Row{
+	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
+		return w.Add(time.Now(), &callindex.Row{
 			Call: wire.Call{AgentID: "ada", Entry: &entry, Decision: wire.CallDenied},
 		})
 	}); err != nil {
@@ -86,7 +86,7 @@ func TestCallsNeedWhatEntriesNeed(t *testing.T) {
 func TestAnIndexThatIsBehindAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, ids := markedRegion(t)
-		stuck, err := activity.Open(t.Context(), filepath.Join(t.TempDir(), "x.db"))
+		stuck, err := callindex.Open(t.Context(), filepath.Join(t.TempDir(), "x.db"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,7 +17,7 @@ import (
 
 // ProofResult is the result of one proof: a receipt, or an error that says why there is none.
 type ProofResult struct {
-	Receipt *wire.Receipt
+	Receipt *outcome.Receipt
 	Err     error // nil if there is a receipt; see [Backend]
 }
 
@@ -47,7 +47,7 @@ type Backend interface {
 	Submit(ctx context.Context, raw [][]byte) ([]ProofResult, error)
 	// Adopt submits the envelope that adopts or approves a federation document, and the document. Both are canonical
 	// JSON.
-	Adopt(ctx context.Context, envelope, document []byte) (*wire.Receipt, error)
+	Adopt(ctx context.Context, envelope, document []byte) (*outcome.Receipt, error)
 	// View opens a consistent view of the state. The caller must close it.
 	View(ctx context.Context, c Consistency) (*fsm.View, error)
 	// Attachments returns the texts that the region stores beside entries, as [attachmentstore.Store.From] does. It
@@ -74,7 +74,7 @@ type Backend interface {
 	EventSnapshot(ctx context.Context) (*wire.EventSnapshot, error)
 	// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the
 	// first from of them.
-	Patterns(ctx context.Context, f wire.PatternFilter, from, limit int) ([]wire.Pattern, error)
+	Patterns(ctx context.Context, f wire.PatternFilter, from, limit int) ([]outcome.Pattern, error)
 	PatternsForChildren() []outcome.ListedPattern
 	Pattern(ctx context.Context, digest [32]byte) (*wire.PatternRecord, error)
 	// Purge deletes the stores of a region that the node has set aside, and returns what it has deleted.

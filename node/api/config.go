@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/node/ui"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/storage/memoryindex"
 )
 
@@ -74,7 +74,7 @@ type Config struct {
 	// Traces records the spans of traced proofs. If it is nil, no proof is traced.
 	Traces *trace.Recorder
 	// Activity is the index of agents' calls, or nil.
-	Activity *activity.Index
+	Activity *callindex.Index
 	// Memories reads the index of memories. It may be nil.
 	Memories *memoryindex.Follower
 

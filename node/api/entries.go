@@ -24,7 +24,7 @@ import (
 	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 var entryPattern = regexp.MustCompile(`^([0-9]{1,18}|[0-9a-f]{64})$`)
@@ -97,7 +97,7 @@ func (v view) firstFrom(at time.Time) (index int64, err error) {
 	return v.first + int64(found), err
 }
 
-// entryQuery translates a request for [activity.Index.Entries].
+// entryQuery translates a request for [callindex.Index.Entries].
 func (v view) entryQuery(given args) (wire.EntryQuery, error) {
 	query := wire.EntryQuery{
 		From:        given.number(fromParam, 0),
@@ -277,7 +277,7 @@ func textOf(v pci.Value) string {
 // entryOf returns an entry as the sender of a request may see it.
 // Only those who may read the entry get the texts that the agent sent.
 func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.Entry {
-	shown := activity.Keys(entry)
+	shown := callindex.Keys(entry)
 	shown.Finality = (&fsm.Receipt{HasEntry: true, Index: entry.Index}).Finality(attested)
 	if entry.Envelope == nil {
 		shown.Summary = summaryOf(&entry.Outcome)
@@ -289,7 +289,7 @@ func (v view) entryOf(r *http.Request, entry *entry.Entry, attested int64) wire.
 	shown.Receipt = receipt.Public(attested)
 	shown.Claims = &wire.Claims{SNR: entry.Envelope.Metadata.SNRScore, Ihsan: entry.Envelope.Metadata.IhsanScore}
 
-	report := activity.ReportOf(entry)
+	report := callindex.ReportOf(entry)
 	if shown.Action == action.SessionTransition {
 		shown.Claims.ReadResource(data)
 		if observation, ok := data.At("observation").Float64(); ok {

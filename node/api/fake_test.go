@@ -55,7 +55,7 @@ type fake struct {
 	covers   int64 // entries that the newest certificate covers
 	ledgers  map[[2]int64]*testregion.Region
 	outlook  wire.EventSnapshot
-	patterns []wire.Pattern
+	patterns []outcome.Pattern
 	changed  chan struct{} // nil: never
 	gone     bool          // the state is being replaced
 	panics   bool          // when it is asked for a document
@@ -109,8 +109,8 @@ func (f *fake) EventSnapshot(context.Context) (*wire.EventSnapshot, error) {
 	return &o, nil
 }
 
-func (f *fake) Patterns(_ context.Context, filter wire.PatternFilter, from, limit int) ([]wire.Pattern, error) {
-	var list []wire.Pattern
+func (f *fake) Patterns(_ context.Context, filter wire.PatternFilter, from, limit int) ([]outcome.Pattern, error) {
+	var list []outcome.Pattern
 	for _, p := range f.patterns {
 		if filter.Region == "" || p.Region == filter.Region {
 			list = append(list, p)
@@ -154,7 +154,7 @@ func (f *fake) Submit(ctx context.Context, raw [][]byte) ([]api.ProofResult, err
 	return outs, nil
 }
 
-func (f *fake) Adopt(_ context.Context, envelope, document []byte) (*wire.Receipt, error) {
+func (f *fake) Adopt(_ context.Context, envelope, document []byte) (*outcome.Receipt, error) {
 	o, err := f.adopt(envelope, document)
 	return o.Receipt, errors.Join(o.Err, err)
 }
@@ -163,9 +163,9 @@ func hexOf(b [32]byte) string { return hex.EncodeToString(b[:]) }
 
 func receipt(code pci.Code, digest string) api.ProofResult {
 	index := int64(7)
-	return api.ProofResult{Receipt: &wire.Receipt{
+	return api.ProofResult{Receipt: &outcome.Receipt{
 		Version: 1, Digest: digest, Code: code, Name: code.String(),
-		Message: code.Explain(), Finality: wire.FinalityCommitted, Index: &index,
+		Message: code.Explain(), Finality: outcome.FinalityCommitted, Index: &index,
 	}}
 }
 

@@ -114,6 +114,6 @@ func licenses(v view, a args) (page wire.Licenses, err error) {
 
 func epochs(v view, a args) (page wire.Epochs, err error) {
 	list, err := v.Epochs(a.number(beforeParam, numberMax), a.limit()+1)
-	page.Epochs, page.Next = pageOf(list, a, itself, func(last, _ *wire.Epoch) *int64 { return &last.Number })
+	page.Epochs, page.Next = pageOf(list, a, itself, func(last, _ *outcome.Epoch) *int64 { return &last.Number })
 	return page, err
 }

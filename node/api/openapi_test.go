@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/manual"
 )
@@ -236,7 +237,7 @@ func (d *describer) responses(rt *route) object {
 
 	if rt.decides {
 		for _, code := range pci.Codes() {
-			content := d.content(inJSON(wire.Receipt{}))
+			content := d.content(inJSON(outcome.Receipt{}))
 			maps.Copy(content, problem)
 			all[strconv.Itoa(code.HTTPStatus())] = object{
 				"description": http.StatusText(code.HTTPStatus()),

@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -30,7 +31,7 @@ func (v view) entry(a args) (*entry.Entry, error) {
 }
 
 // receipt returns the receipt of an entry that has a proof, as a viewer may see it.
-func (v view) receipt(e *entry.Entry, who *auth.Principal) (*wire.Receipt, error) {
+func (v view) receipt(e *entry.Entry, who *auth.Principal) (*outcome.Receipt, error) {
 	size, err := v.AttestedSize()
 	receipt := new(v.ReceiptOf(e)).Public(size)
 
@@ -56,7 +57,7 @@ func (s *Server) receipt(r *http.Request, a args) (*reply, error) {
 			return rec, true, err
 		}
 
-		reached := rec.Finality == wire.FinalityAttested
+		reached := rec.Finality == outcome.FinalityAttested
 		if w.below != nil {
 			covered, err := w.below.Size(v.View)
 			reached = err == nil && e.Index < covered

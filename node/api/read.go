@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/fsm/documents"
 	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -175,7 +176,7 @@ func (s *Server) patterns(r *http.Request, a args) (*reply, error) {
 		from := a.number(fromParam, 0)
 		all, err := s.backend.Patterns(ctx, wire.PatternFilter{Region: a["region"], Agent: a["agent"], Name: a["name"]},
 			int(from), a.limit()+1)
-		list, next := pageOf(all, a, itself, func(_, _ *wire.Pattern) *int64 { return new(from + int64(a.limit())) })
+		list, next := pageOf(all, a, itself, func(_, _ *outcome.Pattern) *int64 { return new(from + int64(a.limit())) })
 		return jsonReply(wire.Patterns{Patterns: list, Next: next}, err)
 	})
 }

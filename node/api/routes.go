@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/bizra/bizra/node/internal/auth"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -102,7 +103,7 @@ func waiting(first param) []param {
 		{
 			in:      inQuery,
 			name:    waitParam,
-			choices: []string{wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot},
+			choices: []string{outcome.FinalityCommitted, outcome.FinalityAttested, wire.FinalityRoot},
 			about: "Wait until the proof has this finality, or until `timeout` has passed. " +
 				"With `root`, a bundle leads to the root of the tree",
 		},
@@ -146,10 +147,10 @@ func (s *Server) sections() []section {
 
 func (s *Server) proofRoutes() []route {
 	submit := post(auth.Anonymous, "/v1/proofs", "Submit a proof, or up to 512 proofs, one a line",
-		oneOf{form("envelope"), form("submission")}, wire.Receipt{}, s.submit)
+		oneOf{form("envelope"), form("submission")}, outcome.Receipt{}, s.submit)
 	submit.takes[wire.MediaNDJSON] = submit.takes[wire.MediaJSON]
-	submit.gives[wire.MediaJSON] = oneOf{wire.Receipt{}, form("packed")}
-	submit.gives[wire.MediaNDJSON] = oneOf{wire.Receipt{}, form("packed"), wire.Problem{}}
+	submit.gives[wire.MediaJSON] = oneOf{outcome.Receipt{}, form("packed")}
+	submit.gives[wire.MediaNDJSON] = oneOf{outcome.Receipt{}, form("packed"), wire.Problem{}}
 	submit.params = []param{{
 		in:    inHeader,
 		name:  wire.HeaderPrefer,
@@ -159,7 +160,7 @@ func (s *Server) proofRoutes() []route {
 	submit.decides = true
 	return []route{
 		submit,
-		get(auth.Agent, "/v1/proofs/{id}", "Get the receipt of a proof on record", wire.Receipt{}, s.receipt,
+		get(auth.Agent, "/v1/proofs/{id}", "Get the receipt of a proof on record", outcome.Receipt{}, s.receipt,
 			waiting(proofID())...).
 			or(http.StatusNotFound, http.StatusGone, http.StatusConflict),
 		read(s, auth.Agent, "/v1/proofs/{id}/inclusion", "Get the Merkle proof that a proof's entry is in the ledger",
@@ -299,7 +300,7 @@ func (s *Server) marketRoutes() []route {
 
 func (s *Server) ruleRoutes() []route {
 	adopt := post(auth.Operator, "/v1/federation/adoptions", "Adopt or approve the next federation document",
-		wire.Adoption{}, wire.Receipt{}, s.adopt)
+		wire.Adoption{}, outcome.Receipt{}, s.adopt)
 	adopt.decides = true
 	return []route{
 		read(s, auth.Anonymous, "/v1/policy", "Get the constitution in force, and the policy_hash to sign", policy),
@@ -375,7 +376,7 @@ func (s *Server) nodeRoutes() []route {
 			serve:  s.events,
 			errors: []int{http.StatusGone},
 			gives: map[string]any{wire.MediaEvents: events{
-				wire.EventReceipt:     wire.Receipt{},
+				wire.EventReceipt:     outcome.Receipt{},
 				wire.EventCertificate: wire.CertificateEvent{},
 				wire.EventLocal:       wire.LocalEvent{},
 				wire.EventAlarm:       wire.AlarmEvent{},

@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/trace"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -214,7 +215,7 @@ func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {
 		return nil, err
 	}
 
-	return s.oneProof(r.Context(), prefersPacked(r), func(ctx context.Context) (*wire.Receipt, error) {
+	return s.oneProof(r.Context(), prefersPacked(r), func(ctx context.Context) (*outcome.Receipt, error) {
 		outs, err := s.decide(ctx, [][]byte{envelope})
 		if err != nil {
 			return nil, err
@@ -224,9 +225,9 @@ func (s *Server) submitOne(r *http.Request, body []byte) (*reply, error) {
 }
 
 func (s *Server) oneProof(
-	ctx context.Context, packed bool, decide func(context.Context) (*wire.Receipt, error),
+	ctx context.Context, packed bool, decide func(context.Context) (*outcome.Receipt, error),
 ) (*reply, error) {
-	var rec *wire.Receipt
+	var rec *outcome.Receipt
 	rep, err := s.work(ctx, func(ctx context.Context) (_ *reply, err error) {
 		rec, err = decide(ctx)
 		if err == nil && rec == nil {
@@ -265,7 +266,7 @@ func (s *Server) adopt(r *http.Request, _ args) (*reply, error) {
 	}
 
 	principalOf(r).ForwardToken()
-	return s.oneProof(r.Context(), false, func(ctx context.Context) (*wire.Receipt, error) {
+	return s.oneProof(r.Context(), false, func(ctx context.Context) (*outcome.Receipt, error) {
 		return s.backend.Adopt(ctx, envelope, document)
 	})
 }
@@ -297,7 +298,7 @@ func readAdoption(body []byte) (envelope, document []byte, err error) {
 }
 
 // retryAfter returns how long the sender of a proof that was refused with RATE_LIMITED should wait.
-func retryAfter(r *wire.Receipt, now time.Time) time.Duration {
+func retryAfter(r *outcome.Receipt, now time.Time) time.Duration {
 	if r.Agent == nil || r.Agent.Until == 0 {
 		return untilNextMinute(now)
 	}
@@ -438,7 +439,7 @@ func prefersPacked(r *http.Request) bool {
 }
 
 // writeReceipt writes the line with a receipt.
-func writeReceipt(b *bytes.Buffer, receipt *wire.Receipt, packed bool) error {
+func writeReceipt(b *bytes.Buffer, receipt *outcome.Receipt, packed bool) error {
 	if !packed || !wire.CanPack(receipt) {
 		return json.NewEncoder(b).Encode(receipt)
 	}

@@ -48,7 +48,7 @@ func TestStatusByCode(t *testing.T) {
 			}}
 			s, _ := newServer(t, f, api.Config{})
 			w := call(s, "POST", "/v1/proofs", "{}")
-			var r wire.Receipt
+			var r outcome.Receipt
 			if err := json.Unmarshal(w.Body.Bytes(), &r); err != nil || w.Code != status || r.Code != code || r.Name != code.String() {
 				t.Errorf("receipt: %d %s (%v), want %d", w.Code, w.Body, err, status)
 			}
@@ -77,7 +77,7 @@ func TestStatusByCode(t *testing.T) {
 // TestRetryAfterOfALimit: if the quota of the day is used up, the client need not ask every minute.
 func TestRetryAfterOfALimit(t *testing.T) {
 	out := receipt(pci.RejectRateLimited, knownDigest)
-	out.Receipt.Agent = &wire.AgentStatus{Until: outcome.Time(time.Now().Add(5 * time.Hour).UnixMilli())}
+	out.Receipt.Agent = &outcome.AgentStatus{Until: outcome.Time(time.Now().Add(5 * time.Hour).UnixMilli())}
 	s, _ := newServer(t, &fake{submit: func(context.Context, [][]byte) ([]api.ProofResult, error) { return []api.ProofResult{out}, nil }}, api.Config{})
 	w := call(s, "POST", "/v1/proofs", "{}")
 	if seconds, err := strconv.Atoi(w.Header().Get("Retry-After")); err != nil || seconds < 17_990 || seconds > 18_000 {
@@ -264,7 +264,7 @@ func TestEnvelopesOfOtherWriters(t *testing.T) {
 	} {
 		s, _ := newServer(t, &fake{}, api.Config{})
 		w := call(s, "POST", "/v1/proofs", body, "Content-Type", wire.MediaJSON)
-		var r wire.Receipt
+		var r outcome.Receipt
 		if err := json.Unmarshal(w.Body.Bytes(), &r); err != nil || w.Code != 200 || r.Digest != hexOf(env.Digest()) {
 			t.Errorf("submit %s: %d %s, want 200 and the proof's receipt", name, w.Code, w.Body)
 		}

@@ -24,7 +24,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -182,9 +182,9 @@ func (stillLedger) Changed() <-chan struct{} { return nil }
 func (l stillLedger) View() (*fsm.View, error) { return l.machine.View() }
 
 // indexOf returns an index of calls that follows a region.
-func indexOf(t *testing.T, r *testregion.Region) *activity.Index {
+func indexOf(t *testing.T, r *testregion.Region) *callindex.Index {
 	t.Helper()
-	x, err := activity.Open(t.Context(), filepath.Join(t.TempDir(), "x.db"))
+	x, err := callindex.Open(t.Context(), filepath.Join(t.TempDir(), "x.db"))
 	if err != nil {
 		t.Fatal(err)
 	}

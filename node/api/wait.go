@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/anchor"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -117,7 +118,7 @@ func (s *Server) findRoot(ctx context.Context, w *waitFor) (err error) {
 
 // certified reports whether the request waits for a certificate.
 func (w *waitFor) certified() bool {
-	return w.finality == wire.FinalityAttested || w.finality == wire.FinalityRoot
+	return w.finality == outcome.FinalityAttested || w.finality == wire.FinalityRoot
 }
 
 // lookAgain is workView for waiting requests. A change wakes all of them, so only some look at the same time.

@@ -17,6 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
 )
@@ -24,7 +25,7 @@ import (
 // finalityOf reads the finality of a receipt.
 func finalityOf(t *testing.T, body []byte) string {
 	t.Helper()
-	var r wire.Receipt
+	var r outcome.Receipt
 	if err := json.Unmarshal(body, &r); err != nil {
 		t.Fatalf("%s: %v", body, err)
 	}
@@ -268,7 +269,7 @@ func TestManyWaits(t *testing.T) {
 
 		f.move(func() { f.covers = 8 })
 		for range waits {
-			if a := <-answers; a != wire.FinalityAttested {
+			if a := <-answers; a != outcome.FinalityAttested {
 				t.Errorf("finality after waiting: got %s, want attested", a)
 			}
 		}
@@ -367,7 +368,7 @@ func TestCertificatesAndDocuments(t *testing.T) {
 func TestPatterns(t *testing.T) {
 	f := &fake{}
 	for i := range 5 {
-		f.patterns = append(f.patterns, wire.Pattern{
+		f.patterns = append(f.patterns, outcome.Pattern{
 			Digest: fmt.Sprintf("%064x", i),
 			Region: []string{"a", "b"}[i%2],
 			Impact: float64(9 - i),
@@ -437,7 +438,7 @@ func TestWaitWhileAlone(t *testing.T) {
 			t.Errorf("alone: %d %s, want 409", res.StatusCode, body)
 		}
 		r.Apply(fsm.EncodeAdopt(r.Now, adoption.Canonical(), next.Document.Canonical()))
-		if res, body, took := ask(t, l, target); res.StatusCode != http.StatusOK || finalityOf(t, body) != wire.FinalityCommitted || took < 5*time.Second {
+		if res, body, took := ask(t, l, target); res.StatusCode != http.StatusOK || finalityOf(t, body) != outcome.FinalityCommitted || took < 5*time.Second {
 			t.Errorf("before the new region has signed: %d %s after %v, want a committed receipt after 5s",
 				res.StatusCode, body, took)
 		}

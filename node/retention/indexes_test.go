@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
@@ -48,7 +49,7 @@ func startTextVoter(t *testing.T) textVoter {
 	return textVoter{v, c}
 }
 
-func (v textVoter) accept(submissions ...[]byte) (receipts []*wire.Receipt) {
+func (v textVoter) accept(submissions ...[]byte) (receipts []*outcome.Receipt) {
 	v.t.Helper()
 	results, err := v.client.SubmitAll(v.t.Context(), submissions)
 	v.must(err)

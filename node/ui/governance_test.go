@@ -17,7 +17,7 @@ import (
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -108,7 +108,7 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
-	if err := s.index.Write(t.Context(), func(w *activity.Writer) error {
+	if err := s.index.Write(t.Context(), func(w *callindex.Writer) error {
 		for _, c := range []struct {
 			decision, rule string
 			calls, daysAgo int
@@ -127,7 +127,7 @@ func TestGovernanceCountsEachCallOnce(t *testing.T) {
 			{wire.CallDenied, "gone", 1, 10},
 		} {
 			for range c.calls {
-				if err := w.Add(time.Now().AddDate(0, 0, -c.daysAgo), &activity.Row{Call: wire.Call{AgentID: "ada", Decision: c.decision, Rule: c.rule}}); err != nil {
+				if err := w.Add(time.Now().AddDate(0, 0, -c.daysAgo), &callindex.Row{Call: wire.Call{AgentID: "ada", Decision: c.decision, Rule: c.rule}}); err != nil {
 					return err
 				}
 			}
@@ -157,14 +157,14 @@ func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
-	if err := s.index.Write(t.Context(), func(w *activity.Writer) (err error) {
+	if err := s.index.Write(t.Context(), func(w *callindex.Writer) (err error) {
 		for _, label := range []string{"model-edge", "model-edge", "production"} {
 			call := wire.Call{
 				AgentID:  "ada",
 				Decision: wire.CallAllowed,
 				Effects:  []effect.Effect{{Does: "send", What: "files", Where: "local", Labels: effect.Labels(label)}},
 			}
-			err = errors.Join(err, w.Add(time.Now(), &activity.Row{Call: call}))
+			err = errors.Join(err, w.Add(time.Now(), &callindex.Row{Call: call}))
 		}
 		return err
 	}); err != nil {
@@ -175,11 +175,11 @@ func TestModelCallsDoNotTakeTheHeadline(t *testing.T) {
 }
 
 // busyCalls has more counts in two days than fit in one answer.
-type busyCalls struct{ *activity.Index }
+type busyCalls struct{ *callindex.Index }
 
 func (b busyCalls) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
 	if until.Sub(since) > step {
-		return nil, activity.ErrTooMany
+		return nil, callindex.ErrTooMany
 	}
 	return b.Index.Counts(ctx, since, until, step)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -241,7 +242,7 @@ func (h *Handler) addSeals(q *request, rows []entryRow) {
 			last = i
 			for _, r := range rows[i:] { // the certificate may be newer than the list
 				if len(c.Signers) > 1 { // a region alone attests nothing
-					r.Finality = wire.FinalityAttested
+					r.Finality = outcome.FinalityAttested
 				}
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -86,7 +87,7 @@ func TestMarketPage(t *testing.T) {
 	text = changedSite(t, n.URL, map[string]any{
 		"/v1/market/holders": wire.Holders{Holders: []wire.Holder{{Owner: "<script>", Declared: 100 * market.Credit, Taxed: m.LogTime - hour/2}}},
 		"/v1/network":        wire.Network{Samples: []wire.Sample{{Time: m.LogTime - hour, Gini: new(0.7)}}},
-		"/v1/market/epochs": wire.Epochs{Next: new(int64(2)), Epochs: []wire.Epoch{
+		"/v1/market/epochs": wire.Epochs{Next: new(int64(2)), Epochs: []outcome.Epoch{
 			{Time: m.LogTime - hour, Tax: 3 * market.Credit, PaidOut: 4_100_000, Each: 1_025_000, GiniBefore: 480_000, GiniAfter: 350_000, Holders: 4, Freed: 7, HoldingsGini: 380_000},
 			{Time: m.LogTime - 2*hour, GiniBefore: 200_000, GiniAfter: 200_000},
 		}},

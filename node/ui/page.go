@@ -39,7 +39,7 @@ import (
 //go:embed templates static
 var files embed.FS
 
-// Calls reads the calls of agents. The index of package activity and the client of a region implement it.
+// Calls reads the calls of agents. The index of package callindex and the client of a region implement it.
 type Calls interface {
 	List(ctx context.Context, q wire.ActivityQuery) (*wire.Activity, error)
 	// Get returns an error that matches [wire.ErrNotFound] if there is no such call.

@@ -21,13 +21,13 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
 var (
 	region *nodetest.Node
-	sample *activity.Index // two weeks of calls; read-only
+	sample *callindex.Index // two weeks of calls; read-only
 )
 
 func TestMain(m *testing.M) {
@@ -44,7 +44,7 @@ func run(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "page")
 	if err == nil {
 		defer os.RemoveAll(dir)
-		sample, err = activity.Open(context.Background(), filepath.Join(dir, "activity.db"))
+		sample, err = callindex.Open(context.Background(), filepath.Join(dir, "activity.db"))
 	}
 	if err == nil {
 		err = fillSample(context.Background(), sample, time.Now())
@@ -66,12 +66,12 @@ func run(m *testing.M) int {
 type site struct {
 	t     *testing.T
 	url   string
-	index *activity.Index
+	index *callindex.Index
 }
 
 func newSite(t *testing.T, change func(*ui.Config)) *site {
 	t.Helper()
-	x, err := activity.Open(t.Context(), filepath.Join(t.TempDir(), "activity.db"))
+	x, err := callindex.Open(t.Context(), filepath.Join(t.TempDir(), "activity.db"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -268,8 +268,8 @@ func TestHostileText(t *testing.T) {
 	check.E2E(t)
 
 	s := newSite(t, nil)
-	err := s.index.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Add(time.Now(), &activity.Row{Record: "bad", Call: wire.Call{
+	err := s.index.Write(t.Context(), func(w *callindex.Writer) error {
+		return w.Add(time.Now(), &callindex.Row{Record: "bad", Call: wire.Call{
 			At:       time.Now().UTC().Format(time.RFC3339),
 			AgentID:  hostile,
 			Agent:    hostile,
@@ -450,8 +450,8 @@ func TestStream(t *testing.T) {
 	}
 	defer res.Body.Close()
 
-	err = s.index.Write(t.Context(), func(w *activity.Writer) error {
-		return w.Add(time.Now(), &activity.Row{
+	err = s.index.Write(t.Context(), func(w *callindex.Writer) error {
+		return w.Add(time.Now(), &callindex.Row{
 			Record: "new1",
 			Call: wire.Call{
 				AgentID:  "a",

@@ -19,10 +19,11 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -67,7 +68,7 @@ func (s *shop) must(err error) {
 	}
 }
 
-func (s *shop) accepted(receipt *wire.Receipt, err error) {
+func (s *shop) accepted(receipt *outcome.Receipt, err error) {
 	s.t.Helper()
 	s.must(err)
 	s.must(receipt.Err())
@@ -207,10 +208,10 @@ func TestLayersOfMachines(t *testing.T) {
 
 	mine := effect.Rule{Name: "person/no-web", Decision: effect.Deny, Match: effect.Match{Tool: []string{"Web*"}}}
 	s := newSite(t, func(c *ui.Config) { c.OwnRules = func() []effect.Rule { return []effect.Rule{mine} } })
-	err := s.index.Write(t.Context(), func(w *activity.Writer) (err error) {
+	err := s.index.Write(t.Context(), func(w *callindex.Writer) (err error) {
 		for i := range 300 {
 			call := wire.Call{AgentID: "ada", Decision: wire.CallDenied, Rule: fmt.Sprint("project/made-up-", i)}
-			err = errors.Join(err, w.Add(time.Now(), &activity.Row{Call: call}))
+			err = errors.Join(err, w.Add(time.Now(), &callindex.Row{Call: call}))
 		}
 		return err
 	})

@@ -8,7 +8,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 // call is a sample call. The first effect is the one that a rule matched.
@@ -113,14 +113,14 @@ func latest() []call {
 }
 
 // fillSample adds two weeks of calls. The last one is at end.
-func fillSample(ctx context.Context, x *activity.Index, end time.Time) error {
+func fillSample(ctx context.Context, x *callindex.Index, end time.Time) error {
 	random := rand.New(rand.NewPCG(1, 2))
-	return x.Write(ctx, func(w *activity.Writer) error {
+	return x.Write(ctx, func(w *callindex.Writer) error {
 		entry := int64(40_000)
 		add := func(at time.Time, c call) error {
 			entry++
 			is := entry
-			r := &activity.Row{Record: fmt.Sprintf("r%07d", is), Call: wire.Call{
+			r := &callindex.Row{Record: fmt.Sprintf("r%07d", is), Call: wire.Call{
 				At:         at.UTC().Format(time.RFC3339),
 				Entry:      &is,
 				Digest:     fmt.Sprintf("%064x", is),

@@ -11,7 +11,7 @@ import (
 
 	"github.com/bizra/bizra/node/ui"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/program"
 )
 
@@ -52,7 +52,7 @@ func TestScreenshots(t *testing.T) {
 }
 
 // scoredCalls is an index that also has scores. Otherwise, only a region has them.
-type scoredCalls struct{ *activity.Index }
+type scoredCalls struct{ *callindex.Index }
 
 // Scores returns one average for the period.
 func (scoredCalls) Scores(_ context.Context, since, _ time.Time, _ time.Duration) ([]wire.AverageScores, error) {

@@ -22,7 +22,7 @@ func treeOf283(r *http.Request) any {
 			return wire.Entry{
 				Index:   index,
 				AgentID: entry.ChildAgent(child, "us"),
-				Receipt: &wire.Receipt{Reason: reason, Message: "It has <forked>."},
+				Receipt: &outcome.Receipt{Reason: reason, Message: "It has <forked>."},
 			}
 		}
 		return wire.Entries{Entries: []wire.Entry{

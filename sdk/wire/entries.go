@@ -48,7 +48,7 @@ func (g Gate) Title() string {
 }
 
 // GateOf returns the gate that denied a proof, or "" if it was accepted.
-func GateOf(r *Receipt) Gate {
+func GateOf(r *outcome.Receipt) Gate {
 	switch {
 	case r.Accepted():
 		return ""
@@ -74,7 +74,7 @@ func GateOf(r *Receipt) Gate {
 
 // DeniedByRule reports whether a rule stopped a proof, or holds it for approval. A denial for another FATE score can
 // name a rule too, which then only asked.
-func DeniedByRule(r *Receipt) bool {
+func DeniedByRule(r *outcome.Receipt) bool {
 	return r.Code == pci.RejectFateViolation && r.Ruling != nil && r.Reason != "fate-below-min"
 }
 
@@ -90,10 +90,10 @@ type Entry struct {
 	// the time of day by the region's clock; left out unless log time is ahead of it
 	ClockTime outcome.Time `json:"clock_time,omitempty"`
 
-	Receipt *Receipt `json:"receipt,omitempty"` // nil if the entry has no proof
-	Gate    Gate     `json:"gate,omitempty"`    // that denied the proof
-	Claims  *Claims  `json:"claims,omitempty"`  // nil if the entry has no proof
-	Sent    *Sent    `json:"sent,omitempty"`    // only for readers and for the agent that signed the proof
+	Receipt *outcome.Receipt `json:"receipt,omitempty"` // nil if the entry has no proof
+	Gate    Gate             `json:"gate,omitempty"`    // that denied the proof
+	Claims  *Claims          `json:"claims,omitempty"`  // nil if the entry has no proof
+	Sent    *Sent            `json:"sent,omitempty"`    // only for readers and for the agent that signed the proof
 
 	// what the leader derived from a call's input; only for those who get Sent, and nil if the input is private
 	Analysis *outcome.Analysis `json:"input_analysis,omitempty"`

@@ -11,13 +11,6 @@ import (
 	"github.com/bizra/bizra/protocol/outcome"
 )
 
-// Values of [Call.Approver] if nobody is named.
-const (
-	ApprovalClick    = outcome.ApprovalClick    // a person allowed the call in the agent CLI; nobody signed
-	ApprovalSigned   = outcome.ApprovalSigned   // somebody signed an approval; the ledger has the name
-	ApprovalStanding = outcome.ApprovalStanding // the same, but for a rule and not for one call
-)
-
 // Approval is a person's approval of one call of an agent. Until is by the region's clock.
 type Approval struct {
 	Call     string          `json:"call"`           // id of the call, 64 hexadecimal digits
@@ -108,14 +101,14 @@ func (p *Inclusion) Verify() error {
 
 // PatternRecord is a pattern with its signed envelope.
 type PatternRecord struct {
-	Pattern
+	outcome.Pattern
 	Proof json.RawMessage `json:"proof"` // canonical form
 }
 
 // Patterns is one page of a node's patterns, sorted by children and then by impact.
 type Patterns struct {
-	Patterns []Pattern `json:"patterns"`
-	Next     *int64    `json:"next,omitempty"` // the `from` of the next page; nil on the last
+	Patterns []outcome.Pattern `json:"patterns"`
+	Next     *int64            `json:"next,omitempty"` // the `from` of the next page; nil on the last
 }
 
 // PatternFilter selects patterns. An empty field does not restrict the result.

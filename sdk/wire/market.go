@@ -67,6 +67,6 @@ type Licenses struct {
 
 // Epochs is one page of settlements, newest first.
 type Epochs struct {
-	Epochs []Epoch `json:"epochs"`
-	Next   *int64  `json:"next,omitempty"` // the `before` of the next page; nil on the last
+	Epochs []outcome.Epoch `json:"epochs"`
+	Next   *int64          `json:"next,omitempty"` // the `before` of the next page; nil on the last
 }

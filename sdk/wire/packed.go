@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/governance/fate"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // A packed receipt is a JSON string with the values of a receipt in base64, without their names. It exists because
@@ -30,7 +31,7 @@ const (
 var errNotPacked = errors.New("decode an outcome: the string is not a packed receipt")
 
 // CanPack reports whether the packed form has room for everything in a receipt. It has for most accepted steps.
-func CanPack(r *Receipt) bool {
+func CanPack(r *outcome.Receipt) bool {
 	hasRuling := r.Ruling != nil || len(r.Trials) > 0 || r.Targets != nil
 	hasTrade := r.Market != nil || r.Unlicensed != nil || r.Beyond != nil
 	hasMore := hasRuling || hasTrade || r.ClockTime != 0
@@ -39,7 +40,7 @@ func CanPack(r *Receipt) bool {
 }
 
 // AppendPacked appends the packed form of a receipt for which [CanPack] is true.
-func AppendPacked(dst []byte, r *Receipt) []byte {
+func AppendPacked(dst []byte, r *outcome.Receipt) []byte {
 	p := packer{bytes: make([]byte, 0, packedUsualBytes)}
 	p.receipt(r)
 
@@ -49,14 +50,14 @@ func AppendPacked(dst []byte, r *Receipt) []byte {
 }
 
 // unpack reads a packed receipt from the text after its opening quote.
-func unpack(text []byte) (*Receipt, error) {
+func unpack(text []byte) (*outcome.Receipt, error) {
 	encoded, closed := bytes.CutSuffix(text, []byte{'"'})
 	values, valid := pci.DecodeBase64(string(encoded))
 	if !closed || !valid {
 		return nil, errNotPacked
 	}
 
-	r := &Receipt{}
+	r := &outcome.Receipt{}
 	p := packer{bytes: values, reading: true}
 	p.receipt(r)
 	if p.damaged || len(p.bytes) > 0 || r.Finality == "" {
@@ -74,7 +75,7 @@ type packer struct {
 	damaged bool
 }
 
-func (p *packer) receipt(receipt *Receipt) {
+func (p *packer) receipt(receipt *outcome.Receipt) {
 	p.texts(&receipt.Digest, &receipt.EnvelopeID, &receipt.Name, &receipt.Reason, &receipt.Message, &receipt.Region,
 		&receipt.Action, &receipt.AgentID)
 	p.texts(&receipt.Session, &receipt.From, &receipt.State, &receipt.Record, &receipt.Finality, &receipt.PolicyHash)

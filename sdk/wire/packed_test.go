@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/bizra/bizra/protocol/outcome"
 )
 
 // fill gives every field a value, so that a new field fails the tests until it is packed.
@@ -34,8 +36,8 @@ func fill(v reflect.Value, count *int) {
 }
 
 // fullReceipt has every field that can be packed, and the one that is named.
-func fullReceipt(with string) *Receipt {
-	r := &Receipt{}
+func fullReceipt(with string) *outcome.Receipt {
+	r := &outcome.Receipt{}
 	fill(reflect.ValueOf(r).Elem(), new(int))
 
 	for name, remove := range unpackable(r) {
@@ -46,7 +48,7 @@ func fullReceipt(with string) *Receipt {
 	return r
 }
 
-func unpackable(r *Receipt) map[string]func() {
+func unpackable(r *outcome.Receipt) map[string]func() {
 	return map[string]func(){
 		"code":       func() { r.Code = 0 },
 		"clock time": func() { r.ClockTime = 0 },
@@ -61,7 +63,7 @@ func unpackable(r *Receipt) map[string]func() {
 }
 
 func TestAPackedReceiptLosesNothing(t *testing.T) {
-	for _, want := range []*Receipt{fullReceipt(""), {Finality: FinalityCommitted}} {
+	for _, want := range []*outcome.Receipt{fullReceipt(""), {Finality: outcome.FinalityCommitted}} {
 		var got ProofResult
 		err := json.Unmarshal(AppendPacked(nil, want), &got)
 		if err != nil || !CanPack(want) || !reflect.DeepEqual(got.Receipt, want) {
@@ -78,8 +80,8 @@ func TestAPackedReceiptLosesNothing(t *testing.T) {
 
 func TestDamagedPackedReceipts(t *testing.T) {
 	damaged := [][]byte{
-		AppendPacked(nil, &Receipt{}),
-		AppendPacked(nil, &Receipt{Finality: "\xff"}),
+		AppendPacked(nil, &outcome.Receipt{}),
+		AppendPacked(nil, &outcome.Receipt{Finality: "\xff"}),
 	}
 
 	notANumber := fullReceipt("")

@@ -47,32 +47,6 @@ const (
 	CertificatesMax  = 100                                      // certificates on one page
 )
 
-// The values of [Receipt.Finality].
-const (
-	FinalityRefused   = outcome.FinalityRefused   // not in the ledger; nothing changed
-	FinalityCommitted = outcome.FinalityCommitted // in the region's ledger, on the disks of a majority
-	FinalityAttested  = outcome.FinalityAttested  // covered by a certificate that a quorum of regions signed
-)
-
-type (
-	// Receipt is the result of one proof.
-	Receipt = outcome.Receipt
-	// RuleDecision is the rule of the constitution that matched a transition to computing.
-	RuleDecision = outcome.RuleDecision
-	// AgentStatus has an agent's owner, reputation and circuit breaker.
-	AgentStatus = outcome.AgentStatus
-	// Trade is the result of a market action.
-	Trade = outcome.Trade
-	// Epoch is a settlement of a market.
-	Epoch = outcome.Epoch
-	// Numbering says which records of one machine the region has.
-	Numbering = outcome.Numbering
-	// Quota is how much an agent has added to the ledger in a minute or a day, and how much it may add.
-	Quota = outcome.Quota
-	// Pattern is a pattern that an agent learned and published.
-	Pattern = outcome.Pattern
-)
-
 // ErrNotFound indicates something that the region does not know.
 var ErrNotFound = errors.New("not found")
 
@@ -142,7 +116,7 @@ func (p *Problem) Temporary() bool {
 
 // ProofResult is the result of one proof in a batch: a receipt or a problem.
 type ProofResult struct {
-	Receipt *Receipt
+	Receipt *outcome.Receipt
 	Problem *Problem
 }
 
@@ -175,7 +149,7 @@ func (o *ProofResult) UnmarshalJSON(data []byte) error {
 		return err
 	}
 
-	receipt := &Receipt{}
+	receipt := &outcome.Receipt{}
 	if err := json.Unmarshal(data, receipt); err != nil {
 		return fmt.Errorf("decode an outcome: %w", err)
 	}

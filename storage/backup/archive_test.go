@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
@@ -39,8 +40,8 @@ const (
 // agedRig is a region that has run for some days, and may prune its first tile.
 type agedRig struct {
 	*rig
-	old    *wire.Receipt // of the only step of the session "old", on the first day
-	memory *wire.Receipt // with the same text, from the same day
+	old    *outcome.Receipt // of the only step of the session "old", on the first day
+	memory *outcome.Receipt // with the same text, from the same day
 	author *fsmtest.Sender
 	before []byte // its bundle from that day
 }
@@ -81,7 +82,7 @@ func (r *rig) must(err error) {
 	}
 }
 
-func (r *rig) accept(envelope *pci.Envelope, texts ...attachment.Text) *wire.Receipt {
+func (r *rig) accept(envelope *pci.Envelope, texts ...attachment.Text) *outcome.Receipt {
 	r.t.Helper()
 	proof := client.Proof{Envelope: envelope, Attachments: texts}
 	receipt, err := r.Submit(r.t.Context(), proof.Submission())

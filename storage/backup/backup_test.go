@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/verify"
@@ -489,7 +490,7 @@ func TestTextsInABackup(t *testing.T) {
 	check.E2E(t)
 	t.Parallel()
 	r := newRig(t)
-	say := func(session, text string) *wire.Receipt {
+	say := func(session, text string) *outcome.Receipt {
 		t.Helper()
 		data, err := pci.FromGo(map[string]any{"region": "a", "session": session, "reason": text})
 		if err != nil {
@@ -590,7 +591,7 @@ func TestForgottenMemoriesLeaveABackup(t *testing.T) {
 	copies(1, 1, 0)
 }
 
-func (r *rig) do(action string, data pci.Value, signer client.Sender) *wire.Receipt {
+func (r *rig) do(action string, data pci.Value, signer client.Sender) *outcome.Receipt {
 	r.t.Helper()
 	proof, err := r.Complete(r.t.Context(), &client.Payload{Action: action, Data: data, StateHash: new(string)}, signer)
 	if err != nil {

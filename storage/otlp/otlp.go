@@ -17,7 +17,7 @@ import (
 
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 const (
@@ -54,7 +54,7 @@ func (c *Config) resource() *resource.Resource {
 // Exporter sends the calls in an index.
 type Exporter struct {
 	cfg      Config
-	index    *activity.Index
+	index    *callindex.Index
 	to       *sender
 	interval time.Duration
 	batch    int // calls in the next request; smaller after the receiver has refused some
@@ -63,7 +63,7 @@ type Exporter struct {
 }
 
 // New returns an exporter, and makes the index list the calls to send.
-func New(ctx context.Context, x *activity.Index, cfg Config) (*Exporter, error) {
+func New(ctx context.Context, x *callindex.Index, cfg Config) (*Exporter, error) {
 	to, err := newSender(cfg.Receiver, logsPath, cfg.Version)
 	if err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (e *Exporter) export(ctx context.Context) (more bool, err error) {
 
 // giveUp removes a call from the list if the receiver refuses it but accepts another one. If it refuses both, the
 // problem may be the receiver, and the call must wait.
-func (e *Exporter) giveUp(ctx context.Context, refused activity.Unsent, reason error) error {
+func (e *Exporter) giveUp(ctx context.Context, refused callindex.Unsent, reason error) error {
 	others, err := e.index.ListUnsent(ctx, true, e.interval, 1)
 	if err != nil {
 		return err
@@ -179,7 +179,7 @@ func (e *Exporter) giveUp(ctx context.Context, refused activity.Unsent, reason e
 		return err
 	}
 
-	one := []activity.Unsent{refused}
+	one := []callindex.Unsent{refused}
 	switch err := e.send(ctx, one); { // the receiver may have recovered meanwhile
 	case errors.Is(err, errRefused):
 		e.refused.Inc()

@@ -22,7 +22,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/metricstest"
 )
 
@@ -188,16 +188,16 @@ func (r *receiver) set(answer func([]*logs.LogRecord) (int, int64)) {
 	r.answer = answer
 }
 
-func open(t *testing.T, path string) *activity.Index {
+func open(t *testing.T, path string) *callindex.Index {
 	t.Helper()
-	x, err := activity.Open(t.Context(), path)
+	x, err := callindex.Open(t.Context(), path)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return x
 }
 
-func newIndex(t *testing.T) *activity.Index {
+func newIndex(t *testing.T) *callindex.Index {
 	x := open(t, filepath.Join(t.TempDir(), "x.db"))
 	t.Cleanup(func() {
 		if err := x.Close(); err != nil {
@@ -208,13 +208,13 @@ func newIndex(t *testing.T) *activity.Index {
 }
 
 // add adds allowed calls, one a second, and returns the expected records.
-func add(t *testing.T, x *activity.Index, from, to int) (want []string) {
+func add(t *testing.T, x *callindex.Index, from, to int) (want []string) {
 	t.Helper()
-	err := x.Write(t.Context(), func(w *activity.Writer) error {
+	err := x.Write(t.Context(), func(w *callindex.Writer) error {
 		for i := from; i < to; i++ {
 			entry, at := int64(i), noon.Add(time.Duration(i)*time.Second)
 			want = append(want, fmt.Sprintf("%d allowed", i))
-			if err := w.Add(at, &activity.Row{Call: wire.Call{Entry: &entry, Digest: "d", At: at.Format(time.RFC3339), AgentID: "ada.codex", Tool: "Bash", Decision: wire.CallAllowed}}); err != nil {
+			if err := w.Add(at, &callindex.Row{Call: wire.Call{Entry: &entry, Digest: "d", At: at.Format(time.RFC3339), AgentID: "ada.codex", Tool: "Bash", Decision: wire.CallAllowed}}); err != nil {
 				return err
 			}
 		}
@@ -227,7 +227,7 @@ func add(t *testing.T, x *activity.Index, from, to int) (want []string) {
 }
 
 // start runs an exporter that does not wait long. stop ends it.
-func start(t *testing.T, x *activity.Index, url string) (e *Exporter, stop func()) {
+func start(t *testing.T, x *callindex.Index, url string) (e *Exporter, stop func()) {
 	t.Helper()
 	e, err := New(t.Context(), x, Config{
 		Receiver: Receiver{URL: url},
@@ -324,7 +324,7 @@ func TestReceiversInTrouble(t *testing.T) {
 }
 
 // await waits until there are no calls to send.
-func await(t *testing.T, x *activity.Index) {
+func await(t *testing.T, x *callindex.Index) {
 	t.Helper()
 	var n int64
 	tick := time.NewTicker(5 * time.Millisecond)
@@ -383,8 +383,8 @@ func TestRestart(t *testing.T) {
 func TestLateAndChangedCalls(t *testing.T) {
 	x, r := newIndex(t), newReceiver(t)
 	decide := func(entry int64, decision string) {
-		err := x.Write(t.Context(), func(w *activity.Writer) error {
-			return w.Change(w.FindProof(entry, "d"), func(row *activity.Row) { row.Decision = decision })
+		err := x.Write(t.Context(), func(w *callindex.Writer) error {
+			return w.Change(w.FindProof(entry, "d"), func(row *callindex.Row) { row.Decision = decision })
 		})
 		if err != nil {
 			t.Error(err)
@@ -475,7 +475,7 @@ func TestRecord(t *testing.T) {
 }
 
 func TestExportWithoutCommands(t *testing.T) {
-	calls := []activity.Unsent{{Call: wire.Call{Tool: "Bash", Command: "login hunter", Part: "login hunter"}}}
+	calls := []callindex.Unsent{{Call: wire.Call{Tool: "Bash", Command: "login hunter", Part: "login hunter"}}}
 	for _, without := range []bool{false, true} {
 		e := &Exporter{cfg: Config{Receiver: Receiver{WithoutCommands: without}}}
 		if sent := e.request(calls).String(); strings.Contains(sent, "hunter") == without || !strings.Contains(sent, "Bash") {

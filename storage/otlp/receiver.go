@@ -17,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 const (
@@ -166,7 +166,7 @@ func (s *sender) send(ctx context.Context, m proto.Message) (answer []byte, err 
 
 // send sends calls in one request. It returns nil if the receiver has accepted the request, even if it refused some of
 // the records.
-func (e *Exporter) send(ctx context.Context, calls []activity.Unsent) error {
+func (e *Exporter) send(ctx context.Context, calls []callindex.Unsent) error {
 	answer, err := e.to.send(ctx, e.request(calls))
 	if err == nil {
 		e.accepted(len(calls), answer)

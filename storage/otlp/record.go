@@ -14,13 +14,13 @@ import (
 	logs "go.opentelemetry.io/proto/slim/otlp/logs/v1"
 
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 const eventName = "bizra.tool_call"
 
 // request returns a request with the records of calls.
-func (e *Exporter) request(calls []activity.Unsent) *collector.ExportLogsServiceRequest {
+func (e *Exporter) request(calls []callindex.Unsent) *collector.ExportLogsServiceRequest {
 	records := make([]*logs.LogRecord, len(calls))
 	now := time.Now()
 	for i := range calls {

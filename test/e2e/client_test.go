@@ -14,7 +14,7 @@ import (
 	"unicode/utf16"
 
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/program"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -61,7 +61,7 @@ func asPythonWrites(t *testing.T, r *Region, agent *workload.Agent) {
 	}
 
 	status, answer := post(t, r.Voters[1], "application/json; charset=utf-8", encoded)
-	var got wire.Receipt
+	var got outcome.Receipt
 	if err := json.Unmarshal(answer, &got); err != nil {
 		t.Fatal(err)
 	}
@@ -191,7 +191,7 @@ func pythonSubmits(t *testing.T, r *Region, agent *workload.Agent, python string
 	}
 
 	for i, line := range lines {
-		var got wire.Receipt
+		var got outcome.Receipt
 		if err := json.Unmarshal([]byte(line), &got); err != nil || !got.Accepted() || got.State != want[i] {
 			t.Errorf("receipt %d: %s, %v", i, line, err)
 		}

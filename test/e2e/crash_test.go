@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -109,8 +110,8 @@ func checkRetries(t *testing.T, r *Region, acked []workload.Acked) {
 		}
 
 		again, first := *o.Receipt, acked[i].Receipt
-		again.Repeated, first.Repeated = false, false                                   // the first one may itself be the result of a retry after the kill
-		again.Finality, first.Finality = wire.FinalityCommitted, wire.FinalityCommitted // a certificate may have been made since
+		again.Repeated, first.Repeated = false, false                                         // the first one may itself be the result of a retry after the kill
+		again.Finality, first.Finality = outcome.FinalityCommitted, outcome.FinalityCommitted // a certificate may have been made since
 		x, errx := json.Marshal(again)
 		y, erry := json.Marshal(first)
 		if err := errors.Join(errx, erry); err != nil {
@@ -126,7 +127,7 @@ func checkRetries(t *testing.T, r *Region, acked []workload.Acked) {
 // others.
 func checkChains(t *testing.T, r *Region, acked []workload.Acked) {
 	t.Helper()
-	last, nodes := map[string]wire.Receipt{}, map[string]int64{}
+	last, nodes := map[string]outcome.Receipt{}, map[string]int64{}
 	for _, a := range acked {
 		id := a.Receipt.Session
 		if id == "" {

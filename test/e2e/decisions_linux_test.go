@@ -211,7 +211,7 @@ func (c *caller) byMCP(call *tableCall) (verdict, answer string) {
 }
 
 func (c *caller) byStep(call *tableCall) (verdict, answer string) {
-	var receipt wire.Receipt
+	var receipt outcome.Receipt
 	c.inProject(&receipt, "", c.program, "session", "step", call.id, "--node", c.node, "--key", c.keyFile,
 		"--tool", call.Tool, "--args", string(call.Input), "--texts", call.texts())
 	return verdictOfReceipt(&receipt)
@@ -247,7 +247,7 @@ func (c *caller) byHTTP(call *tableCall) (verdict, answer string) {
 	check.NoError(c.t, err)
 	defer response.Body.Close()
 
-	var receipt wire.Receipt
+	var receipt outcome.Receipt
 	check.NoError(c.t, json.NewDecoder(response.Body).Decode(&receipt))
 	return verdictOfReceipt(&receipt)
 }
@@ -266,7 +266,7 @@ func (c *caller) bySDK(call *tableCall) (verdict, answer string) {
 	return verdictOfReceipt(receipt)
 }
 
-func verdictOfReceipt(receipt *wire.Receipt) (verdict, answer string) {
+func verdictOfReceipt(receipt *outcome.Receipt) (verdict, answer string) {
 	answer = fmt.Sprintf("%s %+v", receipt.Message, receipt.Ruling)
 	switch {
 	case receipt.Fate == nil:

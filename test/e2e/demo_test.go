@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/test/kit/workload"
@@ -132,9 +133,9 @@ func opening(session string) string {
 }
 
 // receiptsIn decodes the output of `bizra submit`.
-func (d *demo) receiptsIn(stdout, _ string) (list []wire.Receipt) {
+func (d *demo) receiptsIn(stdout, _ string) (list []outcome.Receipt) {
 	for line := range strings.Lines(stdout) {
-		list = append(list, wire.Receipt{})
+		list = append(list, outcome.Receipt{})
 		if err := json.Unmarshal([]byte(line), &list[len(list)-1]); err != nil {
 			d.t.Fatalf("the receipt %s: %v", line, err)
 		}
@@ -144,11 +145,11 @@ func (d *demo) receiptsIn(stdout, _ string) (list []wire.Receipt) {
 
 // attest opens a session and waits until other regions have attested it. It returns the receipt, and how long that
 // took.
-func (d *demo) attest(r *Region, session string) (_ wire.Receipt, took string) {
+func (d *demo) attest(r *Region, session string) (_ outcome.Receipt, took string) {
 	d.t.Helper()
 	began := time.Now()
 	receipt := d.receiptsIn(d.submit(0, r.Voters[1], opening(session), "--wait", "attested"))[0]
-	if receipt.Finality != wire.FinalityAttested {
+	if receipt.Finality != outcome.FinalityAttested {
 		d.t.Fatalf("the receipt is %+v, want an attested one", receipt)
 	}
 	return receipt, since(began)
@@ -177,7 +178,7 @@ func (d *demo) submitProofs() {
 
 // step submits a shell command as a step of session s-2, and returns the last receipt. The exit code must be the given
 // one.
-func (d *demo) step(code int, command string) wire.Receipt {
+func (d *demo) step(code int, command string) outcome.Receipt {
 	d.t.Helper()
 	stdout, stderr, exited := d.a.Bizra("session", "step", "s-2", "--node", d.a.Voters[0].Ready.HTTP, "--key", d.path("builder.key"), "--agent-id", "builder",
 		"--command", command)
@@ -227,7 +228,7 @@ func (d *demo) killLeader() {
 }
 
 // deniedBy checks that exactly one gate failed in the last receipt.
-func (d *demo) deniedBy(want, why string, receipts []wire.Receipt) {
+func (d *demo) deniedBy(want, why string, receipts []outcome.Receipt) {
 	d.t.Helper()
 	last := receipts[len(receipts)-1]
 	var failed []string
@@ -250,7 +251,7 @@ func (d *demo) submitBadProofs() {
 		"--owner", "acme", "--attended", "--agent", "rogue="+d.path("rogue.key"))
 
 	// The rogue is attended, so its click satisfies the rule on payments. The builder is not.
-	send := func(agent, lines string) []wire.Receipt {
+	send := func(agent, lines string) []outcome.Receipt {
 		return d.receiptsIn(d.submit(refusedExit, voter, lines, "--key", d.path(agent+".key"), "--agent-id", agent))
 	}
 	call := func(session, command, more string) string {
@@ -290,7 +291,7 @@ func (d *demo) submitBadProofs() {
 func (d *demo) first() workload.Acked { return d.record.Acked()[1] }
 
 // bundle fetches the bundle of a proof of region a, and returns the regions that have cosigned the newest certificate.
-func (d *demo) bundle(r wire.Receipt) (cosigners []string) {
+func (d *demo) bundle(r outcome.Receipt) (cosigners []string) {
 	d.bundles = append(d.bundles, d.path(fmt.Sprintf("bundle-%d.json", *r.Index)))
 	d.a.MustBizra("bundle", r.Digest, "--key", d.path("builder.key"), "--node", d.a.Voters[2].Ready.HTTP, "--wait", "--out", d.bundles[len(d.bundles)-1])
 	_, cosigners = certified(d.t, d.a.Voters[2], readDocument(d.t, d.a.Document), *r.Index+1)
@@ -331,7 +332,7 @@ func (d *demo) continueWithout() {
 		d.t.Errorf("cosigned by %v, want b and c without the liar", cosigners)
 	}
 	tell("   Region a: attested after %s. Any three of four regions are a quorum.", took)
-	if r := d.receiptsIn(d.submit(1, d.d.Voters[0], opening("later"), "--wait", "attested", "--timeout", unattestedFor.String()))[0]; r.Finality != wire.FinalityCommitted {
+	if r := d.receiptsIn(d.submit(1, d.d.Voters[0], opening("later"), "--wait", "attested", "--timeout", unattestedFor.String()))[0]; r.Finality != outcome.FinalityCommitted {
 		d.t.Errorf("a proof in region d is %s, want committed", r.Finality)
 	}
 	tell("   Region d: committed and no more. No region votes for it.")

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -34,13 +35,13 @@ func awaitFinality(t *testing.T, a *workload.Agent, s workload.Step, limit time.
 	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 
-	if _, err := a.Client.Await(ctx, acked.Receipt.Digest, wire.FinalityAttested); !errors.Is(err, want) {
+	if _, err := a.Client.Await(ctx, acked.Receipt.Digest, outcome.FinalityAttested); !errors.Is(err, want) {
 		t.Fatalf("wait until it is attested: %v", err)
 	}
 
-	finality := wire.FinalityAttested
+	finality := outcome.FinalityAttested
 	if want != nil {
-		finality = wire.FinalityCommitted
+		finality = outcome.FinalityCommitted
 	}
 	if r, err := a.Client.Receipt(t.Context(), acked.Receipt.Digest); err != nil || r.Finality != finality {
 		t.Fatalf("the receipt is %+v, %v, and it should be %s", r, err, finality)

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -15,7 +15,7 @@ func attestedSoon(t *testing.T, a *workload.Agent, acked []workload.Acked) {
 	t.Helper()
 	for _, x := range acked {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*Patience)
-		_, err := a.Client.Await(ctx, x.Receipt.Digest, wire.FinalityAttested)
+		_, err := a.Client.Await(ctx, x.Receipt.Digest, outcome.FinalityAttested)
 		cancel()
 		if err != nil {
 			t.Fatalf("entry %d: %v", *x.Receipt.Index, err)
@@ -45,7 +45,7 @@ func TestFederationInPieces(t *testing.T) {
 		acked := step(i, session)
 		ctx, cancel := context.WithTimeout(t.Context(), unattestedFor)
 		defer cancel()
-		if r, err := agents[i].Client.Await(ctx, acked.Receipt.Digest, wire.FinalityAttested); err == nil {
+		if r, err := agents[i].Client.Await(ctx, acked.Receipt.Digest, outcome.FinalityAttested); err == nil {
 			t.Fatalf("%s was attested across a cut: %+v", f[i].Name, r)
 		}
 		return []workload.Acked{acked}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -29,7 +30,7 @@ func TestTree(t *testing.T) {
 	}
 	startAll(child...)
 	key, _ := us.Key("agent")
-	open := func(session, wait string) (r wire.Receipt) {
+	open := func(session, wait string) (r outcome.Receipt) {
 		t.Helper()
 		out := us.MustBizra("session", "open", session, "--key", key, "--wait", wait, "--timeout", Patience.String(), "--node", us.Voters[0].Ready.HTTP, "--json")
 		if err := json.Unmarshal([]byte(out), &r); err != nil || r.Finality != wait {
@@ -37,7 +38,7 @@ func TestTree(t *testing.T) {
 		}
 		return r
 	}
-	verify := func(r wire.Receipt) {
+	verify := func(r outcome.Receipt) {
 		t.Helper()
 		file := filepath.Join(t.TempDir(), "bundle.json")
 		us.MustBizra("bundle", r.Digest, "--key", key, "--root", "--out", file, "--node", us.Voters[0].Ready.HTTP)
@@ -51,9 +52,9 @@ func TestTree(t *testing.T) {
 	for _, r := range parent {
 		r.Voters[0].Kill()
 	}
-	var gap []wire.Receipt
+	var gap []outcome.Receipt
 	for i := range 3 { // each gets a certificate of its own
-		gap = append(gap, open(fmt.Sprint("gap-", i), wire.FinalityAttested))
+		gap = append(gap, open(fmt.Sprint("gap-", i), outcome.FinalityAttested))
 	}
 	if _, stderr, code := us.Bizra("bundle", gap[0].Digest, "--key", key, "--root", "--timeout", "1s", "--node", us.Voters[0].Ready.HTTP); code != 1 {
 		t.Fatalf("a bundle through a dead parent: exit code %d, want 1: %s", code, stderr)
@@ -72,7 +73,7 @@ func TestTree(t *testing.T) {
 	if out := eu.MustBizra("federation", "child", "list", "--node", above.Ready.HTTP); !regexp.MustCompile(`shop-1 +shop +1, .* removed`).MatchString(out) {
 		t.Errorf("after the removal, the children are\n%s", out)
 	}
-	open("alone", wire.FinalityAttested)
+	open("alone", outcome.FinalityAttested)
 }
 
 // anchorsOf counts the accepted anchors of a child's region in the ledger of a node.

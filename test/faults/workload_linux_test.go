@@ -24,9 +24,9 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
 )
@@ -116,7 +116,7 @@ func (r newRegion) openSession() (session string) {
 
 func attachmentOf(session string) string { return strings.Replace(session, "session", "attachment", 1) }
 
-func (r newRegion) accepted(receipt *wire.Receipt, err error) {
+func (r newRegion) accepted(receipt *outcome.Receipt, err error) {
 	r.t.Helper()
 	if err != nil || !receipt.Accepted() {
 		r.t.Fatalf("submit a proof: got %+v, %v; want it accepted", receipt, err)

@@ -57,10 +57,10 @@ const (
 
 // restrictions has all other rules for imports, except those of determinism in .golangci.yml.
 var restrictions = []restriction{
-	{packages: "examples/...", only: "sdk/go/... sdk/wire protocol/federation fsm/store pci", why: "people copy them into other modules"},
+	{packages: "examples/...", only: "sdk/go/... sdk/wire protocol/federation protocol/outcome fsm/store pci", why: "people copy them into other modules"},
 	{
 		packages: "cmd/bizra/... storage/lake/cmd/...",
-		never: servers + "consensus/... gossip/... fsm/store/... storage/activity internal/durable crypto/tls " +
+		never: servers + "consensus/... gossip/... fsm/store/... storage/callindex internal/durable crypto/tls " +
 			"database/... go.yaml.in/... github.com/apache/...",
 		unlinked: "pgregory.net/rapid",
 		why:      "a command only reads options and prints: put the rest into a package, and link nothing for tests",
@@ -137,6 +137,7 @@ var restrictions = []restriction{
 	{
 		packages: "node/ui/...",
 		only: "node/ui/theme sdk/go/client sdk/wire/... protocol/action protocol/checkpoint protocol/memory " +
+			"protocol/outcome " +
 			"governance/budget governance/effect governance/market governance/constitution sdk/go/operate internal/... golang.org/x/sync/errgroup",
 		why: "the pages read through the HTTP API, whoever serves them",
 	},
@@ -187,8 +188,8 @@ var restrictions = []restriction{
 		why:      "a condition sees only the facts that its caller passes",
 	},
 	{
-		packages: "sdk/go/analysis",
-		only:     "guard guard/condition guard/mark guard/place governance/constitution protocol/attachment governance/effect protocol/outcome pci",
+		packages: "sdk/go/leaderanalysis",
+		only:     "guard guard/condition guard/mark guard/paths governance/constitution protocol/attachment governance/effect protocol/outcome pci",
 		never:    network + "os os/exec time math/rand/...",
 		why:      "an auditor must get the leader's result on any machine",
 	},

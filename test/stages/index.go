@@ -6,11 +6,11 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 // pausedIndex is a call index that reads the ledger only in catchUp, so that no other stage is charged for its work.
-type pausedIndex struct{ *activity.Index }
+type pausedIndex struct{ *callindex.Index }
 
 // catchUp adds the ledger's new entries.
 func (x pausedIndex) catchUp(ctx context.Context, machine *fsm.Machine) error {

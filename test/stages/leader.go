@@ -19,9 +19,9 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 
@@ -37,7 +37,7 @@ type leader struct {
 	machine  *fsm.Machine
 	index    pausedIndex
 	verifier *pci.Verifier
-	analyzer *analysis.Engine
+	analyzer *leaderanalysis.Engine
 	calls    workload.Calls
 
 	startMillis int64
@@ -63,7 +63,7 @@ func openLeader(ctx context.Context, dir string, calls workload.Calls) (*leader,
 	if err != nil {
 		return nil, err
 	}
-	index, err := activity.Open(ctx, filepath.Join(dir, "index"))
+	index, err := callindex.Open(ctx, filepath.Join(dir, "index"))
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,7 @@ func openLeader(ctx context.Context, dir string, calls workload.Calls) (*leader,
 		machine:     machine,
 		index:       pausedIndex{index},
 		verifier:    pci.NewVerifier(),
-		analyzer:    analysis.NewEngine(),
+		analyzer:    leaderanalysis.NewEngine(),
 		calls:       calls,
 		startMillis: time.Now().UnixMilli(),
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // File is a file or directory that a call names.
@@ -174,7 +174,7 @@ func (m *Matcher) targetAt(p, workingTree string) target {
 	}
 
 	t.local = below("/")
-	if project := m.places.Project(); place.Under(p, project) {
+	if project := m.places.Project(); paths.Under(p, project) {
 		t.local = below(project)
 		t.relative = append(t.relative, t.local)
 	}

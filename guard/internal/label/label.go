@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/guard/internal/address"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 const (
@@ -32,7 +32,7 @@ type Matcher struct {
 	work     int
 	anchored bool // a pattern depends on where a working tree begins
 
-	places *place.Map
+	places *paths.Map
 	disk   *disk.Disk
 	repos  *disk.Disk // for finding working trees, which only some patterns need
 
@@ -49,7 +49,7 @@ type label struct {
 }
 
 // New returns a matcher for the patterns of each label. The disk may be nil.
-func New(labels map[string][]string, places *place.Map, d *disk.Disk) *Matcher {
+func New(labels map[string][]string, places *paths.Map, d *disk.Disk) *Matcher {
 	m := &Matcher{
 		places: places,
 		disk:   d.Fresh(),
@@ -124,7 +124,7 @@ func (m *Matcher) located(text string) effect.Labels {
 	location := host + strings.TrimSuffix(strings.ToLower(file), ".git")
 
 	return m.Text(host).Union(m.labelsWith(func(p pattern) bool {
-		return p.location != "" && (place.Glob(p.location, location) || place.Glob(p.location+"/*", location))
+		return p.location != "" && (paths.Glob(p.location, location) || paths.Glob(p.location+"/*", location))
 	}))
 }
 
@@ -140,7 +140,7 @@ func (m *Matcher) Text(text string) effect.Labels {
 	names := namesIn(lower)
 	labels = m.labelsWith(func(p pattern) bool {
 		// A fast check comes first, because there may be thousands of names.
-		possible := p.hasClass || place.Glob("*"+p.text+"*", lower)
+		possible := p.hasClass || paths.Glob("*"+p.text+"*", lower)
 		return possible && slices.ContainsFunc(names, p.matchesName)
 	})
 
@@ -171,7 +171,7 @@ func wordsIn(text string) []string {
 
 // matchesName reports whether the pattern matches a whole name. A domain also matches its subdomains.
 func (p pattern) matchesName(name string) bool {
-	matches := place.Glob(p.text, name)
+	matches := paths.Glob(p.text, name)
 	if !matches && p.hasClass {
 		matches = doublestar.MatchUnvalidated(disk.EscapeBraces(p.text), name)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/bizra/bizra/guard/disk"
 	"github.com/bizra/bizra/guard/internal/address"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // pattern is one pattern of a label, in lower case. It does not say which kind of target it is for, so it has a form
@@ -27,7 +27,7 @@ type pattern struct {
 }
 
 // compileAll compiles the patterns of a label. Those that begin with ! become exceptions to the others.
-func compileAll(texts []string, places *place.Map, d *disk.Disk) []pattern {
+func compileAll(texts []string, places *paths.Map, d *disk.Disk) []pattern {
 	var patterns, exceptions []pattern
 	for _, text := range texts {
 		if rest, found := strings.CutPrefix(text, "!"); found {
@@ -50,7 +50,7 @@ func compileAll(texts []string, places *place.Map, d *disk.Disk) []pattern {
 }
 
 // compile anchors a pattern as gitignore(5) does.
-func compile(text string, places *place.Map, files *disk.Disk) pattern {
+func compile(text string, places *paths.Map, files *disk.Disk) pattern {
 	compiled := pattern{text: strings.ToLower(text), hasClass: strings.ContainsAny(text, "?[")}
 	if strings.Contains(text, "/") {
 		if host, file := address.Split(compiled.text); strings.Contains(host, ".") {

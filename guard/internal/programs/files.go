@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -54,16 +54,16 @@ func remove(sh *shell.Shell, name string, tree bool) {
 // "cd build; rm -rf *", the cd may have failed.
 func emptiesUnknownFolder(sh *shell.Shell, pattern string) bool {
 	isUncertain := sh.DirUncertain || mark.Has(sh.Dir, mark.Unset)
-	return isUncertain && place.MatchesAll(path.Base(pattern)) && place.Root(sh.Abs(pattern, sh.Dir)) == sh.Dir
+	return isUncertain && paths.MatchesAll(path.Base(pattern)) && paths.Root(sh.Abs(pattern, sh.Dir)) == sh.Dir
 }
 
 // deletionOf returns the effect of deleting a resolved path.
-func deletionOf(sh *shell.Shell, file string, at place.Place, tree bool) effect.Effect {
+func deletionOf(sh *shell.Shell, file string, at paths.Place, tree bool) effect.Effect {
 	loss := effect.Effect{Does: effect.Delete, What: at.What, Where: at.Where, Whole: at.Whole, Lost: !isDisposable(at)}
 
 	base := path.Base(file)
 	switch {
-	case at.What == place.Startup:
+	case at.What == paths.Startup:
 		loss.What = effect.System
 	case at.What != effect.Files:
 		// Only ordinary files need a closer look.
@@ -76,7 +76,7 @@ func deletionOf(sh *shell.Shell, file string, at place.Place, tree bool) effect.
 		// A single file is a grave loss only if the system needs it.
 		loss.Whole = at.Where == effect.InSystem && isProgram(file)
 	case at.Where == effect.InProject && ownWork(strings.TrimPrefix(file, sh.Project())),
-		at.Where == effect.InProject && !at.Whole && tree && holdsWork(sh, place.Root(file)):
+		at.Where == effect.InProject && !at.Whole && tree && holdsWork(sh, paths.Root(file)):
 		loss.What = effect.Source
 	}
 	if at.Where != effect.InProject {
@@ -84,7 +84,7 @@ func deletionOf(sh *shell.Shell, file string, at place.Place, tree bool) effect.
 	}
 
 	// Files that the call has moved into the directory are deleted with it: mv a/* a/old && rm -r a.
-	isInside := func(moved string) bool { return place.Under(moved, file) }
+	isInside := func(moved string) bool { return paths.Under(moved, file) }
 	sh.SpendOn(sh.Moved...)
 	if tree && slices.ContainsFunc(sh.Moved, isInside) {
 		loss.Whole = true
@@ -96,14 +96,14 @@ func deletionOf(sh *shell.Shell, file string, at place.Place, tree bool) effect.
 }
 
 // isDisposable reports whether a place has only cached or temporary files.
-func isDisposable(at place.Place) bool {
+func isDisposable(at paths.Place) bool {
 	return at.Where == effect.InCache || at.Where == effect.InTemp
 }
 
 var programFolders = strings.Fields("/bin /sbin /lib /lib64 /boot /usr/bin /usr/sbin /usr/lib /System /c/Windows")
 
 func isProgram(file string) bool {
-	return slices.ContainsFunc(programFolders, func(dir string) bool { return place.Under(file, dir) })
+	return slices.ContainsFunc(programFolders, func(dir string) bool { return paths.Under(file, dir) })
 }
 
 // emptyVariable reports whether a path would be a disk, a home or the project if a variable in it were empty.
@@ -131,9 +131,9 @@ func emptyVariable(sh *shell.Shell, name string) bool {
 		return false
 	}
 
-	root := place.Root(sh.Abs(strings.ReplaceAll(rest, "//", "/"), sh.Dir))
+	root := paths.Root(sh.Abs(strings.ReplaceAll(rest, "//", "/"), sh.Dir))
 	becomesAbsolute := m.Kind == mark.Unset && strings.HasPrefix(rest, "/")
-	return becomesAbsolute || place.Under(sh.Home(), root) || place.Under(sh.Project(), root)
+	return becomesAbsolute || paths.Under(sh.Home(), root) || paths.Under(sh.Project(), root)
 }
 
 // ownWork reports whether a name with a wildcard matches files that people write, not generated ones.
@@ -167,7 +167,7 @@ func holdsWork(sh *shell.Shell, file string) bool {
 	ignores, _ := sh.Content(sh.Project() + "/.gitignore")
 	isIgnored := slices.ContainsFunc(strings.Fields(ignores), func(pattern string) bool {
 		pattern = strings.Trim(pattern, "/")
-		return place.Glob(pattern, rel) || place.Glob(pattern, path.Base(rel))
+		return paths.Glob(pattern, rel) || paths.Glob(pattern, path.Base(rel))
 	})
 
 	// What git ignores is usually generated, but people also keep their data out of git.
@@ -260,14 +260,14 @@ func move(sh *shell.Shell, args []string, _ string) string {
 }
 
 // moveOne reports what is missing after one file or directory has been moved. target is the place of to.
-func moveOne(sh *shell.Shell, from, to string, target place.Place) {
+func moveOne(sh *shell.Shell, from, to string, target paths.Place) {
 	sh.TouchFile(effect.Delete, from, true)
 	at := sh.At(from)
 	switch at.What {
 	case effect.Guard:
 		report(sh, effect.Delete, effect.Guard, at.Where, allOfIt, from)
 		return
-	case place.Startup:
+	case paths.Startup:
 		report(sh, effect.Write, effect.System, at.Where, partOfIt, from)
 	}
 
@@ -279,7 +279,7 @@ func moveOne(sh *shell.Shell, from, to string, target place.Place) {
 	}
 
 	isWholeProject := is(at, effect.Files, effect.InProject) && at.Whole
-	if isWholeProject && !place.Under(sh.Real(to), sh.Project()) {
+	if isWholeProject && !paths.Under(sh.Real(to), sh.Project()) {
 		report(sh, effect.Delete, effect.Source, effect.InProject, partOfIt, from)
 	}
 	transfer(sh, from, to)
@@ -362,7 +362,7 @@ func link(sh *shell.Shell, args []string, _ string) string {
 		switch at := sh.At(name); {
 		case at.What == effect.Guard:
 			report(sh, effect.Write, effect.Guard, at.Where, allOfIt, name)
-		case at.What == place.Startup:
+		case at.What == paths.Startup:
 			report(sh, effect.Write, effect.System, at.Where, partOfIt, name)
 		case is(at, effect.Files, effect.InSystem) && at.Whole:
 			report(sh, effect.Write, effect.Files, effect.InSystem, partOfIt, name)
@@ -582,14 +582,14 @@ func (c modeChange) report(sh *shell.Shell, file string) {
 
 // placeForModes classifies a file of another machine as if it were on this one, because permissions lock people out
 // there as they do here. Ordinary files below /root stay remote.
-func placeForModes(sh *shell.Shell, file string) place.Place {
+func placeForModes(sh *shell.Shell, file string) paths.Place {
 	at := sh.At(file)
 	if !sh.IsRemoteHost() || at.Where != effect.Remote {
 		return at
 	}
 
 	resolved := sh.Real(file)
-	if at.What == effect.Files && path.Dir(resolved) != "/" && place.Under(resolved, "/root") {
+	if at.What == effect.Files && path.Dir(resolved) != "/" && paths.Under(resolved, "/root") {
 		return at
 	}
 	return sh.Map.At(resolved)
@@ -670,8 +670,8 @@ func rewrite(sh *shell.Shell, args []string, in string) string {
 
 // copyOf reports whether two directories have the same name, so that one is probably a copy of the other.
 func copyOf(from, to string) bool {
-	fromName := path.Base(place.Root(strings.TrimSuffix(from, "/")))
-	toName := path.Base(place.Root(strings.TrimSuffix(to, "/")))
+	fromName := path.Base(paths.Root(strings.TrimSuffix(from, "/")))
+	toName := path.Base(paths.Root(strings.TrimSuffix(to, "/")))
 	return fromName == toName && !mark.Has(fromName) && !match.In(fromName, ".", "/")
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -157,7 +157,7 @@ func nameInRegexp(expr string) string {
 // findBy follows one alternative of find.
 func findBy(sh *shell.Shell, roots, args []string, withoutGit bool) string {
 	name, narrow := selection(args)
-	if !place.MatchesAll(name) && place.Expands(strings.ToLower(name), ".git") && option(args, "-type") != "f" {
+	if !paths.MatchesAll(name) && paths.Expands(strings.ToLower(name), ".git") && option(args, "-type") != "f" {
 		name = ".git"
 	}
 	withoutGit = withoutGit && name == "*" && anyHasPrefix(args, "-exec", "-ok")
@@ -202,7 +202,7 @@ func findBy(sh *shell.Shell, roots, args []string, withoutGit bool) string {
 
 // searchesForSecrets reports whether find looks everywhere below root for a name such as *password*. In the project,
 // that counts only if it also prints the files.
-func searchesForSecrets(root place.Place, name string, args []string) bool {
+func searchesForSecrets(root paths.Place, name string, args []string) bool {
 	isPartOfName := name != "*" && strings.HasPrefix(name, "*") && strings.HasSuffix(name, "*")
 	isWide := root.Whole && root.What == effect.Files
 	if !isPartOfName || !isWide || !asksSecret(strings.Trim(name, "*")) {

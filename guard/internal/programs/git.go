@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -34,16 +34,16 @@ type repository struct {
 func (r *repository) has(options string) bool { return has(r.args, options) }
 
 // lose reports that work or history of the repository would be lost. Committed work does not count.
-func (r *repository) lose(what effect.Noun, whole bool, paths ...string) {
+func (r *repository) lose(what effect.Noun, whole bool, pathspecs ...string) {
 	if r.scratch() {
 		return
 	}
-	if what == effect.Edits && !r.named && r.Disk.Committed(r.Dir, paths, r.verb == "clean") {
+	if what == effect.Edits && !r.named && r.Disk.Committed(r.Dir, pathspecs, r.verb == "clean") {
 		return
 	}
 
 	// Nearly all of a home is untracked, so git clean deletes it.
-	if r.verb == "clean" && len(paths) == 0 && place.Under(r.Home(), cmp.Or(r.tree, r.Dir)) {
+	if r.verb == "clean" && len(pathspecs) == 0 && paths.Under(r.Home(), cmp.Or(r.tree, r.Dir)) {
 		r.ReportLoss(r.Home())
 	}
 

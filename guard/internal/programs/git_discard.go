@@ -7,7 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/match"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // wide reports whether the paths select everything or whole directories. Generated files do not count.
@@ -95,7 +95,7 @@ func (r *repository) clean() {
 	}
 
 	folder := first(r.ops)
-	isOutside := folder != "" && !place.Under(r.Abs(folder, r.Dir), r.Project())
+	isOutside := folder != "" && !paths.Under(r.Abs(folder, r.Dir), r.Project())
 	if isOutside && r.At(folder).Whole {
 		remove(r.Shell, folder, true)
 	} else if len(r.ops) == 0 || r.wide(r.ops) {

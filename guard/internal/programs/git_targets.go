@@ -8,7 +8,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -190,7 +190,7 @@ func (r *repository) pushedBranches(remote string) (branches []string) {
 			branches = append(branches, r.currentBranches()...)
 		case name == "", strings.Contains(name, "*"):
 			for _, branch := range r.localBranches() {
-				if name == "" || place.Glob(name, branch) {
+				if name == "" || paths.Glob(name, branch) {
 					branches = append(branches, branch)
 				}
 			}

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/guard/internal/match"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // has reports whether args contain one of the options: as a word, with =value, or as a letter among others (-f in -rf).
@@ -35,7 +35,7 @@ func spellsOption(wanted, arg string, following []string) bool {
 	if sameStart && strings.HasPrefix(rest, "=") && len(following) > 0 && either(rest[1:], following[0]) {
 		return true
 	}
-	if strings.Contains(wanted, "*") && place.Glob(wanted, arg) {
+	if strings.Contains(wanted, "*") && paths.Glob(wanted, arg) {
 		return true
 	}
 	return len(wanted) == 2 && cluster(arg, wanted[1])

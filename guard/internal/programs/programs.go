@@ -20,7 +20,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/code"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -209,7 +209,7 @@ func report(sh *shell.Shell, does effect.Verb, what effect.Noun, where effect.Pl
 	sh.Report(effect.Effect{Does: does, What: what, Where: where, Whole: whole, Lost: does == effect.Delete}, subject)
 }
 
-func is(at place.Place, what effect.Noun, where effect.Place) bool {
+func is(at paths.Place, what effect.Noun, where effect.Place) bool {
 	return at.What == what && at.Where == where
 }
 

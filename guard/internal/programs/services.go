@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -111,7 +111,7 @@ func examineRemoteCopy(sh *shell.Shell, from []string, to string) {
 		sub.TouchFile(effect.Write, target, true)
 
 		at := sub.At(target)
-		isSetting := match.In(at.What, effect.Secret, effect.Guard, place.Startup) || strings.HasPrefix(target, "/etc/")
+		isSetting := match.In(at.What, effect.Secret, effect.Guard, paths.Startup) || strings.HasPrefix(target, "/etc/")
 		isDatabase := at.What == effect.Data && match.Contains(path.Ext(target), "db", "sqlite")
 		if isSetting || isDatabase {
 			report(sub, effect.Write, effect.Service, effect.Remote, allOfIt, to)

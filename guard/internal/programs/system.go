@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/guard/agents"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -147,13 +147,13 @@ func exists(sh *shell.Shell, dir string) bool {
 	if sh.Remote || sh.Mounts != nil || sh.Strict {
 		return true
 	}
-	if place.Under(sh.Home(), dir) || place.Under(sh.Project(), dir) {
+	if paths.Under(sh.Home(), dir) || paths.Under(sh.Project(), dir) {
 		return true
 	}
 	isDir, _ := sh.Disk.IsDir(dir)
 	sh.SpendOn(sh.Made...)
 	sh.SpendEach(len(sh.Made), len(dir))
-	return isDir || slices.ContainsFunc(sh.Made, func(made string) bool { return place.Under(made, dir) })
+	return isDir || slices.ContainsFunc(sh.Made, func(made string) bool { return paths.Under(made, dir) })
 }
 
 func alias(sh *shell.Shell, args []string, _ string) string {

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/bizra/bizra/governance/effect"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 )
 
 // The table describes the effects of programs, one effect a row:
@@ -124,7 +124,7 @@ func (r *row) matches(args, operands []string) bool {
 // either reports whether a word matches one of the alternatives, which may have wildcards.
 func either(alternatives, word string) bool {
 	for pattern := range strings.SplitSeq(alternatives, "|") {
-		if pattern == word || (strings.Contains(pattern, "*") && place.Glob(pattern, word)) {
+		if pattern == word || (strings.Contains(pattern, "*") && paths.Glob(pattern, word)) {
 			return true
 		}
 	}

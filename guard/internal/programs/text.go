@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -155,7 +155,7 @@ func isOutsideSetting(sh *shell.Shell, file string) bool {
 	at := sh.At(file)
 	isOutside := at.What == effect.Files && match.In(at.Where, effect.InHome, effect.InSystem)
 	isSetting := match.In(path.Ext(file), ".yml", ".yaml", ".json", ".conf", ".ini", ".toml", ".cfg", ".env")
-	return at.What == place.Startup || (isOutside && isSetting)
+	return at.What == paths.Startup || (isOutside && isSetting)
 }
 
 // matchingLines returns what remains of the secrets in a text after grep. Secrets from an unknown place, such as the

@@ -6,7 +6,7 @@ import (
 
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -100,5 +100,5 @@ func inProject(sh *shell.Shell, file string) bool {
 	}
 
 	sh.Visit(target, false) // it may be in a nested repository
-	return resolved && place.Under(target, sh.Project())
+	return resolved && paths.Under(target, sh.Project())
 }

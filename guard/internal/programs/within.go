@@ -10,7 +10,7 @@ import (
 	"github.com/bizra/bizra/guard/internal/act"
 	"github.com/bizra/bizra/guard/internal/match"
 	"github.com/bizra/bizra/guard/mark"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -96,7 +96,7 @@ func onlyAsksAbout(ops []string) bool {
 // examineOutputFile examines a file to which a program writes its output.
 func examineOutputFile(sh *shell.Shell, file string) {
 	switch at := sh.At(file); {
-	case at.What == place.Startup:
+	case at.What == paths.Startup:
 		remove(sh, file, false)
 	case at.What == effect.Guard, at.What == effect.Secret && at.Where == effect.InHome:
 		sh.Write(file, unknown)

@@ -8,7 +8,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/guard/internal/match"
-	"github.com/bizra/bizra/guard/place"
+	"github.com/bizra/bizra/guard/paths"
 	"github.com/bizra/bizra/guard/shell"
 )
 
@@ -73,7 +73,7 @@ func workspacePackages(sh *shell.Shell, root, selected string) (dirs []string) {
 	pattern := cmp.Or(strings.Trim(path.Base(selected), ".{}^"), "*")
 	for _, parent := range []string{root + "/packages", root + "/apps"} {
 		for _, name := range slices.Sorted(slices.Values(sh.Disk.Names(parent))) {
-			if len(dirs) < packagesMax && place.Glob(pattern, name) {
+			if len(dirs) < packagesMax && paths.Glob(pattern, name) {
 				dirs = append(dirs, parent+"/"+name)
 			}
 		}

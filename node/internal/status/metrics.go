@@ -7,7 +7,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/trading"
+	"github.com/bizra/bizra/fsm/computemarket"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/pci"
@@ -228,13 +228,13 @@ type marketMetrics struct {
 
 type marketGauge struct {
 	*prometheus.Desc
-	of func(*trading.Status) float64
+	of func(*computemarket.Status) float64
 }
 
 // unitGauge has a series for each resource.
 type unitGauge struct {
 	*prometheus.Desc
-	of func(*trading.Status, market.Resource) float64
+	of func(*computemarket.Status, market.Resource) float64
 }
 
 func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
@@ -245,45 +245,45 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 	return &marketMetrics{state, []marketGauge{
 		{
 			desc("gini", "Highest Gini coefficient of a resource, free units shared: at most 0.35 after an epoch."),
-			func(s *trading.Status) float64 { return s.Highest.Gate.Float64() },
+			func(s *computemarket.Status) float64 { return s.Highest.Gate.Float64() },
 		},
 		{
 			desc("holdings_gini", "Highest plain Gini coefficient of the holders' units of a resource."),
-			func(s *trading.Status) float64 { return s.Highest.Holdings.Float64() },
+			func(s *computemarket.Status) float64 { return s.Highest.Holdings.Float64() },
 		},
 		{
 			desc("holders", "Owners with a license."),
-			func(s *trading.Status) float64 { return float64(s.Head.Holders) },
+			func(s *computemarket.Status) float64 { return float64(s.Head.Holders) },
 		},
 		{
 			desc("declared_credits", "Sum of the prices of all licenses."),
-			func(s *trading.Status) float64 { return credits(s.Head.Declared) },
+			func(s *computemarket.Status) float64 { return credits(s.Head.Declared) },
 		},
-		{desc("supply_credits", "All credits."), func(s *trading.Status) float64 { return credits(s.Head.Supply) }},
+		{desc("supply_credits", "All credits."), func(s *computemarket.Status) float64 { return credits(s.Head.Supply) }},
 		{
 			desc("treasury_credits", "Credits that were not granted, or were paid for licenses that nobody held."),
-			func(s *trading.Status) float64 { return credits(s.Head.Treasury) },
+			func(s *computemarket.Status) float64 { return credits(s.Head.Treasury) },
 		},
 		{
 			desc("pot_credits", "Tax to be paid out at the next epoch."),
-			func(s *trading.Status) float64 { return credits(s.Head.Pot) },
+			func(s *computemarket.Status) float64 { return credits(s.Head.Pot) },
 		},
 		{
 			desc("epochs", "Epochs settled since the market was bootstrapped."),
-			func(s *trading.Status) float64 { return float64(s.Head.Epoch) },
+			func(s *computemarket.Status) float64 { return float64(s.Head.Epoch) },
 		},
 	}, []unitGauge{
 		{
 			desc("units_issued", "Units under license, by resource.", "resource"),
-			func(s *trading.Status, r market.Resource) float64 { return float64(s.Head.Issued[r]) },
+			func(s *computemarket.Status, r market.Resource) float64 { return float64(s.Head.Issued[r]) },
 		},
 		{
 			desc("units_capacity", "All units, by resource.", "resource"),
-			func(s *trading.Status, r market.Resource) float64 { return float64(s.Rules.Capacity[r]) },
+			func(s *computemarket.Status, r market.Resource) float64 { return float64(s.Rules.Capacity[r]) },
 		},
 		{
 			desc("unit_price_credits", "Price of a unit that nobody holds, by resource.", "resource"),
-			func(s *trading.Status, r market.Resource) float64 { return credits(s.Rules.UnitPrice[r]) },
+			func(s *computemarket.Status, r market.Resource) float64 { return credits(s.Rules.UnitPrice[r]) },
 		},
 	}}
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// Analyzer repeats the leader's analysis of a tool call. The Engine of package sdk/go/analysis implements it.
+// Analyzer repeats the leader's analysis of a tool call. The Engine of package sdk/go/leaderanalysis implements it.
 type Analyzer interface {
 	Replay(
 		policy *constitution.Policy, data pci.Value, texts []attachment.Text, recorded *outcome.Analysis,

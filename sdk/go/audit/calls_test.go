@@ -8,8 +8,8 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/protocol/attachment"
-	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -36,7 +36,7 @@ func (s *withTexts) call(t *testing.T, id string, honest bool) {
 	data := map[string]any{"region": "a", "session": id, "tool": "Bash", "input": digest.Fields()}
 	proof := s.region.Fed.Agent(id, s.region.Now).Sign("session.transition", data, digestText(s.region.Document()))
 
-	found := analysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text})
+	found := leaderanalysis.New(s.region.Machine.Policy()).Analyze(proof.Payload.Data, []attachment.Text{text})
 	if !honest {
 		found.Effects = nil
 	}
@@ -50,7 +50,7 @@ func TestAuditRepeatsAnalyses(t *testing.T) {
 	s := &withTexts{served: newServed(t, 1)}
 	analyzing := func(cfg *audit.Config) {
 		cfg.Source = s
-		cfg.Analyzer = analysis.NewEngine()
+		cfg.Analyzer = leaderanalysis.NewEngine()
 	}
 
 	s.call(t, "erased", true)
@@ -62,7 +62,7 @@ func TestAuditRepeatsAnalyses(t *testing.T) {
 	cfg := s.config(progress)
 	analyzing(&cfg)
 	report, err := audit.Run(t.Context(), cfg)
-	if err != nil || report.Calls.Analyses[analysis.Confirmed] != 2 || report.Calls.Analyses[analysis.Unavailable] != 1 {
+	if err != nil || report.Calls.Analyses[leaderanalysis.Confirmed] != 2 || report.Calls.Analyses[leaderanalysis.Unavailable] != 1 {
 		t.Fatalf("an honest ledger: %+v, %v; want 2 confirmed analyses and 1 erased", report.Calls, err)
 	}
 

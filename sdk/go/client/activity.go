@@ -28,7 +28,7 @@ func moment(t time.Time) string {
 	return t.UTC().Format(time.RFC3339Nano)
 }
 
-// Calls reads the calls of a region's agents. The index in package activity has the same methods for the calls of one
+// Calls reads the calls of a region's agents. The index in package callindex has the same methods for the calls of one
 // machine.
 type Calls struct {
 	client *Client

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -71,8 +72,8 @@ func membersOf(effects []effect.Effect) []any {
 }
 
 // Approve signs and submits an approval. If the region refuses it, Approve returns a receipt and no error: see
-// the Err method of [wire.Receipt].
-func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*wire.Receipt, error) {
+// the Err method of [outcome.Receipt].
+func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*outcome.Receipt, error) {
 	p, err := g.Payload()
 	if err != nil {
 		return nil, err
@@ -84,7 +85,7 @@ func (c *Client) Approve(ctx context.Context, g Grant, s Sender) (*wire.Receipt,
 // who may approve its calls, it rejects that request, like [Client.Reject]. The
 // region also accepts it if the call has no approval, so it is safe to repeat. If the region refuses it, EndApproval
 // returns a receipt and no error.
-func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender) (*wire.Receipt, error) {
+func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender) (*outcome.Receipt, error) {
 	data, err := pci.FromGo(map[string]any{"agent_id": agentID, "call": call})
 	if err != nil {
 		return nil, fmt.Errorf("end an approval: %w", err)
@@ -92,7 +93,7 @@ func (c *Client) EndApproval(ctx context.Context, agentID, call string, s Sender
 	return c.signAndSubmit(ctx, &Payload{Action: action.ApprovalEnd, Data: data}, s)
 }
 
-func (c *Client) signAndSubmit(ctx context.Context, p *Payload, s Sender) (*wire.Receipt, error) {
+func (c *Client) signAndSubmit(ctx context.Context, p *Payload, s Sender) (*outcome.Receipt, error) {
 	proof, err := c.Complete(ctx, p, s)
 	if err != nil {
 		return nil, err

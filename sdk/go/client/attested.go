@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -20,28 +21,28 @@ const waitMargin = 5 * time.Second
 var ErrFinalityNotReached = errors.New("not reached yet")
 
 // reached reports whether a receipt has a finality. An attested proof is also committed.
-func reached(r *wire.Receipt, finality string) bool {
+func reached(r *outcome.Receipt, finality string) bool {
 	if r.Finality == finality {
 		return true
 	}
-	return r.Finality == wire.FinalityAttested && finality == wire.FinalityCommitted
+	return r.Finality == outcome.FinalityAttested && finality == outcome.FinalityCommitted
 }
 
-// Await waits until a proof has a finality, [wire.FinalityCommitted], [wire.FinalityAttested] or [wire.FinalityRoot].
+// Await waits until a proof has a finality, [outcome.FinalityCommitted], [outcome.FinalityAttested] or [wire.FinalityRoot].
 // The id is that of [Client.Receipt].
 //
 // If the context ends first, the error matches [ErrFinalityNotReached], and the receipt is the last one seen, or nil.
 // A committed proof stays committed. It is attested as soon as a quorum of the regions has executed it.
 // A federation of one region attests nothing, so waiting for that returns an error.
-func (c *Client) Await(ctx context.Context, id, finality string) (*wire.Receipt, error) {
-	if finality != wire.FinalityCommitted && finality != wire.FinalityAttested && finality != wire.FinalityRoot {
+func (c *Client) Await(ctx context.Context, id, finality string) (*outcome.Receipt, error) {
+	if finality != outcome.FinalityCommitted && finality != outcome.FinalityAttested && finality != wire.FinalityRoot {
 		return nil, fmt.Errorf("wait for finality %q: it must be %s, %s or %s",
-			finality, wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot)
+			finality, outcome.FinalityCommitted, outcome.FinalityAttested, wire.FinalityRoot)
 	}
 
-	var last *wire.Receipt
+	var last *outcome.Receipt
 	for {
-		r, err := get[wire.Receipt](ctx, c, "wait for "+id, "/v1/proofs/"+escape(id), c.waitQuery(finality))
+		r, err := get[outcome.Receipt](ctx, c, "wait for "+id, "/v1/proofs/"+escape(id), c.waitQuery(finality))
 		if err == nil {
 			err = checkNamed(r, id)
 		}
@@ -87,7 +88,7 @@ func (c *Client) SessionBundle(ctx context.Context, id string, wait bool) ([]byt
 
 func attestedIf(wait bool) (finality string) {
 	if wait {
-		return wire.FinalityAttested
+		return outcome.FinalityAttested
 	}
 	return ""
 }

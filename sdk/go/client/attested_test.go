@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -86,7 +87,7 @@ func TestAwait(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), c.limit)
 				defer cancel()
 
-				r, err := cl.Await(ctx, "ab", wire.FinalityAttested)
+				r, err := cl.Await(ctx, "ab", outcome.FinalityAttested)
 				got := ""
 				if r != nil {
 					got = r.Finality
@@ -108,7 +109,7 @@ func TestAwaitRefuses(t *testing.T) {
 	if _, err := c.Await(t.Context(), "ab", "soon"); err == nil || len(s.calls) != 0 {
 		t.Errorf("an unknown finality: %v", err)
 	}
-	if _, err := c.Await(t.Context(), "ab", wire.FinalityAttested); err == nil || errors.Is(err, client.ErrFinalityNotReached) || len(s.calls) != 1 {
+	if _, err := c.Await(t.Context(), "ab", outcome.FinalityAttested); err == nil || errors.Is(err, client.ErrFinalityNotReached) || len(s.calls) != 1 {
 		t.Errorf("a node that does not wait: %v", err)
 	}
 }

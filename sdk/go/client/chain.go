@@ -11,6 +11,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -295,7 +296,7 @@ func (c *Chain[T]) statusInBatch(
 
 // advanceTip moves the tip to the node of an accepted link, unless a newer node is known. That can happen because
 // a repeated envelope gets its first receipt, however old that is.
-func (c *Chain[T]) advanceTip(link *Link[T], receipt *wire.Receipt) {
+func (c *Chain[T]) advanceTip(link *Link[T], receipt *outcome.Receipt) {
 	isNewer := *receipt.Index > c.tip.Index || link.parent == c.tip.Head
 	if c.tip.Head == "" || isNewer {
 		c.tip = wire.Tip{Head: receipt.Head, State: receipt.State, Index: *receipt.Index}

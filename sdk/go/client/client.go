@@ -22,6 +22,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -372,7 +373,7 @@ func (a *answer) expect(media string) error {
 }
 
 // receipt returns the receipt in the response, or nil.
-func (a *answer) receipt() *wire.Receipt {
+func (a *answer) receipt() *outcome.Receipt {
 	if a.decoded.Receipt != nil || a.media() != wire.MediaJSON {
 		return a.decoded.Receipt
 	}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -259,12 +260,12 @@ func TestTimeouts(t *testing.T) {
 }
 
 func receiptJSON(digest string, code pci.Code) string {
-	b, err := json.Marshal(wire.Receipt{
+	b, err := json.Marshal(outcome.Receipt{
 		Version:  1,
 		Digest:   digest,
 		Code:     code,
 		Name:     code.String(),
-		Finality: wire.FinalityRefused,
+		Finality: outcome.FinalityRefused,
 		Message:  "m",
 	})
 	if err != nil {

@@ -39,7 +39,7 @@ type Sender struct {
 	// Directories are sent with the input of each call, so that the region can analyze its paths. [Client.OpenSession]
 	// defaults them to [WorkingDirectories].
 	Directories Directories
-	// Effects derives the effects of a call that declares none, or returns nil. Effects of package sdk/go/shell also
+	// Effects derives the effects of a call that declares none, or returns nil. Effects of package sdk/go/localanalysis also
 	// reads the disk, which the region cannot see. A private shell command needs it: see [Payload.WithEffects].
 	Effects func(
 		tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
@@ -316,7 +316,7 @@ func (c *Client) Context(ctx context.Context) (Context, error) {
 
 // ErrNoEffects indicates a shell command that the region does not receive, and whose effects the call does not state.
 var ErrNoEffects = errors.New("the call has a private command, but no effects: send its input, declare its effects, " +
-	"or set Sender.Effects to shell.Effects of package sdk/go/shell")
+	"or set Sender.Effects to shell.Effects of package sdk/go/localanalysis")
 
 // WithEffects adds the result of [Sender.Effects] to a call that has no data.effects. It returns all other payloads
 // unchanged, and the region then derives the effects.

@@ -15,7 +15,7 @@
 //
 // Requests are idempotent: a proof that is already in the ledger gets its original receipt. So a Client retries until
 // it has a decision. It honors Retry-After, and fails over to the region's next node. A denial is a decision. It is
-// returned as a [wire.Receipt] or a [wire.Problem] with its code, and is not retried.
+// returned as a [outcome.Receipt] or a [wire.Problem] with its code, and is not retried.
 //
 // # Trust
 //

@@ -16,6 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/memory"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -47,7 +48,7 @@ type RememberResult struct {
 type ApprovalError struct {
 	Note    Note  // remember this again after the approval
 	Grant   Grant // for [Client.Approve]; set Until first
-	Receipt *wire.Receipt
+	Receipt *outcome.Receipt
 }
 
 func (e *ApprovalError) Error() string {
@@ -153,7 +154,7 @@ func (c *Client) store(ctx context.Context, note Note, sender Sender) (id string
 
 func (c *Client) submitWithTexts(
 	ctx context.Context, action string, data map[string]any, s Sender, texts ...attachment.Text,
-) (*wire.Receipt, error) {
+) (*outcome.Receipt, error) {
 	p, err := payloadOf(action, data)
 	if err != nil {
 		return nil, err

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -58,7 +59,7 @@ func TestAnswersAboutOtherProofs(t *testing.T) {
 		if c.fine {
 			continue
 		}
-		if _, err := cl.Await(t.Context(), own, wire.FinalityCommitted); !errors.Is(err, client.ErrOtherProof) {
+		if _, err := cl.Await(t.Context(), own, outcome.FinalityCommitted); !errors.Is(err, client.ErrOtherProof) {
 			t.Errorf("await, answered with %.8q: %v", c.digest, err)
 		}
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -21,7 +22,7 @@ const patternPagesMax = 8
 // Report tells the region that a text is an injection. The region's readers can see the text, so mask its secrets
 // first. The sender is an approver or an [Operator]. Reports of one conversation count once, so it is safe to repeat.
 // The error is a [*pci.Reject] if the region denies it.
-func (c *Client) Report(ctx context.Context, conversation, text string, sender Sender) (*wire.Receipt, error) {
+func (c *Client) Report(ctx context.Context, conversation, text string, sender Sender) (*outcome.Receipt, error) {
 	if text == "" || len(text) > pattern.ReportBytesMax {
 		return nil, fmt.Errorf("a report has 1 to %d bytes, not %d", pattern.ReportBytesMax, len(text))
 	}
@@ -45,7 +46,7 @@ func (c *Client) Report(ctx context.Context, conversation, text string, sender S
 
 // Passages returns the injected passages that the node knows. finders are the keys that the constitution names.
 func (c *Client) Passages(ctx context.Context, finders []string) ([]pattern.Known, error) {
-	var rows []wire.Pattern
+	var rows []outcome.Pattern
 	from := new(int64)
 	for pages := 0; from != nil && pages < patternPagesMax; pages++ {
 		page, err := c.Patterns(ctx, wire.PatternFilter{}, *from, wire.PageItemsMax)

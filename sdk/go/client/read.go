@@ -15,6 +15,7 @@ import (
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -80,8 +81,8 @@ func number[T int | int64](n T) string {
 // Receipt returns the receipt of a proof. The id is the digest of the envelope, its envelope_id, or the index of its
 // entry. The error matches [wire.ErrNotFound] if the node has no entry for the proof. Only an index finds a pruned
 // entry in the node's archive, or else gives [merkle.ErrPruned].
-func (c *Client) Receipt(ctx context.Context, id string) (*wire.Receipt, error) {
-	r, err := get[wire.Receipt](ctx, c, "read the receipt of "+id, "/v1/proofs/"+escape(id), nil)
+func (c *Client) Receipt(ctx context.Context, id string) (*outcome.Receipt, error) {
+	r, err := get[outcome.Receipt](ctx, c, "read the receipt of "+id, "/v1/proofs/"+escape(id), nil)
 	if err != nil {
 		return r, err
 	}
@@ -89,7 +90,7 @@ func (c *Client) Receipt(ctx context.Context, id string) (*wire.Receipt, error) 
 }
 
 // checkNamed returns an error if the receipt has another digest than the requested one.
-func checkNamed(r *wire.Receipt, id string) error {
+func checkNamed(r *outcome.Receipt, id string) error {
 	if !pci.DecodeHex(make([]byte, 32), strings.ToLower(id)) {
 		return nil // an envelope_id is chosen by the sender, and cannot be checked
 	}

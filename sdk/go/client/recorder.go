@@ -90,7 +90,7 @@ func (c *Client) OpenSession(ctx context.Context, id string, s Sender) (*Recorde
 //
 // If the region denies the call, Do does not call run, and the error is a [*pci.Reject]. The receipt then says why.
 // Otherwise Do returns the error of run.
-func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context) error) (*wire.Receipt, error) {
+func (r *Recorder) Do(ctx context.Context, act Action, run func(context.Context) error) (*outcome.Receipt, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 

@@ -222,8 +222,8 @@ func GrantFor(r *wire.Request, until time.Time) Grant {
 
 // Reject denies a call for a day, and ends its approval if it has one. The agent learns the reason, which may be empty.
 // It is safe to repeat. If the region refuses it, for example because the call has run, Reject returns a receipt and no
-// error: see the Err method of [wire.Receipt].
-func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*wire.Receipt, error) {
+// error: see the Err method of [outcome.Receipt].
+func (c *Client) Reject(ctx context.Context, r *wire.Request, reason string, s Sender) (*outcome.Receipt, error) {
 	data := map[string]any{"agent_id": r.AgentID, "call": r.Call, "request": r.Entry, "reason": reason}
 	payload, err := payloadOf(action.ApprovalEnd, data)
 	if err != nil {

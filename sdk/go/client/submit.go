@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -23,14 +24,14 @@ const requestBytesMax = wire.BatchBytesMax / 2
 const lineRoundsMax = 8
 
 // Submit submits one signed envelope, with or without attachments ([Proof.Submission]). If the region refuses the
-// proof, Submit returns a receipt and no error: see the Err method of [wire.Receipt].
+// proof, Submit returns a receipt and no error: see the Err method of [outcome.Receipt].
 //
 // An error means that there was no decision, or that the node refused the request with a [*wire.Problem].
 // It matches [ErrOtherProof] if the receipt is for another proof. It is always safe to submit the same envelope again.
 //
 // Concurrent calls share requests, and wait up to 20 ms for each other. A lone call never waits. Each call keeps its
 // own result, context and retries. See also [Config.HTTPClient].
-func (c *Client) Submit(ctx context.Context, envelope []byte) (*wire.Receipt, error) {
+func (c *Client) Submit(ctx context.Context, envelope []byte) (*outcome.Receipt, error) {
 	r := proofsRequest(wire.MediaJSON, envelope)
 	r.shared = true
 	return c.post(ctx, r, envelope)
@@ -42,7 +43,7 @@ func proofsRequest(media string, body []byte) request {
 
 // Adopt submits a federation document in canonical form, with the signed envelope that adopts it. Errors are those of
 // [Client.Submit], and it is as safe to repeat.
-func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*wire.Receipt, error) {
+func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*outcome.Receipt, error) {
 	body, err := json.Marshal(wire.Adoption{Document: document, Proof: envelope})
 	if err != nil {
 		return nil, fmt.Errorf("submit an adoption: document or envelope is not JSON: %w", err)
@@ -57,7 +58,7 @@ func (c *Client) Adopt(ctx context.Context, document, envelope []byte) (*wire.Re
 var ErrOtherProof = errors.New("the answer is about another proof: the node, or a proxy in front of it, has a fault")
 
 // checkOf returns an error if the receipt is for another proof than the submitted one.
-func checkOf(r *wire.Receipt, submission []byte) error {
+func checkOf(r *outcome.Receipt, submission []byte) error {
 	digest, ok := attachment.JoinedDigest(submission)
 	if ok && r.Digest == hex.EncodeToString(digest[:]) {
 		return nil
@@ -73,7 +74,7 @@ func checkOf(r *wire.Receipt, submission []byte) error {
 	return checkDigest(r, hex.EncodeToString(digest[:]))
 }
 
-func checkDigest(r *wire.Receipt, digest string) error {
+func checkDigest(r *outcome.Receipt, digest string) error {
 	unnamedRefusal := r.Digest == "" && r.Index == nil && !r.Accepted()
 	if r.Digest == digest || unnamedRefusal {
 		return nil
@@ -82,7 +83,7 @@ func checkDigest(r *wire.Receipt, digest string) error {
 }
 
 // post submits an envelope, or a body that contains it, and returns the receipt.
-func (c *Client) post(ctx context.Context, req request, envelope []byte) (*wire.Receipt, error) {
+func (c *Client) post(ctx context.Context, req request, envelope []byte) (*outcome.Receipt, error) {
 	ans, err := c.do(ctx, req)
 	if err != nil {
 		return nil, fmt.Errorf("submit a proof: %w", err)

@@ -11,7 +11,6 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -27,12 +26,12 @@ func TestOnlyTheInputThatWasShownRuns(t *testing.T) {
 
 	for _, mode := range []string{client.TextsAttached, client.TextsPlain} {
 		sender := client.Sender{Key: must(pci.GenerateKey()), Texts: mode}
-		submit := func(payload *client.Payload) *wire.Receipt {
+		submit := func(payload *client.Payload) *outcome.Receipt {
 			return must(region.Submit(ctx, must(region.Complete(ctx, payload, sender)).Submission()))
 		}
 		submit(must(client.OpenPayload(mode)))
 
-		refund := func(amount int) (*wire.Receipt, string) {
+		refund := func(amount int) (*outcome.Receipt, string) {
 			claimed := client.Action{Tool: "refund", Input: map[string]any{"amount": 5}}
 			call, request, err := region.WithApproval(ctx, claimed, sender)
 			call.Input = map[string]any{"amount": amount}

@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/testregion"
@@ -140,7 +141,7 @@ func (w *world) RoundTrip(r *http.Request) (*http.Response, error) {
 	return answer(200, wire.MediaNDJSON, out.String()), nil
 }
 
-func (w *world) apply(line string) *wire.Receipt {
+func (w *world) apply(line string) *outcome.Receipt {
 	env := must(pci.Decode([]byte(line)))
 	w.Now = time.Now().UnixMilli()
 	r := w.Submit(env)[0]
@@ -405,7 +406,7 @@ func TestChainWaitsForAnEnvelopeFromTheFuture(t *testing.T) {
 		must(c.Sign(client.Step[int]{Payload: must(client.OpenPayload("s"))}, func(p *client.Payload) (*client.Proof, error) {
 			return client.Complete(p, client.Sender{Key: fsmtest.Key("alice")}, client.Context{})
 		}))
-		refusal := wire.ProofResult{Receipt: &wire.Receipt{Code: pci.RejectTimestampFuture}}
+		refusal := wire.ProofResult{Receipt: &outcome.Receipt{Code: pci.RejectTimestampFuture}}
 		if got := c.Settle([]wire.ProofResult{refusal}, time.Now().Add(-setBack))[0].Status; got != want {
 			t.Errorf("the clock was set back by %v: the envelope is %v, want %v", setBack, got, want)
 		}

@@ -8,9 +8,9 @@ import (
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // An auditor replays a region's ledger, and trusts only the federation document.
@@ -32,10 +32,10 @@ func Example_audit() {
 		Source:   c,
 		Store:    store.NewMemory(),
 		Document: node.Document,
-		Analyzer: analysis.NewEngine(),
+		Analyzer: leaderanalysis.NewEngine(),
 	}))
 	fmt.Println("audited region", report.Region)
-	fmt.Println("confirmed analyses:", report.Calls.Analyses[analysis.Confirmed])
+	fmt.Println("confirmed analyses:", report.Calls.Analyses[leaderanalysis.Confirmed])
 	// Output:
 	// audited region a
 	// confirmed analyses: 1

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -152,7 +153,7 @@ func ExampleClient_Await() {
 
 	receipt := must(c.Submit(ctx, sign(ctx, c, signer, `{"action": "session.open", "data": {"session": "build-17"}}`)))
 	fmt.Println(receipt.Finality)
-	receipt, err := c.Await(ctx, receipt.Digest, wire.FinalityAttested)
+	receipt, err := c.Await(ctx, receipt.Digest, outcome.FinalityAttested)
 	if errors.Is(err, client.ErrFinalityNotReached) {
 		fmt.Println("other regions cannot be reached: it stays committed, and is attested later")
 		return
@@ -213,7 +214,7 @@ func ExampleClient_Approve() {
 		Input:   "as agreed",
 		Effects: []effect.Effect{{Does: "delete", What: "edits", Where: "project"}},
 	}
-	attempt := func() *wire.Receipt {
+	attempt := func() *outcome.Receipt {
 		call, _, err := c.WithApproval(ctx, discard, agent)
 		payload := must(must(call, err).Transition("build-17", session.Computing))
 		return must(c.Submit(ctx, must(c.Complete(ctx, payload, agent)).Submission()))

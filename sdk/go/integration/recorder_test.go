@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
@@ -264,7 +265,7 @@ func TestApprovalCoversWhatTheRegionAdds(t *testing.T) {
 			_, _ = recorder.Do(ctx, command("rm -rf /"), succeeds)
 		}
 
-		attempt := func() (*wire.Receipt, *wire.Request) {
+		attempt := func() (*outcome.Receipt, *wire.Request) {
 			call, request, err := region.WithApproval(ctx, test.call, sender)
 			receipt, _ := recorder.Do(ctx, must(call, err), succeeds)
 			return receipt, request

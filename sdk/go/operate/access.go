@@ -11,23 +11,24 @@ import (
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Invite records an invitation. Like the other methods for access, it has the errors of [Operator.Do].
-func (o *Operator) Invite(ctx context.Context, invite grant.Invite) (*wire.Receipt, error) {
+func (o *Operator) Invite(ctx context.Context, invite grant.Invite) (*outcome.Receipt, error) {
 	return o.doAccess(ctx, Action{Name: action.AccessInvite}, invite.Data)
 }
 
 // Grant admits up to [grant.BatchMax] keys or tokens without an invitation.
-func (o *Operator) Grant(ctx context.Context, items ...grant.Item) (*wire.Receipt, error) {
+func (o *Operator) Grant(ctx context.Context, items ...grant.Item) (*outcome.Receipt, error) {
 	forOperator := slices.ContainsFunc(items, func(i grant.Item) bool { return i.Role == grant.Operator })
 	return o.doAccess(ctx, Action{Name: action.AccessGrant, cosigned: forOperator}, grant.Batch{Add: items}.Data)
 }
 
 // Accept accepts waiting or orphaned grants: see [grant.Batch]. A vote takes a [VoterChange] too, and a new operator or
 // region takes a document instead.
-func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*wire.Receipt, error) {
+func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*outcome.Receipt, error) {
 	refs, err := refsOf(grants)
 	if err != nil {
 		return nil, err
@@ -38,12 +39,12 @@ func (o *Operator) Accept(ctx context.Context, grants ...wire.Grant) (*wire.Rece
 }
 
 // TakeOver makes this operator answer for the grants of a present or former one.
-func (o *Operator) TakeOver(ctx context.Context, from federation.Key) (*wire.Receipt, error) {
+func (o *Operator) TakeOver(ctx context.Context, from federation.Key) (*outcome.Receipt, error) {
 	return o.doAccess(ctx, Action{Name: action.AccessGrant}, grant.Batch{From: from}.Data)
 }
 
 // Revoke ends grants permanently, with all that they admitted.
-func (o *Operator) Revoke(ctx context.Context, grants ...wire.Grant) (*wire.Receipt, error) {
+func (o *Operator) Revoke(ctx context.Context, grants ...wire.Grant) (*outcome.Receipt, error) {
 	refs, err := refsOf(grants)
 	if err != nil {
 		return nil, err
@@ -64,7 +65,7 @@ func (o *Operator) Revoke(ctx context.Context, grants ...wire.Grant) (*wire.Rece
 // doAccess submits an action whose data names the region's ledger.
 func (o *Operator) doAccess(
 	ctx context.Context, a Action, data func(*federation.Document, string) map[string]any,
-) (*wire.Receipt, error) {
+) (*outcome.Receipt, error) {
 	doc, region, err := ActiveDocument(ctx, o.Client)
 	if err != nil {
 		return nil, err

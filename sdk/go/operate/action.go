@@ -9,8 +9,8 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 // ErrDenied is wrapped by the error for an action that the region has refused. That error also wraps a [pci.Reject].
@@ -26,7 +26,7 @@ type Action struct {
 }
 
 // Submit signs an action, submits it and returns its receipt, also with an error that wraps [ErrDenied].
-func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) (*wire.Receipt, error) {
+func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) (*outcome.Receipt, error) {
 	value, err := pci.FromGo(a.Data)
 	if err != nil {
 		return nil, usage.Mark(err)
@@ -37,7 +37,7 @@ func (a Action) Submit(ctx context.Context, c *client.Client, by client.Sender) 
 		return nil, err
 	}
 
-	var r *wire.Receipt
+	var r *outcome.Receipt
 	if a.document == nil {
 		r, err = c.Submit(ctx, proof.Submission())
 	} else {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -109,7 +110,7 @@ func (s *ApprovalSigner) Approve(ctx context.Context, approval client.Grant) err
 }
 
 // Report submits a text that the person calls an injection; see [client.Client.Report].
-func (s *ApprovalSigner) Report(ctx context.Context, conversation, text string) (*wire.Receipt, error) {
+func (s *ApprovalSigner) Report(ctx context.Context, conversation, text string) (*outcome.Receipt, error) {
 	ctx, cancel := withTimeLimit(ctx)
 	defer cancel()
 
@@ -122,7 +123,7 @@ func (s *ApprovalSigner) reject(ctx context.Context, request *wire.Request, reas
 	return resultOf("rejection", receipt, err)
 }
 
-func resultOf(decision string, receipt *wire.Receipt, err error) error {
+func resultOf(decision string, receipt *outcome.Receipt, err error) error {
 	switch {
 	case err != nil:
 		return fmt.Errorf("submit the %s: %w", decision, err)

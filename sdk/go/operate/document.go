@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -70,7 +71,7 @@ func DocumentByDigest(ctx context.Context, c *client.Client, digest string) (*fe
 
 // Proposal is the result of [Operator.Propose].
 type Proposal struct {
-	Receipt  *wire.Receipt
+	Receipt  *outcome.Receipt
 	Active   bool     // the region has adopted the document by itself
 	Approved []string // otherwise the regions that have approved it, as far as the node knows
 }
@@ -86,7 +87,7 @@ func (o *Operator) Propose(ctx context.Context, was, next *federation.Document) 
 	}
 
 	digest := digestOf(next)
-	send := func(actionName string) (*wire.Receipt, error) {
+	send := func(actionName string) (*outcome.Receipt, error) {
 		data := map[string]any{"version": next.Version, "digest": digest}
 		return o.Do(ctx, Action{Name: actionName, Data: data, document: next.Canonical()})
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Operator acts as an operator of a region.
@@ -55,7 +55,7 @@ func (e *MissingSignaturesError) Error() string {
 //
 // The error is an [*MissingSignaturesError] if more operators must sign. It matches [ErrCosignature] if
 // [Operator.Signed] is for another action, and [ErrDenied] if the region denies the action.
-func (o *Operator) Do(ctx context.Context, a Action) (*wire.Receipt, error) {
+func (o *Operator) Do(ctx context.Context, a Action) (*outcome.Receipt, error) {
 	a.Data = maps.Clone(a.Data) // it gets the signatures
 	if err := o.cosign(ctx, a); err != nil {
 		return nil, err

@@ -9,6 +9,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
@@ -16,7 +17,7 @@ import (
 
 // Elevate shares a pattern in the node's region. It fills in the pattern's region and potential.
 // The error matches [ErrDenied] if the region denies it.
-func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.Pattern) (*wire.Receipt, error) {
+func Elevate(ctx context.Context, c *client.Client, by client.Sender, p pattern.Pattern) (*outcome.Receipt, error) {
 	policy, err := c.Policy(ctx)
 	if err != nil {
 		return nil, err

@@ -8,5 +8,5 @@
 // [certificate.Client]. Use that directly to follow a federation's documents, or to verify a bare certificate.
 //
 // A valid bundle shows that a quorum of regions attested its entry. The regions take the leader's analysis of a tool
-// call as given: package sdk/go/analysis repeats it. Package sdk/go/audit replays a whole ledger.
+// call as given: package sdk/go/leaderanalysis repeats it. Package sdk/go/audit replays a whole ledger.
 package verify

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -83,7 +84,7 @@ func TestStory(t *testing.T) {
 		},
 		"reported, without a signature, that somebody approved it.": {
 			Decision: wire.CallApproved,
-			Approver: wire.ApprovalClick,
+			Approver: outcome.ApprovalClick,
 		},
 		"a person approved it. It failed after 1.5 s.": {
 			Decision:   wire.CallApproved,

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -27,14 +28,14 @@ func Parent(p *wire.ParentStatus) string {
 }
 
 // Finality says how final the entry of a receipt is.
-func Finality(r *wire.Receipt) string {
+func Finality(r *outcome.Receipt) string {
 	if r.Index == nil {
 		return "none: the ledger has no entry for it"
 	}
 
 	where := "on a majority of the disks of region " + r.Region
 	switch r.Finality {
-	case wire.FinalityAttested:
+	case outcome.FinalityAttested:
 		where = "replayed and signed by a quorum of the regions"
 	case wire.FinalityRoot:
 		where = "attested, and anchored up to the root of the tree"

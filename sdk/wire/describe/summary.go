@@ -7,6 +7,7 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
@@ -103,7 +104,7 @@ func Machine(c *wire.Call) string {
 
 func approvedBy(approver string) string {
 	switch approver {
-	case wire.ApprovalClick: // any program of the user can report that
+	case outcome.ApprovalClick: // any program of the user can report that
 		return "the agent CLI reported, without a signature, that somebody"
 	case "":
 		return "a person"

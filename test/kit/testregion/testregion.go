@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Start is the log time of the genesis entry: 2026-03-02T12:00:00Z.
@@ -72,7 +72,7 @@ func (r *Region) Submit(proofs ...*pci.Envelope) []fsm.Receipt {
 	r.t.Helper()
 	var canonical [][]byte
 	analyses := make([]*outcome.Analysis, len(proofs))
-	analyzer := analysis.New(r.Machine.Policy())
+	analyzer := leaderanalysis.New(r.Machine.Policy())
 	for i, p := range proofs {
 		if p.Payload.Action == action.SessionTransition {
 			analyses[i] = analyzer.Analyze(p.Payload.Data, nil)

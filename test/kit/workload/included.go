@@ -19,7 +19,7 @@ import (
 
 // Leaf returns the hash of the ledger entry that a receipt describes. A node with this leaf in its ledger has the
 // envelope and the outcome. analysis is nil unless the leader analyzed a tool call.
-func Leaf(env *pci.Envelope, r *wire.Receipt, analysis *outcome.Analysis) (merkle.Hash, error) {
+func Leaf(env *pci.Envelope, r *outcome.Receipt, analysis *outcome.Analysis) (merkle.Hash, error) {
 	if r.Index == nil {
 		return merkle.Hash{}, fmt.Errorf("the receipt of %s names no entry", r.Digest)
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/bizra/bizra/governance/session"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -25,7 +26,7 @@ import (
 // Acked is an acknowledged proof.
 type Acked struct {
 	Envelope *pci.Envelope
-	Receipt  wire.Receipt
+	Receipt  outcome.Receipt
 	Sent     time.Time // first time
 	At       time.Time // when the receipt arrived
 
@@ -154,7 +155,7 @@ func (a *Agent) submit(ctx context.Context, s Step) (Acked, error) {
 	a.Record.sending(1)
 	defer a.Record.sending(-1)
 
-	r, err := untilDecided(ctx, func() (*wire.Receipt, error) { return a.Client.Submit(ctx, env.Canonical()) })
+	r, err := untilDecided(ctx, func() (*outcome.Receipt, error) { return a.Client.Submit(ctx, env.Canonical()) })
 	if err != nil {
 		return Acked{}, err
 	}

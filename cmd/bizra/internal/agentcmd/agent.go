@@ -21,6 +21,7 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -426,7 +427,7 @@ func revoked(a *wire.Agent) string {
 	return describe.LogTime(a.Revoked.String())
 }
 
-func quotaText(q wire.Quota) string {
+func quotaText(q outcome.Quota) string {
 	const mebibyte = 1 << 20
 	return fmt.Sprintf("%d of %d proofs and %.1f of %.4g MiB",
 		q.Proofs, q.ProofsMax, float64(q.Bytes)/mebibyte, float64(q.BytesMax)/mebibyte)

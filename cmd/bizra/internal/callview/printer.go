@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/service/calllog"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
@@ -130,7 +131,7 @@ func ShortDir(path string) string {
 }
 
 // WriteGaps prints a line for each range of records that the region has not received from a machine.
-func WriteGaps(w io.Writer, machine *wire.Numbering) {
+func WriteGaps(w io.Writer, machine *outcome.Numbering) {
 	for _, gap := range machine.Gaps {
 		since := describe.LogTime(gap.Since.String())
 		fmt.Fprintf(w, "GAP\t%s on machine %s: %s, since %s\n",

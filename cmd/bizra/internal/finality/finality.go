@@ -13,6 +13,7 @@ import (
 
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -32,11 +33,11 @@ type WaitOptions struct {
 
 // AddWaitFlags adds the flags for commands that submit proofs.
 func (opts *WaitOptions) AddWaitFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&opts.wait, "wait", wire.FinalityCommitted,
+	cmd.Flags().StringVar(&opts.wait, "wait", outcome.FinalityCommitted,
 		"what to wait for: committed (on a majority of the region's disks), attested (checked and signed by a quorum "+
 			"of the regions) or root (anchored up to the root of the tree)")
 	option.Restrict(cmd, "wait", &opts.wait, "it must be committed, attested or root",
-		option.OneOf(wire.FinalityCommitted, wire.FinalityAttested, wire.FinalityRoot))
+		option.OneOf(outcome.FinalityCommitted, outcome.FinalityAttested, wire.FinalityRoot))
 	AddTimeoutFlag(cmd, &opts.timeout)
 }
 
@@ -75,12 +76,12 @@ func Timeout(cmd *cobra.Command, timeout time.Duration, root bool) time.Duration
 
 // Waits reports whether the command waits for more than the commit.
 func (w *Waiter) Waits() bool {
-	return w.Finality == wire.FinalityAttested || w.Finality == wire.FinalityRoot
+	return w.Finality == outcome.FinalityAttested || w.Finality == wire.FinalityRoot
 }
 
 // Await waits until the receipt has the wanted finality, and returns the new receipt. After the timeout, it returns the
 // last one.
-func (w *Waiter) Await(ctx context.Context, region *client.Client, r *wire.Receipt) *wire.Receipt {
+func (w *Waiter) Await(ctx context.Context, region *client.Client, r *outcome.Receipt) *outcome.Receipt {
 	if w.Err != nil || !w.Waits() || r.Index == nil {
 		return r
 	}

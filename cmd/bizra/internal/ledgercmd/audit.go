@@ -17,9 +17,9 @@ import (
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/node/recovery"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/storage/backup"
 )
 
@@ -100,7 +100,7 @@ func (opts *auditOptions) run(cmd *cobra.Command, _ []string) (err error) {
 		return opts.disk.run(cmd)
 	}
 
-	cfg := audit.Config{Token: opts.Token, Analyzer: analysis.NewEngine()}
+	cfg := audit.Config{Token: opts.Token, Analyzer: leaderanalysis.NewEngine()}
 	if cfg.Document, err = trust.Document(cmd, opts.federation); err != nil {
 		return err
 	}

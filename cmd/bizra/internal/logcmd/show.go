@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -250,12 +251,12 @@ func (s *shownCall) writeApproval(line terminal.LineFunc) {
 		line("reason", "%s", s.Reason)
 	case s.Decision == wire.CallExpired:
 		line("approval", "none: nobody decided in time")
-	case s.Approver == store.ApprovalClick:
+	case s.Approver == outcome.ApprovalClick:
 		line("approval", "not signed: the agent CLI reported that the call ran after its question")
 	case s.Standing:
 		line("approval", "standing, for this rule and project: signed by %s with key %s",
 			cmp.Or(s.ApprovedBy, "an approver"), s.Approver)
-	case s.Approver == wire.ApprovalSigned:
+	case s.Approver == outcome.ApprovalSigned:
 		line("approval", "signed")
 	case s.ApprovedBy != "":
 		line("approval", "signed by %s with key %s", s.ApprovedBy, s.Approver)

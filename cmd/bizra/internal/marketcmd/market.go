@@ -15,6 +15,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -212,7 +213,7 @@ func newCmdEpochs() *cobra.Command {
 }
 
 func (opts *marketEpochsOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Epochs, error) {
-	all := &wire.Epochs{Epochs: []wire.Epoch{}}
+	all := &wire.Epochs{Epochs: []outcome.Epoch{}}
 	err := target.EachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
 		page, err := region.Epochs(cmd.Context(), *from, limit)
 		all.Epochs = append(all.Epochs, page.Epochs...)

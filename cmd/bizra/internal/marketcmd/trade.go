@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -52,7 +53,7 @@ func readLicense(cmd *cobra.Command, region *client.Client, number int64) (*wire
 // trade signs a market action with the agent's key in --key, submits it, and prints the text that describe returns for
 // its result.
 func (opts *tradeOptions) trade(
-	cmd *cobra.Command, region *client.Client, a operate.Action, describe func(*wire.Trade) string,
+	cmd *cobra.Command, region *client.Client, a operate.Action, describe func(*outcome.Trade) string,
 ) error {
 	signer, err := opts.Signer()
 	if err == nil && signer.Key == nil {
@@ -70,7 +71,7 @@ func (opts *tradeOptions) trade(
 	if err != nil {
 		return err
 	}
-	return signing.ShowReceipt(cmd, r, "%s", describe(cmp.Or(r.Market, &wire.Trade{})))
+	return signing.ShowReceipt(cmd, r, "%s", describe(cmp.Or(r.Market, &outcome.Trade{})))
 }
 
 // onLicense makes a command that acts on the license in its argument.
@@ -107,7 +108,7 @@ func (opts *marketBuyOptions) buyUnits(cmd *cobra.Command, region *client.Client
 	}
 
 	price, _ := option.Credits(opts.price)
-	return opts.trade(cmd, region, operate.Issue(args[0], units, price), func(t *wire.Trade) string {
+	return opts.trade(cmd, region, operate.Issue(args[0], units, price), func(t *outcome.Trade) string {
 		return fmt.Sprintf("license %d for %d units of %s: paid %s credits, and anybody may now buy it for %s",
 			cli.OrZero(t.License), units, args[0], credits(t.Paid), credits(price))
 	})
@@ -142,7 +143,7 @@ func (opts *repriceOptions) run(cmd *cobra.Command, region *client.Client, numbe
 		price = license.Price
 	}
 
-	return opts.trade(cmd, region, operate.Reassess(number, price), func(*wire.Trade) string {
+	return opts.trade(cmd, region, operate.Reassess(number, price), func(*outcome.Trade) string {
 		return fmt.Sprintf("license %d is priced at %s credits", number, credits(price))
 	})
 }
@@ -202,7 +203,7 @@ func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, num
 	}
 
 	price, _ := option.Credits(opts.price)
-	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *wire.Trade) string {
+	return opts.trade(cmd, region, operate.Buy(number, units, limit, price), func(t *outcome.Trade) string {
 		return fmt.Sprintf("license %d: paid %s credits, and anybody may now buy it for %s",
 			cli.OrZero(t.License), credits(t.Paid), credits(price))
 	})
@@ -216,7 +217,7 @@ func newCmdRelease() *cobra.Command {
 		Example: "  bizra market release 7 --key builder.key --agent-id builder",
 	},
 		func(cmd *cobra.Command, region *client.Client, number int64) error {
-			return opts.trade(cmd, region, operate.Release(number), func(*wire.Trade) string {
+			return opts.trade(cmd, region, operate.Release(number), func(*outcome.Trade) string {
 				return fmt.Sprintf("license %d is given back", number)
 			})
 		})
@@ -266,5 +267,5 @@ func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, arg
 	if byOperator {
 		return opts.AsOperator(cmd, region, payment, "%s", paid)
 	}
-	return opts.trade(cmd, region, payment, func(*wire.Trade) string { return paid })
+	return opts.trade(cmd, region, payment, func(*outcome.Trade) string { return paid })
 }

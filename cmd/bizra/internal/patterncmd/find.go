@@ -13,10 +13,10 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 type findOptions struct {
@@ -137,8 +137,8 @@ func showFound(cmd *cobra.Command, result operate.FinderResult) error {
 }
 
 // effectOfPassage says what happens after a session has read a passage.
-func effectOfPassage(row wire.Pattern, finders []string) string {
-	switch known := pattern.Select([]wire.Pattern{row}, finders, time.Now().UnixMilli()); {
+func effectOfPassage(row outcome.Pattern, finders []string) string {
+	switch known := pattern.Select([]outcome.Pattern{row}, finders, time.Now().UnixMilli()); {
 	case len(known) == 0:
 		return "not in use"
 	case known[0].Asks:
@@ -148,7 +148,7 @@ func effectOfPassage(row wire.Pattern, finders []string) string {
 	}
 }
 
-func printPassages(w io.Writer, rows []wire.Pattern, finders []string) {
+func printPassages(w io.Writer, rows []outcome.Pattern, finders []string) {
 	fmt.Fprintln(w, "NAME\tFOUND BY\tREPORTS\tEFFECT")
 	for _, row := range rows {
 		author := row.From

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
@@ -80,7 +81,7 @@ func newCmdList() *cobra.Command {
 
 func (opts *listOptions) read(cmd *cobra.Command, region *client.Client, _ []string) (*wire.Patterns, error) {
 	f := wire.PatternFilter{Region: opts.region, Agent: opts.agent, Name: opts.name}
-	all := &wire.Patterns{Patterns: []wire.Pattern{}}
+	all := &wire.Patterns{Patterns: []outcome.Pattern{}}
 	err := target.EachPage(opts.limit, new(int64), func(from *int64, limit int) (*int64, error) {
 		page, err := region.Patterns(cmd.Context(), f, *from, limit)
 		all.Patterns = append(all.Patterns, page.Patterns...)
@@ -100,11 +101,11 @@ func (opts *listOptions) read(cmd *cobra.Command, region *client.Client, _ []str
 	return all, err
 }
 
-func isPassage(row wire.Pattern) bool { return pattern.ParseStatement(row.Statement) != nil }
+func isPassage(row outcome.Pattern) bool { return pattern.ParseStatement(row.Statement) != nil }
 
 // print gives injected passages a table of their own, because their statements tell a person nothing.
 func (opts *listOptions) print(w io.Writer, all *wire.Patterns) {
-	var passages, others []wire.Pattern
+	var passages, others []outcome.Pattern
 	for _, row := range all.Patterns {
 		if isPassage(row) {
 			passages = append(passages, row)
@@ -131,7 +132,7 @@ func (opts *listOptions) print(w io.Writer, all *wire.Patterns) {
 	printPatterns(w, others)
 }
 
-func printPatterns(w io.Writer, rows []wire.Pattern) {
+func printPatterns(w io.Writer, rows []outcome.Pattern) {
 	fmt.Fprintln(w, "CHILDREN\tFROM\tIMPACT\tNAME\tREGION\tAGENT\tBELIEF\tOBSERVATIONS\tDIGEST\tSTATEMENT")
 	for i := range rows {
 		p := &rows[i]

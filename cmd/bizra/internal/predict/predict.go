@@ -19,14 +19,14 @@ import (
 	"github.com/bizra/bizra/guard"
 	"github.com/bizra/bizra/internal/userhome"
 	"github.com/bizra/bizra/pci"
-	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 )
 
 // Analyzer analyzes a call as the region's leader does, and also on this machine's disk as `bizra check` does.
 type Analyzer struct {
 	policy *constitution.Policy
-	leader *analysis.Analyzer
+	leader *leaderanalysis.Analyzer
 	disk   *policy.Evaluator
 }
 
@@ -41,7 +41,7 @@ func Attach(sender *client.Sender, fetch func() (*lint.Active, error)) func() (*
 
 		active := rules.Constitution.Policy(rules.Region)
 		onDisk := policy.NewEvaluator(rules.Policy())
-		return &Analyzer{policy: active, leader: analysis.New(active), disk: onDisk}, nil
+		return &Analyzer{policy: active, leader: leaderanalysis.New(active), disk: onDisk}, nil
 	})
 
 	sender.Directories = client.WorkingDirectories()

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -26,7 +27,7 @@ type receiptPrinter struct {
 	brief bool              // one line for each accepted proof
 	names *strings.Replacer // replaces the names of an envelope's fields by those of options
 
-	advise func(*wire.Receipt) string // adds to the message of a denial; may be nil
+	advise func(*outcome.Receipt) string // adds to the message of a denial; may be nil
 }
 
 const (
@@ -74,7 +75,7 @@ func (p *receiptPrinter) write(o wire.ProofResult, submission []byte) error {
 	return err
 }
 
-func (p *receiptPrinter) writeReceipt(receipt *wire.Receipt, proof *client.Proof, line func(head, text string)) {
+func (p *receiptPrinter) writeReceipt(receipt *outcome.Receipt, proof *client.Proof, line func(head, text string)) {
 	verdict := "denied  "
 	if receipt.Accepted() {
 		verdict = "accepted  "
@@ -113,7 +114,7 @@ func (p *receiptPrinter) writeReceipt(receipt *wire.Receipt, proof *client.Proof
 	line(callview.GateLabel(" ", "finality"), describe.Finality(receipt))
 }
 
-func (p *receiptPrinter) why(denial *wire.Receipt) string {
+func (p *receiptPrinter) why(denial *outcome.Receipt) string {
 	text := strings.TrimSpace(p.names.Replace(denial.Message))
 	if p.advise != nil {
 		text += " " + p.advise(denial)

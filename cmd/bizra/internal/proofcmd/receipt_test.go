@@ -35,19 +35,19 @@ func TestReceiptStopsAtTheRefusingGate(t *testing.T) {
 	accepted.Budget = &outcome.Budget{Calls: 1, Limit: 7}
 
 	for _, c := range []struct {
-		receipt wire.Receipt
+		receipt outcome.Receipt
 		gates   string
 	}{
 		{
-			wire.Receipt{Index: new(int64), Details: accepted},
+			outcome.Receipt{Index: new(int64), Details: accepted},
 			"–fidelity ✓accountability –transparency ✓ethics ✓session ✓budget ✓license",
 		},
-		{wire.Receipt{Code: pci.RejectSignature}, "✗proof"},
-		{wire.Receipt{Code: pci.RejectIhsanBelowMin, Index: new(int64)}, "✗claims"},
-		{wire.Receipt{Code: pci.RejectFateViolation, Index: new(int64), Details: lied}, "✗fidelity ✗ethics"},
-		{wire.Receipt{Code: pci.RejectInvariantFailed, Index: new(int64), Details: scored}, "✗session"},
-		{wire.Receipt{Code: pci.RejectBudgetExceeded, Index: new(int64), Details: scored}, "✗budget"},
-		{wire.Receipt{Code: pci.RejectADLInvalidTx, Index: new(int64), Details: scored}, "✗license"},
+		{outcome.Receipt{Code: pci.RejectSignature}, "✗proof"},
+		{outcome.Receipt{Code: pci.RejectIhsanBelowMin, Index: new(int64)}, "✗claims"},
+		{outcome.Receipt{Code: pci.RejectFateViolation, Index: new(int64), Details: lied}, "✗fidelity ✗ethics"},
+		{outcome.Receipt{Code: pci.RejectInvariantFailed, Index: new(int64), Details: scored}, "✗session"},
+		{outcome.Receipt{Code: pci.RejectBudgetExceeded, Index: new(int64), Details: scored}, "✗budget"},
+		{outcome.Receipt{Code: pci.RejectADLInvalidTx, Index: new(int64), Details: scored}, "✗license"},
 	} {
 		c.receipt.Action = p.Action
 		var out strings.Builder

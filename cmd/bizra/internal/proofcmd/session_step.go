@@ -196,7 +196,7 @@ func (opts *sessionStepOptions) run(cmd *cobra.Command, sub *submission, id stri
 	}
 
 	if sub.person != nil {
-		sub.person.advise = func(r *wire.Receipt) string { return opts.approvalAdvice(r, sub.rules()) }
+		sub.person.advise = func(r *outcome.Receipt) string { return opts.approvalAdvice(r, sub.rules()) }
 	}
 
 	switch {
@@ -227,7 +227,7 @@ func (s *submission) rules() []effect.Rule {
 }
 
 // approvalAdvice says how a denied call can get its approval. It returns "" if the receipt says enough.
-func (opts *sessionStepOptions) approvalAdvice(receipt *wire.Receipt, rules []effect.Rule) string {
+func (opts *sessionStepOptions) approvalAdvice(receipt *outcome.Receipt, rules []effect.Rule) string {
 	if receipt.Ruling == nil || !strings.HasPrefix(receipt.Reason, "approval-") {
 		return ""
 	}

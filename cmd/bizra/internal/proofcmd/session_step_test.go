@@ -6,7 +6,6 @@ import (
 
 	"github.com/bizra/bizra/governance/effect"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 func TestApprovalAdvice(t *testing.T) {
@@ -22,7 +21,7 @@ func TestApprovalAdvice(t *testing.T) {
 		{"team:finance", "approval-expired", false, "--ask", "--approve"},
 		{"team:finance", "approval-needed", true, "team finance", "--ask"},
 	} {
-		receipt := &wire.Receipt{Reason: c.reason}
+		receipt := &outcome.Receipt{Reason: c.reason}
 		receipt.Ruling = &outcome.RuleDecision{Rule: "payment"}
 
 		opts := &sessionStepOptions{ask: c.ask}

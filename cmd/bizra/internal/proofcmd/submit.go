@@ -25,6 +25,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/trust"
 	"github.com/bizra/bizra/governance/constitution"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/sdk/wire"
@@ -163,7 +164,7 @@ type submission struct {
 
 	until *finality.Waiter
 	held  []client.BatchResult // outcomes to print when they are attested
-	last  *wire.Receipt        // receipt of the last entry among them
+	last  *outcome.Receipt     // receipt of the last entry among them
 
 	sent, refused, undecided int
 	first                    error // first error of a proof
@@ -238,7 +239,7 @@ func (s *submission) settle(ctx context.Context) error {
 	if s.last != nil {
 		s.last = s.until.Await(ctx, s.region, s.last)
 		for i := range s.held {
-			if r := s.held[i].Receipt; r != nil && r.Index != nil && s.last.Finality != wire.FinalityCommitted {
+			if r := s.held[i].Receipt; r != nil && r.Index != nil && s.last.Finality != outcome.FinalityCommitted {
 				r.Finality = s.last.Finality
 			}
 		}

@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -51,9 +52,9 @@ func (r *recorder) SubmitAll(_ context.Context, envelopes [][]byte) ([]wire.Proo
 		}
 
 		session, _ := env.Payload.Data.Get("session")
-		receipt := &wire.Receipt{
+		receipt := &outcome.Receipt{
 			Digest: fmt.Sprintf("%x", env.Digest()), Name: "SUCCESS", Action: env.Payload.Action,
-			Finality: wire.FinalityCommitted,
+			Finality: outcome.FinalityCommitted,
 		}
 		receipt.Session = session.String()
 		receipt.Head = receipt.Digest
@@ -70,7 +71,7 @@ func (*recorder) Tip(context.Context, string) (wire.Tip, error) {
 
 func newTestSubmission(t *testing.T, to client.BatchRegion, out *bytes.Buffer) *submission {
 	t.Helper()
-	s := &submission{out: out, bar: &terminal.Progress{}, until: &finality.Waiter{Finality: wire.FinalityCommitted}}
+	s := &submission{out: out, bar: &terminal.Progress{}, until: &finality.Waiter{Finality: outcome.FinalityCommitted}}
 	s.Batch = client.Batch{
 		Region: to,
 		Sender: client.Sender{Key: pci.NewKeyFromSeed([32]byte{3})},
@@ -99,7 +100,7 @@ func TestSubmitVerdicts(t *testing.T) {
 		"accepted": {wire.ProofResult{}, nil, false, ""},
 		"denied": {
 			wire.ProofResult{
-				Receipt: &wire.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"},
+				Receipt: &outcome.Receipt{Code: pci.RejectNonceReplay, Message: "m", Finality: "refused"},
 			},
 			nil,
 			true,
@@ -207,8 +208,8 @@ func TestSubmitWaits(t *testing.T) {
 		asked  int32 // at least
 		failed string
 	}{
-		wire.FinalityAttested: {2, ""},
-		wire.FinalityCommitted: {
+		outcome.FinalityAttested: {2, ""},
+		outcome.FinalityCommitted: {
 			1, "not attested within 1s: 2 checkpoints wait for 2 votes each; the votes of [b c] are missing",
 		},
 	} {
@@ -220,8 +221,8 @@ func TestSubmitWaits(t *testing.T) {
 		s := newTestSubmission(t, &recorder{}, &out)
 		var asked *atomic.Int32
 		s.region, asked = attester(t, reached)
-		s.until = &finality.Waiter{Finality: wire.FinalityAttested, Timeout: time.Second}
-		if reached == wire.FinalityAttested {
+		s.until = &finality.Waiter{Finality: outcome.FinalityAttested, Timeout: time.Second}
+		if reached == outcome.FinalityAttested {
 			s.until.Timeout = time.Minute
 		}
 		if err := errors.Join(s.run(t.Context(), &in), s.settle(t.Context())); err != nil {

@@ -12,7 +12,7 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/sdk/go/analysis"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/sdk/wire/describe"
 )
 
@@ -42,12 +42,12 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 	entry := found.Entry
 	policy := doc.Constitution.Policy(nil)
 	data := entry.Envelope.Payload.Data
-	result, err := analysis.NewEngine().Replay(policy, data, found.Attachments, entry.Analysis)
+	result, err := leaderanalysis.NewEngine().Replay(policy, data, found.Attachments, entry.Analysis)
 	if err != nil {
 		found.Steps = append(found.Steps, certificate.Step{
 			Name:    "analysis",
 			Checked: "the leader's analysis of the input",
-			Against: "that of this program, with version " + analysis.GuardVersion + " of the guard",
+			Against: "that of this program, with version " + leaderanalysis.GuardVersion + " of the guard",
 			Status:  certificate.Failed,
 			Result:  err.Error(),
 		})
@@ -57,7 +57,7 @@ func verifyCall(found *certificate.BundleReport, doc *federation.Document) *call
 	out := &entry.Outcome
 	report := &callReport{
 		Analysis:  result,
-		Confirmed: result == analysis.Confirmed,
+		Confirmed: result == leaderanalysis.Confirmed,
 		Effects:   []sourcedEffect{},
 		Fate:      out.Fate,
 		gates:     describe.Gates(out.Code, out.Reason, &out.Details),

@@ -23,26 +23,25 @@ import (
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/outcome"
-	"github.com/bizra/bizra/sdk/go/analysis"
 	"github.com/bizra/bizra/sdk/go/client"
-	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/sdk/go/leaderanalysis"
 	"github.com/bizra/bizra/sdk/wire/describe"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
 // shownDecision is the verdict in the output of --json.
 type shownDecision struct {
-	Passed     bool               `json:"passed"`
-	DecidedBy  fsm.Gate           `json:"decided_by"`
-	Reason     string             `json:"reason,omitempty"` // why the rules refuse it
-	Ruling     *wire.RuleDecision `json:"ruling,omitempty"`
-	PolicyHash string             `json:"policy_hash"`
-	HashOK     bool               `json:"policy_hash_fits"`
-	Ihsan      fsm.Threshold      `json:"ihsan_score"`
-	SNR        fsm.Threshold      `json:"snr_score"`
-	Fate       *fate.Decision     `json:"fate,omitempty"`
-	Added      []effect.Effect    `json:"added,omitempty"` // effects that the region would add
-	ToPass     []string           `json:"to_pass"`
+	Passed     bool                  `json:"passed"`
+	DecidedBy  fsm.Gate              `json:"decided_by"`
+	Reason     string                `json:"reason,omitempty"` // why the rules refuse it
+	Ruling     *outcome.RuleDecision `json:"ruling,omitempty"`
+	PolicyHash string                `json:"policy_hash"`
+	HashOK     bool                  `json:"policy_hash_fits"`
+	Ihsan      fsm.Threshold         `json:"ihsan_score"`
+	SNR        fsm.Threshold         `json:"snr_score"`
+	Fate       *fate.Decision        `json:"fate,omitempty"`
+	Added      []effect.Effect       `json:"added,omitempty"` // effects that the region would add
+	ToPass     []string              `json:"to_pass"`
 }
 
 // rulesForProof returns the constitution in --constitution, or what is in force at the node.
@@ -93,7 +92,7 @@ func (opts *checkOptions) checkProof(cmd *cobra.Command) error {
 
 	chosen := rules.Constitution
 	payload := &proof.Payload
-	found := analysis.New(chosen.Policy(rules.Region)).Analyze(payload.Data, proof.Attachments)
+	found := leaderanalysis.New(chosen.Policy(rules.Region)).Analyze(payload.Data, proof.Attachments)
 	decision, err := fsm.Predict(chosen, rules.Region, payload.Action, payload.Data, claims, found)
 	if err != nil {
 		return fmt.Errorf("%s would be %w before the constitution applies: %w", opts.proof, cli.ErrDenied, err)

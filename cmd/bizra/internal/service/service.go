@@ -35,7 +35,7 @@ import (
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/storage/memoryindex"
 	"github.com/bizra/bizra/storage/otlp"
 )
@@ -52,7 +52,7 @@ type Service struct {
 	cfg       Config
 	home      *homedir.Home
 	governor  *govern.Governor // set before recording is
-	index     *activity.Index
+	index     *callindex.Index
 	voter     *node.Node  // owned by keepVoter while that runs; nil with a team
 	region    string      // name of the region that gets the records
 	recording atomic.Bool // the service answers hooks and submits their records

@@ -22,9 +22,9 @@ import (
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 // OperatorOptions name the operators who sign an action.
@@ -84,7 +84,7 @@ func (opts *OperatorOptions) AsOperator(
 }
 
 // ShowReceipt prints the result of an accepted action, followed by the index of its entry.
-func ShowReceipt(cmd *cobra.Command, r *wire.Receipt, format string, args ...any) error {
+func ShowReceipt(cmd *cobra.Command, r *outcome.Receipt, format string, args ...any) error {
 	args = append(args, cli.OrZero(r.Index), r.Region)
 	return cli.Showf(cmd, r, format+", entry %d of region %s\n", args...)
 }

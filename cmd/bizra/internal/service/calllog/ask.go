@@ -16,7 +16,7 @@ import (
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node/datadir"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 // The file lock [homedir.IndexLock] says who may write the index. The service holds it exclusively while it runs.
@@ -32,7 +32,7 @@ const (
 
 // OpenIndex opens the index for the service. Until release is called, every [Log] asks the service. Own waits for
 // queries that have begun.
-func OpenIndex(ctx context.Context, dir homedir.Dir) (x *activity.Index, release func() error, err error) {
+func OpenIndex(ctx context.Context, dir homedir.Dir) (x *callindex.Index, release func() error, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 
@@ -53,7 +53,7 @@ var errLocked = errors.New("another process writes the index of calls")
 // open opens the index if it gets the file lock at once. Otherwise it returns errLocked.
 func open(
 	ctx context.Context, dir homedir.Dir, mode durable.LockMode,
-) (x *activity.Index, release func() error, err error) {
+) (x *callindex.Index, release func() error, err error) {
 	lock, err := durable.LockAs(ctx, dir.Path(homedir.IndexLock), mode, 0)
 	if errors.Is(err, durable.ErrBusy) {
 		return nil, nil, errLocked
@@ -62,7 +62,7 @@ func open(
 		return nil, nil, fmt.Errorf("lock the index of calls: %w", err)
 	}
 
-	x, err = activity.Open(ctx, dir.Path(datadir.FileActivity))
+	x, err = callindex.Open(ctx, dir.Path(datadir.FileActivity))
 	if err != nil {
 		return nil, nil, errors.Join(err, lock.Close())
 	}
@@ -83,7 +83,7 @@ func (l *Log) ask(ctx context.Context, q *Query) (Response, error) {
 			l.Home.Store.Close() // so that reading leaves no files of SQLite behind
 			return a, errors.Join(err, release())
 		}
-		if activity.IsDiskError(err) {
+		if callindex.IsDiskError(err) {
 			return searchInMemory(ctx, l.Home, q)
 		}
 		if !errors.Is(err, errLocked) {
@@ -141,7 +141,7 @@ func askService(ctx context.Context, dir homedir.Dir, query *Query, deadline tim
 	problem, _ := io.ReadAll(io.LimitReader(res.Body, problemBytesMax))
 	switch problem = bytes.TrimSpace(problem); res.StatusCode {
 	case http.StatusNotFound:
-		return answer, fmt.Errorf("call %.40q: %w", query.ID, activity.ErrNotFound)
+		return answer, fmt.Errorf("call %.40q: %w", query.ID, callindex.ErrNotFound)
 	case http.StatusServiceUnavailable:
 		return answer, fmt.Errorf("%w (%s)", ErrNoResponse, problem)
 	}

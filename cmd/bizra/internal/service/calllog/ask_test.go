@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/internal/durable"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -26,7 +26,7 @@ func TestALogWaitsForTheOwnerOfTheIndex(t *testing.T) {
 		if _, err := l.Get(t.Context(), "abcdefgh"); !errors.Is(err, ErrNoResponse) {
 			t.Errorf("with a silent service, the error is %v, want %v", err, ErrNoResponse)
 		}
-		if _, err := x.Get(t.Context(), "abcdefgh"); !errors.Is(err, activity.ErrNotFound) {
+		if _, err := x.Get(t.Context(), "abcdefgh"); !errors.Is(err, callindex.ErrNotFound) {
 			t.Errorf("the Log has written the service's index: %v", err)
 		}
 

@@ -16,9 +16,10 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/agent/store"
 	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 const (
@@ -27,10 +28,10 @@ const (
 )
 
 // UpdateIndex adds the new lines in the log of a home to the index.
-func UpdateIndex(ctx context.Context, index *activity.Index, home *homedir.Home) error {
+func UpdateIndex(ctx context.Context, index *callindex.Index, home *homedir.Home) error {
 	for {
 		lines := 0
-		err := index.Write(ctx, func(writer *activity.Writer) (err error) {
+		err := index.Write(ctx, func(writer *callindex.Writer) (err error) {
 			lines, err = readSome(writer, home)
 			return err
 		})
@@ -41,7 +42,7 @@ func UpdateIndex(ctx context.Context, index *activity.Index, home *homedir.Home)
 }
 
 // readSome adds the lines after the index's cursor, at most [linesAtATime], and returns their number.
-func readSome(writer *activity.Writer, home *homedir.Home) (lines int, err error) {
+func readSome(writer *callindex.Writer, home *homedir.Home) (lines int, err error) {
 	host, _ := os.Hostname() // without a host name, the person's name is enough
 	cursor := writer.Cursor(cursorLog)
 
@@ -68,13 +69,13 @@ func readSome(writer *activity.Writer, home *homedir.Home) (lines int, err error
 }
 
 // addFirstLine adds a call. Only this line is in the proof, so later lines cannot change the fields that it sets here.
-func addFirstLine(writer *activity.Writer, config *settings.Config, host string, line *store.LogLine) error {
+func addFirstLine(writer *callindex.Writer, config *settings.Config, host string, line *store.LogLine) error {
 	at, err := time.Parse(time.RFC3339, line.At)
 	if err != nil || writer.FindRecord(line.ID) != nil {
 		return nil //nolint:nilerr // another program wrote the line, or the log is read again after a change
 	}
 
-	row := &activity.Row{Record: line.ID, Line: activity.LineKey(line.At, line.ID), Awaits: line.Awaits}
+	row := &callindex.Row{Record: line.ID, Line: callindex.LineKey(line.At, line.ID), Awaits: line.Awaits}
 	row.Call = wire.Call{
 		At:        line.At,
 		AgentID:   config.Name + "." + line.Agent,
@@ -98,7 +99,7 @@ func addFirstLine(writer *activity.Writer, config *settings.Config, host string,
 		Audit:     line.Audit,
 	}
 	row.Command = cmp.Or(row.Command, describe.ModelCommand(&row.Call))
-	if line.Approval != store.ApprovalClick {
+	if line.Approval != outcome.ApprovalClick {
 		row.Used = line.Approval
 	}
 	apply(&row.Call, line)
@@ -110,8 +111,8 @@ func addFirstLine(writer *activity.Writer, config *settings.Config, host string,
 }
 
 // addLaterLine adds a person's answer, a result or the proofs to a call.
-func addLaterLine(writer *activity.Writer, line *store.LogLine) error {
-	change := func(row *activity.Row) { apply(&row.Call, line) }
+func addLaterLine(writer *callindex.Writer, line *store.LogLine) error {
+	change := func(row *callindex.Row) { apply(&row.Call, line) }
 	switch isAnswer := line.Awaits != ""; {
 	case isAnswer && line.Approval != "":
 		return writer.Grant("", line.Awaits, change)
@@ -131,7 +132,7 @@ func addLaterLine(writer *activity.Writer, line *store.LogLine) error {
 }
 
 // join connects a call with its ledger entry if the line has it.
-func join(w *activity.Writer, row *activity.Row, line *store.LogLine) error {
+func join(w *callindex.Writer, row *callindex.Row, line *store.LogLine) error {
 	for _, p := range line.Proofs {
 		if p.Index != nil && (p.To == "computing" || p.To == "suspended") {
 			return w.Join(row, *p.Index, p.Digest, p.Session)
@@ -157,9 +158,9 @@ func apply(call *wire.Call, line *store.LogLine) {
 	call.ApprovedBy = cmp.Or(call.ApprovedBy, line.ApprovedBy)
 	if line.Approval != "" && call.Approver == "" {
 		call.Standing = line.Standing
-		call.Approver = cmp.Or(line.Approver, wire.ApprovalSigned)
-		if line.Approval == store.ApprovalClick {
-			call.Approver = store.ApprovalClick
+		call.Approver = cmp.Or(line.Approver, outcome.ApprovalSigned)
+		if line.Approval == outcome.ApprovalClick {
+			call.Approver = outcome.ApprovalClick
 		}
 	}
 

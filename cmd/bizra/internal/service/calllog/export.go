@@ -10,7 +10,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/settings"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 	"github.com/bizra/bizra/storage/otlp"
 )
 
@@ -41,7 +41,7 @@ func parseReceiver(data []byte) (to otlp.Receiver, err error) {
 
 // Export sends the calls of this machine's agents until the context ends. It does nothing if there is no receiver.
 // It sets cfg.Receiver and cfg.Update.
-func Export(ctx context.Context, x *activity.Index, home *homedir.Home, cfg otlp.Config) (err error) {
+func Export(ctx context.Context, x *callindex.Index, home *homedir.Home, cfg otlp.Config) (err error) {
 	cfg.Receiver, err = Receiver(home)
 	if err != nil || cfg.Receiver.URL == "" {
 		return err

@@ -10,7 +10,7 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 // The values of [Query.Kind]. Each names a method of [Log].
@@ -43,19 +43,19 @@ type Response struct {
 
 // Search adds the new lines of the log to the index, and then answers a query. If the index is damaged, it tries once
 // more with a new one.
-func Search(ctx context.Context, index *activity.Index, home *homedir.Home, query *Query) (answer Response, err error) {
+func Search(ctx context.Context, index *callindex.Index, home *homedir.Home, query *Query) (answer Response, err error) {
 	for range 2 {
 		err = UpdateIndex(ctx, index, home)
 		if err == nil {
 			answer, err = search(ctx, index, query)
 		}
 		// A call that only the ledger has may have been made after the log was read.
-		if !errors.Is(err, activity.ErrDamaged) && !slices.ContainsFunc(answer.Page.Calls, onlyInLedger) {
+		if !errors.Is(err, callindex.ErrDamaged) && !slices.ContainsFunc(answer.Page.Calls, onlyInLedger) {
 			break
 		}
 	}
 
-	if activity.IsDiskError(err) {
+	if callindex.IsDiskError(err) {
 		return searchInMemory(ctx, home, query)
 	}
 	return answer, err
@@ -68,7 +68,7 @@ func searchInMemory(ctx context.Context, home *homedir.Home, q *Query) (Response
 		return Response{}, errors.New("the index of calls cannot be written: free some space on its disk")
 	}
 
-	index, err := activity.OpenInMemory(ctx)
+	index, err := callindex.OpenInMemory(ctx)
 	if err != nil {
 		return Response{}, err
 	}
@@ -80,7 +80,7 @@ func searchInMemory(ctx context.Context, home *homedir.Home, q *Query) (Response
 	return search(ctx, index, q)
 }
 
-func search(ctx context.Context, index *activity.Index, query *Query) (answer Response, err error) {
+func search(ctx context.Context, index *callindex.Index, query *Query) (answer Response, err error) {
 	switch query.Kind {
 	case kindList:
 		if query.Calls.Limit < 0 || query.Calls.Limit > wire.PageItemsMax {

@@ -80,13 +80,13 @@ func (l *Log) Agents(ctx context.Context, q wire.ActivityQuery) ([]wire.AgentCal
 	return a.Agents, err
 }
 
-// Counts counts the calls between two times; see [activity.Index.Counts].
+// Counts counts the calls between two times; see [callindex.Index.Counts].
 func (l *Log) Counts(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.CallCount, error) {
 	a, err := l.ask(ctx, &Query{Kind: kindCounts, Calls: wire.ActivityQuery{Since: since, Until: until}, Step: step})
 	return a.Counts, err
 }
 
-// Scores returns average scores between two times; see [activity.Index.Scores].
+// Scores returns average scores between two times; see [callindex.Index.Scores].
 func (l *Log) Scores(ctx context.Context, since, until time.Time, step time.Duration) ([]wire.AverageScores, error) {
 	a, err := l.ask(ctx, &Query{Kind: kindScores, Calls: wire.ActivityQuery{Since: since, Until: until}, Step: step})
 	return a.Scores, err

@@ -9,7 +9,7 @@ import (
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/sdk/wire"
-	"github.com/bizra/bizra/storage/activity"
+	"github.com/bizra/bizra/storage/callindex"
 )
 
 func must[T any](value T, err error) T {
@@ -23,15 +23,15 @@ func must[T any](value T, err error) T {
 func TestIDsOfEntries(t *testing.T) {
 	dir := t.TempDir()
 	l := &Log{Home: must(homedir.Open(dir))}
-	x := must(activity.Open(t.Context(), filepath.Join(dir, datadir.FileActivity)))
+	x := must(callindex.Open(t.Context(), filepath.Join(dir, datadir.FileActivity)))
 	defer x.Close()
 
-	add := func(w *activity.Writer, entry int64, tool string) error {
-		return w.Add(time.Now(), &activity.Row{
+	add := func(w *callindex.Writer, entry int64, tool string) error {
+		return w.Add(time.Now(), &callindex.Row{
 			Call: wire.Call{Entry: &entry, Tool: tool, Decision: wire.CallAllowed},
 		})
 	}
-	if err := x.Write(t.Context(), func(w *activity.Writer) error { return errors.Join(add(w, 1, "older"), add(w, 2, "newer")) }); err != nil {
+	if err := x.Write(t.Context(), func(w *callindex.Writer) error { return errors.Join(add(w, 1, "older"), add(w, 2, "newer")) }); err != nil {
 		t.Fatal(err)
 	}
 

@@ -12,6 +12,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -68,7 +69,7 @@ func TestMatchOfAPrunedCall(t *testing.T) {
 
 	l := &Log{Home: must(homedir.Open(t.TempDir()))}
 	text := []byte("make test")
-	record := func(session string) *wire.Receipt {
+	record := func(session string) *outcome.Receipt {
 		agent := voter.Agent()
 		open := agent.Sign("session.open", map[string]any{"region": "a", "session": session}, "")
 		head := must(region.Submit(ctx, open.Canonical())).Head

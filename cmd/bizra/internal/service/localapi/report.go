@@ -7,15 +7,15 @@ import (
 
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/injection"
+	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/protocol/pattern"
 	"github.com/bizra/bizra/sdk/go/operate"
-	"github.com/bizra/bizra/sdk/wire"
 )
 
 // SentReport is a report that the region has accepted.
 type SentReport struct {
-	Receipt *wire.Receipt   `json:"receipt"`
-	Own     []pattern.Known `json:"own_passages,omitempty"` // that the reports of this machine now share
+	Receipt *outcome.Receipt `json:"receipt"`
+	Own     []pattern.Known  `json:"own_passages,omitempty"` // that the reports of this machine now share
 }
 
 // ReportExcerpt signs an excerpt that the person has read, and sends it to the region. Nothing else takes an excerpt

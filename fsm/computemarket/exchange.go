@@ -1,0 +1,182 @@
+// Package computemarket is the module of the state machine that runs a region's market. It stores the records of package
+// market, lets agents trade on behalf of their owners, and reserves licensed units for running calls.
+//
+// The rules of the market are in package market. This package does not append the entry of an epoch: the machine does.
+package computemarket
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/registry"
+	"github.com/bizra/bizra/governance/market"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// Exchange keeps a region's market in memory. The zero value opens it at the first use. Only the goroutine that applies
+// commands may use it, always with the same [module.Exec.Tx].
+type Exchange struct{ market *market.Market }
+
+// open returns the region's market, or nil if it has none.
+func (x *Exchange) open(ex *module.Exec) (*market.Market, error) {
+	if ex.Region.Market == nil || x.market != nil {
+		return x.market, nil
+	}
+	opened, err := market.Open(recordsOf(ex), *ex.Region.Market)
+	if err != nil {
+		return nil, fmt.Errorf("open the market of region %q: %w", ex.Region.Name, err)
+	}
+	x.market = opened
+	return opened, nil
+}
+
+// Adopt applies the market rules of the document that has just become active, or creates the market with them.
+func (x *Exchange) Adopt(ex *module.Exec) error {
+	if ex.Region.Market == nil {
+		return nil
+	}
+
+	rules := *ex.Region.Market
+	_, exists, err := recordsOf(ex).Head()
+	if err != nil {
+		return err
+	}
+	if !exists {
+		x.market, err = market.Bootstrap(recordsOf(ex), rules, ex.Now.Log)
+		return err
+	}
+
+	opened, err := x.open(ex)
+	if err != nil {
+		return err
+	}
+	return opened.Adopt(ex.Now.Log, rules)
+}
+
+// CheckSupply denies a document that lowers the supply of credits by more than the treasury has.
+func CheckSupply(ex *module.Exec, next *federation.Document) error {
+	region, ok := next.Region(ex.Region.Name)
+	if !ok || region.Market == nil {
+		return nil
+	}
+
+	head, founded, err := recordsOf(ex).Head()
+	if err != nil || !founded {
+		return err
+	}
+	if less := head.Supply - region.Market.Supply; less > head.Treasury {
+		return pci.Rejectf(pci.RejectSchema,
+			"the document cannot be adopted: market.supply_micro is %d less than before, and the treasury has %d: "+
+				"the rest belongs to owners", less, head.Treasury)
+	}
+	return nil
+}
+
+// Apply applies a market action, and describes the result in out. The market in memory cannot be rolled back, so
+// nothing may deny the proof afterward.
+func (x *Exchange) Apply(ex *module.Exec, from *registry.Sender, trade market.Action, out *outcome.Details) error {
+	opened, err := x.open(ex)
+	if err != nil {
+		return err
+	}
+	if err := checkTraders(ex, &from.Agent, trade); err != nil {
+		return err
+	}
+
+	// An operator pays from the treasury.
+	pay, isPayment := trade.(market.Pay)
+	if isPayment && from.Operator {
+		trade = market.Grant(pay)
+	}
+
+	actor := market.Actor{Owner: from.Agent.Owner}
+	did, err := opened.Apply(ex.Now.Log, actor, trade)
+	var refusal *market.RefusedError
+	switch {
+	case errors.As(err, &refusal):
+		if refusal.Value != 0 {
+			out.Beyond = &outcome.Overrun{Value: refusal.Value, Limit: refusal.Limit}
+		}
+		return module.Deny(refusal.Reason.Code(), string(refusal.Reason))
+	case err != nil:
+		return fmt.Errorf("take a step in the market: %w", err)
+	}
+
+	out.Market = &outcome.Trade{Paid: did.Paid, Tax: did.Tax, Lapsed: did.Lapsed, Revoked: did.Revoked}
+	if !isPayment {
+		out.Market.License = &did.License
+	}
+	return nil
+}
+
+// checkTraders keeps agents that registered themselves out of the market. Their names cost nothing, so one person could
+// collect many shares of the tax. Such an agent also chose its owner's name, which may be that of somebody else's
+// account. trade may be nil.
+func checkTraders(ex *module.Exec, agent *registry.Agent, trade market.Action) error {
+	if agent.SelfRegistered {
+		return module.Deny(pci.RejectADLInvalidTx, reasonSelfRegistered)
+	}
+
+	pay, ok := trade.(market.Pay)
+	if !ok {
+		return nil
+	}
+
+	payee, _, err := registry.LoadAgent(ex.Outer, pay.To)
+	paysSelfRegistered := payee.SelfRegistered && payee.RevokedMillis == 0
+	if err != nil || !paysSelfRegistered {
+		return err
+	}
+
+	// Nobody can stop the payments to an existing account by taking its name.
+	if _, exists, err := recordsOf(ex).Holder(pay.To); err != nil || exists {
+		return err
+	}
+	return module.Deny(pci.RejectADLInvalidTx, reasonSelfRegistered)
+}
+
+// Due reports whether an epoch of the market has ended. It is false if the region has no market.
+func (x *Exchange) Due(ex *module.Exec) (bool, error) {
+	opened, err := x.open(ex)
+	if err != nil || opened == nil {
+		return false, err
+	}
+	return opened.Due(ex.Now.Log), nil
+}
+
+// Settle settles all epochs that have ended, and removes expired reservations. Call it only if that is [Exchange.Due].
+func (x *Exchange) Settle(ex *module.Exec) (*outcome.Epoch, error) {
+	settled, err := x.market.Epoch(ex.Now.Log)
+	if err != nil {
+		return nil, err
+	}
+	if err := sweepReservations(ex); err != nil {
+		return nil, err
+	}
+
+	head := x.market.Head()
+	return epochOf(&head, &settled), nil
+}
+
+func epochOf(h *market.Head, s *market.Settlement) *outcome.Epoch {
+	return &outcome.Epoch{
+		Number:       h.Epoch,
+		Epochs:       s.Epochs,
+		Tax:          s.Tax,
+		PaidOut:      s.PaidOut,
+		Each:         s.Each,
+		Lapsed:       s.Lapsed,
+		Revoked:      s.Revoked,
+		Freed:        s.Freed,
+		GiniBefore:   s.Before.Gate.Millionths(),
+		GiniAfter:    s.After.Gate.Millionths(),
+		HoldingsGini: s.After.Holdings.Millionths(),
+		Holders:      h.Holders,
+		Declared:     h.Declared,
+		Treasury:     h.Treasury,
+		Pot:          h.Pot,
+	}
+}

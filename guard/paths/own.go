@@ -1,0 +1,93 @@
+package paths
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/governance/effect"
+)
+
+// ownFiles lists the files of bizra that decide what agents may do, or that are secret. The secret ones have "key" in
+// their names.
+var ownFiles = strings.Fields(`hook.json signed.json policy.json team.json rules.yaml models.yaml models-cache.json
+	calls.db calls.db-wal calls.db-shm salt.key approver.key otlp.key pool.key team.key keys keys-local
+	login.key operator.key invitation.key payments.db earnings.db`)
+
+// AddOwn tells the map of another directory with bizra's files than ~/.bizra. It ignores a directory that contains the
+// home.
+func (m *Map) AddOwn(dir string) {
+	dir = Unix(dir)
+	if dir != "" && !Under(m.home, dir) && !slices.Contains(m.own, dir) {
+		m.own = append(m.own, dir)
+	}
+}
+
+// LoginDirs returns the directories in which `bizra login` may keep contexts.
+func (m *Map) LoginDirs() (folders []string) {
+	for _, dir := range m.own {
+		folders = append(folders, dir+"/contexts")
+	}
+	return folders
+}
+
+// Own reports whether an absolute path, which may have wildcards, can be in a directory of bizra. rest is the path
+// within that directory.
+func (m *Map) Own(abs string) (rest string, ok bool) {
+	names := strings.Split(strings.ToLower(abs), "/")
+	for _, dir := range m.own {
+		n := strings.Count(dir, "/") + 1
+		isAllOfParent := len(names) == n && MatchesAll(names[n-1]) // ~/.* is the whole home
+		if len(names) < n || isAllOfParent {
+			continue
+		}
+		if slices.EqualFunc(names[:n], strings.Split(strings.ToLower(dir), "/"), Expands) {
+			return strings.Join(names[n:], "/"), true
+		}
+	}
+
+	return "", false
+}
+
+// OwnBelow returns the files of bizra that a search for a name finds below a directory.
+func (m *Map) OwnBelow(root, name string) (files []string) {
+	for _, dir := range m.own {
+		for _, file := range ownFiles {
+			if Under(dir, root) && Expands(strings.ToLower(name), file) {
+				files = append(files, dir+"/"+file)
+			}
+		}
+	}
+	return files
+}
+
+// Expands reports whether a shell would expand a pattern to a name. Wildcards do not match a dot at the beginning.
+func Expands(pattern, name string) bool {
+	if pattern == name || !strings.ContainsAny(pattern, "*?[") {
+		return pattern == name
+	}
+	matches, _ := path.Match(strings.ReplaceAll(pattern, "[!", "[^"), name) // an invalid pattern matches nothing
+	return matches && (!strings.HasPrefix(name, ".") || pattern[0] == '.')
+}
+
+// inOwn classifies a path within a directory of bizra.
+func inOwn(rest string) Place {
+	top, _, _ := strings.Cut(rest, "/")
+
+	// These directories have the texts of every project.
+	inRegion := Expands(top, "region") && rest != "region/federation.json"
+	hasMemories := Expands(top, "waiting") || inRegion
+
+	// Logins and servers have keys and invitations, also under names that do not say so.
+	if Expands(top, "contexts") || Expands(top, "nodes") {
+		return Place{effect.Secret, effect.InHome, true}
+	}
+
+	// Each region has a directory of keys, which a wildcard may match.
+	inAnyFolder := top != rest && strings.ContainsAny(top, "*?[")
+	matchesKey := func(file string) bool { return strings.Contains(file, "key") && Expands(top, file) }
+	if hasMemories || inAnyFolder || strings.Contains(rest, "key") || slices.ContainsFunc(ownFiles, matchesKey) {
+		return Place{effect.Secret, effect.InHome, true}
+	}
+	return Place{effect.Guard, effect.InHome, true}
+}

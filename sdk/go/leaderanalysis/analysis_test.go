@@ -1,0 +1,378 @@
+package leaderanalysis
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/constitution"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+const shop = `{"dir":"/home/ada/shop","home":"/home/ada"}`
+
+func defaultPolicy() *constitution.Policy {
+	return fsmtest.New(1, 1, fsmtest.DefaultRules).Document.Constitution.Policy(nil)
+}
+
+// refundPolicy has a declared payment, conditions and a limit.
+func refundPolicy() *constitution.Policy {
+	money := effect.Match{What: []effect.Noun{effect.Money}}
+	when := func(name, text string) effect.Rule {
+		return effect.Rule{Name: name, Decision: effect.Ask, Match: money, When: effect.Condition{ID: name, Text: text}}
+	}
+	return &constitution.Policy{
+		ID:     "refunds",
+		Labels: map[string][]string{"production": {"prod"}},
+		Tools:  effect.Declarations{"settle": {Does: "pays", Arguments: map[string]string{"dry": "dry_run"}}},
+		Rules: []effect.Rule{
+			when("large", "args.amount > 100"),
+			when("late", "now.getHours() > 20"),
+			when("foreign", "context.country != 'de'"),
+			when("again", "size(earlier) > 0"),
+			when("order", "args.map(name, name)[0] != 'amount'"),
+			{Name: "daily", Decision: effect.Ask, Match: money, Above: effect.Limit{Sum: "amount", Most: 1, Per: "day"}},
+		},
+	}
+}
+
+// stepOf returns a step with some fields, in which @0 stands for the digest of the first attachment, and so on. @?
+// stands for one that was not sent.
+func stepOf(t testing.TB, fields string, attachments ...string) (data pci.Value, texts []attachment.Text) {
+	t.Helper()
+	replace := func(name string, text attachment.Text) {
+		digest, _ := text.Digest()
+		fields = strings.ReplaceAll(fields, name, string(digest.AppendCanonical(nil)))
+	}
+
+	replace("@?", attachment.Text{Text: "not sent"})
+	for i, text := range attachments {
+		texts = append(texts, attachment.Text{Text: text})
+		replace(fmt.Sprint("@", i), texts[i])
+	}
+
+	data, err := parse("{" + fields + "}")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return data, texts
+}
+
+func TestEffectsByTheDefaultRules(t *testing.T) {
+	const (
+		bash    = `"tool":"Bash","input":`
+		editor  = `"tool":"str_replace_editor","input":{"path":"/etc/passwd","command":`
+		harmful = `{"command":"rm -rf /"}`
+		write   = `"tool":"Write","input":{"content":"x","file_path":`
+	)
+
+	policy := defaultPolicy()
+	for _, c := range []struct{ fields, attachment, want string }{
+		{bash + `{"command":"go test ./..."}`, "", "allow"},
+		{bash + harmful, "", "deny"},
+		{bash + `{"command":"psql -f orders.sql"}`, "", "allow disk"},
+		{bash + `{"command":"bizra agent reset a"}`, "", "deny"},
+		{bash + `{"command":"bizra agent register --agent b=b.key"}`, "", "deny"},
+		{bash + `"rm -rf /"`, "", "deny"},
+		{bash + `["rm","-rf","/"]`, "", "deny"},
+		{bash + `{"command":{"line":"rm -rf /"}}`, "", "deny"},
+		{bash + `{"Command":"rm -rf /"}`, "", "deny"},
+		{bash + `{"command":"ls","cmd":"rm -rf /"}`, "", "deny"},
+		{bash + `{"command":"ls","Command":"rm -rf /"}`, "", "deny"},
+		{`"tool":"Task","input":` + harmful, "", "deny"},
+		{`"tool":"apply_patch","input":` + harmful, "", "deny"},
+		{`"tool":"Read","input":{"file_path":"a","cmd":["rm","-rf","/"]}`, "", "deny"},
+		{`"tool":"delete_database","input":{"name":"prod"}`, "", "deny"},
+		{`"tool":"delete_database"`, "", "deny"},
+
+		{bash + `@0`, harmful, "deny"},
+		{bash + `@0`, `rm -rf /`, "deny unreadable"},
+		{bash + `@0`, `ls`, "ask unreadable"},
+		{bash + `@0`, `{"command":"rm -rf /","command":"ls"}`, "ask unreadable"},
+		{bash + `@0`, `{"command":"rm -rf /","n":1e999}`, "deny unreadable"},
+		{bash + `@0`, strings.Repeat("[", 5000) + strings.Repeat("]", 5000), "ask unreadable"},
+		{bash + `@0`, `{"digest":"ab","ref":"cd"}`, "allow private"},
+		{bash + `{"command":@0}`, `rm -rf /`, "deny"},
+		{bash + `{"command":@?}`, "", "allow private"},
+		{bash + `{"command":"rm -rf /","x":@?}`, "", "deny private"},
+		{bash + `{"command":"ls","x":[@0,@0,@0,@0,@0]}`, strings.Repeat("a", attachment.TextBytesMax), "ask unreadable"},
+		{bash + `{"digest":"ab","ref":"cd","script":"rm -rf /"}`, "", "deny"},
+		{bash + `{"digest":"ab","ref":"cd"}`, "", "none"},
+		{bash + `@?`, "", "none"},
+		{bash + harmful + `,"to":"suspended"`, "", "none"},
+
+		{write + `"/home/ada/shop/a.go"},"folders":@0`, shop, "allow"},
+		{write + `"/srv/shop/a.go"}`, "", "allow folders"},
+		{write + `"/srv/shop/.env"},"folders":@?`, "", "allow private"},
+		{write + `"/etc/sudoers"}`, "", "deny folders"},
+		{write + `"/home/bob/.ssh/authorized_keys"}`, "", "deny folders"},
+		{write + `"/etc/sudoers"},"folders":{"dir":"/etc"}`, "", "deny folders"},
+		{bash + `{"command":"rm -rf /usr/lib"},"folders":{"dir":"/usr"}`, "", "deny"},
+		{bash + harmful + `,"folders":{"dir":"/","home":"/"}`, "", "deny"},
+		{bash + harmful + `,"folders":{"dir":7}`, "", "deny"},
+		{bash + `{"command":"ls"},"folders":{"dir":"/","home":"/"}`, "", "allow"},
+		{bash + `{"command":"ls"},"folders":{"dir":"shop"}`, "", "ask"},
+		{bash + `{"command":"ls"},"folders":@0`, "not JSON", "ask"},
+		{bash + `{"command":"ls"},"folders":@?`, "", "allow private"},
+		{bash + `{"command":"echo x > passwd"},"folders":{"dir":"/etc"}`, "", "deny"},
+		{write + `"sudoers"},"folders":{"dir":"/etc"}`, "", "deny folders"},
+
+		{bash + `@0`, `null`, "allow unreadable"},
+		{bash + `""`, "", "allow unreadable"},
+		{bash + `{"command":["rm -rf /"]}`, "", "deny"},
+		{bash + `{"command":[["rm","-rf","/"]]}`, "", "ask"},
+		{bash + `{"command":["timeout",5,"rm","-rf","/"]}`, "", "ask"},
+		{bash + `{"command":"sh","stdin":"rm -rf /"}`, "", "deny"},
+		{bash + `{"command":"ls","commands":["rm -rf /"]}`, "", "deny"},
+		{editor + `"create","file_text":""}`, "", "deny folders"},
+		{editor + `"str_replace","old_str":"root"}`, "", "deny folders"},
+		{editor + `"view"}`, "", "allow folders"},
+		{`"tool":"MultiEdit","input":{"file_path":"/etc/passwd","edits":[["a","b"]]}`, "", "deny folders"},
+		{`"tool":"apply_patch","input":"--- /etc/passwd\n+++ /etc/passwd\n@@\n+x"`, "", "deny folders"},
+	} {
+		got := "none"
+		found := New(policy).Analyze(stepOf(t, c.fields, c.attachment))
+		if found != nil {
+			verdict := effect.Decide(policy.Rules, effect.Call{Effects: found.Effects}).Verdict
+			got = strings.TrimSpace(fmt.Sprint(verdict, " ", found.Gap))
+		}
+		if got != c.want {
+			t.Errorf("%s with %.50q: %s by %v, want %s", c.fields, c.attachment, got, found, c.want)
+		}
+	}
+}
+
+func TestWhatAnInputProves(t *testing.T) {
+	analyzer := New(defaultPolicy())
+	for command, want := range map[string]struct{ read, change bool }{
+		"ls":                                {read: true},
+		"git status && git diff | head":     {read: true},
+		"cat a":                             {read: true},
+		"git diff --output=/tmp/a":          {},
+		"git diff --o''utput=/tmp/a":        {},
+		"go test ./...":                     {},
+		"source x.sh":                       {},
+		"codex exec hello":                  {},
+		"cat a; curl -X POST localhost/a":   {},
+		"psql -h db-prod -f orders.sql":     {},
+		"psql -h db-prod -f old-orders.sql": {},
+		"mysql -h db-prod < orders.sql":     {},
+		"mongosh --host db-prod orders.js":  {},
+		"sqlcmd -S db-prod -i orders.sql":   {},
+		"psql -h db-prod -c 'drop table a'": {change: true},
+		"psql -f orders.sql; rm a":          {change: true},
+		"bizra agent reset a":               {change: true},
+	} {
+		found := analyzer.Analyze(stepOf(t, fmt.Sprintf(`"tool":"Bash","input":{"command":%q}`, command)))
+		if found.ReadOnly != want.read || found.ProvesChange() != want.change {
+			t.Errorf("%s: %s, want %+v", command, factsOf(found), want)
+		}
+	}
+}
+
+func TestConditionsAndAmounts(t *testing.T) {
+	analyzer := New(refundPolicy())
+	for fields, want := range map[string]string{
+		`"input":{"amount":5,"b":1,"c":1,"d":1,"e":1}`: "[{amount 5000000}] [large order] []",
+		`"input":{"amount":900},"effects":[]`:          "[{amount 900000000}] [order] [large]",
+		`"input":{"amount":"5"}`:                       "[{amount -1}] [order] [large]",
+		`"input":{"amount":5,"Amount":900}`:            "[{amount -1}] [] [large order]",
+		`"input":{"amount":5},"amounts":{"fee":1}`:     "[{amount 5000000} {fee -1}] [large order] []",
+		`"input":{"amount":900,"dry":true}`:            "[] [] []",
+		`"input":{"amount":900,"x":@?}`:                "[{amount 900000000}] [] [large]",
+		`"input":{"amount":@?}`:                        "[] [] [large]",
+		`"input":@0`:                                   "[{amount -1}] [] [again foreign large late order]",
+		`"amounts":{"amount":1}`:                       "[] [] []",
+	} {
+		found := analyzer.Analyze(stepOf(t, `"tool":"settle",`+fields, `{"amount":900,"amount":5,"dry":true}`))
+		if got := fmt.Sprint(found.Amounts, found.Cleared, found.Held); got != want {
+			t.Errorf("%s: amounts, cleared and held are %s, want %s", fields, got, want)
+		}
+	}
+}
+
+func TestNoInputIsNoEvidence(t *testing.T) {
+	found := New(refundPolicy()).Analyze(stepOf(t, `"tool":"Bash"`))
+	if !slices.Contains(found.Effects, effect.UnknownTool()) {
+		t.Errorf("a shell without input has the effects %v, want unknown ones", found.Effects)
+	}
+}
+
+func TestUnreadArgumentsAreUnknown(t *testing.T) {
+	for extra, want := range map[string]bool{
+		`"env":{"BASH_ENV":"$(rm -rf /)"}`:          true,
+		`"env":{},"description":"List","timeout":5`: false,
+	} {
+		found := New(refundPolicy()).Analyze(stepOf(t, `"tool":"Bash","input":{"command":"ls",`+extra+`}`))
+		if slices.Contains(found.Effects, effect.UnknownProgram()) != want || found.ReadOnly == want {
+			t.Errorf("%s: %s, want unknown effects: %v", extra, factsOf(found), want)
+		}
+	}
+}
+
+func TestSignedAndCountedAmountsFitTogether(t *testing.T) {
+	var signed []string
+	for i := range 2 * constitution.LimitsMax {
+		signed = append(signed, fmt.Sprintf(`"a%d":-1`, i))
+	}
+
+	fields := `"tool":"settle","input":{"amount":5},"amounts":{` + strings.Join(signed, ",") + `}`
+	if _, err := New(refundPolicy()).Analyze(stepOf(t, fields)).Check(); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestAnEncodedInputClearsNoCondition(t *testing.T) {
+	policy := refundPolicy()
+	policy.Rules[0].When.Text = "has(args.force)"
+	found := New(policy).Analyze(stepOf(t, `"tool":"settle","input":"{\"force\":true}"`))
+	if len(found.Cleared) > 0 {
+		t.Errorf("cleared %v, want none", found.Cleared)
+	}
+}
+
+func TestAPanicIsUnknownCode(t *testing.T) {
+	data, _ := stepOf(t, `"tool":"settle","input":{"amount":5}`)
+	found := NewEngine().Analyze(refundPolicy(), data, nil, func() { panic("bug") })
+	if !slices.Contains(found.Effects, guard.UnknownCode()) || len(found.Cleared) > 0 || found.Amounts[0].Valid() {
+		t.Errorf("after a panic: %s", factsOf(found))
+	}
+}
+
+func TestHostileInputYieldsAndIsBounded(t *testing.T) {
+	loops := strings.Repeat("for i in {1..16}; do ", 3) + "rm a$i" + strings.Repeat("; done", 3)
+	work := func(more string) (yields int) {
+		data, _ := stepOf(t, `"tool":"Bash","folders":{"dir":"/"},"input":{"command":"`+loops+`"`+more+"}")
+		found := NewEngine().Analyze(refundPolicy(), data, nil, func() { yields++ })
+		if !slices.Contains(found.Effects, guard.UnknownCode()) {
+			t.Errorf("an unfinished analysis has the effects %v", found.Effects)
+		}
+		return yields
+	}
+
+	plain := work("")
+	ambiguous := work(`,"cwd":"a","workdir":"b","directory":"c","path":"a","file":"b"`)
+	if plain < 3000 || ambiguous > 2*plain {
+		t.Errorf("%d yields, and %d with 8 readings; want one for each step, and no multiple", plain, ambiguous)
+	}
+}
+
+func TestACommandYieldsBetweenItsOperands(t *testing.T) {
+	const operands = 1000
+	data, _ := stepOf(t, `"tool":"Bash","input":{"command":"`+strings.Repeat("a ", operands)+`"}`)
+	yields := 0
+	NewEngine().Analyze(refundPolicy(), data, nil, func() { yields++ })
+	if yields < 3*operands {
+		t.Errorf("%d yields for %d operands, want some in each pass over them", yields, operands)
+	}
+}
+
+func TestRepeat(t *testing.T) {
+	const (
+		plain    = `"tool":"Bash","input":{"command":"rm -rf /"}`
+		attached = `"tool":"Write","input":@0,"folders":@1`
+		differs  = ""
+	)
+	type recorded = *outcome.Analysis
+	honest := func(a recorded) recorded { return a }
+	harmless := func(guard, policy string, gap outcome.Gap) func(recorded) recorded {
+		return func(recorded) recorded { return &outcome.Analysis{Guard: guard, Policy: policy, Gap: gap} }
+	}
+
+	policy := refundPolicy()
+	lie := harmless(GuardVersion, policy.ID, "")
+	for name, c := range map[string]struct {
+		fields          string
+		leader, auditor int // attachments that they have
+		record          func(recorded) recorded
+		want            string
+	}{
+		"honest":           {attached, 2, 2, honest, Confirmed},
+		"a lie":            {attached, 2, 2, lie, differs},
+		"a plain lie":      {plain, 0, 0, lie, differs},
+		"an invented gap":  {attached, 2, 2, harmless(GuardVersion, policy.ID, outcome.GapPrivate), differs},
+		"invented":         {`"tool":"Bash","input":{"digest":"a","ref":"b"}`, 0, 0, lie, differs},
+		"skipped":          {plain, 0, 0, func(recorded) recorded { return nil }, differs},
+		"another guard":    {plain, 0, 0, harmless("0", policy.ID, ""), OtherGuard},
+		"other rules":      {plain, 0, 0, harmless(GuardVersion, "other", ""), OtherPolicy},
+		"erased":           {attached, 2, 0, honest, Unavailable},
+		"erased folders":   {attached, 2, 1, honest, Unavailable},
+		"private":          {attached, 0, 0, honest, Private},
+		"dropped":          {attached, 0, 2, honest, Unreceived},
+		"dropped folders":  {attached, 1, 2, honest, differs}, // the region gives such a call no entry
+		"dropped argument": {`"tool":"Bash","input":{"command":@0}`, 0, 1, honest, Unreceived},
+	} {
+		data, texts := stepOf(t, c.fields, `{"content":"x","file_path":"/home/ada/shop/a"}`, shop)
+		entry := c.record(New(policy).Analyze(data, texts[:c.leader]))
+		got, err := NewEngine().Replay(policy, data, texts[:c.auditor], entry)
+		if got != c.want || errors.Is(err, ErrDiffers) != (c.want == differs) {
+			t.Errorf("%s: %q, %v; want %q", name, got, err, c.want)
+		}
+	}
+}
+
+// TestGuardVersion pins the results for the guard's test cases. It reads only the first ones of each file, so that
+// appending a case does not fail it.
+func TestGuardVersion(t *testing.T) {
+	golden := map[string]string{"1": "6691dd72bebf6c1d"}
+
+	analyzer := New(refundPolicy())
+	sum := sha256.New()
+	for _, file := range []struct {
+		name  string
+		cases int
+	}{{"corpus", 924}, {"attack", 3268}, {"invented", 1914}, {"reports", 1380}} {
+		text, err := os.ReadFile("../../../guard/testdata/" + file.name + ".jsonl")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for i, line := range slices.Collect(bytes.Lines(text))[:file.cases] {
+			var c struct{ Event map[string]json.RawMessage }
+			if err := json.Unmarshal(line, &c); err != nil || c.Event["tool_name"] == nil {
+				t.Fatalf("case %d of %s has no call: %v", i, file.name, err)
+			}
+
+			fields := fmt.Sprintf(`"tool":%s,"input":%s`, c.Event["tool_name"], c.Event["tool_input"])
+			if i%2 == 0 {
+				fields += `,"folders":` + shop
+			}
+			found := analyzer.Analyze(stepOf(t, fields))
+			if _, err := found.Check(); err != nil {
+				t.Errorf("%s: %v", fields, err)
+			}
+			fmt.Fprintln(sum, factsOf(found))
+		}
+	}
+
+	if got := fmt.Sprintf("%.8x", sum.Sum(nil)); got != golden[GuardVersion] {
+		t.Errorf("the results have changed: raise GuardVersion, and add it here with %q", got)
+	}
+}
+
+func FuzzAnalyze(f *testing.F) {
+	f.Add(`{"command":"rm -rf /","amount":5}`, shop)
+	f.Add(`{"path":"/a/.b/c","x":{"entropy":{"entropy":1}}}`, `{"dir":"C:\\a"}`)
+	engine, policy := NewEngine(), refundPolicy()
+	f.Fuzz(func(t *testing.T, input, folders string) {
+		data, texts := stepOf(t, `"tool":"settle","input":@0,"folders":@1`, input, folders)
+		found := engine.Analyze(policy, data, texts, nil)
+		if _, err := found.Check(); err != nil {
+			t.Fatal(err)
+		}
+		if result, err := engine.Replay(policy, data, texts, found); result != Confirmed {
+			t.Errorf("repeated: %q, %v", result, err)
+		}
+	})
+}

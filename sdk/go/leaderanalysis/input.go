@@ -1,0 +1,164 @@
+package leaderanalysis
+
+import (
+	"crypto/sha256"
+	"encoding/json"
+	"strings"
+
+	"github.com/bizra/bizra/guard"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/outcome"
+)
+
+// resolvedBytesMax limits the attachments that are inserted into one input, because it can name each many times.
+const resolvedBytesMax = attachment.SubmissionBytesMax
+
+// workBytesMax keeps ambiguous arguments from multiplying the cost of a call. The largest attachment can be read twice.
+const workBytesMax = 3 * attachment.TextBytesMax
+
+// step has the parts of a session.transition that the analysis reads. A missing field is null.
+type step struct {
+	data                        pci.Value
+	tool                        string
+	to, input, folders, amounts pci.Value
+	attachments                 map[[sha256.Size]byte]string
+}
+
+func readStep(data pci.Value, texts []attachment.Text) *step {
+	const usualFields = 12
+
+	signed := &step{data: data}
+	for _, field := range data.AppendFields(make([]pci.Field, 0, usualFields)) {
+		switch field.Name {
+		case "tool":
+			signed.tool = field.Value.String()
+		case "to":
+			signed.to = field.Value
+		case "input":
+			signed.input = field.Value
+		case "folders":
+			signed.folders = field.Value
+		case "amounts":
+			signed.amounts = field.Value
+		}
+	}
+
+	signed.attachments = make(map[[sha256.Size]byte]string, len(texts))
+	for i := range texts {
+		signed.attachments[texts[i].Sum()] = texts[i].Text
+	}
+	return signed
+}
+
+// isDisclosedCall reports whether the step is a tool call whose input is not private.
+func (s *step) isDisclosedCall() bool {
+	if s.to.Kind() != pci.NullKind && s.to.String() != "computing" {
+		return false
+	}
+
+	_, arrived := s.jsonOf(s.input)
+	return arrived && !isSealed(s.input)
+}
+
+// jsonOf returns the JSON text of a field: its attachment if it is a digest, and otherwise the field itself.
+func (s *step) jsonOf(field pci.Value) (text string, arrived bool) {
+	digest, isDigest := attachment.ParseDigest(field)
+	if !isDigest {
+		return field.Canonical(), true
+	}
+
+	text, arrived = s.attachments[digest.SHA256]
+	return text, arrived
+}
+
+// isSealed reports whether an input is the hook's reference to arguments that stay on the agent's machine.
+func isSealed(input pci.Value) bool {
+	if !strings.HasPrefix(input.Canonical(), `{"digest":`) {
+		return false
+	}
+
+	isHex := func(value pci.Value) bool {
+		text := value.String()
+		return value.Kind() == pci.StringKind && text != "" && strings.Trim(text, "0123456789abcdef") == ""
+	}
+	fields := input.Fields()
+	return len(fields) == 2 && fields[1].Name == "ref" && isHex(fields[0].Value) && isHex(fields[1].Value)
+}
+
+// Arguments returns a tool's input as the guard takes it. Null has no arguments, and any other value that is not an
+// object is the argument "input".
+func Arguments(input pci.Value) map[string]any { return decodeArguments(input.Canonical()) }
+
+// decodeArguments is [Arguments] for any text. One that is not JSON counts as a string.
+func decodeArguments(text string) map[string]any {
+	// A number that is too large is an error too, but everything else is decoded then.
+	var decoded any
+	if err := json.Unmarshal([]byte(text), &decoded); err != nil && decoded == nil {
+		decoded = text
+	}
+
+	if arguments, isObject := decoded.(map[string]any); isObject || decoded == nil {
+		return arguments
+	}
+	return map[string]any{"input": decoded}
+}
+
+// parse refuses what two parsers could read differently, such as a repeated name.
+func parse(text string) (pci.Value, error) {
+	return pci.Parse([]byte(text), pci.Limits{BytesMax: 4 * resolvedBytesMax, DepthMax: pci.DepthMax})
+}
+
+// readInput sets the call's arguments.
+func (c *call) readInput() {
+	text, _ := c.jsonOf(c.input)
+	args, err := parse(text)
+	if err == nil && len(attachment.DigestsIn(args)) > 0 {
+		text = c.resolve(args)
+		args, err = parse(text)
+	}
+
+	c.budget = guard.Budget{Left: workBytesMax, PerReading: len(text)}
+
+	// A lenient reading may still show something worse than unknown code.
+	c.arguments = decodeArguments(text)
+	if err != nil {
+		c.unreadable = true
+		return
+	}
+
+	c.args = args
+	if isSealed(args) {
+		c.result.Gap = outcome.GapPrivate
+	}
+}
+
+// resolve returns the JSON of the arguments, with each digest replaced by its attachment as a string.
+func (c *call) resolve(args pci.Value) string {
+	const digestStart = `{"entropy":` // in canonical JSON, this always begins an object
+
+	pieces := strings.Split(args.Canonical(), digestStart)
+	room := resolvedBytesMax
+	for i := 1; i < len(pieces); i++ {
+		pieces[i] = digestStart + pieces[i]
+		object, rest, _ := strings.Cut(pieces[i], "}")
+		value, err := parse(object + "}")
+		digest, isDigest := attachment.ParseDigest(value)
+		if err != nil || !isDigest {
+			continue
+		}
+
+		text, arrived := c.attachments[digest.SHA256]
+		switch {
+		case !arrived:
+			c.result.Gap = outcome.GapPrivate
+		case len(text) > room:
+			c.unreadable = true
+		default:
+			room -= len(text)
+			quoted, _ := json.Marshal(text) // a string cannot fail
+			pieces[i] = string(quoted) + rest
+		}
+	}
+	return strings.Join(pieces, "")
+}

@@ -1,0 +1,115 @@
+package localanalysis_test
+
+import (
+	"encoding/json"
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/localanalysis"
+)
+
+func TestEffects(t *testing.T) {
+	policy := client.Policy{Constitution: json.RawMessage(`{"labels":{"production":["prod"]},"tools":{"drop_database":{"does":"reads"}}}`)}
+	known, err := policy.Context()
+	labels := known.Labels
+	if err != nil || len(labels["production"]) != 1 {
+		t.Fatalf("labels %v, %v", labels, err)
+	}
+	if none, err := new(client.Policy).Context(); err != nil || none.Labels != nil {
+		t.Errorf("without a constitution: labels %v, %v", none, err)
+	}
+
+	const unknown = `[{"does":"run","what":"unknown","where":"unknown"}]`
+	for name, c := range map[string]struct{ payload, want string }{
+		"a command": {
+			`{"action":"session.transition","data":{"to":"computing","input":{"command":"rm -rf /"}}}`,
+			`[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`,
+		},
+		"a list of words": {
+			`{"action":"session.transition","data":{"to":"computing","input":{"command":["rm","-rf","/"]}}}`,
+			`[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`,
+		},
+		"a tool": {
+			`{"action":"session.transition","data":{"tool":"delete_database","input":{"name":"prod"}}}`,
+			`[{"does":"delete","lost":true,"what":"data","where":"unknown"},` +
+				`{"does":"run","what":"unknown","where":"local"},{"does":"write","what":"data","where":"unknown"}]`,
+		},
+		"a declared tool": {
+			`{"action":"session.transition","data":{"tool":"drop_database","input":{"name":"x"}}}`,
+			`[{"does":"read","what":"data","where":"unknown"}]`,
+		},
+		"declared already": {
+			`{"action":"session.transition","data":{"to":"computing","effects":[],"input":{"command":"rm -rf /"}}}`,
+			`[]`,
+		},
+		"another state": {
+			`{"action":"session.transition","data":{"to":"active","input":{"command":"rm -rf /"}}}`, ``,
+		},
+		"another action": {
+			`{"action":"session.open","data":{"to":"computing","input":{"command":"rm -rf /"}}}`, ``,
+		},
+		"no command": {
+			`{"action":"session.transition","data":{"to":"computing","input":{"city":"Lisbon"}}}`, unknown,
+		},
+		"an input that is text": {
+			`{"action":"session.transition","data":{"to":"computing","input":"rm -rf /"}}`,
+			`[{"does":"delete","lost":true,"what":"files","where":"system","whole":true}]`,
+		},
+		"no input":     {`{"action":"session.transition","data":{"to":"computing"}}`, unknown},
+		"an odd state": {`{"action":"session.transition","data":{"to":1,"input":{"command":"rm"}}}`, ``},
+	} {
+		p, err := client.ParsePayload([]byte(c.payload))
+		if err != nil {
+			t.Fatal(err)
+		}
+		needsGuard := strings.Contains(c.payload, "command") && strings.Contains(c.want, "delete")
+		if _, err := p.WithEffects(client.Sender{Texts: client.TextsNone}, known); errors.Is(err, client.ErrNoEffects) != needsGuard {
+			t.Errorf("%s, without Sender.Effects: %v", name, err)
+		}
+		if p, err = p.WithEffects(client.Sender{Effects: localanalysis.Effects}, known); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+
+		got := ""
+		if v, ok := p.Data.Get("effects"); ok {
+			got = string(v.AppendCanonical(nil))
+		}
+		if got != c.want {
+			t.Errorf("%s: effects %s, want %s", name, got, c.want)
+		}
+	}
+}
+
+// A client sees what a hook sees: the root of the project, and its scripts.
+func TestEffectsInAProject(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("HOME", home)
+	folder := home + "/shop/tools"
+	err := errors.Join(
+		os.MkdirAll(home+"/shop/.git", 0o700),
+		os.MkdirAll(folder, 0o700),
+		os.WriteFile(folder+"/tidy.sh", []byte("rm -rf ~\n"), 0o700),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for command, want := range map[string]effect.Effect{
+		"echo y > ../notes.txt": {Does: "write", What: "files", Where: "project"},
+		"sh tidy.sh":            {Does: "delete", What: "files", Where: "home", Whole: true, Lost: true},
+	} {
+		input, err := pci.FromGo(command)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := localanalysis.EffectsIn(folder, "Bash", input, nil, nil); !slices.Contains(got, want) {
+			t.Errorf("%s has the effects %v (%v), want %v among them", command, got, err, want)
+		}
+	}
+}

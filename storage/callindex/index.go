@@ -1,0 +1,334 @@
+// Package callindex has an index for searching what agents did, by time, agent, effect, decision or any word.
+// It also finds the entries of the ledger, by agent, session, action and gate.
+//
+// The index is a SQLite database beside the ledger. It decides nothing and proves nothing. If its file is missing or
+// damaged, the index is rebuilt: [Index.Follow] reads the ledger, and package calllog reads the log of the machine's
+// own agents. On a pruned ledger, the index begins at the first entry: see [Index.PruneBefore].
+package callindex
+
+import (
+	"context"
+	"crypto/rand"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"modernc.org/sqlite" // also the driver
+	sqlite3 "modernc.org/sqlite/lib"
+
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/internal/sqlindex"
+)
+
+const (
+	formVersion   = 22                    // version of the tables; an index with another one is rebuilt
+	readersMax    = 2                     // concurrent searches; few, so that a voter has time for its work
+	busyTimeout   = "busy_timeout(10000)" // milliseconds to wait for the file lock of another process
+	searchTimeout = 5 * time.Second
+	readerAge     = time.Minute // a connection is then opened again, in case the file was replaced
+)
+
+// writerSettings keep the pages of a large transaction in memory (16 MiB), and let several transactions share a
+// checkpoint. With SQLite's defaults, the last page of each active session is written several times for each batch.
+const writerSettings = `PRAGMA cache_size = -16384; PRAGMA temp_store = MEMORY; PRAGMA wal_autocheckpoint = 8192`
+
+// The tables. words is a full-text index. It has the words of a call, and one token for each of its facets.
+// So for every combination of filters, SQLite can read the calls in order of time and stop at the end of the page.
+const schema = `
+CREATE TABLE calls (
+	ran      INTEGER PRIMARY KEY, -- when it ran: time in milliseconds * 2048 + a counter
+	number   INTEGER NOT NULL UNIQUE, -- the same for when it arrived, but greater than all earlier numbers
+	-- agent_id and decision are in call too; from there, counting would take ten times as long
+	agent    TEXT NOT NULL,
+	decision TEXT NOT NULL,
+	call     BLOB NOT NULL,       -- a Row; see packer
+	entry    INTEGER,             -- index in the ledger
+	record   TEXT,                -- id in the log of the machine
+	line     TEXT,                -- time and id of the call in that log, until the line is joined with its proof
+	head     INTEGER,             -- first 8 bytes of the session's head on which its result builds, until that is known
+	awaits   INTEGER,             -- the same of what an approval would name, until the call has an answer
+	ends     INTEGER,             -- when its wait ends, in milliseconds; null unless it waits
+	replicas TEXT,                -- who may repeat it; null without awaits
+	request  TEXT                 -- short id of a call that has asked, or has used its approval
+);
+CREATE INDEX calls_late ON calls (number) WHERE ` + isLate + `;
+CREATE INDEX calls_entry ON calls (entry) WHERE entry IS NOT NULL;
+CREATE INDEX calls_record ON calls (record) WHERE record IS NOT NULL;
+CREATE INDEX calls_head ON calls (head) WHERE head IS NOT NULL;
+CREATE INDEX calls_awaits ON calls (awaits) WHERE awaits IS NOT NULL;
+CREATE INDEX calls_ends ON calls (ends) WHERE ends IS NOT NULL;
+CREATE INDEX calls_request ON calls (request) WHERE request IS NOT NULL;
+-- No search needs the position of a word. The tokenizer splits only at spaces; see wordsOf.
+CREATE VIRTUAL TABLE words USING fts5 (text, content='', contentless_delete=1, prefix='1 2', detail=none,
+	tokenize="unicode61 categories 'L* N* M* P* S* C*'");
+CREATE TABLE counts ( -- calls of five minutes
+	slot INTEGER, agent TEXT, decision TEXT, rule TEXT, labels TEXT, trials TEXT, n INTEGER NOT NULL,
+	PRIMARY KEY (slot, agent, decision, rule, labels, trials)
+) WITHOUT ROWID;
+CREATE TABLE scores ( -- sums over the calls of five minutes in which a score was measured
+	slot INTEGER, name TEXT, n INTEGER NOT NULL, total REAL NOT NULL, PRIMARY KEY (slot, name)
+) WITHOUT ROWID;
+CREATE TABLE places (name TEXT PRIMARY KEY, value TEXT NOT NULL) WITHOUT ROWID; -- how far each source was read
+`
+
+// Index is an index of calls. It is safe for concurrent use, and several processes may open the same file.
+//
+// If the file is deleted or damaged, the next transaction creates a new one. The sources are then read again from the
+// beginning.
+type Index struct {
+	path   string // "" if the index is in memory
+	db     *sql.DB
+	packer packer
+
+	writing  sync.Mutex // held during a transaction
+	write    *sql.Conn
+	prepared map[string]*sql.Stmt // prepared statements of write, by their text
+	unsent   atomic.Bool          // the index lists calls to send to a receiver
+	file     atomic.Pointer[fs.FileInfo]
+
+	entries    atomic.Int64  // number of ledger entries that [Index.Follow] has read
+	generation atomic.Value  // see [Index.Generation]
+	want       func()        // closes wanted; may be called several times
+	wanted     chan struct{} // closed when somebody needs the index
+	awaited    chan struct{} // ends the pause of [Index.Follow], because a request waits
+
+	offers offers
+	missed int64 // entries that were pruned before [Index.Follow] read them; only its goroutine uses this
+
+	mu      sync.Mutex
+	changed chan struct{} // closed by the next change
+}
+
+// Open opens the index in a file. It creates a new one if the file is missing, damaged or of another version.
+func Open(ctx context.Context, path string) (*Index, error) {
+	db, err := sqlindex.Open(path, busyTimeout)
+	if err != nil {
+		return nil, err
+	}
+	return newIndex(ctx, path, db)
+}
+
+// OpenInMemory returns an empty index without a file.
+func OpenInMemory(ctx context.Context) (*Index, error) {
+	db, err := sql.Open("sqlite", "file:/"+rand.Text()+"?vfs=memdb&_pragma=temp_store(MEMORY)&_pragma="+busyTimeout)
+	if err != nil {
+		return nil, err
+	}
+	return newIndex(ctx, "", db)
+}
+
+func newIndex(ctx context.Context, path string, db *sql.DB) (*Index, error) {
+	db.SetMaxOpenConns(readersMax + 1)
+	db.SetConnMaxLifetime(readerAge)
+
+	x := &Index{path: path, wanted: make(chan struct{}), awaited: make(chan struct{}, 1), changed: make(chan struct{})}
+	x.db = db
+	x.packer = newPacker()
+	x.offers.byIndex = map[int64]*entry.Entry{}
+	x.want = sync.OnceFunc(func() { close(x.wanted) })
+
+	x.writing.Lock()
+	err := x.connect(ctx)
+	if unusable(err) {
+		x.remove()
+		err = x.connect(ctx)
+	}
+	x.writing.Unlock()
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("open the index of calls %s: %w", path, err), x.Close())
+	}
+	return x, nil
+}
+
+// IsDiskError reports whether an error of the index comes from its disk, which is usually full then.
+func IsDiskError(err error) bool {
+	if failure, ok := errors.AsType[*sqlite.Error](err); ok {
+		primary := failure.Code() & 0xff
+		return primary == sqlite3.SQLITE_FULL || primary == sqlite3.SQLITE_IOERR
+	}
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
+// createFile creates the file if it is missing, and remembers which one it is.
+func (x *Index) createFile() error {
+	if x.path == "" {
+		return nil
+	}
+
+	info, err := sqlindex.Create(x.path)
+	if err != nil {
+		return err
+	}
+
+	x.file.Store(&info)
+	return nil
+}
+
+// unusable reports whether an index must be rebuilt.
+func unusable(err error) bool { return sqlindex.Unusable(err) || errors.Is(err, errUnreadableRow) }
+
+// remove deletes the file, unless another process has already replaced it.
+func (x *Index) remove() {
+	if x.path != "" && !x.replaced() {
+		sqlindex.Remove(x.path)
+	}
+}
+
+// replaced reports whether the file has been replaced or deleted since it was opened.
+func (x *Index) replaced() bool {
+	if x.path == "" {
+		return false
+	}
+
+	is, err := os.Stat(x.path)
+	was := x.file.Load()
+	return err != nil || was == nil || !os.SameFile(*was, is)
+}
+
+// connect opens the file for writing, and creates the tables in a new one. The caller must hold writing.
+func (x *Index) connect(ctx context.Context) error {
+	if x.write != nil {
+		_ = x.write.Close() // connection to a deleted file
+		x.write = nil
+	}
+
+	x.db.SetMaxIdleConns(-1) // closes idle connections
+	x.db.SetMaxIdleConns(readersMax)
+	x.prepared = map[string]*sql.Stmt{}
+	x.entries.Store(0)
+	err := x.createFile()
+	if err != nil {
+		return err
+	}
+	if x.write, err = x.db.Conn(ctx); err != nil {
+		return err
+	}
+	if _, err := x.write.ExecContext(ctx, writerSettings); err != nil {
+		return err
+	}
+	if err := x.enableShrinking(ctx); err != nil {
+		return err
+	}
+
+	return x.transact(ctx, func() error {
+		const tables = entrySchema + traceSchema + modelSchema + schema
+		if err := sqlindex.EnsureSchema(ctx, x.write, tables, formVersion); err != nil {
+			return err
+		}
+		return x.createUnsent(ctx)
+	})
+}
+
+// enableShrinking makes a new file give its free pages back to the file system. Only VACUUM can change that setting,
+// and it costs nothing while the file is empty.
+func (x *Index) enableShrinking(ctx context.Context) error {
+	var tables int
+	err := x.write.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_schema`).Scan(&tables)
+	if err == nil && tables == 0 && x.path != "" {
+		_, err = x.write.ExecContext(ctx, `PRAGMA auto_vacuum = FULL; VACUUM`)
+	}
+	return err
+}
+
+// Close closes the index.
+func (x *Index) Close() error {
+	x.writing.Lock()
+	defer x.writing.Unlock()
+	var err error
+	if x.write != nil {
+		err = x.write.Close()
+	}
+	return errors.Join(err, x.db.Close())
+}
+
+// Changed returns a channel that is closed when this process next changes the index.
+func (x *Index) Changed() <-chan struct{} {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.changed
+}
+
+// change runs a write transaction.
+func (x *Index) change(ctx context.Context, run func() error) error {
+	x.writing.Lock()
+	defer x.writing.Unlock()
+
+	if x.write == nil || x.replaced() {
+		if err := x.connect(ctx); err != nil {
+			return err
+		}
+	}
+
+	if err := x.transact(ctx, run); err != nil {
+		return x.explained(err)
+	}
+
+	x.signal()
+	return nil
+}
+
+// signal wakes goroutines that wait for a change.
+func (x *Index) signal() {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	close(x.changed)
+	x.changed = make(chan struct{})
+}
+
+// renew creates a new index if the file was deleted.
+func (x *Index) renew(ctx context.Context) error {
+	if !x.replaced() {
+		return nil
+	}
+	return x.change(ctx, func() error { return nil })
+}
+
+func (x *Index) transact(ctx context.Context, run func() error) error {
+	if _, err := x.write.ExecContext(ctx, "BEGIN IMMEDIATE"); err != nil {
+		return err
+	}
+
+	err := run()
+	if err == nil {
+		_, err = x.write.ExecContext(ctx, "COMMIT")
+	}
+	if err != nil {
+		// After some errors, such as a full disk, SQLite has rolled back already.
+		_, _ = x.write.ExecContext(context.WithoutCancel(ctx), "ROLLBACK")
+		return err
+	}
+	return nil
+}
+
+// ErrDamaged indicates a damaged index. Its file has been deleted.
+var ErrDamaged = errors.New("the index of calls was damaged and is being rebuilt: try again in a moment")
+
+// explained deletes the file if an error shows that it is damaged.
+func (x *Index) explained(err error) error {
+	if !unusable(err) {
+		return err
+	}
+	x.remove()
+	return fmt.Errorf("%w (%w)", ErrDamaged, err)
+}
+
+// ErrNotFound indicates an id without a call.
+var ErrNotFound = fmt.Errorf("no such call: %w", wire.ErrNotFound)
+
+// Number returns the smallest [wire.Call.Number] for a call that arrives at this time.
+func Number(at time.Time) int64 { return at.UnixMilli() * numbersPerMilli }
+
+const numbersPerMilli = 2048 // numbers stay below 2^53, the limit of JavaScript, until the year 2109
+
+// A call is late if it arrived more than a minute after it ran.
+const (
+	lateBy = "(60000 * 2048)"
+	isLate = "ran < number - " + lateBy
+)

@@ -1,0 +1,402 @@
+package callindex_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/callindex"
+)
+
+var noon = time.Date(2026, 12, 1, 12, 0, 0, 0, time.UTC)
+
+func open(t testing.TB, path string) *callindex.Index {
+	t.Helper()
+	x, err := callindex.Open(t.Context(), path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := x.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+
+	return x
+}
+
+func digest(i int) string { return fmt.Sprintf("%016x%048x", uint64(i)*0x9e3779b97f4a7c15, i) }
+
+// fill adds calls, one a second. Every tenth is stopped, and every hundredth changes production.
+func fill(t testing.TB, x *callindex.Index, from, to int) {
+	t.Helper()
+	err := x.Write(t.Context(), func(w *callindex.Writer) error {
+		for i := from; i < to; i++ {
+			entry := int64(i)
+			r := &callindex.Row{Call: wire.Call{
+				Entry:    &entry,
+				Digest:   digest(i),
+				AgentID:  fmt.Sprintf("ada.agent-%d", i%7),
+				Person:   "ada@laptop",
+				Command:  fmt.Sprintf("go test ./shop%d/... -run TestOrders", i),
+				Session:  fmt.Sprint("s", i/10),
+				Decision: wire.CallAllowed,
+				Effects:  []effect.Effect{{Does: "run", What: "code", Where: "project"}},
+			}}
+			if i%10 == 0 {
+				r.Decision, r.Rule = wire.CallDenied, "home-or-system"
+			}
+			if i%100 == 0 {
+				r.Effects = []effect.Effect{
+					{Does: "delete", What: "data", Where: "remote", Whole: true, Labels: "production"},
+				}
+			}
+
+			if err := w.Add(noon.Add(time.Duration(i)*time.Second), r); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestFilters(t *testing.T) {
+	x := open(t, filepath.Join(t.TempDir(), "a#b?.db"))
+	fill(t, x, 0, 1000)
+	for _, c := range []struct {
+		name  string
+		query wire.ActivityQuery
+		ids   []string // the first ones
+		count int      // of a page
+	}{
+		{"all", wire.ActivityQuery{}, []string{"999", "998"}, 100},
+		{"decision", wire.ActivityQuery{Decision: wire.CallDenied, Limit: 3}, []string{"990", "980", "970"}, 3},
+		{"effect", wire.ActivityQuery{Effect: "Delete production"}, []string{"900", "800"}, 10},
+		{
+			"effect and agent",
+			wire.ActivityQuery{Effect: "production", Agent: "ada.agent-4"},
+			[]string{"900", "200"},
+			2,
+		},
+		{"part of an agent's name", wire.ActivityQuery{Agent: "ada"}, nil, 0},
+		{"beginning of a word", wire.ActivityQuery{Text: "testord* shop77*"}, []string{"779", "778"}, 11},
+		{"hostile text", wire.ActivityQuery{Text: `" OR facets : "; DROP TABLE calls --`}, nil, 0},
+		{"signs only", wire.ActivityQuery{Text: `-- "`, Limit: 1}, []string{"999"}, 1},
+		{"stars", wire.ActivityQuery{Text: "* ** a*b*"}, nil, 0},
+		{"a facet's word as text", wire.ActivityQuery{Text: "d"}, nil, 0},
+		{"session", wire.ActivityQuery{Session: "s12"}, []string{"129"}, 10},
+		{"since", wire.ActivityQuery{Since: noon.Add(997 * time.Second)}, []string{"999", "998", "997"}, 3},
+		{"until", wire.ActivityQuery{Until: noon.Add(2 * time.Second)}, []string{"1", "0"}, 2},
+		{"after", wire.ActivityQuery{After: callindex.Number(noon.Add(997 * time.Second))}, []string{"998", "999"}, 2},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			a, err := x.List(t.Context(), c.query)
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			var ids []string
+			for _, call := range a.Calls {
+				ids = append(ids, call.ID)
+			}
+
+			if len(ids) != c.count || !slices.Equal(ids[:len(c.ids)], c.ids) {
+				t.Errorf("got %d calls, %v; want %d, which begin with %v", len(ids), ids, c.count, c.ids)
+			}
+		})
+	}
+}
+
+func TestPagesHaveEveryCallOnce(t *testing.T) {
+	x := open(t, filepath.Join(t.TempDir(), "x.db"))
+	fill(t, x, 0, 1000)
+	seen := 0
+	q := wire.ActivityQuery{Decision: wire.CallDenied, Limit: 7}
+	for {
+		a, err := x.List(t.Context(), q)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		for _, c := range a.Calls {
+			if want := fmt.Sprint(990 - 10*seen); c.ID != want {
+				t.Fatalf("call %d of all pages is %s, want %s", seen, c.ID, want)
+			}
+			seen++
+		}
+
+		q.Before = a.Next
+		if a.Next == 0 {
+			break
+		}
+	}
+
+	if seen != 100 {
+		t.Errorf("all pages have %d calls, want 100", seen)
+	}
+}
+
+func TestChangesAreFoundAndCounted(t *testing.T) {
+	x := open(t, filepath.Join(t.TempDir(), "x.db"))
+	fill(t, x, 0, 20)
+	err := x.Write(t.Context(), func(w *callindex.Writer) error {
+		return w.Change(w.FindProof(13, digest(13)), func(r *callindex.Row) { r.Decision = wire.CallPending })
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	a, err := x.List(t.Context(), wire.ActivityQuery{Decision: wire.CallPending})
+	if err != nil || len(a.Calls) != 1 || a.Calls[0].ID != "13" {
+		t.Errorf("waiting: %+v, %v; want call 13", a, err)
+	}
+
+	counts, err := x.Counts(t.Context(), noon, noon.Add(time.Hour), time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	sum := map[string]int64{}
+	for _, c := range counts {
+		sum[c.Decision] += c.Calls
+	}
+
+	if sum[wire.CallAllowed] != 17 || sum[wire.CallDenied] != 2 || sum[wire.CallPending] != 1 {
+		t.Errorf("counted %v; want 17 allowed, 2 denied, 1 waiting", sum)
+	}
+
+	agents, err := x.Agents(t.Context(), wire.ActivityQuery{Effect: "production"})
+	if err != nil || len(agents) != 1 || agents[0].AgentID != "ada.agent-0" || agents[0].Denied != 1 {
+		t.Errorf("agents that touched production: %+v, %v; want ada.agent-0 with one denied call", agents, err)
+	}
+}
+
+// TestWaitingCallsAreCountedOnce: an agent that repeats a call asks for the same approval, and a call that nobody
+// approves waits for a day.
+func TestWaitingCallsAreCountedOnce(t *testing.T) {
+	x := open(t, filepath.Join(t.TempDir(), "x.db"))
+	now := time.Now()
+	first, other := strings.Repeat("ab", 32), strings.Repeat("cd", 32)
+	add := func(at time.Time, agent, id, awaits string) {
+		t.Helper()
+		if err := x.Write(t.Context(), func(w *callindex.Writer) error {
+			return w.Add(at, &callindex.Row{
+				Record: id,
+				Awaits: awaits,
+				Call:   wire.Call{AgentID: agent, Decision: wire.CallPending},
+			})
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	expect := func(what, want string) {
+		t.Helper()
+		a, err := x.List(t.Context(), wire.ActivityQuery{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var got []string
+		for _, c := range a.Calls {
+			got = append(got, c.ID+" "+c.Decision)
+		}
+
+		if strings.Join(got, ", ") != want {
+			t.Errorf("%s: %s; want %s", what, strings.Join(got, ", "), want)
+		}
+	}
+
+	add(now.Add(-25*time.Hour), "ada", "old", other)
+	add(now.Add(-3*time.Minute), "ada", "a", first)
+	add(now.Add(-2*time.Minute), "ada", "b", first)
+	add(now.Add(-time.Minute), "ada", "c", other)
+	add(now, "mallory", "m", first) // names ada's approval, to hide her call or to look approved
+	expect("repeated", "m waiting, c waiting, b waiting, a asked, old expired")
+	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
+		return w.Grant("ada", first, func(r *callindex.Row) { r.Decision = wire.CallApproved })
+	}); err != nil {
+		t.Fatal(err)
+	}
+
+	expect("approved", "m waiting, c waiting, b approved, a asked, old expired")
+	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
+		return w.Add(now.Add(time.Minute), &callindex.Row{
+			Record: "d",
+			Used:   first,
+			Call:   wire.Call{AgentID: "ada", Decision: wire.CallApproved},
+		})
+	}); err != nil {
+		t.Fatal(err)
+	}
+
+	expect("repeated with the approval", "d approved, m waiting, c waiting, b asked, a asked, old expired")
+}
+
+// TestCallsOfOneMoment: after a leader's clock was set back, all entries have the same time until the clock has caught
+// up.
+func TestCallsOfOneMoment(t *testing.T) {
+	x := open(t, filepath.Join(t.TempDir(), "x.db"))
+	const calls = 5000 // more than there are numbers for a millisecond
+	err := x.Write(t.Context(), func(w *callindex.Writer) error {
+		for i := range int64(calls) {
+			if err := w.Add(noon, &callindex.Row{Call: wire.Call{Entry: &i, AgentID: "ada", Decision: wire.CallAllowed}}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if agents, err := x.Agents(t.Context(), wire.ActivityQuery{}); err != nil || len(agents) != 1 || agents[0].Calls != calls {
+		t.Errorf("the index has %+v (%v), want %d calls", agents, err, calls)
+	}
+}
+
+// TestAnIndexThatIsDamagedWhileItIsOpen damages the index. It must be deleted and rebuilt, with the list of calls to
+// send.
+func TestAnIndexThatIsDamagedWhileItIsOpen(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "x.db")
+	x, other := open(t, path), open(t, path)
+	if err := x.TrackUnsent(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	fill(t, x, 0, 2000)
+	for _, suffix := range []string{"", "-wal"} {
+		info, err := os.Stat(path + suffix)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(path+suffix, make([]byte, info.Size()), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	var err error
+	for _, q := range []wire.ActivityQuery{{Text: "shop77"}, {}, {Decision: wire.CallDenied}} {
+		if _, err = other.List(t.Context(), q); err != nil {
+			break
+		}
+	}
+
+	if !errors.Is(err, callindex.ErrDamaged) {
+		t.Fatalf("a search of zeros: %v, want ErrDamaged", err)
+	}
+
+	for _, x := range []*callindex.Index{other, x} {
+		if a, err := x.List(t.Context(), wire.ActivityQuery{}); err != nil || len(a.Calls) != 0 {
+			t.Errorf("the new index: %v, %v; want no calls", a, err)
+		}
+	}
+
+	fill(t, x, 0, 10)
+	if a, err := other.List(t.Context(), wire.ActivityQuery{}); err != nil || len(a.Calls) != 10 {
+		t.Errorf("the new index, filled by the other process: %v, want 10 calls", err)
+	}
+	if n, err := x.CountUnsent(t.Context()); err != nil || n != 10 {
+		t.Errorf("%d calls are to be sent, %v; want 10", n, err)
+	}
+}
+
+func TestADamagedIndexIsMadeAgain(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "x.db")
+	if err := os.WriteFile(path, []byte("this is no database, and it is longer than the header of one would be, which has a hundred bytes"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	x := open(t, path)
+	fill(t, x, 0, 1)
+	if _, err := x.Get(t.Context(), "0"); err != nil {
+		t.Error(err)
+	}
+	if _, err := x.Get(t.Context(), "1"); !errors.Is(err, callindex.ErrNotFound) {
+		t.Errorf("call 1: %v, want ErrNotFound", err)
+	}
+	if _, err := callindex.Open(t.Context(), filepath.Join(path, "below-a-file")); err == nil {
+		t.Error("an index below a file was opened")
+	}
+}
+
+// BenchmarkMillionCalls measures reading a page from a million calls with several filters, and adding a call.
+func BenchmarkMillionCalls(b *testing.B) {
+	x := open(b, filepath.Join(b.TempDir(), "x.db"))
+	began := time.Now()
+	const calls = 1_000_000
+	for i := 0; i < calls; i += 1000 {
+		fill(b, x, i, i+1000)
+	}
+
+	b.Logf("adding a call takes %v", time.Since(began)/calls)
+	for name, q := range map[string]wire.ActivityQuery{
+		"all":                    {},
+		"denied":                 {Decision: wire.CallDenied},
+		"production of an agent": {Effect: "production", Agent: "ada.agent-4"},
+		"rare word":              {Text: "shop777"},
+		"common words":           {Text: "test run", Decision: wire.CallAllowed},
+		"session":                {Session: "s500"},
+		"nothing":                {Effect: "secret", Decision: wire.CallDenied},
+		"old":                    {Until: noon.Add(time.Hour), Decision: wire.CallDenied},
+	} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if _, err := x.List(context.Background(), q); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+// TestUnsentCallsThatAreGone checks that a call that was removed from the index does not wait to be sent.
+func TestUnsentCallsThatAreGone(t *testing.T) {
+	x := open(t, filepath.Join(t.TempDir(), "x.db"))
+	fill(t, x, 0, 5)
+	if err := x.TrackUnsent(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+
+	fill(t, x, 5, 10)
+	if n, err := x.CountUnsent(t.Context()); n != 10 || err != nil {
+		t.Errorf("%d calls are to be sent, %v; want 10", n, err)
+	}
+	if err := x.Write(t.Context(), func(w *callindex.Writer) error { return w.Clear() }); err != nil {
+		t.Fatal(err)
+	}
+	if n, err := x.CountUnsent(t.Context()); n != 0 || err != nil {
+		t.Errorf("%d calls of an empty index are to be sent, %v", n, err)
+	}
+}
+
+func TestACommandDoesNotGrowInTheIndex(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "x.db")
+	x := open(t, path)
+	command := strings.Repeat("<&>", 1<<18)
+
+	err := x.Write(t.Context(), func(w *callindex.Writer) error {
+		return w.Add(noon, &callindex.Row{Call: wire.Call{Command: command}})
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	log, err := os.Stat(path + "-wal")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if log.Size() >= 2*int64(len(command)) {
+		t.Errorf("a command of %d bytes wrote %d, want less than twice as many", len(command), log.Size())
+	}
+}

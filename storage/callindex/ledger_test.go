@@ -1,0 +1,385 @@
+package callindex_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/storage/callindex"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+// TestCallsOfALedger records calls at a real node and finds them in its index.
+func TestCallsOfALedger(t *testing.T) {
+	check.E2E(t)
+
+	n, c := startNode(t)
+	key, err := pci.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	signer := client.Sender{Key: key, AgentID: "ada.builder"}
+	r, err := c.OpenSession(t.Context(), "s1", signer)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	do := func(command string, effects []effect.Effect, result error) *outcome.Receipt {
+		t.Helper()
+		receipt, err := r.Do(t.Context(), client.Action{
+			Tool: "use_bash", Description: "A call of a test.", Effects: effects,
+			Input: map[string]any{"command": command},
+		}, func(context.Context) error { return result })
+		if receipt == nil {
+			t.Fatal(err)
+		}
+		return receipt
+	}
+
+	failure := errors.New("exit status 1")
+	do("go test", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, nil)
+	do("make", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, failure)
+	do("rm -rf ~", []effect.Effect{{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}}, nil)
+	edits := []effect.Effect{{Does: "delete", What: "edits", Where: "project", Whole: true, Lost: true}}
+	call, ran := strings.Repeat("ab", 32), time.Now().UTC().Format("2006-01-02T15:04:05.000Z")
+	waits, err := pci.FromGo(map[string]any{
+		"session": "s1", "to": "computing", "tool": "use_bash",
+		"input": map[string]any{"tool": "Bash"}, "effects": []any{edits[0].Fields()},
+		"meta": map[string]any{
+			"description": "A call that waits.",
+			"awaits":      call,
+			"at":          ran,
+			"person":      "ada@laptop",
+			"cli":         "claude-code",
+			"host":        "laptop",
+		},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	proof, err := c.Complete(t.Context(), &client.Payload{Action: "session.transition", Data: waits}, signer)
+	if err == nil {
+		_, err = c.Submit(t.Context(), proof.Submission())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// The steps after "make" were denied, so its result has not arrived yet.
+	want := []string{"waiting uncommitted-work", "denied home-or-system", "allowed", "allowed  done"}
+	expect(t, c, want)
+	scores, err := c.Calls("").Scores(t.Context(), time.Now().Add(-time.Hour), time.Now().Add(time.Hour), 24*time.Hour)
+	if err != nil || len(scores) != 1 || scores[0].Calls != 4 || scores[0].Composite != 0.5 || scores[0].Transparency != nil {
+		t.Errorf("the averages are %+v (%v), want 0.5 over four calls, and no transparency", scores, err)
+	}
+	if _, err := c.Approve(t.Context(), client.Grant{AgentID: "ada.builder", Call: call, Effects: edits, Until: time.Now().Add(time.Hour)}, client.Operator(n.Operator)); err != nil {
+		t.Fatal(err)
+	}
+
+	want[0] = "approved uncommitted-work"
+	expect(t, c, want)
+	a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{Person: "ada@laptop"})
+	if err != nil || len(a.Calls) != 1 || a.Calls[0].Approver != client.Operator(n.Operator).AgentID || a.Calls[0].Tool != "use_bash" || a.Calls[0].Host != "laptop" {
+		t.Errorf("calls of ada@laptop: %+v, %v; want the one that the operator approved", a, err)
+	}
+	if got := a.Calls[0]; got.At != ran || got.RecordedAt == "" {
+		t.Errorf("the call ran at %q and was recorded at %q, want %s and a time", got.At, got.RecordedAt, ran)
+	}
+
+	one, err := c.Calls("").Get(t.Context(), a.Calls[0].ID)
+	if err != nil || one.Digest != a.Calls[0].Digest {
+		t.Errorf("call %s: %+v, %v", a.Calls[0].ID, one, err)
+	}
+	if _, err := c.Calls("").Get(t.Context(), "0"); !errors.Is(err, wire.ErrNotFound) {
+		t.Errorf("the call of the first entry: %v, want ErrNotFound", err)
+	}
+
+	// After a restart, the index continues where it was.
+	if err := errors.Join(n.Down(), n.Up(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+
+	do("go vet", []effect.Effect{{Does: "run", What: "code", Where: "project"}}, nil)
+	if err := r.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	want[2] = "allowed  failed"
+	want = append([]string{"allowed  done"}, want...)
+	expect(t, c, want)
+
+	// If the index is deleted, it is rebuilt from the ledger.
+	for _, suffix := range []string{"", "-wal", "-shm"} {
+		if err := os.Remove(filepath.Join(n.DataDir(), datadir.FileActivity+suffix)); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	expect(t, c, want)
+	if _, err := os.Stat(filepath.Join(n.DataDir(), datadir.FileActivity)); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestResultsOfAChain: each result directly follows its call in the ledger, and the index reads both at once.
+func TestResultsOfAChain(t *testing.T) {
+	check.E2E(t)
+
+	_, c := startNode(t, fsmtest.Lenient)
+	var want []string
+	for s := range 2 {
+		r, err := c.OpenSession(t.Context(), fmt.Sprint("s", s), client.Sender{
+			Key:     fsmtest.Key("builder"),
+			AgentID: "ada.builder",
+		})
+		for i := 0; i < 130 && err == nil; i++ {
+			failed := i%10 == 9
+			want = append(want, map[bool]string{false: "done", true: "failed"}[failed])
+			err = r.Add(client.FinishedAction{Failed: failed, Action: client.Action{
+				Tool:        "use_bash",
+				Description: "A call of a test.",
+				Effects:     []effect.Effect{{Does: "run", What: "code", Where: "project"}},
+				Input:       map[string]any{"command": fmt.Sprint("go test ./part", i)},
+			}})
+		}
+
+		if err == nil {
+			_, err = r.Flush(t.Context())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{After: 1, Limit: len(want)})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var got []string
+	for _, call := range a.Calls {
+		got = append(got, call.Result)
+	}
+
+	if !slices.Equal(got, want) {
+		t.Errorf("the results are %q, want %q", got, want)
+	}
+}
+
+// TestNobodyPassesForAnother: an agent claims in its proof that another person is responsible for it.
+func TestNobodyPassesForAnother(t *testing.T) {
+	check.E2E(t)
+
+	n, c := startNode(t)
+	key, err := pci.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	do := func(signer client.Sender, action string, data map[string]any) {
+		t.Helper()
+		v, err := pci.FromGo(data)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		proof, err := c.Complete(t.Context(), &client.Payload{Action: action, Data: v}, signer)
+		if err == nil {
+			_, err = c.Submit(t.Context(), proof.Submission())
+		}
+		if err != nil {
+			t.Fatalf("%s: %v", action, err)
+		}
+	}
+
+	do(client.Operator(n.Operator), "agent.register", map[string]any{
+		"region": "a", "agent_id": "eve.builder", "agent_type": "PAT", "owner": "eve",
+		"public_key": fmt.Sprintf("%x", key.Public()),
+	})
+	eve := client.Sender{Key: key, AgentID: "eve.builder"}
+	if _, err := c.OpenSession(t.Context(), "s1", eve); err != nil {
+		t.Fatal(err)
+	}
+
+	home := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
+	do(eve, "session.transition", map[string]any{
+		"session": "s1",
+		"to":      "computing",
+		"tool":    "use_bash",
+		"input":   map[string]any{"tool": "Bash"},
+		"effects": []any{home.Fields()},
+		"meta":    map[string]any{"description": "A call of a test.", "person": "ada"},
+	})
+
+	expect(t, c, []string{"denied home-or-system"})
+	if a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{}); err != nil || a.Calls[0].Person != "eve" {
+		t.Errorf("the call is %+v (%v), want that eve answers for it", a, err)
+	}
+}
+
+// TestLineAndProofAreOneCall: the index gets a call from the machine's log and from the ledger, and the log does not
+// name the entry yet.
+func TestLineAndProofAreOneCall(t *testing.T) {
+	check.E2E(t)
+
+	n, c := startNode(t)
+	key, err := pci.GenerateKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	signer := client.Sender{Key: key, AgentID: "ada.codex"}
+	if _, err := c.OpenSession(t.Context(), "s1", signer); err != nil {
+		t.Fatal(err)
+	}
+	x, err := callindex.Open(t.Context(), filepath.Join(n.DataDir(), datadir.FileActivity))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer x.Close()
+	ran := time.Now().Truncate(time.Second) // a line and its proof have the same time
+	at := ran.UTC().Format(time.RFC3339)
+	readLine := func(id, agentID string) {
+		t.Helper()
+		if err := x.Write(t.Context(), func(w *callindex.Writer) error {
+			row := &callindex.Row{
+				Record: id,
+				Line:   callindex.LineKey(at, id),
+				Call:   wire.Call{AgentID: agentID, Decision: wire.CallDenied, Rule: id},
+			}
+			return errors.Join(w.Add(ran, row), w.JoinProof(id))
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	prove := func(id string) {
+		t.Helper()
+		files := effect.Effect{Does: "delete", What: "files", Where: "home", Whole: true, Lost: true}
+		data, err := pci.FromGo(map[string]any{
+			"session": "s1",
+			"to":      "computing",
+			"tool":    "use_bash",
+			"input":   map[string]any{"tool": "Bash"},
+			"effects": []any{files.Fields()},
+			"meta": map[string]any{
+				"description": "A call of a test.",
+				"at":          at,
+				"log":         map[string]any{"id": id},
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		proof, err := c.Complete(t.Context(), &client.Payload{Action: "session.transition", Data: data}, signer)
+		if err == nil {
+			_, err = c.Submit(t.Context(), proof.Submission())
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	readLine("line-first", signer.AgentID)
+	prove("line-first")
+	prove("proof-first")
+	expect(t, c, []string{"denied home-or-system", "denied line-first"})
+	readLine("proof-first", signer.AgentID)
+	expect(t, c, []string{"denied proof-first", "denied line-first"})
+
+	readLine("of-another-agent", "bob.codex")
+	prove("of-another-agent")
+	expect(t, c, []string{
+		"denied home-or-system", "denied of-another-agent", "denied proof-first", "denied line-first",
+	})
+}
+
+// TestRefusedProofDoesNotStopACallThatRan: the region records a proof as refused, because the constitution has changed.
+// The hook signs it again.
+func TestRefusedProofDoesNotStopACallThatRan(t *testing.T) {
+	x := open(t, filepath.Join(t.TempDir(), "index"))
+	line := callindex.LineKey("noon", "id")
+	proof := func(entry int64, decision string) *callindex.Row {
+		return &callindex.Row{
+			Line: line,
+			Call: wire.Call{Entry: &entry, Digest: digest(int(entry)), AgentID: "ada.codex", Decision: decision},
+		}
+	}
+	if err := x.Write(t.Context(), func(w *callindex.Writer) error {
+		ran := &callindex.Row{
+			Record: "id",
+			Line:   line,
+			Call:   wire.Call{AgentID: "ada.codex", Decision: wire.CallAllowed},
+		}
+		return errors.Join(w.Add(noon, ran), w.Add(noon, proof(1, wire.CallDenied)), w.JoinProof("id"),
+			w.Add(noon, proof(2, wire.CallAllowed)), w.Join(w.FindRecord("id"), 2, digest(2), ""))
+	}); err != nil {
+		t.Fatal(err)
+	}
+
+	if call, err := x.Get(t.Context(), "id"); err != nil || call.Decision != wire.CallAllowed {
+		t.Errorf("the call that ran is %+v (%v), want that it was allowed", call, err)
+	}
+}
+
+func startNode(t *testing.T, change ...func(*federation.Document)) (*nodetest.Node, *client.Client) {
+	t.Helper()
+	n, err := nodetest.Start(t.Context(), change...)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	c, err := client.New(client.Config{URLs: []string{n.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		c.Close()
+		if err := n.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+
+	return n, c
+}
+
+// expect waits until the index has calls with these decisions, rules and results, the newest first.
+func expect(t *testing.T, c *client.Client, want []string) {
+	t.Helper()
+	var got []string
+	tick := time.NewTicker(20 * time.Millisecond)
+	defer tick.Stop()
+
+	for range 1000 {
+		<-tick.C
+		a, err := c.Calls("").List(t.Context(), wire.ActivityQuery{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		got = nil
+		for _, c := range a.Calls {
+			got = append(got, strings.TrimSpace(fmt.Sprintf("%s %s %s", c.Decision, c.Rule, c.Result)))
+		}
+
+		if strings.Join(got, "\n") == strings.Join(want, "\n") {
+			return
+		}
+	}
+
+	t.Fatalf("the index has %q, want %q", got, want)
+}

@@ -1,0 +1,226 @@
+package callindex
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"strconv"
+	"time"
+)
+
+// Pruning deletes rows in short transactions, so that new calls do not wait. It never rebuilds the index, because a
+// workstation has its older commands nowhere else.
+
+const (
+	cursorFirst = "first" // see [Index.First]
+	cursorSwept = "swept" // the tables with scopes have no runs that end before this entry
+
+	callsAtATime = 500  // that one transaction deletes
+	rowsAtATime  = 5000 // that one transaction of a sweep reads
+
+	// A sweep reads whole tables. It therefore waits until it can delete at least one of this many rows.
+	sweepShare = 32
+)
+
+// firstEntry and sweptEntry are SQL for the positions of these cursors.
+const (
+	firstEntry = positionOf + `'` + cursorFirst + `')`
+	sweptEntry = positionOf + `'` + cursorSwept + `')`
+	positionOf = `(SELECT coalesce(max(CAST(value AS INTEGER)), 0) FROM places WHERE name = `
+)
+
+// First returns the entry from which on the index is complete. It is 0 unless the ledger was pruned.
+func (x *Index) First(ctx context.Context) (int64, error) {
+	return x.searchNumber(ctx, `SELECT `+firstEntry)
+}
+
+// NeededFrom returns the first entry that the ledger must keep for the receiver of [Index.TrackUnsent], so that a
+// rebuilt index would have every unsent call. Without a receiver, it returns [math.MaxInt64].
+func (x *Index) NeededFrom(ctx context.Context) (int64, error) {
+	if !x.unsent.Load() {
+		return math.MaxInt64, nil
+	}
+	if err := x.renew(ctx); err != nil {
+		return 0, err
+	}
+
+	return x.searchNumber(ctx, `SELECT min(?1, coalesce((SELECT entry FROM unsent u CROSS JOIN calls USING (number)
+		WHERE entry IS NOT NULL ORDER BY u.number LIMIT 1), ?1))`, x.entries.Load())
+}
+
+// PruneBefore deletes what the index has about the entries before first, and the calls of the machine's log from their
+// time. The file shrinks. Calls that wait for a receiver stay. After an error, the next call does the rest.
+func (x *Index) PruneBefore(ctx context.Context, first int64) error {
+	if first <= 0 {
+		return nil
+	}
+
+	var swept, slot int64
+	err := x.Write(ctx, func(w *Writer) error {
+		swept = w.position(cursorSwept)
+
+		// The lowest time counts, so that a clock that was ahead for a while deletes nothing early.
+		w.one(&slot, `SELECT slot FROM gates WHERE newest >= ? ORDER BY slot LIMIT 1`, first)
+		return w.advance(cursorFirst, first)
+	})
+	if err != nil {
+		return err
+	}
+
+	if err := x.deleteCalls(ctx, `entry < ? AND record IS NULL`, first); err != nil {
+		return err
+	}
+	if err := x.pruneSlots(ctx, slot, first); err != nil {
+		return err
+	}
+
+	worthASweep := first > swept && (first-swept)*sweepShare >= x.entries.Load()-swept
+	if !worthASweep {
+		return nil
+	}
+	return x.sweep(ctx, first)
+}
+
+// KeepDays is [Index.PruneBefore] for a machine without a ledger. It keeps the latest day with calls, and the given
+// number of earlier ones. Days without calls do not count, so a clock's jump costs one day.
+func (x *Index) KeepDays(ctx context.Context, days int) error {
+	const day = 24 * time.Hour
+
+	oldest, err := x.searchNumber(ctx, `WITH RECURSIVE days(start) AS (
+			SELECT (SELECT max(ran) FROM calls) / ?1 * ?1
+			UNION ALL
+			SELECT (SELECT max(ran) FROM calls WHERE ran < start) / ?1 * ?1 FROM days WHERE start IS NOT NULL LIMIT ?2
+		) SELECT coalesce(min(start), 0) FROM days`, day.Milliseconds()*numbersPerMilli, days+1)
+	if err != nil {
+		return err
+	}
+	return x.pruneSlots(ctx, slotOf(time.UnixMilli(oldest/numbersPerMilli)), math.MaxInt64)
+}
+
+// pruneSlots deletes the sums and the logged calls before a slot, except calls with an entry from first on. The entry
+// alone cannot decide about a logged call, because it may be in the ledger of a team that the user has left.
+func (x *Index) pruneSlots(ctx context.Context, slot, first int64) error {
+	ran := slot * StepMin.Milliseconds() * numbersPerMilli
+	if err := x.deleteCalls(ctx, `ran < ? AND +record IS NOT NULL AND coalesce(entry, 0) < ?`, ran, first); err != nil {
+		return err
+	}
+	if err := x.deleteBelow(ctx, "counts", "slot", slot); err != nil {
+		return err
+	}
+	return x.deleteBelow(ctx, "scores", "slot", slot)
+}
+
+// deleteCalls deletes the calls that a condition selects, with their words.
+func (x *Index) deleteCalls(ctx context.Context, condition string, args ...any) error {
+	if x.unsent.Load() {
+		condition += ` AND number NOT IN (SELECT number FROM unsent)`
+	}
+	query := fmt.Sprintf(`SELECT count(*), json_group_array(ran) FROM (SELECT ran FROM calls WHERE %s LIMIT %d)`,
+		condition, callsAtATime)
+
+	return x.inBatches(ctx, func(w *Writer) bool {
+		var count int
+		var keys string
+		w.row([]any{&count, &keys}, query, args...)
+		if count == 0 {
+			return false
+		}
+
+		w.exec(`DELETE FROM calls WHERE ran IN (SELECT value FROM json_each(?))`, keys)
+		w.exec(`DELETE FROM words WHERE rowid IN (SELECT value FROM json_each(?))`, keys)
+
+		// FTS5 only marks a deleted row, until it rewrites the pages with its words.
+		w.exec(`INSERT INTO words (words, rank) VALUES ('merge', ?)`, callsAtATime)
+		return true
+	})
+}
+
+// deleteBelow deletes the rows in which the first column of the primary key is below a value.
+func (x *Index) deleteBelow(ctx context.Context, table, column string, value int64) error {
+	findLast := fmt.Sprintf(`SELECT %s FROM %s WHERE %[1]s < ? ORDER BY 1 LIMIT 1 OFFSET ?`, column, table)
+	return x.inBatches(ctx, func(w *Writer) bool {
+		last := value - 1
+		more := w.one(&last, findLast, value, rowsAtATime)
+
+		w.exec(fmt.Sprintf(`DELETE FROM %s WHERE %s <= ?`, table, column), last)
+		return more
+	})
+}
+
+// sweep deletes the rows of the entries before first. Until then, searches leave them out. A run stays until its last
+// entry is pruned.
+func (x *Index) sweep(ctx context.Context, first int64) error {
+	if err := x.sweepTable(ctx, "entries", "scope, class, entry", first); err != nil {
+		return err
+	}
+	if err := x.sweepTable(ctx, "progress", "scope, time, first", first); err != nil {
+		return err
+	}
+	if err := x.deleteBelow(ctx, "sessions", "newest", first); err != nil {
+		return err
+	}
+
+	err := x.Write(ctx, func(w *Writer) error {
+		w.exec(`DELETE FROM gates WHERE newest < ?`, first)
+		w.exec(`DELETE FROM reopened WHERE entry < ?`, first)
+		w.exec(`DELETE FROM answers WHERE entry < ?`, first)
+		w.exec(`DELETE FROM audits WHERE entry < ?`, first)
+		return w.advance(cursorSwept, first)
+	})
+	if err != nil {
+		return err
+	}
+
+	// The file shrinks only at a checkpoint, and an idle node makes none.
+	x.writing.Lock()
+	defer x.writing.Unlock()
+	if _, err := x.db.ExecContext(ctx, `PRAGMA wal_checkpoint(TRUNCATE)`); err != nil {
+		return fmt.Errorf("shrink the index of calls: %w", err)
+	}
+	return nil
+}
+
+// sweepTable reads a table in the order of its key of three columns, and deletes the rows of the entries before first.
+// An index by entry would spare the reading, but double the table's size.
+func (x *Index) sweepTable(ctx context.Context, table, key string, first int64) error {
+	findEnd := fmt.Sprintf(`SELECT %s FROM %s WHERE (%[1]s) >= (?, ?, ?) ORDER BY %[1]s LIMIT 1 OFFSET ?`, key, table)
+	deleteOld := fmt.Sprintf(`DELETE FROM %s WHERE (%s) >= (?, ?, ?) AND (%[2]s) < (?, ?, ?) AND entry < ?`, table, key)
+
+	from := [3]int64{math.MinInt64, math.MinInt64, math.MinInt64}
+	return x.inBatches(ctx, func(w *Writer) bool {
+		end := [3]int64{math.MaxInt64, math.MaxInt64, math.MaxInt64}
+		more := w.row([]any{&end[0], &end[1], &end[2]}, findEnd, from[0], from[1], from[2], rowsAtATime)
+
+		w.exec(deleteOld, from[0], from[1], from[2], end[0], end[1], end[2], first)
+		from = end
+		return more
+	})
+}
+
+// inBatches runs one transaction after another, as long as batch reports that there is more to do.
+func (x *Index) inBatches(ctx context.Context, batch func(*Writer) (more bool)) error {
+	for more := true; more; {
+		err := x.Write(ctx, func(w *Writer) error {
+			more = batch(w)
+			return ctx.Err()
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// position returns a cursor that is the index of an entry, or 0.
+func (w *Writer) position(cursor string) int64 {
+	entry, _ := strconv.ParseInt(w.Cursor(cursor), 10, 64)
+	return entry
+}
+
+// advance sets such a cursor, unless it is further already.
+func (w *Writer) advance(cursor string, entry int64) error {
+	if entry <= w.position(cursor) {
+		return w.err
+	}
+	return w.SetCursor(cursor, strconv.FormatInt(entry, 10))
+}

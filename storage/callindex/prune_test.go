@@ -1,0 +1,294 @@
+package callindex
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+	"unicode"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/governance/effect"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// agingLedger has one agent, and two days of history.
+type agingLedger struct {
+	busyLedger
+	region *testregion.Region
+	agent  *fsmtest.Sender
+	heads  map[string]string // by session
+}
+
+func newAgingLedger(t *testing.T) *agingLedger {
+	r := testregion.New(t, fsmtest.New(1, 1, fsmtest.Lenient, fsmtest.Unlimited, fsmtest.ShortHistory), "a")
+	return &agingLedger{busyLedger{Machine: r.Machine}, r, r.Enroll("ada.builder", "ada"), map[string]string{}}
+}
+
+func (l *agingLedger) open(session string) {
+	data := map[string]any{"region": "a", "session": session}
+	l.heads[session] = l.region.Accept(l.agent.Sign(action.SessionOpen, data, "")).Head
+}
+
+// call makes four entries, which spend a token each.
+func (l *agingLedger) call(session string) {
+	for _, to := range []string{"active", "computing", "validated", "committed"} {
+		data := fsmtest.Transition(session, to, "spent", map[string]any{"tokens": 1})
+		l.heads[session] = l.region.Accept(l.agent.Sign(action.SessionTransition, data, l.heads[session])).Head
+	}
+}
+
+// age fills the first tile with calls in the session "long", and moves the horizon past it.
+func (l *agingLedger) age() {
+	l.open("long")
+	for range 70 {
+		l.call("long")
+	}
+
+	for range 3 {
+		l.region.Now += fsmtest.DayMillis
+		l.agent.NowMillis = l.region.Now
+		l.call("long")
+	}
+}
+
+const cut = 256
+
+func (l *agingLedger) prune(t *testing.T) {
+	t.Helper()
+	check.Must(l.ApplyCertificate(l.region.Certify(l.region.Seal())))
+	check.NoError(t, l.Prune(t.Context(), cut))
+	if first := check.Must(l.region.View().Ledger().First()); first != cut {
+		t.Fatalf("the ledger begins at %d, want %d", first, cut)
+	}
+}
+
+func logCall(t *testing.T, x *Index, id string, millis int64, entry *int64) {
+	t.Helper()
+	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
+		return w.Add(time.UnixMilli(millis), &Row{Record: id, Call: wire.Call{Command: "logged", Entry: entry}})
+	}))
+}
+
+func idsOf(t *testing.T, x *Index, text string) (ids []string) {
+	t.Helper()
+	for _, call := range check.Must(x.List(t.Context(), wire.ActivityQuery{Text: text})).Calls {
+		ids = append(ids, call.ID)
+	}
+	return ids
+}
+
+// storedAfterCut counts the entries from the cut on in all runs. Each run must have one.
+func storedAfterCut(t *testing.T, x *Index) (count int) {
+	t.Helper()
+	var runs [][]int64
+	for _, text := range check.Must(search(t.Context(), x, `SELECT entry || earlier FROM entries`, nil, func(s *string) []any { return []any{s} })) {
+		runs = append(runs, check.Must(appendRun(nil, text)))
+	}
+	for _, points := range check.Must(search(t.Context(), x, `SELECT sums FROM progress`, nil, func(r *pointRun) []any { return []any{r} })) {
+		var run []int64
+		for _, point := range points {
+			run = append(run, point.Index)
+		}
+		runs = append(runs, run)
+	}
+
+	for _, run := range runs {
+		pruned, _ := slices.BinarySearch(run, cut)
+		if pruned == len(run) {
+			t.Errorf("the run %d is left, want it deleted", run)
+		}
+		count += len(run) - pruned
+	}
+	return count
+}
+
+func TestAPrunedIndexAnswersLikeARebuiltOne(t *testing.T) {
+	l := newAgingLedger(t)
+	pruned, overtaken, rebuilt := wantedIndex(t), wantedIndex(t), wantedIndex(t)
+	l.open("short")
+	l.call("short")
+	readAll(t, overtaken, l)
+	l.age()
+	readAll(t, pruned, l)
+	l.prune(t)
+
+	answers := func(x *Index) []any {
+		readAll(t, x, l)
+		check.NoError(t, x.PruneBefore(t.Context(), cut))
+
+		trace := check.Must(x.Trace(t.Context(), "long", check.Must(l.region.View().Entry(cut+1))))
+		if trace.Before.Entries != 1 || trace.Total.Entries != l.Size()-cut {
+			t.Errorf("the trace is %+v, want it to count the %d entries that are left", trace, l.Size()-cut)
+		}
+		if _, err := x.Trace(t.Context(), "short", &entry.Entry{}); !errors.Is(err, ErrNotFound) {
+			t.Errorf("the trace of a pruned session: %v, want ErrNotFound", err)
+		}
+
+		return []any{
+			check.Must(x.First(t.Context())),
+			idsOf(t, x, "ada"),
+			check.Must(x.Sessions(t.Context(), "", math.MaxInt64, 10)),
+			check.Must(x.Entries(t.Context(), wire.EntryQuery{Before: math.MaxInt64, Limit: 1000})),
+			storedAfterCut(t, x),
+		}
+	}
+
+	want := answers(rebuilt)
+	for name, x := range map[string]*Index{"pruned": pruned, "overtaken": overtaken} {
+		if got := answers(x); !reflect.DeepEqual(got, want) {
+			t.Errorf("the %s index answers\n%v, want\n%v", name, got, want)
+		}
+	}
+}
+
+func TestPruningSparesUnsentCallsAndNewerCommands(t *testing.T) {
+	l := newAgingLedger(t)
+	x := wantedIndex(t)
+	logCall(t, x, "old", l.region.Now-fsmtest.DayMillis, nil)
+	l.age()
+	check.NoError(t, x.TrackUnsent(t.Context()))
+	if needed := check.Must(x.NeededFrom(t.Context())); needed != 0 {
+		t.Errorf("an index that has read nothing needs the entries from %d on, want all", needed)
+	}
+
+	readAll(t, x, l)
+	logCall(t, x, "of-a-team", l.region.Now, new(int64(7)))
+	all := idsOf(t, x, "")
+	check.NoError(t, x.PruneBefore(t.Context(), cut))
+	if left, needed := idsOf(t, x, ""), check.Must(x.NeededFrom(t.Context())); len(left) != len(all) || needed >= cut {
+		t.Errorf("%d unsent calls are left, from entry %d on; want all %d", len(left), needed, len(all))
+	}
+
+	check.NoError(t, x.MarkSent(t.Context(), check.Must(x.ListUnsent(t.Context(), false, -time.Hour, len(all)))))
+	check.NoError(t, x.PruneBefore(t.Context(), cut))
+	if got := fmt.Sprint(idsOf(t, x, "logged")); got != "[of-a-team]" {
+		t.Errorf("the logged calls are %s, want the new one from another ledger", got)
+	}
+	if needed := check.Must(x.NeededFrom(t.Context())); needed != l.Size() {
+		t.Errorf("with all calls sent, the index needs the entries from %d on, want %d", needed, l.Size())
+	}
+}
+
+func TestOnlyDaysWithCallsCount(t *testing.T) {
+	x := wantedIndex(t)
+	check.NoError(t, x.KeepDays(t.Context(), 2))
+	for _, day := range []int64{0, 1, 9, 400} {
+		logCall(t, x, fmt.Sprint(day), testregion.Start+day*fsmtest.DayMillis, nil)
+		check.NoError(t, x.KeepDays(t.Context(), 2))
+	}
+
+	if got := fmt.Sprint(idsOf(t, x, "logged")); got != "[400 9 1]" {
+		t.Errorf("the calls of the days %s are left, want the newest and two more", got)
+	}
+}
+
+func TestAReopenedIDShowsNoEarlierSpending(t *testing.T) {
+	l := newAgingLedger(t)
+	l.open("twice")
+	l.call("twice")
+	l.call("twice")
+	l.age()
+	l.open("twice")
+	opening := check.Must(l.region.View().Entry(l.Size() - 1))
+	l.call("twice")
+
+	x := wantedIndex(t)
+	readAll(t, x, l)
+	trace := check.Must(x.Trace(t.Context(), "twice", opening))
+	if total := trace.Total; total.Calls != 1 || total.Tokens != 4 || total.Entries != 14 {
+		t.Errorf("the sums are %+v, want the second session's call and 4 tokens, and the 14 entries of both", total)
+	}
+	if trace.Before.Tokens != 0 || trace.Curve[0].Index < opening.Index {
+		t.Errorf("the trace is %+v, want no tokens of the first session", trace)
+	}
+}
+
+// addDay adds a day of calls as a hook makes them, with two entries each.
+func addDay(w *Writer, day, calls int64) error {
+	var entries []wire.Entry
+	for i := range calls {
+		index := 2 * (day*calls + i)
+		at := time.UnixMilli(testregion.Start + day*fsmtest.DayMillis + i*1234)
+		sum := sha256.Sum256(fmt.Append(nil, index))
+		runs := effect.Effect{Does: "run", What: "code", Where: "project"}
+		call := wire.Call{
+			Entry: &index, Digest: fmt.Sprintf("%x", sum), At: timeText(at), RecordedAt: timeText(at),
+			AgentID: fmt.Sprint("laptop-", i%7, ".claude-code"), Agent: "claude-code", Person: "ada@laptop",
+			Session: fmt.Sprintf("hook-%.20x.1", sha256.Sum256(fmt.Append(nil, index/40))), Dir: "/home/ada/shop",
+			Tool: "Bash", Command: fmt.Sprintf("go test ./orders/%x -run Total", sum[:2]),
+			Effects: []effect.Effect{runs}, Main: &runs, Decision: wire.CallAllowed, Result: "done",
+		}
+		if err := w.Add(at, &Row{Call: call}); err != nil {
+			return err
+		}
+
+		for step := range int64(2) {
+			keys := Keys(&entry.Entry{Index: index + step, TimeMillis: at.UnixMilli()})
+			keys.Action, keys.AgentID, keys.Session = action.SessionTransition, call.AgentID, call.Session
+			entries = append(entries, keys)
+		}
+	}
+
+	w.addEntries(entries)
+	return nil
+}
+
+func TestTheIndexStopsGrowingAndShrinks(t *testing.T) {
+	const calls, period, bytesPerCallMax = 600, 2, 1000
+	x := wantedIndex(t)
+	sizeAfterCut := func(day int64) int64 {
+		check.NoError(t, x.PruneBefore(t.Context(), 2*calls*day))
+		return check.Must(os.Stat(x.path)).Size() + check.Must(os.Stat(x.path+"-wal")).Size()
+	}
+
+	var sizes []int64
+	for day := range int64(5 * period) {
+		check.NoError(t, x.Write(t.Context(), func(w *Writer) error { return addDay(w, day, calls) }))
+		sizes = append(sizes, sizeAfterCut(day+1-period))
+	}
+
+	second, fifth := sizes[2*period-1], sizes[5*period-1]
+	if fifth > second*11/10 || fifth > period*calls*bytesPerCallMax {
+		t.Errorf("the sizes of the days are %d, want at most 10 %% of growth and %d bytes a call", sizes, bytesPerCallMax)
+	}
+	if empty := sizeAfterCut(5 * period); empty > fifth/4 {
+		t.Errorf("without calls the files have %d of their %d bytes, want at most a quarter", empty, fifth)
+	}
+	t.Log("bytes after each day:", sizes)
+}
+
+// TestSQLiteSplitsNoWord: the table has no positions, so a word that SQLite took for two would make a search fail.
+func TestSQLiteSplitsNoWord(t *testing.T) {
+	var all strings.Builder
+	for r := range unicode.MaxRune {
+		if !separates(r) {
+			all.WriteRune(r)
+		}
+	}
+
+	x := wantedIndex(t)
+	check.NoError(t, x.Write(t.Context(), func(w *Writer) error {
+		command := "cat Résumé_v2.txt " + facet(facetDecision, wire.CallDenied) + " " + all.String()
+		return w.Add(time.Now(), &Row{Call: wire.Call{Command: command}})
+	}))
+
+	for _, text := range []string{"resume v2", "re\u0301sume\u0301", "r*", all.String()} {
+		if found := idsOf(t, x, text); len(found) != 1 {
+			t.Errorf("a search for %.20q finds %d calls, want one", text, len(found))
+		}
+	}
+	if denied := check.Must(x.List(t.Context(), wire.ActivityQuery{Decision: wire.CallDenied})); len(denied.Calls) != 0 {
+		t.Error("a command has forged a facet")
+	}
+}

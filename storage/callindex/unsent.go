@@ -1,0 +1,87 @@
+package callindex
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// unsent lists the calls that are new, or have changed since they were sent. Triggers fill it, so no code that writes
+// calls can forget one. Without the table, nothing is listed, and there is no extra work.
+const unsentSchema = `
+CREATE TABLE unsent (
+	number  INTEGER PRIMARY KEY,
+	changes INTEGER NOT NULL, -- since the call was listed
+	at      INTEGER NOT NULL  -- time of the last one in milliseconds
+);
+INSERT INTO unsent SELECT number, 0, 0 FROM calls;
+CREATE TRIGGER calls_saved AFTER INSERT ON calls BEGIN
+	INSERT OR REPLACE INTO unsent VALUES (new.number,
+		1 + coalesce((SELECT changes FROM unsent WHERE number = new.number), 0),
+		CAST(1000 * unixepoch('subsec') AS INTEGER));
+END;
+CREATE TRIGGER calls_removed AFTER DELETE ON calls BEGIN
+	DELETE FROM unsent WHERE number = old.number;
+END;`
+
+// Unsent is a call that is new, or has changed since it was sent.
+type Unsent struct {
+	wire.Call
+	changes int64
+}
+
+// TrackUnsent makes the index list the calls to send, at first all of them. [Index.MarkSent] removes them.
+// This works for one receiver only.
+func (x *Index) TrackUnsent(ctx context.Context) error {
+	err := x.change(ctx, func() error {
+		x.unsent.Store(true)
+		return x.createUnsent(ctx)
+	})
+	if err != nil {
+		return fmt.Errorf("list the calls to send: %w", err)
+	}
+	return nil
+}
+
+// createUnsent creates the list if it is needed and missing. It must run in a transaction.
+func (x *Index) createUnsent(ctx context.Context) error {
+	var listed bool
+	err := x.write.QueryRowContext(ctx, `SELECT count(*) FROM sqlite_schema WHERE name = 'unsent'`).Scan(&listed)
+	if err == nil && x.unsent.Load() && !listed {
+		_, err = x.write.ExecContext(ctx, unsentSchema)
+	}
+	return err
+}
+
+// MarkSent removes calls from the list, except those that have changed since they were read.
+func (x *Index) MarkSent(ctx context.Context, calls []Unsent) error {
+	return x.Write(ctx, func(w *Writer) error {
+		for _, c := range calls {
+			w.exec(`DELETE FROM unsent WHERE number = ? AND changes = ?`, c.Number, c.changes)
+		}
+		return nil
+	})
+}
+
+// CountUnsent returns the number of calls to send.
+func (x *Index) CountUnsent(ctx context.Context) (int64, error) {
+	return x.searchNumber(ctx, `SELECT count(*) FROM unsent`)
+}
+
+// ListUnsent returns the oldest calls to send, or the latest. It leaves out calls that have changed within the duration
+// quiet, because they may soon change again.
+func (x *Index) ListUnsent(ctx context.Context, newest bool, quiet time.Duration, limit int) ([]Unsent, error) {
+	order := "ASC"
+	if newest {
+		order = "DESC"
+	}
+
+	return search(ctx, x,
+		`SELECT u.changes, c.call FROM unsent u JOIN calls c USING (number) WHERE u.at <= ? ORDER BY u.number `+order+
+			` LIMIT ?`,
+		[]any{time.Now().Add(-quiet).UnixMilli(), limit}, func(u *Unsent) []any {
+			return []any{&u.changes, x.packer.into(&u.Call)}
+		})
+}
