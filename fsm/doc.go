@@ -13,9 +13,8 @@
 //
 // This package has the commands, the order of the gates, sessions, seals and snapshots. Every other part of the state
 // belongs to a module in a directory below: registry, approvals, accounting, memories, patterns, computemarket,
-// documents,
-// attestation and children. A module owns its keys, and never receives the machine. A [View] has a method for each
-// module that returns its queries, such as [View.Registry].
+// documents, attestation and children. A module owns its keys, and never receives the machine. A [View] has a method
+// for each module that returns its queries, such as [View.Registry].
 //
 // One goroutine calls Apply. Any goroutine may call [Machine.View].
 package fsm

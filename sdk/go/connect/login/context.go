@@ -135,6 +135,15 @@ func (c *Context) Profile() (_ *connect.Profile, err error) {
 // Finish completes a context, and makes it the current one. It pins the profile's document, which the caller must have
 // verified. It may be repeated.
 func (c *Context) Finish(profile *connect.Profile) error {
+	// A finished context gets its new profile first. If a crash left the old profile without its adoptions, the pin
+	// could return to the document of the first login. Adoptions that do not follow the new profile are refused.
+	if !c.Pending() {
+		if err := c.saveProfile(profile); err != nil {
+			return err
+		}
+		return c.pinFirst(profile.Document)
+	}
+
 	// The profile comes last, so that a context is pending until it has all its files.
 	if err := c.pinFirst(profile.Document); err != nil {
 		return err

@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/wire"
+	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/histories"
 )
 
@@ -204,5 +205,24 @@ func TestThePinFollowsARestoredRegionOnlyWithItsLatestOperators(t *testing.T) {
 		if err := mine.Confirm(t.Context(), before, lost.Document.Digest()); (err == nil) == follows {
 			t.Errorf("with a voter from before the recovery: got %v, want a refusal: %t", err, follows)
 		}
+	}
+}
+
+// The adoptions lead from the profile's document to the pinned one. If they were cleared while the old profile stays,
+// the next command would start again from the document of the first login, whose keys may be retired.
+func TestAnInterruptedRepinKeepsTheAdoptions(t *testing.T) {
+	document := fsmtest.New(1, 1).Document
+	c := loggedIn(t, document)
+	adoptions := []byte("an adoption\n")
+	check.NoError(t, c.write(fileAdoptions, adoptions))
+
+	// A directory in its place keeps the profile from being saved.
+	check.NoError(t, os.Remove(c.Path(fileProfile)), os.MkdirAll(c.Path(fileProfile)+"/blocked", 0o700))
+	if err := c.Finish(&connect.Profile{Region: "a", Document: document}); err == nil {
+		t.Fatal("Finish succeeded, although it could not save the profile")
+	}
+
+	if got, err := c.readAdoptions(); err != nil || !bytes.Equal(got, adoptions) {
+		t.Errorf("after the failure, the adoptions are %q, %v; want %q", got, err, adoptions)
 	}
 }
