@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"github.com/bizra/bizra/agent/approval"
+	"github.com/bizra/bizra/agent/govern"
 	"github.com/bizra/bizra/agent/homedir"
 	"github.com/bizra/bizra/agent/homefile"
 	"github.com/bizra/bizra/agent/hook"
@@ -34,11 +35,12 @@ const deskPassphrase = "correct horse battery"
 
 // approvalDesk is a home with an approver, its region, and the pages of `bizra ui`.
 type approvalDesk struct {
-	t     *testing.T
-	home  *homedir.Home
-	node  *nodetest.Node
-	pages http.Handler
-	calls int
+	t        *testing.T
+	home     *homedir.Home
+	governor *govern.Governor // only one, as in the service: it has the latest results in memory
+	node     *nodetest.Node
+	pages    http.Handler
+	calls    int
 }
 
 func newApprovalDesk(t *testing.T) *approvalDesk {
@@ -70,7 +72,7 @@ func newApprovalDesk(t *testing.T) *approvalDesk {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &approvalDesk{t: t, home: h, node: n, pages: pages}
+	return &approvalDesk{t: t, home: h, governor: govern.New(h), node: n, pages: pages}
 }
 
 // call sends a tool call to the hook. It returns whether the call runs, and its id if it waits.

@@ -31,7 +31,7 @@ func TestAlwaysOnThePage(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		return govern.New(d.home).Before(t.Context(), &policy.Call{
+		return d.governor.Before(t.Context(), &policy.Call{
 			Agent:   "claude-code",
 			Session: "s",
 			Tool:    "Bash",
