@@ -14,12 +14,21 @@ import (
 func hexOf(b []byte) string { return string(hex.AppendEncode(make([]byte, 0, 64), b)) }
 
 // receiptOf returns the receipt of the entry's proof. active may be nil.
-func receiptOf(e *entry.Entry, active *activeDocument) Receipt {
-	out := &e.Outcome
+func receiptOf(recorded *entry.Entry, active *activeDocument) Receipt {
+	out := &recorded.Outcome
 	rec := Receipt{
-		Digest: e.Envelope.Digest(), EnvelopeID: e.Envelope.EnvelopeID, Code: out.Code, Reason: out.Reason,
-		Region: e.Region, HasEntry: true, Index: e.Index, TimeMillis: e.TimeMillis, Action: e.Envelope.Payload.Action,
-		AgentID: e.Envelope.Sender.AgentID, Details: out.Details, AheadMillis: e.AheadMillis,
+		Digest:      recorded.Envelope.Digest(),
+		EnvelopeID:  recorded.Envelope.EnvelopeID,
+		Code:        out.Code,
+		Reason:      out.Reason,
+		Region:      recorded.Region,
+		HasEntry:    true,
+		Index:       recorded.Index,
+		TimeMillis:  recorded.TimeMillis,
+		Action:      recorded.Envelope.Payload.Action,
+		AgentID:     recorded.Envelope.Sender.AgentID,
+		Details:     out.Details,
+		AheadMillis: recorded.AheadMillis,
 	}
 	if active == nil {
 		return rec
@@ -30,7 +39,7 @@ func receiptOf(e *entry.Entry, active *activeDocument) Receipt {
 		rec.PolicyHash = active.policyHash
 	}
 
-	claims := &e.Envelope.Metadata
+	claims := &recorded.Envelope.Metadata
 	switch out.Reason {
 	case reasonSNR:
 		rec.Claim = claims.SNRScore
@@ -41,10 +50,10 @@ func receiptOf(e *entry.Entry, active *activeDocument) Receipt {
 	}
 
 	// The message of a rule is known only while the constitution that judged the proof is in force.
-	if out.Ruling != nil && active.policyHash == e.Envelope.Payload.PolicyHash {
+	if out.Ruling != nil && active.policyHash == recorded.Envelope.Payload.PolicyHash {
 		rec.RuleMessage = ruleMessage(active.applied.Rules, out.Ruling)
 		if rec.Action == action.MemoryStore && out.Reason == outcome.ReasonApprovalNeeded {
-			s := memory.ReadStore(pci.ReadObject(e.Envelope.Payload.Data))
+			s := memory.ReadStore(pci.ReadObject(recorded.Envelope.Payload.Data))
 			rec.RuleMessage += " The id of the call is " + s.Call() + "; it changes with the text's salt."
 		}
 	}

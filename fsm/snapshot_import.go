@@ -72,8 +72,8 @@ type Import struct {
 	at  importPosition
 }
 
-func newImport(st store.Store) (*Import, error) {
-	return &Import{st: st, txn: kv.NewTx(st, st)}, nil
+func newImport(st store.Store) *Import {
+	return &Import{st: st, txn: kv.NewTx(st, st)}
 }
 
 // BeginImport writes the untrusted records of a snapshot into an empty store, and compares them with the state that a
@@ -97,10 +97,7 @@ func BeginImport(
 		return nil, err
 	}
 
-	imp, err := newImport(st)
-	if err != nil {
-		return nil, err
-	}
+	imp := newImport(st)
 
 	// No certificate covers the number. A false 0 would make this replica believe that it lacks no earlier seal.
 	if point.Size > 1 {
@@ -130,10 +127,7 @@ func BeginImport(
 // ResumeImport continues the import in a store, also one that has finished. It returns [ErrNoImport] if there is none
 // for the region.
 func ResumeImport(st store.Store, cfg Config) (*Import, error) {
-	imp, err := newImport(st)
-	if err != nil {
-		return nil, err
-	}
+	imp := newImport(st)
 	if _, err := kv.Load(st, []byte{keyImport}, &imp.at); err != nil {
 		return nil, err
 	}

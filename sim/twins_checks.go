@@ -209,7 +209,7 @@ func (c *twinChecks) checkKeeps(signed map[signing][]invariant.Prefix) {
 			continue
 		}
 
-		kept := invariant.Prefix{region.Keeps.Entries, region.Keeps.Root}
+		kept := invariant.Prefix{Size: region.Keeps.Entries, Root: region.Keeps.Root}
 		before := signing{w.Document(version - 1).Origin(liar), byQuorum}
 		after := w.Document(version).Origin(liar)
 		for key, list := range signed {
@@ -385,7 +385,9 @@ func (c *twinChecks) lacks(region string, index int64) string {
 	return ""
 }
 
-func prefixOf(c *checkpoint.Checkpoint) invariant.Prefix { return invariant.Prefix{c.Size, c.Root} }
+func prefixOf(c *checkpoint.Checkpoint) invariant.Prefix {
+	return invariant.Prefix{Size: c.Size, Root: c.Root}
+}
 
 // sortedPrefixes returns the members of a set, shortest first.
 func sortedPrefixes(set map[invariant.Prefix]bool) []invariant.Prefix {

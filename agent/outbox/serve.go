@@ -77,7 +77,7 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 		if !time.Now().Before(nextRefresh) {
 			service.Tidy()
 			_ = sub.store.Scrub(ctx) // the next one tries again
-			nextRefresh, err = sub.refresh(ctx, service)
+			nextRefresh, err = sub.refresh(ctx)
 		}
 
 		if submitErr := sub.submitAll(ctx); submitErr != nil {
@@ -100,7 +100,7 @@ func (sub *submitter) serve(ctx context.Context, service Callbacks) {
 }
 
 // refresh reads the constitution, and returns when to do so again.
-func (sub *submitter) refresh(ctx context.Context, service Callbacks) (next time.Time, err error) {
+func (sub *submitter) refresh(ctx context.Context) (next time.Time, err error) {
 	policy, err := sub.settings.Refresh(ctx)
 	wait, backOnline := sub.pace.Refreshed(err)
 	if err == nil {

@@ -196,7 +196,8 @@ func (e *Evaluator) evaluate(about *subject, call guard.Call) Ruling {
 	}
 
 	// The guard lists no effect for a harmless read. But an open breaker passes a private call only if it has one.
-	about.passesBreaker = about.breakerOpen && leaderanalysis.OnlyReads(call.Tool, call.Input, guard.Effects(traced.Findings))
+	about.passesBreaker = about.breakerOpen &&
+		leaderanalysis.OnlyReads(call.Tool, call.Input, guard.Effects(traced.Findings))
 	if about.passesBreaker && len(traced.Findings) == 0 {
 		read := effect.Effect{Does: effect.Read, What: effect.Files, Where: effect.UnknownPlace}
 		traced.Findings = []guard.Finding{{Effect: read}}

@@ -193,8 +193,8 @@ func TestInventedArguments(t *testing.T) {
 }
 
 // checkCommand decides about a shell command in a folder. For own, see [Environment].
-func (j *Evaluator) checkCommand(command, folder, own string) Ruling {
+func (e *Evaluator) checkCommand(command, folder, own string) Ruling {
 	call := Environment{Own: own}.GuardCall(&Call{Tool: "Bash", Dir: folder})
 	call.Input = map[string]any{"command": command}
-	return j.EvaluateAnonymous(call)
+	return e.EvaluateAnonymous(call)
 }

@@ -1,8 +1,8 @@
 // Package sidecar governs an agent from a child process, such as `bizra guard` and `bizra mcp`.
 //
-// [Open] returns the [Sidecar] of the process. It uses the user's home if there is one. Otherwise it joins a region with
-// $BIZRA_INVITATION, as in a container. With neither, it denies every call and says what to do, unless the program has
-// asked for local mode. If no service submits the outbox, this process does.
+// [Open] returns the [Sidecar] of the process. It uses the user's home if there is one. Otherwise it joins a region
+// with $BIZRA_INVITATION, as in a container. With neither, it denies every call and says what to do, unless the program
+// has asked for local mode. If no service submits the outbox, this process does.
 //
 // [Run] is the integration for SDKs, which exchange JSON lines with the child; see docs/reference/guard-protocol.md.
 // Requests run concurrently, and wait only for the earlier requests that they depend on. A request that cannot be read

@@ -104,7 +104,10 @@ func loadOrJoin(
 	if profile, err = connect.Join(ctx, inv, connect.JoinOptions{Key: key, Version: agentVersion}); err != nil {
 		return nil, err
 	}
-	return profile, profile.Save(path)
+	if err := profile.Save(path); err != nil {
+		return nil, err
+	}
+	return profile, nil
 }
 
 // url names the region in requests through m.conn. No other transport can reach it.

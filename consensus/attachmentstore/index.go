@@ -79,8 +79,8 @@ func (s *Store) indexEntries(first, last int64) error {
 			rest, err := readAt(file, start, max(0, min(end, size)-start))
 			frames(rest, func(at int, f *frame) {
 				//nolint:gosec // a segment is far below 4 GiB
-				offset := uint32(start) + uint32(at)
-				s.index.add(f.entry, Location{Segment: number, Offset: offset, Length: uint32(f.size)})
+				offset, length := uint32(start)+uint32(at), uint32(f.size)
+				s.index.add(f.entry, Location{Segment: number, Offset: offset, Length: length})
 			})
 			return err
 		})

@@ -12,7 +12,6 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 	"github.com/hashicorp/raft"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
@@ -280,15 +279,6 @@ func mustNotBe(t *testing.T, err error, kinds ...error) {
 			t.Fatalf("error %v is %v", err, k)
 		}
 	}
-}
-
-// call sends a request without parts, as a client does.
-func call(ctx context.Context, h host.Host, to peer.ID, request *submitRequest) ([]Result, error) {
-	response, err := exchange(ctx, h, to, request)
-	if err != nil {
-		return nil, err
-	}
-	return response.read(len(request.Proofs))
 }
 
 // decidedAll returns the response that decides all parts of a request.

@@ -125,19 +125,19 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	refused := func(format string, args ...any) error {
 		return fmt.Errorf("%w: ledger entry %d: %w", ErrKeysRefused, index, fmt.Errorf(format, args...))
 	}
-	e, err := v.Entry(index)
+	change, err := v.Entry(index)
 	if err != nil {
 		return fmt.Errorf("read ledger entry %d: %w", index, err)
 	}
-	isProof := e.Kind == entry.KindProof && e.Envelope != nil
-	if !isProof || e.Outcome.Code != pci.Success || e.Region != regionName {
+	isProof := change.Kind == entry.KindProof && change.Envelope != nil
+	if !isProof || change.Outcome.Code != pci.Success || change.Region != regionName {
 		return refused("it is not an accepted proof of region %q", regionName)
 	}
 
-	text := func(name string) string { return e.Envelope.Payload.Data.At(name).String() }
+	text := func(name string) string { return change.Envelope.Payload.Data.At(name).String() }
 	op := text("op")
 	adds := op == action.VoterAdd || op == action.VoterReplace
-	if e.Envelope.Payload.Action != action.RegionVoter || !adds {
+	if change.Envelope.Payload.Action != action.RegionVoter || !adds {
 		return refused("it does not add a voter")
 	}
 	if text("node") != node.String() {
@@ -149,10 +149,10 @@ func namedBy(v StateView, regionName string, node federation.Key, index int64) e
 	if err != nil {
 		return fmt.Errorf("read the federation document: %w", err)
 	}
-	if err := doc.CheckOperators(regionName, e.Envelope, nil); err != nil {
+	if err := doc.CheckOperators(regionName, change.Envelope, nil); err != nil {
 		return refused("%w", err)
 	}
-	if err := e.Envelope.Verify(); err != nil {
+	if err := change.Envelope.Verify(); err != nil {
 		return refused("%w", err)
 	}
 	return nil

@@ -1,5 +1,5 @@
-// Package computemarket is the module of the state machine that runs a region's market. It stores the records of package
-// market, lets agents trade on behalf of their owners, and reserves licensed units for running calls.
+// Package computemarket is the module of the state machine that runs a region's market. It stores the records of
+// package market, lets agents trade on behalf of their owners, and reserves licensed units for running calls.
 //
 // The rules of the market are in package market. This package does not append the entry of an epoch: the machine does.
 package computemarket

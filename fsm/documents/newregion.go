@@ -15,9 +15,9 @@ import (
 // has voted. A third region needs no such rule, because two of three regions choose a document.
 
 // checkNewRegion refuses federation.adopt in a federation of several regions, unless its sender may remove a newcomer.
-func (c *Chain) checkNewRegion(ex *module.Exec, p *Proposal) error {
+func (c *Chain) checkNewRegion(ex *module.Exec, proposal *Proposal) error {
 	needsQuorum := module.Deny(pci.RejectQuorumFailed, reasonNeedsQuorum)
-	if !ex.Doc.MayRemoveNewRegion(ex.Region.Name, p.Envelope.Sender.PublicKey) {
+	if !ex.Doc.MayRemoveNewRegion(ex.Region.Name, proposal.Envelope.Sender.PublicKey) {
 		return needsQuorum
 	}
 
@@ -45,7 +45,7 @@ func (c *Chain) checkNewRegion(ex *module.Exec, p *Proposal) error {
 
 	// Certificates are not in the ledger. So a replay cannot repeat this check, and its refusal must not make an
 	// entry.
-	if p.Replaying {
+	if proposal.Replaying {
 		return nil
 	}
 

@@ -170,7 +170,7 @@ type inside struct {
 }
 
 func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
-	a := &insideAnswer{header: http.Header{}, status: http.StatusOK}
+	response := &insideAnswer{header: http.Header{}, status: http.StatusOK}
 	if r.Body == nil {
 		r.Body = http.NoBody
 	}
@@ -184,20 +184,20 @@ func (t inside) RoundTrip(r *http.Request) (*http.Response, error) {
 		ctx = auth.NewContext(ctx, sender)
 	}
 
-	t.handler.ServeHTTP(a, r.Clone(ctx))
+	t.handler.ServeHTTP(response, r.Clone(ctx))
 	if err := r.Context().Err(); err != nil {
 		return nil, err
 	}
 
 	return &http.Response{
-		StatusCode:    a.status,
-		Status:        http.StatusText(a.status),
+		StatusCode:    response.status,
+		Status:        http.StatusText(response.status),
 		Proto:         "HTTP/1.1",
 		ProtoMajor:    1,
 		ProtoMinor:    1,
-		Header:        a.header,
-		Body:          io.NopCloser(&a.body),
-		ContentLength: int64(a.body.Len()),
+		Header:        response.header,
+		Body:          io.NopCloser(&response.body),
+		ContentLength: int64(response.body.Len()),
 		Request:       r,
 	}, nil
 }

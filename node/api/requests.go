@@ -84,23 +84,23 @@ func (v view) agentWithKey(key *[32]byte) (agent *registry.Agent, found bool, er
 	return agent, err == nil, err
 }
 
-func (s *Server) inbox(r *http.Request, a args) (*reply, error) {
+func (s *Server) inbox(r *http.Request, params args) (*reply, error) {
 	filter := approvals.RequestFilter{
-		After: a[afterParam],
-		State: outcome.RequestState(a[stateParam]),
-		Call:  a[callParam],
+		After: params[afterParam],
+		State: outcome.RequestState(params[stateParam]),
+		Call:  params[callParam],
 	}
-	if key := new([32]byte); pci.DecodeHex(key[:], a[approverParam]) {
+	if key := new([32]byte); pci.DecodeHex(key[:], params[approverParam]) {
 		filter.Approver = key
 	}
 
 	// A position is an account, a hyphen, and a call in hexadecimal digits. These all sort before z.
-	if account, _, found := strings.Cut(filter.After, "-"); found && a[skipParam] != "" {
+	if account, _, found := strings.Cut(filter.After, "-"); found && params[skipParam] != "" {
 		filter.After = account + "-z"
 	}
 
 	who := principalOf(r)
-	return s.readEntries(r, a.consistency(), func(v view) (*reply, error) {
+	return s.readEntries(r, params.consistency(), func(v view) (*reply, error) {
 		sees, err := v.sightOfInbox(who, filter.Approver)
 		if err != nil {
 			return nil, err
@@ -110,7 +110,7 @@ func (s *Server) inbox(r *http.Request, a args) (*reply, error) {
 				"An approver and its owner's agents may list those of that approver, once an operator has accepted it.")
 		}
 
-		return jsonReply(s.inboxPage(v, filter, a.limit(), sees))
+		return jsonReply(s.inboxPage(v, filter, params.limit(), sees))
 	})
 }
 

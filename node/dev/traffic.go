@@ -338,25 +338,25 @@ func (w *worker) send(ctx context.Context, branch, actionName string, data map[s
 }
 
 // submit signs a payload on the tip of a step's branch. If the region accepts it, it becomes that tip.
-func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
-	s.as.Key = w.agent.Key
-	s.as.AgentID = w.agent.AgentID
-	s.as.Directories = client.Directories{
+func (w *worker) submit(ctx context.Context, next step, p *client.Payload) error {
+	next.as.Key = w.agent.Key
+	next.as.AgentID = w.agent.AgentID
+	next.as.Directories = client.Directories{
 		Dir: "/home/example/shop", Project: "/home/example/shop", Home: "/home/example",
 	}
-	w.known.StateHash = w.tips[s.branch].Head
-	if s.stale {
+	w.known.StateHash = w.tips[next.branch].Head
+	if next.stale {
 		w.known.StateHash = w.known.Document // on which the session's first call was built
 	}
 
-	proof, err := client.Complete(p, s.as, w.known)
+	proof, err := client.Complete(p, next.as, w.known)
 	if err != nil {
 		return err
 	}
 
 	signed := proof.Submission()
-	if s.forged {
-		signed = bytes.Replace(signed, []byte(s.Tool), []byte("forged"), 1)
+	if next.forged {
+		signed = bytes.Replace(signed, []byte(next.Tool), []byte("forged"), 1)
 	}
 
 	r, err := w.client.Submit(ctx, signed)
@@ -364,8 +364,8 @@ func (w *worker) submit(ctx context.Context, s step, p *client.Payload) error {
 		return err
 	}
 	if r.Accepted() {
-		w.tips[s.branch] = wire.Tip{Head: r.Digest, State: r.State}
-		delete(w.results, s.branch)
+		w.tips[next.branch] = wire.Tip{Head: r.Digest, State: r.State}
+		delete(w.results, next.branch)
 	}
 	return r.Err()
 }

@@ -30,7 +30,7 @@ type MemoryAttachment struct {
 
 // ReadErasure reads payload.data of text.erase. It reports mistakes with [pci.Object.Failf].
 func ReadErasure(data *pci.Object) Erasure {
-	var e Erasure
+	var erasure Erasure
 	named := 0
 	if data.Has("texts") {
 		named++
@@ -39,25 +39,25 @@ func ReadErasure(data *pci.Object) Erasure {
 			if !pci.DecodeHex(sum[:], text) {
 				data.Failf("data.texts must hold the sha256 of texts, 64 lower-case hexadecimal digits each")
 			}
-			e.Attachments = append(e.Attachments, sum)
+			erasure.Attachments = append(erasure.Attachments, sum)
 		}
 	}
 
 	if data.Has("session") {
 		named++
-		e.Session = ReadSessionID(data)
+		erasure.Session = ReadSessionID(data)
 	}
 	if data.Has("agent_id") {
 		named++
-		e.Agent = ReadAgentID(data)
+		erasure.Agent = ReadAgentID(data)
 	}
 
-	emptyList := data.Has("texts") && len(e.Attachments) == 0
+	emptyList := data.Has("texts") && len(erasure.Attachments) == 0
 	if named != 1 || emptyList {
 		data.Failf("text.erase names what to erase by one of data.texts, data.session and data.agent_id")
 	}
 	ReadReason(data)
-	return e
+	return erasure
 }
 
 // Erasure returns the attachments that the entry erased with text.erase. ok is false for other entries; see also

@@ -1,6 +1,6 @@
-// Package economy simulates the compute market of a region (package governance/market) for owners with demand and money, hour
-// by hour. Its tests check that the market keeps its promises while it is attacked, and what each attack costs and
-// achieves. docs/reference/market.md shows the figures.
+// Package economy simulates the compute market of a region (package governance/market) for owners with demand and
+// money, hour by hour. Its tests check that the market keeps its guarantees while it is attacked, and what each attack
+// costs and achieves. docs/reference/market.md shows the figures.
 //
 // The owners are models. They need a number of units each hour, value them differently and set prices by a simple rule.
 // They do not learn, and only attackers plan. Owners that are short of credits buy some from others outside the market.

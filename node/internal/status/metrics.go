@@ -259,7 +259,10 @@ func newMarketMetrics(state fsm.ViewOpener) *marketMetrics {
 			desc("declared_credits", "Sum of the prices of all licenses."),
 			func(s *computemarket.Status) float64 { return credits(s.Head.Declared) },
 		},
-		{desc("supply_credits", "All credits."), func(s *computemarket.Status) float64 { return credits(s.Head.Supply) }},
+		{
+			desc("supply_credits", "All credits."),
+			func(s *computemarket.Status) float64 { return credits(s.Head.Supply) },
+		},
 		{
 			desc("treasury_credits", "Credits that were not granted, or were paid for licenses that nobody held."),
 			func(s *computemarket.Status) float64 { return credits(s.Head.Treasury) },

@@ -28,8 +28,8 @@ func reached(r *outcome.Receipt, finality string) bool {
 	return r.Finality == outcome.FinalityAttested && finality == outcome.FinalityCommitted
 }
 
-// Await waits until a proof has a finality, [outcome.FinalityCommitted], [outcome.FinalityAttested] or [wire.FinalityRoot].
-// The id is that of [Client.Receipt].
+// Await waits until a proof has a finality, [outcome.FinalityCommitted], [outcome.FinalityAttested] or
+// [wire.FinalityRoot]. The id is that of [Client.Receipt].
 //
 // If the context ends first, the error matches [ErrFinalityNotReached], and the receipt is the last one seen, or nil.
 // A committed proof stays committed. It is attested as soon as a quorum of the regions has executed it.

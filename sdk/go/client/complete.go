@@ -39,8 +39,9 @@ type Sender struct {
 	// Directories are sent with the input of each call, so that the region can analyze its paths. [Client.OpenSession]
 	// defaults them to [WorkingDirectories].
 	Directories Directories
-	// Effects derives the effects of a call that declares none, or returns nil. Effects of package sdk/go/localanalysis also
-	// reads the disk, which the region cannot see. A private shell command needs it: see [Payload.WithEffects].
+	// Effects derives the effects of a call that declares none, or returns nil. The function Effects of package
+	// sdk/go/localanalysis also reads the disk, which the region cannot see. A private shell command needs it: see
+	// [Payload.WithEffects].
 	Effects func(
 		tool string, input pci.Value, labels map[string][]string, tools effect.Declarations,
 	) ([]effect.Effect, error)

@@ -78,6 +78,8 @@ func ExampleLoadProfile() {
 		log.Fatal(err)
 	}
 	defer conn.Close()
+
+	fmt.Println("connected as", profile.Name)
 }
 
 func ExampleParseInvitation() {

@@ -21,7 +21,7 @@ func TestAnotherModuleJoinsSubmitsAndVerifies(t *testing.T) {
 	check.E2E(t)
 
 	dir := newModule(t, "testdata/agent/main.go")
-	public := regexp.MustCompile(`^` + module + `/(pci|governance|protocol|sdk|node/nodetest)(/|$)`)
+	public := regexp.MustCompile(`^` + regexp.QuoteMeta(module) + `/(pci|governance|protocol|sdk|node/nodetest)(/|$)`)
 	for path := range strings.FieldsSeq(runIn(t, dir, "go", "list", "-f", `{{join .Imports " "}}`)) {
 		if strings.HasPrefix(path, module) && !public.MatchString(path) {
 			t.Errorf("the program imports %s, want only public packages", path)

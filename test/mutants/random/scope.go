@@ -13,12 +13,13 @@ type guarantee struct {
 
 func guarantees() []guarantee {
 	return []guarantee{
-		{"signatures", `pci/verify protocol/checkpoint/note protocol/checkpoint/evidence protocol/certificate/cosignature
-			protocol/certificate/report protocol/entry/rules fsm/action_rules
+		{"signatures", `pci/verify protocol/checkpoint/note protocol/checkpoint/evidence
+			protocol/certificate/cosignature protocol/certificate/report protocol/entry/rules fsm/action_rules
 			consensus/submit/verify consensus/follow/reader node/api/signer`},
-		{"quorums", `protocol/checkpoint/quorum protocol/federation/decision protocol/federation/operators 
+		{"quorums", `protocol/checkpoint/quorum protocol/federation/decision protocol/federation/operators
 			fsm/documents/choice fsm/documents/step fsm/documents/report
-			protocol/entry/adoption protocol/certificate/certificate protocol/certificate/client protocol/certificate/verified`},
+			protocol/entry/adoption protocol/certificate/certificate protocol/certificate/client
+			protocol/certificate/verified`},
 		{"locks", `fsm/attestation/lock fsm/attestation/vote fsm/attestation/evidence fsm/attestation/confirm
 			fsm/attestation/handover fsm/attestation/certificate fsm/attestation/check fsm/seal_certificates
 			fsm/treehead protocol/checkpoint/treehead consensus/amend/locks

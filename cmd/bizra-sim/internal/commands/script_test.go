@@ -35,7 +35,7 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script", RequireUniqueNames: true, RequireExplicitExec: true,
 		Setup: func(env *testscript.Env) error {
-			runs, err := filepath.Abs(filepath.Join("../../../..", scale.File))
+			runs, err := filepath.Abs(filepath.Join("..", "..", "..", "..", scale.File))
 			env.Setenv("RUNS", runs)
 			return err
 		},

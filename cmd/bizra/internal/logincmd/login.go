@@ -77,8 +77,10 @@ is, after all voters that it knew have gone.`,
 
 func (opts *loginOptions) run(cmd *cobra.Command, args []string) error {
 	moves := option.Given(cmd, target.NodeFlag) && opts.federation == ""
-	asked := []bool{len(args) > 0, opts.list, option.Given(cmd, "use"), option.Given(cmd, "remove"),
-		opts.federation != "", moves}
+	asked := []bool{
+		len(args) > 0, opts.list, option.Given(cmd, "use"), option.Given(cmd, "remove"),
+		opts.federation != "", moves,
+	}
 	if first := slices.Index(asked, true); slices.Contains(asked[first+1:], true) {
 		return usage.Errorf("give only one of an invitation, --federation, --node, --list, --use and --remove")
 	}

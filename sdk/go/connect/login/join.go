@@ -127,7 +127,9 @@ func (s Store) Import(ctx context.Context, profile *connect.Profile, req Request
 	if !c.Pending() {
 		return c, s.Use(c.Name)
 	}
-	return c, c.Finish(profile)
+
+	err = c.Finish(profile)
+	return c, err
 }
 
 // Move gives a context new addresses, after all voters that it knew have gone. The first must lead to a voter that the

@@ -43,7 +43,9 @@ type Response struct {
 
 // Search adds the new lines of the log to the index, and then answers a query. If the index is damaged, it tries once
 // more with a new one.
-func Search(ctx context.Context, index *callindex.Index, home *homedir.Home, query *Query) (answer Response, err error) {
+func Search(
+	ctx context.Context, index *callindex.Index, home *homedir.Home, query *Query,
+) (answer Response, err error) {
 	for range 2 {
 		err = UpdateIndex(ctx, index, home)
 		if err == nil {

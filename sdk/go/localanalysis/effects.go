@@ -1,5 +1,5 @@
-// Package localanalysis derives the effects of a tool call on the local machine, without running the call. Unlike the region,
-// it can follow symbolic links and read scripts.
+// Package localanalysis derives the effects of a tool call on the local machine, without running the call. Unlike
+// the region, it can follow symbolic links and read scripts.
 //
 // To use it, set the Effects field of a [github.com/bizra/bizra/sdk/go/client.Sender] to [Effects]. It is a separate
 // package so that only the programs that need it link the guard.
