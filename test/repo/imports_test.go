@@ -57,7 +57,11 @@ const (
 
 // restrictions has all other rules for imports, except those of determinism in .golangci.yml.
 var restrictions = []restriction{
-	{packages: "examples/...", only: "sdk/go/... sdk/wire protocol/federation protocol/outcome fsm/store pci", why: "people copy them into other modules"},
+	{
+		packages: "examples/...",
+		only:     "sdk/go/... sdk/wire protocol/federation protocol/outcome fsm/store pci",
+		why:      "people copy them into other modules",
+	},
 	{
 		packages: "cmd/bizra/... storage/lake/cmd/...",
 		never: servers + "consensus/... gossip/... fsm/store/... storage/callindex internal/durable crypto/tls " +
@@ -137,8 +141,8 @@ var restrictions = []restriction{
 	{
 		packages: "node/ui/...",
 		only: "node/ui/theme sdk/go/client sdk/wire/... protocol/action protocol/checkpoint protocol/memory " +
-			"protocol/outcome " +
-			"governance/budget governance/effect governance/market governance/constitution sdk/go/operate internal/... golang.org/x/sync/errgroup",
+			"protocol/outcome governance/budget governance/effect governance/market governance/constitution " +
+			"sdk/go/operate internal/... golang.org/x/sync/errgroup",
 		why: "the pages read through the HTTP API, whoever serves them",
 	},
 	{
