@@ -7,7 +7,7 @@ import (
 	"github.com/bizra/bizra/governance/effect"
 )
 
-// Package doctor makes a CLI call its shell tool with a command that does nothing. The hook denies this command. If the
+// Package probe makes a CLI call its shell tool with a command that does nothing. The hook denies this command. If the
 // denial arrives, the CLI runs the hook in that folder and obeys it.
 
 const (

@@ -1,6 +1,7 @@
 // Package client submits the tool calls of AI agents to a bizra region and reads its ledger, over the HTTP API.
 //
-// Create a [Client] with [New], and then choose how to submit:
+// Create a [Client] with [New]. If you have an invitation, get one from [github.com/bizra/bizra/sdk/go/connect]
+// instead. Then choose how to submit:
 //   - [Client.OpenSession] returns a [Recorder], which asks the region before each tool call, and records the result.
 //     Most agents need nothing else.
 //   - [Client.Complete] and [Client.Submit] sign and submit one proof.
@@ -15,12 +16,12 @@
 //
 // Requests are idempotent: a proof that is already in the ledger gets its original receipt. So a Client retries until
 // it has a decision. It honors Retry-After, and fails over to the region's next node. A denial is a decision. It is
-// returned as a [outcome.Receipt] or a [wire.Problem] with its code, and is not retried.
+// returned as an [outcome.Receipt] or a [wire.Problem] with its code, and is not retried.
 //
 // # Trust
 //
-// A Client trusts the nodes. To check them, verify bundles with [github.com/bizra/bizra/sdk/go/verify], or replay a
-// whole ledger with [github.com/bizra/bizra/sdk/go/audit].
+// A Client trusts the nodes. To check them, pass the result of [Client.Bundle] to
+// [github.com/bizra/bizra/sdk/go/verify], or replay a whole ledger with [github.com/bizra/bizra/sdk/go/audit].
 //
 // # Errors
 //

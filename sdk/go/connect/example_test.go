@@ -13,8 +13,8 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// An agent joins with the invitation in $BIZRA_INVITATION, and opens a session. Package sdk/go/integration runs this
-// example against a node.
+// An agent joins with the invitation in $BIZRA_INVITATION, and submits a tool call. Package sdk/go/integration runs
+// this example against a node.
 func Example() {
 	ctx := context.Background()
 	inv, err := connect.ReadInvitation("")
@@ -33,8 +33,17 @@ func Example() {
 	defer conn.Leave()
 
 	region, err := conn.Client(client.Config{})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+
+	session, err := region.OpenSession(ctx, "build-17", profile.Sender())
 	if err == nil {
-		_, err = region.OpenSession(ctx, "build-17", profile.Sender())
+		defer session.Close(ctx)
+
+		call := client.Action{Tool: "Bash", Input: map[string]any{"command": "make test"}}
+		_, err = session.Do(ctx, call, func(context.Context) error { return nil }) // run the command here
 	}
 	if errors.Is(err, wire.ErrAccessEnded) {
 		fmt.Println("ask an operator for a new invitation")

@@ -26,12 +26,14 @@ func Example_invitation() {
 	defer conn.Leave()
 
 	region := must(conn.Client(client.Config{}))
-	must(region.OpenSession(ctx, "build-17", profile.Sender()))
-	fmt.Println(profile.Name, "has opened a session in region", profile.Region)
+	session := must(region.OpenSession(ctx, "build-17", profile.Sender()))
+	call := client.Action{Tool: "Bash", Input: map[string]any{"command": "make test"}}
+	receipt := must(session.Do(ctx, call, func(context.Context) error { return nil }))
+	fmt.Println("region", receipt.Region, "accepts the call of", receipt.AgentID+":", receipt.Accepted())
 
 	_, err := connect.Join(ctx, inv, connect.JoinOptions{})
 	fmt.Println("a second use is refused:", errors.Is(err, connect.ErrRefused))
 	// Output:
-	// builder has opened a session in region a
+	// region a accepts the call of builder: true
 	// a second use is refused: true
 }
