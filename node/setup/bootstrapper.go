@@ -107,7 +107,7 @@ func (f *Bootstrapper) Login(ctx context.Context) (*login.Context, error) {
 
 	err = f.complete(ctx, own)
 	if errors.Is(err, ErrRefused) {
-		err = errors.Join(err, own.Remove())
+		err = errors.Join(err, own.Abandon())
 	}
 	if err != nil {
 		return nil, err
@@ -178,7 +178,7 @@ func (f *Bootstrapper) prepare(ctx context.Context, own *login.Context) (*login.
 
 	req, err := f.newRequest(own, invited)
 	if err != nil {
-		return nil, errors.Join(err, own.Remove()) // nobody knows its keys yet
+		return nil, errors.Join(err, own.Abandon()) // nobody knows its keys yet
 	}
 
 	text, err := json.Marshal(sent{Request: *req, Joins: joins}) // the secret is not set yet

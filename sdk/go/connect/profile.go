@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	profileVersion  = 1
+	profileVersion  = 2
 	profileBytesMax = 4 << 20
 	fileMode        = 0o600
 )

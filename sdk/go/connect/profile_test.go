@@ -86,7 +86,7 @@ func FuzzProfile(f *testing.F) {
 	}
 
 	f.Add(good)
-	f.Add([]byte(`{"version":1,"region":"a","document":null}`))
+	f.Add([]byte(`{"version":2,"region":"a","document":null}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		profile, err := parseProfile(text)
 		if err != nil {

@@ -31,7 +31,7 @@ const (
 	fileLock        = "lock"
 )
 
-const recordVersion = 1
+const recordVersion = 2
 
 // Record says what a context is a login to. It is written with the keys, never changes, and has no secrets.
 type Record struct {
@@ -59,8 +59,15 @@ type Context struct {
 // Path returns the path of a file in the context's private folder.
 func (c *Context) Path(file string) string { return filepath.Join(c.dir, file) }
 
-// Remove deletes the context. See [Store.Remove].
-func (c *Context) Remove() error { return c.store.Remove(c.Name) }
+// Abandon deletes a context whose login has failed, unless the region has ever admitted it. Such a context is pending
+// only because it has lost its profile, and its operator key may still be in the federation document.
+func (c *Context) Abandon() error {
+	// The document is pinned only after the admission. If that cannot be checked, the keys stay too.
+	if _, err := os.Lstat(c.Path(fileDocument)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return c.store.Remove(c.Name)
+}
 
 func (c *Context) load() error {
 	text, err := os.ReadFile(c.Path(fileRecord))

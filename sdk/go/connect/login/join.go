@@ -20,8 +20,8 @@ type User struct {
 }
 
 // Join redeems the invitation that began the context, waits until operators have accepted the login, and finishes the
-// context. After an error, the context stays only if the region may still admit its keys. Calling Join again then
-// continues. It has the errors of [connect.Join].
+// context. After an error, the context stays only if the region has admitted its keys, or may still do so. Calling Join
+// again then continues. It has the errors of [connect.Join].
 func (c *Context) Join(ctx context.Context, inv *connect.Invitation, user User) error {
 	err := c.join(ctx, inv, user)
 	if err == nil {
@@ -33,7 +33,7 @@ func (c *Context) Join(ctx context.Context, inv *connect.Invitation, user User) 
 
 	unknownToRegion := c.isNew && !errors.Is(err, connect.ErrUndecided)
 	if unknownToRegion || errors.Is(err, connect.ErrRefused) {
-		return errors.Join(err, c.Remove())
+		return errors.Join(err, c.Abandon())
 	}
 	return err
 }

@@ -226,3 +226,22 @@ func TestAnInterruptedRepinKeepsTheAdoptions(t *testing.T) {
 		t.Errorf("after the failure, the adoptions are %q, %v; want %q", got, err, adoptions)
 	}
 }
+
+func TestOnlyAContextThatWasNeverAdmittedIsAbandoned(t *testing.T) {
+	admitted := loggedIn(t, fsmtest.New(1, 1).Document)
+	check.NoError(t, os.Remove(admitted.Path(fileProfile)), admitted.load())
+	if !admitted.Pending() {
+		t.Fatal("a context without a profile is not pending, so nothing is checked")
+	}
+
+	check.NoError(t, admitted.Abandon())
+	if _, err := admitted.LoginKey(); err != nil {
+		t.Errorf("an admitted context that has lost its profile also lost its key: %v", err)
+	}
+
+	refused := check.Must(Store(t.TempDir()).Begin(readerRequest()))
+	check.NoError(t, refused.Abandon())
+	if _, err := refused.LoginKey(); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("reading the key of a context that was never admitted gave %v, want that it is gone", err)
+	}
+}
