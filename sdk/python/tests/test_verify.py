@@ -86,7 +86,7 @@ def test_digest_of_a_text_is_that_of_the_guide() -> None:
 
 def test_words_of_effects_are_those_of_the_region() -> None:
     source = (ROOT / "governance/effect/vocabulary.go").read_text()
-    for field, go_type in ("does", "Verb"), ("what", "Thing"), ("where", "Place"):
+    for field, go_type in ("does", "Verb"), ("what", "Noun"), ("where", "Place"):
         assert _forms._EFFECT[field] == "|".join(re.findall(go_type + r' = "(\w+)"', source))
 
 
