@@ -257,6 +257,10 @@ func (b backend) Reachability(ctx context.Context) (*wire.Reachability, error) {
 	return b.n.status.Reachability(ctx), ctx.Err()
 }
 
+func (b backend) AccessRequests(ctx context.Context, fingerprint string) (*wire.AccessRequests, error) {
+	return b.n.AccessRequests(ctx, fingerprint), ctx.Err()
+}
+
 func (b backend) Purge(ctx context.Context, region string) (wire.SetAside, error) {
 	return b.n.Purge(ctx, region)
 }

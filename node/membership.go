@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -9,8 +10,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/node/internal/auth"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/wire"
 )
 
 // answerApplicant implements [p2p.PeerManagerConfig.AccessRequests]. The peer manager starts before the parts that this
@@ -20,6 +24,38 @@ func (n *Node) answerApplicant(ctx context.Context, from p2p.AccessRequester) (p
 		return p2p.AccessResponse{}, errors.New("the node is starting")
 	}
 	return n.admission.Respond(ctx, from)
+}
+
+// takesRequests reports whether this node is a voter. Operators do not see the pending requests of any other node.
+func (n *Node) takesRequests() bool { return n.dataDir.Votes() && !n.access.Removed(n.host.ID()) }
+
+// AccessRequests returns the pending requests of all voters that respond. With a fingerprint, it returns only the
+// request that has it, and the voters keep a place for that one.
+func (n *Node) AccessRequests(ctx context.Context, fingerprint string) *wire.AccessRequests {
+	voters := n.roster.OtherVoters()
+	found := &wire.AccessRequests{Requests: []wire.AccessRequest{}}
+
+	var requests []auth.PendingRequest
+	silent := voters // they would refuse a read replica
+	if n.takesRequests() {
+		requests, silent = n.admission.Pending.Collect(ctx, n.host, voters, fingerprint)
+	}
+
+	for _, id := range silent {
+		found.Unheard = append(found.Unheard, cmp.Or(n.roster.Name(id), id.String()))
+	}
+	slices.Sort(found.Unheard)
+
+	for _, request := range requests {
+		// A request stays in memory for some seconds after its acceptance.
+		_, err := fsm.Query(n.state, func(v *fsm.View) (*grant.Grant, error) {
+			return v.Registry().GrantByKey(request.Key)
+		})
+		if err != nil {
+			found.Requests = append(found.Requests, request.Public())
+		}
+	}
+	return found
 }
 
 // recheckMembers applies the ledger's grants to the node's connections.

@@ -197,6 +197,7 @@ func (n *Node) startHost() (err error) {
 		Node:   n,
 		Region: n.dataDir.Identity.Region,
 		Wall:   n.cfg.Env.Wall,
+		Votes:  n.takesRequests,
 		Open:   n.cfg.OpenMembership,
 	})
 	n.access = p2p.NewAccess(p2p.AccessConfig{
@@ -300,6 +301,7 @@ func (n *Node) startPeerManager() (err error) {
 		Bootstrap:      n.cfg.Join,
 		AccessRequests: n.answerApplicant,
 		Voters:         n.source.Respond,
+		Documents:      n.source.Documents,
 		Histories:      n.keeper,
 		Standby:        n.isStandby,
 		Logger:         n.log,

@@ -121,6 +121,7 @@ func (n *Node) startServices() (err error) {
 	}
 
 	n.closers.Add(n.certificates.Serve(n.host, n.access, n.Document).Close)
+	n.closers.Add(n.admission.Pending.Serve(n.host, n.access).Close)
 	n.closers.Add(n.mirrorQueries().Serve(n.access).Close)
 	if err := n.serveKeys(); err != nil {
 		return err

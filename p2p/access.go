@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
@@ -76,9 +77,10 @@ func Rules() []Rule {
 		},
 		{
 			ProtocolJoin, Roles(),
-			"a new node needs the federation document, and may use an invitation; a laptop asks who votes; " +
-				"strangers get only that, at a low rate",
+			"a new node asks to join, or uses an invitation; a workstation asks who votes; " +
+				"a stranger gets the document and the voters only if it is introduced",
 		},
+		{ProtocolPending, []Role{Voter}, "a voter collects the pending requests of the others, for an operator"},
 		{ProtocolBootstrap, Roles(), "only a server without a region serves it, to the holder of its line"},
 		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
 		{ProtocolRead, region, "a node asks the leader which log index a linearizable read needs"},
@@ -192,6 +194,8 @@ type Access struct {
 	admissions uint64                // counts the changes of admitted
 	own        *ownRegion            // cache; nil before the first use
 
+	introduced *lru.Cache[peer.ID, struct{}] // unauthorized peers that have shown what they know; see [Known]
+
 	changes map[string]VoterChanges // by region; under mu
 	refused refusalLog
 }
@@ -199,11 +203,13 @@ type Access struct {
 // NewAccess returns an Access without a document. Until [Access.SetDocument], all peers except those in the Raft
 // configuration are unauthorized peers.
 func NewAccess(cfg AccessConfig) *Access {
+	introduced, _ := lru.New[peer.ID, struct{}](introducedMax) // fails only if the size is not positive
 	return &Access{
-		cfg:      cfg.withDefaults(),
-		rules:    Rules(),
-		home:     []string{cfg.Region},
-		admitted: make(map[peer.ID]time.Time),
+		cfg:        cfg.withDefaults(),
+		rules:      Rules(),
+		home:       []string{cfg.Region},
+		admitted:   make(map[peer.ID]time.Time),
+		introduced: introduced,
 	}
 }
 

@@ -74,7 +74,7 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 		elapse(2 * time.Minute)
 
 		// This list is not derived from Rules, so that the test notices changes of the rules.
-		const all = "raft submit http entries join status keys read gossip certificates patterns anchors mirror"
+		const all = "raft submit http entries join status keys read gossip certificates patterns anchors mirror pending"
 		expect := map[string]struct {
 			role   Role
 			allow  string
@@ -130,8 +130,8 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 			}
 		}
 
-		if asked != 10*15 {
-			t.Errorf("asked %d combinations, want 150", asked)
+		if asked != 10*16 {
+			t.Errorf("asked %d combinations, want 160", asked)
 		}
 	})
 }

@@ -3,6 +3,7 @@ package p2p
 import (
 	"context"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -16,9 +17,12 @@ import (
 
 // AccessRequest is a request about the caller's own access. An empty one only asks for the caller's [AccessStatus].
 type AccessRequest struct {
-	Proof    []byte `cbor:"1,keyasint,omitempty"` // of access.join, access.renew or access.release
-	Open     bool   `cbor:"2,keyasint,omitempty"` // the caller wants to be a read replica without an invitation
-	Document bool   `cbor:"3,keyasint,omitempty"` // the caller wants the federation document too
+	Proof     []byte `cbor:"1,keyasint,omitempty"` // of access.join, access.renew or access.release
+	Uninvited bool   `cbor:"2,keyasint,omitempty"` // the caller wants to be a read replica, and has no invitation
+	Document  bool   `cbor:"3,keyasint,omitempty"` // the caller wants the federation document too
+	Pin       *Tag   `cbor:"4,keyasint,omitempty"` // with Uninvited: of the digest that the document must have
+
+	Known Known `cbor:"-"` // introduces a caller that the ledger may not know
 }
 
 // AccessStatus is what a region's ledger says about a key.
@@ -44,7 +48,7 @@ type AccessResponse struct {
 // RequestAccess sends an access request to a peer. A refusal is a response. After an error, the caller may ask again.
 func RequestAccess(ctx context.Context, h host.Host, p peer.ID, asked AccessRequest) (AccessResponse, error) {
 	var response joinResponse
-	request := &joinRequest{Application: &asked}
+	request := &joinRequest{Application: &asked, Known: asked.Known.tags(h.ID())}
 	if err := CallLimit(ctx, h, p, ProtocolJoin, JoinResponseBytesMax, request, &response); err != nil {
 		return AccessResponse{}, err
 	}
@@ -54,6 +58,7 @@ func RequestAccess(ctx context.Context, h host.Host, p peer.ID, asked AccessRequ
 
 	answer := *response.Answer
 	answer.Refusal = printable(truncate(answer.Refusal, faultDetailBytesMax))
+	answer.Region = printable(truncate(answer.Region, faultDetailBytesMax))
 	answer.Status.Name = printable(truncate(answer.Status.Name, faultDetailBytesMax))
 	answer.Status.Owner = printable(truncate(answer.Status.Owner, faultDetailBytesMax))
 	return answer, nil
@@ -63,25 +68,39 @@ func RequestAccess(ctx context.Context, h host.Host, p peer.ID, asked AccessRequ
 type AccessRequester struct {
 	AccessRequest
 
-	ID       peer.ID
-	Loopback bool // it is connected only through this machine's loopback interface
+	ID         peer.ID
+	Address    netip.Addr // from which it is connected, if that is known
+	Loopback   bool       // it is connected only through this machine's loopback interface
+	Introduced bool       // it may read the federation document; see [Known]
 }
 
 // answer passes an access request on to the node.
-func (j *joinServer) answer(ctx context.Context, caller peer.ID, asked AccessRequest) (*joinResponse, error) {
+func (j *joinServer) answer(
+	ctx context.Context, caller peer.ID, asked AccessRequest, introduced bool,
+) (*joinResponse, error) {
 	// A peer can also use a connection that this node has dialed, so listening on loopback is not enough.
 	conns := j.host.Network().ConnsToPeer(caller)
 	remote := slices.ContainsFunc(conns, func(c network.Conn) bool { return !manet.IsIPLoopback(c.RemoteMultiaddr()) })
 
-	requester := AccessRequester{AccessRequest: asked, ID: caller, Loopback: len(conns) > 0 && !remote}
+	requester := AccessRequester{AccessRequest: asked, ID: caller, Introduced: introduced}
+	if len(conns) > 0 {
+		requester.Address = addressOf(conns[0])
+		requester.Loopback = !remote
+	}
+
 	answer, err := j.applications(ctx, requester)
 	return &joinResponse{Answer: &answer}, err
 }
 
-// OnLoopback reports whether all multiaddrs are addresses of the loopback interface.
+// OnLoopback reports whether all multiaddrs are addresses of the loopback interface, or name localhost.
 func OnLoopback(addresses []string) bool {
 	return !slices.ContainsFunc(addresses, func(text string) bool {
 		m, err := ma.NewMultiaddr(text)
-		return err != nil || !manet.IsIPLoopback(m)
+		return err != nil || !isLoopback(m)
 	})
+}
+
+func isLoopback(m ma.Multiaddr) bool {
+	isName := len(m) > 0 && slices.Contains([]int{ma.P_DNS, ma.P_DNS4, ma.P_DNS6}, m[0].Code())
+	return manet.IsIPLoopback(m) || (isName && m[0].Value() == "localhost")
 }

@@ -27,7 +27,7 @@ const (
 
 const (
 	joinForm = "/ip4/203.0.113.7/tcp/4420/p2p/12D3KooW… or /dns4/node.example.org/udp/4420/quic-v1/p2p/12D3KooW… " +
-		"(a node prints its own when it listens)"
+		"(`bizra status` shows that of a voter, and a node prints its own when it listens)"
 	listenForm = "/ip4/0.0.0.0/tcp/4420 or /ip4/0.0.0.0/udp/4420/quic-v1, without /p2p"
 )
 
@@ -47,7 +47,7 @@ func ParseAddress(text string) (peer.AddrInfo, error) {
 
 	transport, id := peer.SplitAddr(m)
 	if id == "" {
-		return fail("it does not end in /p2p/ with the node's identity")
+		return fail("it does not end in /p2p/ and the node's ID, which proves that the right node responds")
 	}
 	if _, err := NodeKey(id); err != nil {
 		return fail(err.Error())

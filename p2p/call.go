@@ -25,6 +25,8 @@ import (
 const (
 	CodeInternal = "internal" // the handler failed; the reason is in the peer's log
 	CodeTimeout  = "timeout"  // the handler took too long
+
+	codeBusy = "rate-limited" // the handler has returned [ErrBusy]
 )
 
 const (
@@ -71,6 +73,8 @@ func replyOf(err error) reply {
 	switch {
 	case errors.As(err, &fault):
 		return reply{Code: truncate(fault.Code, faultCodeBytesMax), Detail: truncate(fault.Detail, faultDetailBytesMax)}
+	case err == ErrBusy: //nolint:errorlint // a wrapped one is about another peer, which the handler has called
+		return reply{Code: codeBusy}
 	case errors.Is(err, context.DeadlineExceeded):
 		return reply{Code: CodeTimeout}
 	default:
@@ -175,6 +179,9 @@ func exchange(ctx *progress.Context, s network.Stream, responseBytesMax int, req
 		return err
 	}
 
+	if answer.Code == codeBusy {
+		return ErrBusy
+	}
 	if answer.Code != "" {
 		return &RemoteError{
 			Code:   printable(truncate(answer.Code, faultCodeBytesMax)),
@@ -248,6 +255,8 @@ func StreamError(ctx context.Context, err error) error {
 		return ErrAccessExpired
 	case errors.Is(err, &network.StreamError{ErrorCode: network.StreamRateLimited, Remote: true}):
 		return ErrBusy
+	case errors.Is(err, &network.ConnError{ErrorCode: network.ConnGated, Remote: true}):
+		return ErrBusy // see [UnauthorizedLimiter]
 	case ctx.Err() != nil:
 		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	default:

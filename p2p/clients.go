@@ -68,14 +68,22 @@ func (l *ClientLimiter) Close() error {
 	return nil
 }
 
-func siteOf(c network.Conn) (site netip.Prefix) {
-	if ip, err := manet.ToIP(c.RemoteMultiaddr()); err == nil && !ip.IsLoopback() {
-		addr, _ := netip.AddrFromSlice(ip)
-		addr = addr.Unmap()
-		site, _ = addr.Prefix(min(addr.BitLen(), ipv6SiteBits)) // the length fits the address
+// addressOf returns the remote IP address of a connection, or the zero address.
+func addressOf(c network.Conn) netip.Addr {
+	ip, _ := manet.ToIP(c.RemoteMultiaddr()) // nil after an error
+	address, _ := netip.AddrFromSlice(ip)
+	return address.Unmap()
+}
+
+// Site returns the addresses that count as one for limits: an IPv4 address, or an IPv6 /56. It is zero for loopback.
+func Site(address netip.Addr) (site netip.Prefix) {
+	if !address.IsLoopback() {
+		site, _ = address.Prefix(min(address.BitLen(), ipv6SiteBits)) // the length fits the address
 	}
 	return site
 }
+
+func siteOf(c network.Conn) netip.Prefix { return Site(addressOf(c)) }
 
 // sweep closes the connections that are too many. It runs after each new connection.
 func (l *ClientLimiter) sweep() time.Duration {

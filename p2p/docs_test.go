@@ -62,7 +62,9 @@ func limitsTable() string {
 			"time until a client must make room: without a stream, with one",
 			fmt.Sprintf("%v, %v", clientGrace, clientTurn),
 		},
-		{"connections from strangers", strangerConnsMax},
+		{"connections from strangers, of one address", fmt.Sprintf("%d, %d", strangerConnsMax, strangerConnsPerSiteMax)},
+		{"connections of introduced strangers at one address that are closed last", sparedPerSiteMax},
+		{"introduced strangers that a node remembers", introducedMax},
 		{"time until a stranger must be admitted", strangerAdmitTimeout},
 		{"streams of a host, of one peer", fmt.Sprintf("%d, %d", host.streams, host.streamsPerPeer)},
 		{
@@ -91,8 +93,9 @@ func limitsTable() string {
 				join.PerPeerPerSecond, join.PerPeerBurst, join.ClientFactor),
 		},
 		{
-			"`join` requests from all strangers together",
-			fmt.Sprintf("%g a second, %d at once", join.UnauthorizedPerSecond, join.UnauthorizedBurst),
+			"`join` requests from introduced strangers, and again from other strangers, except requests to join",
+			fmt.Sprintf("%d a second, %d at once; from one address %d and %d",
+				strangerTotalPerSecond, strangerTotalBurst, strangerSitePerSecond, strangerSiteBurst),
 		},
 		{"one `join` request", fmt.Sprintf("%d KiB", JoinRequestBytesMax>>10)},
 		{"federation document", fmt.Sprintf("%d KiB", federation.DocumentBytesMax>>10)},

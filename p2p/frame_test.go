@@ -168,6 +168,7 @@ func FuzzJoinMessages(f *testing.F) {
 		joinResponse{Region: "a", Role: "voter", Peers: []PeerRecord{{ID: []byte("x"), Addresses: []string{"y"}}}},
 		reply{Code: "busy"},
 		joinRequest{Application: &AccessRequest{Proof: []byte("{}")}},
+		joinRequest{Application: &AccessRequest{Uninvited: true, Pin: &Tag{1}}, Known: []Tag{{2}}},
 		joinResponse{Answer: &AccessResponse{Refusal: "no"}},
 	} {
 		b, err := Marshal(m)

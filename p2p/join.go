@@ -25,6 +25,8 @@ var (
 	ErrPin = errors.New("the federation document doesn't match the pinned digest")
 	// ErrDocument means that a peer's document is invalid or doesn't contain this node's region.
 	ErrDocument = errors.New("the federation document can't be used")
+	// ErrUnknownCaller means that a peer knows neither this node's key nor any of [JoinConfig.Known].
+	ErrUnknownCaller = errors.New("the peer knows neither this node nor its federation document")
 )
 
 const (
@@ -39,6 +41,7 @@ type JoinConfig struct {
 	Addresses []string  // of any nodes of the federation, with /p2p/ID
 	Region    string    // this node's region; "" takes the region of the peer that answers
 	Pin       *[32]byte // digest that the document must have; may be nil
+	Known     Known     // introduces this node, if the peer may not know its key
 	Once      bool      // ask each peer only once, because a person waits
 	Logger    *slog.Logger
 }
@@ -50,6 +53,7 @@ type Joined struct {
 	Peers    []PeerRecord // of the answering peer's region; hints
 	From     peer.ID      // the peer that answered
 	Role     string       // this node's [Role], as the peer sees it
+	Refusal  string       // why this node is no node of JoinConfig.Region, if the peer is one
 }
 
 // Join fetches the federation document and a list of peers from the first peer that sends a valid document: one that
@@ -154,10 +158,18 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 		return nil, err
 	}
 
-	request := joinRequest{Region: cfg.Region, Addresses: OwnAddresses(h)}
+	known := cfg.Known
+	if cfg.Pin != nil {
+		known = slices.Concat(Known{*cfg.Pin}, known)
+	}
+
+	request := joinRequest{Region: cfg.Region, Addresses: OwnAddresses(h), Known: known.tags(h.ID())}
 	var response joinResponse
 	if err := CallLimit(ctx, h, target.ID, ProtocolJoin, JoinResponseBytesMax, &request, &response); err != nil {
 		return nil, err
+	}
+	if len(response.Document) == 0 {
+		return nil, fmt.Errorf("%v: %w", target.ID, ErrUnknownCaller)
 	}
 
 	d, err := federation.Parse(response.Document)
@@ -185,20 +197,25 @@ func askToJoin(ctx context.Context, h host.Host, cfg JoinConfig, target peer.Add
 		Peers:    response.Peers,
 		From:     target.ID,
 		Role:     truncate(response.Role, faultCodeBytesMax),
+		Refusal:  printable(truncate(response.Refusal, reasonBytesMax)),
 	}, nil
 }
 
 // VoterSource encodes the history of a region's voters from a position on, or its head for -1. addresses returns those
-// that the node knows of a peer. Every caller gets the result, because a workstation must check the voters before an
-// operator registers it.
+// that the node knows of a peer. A caller needs no role, because an invitee must check the voters before it joins. It
+// only has to be introduced: see [Known].
 type VoterSource func(from int64, addresses func(peer.ID) []string) ([]byte, error)
 
-// FetchVoters decodes the result of a peer's [VoterSource] into response.
-func FetchVoters(ctx context.Context, h host.Host, p peer.ID, from int64, response any) error {
+// FetchVoters decodes the result of a peer's [VoterSource] into response. It leaves response unchanged if the peer
+// recognizes neither this host's key nor any of known.
+func FetchVoters(ctx context.Context, h host.Host, p peer.ID, known Known, from int64, response any) error {
 	var joined joinResponse
-	request := &joinRequest{VotersFrom: &from, NoDocument: true}
+	request := &joinRequest{VotersFrom: &from, NoDocument: true, Known: known.tags(h.ID())}
 	if err := CallLimit(ctx, h, p, ProtocolJoin, JoinResponseBytesMax, request, &joined); err != nil {
 		return err
+	}
+	if len(joined.Voters) == 0 {
+		return nil
 	}
 	return Unmarshal(joined.Voters, response)
 }

@@ -171,14 +171,14 @@ func TestJoinSurvivesUntilAPeerComesUp(t *testing.T) {
 	defer cancel()
 
 	go func() {
-		joined, err := Join(ctx, member, JoinConfig{Addresses: []string{address}, Region: "a", Logger: quiet()})
+		joined, err := Join(ctx, member, JoinConfig{Addresses: []string{address}, Known: KnownFrom(fed.Document, "a"), Logger: quiet()})
 		done <- result{joined, err}
 	}()
 	stays(t, "joining goes on while the peer is down", 400*time.Millisecond, func() bool { return len(done) == 0 })
 	up := newHost(t, key, listen)
 	newPeerManagerFor(t, up, newAccess(t, "a", fed.Document), PeerManagerConfig{})
 	if r := <-done; r.err != nil || r.joined.Role != "stranger" || len(r.joined.Peers) != 0 {
-		t.Errorf("%+v, %v: a stranger must get the document and no peers", r.joined, r.err)
+		t.Errorf("%+v, %v: an introduced stranger must get the document and no peers", r.joined, r.err)
 	}
 }
 
@@ -219,6 +219,7 @@ func TestJoinRefused(t *testing.T) {
 	}
 
 	for name, c := range cases {
+		c.cfg.Known = KnownFrom(fed.Document, "a")
 		c.cfg.Addresses, c.cfg.Logger = []string{multiaddr(r.hosts[0])}, quiet()
 		ctx, cancel := context.WithTimeout(t.Context(), patience)
 		_, err := Join(ctx, member, c.cfg)
@@ -242,7 +243,7 @@ func TestJoinByAPeerOfAnotherRegion(t *testing.T) {
 	// A member invited by region a joins through region b. It gets the document, but no more than any stranger.
 	joined, err := Join(t.Context(), newHost(t, fsmtest.Key("member")), JoinConfig{
 		Addresses: []string{multiaddr(r.hosts[0])}, Region: "a",
-		Logger: quiet(),
+		Known: KnownFrom(fed.Document, "a"), Logger: quiet(),
 	})
 	if err != nil || joined.Role != "stranger" || len(joined.Peers) != 0 {
 		t.Errorf("joining returned %+v, %v; want a stranger without peers", joined, err)

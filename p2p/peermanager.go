@@ -48,6 +48,8 @@ type PeerManagerConfig struct {
 	AccessRequests func(context.Context, AccessRequester) (AccessResponse, error)
 	// Voters tells clients who votes. It may be nil.
 	Voters VoterSource
+	// Documents returns the digests of the federation documents in this node's ledger; see [Known]. It may be nil.
+	Documents func() Known
 	// Histories learns of voters that the document does not list. It may be nil.
 	Histories Histories
 
@@ -158,7 +160,7 @@ func NewPeerManager(h host.Host, a *Access, cfg PeerManagerConfig) (*PeerManager
 
 	join := &joinServer{
 		host: h, access: a, book: k.book, onNewAddress: k.onNewAddress, histories: k.cfg.Histories,
-		voters: cfg.Voters, applications: cfg.AccessRequests,
+		voters: cfg.Voters, applications: cfg.AccessRequests, documents: documentCache{read: cfg.Documents},
 	}
 	k.server = Serve(h, a, ProtocolJoin, join.limits(), join.handle)
 	k.notify = &network.NotifyBundle{
@@ -492,6 +494,7 @@ func (k *PeerManager) exchange(id peer.ID) error {
 		Addresses:  k.network.addresses(),
 		NoDocument: true,
 		History:    k.cfg.Histories.Summary(),
+		Known:      KnownFrom(k.access.Document(), k.access.Region()).tags(k.network.self()),
 	}
 
 	response, err := k.network.exchange(ctx, id, request)

@@ -12,6 +12,7 @@ const (
 	ProtocolHTTP         protocol.ID = "/bizra/http/1.0.0"         // the HTTP API, reached by multiaddr; raw stream
 	ProtocolEntries      protocol.ID = "/bizra/entries/1.0.0"      // ledger entries for followers; raw stream
 	ProtocolJoin         protocol.ID = "/bizra/join/1.0.0"         // the federation document and peers
+	ProtocolPending      protocol.ID = "/bizra/pending/1.0.0"      // the requests to join that a voter has received
 	ProtocolBootstrap    protocol.ID = "/bizra/found/1.0.0"        // the first login, before a region exists
 	ProtocolStatus       protocol.ID = "/bizra/status/1.0.0"       // clock, applied index, seals, state of Raft
 	ProtocolRead         protocol.ID = "/bizra/read/1.0.0"         // the log index for a linearizable read

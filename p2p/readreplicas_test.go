@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -64,15 +65,19 @@ func TestOnlyStrangersUseUpTheRate(t *testing.T) {
 			fed, addHost := fsmtest.New(1, 1), hostsInMemory(t)
 			voter := addHost(fed.Nodes["a"][0])
 			cfg := AccessConfig{Region: "a", ReadReplica: func(peer.ID) (time.Time, error) { return time.Time{}, inLedger }}
-			manager := newPeerManagerFor(t, voter, newAccessWith(t, cfg, fed.Document), PeerManagerConfig{})
+			newPeerManagerFor(t, voter, newAccessWith(t, cfg, fed.Document), PeerManagerConfig{})
 
+			busy := 0
 			for i := range callers {
 				caller := addHost(fsmtest.Key(fmt.Sprint("member-", i)))
 				connect(t, caller, voter)
-				_ = Call(t.Context(), caller, voter.ID(), ProtocolJoin, &joinRequest{NoDocument: true}, &joinResponse{})
+				err := Call(t.Context(), caller, voter.ID(), ProtocolJoin, &joinRequest{NoDocument: true}, &joinResponse{})
+				if errors.Is(err, ErrBusy) {
+					busy++
+				}
 			}
 
-			if busy := manager.server.Stats().Busy; (busy > 0) != (inLedger != nil) {
+			if (busy > 0) != (inLedger != nil) {
 				t.Errorf("the ledger says %v, and %d of %d callers were turned away", inLedger, busy, callers)
 			}
 		})

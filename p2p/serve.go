@@ -37,6 +37,10 @@ type Limits struct {
 	UnauthorizedPerSecond float64       // rate of new streams from all unauthorized peers together; 4
 	UnauthorizedBurst     int           // burst for UnauthorizedPerSecond; 16
 	RecheckInterval       time.Duration // interval between checks whether open streams are still allowed; 5 s
+
+	// HandlerLimitsUnauthorized gives each unauthorized peer the rate of one peer, instead of a share of
+	// UnauthorizedPerSecond. The handler must then limit their total, once it knows what they ask for.
+	HandlerLimitsUnauthorized bool
 }
 
 func (l Limits) withDefaults() Limits {
@@ -292,7 +296,7 @@ func (srv *Server) hasRoom(from opener) bool {
 // takeToken charges a new stream to the peer's rate limiter, and reports whether that allows it. The caller holds mu.
 func (srv *Server) takeToken(from opener) bool {
 	// Strangers can create any number of identities, so they share one rate limiter.
-	if from.role == Unauthorized {
+	if from.role == Unauthorized && !srv.limits.HandlerLimitsUnauthorized {
 		return srv.strangers.Allow()
 	}
 	if srv.limits.PerPeerPerSecond > 0 {
@@ -364,8 +368,8 @@ func (srv *Server) capacity(role Role) int {
 	return srv.limits.ConcurrentMax - above*srv.limits.ConcurrentMax/reservedShare
 }
 
-// rate returns the rate limiter of an admitted peer. The document and [AdmissionsMax] limit their number. The caller
-// holds mu.
+// rate returns the rate limiter of a peer. Each one takes a handshake, and [Server.recheck] removes it within seconds
+// after its last use. The caller holds mu.
 func (srv *Server) rate(p peer.ID, factor int) *rate.Limiter {
 	if l, ok := srv.rates[p]; ok {
 		return l

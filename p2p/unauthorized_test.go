@@ -44,13 +44,13 @@ func TestStrangerLimiter(t *testing.T) {
 		}
 		check.Eventually(t, patience, "two strangers wait", func() bool { return waiting() == 2 })
 		third := newHost(fsmtest.Key("stranger-2"))
-		_ = third.Connect(t.Context(), addrInfo(server))
-		check.Eventually(t, patience, "a stranger too many is turned away", func() bool { return !connected(third) })
-		if d := time.Since(began); d < within && (!connected(strangers[0]) || !connected(strangers[1])) {
-			t.Errorf("a stranger in time was turned away after %v", d)
+		connect(t, third, server)
+		check.Eventually(t, patience, "the oldest stranger makes room", func() bool { return !connected(strangers[0]) })
+		if d := time.Since(began); d >= within || !connected(strangers[1]) || !connected(third) {
+			t.Errorf("after %v, the newer strangers are not the two that are connected", d)
 		}
 		check.Eventually(t, patience, "strangers are turned away when their time is over", func() bool {
-			return !connected(strangers[0]) && !connected(strangers[1])
+			return !connected(third) && !connected(strangers[1])
 		})
 		if d := time.Since(began); d < within {
 			t.Errorf("they were turned away after %v, before %v", d, within)

@@ -245,7 +245,7 @@ func TestAFalsePeerGainsNothing(t *testing.T) {
 			Bootstrap: voter.Running().Addresses(),
 			Voters: func(from int64, _ func(peer.ID) []string) ([]byte, error) {
 				var genuine cbor.RawMessage
-				err := p2p.FetchVoters(t.Context(), attacker, voter.ID, from, &genuine)
+				err := p2p.FetchVoters(t.Context(), attacker, voter.ID, p2p.KnownFrom(w.Fed.Document, "a"), from, &genuine)
 				return genuine, err
 			},
 			AccessRequests: func(context.Context, p2p.AccessRequester) (p2p.AccessResponse, error) {

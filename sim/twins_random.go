@@ -151,7 +151,7 @@ func (d *scheduleDraw) moves() []func() {
 
 	return []func(){
 		serve, serve, swap, swap, swap, show, show, show, write, restart, operate, outage, outage,
-		d.fork, atMost(1, d.days), atMost(1, d.age), d.occupy,
+		d.fork, atMost(1, d.days), atMost(1, d.age), d.occupy, atMost(1, d.flood),
 		changeRegions, changeRegions, readmit, readmit, atMost(2, d.changeKeys),
 	}
 }
@@ -206,6 +206,8 @@ func (d *scheduleDraw) changeKeys() {
 	}
 	d.add("rekey:%s catchup", pick(d, d.anyHonest(), d.anyHonest(), d.liars[0]))
 }
+
+func (d *scheduleDraw) flood() { d.add("flood:%s", d.anyHonest()) }
 
 // occupy takes the streams of a region, and then lets nodes compete for those that are left.
 func (d *scheduleDraw) occupy() {

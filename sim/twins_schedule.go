@@ -88,6 +88,7 @@ func twinWords() map[string]twinWord {
 		"claim":   {form: "OWNER:KEY", run: (*twinsRun).claim},
 		"invent":  {form: "N", run: (*twinsRun).invent},
 		"occupy":  {form: "REGION", run: (*twinsRun).occupy},
+		"flood":   {form: "REGION", run: (*twinsRun).flood},
 		"readmit": {run: (*twinsRun).readmit},
 
 		// What happens to the honest regions meanwhile.

@@ -25,6 +25,8 @@ func TestKeptSchedules(t *testing.T) {
 		{"a readmitted region replaces what it keeps", "liar:d write:0:2 backup:0 write:0:10 fork:0 age:1 readmit catchup show:1:ab wait:15", "a liar was readmitted"},
 		{"a clock runs ahead", "founders:4 age:0", "a copy pruned"},
 		{"invented voters take all streams", "founders:4 members:2 invent:20 hide:all occupy:c restart:c:2 restart:b:0", "a liar invented voters"},
+		{"a flood of requests to join", "founders:4 voters:3 flood:b", "a liar filled the pending requests"},
+		{"a flood at a pruned region that joined later", "keep:3 days:6 flood:c", "a liar filled the pending requests"},
 		{"a region claims a key of the parent", "founders:4 parent claim:parent:0", "a liar claimed a key"},
 		{"an operator uses the keys of others", "fork:0 operate:1:b:3 operate:0:b:3", "a liar's operator changed its ledger"},
 		{"a region leaves", "founders:4 join leave:b", "a region left"},

@@ -378,7 +378,10 @@ func joinHome(ts *testscript.TestScript, neg bool, args []string) {
 	line, err := connect.ParseInvitation(args[1])
 	ts.Check(err)
 	cfg := setup.JoinConfig{Invitation: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
-	ts.Check(setup.Join(context.Background(), ts.MkAbs(args[0]), cfg))
+	cfg.OnWait = func(string) {} // a voter's script accepts it in the background
+	ctx, cancel := context.WithTimeout(context.Background(), nodeReadyTimeout)
+	defer cancel()
+	ts.Check(setup.Join(ctx, ts.MkAbs(args[0]), cfg))
 
 	made, err := datadir.Open(ts.MkAbs(args[0]))
 	ts.Check(err)

@@ -129,7 +129,8 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 func (l *Log) readStaged(place Location) ([]byte, error) {
 	block, err := l.staged.Read(place)
 	if err == nil && len(block) != int(place.Length) {
-		return nil, fmt.Errorf("file %08d in %s is missing or damaged: replace this voter with `bizra region replace`",
+		return nil, fmt.Errorf("file %08d in %s is missing or damaged: "+
+			"replace this voter with `bizra invite voter --replace NAME`",
 			place.Segment, l.staged.dir)
 	}
 	return block, err

@@ -173,7 +173,7 @@ func parseAddedMark(data []byte) (mark addedMark, err error) {
 
 func (r *Region) noStore(why string) error {
 	return fmt.Errorf("%w: %s: %s. A voter that lost its Raft store must not vote with its old ID: "+
-		"replace it with `bizra region replace`",
+		"replace it with `bizra invite voter --replace NAME`",
 		errNoStore, r.cfg.DataDir, why)
 }
 
@@ -301,7 +301,7 @@ func (r *Region) awaitFounders(ctx context.Context, least Phase) error {
 				r.cfg.Logger.Debug("a bootstrap voter does not answer yet", "peer", string(id), "error", err)
 			case peer.Phase == PhasePast && least == PhaseBootstrap:
 				return fmt.Errorf("%w: voter %s has proofs in its log, and this home has none. "+
-					"If its disk was lost, replace the voter with `bizra region replace`",
+					"If its disk was lost, replace the voter with `bizra invite voter --replace NAME`",
 					errPastBootstrap, id)
 			case peer.Phase >= least:
 				waiting = slices.DeleteFunc(waiting, func(other raft.ServerID) bool { return other == id })

@@ -127,7 +127,7 @@ func TestWipedVoterDoesNotStart(t *testing.T) {
 				cl.wipe(wiped, c.founding)
 				cl.net.heal()
 				err := cl.prepare(wiped).Start(context.Background())
-				if !errors.Is(err, c.want) || !strings.Contains(err.Error(), "bizra region replace") {
+				if !errors.Is(err, c.want) || !strings.Contains(err.Error(), "bizra invite voter --replace") {
 					t.Errorf("start says %v", err)
 				}
 

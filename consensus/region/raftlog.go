@@ -68,7 +68,7 @@ func openLog(files *disk, dir string, logger *slog.Logger) (log LogBacking, err 
 		if p != nil || damaged {
 			log = nil
 			err = fmt.Errorf("%w: what is left of it in %s is damaged: "+
-				"replace this voter with `bizra region replace` (%w)", errNoStore, dir, err)
+				"replace this voter with `bizra invite voter --replace NAME` (%w)", errNoStore, dir, err)
 		}
 	}()
 
@@ -120,7 +120,7 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 	if !made {
 		if term > 0 {
 			return nil, fmt.Errorf("%w: its votes are there and its Raft entries, in %s, are not: "+
-				"replace this voter with `bizra region replace`", errNoStore, path)
+				"replace this voter with `bizra invite voter --replace NAME`", errNoStore, path)
 		}
 		if err := makeWAL(d, dir, logger); err != nil {
 			return nil, err
@@ -135,7 +135,7 @@ func openEntries(d *disk, dir string, votes raft.StableStore, logger *slog.Logge
 	last, err := log.LastIndex()
 	if err == nil && last > 0 {
 		err = fmt.Errorf("%w: its Raft entries are there and its votes, in %s, are not: "+
-			"replace this voter with `bizra region replace`",
+			"replace this voter with `bizra invite voter --replace NAME`",
 			errNoStore, filepath.Join(dir, votesName))
 	}
 	if err != nil {

@@ -152,7 +152,7 @@ func TestADamagedRaftLogIsRefused(t *testing.T) {
 			log, err := openLog(&disk{}, dir, slog.New(slog.DiscardHandler))
 			if err != nil {
 				refused++
-				if !errors.Is(err, errNoStore) || !strings.Contains(err.Error(), "bizra region replace") {
+				if !errors.Is(err, errNoStore) || !strings.Contains(err.Error(), "bizra invite voter --replace") {
 					t.Errorf("%s, %s: opening the log = %v, want errNoStore with the advice to replace the voter", file, name, err)
 				}
 				continue

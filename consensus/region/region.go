@@ -146,7 +146,7 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	if p := r.snapshots.newest(); p != nil {
 		if index := r.replica.index.Load(); index < p.Applied {
 			return fmt.Errorf("%w: state at index %d, snapshot at %d. Restore the whole home, "+
-				"or replace this voter with `bizra region replace`",
+				"or replace this voter with `bizra invite voter --replace NAME`",
 				errBehindSnapshot, index, p.Applied)
 		}
 		r.onConfiguration(p.Configuration)

@@ -116,7 +116,7 @@ func (s *snapshots) finishSwap(id string) error {
 	}
 	if p == nil {
 		return errors.New("its pointer is missing: the home is damaged: restore it, " +
-			"or replace this voter (bizra region replace)")
+			"or replace this voter with `bizra invite voter --replace NAME`")
 	}
 
 	waiting, err := exists(incoming)

@@ -237,7 +237,7 @@ func TestSealsStopWhoDiffers(t *testing.T) {
 
 			for _, want := range []string{
 				"seal 1", "20 entries", fmt.Sprintf("%x", d.Own.Body), fmt.Sprintf("%x", d.Majority.Body),
-				r.all[0].id.String(), "region replace",
+				r.all[0].id.String(), "invite voter --replace",
 			} {
 				if !strings.Contains(d.Error(), want) {
 					t.Errorf("%q is not in %q", want, d.Error())

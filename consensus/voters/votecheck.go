@@ -76,7 +76,7 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 		switch {
 		case a.Acknowledged > last:
 			return fmt.Errorf("%w: it ends at entry %d of the Raft log, and this voter acknowledged entry %d to %s. "+
-				"It has forgotten votes and must not vote again: replace it with `bizra region replace`",
+				"It has forgotten votes and must not vote again: replace it with `bizra invite voter --replace NAME`",
 				errOlderCopy, last, a.Acknowledged, c.Name(a.from))
 		case a.Role == raft.Leader.String():
 			time.AfterFunc(voteCheckGrace, cancel)

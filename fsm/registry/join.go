@@ -163,6 +163,13 @@ func newHolder(ex *module.Exec, invitation *grant.Grant, join *grant.Join) (*gra
 		holder.State = grant.Pending
 	}
 
+	if holder.Role == grant.Voter {
+		var err error
+		if holder.Name, err = voterName(ex, invitation); err != nil {
+			return nil, err
+		}
+	}
+
 	// A region is listed under its own name, if that is free.
 	if holder.Role == grant.Region && grant.CheckName(join.Label) == nil {
 		other, taken, err := loadGrantByName(ex.Tx, join.Label)

@@ -70,6 +70,8 @@ type Backend interface {
 	Network(onlySamples bool) *wire.Network
 	// Reachability tests the connections between this node and the voters of its region, in both directions.
 	Reachability(ctx context.Context) (*wire.Reachability, error)
+	// AccessRequests asks the voters for their pending requests, or for the one with a fingerprint if that is not "".
+	AccessRequests(ctx context.Context, fingerprint string) (*wire.AccessRequests, error)
 	// EventSnapshot returns what event streams report besides receipts. It is called every second for each stream.
 	EventSnapshot(ctx context.Context) (*wire.EventSnapshot, error)
 	// Patterns returns at most limit patterns that pass the filter, sorted by children and then by impact. It skips the

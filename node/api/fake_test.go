@@ -269,6 +269,10 @@ func (f *fake) Purge(_ context.Context, region string) (wire.SetAside, error) {
 	return wire.SetAside{Region: region, Stores: 1, Bytes: 4096}, nil
 }
 
+func (f *fake) AccessRequests(_ context.Context, fingerprint string) (*wire.AccessRequests, error) {
+	return &wire.AccessRequests{Requests: []wire.AccessRequest{{Fingerprint: fingerprint, Role: "member"}}}, nil
+}
+
 func (f *fake) Reachability(context.Context) (*wire.Reachability, error) {
 	return &wire.Reachability{
 		Voters: []wire.VoterReachability{

@@ -1,7 +1,9 @@
 package api
 
 import (
+	"context"
 	"net/http"
+	"regexp"
 	"time"
 
 	"github.com/bizra/bizra/node/internal/auth"
@@ -10,14 +12,32 @@ import (
 	"github.com/bizra/bizra/sdk/wire"
 )
 
-// grantRoutes are for readers, who can find the same in the entries.
+const fingerprintParam = "fingerprint"
+
+var fingerprintPattern = regexp.MustCompile(`^[0-9A-Z]{4}(-[0-9A-Z]{4}){3}$`)
+
+// grantRoutes are for readers, who can find the same in the entries. Pending requests are in no entry.
 func (s *Server) grantRoutes() []route {
 	return []route{
 		read(s, auth.Reader, "/v1/access", "List the invitations, keys and tokens, sorted by name", listGrants,
 			after(), pageLimit()),
 		read(s, auth.Reader, "/v1/access/{id}", "Get an invitation, a key or a token", oneGrant, id("Its name")).
 			or(http.StatusNotFound),
+		get(auth.Operator, "/v1/access-requests", "List the nodes without an invitation that wait to be accepted",
+			wire.AccessRequests{}, s.accessRequests, param{
+				in:      inQuery,
+				name:    fingerprintParam,
+				about:   "List only this request, and keep a place for it, so that a later call finds it in a flood",
+				pattern: fingerprintPattern,
+				must:    "a fingerprint such as 7KQ2-M9XD-4TPA-W3HF",
+			}),
 	}
+}
+
+func (s *Server) accessRequests(r *http.Request, a args) (*reply, error) {
+	return s.work(r.Context(), func(ctx context.Context) (*reply, error) {
+		return jsonReply(s.backend.AccessRequests(ctx, a[fingerprintParam]))
+	})
 }
 
 func listGrants(v view, a args) (wire.Grants, error) {

@@ -36,7 +36,7 @@ func (o *Options) Config() (cfg node.Config, err error) {
 		return cfg, err
 	}
 
-	if err := cmp.Or(o.setJoin(&cfg), o.checkInit(&cfg), o.setRetention(&cfg)); err != nil {
+	if err := cmp.Or(o.setJoin(&cfg), o.checkInit(), o.setRetention(&cfg)); err != nil {
 		return cfg, err
 	}
 

@@ -184,7 +184,7 @@ func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
 		Pin:        cfg.Pin,
 		Listen:     cfg.Listen,
 		Announce:   cfg.Announce,
-		OnWait:     func(fingerprint string) { o.Note("Waiting to be accepted as %s.", fingerprint) },
+		OnWait:     func(fingerprint string) { o.noteWaiting(fingerprint, cfg.Invitation != nil) },
 		NewHost:    p2p.NewHost,
 		Log:        cfg.Log,
 	}
@@ -192,6 +192,16 @@ func (o *Options) enrollment(cfg *node.Config) setup.JoinConfig {
 		asked.Listen = ListenDefault(PortDefault)
 	}
 	return asked
+}
+
+// noteWaiting tells the user that the node waits for an operator. `bizra invite` may be asking that operator already.
+func (o *Options) noteWaiting(fingerprint string, invited bool) {
+	if invited {
+		o.Note("Waiting to be accepted as %s.", fingerprint)
+		return
+	}
+	o.Note("Waiting to be accepted as %s. An operator of the region must run:\n\n  bizra access accept %[1]s\n",
+		fingerprint)
 }
 
 // joinAndStart enrolls the node if it has addresses to join, and starts it. If cfg names no data directory, the node
@@ -213,8 +223,8 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 
 			// If the data directory cannot be opened, node.Start reports the error.
 			h, err := datadir.Open(dir)
-			joinedOpenly := err == nil && h.Identity.Enrolled && h.Identity.Invitation == ""
-			if joinedOpenly && !h.Votes() {
+			uninvited := err == nil && h.Identity.Enrolled && h.Identity.Invitation == ""
+			if uninvited && !h.Votes() {
 				d.Enrolled = dir
 				d.memberDefaults(&cfg)
 			}
@@ -236,25 +246,42 @@ func (d *Daemon) joinAndStart(ctx context.Context, cfg node.Config, homes func()
 	if err != nil {
 		return err
 	}
-	return setup.InDefaultDataDir(dir, asked, start)
+	return setup.InDefaultDataDir(ctx, dir, asked, start)
 }
 
-// memberDefaults chooses free ports and a quiet log, unless options set them. A read replica of a region on loopback
-// stays on loopback.
+// memberDefaults sets what the options leave open for a read replica that has joined without an invitation. It needs no
+// known port, so it takes a free one if the usual one is in use.
+//
+// A read replica of a region on loopback is a trial beside that region. It stays on loopback, leaves the usual ports to
+// the region, and logs little.
 func (d *Daemon) memberDefaults(cfg *node.Config) {
-	if len(cfg.Listen) == 0 && len(cfg.Announce) == 0 { // an announced address needs a known port
+	isTrial := p2p.OnLoopback(cfg.Join)
+
+	switch {
+	case len(cfg.Listen) > 0 || len(cfg.Announce) > 0: // an announced address needs a known port
+	case isTrial:
+		cfg.Listen = []string{"/ip4/127.0.0.1/tcp/0"}
+	case isInUse(":" + PortDefault):
 		cfg.Listen = ListenDefault("0")
-		if p2p.OnLoopback(cfg.Join) {
-			cfg.Listen = []string{"/ip4/127.0.0.1/tcp/0"}
-		}
 	}
 
-	if !d.started.flags.Changed("http") {
+	if !d.started.flags.Changed("http") && (isTrial || isInUse(cfg.HTTP)) {
 		cfg.HTTP = "127.0.0.1:0"
 	}
-	if !d.started.flags.Changed("log-level") {
+	if !d.started.flags.Changed("log-level") && isTrial {
 		d.level.Set(slog.LevelWarn)
 	}
+}
+
+// isInUse reports whether this process cannot listen on a TCP address.
+func isInUse(address string) bool {
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		return true
+	}
+
+	_ = l.Close() // this only tested the port
+	return false
 }
 
 // ListenDefault returns a node's default listen addresses: a port of all IPv4 addresses and, if the machine

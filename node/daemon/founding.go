@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 
 	"github.com/bizra/bizra/internal/usage"
@@ -26,6 +27,14 @@ func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Pro
 		}
 		cfg.DataDir = datadir.Default(nodes)
 	}
+
+	// Once the region exists, an address only says where the other voters have moved.
+	if cfg.Invitation == nil && len(cfg.Join) > 0 {
+		if _, err := datadir.Open(cfg.DataDir); errors.Is(err, datadir.ErrNotDataDir) {
+			return usage.Errorf("--init with --join needs a line from `bizra invite region`, not only an address")
+		}
+	}
+
 	if cfg.Activity != "" {
 		cfg.Activity = filepath.Join(cfg.DataDir, datadir.FileActivity)
 	}
@@ -51,17 +60,13 @@ func (d *Daemon) foundAndStart(ctx context.Context, cfg node.Config, program Pro
 	return err
 }
 
-// checkInit checks the option init, and that the invitation fits it.
-func (o *Options) checkInit(cfg *node.Config) error {
+// checkInit checks the option init.
+func (o *Options) checkInit() error {
 	if o.init == "" {
 		return nil
 	}
 	if _, err := setup.ParseName(o.init); err != nil {
 		return usage.Errorf("--init %w", err)
-	}
-
-	if cfg.Invitation == nil && len(cfg.Join) > 0 {
-		return usage.Errorf("--init with --join needs a line from `bizra invite region`, not only an address")
 	}
 	return nil
 }

@@ -92,7 +92,7 @@ func NewOptions() *Options {
 		"serve other machines without TLS; only behind a proxy or in a private network")
 	flags.StringArrayVar(&opts.join, "join", nil,
 		"line from \"bizra invite\" or a file with it (default: $BIZRA_INVITATION); "+
-			"or multiaddrs with /p2p/ID of nodes of the federation, separated by commas")
+			"or multiaddrs with /p2p/ID of voters, separated by commas")
 	flags.Int64Var(&opts.minFree, "min-free", 512,
 		"minimum of free disk space in MiB; with less, the node accepts no proofs while it is the leader; 0: no limit")
 	flags.StringVar(&opts.keep, "keep", "",

@@ -193,7 +193,7 @@ func (h *DataDir) checkNotEmptied() error {
 		b, err := readFile(h.Path(name))
 		if err == nil && len(bytes.Trim(b, "\x00")) == 0 {
 			return fmt.Errorf("open home: %s is empty, probably after a power failure: "+
-				"restore it from a copy of this home, or replace a voter with `bizra region replace`",
+				"restore it from a copy of this home, or replace a voter with `bizra invite voter --replace NAME`",
 				h.Path(name))
 		}
 	}
@@ -365,8 +365,8 @@ func WithAdvice(home string, err error) error {
 		},
 		{
 			syscall.EIO,
-			"the disk has a fault: check the kernel's log, and replace the voter with `bizra region replace` if " +
-				"files are lost",
+			"the disk has a fault: check the kernel's log, and replace the voter with " +
+				"`bizra invite voter --replace NAME` if files are lost",
 		},
 		{
 			fs.ErrPermission,

@@ -108,7 +108,12 @@ func (f *Federation) runMember(ctx context.Context, delay time.Duration) error {
 	if err := periodic.Sleep(ctx, delay); err != nil {
 		return err
 	}
-	enrollment := setup.JoinConfig{Addresses: cfg.Join, NewHost: p2p.NewHost, Log: cfg.Log}
+	enrollment := setup.JoinConfig{
+		Addresses: cfg.Join,
+		OnWait:    func(fingerprint string) { f.Log.Warn("the example member waits", "fingerprint", fingerprint) },
+		NewHost:   p2p.NewHost,
+		Log:       cfg.Log,
+	}
 	if err := setup.Join(ctx, cfg.DataDir, enrollment); err != nil {
 		return fmt.Errorf("join a member: %w", err)
 	}

@@ -254,7 +254,7 @@ func (r *Recovery) askNodes(ctx context.Context, join []string) error {
 	}
 	if 2*running > voters {
 		return fmt.Errorf("%w: %v answer, which makes %d of %d with this node. Start this node again: "+
-			"nothing is lost. If a voter is broken, replace it with `bizra region replace`",
+			"nothing is lost. If a voter is broken, replace it with `bizra invite voter --replace NAME`",
 			ErrMajorityAlive, names, running, voters)
 	}
 	return nil

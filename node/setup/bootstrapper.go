@@ -268,6 +268,9 @@ func (f *Bootstrapper) ask(ctx context.Context, h host.Host, req request) (respo
 	}
 
 	joined, joinErr := p2p.Join(ctx, h, p2p.JoinConfig{Addresses: f.Invitation.Addresses, Once: true})
+	if errors.Is(joinErr, p2p.ErrUnknownCaller) { // the server runs a region that another login has bootstrapped
+		return answer, nil, fmt.Errorf("%w: %s", ErrRefused, usedAdvice)
+	}
 	if joinErr != nil {
 		_ = h.Network().ClosePeer(f.server.ID) // the connection may lead to a process that has ended
 		return answer, nil, err

@@ -17,7 +17,7 @@
 //
 // # Joining a region
 //
-// With [Join], a node makes its own key, and uses an invitation or a region's open membership. A future voter waits
-// until operators accept it. A refusal leaves nothing behind, an interrupted attempt can be repeated, and a finished
-// data directory needs neither the region nor a valid invitation to start again.
+// With [Join], a node makes its own key, and uses an invitation or only a voter's address. A future voter, and a
+// node without an invitation, wait until operators accept them. A refusal leaves nothing behind, an interrupted attempt
+// can be repeated, and a finished data directory needs neither the region nor a valid invitation to start again.
 package setup

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -21,69 +19,26 @@ import (
 	"github.com/bizra/bizra/sdk/go/connect"
 )
 
-const (
-	joinTimeout = time.Minute // for a region that has answered but cannot decide yet, for example during an election
-	retryPause  = time.Second
-	resumePause = 5 * time.Second
-	homesMax    = 64 // for one address
-	idTail      = 8  // characters of a peer ID in a name
-)
+const resumePause = 5 * time.Second
 
 // JoinConfig configures [Join].
 type JoinConfig struct {
-	// Invitation is an invitation for a read replica or a voter. Without one, the node asks for open membership.
+	// Invitation is an invitation for a read replica or a voter. Without one, the node asks to be a read replica.
 	Invitation *connect.Invitation
 	Addresses  []string  // with /p2p/ID; those of the line, if there is one
 	Pin        *[32]byte // digest that the document must have without a line; may be nil
 
 	// Listen and Announce are the node's options. A future voter reports the resulting addresses.
 	Listen, Announce []string
-	// OnWait is called when a future voter begins to wait for the operators.
+	// OnWait is called when the node begins to wait for the operators.
 	OnWait func(fingerprint string)
 
 	NewHost func(p2p.Config) (host.Host, error)
 	Log     *slog.Logger
 }
 
-// InDefaultDataDir calls use with a data directory below root that the same options find again. With a line, that is
-// the data directory of this machine's server. Otherwise the first address has several, and InDefaultDataDir takes the
-// next one as long as use returns [datadir.ErrInUse].
-func InDefaultDataDir(root string, cfg JoinConfig, use func(dir string) error) error {
-	if cfg.Invitation != nil {
-		return use(datadir.Default(root))
-	}
-
-	target, err := p2p.ParseAddress(cfg.Addresses[0])
-	if err != nil {
-		return err
-	}
-
-	for i := 1; i <= homesMax; i++ {
-		dir := filepath.Join(root, fmt.Sprintf("%s-%d", tail(target.ID.String()), i))
-		if err := use(dir); !errors.Is(err, datadir.ErrInUse) {
-			return err
-		}
-	}
-
-	return fmt.Errorf("%d nodes that joined this address run in %s: stop one, or name a new home with --data-dir",
-		homesMax, root)
-}
-
-// RunningDataDir returns a data directory of [InDefaultDataDir] with which a node runs, or "".
-func RunningDataDir(root string) string {
-	homes, _ := os.ReadDir(root) // there is none until a node has joined
-	for _, h := range homes {
-		dir := filepath.Join(root, h.Name())
-		if used, _ := datadir.InUse(dir); used { // no node runs in a folder that cannot be opened
-			return dir
-		}
-	}
-	return ""
-}
-
-func tail(id string) string { return id[len(id)-idTail:] }
-
-// Join makes dir the data directory of a read replica, unless it is one already. It has the errors of [connect.Redeem].
+// Join makes dir the data directory of a read replica, unless it is one already. If operators must accept the node,
+// it waits until they do or ctx ends. It has the errors of [connect.Redeem].
 func Join(ctx context.Context, dir string, cfg JoinConfig) (err error) {
 	locked, fresh, err := datadir.LockNew(dir)
 	if err != nil {
@@ -154,13 +109,12 @@ func (a *applicant) run(ctx context.Context) (err error) {
 	case a.Invitation != nil:
 		return a.useLine(ctx)
 	default:
-		return a.askOpenly(ctx)
+		return a.requestUninvited(ctx)
 	}
 }
 
 // checkFederation refuses a data directory that could never follow the peer, such as one from before `bizra dev` began
-// afresh. A read replica must be able to start while the peer is down, behind or ahead, so of its documents only
-// another one of the same version counts.
+// afresh. If the region refuses the node, it only warns, because the peer may be behind.
 func (a *applicant) checkFederation(ctx context.Context) error {
 	own := a.home.Document
 	if own == nil {
@@ -171,13 +125,34 @@ func (a *applicant) checkFederation(ctx context.Context) error {
 			a.home.Dir, own.Name, a.home.Identity.Region, a.Invitation.Federation, a.Invitation.Region)
 	}
 
-	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Once: true, Logger: a.Log})
-	if err == nil && joined.Document.Version == own.Version && joined.Document.Digest() != own.Digest() {
-		return fmt.Errorf("%s belongs to another federation than the node at that address: "+
-			"name a new folder with --data-dir, or delete this one",
-			a.home.Dir)
+	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{
+		Addresses: a.Addresses,
+		Region:    a.home.Identity.Region,
+		Known:     p2p.KnownFrom(own, a.home.Identity.Region),
+		Once:      true,
+		Logger:    a.Log,
+	})
+	if isAnotherFederation(own, joined, err) {
+		return fmt.Errorf("%s belongs to %s/%s, and the node at that address to another federation: "+
+			"check the address, or name a new data directory with --data-dir",
+			a.home.Dir, own.Name, a.home.Identity.Region)
+	}
+
+	// A holder of an invitation joins again after its lease has ended.
+	if err == nil && joined.Refusal != "" && a.Invitation == nil {
+		a.Log.Warn("the region refuses this node; to join with a new key, stop it and delete its data directory",
+			"reason", joined.Refusal, "data_dir", a.home.Dir)
 	}
 	return nil
+}
+
+// isAnotherFederation evaluates the result of [p2p.Join] for the holder of a document. A node must be able to start
+// while the peer is down, behind or ahead, so of the peer's documents only another one of the same version counts.
+func isAnotherFederation(own *federation.Document, joined *p2p.Joined, err error) bool {
+	if err != nil {
+		return errors.Is(err, p2p.ErrUnknownCaller)
+	}
+	return joined.Document.Version == own.Version && joined.Document.Digest() != own.Digest()
 }
 
 func (a *applicant) useLine(ctx context.Context) error {
@@ -240,37 +215,6 @@ func reportable(own []string) []string {
 		own = slices.DeleteFunc(own, func(address string) bool { return p2p.OnLoopback([]string{address}) })
 	}
 	return own[:min(len(own), federation.AddressesMax)]
-}
-
-// askOpenly joins the region of the first peer that answers, and believes its document.
-func (a *applicant) askOpenly(ctx context.Context) error {
-	joined, err := p2p.Join(ctx, a.host, p2p.JoinConfig{Addresses: a.Addresses, Pin: a.Pin, Once: true, Logger: a.Log})
-	if errors.Is(err, p2p.ErrPin) {
-		return fmt.Errorf("%w: this is another federation, or its document has changed", err)
-	}
-	if err != nil {
-		return fmt.Errorf("%w: check that the node runs, and copy its address from the line that it printed at its "+
-			"start, or from `bizra status`",
-			err)
-	}
-
-	for deadline := time.Now().Add(joinTimeout); ; {
-		answer, err := p2p.RequestAccess(ctx, a.host, joined.From, p2p.AccessRequest{Open: true})
-		if err == nil && answer.Refusal != "" {
-			refusal := &connect.RefusedError{Reason: answer.Status.Reason, Message: answer.Refusal}
-			return fmt.Errorf("join region %s of %s: %w", joined.Region, joined.Document.Name, refusal)
-		}
-
-		a.keepKey = true
-		if err == nil {
-			return a.home.SaveReadReplica(newIdentity(answer.Status, joined.Region), joined.Document)
-		}
-
-		a.Log.Warn("not joined yet; trying again", "error", err)
-		if time.Now().After(deadline) || periodic.Sleep(ctx, retryPause) != nil {
-			return fmt.Errorf("%w: %w", connect.ErrUndecided, err)
-		}
-	}
 }
 
 func newIdentity(standing p2p.AccessStatus, region string) datadir.Identity {

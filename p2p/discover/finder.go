@@ -457,7 +457,7 @@ func (f *Finder) askEach(ctx context.Context, ids []peer.ID, grace time.Duration
 
 // ask returns a node's head. If that is signed, it adds the changes that are new.
 func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
-	res, err := askHead(ctx, f.host, id)
+	res, err := askHead(ctx, f.host, id, f.history.known())
 	if err != nil {
 		return nil, err
 	}

@@ -87,13 +87,13 @@ func (h *head) isSigned(region string) bool {
 	return ed25519.Verify(h.LogKey[:], h.text(region), h.Signature)
 }
 
-// askHead asks a node for its head, and for the addresses of the voters.
-func askHead(ctx context.Context, h host.Host, node peer.ID) (*response, error) {
+// askHead asks a node for its head, and for the addresses of the voters. known introduces the host, also for the pages.
+func askHead(ctx context.Context, h host.Host, node peer.ID, known p2p.Known) (*response, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 
 	var res response
-	if err := p2p.FetchVoters(ctx, h, node, headOnly, &res); err != nil {
+	if err := p2p.FetchVoters(ctx, h, node, known, headOnly, &res); err != nil {
 		return nil, err
 	}
 	return &response{Head: res.Head, Voters: res.Voters[:min(len(res.Voters), hintsMax)]}, nil
@@ -145,7 +145,7 @@ func askPage(ctx context.Context, h host.Host, node peer.ID, from int) ([]change
 
 	for tries := 1; ; tries++ {
 		var page response
-		err := p2p.FetchVoters(ctx, h, node, int64(from), &page)
+		err := p2p.FetchVoters(ctx, h, node, nil, int64(from), &page)
 		if err == nil || tries == pageTries || periodic.Sleep(ctx, askPause) != nil {
 			return page.Changes, err
 		}

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
 	"github.com/bizra/bizra/protocol/federation"
@@ -112,6 +113,17 @@ func (h *history) with(changes []change) *history {
 		next.apply(c)
 	}
 	return &next
+}
+
+// known returns what introduces the holder of this history to a node.
+func (h *history) known() p2p.Known {
+	known := append(p2p.Known{h.trusted}, p2p.KnownFrom(h.approved, h.region)...)
+
+	// A restored region may have lost the later documents, but never the one with which its ledger begins.
+	if len(h.changes) > 0 {
+		known = append(known, h.changes[0].id())
+	}
+	return known
 }
 
 // isVoter reports whether a node votes. Nothing counts before the changes have led to what is trusted.

@@ -333,7 +333,7 @@ func (k *Keeper) ask(class *questions, id peer.ID, region string) error {
 		return err
 	}
 
-	res, err := askHead(k.ctx, k.cfg.Host, id)
+	res, err := askHead(k.ctx, k.cfg.Host, id, p2p.KnownFrom(document, region))
 	if err != nil {
 		return err
 	}

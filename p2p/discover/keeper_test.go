@@ -68,7 +68,7 @@ func (s *stage) serve(sender *pci.PrivateKey, answer func(from int64) ([]byte, e
 	if s.served[id] == nil {
 		current := &atomic.Pointer[func(int64) ([]byte, error)]{}
 		s.served[id] = current
-		access := p2p.NewAccess(p2p.AccessConfig{Region: "a"})
+		access := p2p.NewAccess(p2p.AccessConfig{Region: "a", Client: func(peer.ID) bool { return true }})
 		err1 := access.SetDocument(s.hosts.Fed.Document)
 		m, err2 := p2p.NewPeerManager(s.hosts.NewHost(s.t, sender), access, p2p.PeerManagerConfig{
 			Logger: s.cfg.Log,

@@ -112,6 +112,12 @@ func (c *committed) documents() (digests [][32]byte) {
 	return digests
 }
 
+// Documents implements [p2p.PeerManagerConfig.Documents].
+func (s *Source) Documents() p2p.Known {
+	c, _ := s.current() // without a ledger, a node recognizes only its current document
+	return c.documents()
+}
+
 // Digest returns [Pin.History] in hexadecimal digits, or "" if the region has never removed a voter.
 func (s *Source) Digest() (string, error) {
 	c, err := s.current()

@@ -211,7 +211,7 @@ func (g *Grant) JoinsPerHour() int64 { return max(JoinsPerHourMin, joinsPerPlace
 func (g *Grant) IsSingleUse() bool { return g.Max == 1 && !g.Reusable }
 
 // HolderName returns the name that an invitation gives to an invitee. An invitation for one use passes on its own
-// name. The name is also the id of an agent or a workstation.
+// name. The name is also the id of an agent or a workstation. The state machine numbers voters instead.
 func (g *Grant) HolderName(key federation.Key) string {
 	if g.IsSingleUse() {
 		return g.Name

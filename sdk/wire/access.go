@@ -34,3 +34,21 @@ type Grants struct {
 	Grants []Grant `json:"grants"`
 	Next   string  `json:"next,omitempty"`
 }
+
+// AccessRequest is the request of a node without an invitation. It is only in the memory of a voter, and disappears
+// soon after the node stops repeating it.
+type AccessRequest struct {
+	Fingerprint string `json:"fingerprint"`
+	Key         string `json:"key"`
+	Role        string `json:"role"`
+	Name        string `json:"name,omitempty"`    // set by the voter; a stranger cannot choose one
+	Owner       string `json:"owner,omitempty"`   // the same
+	Address     string `json:"address,omitempty"` // the IP address from which it came
+	Since       string `json:"since"`
+}
+
+// AccessRequests are the pending requests of a region, oldest first.
+type AccessRequests struct {
+	Requests []AccessRequest `json:"requests"`
+	Unheard  []string        `json:"unheard,omitempty"` // names of the voters whose requests are missing
+}

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -106,7 +107,7 @@ func TestJoinDev(t *testing.T) {
 	}
 
 	// Open membership belongs to the nodes of `bizra dev`, not to their federation.
-	paste(t, dir, "node", "--join", two.Addresses[0]).await("only with an invitation")
+	paste(t, dir, "node", "--join", two.Addresses[0]).await("use the multiaddr of a voter")
 }
 
 func TestJoinWithALine(t *testing.T) {
@@ -117,7 +118,6 @@ func TestJoinWithALine(t *testing.T) {
 	line := []string{"node", "--join", secret, "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0"}
 	withoutID, _, _ := strings.Cut(voter.Address, "/p2p/")
 	for says, args := range map[string][]string{
-		"bizra invite member":      {"node", "--join", voter.Address},
 		"does not end in /p2p/":    {"node", "--join", withoutID},
 		"check that the node runs": {"node", "--join", deadAddress(t)},
 		"match the pinned digest":  {"node", "--join", voter.Address, "--pin", strings.Repeat("0", 64)},
@@ -181,13 +181,56 @@ func (r *Region) InviteMember(at *Node, operator string, flags ...string) string
 // JoinHome makes the home of a member, which is named after its folder, without starting it.
 func (r *Region) JoinHome(dir string, at *Node, operator string) {
 	r.t.Helper()
-	line, err := connect.ParseInvitation(r.InviteMember(at, operator, "--name", filepath.Base(dir)))
+	r.redeem(dir, r.InviteMember(at, operator, "--name", filepath.Base(dir)))
+}
+
+// redeem makes a data directory with an invitation. For a voter, it waits until that is accepted.
+func (r *Region) redeem(dir, invitation string) {
+	r.t.Helper()
+	ctx, cancel := context.WithTimeout(r.t.Context(), Patience)
+	defer cancel()
+
+	line, err := connect.ParseInvitation(invitation)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 
 	cfg := setup.JoinConfig{Invitation: line, Addresses: line.Addresses, NewHost: p2p.NewHost, Log: slog.New(slog.DiscardHandler)}
-	if err := setup.Join(r.t.Context(), dir, cfg); err != nil {
+	cfg.OnWait = func(string) {}
+	if err := setup.Join(ctx, dir, cfg); err != nil {
 		r.t.Fatal(err)
 	}
+}
+
+// AcceptVoter invites a voter at a node, and starts it while `bizra access accept` runs with some flags. It returns the
+// new node, and the error output and the exit code of that command.
+func (r *Region) AcceptVoter(at *Node, operator, name string, flags ...string) (n *Node, says string, code int) {
+	r.t.Helper()
+	common := []string{"--operator-key", operator, "--node", "unix://" + filepath.Join(at.Home, datadir.FileSocket)}
+	words := strings.Fields(r.MustBizra(append([]string{"invite", "voter", "--name", name}, common...)...))
+
+	var accepting sync.WaitGroup
+	accepting.Go(func() {
+		_, says, code = r.Bizra(slices.Concat([]string{"access", "accept", name, "--yes"}, common, flags)...)
+	})
+	defer accepting.Wait()
+
+	home := filepath.Join(r.Dir, name)
+	r.redeem(home, words[len(words)-1])
+	n = r.Add(home)
+	n.Start("--join", at.Ready.Address)
+
+	accepting.Wait()
+	return n, says, code
+}
+
+// replaceVoter replaces a voter with a new node, as an operator would at another voter or the same one.
+func replaceVoter(t *testing.T, r *Region, at, old *Node, operator, name string) *Node {
+	t.Helper()
+	n, says, code := r.AcceptVoter(at, operator, name, "--replace", old.Name)
+	if code != 0 {
+		t.Fatalf("replace %s with %s: exit code %d\n%s", old.Name, name, code, says)
+	}
+	n.AwaitReady()
+	return n
 }

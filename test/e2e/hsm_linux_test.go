@@ -66,17 +66,10 @@ func TestKeysInAToken(t *testing.T) {
 	certified("transferred")
 
 	// The keys cannot be sent to a new voter, so it waits until somebody copies the public key files.
-	home := filepath.Join(r.Dir, "a-4")
-	r.JoinHome(home, r.Leader(), ada)
-	fresh := r.Add(home)
-	fresh.Start("--join", r.Voters[0].Ready.Address)
+	fresh, _, _ := r.AcceptVoter(r.Leader(), ada, "a-4", "--timeout", "5s")
 	fresh.AwaitReady()
-	s, err := fresh.Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	address, _, _ := strings.Cut(fresh.Ready.Address, "/p2p/") // so that the leader need not wait for the address
-	_, says, code := r.Bizra("region", "promote", "a-4", "--node-key", s.PeerID, "--address", address, "--operator-key", ada, "--node", r.Leader().Ready.HTTP, "--timeout", "10s")
+	home := fresh.Home
+	_, says, code := r.Bizra("access", "accept", "a-4", "--yes", "--operator-key", ada, "--node", r.Leader().Ready.HTTP, "--timeout", "10s")
 	if code == 0 || !strings.Contains(says, "copy the public key files") {
 		t.Fatalf("a voter without the region's keys is added: exit %d\n%s", code, says)
 	}

@@ -119,9 +119,8 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 	u.awaitRecorded(first.Client(), 1)
 
 	// The removed voter keeps running. The laptop must leave it by itself.
-	second := join(t, r, first, "a-2")
+	second := replaceVoter(t, r, first, first, r.Operator, "a-2")
 	_, id, _ := strings.Cut(second.Ready.Address, "/p2p/")
-	r.MustBizra("region", "replace", first.Name, "--name", "a-2", "--node-key", id, "--operator-key", r.Operator, "--node", first.Ready.HTTP)
 	Await(t, "wait until the laptop uses the new voter", func(ctx context.Context) error {
 		s, err := u.client().Status(ctx)
 		if err == nil && (s.PeerID != id || len(s.Voters) != 1 || !s.Ready) {
@@ -224,9 +223,7 @@ func TestMemberFollowsItsRegion(t *testing.T) {
 	first := r.Voters[0]
 	member := join(t, r, first, "member")
 	member.Stop()
-	second := join(t, r, first, "a-2")
-	_, id, _ := strings.Cut(second.Ready.Address, "/p2p/")
-	r.MustBizra("region", "replace", first.Name, "--name", "a-2", "--node-key", id, "--operator-key", r.Operator, "--node", first.Ready.HTTP)
+	second := replaceVoter(t, r, first, first, r.Operator, "a-2")
 	Await(t, "wait until the new voter is the only one", func(ctx context.Context) error {
 		s, err := second.Status(ctx)
 		if err == nil && (s.Role == wire.RoleReadReplica || len(s.Voters) != 1 || !s.Ready) {

@@ -131,12 +131,11 @@ func join(t *testing.T, r *Region, to *Node, name string) *Node {
 
 func addVoter(t *testing.T, r *Region, to *Node, name string) *Node {
 	t.Helper()
-	n := join(t, r, to, name)
-	s, err := n.Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
+	n, says, code := r.AcceptVoter(to, r.Operator, name)
+	if code != 0 {
+		t.Fatalf("add voter %s: exit code %d\n%s", name, code, says)
 	}
-	r.MustBizra("region", "promote", name, "--node-key", s.PeerID, "--operator-key", r.Operator, "--node", to.Ready.HTTP)
+	n.AwaitReady()
 	return n
 }
 

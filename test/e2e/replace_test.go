@@ -67,7 +67,7 @@ func TestWipedVoterIsReplaced(t *testing.T) {
 	checkVoters(t, voters, record.Acked())
 	// The replaced voter may not vote any more, even with all of its keys.
 	wipe(t, lost)
-	refusedToStart(t, lost, "region replace")
+	refusedToStart(t, lost, "invite voter --replace")
 	checkDisks(t, r, voters, record.Acked())
 }
 
@@ -95,27 +95,17 @@ func refusedToStart(t *testing.T, n *Node, why string) {
 
 	said := n.Log()[from:]
 	last := said[strings.LastIndex(strings.TrimRight(said, "\n"), "\n")+1:]
-	if !strings.Contains(last, why) || !strings.Contains(last, "bizra region replace") {
-		t.Errorf("%s ended with %q; it should say %q and name bizra region replace", n.Name, last, why)
+	if !strings.Contains(last, why) || !strings.Contains(last, "bizra invite voter --replace") {
+		t.Errorf("%s ended with %q; it should say %q and name bizra invite voter --replace", n.Name, last, why)
 	}
 }
 
 // replace replaces a lost node with a new one, as an operator would.
 func replace(t *testing.T, r *Region, lost *Node, name string) *Node {
 	t.Helper()
-	home := filepath.Join(r.Dir, name)
-	r.JoinHome(home, r.Voters[0], r.Operator)
-	fresh := r.Add(home)
-	fresh.Start("--join", r.Voters[0].Ready.Address)
-	fresh.AwaitReady()
-	s, err := fresh.Status(t.Context())
-	if err != nil || s.Role != wire.RoleReadReplica {
-		t.Fatalf("before it is made a voter: %+v, %v", s, err)
-	}
-
-	t.Log(r.MustBizra("region", "replace", lost.Name, "--name", name, "--node-key", s.PeerID, "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP))
-	fresh.AwaitReady()
-	if s, err = r.Voters[0].Status(t.Context()); err != nil {
+	fresh := replaceVoter(t, r, r.Voters[0], lost, r.Operator, name)
+	s, err := r.Voters[0].Status(t.Context())
+	if err != nil {
 		t.Fatal(err)
 	}
 

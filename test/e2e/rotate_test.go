@@ -39,12 +39,8 @@ func TestEveryKeyIsRotated(t *testing.T) {
 	a.Operator = fresh
 	a.MustBizra("agent", "revoke", "planner", "--operator-key", fresh, "--node", a.Voters[0].Ready.HTTP)
 
-	home := filepath.Join(a.Dir, "a-2")
-	a.JoinHome(home, a.Voters[0], fresh)
-	was, node := a.Voters[0], a.Add(home)
-	node.Start("--join", was.Ready.Address)
-	node.AwaitReady()
-	a.MustBizra("region", "replace", was.Name, "--name", "a-2", "--node-key", peerOf(t, node).String(), "--operator-key", fresh, "--node", was.Ready.HTTP)
+	was := a.Voters[0]
+	node := replaceVoter(t, a, was, was, fresh, "a-2")
 	agent = a.Agent("planner-2", &record, node)
 	awaitFinality(t, agent, workload.OpenStep("a", "after"), Patience, nil)
 	was.Kill()

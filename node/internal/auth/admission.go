@@ -30,8 +30,6 @@ const (
 	doubtsBurst  = 16
 )
 
-const askOperator = "ask an operator to run `bizra invite member`, and paste the line that it prints"
-
 // AdmissionNode is the part of a running node that an [AdmissionServer] needs.
 type AdmissionNode interface {
 	Document() *federation.Document
@@ -45,17 +43,21 @@ type AdmissionConfig struct {
 	Node   AdmissionNode
 	Region string
 	Wall   func() time.Time
+	Votes  func() bool // whether this node is a voter
 
-	// Open is an operator's key that admits nodes of this machine without an invitation; nil if membership is closed.
+	// Open is an operator's key that accepts the requests of this machine's nodes at once; nil if membership is closed.
 	Open pci.Signer
 }
 
 // AdmissionServer responds to peers that join, wait for acceptance, or renew a lease. It is safe for concurrent use.
 //
 // Anybody may ask, and learns only about its own key. A proof reaches Raft's log only if the ledger knows its signer,
-// and if it is about the caller. The ledger decides, so every node responds alike, however often it is asked. With open
-// membership, the server also admits nodes of its own machine. It never makes a voter.
+// and if it is about the caller. The ledger decides, so every node responds alike, however often it is asked. A node
+// without an invitation only becomes a pending request, unless membership is open and it runs on this machine. The
+// server never makes a voter.
 type AdmissionServer struct {
+	Pending PendingRequests
+
 	cfg    AdmissionConfig
 	doubts *rate.Limiter
 
@@ -114,9 +116,12 @@ func (s *AdmissionServer) ReadReplica(id peer.ID) (until time.Time, err error) {
 // Respond implements [p2p.PeerManagerConfig.AccessRequests].
 func (s *AdmissionServer) Respond(ctx context.Context, from p2p.AccessRequester) (p2p.AccessResponse, error) {
 	standing, err := s.decide(ctx, from)
-	answer := p2p.AccessResponse{Status: standing, Region: s.cfg.Region}
-	if from.Document {
-		answer.Document = s.cfg.Node.Document().Canonical()
+	answer := p2p.AccessResponse{Status: standing}
+	if from.Introduced || standing.Accepted {
+		answer.Region = s.cfg.Region
+		if from.Document {
+			answer.Document = s.cfg.Node.Document().Canonical()
+		}
 	}
 
 	if refused, ok := errors.AsType[*refusal](err); ok {
@@ -134,31 +139,70 @@ func (s *AdmissionServer) decide(ctx context.Context, from p2p.AccessRequester) 
 		return standing, refusef("%v", err)
 	}
 
-	var proof *pci.Envelope
-	switch {
-	case len(from.Proof) > 0:
-		proof, err = s.checkProof(ctx, caller, from.Proof)
-	case from.Open:
-		proof, err = s.grantOpenly(caller, from.Loopback)
-	}
-	if err != nil {
-		return standing, err
+	if from.Uninvited {
+		return s.decideUninvited(ctx, caller, from)
 	}
 
-	readStanding := func(v *fsm.View) (err error) {
-		standing, err = s.standing(v, caller)
-		return err
-	}
-	if proof == nil {
-		err = s.check(ctx, readStanding)
-		return standing, err
+	if len(from.Proof) > 0 {
+		proof, err := s.checkProof(ctx, caller, from.Proof)
+		if err != nil {
+			return standing, err
+		}
+		if proof != nil {
+			return s.standingAfter(ctx, caller, proof)
+		}
 	}
 
+	err = s.check(ctx, s.readStanding(caller, &standing))
+	return standing, err
+}
+
+// decideUninvited lists a node that the ledger does not know as a pending request. It reads only this node's state, so
+// a flood of requests does not reach the leader. If that state is behind, a later request finds the acceptance.
+func (s *AdmissionServer) decideUninvited(
+	ctx context.Context, caller federation.Key, from p2p.AccessRequester,
+) (standing p2p.AccessStatus, err error) {
+	if from.Pin != nil && *from.Pin != p2p.TagOf(from.ID, s.cfg.Node.Document().Digest()) {
+		return standing, refusef("%v: this is another federation, or its document has changed", p2p.ErrPin)
+	}
+
+	err = s.cfg.Node.Read(s.readStanding(caller, &standing))
+	if _, unknown := errors.AsType[*refusal](err); !unknown {
+		return standing, err
+	}
+	if !s.cfg.Votes() {
+		return standing, refusef("this node is not a voter, and only voters take requests to join: " +
+			"use the multiaddr of a voter, which `bizra status` shows")
+	}
+
+	if from.Loopback && s.takeOpenPlace(caller) {
+		proof, err := s.grantOpenly(caller)
+		if err != nil {
+			return standing, err
+		}
+		return s.standingAfter(ctx, caller, proof)
+	}
+
+	s.Pending.Add(PendingRequest{Key: caller, Role: grant.ReadReplica, Address: from.Address})
+	return p2p.AccessStatus{Role: grant.ReadReplica, State: grant.Pending, Reason: grant.ReasonPending}, nil
+}
+
+// standingAfter submits a proof, and returns the caller's standing after it.
+func (s *AdmissionServer) standingAfter(
+	ctx context.Context, caller federation.Key, proof *pci.Envelope,
+) (standing p2p.AccessStatus, err error) {
 	if err := s.submit(ctx, proof); err != nil {
 		return standing, err
 	}
-	err = s.cfg.Node.ReadCurrent(ctx, readStanding)
+	err = s.cfg.Node.ReadCurrent(ctx, s.readStanding(caller, &standing))
 	return standing, err
+}
+
+func (s *AdmissionServer) readStanding(key federation.Key, into *p2p.AccessStatus) func(*fsm.View) error {
+	return func(v *fsm.View) (err error) {
+		*into, err = s.standing(v, key)
+		return err
+	}
 }
 
 // check calls fn with this node's state, which needs no quorum. That state may be behind, so a refusal counts only if
@@ -258,25 +302,20 @@ func (s *AdmissionServer) checkLease(v *fsm.View, caller federation.Key, proof *
 	}
 }
 
-// grantOpenly returns the operator's proof that makes a node a read replica, or nil if it is one.
-func (s *AdmissionServer) grantOpenly(node federation.Key, loopback bool) (proof *pci.Envelope, err error) {
-	if s.cfg.Open == nil || !loopback {
-		return nil, refusef("this node admits new members only with an invitation: %s. "+
-			"To join `bizra dev` without one, use an address that it printed, on its own machine", askOperator)
-	}
-	if _, err := s.ReadReplica(p2p.PeerID(node)); !errors.Is(err, p2p.ErrUnauthorized) {
-		return nil, err
-	}
-
+// takeOpenPlace reports whether membership is open, and has room for a node.
+func (s *AdmissionServer) takeOpenPlace(node federation.Key) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if !s.openly[node] && len(s.openly) >= OpenReadReplicasMax {
-		return nil, refusef("this node has admitted %d members without an invitation, "+
-			"and admits no more until it is restarted: %s", OpenReadReplicasMax, askOperator)
+	if s.cfg.Open == nil || (!s.openly[node] && len(s.openly) >= OpenReadReplicasMax) {
+		return false
 	}
 	s.openly[node] = true
+	return true
+}
 
+// grantOpenly returns the proof that `bizra access accept` would sign for a node's request.
+func (s *AdmissionServer) grantOpenly(node federation.Key) (*pci.Envelope, error) {
 	doc := s.cfg.Node.Document()
 	batch := grant.Batch{Add: []grant.Item{{Role: grant.ReadReplica, Key: node}}}
 	data, err := pci.FromGo(batch.Data(doc, s.cfg.Region))

@@ -29,7 +29,8 @@ import (
 // region is a [AdmissionNode] that is only a state machine. Its clock follows the virtual time of the test.
 type region struct {
 	*testregion.Region
-	server *AdmissionServer
+	server   *AdmissionServer
+	operator *fsmtest.Sender
 
 	mu        sync.Mutex
 	submitted int
@@ -67,8 +68,9 @@ func inRegion(t *testing.T, test func(*testing.T, *region)) {
 			Name: "pods", Role: grant.ReadReplica, Key: fsmtest.Key("pods").Public(),
 			Reusable: true, Max: 1, ValidMillis: 24 * grant.HourMillis,
 		}
-		r.Accept(fed.Operator("a", r.Now).Sign(action.AccessInvite, invite.Data(fed.Document, "a"), ""))
-		r.server = NewAdmissionServer(AdmissionConfig{Node: r, Region: "a", Wall: time.Now})
+		r.operator = fed.Operator("a", r.Now)
+		r.Accept(r.operator.Sign(action.AccessInvite, invite.Data(fed.Document, "a"), ""))
+		r.server = NewAdmissionServer(AdmissionConfig{Node: r, Region: "a", Wall: time.Now, Votes: func() bool { return true }})
 		test(t, r)
 	})
 }
@@ -91,7 +93,7 @@ func (r *region) want(t *testing.T, member bool, node string, asked p2p.AccessRe
 	t.Helper()
 	answer, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: asked, ID: idOf(node), Loopback: true})
 	_, notMember := r.server.ReadReplica(idOf(node))
-	if err != nil || (answer.Refusal == "") != member || (notMember == nil) != member {
+	if err != nil || answer.Status.Accepted != member || (notMember == nil) != member {
 		t.Fatalf("%s got %+v, %v, and the ledger says %v; want a member: %v", node, answer, err, notMember, member)
 	}
 }
@@ -99,7 +101,7 @@ func (r *region) want(t *testing.T, member bool, node string, asked p2p.AccessRe
 func TestOpenRegistrationAdmitsNoMember(t *testing.T) {
 	inRegion(t, func(t *testing.T, r *region) {
 		opening := r.Fed.Agent("agent", r.Now).Sign("session.open", map[string]any{"region": "a", "session": "s"}, "")
-		r.want(t, false, "no invitation", p2p.AccessRequest{Open: true})
+		r.want(t, false, "no invitation", p2p.AccessRequest{Uninvited: true})
 		r.want(t, false, "inventor", r.joining(t, "inventor", "invented"))
 		r.want(t, false, "agent", p2p.AccessRequest{Proof: opening.Canonical()})
 		r.want(t, false, "thief of a proof", r.joining(t, "node", "pods"))
@@ -113,9 +115,9 @@ func TestOpenRegistrationAdmitsNoMember(t *testing.T) {
 func TestOpenMembership(t *testing.T) {
 	inRegion(t, func(t *testing.T, r *region) {
 		r.server.cfg.Open = r.Fed.Operators["a"]
-		open := p2p.AccessRequest{Open: true}
-		if answer, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: open, ID: idOf("far")}); answer.Refusal == "" {
-			t.Errorf("a node of another machine got %+v, %v; want a refusal", answer, err)
+		open := p2p.AccessRequest{Uninvited: true}
+		if answer, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: open, ID: idOf("far")}); answer.Status.State != grant.Pending {
+			t.Errorf("a node of another machine got %+v, %v; want it to wait", answer, err)
 		}
 
 		for i := range OpenReadReplicasMax + 1 { // the first node asks again at the end
@@ -180,7 +182,7 @@ func TestALeaseIsRenewedRegainedAndReleased(t *testing.T) {
 
 		r.want(t, true, "pod", r.joining(t, "pod", "pods"))
 		voter := &oneVoter{id: server.ID()}
-		line := &connect.Invitation{Role: grant.ReadReplica, Region: "a", Secret: fsmtest.Key("pods").Seed()}
+		line := &connect.Invitation{Role: grant.ReadReplica, Region: "a", Secret: fsmtest.Key("pods").Seed(), Document: r.Document().Digest()}
 		lease := &connect.Lease{Host: pod, Key: fsmtest.Key("pod"), Voters: voter, Invitation: line, Log: quiet}
 		ctx, stop := context.WithCancel(t.Context())
 		var holding sync.WaitGroup

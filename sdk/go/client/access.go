@@ -34,3 +34,10 @@ func (c *Client) Grants(ctx context.Context) ([]wire.Grant, error) {
 func (c *Client) Grant(ctx context.Context, name string) (*wire.Grant, error) {
 	return get[wire.Grant](ctx, c, "read the access of "+name, "/v1/access/"+escape(name), nil)
 }
+
+// AccessRequests returns the pending requests of nodes without an invitation. It needs the role operator. If
+// fingerprint is not "", it returns only that request, and the voters keep a place for it for some seconds.
+func (c *Client) AccessRequests(ctx context.Context, fingerprint string) (*wire.AccessRequests, error) {
+	return read[wire.AccessRequests](ctx, c, "list the pending requests",
+		request{path: "/v1/access-requests", query: query("fingerprint", fingerprint)})
+}

@@ -269,6 +269,12 @@ func Fingerprint(keys ...[32]byte) string {
 	return text[:4] + "-" + text[4:8] + "-" + text[8:12] + "-" + text[12:16]
 }
 
+// ParseFingerprint returns a text as [Fingerprint] writes it, or false if it is no fingerprint. It ignores case.
+func ParseFingerprint(text string) (fingerprint string, ok bool) {
+	fingerprint = strings.ToUpper(text)
+	return fingerprint, regexp.MustCompile(`^[0-9A-Z]{4}(-[0-9A-Z]{4}){3}$`).MatchString(fingerprint)
+}
+
 // WithPurpose returns what stands for a further key in a [Fingerprint]. Without the purpose, a node could show a login
 // key, which has no passphrase, as the operator key.
 func WithPurpose(purpose grant.Purpose, key [32]byte) [32]byte {

@@ -100,7 +100,11 @@ func (l *Lease) change(
 		}
 	}()
 
-	before, err := requestAccess(ctx, l.Host, voter, p2p.AccessRequest{Document: true})
+	request := p2p.AccessRequest{Document: true}
+	if l.Invitation != nil {
+		request.Known = p2p.Known{l.Invitation.Document}
+	}
+	before, err := requestAccess(ctx, l.Host, voter, request)
 
 	// The ledger forgets a lapsed holder when another one joins.
 	if before.Status.Reason == grant.ReasonUnknown {

@@ -5,26 +5,20 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/internal/usage"
-	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/wire"
 )
 
 // Promotion is what [Operator.Promote] did with one invitee.
 type Promotion struct {
-	Invitee    string                  // name of its grant
-	Voter      string                  // its name as a voter
+	Name       string                  // of its grant, and as a voter
 	Unfinished *MissingSignaturesError // set if more operators must sign
 }
 
 // Promote makes invitees voters, and waits until they vote. replaces names a voter whose place a single invitee
-// takes, or is "". It can be repeated after an interruption. Other operators must finish promotions in the order of
-// the result, because the voters' names depend on it.
+// takes, or is "". It can be repeated after an interruption.
 func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces string) ([]Promotion, error) {
 	status, err := o.Client.Status(ctx)
 	if err != nil {
@@ -36,8 +30,10 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 		return nil, err
 	}
 
-	// With two voters, the loss of either stops the region. So the third must be ready before the second votes.
-	if len(status.Voters) == 1 && len(newcomers) > 1 {
+	// With two voters, the loss of either stops the region. So the third must be ready before the second votes. And a
+	// node that replaces the only voter must follow it first, because it would not trust a voter that was removed.
+	replacesOnlyVoter := len(changes) == 1 && changes[0].Leaves != ""
+	if len(status.Voters) == 1 && (len(newcomers) > 1 || replacesOnlyVoter) {
 		if err := o.catchUp(ctx, newcomers, status.Ledger.Size); err != nil {
 			return nil, err
 		}
@@ -46,7 +42,7 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 	// All changes are recorded before any is awaited, so the region completes them even if the operator leaves.
 	promotions := make([]Promotion, len(changes))
 	for i, change := range changes {
-		promotions[i] = Promotion{Invitee: newcomers[i].Name, Voter: change.Joins.Name}
+		promotions[i] = Promotion{Name: change.Joins.Name}
 		if listed(status, newcomers[i].Key) {
 			continue
 		}
@@ -67,7 +63,7 @@ func (o *Operator) Promote(ctx context.Context, newcomers []wire.Grant, replaces
 	return promotions, nil
 }
 
-// planPromotions returns a change for each invitee. One that is a voter already keeps its name.
+// planPromotions returns a change for each invitee.
 func (o *Operator) planPromotions(s *wire.Status, newcomers []wire.Grant, replaces string) ([]VoterChange, error) {
 	if replaces != "" && len(newcomers) != 1 {
 		return nil, usage.Errorf("one node replaces %s, not %d", replaces, len(newcomers))
@@ -78,45 +74,19 @@ func (o *Operator) planPromotions(s *wire.Status, newcomers []wire.Grant, replac
 		return nil, err
 	}
 
-	names := map[string]string{} // by key
-	for _, v := range s.Voters {
-		names[v.NodeKey] = v.Name
-	}
-
 	changes := make([]VoterChange, len(newcomers))
 	for i := range newcomers {
 		g := &newcomers[i]
 		if !listed(s, g.Key) {
-			names[g.Key] = voterName(s.Region, g, names)
 			changes[i].Leaves = replaces
 		}
 
-		changes[i].Joins = &NewVoter{Name: names[g.Key], Key: refs[i].Key, Addresses: bestAddresses(g.Addresses)}
+		changes[i].Joins = &NewVoter{Name: g.Name, Key: refs[i].Key, Addresses: bestAddresses(g.Addresses)}
 		if changes[i], err = o.Resolve(changes[i], s); err != nil {
 			return nil, err
 		}
 	}
 	return changes, nil
-}
-
-// voterName returns the name that an operator gave to the invitee's invitation, or else the next one such as eu-4.
-// The invitee has no say, so it cannot pose as another voter.
-func voterName(region string, g *wire.Grant, taken map[string]string) string {
-	via, _ := federation.ParseKey(g.Via) // without an invitation, the names below differ
-	isChosen := g.Name == g.Invitation && g.Name != grant.NameFor(g.Role, via)
-
-	highest := 0
-	for _, name := range taken {
-		isChosen = isChosen && name != g.Name
-		if n, err := strconv.Atoi(strings.TrimPrefix(name, region+"-")); err == nil {
-			highest = max(highest, n)
-		}
-	}
-
-	if isChosen {
-		return g.Name
-	}
-	return fmt.Sprintf("%s-%d", region, highest+1)
 }
 
 // catchUp lets invitees follow the ledger as read replicas, and waits until each says that it has size entries.
@@ -128,7 +98,7 @@ func (o *Operator) catchUp(ctx context.Context, newcomers []wire.Grant, size int
 		}
 	}
 
-	o.note("Waiting until the %d nodes have copied the ledger.", len(newcomers))
+	o.note("Waiting until each new node has copied the ledger.")
 	behind := newcomers
 	for {
 		// After an error the next poll asks again, and the deadline ends the wait.

@@ -46,14 +46,15 @@ type accessAcceptOptions struct {
 	acceptOptions
 
 	from  string
+	name  string
 	teams []string
 }
 
 func newCmdAccessAccept() *cobra.Command {
 	opts := &accessAcceptOptions{}
 	cmd := &cobra.Command{
-		Use:   "accept (NAME... | --from OPERATOR)",
-		Short: "Accept voters, operators, regions and approvers that wait",
+		Use:   "accept (NAME... | FINGERPRINT... | --from OPERATOR)",
+		Short: "Accept nodes, operators, regions and approvers that wait",
 		Args: func(_ *cobra.Command, names []string) error {
 			if (len(names) == 0) == (opts.from == "") {
 				return usage.Errorf("give either names that `bizra access list` shows as waiting, or --from OPERATOR")
@@ -64,10 +65,14 @@ func newCmdAccessAccept() *cobra.Command {
 with the one on the newcomer's own screen. With the name of an invitation, accept waits for all its newcomers, as
 "bizra invite" does. You can repeat the command after an interruption.
 
+A node that has run "bizra node --join MULTIADDR" has no invitation and no name. Give its fingerprint, and it becomes a
+read replica. The node must be running, but it need not be in "bizra access list", which a flood of requests can fill.
+
 If the region needs several operators, accept prints the command for the next one.
 
 Access ends when the operator who gave it leaves. With --from you take it over, before or after that.`,
-		Example: `  bizra access accept eu-2 eu-3
+		Example: `  bizra access accept 7KQ2-M9XD-4TPA-W3HF --name reports
+  bizra access accept eu-2 eu-3
   bizra access accept eu-4 --replace eu-1
   bizra access accept us ap af
   bizra access accept ada-laptop.approver --teams finance
@@ -78,6 +83,9 @@ Access ends when the operator who gave it leaves. With --from you take it over, 
 	opts.addAcceptFlags(cmd)
 	cmd.Flags().StringVar(&opts.from, "from", "", "take over all access that this `operator` gave")
 	option.AddTeams(cmd, &opts.teams, "an approver")
+	cmd.Flags().StringVar(&opts.name, "name", "", "name for a node without an invitation (default: made up)")
+	option.Restrict(cmd, "name", &opts.name, "it must have 1 to 63 lower-case letters, digits and hyphens",
+		func(name string) bool { return name == "" || grant.CheckName(name) == nil })
 	cmd.MarkFlagsMutuallyExclusive("from", "teams")
 	return cmd
 }
@@ -85,6 +93,14 @@ Access ends when the operator who gave it leaves. With --from you take it over, 
 func (opts *accessAcceptOptions) run(cmd *cobra.Command, region *client.Client, names []string) error {
 	if opts.from != "" {
 		return opts.takeOver(cmd, region)
+	}
+
+	names, requests, err := opts.resolveFingerprints(cmd, region, names)
+	if err != nil {
+		return err
+	}
+	if len(requests) > 0 {
+		return opts.acceptRequests(cmd, region, requests)
 	}
 
 	named, err := opts.find(cmd, region, names)
@@ -147,6 +163,8 @@ func (opts *accessAcceptOptions) find(cmd *cobra.Command, region *client.Client,
 		switch {
 		case err != nil:
 			return nil, target.IfNotFound(err, "the region knows no %q: `bizra access list` shows who waits", name)
+		case opts.name != "" && opts.name != g.Name:
+			return nil, usage.Errorf("--name is for a node without an invitation, and %s has its name already", name)
 		case slices.Contains(names[:i], name):
 			return nil, usage.Errorf("%s is named twice", name)
 		case i > 0 && g.Role != named[0].Role:
@@ -268,6 +286,12 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Gr
 		question = fmt.Sprintf("Let %s approve calls of the agents of %s?", who, terminal.Escape(newcomer.Owner))
 	}
 
+	declined := fmt.Sprintf("%s is not accepted: `bizra access revoke %[1]s` ends its request", newcomer.Name)
+	return opts.confirm(cmd, question, declined)
+}
+
+// confirm asks a question about a fingerprint. If the operator says no, the error has the text declined.
+func (opts *acceptOptions) confirm(cmd *cobra.Command, question, declined string) error {
 	if opts.yes {
 		cli.Remark(cmd, "%s yes", question)
 	}
@@ -275,7 +299,7 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Gr
 	unattended := usage.Errorf("%s Compare the fingerprint, and confirm with --yes", question)
 	agreed, err := cli.Agree(cmd, opts.yes, question, unattended)
 	if err == nil && !agreed {
-		return fmt.Errorf("%s is not accepted: `bizra access revoke %[1]s` ends its request", newcomer.Name)
+		return errors.New(declined)
 	}
 	return err
 }
@@ -345,7 +369,7 @@ func (opts *acceptOptions) promote(cmd *cobra.Command, operator *operate.Operato
 	})
 	return cli.Show(cmd, map[string]any{"voters": voters}, func(w io.Writer) {
 		for _, p := range promotions {
-			fmt.Fprintf(w, "%s votes as %s.\n", p.Invitee, p.Voter)
+			fmt.Fprintf(w, "%s is a voter.\n", p.Name)
 		}
 		fmt.Fprintf(w, "%s; %s may fail.\n", format.Count(len(voters), "voter", "voters"), mayFail(len(voters)))
 	})
@@ -370,14 +394,14 @@ func unfinishedPromotions(promotions []operate.Promotion) error {
 	for _, p := range promotions {
 		if u := p.Unfinished; u != nil {
 			first = cmp.Or(first, u)
-			commands = append(commands, cosignCommand(acceptCommand(p.Invitee, u.Leaves), u))
+			commands = append(commands, cosignCommand(acceptCommand(p.Name, u.Leaves), u))
 		}
 	}
 
 	if first == nil {
 		return nil
 	}
-	return signing.HandOver(first, ", in this order", commands...)
+	return signing.HandOver(first, "", commands...)
 }
 
 // acceptCommand returns the command that accepts a name. replaces is a voter, or "".

@@ -50,6 +50,8 @@ func newCmdAccessList() *cobra.Command {
 		Long: `list shows who has access to the region or waits for it, who invited them, and until when. With --json,
 it also shows their keys. "bizra agent list" shows agents that an operator registered by key.
 
+An operator also sees the pending requests of nodes without an invitation, whichever voter has received them.
+
 With --role models, it lists the tokens of this machine's model gateway, which are in no ledger.`,
 		Example: `  bizra access list
   bizra access list --all --role laptop
@@ -98,31 +100,29 @@ func (opts *accessListOptions) run(cmd *cobra.Command, _ []string) error {
 		}
 	}
 
-	status, err := region.Status(cmd.Context())
+	pending, err := pendingRequests(cmd.Context(), region, opts.role)
 	if err != nil {
 		return err
 	}
-	return cli.Show(cmd, listed, func(w io.Writer) { printGrants(w, listed.Grants, status.Voters) })
+
+	result := struct {
+		wire.Grants
+		*wire.AccessRequests
+	}{listed, pending}
+	return cli.Show(cmd, result, func(w io.Writer) {
+		printGrants(w, listed.Grants)
+		printRequests(w, pending)
+	})
 }
 
-func printGrants(w io.Writer, grants []wire.Grant, voters []wire.VoterStatus) {
+func printGrants(w io.Writer, grants []wire.Grant) {
 	fmt.Fprintln(w, "NAME\tROLE\tINVITED BY\tSTATE\tSINCE\tUNTIL")
 	for i := range grants {
 		g := &grants[i]
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n",
-			g.Name, grantRoleText(g, voters), inviterOf(g), grantStateText(g), minuteText(g.Created),
+			g.Name, g.Role, inviterOf(g), grantStateText(g), minuteText(g.Created),
 			minuteText(cmp.Or(g.Revoked, g.Expires)))
 	}
-}
-
-// grantRoleText returns the role of a grant. For a voter, it adds the name that `bizra status` shows.
-func grantRoleText(g *wire.Grant, voters []wire.VoterStatus) string {
-	for i := range voters {
-		if voters[i].NodeKey == g.Key {
-			return "voter " + voters[i].Name
-		}
-	}
-	return g.Role
 }
 
 // inviterOf names the invitation that admitted a holder among others, or else the operator who answers for it.

@@ -29,7 +29,7 @@ import (
 func NewCmdNode() *cobra.Command {
 	given := daemon.NewOptions()
 	cmd := &cobra.Command{
-		Use:   "node (--init FEDERATION/REGION | --join INVITATION | --data-dir DIR)",
+		Use:   "node (--init FEDERATION/REGION | --join INVITATION | --join MULTIADDR | --data-dir DIR)",
 		Short: "Run a node: found a region, or join one",
 		Args:  cli.ExactArgs(),
 		Long: `node runs a node. The same command line always resumes it. Its data is in ~/.bizra/nodes unless you
@@ -38,8 +38,11 @@ give --data-dir.
 With --init, it is the first server of a region. It prints a line for "bizra login", and waits. That login founds a
 closed federation. If --join has a line from "bizra invite region" too, the region asks to join that federation instead.
 
-With --join and a line from "bizra invite", it becomes a voter or a member. With --join and a multiaddr, it becomes a
-member of "bizra dev" on this machine, with free ports; the same command starts a second node if the first one runs.
+With --join and a line from "bizra invite", it becomes a voter or a read replica.
+
+With --join and the multiaddr of a voter, it prints its fingerprint, waits for "bizra access accept", and becomes a read
+replica. "bizra dev" accepts nodes of its own machine at once. If the node has joined already, the multiaddr only tells
+it where its region is now.
 
 With --data-dir alone, it runs the node of that directory. The voters of "bizra federation new" must all start once
 before their region begins. Give them each other's addresses with --join.
@@ -53,7 +56,7 @@ itself, it says why. "bizra status" shows when its region is ready.`,
 		Example: `  bizra node --init acme/eu
   bizra node --join bz1…
   bizra node --init us --join bz1…
-  bizra node --join /ip4/127.0.0.1/tcp/4420/p2p/12D3KooW…
+  bizra node --join /dns4/eu.example.org/tcp/4420/p2p/12D3KooW…
   bizra node --data-dir demo/eu-1 --listen /ip4/127.0.0.1/tcp/4421 --http 127.0.0.1:8421`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runNode(cmd, given) },
 	}
@@ -114,6 +117,7 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 	}
 
 	result := map[string]any{
+		"name":       status.Node,
 		"federation": status.Federation,
 		"region":     status.Region,
 		"digest":     status.Document.Digest,
@@ -135,6 +139,7 @@ func greetMember(cmd *cobra.Command, d *daemon.Daemon) error {
 			"\nThis node %s region %s of federation %s. A member answers reads and forwards proofs, "+
 				"but does not vote.\n\n",
 			is, status.Region, status.Federation)
+		fmt.Fprintf(w, "  name\t%s\n", status.Node)
 		fmt.Fprintf(w, "  document\tversion %d, digest %s\n  ledger\t%s\n  home\t%s\n\n",
 			status.Document.Version, status.Document.Digest, ledger, format.Tilde(dir))
 		if url := member.HTTPAddress(); url != "" {

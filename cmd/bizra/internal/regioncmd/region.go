@@ -31,7 +31,7 @@ import (
 func NewCmdRegion(nodes *cobra.Command) *cobra.Command {
 	return cli.Group("region", "List the nodes of a region, change its voters, and recover it",
 		`"bizra invite voter" adds voters. If a voter lost its disk, never start it again with its old key: replace it
-with a new node.
+with "bizra invite voter --replace NAME".
 
 An operator signs each change. The region makes one change at a time, and the command waits until the change is
 complete.`,
@@ -39,9 +39,7 @@ complete.`,
   bizra region remove eu-2
   bizra region transfer-leader eu-3`,
 		nodes,
-		newCmdPromote(),
 		newCmdRemove(),
-		newCmdReplace(),
 		newCmdTransferLeader(),
 		newCmdRecover(),
 		newCmdReadmit(),

@@ -78,14 +78,16 @@ func Renamed() map[string]string {
 		"models why":           "models explain",
 		"pattern elevate":      "pattern publish",
 		"peers":                "region nodes",
+		"region promote":       "invite voter",
+		"region replace":       "invite voter --replace NAME",
 		"restore":              "ledger restore",
 		"session history":      "session show",
 		"text":                 "log show DIGEST --texts",
 		"text erase":           "ledger erase",
 		"voter":                "region",
-		"voter add":            "region promote",
+		"voter add":            "invite voter",
 		"voter remove":         "region remove",
-		"voter replace":        "region replace",
+		"voter replace":        "invite voter --replace NAME",
 		"voter transfer":       "region transfer-leader",
 	}
 }

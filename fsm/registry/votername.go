@@ -1,0 +1,47 @@
+package registry
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/bizra/bizra/fsm/internal/kv"
+	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/protocol/grant"
+)
+
+// voterName returns the name of a future voter's grant, which is also its name as a voter. That is the name that an
+// operator gave to an invitation for one use, or else the next one such as eu-4. The invitee has no say, so it cannot
+// pose as another voter.
+func voterName(ex *module.Exec, invitation *grant.Grant) (string, error) {
+	vs, err := loadVoters(ex.Tx)
+	if err != nil {
+		return "", err
+	}
+
+	// A bootstrap voter has no grant, so an invitation can have its name.
+	isTaken := slices.ContainsFunc(vs.Active, func(v Voter) bool { return v.Name == invitation.Name })
+	isChosen := invitation.IsSingleUse() && invitation.Name != grant.NameFor(string(grant.Voter), invitation.Key)
+	if isChosen && !isTaken {
+		return invitation.Name, nil
+	}
+
+	prefix := ex.Region.Name + "-"
+	var highest uint64
+	for _, v := range vs.Active {
+		digits, isNumbered := strings.CutPrefix(v.Name, prefix)
+		if number, err := strconv.ParseUint(digits, 10, 32); isNumbered && err == nil {
+			highest = max(highest, number)
+		}
+	}
+
+	// The names of pending and former voters are skipped, so that one name never means two nodes.
+	for number := highest + 1; ; number++ {
+		name := fmt.Sprint(prefix, number)
+		used, err := kv.Has(ex.Tx, stateGrantName.Key(name))
+		if err != nil || !used {
+			return name, err
+		}
+	}
+}

@@ -1,0 +1,169 @@
+package auth
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/test/kit/testhosts"
+)
+
+// requestOf returns the request of a named key, from the address 10.0.0.site.
+func requestOf(name string, site int) PendingRequest {
+	address := netip.AddrFrom4([4]byte{10, 0, 0, byte(site)})
+	return PendingRequest{Key: fsmtest.Key(name).Public(), Role: grant.ReadReplica, Address: address}
+}
+
+func fingerprintOf(name string) string { return connect.Fingerprint(fsmtest.Key(name).Public()) }
+
+// fill adds one request more than there are places, each from its own address.
+func fill(p *PendingRequests) {
+	for i := range PendingMax + 1 {
+		p.Add(requestOf(fmt.Sprint("flood-", i), i))
+	}
+}
+
+func wantListed(t *testing.T, p *PendingRequests, when string, want int) {
+	t.Helper()
+	if got := len(p.list("")); got != want {
+		t.Errorf("%s, %d requests are listed, want %d", when, got, want)
+	}
+}
+
+func TestPendingRequestsAreBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p PendingRequests
+		for i := range PendingPerSiteMax + 1 {
+			p.Add(requestOf(fmt.Sprint("neighbor-", i), 200))
+		}
+		wantListed(t, &p, "after a flood from one address", PendingPerSiteMax)
+
+		fill(&p)
+		wantListed(t, &p, "after a flood from many addresses", PendingMax)
+
+		other := requestOf("other", 200)
+		other.Role = grant.Reader
+		p.Add(other)
+		wantListed(t, &p, "after a request for another role", PendingMax+1)
+
+		<-time.After(PendingTTL - time.Second)
+		p.Add(requestOf("neighbor-0", 200))
+		wantListed(t, &p, "just before their end", PendingMax+1)
+
+		<-time.After(time.Second)
+		wantListed(t, &p, "when only one was repeated", 1)
+	})
+}
+
+func TestANamedFingerprintFindsAPlaceInAFlood(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p PendingRequests
+		fill(&p)
+
+		for i := range ReservedMax + 1 {
+			name := fmt.Sprint("node-", i)
+			p.Add(requestOf(name, 1))
+			if found := p.list(fingerprintOf(name)); len(found) != 0 {
+				t.Fatalf("%s had a place before it was named", name)
+			}
+
+			p.Add(requestOf(name, 1))
+			if found := p.list(fingerprintOf(name)); (len(found) == 1) != (i < ReservedMax) {
+				t.Fatalf("after %d reservations, %s has %d places", i, name, len(found))
+			}
+		}
+
+		// A request cannot keep a place by itself that an operator no longer asks for.
+		<-time.After(PendingTTL - time.Second)
+		fill(&p)
+		p.Add(requestOf("node-0", 1))
+		<-time.After(time.Second)
+		wantListed(t, &p, "after the reservations have ended", PendingMax)
+	})
+}
+
+func TestEveryVoterSeesAllPendingRequests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := testhosts.InMemory(t, 3, 1)
+		asked, flooded, down, replica := hosts.Nodes[0], hosts.Nodes[1], hosts.Nodes[2], hosts.Nodes[3]
+		var own, theirs PendingRequests
+		defer theirs.Serve(flooded.Host, flooded.Access).Close()
+
+		fill(&theirs)
+		own.Add(requestOf("flood-0", 0))
+		own.Add(requestOf("local", 0))
+		others := []peer.ID{flooded.ID(), down.ID()}
+		all, silent := own.Collect(t.Context(), asked.Host, others, "")
+		if len(all) != PendingMax+1 || !slices.Equal(silent, others[1:]) {
+			t.Errorf("a voter lists %d requests and misses %v, want %d and %v", len(all), silent, PendingMax+1, others[1:])
+		}
+
+		own.Collect(t.Context(), asked.Host, others, fingerprintOf("node"))
+		theirs.Add(requestOf("node", 7))
+		found, _ := own.Collect(t.Context(), asked.Host, others, fingerprintOf("node"))
+		if len(found) != 1 || found[0].Public().Address != "10.0.0.7" {
+			t.Errorf("for a named fingerprint, a voter finds %+v; want the request from 10.0.0.7", found)
+		}
+
+		if all, _ := new(PendingRequests).Collect(t.Context(), replica.Host, others, ""); len(all) != 0 {
+			t.Errorf("a read replica has read %d requests", len(all))
+		}
+	})
+}
+
+func TestAnUninvitedNodeLearnsNothingUntilItIsAccepted(t *testing.T) {
+	inRegion(t, func(t *testing.T, r *region) {
+		ask := func(name string, pin *p2p.Tag) p2p.AccessResponse {
+			request := p2p.AccessRequest{Uninvited: true, Document: true, Pin: pin}
+			response, err := r.server.Respond(t.Context(), p2p.AccessRequester{AccessRequest: request, ID: idOf(name)})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return response
+		}
+
+		// More requests than may reach the leader.
+		for i := range 2 * doubtsBurst {
+			got := ask(fmt.Sprint("node-", i), nil)
+			if got.Status.State != grant.Pending || got.Status.Accepted || got.Region != "" || got.Document != nil {
+				t.Fatalf("request %d got %+v, want only that it is pending", i, got)
+			}
+		}
+		if r.submitted != 0 {
+			t.Errorf("%d requests reached the region's log", r.submitted)
+		}
+
+		if got := ask("node-0", &p2p.Tag{}); !strings.Contains(got.Refusal, "pinned digest") {
+			t.Errorf("a node with a wrong pin got %+v, want a refusal", got)
+		}
+
+		node := grant.Item{Name: "reports", Role: grant.ReadReplica, Key: fsmtest.Key("node-0").Public()}
+		r.Accept(r.operator.Sign(action.AccessGrant, grant.Batch{Add: []grant.Item{node}}.Data(r.Document(), "a"), ""))
+		got := ask("node-0", new(p2p.TagOf(idOf("node-0"), r.Document().Digest())))
+		if !got.Status.Accepted || got.Status.Name != "reports" || got.Region != "a" || got.Document == nil {
+			t.Errorf("an accepted node got %+v, want its name, its region and the document", got.Status)
+		}
+
+		revocation := grant.RevokeData(r.Document(), "a", grant.Ref{Name: node.Name, Key: node.Key})
+		r.Accept(r.operator.Sign(action.AccessRevoke, revocation, ""))
+		if got := ask("node-0", nil); got.Status.Reason != grant.ReasonRevoked || got.Document != nil {
+			t.Errorf("a revoked node got %+v, want only that it was revoked", got.Status)
+		}
+
+		r.server.cfg.Votes = func() bool { return false }
+		if got := ask("node-1", nil); !strings.Contains(got.Refusal, "multiaddr of a voter") {
+			t.Errorf("a read replica responds with %+v, want the advice to ask a voter", got)
+		}
+	})
+}
