@@ -132,6 +132,9 @@ func dialable(texts []string) (addrs []ma.Multiaddr) {
 	return addrs
 }
 
+// Dialable parses the addresses that another node has sent for one peer. It returns up to [AddressesMax] usable ones.
+func Dialable(addresses []string) []ma.Multiaddr { return dialable(usable(addresses, nil)) }
+
 // usable returns up to [AddressesMax] of the addresses that can be dialed, as [dialable] does. It does not parse the
 // known ones again.
 func usable(addresses, known []string) (list []string) {

@@ -36,6 +36,8 @@ import (
 // assembledHost is made of libp2p's parts, because libp2p.New would also link WebRTC, WebTransport and WebSocket.
 type assembledHost struct {
 	*basichost.BasicHost
+	swarm      *swarm.Swarm
+	resolver   *dnsResolver
 	closeParts func() error
 }
 
@@ -76,8 +78,9 @@ func assemble(
 
 	// The swarm detects black holes for UDP and IPv6 by default.
 	options.EventBus = eventbus.NewBus()
+	resolver := newDNSResolver(net.DefaultResolver)
 	conns, err := swarm.NewSwarm(self, peers, options.EventBus, swarm.WithResourceManager(resources),
-		swarm.WithDialTimeout(dialTimeout), swarm.WithMultiaddrResolver(newDNSResolver(net.DefaultResolver)))
+		swarm.WithDialTimeout(dialTimeout), swarm.WithMultiaddrResolver(resolver))
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +106,12 @@ func assemble(
 	// The list is closed from its end. Connections go before the UDP sockets, so that peers are notified. The basic
 	// host goes last, because it closes the peerstore and the resource manager, which the other parts use.
 	running := closers.List{basic.Close, sockets.Close, conns.Close, observed.Close}
-	return &assembledHost{BasicHost: basic, closeParts: sync.OnceValue(running.Close)}, nil
+	return &assembledHost{
+		BasicHost:  basic,
+		swarm:      conns,
+		resolver:   resolver,
+		closeParts: sync.OnceValue(running.Close),
+	}, nil
 }
 
 // addTransports adds QUIC, and TCP with TLS or Noise.

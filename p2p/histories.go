@@ -18,6 +18,9 @@ type Histories interface {
 	Shown(by peer.ID, region string, summary []byte)
 	// Mentioned is called when a peer names a voter that this node does not know.
 	Mentioned(by, voter peer.ID, region string, addresses []string)
+	// Found is called when a read replica reaches no voter, and another node has the address of one. There is at least
+	// one address, and the first is the one that responded.
+	Found(id peer.ID, addresses []string)
 }
 
 type noHistories struct{}
@@ -25,6 +28,7 @@ type noHistories struct{}
 func (noHistories) Summary() []byte                              { return nil }
 func (noHistories) Shown(peer.ID, string, []byte)                {}
 func (noHistories) Mentioned(peer.ID, peer.ID, string, []string) {}
+func (noHistories) Found(peer.ID, []string)                      {}
 
 // VoterChanges is the verified result of a region's history of voters.
 type VoterChanges struct {

@@ -19,6 +19,7 @@ type peerNetwork interface {
 	self() peer.ID
 	addresses() []string // this node's
 	connect(ctx context.Context, target peer.AddrInfo) error
+	identify(ctx context.Context, addresses []ma.Multiaddr, found func(peer.AddrInfo))
 	connected(p peer.ID) bool
 	inUse(p peer.ID, except ...protocol.ID) bool
 	observedFirst(p peer.ID, addresses []string) []string
@@ -60,6 +61,10 @@ func (n hostNetwork) connect(ctx context.Context, target peer.AddrInfo) error {
 		return errors.New("no address known; wait until it connects to this node, or give its address with --join")
 	}
 	return n.host.Connect(ctx, target)
+}
+
+func (n hostNetwork) identify(ctx context.Context, addresses []ma.Multiaddr, found func(peer.AddrInfo)) {
+	Identify(ctx, n.host, addresses, found)
 }
 
 func (n hostNetwork) connected(p peer.ID) bool { return Connected(n.host, p) }

@@ -116,6 +116,7 @@ type PeerManager struct {
 	cutOff     sync.Map      // the peers that DisconnectRetired has disconnected
 	stale      atomic.Bool   // new addresses arrived since targets was computed
 	news       atomic.Bool   // new addresses arrived since the last exchange was scheduled
+	searching  atomic.Bool   // searchVoters is at work
 
 	grantsVersion atomic.Int64 // at the last call of RecheckReadReplicas
 
@@ -446,6 +447,10 @@ func (k *PeerManager) dial(p peer.ID) func(*peerState) {
 	defer cancel()
 
 	err := k.network.connect(ctx, peer.AddrInfo{ID: p, Addrs: k.addresses(p)})
+	if err != nil {
+		k.searchVoters()
+	}
+
 	return func(s *peerState) {
 		if err == nil {
 			s.dialed = true

@@ -50,6 +50,8 @@ func (w *wire) inUse(peer.ID, ...protocol.ID) bool { return false }
 
 func (w *wire) addTempAddresses(peer.ID, func() []ma.Multiaddr) {}
 
+func (w *wire) identify(context.Context, []ma.Multiaddr, func(peer.AddrInfo)) {}
+
 func (w *wire) observedFirst(_ peer.ID, said []string) []string { return said }
 
 func (w *wire) ping(ctx context.Context, p peer.ID) error {

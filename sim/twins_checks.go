@@ -24,6 +24,7 @@ const (
 	InvariantKeeps        = "a new generation has the entries that it keeps"
 	InvariantSnapshots    = "a mirror starts on the certified ledger"
 	InvariantRetention    = "certified entries are kept for the node's own retention"
+	InvariantClients      = "a client uses only a voter of its region"
 	InvariantLiveness     = "honest regions make progress while others lie"
 )
 

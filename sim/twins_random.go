@@ -204,7 +204,10 @@ func (d *scheduleDraw) changeKeys() {
 		d.add("claim:%s", d.anyKey())
 		return
 	}
-	d.add("rekey:%s catchup", pick(d, d.anyHonest(), d.anyHonest(), d.liars[0]))
+
+	// Clients must follow the new keys, whoever else has their region's address.
+	region := pick(d, d.anyHonest(), d.anyHonest(), d.liars[0])
+	d.add("rekey:%s catchup squat:%[1]s", region)
 }
 
 func (d *scheduleDraw) flood() { d.add("flood:%s", d.anyHonest()) }

@@ -89,6 +89,7 @@ func twinWords() map[string]twinWord {
 		"invent":  {form: "N", run: (*twinsRun).invent},
 		"occupy":  {form: "REGION", run: (*twinsRun).occupy},
 		"flood":   {form: "REGION", run: (*twinsRun).flood},
+		"squat":   {form: "REGION", run: (*twinsRun).squat},
 		"readmit": {run: (*twinsRun).readmit},
 
 		// What happens to the honest regions meanwhile.

@@ -122,7 +122,7 @@ func TestOnlyOperatorsChooseVoters(t *testing.T) {
 		"approval of another one": {
 			f,
 			[]change{
-				{adoption(two, operator).Proofs, rotated.Document.Canonical()},
+				{Proofs: adoption(two, operator).Proofs, Document: rotated.Document.Canonical()},
 				voterChange(other, action.VoterAdd, node),
 			},
 			true, false,

@@ -12,15 +12,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/bizra/bizra/internal/periodic"
-	"github.com/bizra/bizra/internal/progress"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/protocol/federation"
 )
@@ -32,8 +30,6 @@ const (
 	askAgain       = 500 * time.Millisecond // after a round in which no voter answered
 	// After this long without an answer, the voters may have changed, so the client begins with a round.
 	awayAfter = 150 * time.Second
-	// A round asks the nodes that the client knows, those that they name, and those that these name.
-	passesMax = 3
 	// A request waits this long for a connection to the other voters, once most have answered.
 	dialGrace = 200 * time.Millisecond
 	hintsMax  = 8 // from one node
@@ -44,7 +40,9 @@ var ErrNotVoter = errors.New("is not a voter of the region")
 
 // Finder keeps track of the voters of one region. It connects only when the client has a request, and closes its
 // connections afterward, because a region has far more clients than connections. Each new connection goes to the next
-// voter and begins with the question who votes. A round asks all known nodes. Its methods are safe for concurrent use.
+// voter and begins with the question who votes. A round asks all known nodes, and whoever has their addresses now. So
+// the finder outlives all voters that it knew, as long as one address or DNS name leads to the region. It returns no
+// node before it has verified that the node votes. Its methods are safe for concurrent use.
 type Finder struct {
 	host   host.Host
 	named  []peer.AddrInfo // nodes that the user named; they may be members
@@ -54,6 +52,8 @@ type Finder struct {
 	wake   chan struct{} // of Run
 	turn   chan struct{} // held during a round
 	up     []peer.ID     // voters that answered when they were last asked, the next one to use first; under turn
+
+	searched time.Time // when a round last asked who has the DNS names and the addresses of removed voters; under turn
 
 	mu      sync.Mutex
 	history *history // replaced under turn, never changed
@@ -197,8 +197,9 @@ func (f *Finder) isDue() bool {
 	return f.due
 }
 
-// Meet asks only one node, and the voters that it names. It fails unless one of them is a voter. Call it before any
-// other method. The user vouches for the node, so it may show a new log key, as after a restore.
+// Meet asks only one node, whoever has its address, and the voters that these name. It fails unless one of them is a
+// voter. Call it before any other method. The user vouches for the node with that ID, so it may show a new log key or
+// none, as after a recovery.
 func (f *Finder) Meet(ctx context.Context, node peer.AddrInfo) error {
 	f.met = node.ID
 	f.round(ctx, []peer.AddrInfo{node}, connectTimeout)
@@ -251,16 +252,16 @@ func (f *Finder) connectNext(ctx context.Context) bool {
 	changes := len(f.history.changes)
 	for range len(f.up) {
 		id := f.up[0]
-		results := map[peer.ID]error{}
+		var err error
 		if !p2p.Connected(f.host, id) {
-			f.askAll(ctx, []peer.AddrInfo{{ID: id}}, results, connectTimeout)
+			err = f.askOne(ctx, id)
 		}
 		if ctx.Err() != nil || len(f.history.changes) != changes {
 			return false
 		}
 
 		f.up = f.up[1:]
-		if results[id] == nil {
+		if err == nil {
 			f.mu.Lock()
 			f.up = append(f.up, id)
 			f.using = id
@@ -270,6 +271,16 @@ func (f *Finder) connectNext(ctx context.Context) bool {
 	}
 
 	return false
+}
+
+// askOne connects to a known voter, and takes its answer.
+func (f *Finder) askOne(ctx context.Context, id peer.ID) error {
+	alone := &round{finder: f, known: ctx}
+	got, err := alone.ask(ctx, peer.AddrInfo{ID: id, Addrs: f.book.Addresses(id)}, leadKnown)
+	if err == nil {
+		f.takeAll([]*answer{got})
+	}
+	return err
 }
 
 // chosen returns the voter that connectNext or a round has chosen. The caller has the turn.
@@ -311,34 +322,50 @@ func (f *Finder) inTurn(ctx context.Context, ask func()) bool {
 	}
 }
 
-// known returns the nodes that the user has named, and those that the finder has learned of.
-func (f *Finder) known() []peer.AddrInfo {
-	nodes := slices.Clone(f.named)
+// known returns the nodes that the user has named, and those that the finder has learned of, each once.
+func (f *Finder) known() (nodes []peer.AddrInfo) {
+	addresses := map[peer.ID][]ma.Multiaddr{}
 	for _, id := range f.book.Peers() {
-		nodes = append(nodes, peer.AddrInfo{ID: id})
+		addresses[id] = f.book.Addresses(id)
+	}
+	for _, node := range f.named {
+		addresses[node.ID] = append(addresses[node.ID], node.Addrs...)
+	}
+
+	for _, id := range slices.Sorted(maps.Keys(addresses)) {
+		nodes = append(nodes, peer.AddrInfo{ID: id, Addrs: addresses[id]})
 	}
 	return nodes
 }
 
-// round asks nodes, and then the voters that they name. It waits for all answers, because one may say that another's
-// sender was removed. But it stops dialing when the time grace has passed since most voters answered.
+// round asks nodes, takes their answers, and chooses a voter. It waits for all answers, because one may say that
+// another's sender was removed. But it stops dialing when the time grace has passed since most voters answered.
 func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo, grace time.Duration) {
-	results := map[peer.ID]error{}
-	for pass := 0; pass < passesMax && len(nodes) > 0; pass++ {
-		nodes = f.askAll(ctx, nodes, results, grace)
-	}
+	// A search costs a handshake for each address, so it is rare while the voters answer.
+	searches := len(f.up) == 0 || time.Since(f.searched).Abs() >= askEveryIdle
+	contacts := f.askAll(ctx, nodes, grace, searches)
 
+	// The answers count even if the caller has given up, so that the next round need not download them again.
+	f.takeAll(answersOf(contacts))
 	if ctx.Err() != nil {
 		return
+	}
+	if searches {
+		f.searched = time.Now().Round(0)
+	}
+
+	for _, id := range f.book.Peers() {
+		if !f.isVoter(id) {
+			f.book.Forget(id)
+			_ = f.host.Network().ClosePeer(id) // which ends the requests to it
+		}
 	}
 
 	var up []peer.ID
 	var down reasons
-	for _, id := range slices.Sorted(maps.Keys(results)) {
-		err := results[id]
+	for _, id := range slices.Sorted(maps.Keys(contacts)) {
+		err := contacts[id].err
 		if !f.isVoter(id) {
-			f.book.Forget(id)
-			// Closing the connection ends the requests to a removed voter.
 			_ = f.host.Network().ClosePeer(id)
 			if err == nil {
 				err = fmt.Errorf("%v %w", id, ErrNotVoter)
@@ -378,168 +405,16 @@ func (f *Finder) round(ctx context.Context, nodes []peer.AddrInfo, grace time.Du
 	f.due = false
 }
 
-// askAll asks nodes at the same time, and stores the result of each. It returns the nodes of which it has learned new
-// addresses.
-func (f *Finder) askAll(
-	ctx context.Context, nodes []peer.AddrInfo, results map[peer.ID]error, grace time.Duration,
-) (more []peer.AddrInfo) {
-	ids := []peer.ID{}
-	for _, n := range nodes {
-		for _, a := range n.Addrs {
-			f.book.Learn(n.ID, []string{a.String()})
-		}
-		if !slices.Contains(ids, n.ID) {
-			ids = append(ids, n.ID)
-		}
-		f.host.Peerstore().AddAddrs(n.ID, append(f.book.Addresses(n.ID), n.Addrs...), time.Minute)
-	}
-
-	answers, errs := f.askEach(ctx, ids, grace)
-	complete := map[peer.ID]*response{}
-	for i, id := range ids {
-		results[id] = errs[i]
-		if errs[i] == nil {
-			complete[id] = answers[i]
-		}
-	}
-	f.takeAll(ids, complete)
-
-	for _, res := range answers {
-		if res == nil {
+// learn stores the addresses of those nodes that are known to vote.
+func (f *Finder) learn(hints []hint) {
+	for _, h := range hints[:min(len(hints), hintsMax)] {
+		if len(h.Node) != len(federation.Key{}) {
 			continue
 		}
-		for id, news := range f.learn(res.Voters) {
-			err, asked := results[id]
-			worthRetrying := err != nil && news
-			if !asked || worthRetrying {
-				more = append(more, peer.AddrInfo{ID: id})
-			}
+		if id := p2p.PeerID(federation.Key(h.Node)); f.isVoter(id) {
+			f.book.Learn(id, h.Addresses)
 		}
 	}
-
-	return more
-}
-
-// askEach asks nodes at the same time.
-func (f *Finder) askEach(ctx context.Context, ids []peer.ID, grace time.Duration) ([]*response, []error) {
-	// libp2p would not dial an address again for minutes after it failed.
-	dial, stopDials := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), connectTimeout)
-	defer stopDials()
-
-	voters := 0
-	for _, votes := range f.history.votes {
-		if votes {
-			voters++
-		}
-	}
-
-	answers := make([]*response, len(ids))
-	errs := make([]error, len(ids))
-	var answered atomic.Int64
-	var asking sync.WaitGroup
-	for i, id := range ids {
-		asking.Go(func() {
-			defer f.hold(id, lingerIdle)()
-			if errs[i] = p2p.Connect(dial, f.host, peer.AddrInfo{ID: id}); errs[i] != nil {
-				return
-			}
-
-			answers[i], errs[i] = f.ask(ctx, id)
-			if errs[i] == nil && f.isVoter(id) && answered.Add(1) == int64(voters/2+1) {
-				time.AfterFunc(grace, stopDials)
-			}
-		})
-	}
-
-	asking.Wait()
-	return answers, errs
-}
-
-// ask returns a node's head. If that is signed, it adds the changes that are new.
-func (f *Finder) ask(ctx context.Context, id peer.ID) (*response, error) {
-	res, err := askHead(ctx, f.host, id, f.history.known())
-	if err != nil {
-		return nil, err
-	}
-
-	if from := f.history.firstUnseen(&res.Head); from < res.Head.len() && res.Head.isSigned(f.history.region) {
-		// A round waits for all nodes, so one that only trickles must not hold it for long.
-		ctx, cancel := progress.WithTimeout(ctx, pageTimeout)
-		defer cancel()
-		res.Changes, err = askChanges(ctx, f.host, id, &res.Head, from)
-	}
-	return res, err
-}
-
-// take adds the changes of an answer, if they count.
-func (f *Finder) take(id peer.ID, res *response) {
-	next := f.extended(id, res)
-	if next == nil {
-		return
-	}
-
-	for _, c := range f.host.Network().ConnsToPeer(id) {
-		f.book.Confirm(id, []string{c.RemoteMultiaddr().String()})
-	}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.history = next
-	f.heard = time.Now().Round(0)
-}
-
-// extended returns the history with the changes from a node that votes before or after them, and otherwise nil. A
-// removed voter still has the log key, and could send proofs that the region has refused.
-func (f *Finder) extended(id peer.ID, res *response) *history {
-	key, err := p2p.NodeKey(id)
-	if err != nil {
-		return nil
-	}
-
-	was := f.history
-	namedAtFirst := !was.anchored && slices.ContainsFunc(f.named, func(n peer.AddrInfo) bool { return n.ID == id })
-	next := was.with(res.Changes)
-	if !was.acceptsKey(res.Head.LogKey, next, was.isVoter(key) || id == f.met || namedAtFirst) {
-		next = was
-	}
-	if !was.isVoter(key) && !next.isVoter(key) {
-		return nil
-	}
-	return next
-}
-
-// takeAll takes the answers of some nodes, last those of nodes that an answer removes. A history only grows, so a
-// document that such a node has invented would otherwise stay.
-func (f *Finder) takeAll(ids []peer.ID, answers map[peer.ID]*response) {
-	removed := map[peer.ID]bool{}
-	for id, res := range answers {
-		if next := f.extended(id, res); next != nil {
-			for key, votes := range next.votes {
-				node := p2p.PeerID(key)
-				removed[node] = removed[node] || !votes
-			}
-		}
-	}
-
-	for _, isRemoved := range []bool{false, true} {
-		for _, id := range ids {
-			if res := answers[id]; res != nil && removed[id] == isRemoved {
-				f.take(id, res)
-			}
-		}
-	}
-}
-
-// learn stores addresses. It returns their nodes, and for each whether an address is new.
-func (f *Finder) learn(hints []hint) map[peer.ID]bool {
-	news := map[peer.ID]bool{}
-	for _, h := range hints[:min(len(hints), hintsMax)] {
-		if len(h.Node) == len(federation.Key{}) {
-			id := p2p.PeerID(federation.Key(h.Node))
-			news[id] = f.book.Learn(id, h.Addresses)
-		}
-	}
-	return news
 }
 
 // reasons are the errors of several nodes, in one line.

@@ -99,17 +99,9 @@ func askHead(ctx context.Context, h host.Host, node peer.ID, known p2p.Known) (*
 	return &response{Head: res.Head, Voters: res.Voters[:min(len(res.Voters), hintsMax)]}, nil
 }
 
-// askChanges returns the changes that a head names, from a position on. It fails if the node sends other ones.
-func askChanges(ctx context.Context, h host.Host, node peer.ID, named *head, from int) (changes []change, err error) {
-	err = askPages(ctx, h, node, named, from, func(page []change) { changes = append(changes, page...) })
-	if err != nil {
-		return nil, err
-	}
-	return changes, nil
-}
-
-// askPages is [askChanges] for a caller that takes one page at a time.
-func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from int, take func([]change)) error {
+// askPages passes the changes that a head names to take, from a position on and one page at a time. It fails if the
+// node sends other ones.
+func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from int, take func([]change) error) error {
 	size := 0
 	for pages := 0; from < named.len(); pages++ {
 		if pages == pagesMax || size > historyBytesMax {
@@ -131,7 +123,9 @@ func askPages(ctx context.Context, h host.Host, node peer.ID, named *head, from 
 		for _, c := range got {
 			size += c.size()
 		}
-		take(got)
+		if err := take(got); err != nil {
+			return err
+		}
 		from += len(got)
 	}
 

@@ -1,8 +1,9 @@
 // Package discover finds the current voters of a region without its ledger: a [Finder] for a client, and a [Keeper]
 // for a node. Both trust a federation document, and read the region's history: the operators' proofs that changed the
 // voters or the document. A history counts only if a voter sends it and the region's log key has signed its head, so
-// neither an operator's key nor the log key alone can invent a voter. Addresses are only hints, because a node proves
-// its key when it is dialed. A removal is never forgotten, but is learned only from a voter that knows of it.
+// the log key alone cannot invent a voter, and an operator's key only where the light client lets it replace the log
+// key. Addresses and the IDs in them are only hints: whoever has an address is asked, and proves its own key. A removal
+// is never forgotten, but is learned only from a voter that knows of it.
 package discover
 
 import (
@@ -12,9 +13,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 )
 
@@ -26,6 +31,8 @@ type change struct {
 	// Operators may approve a document in separate proofs.
 	Proofs   [][]byte `cbor:"1,keyasint,omitempty" json:"proofs,omitempty"`
 	Document []byte   `cbor:"2,keyasint,omitempty" json:"document,omitempty"` // that came in force
+	// Decision is a [federation.Decision] in CBOR, if the regions have chosen the document.
+	Decision []byte `cbor:"3,keyasint,omitempty" json:"decision,omitempty"`
 }
 
 // id identifies a change. A document counts once, whichever proofs come with it.
@@ -37,7 +44,7 @@ func (c change) id() [32]byte {
 }
 
 func (c change) size() int {
-	n := len(c.Document)
+	n := len(c.Document) + len(c.Decision)
 	for _, p := range c.Proofs {
 		n += len(p)
 	}
@@ -47,7 +54,7 @@ func (c change) size() int {
 // digest covers all bytes of a change, so that nobody can attach other proofs to a document that a head names.
 func (c change) digest() [32]byte {
 	var parts []byte
-	for _, part := range append([][]byte{c.Document}, c.Proofs...) {
+	for _, part := range append([][]byte{c.Document, c.Decision}, c.Proofs...) {
 		sum := sha256.Sum256(part)
 		parts = append(parts, sum[:]...)
 	}
@@ -75,6 +82,7 @@ type history struct {
 	document  *federation.Document    // the newest; nil before the first
 	approved  *federation.Document    // the trusted one, or a later one that the region's operators have signed
 	logKeys   []federation.Key        // of the trusted document and the later ones, oldest first
+	doubted   int                     // index in logKeys of the latest document that the light client refuses, or 0
 	votes     map[federation.Key]bool // false for a removed voter
 	removals  [32]byte                // hash chain of the proofs that removed voters
 	recovered time.Time               // when the region was last recovered
@@ -131,6 +139,22 @@ func (h *history) isVoter(node federation.Key) bool {
 	return h.anchored && h.awaited == [32]byte{} && h.votes[node]
 }
 
+// isRemoved reports whether the operators have removed a node from the voters.
+func (h *history) isRemoved(id peer.ID) bool {
+	key, err := p2p.NodeKey(id)
+	votes, known := h.votes[key]
+	return err == nil && known && !votes
+}
+
+func (h *history) voterCount() (count int) {
+	for _, votes := range h.votes {
+		if votes {
+			count++
+		}
+	}
+	return count
+}
+
 // firstUnseen returns the position of the first change of a head that is new, or else their number.
 func (h *history) firstUnseen(named *head) (position int) {
 	for position < named.len() && h.seen[named.at(position)] {
@@ -143,6 +167,7 @@ func (h *history) firstUnseen(named *head) (position int) {
 //
 // The operators alone can sign a document with a new log key. So that key counts only if the sender is vouched for in
 // another way: it is known to vote, or the user has named it. A key from before the trusted document never counts.
+// For other senders, see [history.leadsToKey].
 func (h *history) acceptsKey(key federation.Key, next *history, vouched bool) bool {
 	if vouched {
 		return slices.Contains(next.logKeys, key)
@@ -151,6 +176,15 @@ func (h *history) acceptsKey(key federation.Key, next *history, vouched bool) bo
 	// With only a pin, the trusted document itself arrives among the changes.
 	current := max(len(h.logKeys)-1, 0)
 	return current < len(next.logKeys) && next.logKeys[current] == key
+}
+
+// leadsToKey reports whether a key is the latest log key of next, and the light client accepts every document since
+// this history's. In a federation, a quorum of the regions has then chosen the key. A single region's operators choose
+// it alone, so the caller must believe only a sender at an address that it knows.
+func (h *history) leadsToKey(key federation.Key, next *history) bool {
+	current := max(len(h.logKeys)-1, 0)
+	latest := len(next.logKeys) - 1
+	return latest > current && next.logKeys[latest] == key && next.doubted <= current
 }
 
 func (h *history) apply(next change) {
@@ -168,7 +202,7 @@ func (h *history) apply(next change) {
 	}
 
 	changesVoters := len(proofs) == 1 && h.signed(proofs) // by the operators before the change
-	if len(next.Document) > 0 && !h.adopt(next.Document, proofs) {
+	if len(next.Document) > 0 && !h.adopt(next, proofs) {
 		return
 	}
 	if len(next.Document) == 0 && !changesVoters {
@@ -187,9 +221,9 @@ func (h *history) apply(next change) {
 // adopt makes a document the newest, if it is valid. The documents before a known one must lead to it by their
 // digests. A later one that changes the region's operators needs their signatures. It need not follow the newest, which
 // a restored region may have lost.
-func (h *history) adopt(data []byte, proofs []*pci.Envelope) bool {
-	next, err := federation.Parse(data)
-	if err != nil || !next.Is(data) {
+func (h *history) adopt(c change, proofs []*pci.Envelope) bool {
+	next, err := federation.Parse(c.Document)
+	if err != nil || !next.Is(c.Document) {
 		return false
 	}
 
@@ -216,6 +250,10 @@ func (h *history) adopt(data []byte, proofs []*pci.Envelope) bool {
 		return false
 	}
 
+	if h.seen[h.trusted] && !h.isSuccessor(c, proofs) {
+		h.doubted = len(h.logKeys)
+	}
+
 	h.document = next
 	h.anchored = h.anchored || known
 	if digest == h.trusted {
@@ -225,6 +263,21 @@ func (h *history) adopt(data []byte, proofs []*pci.Envelope) bool {
 		h.logKeys = append(h.logKeys, now.LogKey)
 	}
 	return true
+}
+
+// isSuccessor reports whether the light client accepts the document of a change after the newest one.
+func (h *history) isSuccessor(c change, proofs []*pci.Envelope) bool {
+	adoption := &entry.Adoption{Document: c.Document}
+	if len(c.Decision) > 0 {
+		adoption.Decision = &federation.Decision{}
+		if p2p.Unmarshal(c.Decision, adoption.Decision) != nil {
+			return false
+		}
+	} else if len(proofs) > 0 {
+		adoption.Proof = proofs[len(proofs)-1] // earlier ones are approvals
+	}
+
+	return certificate.NewClient(h.document).Adopt(adoption) == nil
 }
 
 // found makes the bootstrap voters of a region its only voters.

@@ -74,6 +74,7 @@ type Keeper struct {
 	rolls    map[string]roll               // by region; replaced, never changed
 	expected map[string][]federation.Voter // by a ledger that differs from the roll; each has a worker
 	taken    map[string]string             // identifies the head that was last merged for a region
+	probing  map[string]bool               // addresses whose listener is being asked; see Found
 
 	strangers, members, voters questions
 }
@@ -82,6 +83,8 @@ type Keeper struct {
 type question struct {
 	to     peer.ID
 	region string
+
+	atVotersAddress bool // see [Keeper.Found]
 }
 
 // questions are those that one class of peers has caused.
@@ -120,6 +123,7 @@ func OpenKeeper(cfg KeeperConfig) (*Keeper, error) {
 		cfg:       cfg,
 		expected:  map[string][]federation.Voter{},
 		taken:     map[string]string{},
+		probing:   map[string]bool{},
 		strangers: sharedQuestions(),
 		members:   sharedQuestions(),
 		voters:    questions{open: map[question]peer.ID{}},
@@ -159,14 +163,44 @@ func (k *Keeper) Shown(by peer.ID, region string, summary []byte) {
 		return
 	}
 
-	k.start(by, question{by, region}, nil)
+	k.start(by, question{to: by, region: region}, nil)
 }
 
 // Mentioned implements [p2p.Histories].
 func (k *Keeper) Mentioned(by, voter peer.ID, region string, addresses []string) {
 	if _, listed := k.cfg.Access.Document().Region(region); listed {
-		k.start(by, question{voter, region}, addresses)
+		k.start(by, question{to: voter, region: region}, addresses)
 	}
+}
+
+// Found implements [p2p.Histories]. Each address has one question at a time, which waits for no other. So whoever has
+// one address cannot keep this node from the voters at the others.
+func (k *Keeper) Found(id peer.ID, addresses []string) {
+	if k.cfg.Votes() {
+		return
+	}
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	address := addresses[0]
+	if k.ctx.Err() != nil || k.probing[address] {
+		return
+	}
+
+	k.probing[address] = true
+	p2p.AddressRecorder(k.cfg.Host)(id, addresses)
+	k.workers.Go(func() {
+		// One try is enough, because the peer manager searches until it has a voter.
+		if err := k.ask(&k.voters, question{to: id, region: k.cfg.Access.Region(), atVotersAddress: true}); err != nil {
+			k.cfg.Log.Info("another node has the address of a voter, and does not prove that it votes in this region",
+				"address", address, "peer", id, "error", err)
+		}
+
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		delete(k.probing, address)
+	})
 }
 
 // classOf returns the questions that a peer's own count against.
@@ -200,7 +234,7 @@ func (k *Keeper) start(by peer.ID, asked question, addresses []string) {
 
 	class.open[asked] = by
 	k.workers.Go(func() {
-		k.askWhileConnected(class, asked.to, asked.region)
+		k.askWhileConnected(class, asked)
 
 		k.mu.Lock()
 		defer k.mu.Unlock()
@@ -209,15 +243,15 @@ func (k *Keeper) start(by peer.ID, asked question, addresses []string) {
 }
 
 // askWhileConnected tries several times, because the peer may still be starting.
-func (k *Keeper) askWhileConnected(class *questions, id peer.ID, region string) {
+func (k *Keeper) askWhileConnected(class *questions, asked question) {
 	for tries := 1; ; tries++ {
-		err := k.ask(class, id, region)
+		err := k.ask(class, asked)
 		if err == nil {
 			return
 		}
 
-		k.cfg.Log.Debug("a peer's history of voters is not used", "peer", id, "region", region, "error", err)
-		if tries == triesMax || !k.pause(tries) || !p2p.Connected(k.cfg.Host, id) {
+		k.cfg.Log.Debug("a peer's history of voters is not used", "peer", asked.to, "region", asked.region, "error", err)
+		if tries == triesMax || !k.pause(tries) || !p2p.Connected(k.cfg.Host, asked.to) {
 			return
 		}
 	}
@@ -301,7 +335,7 @@ func (k *Keeper) askAny(region string, voters []federation.Voter) (errs error) {
 		}
 
 		p2p.AddressRecorder(k.cfg.Host)(id, slices.Concat(voters[i].Addresses, k.cfg.Access.Listed(id)))
-		err := k.ask(&k.voters, id, region)
+		err := k.ask(&k.voters, question{to: id, region: region})
 		if err == nil {
 			return nil
 		}
@@ -325,7 +359,8 @@ func (k *Keeper) takeOwn() error {
 }
 
 // ask reads, verifies and merges a peer's history.
-func (k *Keeper) ask(class *questions, id peer.ID, region string) error {
+func (k *Keeper) ask(class *questions, asked question) error {
+	id, region := asked.to, asked.region
 	document := k.cfg.Access.Document()
 	trusted, listed := document.Region(region)
 	sender, err := p2p.NodeKey(id)
@@ -339,7 +374,8 @@ func (k *Keeper) ask(class *questions, id peer.ID, region string) error {
 	}
 
 	vouched := region == k.cfg.Access.Region() && !k.cfg.Votes() && slices.Contains(k.cfg.Named, id)
-	if mayCount := vouched || res.Head.LogKey == trusted.LogKey; !mayCount || !res.Head.isSigned(region) {
+	keyCounts := vouched || res.Head.LogKey == trusted.LogKey
+	if mayCount := keyCounts || asked.atVotersAddress; !mayCount || !res.Head.isSigned(region) {
 		return errUnsigned
 	}
 
@@ -360,9 +396,13 @@ func (k *Keeper) ask(class *questions, id peer.ID, region string) error {
 		return nil
 	}
 
-	verified, err := k.download(id, newHistory(document, region), &res.Head)
+	base := newHistory(document, region)
+	verified, err := k.download(id, base, &res.Head)
 	if err != nil {
 		return err
+	}
+	if !keyCounts && !base.leadsToKey(res.Head.LogKey, verified) {
+		return errUnsigned
 	}
 	if err := k.merge(trusted, rollOf(verified, trusted, res.Voters), &sender); err != nil {
 		return err
@@ -397,7 +437,7 @@ func (k *Keeper) download(id peer.ID, base *history, named *head) (*history, err
 	defer cancel()
 
 	next := base.with(nil)
-	err = askPages(ctx, k.cfg.Host, id, named, base.firstUnseen(named), func(page []change) {
+	err = askPages(ctx, k.cfg.Host, id, named, base.firstUnseen(named), func(page []change) error {
 		k.verifying.Lock()
 		defer k.verifying.Unlock()
 
@@ -405,6 +445,7 @@ func (k *Keeper) download(id peer.ID, base *history, named *head) (*history, err
 			next.apply(c)
 		}
 		next.changes = nil // only the result is needed, and many histories may be read at once
+		return nil
 	})
 	if err != nil {
 		return nil, err

@@ -234,14 +234,15 @@ func TestHistoriesAreLimited(t *testing.T) {
 			count       int
 			want        string
 		}{
-			"attached proofs": {small, change{[][]byte{{1}}, small.Document}, 1, "other changes"},
+			"attached proofs": {small, change{Proofs: [][]byte{{1}}, Document: small.Document}, 1, "other changes"},
 			"many pages":      {small, small, pagesMax + 1, "more than"},
 			"many bytes":      {large, large, historyBytesMax/large.size() + 2, "more than"},
 		} {
 			page, err := cbor.Marshal(response{Changes: []change{c.sent}})
 			id := s.serve(fsmtest.Key(name), func(int64) ([]byte, error) { return page, err })
 			digest := c.named.digest()
-			_, got := askChanges(t.Context(), s.cfg.Host, id, &head{Digests: slices.Repeat(digest[:], c.count)}, 0)
+			named := &head{Digests: slices.Repeat(digest[:], c.count)}
+			got := askPages(t.Context(), s.cfg.Host, id, named, 0, func([]change) error { return nil })
 			if !strings.Contains(fmt.Sprint(got), c.want) {
 				t.Errorf("%s: got %v, want %q", name, got, c.want)
 			}

@@ -240,11 +240,23 @@ func documentsIn(v Ledger) (map[int64]change, error) {
 			proofs[digest] = append(proofs[digest], e.Envelope.Canonical())
 		}
 		if _, inForce := e.Activates(); inForce {
-			text, err := v.DocumentText(digest)
-			if err != nil {
+			if changes[index], err = activation(v, e, digest, proofs[digest]); err != nil {
 				return nil, err
 			}
-			changes[index] = change{proofs[digest], slices.Clone(text)}
 		}
 	}
+}
+
+// activation returns the change for an entry that activates a document.
+func activation(v Ledger, e *entry.Entry, digest [32]byte, proofs [][]byte) (change, error) {
+	text, err := v.DocumentText(digest)
+	if err != nil {
+		return change{}, err
+	}
+
+	c := change{Proofs: proofs, Document: slices.Clone(text)}
+	if e.Kind == entry.KindDocument {
+		c.Decision, err = p2p.Marshal(e.Adoption(text).Decision)
+	}
+	return c, err
 }

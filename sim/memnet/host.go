@@ -202,6 +202,19 @@ func (h *Host) Connect(ctx context.Context, to peer.AddrInfo) error {
 	return err
 }
 
+// Identify implements p2p.Identifier. It takes one round trip for each host that the address leads to.
+func (h *Host) Identify(ctx context.Context, address ma.Multiaddr, found func(peer.AddrInfo)) {
+	for _, far := range h.net.hostsAt(address.String()) {
+		if far == h || !h.net.reachable(h.id, far.id) {
+			continue
+		}
+		if periodic.Sleep(ctx, h.net.cfg.Latency(h.id, far.id)+h.net.cfg.Latency(far.id, h.id)) != nil {
+			return
+		}
+		found(peer.AddrInfo{ID: far.id, Addrs: []ma.Multiaddr{address}})
+	}
+}
+
 func (h *Host) dial(ctx context.Context, to peer.ID) (*conn, error) {
 	if c := h.connTo(to); c != nil {
 		return c, nil

@@ -45,8 +45,9 @@ type Network struct {
 	ids       atomic.Uint64 // last ID of a connection or stream
 	scheduler *scheduler
 
-	mu    sync.RWMutex
-	hosts map[peer.ID]*Host
+	mu     sync.RWMutex
+	hosts  map[peer.ID]*Host
+	routes map[string][]peer.ID // by address; see Route
 
 	partition  atomic.Pointer[func(from, to peer.ID) bool]
 	impairment atomic.Pointer[func(from, to peer.ID, proto protocol.ID, latency time.Duration) Impairment]
@@ -64,7 +65,12 @@ type Impairment struct {
 // New creates a network without hosts.
 func New(cfg Config) *Network {
 	cfg.WindowBytes = cmp.Or(cfg.WindowBytes, windowBytesDefault)
-	return &Network{cfg: cfg, scheduler: newScheduler(), hosts: make(map[peer.ID]*Host)}
+	return &Network{
+		cfg:       cfg,
+		scheduler: newScheduler(),
+		hosts:     make(map[peer.ID]*Host),
+		routes:    make(map[string][]peer.ID),
+	}
 }
 
 // connections returns both ends of every connection.
@@ -98,7 +104,28 @@ func (n *Network) NewHost(key crypto.PrivKey) (*Host, error) {
 	}
 
 	n.hosts[id] = h
+	n.routes[h.address.String()] = []peer.ID{id}
 	return h, nil
+}
+
+// Route makes an address lead to other hosts, as when a new machine takes it over. A DNS name may lead to several.
+// It matters only to [Host.Identify], because a dial finds a host by its ID.
+func (n *Network) Route(address string, to ...peer.ID) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.routes[address] = to
+}
+
+func (n *Network) hostsAt(address string) (hosts []*Host) {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+
+	for _, id := range n.routes[address] {
+		if h := n.hosts[id]; h != nil {
+			hosts = append(hosts, h)
+		}
+	}
+	return hosts
 }
 
 // Host returns the host of a peer, or nil.

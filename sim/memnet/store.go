@@ -32,6 +32,8 @@ func (s *store) AddAddr(peer.ID, ma.Multiaddr, time.Duration) {}
 
 func (s *store) AddAddrs(peer.ID, []ma.Multiaddr, time.Duration) {}
 
+func (s *store) ClearAddrs(peer.ID) {}
+
 func (s *store) Addrs(p peer.ID) []ma.Multiaddr {
 	if h := s.net.Host(p); h != nil {
 		return h.Addrs()

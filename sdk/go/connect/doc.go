@@ -5,9 +5,9 @@
 // take these steps, each with its own key and files.
 //
 // The profile's key is the client's libp2p identity, so it needs neither a token nor a certificate. A connection uses
-// only nodes that prove to be voters under the profile's federation document. It fails over between them, and keeps the
-// lease of a reusable invitation. Once the region refuses the key, requests fail with an error that matches
-// [wire.ErrAccessEnded].
+// only nodes that prove to be voters under the profile's federation document. It fails over between them, and finds
+// their successors as long as one address or DNS name leads to the region. It keeps the lease of a reusable invitation.
+// Once the region refuses the key, requests fail with an error that matches [wire.ErrAccessEnded].
 //
 // A node has its own libp2p host and no profile. It uses the parts that Join and Conn are made of: [Redeem] and
 // [Lease].

@@ -55,7 +55,7 @@ type Invitation struct {
 	Federation string
 	Region     string
 	Secret     [32]byte // seed of the key that the ledger knows as an invitation
-	Addresses  []string // multiaddrs with /p2p/ID; at least one
+	Addresses  []string // multiaddrs with /p2p/ID, at least one; whoever has one of them is asked
 	Document   [32]byte // digest of the federation document at that time
 	History    [32]byte // digest of the history of voters at that time; see package discover
 

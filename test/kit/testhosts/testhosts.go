@@ -24,7 +24,8 @@ import (
 // Region is region "a" of a federation of one region.
 type Region struct {
 	Fed   *fsmtest.Federation
-	Nodes []*Node // voters first, then read replicas
+	Nodes []*Node         // voters first, then read replicas
+	Net   *memnet.Network // nil on real sockets
 
 	newHost func(*pci.PrivateKey) (host.Host, error)
 }
@@ -53,9 +54,12 @@ func New(t testing.TB, voters, members int) *Region {
 func InMemory(t testing.TB, voters, members int) *Region {
 	t.Helper()
 	network := memnet.New(memnet.Config{Latency: func(_, _ peer.ID) time.Duration { return time.Millisecond }})
-	return newRegion(t, voters, members, func(key *pci.PrivateKey) (host.Host, error) {
+	r := newRegion(t, voters, members, func(key *pci.PrivateKey) (host.Host, error) {
 		return network.NewHost(p2p.HostKey(key))
 	})
+
+	r.Net = network
+	return r
 }
 
 // NewHost adds a host to the region's network, until the test ends.

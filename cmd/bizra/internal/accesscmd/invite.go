@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -65,6 +66,7 @@ With --yes it accepts whoever comes first, even a thief of the line.
   bizra invite voter --replace eu-1
   bizra invite laptop --name ada-laptop --owner ada --valid 3d
   bizra invite approver --name fay --teams finance
+  bizra invite agent --reusable --max 20 --valid 90d --address eu.example.org:4420
   bizra invite member --name pods --reusable --max 20 --valid 365d --json`,
 		RunE: opts.OnNode(opts.run),
 	}
@@ -78,7 +80,7 @@ With --yes it accepts whoever comes first, even a thief of the line.
 	f.BoolVar(&opts.reusable, "reusable", false, "for members and agents that come and go, such as pods")
 	f.Int64Var(&opts.holders, "max", 0, "with --reusable: how many can hold it at one time")
 	f.StringArrayVar(&opts.address, "address", nil,
-		"multiaddr with /p2p/ID at which the newcomer reaches a voter; may be repeated (default: of three voters)")
+		"HOST:PORT or multiaddr of the voters, such as a DNS name for all; may be repeated (default: of three voters)")
 	opts.addAcceptFlags(cmd)
 
 	countRule := fmt.Sprintf("it must be from 1 to %d", grant.HoldersMax)
@@ -95,7 +97,7 @@ func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	}
 
 	for _, address := range opts.address {
-		if _, err := p2p.ParseAddress(address); err != nil {
+		if err := checkAddress(p2p.FromHostPort(address)); err != nil {
 			return usage.Errorf("--address: %w", err)
 		}
 	}
@@ -112,6 +114,29 @@ func (opts *inviteOptions) checkArgs(cmd *cobra.Command, args []string) error {
 	default:
 		return nil
 	}
+}
+
+// checkAddress checks a multiaddr, which may lack /p2p/ID.
+func checkAddress(address string) (err error) {
+	if strings.Contains(address, "/p2p/") {
+		_, err = p2p.ParseAddress(address)
+	} else {
+		_, err = p2p.ParseListen(address)
+	}
+	return err
+}
+
+// withNodeID returns multiaddrs that end in a peer ID. An invitee asks whoever has the address, so the ID of any node
+// of the region will do.
+func withNodeID(addresses []string, id string) (complete []string) {
+	for _, address := range addresses {
+		address = p2p.FromHostPort(address)
+		if !strings.Contains(address, "/p2p/") {
+			address += "/p2p/" + id
+		}
+		complete = append(complete, address)
+	}
+	return complete
 }
 
 func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
@@ -135,7 +160,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		opts.replace = change.Leaves
 	}
 
-	line, err := connect.NewInvitation(cmd.Context(), operator, status, role, opts.address)
+	line, err := connect.NewInvitation(cmd.Context(), operator, status, role, withNodeID(opts.address, status.PeerID))
 	if err != nil {
 		return err
 	}

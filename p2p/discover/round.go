@@ -1,0 +1,319 @@
+package discover
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	ma "github.com/multiformats/go-multiaddr"
+
+	"github.com/bizra/bizra/internal/progress"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// strangerGrace is how long a round waits for unknown nodes once a voter has answered. They may know that this voter
+// was removed, but one that only stalls must not keep the client from its region.
+const strangerGrace = 2 * time.Second
+
+// lead says how a round has learned of a node.
+type lead int
+
+const (
+	leadKnown    lead = iota // the user has named it, or it is known to vote
+	leadVoter                // a verified voter has named it
+	leadAddress              // it has an address that the client knows
+	leadStranger             // a node that is no voter has named it
+)
+
+// round asks the known nodes who votes, whoever has their addresses now, and the voters that all these name. It asks
+// each node as soon as it learns of it, so none can delay another. It sends only that question, and changes nothing:
+// the finder decides what counts when all responses are in.
+type round struct {
+	finder *Finder       // whose history does not change during the round
+	grace  time.Duration // for the remaining dials, once most voters have answered
+
+	known, strangers         context.Context // of the dials to known nodes and addresses; of all work for strangers
+	stopKnown, stopStrangers context.CancelFunc
+	working                  sync.WaitGroup
+	downloads                atomic.Int64 // of histories from strangers, under way
+
+	standing []ma.Multiaddr // addresses that belong to no particular voter; set before the first node is asked
+
+	mu       sync.Mutex
+	contacts map[peer.ID]*contact
+	searched []ma.Multiaddr
+	voters   int // that have answered
+}
+
+// contact is a node that a round asks. Its fields are guarded by round.mu.
+type contact struct {
+	lead    lead
+	offered []ma.Multiaddr   // all addresses that the round has learned for it
+	untried [][]ma.Multiaddr // by source, so that the addresses from a liar do not crowd out those from others
+	asking  bool
+
+	answer *answer // nil until the node has answered
+	err    error   // of the last attempt
+}
+
+// answer is a node's response.
+type answer struct {
+	*response
+	verdict
+
+	id        peer.ID
+	addresses []ma.Multiaddr // at which it was asked
+}
+
+// askAll runs a round, and returns its contacts. If searches is set, it asks who has the standing addresses even if all
+// nodes answer: a removed voter may still answer at its IP address, while the DNS name leads to its successors.
+func (f *Finder) askAll(
+	ctx context.Context, nodes []peer.AddrInfo, grace time.Duration, searches bool,
+) map[peer.ID]*contact {
+	r := &round{finder: f, grace: grace, contacts: map[peer.ID]*contact{}}
+	r.known, r.stopKnown = context.WithCancel(ctx)
+	defer r.stopKnown()
+	r.strangers, r.stopStrangers = context.WithTimeout(ctx, downloadTimeout)
+	defer r.stopStrangers()
+
+	var asked []peer.AddrInfo
+	for _, node := range nodes {
+		isRemoved := f.history.isRemoved(node.ID) && node.ID != f.met
+		if !isRemoved {
+			asked = append(asked, node)
+		}
+		for _, address := range node.Addrs {
+			if isRemoved || p2p.IsName(address) {
+				r.standing = append(r.standing, address)
+			}
+		}
+	}
+
+	for _, node := range asked {
+		r.add(ctx, node, leadKnown)
+	}
+	if searches {
+		r.search(ctx, r.standing)
+	}
+
+	r.working.Wait()
+	return r.contacts
+}
+
+// add asks a node, unless it has answered, or has failed at these addresses.
+func (r *round) add(ctx context.Context, node peer.AddrInfo, from lead) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	c, isOld := r.contacts[node.ID]
+	if !isOld {
+		c = &contact{lead: from}
+		r.contacts[node.ID] = c
+	}
+
+	news := without(node.Addrs, c.offered)
+	if c.answer != nil || (isOld && len(news) == 0) {
+		return
+	}
+
+	c.offered = append(c.offered, news...)
+	c.untried = append(c.untried, news)
+	if !c.asking {
+		c.asking = true
+		r.working.Go(func() { r.pursue(ctx, node.ID, c) })
+	}
+}
+
+// without returns the addresses that are not among some others, each once.
+func without(addresses, others []ma.Multiaddr) (rest []ma.Multiaddr) {
+	for _, address := range addresses {
+		if !ma.Contains(others, address) && !ma.Contains(rest, address) {
+			rest = append(rest, address)
+		}
+	}
+	return rest
+}
+
+// search asks whoever has some addresses now.
+func (r *round) search(ctx context.Context, addresses []ma.Multiaddr) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	news := without(addresses, r.searched)
+	r.searched = append(r.searched, news...)
+	r.working.Go(func() {
+		dial, cancel := context.WithTimeout(r.known, connectTimeout)
+		defer cancel()
+		p2p.Identify(dial, r.finder.host, news, func(node peer.AddrInfo) { r.add(ctx, node, leadAddress) })
+	})
+}
+
+// pursue tries the addresses of a node until it answers.
+func (r *round) pursue(ctx context.Context, id peer.ID, c *contact) {
+	for first := true; ; first = false {
+		addresses, ok := r.nextAddresses(c)
+		if !ok {
+			return
+		}
+
+		got, err := r.ask(ctx, peer.AddrInfo{ID: id, Addrs: addresses}, c.lead)
+		r.record(c, got, err)
+
+		switch {
+		case err == nil:
+			r.followHints(ctx, got, c.lead)
+		case first && c.lead == leadKnown: // later addresses are hints, and nobody vouches for those
+			r.search(ctx, slices.Concat(addresses, r.standing))
+		}
+	}
+}
+
+// nextAddresses returns those for the next attempt. If there is none, the caller must end.
+func (r *round) nextAddresses(c *contact) (addresses []ma.Multiaddr, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	c.asking = c.answer == nil && len(c.untried) > 0
+	if !c.asking {
+		return nil, false
+	}
+
+	addresses = c.untried[0]
+	c.untried = c.untried[1:]
+	return addresses, true
+}
+
+// record stores the result of an attempt. The answers of voters limit how long the round waits for other nodes.
+func (r *round) record(c *contact, got *answer, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	c.answer = got
+	c.err = err
+	if got == nil || got.next == nil {
+		return
+	}
+
+	time.AfterFunc(strangerGrace, r.stopStrangers)
+
+	// The voters that the client knows must get their time to contradict a new key.
+	if got.hasNewKey {
+		return
+	}
+
+	r.voters++
+	if 2*r.voters > got.next.voterCount() {
+		time.AfterFunc(r.grace, r.stopKnown)
+	}
+}
+
+// followHints asks the voters that a response names. A read replica leads to its voters in this way. One stranger
+// cannot lead to another's hints, or a round might never end.
+func (r *round) followHints(ctx context.Context, got *answer, sender lead) {
+	from := leadStranger
+	if got.next != nil {
+		from = leadVoter
+	} else if sender == leadStranger {
+		return
+	}
+
+	for _, h := range got.Voters {
+		if len(h.Node) == len(federation.Key{}) {
+			r.add(ctx, peer.AddrInfo{ID: p2p.PeerID(federation.Key(h.Node)), Addrs: p2p.Dialable(h.Addresses)}, from)
+		}
+	}
+}
+
+// ask connects to a node, and reads the changes that the client lacks.
+func (r *round) ask(ctx context.Context, node peer.AddrInfo, from lead) (*answer, error) {
+	f := r.finder
+	defer f.hold(node.ID, lingerIdle)()
+
+	isStranger := from == leadAddress || from == leadStranger
+	if isStranger {
+		ctx = r.strangers
+	}
+
+	dial := ctx
+	if from == leadKnown {
+		dial = r.known
+	}
+	if err := f.dial(dial, node); err != nil {
+		return nil, err
+	}
+
+	res, err := askHead(ctx, f.host, node.ID, f.history.known())
+	if err != nil {
+		return nil, err
+	}
+	if res.Head.isSigned(f.history.region) || f.isExemptFromKey(f.history, node.ID, &res.Head) {
+		if res.Changes, err = r.download(ctx, node.ID, &res.Head, isStranger); err != nil {
+			return nil, err
+		}
+	}
+
+	got := &answer{response: res, verdict: f.evaluate(f.history, node.ID, res), id: node.ID, addresses: node.Addrs}
+	if got.next == nil {
+		res.Changes = nil // they prove nothing, and may be large
+	}
+	return got, nil
+}
+
+// dial connects to a node, which proves its ID.
+func (f *Finder) dial(ctx context.Context, node peer.AddrInfo) error {
+	// libp2p would not dial an address again for minutes after it failed.
+	ctx, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "no backoff"), connectTimeout)
+	defer cancel()
+
+	f.host.Peerstore().AddAddrs(node.ID, node.Addrs, time.Minute)
+	err := p2p.Connect(ctx, f.host, peer.AddrInfo{ID: node.ID})
+	if err != nil {
+		// libp2p dials only a few addresses at a time, so those that have failed would delay the next ones.
+		f.host.Peerstore().ClearAddrs(node.ID)
+	}
+	return err
+}
+
+// download returns the changes of a head, from the first one that the client lacks.
+func (r *round) download(ctx context.Context, id peer.ID, named *head, isStranger bool) (changes []change, err error) {
+	// A round waits for all nodes, so one that only trickles must not hold it for long.
+	moving, cancel := progress.WithTimeout(ctx, pageTimeout)
+	defer cancel()
+
+	if isStranger {
+		r.downloads.Add(1)
+		defer r.downloads.Add(-1)
+	}
+
+	size := 0
+	err = askPages(moving, r.finder.host, id, named, r.finder.history.firstUnseen(named), func(page []change) error {
+		changes = append(changes, page...)
+		for _, c := range page {
+			size += c.size()
+		}
+
+		// Anybody can sign a head, so strangers share the memory for one history, in equal parts.
+		if isStranger && int64(size) > historyBytesMax/r.downloads.Load() {
+			return fmt.Errorf("%v sends more than its share of %d MiB", id, historyBytesMax>>20)
+		}
+		return nil
+	})
+	return changes, err
+}
+
+// answersOf returns the answers of a round, in a fixed order.
+func answersOf(contacts map[peer.ID]*contact) (answers []*answer) {
+	for _, id := range slices.Sorted(maps.Keys(contacts)) {
+		if got := contacts[id].answer; got != nil {
+			answers = append(answers, got)
+		}
+	}
+	return answers
+}
