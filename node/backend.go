@@ -29,6 +29,8 @@ type backend struct{ n *Node }
 
 var _ api.Backend = backend{}
 
+const onlyVotersHaveTexts = "only voters store texts, and this node is not one: ask a voter"
+
 func (b backend) Login(key [32]byte) (auth.Identity, error) {
 	id, err := auth.Grants{State: b.n.state}.Login(key)
 	return id, apiError(err)
@@ -145,7 +147,7 @@ func (b backend) View(ctx context.Context, c api.Consistency) (v *fsm.View, err 
 func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
 	voter := b.n.voter.raft.Load()
 	if voter == nil {
-		return nil, 0, &api.UnavailableError{Reason: "only voters store texts, and this node is not one: ask a voter"}
+		return nil, 0, &api.UnavailableError{Reason: onlyVotersHaveTexts}
 	}
 	records, next, err := voter.AttachmentsFrom(first, last, bytesMax)
 	if err != nil {
@@ -168,6 +170,16 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 		return records, err
 	})
 	return records, next, apiError(err)
+}
+
+func (b backend) CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
+	voter := b.n.voter.raft.Load()
+	if voter == nil {
+		return attachmentstore.Count{}, &api.UnavailableError{Reason: onlyVotersHaveTexts}
+	}
+
+	count, err := voter.CountAttachments(ctx, erasure)
+	return count, apiError(err)
 }
 
 func (b backend) Snapshots() *snapshot.Dir { return b.n.snapshots() }

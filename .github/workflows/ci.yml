@@ -84,7 +84,7 @@ jobs:
           bin/bizra up --yes
           bin/bizra status
           bin/bizra check 'git status'
-          bin/bizra down
+          bin/bizra down --yes
 
   security:
     runs-on: ubuntu-latest

@@ -76,16 +76,30 @@ func (r *Region) applyTexts(log *raft.Log, receipts []fsm.Receipt) error {
 // AttachmentsFrom returns attachments of many ledger entries, as [attachmentstore.Store.From] does. It returns
 // ErrClosed before Raft runs.
 func (r *Region) AttachmentsFrom(first, last, bytesMax int64) ([]attachmentstore.Record, int64, error) {
-	select {
-	case <-r.running:
-	default:
-		return nil, 0, ErrClosed
-	}
-
-	if _, err := r.replica.awaitApply(); err != nil {
+	if err := r.awaitAttachments(); err != nil {
 		return nil, 0, err
 	}
 	return r.textLog.Attachments.From(first, last, bytesMax)
+}
+
+// CountAttachments is [attachmentstore.Store.Count].
+func (r *Region) CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
+	if err := r.awaitAttachments(); err != nil {
+		return attachmentstore.Count{}, err
+	}
+	return r.textLog.Attachments.Count(ctx, erasure)
+}
+
+// awaitAttachments waits until the store has the attachments of all entries that a reader can have seen.
+func (r *Region) awaitAttachments() error {
+	select {
+	case <-r.running:
+	default:
+		return ErrClosed
+	}
+
+	_, err := r.replica.awaitApply()
+	return err
 }
 
 // AttachmentsArrived is [attachmentstore.Store.Arrived].

@@ -53,6 +53,8 @@ type Backend interface {
 	// Attachments returns the texts that the region stores beside entries, as [attachmentstore.Store.From] does. It
 	// reads those of pruned entries from the archive.
 	Attachments(first, last, bytesMax int64) (records []attachmentstore.Record, next int64, err error)
+	// CountAttachments is [attachmentstore.Store.Count].
+	CountAttachments(ctx context.Context, erasure entry.Erasure) (attachmentstore.Count, error)
 	// Snapshots returns the directory with the snapshots of the region's own ledger.
 	Snapshots() *snapshot.Dir
 	// ProveSession proves the newest certified state of a session, as [fsm.Machine.ProveCertified] does.

@@ -203,6 +203,10 @@ func (f *fake) Attachments(first, last, _ int64) ([]attachmentstore.Record, int6
 	return []attachmentstore.Record{{Entry: first, Text: attachment.Text{Text: "why"}}}, last + 1, nil
 }
 
+func (*fake) CountAttachments(_ context.Context, erasure entry.Erasure) (attachmentstore.Count, error) {
+	return attachmentstore.Count{Unknown: erasure.Attachments}, nil
+}
+
 func (*fake) Snapshots() *snapshot.Dir { return snapshot.NewDir("testdata/no-snapshots") }
 
 func (f *fake) ProveSession(id string) (*entry.SessionProof, error) {

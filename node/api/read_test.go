@@ -54,6 +54,8 @@ func TestReads(t *testing.T) {
 		{"/v1/proofs/" + knownDigest + "/texts", 401},
 		{"/v1/texts?from=7", 401},
 		{"/v1/texts?from=-1", 400},
+		{"/v1/texts/count?sha256=" + strings.Repeat(knownDigest+",", wire.CountedDigestsMax-1) + knownDigest, 401},
+		{"/v1/texts/count?sha256=" + strings.Repeat(knownDigest+",", wire.CountedDigestsMax) + knownDigest, 400},
 		{"/v1/sessions", 200},
 		{"/v1/sessions?limit=1&after=s", 200},
 		{"/v1/sessions?limit=0", 400},

@@ -329,6 +329,7 @@ func (s *Server) ledgerRoutes() []route {
 			wire.EntryAttachments{}, s.entryTexts,
 			number(fromParam, "Index of the first entry", numberMax), consistency()).
 			or(http.StatusGone),
+		s.countRoute(),
 		{
 			method: http.MethodPost,
 			path:   "/v1/backups",

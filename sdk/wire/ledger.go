@@ -123,6 +123,20 @@ type EntryAttachment struct {
 	Text  string `json:"text"`
 }
 
+// CountedDigestsMax is the most SHA-256 that one request for an [AttachmentCount] can name.
+const CountedDigestsMax = 15
+
+// AttachmentCount says which texts an erasure would cover on one voter. Backups and archives may have more.
+type AttachmentCount struct {
+	Attachments int64 `json:"texts"`       // that it would overwrite
+	Bytes       int64 `json:"bytes"`       // of these texts
+	First       int64 `json:"first_entry"` // the oldest entry with such a text; 0 if there is none
+	Last        int64 `json:"last_entry"`  // the latest one
+	Erased      int64 `json:"erased"`      // texts that it covers, but that are already erased
+
+	Unknown []string `json:"unknown,omitempty"` // the SHA-256 in the request of which the voter has no record
+}
+
 // EntryAttachments is one page of a region's texts, sorted by entry.
 type EntryAttachments struct {
 	Attachments []EntryAttachment `json:"texts"`

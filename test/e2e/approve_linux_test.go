@@ -269,7 +269,7 @@ func TestAMemoryForATeamNeedsThePassphrase(t *testing.T) {
 	// One passphrase shares all that the project has.
 	u.must("memory", "add", "first fact")
 	u.must("memory", "add", "second fact")
-	screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "memory", "link", "team:shop", "--move")
+	screen, code := u.terminal([][2]string{{"passphrase of", passphrase}}, "memory", "link", "team:shop", "--move", "--yes")
 	if code != 0 || !regexp.MustCompile(`(?s)first fact.*second fact.*passphrase of.*Moved 2`).MatchString(screen) {
 		t.Errorf("exit %d, want 0, both texts before the passphrase and that they moved; the screen:\n%s", code, screen)
 	}

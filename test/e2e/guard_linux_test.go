@@ -189,7 +189,7 @@ func TestCallsOfAKilledGuardAreRecorded(t *testing.T) {
 	second := running("second")
 	recorded("unknown")
 	kill(second)
-	u.must("down")
+	u.must("down", "--yes")
 	u.up() // the service looks for such calls at its start, and then every minute
 	recorded("unknown", "unknown")
 	survivor.finish("survivor")

@@ -136,7 +136,7 @@ func TestLaptopFollowsItsRegion(t *testing.T) {
 		}
 		return nil
 	})
-	u.must("down")
+	u.must("down", "--yes")
 	u.up()
 	u.call("c2", "go vet ./...")
 	u.awaitRecorded(second.Client(), 2)

@@ -125,7 +125,7 @@ func TestPoolOfPeers(t *testing.T) {
 	command := func(name string) []string {
 		return strings.Fields(strings.Replace(regexp.MustCompile("market "+name+"[^`]*").FindString(refusal), "FILE", r.Operator, 1))
 	}
-	r.MustBizra(append(command("pay"), "--node", voter.Ready.HTTP)...)
+	r.MustBizra(append(command("pay"), "--yes", "--node", voter.Ready.HTTP)...)
 	consumer.must(command("buy")...)
 
 	const prompt = "hold on, what is the capital of France?"
@@ -206,7 +206,7 @@ func checkReceiptIsErasable(t *testing.T, r *Region, u *user, call *wire.Call, p
 	}
 
 	digest, _ := texts[0].Digest()
-	r.MustBizra("ledger", "erase", fmt.Sprintf("%x", digest.SHA256), "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
+	r.MustBizra("ledger", "erase", "--yes", fmt.Sprintf("%x", digest.SHA256), "--operator-key", r.Operator, "--node", r.Voters[0].Ready.HTTP)
 	Await(t, "wait until the receipt is erased", func(ctx context.Context) error {
 		if left, _ := region.Attachments(ctx, call.ResponseDigest, ""); len(left) > 0 {
 			return fmt.Errorf("the region has %v", left)

@@ -186,7 +186,7 @@ func TestUpWrapsMCPServers(t *testing.T) {
 		t.Errorf("bizra status prints\n%sfor %s", status, wrapped)
 	}
 
-	u.must("down")
+	u.must("down", "--yes")
 	u.sameFiles("after bizra down", fresh)
 	for range 2 {
 		u.must("up", "--yes", "--wrap-mcp")
@@ -206,11 +206,11 @@ func TestUpAddsMemory(t *testing.T) {
 		t.Errorf("--yes has added %s", u.files()[path])
 	}
 
-	u.must("down")
+	u.must("down", "--yes")
 	if screen, code := u.terminal([][2]string{{"[Y/n]", ""}, {"memory tools? [y/N]", "y"}}, "up"); code != 0 || !strings.Contains(u.files()[path], `"serve"`) {
 		t.Errorf("after yes: exit %d, %s\nthe settings: %s", code, screen, u.files()[path])
 	}
 
-	u.must("down")
+	u.must("down", "--yes")
 	u.sameFiles("after bizra down", fresh)
 }

@@ -69,7 +69,7 @@ func TestTree(t *testing.T) {
 			before, after)
 	}
 
-	eu.MustBizra("federation", "child", "remove", "shop-1", "--operator-key", eu.Operator, "--node", above.Ready.HTTP)
+	eu.MustBizra("federation", "child", "remove", "shop-1", "--yes", "--operator-key", eu.Operator, "--node", above.Ready.HTTP)
 	if out := eu.MustBizra("federation", "child", "list", "--node", above.Ready.HTTP); !regexp.MustCompile(`shop-1 +shop +1, .* removed`).MatchString(out) {
 		t.Errorf("after the removal, the children are\n%s", out)
 	}

@@ -103,7 +103,7 @@ func TestUp(t *testing.T) {
 		t.Errorf("after bizra up repaired the hook, bizra status prints\n%s", out)
 	}
 
-	u.must("down")
+	u.must("down", "--yes")
 	u.sameFiles("down", fresh)
 	if out := u.must("status"); !strings.Contains(out, "stopped by `bizra down`") {
 		t.Errorf("after down, bizra status prints\n%s", out)
@@ -111,7 +111,7 @@ func TestUp(t *testing.T) {
 	if log := u.must("log"); !strings.Contains(log, "make lint") {
 		t.Errorf("after down, bizra log prints %s, want the calls", log)
 	}
-	if _, stderr, code := u.run("down", "--purge"); code != 1 || !strings.Contains(stderr, "--yes") {
+	if _, stderr, code := u.run("down", "--purge"); code != 2 || !strings.Contains(stderr, "--yes") {
 		t.Errorf("purge without a terminal: exit %d, %s", code, stderr)
 	}
 	u.program = built(t).bizra

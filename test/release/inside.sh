@@ -89,7 +89,7 @@ guard_quickstart() {
 	status=3 expect 'denied by rule history' bizra check 'git push --force origin main'
 	expect deny hook 'git push --force origin main'
 	await 'git push.*denied' bizra log
-	expect '' bizra down
+	expect '' bizra down --yes
 	status=1 expect '' grep -r bizra-hook ~/.claude --include settings.json
 }
 

@@ -39,4 +39,4 @@ def test_support_agent() -> None:
             assert "refunded 900" in agent()
             assert "refunded 900" not in agent()
         finally:
-            run("bizra", "down")
+            run("bizra", "down", "--yes")

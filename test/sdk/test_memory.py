@@ -109,7 +109,7 @@ def laptop(owner: str, node: dict[str, str], operator: Path) -> Iterator[Laptop]
         machine.run("sign-approval", "--run", *subprocess.check_output(invite, text=True).split())
         subprocess.run(["bizra", "access", "accept", name + ".approver", "--yes", *as_operator], check=True)
         yield machine
-        machine.run("bizra", "down")
+        machine.run("bizra", "down", "--yes")
         assert "bizra" not in json.loads((machine.home / ".claude.json").read_text()).get("mcpServers", {})
 
 

@@ -232,7 +232,7 @@ def replay(program, home, recordings):
             else:
                 arrived[proof] = recording
     finally:
-        bizra("down")  # it waits until every answer is recorded
+        bizra("down", "--yes")  # it waits until every answer is recorded
 
     lines = map(json.loads, bizra("log", "--tool", "model", "--limit", "0", "--json").splitlines())
     records = {line["id"]: line.get("answered") for line in lines}

@@ -130,7 +130,7 @@ start gini --market-supply 1000000 --market-resource gpu=64@1
 for owner in a b c d e; do
 	bizra keygen --out $owner.key
 	bizra agent register --operator-key gini/operators/gini.key --owner $owner --agent $owner=$owner.key
-	bizra market pay $owner 1000 --operator-key gini/operators/gini.key
+	bizra market pay $owner 1000 --yes --operator-key gini/operators/gini.key
 	bizra market buy gpu 1 --price 20 --key $owner.key --agent-id $owner
 done >/dev/null
 while bizra market buy gpu 1 --price 5 --key a.key --agent-id a >receipts 2>&1; do :; done

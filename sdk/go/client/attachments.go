@@ -191,6 +191,24 @@ func (c *Client) EntryAttachments(ctx context.Context, from int64, token string)
 	})
 }
 
+// CountAttachments returns what an erasure would cover on one voter: the attachments with up to
+// [wire.CountedDigestsMax] SHA-256, and those of a session or an agent that is not "". It needs the same token as
+// [Client.Attachments].
+func (c *Client) CountAttachments(
+	ctx context.Context, digests []string, session, agent, token string,
+) (*wire.AttachmentCount, error) {
+	q := url.Values{}
+	filters := map[string]string{"sha256": strings.Join(digests, ","), "session": session, "agent": agent}
+	for name, value := range filters {
+		if value != "" {
+			q.Set(name, value)
+		}
+	}
+
+	asked := request{path: "/v1/texts/count", query: q, token: token}
+	return read[wire.AttachmentCount](ctx, c, "count the texts", asked)
+}
+
 // AddCommands adds the command or the arguments of calls, and their descriptions, if the region has these attachments.
 // The token is the same as for [Client.Attachments]. It stops if the region does not respond, or does not show them.
 func (c *Client) AddCommands(ctx context.Context, calls []wire.Call, token string) {

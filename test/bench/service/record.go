@@ -46,7 +46,7 @@ func (s *service) record(ctx context.Context, w io.Writer, opts options) error {
 	if _, err := s.bizra(ctx, "log"); err != nil {
 		return err
 	}
-	if _, err := s.bizra(ctx, "down"); err != nil {
+	if _, err := s.bizra(ctx, "down", "--yes"); err != nil {
 		return err
 	}
 

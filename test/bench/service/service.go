@@ -35,7 +35,7 @@ func withService(ctx context.Context, o options, use func(*service) error) (err 
 	}
 	defer func() {
 		s.node.CloseIdleConnections()
-		_, stopped := s.bizra(context.WithoutCancel(ctx), "down")
+		_, stopped := s.bizra(context.WithoutCancel(ctx), "down", "--yes")
 		err = errors.Join(err, stopped, os.RemoveAll(s.home))
 	}()
 

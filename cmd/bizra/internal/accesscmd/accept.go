@@ -29,8 +29,9 @@ import (
 type acceptOptions struct {
 	signing.VoterOptions
 
-	replace string
-	yes     bool
+	replace  string
+	replaced string // the name that the user gave, once replace has the voter's key
+	yes      bool
 }
 
 func (opts *acceptOptions) addAcceptFlags(cmd *cobra.Command) {
@@ -284,6 +285,11 @@ func (opts *acceptOptions) confirmNewcomer(cmd *cobra.Command, newcomer *wire.Gr
 			who, terminal.Escape(strings.Join(newcomer.Teams, ", ")), terminal.Escape(newcomer.Owner))
 	case newcomer.Role == string(grant.Approver):
 		question = fmt.Sprintf("Let %s approve calls of the agents of %s?", who, terminal.Escape(newcomer.Owner))
+	}
+
+	if opts.replace != "" {
+		cli.Note(cmd, "This permanently removes the %s %s, and %s takes its place.",
+			newcomer.Role, cmp.Or(opts.replaced, opts.replace), terminal.Escape(newcomer.Name))
 	}
 
 	declined := fmt.Sprintf("%s is not accepted: `bizra access revoke %[1]s` ends its request", newcomer.Name)

@@ -157,6 +157,7 @@ func (opts *inviteOptions) run(cmd *cobra.Command, region *client.Client, args [
 		if err != nil {
 			return err
 		}
+		opts.replaced = opts.replace
 		opts.replace = change.Leaves
 	}
 

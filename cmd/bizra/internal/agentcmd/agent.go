@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -159,6 +160,7 @@ type agentTeamsOptions struct {
 	signing.OperatorOptions
 
 	none bool
+	yes  bool
 }
 
 func newCmdTeams() *cobra.Command {
@@ -181,6 +183,7 @@ Only an operator can do this. After "bizra up" without a team, that is you, with
 	opts.AddNodeFlag(cmd)
 	opts.AddOperatorFlags(cmd)
 	cmd.Flags().BoolVar(&opts.none, "none", false, "remove it from all teams")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask before it leaves a team")
 	return cmd
 }
 
@@ -197,9 +200,46 @@ func (opts *agentTeamsOptions) run(cmd *cobra.Command, region *client.Client, ar
 
 	name := args[0]
 	teams := args[1:]
+	if agreed, err := opts.agreesToLeave(cmd, region, name, teams); !agreed {
+		return err
+	}
+
 	shown := cmp.Or(strings.Join(teams, ", "), "none")
 	return opts.AsOperator(cmd, region, operate.SetTeams(name, teams),
 		"the teams of %s are now: %s (connected machines follow within a minute)", name, shown)
+}
+
+// agreesToLeave asks the user if an agent or a grant has teams that are not among its next ones.
+func (opts *agentTeamsOptions) agreesToLeave(
+	cmd *cobra.Command, region *client.Client, name string, next []string,
+) (bool, error) {
+	teams, err := teamsOf(cmd, region, name)
+	if errors.Is(err, wire.ErrNotFound) {
+		return true, nil // the region explains why it denies the name
+	}
+	if err != nil {
+		return cli.Preview(cmd, opts.yes, "Replace them?",
+			"This replaces all teams of %s. The node does not show them: %v", name, err)
+	}
+
+	left := slices.DeleteFunc(teams, func(team string) bool { return slices.Contains(next, team) })
+	if len(left) == 0 {
+		return true, nil
+	}
+	return cli.Preview(cmd, opts.yes, "Remove it from them?",
+		"This removes %s from these teams, with their rules, memories and approvals: %s.",
+		name, terminal.Escape(strings.Join(left, ", ")))
+}
+
+// teamsOf returns the teams of an agent, or else of a grant.
+func teamsOf(cmd *cobra.Command, region *client.Client, name string) ([]string, error) {
+	agent, err := region.Agent(cmd.Context(), name)
+	if !errors.Is(err, wire.ErrNotFound) {
+		return agent.Teams, err
+	}
+
+	g, err := region.Grant(cmd.Context(), name)
+	return g.Teams, err
 }
 
 type agentResetOptions struct {

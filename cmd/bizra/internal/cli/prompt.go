@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/usage"
 )
 
 // Confirm asks a yes-or-no question. An empty answer means otherwise. After Ctrl-C, it returns
@@ -34,7 +35,21 @@ func Confirm(cmd *cobra.Command, question string, otherwise bool) (bool, error) 
 	return answer == "y" || answer == "yes", nil
 }
 
-// Agree asks the user to confirm something, unless yes is set. Without a terminal, it returns unattended.
+// Preview is how a destructive command gets consent. It prints what the command would do, also if yes is set, and then
+// asks the question. The caller must change nothing unless it returns true. Without a terminal and without yes, it
+// returns a usage error.
+func Preview(cmd *cobra.Command, yes bool, question, format string, args ...any) (bool, error) {
+	Note(cmd, format, args...)
+
+	agreed, err := Agree(cmd, yes, question, usage.Errorf("nothing changed: run this in a terminal, or add --yes"))
+	if err == nil && !agreed {
+		Note(cmd, "Nothing changed.")
+	}
+	return agreed, err
+}
+
+// Agree is [Preview] for a command that has printed its preview, and has its own error. It asks the user unless yes is
+// set. Without a terminal, it returns unattended.
 func Agree(cmd *cobra.Command, yes bool, question string, unattended error) (bool, error) {
 	if yes {
 		return true, nil

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -107,6 +109,8 @@ func (opts *childAddOptions) run(cmd *cobra.Command, region *client.Client, args
 type childRemoveOptions struct {
 	target.Options
 	signing.OperatorOptions
+
+	yes bool
 }
 
 func newCmdChildRemove() *cobra.Command {
@@ -118,14 +122,37 @@ func newCmdChildRemove() *cobra.Command {
 		Long: `remove cannot be undone, and the name stays taken. The child goes on by itself. Bundles through its
 earlier anchors stay valid.`,
 		Example: "  bizra federation child remove shop",
-		RunE: opts.OnNode(func(cmd *cobra.Command, region *client.Client, args []string) error {
-			return opts.AsOperator(cmd, region, operate.RemoveChild(args[0]), "child %s is removed", args[0])
-		}),
+		RunE:    opts.OnNode(opts.run),
 	}
 
 	opts.AddNodeFlag(cmd)
 	opts.AddChangeFlags(cmd)
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "remove without asking")
 	return cmd
+}
+
+func (opts *childRemoveOptions) run(cmd *cobra.Command, region *client.Client, args []string) error {
+	tree, err := region.TreeSummary(cmd.Context())
+	if err != nil {
+		return err
+	}
+
+	name := args[0]
+	at := slices.IndexFunc(tree.Children, func(c client.ChildSummary) bool { return c.Name == name })
+	if at < 0 {
+		return fmt.Errorf("the region has no child %q: `bizra federation child list` shows its children", name)
+	}
+
+	child := &tree.Children[at]
+	agreed, err := cli.Preview(cmd, opts.yes, "Remove it?",
+		"This permanently removes child %s (federation %s), which has anchored %s of %s.\n"+
+			"Its later entries will not reach the root, and the name stays taken.",
+		name, terminal.Escape(child.Federation),
+		format.Count(child.Entries, "entry", "entries"), format.Count(len(child.Anchors), "region", "regions"))
+	if !agreed {
+		return err
+	}
+	return opts.AsOperator(cmd, region, operate.RemoveChild(name), "child %s is removed", name)
 }
 
 func newCmdChildList() *cobra.Command {

@@ -74,7 +74,7 @@ func (opts *settingsOptions) changeSettings(cmd *cobra.Command, names []string, 
 		Remove:  !add,
 		Project: opts.project,
 		Managed: opts.managed,
-		Agree:   func(all []install.ChangedSettings) (bool, error) { return opts.agreeToChanges(cmd, all) },
+		Agree:   func(all []install.ChangedSettings) (bool, error) { return opts.agreeToChanges(cmd, all, add) },
 	})
 	if all == nil {
 		return err
@@ -92,7 +92,7 @@ func (opts *settingsOptions) changeSettings(cmd *cobra.Command, names []string, 
 }
 
 // agreeToChanges shows the changes and reports whether the user agrees. It does not ask if there are none.
-func (opts *settingsOptions) agreeToChanges(cmd *cobra.Command, all []install.ChangedSettings) (bool, error) {
+func (opts *settingsOptions) agreeToChanges(cmd *cobra.Command, all []install.ChangedSettings, add bool) (bool, error) {
 	var files []string
 	var text strings.Builder
 	for _, c := range all {
@@ -104,14 +104,26 @@ func (opts *settingsOptions) agreeToChanges(cmd *cobra.Command, all []install.Ch
 		}
 	}
 
-	switch {
-	case len(files) == 0 || opts.yes:
+	if len(files) == 0 {
 		return true, nil
-	case cli.WantsJSON(cmd) || !terminal.IsTerminal(cmd.InOrStdin()):
+	}
+
+	// The lines around a change may have secrets, so only a person sees them.
+	isAttended := !opts.yes && !cli.WantsJSON(cmd) && terminal.IsTerminal(cmd.InOrStdin())
+	if isAttended {
+		cli.Note(cmd, "%s", strings.TrimSuffix(text.String(), "\n"))
+	}
+
+	switch {
+	case !add:
+		return cli.Preview(cmd, opts.yes, "Make these changes?",
+			"This removes the hook from %s. Calls that it guards now will run unchecked.", strings.Join(files, ", "))
+	case isAttended:
+		return cli.Confirm(cmd, "Make these changes?", true)
+	case opts.yes:
+		return true, nil
+	default:
 		return false, fmt.Errorf("`%s` changes %s, and there is no terminal to ask you: confirm with --yes",
 			cmd.CommandPath(), strings.Join(files, ", "))
 	}
-
-	cli.Note(cmd, "%s", strings.TrimSuffix(text.String(), "\n"))
-	return cli.Confirm(cmd, "Make these changes?", true)
 }

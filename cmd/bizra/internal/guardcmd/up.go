@@ -72,7 +72,7 @@ is closed until --no-team opens it again. A laptop does not vote, and keeps no c
 	}
 
 	cmd.Flags().BoolVar(&opts.yes, "yes", false,
-		"do not ask about the settings of the agent CLIs, rules that end, or records that go to another ledger")
+		"do not ask about the settings of the agent CLIs, rules that end, or records that move or are deleted")
 	cmd.Flags().StringVar(&opts.team, "team", "", "join a team's region with this `LINE`, or with a file that has it")
 	cmd.Flags().BoolVar(&opts.noTeam, "no-team", false, "leave the team, and go back to the ledger of this machine")
 	cmd.MarkFlagsMutuallyExclusive("team", "no-team")
@@ -213,17 +213,17 @@ func NewCmdDown() *cobra.Command {
 		Args:  cli.ExactArgs(),
 		Long: `down stops the service and removes the hook and the memory tools from the settings of your agent CLIs.
 If nothing else changed in a settings file, the file is again as it was before, byte for byte. MCP servers that "bizra
-up" wrapped get their own commands again.
+up" wrapped get their own commands again. It shows these changes first, and asks you.
 
 Your records and keys stay in ~/.bizra, and "bizra up" uses them again. --purge deletes them too, with the homes
 that "bizra node --join" has made there.`,
 		Example: `  bizra down
-  bizra down --purge`,
+  bizra down --purge --yes`,
 		RunE: opts.run,
 	}
 
 	cmd.Flags().BoolVar(&opts.purge, "purge", false, "delete records, keys and programs too")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "with --purge: delete without asking")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask")
 	return cmd
 }
 

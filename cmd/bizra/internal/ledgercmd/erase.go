@@ -1,8 +1,10 @@
 package ledgercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -12,7 +14,9 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
+	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/go/operate"
 	"github.com/bizra/bizra/sdk/wire"
@@ -25,6 +29,7 @@ type eraseOptions struct {
 	session string
 	agent   string
 	reason  string
+	yes     bool
 }
 
 func newCmdErase() *cobra.Command {
@@ -36,7 +41,10 @@ func newCmdErase() *cobra.Command {
 		Long: `erase deletes texts by their SHA-256 ("bizra log show --texts"), or all present texts of a session
 or an agent. The order to erase them becomes an entry of the ledger. Each voter overwrites the texts on its disk as
 soon as it has that entry, or when it is back if it was down. Copies elsewhere, such as bundles with texts and backups
-of a node's home, are not erased.`,
+of a node's home, are not erased.
+
+erase first counts the texts, and asks you. If a voter has never had them, the order is still recorded, because a backup
+may have them, but the exit code is 1.`,
 		Example: `  bizra ledger erase 9d61…
   bizra ledger erase --agent alice --reason 'she asked for it'`,
 		RunE: opts.OnNode(opts.run),
@@ -47,6 +55,7 @@ of a node's home, are not erased.`,
 	cmd.Flags().StringVar(&opts.session, "session", "", "erase all texts of the session with this exact id")
 	cmd.Flags().StringVar(&opts.agent, "agent", "", "erase all texts of this one agent; a laptop has several")
 	cmd.Flags().StringVar(&opts.reason, "reason", "", "reason; the region keeps it as a text that can be erased too")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "erase without asking")
 	return cmd
 }
 
@@ -58,48 +67,118 @@ func (opts *eraseOptions) run(cmd *cobra.Command, region *client.Client, args []
 	}
 	e.Reason = opts.reason
 
+	for _, digest := range args {
+		var sum [32]byte
+		if !pci.DecodeHex(sum[:], digest) {
+			return usage.Errorf("%q is not a SHA-256: `bizra log show --texts` prints its 64 digits", digest)
+		}
+	}
+
 	if err := opts.DefaultToApprover(opts.ContextName()); err != nil {
 		return err
-	}
-	if opts.session != "" {
-		return opts.eraseSession(cmd, region, operate.Erase(e))
 	}
 	if ids := instancesOf(cmd.Context(), region, opts.agent); len(ids) > 0 {
 		return usage.Errorf("--agent takes one agent_id, and %s is a name: erase each of %s",
 			opts.agent, terminal.Escape(strings.Join(ids, ", ")))
 	}
 
-	if err := opts.AsOperator(cmd, region, operate.Erase(e), "the texts are being erased"); err != nil {
+	// An operator who may not read can still erase.
+	count, err := opts.count(cmd.Context(), region, args)
+	if err != nil {
+		cli.Note(cmd, "warning: the node does not say what this erases, or whether the names are right: %v", err)
+	}
+	if agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", "%s", opts.preview(args, count)); !agreed {
 		return err
 	}
 
-	if opts.agent != "" {
-		fmt.Fprintf(cmd.ErrOrStderr(), "This covers only the agent %s. Its owner or its laptop may have others: "+
-			"`bizra agent list` shows them.\n", opts.agent)
+	missed := opts.missed(count)
+	result := "the texts are being erased"
+	if missed != nil {
+		result = "the order is recorded"
 	}
-	return nil
+
+	// The order is given in any case, because a backup or an archive can have texts that the voters have pruned.
+	if err := opts.AsOperator(cmd, region, operate.Erase(e), "%s", result); err != nil {
+		return err
+	}
+	return missed
 }
 
-// eraseSession also reports a mistyped id, which the region accepts. It gives the order in any case, because texts can
-// outlast the entries that a node lists.
-func (opts *eraseOptions) eraseSession(cmd *cobra.Command, region *client.Client, order operate.Action) error {
-	listed, err := region.Entries(cmd.Context(), wire.EntryQuery{Session: opts.session, Limit: 1}, opts.Token)
-	if err == nil && len(listed.Entries) > 0 {
-		return opts.AsOperator(cmd, region, order, "the texts are being erased")
+// count returns what the erasure covers on one voter.
+func (opts *eraseOptions) count(
+	ctx context.Context, region *client.Client, digests []string,
+) (*wire.AttachmentCount, error) {
+	if len(digests) == 0 {
+		return region.CountAttachments(ctx, nil, opts.session, opts.agent, opts.Token)
 	}
 
-	isUnknown := err == nil && listed.Behind == nil
-	if err := opts.AsOperator(cmd, region, order, "the order is recorded"); err != nil {
-		return err
-	}
+	total := &wire.AttachmentCount{}
+	for some := range slices.Chunk(slices.Compact(slices.Sorted(slices.Values(digests))), wire.CountedDigestsMax) {
+		count, err := region.CountAttachments(ctx, some, "", "", opts.Token)
+		if err != nil {
+			return nil, err
+		}
 
-	const advice = "`bizra log show` prints the exact id of a call's session"
-	if isUnknown {
-		return fmt.Errorf("the region lists no entry of session %q, so probably nothing was erased: %s",
-			opts.session, advice)
+		if count.Attachments > 0 {
+			total.First = min(cmp.Or(total.First, count.First), count.First)
+			total.Last = max(total.Last, count.Last)
+		}
+		total.Attachments += count.Attachments
+		total.Bytes += count.Bytes
+		total.Erased += count.Erased
+		total.Unknown = append(total.Unknown, count.Unknown...)
 	}
-	cli.Note(cmd, "The node did not say whether this session exists: %s.", advice)
-	return nil
+	return total, nil
+}
+
+// subject names the texts that the user has selected.
+func (opts *eraseOptions) subject(digests []string) string {
+	switch {
+	case opts.session != "":
+		return fmt.Sprintf("all texts of session %q", opts.session)
+	case opts.agent != "":
+		return fmt.Sprintf("all texts of the agent %q", opts.agent)
+	default:
+		return "the texts with the SHA-256 " + format.List(digests)
+	}
+}
+
+// preview describes the erasure. count is nil if it is not known.
+func (opts *eraseOptions) preview(digests []string, count *wire.AttachmentCount) string {
+	lines := []string{"This permanently erases " + opts.subject(digests) + " from every voter."}
+
+	if count != nil && count.Attachments > 0 {
+		lines = append(lines, fmt.Sprintf("It covers %s (%s), in entries %d to %d.",
+			format.Count(count.Attachments, "text", "texts"), format.Bytes(count.Bytes), count.First, count.Last))
+	}
+	if count != nil && count.Erased > 0 {
+		lines = append(lines, "Already erased: "+format.Count(count.Erased, "text", "texts")+".")
+	}
+	if missed := opts.missed(count); missed != nil {
+		lines = append(lines, "warning: "+missed.Error())
+	}
+	if opts.agent != "" {
+		lines = append(lines, "This covers only the agent "+opts.agent+". Its owner or its laptop may have others: "+
+			"`bizra agent list` shows them.")
+	}
+	return strings.Join(lines, "\n")
+}
+
+// missed returns an error if the user has probably mistyped a name, which the region would accept. It refuses an
+// unknown agent by itself.
+func (opts *eraseOptions) missed(count *wire.AttachmentCount) error {
+	switch {
+	case count == nil:
+		return nil
+	case len(count.Unknown) > 0:
+		return fmt.Errorf("the voter has no text with the SHA-256 %s: compare it with `bizra log show --texts`",
+			terminal.Escape(format.List(count.Unknown)))
+	case opts.session != "" && count.Attachments+count.Erased == 0:
+		return fmt.Errorf("the voter has no text of session %q: `bizra log show` prints the exact id of a call's "+
+			"session", opts.session)
+	default:
+		return nil
+	}
 }
 
 // instancesOf returns the ids of the agents that share a name, unless the name is an agent_id itself.

@@ -9,7 +9,6 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
-	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/sdk/wire/describe"
@@ -55,10 +54,9 @@ func (opts *purgeOptions) purge(cmd *cobra.Command, node *client.Client, args []
 			"with --node", terminal.Escape(status.Node), region)
 	}
 
-	question := fmt.Sprintf("Delete %s on node %s? It cannot be undone.",
+	agreed, err := cli.Preview(cmd, opts.yes, "Delete it?", "This permanently deletes %s on node %s.",
 		terminal.Escape(describe.SetAside(status.SetAside[at])), terminal.Escape(status.Node))
-	unattended := usage.Errorf("nothing was deleted: run this in a terminal, or add --yes")
-	if ok, err := cli.Agree(cmd, opts.yes, question, unattended); err != nil || !ok {
+	if !agreed {
 		return err
 	}
 

@@ -71,7 +71,7 @@ is, after all voters that it knew have gone.`,
 	cmd.Flags().BoolVar(&opts.list, "list", false, "list your contexts")
 	cmd.Flags().StringVar(&opts.use, "use", "", "make this `context` the current one, or none")
 	cmd.Flags().StringVar(&opts.remove, "remove", "", "delete this `context` and its keys from this machine")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask before --remove deletes an operator key")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "with --remove: do not ask")
 	return cmd
 }
 
@@ -190,15 +190,26 @@ func moveLogin(cmd *cobra.Command) error {
 }
 
 func (opts *loginOptions) removeFrom(cmd *cobra.Command, store login.Store) error {
-	if store.HasOperatorKey(opts.remove) {
-		loss := "context " + opts.remove + " has an operator key, and there may be no copy of it"
-		agreed, err := cli.Agree(cmd, opts.yes, "The "+loss+". Delete it?",
-			usage.Errorf("%s: confirm with --yes", loss))
-		if err != nil || !agreed {
-			return err
-		}
+	// A damaged context can be removed too.
+	what := "the damaged context " + opts.remove
+	mine, err := store.Open(opts.remove)
+	if errors.Is(err, login.ErrNotFound) {
+		return err
+	}
+	if err == nil {
+		what = fmt.Sprintf("context %s, your login to %s/%s with the role %s,",
+			mine.Name, mine.Federation, mine.Region, mine.Role)
 	}
 
+	loss := "To log in again, you need a new invitation."
+	if store.HasOperatorKey(opts.remove) {
+		loss = "That includes an operator key, and there may be no copy of it."
+	}
+
+	agreed, err := cli.Preview(cmd, opts.yes, "Delete it?", "This deletes %s and its keys. %s", what, loss)
+	if !agreed {
+		return err
+	}
 	if err := store.Remove(opts.remove); err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package marketcmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strconv"
 
@@ -11,6 +12,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/option"
 	"github.com/bizra/bizra/cmd/bizra/internal/signing"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
+	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/governance/market"
 	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/protocol/outcome"
@@ -209,23 +211,47 @@ func (opts *marketBuyOptions) run(cmd *cobra.Command, region *client.Client, num
 	})
 }
 
+type marketReleaseOptions struct {
+	tradeOptions
+
+	yes bool
+}
+
 func newCmdRelease() *cobra.Command {
-	opts := &tradeOptions{}
-	return opts.onLicense(&cobra.Command{
+	opts := &marketReleaseOptions{}
+	cmd := opts.onLicense(&cobra.Command{
 		Use:     "release LICENSE",
 		Short:   "Give a license back, without payment",
 		Example: "  bizra market release 7 --key builder.key --agent-id builder",
-	},
-		func(cmd *cobra.Command, region *client.Client, number int64) error {
-			return opts.trade(cmd, region, operate.Release(number), func(*outcome.Trade) string {
-				return fmt.Sprintf("license %d is given back", number)
-			})
-		})
+	}, opts.run)
+
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "release without asking")
+	return cmd
+}
+
+func (opts *marketReleaseOptions) run(cmd *cobra.Command, region *client.Client, number int64) error {
+	license, err := readLicense(cmd, region, number)
+	if err != nil {
+		return err
+	}
+
+	agreed, err := cli.Preview(cmd, opts.yes, "Release it?",
+		"This ends license %d of %s for %d units of %s, priced at %s credits. There is no refund.", number,
+		terminal.Escape(license.Owner), license.Quantity, terminal.Escape(license.Resource), credits(license.Price))
+	if !agreed {
+		return err
+	}
+
+	return opts.trade(cmd, region, operate.Release(number), func(*outcome.Trade) string {
+		return fmt.Sprintf("license %d is given back", number)
+	})
 }
 
 type marketPayOptions struct {
 	signing.OperatorOptions
 	tradeOptions
+
+	yes bool
 }
 
 func newCmdPay() *cobra.Command {
@@ -242,6 +268,7 @@ func newCmdPay() *cobra.Command {
 	opts.addTradeFlags(cmd)
 
 	cmd.Flags().StringVar(&opts.OperatorKey, "operator-key", "", "key file of an operator (default: from your login)")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "pay without asking")
 	return cmd
 }
 
@@ -260,6 +287,22 @@ func (opts *marketPayOptions) run(cmd *cobra.Command, region *client.Client, arg
 	if byOperator == byAgent {
 		return usage.Errorf(
 			"give either --key FILE of an agent, whose owner pays, or --operator-key FILE to pay from the treasury")
+	}
+
+	source := "the credits of your agent's owner"
+	if byOperator {
+		source = "the treasury"
+	}
+
+	// The market pays any name, so a typing error would send the credits to nobody.
+	if _, err := region.Holder(cmd.Context(), args[0]); errors.Is(err, wire.ErrNotFound) {
+		cli.Note(cmd, "warning: %s has no account in the market yet: check the name", args[0])
+	}
+
+	agreed, err := cli.Preview(cmd, opts.yes, "Pay them?", "This pays %s credits from %s to %s. Payments are final.",
+		credits(amount), source, args[0])
+	if !agreed {
+		return err
 	}
 
 	payment := operate.Pay(args[0], amount)

@@ -352,7 +352,7 @@ run.`,
 	opts.AddOperatorFlags(cmd)
 	cmd.Flags().StringArrayVar(&opts.scope, "scope", nil, "erase all yours in a scope: "+scopeHelp+"; may be repeated")
 	cmd.Flags().BoolVar(&opts.all, "all", false, "erase all your memories, in every scope")
-	cmd.Flags().BoolVar(&opts.yes, "yes", false, "do not ask before erasing a scope or all")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "erase without asking")
 	cmd.MarkFlagsMutuallyExclusive("scope", "all")
 	return cmd
 }
@@ -370,7 +370,7 @@ func (opts *memoryForgetOptions) run(cmd *cobra.Command, args []string) error {
 	case opts.WantsRegion() || option.Given(cmd, "operator-key"):
 		return opts.OnNode(opts.forgetAsOperator)(cmd, args)
 	}
-	return target.WithHome(forgetOwn)(cmd, args)
+	return target.WithHome(opts.forgetOwn)(cmd, args)
 }
 
 func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, home *homedir.Home, _ []string) error {
@@ -385,17 +385,8 @@ func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, home *homedir.Ho
 		return cli.Showf(cmd, result, "you have no memories there\n")
 	}
 
-	// The authors matter, because all agents that registered themselves have one owner.
-	counts := map[string]int{}
-	for _, m := range owned {
-		counts[m.Scope+" by "+m.Author]++
-	}
-	for _, origin := range slices.Sorted(maps.Keys(counts)) {
-		cli.Note(cmd, "%s in %s", countMemories(counts[origin]), terminal.Escape(origin))
-	}
-
-	unattended := usage.Errorf("nothing was forgotten: run this in a terminal, or add --yes")
-	if ok, err := cli.Agree(cmd, opts.yes, "Erase them? It cannot be undone.", unattended); err != nil || !ok {
+	agreed, err := cli.Preview(cmd, opts.yes, "Erase them?", "This permanently erases:\n%s", countByOrigin(owned))
+	if !agreed {
 		return err
 	}
 	if err := store.ForgetAll(cmd.Context(), owned); err != nil {
@@ -404,8 +395,47 @@ func (opts *memoryForgetOptions) forgetMany(cmd *cobra.Command, home *homedir.Ho
 	return cli.Showf(cmd, result, "forgot %s\n%s\n", countMemories(len(owned)), whatForgetLeaves)
 }
 
-func forgetOwn(cmd *cobra.Command, home *homedir.Home, args []string) error {
-	if err := personsMemory(home).Forget(cmd.Context(), args[0]); err != nil {
+// countByOrigin returns a line for each scope and author. The authors matter, because all agents that registered
+// themselves have one owner.
+func countByOrigin(memories []wire.Memory) string {
+	counts := map[string]int{}
+	for _, m := range memories {
+		counts[m.Scope+" by "+m.Author]++
+	}
+
+	var lines []string
+	for _, origin := range slices.Sorted(maps.Keys(counts)) {
+		lines = append(lines, "  "+countMemories(counts[origin])+" in "+terminal.Escape(origin))
+	}
+	return strings.Join(lines, "\n")
+}
+
+// agreesToForget shows a memory with its earlier versions, and asks the user. It leaves out their texts if nobody is
+// asked, because the log of a script would keep what is to be erased.
+func (opts *memoryForgetOptions) agreesToForget(cmd *cobra.Command, m *wire.MemoryHistory) (bool, error) {
+	versions := slices.DeleteFunc(slices.Clone(m.History), func(version wire.Memory) bool {
+		return version.Index > m.Index
+	})
+	if !opts.yes && terminal.IsTerminal(cmd.InOrStdin()) {
+		writeMemories(cmd, cmd.ErrOrStderr(), versions...)
+	}
+
+	return cli.Preview(cmd, opts.yes, "Erase it?", "This permanently erases memory %.*s in %s by %s: %s.",
+		memory.IDDigits, terminal.Escape(m.ID), terminal.Escape(m.Scope), terminal.Escape(m.Author),
+		format.Count(len(versions), "version", "versions"))
+}
+
+func (opts *memoryForgetOptions) forgetOwn(cmd *cobra.Command, home *homedir.Home, args []string) error {
+	store := personsMemory(home)
+	m, err := store.History(cmd.Context(), args[0])
+	if err != nil {
+		return err
+	}
+	if agreed, err := opts.agreesToForget(cmd, m); !agreed {
+		return err
+	}
+
+	if err := store.Forget(cmd.Context(), m.ID); err != nil {
 		return err
 	}
 	result := map[string]string{"forgotten": args[0]}
@@ -424,13 +454,19 @@ func (opts *memoryForgetOptions) forgetAsOperator(cmd *cobra.Command, region *cl
 		reader = nil // a token or a login gives the right to read
 	}
 
-	// A whole id also works while the index does not.
-	if len(id) < 2*sha256.Size {
-		m, err := region.Memory(cmd.Context(), id, reader)
-		if err != nil {
-			return err
-		}
+	var agreed bool
+	switch m, readErr := region.Memory(cmd.Context(), id, reader); {
+	case readErr == nil:
 		id = m.ID
+		agreed, err = opts.agreesToForget(cmd, m)
+	case len(id) < 2*sha256.Size:
+		return readErr
+	default: // a whole id also works while the index does not
+		agreed, err = cli.Preview(cmd, opts.yes, "Erase it?",
+			"This permanently erases memory %s and its earlier versions. The node does not show them: %v", id, readErr)
+	}
+	if !agreed {
+		return err
 	}
 
 	r, err := operator.Do(cmd.Context(), operate.Action{Name: action.MemoryForget, Data: map[string]any{"memory": id}})

@@ -28,6 +28,7 @@ func countMemories(n int) string { return format.Count(n, "memory", "memories") 
 type memoryLinkOptions struct {
 	move bool
 	none bool
+	yes  bool
 }
 
 func newCmdLink() *cobra.Command {
@@ -50,6 +51,7 @@ stay where they are, and this folder still reads them.`,
 	cmd.Flags().BoolVar(&opts.move, "move", false,
 		"store the earlier memories there in your name, and erase the originals with their history")
 	cmd.Flags().BoolVar(&opts.none, "none", false, "remove the links; it erases no memory")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "with --move: do not ask")
 	cmd.MarkFlagsMutuallyExclusive("move", "none")
 	return cmd
 }
@@ -60,6 +62,11 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 	target := strings.Join(args, "")
 	if opts.none && target != "" {
 		return usage.Errorf("--none takes no argument")
+	}
+	if opts.move {
+		if agreed, err := opts.agreesToMove(cmd, store, target); !agreed {
+			return err
+		}
 	}
 	if opts.none || target != "" {
 		if err := store.Link(ctx, target); err != nil {
@@ -90,6 +97,21 @@ func (opts *memoryLinkOptions) run(cmd *cobra.Command, home *homedir.Home, args 
 				countMemories(len(earlier)))
 		}
 	})
+}
+
+// agreesToMove asks before anything changes, also the link. It does not ask if there is nothing to move.
+func (opts *memoryLinkOptions) agreesToMove(cmd *cobra.Command, store *memory.Store, target string) (bool, error) {
+	affected, err := store.LeftBehind(cmd.Context())
+	if target != "" { // a new link can leave everything behind that the project has now
+		affected, err = store.Owned(cmd.Context(), memory.ScopeProject)
+	}
+	if err != nil || len(affected) == 0 {
+		return err == nil, err
+	}
+
+	return cli.Preview(cmd, opts.yes, "Move them?",
+		"This stores the current ones of these memories again in your name, "+
+			"and permanently erases the originals with their history:\n%s", countByOrigin(affected))
 }
 
 // approveMemories shows all remaining memories when the first one waits. One passphrase then approves them.

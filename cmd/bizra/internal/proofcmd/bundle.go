@@ -42,6 +42,7 @@ type bundleOptions struct {
 	texts   bool
 	wait    bool
 	root    bool
+	yes     bool
 	backup  string
 	timeout time.Duration
 }
@@ -99,6 +100,7 @@ root's document. It proves a session's state only if the region has no newer cer
 	cmd.Flags().BoolVar(&opts.wait, "wait", false, "wait until a certificate covers the entry")
 	cmd.Flags().BoolVar(&opts.root, "root", false,
 		"wait until the entry has reached the root of the tree, and add the anchors")
+	cmd.Flags().BoolVar(&opts.yes, "yes", false, "overwrite the file in --out without asking")
 	finality.AddTimeoutFlag(cmd, &opts.timeout)
 	return cmd
 }
@@ -148,11 +150,31 @@ func (opts *bundleOptions) run(cmd *cobra.Command, args []string) error {
 		_, err := cmd.OutOrStdout().Write(data)
 		return err
 	}
+	if agreed, err := opts.agreesToOverwrite(cmd, data); !agreed {
+		return err
+	}
 	if err := os.WriteFile(opts.out, data, 0o600); err != nil {
 		return fmt.Errorf("write the bundle: %w", err)
 	}
 
 	return opts.adviseCheck(cmd, bundle, opts.out)
+}
+
+// agreesToOverwrite asks the user if --out names a file with other content. An old bundle may be the only copy of a
+// pruned entry.
+func (opts *bundleOptions) agreesToOverwrite(cmd *cobra.Command, data []byte) (bool, error) {
+	info, err := os.Stat(opts.out)
+	if hasContent := err == nil && info.Mode().IsRegular() && info.Size() > 0; !hasContent {
+		return true, nil
+	}
+
+	if info.Size() == int64(len(data)) {
+		if was, _ := os.ReadFile(opts.out); bytes.Equal(was, data) {
+			return true, nil
+		}
+	}
+	return cli.Preview(cmd, opts.yes, "Overwrite it?", "This overwrites %s (%s, written %s).",
+		opts.out, format.Bytes(info.Size()), info.ModTime().Format(time.DateTime))
 }
 
 // adviseCheck tells the user how to verify the bundle that was saved at path.

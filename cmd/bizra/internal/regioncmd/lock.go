@@ -136,8 +136,9 @@ func (opts *regionLockOptions) confirmState(
 
 	question := fmt.Sprintf("Have you verified that the first %d entries of region %s lead to this state?",
 		state.Head.Size, origin.Region)
-	unattended := usage.Errorf("nothing changed: run this in a terminal, or add --yes")
-	if agreed, err := cli.Agree(cmd, opts.yes, question, unattended); !agreed {
+	agreed, err := cli.Preview(cmd, opts.yes, question,
+		"This makes your region vouch for the state %s of region %s, which it has not replayed.", state, origin.Region)
+	if !agreed {
 		return err
 	}
 
@@ -183,8 +184,9 @@ func (opts *regionLockOptions) confirmCheckpoint(
 
 	question := fmt.Sprintf("Have the operators of other regions told you that %d entries of region %s are "+
 		"certified with this root?", head.Size, origin.Region)
-	unattended := usage.Errorf("nothing changed: run this in a terminal, or add --yes")
-	if agreed, err := cli.Agree(cmd, opts.yes, question, unattended); !agreed {
+	agreed, err := cli.Preview(cmd, opts.yes, question,
+		"This replaces the lock on region %s without a proof:\n  from %s\n  to   %s", origin.Region, lock, head)
+	if !agreed {
 		return err
 	}
 

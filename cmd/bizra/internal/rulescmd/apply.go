@@ -230,7 +230,7 @@ func (opts *constitutionApplyOptions) applyToPerson(cmd *cobra.Command, path str
 	if agreed, err := opts.agreesToReplace(cmd, path, policy.Person, file.Layer); !agreed {
 		return err
 	}
-	cfg := workstation.InstallConfig(cmd, homedir.Dir(home.Dir), workstation.MustAsk)
+	cfg := workstation.InstallConfig(cmd, homedir.Dir(home.Dir), opts.yes)
 	if err := install.SetPersonalRules(cfg, home, file.Text); err != nil {
 		return err
 	}

@@ -44,6 +44,10 @@ func (u terminalUser) Agree(question string, unattended error) (bool, error) {
 	return cli.Agree(u.cmd, u.yes, question, unattended)
 }
 
+func (u terminalUser) Preview(question, format string, args ...any) (bool, error) {
+	return cli.Preview(u.cmd, u.yes, question, format, args...)
+}
+
 func (u terminalUser) AgreeToJoin(region string, was, next []effect.Rule) (bool, error) {
 	lost := rulefile.NoteLost(u.cmd, region, was, next)
 	return rulefile.ConfirmLoss(u.cmd, u.yes, "joining", lost)

@@ -42,6 +42,8 @@ type User interface {
 	// Agree is Confirm for a question that the user may have answered in advance. If nobody can be asked, it returns
 	// unattended.
 	Agree(question string, unattended error) (bool, error)
+	// Preview shows what a destructive step would do, and asks like Agree.
+	Preview(question, format string, args ...any) (bool, error)
 	// AgreeToJoin lists the rules of was that a region lacks. If there are any, it asks whether to go on.
 	AgreeToJoin(region string, was, next []effect.Rule) (bool, error)
 	Passphrase(prompt string) ([]byte, error)

@@ -18,7 +18,6 @@ import (
 	"github.com/bizra/bizra/agent/settings"
 	"github.com/bizra/bizra/cmd/bizra/internal/service"
 	"github.com/bizra/bizra/cmd/bizra/internal/service/servicedir"
-	"github.com/bizra/bizra/internal/autostart"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/format"
 	"github.com/bizra/bizra/internal/keyfile"
@@ -28,7 +27,6 @@ import (
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
-	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/storage/userfile"
 )
 
@@ -109,6 +107,9 @@ func Up(ctx context.Context, cfg Config, o UpOptions) (r *UpResult, err error) {
 		return nil, err
 	}
 	if agreed, err := run.agreesToMove(ctx); err != nil || !agreed {
+		return nil, err
+	}
+	if agreed, err := run.agreesToRetention(); err != nil || !agreed {
 		return nil, err
 	}
 	if run.Memory, err = run.offerMemory(); err != nil {
@@ -346,6 +347,35 @@ func (u *upRun) checkRetention() error {
 	return usage.Mark(keep.CheckArchive(u.Archive))
 }
 
+// agreesToRetention asks the user if --keep or --archive makes the service delete records that it would have kept.
+func (u *upRun) agreesToRetention() (bool, error) {
+	if !u.hadRegion || (u.Keep == "" && u.Archive == "") {
+		return true, nil
+	}
+
+	// If the settings are damaged, the service keeps everything.
+	var was settings.Config
+	if home, err := settings.Open(string(u.Dir)); err == nil {
+		was = home.Config
+	}
+
+	wasKeep, _ := retention.ParseKeep(was.Keep)
+	keep, _ := retention.ParseKeep(cmp.Or(u.Keep, was.Keep))
+	archive := cmp.Or(u.Archive, was.Archive)
+	isShorter := wasKeep <= 0 || keep < wasKeep
+	losesArchive := archive == retention.NoArchive && was.Archive != archive
+	if keep <= 0 || (!isShorter && !losesArchive) {
+		return true, nil
+	}
+
+	fate := "permanently, because there is no archive"
+	if archive != retention.NoArchive {
+		fate = "once the archive " + format.Tilde(archive) + " has them"
+	}
+	return u.User.Preview("Delete them?", "From now on, the service deletes the records in %v after %v of use: %s.",
+		u.Dir, keep, fate)
+}
+
 // setRetention saves --keep and --archive. They need the approver's signature, or an agent could delete its record.
 func (u *upRun) setRetention() (changed bool, err error) {
 	was := u.home.Config
@@ -541,50 +571,4 @@ func (u *upRun) raiseKeep(ctx context.Context, r *UpResult) {
 			fmt.Sprintf("--keep %s counts as %v, the constitution's limits.history_days", r.Keep, kept))
 		r.Keep = kept.String()
 	}
-}
-
-// Down removes the hooks and the service, and unwraps MCP servers. With purge, it also deletes the directory. It
-// reports false if the user does not agree to that.
-func Down(ctx context.Context, cfg Config, purge bool) (done bool, err error) {
-	if purge {
-		if dir := setup.RunningDataDir(cfg.Dir.Path(homedir.Nodes)); dir != "" {
-			return false, fmt.Errorf("a node runs with the home %s, which --purge would delete: "+
-				"stop that `bizra node` first", format.Tilde(dir))
-		}
-		if name := login.Store(cfg.Dir.Path(login.DirName)).WithOperatorKey(); name != "" {
-			return false, fmt.Errorf("--purge would delete your operator key for %s: "+
-				"if the region can do without it, first run `bizra login --remove %[1]s`", name)
-		}
-
-		unattended := fmt.Errorf("--purge deletes %v with all records and keys, "+
-			"and there is no terminal to ask you: confirm with --yes", cfg.Dir)
-		question := fmt.Sprintf("Delete %v with all records and keys?", cfg.Dir)
-		if agreed, err := cfg.User.Agree(question, unattended); err != nil || !agreed {
-			return false, err
-		}
-	}
-
-	// Remove the hooks first: the service still submits what they record until then.
-	if err := errors.Join(cfg.unwrapMCP(), cfg.setMemory(false), cfg.removeHooks(ctx)); err != nil {
-		return false, err
-	}
-
-	manager, err := autostart.Find(ctx, cfg.Dir.Service())
-	if err != nil {
-		return false, err
-	}
-	if err := manager.Remove(ctx); err != nil {
-		return false, err
-	}
-	if purge {
-		if err := errors.Join(settings.ForgetSignature(string(cfg.Dir)), os.RemoveAll(string(cfg.Dir))); err != nil {
-			return false, fmt.Errorf("delete the records: %w", err)
-		}
-	} else if servicedir.HasRegion(cfg.Dir) {
-		if err := os.WriteFile(cfg.Dir.Path(homedir.Stopped), nil, homedir.FileMode); err != nil {
-			return false, fmt.Errorf("note that the service was stopped: %w", err)
-		}
-	}
-
-	return true, nil
 }

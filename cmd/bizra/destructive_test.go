@@ -1,0 +1,99 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+// The commands of bizra, by what they can do. A command is destructive if it can delete or overwrite data, end
+// somebody's access or a rule, or give something away, and the user cannot simply undo that.
+const (
+	destructiveCommands = `
+		access accept, access revoke, agent teams, bundle, constitution apply, down, federation approve,
+		federation child remove, federation propose, hook uninstall, invite, ledger erase, ledger purge, login,
+		market pay, market release, memory forget, memory link, region lock, region recover, up`
+
+	// These add something, or change a setting that the same command changes back. They refuse to overwrite a file.
+	changingCommands = `
+		agent register, agent reset, approve, dev, federation child add, federation new, guard, hook export, hook flush,
+		hook install, hook mode, hook sign, keygen, kubernetes, ledger backup, man, market buy, market reprice, mcp,
+		memory add, memory import, memory serve, models add, models calibrate, models share, node, pattern find,
+		pattern publish, pattern report, region transfer-leader, service, session open, session step, token create, ui`
+
+	// submit sends proofs that the user has written out, and reads them from standard input, where it cannot ask.
+	rawCommands = `submit`
+
+	readingCommands = `
+		access list, agent list, agent show, check, constitution show, constitution test, doctor, federation child list,
+		federation show, hook test, ledger audit, ledger watch, log, log show, market epochs, market holders,
+		market licenses, market show, memory export, memory search, memory show, models audit, models earnings,
+		models explain, models list, pattern list, pattern show, replay, session list, session show, status, verify,
+		version`
+)
+
+func commandsIn(lists ...string) (names []string) {
+	for name := range strings.SplitSeq(strings.Join(lists, ","), ",") {
+		names = append(names, strings.TrimSpace(name))
+	}
+	return names
+}
+
+// runnableCommands returns the commands that do more than print their help, by name.
+func runnableCommands() map[string]*cobra.Command {
+	commands := map[string]*cobra.Command{}
+	for todo := newRootCommand().Commands(); len(todo) > 0; todo = slices.Concat(todo[1:], todo[0].Commands()) {
+		name := strings.TrimPrefix(todo[0].CommandPath(), "bizra ")
+		if !todo[0].HasSubCommands() || name == "log" {
+			commands[name] = todo[0]
+		}
+	}
+	return commands
+}
+
+func TestEveryCommandIsClassified(t *testing.T) {
+	classified := commandsIn(destructiveCommands, changingCommands, rawCommands, readingCommands)
+	commands := runnableCommands()
+
+	for name := range commands {
+		if !slices.Contains(classified, name) {
+			t.Errorf("`bizra %s` is in no list of this file: if it is destructive, make it call cli.Preview", name)
+		}
+	}
+	for i, name := range classified {
+		if commands[name] == nil || slices.Contains(classified[:i], name) {
+			t.Errorf("`bizra %s` does not exist, or is listed twice", name)
+		}
+	}
+}
+
+// A script must show that each destructive command refuses to run without a terminal and without --yes.
+func TestDestructiveCommandsNeedConsent(t *testing.T) {
+	paths, err := filepath.Glob("testdata/script/*.txtar")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var scripts []byte
+	for _, path := range paths {
+		scripts = append(scripts, must(os.ReadFile(path))...)
+	}
+
+	commands := runnableCommands()
+	for _, name := range commandsIn(destructiveCommands) {
+		if cmd := commands[name]; cmd == nil || cmd.Flag("yes") == nil {
+			t.Errorf("`bizra %s` is destructive, but has no --yes", name)
+		}
+
+		// invite asks the questions of access accept. Without a terminal, it leaves them to that command.
+		refusal := regexp.MustCompile(`(?m)^exits 2 bizra ` + name + `\b.*\n(!? ?std.*\n)*stderr .*--yes`)
+		if name != "invite" && !refusal.Match(scripts) {
+			t.Errorf("no script has `exits 2 bizra %s …`, followed by a check that the error asks for --yes", name)
+		}
+	}
+}

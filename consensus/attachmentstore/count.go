@@ -1,0 +1,78 @@
+package attachmentstore
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"math"
+	"os"
+	"slices"
+
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/entry"
+)
+
+// Count says what an erasure would cover.
+type Count struct {
+	Attachments int64 // that it would overwrite
+	Bytes       int64 // of their texts
+	First, Last int64 // their oldest and latest entry; 0 if there are none
+	Erased      int64 // attachments that it covers, but that are already erased
+
+	Unknown [][sha256.Size]byte // those of [entry.Erasure.Attachments] of which the store has no record
+}
+
+// Count returns what an erasure would cover if it were the next entry. It reads the whole store, as the erasure would.
+// It does not hold up pruning, so it may miss an attachment that is being moved.
+func (s *Store) Count(ctx context.Context, erasure entry.Erasure) (Count, error) {
+	erasure.Index = math.MaxInt64
+	match := erasedBy([]entry.Erasure{erasure})
+
+	var count Count
+	found := map[[sha256.Size]byte]bool{}
+	seen := map[textKey]bool{} // a snapshot can bring a second copy of a record
+	visit := func(_ int, f *frame) {
+		if !match.has(f) || seen[f.key()] {
+			return
+		}
+
+		seen[f.key()] = true
+		if len(erasure.Attachments) > 0 {
+			found[f.sum] = true
+		}
+		count.add(f)
+	}
+
+	for _, one := range s.list() {
+		if err := ctx.Err(); err != nil {
+			return Count{}, err
+		}
+
+		err := s.with(one.number, func(file *os.File, size int64) error {
+			records, err := readAt(file, 0, size)
+			frames(records, visit)
+			return err
+		})
+		if err != nil {
+			return Count{}, fmt.Errorf("count attachments: %w", err)
+		}
+	}
+
+	isFound := func(sum [sha256.Size]byte) bool { return found[sum] }
+	count.Unknown = slices.DeleteFunc(slices.Clone(erasure.Attachments), isFound)
+	return count, nil
+}
+
+func (c *Count) add(f *frame) {
+	if !f.there() {
+		c.Erased++
+		return
+	}
+
+	if c.Attachments == 0 || f.entry < c.First {
+		c.First = f.entry
+	}
+	c.Last = max(c.Last, f.entry)
+	c.Attachments++
+	c.Bytes += int64(len(f.body) - attachment.SaltBytes)
+}
