@@ -36,28 +36,35 @@ func CheckPassphrase(passphrase []byte) error {
 // Create makes a key, encrypts it with the passphrase and writes it to a new file. ssh-keygen can show it or change its
 // passphrase. The public key is written beside it, to path with ".pub".
 func Create(path string, passphrase []byte) (*pci.PrivateKey, error) {
-	if err := CheckPassphrase(passphrase); err != nil {
-		return nil, err
-	}
-
 	key, err := pci.GenerateKey()
 	if err != nil {
 		return nil, err
+	}
+	if err := SaveProtected(key, path, passphrase); err != nil {
+		return nil, err
+	}
+	return key, nil
+}
+
+// SaveProtected is [Create] for an existing key.
+func SaveProtected(key *pci.PrivateKey, path string, passphrase []byte) error {
+	if err := CheckPassphrase(passphrase); err != nil {
+		return err
 	}
 
 	seed := key.Seed()
 	private := ed25519.NewKeyFromSeed(seed[:])
 	block, err := ssh.MarshalPrivateKeyWithPassphrase(private, "bizra", passphrase)
 	if err != nil {
-		return nil, fmt.Errorf("encrypt the key: %w", err)
+		return fmt.Errorf("encrypt the key: %w", err)
 	}
 
 	privateErr := durable.Create(path, pem.EncodeToMemory(block), 0o600)
 	publicErr := savePublic(key.Public(), path+".pub")
 	if err := errors.Join(privateErr, publicErr); err != nil {
-		return nil, fmt.Errorf("write the key: %w", err)
+		return fmt.Errorf("write the key: %w", err)
 	}
-	return key, nil
+	return nil
 }
 
 // Save writes a key to a new file, from which [Open] opens it again. The file has only the public key if an SSH agent

@@ -53,6 +53,8 @@ type Bootstrapper struct {
 	OnWait func(fingerprint, resume string)
 	// SaveKeys is for a store that may not last. It must save the new keys, before the server gets them. It may be nil.
 	SaveKeys func(*login.Context) error
+	// RecoveryKey becomes the region's recovery key. If it is nil, a new one does.
+	RecoveryKey *pci.PrivateKey
 
 	server    peer.AddrInfo
 	serverKey federation.Key
@@ -74,6 +76,10 @@ func RecoveryKeyFile(c *login.Context) string {
 //
 // After [ErrKnown] and [ErrRefused], no new key is left. After other errors, another call continues with the same keys.
 func (f *Bootstrapper) Login(ctx context.Context) (*login.Context, error) {
+	if IsPrepared(f.Invitation) {
+		return f.takeOver(ctx)
+	}
+
 	servers, err := p2p.ParseAddresses("", f.Invitation.Addresses)
 	if err != nil || len(servers) != 1 {
 		return nil, connect.ErrInvalidInvitation
@@ -228,7 +234,7 @@ func (f *Bootstrapper) newRequest(own *login.Context, invited federation.Key) (*
 	}
 	law.Limits.OpenRegistration = false
 
-	recovery := pci.NewKeyFromSeed(newSeed())
+	recovery := cmp.Or(f.RecoveryKey, pci.NewKeyFromSeed(newSeed()))
 	keys := map[grant.Purpose]pci.Signer{grant.RecoveryKey: recovery}
 	if keys[grant.OperatorKey], err = own.OperatorKey(f.Passphrase); err != nil {
 		return nil, err

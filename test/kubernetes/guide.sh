@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs every block of docs/guides/kubernetes.md in its order, and checks the page's promises between the sections.
-# usage: KUBECONFIG=FILE test/kubernetes/guide.sh     needs bizra, kubectl, helm, jq and curl
+# usage: KUBECONFIG=FILE test/kubernetes/guide.sh     needs bizra, kubectl, helm, jq, curl and ssh-keygen
 # The cluster must be for tests. It needs the chart's two images, with the tags latest and 0.2.0.
 # SKIP is a regular expression for headings to leave out. Requests are counted only if this machine reaches Services.
 # BEFORE_UPGRADE is a command for this cluster, such as one that freezes its DNS answers for 30 seconds.
@@ -10,7 +10,8 @@ cd "$(mktemp -d)"
 ln -s "$repo/deploy" deploy
 kubectl --kubeconfig "${KUBECONFIG:?name a cluster for tests}" config view --flatten >kubeconfig
 chmod 600 kubeconfig
-export KUBECONFIG=$PWD/kubeconfig BIZRA_HOME=$PWD/home
+export KUBECONFIG=$PWD/kubeconfig BIZRA_HOME=$PWD/home BIZRA_PASSPHRASE='correct horse battery'
+ssh-keygen() { command ssh-keygen -P "$BIZRA_PASSPHRASE" "$@"; } # nobody is there to type it
 set -m # each background job gets a process group, so that its children end with it
 trap 'for job in $(jobs -p); do kill -- "-$job" || true; done' EXIT
 
@@ -23,7 +24,7 @@ request() { curl -sS --fail-with-body -m 10 --cacert ca.crt -H "Authorization: B
 send_proofs() {
 	for ((round = 0; ; round++)); do
 		seq -f "{\"action\":\"session.open\",\"data\":{\"region\":\"eu\",\"session\":\"load-$round-%g\"}}" 20 |
-			command bizra submit --sign-only --key load.key --agent-id load --federation acme-keys/federation.json --context none - >proofs
+			command bizra submit --sign-only --key load.key --agent-id load --federation federation.json --context none - >proofs
 		while read -r proof; do
 			[ ! -f stop ] || return 0
 			if answer=$(request --json "$proof" https://acme.agents:8420/v1/proofs 2>&1); then echo ok; else echo "failed: $answer"; fi
@@ -69,6 +70,7 @@ after() {
 	case $1 in
 	"Start a region")
 		secret acme-tls ca.crt >ca.crt
+		secret acme-region federation.json >federation.json
 		token=$(secret acme-region agent-token)
 		inside=$(getent hosts acme.agents) || echo "NOT CHECKED: requests through Services, which this machine does not reach"
 		;;

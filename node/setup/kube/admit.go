@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 
+	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/protocol/grant"
@@ -24,6 +25,8 @@ const (
 	membersMax       = 100                       // at one time; the chart refuses more
 	voterValidMillis = 7 * 24 * grant.HourMillis // a pod may wait long for a machine or a volume
 	testAgentID      = "helm-test"
+
+	forwardedAddress = "/ip4/127.0.0.1/tcp/4420" // of the first pod, through `kubectl port-forward`
 )
 
 // admitter gives the pods of a new region their access.
@@ -33,13 +36,15 @@ type admitter struct {
 	region   string
 	operator *operate.Operator
 	keyFile  []byte // of the operator
+	seed     []byte // see keySeed
 }
 
 // admitAll does all that follows the founding, and marks the setup as finished.
 func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 	key, keyErr := pci.LoadKey(own.Path(keyOperator))
 	keyFile, fileErr := os.ReadFile(own.Path(keyOperator))
-	if err := errors.Join(keyErr, fileErr); err != nil {
+	seed, seedErr := os.ReadFile(own.Path(keySeed))
+	if err := errors.Join(keyErr, fileErr, seedErr); err != nil {
 		return err
 	}
 
@@ -61,16 +66,17 @@ func (s *Setup) admitAll(ctx context.Context, own *login.Context) error {
 		Logf:    func(format string, args ...any) { s.Log.Info(fmt.Sprintf(format, args...)) },
 		Confirm: func(ctx context.Context, digest [32]byte) error { return own.Confirm(ctx, region, digest) },
 	}
-	a := &admitter{Setup: s, region: own.Region, operator: operator, keyFile: keyFile}
+	a := &admitter{Setup: s, region: own.Region, operator: operator, keyFile: keyFile, seed: seed}
 
 	// The read replicas come after the voters, so that their line names three of these.
-	for _, step := range []func(context.Context) error{a.addVoters, a.inviteMembers, a.addTokens, a.addTestAgent} {
+	steps := []func(context.Context) error{a.addVoters, a.inviteMembers, a.offerLogin, a.addTokens, a.addTestAgent}
+	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return err
 		}
 	}
 
-	s.Log.Info("the region is founded; take the operator's keys offline", "secret", s.Release+"-"+secretOperator)
+	s.Log.Info("the region is founded; log in, and delete the operator's Secret", "secret", s.Release+"-"+secretOperator)
 	return s.Secrets.Change(ctx, secretRegion, Data{keyComplete: []byte("true")})
 }
 
@@ -150,6 +156,33 @@ func (a *admitter) inviteMembers(ctx context.Context) error {
 		ValidMillis: grant.DurationMillisMax,
 	}, keyMembers)
 	return err
+}
+
+// offerLogin stores the line with which a person takes over the operator's keys. It is no invitation in the ledger.
+func (a *admitter) offerLogin(ctx context.Context) error {
+	status, err := a.operator.Client.Status(ctx)
+	if err != nil {
+		return err
+	}
+	line, err := connect.NewInvitation(ctx, a.operator, status, grant.Operator, nil)
+	if err != nil {
+		return err
+	}
+
+	doc, _, err := operate.ActiveDocument(ctx, a.operator.Client)
+	if err != nil {
+		return err
+	}
+	region, ok := doc.Region(a.region)
+	if !ok {
+		return fmt.Errorf("the federation document has no region %s", a.region)
+	}
+
+	forwarded := forwardedAddress + "/p2p/" + p2p.PeerID(region.Voters[0].NodeKey).String()
+	line.Addresses = append([]string{forwarded}, line.Addresses...)
+	line.Bootstrap = true
+	copy(line.Secret[:], a.seed)
+	return a.Secrets.Change(ctx, secretOperator, Data{keyLogin: []byte(line.String())})
 }
 
 func (a *admitter) addTokens(ctx context.Context) error {

@@ -16,10 +16,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/bizra/bizra/internal/keyfile"
 	"github.com/bizra/bizra/internal/periodic"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
 	"github.com/bizra/bizra/test/kit/check"
 )
 
@@ -129,6 +133,44 @@ func install(t *testing.T, prepared *Setup) {
 		if err := os.RemoveAll(prepared.Dir); err != nil {
 			t.Fatal(err)
 		}
+	}
+
+	logIn(ctx, t, prepared)
+}
+
+// logIn uses the line in the operator's Secret, as `bizra login` does.
+func logIn(ctx context.Context, t *testing.T, prepared *Setup) {
+	t.Helper()
+	stored, err := prepared.Secrets.Get(ctx, secretOperator)
+	check.NoError(t, err)
+	line, err := connect.ParseInvitation(string(stored[keyLogin]))
+	check.NoError(t, err)
+
+	store := login.Store(t.TempDir())
+	passphrase := func() ([]byte, error) { return []byte("correct horse battery"), nil }
+	person := &setup.Bootstrapper{Invitation: line, Store: store}
+	person.Begin = func(req login.Request) (*login.Context, error) {
+		req.Passphrase = passphrase
+		return store.Begin(req)
+	}
+
+	own, err := person.Login(ctx)
+	check.NoError(t, err)
+	check.NoError(t, setup.AwaitReady(ctx, own, "test"))
+
+	doc, err1 := own.Document()
+	operator, err2 := keyfile.OpenProtected(own.OperatorKeyPath(), passphrase)
+	recovery, err3 := pci.LoadKey(setup.RecoveryKeyFile(own))
+	check.NoError(t, errors.Join(err1, err2, err3))
+	if region := &doc.Regions[0]; !region.IsOperator(operator.Public()) || !region.IsRecoveryKey(recovery.Public()) {
+		t.Error("the login lacks the region's operator key or its recovery key")
+	}
+
+	check.NoError(t, os.Remove(setup.RecoveryKeyFile(own)))
+	_, err = person.Login(ctx)
+	check.NoError(t, err)
+	if _, err := os.Stat(setup.RecoveryKeyFile(own)); err == nil {
+		t.Error("a repeated login has brought the recovery key back")
 	}
 }
 

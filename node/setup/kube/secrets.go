@@ -33,6 +33,8 @@ const (
 // Keys in these Secrets.
 const (
 	keyOperator   = "operator.key"
+	keySeed       = "seed"        // of the operator's keys; see [setup.FirstKeys]
+	keyLogin      = "login"       // the line with which a person takes these over
 	keyFounder    = "founder"     // names the pod that may wait for a first login; it goes after that login
 	keyFirstLogin = "first-login" // that pod's line
 	keyMembers    = "members"

@@ -2,6 +2,7 @@ package kube
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,7 +11,6 @@ import (
 
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
-	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/connect/login"
 )
@@ -115,11 +115,16 @@ func (s *Setup) found(ctx context.Context) (*login.Context, error) {
 		return nil, err
 	}
 
+	// If an earlier attempt has stored its keys, the bootstrapper continues with those.
+	var seed [32]byte
+	_, _ = rand.Read(seed[:]) // it never fails
+
 	founder := &setup.Bootstrapper{
-		Invitation: line,
-		Store:      login.Store(s.Dir),
-		Begin:      s.beginLogin,
-		NewHost:    p2p.NewHost,
+		Invitation:  line,
+		Store:       login.Store(s.Dir),
+		Begin:       func(req login.Request) (*login.Context, error) { return s.beginLogin(req, seed) },
+		RecoveryKey: setup.DeriveFirstKeys(seed).Recovery,
+		NewHost:     p2p.NewHost,
 		// Of two Jobs that run at once, only one can add its keys. The other continues with these.
 		SaveKeys: func(own *login.Context) error { return storeLogin(ctx, own, s.Secrets.Add) },
 		OnWait: func(fingerprint, _ string) {
@@ -154,19 +159,17 @@ func (s *Setup) firstLine(ctx context.Context) (*connect.Invitation, error) {
 }
 
 // beginLogin makes a context whose operator key has no passphrase, since that would lie in the same Secret.
-func (s *Setup) beginLogin(req login.Request) (*login.Context, error) {
-	key, err := pci.GenerateKey()
-	if err != nil {
-		return nil, err
-	}
-
+func (s *Setup) beginLogin(req login.Request, seed [32]byte) (*login.Context, error) {
+	keys := setup.DeriveFirstKeys(seed)
 	req.Name = contextName
+	req.LoginKey = keys.Login
 	req.OperatorKey = filepath.Join(s.Dir, contextName, keyOperator)
+
 	own, err := login.Store(s.Dir).Begin(req)
 	if err != nil {
 		return nil, err
 	}
-	return own, key.Save(req.OperatorKey)
+	return own, errors.Join(keys.Operator.Save(req.OperatorKey), os.WriteFile(own.Path(keySeed), seed[:], 0o600))
 }
 
 // endFounding records that the region exists, and takes back the first pod's permission.

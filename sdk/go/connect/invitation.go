@@ -60,6 +60,7 @@ type Invitation struct {
 	History    [32]byte // digest of the history of voters at that time; see package discover
 
 	// Bootstrap marks the one that `bizra node --init` prints. There is no ledger yet, so it has no digests.
+	// That of the Helm chart has them: its region runs, and its secret yields the first operator's keys.
 	Bootstrap bool
 }
 

@@ -10,14 +10,19 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/cli"
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/internal/usage"
 	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/sdk/go/connect"
 	"github.com/bizra/bizra/sdk/go/connect/login"
 )
 
-// found logs in with the line of `bizra node --init`.
+// found logs in with the line of `bizra node --init`, or of the Helm chart.
 func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) error {
+	if setup.IsPrepared(line) && opts.operatorKey != "" {
+		return usage.Errorf("this line brings its own operator key: leave out --operator-key")
+	}
+
 	store, err := login.DefaultStore()
 	if err != nil {
 		return err
@@ -42,10 +47,10 @@ func (opts *loginOptions) found(cmd *cobra.Command, line *connect.Invitation) er
 	if err := setup.AwaitReady(cmd.Context(), own, cli.Version(cmd)); err != nil {
 		return err
 	}
-	return showFounded(cmd, own)
+	return showFounded(cmd, own, setup.IsPrepared(line))
 }
 
-func showFounded(cmd *cobra.Command, own *login.Context) error {
+func showFounded(cmd *cobra.Command, own *login.Context, wasPrepared bool) error {
 	doc, err := own.Document()
 	if err != nil {
 		return err
@@ -65,13 +70,19 @@ func showFounded(cmd *cobra.Command, own *login.Context) error {
 		"recovery_key": recovery,
 	}
 
+	done := "Founded %s/%s with 1 voter. You are logged in as %s.\n"
+	next := "Add two more servers:  bizra invite voter --uses 2"
+	if wasPrepared {
+		done = "Logged in to %s/%s as %s.\n"
+		next = "The line contains the operator key and the recovery key, and never expires: delete its Secret now."
+	}
+
 	return cli.Show(cmd, result, func(w io.Writer) {
-		fmt.Fprintf(w, "Founded %s/%s with 1 voter. You are logged in as %s.\n",
-			own.Federation, own.Region, own.Holder())
+		fmt.Fprintf(w, done, own.Federation, own.Region, own.Holder())
 		if recovery != "" {
 			fmt.Fprintf(w, "Move %s offline: it has no passphrase, and can replace every operator.\n",
 				format.Tilde(recovery))
 		}
-		fmt.Fprintln(w, "Add two more servers:  bizra invite voter --uses 2")
+		fmt.Fprintln(w, next)
 	})
 }

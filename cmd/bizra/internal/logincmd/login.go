@@ -19,6 +19,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/setup"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/grant"
 	"github.com/bizra/bizra/sdk/go/connect"
@@ -124,6 +125,9 @@ func (opts *loginOptions) redeem(cmd *cobra.Command, lineOrFile string) error {
 	}
 	if opts.operatorKey != "" && line.Role != grant.Operator {
 		return usage.Errorf("this invitation is for the role %s: leave out --operator-key", line.Role)
+	}
+	if setup.IsPrepared(line) && connect.IsInvitation(lineOrFile) {
+		cli.Note(cmd, "warning: this line contains the region's recovery key: remove it from your shell's history")
 	}
 	if line.Bootstrap {
 		return opts.found(cmd, line)

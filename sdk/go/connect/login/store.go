@@ -148,6 +148,9 @@ type Request struct {
 	Invitation string
 	// LoginKey is a key that the region knows already. If it is nil, the context gets a new one.
 	LoginKey *pci.PrivateKey
+	// SecondKey is an operator key or an approver key that the region knows already. The context stores it with a
+	// passphrase. If it is nil, the context gets a new one.
+	SecondKey *pci.PrivateKey
 	// OperatorKey is the file of an operator's existing key. The context refers to it, and makes no copy.
 	OperatorKey string
 	// Passphrase returns the passphrase for a new key: of an approver, or of an operator without OperatorKey.
@@ -216,8 +219,7 @@ func (c *Context) create(req Request) (err error) {
 	defer os.RemoveAll(c.dir)
 
 	if needsKey {
-		_, path := c.SecondKey()
-		c.signer, err = keyfile.Create(path, passphrase)
+		err = c.createSecondKey(req.SecondKey, passphrase)
 	} else if req.OperatorKey != "" {
 		c.OperatorKeyFile, err = filepath.Abs(req.OperatorKey)
 	}
@@ -235,6 +237,18 @@ func (c *Context) create(req Request) (err error) {
 	c.dir = c.store.path(c.Name)
 	c.isNew = true
 	return durable.SyncDirs(c.dir, string(c.store), filepath.Dir(string(c.store)))
+}
+
+func (c *Context) createSecondKey(key *pci.PrivateKey, passphrase []byte) (err error) {
+	if key == nil {
+		if key, err = pci.GenerateKey(); err != nil {
+			return err
+		}
+	}
+
+	_, path := c.SecondKey()
+	c.signer = key
+	return keyfile.SaveProtected(key, path, passphrase)
 }
 
 func (c *Context) createKeys(loginKey *pci.PrivateKey) (err error) {

@@ -1,0 +1,102 @@
+package setup
+
+import (
+	"context"
+	"crypto/hmac"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/outcome"
+	"github.com/bizra/bizra/sdk/go/connect"
+	"github.com/bizra/bizra/sdk/go/connect/login"
+)
+
+// tunnelPatience is how long a login waits for a voter. The user may have started `kubectl port-forward` just now.
+const tunnelPatience = 15 * time.Second
+
+// FirstKeys are the keys of a region's first operator, if a program bootstraps the region for a person. They follow
+// from one secret, so that one line can hand them over. See [IsPrepared].
+type FirstKeys struct {
+	Operator, Login, Recovery *pci.PrivateKey
+}
+
+// DeriveFirstKeys returns the keys that follow from a secret. None of them reveals another.
+func DeriveFirstKeys(secret [32]byte) FirstKeys {
+	derive := func(purpose grant.Purpose) *pci.PrivateKey {
+		mac := hmac.New(sha256.New, secret[:])
+		mac.Write([]byte("bizra-first-keys-v1:" + purpose))
+		return pci.NewKeyFromSeed([32]byte(mac.Sum(nil)))
+	}
+
+	return FirstKeys{
+		Operator: derive(grant.OperatorKey),
+		Login:    derive(grant.LoginKey),
+		Recovery: derive(grant.RecoveryKey),
+	}
+}
+
+// IsPrepared reports whether a bootstrap line is for a region that exists already. Its secret then yields the
+// [FirstKeys], and so is as sensitive as the recovery key.
+func IsPrepared(line *connect.Invitation) bool { return line.Bootstrap && line.Document != [32]byte{} }
+
+// takeOver is [Bootstrapper.Login] for a prepared region. It stores the keys, and sends none of them.
+func (f *Bootstrapper) takeOver(ctx context.Context) (*login.Context, error) {
+	line := f.Invitation
+	doc, err := f.fetchDocument(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	keys := DeriveFirstKeys(line.Secret)
+	listed, ok := doc.Region(line.Region)
+	if !ok || !listed.IsOperator(keys.Operator.Public()) || !listed.IsRecoveryKey(keys.Recovery.Public()) {
+		return nil, fmt.Errorf("%w: the region has other keys than this line", ErrRefused)
+	}
+
+	own, err := f.Begin(login.Request{
+		Federation: line.Federation,
+		Region:     line.Region,
+		Role:       string(grant.Operator),
+		Invitation: line.String(),
+		LoginKey:   keys.Login,
+		SecondKey:  keys.Operator,
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	// A repeated login must not bring back a recovery key that the user has taken offline.
+	if !own.Pending() {
+		return own, f.Store.Use(own.Name)
+	}
+
+	path := RecoveryKeyFile(own)
+	if err := errors.Join(durable.RemoveIfExists(path), keys.Recovery.Save(path)); err != nil {
+		return nil, err
+	}
+
+	return own, own.Finish(&connect.Profile{
+		Document:  doc,
+		Region:    own.Region,
+		Name:      outcome.OperatorID(keys.Operator.Public()),
+		Role:      grant.Operator,
+		Addresses: line.Addresses,
+	})
+}
+
+func (f *Bootstrapper) fetchDocument(ctx context.Context) (*federation.Document, error) {
+	for deadline := time.Now().Add(tunnelPatience); ; {
+		doc, err := f.Invitation.FetchDocument(ctx, connect.Options{})
+		mayPass := errors.Is(err, connect.ErrUnreachable) && time.Now().Before(deadline)
+		if !mayPass || periodic.Sleep(ctx, pollInterval) != nil {
+			return doc, err
+		}
+	}
+}
