@@ -22,7 +22,8 @@ const (
 	// These add something, or change a setting that the same command changes back. They refuse to overwrite a file.
 	changingCommands = `
 		agent register, agent reset, approve, dev, federation child add, federation new, guard, hook export, hook flush,
-		hook install, hook mode, hook sign, keygen, kubernetes, ledger backup, man, market buy, market reprice, mcp,
+		hook install, hook mode, hook sign, keygen, ledger backup, man, market buy, market reprice, mcp,
+		kubernetes pause, kubernetes prepare, kubernetes setup, kubernetes test,
 		memory add, memory import, memory serve, models add, models calibrate, models share, node, pattern find,
 		pattern publish, pattern report, region transfer-leader, service, session open, session step, token create, ui`
 
