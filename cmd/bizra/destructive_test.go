@@ -17,7 +17,7 @@ const (
 	destructiveCommands = `
 		access accept, access revoke, agent teams, bundle, constitution apply, down, federation approve,
 		federation child remove, federation propose, hook uninstall, invite, ledger erase, ledger purge, login,
-		market pay, market release, memory forget, memory link, region lock, region recover, up`
+		market pay, market release, memory forget, memory link, region lock, region recover, region reopen, up`
 
 	// These add something, or change a setting that the same command changes back. They refuse to overwrite a file.
 	changingCommands = `

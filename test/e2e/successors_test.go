@@ -35,7 +35,7 @@ func TestClientsSurviveTheReplacementOfAllVoters(t *testing.T) {
 	for range r.Voters {
 		old := r.Voters[2]
 		old.Stop()
-		heir := replace(t, r, old, "heir-of-"+old.Name)
+		heir := replaceVoter(t, r, r.Voters[0], old, r.Operator, "heir-of-"+old.Name)
 
 		heir.Stop()
 		heir.listen, _, _ = strings.Cut(old.Ready.Address, "/p2p/")
