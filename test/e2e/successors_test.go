@@ -54,7 +54,8 @@ func TestClientsSurviveTheReplacementOfAllVoters(t *testing.T) {
 
 	reader.must("agent", "list")
 	newUser(t).must("login", unusedLogin)
-	paste(t, t.TempDir(), "node", "--join", newReplica, "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0").member()
+	joined := paste(t, t.TempDir(), "node", "--join", newReplica, "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0")
+	joined.await("the region is ready")
 
 	replica.Start()
 	replica.AwaitReady()
