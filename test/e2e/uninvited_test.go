@@ -18,6 +18,12 @@ import (
 
 const acceptLine = `bizra access accept (\w{4}-\w{4}-\w{4}-\w{4})\n`
 
+// pasteJoin runs `bizra node --join`. Its only further flag lets the test read the node's status.
+func pasteJoin(t *testing.T, dir string, args ...string) *pasted {
+	t.Helper()
+	return paste(t, dir, append([]string{"node", "--open-http", "--join"}, args...)...)
+}
+
 // TestJoinByMultiaddr joins a closed region whose bootstrap voter is gone. The node knows one voter, and the operator
 // uses the other.
 func TestJoinByMultiaddr(t *testing.T) {
@@ -33,11 +39,11 @@ func TestJoinByMultiaddr(t *testing.T) {
 	dir := t.TempDir()
 	byName := strings.Replace(known.Ready.Address, "/ip4/127.0.0.1/", "/dns4/localhost/", 1)
 	before := ledgerSize(t, known)
-	node := paste(t, dir, "node", "--join", byName)
+	node := pasteJoin(t, dir, byName)
 	fingerprint := node.await(acceptLine)
 	node.stop()
 
-	node = paste(t, dir, "node", "--join", byName)
+	node = pasteJoin(t, dir, byName)
 	if again := node.await(acceptLine); again != fingerprint {
 		t.Fatalf("after a restart, the fingerprint is %s, want %s", again, fingerprint)
 	}
@@ -57,7 +63,7 @@ func TestJoinByMultiaddr(t *testing.T) {
 	}
 
 	// A read replica's address is of no use to a new node.
-	paste(t, t.TempDir(), "node", "--join", first.Addresses[0]).await("use the multiaddr of a voter")
+	pasteJoin(t, t.TempDir(), first.Addresses[0]).await("use the multiaddr of a voter")
 
 	// Both voters move, and the node is told of one that it has never been given.
 	node.stop()
@@ -73,14 +79,14 @@ func TestJoinByMultiaddr(t *testing.T) {
 	other.Start("--join", known.Ready.Address)
 	other.AwaitReady()
 
-	node = paste(t, dir, "node", "--join", other.Ready.Address)
+	node = pasteJoin(t, dir, other.Ready.Address)
 	if _, moved := node.member(); moved.PeerID != first.PeerID {
 		t.Errorf("with a new address, node %s came back as %s", first.PeerID, moved.PeerID)
 	}
 
 	node.stop()
 	operate("access", "revoke", "reports", "--operator-key", r.Operator)
-	paste(t, dir, "node", "--join", other.Ready.Address).await("the region refuses this node.*was revoked")
+	pasteJoin(t, dir, other.Ready.Address).await("the region refuses this node.*was revoked")
 }
 
 func ledgerSize(t *testing.T, n *Node) int64 {
@@ -136,9 +142,9 @@ func TestJoinDuringAFlood(t *testing.T) {
 
 	before := ledgerSize(t, voter)
 	line := r.InviteMember(voter, r.Operator)
-	paste(t, t.TempDir(), "node", "--join", line, "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0").member()
+	pasteJoin(t, t.TempDir(), line, "--listen", "/ip4/127.0.0.1/tcp/0", "--http", "127.0.0.1:0").member()
 
-	node := paste(t, t.TempDir(), "node", "--join", voter.Ready.Address)
+	node := pasteJoin(t, t.TempDir(), voter.Ready.Address)
 	r.MustBizra("access", "accept", node.await(acceptLine), "--yes", "--timeout", Patience.String(),
 		"--operator-key", r.Operator, "--node", voter.Ready.HTTP)
 	node.member()
