@@ -141,6 +141,11 @@ func (f *joinFlood) joinConfig() setup.JoinConfig {
 }
 
 func (f *joinFlood) joinInvited(ctx context.Context) error {
+	// An invitee signs with the time of this process, which the region has left behind if days have passed.
+	if f.run.world.Leaped.Load() != 0 {
+		return nil
+	}
+
 	doc := f.other.Running().Document()
 	cfg := f.joinConfig()
 	cfg.Invitation = &connect.Invitation{
