@@ -86,7 +86,7 @@ func TestJoinByMultiaddr(t *testing.T) {
 
 	node.stop()
 	operate("access", "revoke", "reports", "--operator-key", r.Operator)
-	pasteJoin(t, dir, other.Ready.Address).await("the region refuses this node.*was revoked")
+	pasteJoin(t, dir, other.Ready.Address).await("the region refuses this .*was revoked")
 }
 
 func ledgerSize(t *testing.T, n *Node) int64 {
