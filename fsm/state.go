@@ -4,6 +4,7 @@ import (
 	"github.com/bizra/bizra/fsm/accounting"
 	"github.com/bizra/bizra/fsm/internal/kv"
 	"github.com/bizra/bizra/fsm/internal/module"
+	"github.com/bizra/bizra/fsm/internal/prefixtree"
 	"github.com/bizra/bizra/fsm/registry"
 	"github.com/bizra/bizra/fsm/store"
 )
@@ -57,6 +58,8 @@ var (
 	// ErrDiverged is returned if re-executing an entry gives a result other than the recorded one, or if records of the
 	// store contradict each other.
 	ErrDiverged = kv.ErrDiverged
+	// ErrCorrupt is returned if a record of the state does not match the state commitment.
+	ErrCorrupt = prefixtree.ErrCorrupt
 	// ErrNotFound is returned if there is no such record.
 	ErrNotFound = store.ErrNotFound
 )

@@ -113,9 +113,10 @@ type Node struct {
 	measureTask      periodic.Task // runs measureHome
 	closers          closers.List
 
-	failOnce sync.Once
-	failed   chan struct{}
-	failure  error // set before failed is closed
+	recording sync.Mutex // held during recordFailure
+	failOnce  sync.Once
+	failed    chan struct{}
+	failure   error // set before failed is closed
 }
 
 // Start starts the node of a data directory. It returns when the node listens. The node can serve when [Node.NotReady]
@@ -179,12 +180,12 @@ func Start(ctx context.Context, cfg Config) (n *Node, err error) {
 
 	loadDocument := func() error { return n.loadDocument(ctx) }
 	for _, start := range []func() error{
-		n.openRetention,
+		n.checkNotRejected, n.openRetention,
 		n.startHost, loadDocument, n.startKeeper, n.startPeerManager, n.startServices, n.startGossip, n.startRelay,
 		n.startStatus, n.startTraces, n.startHTTP, n.startReplica, n.startLease, n.startWebhooks, n.startRetention,
 	} {
 		if err := start(); err != nil {
-			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, datadir.WithAdvice(opened.Dir, err))
+			return n, fmt.Errorf("start node %s: %w", opened.Identity.Name, n.recordFailure(err))
 		}
 	}
 
@@ -417,8 +418,17 @@ func (n *Node) Failure() error {
 }
 
 func (n *Node) fail(err error) {
+	// Only a later failure may show the cause, so each one is recorded.
+	n.recording.Lock()
+	err = n.recordFailure(err)
+	n.recording.Unlock()
+
+	// Raft must neither vote nor acknowledge until the program gets around to closing the node.
+	if r := n.voter.raft.Load(); r != nil && errors.Is(err, datadir.ErrRejected) {
+		r.Abort(err)
+	}
+
 	n.failOnce.Do(func() {
-		err = datadir.WithAdvice(n.dataDir.Dir, err)
 		n.failure = err
 		n.log.Error("this node must stop", "error", err)
 		close(n.failed)

@@ -28,8 +28,8 @@ func (n *Node) startServices() (err error) {
 	name := n.dataDir.Identity.Region
 	n.asker = &voters.StatusClient{Host: n.host, Region: name, OnStatus: n.onStatus}
 	n.voteCheck = &voters.VoteCheck{
-		Others:     n.roster.OtherListed,
-		Recoveries: n.recoveries,
+		Others:     n.roster.OtherUnretired,
+		Recoveries: n.readRecoveries,
 		Ask:        n.asker.Status,
 		Name:       n.roster.Name,
 		Logger:     n.log,
@@ -229,10 +229,14 @@ func (n *Node) readStale(_ context.Context, fn func(voters.StateView) error) err
 	return n.Read(func(v *fsm.View) error { return fn(v) })
 }
 
-// recoveries returns how often the region continued from one disk, according to this node's ledger.
-func (n *Node) recoveries() (times int64) {
-	count := func(v *fsm.View) (int64, error) { return v.Documents().Recoveries() }
-	times, _ = fsm.Query(n.state, count) // 0 without a ledger
+// readRecoveries returns how often the region continued from one disk, according to this node's ledger.
+func (n *Node) readRecoveries() (int64, error) {
+	return fsm.Query(n.state, func(v *fsm.View) (int64, error) { return v.Documents().Recoveries() })
+}
+
+// recoveries is readRecoveries, or 0 without a ledger.
+func (n *Node) recoveries() int64 {
+	times, _ := n.readRecoveries()
 	return times
 }
 

@@ -21,6 +21,9 @@ const (
 // A voter that lacks the entry needs a snapshot.
 var ErrReleased = errors.New("the attachments of the Raft entry were released")
 
+// ErrDamaged means that the staged attachments of a Raft entry are lost.
+var ErrDamaged = errors.New("is missing or damaged: replace this voter with `bizra invite voter --replace NAME`")
+
 // Log is a Raft log store whose entries carry attachments in their extensions. An attachment takes three steps:
 //
 //  1. [Log.StoreLogs] stages it in a synced file. The underlying log gets only its place.
@@ -129,9 +132,7 @@ func (l *Log) GetLog(index uint64, log *raft.Log) error {
 func (l *Log) readStaged(place Location) ([]byte, error) {
 	block, err := l.staged.Read(place)
 	if err == nil && len(block) != int(place.Length) {
-		return nil, fmt.Errorf("file %08d in %s is missing or damaged: "+
-			"replace this voter with `bizra invite voter --replace NAME`",
-			place.Segment, l.staged.dir)
+		return nil, fmt.Errorf("file %08d in %s %w", place.Segment, l.staged.dir, ErrDamaged)
 	}
 	return block, err
 }

@@ -1,6 +1,7 @@
 package region
 
 import (
+	"encoding/binary"
 	"fmt"
 
 	"github.com/hashicorp/raft"
@@ -30,12 +31,29 @@ func (t *transport) check(from raft.ServerID, command any) error {
 
 	switch request := command.(type) {
 	case *raft.AppendEntriesRequest:
+		if err := t.checkAcknowledged(from, request); err != nil {
+			return err
+		}
 		return checkAppend(request)
 	case *raft.InstallSnapshotRequest:
 		return checkInstall(request)
 	}
 
 	return nil
+}
+
+// A leader tells a follower what it has acknowledged, before the follower can catch up and so hide that it has lost
+// entries. The index travels in the field Leader, which Raft has replaced with the header's address. A pipeline leaves
+// that field as it is, but only starts after a request with the index has succeeded.
+const acknowledgedBytes = 8
+
+func encodeAcknowledged(index uint64) []byte { return binary.BigEndian.AppendUint64(nil, index) }
+
+func (t *transport) checkAcknowledged(from raft.ServerID, request *raft.AppendEntriesRequest) error {
+	if len(request.Leader) != acknowledgedBytes || string(request.Leader) == string(from) {
+		return nil
+	}
+	return t.cfg.CheckAcknowledged(from, binary.BigEndian.Uint64(request.Leader))
 }
 
 // printable shortens untrusted bytes for log messages.

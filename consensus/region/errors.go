@@ -3,7 +3,10 @@ package region
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
+
+	"github.com/bizra/bizra/consensus/attachmentstore"
 )
 
 var (
@@ -28,12 +31,31 @@ var (
 	// ErrFailed is in the chain of each error of a replica that has stopped; [Region.Failed] returns the reason.
 	ErrFailed = errors.New("this replica has stopped")
 
+	// ErrOlderCopy is returned if a voter's log lacks Raft entries that it has acknowledged; see [OlderCopy].
+	ErrOlderCopy = errors.New("this disk is an older copy of itself")
+
+	errDamaged        = errors.New("the file is damaged: replace this voter with `bizra invite voter --replace NAME`")
 	errNoStore        = errors.New("this home has no Raft store")
 	errPastBootstrap  = errors.New("the region is already past its bootstrap")
 	errStalled        = errors.New("the disk does not answer")
 	errBehindSnapshot = errors.New("the state is older than the snapshot that the Raft log begins at")
 	errSnapshotStream = errors.New("bad snapshot stream")
 )
+
+// OlderCopy returns the error of a voter whose log ends at last, although it has acknowledged a later entry to a peer.
+func OlderCopy(last, acknowledged uint64, peer string) error {
+	return fmt.Errorf("%w: it ends at entry %d of the Raft log, and this voter acknowledged entry %d to %s. "+
+		"It has forgotten votes and must not vote again: replace it with `bizra invite voter --replace NAME`",
+		ErrOlderCopy, last, acknowledged, peer)
+}
+
+// IsStaleOrDamaged reports whether an error of a replica shows that its data directory must not be used again.
+func IsStaleOrDamaged(err error) bool {
+	signs := []error{
+		ErrOlderCopy, errDamaged, errNoStore, errPastBootstrap, errBehindSnapshot, attachmentstore.ErrDamaged,
+	}
+	return slices.ContainsFunc(signs, func(sign error) bool { return errors.Is(err, sign) })
+}
 
 // OverloadedError says when to try again. It matches ErrOverloaded, ErrNotCommitted and its cause.
 type OverloadedError struct {

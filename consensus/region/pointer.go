@@ -75,7 +75,7 @@ func (p *pointer) encode() ([]byte, error) {
 
 func decodePointer(b []byte) (*pointer, error) {
 	if len(b) < 1+sha256.Size || len(b) > pointerBytesMax {
-		return nil, fmt.Errorf("a snapshot pointer of %d bytes", len(b))
+		return nil, fmt.Errorf("a snapshot pointer of %d bytes: %w", len(b), errDamaged)
 	}
 	if b[0] != pointerVersion {
 		return nil, fmt.Errorf("snapshot pointer version %d is unknown to this program, which knows version %d",
@@ -85,7 +85,7 @@ func decodePointer(b []byte) (*pointer, error) {
 	body := b[:len(b)-sha256.Size]
 	stored := b[len(b)-sha256.Size:]
 	if sum := sha256.Sum256(body); !bytes.Equal(sum[:], stored) {
-		return nil, errors.New("the snapshot pointer's checksum is wrong: the file is damaged")
+		return nil, fmt.Errorf("the snapshot pointer's checksum is wrong: %w", errDamaged)
 	}
 
 	var c pointerCBOR

@@ -53,6 +53,13 @@ func (r *voterProgress) acknowledged(id raft.ServerID, request *raft.AppendEntri
 	}
 }
 
+// committedBy returns the last committed Raft entry that a voter has acknowledged.
+func (r *voterProgress) committedBy(id raft.ServerID) uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.committed[id]
+}
+
 // needed returns the first Raft entry that a voter needs to catch up, or 0.
 func (r *voterProgress) needed() (first uint64) {
 	r.mu.Lock()
@@ -93,8 +100,18 @@ func (r *Region) logCutEarly(needed uint64) {
 }
 
 // Acknowledged returns the last committed Raft entry that another voter acknowledged since this node started.
-func (r *Region) Acknowledged(id raft.ServerID) uint64 {
-	r.progress.mu.Lock()
-	defer r.progress.mu.Unlock()
-	return r.progress.committed[id]
+func (r *Region) Acknowledged(id raft.ServerID) uint64 { return r.progress.committedBy(id) }
+
+// checkAcknowledged stops this voter if its log lacks a Raft entry that it has acknowledged to a leader. Config.MayVote
+// misses that if the leader was out of reach at the start, or if a running virtual machine was reverted.
+func (r *Region) checkAcknowledged(leader raft.ServerID, acknowledged uint64) error {
+	// A node that has not been promoted yet has no votes to forget, and may start again with an empty log.
+	last := r.raft.Load().LastIndex()
+	if acknowledged <= last || !isVoter(r.Configuration(), r.id) {
+		return nil
+	}
+
+	err := OlderCopy(last, acknowledged, r.cfg.PeerText(leader))
+	r.fail(err)
+	return err
 }

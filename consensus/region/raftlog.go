@@ -193,7 +193,12 @@ func (w *walLog) GetLog(index uint64, log *raft.Log) error {
 	if index < first {
 		return raft.ErrLogNotFound
 	}
-	return w.WAL.GetLog(index, log)
+
+	err = w.WAL.GetLog(index, log)
+	if errors.Is(err, wal.ErrCorrupt) {
+		return fmt.Errorf("entry %d in %s: %w: %w", index, w.path, err, errDamaged)
+	}
+	return err
 }
 
 // DeleteRange implements raft.LogStore. Cutting the end of the log, as a deposed leader does, seals a segment that may

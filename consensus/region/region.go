@@ -161,6 +161,9 @@ func (r *Region) Start(ctx context.Context) (err error) {
 	if err := r.mayVote(ctx); err != nil {
 		return err
 	}
+	if err := r.Failed(); err != nil {
+		return err
+	}
 	return r.startRaft()
 }
 
@@ -218,15 +221,16 @@ func (r *Region) openHome() error {
 // startRaft runs NewRaft in its own goroutine, because logStore.GetLog ends the goroutine if it cannot read the log.
 func (r *Region) startRaft() error {
 	transport := newTransport(transportConfig{
-		Network:         r.cfg.Network,
-		Admit:           r.admit,
-		RPCTimeout:      r.cfg.RPCTimeout,
-		TransferTimeout: r.cfg.ElectionTimeout,
-		Stored:          r.logs.await,
-		Receive:         r.snapshots.receive,
-		Progress:        &r.progress,
-		Logger:          r.cfg.Logger,
-		OnRefused:       r.cfg.Hooks.RPCRefused,
+		Network:           r.cfg.Network,
+		Admit:             r.admit,
+		CheckAcknowledged: r.checkAcknowledged,
+		RPCTimeout:        r.cfg.RPCTimeout,
+		TransferTimeout:   r.cfg.ElectionTimeout,
+		Stored:            r.logs.await,
+		Receive:           r.snapshots.receive,
+		Progress:          &r.progress,
+		Logger:            r.cfg.Logger,
+		OnRefused:         r.cfg.Hooks.RPCRefused,
 	})
 
 	r.mu.Lock()

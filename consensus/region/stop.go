@@ -21,6 +21,10 @@ func (r *Region) Failed() error {
 	return r.failure
 }
 
+// Abort stops the replica at once, for a reason that was found elsewhere. Unlike Close, it finishes nothing and
+// transfers no leadership. It does not block, and Close must still be called.
+func (r *Region) Abort(cause error) { r.fail(cause) }
+
 // fail stops the replica. It may be called from any goroutine and does not block.
 func (r *Region) fail(cause error) {
 	r.mu.Lock()

@@ -39,6 +39,9 @@ type transportConfig struct {
 	Network Network
 	// Admit reports whether a peer may send this RPC now, or open a stream if command is nil.
 	Admit func(from raft.ServerID, command any) error
+	// CheckAcknowledged gets the last committed entry that this node has acknowledged to a leader, by that leader's
+	// word. An error refuses the request.
+	CheckAcknowledged func(leader raft.ServerID, index uint64) error
 	// RPCTimeout limits one RPC, without the time that its entries need on a slow link.
 	// For snapshots, see snapshotBytesPerTimeout.
 	RPCTimeout time.Duration
@@ -270,7 +273,9 @@ func (t *transport) AppendEntries(
 		defer to.layer.underWay.Store(0)
 	}
 
-	if err := to.trans.AppendEntries(id, target, args, resp); err != nil {
+	request := *args
+	request.Leader = encodeAcknowledged(t.cfg.Progress.committedBy(id))
+	if err := to.trans.AppendEntries(id, target, &request, resp); err != nil {
 		return err
 	}
 	if resp.Success {

@@ -75,6 +75,9 @@ func newTestTransport(cfg transportConfig) *transport {
 	if cfg.Stored == nil {
 		cfg.Stored = func(uint64, <-chan struct{}) error { return nil }
 	}
+	if cfg.CheckAcknowledged == nil {
+		cfg.CheckAcknowledged = func(raft.ServerID, uint64) error { return nil }
+	}
 	if cfg.OnRefused == nil {
 		cfg.OnRefused = func(raft.ServerID, error) {}
 	}

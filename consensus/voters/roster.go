@@ -185,6 +185,13 @@ func (ro *Roster) Ended(p peer.ID) error {
 // OtherListed returns the other voters that the ledger lists. It is available before Raft starts.
 func (ro *Roster) OtherListed() []peer.ID { return ro.others(ro.Listed()) }
 
+// OtherUnretired is [Roster.OtherListed] without the voters that the history shows to be removed. After a start, the
+// ledger may still list one whose keys were stolen.
+func (ro *Roster) OtherUnretired() []peer.ID {
+	retired := ro.Changes().Retired
+	return slices.DeleteFunc(ro.OtherListed(), func(id peer.ID) bool { return slices.Contains(retired, id) })
+}
+
 // listedVoters returns the voters that the ledger lists, or none if it cannot be read.
 func (ro *Roster) listedVoters() []registry.Voter {
 	voters, _ := fsm.Query(ro.State, (*fsm.View).Voters)

@@ -41,7 +41,7 @@ func (d *Divergence) Error() string {
 	}
 	return fmt.Sprintf("this replica differs from its region: "+
 		"seal %d covers %d ledger entries here and its body has SHA-256 %x; "+
-		"%d of %d voters (%s) have %d entries and %x. Keep this home for examination, run `bizra ledger audit --data-dir` on it, "+
+		"%d of %d voters (%s) have %d entries and %x. Keep the data directory, run `bizra ledger audit --data-dir` on it, "+
 		"and replace the voter with `bizra invite voter --replace NAME`",
 		d.Number, d.Own.Size, d.Own.Body, len(d.With), d.OfVoters, strings.Join(names, ", "),
 		d.Majority.Size, d.Majority.Body)

@@ -12,14 +12,12 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/internal/periodic"
 )
 
-// These errors stop a voter whose data directory is intact. Only the other voters can detect them.
-var (
-	errOlderCopy = errors.New("this disk is an older copy of itself")
-	errAbandoned = errors.New("the region was recovered without this voter")
-)
+// ErrAbandoned stops a voter whose data directory is intact. Only the other voters can detect it.
+var ErrAbandoned = errors.New("the region was recovered without this voter")
 
 const (
 	voteCheckTimeout       = 2 * time.Second        // for the responses of the other voters, before Raft starts
@@ -30,10 +28,10 @@ const (
 
 // VoteCheck asks the other voters whether this voter may still vote. All fields are required.
 type VoteCheck struct {
-	// Others returns the other voters that the ledger lists.
+	// Others returns the other voters that the ledger lists, without those known to be removed. Only their word counts.
 	Others func() []peer.ID
 	// Recoveries returns how often the region continued from one disk, according to this node's ledger.
-	Recoveries func() int64
+	Recoveries func() (int64, error)
 	Ask        func(ctx context.Context, p peer.ID, seals ...int64) (*NodeStatus, error) // [StatusClient.Status]
 	Name       func(peer.ID) string                                                      // of a voter, for errors
 	Logger     *slog.Logger
@@ -75,9 +73,7 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 
 		switch {
 		case a.Acknowledged > last:
-			return fmt.Errorf("%w: it ends at entry %d of the Raft log, and this voter acknowledged entry %d to %s. "+
-				"It has forgotten votes and must not vote again: replace it with `bizra invite voter --replace NAME`",
-				errOlderCopy, last, a.Acknowledged, c.Name(a.from))
+			return region.OlderCopy(last, a.Acknowledged, c.Name(a.from))
 		case a.Role == raft.Leader.String():
 			time.AfterFunc(voteCheckGrace, cancel)
 		}
@@ -92,10 +88,11 @@ func (c *VoteCheck) MayVote(ctx context.Context, last uint64) error {
 
 // checkRecoveries returns an error if the region continued from another voter's disk without this voter.
 func (c *VoteCheck) checkRecoveries(s *NodeStatus) error {
-	if s.Recoveries > c.Recoveries() {
-		return fmt.Errorf("%w. Stop this node and keep its disk, which may have proofs that no other node has. "+
+	// While the state is being replaced, there is nothing to compare.
+	if own, err := c.Recoveries(); err == nil && s.Recoveries > own {
+		return fmt.Errorf("%w. Keep its disk, which may have proofs that no other node has. "+
 			"To make it a voter again, give it an empty data directory and a line from `bizra invite voter`",
-			errAbandoned)
+			ErrAbandoned)
 	}
 	return nil
 }
@@ -104,10 +101,11 @@ func (c *VoteCheck) checkRecoveries(s *NodeStatus) error {
 // once, even if enough of them are running to form a majority. Only a status from another voter counts, because the
 // survivor is one.
 func (c *VoteCheck) CheckStatus(from peer.ID, s *NodeStatus) error {
-	if err := c.checkRecoveries(s); err != nil && slices.Contains(c.Others(), from) {
-		return err
+	// The voters are read first. A new voter's ledger has neither them nor the recovery until a snapshot brings both.
+	if !slices.Contains(c.Others(), from) {
+		return nil
 	}
-	return nil
+	return c.checkRecoveries(s)
 }
 
 // PollWhileLeaderless asks the other voters for their status whenever there is no leader, until ctx ends. The region

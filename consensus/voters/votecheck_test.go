@@ -7,13 +7,16 @@ import (
 	"testing/synctest"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/fsm"
 )
 
 // voteCheckWith returns a check with two other voters. The voter "up" answers with s, and the voter "down" never does.
 func voteCheckWith(s *NodeStatus) *VoteCheck {
 	return &VoteCheck{
 		Others:     func() []peer.ID { return []peer.ID{"down", "up"} },
-		Recoveries: func() int64 { return 1 },
+		Recoveries: func() (int64, error) { return 1, nil },
 		Name:       peer.ID.String,
 		Ask: func(_ context.Context, p peer.ID, _ ...int64) (*NodeStatus, error) {
 			if p == "up" && s != nil {
@@ -32,8 +35,8 @@ func TestMayVote(t *testing.T) {
 	}{
 		"nobody answers":             {nil, nil},
 		"the disk has every entry":   {&NodeStatus{Acknowledged: last, Recoveries: 1}, nil},
-		"the disk has lost an entry": {&NodeStatus{Acknowledged: last + 1, Recoveries: 1}, errOlderCopy},
-		"a later recovery":           {&NodeStatus{Recoveries: 2}, errAbandoned},
+		"the disk has lost an entry": {&NodeStatus{Acknowledged: last + 1, Recoveries: 1}, region.ErrOlderCopy},
+		"a later recovery":           {&NodeStatus{Recoveries: 2}, ErrAbandoned},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			if err := voteCheckWith(c.status).MayVote(t.Context(), last); !errors.Is(err, c.want) {
@@ -44,9 +47,17 @@ func TestMayVote(t *testing.T) {
 }
 
 func TestOnlyAVoterReportsARecovery(t *testing.T) {
-	for from, want := range map[peer.ID]error{"up": errAbandoned, "member": nil} {
+	for from, want := range map[peer.ID]error{"up": ErrAbandoned, "member": nil} {
 		if err := voteCheckWith(nil).CheckStatus(from, &NodeStatus{Recoveries: 2}); !errors.Is(err, want) {
 			t.Errorf("a later recovery in the status of %s: got %v, want %v", string(from), err, want)
 		}
+	}
+}
+
+func TestAVoterWithoutAStateIsNotAbandoned(t *testing.T) {
+	c := voteCheckWith(nil)
+	c.Recoveries = func() (int64, error) { return 0, fsm.ErrNoState }
+	if err := c.CheckStatus("up", &NodeStatus{Recoveries: 1}); err != nil {
+		t.Errorf("a status arrived while a snapshot was installed: got %v, want no error", err)
 	}
 }

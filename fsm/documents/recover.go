@@ -95,6 +95,12 @@ func NeedsKeys(state store.Getter, region string) (bool, error) {
 // NeedsKeys is [NeedsKeys] for the view's region.
 func (v View) NeedsKeys() (bool, error) { return NeedsKeys(v.state, v.region) }
 
+// AwaitsReadmission reports whether the view's region was recovered, and has not got its new keys yet.
+func (v View) AwaitsReadmission() (bool, error) {
+	r, err := loadRecoveries(v.state)
+	return r.NeedsKeys, err
+}
+
 // clearNeedsKeys clears NeedsKeys if the next document has new keys for the region.
 func clearNeedsKeys(ex *module.Exec, next *federation.Document) error {
 	r, err := loadRecoveries(ex.Outer)

@@ -39,6 +39,7 @@ const (
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
 	FileDisk         = "disk.json"          // the size of the home in the past week
 	FilePeers        = "peers.json"         // address book
+	FileRejected     = "rejected"           // why no node may start with this directory; see Reject
 	FileRetention    = "retention.json"     // since when the node has had its entries, by its own clock
 	FileSocket       = "api.sock"           // the API for the node's own user, while the node runs
 	FileVoters       = "voters.json"        // who votes in each region, once that differs from the document

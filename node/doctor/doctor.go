@@ -92,6 +92,11 @@ func (c *checker) local(ctx context.Context, cfg *node.Config) error {
 		return nil
 	}
 
+	if err := datadir.Rejection(cfg.DataDir); err != nil {
+		c.fail("home", "data-dir-rejected", err.Error(), "See “A node stops by itself” in the recovery guide.")
+		return nil
+	}
+
 	c.pass("home", fmt.Sprintf("of %s, %s of region %s", h.Identity.Name, h.Identity.Role, h.Identity.Region))
 	c.disk(cfg)
 	c.certificate(cfg.TLS)

@@ -475,7 +475,7 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 	r.closers = slices.Delete(r.closers, 2, 4)
 
 	if r.home.Votes() {
-		return r.raft.Install(applied)
+		return r.install(applied)
 	}
 
 	// The data directory already has the keys of this document.
@@ -485,10 +485,19 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 		}
 	}
 
-	if err := r.raft.Install(applied); err != nil {
+	if err := r.install(applied); err != nil {
 		return err
 	}
 	return os.RemoveAll(r.home.Path(datadir.DirFollow))
+}
+
+// install replaces the state. A data directory that was rejected may start again then, because the new state is
+// verified, and the new generation has no votes to forget.
+func (r *Recovery) install(applied uint64) error {
+	if err := r.raft.Install(applied); err != nil {
+		return err
+	}
+	return datadir.ClearRejection(r.home.Dir)
 }
 
 // begin appends the recovery entry, and returns the index of its command. The entry contains the ledger's size and

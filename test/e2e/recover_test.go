@@ -148,7 +148,7 @@ func oldVotersStop(t *testing.T, old []*Node) {
 		v.StartUnready()
 	}
 	for _, v := range old {
-		if code := v.AwaitExit(); code != 1 || !strings.Contains(v.Log(), "the region was recovered without this voter") {
+		if code := v.AwaitExit(); code != rejectedExit || !strings.Contains(v.Log(), "the region was recovered without this voter") {
 			t.Errorf("%s ended with %d: %s", v.Name, code, v.Log()[max(0, len(v.Log())-1000):])
 		}
 	}
@@ -159,37 +159,6 @@ func move(t *testing.T, from, to string) {
 	if err := os.Rename(from, to); err != nil {
 		t.Fatal(err)
 	}
-}
-
-// TestOlderCopyOfADiskIsFound starts a voter with an older copy of its disk. It must stop and say why. The others
-// continue. A voter waits only two seconds for the answers that show this, so the test needs a quiet machine.
-func TestOlderCopyOfADiskIsFound(t *testing.T) {
-	check.Nightly(t)
-	t.Parallel()
-	r := bootstrapRegion(t)
-	var record workload.Record
-	leader := r.Leader()
-	copied := r.Others(leader)[0]
-	agent := r.Agent("agent", &record, leader)
-	mustAck(t, agent, workload.OpenStep(r.Name, "before"))
-	copied.Stop()
-	backup := copied.Home + "-backup"
-	if _, said, code := Run(t, "", "cp", "-a", copied.Home, backup); code != 0 {
-		t.Fatalf("copy the home: %s", said)
-	}
-
-	copied.Start()
-	copied.AwaitReady()
-	for i := range 10 {
-		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprintf("after-%d", i)))
-	}
-
-	awaitEqual(t, r.Voters)
-	copied.Stop()
-	move(t, copied.Home, copied.Home+"-newer")
-	move(t, backup, copied.Home)
-	refusedToStart(t, copied, "this disk is an older copy of itself")
-	mustAck(t, agent, workload.OpenStep(r.Name, "without-it"))
 }
 
 func copyFile(t *testing.T, from, to string) {

@@ -77,7 +77,7 @@ func wipe(t *testing.T, n *Node) {
 	if n.Running() {
 		t.Fatalf("%s runs", n.Name)
 	}
-	for _, name := range []string{"raft", "state", "snapshots", "peers.json", "bootstrap"} {
+	for _, name := range []string{"raft", "state", "snapshots", "peers.json", "bootstrap", "rejected"} {
 		if err := os.RemoveAll(filepath.Join(n.Home, name)); err != nil {
 			t.Fatal(err)
 		}
@@ -89,8 +89,8 @@ func refusedToStart(t *testing.T, n *Node, why string) {
 	t.Helper()
 	from := len(n.Log())
 	n.StartUnready()
-	if code := n.AwaitExit(); code != 1 {
-		t.Errorf("%s ended with exit code %d, not 1", n.Name, code)
+	if code := n.AwaitExit(); code != rejectedExit {
+		t.Errorf("%s ended with exit code %d, not %d", n.Name, code, rejectedExit)
 	}
 
 	said := n.Log()[from:]

@@ -43,6 +43,9 @@ func (h *health) damaged(format string, args ...any) error {
 	return err
 }
 
+// IsDamaged reports whether an error of a store shows that its files have changed, and not only that a call has failed.
+func IsDamaged(err error) bool { return errors.Is(err, ErrDamaged) || pebble.IsCorruptionError(err) }
+
 func (h *health) listener() *pebble.EventListener {
 	return &pebble.EventListener{
 		BackgroundError: func(err error) {

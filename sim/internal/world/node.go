@@ -23,6 +23,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/api"
@@ -113,6 +114,13 @@ func (n *Node) Start(ctx context.Context) error {
 	}
 
 	n.closing.Wait()
+	if n.IsByzantine() {
+		// A liar starts from any disk.
+		if err := durable.RemoveIfExists(filepath.Join(n.Dir, datadir.FileRejected)); err != nil {
+			return err
+		}
+	}
+
 	n.Starts++
 	n.mount = &mount{disk: n.disk, prunes: n.world.Config.Prunes}
 	env := &nodeEnv{node: n, mount: n.mount}

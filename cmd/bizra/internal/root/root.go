@@ -38,6 +38,7 @@ import (
 	"github.com/bizra/bizra/cmd/bizra/internal/target"
 	"github.com/bizra/bizra/cmd/bizra/internal/terminal"
 	"github.com/bizra/bizra/internal/usage"
+	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
@@ -49,12 +50,13 @@ import (
 
 // Exit codes, which scripts rely on.
 const (
-	ExitOK      = 0
-	ExitFailure = 1
-	ExitUsage   = 2
-	ExitDenied  = 3
-	ExitCosign  = 4
-	ExitBehind  = 5
+	ExitOK       = 0
+	ExitFailure  = 1
+	ExitUsage    = 2
+	ExitDenied   = 3
+	ExitCosign   = 4
+	ExitBehind   = 5
+	ExitRejected = 6
 )
 
 // ExitCode returns the exit code for the error of a command.
@@ -64,6 +66,9 @@ func ExitCode(err error) int {
 	}
 	if usage.Is(err) {
 		return ExitUsage
+	}
+	if errors.Is(err, datadir.ErrRejected) {
+		return ExitRejected
 	}
 	refused := errors.Is(err, cli.ErrDenied) || errors.Is(err, operate.ErrDenied)
 	invalid := errors.Is(err, certificate.ErrInvalid) || errors.Is(err, audit.ErrInvalid)
@@ -154,6 +159,7 @@ Exit codes:
   3  denial: a denied proof or command, or an invalid bundle or ledger
   4  signed, but another operator must sign too
   5  the backup is valid, but not up to date
+  6  the node's data directory is stale or damaged: do not restart it
 
 A command uses the first of these:
   --node, --context, $BIZRA_NODE, $BIZRA_CONTEXT, the current login,

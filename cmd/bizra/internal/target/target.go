@@ -102,11 +102,38 @@ func (opts *Options) WantsRegion() bool {
 
 // serverSocket returns the URL of a server on this machine that runs and admits this user, or "".
 func serverSocket() string {
-	sockets := []string{filepath.Join(datadir.PackagedDir, datadir.FileSocket)}
-	if own, err := homedir.Find(); err == nil {
-		sockets = slices.Insert(sockets, 0, filepath.Join(servicedir.DefaultDataDir(own), datadir.FileSocket))
+	var sockets []string
+	for _, dir := range serverDataDirs() {
+		sockets = append(sockets, filepath.Join(dir, datadir.FileSocket))
 	}
 	return connect.FindSocket(sockets...)
+}
+
+// serverDataDirs returns the default data directories of a server on this machine.
+func serverDataDirs() []string {
+	if own, err := homedir.Find(); err == nil {
+		return []string{servicedir.DefaultDataDir(own), datadir.PackagedDir}
+	}
+	return []string{datadir.PackagedDir}
+}
+
+// rejection returns why the node behind a socket stays down, or nil. If the user has named no node, it also looks at
+// the server of this machine.
+func (opts *Options) rejection(address net.Addr) error {
+	var dirs []string
+	if socket, ok := address.(*net.UnixAddr); ok {
+		dirs = append(dirs, filepath.Dir(socket.Name))
+	}
+	if len(opts.NamedNodes()) == 0 {
+		dirs = append(dirs, serverDataDirs()...)
+	}
+
+	for _, dir := range dirs {
+		if err := datadir.Rejection(dir); errors.Is(err, datadir.ErrRejected) {
+			return err
+		}
+	}
+	return nil
 }
 
 // localNode returns the node for a user who has named none and has no login.
@@ -289,6 +316,10 @@ func (opts *Options) explained(err error) error {
 	op, ok := errors.AsType[*net.OpError](err)
 	if terr != nil || !ok || op.Op != "dial" {
 		return err
+	}
+
+	if rejected := opts.rejection(op.Addr); rejected != nil {
+		return fmt.Errorf("no node is responding: %w", rejected)
 	}
 
 	// The settings may name a socket that is missing.

@@ -1,0 +1,52 @@
+package datadir
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+)
+
+func TestARejectionLasts(t *testing.T) {
+	for name, c := range map[string]struct {
+		unwritable bool
+		want       string
+	}{
+		"with its reason":        {false, "an older copy"},
+		"if no file can be made": {true, reasonUnrecorded},
+	} {
+		t.Run(name, func(t *testing.T) {
+			h := &DataDir{Dir: t.TempDir()}
+			if err := errors.Join(h.takeLock(), Rejection(h.Dir)); err != nil {
+				t.Fatal(err)
+			}
+			if c.unwritable {
+				// A directory in place of the temporary file fails the write, as a full disk does.
+				if err := os.Mkdir(h.Path(FileRejected+".new"), 0o700); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			reason := errors.New("an older copy")
+			if err := h.Reject(reason); !errors.Is(err, ErrRejected) || !errors.Is(err, reason) {
+				t.Errorf("Reject returned %v, want ErrRejected with the reason", err)
+			}
+			_ = h.Reject(errors.New("a consequence"))
+			if err := Rejection(h.Dir); !errors.Is(err, ErrRejected) || !strings.HasSuffix(err.Error(), c.want) {
+				t.Errorf("the rejection is %v, want %q", err, c.want)
+			}
+
+			if err := errors.Join(ClearRejection(h.Dir), ClearRejection(h.Dir), Rejection(h.Dir), h.Unlock()); err != nil {
+				t.Errorf("after it was cleared twice: %v", err)
+			}
+		})
+	}
+}
+
+func TestARejectionThatCannotBeRecordedSaysSo(t *testing.T) {
+	h := &DataDir{Dir: t.TempDir() + "/unmounted"}
+	err := h.Reject(errors.New("an older copy"))
+	if !errors.Is(err, ErrRejected) || !strings.Contains(err.Error(), "Do not start this node again") {
+		t.Errorf("got %v, want ErrRejected and a warning", err)
+	}
+}

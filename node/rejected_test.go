@@ -1,0 +1,50 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"syscall"
+	"testing"
+
+	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/consensus/follow"
+	"github.com/bizra/bizra/consensus/region"
+	"github.com/bizra/bizra/consensus/voters"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store/pebblestore"
+	"github.com/bizra/bizra/node/datadir"
+)
+
+func TestWhichFailuresRejectADataDirectory(t *testing.T) {
+	refused := func(errno syscall.Errno) error { return &fs.PathError{Op: "open", Path: "file", Err: errno} }
+
+	for name, c := range map[string]struct {
+		err      error
+		rejected bool
+	}{
+		"an older copy":            {region.OlderCopy(1, 2, "a-2"), true},
+		"left behind":              {voters.ErrAbandoned, true},
+		"another seal":             {&voters.Divergence{}, true},
+		"a changed file":           {pebblestore.ErrDamaged, true},
+		"a changed record":         {fsm.ErrCorrupt, true},
+		"lost attachments":         {attachmentstore.ErrDamaged, true},
+		"another result":           {errors.Join(follow.ErrDiverged, fsm.ErrDiverged), true},
+		"a program that is old":    {follow.ErrDiverged, false},
+		"a clone":                  {voters.ErrTwin, false},
+		"a full disk":              {errors.Join(pebblestore.ErrFailed, refused(syscall.ENOSPC)), false},
+		"too many open files":      {errors.Join(pebblestore.ErrFailed, refused(syscall.EMFILE)), false},
+		"a failed read, as damage": {errors.Join(fsm.ErrDiverged, refused(syscall.EIO)), false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := &Node{dataDir: &datadir.DataDir{Dir: t.TempDir()}}
+			err := n.recordFailure(fmt.Errorf("%w: %w", region.ErrFailed, c.err))
+
+			stopsForGood := errors.Is(err, datadir.ErrRejected)
+			staysDown := errors.Is(n.checkNotRejected(), datadir.ErrRejected)
+			if stopsForGood != c.rejected || staysDown != c.rejected {
+				t.Errorf("rejected now: %t, at the next start: %t; want %t (%v)", stopsForGood, staysDown, c.rejected, err)
+			}
+		})
+	}
+}

@@ -1,0 +1,87 @@
+package e2e
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/workload"
+)
+
+const rejectedExit = 6 // exit code of a node whose data directory is stale or damaged
+
+// snapshotDisk restarts a node, and copies its data directory in between. revert puts the copy back while it is down.
+func snapshotDisk(t *testing.T, n *Node) (revert func()) {
+	t.Helper()
+	n.Stop()
+	if _, said, code := Run(t, "", "cp", "-a", n.Home, n.Home+"-copy"); code != 0 {
+		t.Fatalf("copy the data directory: %s", said)
+	}
+	n.Start()
+	n.AwaitReady()
+
+	return func() {
+		check.NoError(t, os.RemoveAll(n.Home))
+		move(t, n.Home+"-copy", n.Home)
+	}
+}
+
+// Only the leader knows that a voter's disk is an older copy. If that voter started again without the leader, it and
+// the voter that was down would form a majority that lacks acknowledged proofs.
+func TestAnOlderCopyStaysDown(t *testing.T) {
+	t.Parallel()
+	r := bootstrapRegion(t)
+	reverted := r.Others(r.Leader())[0]
+	revert := snapshotDisk(t, reverted)
+
+	leader := r.Leader()
+	if leader == reverted {
+		reverted.Stop()
+		leader = r.Leader()
+		reverted.Start()
+	}
+	behind := r.Others(leader)[0]
+	if behind == reverted {
+		behind = r.Others(leader)[1]
+	}
+
+	var record workload.Record
+	agent := r.Agent("agent", &record, leader)
+	behind.Stop()
+	for i := range 10 {
+		mustAck(t, agent, workload.OpenStep(r.Name, fmt.Sprint("acknowledged-", i)))
+	}
+
+	const why = "this disk is an older copy of itself"
+	reverted.Stop()
+	revert()
+	reverted.StartUnready()
+	if code := reverted.AwaitExit(); code != rejectedExit || !strings.Contains(reverted.Log(), why) {
+		t.Errorf("the older copy ended with exit code %d, want %d and %q", code, rejectedExit, why)
+	}
+
+	leader.Stop()
+	behind.Start()
+	from := len(reverted.Log())
+	reverted.StartUnready()
+	if code := reverted.AwaitExit(); code != rejectedExit || !strings.Contains(reverted.Log()[from:], why) {
+		t.Errorf("its next start ended with exit code %d, want %d and %q", code, rejectedExit, why)
+	}
+
+	for _, args := range [][]string{
+		{"doctor", "--data-dir", reverted.Home},
+		{"status", "--node", "unix://" + filepath.Join(reverted.Home, "api.sock")},
+	} {
+		out, errOut, code := r.Bizra(args...)
+		if said := strings.Join(strings.Fields(out+errOut), " "); code == 0 || !strings.Contains(said, why) {
+			t.Errorf("bizra %s: exit code %d, want a failure with %q:\n%s", args[0], code, why, said)
+		}
+	}
+
+	leader.Start()
+	mustAck(t, agent, workload.OpenStep(r.Name, "without-it"))
+	checkVoters(t, []*Node{leader, behind}, record.Acked())
+}
