@@ -32,18 +32,20 @@ func (n *Node) startAttest(r *region.Region) error {
 	own := n.dataDir.Identity.Region
 	driver, err := attester.New(attester.Config{
 		Attest: attest.Config{
-			Region:       own,
-			Document:     n.Document(),
-			Views:        attestViews{n},
-			Signer:       attester.NewSigner(own, n.Document, n.state, n.regionKeys),
-			Open:         n.cfg.Memo.OpenStatement,
-			OnCheckpoint: n.onCheckpoint,
+			Region:           own,
+			Document:         n.Document(),
+			Views:            attestViews{n},
+			Signer:           attester.NewSigner(own, n.Document, n.state, n.attestationKeys),
+			Open:             n.cfg.Memo.OpenStatement,
+			OnCheckpoint:     n.onCheckpoint,
+			OnOwnCertificate: n.observeCertificate,
 		},
 		SlowKeys: func() bool { return n.dataDir.KeysInAgent(n.Document()) },
 		Host:     n.host,
 		Access:   n.access,
 		Leading:  r.IsLeader,
 		Alone:    n.cfg.Alone,
+		Muted:    func() bool { return n.entriesLost() != nil },
 		Propose: func(ctx context.Context, command []byte) error {
 			_, err := r.Attest(ctx, command)
 			return err
@@ -139,6 +141,7 @@ func (n *Node) certificateReceived(l attest.NewCertificate) {
 	if !n.certificates.Add(l) || l.Origin != n.dataDir.Identity.Region {
 		return
 	}
+	n.observeCertificate(l.Note)
 	n.readReplica.Expect(l.Size)
 	if err := n.readReplica.RecordCertificate(); err != nil {
 		n.failUnlessClosing(err)
@@ -212,6 +215,10 @@ func (n *Node) runsRaft() bool { return n.voter.raft.Load() != nil }
 func (n *Node) cosignKey() (pci.Signer, error) { return n.cosignKeyIn(n.Document()) }
 
 func (n *Node) cosignKeyIn(d *federation.Document) (pci.Signer, error) {
+	if err := n.maySign(); err != nil {
+		return nil, err
+	}
+
 	keys, err := n.dataDir.RegionKeys(d)
 	return keys.Cosign, err
 }

@@ -252,6 +252,10 @@ type Hooks struct {
 	Pattern     func()                        // a pattern of this federation was added
 	Alarm       func(a attest.Alarm)          // an alarm of attestation
 	Publish     func(t attest.Topic)          // before a message of attestation is published
+
+	// Byzantine reports whether the node plays a liar, which goes on although its region has lost attested entries.
+	// Only the simulator sets it.
+	Byzantine func() bool
 }
 
 func callHook[T any](hook func(T), event T) {

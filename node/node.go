@@ -325,6 +325,7 @@ func (n *Node) startStatus() error {
 		Wall:         n.cfg.Env.Wall,
 		Failure:      n.Failure,
 		CaughtUp:     n.caughtUp.Load,
+		MaySign:      n.maySign,
 		State:        n.state,
 		Roster:       n.roster,
 		ReadReplica:  &n.readReplica,

@@ -92,6 +92,7 @@ func (n *Node) newRegion() (*region.Region, error) {
 	cfg.OnApplied = n.onApplied
 	cfg.KnownVoter = n.roster.KnownVoter
 	cfg.MayVote = n.voteCheck.MayVote
+	cfg.MayExtend = n.mayExtend
 	cfg.PeerText = n.status.PeerText
 	cfg.Hooks = region.Hooks{
 		Leading:    n.onLeading,
@@ -123,10 +124,16 @@ const catchUpInterval = 100 * time.Millisecond // until the voter has caught up 
 // runVoter starts Raft and then the voter's other duties.
 func (n *Node) runVoter(r *region.Region, start func(context.Context) error) {
 	n.catchUpTask.Start(catchUpInterval, func() time.Duration {
+		if !n.runsRaft() {
+			return catchUpInterval
+		}
 		if _, err := n.reads.CatchUp(n.ctx); err != nil {
 			return catchUpInterval // the region may have no leader yet
 		}
 		n.caughtUp.Store(true)
+		if detector := n.voter.loss.Load(); detector != nil {
+			detector.CaughtUp()
+		}
 		return periodic.Done
 	})
 	if n.startRaft(r, start) {
@@ -144,6 +151,9 @@ func (n *Node) startRaft(r *region.Region, start func(context.Context) error) bo
 	}
 
 	err := context.Cause(n.ctx)
+	if err == nil {
+		err = n.startLossDetector()
+	}
 	if err == nil {
 		n.voter.raft.Store(r)
 		err = start(n.ctx)
@@ -180,6 +190,9 @@ func (n *Node) adoptDocument(d *federation.Document) {
 		return
 	}
 
+	if detector := n.voter.loss.Load(); detector != nil {
+		detector.DocumentChanged()
+	}
 	if !own.SameLedgers(d) {
 		n.workers.Go(func() { n.restartMirrors(own) })
 	}

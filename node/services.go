@@ -9,6 +9,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/consensus/attester"
 	"github.com/bizra/bizra/consensus/follow"
 	"github.com/bizra/bizra/consensus/readindex"
 	"github.com/bizra/bizra/consensus/region"
@@ -120,8 +121,14 @@ func (n *Node) startServices() (err error) {
 		OnDiffers:    n.readReplica.Rebuild,
 	}
 
-	n.closers.Add(n.certificates.Serve(n.host, n.access, n.Document).Close)
 	n.closers.Add(n.admission.Pending.Serve(n.host, n.access).Close)
+	n.closers.Add(n.certificates.Serve(attester.ServeConfig{
+		Host:     n.host,
+		Access:   n.access,
+		Document: n.Document,
+		Stored:   n.storedCertificates,
+		Observe:  n.observeCertificate,
+	}).Close)
 	n.closers.Add(n.mirrorQueries().Serve(n.access).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
@@ -167,6 +174,9 @@ func (n *Node) closeReplica() error {
 func (n *Node) Submit(ctx context.Context, raw [][]byte) ([]submit.Result, error) {
 	if err := n.Failure(); err != nil {
 		return nil, errors.Join(region.ErrFailed, err)
+	}
+	if err := n.entriesLost(); err != nil {
+		return nil, region.NotCommitted(err) // the queue would try again for seconds
 	}
 	return n.queue.Submit(ctx, raw)
 }

@@ -25,6 +25,7 @@ import (
 type voter struct {
 	starting sync.Mutex // held while Raft starts, so that closeReplica can wait for it
 	raft     atomic.Pointer[region.Region]
+	loss     atomic.Pointer[attester.LossDetector] // set before raft; stays nil with [Config.Alone]
 
 	// The duties; see [Node.startVoterDuties].
 	seals      atomic.Pointer[voters.Seals]
@@ -59,7 +60,7 @@ func (v *voter) applied(res *fsm.Result) {
 // closeDuties closes everything but Raft, which the duties use.
 func (v *voter) closeDuties() error {
 	return errors.Join(closeIfSet(&v.attester), closeIfSet(&v.mirrors), closeIfSet(&v.membership),
-		closeIfSet(&v.seals), closeIfSet(&v.withheld))
+		closeIfSet(&v.seals), closeIfSet(&v.withheld), closeIfSet(&v.loss))
 }
 
 func closeIfSet[T any, P interface {

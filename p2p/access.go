@@ -84,7 +84,11 @@ func Rules() []Rule {
 		{ProtocolBootstrap, Roles(), "only a server without a region serves it, to the holder of its line"},
 		{ProtocolStatus, region, "the nodes of a region compare clocks, progress and seals"},
 		{ProtocolRead, region, "a node asks the leader which log index a linearizable read needs"},
-		{ProtocolCertificates, region, "a member fetches certificates that gossip did not deliver"},
+		{
+			ProtocolCertificates,
+			[]Role{Foreign, ReadReplica, Voter},
+			"a node fetches certificates that gossip did not deliver; voters of other regions get only their own",
+		},
 		{ProtocolPatterns, []Role{Foreign, ReadReplica, Voter}, "a node fetches patterns that gossip did not deliver"},
 		{
 			ProtocolAnchors, region,

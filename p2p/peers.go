@@ -43,6 +43,19 @@ func (k *PeerManager) Peers() (list []PeerStatus) {
 	return list
 }
 
+// Connecting reports whether the first attempt to reach a wanted peer has neither succeeded nor failed yet.
+func (k *PeerManager) Connecting() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	for _, s := range k.peers {
+		if s.protected && !s.ready() && s.dialFailures == 0 && s.handshakeFailures == 0 {
+			return true
+		}
+	}
+	return k.targets == nil
+}
+
 // startupTime is how long a voter may need after its handshake until it can serve requests.
 const startupTime = 10 * time.Second
 

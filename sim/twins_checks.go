@@ -25,6 +25,7 @@ const (
 	InvariantSnapshots    = "a mirror starts on the certified ledger"
 	InvariantRetention    = "certified entries are kept for the node's own retention"
 	InvariantClients      = "a client uses only a voter of its region"
+	InvariantOldDisks     = "voters on old disks accept and sign nothing"
 	InvariantLiveness     = "honest regions make progress while others lie"
 )
 

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -203,12 +202,7 @@ func (r *twinsRun) away(step twinStep) error {
 	return r.stopRegion(step.name)
 }
 
-func (r *twinsRun) stopRegion(region string) (err error) {
-	for _, n := range r.world.Nodes(region) {
-		err = errors.Join(err, n.Stop())
-	}
-	return err
-}
+func (r *twinsRun) stopRegion(region string) error { return stopAll(r.world.Nodes(region)) }
 
 // cut separates an honest region from the other honest ones until the next heal. The liars still reach it.
 func (r *twinsRun) cut(step twinStep) error {

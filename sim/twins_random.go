@@ -152,7 +152,7 @@ func (d *scheduleDraw) moves() []func() {
 	return []func(){
 		serve, serve, swap, swap, swap, show, show, show, write, restart, operate, outage, outage,
 		d.fork, atMost(1, d.days), atMost(1, d.age), d.occupy, atMost(1, d.flood),
-		changeRegions, changeRegions, readmit, readmit, atMost(2, d.changeKeys),
+		changeRegions, changeRegions, readmit, readmit, atMost(2, d.changeKeys), atMost(2, d.revert),
 	}
 }
 
@@ -211,6 +211,9 @@ func (d *scheduleDraw) changeKeys() {
 }
 
 func (d *scheduleDraw) flood() { d.add("flood:%s", d.anyHonest()) }
+
+// revert starts honest voters from old disks, or lets the liars claim that they did.
+func (d *scheduleDraw) revert() { d.add("%s:%s", pick(d, "revert", "stale", "taunt"), d.anyHonest()) }
 
 // occupy takes the streams of a region, and then lets nodes compete for those that are left.
 func (d *scheduleDraw) occupy() {

@@ -90,6 +90,7 @@ func twinWords() map[string]twinWord {
 		"occupy":  {form: "REGION", run: (*twinsRun).occupy},
 		"flood":   {form: "REGION", run: (*twinsRun).flood},
 		"squat":   {form: "REGION", run: (*twinsRun).squat},
+		"taunt":   {form: "REGION", run: (*twinsRun).taunt},
 		"readmit": {run: (*twinsRun).readmit},
 
 		// What happens to the honest regions meanwhile.
@@ -97,6 +98,8 @@ func twinWords() map[string]twinWord {
 		"leave":   {form: "REGION", run: (*twinsRun).leave},
 		"rekey":   {form: "REGION", run: (*twinsRun).rekey},
 		"restart": {form: "REGION:NODE", run: (*twinsRun).restart},
+		"revert":  {form: "REGION", run: (*twinsRun).revert},
+		"stale":   {form: "REGION", run: (*twinsRun).stale},
 		"away":    {form: "REGION", run: (*twinsRun).away},
 		"cut":     {form: "REGION", run: (*twinsRun).cut},
 		"heal":    {run: (*twinsRun).heal},

@@ -29,6 +29,10 @@ func TestKeptSchedules(t *testing.T) {
 		{"a flood at a pruned region that joined later", "keep:3 days:6 flood:c", "a liar filled the pending requests"},
 		{"a region claims a key of the parent", "founders:4 parent claim:parent:0", "a liar claimed a key"},
 		{"an operator uses the keys of others", "fork:0 operate:1:b:3 operate:0:b:3", "a liar's operator changed its ledger"},
+		{"a region is reverted", "founders:4 revert:b", "a reverted region stopped"},
+		{"three voters are reverted", "founders:4 voters:3 revert:b", "a reverted region stopped"},
+		{"one voter is reverted", "founders:4 voters:3 stale:b", "a stale voter stayed down"},
+		{"a liar claims that a region was reverted", "founders:4 taunt:b", "a liar claimed a certificate"},
 		{"a region leaves", "founders:4 join leave:b", "a region left"},
 		{"honest regions prune", "founders:4 keep:3 away:c days:6", "an honest region pruned"},
 	} {

@@ -42,6 +42,9 @@ type Config struct {
 	// OnCheckpoint is called with each new checkpoint of another region that waits for a vote. It must not block, and
 	// may be nil.
 	OnCheckpoint func(origin string, c checkpoint.Checkpoint)
+	// OnOwnCertificate is called with each received certificate of this region, before anything else is signed. It must
+	// not block, and may be nil.
+	OnOwnCertificate func(note []byte)
 }
 
 func (c Config) validate() error {

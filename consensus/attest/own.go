@@ -186,6 +186,10 @@ func (m *Machine) appliedCertificate(res *attestation.Result) error {
 func (m *Machine) receiveOwnCertificate(stmt *Statement) (bool, error) {
 	const forked = "a quorum attested another ledger than that of this region"
 
+	if m.cfg.OnOwnCertificate != nil {
+		m.cfg.OnOwnCertificate(stmt.Note)
+	}
+
 	for _, own := range m.own.seals {
 		if own.size != stmt.Checkpoint.Size {
 			continue

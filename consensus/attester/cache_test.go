@@ -64,6 +64,7 @@ func TestWhatGossipCountsAMessageAmong(t *testing.T) {
 func FuzzCertificates(f *testing.F) {
 	for _, m := range []any{
 		&request{Version: version, Have: []regionSize{{Region: "a", Size: 7}}},
+		&request{Version: version, Of: "a", Lost: []byte{1}},
 		&response{Certificates: [][]byte{{1, 2}}},
 	} {
 		b, err := p2p.Marshal(m)

@@ -51,6 +51,9 @@ type Config struct {
 	Leading func() bool
 	// Alone says that this node never has peers. The driver then rests while no seal waits for its certificate.
 	Alone bool
+	// Muted reports whether the region has lost entries. The driver then sends and proposes nothing, not even what it
+	// signed before it knew. It may be nil.
+	Muted func() bool
 	// Propose proposes a command to this region's Raft and returns when it is applied or lost. It is called
 	// concurrently, and must return when the context ends.
 	Propose func(ctx context.Context, command []byte) error
@@ -296,7 +299,16 @@ func (d *Driver) step(ev attest.Event) error {
 	return nil
 }
 
+func (d *Driver) muted() bool { return d.cfg.Muted != nil && d.cfg.Muted() }
+
 func (d *Driver) perform(o attest.Output) error {
+	switch o.(type) {
+	case attest.Publish, attest.Propose, attest.Offer:
+		if d.muted() {
+			return nil
+		}
+	}
+
 	switch o := o.(type) {
 	case attest.Publish:
 		select {

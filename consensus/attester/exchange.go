@@ -49,6 +49,10 @@ func (d *Driver) handle(ctx context.Context, from peer.ID, request *attest.Excha
 		return nil, &p2p.RemoteError{Code: "exchange", Detail: detail}
 	}
 
+	if d.muted() {
+		return nil, &p2p.RemoteError{Code: "exchange", Detail: ErrEntriesLost.Error()}
+	}
+
 	q := &question{region: request.Region, request: request, answered: make(chan *attest.Exchange, 1)}
 	return d.inbox.ask(ctx, q)
 }

@@ -1,6 +1,7 @@
 package attester
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -22,14 +23,20 @@ const (
 	certificatesMax = 8 // in one response
 	fetchTimeout    = 10 * time.Second
 
-	requestBytesMax  = 16 << 10
+	requestBytesMax  = 16<<10 + attest.MessageBytesMax
 	responseBytesMax = certificatesMax*(attest.MessageBytesMax+8) + 64
 )
 
-// request asks for certificates that are newer than the caller's.
+// request asks for certificates that are newer than the caller's, or for the latest ones of the caller's region.
 type request struct {
 	Version uint8        `cbor:"1,keyasint"`
 	Have    []regionSize `cbor:"2,keyasint,omitempty"` // at most [federation.RegionsMax]
+
+	// Of is the caller's region, in a request of a [LossDetector]. The response then has bare certificates, under any
+	// federation document.
+	Of string `cbor:"3,keyasint,omitempty"`
+	// Lost is a certificate that the ledger of that region does not contain. Only its voters send it to each other.
+	Lost []byte `cbor:"4,keyasint,omitempty"`
 }
 
 // regionSize is the number of entries of a region that the caller's latest certificate covers.
@@ -45,24 +52,58 @@ type response struct {
 	Certificates [][]byte `cbor:"1,keyasint,omitempty"`
 }
 
-// Serve answers the requests of other nodes. document returns the active federation document.
-func (c *CertificateCache) Serve(h host.Host, a *p2p.Access, document func() *federation.Document) *p2p.Server {
+// ServeConfig configures [CertificateCache.Serve]. All fields are required.
+type ServeConfig struct {
+	Host     host.Host
+	Access   *p2p.Access
+	Document func() *federation.Document // active
+	// Stored returns the latest certificates of a region that the node has outside the cache, which is empty after a
+	// start. An error says that the node cannot know them yet.
+	Stored func(region string) ([][]byte, error)
+	// Observe is [LossDetector.Observe].
+	Observe func(note []byte)
+}
+
+// Serve answers the requests of other nodes.
+func (c *CertificateCache) Serve(cfg ServeConfig) *p2p.Server {
 	limits := p2p.Limits{
 		RequestBytesMax: requestBytesMax, ResponseBytesMax: responseBytesMax, ConcurrentMax: 16, PerPeerMax: 1,
 		PerPeerPerSecond: 1, PerPeerBurst: federation.RegionsMax/certificatesMax + 2,
 	}
-	handle := func(_ context.Context, _ peer.ID, req *request) (*response, error) {
-		return c.answer(req, document())
+	handle := func(_ context.Context, from peer.ID, req *request) (*response, error) {
+		if req.Version != version {
+			detail := fmt.Sprintf("version %d of the certificates request is not supported: "+
+				"this node supports version %d", req.Version, version)
+			return nil, &p2p.RemoteError{Code: "version", Detail: detail}
+		}
+
+		place := cfg.Access.Place(from)
+		switch {
+		case req.Of == "" && place.Role != p2p.Foreign:
+			return c.answer(req, cfg.Document())
+		case !place.Of(req.Of):
+			return nil, &p2p.RemoteError{Code: "region", Detail: "ask only for the certificates of your own region"}
+		case place.Role == p2p.Voter && req.Lost != nil:
+			cfg.Observe(req.Lost)
+		}
+		return c.answerDetector(req.Of, cfg.Stored)
 	}
-	return p2p.Serve(h, a, p2p.ProtocolCertificates, limits, handle)
+	return p2p.Serve(cfg.Host, cfg.Access, p2p.ProtocolCertificates, limits, handle)
+}
+
+// answerDetector returns the latest certificates of one region.
+func (c *CertificateCache) answerDetector(region string, stored func(string) ([][]byte, error)) (*response, error) {
+	notes, err := stored(region)
+	cached := c.Latest(region).Note
+	if err != nil && cached == nil {
+		return nil, &p2p.RemoteError{Code: "starting", Detail: "this node has not opened that ledger yet"}
+	}
+
+	notes = slices.DeleteFunc(append(notes, cached), func(note []byte) bool { return note == nil })
+	return &response{Certificates: slices.CompactFunc(notes, bytes.Equal)}, nil
 }
 
 func (c *CertificateCache) answer(req *request, doc *federation.Document) (*response, error) {
-	if req.Version != version {
-		detail := fmt.Sprintf("version %d of the certificates request is not supported: this node supports version %d",
-			req.Version, version)
-		return nil, &p2p.RemoteError{Code: "version", Detail: detail}
-	}
 	if len(req.Have) > federation.RegionsMax {
 		detail := fmt.Sprintf("%d regions, a federation has at most %d", len(req.Have), federation.RegionsMax)
 		return nil, &p2p.RemoteError{Code: "malformed", Detail: detail}

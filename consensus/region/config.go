@@ -41,6 +41,10 @@ type Config struct {
 	// entry. An error prevents the start; it says why this voter must not vote again.
 	MayVote func(ctx context.Context, last uint64) error
 
+	// MayExtend is called before this leader adds entries or seals to the ledger, except for the first entry. An error
+	// prevents that. It may wait for a few seconds, and may be nil.
+	MayExtend func(ctx context.Context) error
+
 	// Alone says that the region never gets another voter. Timers that watch other voters then rest.
 	Alone bool
 
@@ -121,6 +125,9 @@ func (c Config) withDefaults() Config {
 	c.TrailingEntries = cmp.Or(c.TrailingEntries, 16384)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
 	c.TrailingBytes = cmp.Or(c.TrailingBytes, 256<<20)
+	if c.MayExtend == nil {
+		c.MayExtend = func(context.Context) error { return nil }
+	}
 	if c.FreeSpace == nil {
 		c.FreeSpace = FreeSpace
 	}

@@ -109,7 +109,7 @@ func (r *Region) lead(ctx context.Context) {
 			ready = r.checkMayPropose(ctx)
 		case <-sealDue:
 			if ready {
-				r.seal()
+				r.seal(ctx)
 			}
 		case <-ctx.Done():
 		}
@@ -174,7 +174,7 @@ func (r *Region) bootstrapLedger(ctx context.Context) {
 const withheldSealInterval = time.Minute
 
 // seal commits a seal if the ledger has entries that the last seal does not cover.
-func (r *Region) seal() {
+func (r *Region) seal(ctx context.Context) {
 	size := r.replica.size.Load()
 	if size == 0 || size == r.sealed.Load() {
 		return
@@ -182,7 +182,7 @@ func (r *Region) seal() {
 
 	retryAt := r.sealAfter.Load()
 	withheld := retryAt != nil && size == r.compared.Load() && time.Now().Before(*retryAt)
-	if withheld {
+	if withheld || r.cfg.MayExtend(ctx) != nil {
 		return
 	}
 

@@ -23,6 +23,10 @@ func (r *Region) Stamp(ctx context.Context) (millis int64, err error) {
 	if err := r.gate.wait(ctx); err != nil {
 		return 0, NotCommitted(err)
 	}
+	if err := r.cfg.MayExtend(ctx); err != nil {
+		return 0, NotCommitted(err)
+	}
+
 	r.checkDiskOnDemand()
 	if err := r.diskSpace.refusal(); err != nil {
 		return 0, err
@@ -246,6 +250,9 @@ func (r *Region) StepDocument(s *entry.DocumentStep, document []byte, proof ...m
 func (r *Region) commitStamped(encode func(stampMillis int64) []byte) error {
 	if !r.IsLeader() {
 		return NotCommitted(ErrNotLeader)
+	}
+	if err := r.cfg.MayExtend(r.ctx); err != nil {
+		return NotCommitted(err)
 	}
 	if !r.clockSteady() {
 		return NotCommitted(errors.New("this leader's clock has not been compared with its voters' yet"))

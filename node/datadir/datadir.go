@@ -38,6 +38,7 @@ const (
 	FileMemory       = "memory.db"          // index of memories, on voters; it is rebuilt if it is missing
 	FileBootstrap    = "bootstrap"          // exists until a bootstrap voter has voted
 	FileDisk         = "disk.json"          // the size of the home in the past week
+	FileLost         = "lost.certificate"   // shows that the region has lost attested entries
 	FilePeers        = "peers.json"         // address book
 	FileRejected     = "rejected"           // why no node may start with this directory; see Reject
 	FileRetention    = "retention.json"     // since when the node has had its entries, by its own clock

@@ -144,3 +144,24 @@ func Verify(certificate []byte, doc *federation.Document) (*checkpoint.Checkpoin
 	}
 	return c, cosigners, nil
 }
+
+// VerifyKeys verifies that a certificate belongs to the current generation of a region, and that a quorum has signed it
+// with the keys in the document. Unlike [Verify], it accepts a certificate that names another version of the document,
+// and ignores signatures of other keys. An error wraps [ErrCertificate].
+//
+// It tells a region what was attested of its own ledger, even if it has forgotten a change of the document.
+func VerifyKeys(certificate []byte, doc *federation.Document, region string) (*checkpoint.Checkpoint, error) {
+	c, err := checkpoint.ParseUnverified(certificate)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+
+	policy, err := Policy(doc, region)
+	if err != nil {
+		return nil, err
+	}
+	if _, _, err := torchwood.VerifyCheckpoint(certificate, policy); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrCertificate, err)
+	}
+	return c, nil
+}

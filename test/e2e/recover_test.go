@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
 

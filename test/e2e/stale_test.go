@@ -1,12 +1,16 @@
 package e2e
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/test/kit/check"
 	"github.com/bizra/bizra/test/kit/workload"
 )
@@ -84,4 +88,50 @@ func TestAnOlderCopyStaysDown(t *testing.T) {
 	leader.Start()
 	mustAck(t, agent, workload.OpenStep(r.Name, "without-it"))
 	checkVoters(t, []*Node{leader, behind}, record.Acked())
+}
+
+// A region whose only voter is reverted must not sign a second ledger, and must remember that without its peers.
+func TestARevertedRegionAcceptsNothing(t *testing.T) {
+	t.Parallel()
+	f := BootstrapFederation(t, Options{Name: "fed", Voters: 1}, "a", "b")
+	other, voter := f[0].Voters[0], f[1].Voters[0]
+	agent := f[1].Agent("agent", &workload.Record{}, voter)
+	revert := snapshotDisk(t, voter)
+	agent.Client = clientOf(t, []*Node{voter})
+	awaitFinality(t, agent, workload.OpenStep("b", "attested"), Patience, nil)
+	Await(t, "the other region to have the certificate", func(ctx context.Context) error {
+		own, err1 := voter.Status(ctx)
+		theirs, err2 := other.Status(ctx)
+		if err := errors.Join(err1, err2); err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(theirs.Regions, func(r wire.RegionStatus) bool { return r.Attested == own.Ledger.Size }) {
+			return errors.New("it has an earlier one")
+		}
+		return nil
+	})
+
+	voter.Stop()
+	revert()
+	for _, peers := range []string{"with", "without"} {
+		voter.Start()
+		Await(t, "the loss to be known "+peers+" peers", func(ctx context.Context) error {
+			s, err := voter.Status(ctx)
+			if err == nil && (s.ReasonCode != "entries-lost" || s.Attestation.Evidence) {
+				err = fmt.Errorf("the reason is %q, and evidence: %t", s.ReasonCode, s.Attestation.Evidence)
+			}
+			_, unsaved := os.Stat(filepath.Join(voter.Home, "lost.certificate"))
+			return errors.Join(err, unsaved)
+		})
+
+		out, errOut, code := f[1].Bizra("doctor", "--data-dir", voter.Home)
+		if code != 1 || !strings.Contains(out, "has lost attested entries") {
+			t.Errorf("doctor %s peers: exit code %d, want 1 and the loss:\n%s%s", peers, code, out, errOut)
+		}
+
+		voter.Stop()
+		if other.Running() {
+			other.Stop()
+		}
+	}
 }

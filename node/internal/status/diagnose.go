@@ -63,6 +63,11 @@ func (d *diagnosis) checkReadiness() {
 	reason := format.Capitalize(strings.TrimSuffix(d.Reason, ".")) + "."
 
 	switch {
+	case d.ReasonCode == codeEntriesLost:
+		d.add(codeEntriesLost, wire.SeverityFault, "Region "+d.Region+" has lost attested entries",
+			"Its ledger does not contain one of its own certificates, so its voters run from older copies of their "+
+				"disks. It accepts no proofs and signs nothing.",
+			"Stop all voters, and run `bizra region recover --data-dir DIR` on one of them.")
 	case leaderless && d.majorityAnswers():
 		d.guess("leader-unheard", wire.SeverityFault, d.Node+" hears no leader",
 			"Most voters run, so the region may work without it. "+reason,

@@ -2,6 +2,7 @@ package status
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/bizra/bizra/consensus/attester"
 	"github.com/bizra/bizra/consensus/region"
 	"github.com/bizra/bizra/consensus/voters"
 	"github.com/bizra/bizra/fsm"
@@ -27,6 +29,7 @@ const (
 	codeSyncing         = "syncing"
 	codeLedgerEmpty     = "ledger-empty"
 	codeCatchingUp      = "catching-up"
+	codeEntriesLost     = "entries-lost"
 	codeOutOfDate       = "out-of-date"
 )
 
@@ -68,9 +71,13 @@ func (rp *Reporter) NotReady() (code, reason string) {
 }
 
 func (rp *Reporter) voterNotReady(r *region.Region) (code, reason string) {
+	unsigned := rp.MaySign()
+
 	switch err := r.Failed(); {
 	case err != nil:
 		return codeStopped, "this voter has stopped: " + err.Error()
+	case errors.Is(unsigned, attester.ErrEntriesLost):
+		return codeEntriesLost, unsigned.Error()
 	case r.Phase() == region.PhaseBootstrap:
 		return codeNotBootstrapped, "the region is not bootstrapped yet: not all of its bootstrap voters have started" +
 			rp.missingVoters()
@@ -88,6 +95,8 @@ func (rp *Reporter) voterNotReady(r *region.Region) (code, reason string) {
 	case !rp.CaughtUp():
 		return codeCatchingUp, fmt.Sprintf("this voter is still applying earlier entries of its region: it has %d",
 			rp.ledgerSize())
+	case errors.Is(unsigned, attester.ErrNotAsked):
+		return codeCatchingUp, unsigned.Error()
 	}
 	return "", ""
 }

@@ -52,6 +52,7 @@ type Reporter struct {
 	Wall         func() time.Time
 	Failure      func() error // why the node has stopped, or nil
 	CaughtUp     func() bool  // the voter has applied everything that was committed before it started
+	MaySign      func() error // see [attester.LossDetector.Check]
 	State        fsm.ViewOpener
 	Roster       *voters.Roster
 	ReadReplica  *readreplica.Replica

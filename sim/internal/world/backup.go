@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 
 	"github.com/hashicorp/raft"
 
@@ -58,13 +57,13 @@ func (n *Node) BackUp() (*Backup, error) {
 		return nil, fmt.Errorf("sim: back up %s: %w", n.Name(), err)
 	}
 
-	b := &Backup{
-		log:    log,
-		states: maps.Clone(n.disk.states),
-		files:  filepath.Join(n.world.Config.Dir, "backup-of-"+n.Name()),
+	files, err := os.MkdirTemp(n.world.Config.Dir, "backup-of-"+n.Name())
+	if err != nil {
+		return nil, err
 	}
 
-	return b, errors.Join(os.RemoveAll(b.files), os.CopyFS(b.files, os.DirFS(n.Dir)))
+	b := &Backup{log: log, states: maps.Clone(n.disk.states), files: files}
+	return b, copyPrivate(n.Dir, b.files, "")
 }
 
 // Restore replaces the disk of a stopped node with a backup.
@@ -76,7 +75,7 @@ func (n *Node) Restore(b *Backup) error {
 	n.disk.log = b.log
 	n.disk.states = b.states
 	clear(n.disk.mirrors) // the node copies the ledgers of other regions again
-	return errors.Join(os.RemoveAll(n.Dir), os.CopyFS(n.Dir, os.DirFS(b.files)))
+	return errors.Join(os.RemoveAll(n.Dir), copyPrivate(b.files, n.Dir, ""))
 }
 
 // AppendRaftCommands writes commands into the Raft logs of a region's stopped voters. The next leader commits them.

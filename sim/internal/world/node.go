@@ -148,6 +148,7 @@ func (n *Node) Start(ctx context.Context) error {
 	if n.twin == nil {
 		cfg.Hooks.Publish = func(t attest.Topic) { n.world.Config.Publishing(n, t) }
 	}
+	cfg.Hooks.Byzantine = n.IsByzantine
 	cfg.Hooks.Pattern = func() { n.Patterns.Add(1) }
 	if n.world.Config.Workstations > 0 {
 		cfg.HTTP = node.HTTPInMemory

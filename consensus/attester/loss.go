@@ -1,0 +1,338 @@
+package attester
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/durable"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
+)
+
+// Errors of [LossDetector.Check].
+var (
+	// ErrEntriesLost means that the region's committed ledger does not contain one of the region's certificates.
+	ErrEntriesLost = errors.New("this region has lost attested entries")
+	// ErrNotAsked means that the voter has just started.
+	ErrNotAsked = errors.New("this voter is still asking its peers for the region's latest certificate")
+
+	errUnconfirmed = errors.New("this voter has a certificate of its region for entries that it has not applied")
+)
+
+const (
+	confirmDelay = 100 * time.Millisecond // in which a follower usually applies the entries of a new certificate
+	confirmRetry = time.Second
+	confirmIdle  = time.Hour // or until the next certificate that the ledger lacks
+)
+
+// LossConfig configures a [LossDetector]. All fields are required.
+type LossConfig struct {
+	Region   string
+	Document func() *federation.Document // the node's latest
+	State    fsm.ViewOpener
+	// CatchUp waits until State has everything that the region committed before the call.
+	CatchUp func(context.Context) error
+	// Path is the file that keeps the certificate of lost entries.
+	Path string
+
+	Host   host.Host
+	Access *p2p.Access
+	// Connecting is [p2p.PeerManager.Connecting].
+	Connecting func() bool
+	// Disabled reports whether the node plays a Byzantine region, which goes on whatever it has lost.
+	Disabled func() bool
+	Logger   *slog.Logger
+}
+
+// LossDetector finds out that a whole region runs from older copies of its disks. Such a region has forgotten entries,
+// checkpoints and locks. It would acknowledge proofs in place of attested ones, and sign evidence against itself.
+//
+// The rule is that a voter accepts and signs nothing while it has a verified certificate of its region that its ledger
+// does not contain. On a voter that only lags, that soon ends. If it still holds after the voter has caught up with
+// its region, the entries are lost. The voter then writes the certificate to its disk and gives it to the other voters.
+//
+// Nothing has to be reset. A certificate stops counting once the ledger contains it, or the region is recovered.
+//
+// It is safe for concurrent use.
+type LossDetector struct {
+	cfg    LossConfig
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	missing   atomic.Pointer[missingCertificate] // nil if there is none
+	replacing sync.Mutex                         // held while a certificate is stored in missing
+	confirm   periodic.Task                      // runs confirmLoss
+	saved     *missingCertificate                // the one in the file, or nil; owned by confirmLoss
+
+	notify   *network.NotifyBundle
+	ask      periodic.Task             // runs askPeers
+	calls    sync.WaitGroup            // requests to peers
+	caughtUp atomic.Pointer[time.Time] // when the voter first caught up, or nil
+	asked    chan struct{}             // closed when the peers have had their time after the start
+
+	mu    sync.Mutex // guards peers and its elements
+	peers map[peer.ID]*askedPeer
+}
+
+// missingCertificate is a verified certificate that the ledger did not contain. It is immutable.
+type missingCertificate struct {
+	note       []byte
+	head       checkpoint.TreeHead
+	verifiedBy *federation.Document
+	lost       bool // the committed ledger does not contain it either
+}
+
+// NewLossDetector reads the certificate that an earlier run has kept, and starts to ask peers. Close ends it.
+func NewLossDetector(cfg LossConfig) (*LossDetector, error) {
+	d := &LossDetector{cfg: cfg, asked: make(chan struct{}), peers: map[peer.ID]*askedPeer{}}
+
+	note, err := os.ReadFile(cfg.Path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read whether the region has lost entries: %w", err)
+	}
+	if err == nil {
+		d.saved = &missingCertificate{note: note, verifiedBy: cfg.Document(), lost: true}
+		if point, err := certificate.VerifyKeys(note, d.saved.verifiedBy, cfg.Region); err == nil {
+			d.saved.head = checkpoint.HeadOf(point)
+			d.missing.Store(d.saved)
+		}
+	}
+
+	d.ctx, d.cancel = context.WithCancel(context.Background())
+	d.confirm.Start(confirmDelay, d.confirmLoss)
+	d.startAsking()
+	return d, nil
+}
+
+// Close stops the detector and waits for its goroutines. Check still works.
+func (d *LossDetector) Close() error {
+	d.cancel()
+	d.cfg.Host.Network().StopNotify(d.notify)
+	d.confirm.Stop()
+	d.ask.Stop()
+	d.calls.Wait()
+	return nil
+}
+
+// Check returns an error if the voter must not accept proofs or sign now. Only [ErrEntriesLost] lasts.
+func (d *LossDetector) Check() error {
+	if missing := d.current(); missing != nil {
+		return missing.err()
+	}
+
+	select {
+	case <-d.asked:
+		return nil
+	default:
+		return ErrNotAsked
+	}
+}
+
+// Await is Check, but first waits until the peers have had their time after the start.
+func (d *LossDetector) Await(ctx context.Context) error {
+	select {
+	case <-d.asked:
+		return d.Check()
+	default:
+	}
+
+	// A leader catches up at once. A voter that has lost its leadership meanwhile may never do so.
+	ctx, cancel := context.WithTimeout(ctx, 2*askPatience)
+	defer cancel()
+
+	select {
+	case <-d.asked:
+	case <-ctx.Done():
+	case <-d.ctx.Done():
+	}
+	return d.Check()
+}
+
+// Lost returns an error that matches [ErrEntriesLost] if the region has lost entries, and otherwise nil.
+func (d *LossDetector) Lost() error {
+	if missing := d.current(); missing != nil && missing.lost {
+		return missing.err()
+	}
+	return nil
+}
+
+func (m *missingCertificate) err() error {
+	if !m.lost {
+		return errUnconfirmed
+	}
+	return fmt.Errorf("%w: it has a certificate for its first %d entries that its ledger does not contain, "+
+		"so its voters run from older copies of their disks. It accepts no proofs and signs nothing. "+
+		"Stop all voters, and run `bizra region recover --data-dir DIR` on one of them",
+		ErrEntriesLost, m.head.Size)
+}
+
+// Observe must be called with everything that may be a certificate of the region, whoever has sent it. It ignores
+// what it cannot verify.
+func (d *LossDetector) Observe(note []byte) {
+	// Nearly every certificate is in the ledger, and that is cheaper to check than its signatures.
+	point, err := checkpoint.ParseUnverified(note)
+	if err != nil || point.Region() != d.cfg.Region {
+		return
+	}
+	head := checkpoint.HeadOf(point)
+	if lacks, err := d.lacks(head); err == nil && !lacks {
+		return
+	}
+
+	doc := d.cfg.Document()
+	if _, err := certificate.VerifyKeys(note, doc, d.cfg.Region); err != nil {
+		return
+	}
+
+	d.replacing.Lock()
+	defer d.replacing.Unlock()
+
+	// Certificates extend each other, so a ledger that contains the largest one contains all.
+	if known := d.current(); known == nil || (!known.lost && known.head.Size < head.Size) {
+		d.missing.Store(&missingCertificate{note: note, head: head, verifiedBy: doc})
+		d.confirm.RunWithin(confirmDelay)
+	}
+}
+
+// Missing returns the verified certificate that this voter's ledger does not contain, or nil.
+func (d *LossDetector) Missing() []byte {
+	if missing := d.current(); missing != nil {
+		return missing.note
+	}
+	return nil
+}
+
+// current returns the missing certificate if it still counts, and otherwise forgets it.
+func (d *LossDetector) current() *missingCertificate {
+	for {
+		missing := d.missing.Load()
+		if missing == nil || d.cfg.Disabled() {
+			return nil
+		}
+
+		// A ledger that cannot be read clears nothing.
+		if counts, err := d.counts(missing); counts || err != nil {
+			return missing
+		}
+		d.missing.CompareAndSwap(missing, nil)
+	}
+}
+
+// counts reports whether the ledger still lacks a certificate, and the certificate's keys are still current.
+func (d *LossDetector) counts(m *missingCertificate) (bool, error) {
+	lacks, err := d.lacks(m.head)
+	if err != nil || !lacks {
+		return false, err
+	}
+
+	if doc := d.cfg.Document(); doc != m.verifiedBy {
+		_, invalid := certificate.VerifyKeys(m.note, doc, d.cfg.Region)
+		return invalid == nil, nil
+	}
+	return true, nil
+}
+
+// lacks reports whether a tree head is beyond this voter's ledger, or contradicts it.
+func (d *LossDetector) lacks(head checkpoint.TreeHead) (bool, error) {
+	return fsm.Query(d.cfg.State, func(v *fsm.View) (bool, error) {
+		// The operators of a recovered region have accepted its loss, and it signs nothing until it has new keys.
+		if recovered, err := d.awaitsReadmission(v); err != nil || recovered {
+			return false, err
+		}
+
+		switch err := v.Contains(head); {
+		case errors.Is(err, merkle.ErrPruned):
+			return false, nil // it is far behind the ledger's end, and anybody can replay it
+		case fsm.IsUnproven(err):
+			return true, nil
+		default:
+			return false, err
+		}
+	})
+}
+
+// awaitsReadmission reports whether the region is between its recovery and its next generation.
+func (d *LossDetector) awaitsReadmission(v *fsm.View) (bool, error) {
+	if recovered, err := v.Documents().AwaitsReadmission(); err != nil || !recovered {
+		return false, err
+	}
+
+	// After a start, the state may be older than the node's document.
+	applied, err := v.Document()
+	return err == nil && applied.SameLedger(d.cfg.Document(), d.cfg.Region), err
+}
+
+// confirmLoss compares the missing certificate with the committed ledger, and brings the file up to date. It returns
+// the delay until the next call.
+func (d *LossDetector) confirmLoss() time.Duration {
+	if missing := d.current(); missing != nil && !missing.lost {
+		// A certificate follows a commit. So the ledger of a region that has lost nothing contains it after this.
+		if err := d.cfg.CatchUp(d.ctx); err != nil {
+			return confirmRetry
+		}
+
+		counts, err := d.counts(missing)
+		if err != nil {
+			return confirmRetry
+		}
+		if counts {
+			d.declareLost(*missing)
+		}
+	}
+
+	if err := d.save(); err != nil {
+		d.cfg.Logger.Error("cannot record whether the region has lost entries; trying again", "error", err)
+		return confirmRetry
+	}
+	if d.saved != nil {
+		return confirmRetry // so that the file goes when its certificate stops counting
+	}
+	return confirmIdle
+}
+
+func (d *LossDetector) declareLost(m missingCertificate) {
+	m.lost = true
+	d.replacing.Lock()
+	d.missing.Store(&m)
+	d.replacing.Unlock()
+
+	d.cfg.Logger.Error("this region must be recovered", "error", m.err())
+	d.ask.RunWithin(0) // tells the other voters
+}
+
+// save writes the certificate of lost entries to the file, or removes the file if there is none.
+func (d *LossDetector) save() (err error) {
+	lost := d.current()
+	if lost != nil && !lost.lost {
+		lost = nil
+	}
+
+	switch {
+	case lost == d.saved:
+	case lost == nil:
+		err = durable.RemoveIfExists(d.cfg.Path)
+	default:
+		err = durable.Replace(d.cfg.Path, lost.note)
+	}
+
+	if err == nil {
+		d.saved = lost
+	}
+	return err
+}

@@ -1,0 +1,243 @@
+package attester
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/test/kit/check"
+	"github.com/bizra/bizra/test/kit/testnet"
+	"github.com/bizra/bizra/test/kit/testregion"
+)
+
+// lossBed has region a of a federation. The test controls its ledger and what the peers say.
+type lossBed struct {
+	t      *testing.T
+	net    *testnet.Net
+	region *testregion.Region
+	sealed checkpoint.Checkpoint
+	dir    string
+
+	document   atomic.Pointer[federation.Document]
+	leaderless atomic.Bool
+	closers    []func() error
+}
+
+func withLossBed(t *testing.T, regions int, run func(*testing.T, *lossBed)) {
+	t.Helper()
+	dir := t.TempDir()
+	synctest.Test(t, func(t *testing.T) {
+		b := &lossBed{t: t, net: testnet.New(regions, 3, 1), dir: dir}
+		b.region = testregion.New(t, b.net.Fed, "a")
+		b.region.Session("alice", "s1")
+		b.sealed = *b.region.Seal().Checkpoint()
+		b.document.Store(b.net.Fed.Document)
+		b.net.ConnectAll()
+		defer b.net.Close()
+		defer func() {
+			for _, closeIt := range b.closers {
+				check.NoError(t, closeIt())
+			}
+		}()
+
+		run(t, b)
+	})
+}
+
+// start starts the detector of a voter of region a, which has caught up.
+func (b *lossBed) start(voter int) *LossDetector {
+	node := b.net.Nodes["a"][voter]
+	d, err := NewLossDetector(LossConfig{
+		Region:   "a",
+		Document: b.document.Load,
+		State:    b.region.Machine,
+		CatchUp: func(context.Context) error {
+			if b.leaderless.Load() {
+				return errors.New("no leader")
+			}
+			return nil
+		},
+		Path:       filepath.Join(b.dir, node.Host.ID().String()),
+		Host:       node.Host,
+		Access:     node.Access,
+		Connecting: func() bool { return false },
+		Disabled:   func() bool { return false },
+		Logger:     testnet.Quiet(),
+	})
+	check.NoError(b.t, err)
+
+	b.closers = append(b.closers, d.Close)
+	d.CaughtUp()
+	return d
+}
+
+// serve makes a node respond with a certificate after a delay.
+func (b *lossBed) serve(node *testnet.Node, delay time.Duration, note []byte, observe func([]byte)) *p2p.Server {
+	server := NewCertificateCache().Serve(ServeConfig{
+		Host: node.Host, Access: node.Access, Document: b.document.Load, Observe: observe,
+		Stored: func(string) ([][]byte, error) {
+			<-time.After(delay)
+			return [][]byte{note}, nil
+		},
+	})
+	b.closers = append(b.closers, server.Close)
+	return server
+}
+
+// certified returns a certificate of the region's checkpoint with more entries.
+func (b *lossBed) certified(fed *fsmtest.Federation, more int64) []byte {
+	point := b.sealed
+	point.Size += more
+	point.Origin = fed.Document.Origin("a")
+	point.Document = fed.Document.Version
+	point.DocumentDigest = fed.Document.Digest()
+	return testregion.Certify(b.t, fed, &point)
+}
+
+func TestWhichCertificatesShowALoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		regions int
+		note    func(*lossBed) []byte
+		lost    bool
+	}{
+		"in the ledger":          {4, func(b *lossBed) []byte { return b.certified(b.net.Fed, 0) }, false},
+		"beyond the ledger":      {4, func(b *lossBed) []byte { return b.certified(b.net.Fed, 1) }, true},
+		"with another root":      {4, func(b *lossBed) []byte { return b.certified(b.net.Fed, -1) }, true},
+		"of one region":          {1, func(b *lossBed) []byte { return b.certified(b.net.Fed, 0) }, false},
+		"of one region, beyond":  {1, func(b *lossBed) []byte { return b.certified(b.net.Fed, 1) }, true},
+		"under a later document": {4, func(b *lossBed) []byte { return b.certified(b.net.Fed.Next(fsmtest.Stricter), 1) }, true},
+		"without a quorum":       {4, func(b *lossBed) []byte { return checkpoint.OriginNote(b.certified(b.net.Fed, 1)) }, false},
+		"not a certificate":      {4, func(*lossBed) []byte { return []byte("36 entries") }, false},
+		"of retired keys": {4, func(b *lossBed) []byte {
+			next := b.net.Fed.Document.Next()
+			next.SetKeys(&next.Regions[0], fsmtest.Key("log").Public(), fsmtest.Key("cosign").Public())
+			b.document.Store(next)
+			return b.certified(b.net.Fed, 1)
+		}, false},
+		"of an earlier generation": {4, func(b *lossBed) []byte {
+			next := b.net.Fed.Document.Next()
+			next.Regions[0].Generation = next.Version
+			b.document.Store(next)
+			return b.certified(b.net.Fed, 1)
+		}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withLossBed(t, c.regions, func(t *testing.T, b *lossBed) {
+				peer := b.net.Nodes["a"][3] // the read replica
+				if c.regions > 1 {
+					peer = b.net.Nodes["b"][1]
+				}
+				b.serve(peer, time.Second, c.note(b), nil)
+
+				d := b.start(0)
+				if err := d.Await(t.Context()); (err != nil) != c.lost {
+					t.Errorf("the first proof gets %v, want it refused: %t", err, c.lost)
+				}
+
+				testnet.Advance(time.Second)
+				if err := d.Check(); errors.Is(err, ErrEntriesLost) != c.lost {
+					t.Errorf("a second later: %v, want ErrEntriesLost: %t", err, c.lost)
+				}
+			})
+		})
+	}
+}
+
+func TestASlowPeerDelaysOnlyBriefly(t *testing.T) {
+	withLossBed(t, 4, func(t *testing.T, b *lossBed) {
+		b.serve(b.net.Nodes["b"][1], 2*askPatience, b.certified(b.net.Fed, 1), nil)
+		began := time.Now()
+		d := b.start(0)
+		if err := d.Check(); !errors.Is(err, ErrNotAsked) {
+			t.Errorf("at the start: %v, want ErrNotAsked", err)
+		}
+
+		err := d.Await(t.Context())
+		if took := time.Since(began); err != nil || took < askPatience || took > askPatience+2*askStartPoll {
+			t.Errorf("Await returned %v after %v, want nil after %v", err, took, askPatience)
+		}
+
+		testnet.Advance(2 * askPatience)
+		if err := d.Check(); !errors.Is(err, ErrEntriesLost) {
+			t.Errorf("after the late response: %v, want ErrEntriesLost", err)
+		}
+	})
+}
+
+func TestAVoterThatLagsHasLostNothing(t *testing.T) {
+	withLossBed(t, 4, func(t *testing.T, b *lossBed) {
+		leader := testregion.New(t, b.net.Fed, "a")
+		leader.Session("alice", "s1")
+		leader.Seal()
+		leader.Session("bob", "s2")
+
+		b.leaderless.Store(true)
+		d := b.start(0)
+		d.Observe(leader.Certify(leader.Seal()))
+		testnet.Advance(time.Minute)
+		if d.Check() == nil || d.Lost() != nil {
+			t.Errorf("while it lags: %v, and lost: %v; want that it only waits", d.Check(), d.Lost())
+		}
+
+		b.region.Session("bob", "s2")
+		b.leaderless.Store(false)
+		testnet.Advance(time.Minute)
+		if err := d.Check(); err != nil {
+			t.Errorf("after it has caught up: %v", err)
+		}
+	})
+}
+
+func TestALossOutlastsRestartsAndLeaders(t *testing.T) {
+	withLossBed(t, 4, func(t *testing.T, b *lossBed) {
+		follower := b.start(1)
+		server := b.serve(b.net.Nodes["a"][1], 0, nil, follower.Observe)
+		leader := b.start(0)
+		testnet.Advance(time.Minute)
+
+		leader.Observe(b.certified(b.net.Fed, 10))
+		leader.Observe(b.certified(b.net.Fed, 0)) // a replay must not displace it
+		testnet.Advance(time.Second)
+		check.NoError(t, errors.Join(leader.Close(), follower.Close(), server.Close()))
+
+		b.leaderless.Store(true)
+		restarted := b.start(1)
+		if err := restarted.Check(); !errors.Is(err, ErrEntriesLost) {
+			t.Errorf("the follower after a restart without peers: %v, want ErrEntriesLost", err)
+		}
+
+		next := b.net.Fed.Document.Next()
+		next.Regions[0].Generation = next.Version
+		b.document.Store(next)
+		testnet.Advance(time.Minute)
+		_, err := os.Stat(restarted.cfg.Path)
+		if restarted.Check() != nil || !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("in the next generation: %v, and its file: %v; want neither", restarted.Check(), err)
+		}
+	})
+}
+
+func TestAnotherRegionGetsOnlyItsOwnCertificates(t *testing.T) {
+	withLossBed(t, 4, func(t *testing.T, b *lossBed) {
+		server := b.net.Nodes["a"][0]
+		b.serve(server, 0, b.certified(b.net.Fed, 0), nil)
+
+		for of, allowed := range map[string]bool{"b": true, "a": false, "c": false, "": false} {
+			req := &request{Version: version, Of: of}
+			err := p2p.Call(t.Context(), b.net.Nodes["b"][1].Host, server.Host.ID(), p2p.ProtocolCertificates, req, new(response))
+			if (err == nil) != allowed {
+				t.Errorf("b asks for the certificates of %q: %v, want it allowed: %t", of, err, allowed)
+			}
+			testnet.Advance(time.Second)
+		}
+	})
+}
