@@ -114,6 +114,9 @@ func (n *Node) onLeading(leading bool) {
 	if c := n.voter.mirrors.Load(); c != nil {
 		c.SetStandby(!leading && follow.UsesStandbys(len(n.Document().Regions)))
 	}
+	if d := n.voter.attester.Load(); d != nil {
+		d.LeaderChanged()
+	}
 	if leading {
 		n.twins.Check() // the state of a recovered region is open now
 	}

@@ -146,6 +146,7 @@ func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
 		FindArchive:     n.findArchive,
 		TrimIndex:       n.trimIndex,
 		TrimAttachments: n.trimTexts,
+		TrimLog:         n.trimLog,
 	}}
 
 	lacksArchive := votes && n.cfg.Keep.CheckArchive(n.cfg.Archive) != nil
@@ -253,6 +254,14 @@ func (n *Node) anchored(ctx context.Context, from, to int64) (int64, error) {
 func (n *Node) trimIndex(ctx context.Context, first int64) error {
 	if index := n.activity.Load(); index != nil {
 		return index.PruneBefore(ctx, first)
+	}
+	return nil
+}
+
+// trimLog implements [retention.Ledger.TrimLog].
+func (n *Node) trimLog(ctx context.Context) error {
+	if voter := n.voter.raft.Load(); voter != nil {
+		return voter.CutLog(ctx)
 	}
 	return nil
 }

@@ -181,8 +181,7 @@ func (p Plan) isVictim(number int) bool {
 // there is work, and seven heartbeats. Nobody needs either in a region where no voter fails and nobody reads from
 // followers. Seals are always sent at once.
 const (
-	commitQuiet = 500 * time.Millisecond
-	// Raft sends heartbeats up to a fifth of heartbeatQuiet apart, which must be less than the lease.
+	commitQuiet    = 500 * time.Millisecond
 	heartbeatQuiet = 2 * time.Second
 )
 

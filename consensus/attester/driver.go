@@ -31,15 +31,6 @@ const (
 	exchangeTimeout = 5 * time.Second // for one exchange
 )
 
-// leaderCheckInterval returns how often the driver checks whether this node leads. With one voter the leader rarely
-// changes, and fewer wake-ups save a workstation's battery.
-func leaderCheckInterval(cfg *attest.Config) time.Duration {
-	if r, ok := cfg.Document.Region(cfg.Region); ok && len(r.Voters) == 1 {
-		return time.Second
-	}
-	return 100 * time.Millisecond
-}
-
 // Config configures a [Driver].
 type Config struct {
 	Attest attest.Config
@@ -47,7 +38,8 @@ type Config struct {
 	SlowKeys func() bool
 	Host     host.Host
 	Access   *p2p.Access
-	// Leading reports whether this node leads its region's Raft. It is called every [leaderCheckInterval].
+	// Leading reports whether this node leads its region's Raft. It is called after each event, at least once a
+	// second; see [Driver.LeaderChanged].
 	Leading func() bool
 	// Alone says that this node never has peers. The driver then rests while no seal waits for its certificate.
 	Alone bool
@@ -165,17 +157,15 @@ func (d *Driver) Status() attest.MachineStatus {
 // run owns the machine. It passes events to it until the driver is closed or a step fails.
 func (d *Driver) run() {
 	tick := time.NewTicker(tickInterval)
-	leaderCheck := time.NewTicker(leaderCheckInterval(&d.cfg.Attest))
 	defer tick.Stop()
-	defer leaderCheck.Stop()
+
+	d.LeaderChanged() // this node may lead already
 
 	for {
 		// A ticker wakes the process only while somebody waits for it.
 		tickDue := tick.C
-		leaderCheckDue := leaderCheck.C
 		if d.cfg.Alone && d.leading && len(d.sealed) == 0 {
 			tickDue = time.After(restInterval)
-			leaderCheckDue = nil
 		}
 
 		var err error
@@ -186,7 +176,6 @@ func (d *Driver) run() {
 			err = d.step(attest.Tick{})
 		case <-d.signed:
 			err = d.step(attest.Tick{})
-		case <-leaderCheckDue:
 		case <-d.inbox.wake:
 			err = d.processInbox()
 		case q := <-d.inbox.questions:

@@ -87,6 +87,9 @@ func (d *Driver) Applied(res *fsm.Result) {
 	})
 }
 
+// LeaderChanged must be called when this node gains or loses leadership.
+func (d *Driver) LeaderChanged() { d.inbox.put(func(*waiting) {}) }
+
 // Restored must be called when a snapshot has replaced this region's state.
 func (d *Driver) Restored() {
 	d.inbox.put(func(w *waiting) {

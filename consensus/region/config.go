@@ -50,8 +50,8 @@ type Config struct {
 
 	HeartbeatTimeout time.Duration // without contact to the leader, until a follower requests votes; 1 s
 	ElectionTimeout  time.Duration // for one round of votes; 1 s
-	LeaseTimeout     time.Duration // without contact to a majority, until a leader steps down; 500 ms
-	CommitTimeout    time.Duration // until an idle leader sends the commit index to followers; 50 ms
+	LeaseTimeout     time.Duration // without a majority, until a leader steps down; 0.9 HeartbeatTimeout
+	CommitTimeout    time.Duration // until a leader sends a commit index without entries; 50 ms
 	RPCTimeout       time.Duration // for one Raft RPC; 5 s
 	TransferTimeout  time.Duration // for a leadership transfer; 5 s
 	StoreTimeout     time.Duration // for one call of the log store, after which the replica stops; 10 s
@@ -63,7 +63,7 @@ type Config struct {
 	SnapshotEntries uint64 // Raft entries between snapshots; 8192
 	SnapshotBytes   uint64 // bytes of Raft entries between snapshots, if they are reached first; 64 MiB
 	TrailingEntries uint64 // Raft entries kept after a snapshot, for followers that are slightly behind; 16384
-	TrailingBytes   uint64 // limit of their size, rounded to a mebibyte; 256 MiB
+	TrailingBytes   uint64 // limit of their size, rounded to a mebibyte; 32 MiB
 
 	SealInterval  time.Duration // between seals while the ledger grows; 1 s
 	PhaseInterval time.Duration // between requests to initial voters that have not responded; 500 ms
@@ -113,7 +113,7 @@ func (c Config) withDefaults() Config {
 
 	c.HeartbeatTimeout = cmp.Or(c.HeartbeatTimeout, time.Second)
 	c.ElectionTimeout = cmp.Or(c.ElectionTimeout, time.Second)
-	c.LeaseTimeout = cmp.Or(c.LeaseTimeout, 500*time.Millisecond)
+	c.LeaseTimeout = cmp.Or(c.LeaseTimeout, c.HeartbeatTimeout*9/10)
 	c.CommitTimeout = cmp.Or(c.CommitTimeout, 50*time.Millisecond)
 	c.RPCTimeout = cmp.Or(c.RPCTimeout, 5*time.Second)
 	c.TransferTimeout = cmp.Or(c.TransferTimeout, 5*time.Second)
@@ -124,7 +124,7 @@ func (c Config) withDefaults() Config {
 	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, 8192)
 	c.TrailingEntries = cmp.Or(c.TrailingEntries, 16384)
 	c.SnapshotBytes = cmp.Or(c.SnapshotBytes, 64<<20)
-	c.TrailingBytes = cmp.Or(c.TrailingBytes, 256<<20)
+	c.TrailingBytes = cmp.Or(c.TrailingBytes, 32<<20)
 	if c.MayExtend == nil {
 		c.MayExtend = func(context.Context) error { return nil }
 	}

@@ -21,7 +21,7 @@ func (r *Region) followLeadership() {
 	observations, stopObserving := heartbeatEvents(r.raft.Load())
 	defer stopObserving()
 
-	leaderCheck := time.NewTimer(0)
+	leaderCheck := time.NewTimer(r.firstLeaderCheck())
 	defer leaderCheck.Stop()
 
 	for {

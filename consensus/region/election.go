@@ -10,12 +10,23 @@ import (
 // elect a new one. Here, each follower makes Raft check after 1¼ timeouts, one after the other, so that they do not
 // split the votes.
 const (
-	leaderSilentQuarters = 5 // after that many quarters of a heartbeat timeout, the first follower reacts
-	electionStepShare    = 7 // the next one follows after this part of a heartbeat timeout
+	leaderSilentQuarters   = 5 // after that many quarters of a heartbeat timeout, the first follower reacts
+	earlyCandidateQuarters = 3 // the same for the first election, see [Region.firstLeaderCheck]
+	electionStepShare      = 7 // the next one follows after this part of a heartbeat timeout
 )
 
+// firstLeaderCheck returns the delay of the first call of checkLeader. While a region is being bootstrapped, the voter
+// with the lowest ID requests votes before Raft's own timeout, and usually becomes the first leader. That avoids split
+// votes, and voters of other regions know whom to contact first ([p2p.PeerManager]).
+func (r *Region) firstLeaderCheck() time.Duration {
+	if r.earlyCandidate.Load() {
+		return r.cfg.HeartbeatTimeout * earlyCandidateQuarters / 4
+	}
+	return 0
+}
+
 // checkLeader makes Raft start an election if the leader has been silent for too long, or if this node is the only
-// voter. It returns the delay until the next check.
+// voter or the early candidate. It returns the delay until the next check.
 func (r *Region) checkLeader() time.Duration {
 	rf := r.raft.Load()
 	leader := r.LeaderID()
@@ -23,7 +34,8 @@ func (r *Region) checkLeader() time.Duration {
 	limit := r.cfg.HeartbeatTimeout*leaderSilentQuarters/4 + stagger
 
 	alone := isVoter(r.Configuration(), r.id) && len(r.otherVoters()) == 0
-	lossNoticed := leader == "" && !alone
+	early := r.earlyCandidate.Swap(false)
+	lossNoticed := leader == "" && !alone && !early
 	if rf.State() != raft.Follower || lossNoticed {
 		return limit
 	}
@@ -31,12 +43,8 @@ func (r *Region) checkLeader() time.Duration {
 		return limit - silent
 	}
 
-	times := rf.ReloadableConfig()
-	if times.HeartbeatTimeout != r.cfg.HeartbeatTimeout {
-		return limit // see endEarlyCandidacy
-	}
-
 	// A shorter timeout makes Raft check at once. ReloadConfig only fails if the timeout is at its minimum.
+	times := rf.ReloadableConfig()
 	times.HeartbeatTimeout -= time.Millisecond
 	if err := rf.ReloadConfig(times); err == nil {
 		times.HeartbeatTimeout = r.cfg.HeartbeatTimeout

@@ -48,6 +48,65 @@ func TestLogIsCutByBytes(t *testing.T) {
 	}
 }
 
+// The log keeps more for a follower in reach, and after pruning it keeps nothing else.
+func TestLogKeptForAFollowerThatLags(t *testing.T) {
+	const entryBytes = 256<<10 - logOverheadBytes
+	for name, c := range map[string]struct {
+		pruned             bool
+		lagging, wantFirst uint64
+	}{
+		"within the larger limit": {false, 70, 70},
+		"beyond it":               {false, 69, 98},
+		"pruned":                  {true, 0, 100},
+		"pruned, but one lags":    {true, 90, 90},
+	} {
+		t.Run(name, func(t *testing.T) {
+			l := newLogStore(&watchedStore{backing: newFakeLog(), limit: time.Minute}, func() bool { return true }, func(bool) {})
+			l.trailing = 100
+			l.trailingBytes = 1 << 20
+			l.lagging = func() uint64 { return c.lagging }
+			l.noTrailing.Store(c.pruned)
+			for i := uint64(1); i <= 100; i++ {
+				check.NoError(t, l.StoreLog(&raft.Log{Index: i, Term: 1, Data: make([]byte, entryBytes)}))
+			}
+
+			check.NoError(t, l.DeleteRange(1, 99))
+			if first, _, err := span(l); err != nil || first != c.wantFirst {
+				t.Errorf("the log begins at %d, want %d: %v", first, c.wantFirst, err)
+			}
+		})
+	}
+}
+
+// A voter that was down for long gets a snapshot, and not the entries that the others have pruned.
+func TestCutLogLeavesNoOldEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		c.start()
+		defer c.stop()
+
+		leader := c.leader(10 * time.Second)
+		down := c.others(leader)[0]
+		c.crash(down)
+		for i := range 20 {
+			check.NoError(t, leader.propose(time.Second, fmt.Sprint("pruned ", i)))
+		}
+
+		<-time.After(2 * catchUpIdleMax)
+		check.NoError(t, leader.current().CutLog(t.Context()))
+		if first, last, err := span(leader.current().logs); err != nil || first != last {
+			t.Errorf("the log has the entries %d to %d, want only the last: %v", first, last, err)
+		}
+
+		opened := down.opens()
+		c.restart(down)
+		c.agree(30 * time.Second)
+		if snapshots := down.opens() - opened - 1; snapshots != 1 {
+			t.Errorf("the voter received %d snapshots, want 1", snapshots)
+		}
+	})
+}
+
 // A few large entries must cause a snapshot like many small ones, and the log must stay within its limit of bytes.
 func TestLargeEntriesMakeASnapshotDue(t *testing.T) {
 	check.E2E(t)

@@ -106,6 +106,7 @@ type logStore struct {
 	*overlappedLog
 	cache   *raft.LogCache
 	sizes   logSizes
+	end     logEnd
 	leading func() bool
 	// needed returns the first entry that a voter still needs after a snapshot, or 0 if no voter is catching up. The
 	// log keeps at most spare bytes for that voter. If it has to remove more, it calls cutEarly.
@@ -114,6 +115,10 @@ type logStore struct {
 	cutEarly func(needed uint64)
 	// limits of the Raft entries that are kept after a snapshot
 	trailing, trailingBytes uint64
+	// lagging returns the first entry that a follower in reach needs, or 0.
+	lagging func() uint64
+	// noTrailing is set while the log is cut after pruning. It then keeps only what other voters need.
+	noTrailing atomic.Bool
 	// stored is called after Raft entries were stored. commands reports whether one of them is a command.
 	stored func(commands bool)
 	// storing is called before Raft entries are written. It must not block.
@@ -137,6 +142,7 @@ func newLogStore(w *watchedStore, leading func() bool, stored func(commands bool
 		stored:        stored,
 		storing:       func([]*raft.Log) {},
 		needed:        func() uint64 { return 0 },
+		lagging:       func() uint64 { return 0 },
 		spare:         func() uint64 { return 0 },
 		cutEarly:      func(uint64) {},
 	}
@@ -181,6 +187,10 @@ func (l *logStore) StoreLog(log *raft.Log) error { return l.StoreLogs([]*raft.Lo
 func (l *logStore) StoreLogs(logs []*raft.Log) error {
 	l.keep.Store(0)
 	l.storing(logs)
+	if len(logs) > 0 {
+		l.end.set(logs[len(logs)-1].Index)
+	}
+
 	if err := l.cache.StoreLogs(logs); err != nil {
 		return errors.Join(err, l.awaitAll()) // the cache keeps only the text of the error
 	}
@@ -213,10 +223,14 @@ func (l *logStore) DeleteRange(first, last uint64) error {
 
 // cut returns the last entry to remove. last is the one that Raft would remove.
 func (l *logStore) cut(last, end uint64) uint64 {
-	// Keep the trailing entries from first on, limited both by their bytes and by their number.
-	first := l.sizes.firstWithin(l.trailingBytes)
-	if end >= l.trailing {
-		first = max(first, end-l.trailing+1)
+	first := l.firstWithin(l.trailingBytes, end)
+	if l.noTrailing.Load() {
+		first = end
+	}
+
+	// A snapshot costs far more than some entries, so a follower that is only slow or restarts gets more room.
+	if lagging := l.lagging(); lagging > 0 && lagging >= l.firstWithin(laggingFactor*l.trailingBytes, end) {
+		first = min(first, lagging)
 	}
 	if last >= first {
 		last = max(first, 1) - 1
@@ -232,6 +246,18 @@ func (l *logStore) cut(last, end uint64) uint64 {
 	}
 
 	return last
+}
+
+// laggingFactor multiplies the limit on the trailing bytes while a follower in reach needs them.
+const laggingFactor = 8
+
+// firstWithin returns the first of the trailing entries, limited both by their bytes and by their number.
+func (l *logStore) firstWithin(bytesMax, end uint64) uint64 {
+	first := l.sizes.firstWithin(bytesMax)
+	if end >= l.trailing {
+		first = max(first, end-l.trailing+1)
+	}
+	return first
 }
 
 // cutEntries is the number of Raft entries removed in one step. Nothing can be appended during a step, and there may be

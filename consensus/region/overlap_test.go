@@ -185,7 +185,7 @@ func TestNothingIsAcknowledgedBeforeTheLeaderHasIt(t *testing.T) {
 		synctest.Wait()
 		before, _ := leader.log.LastIndex()
 		release := leader.log.hangs()
-		err := leader.propose(300*time.Millisecond, "on the way") // shorter than LeaseTimeout, so it stays the leader
+		err := leader.propose(300*time.Millisecond, "on the way") // shorter than half of LeaseTimeout, so it stays the leader
 		if !errors.Is(err, ErrUnknownOutcome) {
 			t.Fatalf("acknowledged before the leader had it: %v", err)
 		}

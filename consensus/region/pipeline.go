@@ -19,6 +19,7 @@ type pipeline struct {
 	raft.AppendPipeline
 	stored       func(index uint64, stop <-chan struct{}) error
 	acknowledged func(*raft.AppendEntriesRequest) // called for each successful request
+	rest         func(last uint64) (grown bool)   // see [transport.rest]; may be nil
 	answers      chan raft.AppendFuture
 	closed       chan struct{}
 	once         sync.Once
@@ -26,8 +27,9 @@ type pipeline struct {
 	underWay     *atomic.Int64 // their bytes; see [streamLayer]
 
 	// Only the goroutine that sends uses these:
-	commit uint64    // commit index in the last request
-	sent   time.Time // the last request
+	commit   uint64    // commit index in the last request
+	sent     time.Time // the last request
+	repeated bool      // the last request had no news
 }
 
 func newPipeline(
@@ -94,15 +96,29 @@ func (p *pipeline) AppendEntries(
 	}
 
 	nothingNew := len(args.Entries) == 0 && args.LeaderCommitIndex == p.commit
-	if nothingNew && p.unanswered.Load() == 0 && time.Since(p.sent) < repeatInterval {
+	if nothingNew && p.unanswered.Load() == 0 && !p.awaitRepeat(args) {
 		return nil, nil //nolint:nilnil // see above
 	}
 
+	p.repeated = nothingNew && p.unanswered.Load() == 0
 	p.commit = args.LeaderCommitIndex
 	p.sent = time.Now()
 	p.unanswered.Add(1)
 	p.underWay.Add(bytesOf(args))
 	return p.AppendPipeline.AppendEntries(args, resp)
+}
+
+// awaitRepeat reports whether a request without news should be sent. In an idle region, it blocks until that is so or
+// there is news.
+func (p *pipeline) awaitRepeat(args *raft.AppendEntriesRequest) bool {
+	// Only a new entry can be news then. It does not rest right after the last entry, because a leadership transfer may
+	// still be waiting for this goroutine.
+	allCommitted := args.LeaderCommitIndex >= args.PrevLogEntry
+	if p.rest != nil && p.repeated && allCommitted {
+		grown := p.rest(args.PrevLogEntry)
+		return !grown
+	}
+	return time.Since(p.sent) >= repeatInterval
 }
 
 func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }

@@ -12,8 +12,9 @@ import (
 // it acknowledged has lost its disk.
 type voterProgress struct {
 	mu         sync.Mutex
-	catchingUp map[raft.ServerID]catchUp // voters that have received a snapshot
-	committed  map[raft.ServerID]uint64  // last committed Raft entry that each voter acknowledged
+	catchingUp map[raft.ServerID]catchUp   // voters that have received a snapshot
+	committed  map[raft.ServerID]uint64    // last committed Raft entry that each voter acknowledged
+	responded  map[raft.ServerID]time.Time // when each voter last accepted a request
 }
 
 type catchUp struct {
@@ -35,6 +36,11 @@ func (r *voterProgress) installed(id raft.ServerID, index uint64) {
 func (r *voterProgress) acknowledged(id raft.ServerID, request *raft.AppendEntriesRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
+	if r.responded == nil {
+		r.responded = make(map[raft.ServerID]time.Time)
+	}
+	r.responded[id] = time.Now()
 
 	last := request.PrevLogEntry + uint64(len(request.Entries))
 	if at, ok := r.catchingUp[id]; ok && last > at.index {
@@ -58,6 +64,20 @@ func (r *voterProgress) committedBy(id raft.ServerID) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.committed[id]
+}
+
+// lagging returns the lowest committed Raft entry that a voter has acknowledged, among those that have responded
+// recently. It is 0 if there is none.
+func (r *voterProgress) lagging() (first uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	for id, index := range r.committed {
+		if time.Since(r.responded[id]) <= catchUpIdleMax && (first == 0 || index < first) {
+			first = index
+		}
+	}
+	return first
 }
 
 // needed returns the first Raft entry that a voter needs to catch up, or 0.

@@ -25,7 +25,7 @@ const (
 	votesName       = "raft.db"  // in raft/, like the following files
 	walName         = "wal"
 	newWALName      = "wal.new"       // a log that is being created
-	walSegmentBytes = 16 << 20        // size of a new segment; larger than the largest entry
+	walSegmentBytes = 8 << 20         // size of a new segment, and so the least that the log takes on the disk
 	votesLockWait   = 5 * time.Second // if another process has the data directory open
 	votesMmapBytes  = 64 << 10        // the votes need a page or two
 	currentTermKey  = "CurrentTerm"   // Raft's name for its term

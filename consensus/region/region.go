@@ -39,10 +39,11 @@ type Region struct {
 	cancel     context.CancelFunc
 	closing    <-chan struct{} // ctx.Done()
 	workers    sync.WaitGroup
-	inFlight   sync.WaitGroup // requests that Raft has not responded; see begin
-	maintainCh chan struct{}  // wakes maintain
-	appliedCh  chan struct{}  // wakes a leader that had nothing to seal
-	running    chan struct{}  // closed when Raft runs
+	inFlight   sync.WaitGroup  // requests that Raft has not responded; see begin
+	maintainCh chan struct{}   // wakes maintain
+	cutCh      chan chan error // asks maintain to cut the log, and gets the result
+	appliedCh  chan struct{}   // wakes a leader that had nothing to seal
+	running    chan struct{}   // closed when Raft runs
 	storedOnce sync.Once
 
 	sealed atomic.Int64 // size of the ledger at the last seal, -1 before one is seen
@@ -55,7 +56,7 @@ type Region struct {
 	transfer       sync.Mutex                    // held during a leadership transfer
 	writesRefused  atomic.Pointer[writesRefused] // since when Raft refuses writes because of a transfer, or nil
 	starting       atomic.Bool                   // Start was called
-	earlyCandidate atomic.Bool                   // this voter requests votes before the others until one leads
+	earlyCandidate atomic.Bool                   // this voter requests votes before the others; see checkLeader
 	lastGoodClock  atomic.Value                  // clockSample of the last good comparison
 	clockCh        chan struct{}                 // wakes the leader if its clock was changed
 	bestClock      atomic.Value                  // raft.ServerID of the other voter closest to the median clock
@@ -80,6 +81,7 @@ func New(cfg Config) (*Region, error) {
 		cfg:        cfg,
 		disk:       &disk{},
 		maintainCh: make(chan struct{}, 1),
+		cutCh:      make(chan chan error),
 		clockCh:    make(chan struct{}, 1),
 		appliedCh:  make(chan struct{}, 1),
 		running:    make(chan struct{}),
@@ -203,6 +205,7 @@ func (r *Region) openHome() error {
 	r.logs = newLogStore(store, r.IsLeader, r.onStored)
 	r.logs.storing = r.replica.decodeAhead
 	r.logs.needed = r.needed
+	r.logs.lagging = r.progress.lagging
 	r.logs.spare = r.diskSpace.spareBytes
 	r.logs.cutEarly = r.logCutEarly
 	r.logs.allowed = r.overlapAllowed
@@ -226,6 +229,8 @@ func (r *Region) startRaft() error {
 		CheckAcknowledged: r.checkAcknowledged,
 		RPCTimeout:        r.cfg.RPCTimeout,
 		TransferTimeout:   r.cfg.ElectionTimeout,
+		HeartbeatInterval: r.cfg.heartbeatInterval(),
+		LogGrown:          r.logs.end.grown,
 		Stored:            r.logs.await,
 		Receive:           r.snapshots.receive,
 		Progress:          &r.progress,
@@ -249,7 +254,7 @@ func (r *Region) startRaft() error {
 		}()
 
 		var rf *raft.Raft
-		rf, err = raft.NewRaft(r.raftConfig(), r.replica, r.logs, r.logs, r.snapshots, transport)
+		rf, err = raft.NewRaft(r.cfg.raft(r.id), r.replica, r.logs, r.logs, r.snapshots, transport)
 		if err == nil {
 			r.raft.Store(rf)
 			close(r.running)
@@ -269,30 +274,6 @@ func (r *Region) startRaft() error {
 	r.workers.Go(r.logErasures)
 	r.workers.Go(func() { r.replica.decoder.run(r.closing) })
 	return nil
-}
-
-// raftConfig returns Raft's initial configuration. While a region is being bootstrapped, the voter with the lowest ID
-// has a shorter timeout and usually becomes the first leader. That avoids split votes, and voters of other regions know
-// whom to contact first ([p2p.PeerManager]).
-func (r *Region) raftConfig() *raft.Config {
-	c := r.cfg.raft(r.id)
-	if r.earlyCandidate.Load() {
-		c.HeartbeatTimeout = c.LeaderLeaseTimeout // the minimum that Raft allows
-	}
-	return c
-}
-
-// endEarlyCandidacy restores the normal timeout once there is a leader.
-func (r *Region) endEarlyCandidacy() {
-	if !r.earlyCandidate.Swap(false) {
-		return
-	}
-	rf := r.raft.Load()
-	times := rf.ReloadableConfig()
-	times.HeartbeatTimeout = r.cfg.HeartbeatTimeout
-	if err := rf.ReloadConfig(times); err != nil {
-		r.cfg.Logger.Warn("this voter still requests votes earlier than the others", "error", err)
-	}
 }
 
 // overlapAllowed reports whether this node may send Raft entries before it has written them; see [overlappedLog].
@@ -434,6 +415,12 @@ func (r *Region) maintain() {
 	for {
 		select {
 		case <-r.maintainCh:
+		case result := <-r.cutCh:
+			r.logs.noTrailing.Store(true)
+			err := r.takeSnapshot()
+			r.logs.noTrailing.Store(false)
+			r.releaseTexts()
+			result <- err
 		case <-release.C:
 			r.snapshot.CompareAndSwap(false, r.textLog.HasStaged())
 		case <-r.closing:
@@ -441,26 +428,54 @@ func (r *Region) maintain() {
 		}
 
 		r.closeFormerPeers()
-		r.endEarlyCandidacy()
 		r.eraseTexts()
 		if r.snapshot.Swap(false) {
-			r.takeSnapshot()
+			if err := r.takeSnapshot(); err != nil {
+				r.cfg.Logger.Warn("no snapshot was taken; the next Raft entry tries again", "error", err)
+			}
 			r.releaseTexts()
 		}
 	}
 }
 
-func (r *Region) takeSnapshot() {
+func (r *Region) takeSnapshot() error {
 	start := time.Now()
 	stored := r.logs.sizes.stored()
 	err := r.raft.Load().Snapshot().Error()
 	r.cfg.Hooks.Snapshot(time.Since(start), err)
 
-	switch {
-	case err == nil:
+	if err == nil {
 		r.snapshotAt.Store(stored)
-	case !errors.Is(err, raft.ErrNothingNewToSnapshot):
-		r.cfg.Logger.Warn("no snapshot was taken; the next Raft entry tries again", "error", err)
+	}
+	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
+		return nil
+	}
+	return err
+}
+
+// CutLog takes a snapshot, and removes all Raft entries before it that no voter in reach needs. It is for a voter that
+// has pruned its ledger: a quiet region's log would keep the pruned proofs for months, hold back their attachments, and
+// send both to new voters. It does nothing before Raft runs.
+func (r *Region) CutLog(ctx context.Context) error {
+	select {
+	case <-r.running:
+	default:
+		return nil
+	}
+
+	result := make(chan error, 1)
+	request := r.cutCh
+	for {
+		select {
+		case request <- result:
+			request = nil
+		case err := <-result:
+			return err
+		case <-r.closing:
+			return ErrClosed
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
 	}
 }
 

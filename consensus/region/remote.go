@@ -20,6 +20,9 @@ type remote struct {
 	trans *raft.NetworkTransport
 	done  chan struct{} // closed by close
 	once  sync.Once
+
+	nextHeartbeat   atomic.Int64  // earliest time, in nanoseconds since the transport started
+	heartbeatFailed chan struct{} // has room for one; wakes the pipeline
 }
 
 func newRemote(t *transport, id raft.ServerID) *remote {
@@ -35,7 +38,9 @@ func newRemote(t *transport, id raft.ServerID) *remote {
 	})
 
 	trans.TimeoutScale = snapshotBytesPerTimeout
-	return &remote{id: id, layer: layer, trans: trans, done: make(chan struct{})}
+	return &remote{
+		id: id, layer: layer, trans: trans, done: make(chan struct{}), heartbeatFailed: make(chan struct{}, 1),
+	}
 }
 
 // close closes the peer's streams and waits for the handlers of incoming ones.

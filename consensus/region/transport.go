@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/bizra/bizra/internal/periodic"
 )
 
 const (
@@ -47,6 +49,10 @@ type transportConfig struct {
 	RPCTimeout time.Duration
 	// TransferTimeout limits the RPC that transfers leadership. Raft refuses all writes until it returns.
 	TransferTimeout time.Duration
+	// HeartbeatInterval is the interval between heartbeats to one peer; 0: as often as Raft wants.
+	HeartbeatInterval time.Duration
+	// LogGrown is [logEnd.grown]. If it is nil, pipelines do not rest.
+	LogGrown func(last uint64) <-chan struct{}
 	// Stored waits until this node's own disk has the entry at index, or returns an error; see [overlappedLog].
 	Stored func(index uint64, stop <-chan struct{}) error
 	// Receive stores and verifies a snapshot, and returns the name that Raft gets instead of the data. release is
@@ -68,6 +74,7 @@ type transportConfig struct {
 type transport struct {
 	cfg     transportConfig
 	local   raft.ServerID
+	started time.Time
 	rpcs    chan raft.RPC
 	ctx     context.Context // ends with Close
 	cancel  context.CancelCauseFunc
@@ -85,7 +92,7 @@ func newTransport(cfg transportConfig) *transport {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	t := &transport{
 		cfg: cfg, local: cfg.Network.Local(), rpcs: make(chan raft.RPC), ctx: ctx, cancel: cancel,
-		remotes: make(map[raft.ServerID]*remote),
+		started: time.Now(), remotes: make(map[raft.ServerID]*remote),
 	}
 	t.stop = cfg.Network.Serve(t.serve)
 	return t
@@ -163,6 +170,7 @@ func (t *transport) consume(peer *remote) {
 	for {
 		select {
 		case rpc := <-peer.trans.Consumer():
+			nameless := restoreNames(peer.id, rpc.Command)
 			if err := t.check(peer.id, rpc.Command); err != nil {
 				t.refused(peer.id, err)
 				if rpc.Reader != nil {
@@ -177,6 +185,14 @@ func (t *transport) consume(peer *remote) {
 
 			if rpc.Reader != nil {
 				t.workers.Go(func() { t.receive(peer, rpc) })
+				continue
+			}
+			if nameless {
+				t.intercept(peer, rpc, func(response any) {
+					if heartbeat, ok := response.(*raft.AppendEntriesResponse); ok {
+						heartbeat.RPCHeader = withoutNames(heartbeat.RPCHeader)
+					}
+				})
 				continue
 			}
 
@@ -215,7 +231,12 @@ func (t *transport) receive(peer *remote, rpc raft.RPC) {
 		rpc.Reader = strings.NewReader(name)
 	}
 
-	// Intercept Raft's response, because the snapshot must not be released before it.
+	// The snapshot must not be released before Raft's response.
+	t.intercept(peer, rpc, func(any) {})
+}
+
+// intercept forwards an RPC to Raft, and waits for the response. It calls edit before the peer gets it.
+func (t *transport) intercept(peer *remote, rpc raft.RPC, edit func(response any)) {
 	original := rpc.RespChan // has a buffer of one
 	answered := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answered
@@ -227,6 +248,7 @@ func (t *transport) receive(peer *remote, rpc raft.RPC) {
 
 	select {
 	case response := <-answered:
+		edit(response.Response)
 		original <- response
 	case <-peer.done:
 	}
@@ -249,7 +271,11 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	}
 
 	acknowledged := func(request *raft.AppendEntriesRequest) { t.cfg.Progress.acknowledged(id, request) }
-	return newPipeline(p, &r.layer.underWay, t.cfg.Stored, acknowledged), nil
+	wrapped := newPipeline(p, &r.layer.underWay, t.cfg.Stored, acknowledged)
+	if t.cfg.LogGrown != nil {
+		wrapped.rest = func(last uint64) bool { return t.rest(r, last) }
+	}
+	return wrapped, nil
 }
 
 func (t *transport) AppendEntries(
@@ -262,6 +288,10 @@ func (t *transport) AppendEntries(
 	to, err := t.remote(id)
 	if err != nil {
 		return err
+	}
+
+	if isHeartbeat(args) {
+		return t.heartbeat(to, target, *args, resp)
 	}
 
 	// Raft limits only the number of entries. It continues after the last one that the request has on return.
@@ -282,6 +312,29 @@ func (t *transport) AppendEntries(
 		t.cfg.Progress.acknowledged(id, args)
 	}
 	return awaitOwn(t.cfg.Stored, args, t.ctx.Done())
+}
+
+// heartbeat sends a heartbeat when it is due.
+func (t *transport) heartbeat(
+	to *remote, target raft.ServerAddress, request raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse,
+) error {
+	if err := t.awaitHeartbeat(to); err != nil {
+		return err
+	}
+
+	if string(request.ID) == string(t.local) && string(request.Addr) == string(t.local) {
+		request.RPCHeader = withoutNames(request.RPCHeader)
+	}
+	request.Leader = encodeAcknowledged(t.cfg.Progress.committedBy(to.id))
+
+	err := to.trans.AppendEntries(to.id, target, &request, resp)
+	if err != nil || !resp.Success {
+		periodic.Wake(to.heartbeatFailed)
+		return err
+	}
+
+	t.cfg.Progress.acknowledged(to.id, &request)
+	return nil
 }
 
 // bytesOf returns the size of a request's entries.

@@ -363,3 +363,45 @@ func TestKeepCoversMirrors(t *testing.T) {
 		t.Errorf("after five days, the mirror begins at %d (%v), want %d", first, err, tile)
 	}
 }
+
+// usedBytes returns the size of the files in a part of the data directory.
+func (v voter) usedBytes(name string) (size int64) {
+	v.t.Helper()
+	err := filepath.WalkDir(filepath.Join(v.DataDir(), name), func(_ string, file fs.DirEntry, err error) error {
+		if err != nil || file.IsDir() {
+			return err
+		}
+		if info, err := file.Info(); err == nil { // the node may have deleted it
+			size += info.Size()
+		}
+		return nil
+	})
+	v.must(err)
+	return size
+}
+
+// The region is too quiet for Raft to cut its log by itself.
+func TestPruningShrinksTheWholeDataDirectory(t *testing.T) {
+	const segmentBytes = 8 << 20 // of Raft's log, which reserves a whole one
+	v := startVoter(t, keeps(2, retention.NoArchive))
+	v.step("the first day's text")
+	v.pass(64*tile, 1)
+	before := map[string]int64{}
+	for _, name := range []string{".", datadir.DirRaft, datadir.DirState, "texts"} {
+		before[name] = v.usedBytes(name)
+	}
+
+	v.pass(1, 1, 1, 1)
+	for name, size := range before {
+		t.Logf("%s: from %d to %d KiB", name, size>>10, v.usedBytes(name)>>10)
+	}
+	if first := v.status().Ledger.First; first != 64*tile {
+		t.Fatalf("the first entry is %d, want %d", first, 64*tile)
+	}
+	if log := v.usedBytes(datadir.DirRaft); before[datadir.DirRaft] < 2*segmentBytes || log > segmentBytes+1<<20 {
+		t.Errorf("Raft's log went from %d to %d bytes, want from several segments to one", before[datadir.DirRaft], log)
+	}
+	if texts := v.usedBytes("texts"); texts >= before["texts"] {
+		t.Errorf("the attachments went from %d to %d bytes, want that the pruned one is gone", before["texts"], texts)
+	}
+}

@@ -45,6 +45,8 @@ type Ledger struct {
 	// TrimIndex and TrimAttachments delete what the node keeps beside the entries before first. They must be
 	// idempotent, and may both be nil.
 	TrimIndex, TrimAttachments func(ctx context.Context, first int64) error
+	// TrimLog cuts Raft's log after entries were pruned. It may be nil.
+	TrimLog func(ctx context.Context) error
 }
 
 // Hold is something that must have entries before they are deleted.
@@ -192,6 +194,9 @@ func (p *Pruner) tend(ctx context.Context, own *Ledger) (progress Progress) {
 	first, waitsFor, why := p.advance(ctx, own, days.first, ledger.TileStart(target), deletable)
 	if first > days.first {
 		p.Log.Info("pruned old entries", "region", own.Region, "entries", first-days.first, "first", first)
+		if err := own.trimLog(ctx, first, deletable); err != nil && ctx.Err() == nil {
+			p.Log.Warn("Raft's log keeps the pruned entries until its next snapshots", "error", err)
+		}
 	}
 	if why != nil {
 		progress.wait(waitsFor, max(progress.LateDays, days.between(first, target)), why)
@@ -253,6 +258,17 @@ func (l *Ledger) cut(ctx context.Context, before, deletable int64) error {
 	// A snapshot from the leader can move the first entry beyond what this node may delete. The texts then stay.
 	gone := min(first, before)
 	return errors.Join(l.TrimIndex(ctx, gone), l.TrimAttachments(ctx, min(gone, deletable)))
+}
+
+// trimLog cuts Raft's log, and then deletes the attachments that only the log still needed.
+func (l *Ledger) trimLog(ctx context.Context, first, deletable int64) error {
+	if l.TrimLog == nil {
+		return nil
+	}
+	if err := l.TrimLog(ctx); err != nil {
+		return err
+	}
+	return l.cut(ctx, first, deletable)
 }
 
 func (p *Pruner) noteStep(began time.Time) {

@@ -84,7 +84,7 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		"instead of comparing, offer four regions twice what they can take for this long")
 	f.Float64Var(&opts.scale, "scale", 1, "factor for the number of requests in a round")
 	f.BoolVar(&opts.bound, "bound", false, "measure a server too that only verifies signatures")
-	f.DurationVar(&opts.idle, "idle", 20*time.Second, "how long the voters do nothing before their memory is read")
+	f.DurationVar(&opts.idle, "idle", 20*time.Second, "how long the voters do nothing while their idle cost is measured")
 	f.StringVar(&opts.json, "json", "", "`file` for everything that was measured, as JSON")
 	f.StringVar(&opts.flags, "flags", "", "further flags of every `bizra node`; {voter} stands for its number")
 	f.BoolVar(&opts.etcd, "etcd", true, "measure etcd too")
@@ -195,11 +195,11 @@ func (b *bench) run(ctx context.Context, dir string) (err error) {
 	}
 
 	if b.setup == setupPlain {
-		b.report.IdleBytes, err = b.region.idle(ctx, b.options.idle)
+		b.report.Idle, err = b.region.idle(ctx, b.options.idle)
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(b.log, "an idle voter takes %s of memory\n", mebibytes(b.report.IdleBytes))
+		fmt.Fprintln(b.log, b.report.Idle)
 	}
 
 	selected := b.options.selected(b.setup)

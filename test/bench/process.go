@@ -7,6 +7,8 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/bizra/bizra/internal/periodic"
@@ -79,15 +81,60 @@ func freeAddresses(n int) ([]string, error) {
 	return addresses, nil
 }
 
-// idle waits while nothing happens, and then returns the largest resident set size of a voter.
-func (r *region) idle(ctx context.Context, wait time.Duration) (bytes int64, err error) {
-	if err := periodic.Sleep(ctx, wait); err != nil {
-		return 0, err
+// idleCost is what three voters cost while nothing happens.
+type idleCost struct {
+	MemoryBytes   int64   `json:"memory_bytes"`           // largest resident set size of a voter
+	Wakeups       float64 `json:"leader_wakeups_per_sec"` // voluntary context switches
+	LoopbackBytes float64 `json:"loopback_bytes_per_sec"` // of the whole network namespace, with IP headers
+}
+
+func (c idleCost) String() string {
+	const gigabytesADay = 24 * 60 * 60 / 1e9
+	return fmt.Sprintf("An idle voter takes %s of memory. The leader wakes %.0f times a second, "+
+		"and loopback carries %.2f GB a day.", mebibytes(c.MemoryBytes), c.Wakeups, c.LoopbackBytes*gigabytesADay)
+}
+
+// idle waits while nothing happens. It takes the rates from the second half, when the start is over.
+func (r *region) idle(ctx context.Context, wait time.Duration) (cost idleCost, err error) {
+	leader := r.pids()[r.leader]
+	if err := periodic.Sleep(ctx, wait/2); err != nil {
+		return cost, err
 	}
+
+	began := time.Now()
+	wakeups := wakeupsOf(leader)
+	traffic := loopbackBytes()
+	if err := periodic.Sleep(ctx, wait/2); err != nil {
+		return cost, err
+	}
+
+	seconds := time.Since(began).Seconds()
+	cost.Wakeups = float64(wakeupsOf(leader)-wakeups) / seconds
+	cost.LoopbackBytes = float64(loopbackBytes()-traffic) / seconds
 	for _, pid := range r.pids() {
-		bytes = max(bytes, proc.Bytes(fmt.Sprintf("%d/status", pid), "VmRSS"))
+		cost.MemoryBytes = max(cost.MemoryBytes, proc.Bytes(fmt.Sprintf("%d/status", pid), "VmRSS"))
 	}
-	return bytes, nil
+	return cost, nil
+}
+
+// wakeupsOf returns how often the threads of a process have gone to sleep. It is 0 on systems other than Linux.
+func wakeupsOf(pid int) (sum int64) {
+	threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	for _, thread := range threads {
+		field := proc.Field(fmt.Sprintf("%d/task/%s/status", pid, thread.Name()), "voluntary_ctxt_switches")
+		switches, _ := strconv.ParseInt(field, 10, 64) // the thread may have ended
+		sum += switches
+	}
+	return sum
+}
+
+// loopbackBytes returns the bytes that loopback has carried. It is 0 on systems other than Linux.
+func loopbackBytes() (bytes int64) {
+	table, _ := os.ReadFile("/proc/net/dev")
+	if _, row, found := strings.Cut(string(table), " lo:"); found {
+		_, _ = fmt.Sscan(row, &bytes) // the first column
+	}
+	return bytes
 }
 
 // timed runs a load, waits until all servers have the acknowledged operations, and measures the processor time.

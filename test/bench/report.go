@@ -25,7 +25,7 @@ type report struct {
 	Workloads  []string    `json:"workloads"`       // what is counted, by system
 	Promises   []string    `json:"promises"`        // what an acknowledgment means, by system
 	Flags      string      `json:"flags,omitempty"` // of every voter
-	IdleBytes  int64       `json:"idle_voter_bytes,omitempty"`
+	Idle       idleCost    `json:"idle,omitzero"`
 	Loads      []*compared `json:"loads"`
 	Targets    []target    `json:"targets,omitempty"` // those whose loads were measured
 }
@@ -246,8 +246,8 @@ func (c *compared) row(w io.Writer, system string) {
 func (r *report) table(w io.Writer) error {
 	fmt.Fprintf(w, "%s, %d processors, Linux %s, %s\n",
 		r.Processor, r.Processors, r.Kernel, strings.Join(append([]string{r.Go}, r.Versions...), ", "))
-	if r.IdleBytes > 0 {
-		fmt.Fprintf(w, "An idle voter takes %s of memory.\n", mebibytes(r.IdleBytes))
+	if r.Idle.MemoryBytes > 0 {
+		fmt.Fprintln(w, r.Idle)
 	}
 	fmt.Fprint(w, tableLegend)
 	if slices.ContainsFunc(r.Loads, func(c *compared) bool { return c.Setup.measuresFinality() }) {

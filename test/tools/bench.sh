@@ -102,7 +102,7 @@ injections) ## Recorded prompt injections that are held, and clean runs that are
 	build
 	"${PYTHON:-python3}" test/tools/injections.py bin/bizra "$@"
 	;;
-idle) ## The memory of voters that do nothing
+idle) ## Memory, wakeups and traffic of voters that do nothing; the traffic is that of all loopback
 	region --etcd=false --only none "$@"
 	;;
 growth) ## Memory, snapshots, disk and restart while a region grows to a million proofs; GROWTH=200000 for fewer
