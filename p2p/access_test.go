@@ -92,8 +92,8 @@ func TestAccessEveryRoleAndProtocol(t *testing.T) {
 				ReadReplica, "submit http entries join status read gossip certificates patterns anchors", ErrNotVoter,
 			},
 			"member, invitation expired":     {Unauthorized, "join", ErrUnauthorized},
-			"listed voter of another region": {Foreign, "join entries attest gossip patterns mirror", ErrForeignRegion},
-			"voter by another's ledger":      {Foreign, "join entries attest gossip patterns mirror", ErrForeignRegion},
+			"listed voter of another region": {Foreign, "join entries attest gossip certificates patterns mirror", ErrForeignRegion},
+			"voter by another's ledger":      {Foreign, "join entries attest gossip certificates patterns mirror", ErrForeignRegion},
 			"registered agent":               {Client, "join http", ErrClient},
 			"unknown key":                    {Unauthorized, "join", ErrUnauthorized},
 		}
