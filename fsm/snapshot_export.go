@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -19,6 +20,11 @@ import (
 
 // SnapshotRecord is a record of the store that a snapshot holds.
 type SnapshotRecord struct{ Key, Value []byte }
+
+// KeptEntry returns the text of the entry in a record, if it is one of [View.KeptEntries].
+func (r SnapshotRecord) KeptEntry() (text []byte, ok bool) {
+	return r.Value, bytes.HasPrefix(r.Key, stateKept.Key(""))
+}
 
 // AtCertified calls read with the machine's newest certified seal and a view of the state at that seal, which it must
 // not close. It returns [ErrNoSeal] if the machine no longer has that state, or if v does not know that certificate.

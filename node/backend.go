@@ -20,6 +20,7 @@ import (
 	"github.com/bizra/bizra/p2p"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/protocol/outcome"
 	"github.com/bizra/bizra/sdk/wire"
 	"github.com/bizra/bizra/storage/backup"
@@ -157,17 +158,24 @@ func (b backend) Attachments(first, last, bytesMax int64) ([]attachmentstore.Rec
 	// Texts are pruned after their entries. So the records are complete if the entries are still there now.
 	records, err = fsm.Query(b.n.state, func(v *fsm.View) ([]attachmentstore.Record, error) {
 		begins, err := v.Ledger().First()
-		archive := backup.Dir(b.n.cfg.archiveFolder())
-		outlivesEntry := archive == "" && first == last && len(records) > 0 // as the text of a memory does
-		if err != nil || first >= begins || outlivesEntry {
+		if err != nil || first >= begins {
 			return records, err
 		}
 
 		erasures, err := b.n.state.Erasures(0)
-		if err == nil {
-			records, next, err = archive.PrunedAttachments(v.Ledger(), erasures, first, last, bytesMax)
+		if err != nil {
+			return nil, err
 		}
-		return records, err
+
+		archive := backup.Dir(b.n.cfg.archiveFolder())
+		archived, end, err := archive.PrunedAttachments(v.Ledger(), erasures, first, last, bytesMax)
+		outlivesEntry := first == last && len(records) > 0 // as the text of a memory does
+		if errors.Is(err, merkle.ErrPruned) && outlivesEntry {
+			return records, nil
+		}
+
+		next = end
+		return archived, err
 	})
 	return records, next, apiError(err)
 }

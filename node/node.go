@@ -210,6 +210,7 @@ func (n *Node) startHost() (err error) {
 		Foreign:     n.foreignVoters,
 		NoRaft:      func() bool { return !n.runsRaft() },
 		ReadReplica: n.admission.ReadReplica,
+		Recovery:    n.mirrorFetches().IsApproved,
 		Directory:   n.cfg.Memo.Directory,
 		Logger:      n.log,
 	})

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/bizra/bizra/fsm"
-	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/internal/instrument"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/node/retention"
@@ -156,7 +155,7 @@ func (n *Node) prunedLedgers(votes bool) []retention.Ledger {
 
 	for _, region := range n.access.ForeignRegions() {
 		if mirror := n.mirrorOf(region); mirror != nil && n.cfg.Memo.OpenMirror == nil {
-			snapshots := snapshot.NewDir(snapshot.PathOf(n.mirrorFolder(region)))
+			snapshots := n.mirrorSnapshots(region)
 			ledgers = append(ledgers, retention.Ledger{Region: region, State: mirror, Snapshots: snapshots})
 		}
 	}

@@ -130,6 +130,7 @@ func (n *Node) startServices() (err error) {
 		Observe:  n.observeCertificate,
 	}).Close)
 	n.closers.Add(n.mirrorQueries().Serve(n.access).Close)
+	n.closers.Add(n.mirrorFetches().Serve(n.host, n.access).Close)
 	if err := n.serveKeys(); err != nil {
 		return err
 	}

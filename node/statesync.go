@@ -18,6 +18,11 @@ func (n *Node) snapshots() *snapshot.Dir {
 	return snapshot.NewDir(snapshot.PathOf(n.dataDir.Path(folder)))
 }
 
+// mirrorSnapshots returns the snapshots of the mirror of another region's ledger.
+func (n *Node) mirrorSnapshots(region string) *snapshot.Dir {
+	return snapshot.NewDir(snapshot.PathOf(n.mirrorFolder(region)))
+}
+
 // memberSync configures state sync for a read replica. It returns nil if the state has no store of its own.
 func (n *Node) memberSync() *follow.StateSync {
 	if n.cfg.Memo.OpenReadReplicaState != nil {

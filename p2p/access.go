@@ -105,6 +105,10 @@ func Rules() []Rule {
 			[]Role{Foreign},
 			"voters of different regions exchange checkpoints, cosignatures and certificates",
 		},
+		{
+			ProtocolRecover, Roles(),
+			"a region that recovers has no known node; it needs its operator's signature, and for entries an approval",
+		},
 		{ProtocolMirror, []Role{Foreign, Voter}, "a voter whose mirror is behind asks for a proof or a voucher"},
 	}
 }
@@ -150,6 +154,9 @@ type AccessConfig struct {
 	// if the ledger has no such read replica, and otherwise says why it has ended. It must not block. Nil: there are
 	// none.
 	ReadReplica func(p peer.ID) (until time.Time, err error)
+	// Recovery reports whether an operator has approved that a peer reads a mirror. Such a peer stays unauthorized, but
+	// does not share the limits of strangers. It must not block. Nil: there are none.
+	Recovery func(p peer.ID) bool
 	// Directory is [NewDirectory], or a version that shares directories between nodes in one process.
 	Directory func(d *federation.Document) *Directory
 	// NoRaft reports whether this node runs no Raft. It then does not learn whom other regions have removed, and gives
@@ -165,6 +172,9 @@ func (c AccessConfig) withDefaults() AccessConfig {
 	}
 	if c.Client == nil {
 		c.Client = func(peer.ID) bool { return false }
+	}
+	if c.Recovery == nil {
+		c.Recovery = func(peer.ID) bool { return false }
 	}
 	if c.NoRaft == nil {
 		c.NoRaft = func() bool { return false }

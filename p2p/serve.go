@@ -231,6 +231,11 @@ type opener struct {
 func (srv *Server) admit(id peer.ID, stream network.Stream) (ctx context.Context, done func(), ok bool) {
 	place := srv.access.Place(id)
 	from := opener{id: id, role: place.Role}
+
+	// A flood of strangers must not stop a recovery that an operator has approved.
+	if from.role == Unauthorized && srv.proto == ProtocolRecover && srv.access.cfg.Recovery(id) {
+		from.role = Client
+	}
 	if from.role == Client {
 		from.address = netutil.RemoteName(remoteAddr(stream.Conn()))
 	}

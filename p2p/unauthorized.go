@@ -73,7 +73,8 @@ func (l *UnauthorizedLimiter) Close() error {
 }
 
 func (l *UnauthorizedLimiter) isStranger(c network.Conn) bool {
-	return c.Stat().Direction == network.DirInbound && l.access.Role(c.RemotePeer()) == Unauthorized
+	isInbound := c.Stat().Direction == network.DirInbound
+	return isInbound && l.access.Role(c.RemotePeer()) == Unauthorized && !l.access.cfg.Recovery(c.RemotePeer())
 }
 
 // strangers returns the open connections from unauthorized peers, oldest first.

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/bizra/bizra/consensus/mirrorfetch"
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/internal/periodic"
@@ -103,6 +104,9 @@ type twinsRun struct {
 	agent    *fsmtest.Sender         // of the liars
 	invented []*pci.PrivateKey
 	running  sync.WaitGroup // goroutines of the invented voters
+
+	recoveries int                      // each has a key of its own
+	overheard  []mirrorfetch.Credential // of honest recoveries
 
 	isCut  map[string]bool // by honest region
 	filled bool            // an honest ledger has enough entries to be pruned

@@ -26,6 +26,8 @@ const (
 	InvariantRetention    = "certified entries are kept for the node's own retention"
 	InvariantClients      = "a client uses only a voter of its region"
 	InvariantOldDisks     = "voters on old disks accept and sign nothing"
+	InvariantMirrorAccess = "a mirror is served only to an approved recovery"
+	InvariantRecovery     = "a recovery gets the attested ledger"
 	InvariantLiveness     = "honest regions make progress while others lie"
 )
 

@@ -146,12 +146,16 @@ func (d *scheduleDraw) moves() []func() {
 	outage := func() {
 		d.add("%s", pick(d, "away:"+d.anyHonest(), "cut:"+d.anyHonest(), "heal", "hide:"+d.audience()))
 	}
+	recoverLedger := atMost(2, func() {
+		victim := d.anyHonest()
+		d.add("recover:%s:%d pry:%[1]s", victim, d.anyCopy())
+	})
 	changeRegions := atMost(3, d.changeRegions)
 	readmit := atMost(2, d.readmit)
 
 	return []func(){
 		serve, serve, swap, swap, swap, show, show, show, write, restart, operate, outage, outage,
-		d.fork, atMost(1, d.days), atMost(1, d.age), d.occupy, atMost(1, d.flood),
+		d.fork, atMost(1, d.days), atMost(1, d.age), d.occupy, atMost(1, d.flood), recoverLedger,
 		changeRegions, changeRegions, readmit, readmit, atMost(2, d.changeKeys), atMost(2, d.revert),
 	}
 }

@@ -91,6 +91,7 @@ func twinWords() map[string]twinWord {
 		"flood":   {form: "REGION", run: (*twinsRun).flood},
 		"squat":   {form: "REGION", run: (*twinsRun).squat},
 		"taunt":   {form: "REGION", run: (*twinsRun).taunt},
+		"pry":     {form: "REGION", run: (*twinsRun).pry},
 		"readmit": {run: (*twinsRun).readmit},
 
 		// What happens to the honest regions meanwhile.
@@ -100,6 +101,7 @@ func twinWords() map[string]twinWord {
 		"restart": {form: "REGION:NODE", run: (*twinsRun).restart},
 		"revert":  {form: "REGION", run: (*twinsRun).revert},
 		"stale":   {form: "REGION", run: (*twinsRun).stale},
+		"recover": {form: "REGION:COPY", run: (*twinsRun).recoverLedger},
 		"away":    {form: "REGION", run: (*twinsRun).away},
 		"cut":     {form: "REGION", run: (*twinsRun).cut},
 		"heal":    {run: (*twinsRun).heal},

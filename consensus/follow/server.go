@@ -61,12 +61,12 @@ type Source struct {
 }
 
 // source returns the ledger that a peer requests. Only nodes of this region get mirrors of other regions' ledgers. A
-// voter that lost what its own region recorded gets that too.
+// region that has lost its own ledger needs an operator's approval: see package mirrorfetch.
 func (srv *Server) source(from peer.ID, region string) (Source, error) {
 	if region == srv.cfg.Region {
 		return srv.cfg.Source, nil
 	}
-	if srv.mayHaveMirror(from, region) {
+	if srv.mayHaveMirror(from) {
 		if src, ok := srv.cfg.Mirror(region); ok {
 			return src, nil
 		}
@@ -75,12 +75,8 @@ func (srv *Server) source(from peer.ID, region string) (Source, error) {
 	return Source{}, &refusal{refusedRegion, detail}
 }
 
-func (srv *Server) mayHaveMirror(from peer.ID, region string) bool {
-	if srv.cfg.Access == nil {
-		return false
-	}
-	at := srv.cfg.Access.Place(from)
-	return at.Of(srv.cfg.Region) || at.Of(region)
+func (srv *Server) mayHaveMirror(from peer.ID) bool {
+	return srv.cfg.Access != nil && srv.cfg.Access.Place(from).Of(srv.cfg.Region)
 }
 
 // Stream is the part of network.Stream that the protocol needs. Reset ends both directions and unblocks everyone;

@@ -199,8 +199,8 @@ func TestAStandbyWhoseDiskFails(t *testing.T) {
 	})
 }
 
-// TestMirrorsAreServed checks who may get the mirror of another region's ledger: voters of this region, and the copied
-// region itself, which may have lost its ledger.
+// TestMirrorsAreServed checks who may get the mirror of another region's ledger: only voters of this region. Its
+// origin needs an operator's approval.
 func TestMirrorsAreServed(t *testing.T) {
 	bubble(t, func(t *testing.T, n *mesh) {
 		s := newStandingBy(t, n)
@@ -213,7 +213,7 @@ func TestMirrorsAreServed(t *testing.T) {
 			{peerOf(t, fed, "b", 1), "a", true},
 			{peerOf(t, fed, "b", 1), "b", true},
 			{peerOf(t, fed, "b", 1), "c", false},
-			{peerOf(t, fed, "a", 0), "a", true},
+			{peerOf(t, fed, "a", 0), "a", false},
 			{peerOf(t, fed, "a", 0), "b", true},
 			{"stranger", "a", false},
 		} {

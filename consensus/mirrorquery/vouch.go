@@ -32,6 +32,15 @@ func (s *Service) Vouchers(
 	s.askAll(ctx, req, takeResponse)
 }
 
+// Vouch returns only this region's voucher.
+func (s *Service) Vouch(ctx context.Context, version int64, point *checkpoint.Checkpoint) (certificate.Voucher, error) {
+	own, err := s.vouch(ctx, &request{Checkpoint: point.Body(), Version: version})
+	if err != nil {
+		return certificate.Voucher{}, err
+	}
+	return certificate.Voucher{Region: s.Region, Basis: own.Basis, Signature: own.Signature}, nil
+}
+
 // vouch signs a checkpoint whose state this region has verified under the requested keys, or the ones before them.
 func (s *Service) vouch(ctx context.Context, req *request) (*response, error) {
 	point, err := checkpoint.ParseBody(req.Checkpoint)

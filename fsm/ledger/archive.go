@@ -2,6 +2,7 @@ package ledger
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 
 	"golang.org/x/mod/sumdb/tlog"
@@ -12,7 +13,8 @@ import (
 // Archive has the tiles of a ledger outside of its store. A [View] does not trust it: whatever it gives is verified
 // against the store's hashes. It must be safe for concurrent use.
 type Archive interface {
-	// Tile returns a full tile of height [TileHeight], in the form of [View.Tile].
+	// Tile returns a full tile of height [TileHeight], in the form of [View.Tile]. The error matches [merkle.ErrPruned]
+	// if the archive is sound, but begins later.
 	Tile(t tlog.Tile) ([]byte, error)
 }
 
@@ -128,6 +130,9 @@ func (r *prunedReader) fetch(tile tlog.Tile) ([]byte, error) {
 	}
 
 	data, err := r.view.Archive.Tile(tile)
+	if errors.Is(err, merkle.ErrPruned) {
+		return nil, &PrunedError{First: r.first}
+	}
 	if err != nil {
 		return nil, &PrunedError{First: r.first, Archive: err}
 	}

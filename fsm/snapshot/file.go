@@ -261,3 +261,24 @@ func Check(file io.Reader) (Info, error) {
 	info.Bytes = BytesMax - r.left
 	return info, err
 }
+
+// KeptEntries visits the entries that a file's state keeps, oldest first. It returns [ErrInvalid] if the file is
+// damaged, and does not find a forgery.
+func KeptEntries(file io.Reader, visit func(*entry.Entry) error) error {
+	r := newReader(file)
+	_, err := r.header()
+	for err == nil && r.kind != frameEnd {
+		text, isKept := fsm.SnapshotRecord{Key: r.key, Value: r.value}.KeptEntry()
+		if isKept && r.kind == frameRecord {
+			kept, err := entry.Parse(text)
+			if err != nil {
+				return fmt.Errorf("%w: %w", ErrInvalid, err)
+			}
+			if err := visit(kept); err != nil {
+				return err
+			}
+		}
+		err = r.next()
+	}
+	return err
+}

@@ -41,6 +41,7 @@ const (
 	FileLost         = "lost.certificate"   // shows that the region has lost attested entries
 	FilePeers        = "peers.json"         // address book
 	FileRejected     = "rejected"           // why no node may start with this directory; see Reject
+	FileRecoveryKey  = "mirror-request.key" // identifies a recovery to the regions whose mirrors it reads
 	FileRetention    = "retention.json"     // since when the node has had its entries, by its own clock
 	FileSocket       = "api.sock"           // the API for the node's own user, while the node runs
 	FileVoters       = "voters.json"        // who votes in each region, once that differs from the document

@@ -16,21 +16,23 @@ import (
 	"github.com/bizra/bizra/storage/backup"
 )
 
+const outdatedAdvice = "The backup is older than your federation document: use a newer backup. If there is none, and " +
+	"no key was stolen, recover into a new data directory, with your copy of the older document as --federation. " +
+	"That undoes the later changes"
+
 // RestoreOrSalvage is [Restore]. If the backup is damaged, it reports that, and tries again with only the entries, the
 // documents and the newest certificate.
 func RestoreOrSalvage(
 	ctx context.Context, dir string, from backup.Dir, options RestoreOptions, trusted ...*federation.Document,
 ) (Restored, error) {
-	source := Backup{Source: from, Snapshots: from.Snapshots(), RestoreOptions: options}
+	source := Backup{Dir: from, Source: from, RestoreOptions: options}
 	report, err := Restore(ctx, dir, source, trusted...)
 	if !errors.Is(err, audit.ErrInvalid) && !errors.Is(err, wire.ErrNotFound) && !errors.Is(err, backup.ErrDamaged) {
 		return report, err
 	}
 
 	if isOutdated(ctx, from, trusted) {
-		return report, fmt.Errorf("%w\nThe backup is older than your federation document: use a newer backup. If "+
-			"there is none, and no key was stolen, restore into a new home, with your copy of the older document "+
-			"as --federation. That undoes the later changes", err)
+		return report, fmt.Errorf("%w\n%s", err, outdatedAdvice)
 	}
 
 	options.Damaged(err)
@@ -42,7 +44,8 @@ func RestoreOrSalvage(
 }
 
 // Audit is [audit.Run] with a store in a directory, where the next audit continues. If dir is "", it uses a temporary
-// one. If the source is a backup, Audit also checks its other files, and returns what it contains.
+// one. If the source is a backup, Audit also checks its other files, and returns what it contains. A backup that
+// lacks the first entries is replayed from its base snapshot.
 func Audit(
 	ctx context.Context, dir string, cfg audit.Config,
 ) (report audit.Report, contents *backup.Contents, err error) {
@@ -58,10 +61,17 @@ func Audit(
 		return report, nil, fmt.Errorf("open the folder of the audit: %w", err)
 	}
 
-	cfg.Store = st
-	report, err = audit.Run(ctx, cfg)
+	from, isBackup := cfg.Source.(backup.Dir)
+	if isBackup {
+		err = importBase(ctx, from, from, st, cfg.Progress)
+	}
+	if err == nil {
+		cfg.Store = st
+		report, err = audit.Run(ctx, cfg)
+	}
+
 	err = errors.Join(err, st.Sync(), st.Close())
-	if from, ok := cfg.Source.(backup.Dir); ok && err == nil {
+	if isBackup && err == nil {
 		contents, err = from.Check(ctx)
 		if err == nil {
 			err = contents.Err()

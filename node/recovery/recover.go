@@ -442,6 +442,12 @@ func (r *Recovery) Commit(ctx context.Context, operator client.Sender, cosigners
 		}
 	}
 
+	if err := KeepSnapshots(ctx, r.home, r.machine); errors.Is(err, ErrNoSnapshot) {
+		r.log.Warn(err.Error())
+	} else if err != nil {
+		return fmt.Errorf("recover the region: %w", err)
+	}
+
 	entries := r.machine.Size()
 	applied, err := r.begin(next, operator)
 	if err != nil {

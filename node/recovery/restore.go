@@ -10,20 +10,20 @@ import (
 
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/ledger"
-	"github.com/bizra/bizra/fsm/snapshot"
 	"github.com/bizra/bizra/fsm/store"
 	"github.com/bizra/bizra/fsm/store/pebblestore"
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/node/datadir"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/storage/backup"
 )
 
 // Backup is the input of [Restore].
 type Backup struct {
 	RestoreOptions
-	Source    audit.Source
-	Snapshots *snapshot.Dir
+	Dir    backup.Dir
+	Source audit.Source // Dir, or what can be salvaged of it
 }
 
 // RestoreOptions says how a backup is restored.
@@ -43,7 +43,8 @@ type Restored struct {
 // executes the entries after it. The read replica can then follow its region, or the region can continue with it
 // ([Open]). If Restore is interrupted, the next call continues.
 //
-// The document of the data directory, and each trusted one, must have been in force in the ledger.
+// The document of the data directory, and each trusted one, must have been in force in the ledger. But if the former
+// has several regions and is later than the backup, Restore trusts the backup for now, and [FetchAttested] verifies it.
 func Restore(
 	ctx context.Context, dir string, from Backup, trusted ...*federation.Document,
 ) (report Restored, err error) {
@@ -64,11 +65,13 @@ func Restore(
 
 	storeDir := locked.Path(datadir.DirRestoring)
 	trusted = slices.Concat(trusted, []*federation.Document{locked.Document})
-	if locked.Document != nil && !from.All {
-		start := importer{Backup: from, dir: storeDir, region: locked.Identity.Region, trusted: trusted}
-		if err := start.importNewest(ctx); err != nil {
-			return report, err
-		}
+	if trusted, err = from.withoutLater(ctx, trusted, locked.Document); err != nil {
+		return report, err
+	}
+
+	start := importer{Backup: from, dir: storeDir, region: locked.Identity.Region, trusted: trusted}
+	if err := start.begin(ctx); err != nil {
+		return report, err
 	}
 
 	// Only the first audit has entries to execute.
@@ -90,6 +93,10 @@ func Restore(
 			report.Region, dir, locked.Identity.Region)
 	}
 
+	if err := saveSnapshotOf(ctx, storeDir, report.Region, snapshotsOf(locked, datadir.DirFollow)); err != nil {
+		return report, fmt.Errorf("restore: %w", err)
+	}
+
 	// The state gets its final name only now, so that no node starts with a part of it.
 	if err := os.Rename(storeDir, locked.Path(datadir.DirFollow)); err != nil {
 		return report, fmt.Errorf("restore: %w", err)
@@ -97,15 +104,39 @@ func Restore(
 	return report, durable.SyncDirs(dir)
 }
 
+// withoutLater replaces own in a list of documents by the backup's, if the mirrors of other regions can lead to own.
+func (b *Backup) withoutLater(
+	ctx context.Context, trusted []*federation.Document, own *federation.Document,
+) ([]*federation.Document, error) {
+	if own == nil || len(own.Regions) == 1 {
+		return trusted, nil
+	}
+
+	last, err := b.Dir.Document(ctx)
+	if err != nil || last.Version >= own.Version {
+		return trusted, nil //nolint:nilerr // the audit reports a damaged document, or does without it
+	}
+	if last.Name != own.Name {
+		return nil, fmt.Errorf("restore: the backup belongs to federation %q, not to %q", last.Name, own.Name)
+	}
+
+	isOwn := func(doc *federation.Document) bool { return doc.Digest() == own.Digest() }
+	return append(slices.DeleteFunc(trusted, isOwn), last), nil
+}
+
 // withStore calls use with the store in a directory, and makes its changes durable.
 func withStore(dir string, use func(store.Store) error) error {
-	st, err := pebblestore.Open(dir, pebblestore.Options{
-		Series:        fsm.Series(),
-		MemTableBytes: pebblestore.BusyMemTableBytes,
-		Logger:        slog.New(slog.DiscardHandler),
-	})
+	st, err := openStore(dir)
 	if err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
 	return errors.Join(use(st), st.Sync(), st.Close())
+}
+
+func openStore(dir string) (store.Store, error) {
+	return pebblestore.Open(dir, pebblestore.Options{
+		Series:        fsm.Series(),
+		MemTableBytes: pebblestore.BusyMemTableBytes,
+		Logger:        slog.New(slog.DiscardHandler),
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/bizra/bizra/node"
 	"github.com/bizra/bizra/node/nodetest"
 	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/go/client"
 	"github.com/bizra/bizra/storage/backup"
 	"github.com/bizra/bizra/test/kit/check"
@@ -137,5 +138,46 @@ func TestAPrunedRegionIsCheckedRestoredAndRecovered(t *testing.T) {
 		check.NoError(t, err)
 		check.NoError(t, os.Truncate(file.Name(), 2000), file.Close())
 		restore(newHome(), sizes[1], i+1)
+	}
+}
+
+func TestABackupFromASnapshotIsAuditedAndRestored(t *testing.T) {
+	check.E2E(t)
+
+	voter, archive := prunedVoter(t)
+	check.NoError(t, os.RemoveAll(string(archive)), voter.Up(t.Context()))
+	source, err := client.New(client.Config{URLs: []string{voter.URL}})
+	check.NoError(t, err)
+	defer source.Close()
+
+	made, err := backup.Run(t.Context(), backup.Config{Source: source, Dir: archive})
+	check.NoError(t, err, voter.Down())
+	want := fsck(t, voter.DataDir())
+
+	cfg := audit.Config{Source: archive, Document: voter.Document}
+	progressDir := t.TempDir()
+	for range 2 {
+		report, contents, err := Audit(t.Context(), progressDir, cfg)
+		check.NoError(t, err)
+		if report.Entries != made.Entries || contents.First != ledger.TileWidth || contents.ReplayedFrom != want.From {
+			t.Fatalf("the audit reports %+v and %+v, want %d entries, replayed from %d on",
+				report, contents, made.Entries, want.From)
+		}
+	}
+
+	cfg.Document = fsmtest.NewSeeded("foreign", 1, 1).Document
+	if _, _, err := Audit(t.Context(), "", cfg); err == nil {
+		t.Error("the audit accepts a backup that the trusted document does not vouch for")
+	}
+
+	for _, all := range []bool{false, true} {
+		dir := filepath.Join(t.TempDir(), "a-2")
+		check.NoError(t, setup.NewReadReplica(voter.Document, voter.Operator.Public(), dir))
+		options := RestoreOptions{All: all, Progress: func(int64, int64) {}, Damaged: func(err error) { t.Error(err) }}
+		_, err := RestoreOrSalvage(t.Context(), dir, archive, options)
+		check.NoError(t, err)
+		if got := fsck(t, dir).State; got != want.State {
+			t.Errorf("a restore with All = %t has the state %x, want %x", all, got, want.State)
+		}
 	}
 }

@@ -32,6 +32,7 @@ const (
 	ValidMillis      = HourMillis      // of an invitation, unless its operator chooses another time
 	LeaseMillis      = HourMillis      // of a holder of a reusable invitation
 	RenewAfterMillis = LeaseMillis / 6 // an earlier renewal gets [ReasonUnchanged]
+	RecoveryMillis   = 72 * HourMillis // at most, of a grant with the role [Recovery]
 )
 
 // Kind says what proves a grant.
@@ -57,6 +58,7 @@ const (
 	Approver    Role = "approver" // a login or a token that sends approvals, or the key that a workstation brings
 	Operator    Role = "operator" // an operator's login or token, not the operator key
 	Region      Role = "region"   // a request to join the federation; it allows nothing in this region
+	Recovery    Role = "recovery" // reads the mirror of the region in [Grant.Owner], and nothing else
 )
 
 // Roles returns the roles that an operator can give to a new grant of this kind.
@@ -65,7 +67,7 @@ func (k Kind) Roles() []Role {
 	case KindInvitation:
 		return []Role{ReadReplica, Voter, Reader, Agent, Workstation, Approver, Operator, Region}
 	case KindKey:
-		return []Role{ReadReplica, Reader, Operator}
+		return []Role{ReadReplica, Reader, Operator, Recovery}
 	case KindToken:
 		return []Role{Reader, Agent, Approver, Operator}
 	default:

@@ -123,6 +123,11 @@ func readItem(data *pci.Object) Item {
 	if item.Role == Operator && data.Has("operator") {
 		item.Operator = readKey(data, "operator")
 	}
+
+	isLimited := federation.IsName(item.Owner) && item.ValidMillis > 0 && item.ValidMillis <= RecoveryMillis
+	if item.Role == Recovery && !isLimited {
+		data.Failf("the role %s needs a region as its owner, and valid_ms of at most %d", Recovery, RecoveryMillis)
+	}
 	return item
 }
 

@@ -59,6 +59,16 @@ func (d Dir) Covers(
 		return from, err
 	}
 
+	// The archive may have begun with a voter that had pruned more than this one.
+	start, err := d.Start()
+	if err != nil {
+		return from, err
+	}
+	if from < start.First {
+		return from, fmt.Errorf("the archive lacks the entries from %d to %d, which this node has: run "+
+			"`bizra ledger backup --out %s` with this node as --node", from, start.First-1, d)
+	}
+
 	reached, err = d.coversEntries(ctx, certified, from, min(to, ledger.TileStart(certified.Size)))
 	if texts != nil {
 		var lacking error

@@ -274,8 +274,7 @@ func TestPrunedNodeWithoutAnArchive(t *testing.T) {
 
 	_, audited := audit.Run(t.Context(), audit.Config{Source: r, Store: store.NewMemory()})
 	_, continued := backup.Run(t.Context(), r.config())
-	_, begun := backup.Run(t.Context(), backup.Config{Source: r, Dir: backup.Dir(t.TempDir())})
-	for name, err := range map[string]error{"an audit": audited, "an old backup": continued, "a new backup": begun} {
+	for name, err := range map[string]error{"an audit": audited, "an old backup": continued} {
 		mistaken := errors.Is(err, audit.ErrInvalid) || errors.Is(err, wire.ErrNotFound)
 		if !errors.Is(err, merkle.ErrPruned) || mistaken || !backup.IsPermanent(err) {
 			t.Errorf("%s ends with %v, want only ErrPruned, for good", name, err)

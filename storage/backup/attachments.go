@@ -13,10 +13,10 @@ import (
 	"filippo.io/torchwood"
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
+	"github.com/bizra/bizra/fsm/ledger"
 	"github.com/bizra/bizra/pci"
 	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/entry"
-	"github.com/bizra/bizra/protocol/merkle"
 	"github.com/bizra/bizra/sdk/go/audit"
 	"github.com/bizra/bizra/sdk/wire"
 )
@@ -69,7 +69,7 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 		return err
 	}
 
-	erasures, err := r.erasures(from)
+	erasures, err := r.erasures(ctx, from)
 	if err != nil {
 		return err
 	}
@@ -81,6 +81,10 @@ func (r *run) copyTexts(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, texts.Close()) }()
 
 	texts.Forbid(erasures)
+	if err := r.copyKeptTexts(ctx, texts.Add); err != nil {
+		return err
+	}
+
 	for next := from; next < r.now.Size && !r.report.NoAttachments; {
 		page, err := r.readTexts(ctx, next)
 		if err != nil {
@@ -117,12 +121,12 @@ func (r *run) readTexts(ctx context.Context, from int64) (*wire.EntryAttachments
 	skipped := &wire.EntryAttachments{Next: &r.first}
 
 	// Only a repair needs them, so an ordinary run does not depend on the node's archive.
-	if copiedAndPruned && !r.All {
+	if copiedAndPruned && !r.readsAll {
 		return skipped, nil
 	}
 
 	page, err := r.Source.EntryAttachments(ctx, from, r.Token)
-	if copiedAndPruned && errors.Is(err, merkle.ErrPruned) {
+	if copiedAndPruned && isPruned(err) {
 		return skipped, nil
 	}
 	return page, err
@@ -188,15 +192,15 @@ func (d Dir) textCounts() (map[string]int64, error) {
 
 // textsFrom returns the first entry whose attachments may not be in the backup yet.
 func (r *run) textsFrom() (int64, error) {
-	if r.was == nil || r.All {
-		return 0, nil
+	if r.readsAll {
+		return r.start.First, nil
 	}
-	for from := (r.was.Size - 1) / torchwood.TileWidth * torchwood.TileWidth; from > 0; from -= torchwood.TileWidth {
+	for from := ledger.TileStart(r.was.Size - 1); from > r.start.First; from -= torchwood.TileWidth {
 		if e, err := r.entry(from); err != nil || e.TimeMillis < r.was.TimeMillis-textsSettle.Milliseconds() {
 			return from, err
 		}
 	}
-	return 0, nil
+	return r.start.First, nil
 }
 
 func (r *run) entry(index int64) (*entry.Entry, error) {
@@ -209,18 +213,39 @@ func (r *run) entry(index int64) (*entry.Entry, error) {
 
 // erasures returns the erasures in the entries from an index on, and maybe earlier ones. If one forgets a memory, it
 // reads ever further back until it has the entry that stored it. Reading a whole archive each time would take hours.
-func (r *run) erasures(from int64) ([]entry.Erasure, error) {
+func (r *run) erasures(ctx context.Context, from int64) ([]entry.Erasure, error) {
 	for back := int64(0); ; back = 2*back + torchwood.TileWidth {
-		start := max(from-back, 0)
-		found, err := r.readErasures(start)
+		start := max(from-back, r.start.First)
+		found, err := r.readErasures(newErasures(), start)
 		if err != nil || start == 0 || found.lastIncomplete < from {
 			return found.list, err
+		}
+		if start == r.start.First {
+			return r.erasuresWithBase(ctx)
 		}
 	}
 }
 
-func (r *run) readErasures(from int64) (erasures, error) {
-	found := erasures{memories: map[string]*storedMemory{}}
+// erasuresWithBase returns all erasures in a backup that lacks the entry of a forgotten memory. The base snapshot keeps
+// that entry. It needs no verification, because a certified entry names it by its digest.
+func (r *run) erasuresWithBase(ctx context.Context) ([]entry.Erasure, error) {
+	kept := newErasures()
+	err := r.Dir.eachKeptEntry(ctx, r.start.First, func(e *entry.Entry) error {
+		kept.add(e)
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	// No certificate was compared with the base's own erasures, so they must erase nothing.
+	kept.list = nil
+	found, err := r.readErasures(kept, r.start.First)
+	return found.list, err
+}
+
+// readErasures adds the entries from an index on to found.
+func (r *run) readErasures(found erasures, from int64) (erasures, error) {
 	for number := from / torchwood.TileWidth; number*torchwood.TileWidth < r.now.Size; number++ {
 		_, entries, err := r.readEntries(number)
 		if err != nil {
@@ -251,15 +276,22 @@ func (r *run) appendText(block []byte, t *wire.EntryAttachment) ([]byte, error) 
 	}
 
 	text := attachment.Text{Text: t.Text}
-	if !pci.DecodeHex(text.Salt[:], t.Salt) || !signs(e, &text) {
-		return nil, invalidf("entry %d does not have the digest of a text that the node gave for it",
-			t.Index)
+	if !pci.DecodeHex(text.Salt[:], t.Salt) {
+		return nil, invalidf("the node gave a malformed salt for a text of entry %d", t.Index)
+	}
+	return appendRecord(block, e, &text)
+}
+
+// appendRecord appends the record of an attachment to a block, if its entry has signed it.
+func appendRecord(block []byte, e *entry.Entry, text *attachment.Text) ([]byte, error) {
+	if !signs(e, text) {
+		return nil, invalidf("entry %d does not have the digest of a text that the node gave for it", e.Index)
 	}
 
 	return attachmentstore.AppendRecord(block, &attachmentstore.Record{
-		Entry:   t.Index,
+		Entry:   e.Index,
 		Session: e.Outcome.Session,
 		Agent:   e.Envelope.Sender.AgentID,
-		Text:    text,
+		Text:    *text,
 	}), nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
 	"github.com/bizra/bizra/protocol/federation"
 	"github.com/bizra/bizra/sdk/go/audit"
@@ -22,6 +23,10 @@ import (
 
 // Contents is the result of [Dir.Check]. The counts leave out attachments that the region has erased.
 type Contents struct {
+	// A backup that began at a snapshot lacks the entries before First, and can be replayed only from a later one on.
+	First        int64 `json:"first_entry,omitempty"`
+	ReplayedFrom int64 `json:"replayed_from,omitempty"`
+
 	Present int64    `json:"texts_present"`
 	Damaged int64    `json:"texts_damaged"`
 	Missing int64    `json:"texts_missing"`
@@ -54,18 +59,42 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 		return nil, err
 	}
 
-	contents := &Contents{}
+	start, err := d.Start()
+	if err != nil {
+		return nil, err
+	}
+
+	contents := &Contents{First: start.First}
 	if err := d.checkCertificates(ctx, newest.Size); err != nil {
 		contents.Faults = append(contents.Faults, err.Error())
 	}
-
-	for _, path := range d.damagedSnapshots() {
+	for _, path := range slices.Concat(d.damagedSnapshots(snapshotsName), d.damagedSnapshots(baseName)) {
 		contents.Faults = append(contents.Faults, path+" is damaged")
 	}
+	if err := d.checkStart(ctx, contents, newest, start); err != nil {
+		return nil, err
+	}
 
-	erased := erasures{memories: map[string]*storedMemory{}}
+	erased := newErasures()
+	if erased.list, err = d.laterErasures(); err != nil {
+		contents.Faults = append(contents.Faults, err.Error())
+	}
+
 	signed := map[textKey]bool{}
-	err = d.eachEntry(ctx, newest.Size, func(index int64, text []byte) error {
+	note := func(e *entry.Entry) error {
+		erased.add(e)
+		if e.Envelope != nil {
+			for _, digest := range attachment.DigestsIn(e.Envelope.Payload.Data) {
+				signed[textKey{e.Index, digest.SHA256}] = true
+			}
+		}
+		return nil
+	}
+	if err := d.eachKeptEntry(ctx, start.First, note); err != nil {
+		return nil, err
+	}
+
+	err = d.eachEntry(ctx, start.First, newest.Size, func(index int64, text []byte) error {
 		// Parsing is slow, so entries that cannot matter here are skipped by their bytes.
 		if !mayNameDocument(index, text) && !mayErase(text) && !bytes.Contains(text, []byte(`"sha256"`)) {
 			return nil
@@ -75,28 +104,51 @@ func (d Dir) Check(ctx context.Context) (*Contents, error) {
 		if err != nil {
 			return err
 		}
-
-		erased.add(e)
-		if e.Envelope != nil {
-			for _, digest := range attachment.DigestsIn(e.Envelope.Payload.Data) {
-				signed[textKey{index, digest.SHA256}] = true
-			}
-		}
-
-		if digest, ok := e.Activates(); ok {
-			text, err := d.read(documentsName, documentFile(digest))
-			if err != nil || federation.DigestOf(text) != digest {
-				contents.Faults = append(contents.Faults,
-					d.path(documentsName, documentFile(digest))+" is damaged or missing")
-			}
-		}
-
-		return nil
+		d.checkActivated(contents, e)
+		return note(e)
 	})
 	if err != nil {
 		return nil, err
 	}
 	return contents, d.checkTexts(contents, newest.Size, signed, erased.list)
+}
+
+// checkStart checks the entries and hashes from before the base snapshot, which an audit need not read.
+func (d Dir) checkStart(ctx context.Context, contents *Contents, newest *checkpoint.Checkpoint, start Start) error {
+	if start.First == 0 {
+		return nil
+	}
+
+	base, _, err := d.Base(ctx)
+	if err != nil {
+		return err
+	}
+	contents.ReplayedFrom = base.Size
+
+	tiles := audit.NewTiles(ctx, d, "", tlog.Tree{N: newest.Size, Hash: newest.Root})
+	for index := start.FirstHash; index < start.First && err == nil; index += torchwood.TileWidth {
+		_, err = tiles.Hashes(index / torchwood.TileWidth)
+	}
+	if err == nil {
+		_, err = d.coversEntries(ctx, newest, start.First, base.First())
+	}
+	if err != nil {
+		contents.Faults = append(contents.Faults, err.Error())
+	}
+	return context.Cause(ctx)
+}
+
+// checkActivated checks the document that an entry activates, if there is one.
+func (d Dir) checkActivated(contents *Contents, e *entry.Entry) {
+	digest, activates := e.Activates()
+	if !activates {
+		return
+	}
+
+	text, err := d.read(documentsName, documentFile(digest))
+	if err != nil || federation.DigestOf(text) != digest {
+		contents.Faults = append(contents.Faults, d.path(documentsName, documentFile(digest))+" is damaged or missing")
+	}
 }
 
 type textKey struct {
@@ -185,9 +237,9 @@ func (d Dir) checkCertificates(ctx context.Context, size int64) error {
 	return fmt.Errorf("certificates in %s are damaged or missing", d.path(certificatesName))
 }
 
-// eachEntry calls visit with the first size entries, as they are in the files.
-func (d Dir) eachEntry(ctx context.Context, size int64, visit func(index int64, data []byte) error) error {
-	for index := int64(0); index < size; {
+// eachEntry calls visit with the entries from the beginning of a tile up to a size, as they are in the files.
+func (d Dir) eachEntry(ctx context.Context, first, size int64, visit func(index int64, data []byte) error) error {
+	for index := first; index < size; {
 		tile := audit.EntriesTile(index/torchwood.TileWidth, size)
 		rest, err := d.Tile(ctx, tile, "")
 		if err := errors.Join(err, context.Cause(ctx)); err != nil {
@@ -215,8 +267,13 @@ func (d Dir) Salvage(ctx context.Context) (audit.Source, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// Without the first entries, no hash can be computed.
 	s := &salvaged{Dir: d}
-	return s, d.eachEntry(ctx, newest.Size, func(index int64, text []byte) error {
+	if start, err := d.Start(); err != nil || start.First > 0 {
+		return s, err
+	}
+	return s, d.eachEntry(ctx, 0, newest.Size, func(index int64, text []byte) error {
 		hashes, err := tlog.StoredHashes(index, text, s)
 		s.hashes = append(s.hashes, hashes...)
 		return err
@@ -225,7 +282,7 @@ func (d Dir) Salvage(ctx context.Context) (audit.Source, error) {
 
 type salvaged struct {
 	Dir
-	hashes []tlog.Hash // by [tlog.StoredHashIndex]
+	hashes []tlog.Hash // by [tlog.StoredHashIndex]; nil if they are read from the files
 }
 
 func (s *salvaged) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
@@ -240,7 +297,7 @@ func (s *salvaged) ReadHashes(indexes []int64) ([]tlog.Hash, error) {
 }
 
 func (s *salvaged) Tile(ctx context.Context, t tlog.Tile, token string) ([]byte, error) {
-	if t.L < 0 {
+	if t.L < 0 || s.hashes == nil {
 		return s.Dir.Tile(ctx, t, token)
 	}
 	return tlog.ReadTileData(t, s)

@@ -107,6 +107,18 @@ func TestAnArchiveNeedsEachDocumentThatItsEntriesName(t *testing.T) {
 	}
 }
 
+// The archive began with another voter, which had pruned the first tile.
+func TestANodeKeepsWhatLiesBeforeTheStartOfItsArchive(t *testing.T) {
+	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
+	dir := archiveOf(t, r)
+	check.NoError(t, put(dir.path(startName), []byte(`{"first":256,"first_hash":0}`)))
+
+	reached, err := dir.Covers(t.Context(), r.Machine, nil, 0, ledger.TileWidth)
+	if reached != 0 || !strings.Contains(fmt.Sprint(err), "lacks the entries from 0 to 255") {
+		t.Errorf("the archive covers %d entries (%v), want 0 and what it lacks", reached, err)
+	}
+}
+
 func TestACanceledComparisonCoversNothing(t *testing.T) {
 	r := fillTile(testregion.NewShortHistory(t, "a"), "alice")
 	dir := archiveOf(t, r)

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"strings"
 
 	"filippo.io/torchwood"
+	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/internal/durable"
@@ -34,6 +36,9 @@ const (
 	namedName        = "named"        // other documents that entries name: proposals, and reports of regions
 	tilesName        = "tile"         // entries and hashes
 	snapshotsName    = "snapshots"    // certified states, so that a restore need not execute all entries
+	startName        = "start.json"   // the first entry, if that was ever not 0; see [Start]
+	baseName         = "base"         // the snapshot from which such a backup is replayed
+	erasuresName     = "erased.json"  // erasures that a recovery has applied without their entries
 	lockName         = "lock"         // locked while a run writes
 	jsonExtension    = ".json"
 	dirMode          = 0o700
@@ -104,7 +109,7 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 	// file has tiles.
 	if slices.ContainsFunc(files, func(f fs.DirEntry) bool { return f.Name() == lockName || f.Name() == tilesName }) {
 		allowed = append(allowed, checkpointName, certificatesName, documentsName, namedName, tilesName, lockName,
-			textsName, countsName, snapshotsName)
+			textsName, countsName, snapshotsName, startName, baseName, erasuresName)
 	}
 
 	for _, f := range files {
@@ -114,6 +119,18 @@ func (d Dir) checkIsBackup(ctx context.Context) error {
 	}
 
 	return nil
+}
+
+// lock takes the file lock of a writer. The error matches [ErrBusy] if another one has it.
+func (d Dir) lock() (io.Closer, error) {
+	lock, err := vfs.Default.Lock(d.path(lockName))
+	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
+		return nil, fmt.Errorf("write the backup: %w", err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w (%s: %w)", ErrBusy, d, err)
+	}
+	return lock, nil
 }
 
 // Federation names the federation and the region. The other fields are empty.

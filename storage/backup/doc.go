@@ -5,7 +5,8 @@
 //   - every entry and every hash was checked against the certified root before it was written;
 //   - the file checkpoint is replaced last, so a run that was killed leaves the backup as it was,
 //     and the next run continues;
-//   - a backup never goes back to fewer entries, and never mixes two ledgers.
+//   - a backup never goes back to fewer entries, and never mixes two ledgers;
+//   - a new backup has all entries that its node serves, and says which earlier ones it lacks: see [Start].
 //
 // It does not execute the entries. Package audit does that, and reads a [Dir] as it reads a node.
 package backup

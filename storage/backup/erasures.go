@@ -17,6 +17,8 @@ type erasures struct {
 	lastIncomplete int64
 }
 
+func newErasures() erasures { return erasures{memories: map[string]*storedMemory{}} }
+
 type storedMemory struct {
 	text      entry.MemoryAttachment
 	replaces  string

@@ -6,6 +6,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/bizra/bizra/consensus/attachmentstore"
 	"github.com/bizra/bizra/sdk/go/audit"
 )
 
@@ -43,11 +44,21 @@ func FuzzFiles(f *testing.F) {
 	f.Add([]byte(`{"00000001-2-3":2}`))
 	f.Add(Compress([]byte("\x00\x01a\x00\x02bc")))
 	f.Add([]byte(`null`))
+	f.Add([]byte(`{"first":512,"first_hash":256}`))
+	f.Add([]byte(`[{"Session":"s","Index":7}]`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		d := Dir(t.TempDir())
 		if err := errors.Join(os.MkdirAll(d.path("tile/entries/000.p"), dirMode), os.WriteFile(d.path("tile/entries/000.p/2"), text, 0o600),
-			os.WriteFile(d.path(countsName), text, 0o600)); err != nil {
+			os.WriteFile(d.path(countsName), text, 0o600), os.WriteFile(d.path(startName), text, 0o600),
+			os.WriteFile(d.path(erasuresName), text, 0o600)); err != nil {
 			t.Fatal(err)
+		}
+
+		if start, err := d.Start(); err == nil && (start.FirstHash < 0 || start.First < start.FirstHash) {
+			t.Fatalf("%q is read as %+v", text, start)
+		}
+		if list, err := d.laterErasures(); err == nil {
+			attachmentstore.Inspect(list)
 		}
 
 		// The fuzzer hardly finds a valid checksum, so other input is compressed for it.
@@ -58,7 +69,7 @@ func FuzzFiles(f *testing.F) {
 		}
 
 		visited := 0
-		if err := d.eachEntry(t.Context(), 2, func(int64, []byte) error { visited++; return nil }); (err == nil) != (visited == 2) {
+		if err := d.eachEntry(t.Context(), 0, 2, func(int64, []byte) error { visited++; return nil }); (err == nil) != (visited == 2) {
 			t.Fatalf("%d of 2 entries were read: %v", visited, err)
 		}
 		if counts, err := d.textCounts(); err == nil && counts == nil {

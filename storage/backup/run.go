@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"filippo.io/torchwood"
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"github.com/bizra/bizra/internal/durable"
 	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/federation"
@@ -70,6 +70,7 @@ type Source interface {
 	certificate.Source
 	Status(ctx context.Context) (*wire.Status, error)
 	EntryAttachments(ctx context.Context, from int64, token string) (*wire.EntryAttachments, error)
+	Attachments(ctx context.Context, id, token string) ([]attachment.Text, error)
 	Snapshots(ctx context.Context, token string) (*wire.Snapshots, error)
 	SnapshotPart(ctx context.Context, size, offset int64, token string) ([]byte, error)
 }
@@ -95,7 +96,8 @@ type Config struct {
 type Report struct {
 	Federation    string `json:"federation"`
 	Region        string `json:"region"`
-	Entries       int64  `json:"entries"`     // in the backup
+	Entries       int64  `json:"entries"`     // of the ledger, up to the end of the backup
+	First         int64  `json:"first_entry"` // the backup lacks the entries before it
 	New           int64  `json:"new"`         // entries that this run added
 	Missing       int64  `json:"missing"`     // entries of the node without a certificate
 	LogTime       int64  `json:"log_time_ms"` // of the last entry in the backup
@@ -129,6 +131,10 @@ type run struct {
 	tiles  *audit.Tiles // of the tree of now
 	last   bundle       // last bundle that was read
 	failed error        // errors from writing tiles of hashes
+
+	start      Start // of the backup after this run
+	startMoved bool
+	readsAll   bool // entries and attachments are copied from the start on, and not only the new ones
 }
 
 // Run brings a backup up to date.
@@ -143,12 +149,9 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 		return report, err
 	}
 
-	lock, err := vfs.Default.Lock(cfg.Dir.path(lockName))
-	if _, unopened := errors.AsType[*fs.PathError](err); unopened {
-		return report, fmt.Errorf("write the backup: %w", err)
-	}
+	lock, err := cfg.Dir.lock()
 	if err != nil {
-		return report, fmt.Errorf("%w (%s: %w)", ErrBusy, cfg.Dir, err)
+		return report, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 
@@ -158,9 +161,9 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 	if err == nil {
 		err = r.update(ctx, verified)
 	}
-	if errors.Is(err, merkle.ErrPruned) {
-		err = fmt.Errorf("a backup has all entries from the first, but the node has pruned some that %s lacks: "+
-			"choose a voter with an archive, or continue a copy of the archive (%w)", cfg.Dir, err)
+	if isPruned(err) {
+		err = fmt.Errorf("the node has pruned entries that %s lacks: choose a voter that still has them. If there is "+
+			"none, keep this backup, and begin another one in an empty directory (%w)", cfg.Dir, err)
 	}
 	return r.report, err
 }
@@ -170,7 +173,14 @@ func Run(ctx context.Context, cfg Config) (report Report, err error) {
 func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 	r.now = verified.Checkpoint()
 	r.tiles = audit.NewTiles(ctx, r.node, r.Token, tlog.Tree{N: r.now.Size, Hash: r.now.Root})
+	r.tiles.Save = func(t tlog.Tile, data []byte) { r.failed = errors.Join(r.failed, r.Dir.putTile(t, data)) }
 
+	if err := r.findStart(ctx); err != nil {
+		return err
+	}
+	if err := r.copyBase(ctx); err != nil {
+		return err
+	}
 	if err := r.copyEntries(ctx); err != nil {
 		return err
 	}
@@ -178,6 +188,9 @@ func (r *run) update(ctx context.Context, verified certificate.Verified) error {
 		return err
 	}
 	if err := r.countTexts(); err != nil {
+		return err
+	}
+	if err := r.saveStart(); err != nil {
 		return err
 	}
 	if err := r.finish(); err != nil {
@@ -314,16 +327,15 @@ func (r *run) continues(ctx context.Context, claimed *checkpoint.Checkpoint) err
 
 // copyEntries copies the bundles of entries that are not in the backup yet, and the hashes above them.
 func (r *run) copyEntries(ctx context.Context) error {
-	r.tiles.Save = func(t tlog.Tile, data []byte) { r.failed = errors.Join(r.failed, r.Dir.putTile(t, data)) }
-	from := int64(0)
+	from := r.start.First
+	r.report.New = r.now.Size - from
 	if r.was != nil {
-		r.report.New = -r.was.Size
-		if !r.All {
-			from = r.was.Size
-		}
+		r.report.New = r.now.Size - r.was.Size
+	}
+	if !r.readsAll {
+		from = r.was.Size
 	}
 
-	r.report.New += r.now.Size
 	for from < r.now.Size {
 		if ctx.Err() != nil {
 			return fmt.Errorf("the backup was interrupted, and the next run continues: %w", context.Cause(ctx))
@@ -359,17 +371,27 @@ func (r *run) readEntries(number int64) (data []byte, entries [][]byte, err erro
 		return b.data, b.entries, nil
 	}
 
-	r.node.local = true
-	data, entries, err = r.tiles.Entries(number)
-	r.node.local = false
-	if errors.Is(err, audit.ErrInvalid) {
-		// The file is damaged, or belongs to a ledger that was never certified.
+	err = r.preferLocal(func() (err error) {
 		data, entries, err = r.tiles.Entries(number)
-	}
+		return err
+	})
 	if err == nil {
 		r.last = bundle{number, data, entries}
 	}
 	return data, entries, err
+}
+
+// preferLocal calls read with the tiles in the directory, and again with those of the node if they are not valid.
+func (r *run) preferLocal(read func() error) error {
+	r.node.local = true
+	err := read()
+	r.node.local = false
+
+	// The file is damaged, or belongs to a ledger that was never certified.
+	if errors.Is(err, audit.ErrInvalid) {
+		return read()
+	}
+	return err
 }
 
 type bundle struct {
@@ -388,6 +410,7 @@ func (r *run) finish() error {
 	r.documents.inForce[r.now.DocumentDigest] = current
 
 	r.report.Entries = r.now.Size
+	r.report.First = r.start.First
 	r.report.LogTime = r.now.TimeMillis
 	for digest, text := range r.documents.inForce {
 		if err := put(r.Dir.path(documentsName, documentFile(digest)), text); err != nil {

@@ -24,7 +24,7 @@ func (d Dir) Snapshots() *snapshot.Dir { return snapshot.NewDir(d.path(snapshots
 // copySnapshot copies the node's latest snapshot that the backup's entries reach, unless the backup has one as new.
 func (r *run) copySnapshot(ctx context.Context) error {
 	if r.All {
-		for _, path := range r.Dir.damagedSnapshots() {
+		for _, path := range r.Dir.damagedSnapshots(snapshotsName) {
 			if err := os.Remove(path); err != nil {
 				return err
 			}
@@ -101,18 +101,18 @@ func (d *download) Read(into []byte) (n int, err error) {
 	return n, nil
 }
 
-// damagedSnapshots returns the files of snapshots that cannot be read, or whose checksum is wrong.
-func (d Dir) damagedSnapshots() (paths []string) {
+// damagedSnapshots returns the files in a directory of snapshots that cannot be read, or whose checksum is wrong.
+func (d Dir) damagedSnapshots(dir string) (paths []string) {
 	// The name of a finished file begins with its size. The pattern is valid.
-	names, _ := fs.Glob(os.DirFS(d.path(snapshotsName)), "[0-9]*")
+	names, _ := fs.Glob(os.DirFS(d.path(dir)), "[0-9]*")
 	for _, name := range names {
-		file, err := os.Open(d.path(snapshotsName, name))
+		file, err := os.Open(d.path(dir, name))
 		if err == nil {
 			_, err = snapshot.Check(file)
 			err = errors.Join(err, file.Close())
 		}
 		if err != nil {
-			paths = append(paths, d.path(snapshotsName, name))
+			paths = append(paths, d.path(dir, name))
 		}
 	}
 	return paths

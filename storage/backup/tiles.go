@@ -22,14 +22,18 @@ import (
 const tileBytesMax = torchwood.TileWidth * (2 + merkle.EntryBytesMax)
 
 // Tile returns a tile without compression, and without checking it against a root. No token is needed. The error
-// matches [wire.ErrNotFound] for a missing file, and [audit.ErrInvalid] for one that cannot be decoded.
+// matches [merkle.ErrPruned] for a tile before the backup's start, [wire.ErrNotFound] for a missing file, and
+// [audit.ErrInvalid] for one that cannot be decoded.
 func (d Dir) Tile(_ context.Context, t tlog.Tile, _ string) ([]byte, error) { return d.tile(t) }
 
 // tile returns a tile. It cuts a wider one to size if the one asked for was replaced by it.
 func (d Dir) tile(t tlog.Tile) ([]byte, error) {
 	data, missing := d.readTile(t)
-	if !errors.Is(missing, wire.ErrNotFound) || t.W == torchwood.TileWidth {
+	if !errors.Is(missing, wire.ErrNotFound) {
 		return data, missing
+	}
+	if t.W == torchwood.TileWidth {
+		return nil, d.explainMissing(t, missing)
 	}
 
 	whole, err := d.readTile(d.wider(t))

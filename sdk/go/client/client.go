@@ -260,6 +260,7 @@ func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 		}
 
 		var asked time.Duration
+		retriesMax := c.cfg.RetriesMax
 		if failure == nil {
 			p := ans.problem()
 			if p == nil || !p.Temporary() || ans.receipt() != nil { // a refusal is final
@@ -267,11 +268,16 @@ func (c *Client) do(ctx context.Context, req request) (*answer, error) {
 			}
 			failure = p
 			asked = wire.RetryAfter(ans.header.Get("Retry-After"), time.Now())
+
+			// A node that cannot read its archive needs an operator, so only the other nodes are worth a try.
+			if p.FirstEntry > 0 {
+				retriesMax = min(retriesMax, len(c.nodes)-1)
+			}
 		}
 
 		if ctx.Err() == nil {
 			skip()
-			if attempts > c.cfg.RetriesMax || asked > c.cfg.RetryAfterMax {
+			if attempts > retriesMax || asked > c.cfg.RetryAfterMax {
 				return nil, fmt.Errorf("%s %s at %s: no decision after %d attempts: %w",
 					req.method, req.path, strings.Join(c.cfg.URLs, ", "), attempts, failure)
 			}

@@ -42,6 +42,7 @@ func RegionChanges(was, next *federation.Document, mirrors map[string]Mirror) (l
 				}
 			}
 			changes = append(changes, mirrors[r.Name].losses(r.Keeps.Entries)...)
+			changes = append(changes, mirrors[r.Name].whereabouts()...)
 		case old.LogKey != r.LogKey || old.CosignKey != r.CosignKey:
 			changes = []string{"gets new keys"}
 		}
@@ -82,6 +83,14 @@ func (m Mirror) losses(keeps int64) []string {
 	}
 	return []string{fmt.Sprintf("may change or drop %s, of which at least %d are attested",
 		format.Count(lost, "known entry", "known entries"), max(0, m.Certified-keeps))}
+}
+
+// whereabouts says what becomes of the mirror when its region begins a new generation.
+func (m Mirror) whereabouts() []string {
+	if m.Entries == 0 {
+		return nil
+	}
+	return []string{"your voters set their mirror of it aside, and keep that for their retention period"}
 }
 
 // partChanges describes the changes of a region's operators, voters and market.

@@ -25,6 +25,9 @@ func TestRegionChanges(t *testing.T) {
 			Generation: 2, Keeps: federation.LedgerPrefix{Entries: 70},
 		},
 	} {
+		if next.Generation > 0 {
+			want += "; your voters set their mirror of it aside, and keep that for their retention period"
+		}
 		if got := RegionChanges(of(federation.Region{}), of(next), map[string]Mirror{"eu": {Entries: 90, Certified: 85}}); !slices.Equal(got, []string{want}) {
 			t.Errorf("got %q, want %q", got, want)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/bizra/bizra/fsm"
 	"github.com/bizra/bizra/fsm/fsmtest"
 	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/protocol/attachment"
 	"github.com/bizra/bizra/protocol/certificate"
 	"github.com/bizra/bizra/protocol/checkpoint"
 	"github.com/bizra/bizra/protocol/entry"
@@ -196,6 +197,9 @@ func (*Node) Status(context.Context) (*wire.Status, error) { return &wire.Status
 func (*Node) EntryAttachments(context.Context, int64, string) (*wire.EntryAttachments, error) {
 	return &wire.EntryAttachments{}, nil
 }
+
+// Attachments returns none.
+func (*Node) Attachments(context.Context, string, string) ([]attachment.Text, error) { return nil, nil }
 
 // Snapshots offers no snapshot to a backup.
 func (*Node) Snapshots(context.Context, string) (*wire.Snapshots, error) {

@@ -69,6 +69,9 @@ with the one on the newcomer's own screen. With the name of an invitation, accep
 A node that has run "bizra node --join MULTIADDR" has no invitation and no name. Give its fingerprint, and it becomes a
 read replica. The node must be running, but it need not be in "bizra access list", which a flood of requests can fill.
 
+"bizra region recover" in another region prints a fingerprint too. Accept it to let that recovery read your mirror of
+its own ledger for three days.
+
 If the region needs several operators, accept prints the command for the next one.
 
 Access ends when the operator who gave it leaves. With --from you take it over, before or after that.`,

@@ -62,7 +62,7 @@ With --role models, it lists the tokens of this machine's model gateway, which a
 	opts.AddReadFlags(cmd)
 	cmd.Flags().BoolVar(&opts.all, "all", false, "also list what is revoked, expired or used up")
 	cmd.Flags().StringVar(&opts.role, "role", "", "list only this role")
-	roles := append(roleWords(grant.KindInvitation), roleModels)
+	roles := append(roleWords(grant.KindInvitation), string(grant.Recovery), roleModels)
 	option.Restrict(cmd, "role", &opts.role, "it must be one of "+strings.Join(roles, ", "),
 		option.OneOf(append(roles, "")...))
 	return cmd

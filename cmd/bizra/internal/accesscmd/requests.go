@@ -121,7 +121,8 @@ func (opts *accessAcceptOptions) awaitRequest(
 
 		if time.Now().After(deadline) {
 			return wire.AccessRequest{}, fmt.Errorf("no node with the fingerprint %s has asked to join within %v: "+
-				"check the fingerprint, and that `bizra node --join` still runs with the address of this region%s",
+				"check the fingerprint, and that `bizra node --join` or `bizra region recover` still runs with the "+
+				"address of this region%s",
 				fingerprint, wait, unheardText(found, ". "))
 		}
 		if polls == 1 {
@@ -188,6 +189,11 @@ func (opts *accessAcceptOptions) itemFor(request wire.AccessRequest) (item grant
 	switch item.Role = grant.Role(request.Role); item.Role {
 	case grant.ReadReplica:
 		question = fmt.Sprintf("Accept %s as a read replica, which reads the whole ledger?", who)
+	case grant.Recovery:
+		item.Owner = request.Owner
+		item.ValidMillis = grant.RecoveryMillis
+		question = fmt.Sprintf("Let %s, a recovery of region %s, read your mirror of that region's ledger for %d hours?",
+			who, terminal.Escape(request.Owner), grant.RecoveryMillis/grant.HourMillis)
 	default:
 		err = fmt.Errorf("%s asks for the role %q, which needs an invitation", request.Fingerprint, request.Role)
 	}

@@ -44,7 +44,8 @@ func newCmdAudit() *cobra.Command {
 		Long: `audit reads a region's whole ledger from a node or a backup. It checks that every entry is in the
 attested tree and that its proof is signed, and executes the entry again. At each certificate, it compares the root,
 the state, the time and the signatures. If something is wrong, it names the entry, tile or certificate. In a backup,
-it also counts the texts that are present, damaged and missing.
+it also counts the texts that are present, damaged and missing. A backup that began at a snapshot is replayed from
+there.
 
 audit also repeats the leader's analysis of each tool call whose input it can read. A difference under the same version
 of the guard is a fault. It counts the analyses that it could not confirm, for example after an erasure.
@@ -178,9 +179,18 @@ func showAudit(
 }
 
 func (r auditReport) writeTo(w io.Writer) {
+	var skipped int64
+	if r.Backup != nil {
+		skipped = r.Backup.ReplayedFrom
+	}
+
 	fmt.Fprintf(w,
 		"region %s of %s: %d entries executed again, %d of them by earlier audits; %d certificates checked\n",
-		r.Region, r.Federation, r.Entries, r.Resumed, r.Certificates)
+		r.Region, r.Federation, r.Entries-skipped, max(0, r.Resumed-skipped), r.Certificates)
+	if skipped > 0 {
+		fmt.Fprintf(w, "the backup begins at a snapshot: it lacks entries 0 to %d, and those up to %d were only "+
+			"compared with the certificate\n", r.Backup.First-1, skipped-1)
+	}
 	if c := r.Checkpoint; c != nil && len(c.Cosigners) == 0 {
 		fmt.Fprintf(w, "signed by this region alone: %d entries, root %s, state %s\n", c.Size, c.Root, c.State)
 	} else if c != nil {

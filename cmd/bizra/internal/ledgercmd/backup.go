@@ -50,6 +50,9 @@ again to copy what is new, and to erase texts that were erased in the region. Yo
 Any tool can copy the directory to other storage. "bizra ledger audit --backup DIR" checks it, and
 "bizra ledger restore" makes a node from it. A node with --archive DIR prunes only what the directory has.
 
+If the node has pruned entries and has no archive, a new backup begins at a snapshot, and says which entries it lacks.
+A later run adds them if its node has them.
+
 Reading entries needs a login or a token with the role reader.
 
 The exit code is 5 if the backup is valid but not up to date: the newest entries have no certificate, or the region
@@ -110,6 +113,10 @@ func backupOnce(cmd *cobra.Command, job *backup.Job) error {
 		lastTime := time.UnixMilli(r.LogTime).UTC().Format(time.RFC3339)
 		fmt.Fprintf(w, "region %s of %s: %d entries, %d of them new, until %s\n",
 			r.Region, r.Federation, r.Entries, r.New, describe.LogTime(lastTime))
+		if r.First > 0 {
+			fmt.Fprintf(w, "not in the backup: entries 0 to %d, which the node has pruned. It begins at a snapshot, "+
+				"so keep older backups\n", r.First-1)
+		}
 		if r.Missing > 0 {
 			fmt.Fprintf(w,
 				"not in the backup: the last %d entries, which no certificate covers yet. `bizra status` says why\n",

@@ -1,0 +1,192 @@
+package mirrorfetch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
+)
+
+// fetchEntries replays the entries of a server's certificate until its turn is over.
+func (f *fetcher) fetchEntries(ctx context.Context, from *server) error {
+	target := &from.served
+	for began := time.Now(); f.machine.Size() < target.Size; {
+		if time.Since(began) >= turnTime {
+			return nil
+		}
+
+		size := f.machine.Size()
+		batch, err := f.fetchBatch(ctx, from, fsm.Want{From: size, First: size, Size: target.Size})
+		if err != nil {
+			return err
+		}
+		if err := f.verifyBatch(batch, target); err != nil {
+			return err
+		}
+		if err := f.replay(ctx, from, batch.Entries); err != nil {
+			return err
+		}
+		f.cfg.Progress(f.machine.Size(), f.result.Attested)
+	}
+
+	return f.record(target, from.offer.Served)
+}
+
+// fetchBatch returns an unverified batch. It refuses one that is needlessly small, because a server could otherwise
+// keep a recovery busy without end.
+func (f *fetcher) fetchBatch(ctx context.Context, from *server, want fsm.Want) (*fsm.Batch, error) {
+	res, err := f.call(ctx, from, request{Batch: &want})
+	if err != nil {
+		return nil, err
+	}
+
+	batch := &res.Batch
+	bytes := len(batch.Hashes) * tlog.HashSize
+	for _, text := range batch.Entries {
+		bytes += len(text)
+	}
+
+	end := batch.From + int64(len(batch.Hashes)+len(batch.Entries))
+	isLastOfItsKind := end == want.Size || (end == want.First && len(batch.Hashes) > 0)
+	if bytes+merkle.EntryBytesMax < partBytes && !isLastOfItsKind {
+		return nil, fmt.Errorf("it sends a batch of only %d bytes", bytes)
+	}
+	return batch, nil
+}
+
+// verifyBatch checks that the certified tree begins with the ledger and the entries of a batch. An entry that was
+// replayed cannot be taken back, so this comes first.
+func (f *fetcher) verifyBatch(batch *fsm.Batch, certified *checkpoint.Checkpoint) error {
+	extended, err := fsm.Query(f.machine, func(v *fsm.View) (checkpoint.TreeHead, error) {
+		return extend(v.Ledger(), f.machine.Size(), batch.Entries)
+	})
+	if err != nil {
+		return localError{err}
+	}
+
+	if len(batch.Entries) == 0 || !checkpoint.HeadOf(certified).Extends(extended, batch.Proof) {
+		return errors.New("it sends entries that its certificate does not cover")
+	}
+	return nil
+}
+
+// extend returns the head that a tree of a size would have with further entries.
+func extend(tree tlog.HashReader, size int64, entries [][]byte) (checkpoint.TreeHead, error) {
+	stored := tlog.StoredHashCount(size)
+	var added []tlog.Hash
+	longer := tlog.HashReaderFunc(func(indexes []int64) ([]tlog.Hash, error) {
+		hashes := make([]tlog.Hash, len(indexes))
+		for i, index := range indexes {
+			if index >= stored {
+				hashes[i] = added[index-stored]
+				continue
+			}
+
+			old, err := tree.ReadHashes([]int64{index})
+			if err != nil {
+				return nil, err
+			}
+			hashes[i] = old[0]
+		}
+		return hashes, nil
+	})
+
+	for _, text := range entries {
+		hashes, err := tlog.StoredHashes(size, text, longer)
+		if err != nil {
+			return checkpoint.TreeHead{}, err
+		}
+		added = append(added, hashes...)
+		size++
+	}
+
+	root, err := tlog.TreeHash(size, longer)
+	return checkpoint.TreeHead{Size: size, Root: root}, err
+}
+
+// replay applies certified entries. The machine holds one document at a time, so each entry that names one begins a
+// new commit.
+func (f *fetcher) replay(ctx context.Context, from *server, texts [][]byte) error {
+	parsed := make([]*entry.Entry, len(texts))
+	applied := 0
+	applyUpTo := func(end int) error {
+		if err := f.machine.ApplyParsed(parsed[applied:end], texts[applied:end]); err != nil {
+			return cannotReplay(err)
+		}
+		applied = end
+		return nil
+	}
+
+	for i, text := range texts {
+		var err error
+		if parsed[i], err = entry.Parse(text); err != nil {
+			return cannotReplay(err)
+		}
+
+		digest, needsDocument := parsed[i].NeedsDocument()
+		if !needsDocument {
+			continue
+		}
+		if err := applyUpTo(i); err != nil {
+			return err
+		}
+		if err := f.offerDocument(ctx, from, digest); err != nil {
+			return err
+		}
+	}
+	return applyUpTo(len(texts))
+}
+
+func (f *fetcher) offerDocument(ctx context.Context, from *server, digest [32]byte) error {
+	res, err := f.call(ctx, from, request{Document: &digest})
+	if err != nil {
+		return err
+	}
+	if federation.DigestOf(res.Data) != digest {
+		return fmt.Errorf("it sends another text for federation document %x", digest)
+	}
+	return f.machine.OfferDocument(res.Data)
+}
+
+// record adds a verified certificate to a ledger that has its entries. If the ledger ends with them, that compares its
+// state with the certified one.
+func (f *fetcher) record(point *checkpoint.Checkpoint, note []byte) error {
+	last, err := fsm.Query(f.machine, (*fsm.View).LastSeal)
+	if err != nil {
+		return localError{err}
+	}
+
+	seal := &entry.Seal{
+		Origin: point.Origin, Size: point.Size, Root: point.Root, State: point.State,
+		TimeMillis: point.TimeMillis, Document: point.Document, DocumentDigest: point.DocumentDigest,
+	}
+	if last != nil {
+		seal.Number = last.Number + 1
+	}
+
+	isSealed := last != nil && last.Size >= point.Size
+	if !isSealed && point.Size == f.machine.Size() {
+		if err := f.machine.ApplySeal(seal); err != nil {
+			return cannotReplay(err)
+		}
+	}
+
+	// The machine refuses a certificate if it has a later one, or lacks its seal. The ledger needs neither of them.
+	if _, err := f.machine.ApplyCertificate(note); err != nil {
+		return localError{err}
+	}
+	return nil
+}
+
+func cannotReplay(err error) error {
+	return localError{fmt.Errorf("replay attested entries of another region's mirror: %w. Update this program if it "+
+		"is older than the region's. Otherwise this copy of the ledger is damaged: use another backup or node", err)}
+}

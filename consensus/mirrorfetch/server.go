@@ -1,0 +1,299 @@
+package mirrorfetch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/protocol/merkle"
+)
+
+// Limits of a [Server]. Each call may need [responseBytesMax] of memory.
+const (
+	callsMax        = 32
+	callsPerPeerMax = 4
+
+	// Callers without an approval share one rate. Each request costs a signature check.
+	unapprovedPerSecond = 16
+	unapprovedBurst     = 64
+)
+
+// Server serves a node's mirrors to the recoveries of their origins. It is safe for concurrent use.
+type Server struct {
+	Region   string // of this node
+	Document func() *federation.Document
+	// Read calls read with this node's state or its mirror of a region.
+	Read func(region string, read func(*fsm.View) error) error
+	// Snapshots returns the snapshots of the mirror of a region.
+	Snapshots func(region string) *snapshot.Dir
+	// Certificate returns the latest verified certificate of a region, or size 0.
+	Certificate func(region string) (size int64, note []byte)
+	// Vouch returns this region's voucher for a checkpoint.
+	Vouch func(ctx context.Context, version int64, point *checkpoint.Checkpoint) (certificate.Voucher, error)
+	// Voters returns the multiaddrs of this region's other voters, with /p2p/ID.
+	Voters func() []string
+	// OnRequest is called whenever a recovery lacks entries that this node has, and needs an approval. An operator of
+	// the origin has signed for its key.
+	OnRequest func(origin string, key federation.Key)
+	Wall      func() time.Time
+}
+
+func limits() p2p.Limits {
+	return p2p.Limits{
+		RequestBytesMax:       requestBytesMax,
+		ResponseBytesMax:      responseBytesMax,
+		ConcurrentMax:         callsMax,
+		PerPeerMax:            callsPerPeerMax,
+		UnauthorizedPerSecond: unapprovedPerSecond,
+		UnauthorizedBurst:     unapprovedBurst,
+	}
+}
+
+// Serve responds to recoveries until the server is closed.
+func (s *Server) Serve(h host.Host, access *p2p.Access) *p2p.Server {
+	return p2p.Serve(h, access, p2p.ProtocolRecover, limits(), s.handle)
+}
+
+// IsApproved implements [p2p.AccessConfig.Recovery].
+func (s *Server) IsApproved(id peer.ID) bool {
+	key, err := p2p.NodeKey(id)
+	if err != nil {
+		return false
+	}
+
+	held := s.grantOf(key)
+	return held != nil && held.RoleAt(s.Wall().UnixMilli()) == grant.Recovery
+}
+
+// grantOf returns nil if a key has no grant, or if the state cannot be read.
+func (s *Server) grantOf(key federation.Key) (held *grant.Grant) {
+	err := s.Read(s.Region, func(own *fsm.View) (err error) {
+		held, err = own.Registry().GrantByKey(key)
+		return err
+	})
+	if err != nil {
+		return nil
+	}
+	return held
+}
+
+// approvalOf reads the state for each request, so a revocation also ends a transfer that is under way.
+func (s *Server) approvalOf(key federation.Key, origin string) approval {
+	held := s.grantOf(key)
+	switch {
+	case held == nil:
+		return approvalNone
+	case held.RoleAt(s.Wall().UnixMilli()) == grant.Recovery && held.Owner == origin:
+		return approvalActive
+	default:
+		return approvalEnded
+	}
+}
+
+func (s *Server) handle(ctx context.Context, from peer.ID, req *request) (*response, error) {
+	key, err := s.authenticate(from, &req.Credential)
+	if err != nil {
+		return nil, &p2p.RemoteError{Code: codeSignature, Detail: err.Error()}
+	}
+
+	origin := req.Credential.Origin
+	res := &response{}
+	switch {
+	case req.Has != nil:
+		res.Offer = s.offerTo(key, origin, *req.Has)
+	case req.Adoption != 0:
+		res.Data, err = s.adoption(origin, req.Adoption)
+	case req.Voucher != nil:
+		res.Voucher, err = s.voucher(ctx, origin, req.Voucher)
+	case s.approvalOf(key, origin) != approvalActive:
+		detail := fmt.Sprintf("no operator of region %s has approved that this peer reads the ledger of region %s",
+			s.Region, origin)
+		return nil, &p2p.RemoteError{Code: codeUnapproved, Detail: detail}
+	default:
+		err = s.readMirror(origin, req, res)
+	}
+
+	// The cause may name this node's files.
+	if err != nil {
+		return nil, &p2p.RemoteError{Code: codeUnavailable, Detail: "this node does not have what was requested"}
+	}
+	return res, nil
+}
+
+// authenticate returns the caller's key if its credential is valid.
+func (s *Server) authenticate(from peer.ID, credential *Credential) (federation.Key, error) {
+	key, err := p2p.NodeKey(from)
+	if err != nil {
+		return key, err
+	}
+
+	// Read would return this region's own ledger, which is not a mirror.
+	if credential.Origin == s.Region {
+		return key, fmt.Errorf("this node belongs to region %s itself", s.Region)
+	}
+	return key, credential.verify(s.Document(), key)
+}
+
+// offerTo describes the mirror, and asks for an approval if the caller can use it.
+func (s *Server) offerTo(key federation.Key, origin string, has checkpoint.TreeHead) offer {
+	latestSize, latest := s.Certificate(origin)
+	offered := offer{
+		Region:   s.Region,
+		Version:  s.Document().Version,
+		Approval: s.approvalOf(key, origin),
+		Voters:   s.Voters(),
+	}
+
+	// A node without a readable mirror still knows the latest certificate, and who else to ask.
+	var served checkpoint.TreeHead
+	err := s.Read(origin, func(mirror *fsm.View) (err error) {
+		if offered.Served, served, err = latestIn(mirror, latest); err != nil {
+			return err
+		}
+		return s.describe(&offered, mirror, origin, has.Size, served.Size)
+	})
+	if err != nil {
+		offered.Served = nil
+		served = checkpoint.TreeHead{}
+	}
+	if latestSize > served.Size {
+		offered.Latest = latest
+	}
+
+	isForked := len(offered.Proof) > 0 && offered.Root != has.Root
+	if served.Size > has.Size && !isForked && offered.Approval == approvalNone {
+		s.OnRequest(origin, key)
+	}
+	return offered
+}
+
+// latestIn returns the latest certificate whose entries a mirror has. A mirror records a certificate only with the next
+// frame from its origin, so the last one before a disaster is often only in known.
+func latestIn(mirror *fsm.View, known []byte) (note []byte, head checkpoint.TreeHead, err error) {
+	seal, note, err := mirror.LatestCertificate()
+	if err != nil {
+		return nil, head, err
+	}
+	if seal != nil {
+		head = checkpoint.HeadOf(seal.Checkpoint())
+	}
+
+	point, parseErr := checkpoint.ParseUnverified(known)
+	isLater := parseErr == nil && point.Size > head.Size
+	if isLater && mirror.Contains(checkpoint.HeadOf(point)) == nil {
+		return known, checkpoint.HeadOf(point), nil
+	}
+	return note, head, nil
+}
+
+// describe adds to an offer how the mirror can continue a ledger of a size, up to a certified size.
+func (s *Server) describe(offered *offer, mirror *fsm.View, origin string, size, certified int64) (err error) {
+	log := mirror.Ledger().Local()
+	if offered.First, err = log.First(); err != nil || size <= 0 || size >= certified {
+		return err
+	}
+
+	if size < offered.First {
+		list, err := s.Snapshots(origin).Compatible(log)
+		if err != nil {
+			return err
+		}
+		if len(list) > 0 {
+			offered.Snapshot = list[len(list)-1].Size
+		}
+	}
+
+	offered.Root, err = log.Root(size)
+	if err == nil {
+		offered.Proof, err = log.ConsistencyProof(size, certified)
+	}
+
+	// The caller's ledger can be older than all hashes. It then needs the snapshot anyway.
+	if errors.Is(err, merkle.ErrPruned) {
+		return nil
+	}
+	return err
+}
+
+// adoption returns how a version of the federation document became active. The origin's ledger has the versions from
+// before this region joined, and this region's ledger has those from after the disaster.
+func (s *Server) adoption(origin string, version int64) (text []byte, err error) {
+	find := func(v *fsm.View) error {
+		return v.Documents().Adoptions(func(a *entry.Adoption) bool {
+			if a.Version == version {
+				text = a.AppendCanonical(nil)
+			}
+			return a.Version > version
+		})
+	}
+
+	for _, region := range []string{origin, s.Region} {
+		if err = s.Read(region, find); text != nil {
+			return text, nil
+		}
+	}
+	return nil, errors.Join(fsm.ErrNotFound, err)
+}
+
+func (s *Server) voucher(ctx context.Context, origin string, req *voucherRequest) (certificate.Voucher, error) {
+	point, err := checkpoint.ParseBody(req.Checkpoint)
+	if err != nil {
+		return certificate.Voucher{}, err
+	}
+	if point.Region() != origin {
+		return certificate.Voucher{}, fsm.ErrNotFound
+	}
+	return s.Vouch(ctx, req.Version, point)
+}
+
+// readMirror responds to the requests that need an approval.
+func (s *Server) readMirror(origin string, req *request, res *response) (err error) {
+	switch {
+	case req.Snapshot != nil:
+		res.Data, err = readPart(s.Snapshots(origin), *req.Snapshot)
+		return err
+	case req.Document != nil:
+		return s.Read(origin, func(mirror *fsm.View) (err error) {
+			res.Data, err = mirror.Documents().Text(*req.Document)
+			return err
+		})
+	case req.Batch != nil:
+		return s.Read(origin, func(mirror *fsm.View) error {
+			batch, err := fsm.ReadBatch(mirror.Ledger().Local(), *req.Batch, partBytes)
+			if err == nil {
+				res.Batch = *batch
+			}
+			return err
+		})
+	default:
+		return fsm.ErrNotFound
+	}
+}
+
+// readPart returns a part of a snapshot. Only the last one is shorter than [partBytes].
+func readPart(snapshots *snapshot.Dir, at filePosition) ([]byte, error) {
+	file, err := snapshots.Open(at.Size)
+	if err != nil {
+		return nil, err
+	}
+
+	part := make([]byte, partBytes)
+	read, err := file.ReadAt(part, at.Offset)
+	if errors.Is(err, io.EOF) {
+		err = nil
+	}
+	return part[:read], errors.Join(err, file.Close())
+}

@@ -1,0 +1,254 @@
+package mirrorfetch
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/merkle"
+)
+
+// This file continues from a mirror's snapshot, if the mirrors have pruned the next entry.
+
+// snapshotTimeMin limits the first download of a server's snapshot. Its records can be verified only at their end, so a
+// liar could send without end. The limit doubles with each attempt, so an honest snapshot of any size arrives.
+// After the wait, no further attempt follows, and the limit is snapshotTimeLast.
+const (
+	snapshotTimeMin  = time.Minute
+	snapshotTimeLast = time.Hour
+)
+
+var errSnapshotTime = errors.New("its snapshot has not arrived in time")
+
+// importSnapshot replaces the machine with the first valid snapshot. It reports whether another round is worth it.
+func (f *fetcher) importSnapshot(ctx context.Context, waits bool) (advanced bool, err error) {
+	if f.cfg.Replace == nil {
+		return false, nil
+	}
+
+	for from := range turns(f.servers, waits, func(s *server) bool { return f.canRead(s) && !f.hasNextEntry(s) }) {
+		limit := snapshotTimeMin << from.imports
+		if !waits {
+			limit = max(limit, snapshotTimeLast)
+		}
+
+		err := f.importFrom(ctx, from, time.Now().Add(limit))
+		switch {
+		case err == nil:
+			return true, nil
+		case errors.Is(err, fsm.ErrOtherRoot):
+			f.result.Forked = true
+			return false, nil
+		case errors.Is(err, errSnapshotTime):
+			from.imports++
+		}
+
+		if err := blame(from, err); err != nil {
+			return false, err
+		}
+	}
+	return false, nil
+}
+
+// importFrom returns [fsm.ErrOtherRoot] if the snapshot's ledger does not begin with the present one.
+func (f *fetcher) importFrom(ctx context.Context, from *server, deadline time.Time) error {
+	if from.offer.Snapshot == 0 {
+		return errors.New("it has pruned the next entry, and has no snapshot")
+	}
+
+	has, err := f.head()
+	if err != nil {
+		return localError{err}
+	}
+
+	file := &download{
+		deadline: deadline,
+		fetch: func(offset int64) (*response, error) {
+			return f.call(ctx, from, request{Snapshot: &filePosition{Size: from.offer.Snapshot, Offset: offset}})
+		},
+	}
+
+	var first int64
+	var fillErr error
+	imported, err := f.cfg.Replace(func(st store.Store) error {
+		first, fillErr = f.fill(ctx, st, from, file, has)
+		return fillErr
+	})
+	if fillErr != nil {
+		return fillErr
+	}
+	if err != nil {
+		return localError{err}
+	}
+
+	f.machine = imported
+	f.result.GapTo = first
+	if f.result.GapFrom == 0 {
+		f.result.GapFrom = has.Size
+	}
+	return nil
+}
+
+// fill imports a server's snapshot into an empty store, and returns its first entry.
+func (f *fetcher) fill(
+	ctx context.Context, st store.Store, from *server, file io.Reader, has checkpoint.TreeHead,
+) (first int64, err error) {
+	// The import alone would accept vouchers for a checkpoint that never had a certificate.
+	var header bytes.Buffer
+	info, err := snapshot.ReadInfo(io.TeeReader(file, &header))
+	if err == nil {
+		_, err = f.verify(ctx, info.Certificate)
+	}
+	if err != nil {
+		return 0, fmt.Errorf("verify its snapshot: %w", err)
+	}
+
+	cfg := fsm.Config{Region: f.cfg.Credential.Origin, Own: f.cfg.Trusted}
+	importer, err := snapshot.ImportWith(ctx, f.withVouchers(ctx), st, cfg, io.MultiReader(&header, file))
+	if err != nil {
+		return 0, fmt.Errorf("import its snapshot: %w", err)
+	}
+
+	// The certified horizon shows whether the server was allowed to prune the next entry.
+	want, _ := importer.Next()
+	if want.First <= has.Size || want.Size > from.served.Size {
+		return 0, fmt.Errorf("it offers a snapshot of the entries from %d to %d, which does not fit its certificate "+
+			"and this ledger", want.First, want.Size)
+	}
+
+	if err := f.feed(ctx, importer, from, has.Size); err != nil {
+		return 0, err
+	}
+	if err := importer.Finish(ctx, func(_ string, done, total int64) { f.cfg.Progress(done, total) }); err != nil {
+		return 0, fmt.Errorf("import its snapshot: %w", err)
+	}
+	return want.First, f.checkImported(st, cfg, has)
+}
+
+// feed gives an import its hashes and entries. The server of the snapshot has the first turn.
+func (f *fetcher) feed(ctx context.Context, importer *fsm.Import, first *server, size int64) error {
+	others := slices.DeleteFunc(slices.Clone(f.servers), func(s *server) bool { return s == first || !f.canRead(s) })
+	queue := append([]*server{first}, others...)
+
+	for {
+		from := queue[0]
+		queue = queue[1:]
+
+		done, err := f.feedTurn(ctx, importer, from, size)
+		switch {
+		case done:
+			return nil
+		case err == nil:
+			queue = append(queue, from)
+		case len(queue) == 0 || errors.Is(err, snapshot.ErrInvalid):
+			return fmt.Errorf("fetch the entries of its snapshot: %w", err)
+		}
+	}
+}
+
+func (f *fetcher) feedTurn(ctx context.Context, importer *fsm.Import, from *server, size int64) (done bool, err error) {
+	for began := time.Now(); time.Since(began) < turnTime; {
+		want, more := importer.Next()
+		if !more {
+			return true, nil
+		}
+
+		// With these hashes, the new ledger can be compared with the present one.
+		if want.Edge {
+			want.From = min(want.From, size-1)
+		}
+
+		batch, err := f.fetchBatch(ctx, from, want)
+		if err != nil {
+			return false, err
+		}
+		if err := importer.Add(batch); err != nil {
+			return false, err
+		}
+		f.cfg.Progress(importer.Progress())
+	}
+	return false, nil
+}
+
+// checkImported returns [fsm.ErrOtherRoot] if an imported ledger contradicts the present one.
+func (f *fetcher) checkImported(st store.Store, cfg fsm.Config, has checkpoint.TreeHead) error {
+	imported, err := fsm.Open(st, cfg)
+	if err != nil {
+		return fmt.Errorf("open its snapshot: %w", err)
+	}
+
+	err = fsm.WithView(imported, func(later *fsm.View) error {
+		err := later.Contains(has)
+		if !errors.Is(err, merkle.ErrPruned) {
+			return err
+		}
+
+		err = fsm.WithView(f.machine, func(present *fsm.View) error { return compareKept(present, later, has.Size) })
+		f.result.Uncompared = err == nil
+		return err
+	})
+	return errors.Join(err, imported.Close())
+}
+
+// compareKept compares the entries before a size that a later state keeps, such as memories. That is all that can be
+// compared once the hashes are pruned. The certified state takes nothing from the present ledger but the attachments of
+// these entries, because a node serves none without its entry.
+func compareKept(present, later *fsm.View, size int64) error {
+	return later.KeptBetween(0, size, func(kept *entry.Entry) error {
+		want, err := later.EntryText(kept.Index)
+		if err != nil {
+			return err
+		}
+
+		got, err := present.EntryText(kept.Index)
+		if err != nil && !errors.Is(err, merkle.ErrPruned) {
+			return localError{err}
+		}
+		if !bytes.Equal(got, want) {
+			return fmt.Errorf("%w: entry %d differs", fsm.ErrOtherRoot, kept.Index)
+		}
+		return nil
+	})
+}
+
+// download reads a snapshot in parts. A short part is its end.
+type download struct {
+	fetch    func(offset int64) (*response, error)
+	deadline time.Time
+
+	offset int64
+	part   []byte // from offset on
+	ended  bool
+}
+
+func (d *download) Read(into []byte) (int, error) {
+	if len(d.part) == 0 && !d.ended {
+		if time.Now().After(d.deadline) {
+			return 0, errSnapshotTime
+		}
+
+		res, err := d.fetch(d.offset)
+		if err != nil {
+			return 0, err
+		}
+		d.part = res.Data
+		d.ended = len(d.part) < partBytes
+	}
+	if len(d.part) == 0 {
+		return 0, io.EOF
+	}
+
+	read := copy(into, d.part)
+	d.part = d.part[read:]
+	d.offset += int64(read)
+	return read, nil
+}

@@ -1,0 +1,372 @@
+package mirrorfetch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/peerstore"
+	"golang.org/x/mod/sumdb/tlog"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/internal/periodic"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/checkpoint"
+	"github.com/bizra/bizra/protocol/federation"
+)
+
+// This file finds out which certificates the other regions have. It needs no approval.
+
+const (
+	askTimeout = 5 * time.Second
+	asksMax    = 64 // at the same time
+
+	// serversPerRegionMax has room for former voters, and bounds those that a region can name.
+	serversPerRegionMax = 4 * federation.VotersMax
+	hintsMax            = federation.VotersMax * p2p.AddressesMax // addresses in one offer
+)
+
+// server is a node of another region.
+type server struct {
+	id        peer.ID
+	listedBy  []string // regions that name it as their voter; "" stands for the operator
+	region    string   // the one of them that it claims, or else the first
+	hasHinted bool
+
+	// The result of the latest survey.
+	offer    offer
+	silence  error                 // why there is no offer
+	refusal  error                 // why the offer, or a part of it, does not count
+	served   checkpoint.Checkpoint // verified; zero if there is none
+	attested int64                 // size of its longest verified certificate
+
+	// The result of transfers.
+	failure    error // of the latest one
+	failures   int
+	restsUntil time.Time
+	imports    int // of its snapshot that have run out of time
+}
+
+func (s *server) isResting() bool { return time.Now().Before(s.restsUntil) }
+
+func (s *server) fail(why error) {
+	s.failure = why
+	s.failures++
+	s.restsUntil = time.Now().Add(periodic.Backoff(restMin, restMax, s.failures))
+}
+
+// addServer notes that a region lists a node, and reports whether no other region did so before. A region can list any
+// node, so it cannot take a voter from another one that way: see [fetcher.ask].
+func (f *fetcher) addServer(id peer.ID, region string) (isFirst bool) {
+	var known *server
+	listed := 0
+	for _, s := range f.servers {
+		if s.id == id {
+			known = s
+		}
+		if slices.Contains(s.listedBy, region) {
+			listed++
+		}
+	}
+
+	switch {
+	case known != nil:
+		if !slices.Contains(known.listedBy, region) {
+			known.listedBy = append(known.listedBy, region)
+		}
+		return known.listedBy[0] == region
+	case listed >= serversPerRegionMax || region == f.cfg.Credential.Origin:
+		return false
+	default:
+		f.servers = append(f.servers, &server{id: id, listedBy: []string{region}, region: region})
+		return true
+	}
+}
+
+// addListedServers adds the voters in the latest verified document.
+func (f *fetcher) addListedServers() {
+	learn := p2p.AddressRecorder(f.cfg.Host)
+	doc := f.light.Latest()
+	for i := range doc.Regions {
+		for _, voter := range doc.Regions[i].Voters {
+			id := p2p.PeerID(voter.NodeKey)
+			learn(id, voter.Addresses)
+			f.addServer(id, doc.Regions[i].Name)
+		}
+	}
+}
+
+// addHintedServers adds the voters that a server names. It speaks only once, and only for its own region, so that it
+// cannot bury the address of another region's voter under false ones.
+func (f *fetcher) addHintedServers(from *server) {
+	if from.hasHinted || len(from.offer.Voters) == 0 {
+		return
+	}
+	from.hasHinted = true
+
+	for _, address := range from.offer.Voters[:min(len(from.offer.Voters), hintsMax)] {
+		voter, err := p2p.ParseAddress(address)
+		if err == nil && f.addServer(voter.ID, from.region) {
+			f.cfg.Host.Peerstore().AddAddrs(voter.ID, voter.Addrs, peerstore.PermanentAddrTTL)
+		}
+	}
+}
+
+func (f *fetcher) call(ctx context.Context, to *server, req request) (*response, error) {
+	req.Credential = f.cfg.Credential
+
+	// libp2p would not dial an address again for minutes after it failed.
+	ctx = network.WithForceDirectDial(ctx, "no backoff")
+
+	var res response
+	if err := p2p.CallLimit(ctx, f.cfg.Host, to.id, p2p.ProtocolRecover, responseBytesMax, &req, &res); err != nil {
+		return nil, err
+	}
+	return &res, nil
+}
+
+// head returns the size and the root of the ledger.
+func (f *fetcher) head() (checkpoint.TreeHead, error) {
+	size := f.machine.Size()
+	root, err := fsm.Query(f.machine, func(v *fsm.View) (tlog.Hash, error) { return v.Ledger().Root(size) })
+	return checkpoint.TreeHead{Size: size, Root: root}, err
+}
+
+// survey gets an offer from each server, and verifies it.
+func (f *fetcher) survey(ctx context.Context, waits bool) error {
+	has, err := f.head()
+	if err != nil {
+		return err
+	}
+
+	// Offers and documents name further servers.
+	f.addListedServers()
+	for asked := 0; asked < len(f.servers) && ctx.Err() == nil; {
+		unasked := f.servers[asked:]
+		asked = len(f.servers)
+		askEach(ctx, unasked, func(ctx context.Context, _ int, s *server) { f.ask(ctx, s, has) })
+
+		for _, s := range unasked {
+			f.addHintedServers(s)
+		}
+		for s := range turns(unasked, waits, f.hasLaterDocument) {
+			f.followDocuments(ctx, s)
+		}
+		f.addListedServers()
+	}
+
+	// The certificates come after all documents. Otherwise a server could pass off retired keys as active ones.
+	f.vouched = map[voucherKey][]certificate.Voucher{}
+	for _, s := range f.servers {
+		if err := f.verifyOffer(ctx, s, has); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// askEach calls ask for several servers at once, so that silent ones cost only one timeout.
+func askEach(ctx context.Context, servers []*server, ask func(context.Context, int, *server)) {
+	var asking errgroup.Group
+	asking.SetLimit(asksMax)
+	for i, s := range servers {
+		asking.Go(func() error {
+			ctx, cancel := context.WithTimeout(ctx, askTimeout)
+			defer cancel()
+
+			ask(ctx, i, s)
+			return nil
+		})
+	}
+	_ = asking.Wait() // no call fails
+}
+
+// ask replaces the offer of a server. It changes nothing else, so it may run concurrently.
+func (f *fetcher) ask(ctx context.Context, s *server, has checkpoint.TreeHead) {
+	s.offer = offer{}
+	s.silence = nil
+	s.refusal = nil
+
+	res, err := f.call(ctx, s, request{Has: &has})
+	if refused, ok := errors.AsType[*p2p.RemoteError](err); ok {
+		s.refusal = fmt.Errorf("it refuses the request: %s", refused.Detail)
+		return
+	}
+	if err != nil {
+		s.silence = err
+		return
+	}
+
+	// Otherwise a liar could make an unreachable region look as if it had nothing more.
+	if !slices.Contains(s.listedBy, res.Offer.Region) && !slices.Contains(s.listedBy, "") {
+		s.silence = fmt.Errorf("%v claims to belong to region %.63q", s.id, res.Offer.Region)
+		return
+	}
+
+	s.region = res.Offer.Region
+	s.offer = res.Offer
+}
+
+func (f *fetcher) hasLaterDocument(s *server) bool {
+	return s.offer.Version > f.light.Latest().Version && !s.isResting()
+}
+
+// followDocuments lets the light client adopt the later federation documents of a server.
+func (f *fetcher) followDocuments(ctx context.Context, s *server) {
+	keysSince := f.light.Latest().KeysSince()
+	if err := f.light.Follow(ctx, adoptionSource{f, s}, s.offer.Version); err != nil {
+		s.fail(fmt.Errorf("it does not show how its federation document follows the trusted one: %w", err))
+	}
+
+	// Whoever has the retired keys could have forged the certificates so far.
+	if f.light.Latest().KeysSince() != keysSince {
+		f.result.Attested = 0
+		f.result.Forked = false
+	}
+}
+
+// adoptionSource implements [certificate.Source].
+type adoptionSource struct {
+	fetcher *fetcher
+	server  *server
+}
+
+func (a adoptionSource) AdoptionText(ctx context.Context, version int64) ([]byte, error) {
+	res, err := a.fetcher.call(ctx, a.server, request{Adoption: version})
+	if err != nil {
+		return nil, err
+	}
+	return res.Data, nil
+}
+
+// verifyOffer verifies the certificates of a server, and compares them with the ledger.
+func (f *fetcher) verifyOffer(ctx context.Context, s *server, has checkpoint.TreeHead) error {
+	s.served = checkpoint.Checkpoint{}
+	s.attested = 0
+
+	for i, note := range [][]byte{s.offer.Served, s.offer.Latest} {
+		if len(note) == 0 {
+			continue
+		}
+
+		point, err := f.verify(ctx, note)
+		if err != nil {
+			s.refusal = fmt.Errorf("its certificate cannot be verified: %w", err)
+			continue
+		}
+
+		s.attested = max(s.attested, point.Size)
+		f.result.Attested = max(f.result.Attested, point.Size)
+		if isServed := i == 0; isServed {
+			s.served = point
+		}
+		if err := f.compare(&point, note); err != nil {
+			return err
+		}
+	}
+
+	// Only a proof tells a fork of this ledger from a server that lies.
+	certified := checkpoint.TreeHead{Size: has.Size, Root: s.offer.Root}
+	isProven := s.served.Size > has.Size && checkpoint.HeadOf(&s.served).Extends(certified, s.offer.Proof)
+	if isProven && certified != has {
+		f.result.Forked = true
+	}
+	return nil
+}
+
+// compare records a verified certificate if the ledger has its entries, and notes a fork if it has other ones.
+func (f *fetcher) compare(point *checkpoint.Checkpoint, note []byte) error {
+	err := fsm.WithView(f.machine, func(v *fsm.View) error { return v.Contains(checkpoint.HeadOf(point)) })
+	switch {
+	case err == nil:
+		return f.record(point, note)
+	case errors.Is(err, fsm.ErrOtherRoot):
+		f.result.Forked = true
+		return nil
+	case fsm.IsUnproven(err):
+		return nil
+	default:
+		return err
+	}
+}
+
+// verify returns the checkpoint of a certificate of the origin, if the light client accepts it.
+func (f *fetcher) verify(ctx context.Context, note []byte) (checkpoint.Checkpoint, error) {
+	verified, err := f.light.Verify(note)
+
+	// The federation may have changed keys while the origin was down. Its last certificate then needs vouchers. They
+	// show only that the origin sealed the checkpoint, so the old signatures must be valid too.
+	if errors.Is(err, certificate.ErrRetired) && f.wasValid(note) {
+		verified, err = f.withVouchers(ctx).Verify(note)
+	}
+	if err != nil {
+		return checkpoint.Checkpoint{}, err
+	}
+
+	point := verified.Checkpoint()
+	if point.Region() != f.cfg.Credential.Origin {
+		return checkpoint.Checkpoint{}, fmt.Errorf("it belongs to region %s", point.Region())
+	}
+	return point, nil
+}
+
+// wasValid reports whether a certificate is valid under one of the trusted documents, or under that of the ledger.
+func (f *fetcher) wasValid(note []byte) bool {
+	documents := []*federation.Document{f.machine.ActiveDocument()}
+	for _, doc := range f.light.Documents() {
+		documents = append(documents, doc.Federation())
+	}
+
+	return slices.ContainsFunc(documents, func(doc *federation.Document) bool {
+		_, err := certificate.NewClient(doc).Verify(note)
+		return err == nil
+	})
+}
+
+// voucherKey identifies what a voucher is for.
+type voucherKey struct {
+	version int64
+	point   checkpoint.Checkpoint
+}
+
+// withVouchers returns a light client that also accepts a retired certificate for which enough other regions vouch.
+func (f *fetcher) withVouchers(ctx context.Context) *certificate.Client {
+	origin := f.cfg.Credential.Origin
+	ask := func(version int64, point *checkpoint.Checkpoint, take func(certificate.Voucher) bool) {
+		for _, voucher := range f.vouchersFor(ctx, voucherKey{version, *point}) {
+			// The origin's voucher would count for many. But it has lost its disks, and maybe its keys with them.
+			if voucher.Region != origin && take(voucher) {
+				return
+			}
+		}
+	}
+
+	light := f.light.Clone()
+	light.ForVote(origin, light.Latest().Version, ask)
+	return light
+}
+
+// vouchersFor asks each server once in a round, because most of them offer the same certificate.
+func (f *fetcher) vouchersFor(ctx context.Context, key voucherKey) []certificate.Voucher {
+	if vouchers, asked := f.vouched[key]; asked {
+		return vouchers
+	}
+
+	responding := slices.DeleteFunc(slices.Clone(f.servers), func(s *server) bool { return s.silence != nil })
+	req := request{Voucher: &voucherRequest{Version: key.version, Checkpoint: key.point.Body()}}
+	vouchers := make([]certificate.Voucher, len(responding))
+	askEach(ctx, responding, func(ctx context.Context, i int, s *server) {
+		if res, err := f.call(ctx, s, req); err == nil {
+			vouchers[i] = res.Voucher
+		}
+	})
+
+	f.vouched[key] = vouchers
+	return vouchers
+}

@@ -1,0 +1,285 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/peerstore"
+
+	"github.com/bizra/bizra/consensus/mirrorfetch"
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/p2p"
+	"github.com/bizra/bizra/p2p/discover"
+	"github.com/bizra/bizra/pci"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/storage/backup"
+)
+
+// FetchConfig configures [FetchAttested].
+type FetchConfig struct {
+	DataDir *datadir.DataDir // locked by the caller
+	// StoreDir has a closed working copy of the region's ledger. It may be missing after an error.
+	StoreDir string
+	Operator pci.Signer // an operator key or the recovery key
+	// Join has multiaddrs with /p2p/ID of further nodes. Those of this region are ignored.
+	Join []string
+	// Backup also gets the fetched erasures. It may be "".
+	Backup backup.Dir
+
+	// Wait is how long to wait for approvals, and for regions that fail. With 0, each region is asked once.
+	Wait time.Duration
+
+	// Notef receives sentences for the operator. It may be nil, like the next two fields.
+	Notef    func(format string, args ...any)
+	Progress func(done, total int64)
+	Log      *slog.Logger
+}
+
+// fetch is one run of [FetchAttested].
+type fetch struct {
+	FetchConfig
+
+	store   store.Store  // nil while it is closed
+	machine *fsm.Machine // likewise
+}
+
+// FetchAttested continues a ledger with the attested entries in the mirrors of other regions. It waits only if one of
+// them has more, until an operator there has approved. Regions that fail or lie are in the report. After an error, the
+// recovery must not continue.
+func FetchAttested(ctx context.Context, cfg FetchConfig) (report FetchReport, err error) {
+	cfg.Log = cmp.Or(cfg.Log, slog.New(slog.DiscardHandler))
+	if cfg.Notef == nil {
+		cfg.Notef = func(string, ...any) {}
+	}
+	if cfg.Progress == nil {
+		cfg.Progress = func(int64, int64) {}
+	}
+
+	f := &fetch{FetchConfig: cfg}
+	defer func() {
+		if err = errors.Join(err, f.close()); err != nil {
+			err = fmt.Errorf("fetch attested entries from other regions: %w", err)
+		}
+	}()
+
+	if err := f.open(); err != nil {
+		return report, err
+	}
+
+	had := f.machine.Size()
+	trusted := f.machine.ActiveDocument()
+	isOutdated := trusted.Version < cfg.DataDir.Document.Version
+	if isOutdated {
+		trusted = cfg.DataDir.Document
+	}
+
+	// Other regions may have joined after the backup. Only the operator can name them.
+	if len(trusted.Regions) == 1 && len(cfg.Join) == 0 {
+		return FetchReport{Had: had, Entries: had}, nil
+	}
+
+	result, err := f.askRegions(ctx, trusted)
+	report = newFetchReport(had, &result)
+	if err != nil {
+		return report, err
+	}
+
+	// [Restore] could not verify a backup from before the trusted document.
+	if isOutdated && !cfg.DataDir.Votes() {
+		if err := f.checkReached(trusted); err != nil {
+			return report, err
+		}
+	}
+	return report, f.eraseInBackup(ctx, &report)
+}
+
+func (f *fetch) open() error {
+	st, err := openStore(f.StoreDir)
+	if err != nil {
+		return err
+	}
+
+	f.store = st
+	f.machine, err = fsm.Open(st, fsm.Config{Region: f.DataDir.Identity.Region, Own: f.DataDir.Document})
+	if err == nil && f.machine.Size() == 0 {
+		err = fmt.Errorf("%s has no ledger to continue", f.DataDir.Dir)
+	}
+	return err
+}
+
+func (f *fetch) close() (err error) {
+	if f.machine != nil {
+		err = f.machine.Close()
+	}
+	if f.store != nil {
+		err = errors.Join(err, f.store.Sync(), f.store.Close())
+	}
+
+	f.machine = nil
+	f.store = nil
+	return err
+}
+
+func (f *fetch) askRegions(ctx context.Context, trusted *federation.Document) (result mirrorfetch.Result, err error) {
+	key, err := f.requestKey()
+	if err != nil {
+		return result, err
+	}
+	credential, err := mirrorfetch.Sign(trusted, f.DataDir.Identity.Region, key.Public(), f.Operator)
+	if err != nil {
+		return result, err
+	}
+
+	h, err := p2p.NewHost(p2p.Config{Key: key})
+	if err != nil {
+		return result, err
+	}
+	defer func() { err = errors.Join(err, h.Close()) }()
+
+	peers, err := f.findPeers(h, trusted)
+	if err != nil {
+		return result, err
+	}
+
+	notes := &fetchNotes{notef: f.Notef, key: key.Public(), keyPath: f.DataDir.Path(datadir.FileRecoveryKey)}
+	cfg := mirrorfetch.Config{
+		Host:       h,
+		Credential: credential,
+		Trusted:    trusted,
+		Machine:    f.machine,
+		Peers:      peers,
+		Wait:       f.Wait,
+		OnRound:    notes.update,
+		Progress:   f.Progress,
+	}
+
+	// A voter's store also has its locks and its position in Raft's log, which no snapshot can replace.
+	if !f.DataDir.Votes() {
+		cfg.Replace = func(fill func(store.Store) error) (*fsm.Machine, error) { return f.replace(ctx, fill) }
+	}
+	return mirrorfetch.Fetch(ctx, cfg)
+}
+
+// requestKey returns the key that other regions approve. It is saved, so that an approval also counts for the next
+// attempt. It is not the node key: a region refuses a document with a voter whose key has a grant there.
+func (f *fetch) requestKey() (*pci.PrivateKey, error) {
+	path := f.DataDir.Path(datadir.FileRecoveryKey)
+	key, err := pci.LoadKey(path)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return key, err
+	}
+
+	if key, err = pci.GenerateKey(); err != nil {
+		return nil, err
+	}
+	return key, key.Save(path)
+}
+
+// findPeers returns [mirrorfetch.Config.Peers], and gives the host their addresses. Only a surviving node knows more
+// than the document.
+func (f *fetch) findPeers(h host.Host, trusted *federation.Document) (map[string][]peer.ID, error) {
+	access := p2p.NewAccess(p2p.AccessConfig{Region: f.DataDir.Identity.Region})
+	if err := access.SetDocument(trusted); err != nil {
+		return nil, err
+	}
+	if changes, err := discover.ReadChanges(f.DataDir.Path(datadir.FileVoters)); err == nil {
+		access.SetVoterChanges(changes)
+	} else {
+		f.Log.Warn("only the voters in the federation document are asked", "error", err)
+	}
+
+	peers := map[string][]peer.ID{}
+	book := p2p.OpenAddressBook(f.DataDir.Path(datadir.FilePeers), f.Log)
+	for _, region := range access.ForeignRegions() {
+		peers[region] = access.ForeignVoters(region)
+		for _, id := range peers[region] {
+			book.Learn(id, access.Listed(id))
+			h.Peerstore().AddAddrs(id, book.Addresses(id), peerstore.PermanentAddrTTL)
+		}
+	}
+
+	named, err := p2p.ParseAddresses(h.ID(), f.Join)
+	for _, node := range named {
+		h.Peerstore().AddAddrs(node.ID, node.Addrs, peerstore.PermanentAddrTTL)
+		peers[""] = append(peers[""], node.ID)
+	}
+	return peers, err
+}
+
+// replace implements [mirrorfetch.Config.Replace].
+func (f *fetch) replace(ctx context.Context, fill func(store.Store) error) (*fsm.Machine, error) {
+	importing := f.StoreDir + ".importing"
+	if err := os.RemoveAll(importing); err != nil {
+		return nil, err
+	}
+	if err := withStore(importing, fill); err != nil {
+		return nil, errors.Join(err, os.RemoveAll(importing))
+	}
+
+	if err := errors.Join(f.close(), f.retireStore()); err != nil {
+		return nil, err
+	}
+	if err := os.Rename(importing, f.StoreDir); err != nil {
+		return nil, err
+	}
+	if err := f.open(); err != nil {
+		return nil, err
+	}
+
+	// The fetch may end between two certificates, and the snapshots so far do not fit the new store.
+	_, err := saveSnapshot(ctx, f.machine, snapshotsOf(f.DataDir, datadir.DirState))
+	return f.machine, err
+}
+
+// retireStore makes room for an imported store. Without a backup, the old one may be the last copy of its entries.
+func (f *fetch) retireStore() error {
+	if f.Backup != "" {
+		return os.RemoveAll(f.StoreDir)
+	}
+
+	aside, err := retention.OpenAside(f.DataDir.Path(datadir.DirSetAside), os.RemoveAll, f.Log)
+	if err != nil {
+		return err
+	}
+	return aside.Add(f.DataDir.Identity.Region, f.StoreDir, time.Now())
+}
+
+// checkReached returns an error unless the ledger has a certificate under a document or a later one. Only the fetch can
+// have recorded that, so the light client has verified it.
+func (f *fetch) checkReached(trusted *federation.Document) error {
+	return fsm.WithView(f.machine, func(v *fsm.View) error {
+		seal, _, err := v.LatestCertificate()
+		if err != nil || (seal != nil && seal.Document >= trusted.Version) {
+			return err
+		}
+		return fmt.Errorf("no region has served the entries up to version %d of the federation document, so this "+
+			"ledger cannot be verified. Run the command again when one has approved.\n%s",
+			trusted.Version, outdatedAdvice)
+	})
+}
+
+// eraseInBackup applies the attested erasures that came after the backup to its attachments.
+func (f *fetch) eraseInBackup(ctx context.Context, report *FetchReport) error {
+	if f.Backup == "" {
+		return nil
+	}
+
+	// The recovered node never gets these attachments, so a backup that is read-only does not stop it.
+	erased, err := f.Backup.Erase(ctx, f.machine)
+	report.Erased = erased
+	if err != nil {
+		report.EraseError = err.Error()
+	}
+	return context.Cause(ctx)
+}

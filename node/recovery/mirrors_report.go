@@ -1,0 +1,174 @@
+package recovery
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/bizra/bizra/consensus/mirrorfetch"
+	"github.com/bizra/bizra/internal/format"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/sdk/go/connect"
+)
+
+// FetchReport is the result of [FetchAttested].
+type FetchReport struct {
+	Had     int64 `json:"had"`     // entries before the fetch
+	Entries int64 `json:"entries"` // after it
+	// Attested is the size of the longest verified certificate. Entries beyond Entries will be lost.
+	Attested int64 `json:"attested"`
+	// Forked is true if the ledger contradicts a certificate.
+	Forked bool `json:"forked,omitempty"`
+	// The entries from GapFrom to before GapTo were pruned by the mirrors. The state has their effects.
+	GapFrom int64 `json:"gap_from,omitempty"`
+	GapTo   int64 `json:"gap_to,omitempty"`
+	// Uncompared is true if they have also pruned the hashes that would prove that they continue the ledger.
+	Uncompared bool `json:"uncompared,omitempty"`
+
+	Regions []MirrorReport `json:"regions,omitempty"`
+
+	Erased     int    `json:"erased,omitempty"`      // attachments in the backup
+	EraseError string `json:"erase_error,omitempty"` // why the backup may still have erased attachments
+}
+
+// MirrorReport describes another region's mirror.
+type MirrorReport struct {
+	Region   string `json:"region"`
+	Attested int64  `json:"attested"`          // size of its longest verified certificate
+	Unknown  bool   `json:"unknown,omitempty"` // it may have a longer one
+	Problem  string `json:"problem,omitempty"` // why it has not helped; it may quote that region
+}
+
+func newFetchReport(had int64, result *mirrorfetch.Result) FetchReport {
+	report := FetchReport{
+		Had:        had,
+		Entries:    result.Entries,
+		Attested:   result.Attested,
+		Forked:     result.Forked,
+		GapFrom:    result.GapFrom,
+		GapTo:      result.GapTo,
+		Uncompared: result.Uncompared,
+	}
+	for _, region := range result.Regions {
+		report.Regions = append(report.Regions, MirrorReport{
+			Region:   region.Name,
+			Attested: region.Attested,
+			Unknown:  region.IsUnknown(),
+			Problem:  problemOf(region),
+		})
+	}
+	return report
+}
+
+func problemOf(region mirrorfetch.Region) string {
+	switch region.State {
+	case mirrorfetch.Silent:
+		if region.Problem == "" {
+			return "none of its voters is known: name one with --join"
+		}
+		return "no voter is responding; if they have moved, name one with --join: " + region.Problem
+	case mirrorfetch.Ended:
+		return "its approval was revoked or has expired"
+	case mirrorfetch.Pending:
+		return "no operator there has approved"
+	default:
+		return region.Problem
+	}
+}
+
+// Complete reports whether every other region was heard, and none has an attested entry that the ledger lacks.
+func (r *FetchReport) Complete() bool {
+	isUnknown := func(m MirrorReport) bool { return m.Unknown }
+	return !r.Forked && r.Attested <= r.Entries && !slices.ContainsFunc(r.Regions, isUnknown)
+}
+
+// Lines describes the report in sentences, for the operator who decides whether to continue.
+func (r *FetchReport) Lines() (lines []string) {
+	add := func(applies bool, text string, args ...any) {
+		if applies {
+			lines = append(lines, fmt.Sprintf(text, args...))
+		}
+	}
+
+	fetched := r.Entries - r.Had - (r.GapTo - r.GapFrom)
+	add(fetched > 0, "Fetched %s from other regions, without attachments, because mirrors have none.",
+		attestedEntries(fetched))
+	add(r.GapTo > 0, "The mirrors have pruned entries %d to %d. The state has their effects, but no new bundle can "+
+		"prove them. Keep the old backup, and begin a new one in an empty directory.", r.GapFrom, r.GapTo-1)
+	add(r.Uncompared, "The first %d entries could not be compared with the attested ledger, because its hashes are "+
+		"pruned. The region continues from the attested state. Its memories and other permanent entries do match.",
+		r.Had)
+	add(r.Erased > 0, "Erased %s in the backup, as the attested entries demand.",
+		format.Count(r.Erased, "attachment", "attachments"))
+	add(r.EraseError != "", "The backup may still have erased attachments, until the next backup removes them: %s.",
+		r.EraseError)
+
+	add(r.Forked, "LOST: this ledger contradicts the certificates that other regions have, of up to %d entries. "+
+		"To keep those entries, recover from a backup instead.", r.Attested)
+	add(!r.Forked && r.Attested > r.Entries, "LOST: %s from entry %d on, which other regions have.",
+		attestedEntries(r.Attested-r.Entries), r.Entries)
+
+	for _, mirror := range r.Regions {
+		add(mirror.Unknown, "Region %s may have further attested entries, which would be lost: %s.",
+			mirror.Region, mirror.Problem)
+		add(!mirror.Unknown && mirror.Problem != "", "Region %s has %s, but %s.",
+			mirror.Region, attestedEntries(mirror.Attested), mirror.Problem)
+	}
+
+	add(r.Complete() && len(r.Regions) > 0, "No other region has further attested entries.")
+	return lines
+}
+
+func attestedEntries(count int64) string {
+	return format.Count(count, "attested entry", "attested entries")
+}
+
+// fetchNotes tells the operator what a fetch waits for, whenever that changes.
+type fetchNotes struct {
+	notef   func(format string, args ...any)
+	key     federation.Key
+	keyPath string
+
+	states  map[string]mirrorfetch.State // by region
+	pending []string                     // regions, as of the last note
+}
+
+func (n *fetchNotes) update(result mirrorfetch.Result) {
+	var pending []string
+	states := map[string]mirrorfetch.State{}
+	for _, region := range result.Regions {
+		states[region.Name] = region.State
+		if was, known := n.states[region.Name]; !known || was != region.State {
+			n.noteChange(region)
+		}
+		if region.State == mirrorfetch.Pending {
+			pending = append(pending, region.Name)
+		}
+	}
+	n.states = states
+
+	isNew := func(name string) bool { return !slices.Contains(n.pending, name) }
+	if slices.ContainsFunc(pending, isNew) {
+		n.pending = pending
+		n.notef("Other regions have %s that this ledger lacks. Ask an operator of one of them (%s) to run:\n\n"+
+			"  bizra access accept %s\n\n"+
+			"To continue without these entries, interrupt this command, and run it with --timeout 1s.",
+			attestedEntries(result.Attested-result.Entries), strings.Join(pending, ", "), connect.Fingerprint(n.key))
+	}
+}
+
+func (n *fetchNotes) noteChange(region mirrorfetch.Region) {
+	switch region.State {
+	case mirrorfetch.Silent, mirrorfetch.Failed:
+		n.notef("Region %s: %s.", region.Name, problemOf(region))
+	case mirrorfetch.Ended:
+		n.notef("Region %s: %s. To ask again, delete %s, and run this command again.",
+			region.Name, problemOf(region), n.keyPath)
+	case mirrorfetch.Pruned:
+		n.notef("Region %s has approved, but has pruned the next entries. Its snapshot is used unless another region "+
+			"serves them.", region.Name)
+	case mirrorfetch.Serving:
+		n.notef("Region %s has approved.", region.Name)
+	case mirrorfetch.Heard, mirrorfetch.Pending:
+	}
+}

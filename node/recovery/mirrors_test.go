@@ -1,0 +1,392 @@
+package recovery
+
+import (
+	"bytes"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/fsmtest"
+	"github.com/bizra/bizra/fsm/ledger"
+	"github.com/bizra/bizra/node"
+	"github.com/bizra/bizra/node/datadir"
+	"github.com/bizra/bizra/node/nodetest"
+	"github.com/bizra/bizra/node/retention"
+	"github.com/bizra/bizra/node/setup"
+	"github.com/bizra/bizra/protocol/action"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/grant"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/go/client"
+	"github.com/bizra/bizra/sdk/go/verify"
+	"github.com/bizra/bizra/storage/backup"
+	"github.com/bizra/bizra/test/kit/check"
+)
+
+const (
+	agedDays   = 5
+	erasedText = "Ada lives in Example Street"
+)
+
+// agedFederation has four regions of one voter. Region a has pruned, and archives its ledger.
+type agedFederation struct {
+	t       *testing.T
+	fed     *fsmtest.Federation
+	clock   *nodetest.Clock
+	archive backup.Dir
+	dirs    map[string]string
+	nodes   map[string]*node.Node // those that run
+	proofs  int
+}
+
+func newAgedFederation(t *testing.T) *agedFederation {
+	f := &agedFederation{
+		t:       t,
+		fed:     fsmtest.New(4, 1, fsmtest.OpenRegistration, fsmtest.Unlimited, fsmtest.ShortHistory),
+		clock:   &nodetest.Clock{Env: node.OSEnv()},
+		archive: backup.Dir(t.TempDir()),
+		dirs:    map[string]string{},
+		nodes:   map[string]*node.Node{},
+	}
+	f.clock.Advance(-agedDays * nodetest.Day)
+	for _, name := range f.fed.Document.RegionNames() {
+		f.dirs[name] = f.fed.DataDir(t, name, 0)
+	}
+	t.Cleanup(func() {
+		for name := range f.nodes {
+			f.stop(name)
+		}
+	})
+	for _, name := range f.fed.Document.RegionNames() {
+		f.start(name)
+	}
+
+	text := attachment.Text{Text: erasedText}
+	reason := check.Must(text.Digest()).Fields()
+	f.submit("a", func() []byte {
+		data := map[string]any{"region": "a", "session": "private", "reason": reason}
+		proof := client.Proof{Envelope: f.agent().Sign(action.SessionOpen, data, ""), Attachments: []attachment.Text{text}}
+		return proof.Submission()
+	})
+
+	f.openSessions(ledger.TileWidth)
+	for range agedDays {
+		f.clock.Advance(nodetest.Day)
+		f.openSessions(1)
+		f.backUp()
+		f.nodes["a"].Prune(t.Context())
+	}
+	f.backUp()
+
+	if status, err := f.nodes["a"].Status(); err != nil || status.Ledger.First == 0 {
+		t.Fatalf("region a has not pruned: %+v, %v", status.Retention, err)
+	}
+	return f
+}
+
+func (f *agedFederation) start(name string) {
+	cfg := node.Config{
+		DataDir: f.dirs[name],
+		Listen:  []string{"/ip4/127.0.0.1/tcp/0"},
+		HTTP:    "127.0.0.1:0",
+		Join:    f.addresses(),
+		Env:     f.clock,
+		Keep:    retention.All,
+	}
+	cfg.API.Open = true
+	cfg.Raft.HeartbeatTimeout = 100 * time.Millisecond
+	cfg.Raft.ElectionTimeout = 100 * time.Millisecond
+	cfg.Raft.LeaseTimeout = 50 * time.Millisecond
+	cfg.Raft.SealInterval = 100 * time.Millisecond
+	if name == "a" {
+		cfg.Keep = 2
+		cfg.Archive = string(f.archive)
+	}
+
+	started, err := node.Start(f.t.Context(), cfg)
+	check.NoError(f.t, err)
+	f.nodes[name] = started
+	check.NoError(f.t, node.AwaitReady(f.t.Context(), started))
+}
+
+func (f *agedFederation) stop(name string) {
+	check.NoError(f.t, f.nodes[name].Close())
+	delete(f.nodes, name)
+}
+
+func (f *agedFederation) addresses() (all []string) {
+	for _, running := range f.nodes {
+		all = append(all, running.Addresses()[0])
+	}
+	return all
+}
+
+func (f *agedFederation) agent() *fsmtest.Sender {
+	return f.fed.Agent("alice", f.clock.Wall().UnixMilli())
+}
+
+// submit signs a proof again until it is accepted, because a leader refuses proofs just after its clock has leaped.
+func (f *agedFederation) submit(region string, sign func() []byte) (index int64) {
+	f.t.Helper()
+	var last any
+	accepted := check.Within(check.Patience, func() bool {
+		results, err := f.nodes[region].Submit(f.t.Context(), [][]byte{sign()})
+		last = fmt.Sprint(results, err)
+		if err != nil || results[0].Reject != nil {
+			return false
+		}
+		index = results[0].Receipt.Index
+		return results[0].Receipt.Accepted()
+	})
+	if !accepted {
+		f.t.Fatalf("region %s does not accept a proof: %v", region, last)
+	}
+	return index
+}
+
+func (f *agedFederation) operate(region, name string, data map[string]any) (index int64) {
+	f.t.Helper()
+	return f.submit(region, func() []byte {
+		return f.fed.Operator(region, f.clock.Wall().UnixMilli()).Sign(name, data, "").Canonical()
+	})
+}
+
+// openSessions appends entries to the ledger of a, waits until they are attested, and returns its size.
+func (f *agedFederation) openSessions(count int) (size int64) {
+	f.t.Helper()
+	for range count {
+		size = 1 + f.submit("a", func() []byte {
+			f.proofs++
+			data := map[string]any{"region": "a", "session": fmt.Sprint("s", f.proofs)}
+			return f.agent().Sign(action.SessionOpen, data, "").Canonical()
+		})
+	}
+
+	check.Eventually(f.t, check.Patience, "a is attested, and the other regions know it", func() bool {
+		for name, running := range f.nodes {
+			status, err := running.Status()
+			if err != nil || (name == "a" && status.Attestation.Attested < size) {
+				return false
+			}
+			if name != "a" && (status.Regions[0].Attested < size || status.Regions[0].Size < size) {
+				return false
+			}
+		}
+		return true
+	})
+	return size
+}
+
+func (f *agedFederation) client() *client.Client {
+	source, err := client.New(client.Config{URLs: []string{f.nodes["a"].HTTPAddress()}})
+	check.NoError(f.t, err)
+	f.t.Cleanup(source.Close)
+	return source
+}
+
+func (f *agedFederation) backUp() {
+	f.t.Helper()
+	_, err := backup.Run(f.t.Context(), backup.Config{Source: f.client(), Dir: f.archive})
+	check.NoError(f.t, err)
+}
+
+// restore replaces the data directory of a with one from the archive.
+func (f *agedFederation) restore() {
+	f.dirs["a"] = filepath.Join(f.t.TempDir(), "a-2")
+	check.NoError(f.t, setup.NewReadReplica(f.fed.Document, f.fed.Operators["a"].Public(), f.dirs["a"]))
+
+	options := RestoreOptions{Progress: func(int64, int64) {}, Damaged: func(err error) { f.t.Error(err) }}
+	restored, err := RestoreOrSalvage(f.t.Context(), f.dirs["a"], f.archive, options)
+	if err != nil || restored.First == 0 {
+		f.t.Fatalf("the restore gives %+v, %v; want one from a snapshot", restored, err)
+	}
+}
+
+// fetch runs [FetchAttested]. If approver is not "", an operator of that region approves when it is asked to.
+func (f *agedFederation) fetch(approver string) (FetchReport, error) {
+	dir, err := datadir.Lock(f.dirs["a"])
+	check.NoError(f.t, err)
+	defer func() { check.NoError(f.t, dir.Unlock()) }()
+
+	cfg := FetchConfig{
+		DataDir:  dir,
+		StoreDir: dir.Path(datadir.DirFollow),
+		Operator: f.fed.Operators["a"],
+		Join:     f.addresses(),
+		Backup:   f.archive,
+	}
+	if approver != "" {
+		cfg.Wait = check.Patience
+		cfg.Notef = func(format string, args ...any) {
+			if note := fmt.Sprintf(format, args...); strings.Contains(note, "bizra access accept") && approver != "" {
+				f.approve(approver, note)
+				approver = ""
+			}
+		}
+	}
+	return FetchAttested(f.t.Context(), cfg)
+}
+
+// approve accepts the pending request whose fingerprint a note of the recovery names.
+func (f *agedFederation) approve(region, note string) {
+	requests := f.nodes[region].AccessRequests(f.t.Context(), "").Requests
+	if len(requests) != 1 || !strings.Contains(note, requests[0].Fingerprint) {
+		f.t.Fatalf("region %s has the pending requests %+v, want the one in %q", region, requests, note)
+	}
+
+	item := grant.Item{
+		Role:        grant.Role(requests[0].Role),
+		Key:         check.Must(federation.ParseKey(requests[0].Key)),
+		Owner:       requests[0].Owner,
+		ValidMillis: grant.RecoveryMillis,
+	}
+	f.operate(region, action.AccessGrant, grant.Batch{Add: []grant.Item{item}}.Data(f.fed.Document, region))
+}
+
+// adopt lets the operators of some regions approve a document, and waits until all running nodes have it.
+func (f *agedFederation) adopt(next *federation.Document, regions ...string) {
+	f.t.Helper()
+	for _, name := range regions {
+		data := map[string]any{"region": name, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
+		proof := f.fed.Operator(name, f.clock.Wall().UnixMilli()).Sign(action.FederationApprove, data, "")
+		result, err := f.nodes[name].Adopt(f.t.Context(), proof.Canonical(), next.Canonical())
+		if err != nil || result.Reject != nil || !result.Receipt.Accepted() {
+			f.t.Fatalf("the approval in %s gives %+v, %v", name, result, err)
+		}
+	}
+
+	for name, running := range f.nodes {
+		check.Eventually(f.t, check.Patience, name+" adopts the document", func() bool {
+			return running.Document().Version == next.Version
+		})
+	}
+	f.fed.Document = next
+}
+
+// recoverAndReadmit continues region a from its data directory, as its next generation.
+func (f *agedFederation) recoverAndReadmit() {
+	recovery, err := Open(f.t.Context(), Config{DataDir: f.dirs["a"], AttachmentDir: f.archive.AttachmentDir()})
+	check.NoError(f.t, err)
+	check.NoError(f.t, recovery.Commit(f.t.Context(), client.Operator(f.fed.Operators["a"])), recovery.Close())
+	f.start("a")
+
+	keeps, err := KeptEntries(check.Must(f.nodes["a"].Status()))
+	check.NoError(f.t, err)
+	address, _, _ := strings.Cut(f.nodes["a"].Addresses()[0], "/p2p/")
+	next, err := Readmission(check.Must(datadir.Open(f.dirs["a"])), f.fed.Document, keeps, []string{address})
+	check.NoError(f.t, err)
+	f.adopt(next, "b", "c", "d")
+}
+
+// wantWorking checks that all regions attest a new entry, that a pruned one has a bundle, and that backups continue.
+func (f *agedFederation) wantWorking() {
+	f.t.Helper()
+	f.openSessions(1)
+
+	bundle, err := f.client().Bundle(f.t.Context(), "2", true)
+	check.NoError(f.t, err)
+	_, err = check.Must(verify.NewTrust(f.fed.Document.Canonical(), "")).Verify(bundle)
+	check.NoError(f.t, err)
+
+	f.backUp()
+	f.wantValidArchive()
+
+	// The new mirrors have started from a snapshot, and the old ones are still there.
+	for _, name := range []string{"b", "c", "d"} {
+		f.nodes[name].Prune(f.t.Context())
+		stores := check.Must(filepath.Glob(filepath.Join(f.dirs[name], datadir.DirSetAside, "a@*")))
+		if len(stores) == 0 {
+			f.t.Errorf("region %s has not kept its old mirror of a", name)
+		}
+		check.NoError(f.t, f.nodes[name].ReadMirror("a", func(v *fsm.View) error {
+			if first, err := v.Ledger().First(); err != nil || first == 0 {
+				return fmt.Errorf("the new mirror in %s begins at entry %d (%w), want a snapshot", name, first, err)
+			}
+			return nil
+		}))
+	}
+}
+
+func (f *agedFederation) wantValidArchive() {
+	f.t.Helper()
+	_, _, err := Audit(f.t.Context(), "", audit.Config{Source: f.archive})
+	check.NoError(f.t, err)
+}
+
+// hasText reports whether a file below a directory contains [erasedText].
+func hasText(t *testing.T, dir string) (found bool) {
+	t.Helper()
+	check.NoError(t, filepath.WalkDir(dir, func(path string, file fs.DirEntry, err error) error {
+		if err == nil && file.Type().IsRegular() {
+			content, _ := os.ReadFile(path) // a running node may have removed it
+			found = found || bytes.Contains(content, []byte(erasedText))
+		}
+		return err
+	}))
+	return found
+}
+
+// After the backup, the document changes, and a erases a text. Region d misses the last entries, so what a keeps ends
+// after the mirror of d, and with those of b and c.
+func TestARecoveryFetchesAttestedEntriesAndIsAttestedAgain(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	f := newAgedFederation(t)
+	next := f.fed.Document.Next()
+	next.Regions[1].Operators = append(next.Regions[1].Operators, fsmtest.Key("bob").Public())
+	slices.SortFunc(next.Regions[1].Operators, federation.Key.Compare)
+	f.adopt(next, "a", "b", "c")
+	f.openSessions(1)
+
+	f.stop("d")
+	f.operate("a", action.AttachmentErase, map[string]any{"region": "a", "session": "private"})
+	attested := f.openSessions(10)
+	f.stop("a")
+	f.start("d")
+	f.restore()
+
+	// Nothing but the mirrors can verify a backup from before the trusted document.
+	if _, err := f.fetch(""); !strings.Contains(fmt.Sprint(err), "cannot be verified") || !hasText(t, string(f.archive)) {
+		t.Fatalf("a fetch without an approval gives %v, want a refusal and an unchanged backup", err)
+	}
+
+	report, err := f.fetch("b")
+	if err != nil || !report.Complete() || report.Entries != attested || report.Erased != 1 {
+		t.Fatalf("the fetch gives %+v, %v; want all %d entries, and one erased text", report, err, attested)
+	}
+	f.wantValidArchive()
+
+	f.recoverAndReadmit()
+	if hasText(t, f.dirs["a"]) || hasText(t, string(f.archive)) {
+		t.Error("the erased text is on the recovered node, or in the backup")
+	}
+	f.wantWorking()
+}
+
+// No operator approves, so what a keeps ends before all mirrors.
+func TestARecoveryWithoutMirrorsIsAttestedAgain(t *testing.T) {
+	check.E2E(t)
+	t.Parallel()
+
+	f := newAgedFederation(t)
+	f.openSessions(10)
+	f.stop("a")
+	f.restore()
+
+	report, err := f.fetch("")
+	lines := strings.Join(report.Lines(), "\n")
+	if err != nil || report.Complete() || !strings.Contains(lines, "LOST: 10 attested entries") {
+		t.Fatalf("the fetch gives %v, and says:\n%s\nwant that 10 entries are lost", err, lines)
+	}
+
+	f.recoverAndReadmit()
+	f.wantWorking()
+}

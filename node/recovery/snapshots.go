@@ -1,0 +1,96 @@
+package recovery
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/bizra/bizra/fsm"
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/fsm/store"
+	"github.com/bizra/bizra/node/datadir"
+)
+
+// After a readmission, the other regions begin new mirrors. If the ledger is pruned, these need a snapshot. A node
+// writes one only for a certificate, and the next certificate needs those mirrors. So a recovery must bring a snapshot
+// from before the disaster. See docs/design/decisions/0039-a-recovery-reads-mirrors.md.
+
+// ErrNoSnapshot is returned by [KeepSnapshots]. The region can continue, but may never be attested again.
+var ErrNoSnapshot = errors.New("this node has pruned its ledger, and has no snapshot. The other regions cannot " +
+	"build new mirrors without one, so they could not attest this region again: " +
+	"recover from a backup or from another node instead")
+
+// KeepSnapshots gives the voter that a data directory is about to become a snapshot of its ledger. It can be repeated.
+// It returns [ErrNoSnapshot] if a region of a federation needs one and has none.
+func KeepSnapshots(ctx context.Context, dir *datadir.DataDir, machine *fsm.Machine) error {
+	kept := snapshotsOf(dir, datadir.DirState)
+	if !dir.Votes() {
+		if err := copySnapshots(machine, snapshotsOf(dir, datadir.DirFollow), kept); err != nil {
+			return fmt.Errorf("copy the snapshots: %w", err)
+		}
+		if err := os.RemoveAll(snapshot.PathOf(dir.Path(datadir.DirFollow))); err != nil {
+			return err
+		}
+	}
+
+	// A region that is alone certifies its own next seal.
+	isMissing, err := saveSnapshot(ctx, machine, kept)
+	if isMissing && len(machine.ActiveDocument().Regions) > 1 {
+		return ErrNoSnapshot
+	}
+	return err
+}
+
+func snapshotsOf(dir *datadir.DataDir, storeName string) *snapshot.Dir {
+	return snapshot.NewDir(snapshot.PathOf(dir.Path(storeName)))
+}
+
+// copySnapshots copies the intact snapshots that belong to a ledger.
+func copySnapshots(machine *fsm.Machine, from, to *snapshot.Dir) error {
+	list, err := fsm.Query(machine, func(v *fsm.View) ([]snapshot.Info, error) { return from.Compatible(v.Ledger()) })
+	if err != nil {
+		return err
+	}
+
+	for i := range list {
+		file, err := from.Open(list[i].Size)
+		if err != nil {
+			return err
+		}
+
+		if _, err = to.Add(file); errors.Is(err, snapshot.ErrInvalid) {
+			err = nil
+		}
+		if err := errors.Join(err, file.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// saveSnapshot writes the snapshot of a pruned ledger's latest certificate, if it is due and the machine still has that
+// state. It reports whether the ledger is left without any.
+func saveSnapshot(ctx context.Context, machine *fsm.Machine, to *snapshot.Dir) (isMissing bool, err error) {
+	first, err := fsm.Query(machine, func(v *fsm.View) (int64, error) { return v.Ledger().First() })
+	if err != nil || first == 0 {
+		return false, err
+	}
+
+	list, err := to.Update(ctx, machine)
+	return err == nil && len(list) == 0, err
+}
+
+// saveSnapshotOf is [saveSnapshot] for a closed store that ends with its latest certificate. Once an entry follows,
+// that state is gone.
+func saveSnapshotOf(ctx context.Context, storeDir, region string, to *snapshot.Dir) error {
+	return withStore(storeDir, func(st store.Store) error {
+		machine, err := fsm.Open(st, fsm.Config{Region: region})
+		if err != nil {
+			return err
+		}
+
+		_, err = saveSnapshot(ctx, machine, to)
+		return errors.Join(err, machine.Close())
+	})
+}

@@ -1,0 +1,332 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strconv"
+
+	"filippo.io/torchwood"
+	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/bizra/bizra/fsm/snapshot"
+	"github.com/bizra/bizra/protocol/attachment"
+	"github.com/bizra/bizra/protocol/certificate"
+	"github.com/bizra/bizra/protocol/entry"
+	"github.com/bizra/bizra/protocol/federation"
+	"github.com/bizra/bizra/protocol/merkle"
+	"github.com/bizra/bizra/sdk/go/audit"
+	"github.com/bizra/bizra/sdk/wire"
+)
+
+// If the node has pruned, and has no archive, a new backup cannot begin at entry 0. It then has all entries that the
+// node still serves, and a base snapshot from which they can be replayed. A later run adds earlier entries if its node
+// has them.
+
+// Start says where a backup begins. It is zero for one that has all entries. Both numbers are multiples of the width of
+// a tile.
+type Start struct {
+	First     int64 `json:"first"`      // entry
+	FirstHash int64 `json:"first_hash"` // the first entry whose hash the backup has
+}
+
+// Start returns where the backup begins. Only an audit verifies that. The error matches [ErrDamaged] for a file that
+// cannot be decoded.
+func (d Dir) Start() (start Start, err error) {
+	text, err := d.read(startName)
+	if errors.Is(err, wire.ErrNotFound) {
+		return start, nil
+	}
+	if err != nil {
+		return start, err
+	}
+
+	err = json.Unmarshal(text, &start)
+	isOrdered := 0 <= start.FirstHash && start.FirstHash <= start.First && start.First <= merkle.SizeMax
+	isAligned := start.First%torchwood.TileWidth == 0 && start.FirstHash%torchwood.TileWidth == 0
+	if err != nil || !isOrdered || !isAligned {
+		return Start{}, fmt.Errorf("%s %w: run `bizra ledger backup --all` while the region runs",
+			d.path(startName), ErrDamaged)
+	}
+	return start, nil
+}
+
+// explainMissing returns the error for a tile that has no file: missing, or [merkle.ErrPruned] if it lies before the
+// start.
+func (d Dir) explainMissing(t tlog.Tile, missing error) error {
+	start, err := d.Start()
+	if err != nil {
+		return missing
+	}
+
+	first := start.FirstHash
+	if t.L < 0 {
+		first = start.First
+	}
+	if t.N < first>>(torchwood.TileHeight*(max(t.L, 0)+1)) {
+		return fmt.Errorf("%w: %s began at a snapshot, and lacks the entries before %d: use an older backup",
+			merkle.ErrPruned, d, start.First)
+	}
+	return missing
+}
+
+// BaseSnapshots returns the directory with the base snapshot. Unlike the others, that is never replaced.
+func (d Dir) BaseSnapshots() *snapshot.Dir { return snapshot.NewDir(d.path(baseName)) }
+
+// Base returns the unverified base snapshot of a backup that lacks the first entries, and the document that it names.
+// The error matches [audit.ErrInvalid] if one of them is damaged or missing.
+func (d Dir) Base(ctx context.Context) (*snapshot.Info, *federation.Document, error) {
+	list, err := d.BaseSnapshots().List()
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(list) == 0 {
+		return nil, nil, invalidf("the snapshot in %s is damaged or missing", d.path(baseName))
+	}
+
+	info := &list[0]
+	text, err := d.DocumentText(ctx, fmt.Sprintf("%x", info.DocumentDigest))
+	if err != nil || federation.DigestOf(text) != info.DocumentDigest {
+		return nil, nil, invalidf("%s is damaged or missing", d.path(documentsName, documentFile(info.DocumentDigest)))
+	}
+
+	doc, err := federation.Parse(text)
+	return info, doc, err
+}
+
+// eachKeptEntry visits the entries before first that the base snapshot keeps, such as memories. It verifies nothing.
+func (d Dir) eachKeptEntry(ctx context.Context, first int64, visit func(*entry.Entry) error) error {
+	if first == 0 {
+		return nil
+	}
+
+	info, _, err := d.Base(ctx)
+	if err != nil {
+		return err
+	}
+	file, err := d.BaseSnapshots().Open(info.Size)
+	if err != nil {
+		return err
+	}
+
+	err = snapshot.KeptEntries(file, func(e *entry.Entry) error {
+		if e.Index >= first {
+			return context.Cause(ctx)
+		}
+		return visit(e)
+	})
+	if errors.Is(err, snapshot.ErrInvalid) {
+		err = invalidf("%s: %w", file.Name(), err)
+	}
+	return errors.Join(err, file.Close())
+}
+
+// isPruned reports whether a node has pruned what was requested, and has no archive or cannot read it.
+func isPruned(err error) bool {
+	problem, ok := errors.AsType[*wire.Problem](err)
+	return errors.Is(err, merkle.ErrPruned) || (ok && problem.FirstEntry > 0 && problem.Temporary())
+}
+
+// findStart decides where the backup begins, and copies the entries and hashes that this adds before its former start.
+func (r *run) findStart(ctx context.Context) (err error) {
+	r.start, err = r.Dir.Start()
+	isUnknown := r.was == nil || (r.All && errors.Is(err, ErrDamaged))
+	if isUnknown {
+		r.start = Start{First: r.first, FirstHash: r.first}
+	} else if err != nil {
+		return err
+	}
+
+	// The node has the later ones itself, and copyEntries reads them. Its archive may have any number of earlier ones.
+	had := r.start
+	r.start.First, err = r.earliest(ctx, min(had.First, r.first), func(number int64) error {
+		data, _, err := r.readEntries(number)
+		if err != nil {
+			return err
+		}
+		return r.Dir.putTile(audit.EntriesTile(number, r.now.Size), data)
+	})
+	if err != nil {
+		return err
+	}
+
+	// With these hashes, a restored region can prove that it extends older certificates.
+	hashesEnd := min(had.FirstHash, r.start.First)
+	if r.All {
+		hashesEnd = r.start.First
+	}
+	r.start.FirstHash, err = r.earliest(ctx, hashesEnd, func(number int64) error {
+		return r.preferLocal(func() error {
+			_, err := r.tiles.Hashes(number)
+			return err
+		})
+	})
+
+	r.readsAll = r.All || isUnknown || r.start.First < had.First
+	r.startMoved = r.start != had || isUnknown
+	return err
+}
+
+// earliest copies the tiles before an entry, from the latest on, until the node lacks one. It returns the first entry
+// of the last one that it has copied.
+func (r *run) earliest(ctx context.Context, first int64, copyTile func(number int64) error) (int64, error) {
+	for end := first; first > 0; first -= torchwood.TileWidth {
+		err := errors.Join(context.Cause(ctx), copyTile(first/torchwood.TileWidth-1))
+		if isPruned(err) {
+			break
+		}
+		if err := errors.Join(err, r.failed); err != nil {
+			return 0, err
+		}
+		r.Progress(end-first+torchwood.TileWidth, end)
+	}
+	return first, nil
+}
+
+// saveStart makes the earlier entries part of the backup. A backup that has always had all entries needs no file. One
+// that had the file keeps it, because a tool that copies the directory may not copy a deletion.
+func (r *run) saveStart() error {
+	_, missing := os.Stat(r.Dir.path(startName))
+	if !r.startMoved || (r.start == Start{} && missing != nil) {
+		return nil
+	}
+
+	text, err := json.Marshal(r.start)
+	if err != nil {
+		return err
+	}
+	return put(r.Dir.path(startName), append(text, '\n'))
+}
+
+// copyBase gives a backup that lacks the first entries its base snapshot, and the documents from then on.
+func (r *run) copyBase(ctx context.Context) error {
+	if r.start.First == 0 || !r.readsAll {
+		return nil
+	}
+
+	// An unfinished run may have left the base of another start, or even of another ledger.
+	list, err := r.Dir.BaseSnapshots().List()
+	if err != nil {
+		return err
+	}
+	if r.was != nil && len(list) > 0 && list[0].First() >= r.start.First && len(r.Dir.damagedSnapshots(baseName)) == 0 {
+		_, err := r.documentsSince(list[0].Document)
+		return err
+	}
+
+	size, err := r.oldestSnapshot(ctx)
+	if err != nil {
+		return err
+	}
+	file := &download{fetch: func(offset int64) ([]byte, error) {
+		return r.Source.SnapshotPart(ctx, size, offset, r.Token)
+	}}
+
+	var header bytes.Buffer
+	if err := r.verifyBase(io.TeeReader(file, &header)); err != nil {
+		return err
+	}
+	if err := os.RemoveAll(r.Dir.path(baseName)); err != nil {
+		return err
+	}
+	_, err = r.Dir.BaseSnapshots().Add(io.MultiReader(&header, file))
+	return err
+}
+
+// oldestSnapshot returns the size of the node's snapshot after which an audit can replay most entries.
+func (r *run) oldestSnapshot(ctx context.Context) (size int64, err error) {
+	offered, err := r.Source.Snapshots(ctx, r.Token)
+	if err != nil {
+		return 0, err
+	}
+
+	var sizes []int64
+	for _, one := range offered.Snapshots {
+		if one.Size <= r.now.Size {
+			sizes = append(sizes, one.Size)
+		}
+	}
+	if len(sizes) == 0 {
+		return 0, fmt.Errorf("the node has pruned the entries before %d, and has no snapshot to begin a backup with: "+
+			"it writes one within a minute after its next certificate, so try again then", r.start.First)
+	}
+	return slices.Min(sizes), nil
+}
+
+// verifyBase reads the beginning of a snapshot, and checks that it belongs to the certified ledger. Its keys may be
+// retired by now, so what counts is that the certified tree begins with its entries.
+func (r *run) verifyBase(file io.Reader) error {
+	info, err := snapshot.ReadInfo(file)
+	if err != nil {
+		return err
+	}
+	if info.First() < r.start.First || info.Size > r.now.Size {
+		return invalidf("the node offers a snapshot of the entries from %d to %d, but serves those from %d to %d",
+			info.First(), info.Size, r.start.First, r.now.Size)
+	}
+
+	doc, err := r.documentsSince(info.Document)
+	if err != nil {
+		return err
+	}
+	if _, err := certificate.NewClient(doc).Verify(info.Certificate); err != nil {
+		return invalidf("the certificate of the node's snapshot: %w", err)
+	}
+	return r.tiles.CheckExtends(tlog.Tree{N: info.Size, Hash: info.Root})
+}
+
+// documentsSince copies the federation documents from a version to the certified one, and returns the first of them.
+// Each has the digest of its predecessor.
+func (r *run) documentsSince(version int64) (*federation.Document, error) {
+	for digest := r.now.DocumentDigest; ; {
+		text, err := r.documents.text(digest)
+		if err != nil {
+			return nil, err
+		}
+		doc, err := federation.Parse(text)
+		if err != nil {
+			return nil, err
+		}
+
+		r.documents.inForce[digest] = text
+		if err := put(r.Dir.path(documentsName, documentFile(digest)), text); err != nil || doc.Version <= version {
+			return doc, err
+		}
+		digest = doc.Previous
+	}
+}
+
+// copyKeptTexts passes on the attachments that outlive their pruned entries, such as those of memories.
+func (r *run) copyKeptTexts(ctx context.Context, add func(block []byte) error) error {
+	if !r.readsAll || r.report.NoAttachments {
+		return nil
+	}
+
+	return r.Dir.eachKeptEntry(ctx, r.start.First, func(e *entry.Entry) error {
+		if e.Envelope == nil || len(attachment.DigestsIn(e.Envelope.Payload.Data)) == 0 {
+			return nil
+		}
+
+		// A voter without such an attachment looks for it in its archive.
+		texts, err := r.Source.Attachments(ctx, strconv.FormatInt(e.Index, 10), r.Token)
+		if isPruned(err) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+
+		var block []byte
+		for i := range texts {
+			if block, err = appendRecord(block, e, &texts[i]); err != nil {
+				return err
+			}
+		}
+		return add(block)
+	})
+}
