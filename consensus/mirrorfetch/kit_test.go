@@ -153,6 +153,7 @@ func (h *holder) revoke(key *pci.PrivateKey) {
 
 func (h *holder) operate(name string, data map[string]any) {
 	h.operator.NowMillis = h.Now
+	h.operator.Follow(h.Document())
 	h.Accept(h.operator.Sign(name, data, ""))
 }
 

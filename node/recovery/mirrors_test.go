@@ -42,7 +42,8 @@ type agedFederation struct {
 	clock   *nodetest.Clock
 	archive backup.Dir
 	dirs    map[string]string
-	nodes   map[string]*node.Node // those that run
+	nodes   map[string]*node.Node      // those that run
+	senders map[string]*fsmtest.Sender // the agent, and the operator of each region
 	proofs  int
 }
 
@@ -56,7 +57,9 @@ func newAgedFederation(t *testing.T) *agedFederation {
 		nodes:   map[string]*node.Node{},
 	}
 	f.clock.Advance(-agedDays * nodetest.Day)
+	f.senders = map[string]*fsmtest.Sender{"alice": f.fed.Agent("alice", 0)}
 	for _, name := range f.fed.Document.RegionNames() {
+		f.senders[name] = f.fed.Operator(name, 0)
 		f.dirs[name] = f.fed.DataDir(t, name, 0)
 	}
 	t.Cleanup(func() {
@@ -128,8 +131,15 @@ func (f *agedFederation) addresses() (all []string) {
 	return all
 }
 
-func (f *agedFederation) agent() *fsmtest.Sender {
-	return f.fed.Agent("alice", f.clock.Wall().UnixMilli())
+func (f *agedFederation) agent() *fsmtest.Sender { return f.current(f.senders["alice"]) }
+
+func (f *agedFederation) operator(region string) *fsmtest.Sender { return f.current(f.senders[region]) }
+
+// current gives a sender the present time and document. A new sender would repeat its nonces.
+func (f *agedFederation) current(sender *fsmtest.Sender) *fsmtest.Sender {
+	sender.NowMillis = f.clock.Wall().UnixMilli()
+	sender.Follow(f.fed.Document)
+	return sender
 }
 
 // submit signs a proof again until it is accepted, because a leader refuses proofs just after its clock has leaped.
@@ -154,7 +164,7 @@ func (f *agedFederation) submit(region string, sign func() []byte) (index int64)
 func (f *agedFederation) operate(region, name string, data map[string]any) (index int64) {
 	f.t.Helper()
 	return f.submit(region, func() []byte {
-		return f.fed.Operator(region, f.clock.Wall().UnixMilli()).Sign(name, data, "").Canonical()
+		return f.operator(region).Sign(name, data, "").Canonical()
 	})
 }
 
@@ -255,7 +265,7 @@ func (f *agedFederation) adopt(next *federation.Document, regions ...string) {
 	f.t.Helper()
 	for _, name := range regions {
 		data := map[string]any{"region": name, "version": next.Version, "digest": fmt.Sprintf("%x", next.Digest())}
-		proof := f.fed.Operator(name, f.clock.Wall().UnixMilli()).Sign(action.FederationApprove, data, "")
+		proof := f.operator(name).Sign(action.FederationApprove, data, "")
 		result, err := f.nodes[name].Adopt(f.t.Context(), proof.Canonical(), next.Canonical())
 		if err != nil || result.Reject != nil || !result.Receipt.Accepted() {
 			f.t.Fatalf("the approval in %s gives %+v, %v", name, result, err)

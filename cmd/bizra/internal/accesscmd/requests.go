@@ -192,7 +192,7 @@ func (opts *accessAcceptOptions) itemFor(request wire.AccessRequest) (item grant
 	case grant.Recovery:
 		item.Owner = request.Owner
 		item.ValidMillis = grant.RecoveryMillis
-		question = fmt.Sprintf("Let %s, a recovery of region %s, read your mirror of that region's ledger for %d hours?",
+		question = fmt.Sprintf("Let %s, a recovery of region %s, read your mirror of its ledger for %d hours?",
 			who, terminal.Escape(request.Owner), grant.RecoveryMillis/grant.HourMillis)
 	default:
 		err = fmt.Errorf("%s asks for the role %q, which needs an invitation", request.Fingerprint, request.Role)
